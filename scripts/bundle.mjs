@@ -27,7 +27,7 @@ const embedConsole = {
       );
     });
     // Several entry points serve the console, so the importer is one of the shared parts.
-    onResolve({ filter: /console-assets\.ts$/ }, () => ({
+    onResolve({ filter: /^\.\/assets\.ts$/ }, () => ({
       path: './console-assets.cjs',
       external: true,
     }));

@@ -4,7 +4,7 @@ import { connect } from '../../packages/holdfast/src/client/client.ts';
 import {
   CONSOLE_HEADER,
   type Overview,
-} from '../../packages/holdfast/src/http/console-protocol.ts';
+} from '../../packages/holdfast/src/operator/console/protocol.ts';
 import { holdfast, type Locks, locksOf, serveLoads } from '../support/lock-client.ts';
 
 export const PROGRAM: string = import.meta.url;

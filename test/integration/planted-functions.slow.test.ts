@@ -16,8 +16,8 @@ import {
 } from '../../packages/holdfast/src/guard/migration/database.ts';
 import { takeOver } from '../../packages/holdfast/src/guard/migration/mark.ts';
 import { MigrationProxy } from '../../packages/holdfast/src/guard/migration/proxy.ts';
-import { CONSOLE_HEADER } from '../../packages/holdfast/src/http/console-protocol.ts';
 import { connect } from '../../packages/holdfast/src/index.ts';
+import { CONSOLE_HEADER } from '../../packages/holdfast/src/operator/console/protocol.ts';
 import { asRole, openPool } from '../support/orms/database.ts';
 import { installed } from '../support/servers/daemon.ts';
 import { MAIN } from '../support/servers/holdfast.ts';

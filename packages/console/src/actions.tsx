@@ -2,9 +2,9 @@
 import { useSignal } from '@preact/signals';
 import type { ComponentChildren, JSX } from 'preact';
 import { useEffect } from 'preact/hooks';
-import type { Outcome } from '../../holdfast/src/client/survey/repairs.ts';
-import type { WorkAction } from '../../holdfast/src/http/console-protocol.ts';
 import { errorMessage } from '../../holdfast/src/model/errors.ts';
+import type { WorkAction } from '../../holdfast/src/operator/console/protocol.ts';
+import type { Outcome } from '../../holdfast/src/operator/repairs.ts';
 import { about, act, isServer, read } from './api.ts';
 import type { Query } from './route.ts';
 

@@ -1,13 +1,13 @@
 /** Requests to the handler of the console, which works on every engine. */
 import { computed, signal } from '@preact/signals';
 import type { Claim } from '../../holdfast/src/engine/contract.ts';
+import { ERROR_CODES, type ErrorCode, HoldfastError } from '../../holdfast/src/model/errors.ts';
 import {
   type About,
   type Action,
   CONSOLE_HEADER,
   type Reads,
-} from '../../holdfast/src/http/console-protocol.ts';
-import { ERROR_CODES, type ErrorCode, HoldfastError } from '../../holdfast/src/model/errors.ts';
+} from '../../holdfast/src/operator/console/protocol.ts';
 import { orUnavailable, readLines } from './gateway.ts';
 import { route } from './navigation.ts';
 import type { Query } from './route.ts';

@@ -1,7 +1,7 @@
 /** The latest survey of the namespace as a signal. */
 import { computed, signal } from '@preact/signals';
-import type { Overview } from '../../holdfast/src/http/console-protocol.ts';
 import type { HoldfastError } from '../../holdfast/src/model/errors.ts';
+import type { Overview } from '../../holdfast/src/operator/console/protocol.ts';
 import { about, read } from './api.ts';
 import { now } from './clock.ts';
 import { repeatUntilAborted } from './timers.ts';

@@ -56,10 +56,6 @@ export { duration, flagOf, JSON_OPTION, oneOf, wholeNumber } from './cli/options
 export { print, printMessage, printPrompt } from './cli/output.ts';
 export { waitForStopSignal } from './cli/signals.ts';
 export { databaseOf, isDirectory, serverUrl } from './cli/stores.ts';
-export { findStores } from './client/survey/stores.ts';
-export type { DemoButtons } from './http/console-call.ts';
-export { CONSOLE_HEADER } from './http/console-protocol.ts';
-export { consoleSite } from './http/console-site.ts';
 export { toProblem } from './http/locks/problems.ts';
 export { ConcurrencyLimit, cancelledBy } from './model/concurrency-limit.ts';
 export type { PrivateErrorCodes } from './model/errors.ts';
@@ -82,6 +78,10 @@ export {
 } from './model/seal.ts';
 export { SEAL_KEYS_PATH, writeSealKeys } from './model/seal-keys.ts';
 export { VERSION } from './model/version.ts';
+export type { DemoButtons } from './operator/console/call.ts';
+export { CONSOLE_HEADER } from './operator/console/protocol.ts';
+export { consoleSite } from './operator/console/site.ts';
+export { findStores } from './operator/stores.ts';
 export { type BackupEntry, backupTooSlow, encodeBackup, readEntries } from './storage/backup.ts';
 export { pathOf } from './storage/directory-url.ts';
 export { ownedElsewhere, storageFailed } from './storage/file/errors.ts';

@@ -13,9 +13,9 @@
 import { setTimeout as pause } from 'node:timers/promises';
 import axe from 'axe-core';
 import type { Page } from 'playwright-core';
-import { CONSOLE_HEADER } from '../../../packages/holdfast/src/http/console-protocol.ts';
 import type { Client } from '../../../packages/holdfast/src/index.ts';
 import type { Effects } from '../../../packages/holdfast/src/model/work.ts';
+import { CONSOLE_HEADER } from '../../../packages/holdfast/src/operator/console/protocol.ts';
 import type { Context, Experiment } from '../../../scripts/experiment.ts';
 import { eventually } from '../../support/waiting.ts';
 import { withEngine } from '../support/engines.ts';

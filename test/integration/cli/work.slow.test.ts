@@ -10,13 +10,8 @@ import { beforeAll, describe, expect, onTestFinished, test, vi } from 'vitest';
 import { deferred } from '../../../packages/holdfast/src/base/deferred.ts';
 import { EXIT } from '../../../packages/holdfast/src/cli/exit-codes.ts';
 import { loadProgram } from '../../../packages/holdfast/src/cli/program.ts';
-import type { FindingKind } from '../../../packages/holdfast/src/client/survey/findings.ts';
 import type { DatabaseGuard } from '../../../packages/holdfast/src/database/guard.ts';
 import type { DatabaseGuardOptions } from '../../../packages/holdfast/src/database/options.ts';
-import {
-  CONSOLE_HEADER,
-  type Overview,
-} from '../../../packages/holdfast/src/http/console-protocol.ts';
 import type { Handler } from '../../../packages/holdfast/src/http/index.ts';
 import { connect } from '../../../packages/holdfast/src/index.ts';
 import { findingMetrics } from '../../../packages/holdfast/src/integrations/metrics.ts';
@@ -25,6 +20,11 @@ import type {
   JobReport,
   ReportPage,
 } from '../../../packages/holdfast/src/model/work.ts';
+import {
+  CONSOLE_HEADER,
+  type Overview,
+} from '../../../packages/holdfast/src/operator/console/protocol.ts';
+import type { FindingKind } from '../../../packages/holdfast/src/operator/diagnosis/findings.ts';
 import { failed, runCommand } from '../../support/commands.ts';
 import { temporaryDirectory } from '../../support/directory.ts';
 import { freePort, installed } from '../../support/servers/daemon.ts';

@@ -8,7 +8,6 @@ import fastify from 'fastify';
 import { Hono } from 'hono';
 import { expect, onTestFinished, test } from 'vitest';
 import { listenAt } from '../../../packages/holdfast/src/cli/metrics-server.ts';
-import { CONSOLE_HEADER } from '../../../packages/holdfast/src/http/console-protocol.ts';
 import {
   consoleHandler,
   type Handler,
@@ -16,6 +15,7 @@ import {
   toNodeHandler,
 } from '../../../packages/holdfast/src/http/index.ts';
 import { connect } from '../../../packages/holdfast/src/index.ts';
+import { CONSOLE_HEADER } from '../../../packages/holdfast/src/operator/console/protocol.ts';
 
 const ACQUIRE = '/holdfast/v1/locks/acquire';
 const OPEN = { path: '/holdfast', authorize: () => true };

@@ -1,7 +1,7 @@
 /** Jobs whose writes keep failing, with default settings. They must fail or be reported, and never retry in silence. */
 import { describe, type TestContext, test } from 'vitest';
-import { diagnose } from '../../../packages/holdfast/src/client/survey/diagnosis.ts';
-import { knownStores } from '../../../packages/holdfast/src/client/survey/stores.ts';
+import { diagnose } from '../../../packages/holdfast/src/operator/diagnosis/diagnose.ts';
+import { knownStores } from '../../../packages/holdfast/src/operator/stores.ts';
 import { hasPostgres } from '../../support/postgres-engine.ts';
 import { usePostgres } from './app.ts';
 

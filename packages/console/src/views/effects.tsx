@@ -1,8 +1,8 @@
 /** The list of open effects, and the page of one effect, where a person resolves it. */
 import { useSignal } from '@preact/signals';
 import type { JSX } from 'preact';
-import { adviseOnEffect, DECISIONS } from '../../../holdfast/src/client/survey/advice.ts';
 import type { EffectDetails, EffectReport } from '../../../holdfast/src/model/work.ts';
+import { adviseOnEffect, DECISIONS } from '../../../holdfast/src/operator/advice.ts';
 import { IfAllowed, repair, useAction } from '../actions.tsx';
 import { actionCount, read } from '../api.ts';
 import { linkTo, linkToJob, route } from '../navigation.ts';

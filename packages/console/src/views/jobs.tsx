@@ -1,5 +1,6 @@
 /** The list of jobs, and the page of one job, where a person retries or cancels them. */
 import type { ComponentChildren, JSX } from 'preact';
+import type { JobDetails, JobId, JobReport } from '../../../holdfast/src/model/work.ts';
 import {
   adviseOnJob,
   describeCause,
@@ -10,9 +11,8 @@ import {
   JOB_STATES,
   mayRunOutOfOrder,
   OUT_OF_ORDER,
-} from '../../../holdfast/src/client/survey/advice.ts';
-import type { WorkReads } from '../../../holdfast/src/http/console-protocol.ts';
-import type { JobDetails, JobId, JobReport } from '../../../holdfast/src/model/work.ts';
+} from '../../../holdfast/src/operator/advice.ts';
+import type { WorkReads } from '../../../holdfast/src/operator/console/protocol.ts';
 import { ActionButton, IfAllowed, useAction } from '../actions.tsx';
 import { actionCount, read } from '../api.ts';
 import { linkTo, linkToItems, linkToJob, linkToOrderingKey, route } from '../navigation.ts';

@@ -1,6 +1,6 @@
 /** The page of the writes that guards have refused. */
 import type { JSX } from 'preact';
-import type { RefusedWrite } from '../../../holdfast/src/http/console-protocol.ts';
+import type { RefusedWrite } from '../../../holdfast/src/operator/console/protocol.ts';
 import { Ago, type Column, Table } from '../parts.tsx';
 import { survey } from '../survey.ts';
 

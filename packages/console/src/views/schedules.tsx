@@ -1,6 +1,6 @@
 /** The schedules of the engine and of the database, and the ticks of one schedule. */
 import type { ComponentChildren, JSX } from 'preact';
-import type { ScheduleRow, TickRow } from '../../../holdfast/src/client/survey/schedule-rows.ts';
+import type { ScheduleRow, TickRow } from '../../../holdfast/src/operator/schedule-rows.ts';
 import { ActionButton, IfAllowed, useAction } from '../actions.tsx';
 import { act, actionCount, namespace, read } from '../api.ts';
 import { formatDuration, now } from '../clock.ts';

@@ -1,7 +1,7 @@
 /** Tenures over time, one row for each client. A gap is a time without a holder. */
 import { useSignal } from '@preact/signals';
 import type { JSX } from 'preact';
-import type { RefusedWrite } from '../../../holdfast/src/http/console-protocol.ts';
+import type { RefusedWrite } from '../../../holdfast/src/operator/console/protocol.ts';
 import { formatDuration, formatTime, now } from '../clock.ts';
 import { survey } from '../survey.ts';
 import { type Bar, bars, type Extent, layOut, type Tenure } from '../tenures.ts';

@@ -1,13 +1,13 @@
 /** What needs attention, with a card for each kind of finding. */
 import type { JSX } from 'preact';
-import type { CycleStep } from '../../../holdfast/src/client/survey/deadlocks.ts';
+import type { Trouble } from '../../../holdfast/src/operator/console/protocol.ts';
+import type { CycleStep } from '../../../holdfast/src/operator/diagnosis/deadlocks.ts';
 import {
   ADVICE,
   type Finding,
   type FindingKind,
   type Remedy,
-} from '../../../holdfast/src/client/survey/findings.ts';
-import type { Trouble } from '../../../holdfast/src/http/console-protocol.ts';
+} from '../../../holdfast/src/operator/diagnosis/findings.ts';
 import { ActionButton, IfAllowed, useAction } from '../actions.tsx';
 import { program } from '../api.ts';
 import { linkTo, linkToOrderingKey } from '../navigation.ts';

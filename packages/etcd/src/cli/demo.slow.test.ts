@@ -1,7 +1,7 @@
 /** Runs `holdfast demo` as a process. */
 import { afterEach, expect, test } from 'vitest';
 import { holdfast, type Run, waitForOutput } from '../../../../test/support/servers/holdfast.ts';
-import { CONSOLE_HEADER } from '../../../holdfast/src/http/console-protocol.ts';
+import { CONSOLE_HEADER } from '../../../holdfast/src/operator/console/protocol.ts';
 
 const runs: Run[] = [];
 afterEach(() => {

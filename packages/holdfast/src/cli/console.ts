@@ -1,6 +1,7 @@
 /** `holdfast console`: serves the web console for an engine and a database, to this machine only. */
-import { consoleSite } from '../http/console-site.ts';
+
 import { loopbackServer } from '../http/loopback-server.ts';
+import { consoleSite } from '../operator/console/site.ts';
 import { Command } from './command.ts';
 import { listenAt } from './metrics-server.ts';
 import { NAMESPACE_OPTION, URL_OPTION, wholeNumber } from './options.ts';

@@ -7,7 +7,7 @@ import { installed } from '../../../../test/support/servers/daemon.ts';
 import { holdfast, waitForOutput } from '../../../../test/support/servers/holdfast.ts';
 import { type Redis, startRedis, startReplica } from '../../../../test/support/servers/redis.ts';
 import { connect } from '../client/client.ts';
-import { CONSOLE_HEADER } from '../http/console-protocol.ts';
+import { CONSOLE_HEADER } from '../operator/console/protocol.ts';
 import type { Finding } from './doctor/finding.ts';
 import { checkRedis } from './doctor/redis.ts';
 import { EXIT } from './exit-codes.ts';

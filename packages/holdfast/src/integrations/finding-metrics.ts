@@ -1,16 +1,16 @@
 /** The findings of the console as metrics, with the jobs and schedules behind them. */
 import { Gauge, type Registry, type RegistryContentType } from 'prom-client';
 import type { Client } from '../client/client.ts';
-import { type Diagnosis, diagnose } from '../client/survey/diagnosis.ts';
-import { ADVICE } from '../client/survey/findings.ts';
+import { invalidArgument } from '../model/errors.ts';
+import type { JobOperations } from '../model/work.ts';
+import { type Diagnosis, diagnose } from '../operator/diagnosis/diagnose.ts';
+import { ADVICE } from '../operator/diagnosis/findings.ts';
 import {
   fromDatabaseSchedule,
   fromEngineSchedule,
   type ScheduleRow,
-} from '../client/survey/schedule-rows.ts';
-import { findStores, type Stores } from '../client/survey/stores.ts';
-import { invalidArgument } from '../model/errors.ts';
-import type { JobOperations } from '../model/work.ts';
+} from '../operator/schedule-rows.ts';
+import { findStores, type Stores } from '../operator/stores.ts';
 
 /** Well below the usual timeout of a scrape. */
 const WAIT_MS = 4_000;

@@ -1,12 +1,12 @@
 /** The real command, and the HTTP API of a real `holdfast console`, for the database and namespace of one scene. */
 import assert from 'node:assert/strict';
 import { execFile, spawn } from 'node:child_process';
-import { CONSOLE_HEADER } from '../../../../packages/holdfast/src/http/console-protocol.ts';
 import type {
   EffectReport,
   JobReport,
   ReportPage,
 } from '../../../../packages/holdfast/src/model/work.ts';
+import { CONSOLE_HEADER } from '../../../../packages/holdfast/src/operator/console/protocol.ts';
 import { bundled } from '../../../../scripts/bundled.ts';
 import type { Place } from '../jobs/scene.ts';
 import { until } from '../jobs/waiting.ts';

@@ -1,8 +1,8 @@
 /** What the first screen of the console shows. */
 
 import type { Client } from '../../client/client.ts';
-import { type Diagnosis, diagnose, type Gap } from '../../client/survey/diagnosis.ts';
-import { ADVICE, type FindingKind, PASSING_KINDS } from '../../client/survey/findings.ts';
+import { type Diagnosis, diagnose, type Gap } from '../../operator/diagnosis/diagnose.ts';
+import { ADVICE, type FindingKind, PASSING_KINDS } from '../../operator/diagnosis/findings.ts';
 import { describeStore } from '../stores.ts';
 import { describeFinding, describeNamespaces, listCommands } from '../work/print.ts';
 import type { CommandStores } from '../work/stores.ts';

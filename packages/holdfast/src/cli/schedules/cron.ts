@@ -5,12 +5,8 @@ import {
   SCHEDULE_STORES,
   type ScheduleRow,
   type TickRow,
-} from '../../client/survey/schedule-rows.ts';
-import {
-  findSchedule,
-  listSchedules,
-  type ScheduleControl,
-} from '../../client/survey/schedules.ts';
+} from '../../operator/schedule-rows.ts';
+import { findSchedule, listSchedules, type ScheduleControl } from '../../operator/schedules.ts';
 import { EXIT } from '../exit-codes.ts';
 import { table } from '../locks/list-locks.ts';
 import { oneOf, wholeNumber } from '../options.ts';

@@ -1,8 +1,8 @@
 /** `holdfast effects`: lists and resolves the open effects in a guarded database. */
 import { text } from 'node:stream/consumers';
-import { adviseOnEffect, DECISIONS } from '../../client/survey/advice.ts';
-import { parseResolution, requireEffect, resolveEffect } from '../../client/survey/repairs.ts';
 import type { EffectDetails, EffectReport } from '../../model/work.ts';
+import { adviseOnEffect, DECISIONS } from '../../operator/advice.ts';
+import { parseResolution, requireEffect, resolveEffect } from '../../operator/repairs.ts';
 import { Command } from '../command.ts';
 import { print, printMessage, printResult } from '../output.ts';
 import {

@@ -1,20 +1,15 @@
 /** `holdfast jobs`: lists and repairs the jobs in a guarded database. */
 import { InvalidArgumentError } from 'commander';
+import { invalidArgument } from '../../model/errors.ts';
+import type { JobDetails, JobId, JobReport } from '../../model/work.ts';
 import {
   adviseOnJob,
   describeCause,
   describeState,
   describeWaiting,
   JOB_STATES,
-} from '../../client/survey/advice.ts';
-import {
-  type JobRepair,
-  repairFailed,
-  repairJob,
-  requireJob,
-} from '../../client/survey/repairs.ts';
-import { invalidArgument } from '../../model/errors.ts';
-import type { JobDetails, JobId, JobReport } from '../../model/work.ts';
+} from '../../operator/advice.ts';
+import { type JobRepair, repairFailed, repairJob, requireJob } from '../../operator/repairs.ts';
 import { Command } from '../command.ts';
 import { oneOf } from '../options.ts';
 import { print, printResult } from '../output.ts';

@@ -1,8 +1,8 @@
 /** Prints jobs and effects, with their findings and the commands that repair them. */
 import { quoteForShell } from '../../base/shell.ts';
-import { diagnose } from '../../client/survey/diagnosis.ts';
-import { ADVICE, type Finding, type Remedy } from '../../client/survey/findings.ts';
 import type { ReportPage } from '../../model/work.ts';
+import { diagnose } from '../../operator/diagnosis/diagnose.ts';
+import { ADVICE, type Finding, type Remedy } from '../../operator/diagnosis/findings.ts';
 import { table } from '../locks/list-locks.ts';
 import { wholeNumber } from '../options.ts';
 import { print } from '../output.ts';

@@ -16,8 +16,8 @@ import { clockWithoutTimeouts, eventually, within } from '../../../../../test/su
 import { sleep } from '../../base/clock.ts';
 import { systemClock } from '../../base/node/system.ts';
 import { loadProgram } from '../../cli/program.ts';
-import { CONSOLE_HEADER } from '../../http/console-protocol.ts';
 import { consoleHandler } from '../../http/index.ts';
+import { CONSOLE_HEADER } from '../../operator/console/protocol.ts';
 import type { ClaimOperation } from '../contract.ts';
 import { open } from './open.ts';
 

@@ -1,6 +1,5 @@
 /** The calls with which operators see and control the schedules in a database. The state of a tick is that of its job. */
 import { findExtraMoment, LATE_MS_MAX } from '../../client/schedule/rules.ts';
-import { isResumable } from '../../client/survey/schedule-rows.ts';
 import { HoldfastError } from '../../model/errors.ts';
 import type {
   DatabaseScheduleReport,
@@ -9,6 +8,7 @@ import type {
   TickJobReport,
   TriggerOptions,
 } from '../../model/work.ts';
+import { isResumable } from '../../operator/schedule-rows.ts';
 import type { Limits } from '../host.ts';
 import { selectLiveWorkers, UNFINISHED } from '../job-rows.ts';
 import { parseLimits } from '../limits.ts';

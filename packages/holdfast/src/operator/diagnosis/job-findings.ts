@@ -8,7 +8,7 @@ import type {
   JobSummary,
   JobsOverview,
 } from '../../model/work.ts';
-import { countNoun, describeWaiting, findEffectKind } from './advice.ts';
+import { countNoun, describeWaiting, findEffectKind } from '../advice.ts';
 import type { Finding, Remedy } from './findings.ts';
 
 export type Blocker = Pick<JobDetails, 'name' | 'id' | 'effect' | 'orderingKey' | 'waitingForKey'>;

@@ -1,8 +1,8 @@
 /** One request to the API of the console, and the check of its permission. */
-import { stateKey } from '../client/schedule/records.ts';
-import type { Stores } from '../client/survey/stores.ts';
-import { HoldfastError } from '../model/errors.ts';
-import type { About } from './console-protocol.ts';
+import { stateKey } from '../../client/schedule/records.ts';
+import { HoldfastError } from '../../model/errors.ts';
+import type { Stores } from '../stores.ts';
+import type { About } from './protocol.ts';
 
 export const WAIT_MS = 10_000;
 

@@ -1,5 +1,5 @@
 /** The repairs that the console and the command offer. Each says what happens next, and how to undo it. */
-import { HoldfastError, invalidArgument } from '../../model/errors.ts';
+import { HoldfastError, invalidArgument } from '../model/errors.ts';
 import type {
   DatabaseWaitOptions,
   EffectDetails,
@@ -10,7 +10,7 @@ import type {
   JobOperations,
   JobReport,
   RetryOptions,
-} from '../../model/work.ts';
+} from '../model/work.ts';
 import {
   adviseOnJob,
   countNoun,

@@ -1,12 +1,13 @@
 /** Gives the schedules and ticks of an engine and of a database one form. Pure, also for browsers. */
-import type { DatabaseScheduleReport, JobCounts, TickJobReport } from '../../model/work.ts';
+
 import {
   describeAttempts,
   type ScheduleStatus,
   type StoredSchedule,
   statusOf,
-} from '../schedule/records.ts';
-import type { TickReport } from '../schedule/state.ts';
+} from '../client/schedule/records.ts';
+import type { TickReport } from '../client/schedule/state.ts';
+import type { DatabaseScheduleReport, JobCounts, TickJobReport } from '../model/work.ts';
 import { describeCause, describeCounts, describeState } from './advice.ts';
 
 export const SCHEDULE_STORES = ['engine', 'database'] as const;

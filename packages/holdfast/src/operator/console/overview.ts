@@ -1,11 +1,11 @@
 /** Shares the surveys of the stores between all viewers of a console, and cuts them down to what a page shows. */
 
-import { type Diagnosis, diagnose } from '../client/survey/diagnosis.ts';
-import { ADVICE, listLongest, type Observations } from '../client/survey/findings.ts';
-import type { Stores } from '../client/survey/stores.ts';
-import type { Work } from '../client/survey/work-findings.ts';
-import { shortenQueue } from './console-claims.ts';
-import type { Overview } from './console-protocol.ts';
+import { type Diagnosis, diagnose } from '../diagnosis/diagnose.ts';
+import { ADVICE, listLongest, type Observations } from '../diagnosis/findings.ts';
+import type { Work } from '../diagnosis/job-findings.ts';
+import type { Stores } from '../stores.ts';
+import { shortenQueue } from './claims.ts';
+import type { Overview } from './protocol.ts';
 
 /** The pause between surveys grows with their cost, so that an open console takes little of the engine's time. */
 const PAUSE_MS = { min: 1_000, perLock: 1, perSurveyMs: 4 };

@@ -1,12 +1,12 @@
 import { expect, test } from 'vitest';
 import { setUp } from '../../../../../test/support/clients.ts';
 import { type Clock, sleep } from '../../base/clock.ts';
-import { type Client, connect } from '../client.ts';
-import { write } from '../write.ts';
+import { type Client, connect } from '../../client/client.ts';
+import { write } from '../../client/write.ts';
+import { findStores } from '../stores.ts';
 import { findCycles } from './deadlocks.ts';
-import { diagnose } from './diagnosis.ts';
-import { findStores } from './stores.ts';
-import { survey } from './survey.ts';
+import { diagnose } from './diagnose.ts';
+import { survey } from './locks.ts';
 
 const texts = async ({ context }: Client) =>
   (await survey(context)).findings.map(({ text }) => text);

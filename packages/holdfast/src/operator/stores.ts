@@ -1,9 +1,9 @@
 /** The stores that the console, the command and the metrics read: an engine, a guarded database, or both. */
-import { abortable } from '../../base/abort.ts';
-import { abortAfter, type Clock } from '../../base/clock.ts';
-import { HoldfastError, invalidArgument } from '../../model/errors.ts';
-import type { DatabaseWaitOptions, JobOperations } from '../../model/work.ts';
-import type { Client } from '../client.ts';
+import { abortable } from '../base/abort.ts';
+import { abortAfter, type Clock } from '../base/clock.ts';
+import type { Client } from '../client/client.ts';
+import { HoldfastError, invalidArgument } from '../model/errors.ts';
+import type { DatabaseWaitOptions, JobOperations } from '../model/work.ts';
 
 /** The functions return `undefined` for a store that does not exist. They never create one. */
 export interface Stores {

@@ -3,8 +3,8 @@
  * the clients may differ.
  */
 import { parseObject } from '../../base/text.ts';
+import { REPORTED_MAX, type Summary, type Waits } from '../../client/report/summaries.ts';
 import type { StoredRecord } from '../../engine/contract.ts';
-import { REPORTED_MAX, type Summary, type Waits } from '../report/summaries.ts';
 import type { Contention } from './findings.ts';
 
 /** Any client may have written the records, so damaged ones are left out. The lock with the most waiting comes first. */

@@ -1,12 +1,16 @@
 /** Reads what is going on in the namespace of a client. It opens no session and writes nothing. */
 import { isFlatObject, parseObject } from '../../base/text.ts';
+import type { ClientContext } from '../../client/context.ts';
+import { withLimits } from '../../client/limits.ts';
+import {
+  isSchedulersGroup,
+  parseSchedules,
+  schedulesPrefix,
+} from '../../client/schedule/records.ts';
 import type { Page, PrefixQuery, Queue, StoredRecord } from '../../engine/contract.ts';
 import { readPages } from '../../engine/pages.ts';
 import { errorMessage } from '../../model/errors.ts';
 import { reservedKey } from '../../model/names.ts';
-import type { ClientContext } from '../context.ts';
-import { withLimits } from '../limits.ts';
-import { isSchedulersGroup, parseSchedules, schedulesPrefix } from '../schedule/records.ts';
 import { addUpSummaries } from './contention.ts';
 import { findStuck, STUCK_QUEUES_MAX } from './deadlocks.ts';
 import { type Finding, listFindings, type Observations } from './findings.ts';

@@ -1,10 +1,10 @@
 /** Finds what needs attention in all stores. The console, the commands and the metrics get their findings here. */
 import { errorMessage } from '../../model/errors.ts';
+import { readWithin, type Stores } from '../stores.ts';
 import type { Finding } from './findings.ts';
-import { readWithin, type Stores } from './stores.ts';
-import { type Survey, survey } from './survey.ts';
-import { EFFECTS_MAX, readWork } from './work.ts';
-import { listWorkFindings, type Work } from './work-findings.ts';
+import { listWorkFindings, type Work } from './job-findings.ts';
+import { EFFECTS_MAX, readWork } from './jobs.ts';
+import { type Survey, survey } from './locks.ts';
 
 /** Something that could not be looked at. Only without gaps does a lack of findings mean that all is well. */
 export interface Gap {

@@ -4,7 +4,7 @@
  */
 import { readFile } from 'node:fs/promises';
 import { createRequire } from 'node:module';
-import { HoldfastError } from '../model/errors.ts';
+import { HoldfastError } from '../../model/errors.ts';
 
 export async function readAsset(file: string): Promise<string> {
   try {

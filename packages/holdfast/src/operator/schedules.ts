@@ -1,11 +1,16 @@
 /** Lists and controls the schedules of both stores, for the console and the command. */
-import { isFlatObject } from '../../base/text.ts';
-import { errorMessage, HoldfastError, invalidArgument } from '../../model/errors.ts';
-import type { DatabaseWaitOptions, JobOperations } from '../../model/work.ts';
-import type { Client } from '../client.ts';
-import { withLimits } from '../limits.ts';
-import { parseSchedules, parseState, schedulesPrefix, stateKey } from '../schedule/records.ts';
-import { addTick } from '../schedule/store.ts';
+import { isFlatObject } from '../base/text.ts';
+import type { Client } from '../client/client.ts';
+import { withLimits } from '../client/limits.ts';
+import {
+  parseSchedules,
+  parseState,
+  schedulesPrefix,
+  stateKey,
+} from '../client/schedule/records.ts';
+import { addTick } from '../client/schedule/store.ts';
+import { errorMessage, HoldfastError, invalidArgument } from '../model/errors.ts';
+import type { DatabaseWaitOptions, JobOperations } from '../model/work.ts';
 import type { Outcome } from './repairs.ts';
 import {
   fromDatabaseSchedule,

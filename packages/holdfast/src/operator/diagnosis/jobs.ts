@@ -8,7 +8,7 @@ import type {
   PageOptions,
   ReportPage,
 } from '../../model/work.ts';
-import { type Blocker, listDoubtedJobs, type Work } from './work-findings.ts';
+import { type Blocker, listDoubtedJobs, type Work } from './job-findings.ts';
 
 const PAGE_LENGTH = 1_000;
 /** More effects would only raise the counts of the findings. */

@@ -5,8 +5,8 @@ import {
   type JobReport,
   type JobState,
   WAITING_FOR_KEY_MAX,
-} from '../../model/work.ts';
-import { ADVICE } from './findings.ts';
+} from '../model/work.ts';
+import { ADVICE } from './diagnosis/findings.ts';
 
 export type Decision = EffectReport['actions'][number];
 

@@ -1,5 +1,13 @@
 /** The requests of the console for jobs and effects. */
-import { readBody } from '../base/read-body.ts';
+import { readBody } from '../../base/read-body.ts';
+import { HoldfastError, invalidArgument } from '../../model/errors.ts';
+import type {
+  DatabaseWaitOptions,
+  JobFilter,
+  JobOperations,
+  JobState,
+  PageOptions,
+} from '../../model/work.ts';
 import {
   type JobRepair,
   parseResolution,
@@ -8,24 +16,10 @@ import {
   requireEffect,
   requireJob,
   resolveEffect,
-} from '../client/survey/repairs.ts';
-import { readWithin } from '../client/survey/stores.ts';
-import { HoldfastError, invalidArgument } from '../model/errors.ts';
-import type {
-  DatabaseWaitOptions,
-  JobFilter,
-  JobOperations,
-  JobState,
-  PageOptions,
-} from '../model/work.ts';
-import {
-  type Call,
-  type ReadRoutes,
-  type Route,
-  requirePermission,
-  WAIT_MS,
-} from './console-call.ts';
-import type { WorkAction, WorkReads } from './console-protocol.ts';
+} from '../repairs.ts';
+import { readWithin } from '../stores.ts';
+import { type Call, type ReadRoutes, type Route, requirePermission, WAIT_MS } from './call.ts';
+import type { WorkAction, WorkReads } from './protocol.ts';
 
 /** Limits the memory of a request. The guard has its own limit for an answer. */
 const BODY_BYTES_MAX = 1 << 20;

@@ -1,9 +1,9 @@
 /** The console with the laboratory beside it, as the commands serve them. */
-import { programName } from '../base/node/program-name.ts';
-import { HoldfastError } from '../model/errors.ts';
-import { routeConsole, secure, serveFile } from './console.ts';
-import type { ConsoleSource } from './console-call.ts';
-import type { Handler } from './node-handler.ts';
+import { programName } from '../../base/node/program-name.ts';
+import type { Handler } from '../../http/node-handler.ts';
+import { HoldfastError } from '../../model/errors.ts';
+import type { ConsoleSource } from './call.ts';
+import { routeConsole, secure, serveFile } from './handler.ts';
 
 const LAB_FILES = ['', 'lab.js', 'worker.js', 'lab.css', 'icon.svg'];
 

@@ -1,8 +1,6 @@
 /** What the console's page and its handler agree on. Responses are JSON. Arguments are in the query, except for the answer of an effect. */
-import type { Contention, Finding, Lasting, Observations } from '../client/survey/findings.ts';
-import type { TickRow } from '../client/survey/schedule-rows.ts';
-import type { ScheduleList } from '../client/survey/schedules.ts';
-import type { Queue } from '../engine/contract.ts';
+
+import type { Queue } from '../../engine/contract.ts';
 import type {
   EffectDetails,
   EffectReport,
@@ -10,7 +8,10 @@ import type {
   JobReport,
   JobsOverview,
   ReportPage,
-} from '../model/work.ts';
+} from '../../model/work.ts';
+import type { Contention, Finding, Lasting, Observations } from '../diagnosis/findings.ts';
+import type { TickRow } from '../schedule-rows.ts';
+import type { ScheduleList } from '../schedules.ts';
 
 /** Each request with `?api` must have it. A page of another site cannot send it without a preflight, which fails. */
 export const CONSOLE_HEADER = 'holdfast-console';

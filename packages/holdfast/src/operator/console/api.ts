@@ -1,15 +1,15 @@
 /** The data and the actions of the console. They stay within the namespace of its stores. */
-import { utf8 } from '../base/bytes.ts';
-import { abortAfter, inBackground } from '../base/clock.ts';
-import { breakHold } from '../client/break-hold.ts';
-import type { ClientContext } from '../client/context.ts';
-import { withLimits } from '../client/limits.ts';
-import { checkRequestSize } from '../client/reader.ts';
-import { findSchedule, listSchedules, type ScheduleControl } from '../client/survey/schedules.ts';
-import { readWithin } from '../client/survey/stores.ts';
-import { HoldfastError, invalidArgument } from '../model/errors.ts';
-import { checkText } from '../model/names.ts';
-import { parseToken } from '../model/token.ts';
+import { utf8 } from '../../base/bytes.ts';
+import { abortAfter, inBackground } from '../../base/clock.ts';
+import { breakHold } from '../../client/break-hold.ts';
+import type { ClientContext } from '../../client/context.ts';
+import { withLimits } from '../../client/limits.ts';
+import { checkRequestSize } from '../../client/reader.ts';
+import { HoldfastError, invalidArgument } from '../../model/errors.ts';
+import { checkText } from '../../model/names.ts';
+import { parseToken } from '../../model/token.ts';
+import { findSchedule, listSchedules, type ScheduleControl } from '../schedules.ts';
+import { readWithin } from '../stores.ts';
 import {
   type Call,
   type ConsoleSource,
@@ -18,11 +18,11 @@ import {
   type Route,
   requirePermission,
   WAIT_MS,
-} from './console-call.ts';
-import { shortenClaim, shortenQueue } from './console-claims.ts';
-import type { Action, Reads } from './console-protocol.ts';
-import { forgetSurvey, readOverview } from './console-survey.ts';
-import { WORK_ACTIONS, WORK_READS } from './console-work.ts';
+} from './call.ts';
+import { shortenClaim, shortenQueue } from './claims.ts';
+import { WORK_ACTIONS, WORK_READS } from './jobs.ts';
+import { forgetSurvey, readOverview } from './overview.ts';
+import type { Action, Reads } from './protocol.ts';
 
 const TICKS_DEFAULT = 20;
 /** The page then asks again, so a stream does not long outlive a login. */

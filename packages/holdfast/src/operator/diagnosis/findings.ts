@@ -1,12 +1,12 @@
 /** What needs attention. The console, `holdfast doctor` and the metrics all show these findings. Pure, also for browsers. */
 
+import { claimantName } from '../../client/report/describe-queue.ts';
+import type { RefusalRecord } from '../../client/report/refusal-record.ts';
+import { type StoredSchedule, statusOf } from '../../client/schedule/records.ts';
+import { LATE_MS_MAX } from '../../client/schedule/rules.ts';
 import type { Queue } from '../../engine/contract.ts';
 import type { Token } from '../../model/token.ts';
 import type { JobState } from '../../model/work.ts';
-import { claimantName } from '../report/describe-queue.ts';
-import type { RefusalRecord } from '../report/refusal-record.ts';
-import { type StoredSchedule, statusOf } from '../schedule/records.ts';
-import { LATE_MS_MAX } from '../schedule/rules.ts';
 import { type CycleStep, findCycles, findStuck } from './deadlocks.ts';
 
 /** What to do about each kind, the most urgent first. */

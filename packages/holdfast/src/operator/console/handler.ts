@@ -1,14 +1,14 @@
 /** The console for any engine, as a function from a request to its response. It refuses the requests of other sites. */
 
-import type { Client } from '../client/client.ts';
-import { findStores, type Stores } from '../client/survey/stores.ts';
-import { type ErrorCode, HoldfastError, invalidArgument } from '../model/errors.ts';
-import { checkOptions } from '../model/options.ts';
-import { serveApi } from './console-api.ts';
-import type { ConsoleSource } from './console-call.ts';
-import { CONSOLE_HEADER } from './console-protocol.ts';
-import { checkAccess, checkMount, MOUNT_OPTIONS, type MountOptions } from './mount.ts';
-import type { Handler } from './node-handler.ts';
+import type { Client } from '../../client/client.ts';
+import { checkAccess, checkMount, MOUNT_OPTIONS, type MountOptions } from '../../http/mount.ts';
+import type { Handler } from '../../http/node-handler.ts';
+import { type ErrorCode, HoldfastError, invalidArgument } from '../../model/errors.ts';
+import { checkOptions } from '../../model/options.ts';
+import { findStores, type Stores } from '../stores.ts';
+import { serveApi } from './api.ts';
+import type { ConsoleSource } from './call.ts';
+import { CONSOLE_HEADER } from './protocol.ts';
 
 /** @beta */
 export interface ConsoleOptions extends MountOptions {
@@ -105,7 +105,7 @@ export async function routeConsole(request: Request, source: ConsoleSource): Pro
 export async function serveFile({ method }: Request, file: string): Promise<Response> {
   if (method !== 'GET' && method !== 'HEAD')
     return new Response('Method Not Allowed\n', { status: 405, headers: { allow: 'GET' } });
-  const { readAsset } = await import('./console-assets.ts');
+  const { readAsset } = await import('./assets.ts');
   const type = `${TYPES[file.split('.').at(-1)!]}; charset=utf-8`;
   return new Response(await readAsset(file), { headers: { 'content-type': type } });
 }
