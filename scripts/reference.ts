@@ -34,11 +34,8 @@ const PROVISIONAL: Readonly<Record<string, string>> = {
   './witness': 'Grants that several witnesses sign',
   './offline': 'Coordination for machines that are often offline',
   './engine': 'The contract of an engine, to write your own',
-  './node-cron': 'Runs tasks of node-cron once across processes',
   './redlock': 'The interface of redlock 5, with tokens',
   './web-locks': 'The Web Locks API across processes and machines, with tokens',
-  './verrou': 'A store for verrou and AdonisJS',
-  './tus': 'A locker for tus servers',
   './kubernetes': 'Elections and locks on Kubernetes Leases',
 };
 

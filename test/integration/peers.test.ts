@@ -78,7 +78,6 @@ test('a call that needs an old peer says what to install', () => {
     ['prom-client', 'integrations/metrics', 'holdfastMetrics()'],
     ['@nestjs/common', 'integrations/nestjs', 'HoldfastModule.forRootAsync({})'],
     ['@opentelemetry/api', 'integrations/opentelemetry', 'openTelemetry()'],
-    ['@verrou/core', 'integrations/verrou', 'holdfastStore()'],
   ];
   const calls = uses.map(([, file, call]) => `(await import('./${file}.ts')).${call}`);
   expect(runBeside('0.0.1', calls, 'cjs')).toEqual(

@@ -79,13 +79,6 @@ test('a file of schedules, and the commands that control them', async () => {
   expect((await shell('holdfast cron ls')).stdout).toMatch(/^billing +paused/m);
 });
 
-test('the coordinator for node-cron', async () => {
-  const code = example('holdfast/node-cron', 'docs/from/node-cron.md')
-    .replace('*/2', '*')
-    .replace('.token);', '.held); process.exit();');
-  expect(await runProgram(code)).toBe('report with token true\n');
-});
-
 test.skipIf(!installed(...postgresCommands))('a transaction that bills once a month', async () => {
   const server = await startPostgres();
   onTestFinished(() => server.stop());

@@ -11,7 +11,6 @@ const OLDEST_PEERS: Readonly<Record<string, string>> = {
   '@nestjs/core': '10.0.0',
   '@noble/curves': '2.5.1',
   '@opentelemetry/api': '1.9.0',
-  '@verrou/core': '0.5.2',
   'better-sqlite3': '9.0.0',
   ioredis: '5.0.0',
   mongodb: '6.0.0',

@@ -1,16 +1,14 @@
-/** Web Locks, verrou and tus on each engine, in two processes. */
+/** Web Locks and owned locks on each engine, in two processes. */
 import { type ChildProcess, fork } from 'node:child_process';
 import { once } from 'node:events';
 import { mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { setTimeout as sleep } from 'node:timers/promises';
-import { Verrou } from '@verrou/core';
 import { afterAll, beforeAll, describe, expect, test } from 'vitest';
 import { RECHECK_MS } from '../../../packages/holdfast/src/engine/database/listener.ts';
 import { guardFiles } from '../../../packages/holdfast/src/guard/file/index.ts';
 import { type Client, connect, type GrantRecord } from '../../../packages/holdfast/src/index.ts';
-import { holdfastStore } from '../../../packages/holdfast/src/integrations/verrou.ts';
 import { webLocks } from '../../../packages/holdfast/src/integrations/web-locks/index.ts';
 import { SOURCE_FLAGS } from '../../../scripts/source.mjs';
 import { temporaryDirectory } from '../../support/directory.ts';
@@ -18,36 +16,21 @@ import { installed } from '../../support/servers/daemon.ts';
 import { startEtcd } from '../../support/servers/etcd.ts';
 import { postgresCommands, startPostgres } from '../../support/servers/postgres.ts';
 import { startRedis } from '../../support/servers/redis.ts';
-import { eventually } from '../../support/waiting.ts';
 import type { Actions } from './peer.ts';
-import { beginPatch, createUpload, readOffset, serveUploads } from './uploads.ts';
-import { registerVerrouSuite } from './verrou-suite.ts';
 
 async function startDirectory() {
   const url = mkdtempSync(join(tmpdir(), 'holdfast-interfaces-'));
   return { url, stop: () => rmSync(url, { recursive: true, force: true }) };
 }
 
-/** These cases of verrou expect a lock to expire within a second, which the leases of etcd do not. */
-const SHORT_TTLS = [
-  'exists returns false if lock is expired',
-  'custom ttl should be used',
-  'able to acquire a lock that is expired',
-  'extend extends the lock ttl',
-];
-
 const ENGINES = [
-  ['a directory', [], startDirectory, []],
-  ['PostgreSQL (needs it)', postgresCommands, startPostgres, []],
-  ['Redis (needs it)', ['redis-server'], startRedis, []],
-  ['etcd (needs it)', ['etcd'], startEtcd, SHORT_TTLS],
+  ['a directory', [], startDirectory],
+  ['PostgreSQL (needs it)', postgresCommands, startPostgres],
+  ['Redis (needs it)', ['redis-server'], startRedis],
+  ['etcd (needs it)', ['etcd'], startEtcd],
 ] as const;
 
-function openVerrou(hf: Client) {
-  return new Verrou({ default: 'holdfast', stores: { holdfast: { driver: holdfastStore(hf) } } });
-}
-
-for (const [title, programs, start, skipped] of ENGINES) {
+for (const [title, programs, start] of ENGINES) {
   describe.skipIf(!installed(...programs))(`on ${title}`, () => {
     const closing: (() => unknown)[] = [];
     let hf: Client;
@@ -149,44 +132,5 @@ for (const [title, programs, start, skipped] of ENGINES) {
       await write(await hf.ownedLocks.acquire('cart', { ...terms, owner: 'second' }));
       await expect(write(first)).rejects.toMatchObject({ code: 'stale' });
     });
-
-    test('verrou: a lock outlives its client, and another process restores it by its owner', async () => {
-      const first = await connect(hf.engine);
-      const lock = openVerrou(first).createLock('order', '1m');
-      await lock.acquire();
-      await first.close();
-      const saved = lock.serialize();
-      await expect(peer('release', { ...saved, owner: 'other' })).rejects.toThrow(
-        'E_LOCK_NOT_OWNED',
-      );
-      await Promise.all([
-        peer('extend', saved, '1h'),
-        openVerrou(hf).restoreLock(saved).extend('1h'),
-      ]);
-      expect((await hf.lock('order').inspect()).holder?.ttlLeftMs).toBeGreaterThan(3_000_000);
-      await peer('release', saved);
-      expect(await openVerrou(hf).restoreLock(saved).isLocked()).toBe(false);
-    });
-
-    test.each([
-      ['a second server resumes an upload that the first is holding', true, 'headtail'],
-      ["control: with tus's own locker, the first server goes on writing", false, 'headLATE'],
-    ])('tus: %s', async (_, hasLocker, expected) => {
-      const folder = temporaryDirectory();
-      const first = await peer('serveUploads', folder, hasLocker);
-      const second = await serveUploads(folder, hasLocker ? hf : undefined, closing);
-      const id = await createUpload(first, 8);
-      const readUpload = () => readFileSync(join(folder, id), 'utf8');
-      const stalled = beginPatch(first, id, 0);
-      stalled.body.write('head');
-      await eventually(() => readUpload() === 'head', 'the first half');
-      const resumed = beginPatch(second, id, await readOffset(second, id));
-      resumed.body.end('tail');
-      expect(await resumed.status).toBe(204);
-      stalled.body.end('LATE');
-      expect([await stalled.status, readUpload()]).toEqual([204, expected]);
-    });
-
-    describe.concurrent("verrou's own suite", () => registerVerrouSuite(() => hf, skipped));
   });
 }

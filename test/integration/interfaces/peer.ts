@@ -1,14 +1,9 @@
 /** The other process of the tests. It calls the action that a message names, and sends the result back. */
-import { LockFactory } from '@verrou/core';
-import type { SerializedLock } from '@verrou/core/types';
 import { guardFiles } from '../../../packages/holdfast/src/guard/file/index.ts';
 import { connect } from '../../../packages/holdfast/src/index.ts';
-import { holdfastStore } from '../../../packages/holdfast/src/integrations/verrou.ts';
 import { webLocks } from '../../../packages/holdfast/src/integrations/web-locks/index.ts';
-import { serveUploads } from './uploads.ts';
 
 const hf = await connect(process.argv[2], { holder: 'peer' });
-const verrou = new LockFactory(holdfastStore(hf).factory());
 
 const ACTIONS = {
   /** Holds a Web Lock for ever, and returns its grant. */
@@ -23,10 +18,6 @@ const ACTIONS = {
     await using files = await guardFiles(folder, { lock, kind: 'read-write-lock' });
     await files.enter(grant, (dir) => dir.write('file', 'peer'));
   },
-  extend: (lock: SerializedLock, ttl: string) => verrou.restoreLock(lock).extend(ttl),
-  release: (lock: SerializedLock) => verrou.restoreLock(lock).release(),
-  serveUploads: (folder: string, hasLocker: boolean) =>
-    serveUploads(folder, hasLocker ? hf : undefined, []),
 };
 
 export type Actions = typeof ACTIONS;
