@@ -5,12 +5,12 @@
 
 import type { ClientContext } from '../client/context.ts';
 import type { Log } from '../client/log.ts';
+import type { Follower } from '../follow/follower.ts';
 import type { GrantVerifier } from '../guard/grants/grant-verifier.ts';
 import type { LockGrant } from '../guard/grants/verified-grant.ts';
 import type { Forgetting, Sweep } from '../guard/marks/forgetting.ts';
 import type { Store } from '../jobs/store/contract.ts';
 import type { Statement } from '../jobs/store/statements.ts';
-import type { Follower } from './follow/follower.ts';
 import type { SqlClient } from './orms/bridge.ts';
 import type { Admission, Transaction, TransactionDriver } from './transaction.ts';
 

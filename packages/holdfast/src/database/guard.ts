@@ -3,6 +3,7 @@ import { abortable } from '../base/abort.ts';
 import { waitAtMost } from '../base/clock.ts';
 import type { Client, CloseOptions } from '../client/client.ts';
 import { asActivity } from '../client/session/activity.ts';
+import { cannotFollowError, follow } from '../follow/follow.ts';
 import { notFencedInTime } from '../guard/contract.ts';
 import { checkRule } from '../guard/fence.ts';
 import type { GrantCarrier, PresentedGrant } from '../guard/grants/presented-grant.ts';
@@ -20,7 +21,6 @@ import { isTestAuthority } from '../test-authority.ts';
 import { Call } from './call.ts';
 import { Database, toAdmission } from './database.ts';
 import type { DialectSource } from './dialect.ts';
-import { cannotFollowError, follow } from './follow/follow.ts';
 import type {
   DatabaseEnterOptions,
   DatabaseFenceOptions,

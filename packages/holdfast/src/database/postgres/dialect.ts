@@ -1,6 +1,8 @@
 /** The dialect of PostgreSQL. Its marks are rows that only the guard's SQL functions read and change. */
 
 import { inspect } from 'node:util';
+import { PostgresFollowing } from '../../follow/following.ts';
+import { runOutside } from '../../follow/scope.ts';
 import type { GrantVerifier } from '../../guard/grants/grant-verifier.ts';
 import type { Sweep } from '../../guard/marks/forgetting.ts';
 import { otherAuthorityError } from '../../guard/marks/mark.ts';
@@ -15,8 +17,6 @@ import { refuseVersion3 } from './clients/postgres-js.ts';
 import { probeClient } from './clients/probe.ts';
 import { PostgresConnection, type Server } from './connection.ts';
 import { databaseError } from './errors.ts';
-import { PostgresFollowing } from './follow/following.ts';
-import { runOutside } from './follow/scope.ts';
 import type { Answer, Driver } from './gate.ts';
 import { evaluate } from './gate.ts';
 import { call } from './literal.ts';

@@ -4,6 +4,7 @@
  */
 import { abortable } from '../../base/abort.ts';
 import { abortAfter, type Clock } from '../../base/clock.ts';
+import { runAsGuard, runOutside } from '../../follow/scope.ts';
 import { controlError } from '../../guard/contract.ts';
 import { HoldfastError } from '../../model/errors.ts';
 import type { PgModule } from '../../postgres/driver.ts';
@@ -20,7 +21,6 @@ import {
   lostConnectionError,
   STATES,
 } from './errors.ts';
-import { runAsGuard, runOutside } from './follow/scope.ts';
 import { findTransactionControl } from './transaction-control.ts';
 
 /** The text in the column `answer`, through which the guard's statements return their result. */

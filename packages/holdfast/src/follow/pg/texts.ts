@@ -1,5 +1,8 @@
 /** Finds out which check a text of the application needs, and where. No pattern takes a statement for a read unless the server enforces that. */
-import { isTransactionEnd, type SqlStatement } from '../transaction-control.ts';
+import {
+  isTransactionEnd,
+  type SqlStatement,
+} from '../../database/postgres/transaction-control.ts';
 import type { Insertion } from './wire.ts';
 
 /** These write nothing, and some must come before the snapshot of their transaction, which a check would take. */

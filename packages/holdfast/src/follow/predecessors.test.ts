@@ -1,7 +1,7 @@
 import { expect, test } from 'vitest';
-import { ManualClock } from '../../base/clock.ts';
-import { realClock } from '../../base/node/system.ts';
-import type { LockGrant } from '../../guard/grants/verified-grant.ts';
+import { ManualClock } from '../base/clock.ts';
+import { realClock } from '../base/node/system.ts';
+import type { LockGrant } from '../guard/grants/verified-grant.ts';
 import { Predecessors } from './predecessors.ts';
 
 const grantsOf = (name: number, token: number) => [

@@ -1,24 +1,30 @@
 /** The option `follow` of one guard on PostgreSQL: it hooks the driver, and turns running work into rules for its statements. */
-import { abortable } from '../../../base/abort.ts';
-import { abortAfter } from '../../../base/clock.ts';
-import { deferred } from '../../../base/deferred.ts';
-import type { LockGrant } from '../../../guard/grants/verified-grant.ts';
-import { HoldfastError } from '../../../model/errors.ts';
-import type { Connection, DialectHost, Following } from '../../dialect.ts';
-import { describeCause } from '../../errors.ts';
-import type { Follower, Replacement } from '../../follow/follower.ts';
-import type { SqlClient } from '../../orms/bridge.ts';
-import { unsuitableLibrary } from '../../orms/foreign.ts';
-import { chooseSender } from '../../orms/senders.ts';
-import type { Transaction } from '../../transaction.ts';
-import { markOf } from '../admission.ts';
-import { evaluateUrgently } from '../clients/beside-pool.ts';
-import { findServerError, idleError, STATES } from '../errors.ts';
-import { type Answer, type Driver, evaluate, type Query, type StatementGate } from '../gate.ts';
-import { call, literal } from '../literal.ts';
+import { abortable } from '../base/abort.ts';
+import { abortAfter } from '../base/clock.ts';
+import { deferred } from '../base/deferred.ts';
+import type { Connection, DialectHost, Following } from '../database/dialect.ts';
+import { describeCause } from '../database/errors.ts';
+import type { SqlClient } from '../database/orms/bridge.ts';
+import { unsuitableLibrary } from '../database/orms/foreign.ts';
+import { chooseSender } from '../database/orms/senders.ts';
+import { markOf } from '../database/postgres/admission.ts';
+import { evaluateUrgently } from '../database/postgres/clients/beside-pool.ts';
+import { findServerError, idleError, STATES } from '../database/postgres/errors.ts';
+import {
+  type Answer,
+  type Driver,
+  evaluate,
+  type Query,
+  type StatementGate,
+} from '../database/postgres/gate.ts';
+import { call, literal } from '../database/postgres/literal.ts';
+import type { Transaction } from '../database/transaction.ts';
+import type { LockGrant } from '../guard/grants/verified-grant.ts';
+import { HoldfastError } from '../model/errors.ts';
 import { Bypasses } from './bypass.ts';
-import { BACKEND_ENDED, DATABASE_ID } from './client.ts';
-import { hookPg, hookPrisma, refuseUnhookedPrisma } from './hook.ts';
+import type { Follower, Replacement } from './follower.ts';
+import { BACKEND_ENDED, DATABASE_ID } from './pg/client.ts';
+import { hookPg, hookPrisma, refuseUnhookedPrisma } from './pg/patch.ts';
 import {
   type Check,
   currentScope,

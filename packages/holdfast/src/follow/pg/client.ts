@@ -4,16 +4,20 @@
  */
 
 import { errorMonitor } from 'node:events';
-import { realClock } from '../../../base/node/system.ts';
-import { invalidArgument } from '../../../model/errors.ts';
-import { captureTrace } from '../../../model/trace.ts';
-import type { Foreign } from '../../orms/foreign.ts';
-import { KEEP_ALIVES_PER_IDLE_LIMIT } from '../../transaction.ts';
-import { outliveErrors } from '../clients/pg.ts';
-import { KEEP_ALIVE } from '../gate.ts';
-import { call } from '../literal.ts';
-import { isTransactionEnd, type SqlStatement, splitStatements } from '../transaction-control.ts';
-import { needsTraces } from './bypass.ts';
+import { realClock } from '../../base/node/system.ts';
+import type { Foreign } from '../../database/orms/foreign.ts';
+import { outliveErrors } from '../../database/postgres/clients/pg.ts';
+import { KEEP_ALIVE } from '../../database/postgres/gate.ts';
+import { call } from '../../database/postgres/literal.ts';
+import {
+  isTransactionEnd,
+  type SqlStatement,
+  splitStatements,
+} from '../../database/postgres/transaction-control.ts';
+import { KEEP_ALIVES_PER_IDLE_LIMIT } from '../../database/transaction.ts';
+import { invalidArgument } from '../../model/errors.ts';
+import { captureTrace } from '../../model/trace.ts';
+import { needsTraces } from '../bypass.ts';
 import {
   currentScope,
   type GuardedDatabase,
@@ -23,7 +27,7 @@ import {
   runInScope,
   SCOPE,
   type Scope,
-} from './scope.ts';
+} from '../scope.ts';
 import {
   findObstacle,
   findPlace,

@@ -2,7 +2,7 @@
  * Sends statements of the guard in the round trip and the transaction of an application's query, and hides their answers.
  * It works on the protocol connection of `pg`, below all kinds of queries: plain, prepared, cursors and `COPY`.
  */
-import type { Foreign } from '../../orms/foreign.ts';
+import type { Foreign } from '../../database/orms/foreign.ts';
 
 /** A text as `pg` is about to send it. A simple one has no parameters, and may have several statements. */
 export interface Outgoing {

@@ -2,11 +2,11 @@
  * Keeps a successor from starting while the callback it replaces is still running on the same guard. If both ran, a shared
  * queue could start one of the old callback's tasks in the successor's async context, and no check could tell.
  */
-import { abortable } from '../../base/abort.ts';
-import { abortAfter, type Clock } from '../../base/clock.ts';
-import type { Log } from '../../client/log.ts';
-import type { LockGrant } from '../../guard/grants/verified-grant.ts';
-import { abortError, HoldfastError } from '../../model/errors.ts';
+import { abortable } from '../base/abort.ts';
+import { abortAfter, type Clock } from '../base/clock.ts';
+import type { Log } from '../client/log.ts';
+import type { LockGrant } from '../guard/grants/verified-grant.ts';
+import { abortError, HoldfastError } from '../model/errors.ts';
 
 const WAIT_MS_MAX = 3_000;
 /** Work that hangs under a name which is never used again would otherwise be remembered for ever. */

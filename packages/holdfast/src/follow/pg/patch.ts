@@ -2,12 +2,13 @@
  * Patches one copy of `pg`, so that each query is sent with the scope of the code that has made it. The patch stays after
  * the guard's `close`, when only interrupted work still has a scope. Without the patch, that work could write again.
  */
-import { HoldfastError } from '../../../model/errors.ts';
-import { OWN_CONNECTION } from '../../../postgres/driver.ts';
-import { type Foreign, requireMembers } from '../../orms/foreign.ts';
-import { runWithTraces } from './bypass.ts';
+
+import { type Foreign, requireMembers } from '../../database/orms/foreign.ts';
+import { HoldfastError } from '../../model/errors.ts';
+import { OWN_CONNECTION } from '../../postgres/driver.ts';
+import { runWithTraces } from '../bypass.ts';
+import { bindToScope, currentScope, runInScope, SCOPE, type Scope } from '../scope.ts';
 import { WatchedClient } from './client.ts';
-import { bindToScope, currentScope, runInScope, SCOPE, type Scope } from './scope.ts';
 
 /** The runtime of Prisma sets these when it is loaded, also in a bundle. */
 const PRISMA_GLOBALS = ['NODE_CLIENT', 'DEBUG_COLORS'];

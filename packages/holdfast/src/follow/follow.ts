@@ -1,19 +1,19 @@
 /** `db.follow` takes a lock, commits its mark, and runs work that writes in transactions of its own (ADR 230). */
-import { abortable, endOf, linkAbort } from '../../base/abort.ts';
-import { sleep } from '../../base/clock.ts';
-import { captureContexts } from '../../base/node/async-context.ts';
-import { checkSignal } from '../../client/limits.ts';
-import { ensureCanWrite, type LockGrant } from '../../guard/grants/verified-grant.ts';
-import { findAttempt } from '../../jobs/worker/attempt.ts';
-import { HoldfastError, invalidArgument, withOutcome } from '../../model/errors.ts';
-import type { GrantLike } from '../../model/grant.ts';
-import { checkOptions } from '../../model/options.ts';
-import { Call } from '../call.ts';
-import type { Database, Request } from '../database.ts';
-import { sortNames } from '../leases.ts';
-import type { DatabaseFollowOptions } from '../options.ts';
-import type { ConnectionDeadline } from '../pool/connection-deadline.ts';
-import type { WorkContext } from '../transaction.ts';
+import { abortable, endOf, linkAbort } from '../base/abort.ts';
+import { sleep } from '../base/clock.ts';
+import { captureContexts } from '../base/node/async-context.ts';
+import { checkSignal } from '../client/limits.ts';
+import { Call } from '../database/call.ts';
+import type { Database, Request } from '../database/database.ts';
+import { sortNames } from '../database/leases.ts';
+import type { DatabaseFollowOptions } from '../database/options.ts';
+import type { ConnectionDeadline } from '../database/pool/connection-deadline.ts';
+import type { WorkContext } from '../database/transaction.ts';
+import { ensureCanWrite, type LockGrant } from '../guard/grants/verified-grant.ts';
+import { findAttempt } from '../jobs/worker/attempt.ts';
+import { HoldfastError, invalidArgument, withOutcome } from '../model/errors.ts';
+import type { GrantLike } from '../model/grant.ts';
+import { checkOptions } from '../model/options.ts';
 import { Follower } from './follower.ts';
 
 interface Task<T> {

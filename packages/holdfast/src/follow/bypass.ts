@@ -1,9 +1,9 @@
 /** Notices the writes that the work of a guarded transaction sends past its `tx`. */
-import { deferred } from '../../../base/deferred.ts';
-import type { Log } from '../../../client/log.ts';
-import { invalidArgument } from '../../../model/errors.ts';
-import { captureTrace, findCaller } from '../../../model/trace.ts';
-import type { Transaction } from '../../transaction.ts';
+import { deferred } from '../base/deferred.ts';
+import type { Log } from '../client/log.ts';
+import type { Transaction } from '../database/transaction.ts';
+import { invalidArgument } from '../model/errors.ts';
+import { captureTrace, findCaller } from '../model/trace.ts';
 import {
   currentScope,
   type GuardedDatabase,

@@ -1,9 +1,9 @@
 /** One run of the work of `db.follow`. It knows whether the work may still write, and why not. */
-import { waitAtMost } from '../../base/clock.ts';
-import type { Log } from '../../client/log.ts';
-import type { GrantVerifier } from '../../guard/grants/grant-verifier.ts';
-import type { LockGrant } from '../../guard/grants/verified-grant.ts';
-import { errorMessage, HoldfastError, withOutcome } from '../../model/errors.ts';
+import { waitAtMost } from '../base/clock.ts';
+import type { Log } from '../client/log.ts';
+import type { GrantVerifier } from '../guard/grants/grant-verifier.ts';
+import type { LockGrant } from '../guard/grants/verified-grant.ts';
+import { errorMessage, HoldfastError, withOutcome } from '../model/errors.ts';
 
 /** A check is answered only with its statement, which may be slow. After this time it has surely run. */
 const CHECK_MS_MAX = 1_000;
