@@ -30,6 +30,7 @@ const PROVISIONAL: Readonly<Record<string, string>> = {
   './guard/object': 'Guards objects in a store like S3',
   './guard/stream': 'Guards a device or socket',
   './guard/cache': 'Guards purges of Varnish and nginx',
+  './follow': "Fencing for existing code that doesn't pass a `tx`",
   './http': 'HTTP handlers to mount in your own server',
   './witness': 'Grants that several witnesses sign',
   './offline': 'Coordination for machines that are often offline',

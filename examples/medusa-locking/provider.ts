@@ -2,15 +2,18 @@
 import type { Knex } from '@medusajs/framework/mikro-orm/knex';
 import type { ILockingProvider, LoaderOptions } from '@medusajs/framework/types';
 import { ModuleProvider, Modules } from '@medusajs/framework/utils';
+import { type CanFollow, followQueries } from 'holdfast/follow';
 import { type DatabaseGuard, guardPostgres } from 'holdfast/guard/postgres';
 
 type Keys = string | string[];
 type Args = { ownerId?: string | null; expire?: number; awaitQueue?: boolean };
 
-let db: DatabaseGuard<unknown>;
+let db: DatabaseGuard<unknown> & CanFollow;
 
 async function open({ container }: LoaderOptions) {
-  db = await guardPostgres(container.resolve<Knex>('__pg_connection__'), { follow: true });
+  db = await guardPostgres(container.resolve<Knex>('__pg_connection__'), {
+    follow: followQueries(),
+  });
 }
 
 class HoldfastLocking implements ILockingProvider {

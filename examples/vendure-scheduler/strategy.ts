@@ -3,16 +3,17 @@ import type { Injector, ScheduledTask, SchedulerStrategy } from '@vendure/core';
 import { ConfigService, ProcessContext, TransactionalConnection } from '@vendure/core';
 import { CronTime } from 'cron-time-generator';
 import type { Tick } from 'holdfast';
+import { type CanFollow, followQueries } from 'holdfast/follow';
 import { type DatabaseGuard, guardPostgres } from 'holdfast/guard/postgres';
 
 export class HoldfastScheduler implements SchedulerStrategy {
   injector!: Injector;
-  db!: DatabaseGuard<unknown>;
+  db!: DatabaseGuard<unknown> & CanFollow;
 
   async init(injector: Injector) {
     const { rawConnection } = injector.get(TransactionalConnection);
     this.injector = injector;
-    this.db = await guardPostgres(rawConnection, { follow: true });
+    this.db = await guardPostgres(rawConnection, { follow: followQueries() });
   }
 
   destroy = () => this.db.close({ drain: '10s' });

@@ -2,6 +2,7 @@
  * A role that can create objects in a schema on someone else's search path can plant a function or an operator there. If
  * our SQL called it, that code would run with the rights of whoever uses Holdfast.
  */
+
 import { spawnSync } from 'node:child_process';
 import pg from 'pg';
 import { afterAll, beforeAll, describe, expect, onTestFinished, test } from 'vitest';
@@ -10,6 +11,7 @@ import {
   protectTable,
   unprotectTable,
 } from '../../packages/holdfast/src/database/postgres/index.ts';
+import { followQueries } from '../../packages/holdfast/src/follow/index.ts';
 import {
   checkDatabase,
   withConnection,
@@ -140,7 +142,7 @@ describe.skipIf(!installed(...postgresCommands))(
     test('locks, guards, jobs, and the console never call them', async () => {
       const { url, admin, pool, listCalls } = await createPlantedDatabase();
       await using hf = await connect(url, { log: () => {} });
-      const db = await guardPostgres(pool, { hf, follow: true, idleTimeout: '2s' });
+      const db = await guardPostgres(pool, { hf, follow: followQueries(), idleTimeout: '2s' });
       onTestFinished(() => db.close());
       await protectTable(pool, 'seats', { lock: 'seats/{id}' });
       await protectTable(pool, 'notes', { lock: 'notes' });

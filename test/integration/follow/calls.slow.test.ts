@@ -1,4 +1,5 @@
 /** How a call of `db.follow` begins and ends, and how it meets the other calls of the guard. */
+
 import { execFileSync } from 'node:child_process';
 import { once } from 'node:events';
 import { setTimeout as sleep } from 'node:timers/promises';
@@ -7,6 +8,8 @@ import { describe, expect, onTestFinished, test } from 'vitest';
 import { deferred } from '../../../packages/holdfast/src/base/deferred.ts';
 import { breakHold } from '../../../packages/holdfast/src/client/break-hold.ts';
 import { guardPostgres } from '../../../packages/holdfast/src/database/postgres/index.ts';
+import { guardSqlite } from '../../../packages/holdfast/src/database/sqlite/index.ts';
+import { followQueries } from '../../../packages/holdfast/src/follow/index.ts';
 import { locate } from '../../../scripts/packages.mjs';
 import { stayInside } from '../../suites/database/scene.ts';
 import { asRole } from '../../support/orms/database.ts';
@@ -249,7 +252,7 @@ describe.skipIf(!hasPostgres).each(['a directory', 'the same database'] as const
     });
 
     test('a client that connects within refused work takes locks', async () => {
-      const { db } = await shop.open({ follow: 'strict' });
+      const { db } = await shop.open({ follow: followQueries({ strict: true }) });
       const lock = async () =>
         (await startClient(shop.url)).lock(`${shop.seat}/inner`).run(() => {}, { wait: '10s' });
       await db.withLock(shop.seat, lock);
@@ -386,7 +389,7 @@ describe.skipIf(!hasPostgres)('follow', () => {
   });
 
   test('strict refuses a bypass in once, commit and store', async () => {
-    const { db, sell } = await shop.open({ follow: 'strict' });
+    const { db, sell } = await shop.open({ follow: followQueries({ strict: true }) });
     const seen: string[] = [];
     const bypass = async () => void seen.push(await outcomeOf(sell('ann')));
     await db.once(shop.seat, bypass);
@@ -396,7 +399,7 @@ describe.skipIf(!hasPostgres)('follow', () => {
   });
 
   test('an unawaited bypass does not fail the work, and is free after the commit', async () => {
-    const { db, sell } = await shop.open({ follow: 'strict' });
+    const { db, sell } = await shop.open({ follow: followQueries({ strict: true }) });
     const committed = deferred<void>();
     let later: Promise<unknown> | undefined;
     await db.withLock(shop.seat, async (tx) => {
@@ -411,8 +414,14 @@ describe.skipIf(!hasPostgres)('follow', () => {
   test('bad input says what to do', async () => {
     const { db } = await shop.open();
     const text = await shop.hf.lock(shop.seat).run(String);
-    await expect(shop.other.follow('a', () => {})).rejects.toThrow('{ follow: true }');
-    await expect(shop.open({ follow: 'yes' as never })).rejects.toThrow("'strict'");
+    // @ts-expect-error: this guard was opened without the option
+    await expect(shop.other.follow('a', () => {})).rejects.toThrow('{ follow: followQueries() }');
+    for (const follow of [true, false, null, 'strict', { strict: true }, followQueries])
+      await expect(shop.open({ follow: follow as never })).rejects.toThrow("'holdfast/follow'");
+    await expect(
+      guardSqlite(() => undefined as never, { follow: followQueries() } as never),
+    ).rejects.toThrow('only works on PostgreSQL');
+    expect(() => followQueries({ strict: 'yes' as never })).toThrow('strict: expected a boolean');
     await expect(db.follow('a', () => {}, { signal: 1 as never })).rejects.toThrow('AbortSignal');
     await expect(db.follow('a', undefined as never)).rejects.toThrow('follow(name, work');
     await expect(db.follow(undefined as never, () => {})).rejects.toMatchObject({
@@ -455,7 +464,7 @@ describe.skipIf(!hasPostgres)('follow', () => {
 describe.skipIf(!hasPostgres)('follow, with default options in a new database', () => {
   const shop = useShop();
 
-  async function openInNewDatabase(follow: true | 'strict') {
+  async function openInNewDatabase(follow = followQueries()) {
     await shop.server.psql(`create database "${shop.seat}"`);
     const pool = shop.openPool({}, shop.server.url.replace(/postgres$/, shop.seat));
     const db = await guardPostgres(pool, { follow });
@@ -464,21 +473,21 @@ describe.skipIf(!hasPostgres)('follow, with default options in a new database', 
   }
 
   test('the first withLock works inside follow', async () => {
-    const { db } = await openInNewDatabase(true);
+    const { db } = await openInNewDatabase();
     await db.follow('outer', () => db.withLock('inner', (tx) => tx.query('select')));
   });
 
   test('the first withLock works inside once in strict mode', async () => {
-    const { db } = await openInNewDatabase('strict');
+    const { db } = await openInNewDatabase(followQueries({ strict: true }));
     await db.once('outer', async () => {
       await db.withLock('inner', (tx) => tx.query('select'));
     });
   });
 
   test('another guard can be opened inside follow', async () => {
-    const { db, pool } = await openInNewDatabase(true);
+    const { db, pool } = await openInNewDatabase();
     await db.follow('outer', async () => {
-      await using inner = await guardPostgres(pool, { follow: true });
+      await using inner = await guardPostgres(pool, { follow: followQueries() });
       await inner.withLock('inner', (tx) => tx.query('select'));
     });
   });

@@ -1,10 +1,12 @@
 /** `db.follow` with each client on `pg`, through its own calls. */
+
 import { execFileSync } from 'node:child_process';
 import { afterAll, beforeAll, describe, expect, onTestFinished, test } from 'vitest';
 import { deferred } from '../../../packages/holdfast/src/base/deferred.ts';
 import { captureContexts } from '../../../packages/holdfast/src/base/node/async-context.ts';
 import type { Foreign } from '../../../packages/holdfast/src/database/orms/foreign.ts';
 import { guardPostgres } from '../../../packages/holdfast/src/database/postgres/index.ts';
+import { type CanFollow, followQueries } from '../../../packages/holdfast/src/follow/index.ts';
 import { locate } from '../../../scripts/packages.mjs';
 import { stayInside } from '../../suites/database/scene.ts';
 import { ORMS } from '../../support/orms/clients.ts';
@@ -26,20 +28,20 @@ describe.skipIf(!hasPostgres)('follow', () => {
 
   describe.each(CLIENTS)('%s', (name, openOrm) => {
     let orm: Library<Foreign> & { options?: object };
-    let db: Guard;
-    const open = (follow: true | 'strict') =>
+    let db: Guard & CanFollow;
+    const open = (follow = followQueries()) =>
       guardPostgres(orm.client, {
         ...orm.options,
         hf: shop.hf,
         poolSize: POOL_SIZE,
         follow,
-      }) as Promise<Guard>;
+      }) as Promise<Guard & CanFollow>;
     const sell = (customer: string, tx = orm.client) => orm.sell(tx, { seat: shop.seat, customer });
     const sellInTransaction = (customer: string) =>
       orm.transact(async (tx) => void (await sell(customer, tx)));
     beforeAll(async () => {
       orm = await openOrm(shop.url, POOL_SIZE);
-      db = await open(true);
+      db = await open();
     });
     afterAll(async () => {
       await db?.close();
@@ -153,7 +155,7 @@ describe.skipIf(!hasPostgres)('follow', () => {
     });
 
     test('writes through tx are neither reported nor refused', async () => {
-      const strict = await open('strict');
+      const strict = await open(followQueries({ strict: true }));
       onTestFinished(() => strict.close());
       await strict.withLock(shop.seat, async (tx) => {
         await sell('ann', tx);
@@ -186,7 +188,7 @@ describe.skipIf(!hasPostgres)('follow', () => {
     });
 
     test('with strict, it is refused', async () => {
-      const strict = await open('strict');
+      const strict = await open(followQueries({ strict: true }));
       onTestFinished(() => strict.close());
       await strict.withLock(shop.seat, async (tx) => {
         await expect(sell('alone')).rejects.toThrow();
@@ -201,7 +203,7 @@ describe.skipIf(!hasPostgres)('follow', () => {
   async function openWith(name: string) {
     const orm: Library<Foreign> = await ORMS[name]!(shop.url, POOL_SIZE);
     onTestFinished(async () => void (await orm.close()));
-    const db = await guardPostgres(orm.client, { hf: shop.hf, follow: true });
+    const db = await guardPostgres(orm.client, { hf: shop.hf, follow: followQueries() });
     return { db, client: orm.client };
   }
 

@@ -1,4 +1,5 @@
 /** The writes that no async context sees. Each is made twice: it passes into a plain table, and `protectTable` refuses it. */
+
 import { AsyncResource } from 'node:async_hooks';
 import { PassThrough } from 'node:stream';
 import { Kysely, PostgresDialect } from 'kysely';
@@ -9,6 +10,7 @@ import {
   protectTable,
   unprotectTable,
 } from '../../../packages/holdfast/src/database/postgres/index.ts';
+import { followQueries } from '../../../packages/holdfast/src/follow/index.ts';
 import { openMikroOrm } from '../../support/orms/libraries.ts';
 import { connectPg, hasPostgres, startClient } from '../../support/postgres-engine.ts';
 import { loadCopyOfPg, outcomeOf, STALE, transact, useShop } from './shop.ts';
@@ -52,7 +54,7 @@ describe.skipIf(!hasPostgres)('follow', () => {
       async 'an entity that MikroORM flushes after the work'() {
         const { client, sales, close } = await openMikroOrm(shop.url, 4);
         onTestFinished(async () => void (await close()));
-        const db = await guardPostgres(client, { hf: shop.hf, follow: true });
+        const db = await guardPostgres(client, { hf: shop.hf, follow: followQueries() });
         const em = client.em.fork();
         await db.follow(shop.seat, () => em.create(sales, { seat: shop.seat, customer: 'old' }));
         await em.flush();
@@ -141,7 +143,9 @@ describe.skipIf(!hasPostgres)('follow', () => {
 
   test('a client whose copy of pg cannot be found is refused at the opening', async () => {
     const kysely = new Kysely({ dialect: new PostgresDialect({ pool: openPoolOfCopy() }) });
-    await expect(guardPostgres(kysely, { hf: shop.hf, follow: true })).rejects.toMatchObject({
+    await expect(
+      guardPostgres(kysely, { hf: shop.hf, follow: followQueries() }),
+    ).rejects.toMatchObject({
       code: 'unsupported',
     });
   });

@@ -18,7 +18,7 @@ import {
 import { openPrisma } from '../../support/orms/libraries.ts';
 import { hasPostgres } from '../../support/postgres-engine.ts';
 import { eventually } from '../../support/waiting.ts';
-import { FAILURE, type Guard, loadCopyOfPg, outcomeOf, STALE, useShop } from './shop.ts';
+import { FAILURE, type Guard, INSERT, loadCopyOfPg, outcomeOf, STALE, useShop } from './shop.ts';
 
 describe.skipIf(!hasPostgres)('follow', () => {
   const shop = useShop();
@@ -32,8 +32,8 @@ describe.skipIf(!hasPostgres)('follow', () => {
         Reflect.ownKeys(one).map((key) => Reflect.getOwnPropertyDescriptor(one, key)),
       );
     const before = describeAll();
-    const { db, sell } = await shop.open({ follow: false }, pool);
-    await db.withLock(shop.seat, (tx) => sell('ann', tx));
+    const db = await shop.openWithoutFollow(pool);
+    await db.withLock(shop.seat, (tx) => tx.query(INSERT, [shop.seat, 'ann']));
     expect(describeAll()).toEqual(before);
     await shop.open({}, pool);
     expect(describeAll()).not.toEqual(before);
@@ -84,7 +84,11 @@ describe.skipIf(!hasPostgres)('follow', () => {
     const { db, pool, sell } = await shop.open();
     vi.resetModules();
     const copy = await import('../../../packages/holdfast/src/database/postgres/index.ts');
-    await using second = await copy.guardPostgres(pool, { hf: shop.hf, follow: true });
+    const plugin = await import('../../../packages/holdfast/src/follow/index.ts');
+    await using second = await copy.guardPostgres(pool, {
+      hf: shop.hf,
+      follow: plugin.followQueries(),
+    });
     await shop.followReplaced(db, () => second.outside(() => sell('outside')));
     await shop.followReplaced(second, () => db.outside(() => sell('outside')));
     await expect(shop.followReplaced(second, () => sell('old'))).rejects.toMatchObject(STALE);
@@ -148,9 +152,9 @@ describe.skipIf(!hasPostgres)('follow', () => {
     );
 
     test('a guard without the option fails the start, and @DatabaseCron names its alternative', async () => {
-      const { db } = await shop.open({ follow: false });
+      const db = await shop.openWithoutFollow();
       await expect(start(db, JobWorker('a', { follow: true }), () => {})).rejects.toThrow(
-        '{ follow: true }',
+        '{ follow: followQueries() }',
       );
       expect(() => DatabaseCron('* * * * *', { name: 'a', follow: true } as never)).toThrow(
         '@JobWorker',

@@ -1,4 +1,5 @@
 /** Replaced work that still runs in the process of its successor. */
+
 import { setTimeout as sleep } from 'node:timers/promises';
 import fastq from 'fastq';
 import { describe, expect, onTestFinished, test } from 'vitest';
@@ -7,8 +8,9 @@ import {
   protectTable,
   unprotectTable,
 } from '../../../packages/holdfast/src/database/postgres/index.ts';
+import type { CanFollow } from '../../../packages/holdfast/src/follow/index.ts';
 import { hasPostgres } from '../../support/postgres-engine.ts';
-import { type Guard, outcomeOf, useShop } from './shop.ts';
+import { outcomeOf, useShop } from './shop.ts';
 
 const REJECTED = { code: 'not-acquired', outcome: 'rejected' };
 
@@ -18,7 +20,7 @@ describe.skipIf(!hasPostgres)('follow', () => {
   const countWarnings = () =>
     shop.warnings.filter(({ message }) => message.includes('is still running')).length;
 
-  async function abandon(db: Pick<Guard, 'follow'>, work: () => Promise<unknown>): Promise<void> {
+  async function abandon(db: CanFollow, work: () => Promise<unknown>): Promise<void> {
     const call = db.follow(shop.seat, work, { timeLimit: '50ms' });
     await expect(call).rejects.toMatchObject({ code: 'deadline-exceeded' });
   }

@@ -1,4 +1,5 @@
 /** A database for the tests of `db.follow`: default settings, and an application that is no superuser. */
+
 import { execFileSync } from 'node:child_process';
 import { randomUUID } from 'node:crypto';
 import { createRequire } from 'node:module';
@@ -10,6 +11,7 @@ import {
   guardPostgres,
   type PostgresGuardOptions,
 } from '../../../packages/holdfast/src/database/postgres/index.ts';
+import { type CanFollow, followQueries } from '../../../packages/holdfast/src/follow/index.ts';
 import { type Client, connect } from '../../../packages/holdfast/src/index.ts';
 import { SOURCE_FLAGS } from '../../../scripts/source.mjs';
 import { asRole, customersOf, openPool, prepareShop } from '../../support/orms/database.ts';
@@ -43,12 +45,21 @@ export class Shop {
     return pool;
   }
 
-  async open(options: PostgresGuardOptions = {}, pool = this.openPool()) {
-    const db = await guardPostgres(pool, { hf: this.hf, follow: true, ...options });
+  async open(
+    { follow = followQueries(), ...options }: PostgresGuardOptions = {},
+    pool = this.openPool(),
+  ) {
+    const db = await guardPostgres(pool, { hf: this.hf, ...options, follow });
     onTestFinished(() => db.close());
     const sell = (customer: string, through: pg.Pool | pg.ClientBase = pool) =>
       through.query(INSERT, [this.seat, customer]);
     return { db, pool, sell };
+  }
+
+  async openWithoutFollow(pool = this.openPool()) {
+    const db = await guardPostgres(pool, { hf: this.hf });
+    onTestFinished(() => db.close());
+    return db;
   }
 
   sales(): Promise<string[]> {
@@ -57,7 +68,7 @@ export class Shop {
 
   /** Follows the text of a grant. So the work hears nothing of `replace`, like a paused one, and only the database can refuse it. */
   async followUnaware<T>(
-    db: Pick<Guard, 'follow'>,
+    db: CanFollow,
     work: (replace: () => Promise<void>) => PromiseLike<T>,
   ): Promise<T> {
     const { seat: lock, other } = this;
@@ -74,7 +85,7 @@ export class Shop {
   }
 
   /** Runs work that was replaced before its first statement. */
-  followReplaced<T>(db: Pick<Guard, 'follow'>, work: () => PromiseLike<T>): Promise<T> {
+  followReplaced<T>(db: CanFollow, work: () => PromiseLike<T>): Promise<T> {
     return this.followUnaware(db, (replace) => replace().then(work));
   }
 }

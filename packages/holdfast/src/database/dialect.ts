@@ -5,7 +5,6 @@
 
 import type { ClientContext } from '../client/context.ts';
 import type { Log } from '../client/log.ts';
-import type { Follower } from '../follow/follower.ts';
 import type { GrantVerifier } from '../guard/grants/grant-verifier.ts';
 import type { LockGrant } from '../guard/grants/verified-grant.ts';
 import type { Forgetting, Sweep } from '../guard/marks/forgetting.ts';
@@ -21,8 +20,6 @@ export interface Dialect {
   /** Whether the client remembers which objects it has saved. After a rollback, it would not save them again. */
   readonly tracksChanges: boolean;
   readonly transactionLocks?: TransactionLocks | undefined;
-  /** Exists if the option `follow` is set, and the client allows it. */
-  readonly following?: Following | undefined;
   /** The tables for jobs. An adapter of the user has none. */
   readonly store: Store | undefined;
   /** Prepares the database, and proves that the client works as the guard expects. */
@@ -70,16 +67,6 @@ export interface TransactionLocks {
   /** The authority of the engine, once `locate` has found that transactions can hold its names. */
   readonly authority: string | undefined;
   locate(): Promise<unknown>;
-}
-
-/** Fences the statements that work sends through the application's own client. */
-export interface Following {
-  /** Hooks the driver, and proves that the hook works. Errors: `unsupported`. */
-  open(sql: SqlClient): Promise<void>;
-  /** Lets the transaction that has fenced with these grants also record that their holder is a follower. */
-  register(connection: Connection, grants: readonly LockGrant[]): void;
-  /** Calls `work` in an async context whose transactions can write only while the follower has its locks. */
-  run<T>(follower: Follower, work: () => T): T;
 }
 
 /** A transaction fails with this error if a name of its plan cannot be held without a lease. Callers never see it. */

@@ -3,16 +3,15 @@ import { abortable } from '../base/abort.ts';
 import { waitAtMost } from '../base/clock.ts';
 import type { Client, CloseOptions } from '../client/client.ts';
 import { asActivity } from '../client/session/activity.ts';
-import { cannotFollowError, follow } from '../follow/follow.ts';
 import { notFencedInTime } from '../guard/contract.ts';
 import { checkRule } from '../guard/fence.ts';
-import type { GrantCarrier, PresentedGrant } from '../guard/grants/presented-grant.ts';
+import type { PresentedGrant } from '../guard/grants/presented-grant.ts';
 import type { Handler } from '../http/node-handler.ts';
-import type { Job, JobCalls } from '../jobs/calls.ts';
+import type { JobCalls } from '../jobs/calls.ts';
 import type { JobService } from '../jobs/service.ts';
 import { parseDurationStrict } from '../model/duration.ts';
-import { invalidArgument } from '../model/errors.ts';
-import type { Fenceable, GrantLike } from '../model/grant.ts';
+import { HoldfastError, invalidArgument } from '../model/errors.ts';
+import type { Fenceable } from '../model/grant.ts';
 import { checkOptions } from '../model/options.ts';
 import type { JobOperations } from '../model/work.ts';
 import { type ConsoleOptions, serveConsole } from '../operator/console/handler.ts';
@@ -21,10 +20,10 @@ import { isTestAuthority } from '../test-authority.ts';
 import { Call } from './call.ts';
 import { Database, toAdmission } from './database.ts';
 import type { DialectSource } from './dialect.ts';
+import type { CanFollow, Following } from './follow-hook.ts';
 import type {
   DatabaseEnterOptions,
   DatabaseFenceOptions,
-  DatabaseFollowOptions,
   DatabaseGuardOptions,
   DatabaseLockOptions,
 } from './options.ts';
@@ -54,23 +53,6 @@ export interface DatabaseGuard<Tx> extends JobCalls<Tx>, Fenceable, AsyncDisposa
     work: (tx: Tx, context: WorkContext) => T | PromiseLike<T>,
     options?: DatabaseEnterOptions,
   ): Promise<T>;
-  /**
-   * Needs the option `follow`. Takes up to 1,000 locks, or uses a grant, a tick or a job, and runs code that
-   * passes no `tx`. No awaited write of a replaced holder commits, as far as its async context reaches.
-   * The work keeps its own transactions, so its earlier
-   * writes stay. A string is always a name; pass the text of a grant as `{ grant: text }`.
-   * @beta
-   */
-  follow<T>(
-    subject:
-      | string
-      | readonly string[]
-      | GrantLike
-      | GrantCarrier
-      | Pick<Job<Tx>, 'id' | 'attempt'>,
-    work: (context: WorkContext) => T | PromiseLike<T>,
-    options?: DatabaseFollowOptions,
-  ): Promise<T>;
   /** Raises the mark, in a transaction of its own or in yours. */
   fence(grant: PresentedGrant, options?: DatabaseFenceOptions<Tx>): Promise<void>;
   /** Runs `work` outside the enclosing `follow` or implicit transaction: nothing fences it, and no rollback undoes it. */
@@ -94,6 +76,7 @@ const ENTER_OPTIONS = { lock: 'string', wait: true, signal: true } as const;
 export async function openGuard<Tx>(
   source: DialectSource,
   options: DatabaseGuardOptions,
+  following?: Following,
 ): Promise<DatabaseGuard<Tx>> {
   let own: Client | undefined;
   if (!options.hf) {
@@ -102,16 +85,14 @@ export async function openGuard<Tx>(
   }
   try {
     const database = new Database(source, options, own);
-    const { following } = database.dialect;
-    if (options.follow && !following) throw cannotFollowError();
     await database.dialect.open();
     await probeTx(database, source.sql);
-    await following?.open(source.sql!);
+    const follow = await following?.open(database, source.sql!);
     // A guard that has named no engine may be meant only for the grants of others.
     if (options.hf ?? options.locks) await checkEngine(database);
     const jobs = createJobService<Tx>(database);
     if (database.dialect.store) await jobs.open();
-    return createGuard(database, own, jobs);
+    return Object.assign(createGuard(database, own, jobs), follow && { follow, canFollow: true });
   } catch (error) {
     await own?.close();
     throw error;
@@ -134,7 +115,7 @@ export function createGuard<Tx>(
 ): DatabaseGuard<Tx> {
   const { verifier, dialect } = database;
   const stores = toStores(database, jobs.calls);
-  const guard: DatabaseGuard<Tx> = {
+  const guard: DatabaseGuard<Tx> & CanFollow = {
     get client() {
       return database.requireClient();
     },
@@ -152,8 +133,8 @@ export function createGuard<Tx>(
         return await database.enter(request, (open) => call.work(open, work));
       });
     },
-    follow: (subject, work, options) => follow(database, { subject, work }, options),
-    canFollow: dialect.following !== undefined,
+    follow: rejectFollow,
+    canFollow: false,
     fence: (presented, options = {}) => fence(database, presented, options),
     outside(work) {
       if (typeof work !== 'function') throw invalidArgument('expected outside(() => …)');
@@ -168,6 +149,14 @@ export function createGuard<Tx>(
   knownStores.set(guard, stores);
   // The getter throws if the guard has no engine, and frameworks read all properties of the objects that they inject.
   return Object.defineProperty(guard, 'client', { enumerable: false });
+}
+
+/** The types hide `follow` unless the option was passed, so only JavaScript callers get here. */
+async function rejectFollow(): Promise<never> {
+  throw new HoldfastError(
+    'unsupported',
+    "db.follow isn't turned on. Import followQueries from 'holdfast/follow', and open a PostgreSQL guard with { follow: followQueries() }",
+  );
 }
 
 /** What the console and `doctor` may read through this guard. */

@@ -6,7 +6,7 @@ import type { TokenRule } from '../guard/fence.ts';
 import { checkGuardOptions, type GuardOptions } from '../guard/grants/guard-options.ts';
 import type { EnterOptions } from '../guard/guard.ts';
 import { type Duration, parseDurationStrict } from '../model/duration.ts';
-import { invalidArgument } from '../model/errors.ts';
+import { HoldfastError, invalidArgument } from '../model/errors.ts';
 import type { OptionNames } from '../model/options.ts';
 import type { TransactionContext } from './context/contract.ts';
 
@@ -46,12 +46,6 @@ export interface DatabaseGuardOptions
   readonly rememberFor?: Duration | undefined;
   /** Makes `tx` the current transaction of code that passes none. Sequelize, MikroORM and Mongoose need no option. */
   readonly context?: TransactionContext | undefined;
-  /**
-   * Hooks the package `pg`, which `db.follow` needs. A write that bypasses the `tx` of its work is then logged
-   * with its stack. With `'strict'` it is refused, which suits tests.
-   * @beta
-   */
-  readonly follow?: boolean | 'strict' | undefined;
 }
 
 export interface DatabaseLockOptions<Tx> extends RunOptions, RepeatOption {
@@ -60,12 +54,6 @@ export interface DatabaseLockOptions<Tx> extends RunOptions, RepeatOption {
    * commit if the callback fails. `wait` is then 15 s by default.
    */
   readonly tx?: Tx | undefined;
-}
-
-/** @beta */
-export interface DatabaseFollowOptions extends RunOptions {
-  /** For a grant of another process: the lock that the work needs. */
-  readonly lock?: string | undefined;
 }
 
 export interface DatabaseEnterOptions extends EnterOptions, RepeatOption {
@@ -98,7 +86,6 @@ const OPTIONS: OptionNames<Omit<DatabaseGuardOptions, keyof GuardOptions>> = {
   idleTimeout: true,
   rememberFor: true,
   context: true,
-  follow: true,
   repeat: 'boolean',
 };
 
@@ -114,10 +101,13 @@ export function checkDatabaseOptions<T extends DatabaseGuardOptions>(
   options: T,
   own: OptionNames<Omit<T, keyof DatabaseGuardOptions>>,
 ): void {
+  if (Object(options).follow !== undefined && !('follow' in own))
+    throw new HoldfastError(
+      'unsupported',
+      'The follow option only works on PostgreSQL. On other databases, use withLock and pass its tx to your queries',
+    );
   checkGuardOptions<DatabaseGuardOptions>(options, { ...OPTIONS, ...own });
-  const { hf, idleTimeout, locks, follow = false } = options;
-  if (typeof follow !== 'boolean' && follow !== 'strict')
-    throw invalidArgument(`follow: expected true, false or 'strict', got ${follow}`);
+  const { hf, idleTimeout, locks } = options;
   if (idleTimeout !== undefined && parseDurationStrict(idleTimeout, 'idleTimeout') === 0)
     throw invalidArgument('idleTimeout: expected more than 0');
   // A pattern of names would be taken for a directory, and each machine would have its own locks.

@@ -2,9 +2,13 @@
 import type Database from 'better-sqlite3';
 import type { ClientSession, Db } from 'mongodb';
 import type { Connection, Mongoose, mongo } from 'mongoose';
+import type pg from 'pg';
 import { expectTypeOf, test } from 'vitest';
+import { followQueries } from '../follow/index.ts';
 import type { DatabaseGuard } from './guard.ts';
 import type { SessionOf } from './mongodb/index.ts';
+import { guardMysql, type MysqlClient } from './mysql/index.ts';
+import { guardPostgres } from './postgres/index.ts';
 import type { SqliteGuard } from './sqlite/index.ts';
 
 test('the work gets the session of its own client of MongoDB', () => {
@@ -17,6 +21,27 @@ test('joined work gets the type of the enclosing transaction', () => {
   const join = (db: DatabaseGuard<ClientSession>) =>
     db.withLock('a', (tx, { signal }) => db.withLock('b', (same) => same, { tx, signal }));
   expectTypeOf(join).returns.resolves.toEqualTypeOf<ClientSession>();
+});
+
+test('only a PostgreSQL guard with the option has a follow method', () => {
+  const use = async (pool: pg.Pool, mysql: MysqlClient, isOn: boolean) => {
+    // @ts-expect-error: the option is missing
+    (await guardPostgres(pool)).follow;
+    // @ts-expect-error: the option may be missing
+    (await guardPostgres(pool, { follow: isOn ? followQueries() : undefined })).follow;
+    // @ts-expect-error: the option takes the result of followQueries()
+    await guardPostgres(pool, { follow: true });
+    // @ts-expect-error: the option takes the result of followQueries()
+    await guardPostgres(pool, { follow: followQueries });
+    // @ts-expect-error: an option is misspelled
+    await guardPostgres(pool, { follow: followQueries(), tll: '5s' });
+    // @ts-expect-error: only PostgreSQL has the option
+    await guardMysql(mysql, { follow: followQueries() });
+    const db = await guardPostgres(pool, { follow: followQueries({ strict: true }) });
+    db.job('a', (job) => db.follow(job, () => {}));
+    return db.follow('a', () => db.withLock('b', (tx) => tx));
+  };
+  expectTypeOf(use).returns.resolves.toEqualTypeOf<pg.PoolClient>();
 });
 
 test('work on SQLite may return anything but a promise', () => {

@@ -5,16 +5,30 @@ import { captureContexts } from '../base/node/async-context.ts';
 import { checkSignal } from '../client/limits.ts';
 import { Call } from '../database/call.ts';
 import type { Database, Request } from '../database/database.ts';
+import type { Connection } from '../database/dialect.ts';
+import type { DatabaseFollowOptions } from '../database/follow-hook.ts';
 import { sortNames } from '../database/leases.ts';
-import type { DatabaseFollowOptions } from '../database/options.ts';
 import type { ConnectionDeadline } from '../database/pool/connection-deadline.ts';
 import type { WorkContext } from '../database/transaction.ts';
 import { ensureCanWrite, type LockGrant } from '../guard/grants/verified-grant.ts';
 import { findAttempt } from '../jobs/worker/attempt.ts';
-import { HoldfastError, invalidArgument, withOutcome } from '../model/errors.ts';
+import { invalidArgument, withOutcome } from '../model/errors.ts';
 import type { GrantLike } from '../model/grant.ts';
 import { checkOptions } from '../model/options.ts';
 import { Follower } from './follower.ts';
+import type { Predecessors } from './predecessors.ts';
+
+/** What all `follow` calls on one guard share. */
+interface FollowHost {
+  readonly database: Database;
+  readonly following: {
+    /** Has the transaction that fences with these grants also record that their holder is a follower. */
+    register(connection: Connection, grants: readonly LockGrant[]): void;
+    /** Calls `work` in an async context whose transactions can only write while the follower holds its locks. */
+    run<T>(follower: Follower, work: () => T): T;
+  };
+  readonly predecessors: Predecessors;
+}
 
 interface Task<T> {
   readonly subject: unknown;
@@ -31,18 +45,12 @@ const LEASE_OPTIONS = {
 } as const;
 const GRANT_OPTIONS = { ...LIMITS, lock: 'string' } as const;
 
-export function cannotFollowError(): HoldfastError {
-  const text =
-    'follow needs PostgreSQL through the package pg, and a guard that was opened with { follow: true }. Elsewhere, use withLock and its tx';
-  return new HoldfastError('unsupported', text);
-}
-
 export async function follow<T>(
-  database: Database,
+  host: FollowHost,
   { subject, work }: Task<T>,
   options: DatabaseFollowOptions = {},
 ): Promise<T> {
-  if (!database.dialect.following) throw cannotFollowError();
+  const { database, predecessors } = host;
   if (typeof work !== 'function') throw invalidArgument('expected follow(name, work, options)');
   // A job has no token, so it gets a lock of its own.
   const attempt = findAttempt(subject);
@@ -61,14 +69,14 @@ export async function follow<T>(
     deadline?: ConnectionDeadline,
   ): Promise<T> => {
     for (const grant of grants) ensureCanWrite(grant);
-    await fence(database, grants, { waitMs: call.waitMs, signal: call.signal, deadline });
+    await fence(host, grants, { waitMs: call.waitMs, signal: call.signal, deadline });
     const patienceMs = Math.min(database.chooseIdleMs(options.ttl), call.waitMs ?? Infinity);
-    await database.predecessors.waitFor(grants, patienceMs / 2, call.signal);
+    await predecessors.waitFor(grants, patienceMs / 2, call.signal);
     // A newer attempt may have had the lock before. From now on, it would have to take it from this one.
     await attempt?.ensureCurrent();
     call.hasWorked = true;
-    const running = run(database, call, { grants, work, subjectSignal });
-    database.predecessors.track(grants, running);
+    const running = run(host, call, { grants, work, subjectSignal });
+    predecessors.track(grants, running);
     // The next attempt needs the lock, even if the work of this one hangs.
     return await abortable(running, attempt && subjectSignal);
   };
@@ -87,15 +95,13 @@ export async function follow<T>(
 
 /** Commits the marks. Afterwards no transaction of an earlier holder is open, or can write again. */
 async function fence(
-  database: Database,
+  { database, following }: FollowHost,
   grants: readonly LockGrant[],
   { waitMs, signal, deadline }: Request,
 ): Promise<void> {
   if (grants.length === 0) return signal?.throwIfAborted();
   const request = { grants, rule: 'fence', isInternal: true, waitMs, signal, deadline } as const;
-  await database.enter(request, async ({ driver }) =>
-    database.dialect.following!.register(driver, grants),
-  );
+  await database.enter(request, async ({ driver }) => following.register(driver, grants));
 }
 
 interface FencedTask<T> extends Pick<Task<T>, 'work'> {
@@ -104,7 +110,8 @@ interface FencedTask<T> extends Pick<Task<T>, 'work'> {
 }
 
 /** The caller's signal only asks the work to end. Refusing its writes would leave it half done. */
-async function run<T>(database: Database, call: Call, task: FencedTask<T>): Promise<T> {
+async function run<T>(host: FollowHost, call: Call, task: FencedTask<T>): Promise<T> {
+  const { database, following } = host;
   const { grants, work, subjectSignal } = task;
   const follower = new Follower(database, grants, database.chooseIdleMs(call.options.ttl));
   const stop = linkAbort(call.limit?.signal, database.closed);
@@ -116,10 +123,10 @@ async function run<T>(database: Database, call: Call, task: FencedTask<T>): Prom
   );
   endOf(stop).onEnd(() => follower.stop(stop.signal.reason));
   call.limit?.start(grants[0]?.lockName ?? '');
-  keepMarks(database, follower, stop.signal).catch(() => {});
+  keepMarks(host, follower, stop.signal).catch(() => {});
   const start = () => follower.run(() => work({ signal: abortInContext(request.signal) }));
   try {
-    return await (grants.length > 0 ? database.dialect.following!.run(follower, start) : start());
+    return await (grants.length > 0 ? following.run(follower, start) : start());
   } finally {
     // This only ends `keepMarks`, because a follower that has settled ignores a stop.
     stop.controller.abort();
@@ -137,15 +144,11 @@ function abortInContext(signal: AbortSignal): AbortSignal {
 }
 
 /** The transactions of the work write no mark, so `forgetAfter` would take it for unused. */
-async function keepMarks(
-  database: Database,
-  follower: Follower,
-  signal: AbortSignal,
-): Promise<void> {
-  const { forgetting, clock } = database;
+async function keepMarks(host: FollowHost, follower: Follower, signal: AbortSignal): Promise<void> {
+  const { forgetting, clock } = host.database;
   while (forgetting) {
     await sleep(clock, forgetting.intervalMs, signal);
     if (!follower.mayWrite()) return;
-    await fence(database, follower.grants, { signal }).catch(() => {});
+    await fence(host, follower.grants, { signal }).catch(() => {});
   }
 }

@@ -2,14 +2,17 @@
 import { abortable } from '../base/abort.ts';
 import { abortAfter } from '../base/clock.ts';
 import { deferred } from '../base/deferred.ts';
-import type { Connection, DialectHost, Following } from '../database/dialect.ts';
+import type { Database } from '../database/database.ts';
+import type { Connection } from '../database/dialect.ts';
 import { describeCause } from '../database/errors.ts';
+import type { CanFollow, Following } from '../database/follow-hook.ts';
 import type { SqlClient } from '../database/orms/bridge.ts';
 import { unsuitableLibrary } from '../database/orms/foreign.ts';
 import { chooseSender } from '../database/orms/senders.ts';
 import { markOf } from '../database/postgres/admission.ts';
 import { evaluateUrgently } from '../database/postgres/clients/beside-pool.ts';
 import { findServerError, idleError, STATES } from '../database/postgres/errors.ts';
+import { registerExits } from '../database/postgres/follow-exits.ts';
 import {
   type Answer,
   type Driver,
@@ -22,9 +25,11 @@ import type { Transaction } from '../database/transaction.ts';
 import type { LockGrant } from '../guard/grants/verified-grant.ts';
 import { HoldfastError } from '../model/errors.ts';
 import { Bypasses } from './bypass.ts';
+import { follow } from './follow.ts';
 import type { Follower, Replacement } from './follower.ts';
 import { BACKEND_ENDED, DATABASE_ID } from './pg/client.ts';
 import { hookPg, hookPrisma, refuseUnhookedPrisma } from './pg/patch.ts';
+import { Predecessors } from './predecessors.ts';
 import {
   type Check,
   currentScope,
@@ -32,7 +37,9 @@ import {
   listRules,
   READ_ONLY,
   type Rule,
+  runAsGuard,
   runInScope,
+  runOutside,
 } from './scope.ts';
 
 /** These queries only choose the error of a call that fails anyway, so they must not hold it up for long. */
@@ -40,22 +47,29 @@ const ASK_MS_MAX = 5_000;
 
 export class PostgresFollowing implements Following {
   readonly #driver: Driver;
-  readonly #host: DialectHost;
-  readonly #bypasses: Bypasses;
+  readonly #isStrict: boolean;
   readonly #database = { id: '', addresses: new Set<string>() };
+  /** Set by `open`, which finishes before the guard is handed out. */
+  #host!: Database;
+  #bypasses: Bypasses | undefined;
 
-  constructor(driver: Driver, host: DialectHost, isStrict: boolean) {
+  constructor(driver: Driver, isStrict: boolean) {
     this.#driver = driver;
-    this.#host = host;
-    this.#bypasses = new Bypasses(host.log, isStrict);
+    this.#isStrict = isStrict;
   }
 
-  async open({ client, bridge }: SqlClient): Promise<void> {
-    this.#database.id = (await evaluate(this.#driver, this.#host.verifier.clock, DATABASE_ID))!;
+  async open(database: Database, { client, bridge }: SqlClient): Promise<CanFollow['follow']> {
+    this.#host = database;
+    this.#bypasses = new Bypasses(database.log, this.#isStrict);
+    registerExits({ runOutside, runAsGuard });
+    this.#database.id = (await evaluate(this.#driver, database.clock, DATABASE_ID))!;
     hookPg(await this.#driver.findPg!());
     if (client.$transaction) hookPrisma(client);
     refuseUnhookedPrisma();
     await probe(this.#database, bridge?.sendToPool ?? chooseSender(client));
+    const predecessors = new Predecessors(database.clock, database.log);
+    return (subject, work, options) =>
+      follow({ database, following: this, predecessors }, { subject, work }, options);
   }
 
   register(connection: Connection, grants: readonly LockGrant[]): void {
@@ -78,6 +92,8 @@ export class PostgresFollowing implements Following {
 
   /** Runs the work of a guarded transaction. */
   watch<T>(transaction: Transaction, work: () => T): T {
+    // While the guard is opening, the only callbacks are its own probes.
+    if (!this.#bypasses) return work();
     const rule = this.#bypasses.createRule(this.#database, transaction);
     return runInScope({ rules: [...listRules(currentScope(), 'fence'), rule] }, work);
   }
@@ -145,7 +161,7 @@ export class PostgresFollowing implements Following {
 
   /** Returns `undefined` if the database doesn't respond in time. */
   async #ask(expression: string): Promise<Answer> {
-    const { clock } = this.#host.verifier;
+    const { clock } = this.#host;
     const { signal, unlink } = abortAfter(clock, ASK_MS_MAX, undefined);
     return await abortable(evaluateUrgently(this.#driver, clock, expression), signal)
       .catch(() => undefined)

@@ -15,6 +15,7 @@ import type { Recurrence } from '../client/schedule/expression.ts';
 import type { Schedule } from '../client/schedule/schedule.ts';
 import type { ScheduleOptions } from '../client/schedule/scheduler.ts';
 import type { Tick } from '../client/schedule/tick.ts';
+import type { CanFollow } from '../database/follow-hook.ts';
 import type { CronJobOptions, DatabaseGuard, JobOptions } from '../guard/index.ts';
 import { type Duration, parseDurationStrict } from '../model/duration.ts';
 import { invalidArgument } from '../model/errors.ts';
@@ -29,7 +30,7 @@ export interface CronOptions extends ScheduleOptions {
   readonly name: string;
   /** If true, this instance does not run the schedule. */
   readonly disabled?: boolean | undefined;
-  /** Runs the method in `db.follow`, which fences the services that it calls. The guard needs this option too. @beta */
+  /** Runs the method in `db.follow`, which fences the services that it calls. Open the guard with `{ follow: followQueries() }`. @beta */
   readonly follow?: boolean | undefined;
 }
 
@@ -62,7 +63,7 @@ type DecoratedMethod = Definition & { readonly method: string | symbol };
 
 interface Resources {
   readonly client: Client | undefined;
-  readonly db: DatabaseGuard<unknown> | undefined;
+  readonly db: (DatabaseGuard<unknown> & CanFollow) | undefined;
   readonly drainMs: number;
 }
 
@@ -180,7 +181,7 @@ export class HoldfastModule {
     const { name, disabled: _, follow, ...options } = definition.options;
     if (follow && !db?.canFollow)
       throw invalidArgument(
-        `@${definition.decorator} "${name}" has the option follow: give HoldfastModule.forRootAsync a \`database\` that was opened with { follow: true }`,
+        `@${definition.decorator} "${name}" has the option follow: give HoldfastModule.forRootAsync a \`database\` that was opened with { follow: followQueries() }`,
       );
     // The first argument is the tick or the job.
     const work: Work = follow

@@ -7,7 +7,9 @@ export interface Area {
 
 const SOURCES = 'packages/holdfast/src';
 const TESTS = 'packages/holdfast/test';
-const CORE = ['client', 'database', 'jobs'].map((folder) => `${SOURCES}/${folder}/**`);
+const CORE = ['client', 'database', 'follow', 'jobs', 'operator'].map(
+  (folder) => `${SOURCES}/${folder}/**`,
+);
 
 export const AREAS: Readonly<Record<string, Area>> = {
   core: {

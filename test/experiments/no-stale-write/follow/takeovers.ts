@@ -1,4 +1,5 @@
 /** Two replicas raise counters. The second takes each lock by force, between the read and the write of the first. */
+
 import assert from 'node:assert/strict';
 import { randomUUID } from 'node:crypto';
 import { setTimeout as sleep } from 'node:timers/promises';
@@ -7,6 +8,7 @@ import { deferred } from '../../../../packages/holdfast/src/base/deferred.ts';
 import type { Random } from '../../../../packages/holdfast/src/base/random.ts';
 import { breakHold } from '../../../../packages/holdfast/src/client/break-hold.ts';
 import { guardPostgres } from '../../../../packages/holdfast/src/database/postgres/index.ts';
+import { followQueries } from '../../../../packages/holdfast/src/follow/index.ts';
 import { ORMS, type Orm } from '../../../support/orms/clients.ts';
 import { IMPLICIT_ORMS } from '../../../support/orms/implicit.ts';
 import type { Sale } from '../../../support/orms/libraries.ts';
@@ -70,14 +72,10 @@ export async function runTakeovers(plan: Plan): Promise<Tally> {
 
 async function openReplica({ client, url, locks, follow }: Plan) {
   const orm: Orm & { options?: object } = await CLIENTS[client]!(url, POOL_SIZE);
-  const db = await guardPostgres(orm.client, {
-    ...orm.options,
-    locks,
-    follow,
-    poolSize: POOL_SIZE,
-    log() {},
-  });
-  return { orm, db };
+  const options = { ...orm.options, locks, poolSize: POOL_SIZE, log() {} };
+  if (!follow) return { orm, db: await guardPostgres(orm.client, options) };
+  const db = await guardPostgres(orm.client, { ...options, follow: followQueries() });
+  return { orm, db, following: db };
 }
 
 /** The service. It reads, awaits something, and writes: in a transaction of its own, or with two lone statements. */
@@ -132,7 +130,7 @@ async function fightOverCounter(world: World, counter: number): Promise<void> {
  * races it. An unaware one has only the text of its grant, so that, as after a pause, only the database can refuse it.
  */
 async function takeOver(
-  { old, next, follow, random, tally }: World,
+  { old, next, random, tally }: World,
   seat: string,
   {
     isAtomic,
@@ -146,7 +144,9 @@ async function takeOver(
     const hold = { name: seat, token: grant.token, generation: 0, reason: 'a takeover' };
     assert(await breakHold(next.db.client.context, hold, AbortSignal.timeout(60_000)));
     const work = () => repeatConflicts(() => raise(next.orm, seat, { isAtomic }));
-    await (follow ? next.db.follow(seat, work) : next.db.client.lock(seat).run(work));
+    await (next.following
+      ? next.following.follow(seat, work)
+      : next.db.client.lock(seat).run(work));
   });
   let isInside = false;
   let acknowledged = 1;
@@ -158,11 +158,13 @@ async function takeOver(
   const work = () =>
     repeatConflicts(() => raise(old.orm, seat, { isAtomic, meanwhile })).then(() => acknowledged++);
   const subject = isUnaware ? { grant: String(grant) } : grant;
-  await (follow ? old.db.follow(subject, work, { lock: seat }) : work()).catch((error) => {
-    // Until its read, the old holder was the rightful one.
-    if (!isInside) throw error;
-    if (acknowledged === 1) tally.refused++;
-  });
+  await (old.following ? old.following.follow(subject, work, { lock: seat }) : work()).catch(
+    (error) => {
+      // Until its read, the old holder was the rightful one.
+      if (!isInside) throw error;
+      if (acknowledged === 1) tally.refused++;
+    },
+  );
   await succession;
   await grant.release();
   return acknowledged;

@@ -1,8 +1,6 @@
 /** The dialect of PostgreSQL. Its marks are rows that only the guard's SQL functions read and change. */
 
 import { inspect } from 'node:util';
-import { PostgresFollowing } from '../../follow/following.ts';
-import { runOutside } from '../../follow/scope.ts';
 import type { GrantVerifier } from '../../guard/grants/grant-verifier.ts';
 import type { Sweep } from '../../guard/marks/forgetting.ts';
 import { otherAuthorityError } from '../../guard/marks/mark.ts';
@@ -10,6 +8,7 @@ import type { Store } from '../../jobs/store/contract.ts';
 import { HoldfastError, invalidArgument } from '../../model/errors.ts';
 import { versionSql } from '../../postgres/steps.ts';
 import type { Connection, Dialect, DialectHost, DialectSource } from '../dialect.ts';
+import type { Following } from '../follow-hook.ts';
 import { chooseSender } from '../orms/index.ts';
 import type { Admission, Transaction } from '../transaction.ts';
 import { admissionSql, explainRefusal } from './admission.ts';
@@ -17,6 +16,7 @@ import { refuseVersion3 } from './clients/postgres-js.ts';
 import { probeClient } from './clients/probe.ts';
 import { PostgresConnection, type Server } from './connection.ts';
 import { databaseError } from './errors.ts';
+import { runOutside } from './follow-exits.ts';
 import type { Answer, Driver } from './gate.ts';
 import { evaluate } from './gate.ts';
 import { call } from './literal.ts';
@@ -25,7 +25,7 @@ import { postgresStore } from './store.ts';
 import { PostgresLocks } from './transaction-locks.ts';
 
 interface Settings extends ServerUse {
-  readonly follow?: boolean | 'strict' | undefined;
+  readonly following?: Following | undefined;
   readonly isolation?: string | undefined;
   readonly poolSize?: number | undefined;
 }
@@ -46,7 +46,7 @@ class PostgresDialect implements Dialect, Server {
   readonly verifier: GrantVerifier;
   readonly isolation: string | undefined;
   readonly store: Store;
-  readonly following: PostgresFollowing | undefined;
+  readonly following: Following | undefined;
   readonly outside = runOutside;
   role = 'none';
   readonly #use: ServerUse;
@@ -62,8 +62,7 @@ class PostgresDialect implements Dialect, Server {
     this.driver = driver;
     this.verifier = verifier;
     this.isolation = settings.isolation;
-    if (settings.follow && driver.findPg)
-      this.following = new PostgresFollowing(driver, host, settings.follow === 'strict');
+    this.following = settings.following;
     this.store = postgresStore(this);
     this.#use = settings;
     this.#namespace = context?.namespace ?? '';

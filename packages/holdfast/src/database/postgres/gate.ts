@@ -4,7 +4,6 @@
  */
 import { abortable } from '../../base/abort.ts';
 import { abortAfter, type Clock } from '../../base/clock.ts';
-import { runAsGuard, runOutside } from '../../follow/scope.ts';
 import { controlError } from '../../guard/contract.ts';
 import { HoldfastError } from '../../model/errors.ts';
 import type { PgModule } from '../../postgres/driver.ts';
@@ -21,6 +20,7 @@ import {
   lostConnectionError,
   STATES,
 } from './errors.ts';
+import { runAsGuard, runOutside } from './follow-exits.ts';
 import { findTransactionControl } from './transaction-control.ts';
 
 /** The text in the column `answer`, through which the guard's statements return their result. */

@@ -1,6 +1,7 @@
 /** Opens the guard for PostgreSQL. */
 import { schemeOf } from '../../engine/open.ts';
 import { invalidArgument } from '../../model/errors.ts';
+import type { CanFollow, FollowPlugin } from '../follow-hook.ts';
 import { type DatabaseGuard, openGuard } from '../guard.ts';
 import { checkDatabaseOptions, type DatabaseGuardOptions } from '../options.ts';
 import { describeClient } from '../orms/index.ts';
@@ -19,26 +20,49 @@ export interface PostgresGuardOptions extends DatabaseGuardOptions {
   readonly poolSize?: number | undefined;
   /** Accept a server with `fsync` off, which can lose acknowledged changes. For development and tests. */
   readonly allowUnsafe?: boolean | undefined;
+  /** Adds `db.follow`, which fences code that doesn't pass a `tx`. Pass `followQueries()` from `holdfast/follow`. @beta */
+  readonly follow?: FollowPlugin | undefined;
 }
 
+/** Guards the database of a client, and adds `db.follow` for code that doesn't pass a `tx`. @beta */
+export function guardPostgres<C extends PostgresClient>(
+  client: C,
+  options: PostgresGuardOptions & { readonly follow: FollowPlugin },
+): Promise<DatabaseGuard<TransactionOf<C>> & CanFollow>;
 /**
  * Guards the database of a client: Prisma, TypeORM, Sequelize, MikroORM, Drizzle, Kysely, Knex, a pool of `pg`, or
  * postgres.js. Installs the guard's schema if it is missing. Without `locks` or `hf`, the locks are kept in the same
  * database. Errors: `permission-denied`, `unsupported`, `unavailable`, `wrong-lock`.
  */
+export function guardPostgres<C extends PostgresClient>(
+  client: C,
+  options?: PostgresGuardOptions,
+): Promise<DatabaseGuard<TransactionOf<C>>>;
 export async function guardPostgres<C extends PostgresClient>(
   client: C,
   options: PostgresGuardOptions = {},
 ): Promise<DatabaseGuard<TransactionOf<C>>> {
-  checkDatabaseOptions(options, { isolation: true, poolSize: 'number', allowUnsafe: 'boolean' });
-  const { isolation } = options;
+  checkDatabaseOptions(options, {
+    isolation: true,
+    poolSize: 'number',
+    allowUnsafe: 'boolean',
+    follow: true,
+  });
+  const { isolation, follow } = options;
+  if (follow !== undefined && typeof follow?.attach !== 'function')
+    throw invalidArgument(
+      "follow: expected followQueries(), which you can import from 'holdfast/follow'",
+    );
   if (isolation !== undefined && !ISOLATIONS.includes(isolation))
     throw invalidArgument(`isolation: expected ${ISOLATIONS.join(', ')}, got ${isolation}`);
-  const source = postgresSource(await chooseDriver(client), options);
+  const driver = await chooseDriver(client);
+  const following = follow?.attach(driver);
+  const source = postgresSource(driver, { ...options, following });
   const { allowUnsafe, locks } = options;
   // The one option also covers the PostgreSQL that keeps the locks.
   const isForEngine =
     allowUnsafe && (locks === undefined || schemeOf(locks).startsWith('postgres'));
   const engine = isForEngine ? { allowUnsafe, ...options.engine } : options.engine;
-  return await openGuard({ ...source, sql: await describeClient(client) }, { ...options, engine });
+  const sql = await describeClient(client);
+  return await openGuard({ ...source, sql }, { ...options, engine }, following);
 }

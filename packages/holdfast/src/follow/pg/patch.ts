@@ -94,7 +94,7 @@ export function hookPrisma(prisma: Foreign): void {
 export function refuseUnhookedPrisma(): void {
   if (IS_PRISMA_HOOKED in globalThis || !PRISMA_GLOBALS.every((name) => name in globalThis)) return;
   const text =
-    'this process uses Prisma, which would send the writes of one caller in the context of another. Open the first guard with { follow: true } on the PrismaClient, and not on its pool';
+    'this process uses Prisma, which would send the writes of one caller in the context of another. Open the first guard with { follow: followQueries() } on the PrismaClient, and not on its pool';
   throw new HoldfastError('unsupported', text);
 }
 
