@@ -1,7 +1,7 @@
 /** Jobs whose writes keep failing, with default settings. They must fail or be reported, and never retry in silence. */
 import { describe, type TestContext, test } from 'vitest';
 import { diagnose } from '../../../packages/holdfast/src/operator/diagnosis/diagnose.ts';
-import { knownStores } from '../../../packages/holdfast/src/operator/stores.ts';
+import { findStores } from '../../../packages/holdfast/src/operator/stores.ts';
 import { hasPostgres } from '../../support/postgres-engine.ts';
 import { usePostgres } from './app.ts';
 
@@ -58,7 +58,7 @@ describe.skipIf(!hasPostgres).concurrent('a job', { timeout: 120_000 }, () => {
     // The default is 15 minutes. The jobs suite covers it, by moving the row's time.
     await db.job('sync', fail, { retries: Infinity, stalledAfter: '2s' }).start('a');
     await expect
-      .poll(async () => (await diagnose(knownStores.get(db)!)).findings, { timeout: 30_000 })
+      .poll(async () => (await diagnose(findStores(db))).findings, { timeout: 30_000 })
       .toMatchObject([{ kind: 'stalled-job', error: 'Error: still broken' }]);
   });
 });

@@ -6,6 +6,7 @@ import { asActivity } from '../client/session/activity.ts';
 import { notFencedInTime } from '../guard/contract.ts';
 import { checkRule } from '../guard/fence.ts';
 import type { PresentedGrant } from '../guard/grants/presented-grant.ts';
+import { type ConsoleOptions, checkConsoleOptions } from '../http/console-options.ts';
 import type { Handler } from '../http/node-handler.ts';
 import type { JobCalls } from '../jobs/calls.ts';
 import type { JobService } from '../jobs/service.ts';
@@ -14,8 +15,7 @@ import { HoldfastError, invalidArgument } from '../model/errors.ts';
 import type { Fenceable } from '../model/grant.ts';
 import { checkOptions } from '../model/options.ts';
 import type { JobOperations } from '../model/work.ts';
-import { type ConsoleOptions, serveConsole } from '../operator/console/handler.ts';
-import { knownStores, type Stores } from '../operator/stores.ts';
+import type { Stores } from '../operator/stores.ts';
 import { isTestAuthority } from '../test-authority.ts';
 import { Call } from './call.ts';
 import { Database, toAdmission } from './database.ts';
@@ -68,6 +68,8 @@ export interface DatabaseGuard<Tx> extends JobCalls<Tx>, Fenceable, AsyncDisposa
   drain(drainMs: number): Promise<void>;
   /** Whether the guard was opened with the option `follow`. @internal */
   readonly canFollow: boolean;
+  /** What the operator tools can read through this guard. @internal */
+  readonly stores: Stores;
 }
 
 const ENTER_OPTIONS = { lock: 'string', wait: true, signal: true } as const;
@@ -140,13 +142,13 @@ export function createGuard<Tx>(
       if (typeof work !== 'function') throw invalidArgument('expected outside(() => …)');
       return database.contexts.outside(dialect.outside ? () => dialect.outside!(work) : work);
     },
-    console: (options) => serveConsole(stores, options),
+    console: (options) => createConsole(stores, options),
+    stores,
     ...jobs.calls,
     drain: (drainMs) => drain({ database, own, jobs }, drainMs).then(() => jobs.stopWork()),
     close: (options = {}) => close({ database, own, jobs }, options),
     [Symbol.asyncDispose]: () => guard.close(),
   };
-  knownStores.set(guard, stores);
   // The getter throws if the guard has no engine, and frameworks read all properties of the objects that they inject.
   return Object.defineProperty(guard, 'client', { enumerable: false });
 }
@@ -157,6 +159,16 @@ async function rejectFollow(): Promise<never> {
     'unsupported',
     "db.follow isn't turned on. Import followQueries from 'holdfast/follow', and open a PostgreSQL guard with { follow: followQueries() }",
   );
+}
+
+/** Checks the options now, but loads the console's code only when the first request arrives. */
+function createConsole(stores: Stores, options: ConsoleOptions): Handler {
+  checkConsoleOptions(options);
+  let handler: Handler | undefined;
+  return async (request) => {
+    handler ??= (await import('../operator/console/handler.ts')).serveConsole(stores, options);
+    return await handler(request);
+  };
 }
 
 /** What the console and `doctor` may read through this guard. */

@@ -4,7 +4,6 @@ import { checkOptions } from '../model/options.ts';
 import type { DatabaseWaitOptions } from '../model/work.ts';
 import type { EnqueueOptions, JobHandle } from './calls.ts';
 import { parseLimits } from './limits.ts';
-import { getJob } from './operator/jobs.ts';
 import { cancelByKey } from './ordering/cancel.ts';
 import { ENQUEUE_OPTIONS, hashOrderingKey } from './ordering/options.ts';
 import { type JobList, prepareJobs, storeJobs, storeJobsWithin } from './start.ts';
@@ -82,7 +81,10 @@ export function createHandle(
       if (count > 0) worker.offer(name, 'flagged');
       return count;
     },
-    get: (id, options = {}) => getJob(tables, { name, id }, options),
+    async get(id, options = {}) {
+      const { getJob } = await import('./operator/jobs.ts');
+      return await getJob(tables, { name, id }, options);
+    },
     async stop() {
       if (!queue) return;
       queue.handOver();

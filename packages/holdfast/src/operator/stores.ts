@@ -15,12 +15,12 @@ export interface Stores {
   findDatabase(): Promise<JobOperations | undefined>;
 }
 
-/** A database guard enters its stores here, because only it knows whether its engine exists. */
-export const knownStores: WeakMap<object, Stores> = new WeakMap();
+const storesOfClients = new WeakMap<object, Stores>();
 
 /** Always returns the same object for a source. Errors: `invalid-argument`. */
 export function findStores(source: Client | JobOperations): Stores {
-  const known = knownStores.get(source);
+  // A database guard supplies its own, because only it knows whether its lock backend is installed.
+  const known: Stores | undefined = Object(source).stores ?? storesOfClients.get(source);
   if (known) return known;
   const hf = source as Client;
   if (!hf?.context)
@@ -32,7 +32,7 @@ export function findStores(source: Client | JobOperations): Stores {
     findClient: async () => hf,
     findDatabase: async () => undefined,
   };
-  knownStores.set(hf, stores);
+  storesOfClients.set(hf, stores);
   return stores;
 }
 

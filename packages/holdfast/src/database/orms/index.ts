@@ -2,11 +2,6 @@
 import { runInScope } from '../context/scope.ts';
 import type { Bridge, SqlClient, Wrap } from './bridge.ts';
 import { explainTypeError, type Foreign } from './foreign.ts';
-import { knexBridge } from './knex.ts';
-import { kyselyBridge } from './kysely.ts';
-import { mikroOrmBridge } from './mikro-orm.ts';
-import { sequelizeBridge } from './sequelize.ts';
-import { typeormBridge } from './typeorm.ts';
 
 export { wrapInDrizzle } from './drizzle.ts';
 export { chooseSender } from './senders.ts';
@@ -53,13 +48,17 @@ export async function findBridge(client: Foreign): Promise<Bridge | undefined> {
   return exemptGuard(bridge);
 }
 
+/** A program uses one ORM at most, so only that one's bridge is loaded. */
 async function recognize(client: Foreign): Promise<Bridge | undefined> {
   if (client.isTransaction) return undefined;
-  if (client.createQueryRunner) return typeormBridge(client);
-  if (client.connectionManager && client.getDialect) return sequelizeBridge(client);
-  if ((client.em ?? client).transactional) return await mikroOrmBridge(client.em ?? client);
-  if (client.getExecutor) return kyselyBridge(client);
-  return client.client?.driverName ? knexBridge(client) : undefined;
+  if (client.createQueryRunner) return (await import('./typeorm.ts')).typeormBridge(client);
+  if (client.connectionManager && client.getDialect)
+    return (await import('./sequelize.ts')).sequelizeBridge(client);
+  if ((client.em ?? client).transactional)
+    return await (await import('./mikro-orm.ts')).mikroOrmBridge(client.em ?? client);
+  if (client.getExecutor) return (await import('./kysely.ts')).kyselyBridge(client);
+  if (client.client?.driverName) return (await import('./knex.ts')).knexBridge(client);
+  return undefined;
 }
 
 /** The guard borrows connections within work, too: for a nested call, or to cancel a statement. */

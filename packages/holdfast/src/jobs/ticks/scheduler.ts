@@ -9,7 +9,6 @@ import type { CronJobOptions, DatabaseSchedule, DatabaseTick, Job } from '../cal
 import { selectLiveWorkers } from '../job-rows.ts';
 import { parseLimits } from '../limits.ts';
 import { Loop } from '../loop.ts';
-import { trigger } from '../operator/schedules.ts';
 import { select } from '../store/statements.ts';
 import type { Tables } from '../store/tables.ts';
 import { type Definition, parseDefinition } from '../worker/definition.ts';
@@ -96,6 +95,7 @@ export class Scheduler {
           this.#worker,
           { ...parseLimits(options, { extra: 'boolean' }), name },
           async () => {
+            const { trigger } = await import('../operator/schedules.ts');
             await timetable.catchUp();
             const { id } = await trigger(this.#tables, name, options);
             return { name, id, key: this.#tables.keyOfJob(name, id), isNew: false };

@@ -1,22 +1,14 @@
 /** The console for any engine, as a function from a request to its response. It refuses the requests of other sites. */
 
 import type { Client } from '../../client/client.ts';
-import { checkAccess, checkMount, MOUNT_OPTIONS, type MountOptions } from '../../http/mount.ts';
+import { type ConsoleOptions, checkConsoleOptions } from '../../http/console-options.ts';
+import { checkAccess } from '../../http/mount.ts';
 import type { Handler } from '../../http/node-handler.ts';
-import { type ErrorCode, HoldfastError, invalidArgument } from '../../model/errors.ts';
-import { checkOptions } from '../../model/options.ts';
+import { type ErrorCode, HoldfastError } from '../../model/errors.ts';
 import { findStores, type Stores } from '../stores.ts';
 import { serveApi } from './api.ts';
 import type { ConsoleSource } from './call.ts';
 import { CONSOLE_HEADER } from './protocol.ts';
-
-/** @beta */
-export interface ConsoleOptions extends MountOptions {
-  /** Whether a request may break locks, control schedules and jobs, resolve effects, and see their inputs and answers. Default: false. */
-  readonly allowActions?: boolean | ((request: Request) => boolean | Promise<boolean>) | undefined;
-  /** Shown on every page, such as `shop, production`. Default: the names of the stores. */
-  readonly label?: string | undefined;
-}
 
 const ASSETS = ['index.html', 'console.js', 'console.css', 'icon.svg'];
 const TYPES: Readonly<Record<string, string>> = {
@@ -49,15 +41,14 @@ const STATUSES: Partial<Record<ErrorCode, number>> = {
 
 /** Serves the console for the namespace of `hf`. All its requests go to `options.path`, so it needs one route. The handler never rejects. @beta */
 export function consoleHandler(hf: Client, options: ConsoleOptions): Handler {
-  return serveConsole(findStores(hf), options);
+  const stores = findStores(hf);
+  checkConsoleOptions(options);
+  return serveConsole(stores, options);
 }
 
+/** The caller has checked the options. */
 export function serveConsole(stores: Stores, options: ConsoleOptions): Handler {
-  checkMount('consoleHandler', options);
-  checkOptions(options, { ...MOUNT_OPTIONS, allowActions: true, label: 'string' });
   const { allowActions = false, label } = options;
-  if (!['boolean', 'function'].includes(typeof allowActions))
-    throw invalidArgument('allowActions: expected a boolean or a function');
   const source: ConsoleSource = {
     storesFor: () => stores,
     about: { isServer: false, label },

@@ -1,0 +1,20 @@
+/** The console's options. They're separate from its handler, so that they can be checked before the handler is loaded. */
+import { invalidArgument } from '../model/errors.ts';
+import { checkOptions } from '../model/options.ts';
+import { checkMount, MOUNT_OPTIONS, type MountOptions } from './mount.ts';
+
+/** @beta */
+export interface ConsoleOptions extends MountOptions {
+  /** Whether a request may break locks, control schedules and jobs, resolve effects, and see their inputs and answers. Default: false. */
+  readonly allowActions?: boolean | ((request: Request) => boolean | Promise<boolean>) | undefined;
+  /** Shown on every page, such as `shop, production`. Default: the names of the stores. */
+  readonly label?: string | undefined;
+}
+
+/** Errors: `invalid-argument`. */
+export function checkConsoleOptions(options: ConsoleOptions): void {
+  checkMount('consoleHandler', options);
+  checkOptions(options, { ...MOUNT_OPTIONS, allowActions: true, label: 'string' });
+  if (!['boolean', 'function', 'undefined'].includes(typeof options.allowActions))
+    throw invalidArgument('allowActions: expected a boolean or a function');
+}
