@@ -8,13 +8,17 @@ import { temporaryDirectory } from './directory.ts';
 const SOURCES = new URL('../../packages/holdfast/src/', import.meta.url).href;
 
 /** The modules that a program loads in which two clients take a lock. Ours are relative to `src/`. */
-export async function listLoadedModules(target: string): Promise<string[]> {
-  const coverage = temporaryDirectory();
-  const program = `
+export function listLoadedModules(target: string): Promise<string[]> {
+  return listModulesOf(`
     const { connect } = await import('${SOURCES}index.ts');
     const clients = [await connect('${target}'), await connect('${target}')];
     for (const hf of clients) await hf.lock('a').run(() => {});
-    for (const hf of clients) await hf.close();`;
+    for (const hf of clients) await hf.close();`);
+}
+
+/** Runs a program in a new process, and returns the modules that it loaded. Ours are relative to `src/`. */
+export async function listModulesOf(program: string): Promise<string[]> {
+  const coverage = temporaryDirectory();
   // The coverage report lists every module that has run.
   const env = { ...process.env, NODE_V8_COVERAGE: coverage };
   await promisify(execFile)(

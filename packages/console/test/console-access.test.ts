@@ -7,12 +7,9 @@ import { AuthService } from '../../etcd/src/wire/messages/methods.ts';
 import { PASSWORDS, ServerFixture } from '../../etcd/test/security/server-fixture.ts';
 import { listenAt } from '../../holdfast/src/cli/metrics-server.ts';
 import { type Client, connect } from '../../holdfast/src/client/client.ts';
+import { type ConsoleOptions, consoleHandler } from '../../holdfast/src/http/index.ts';
 import { loopbackServer } from '../../holdfast/src/http/loopback-server.ts';
 import { toNodeHandler } from '../../holdfast/src/http/node-handler.ts';
-import {
-  type ConsoleOptions,
-  consoleHandler,
-} from '../../holdfast/src/operator/console/handler.ts';
 import { CONSOLE_HEADER } from '../../holdfast/src/operator/console/protocol.ts';
 
 const OWN = { [CONSOLE_HEADER]: '1' };

@@ -12,7 +12,6 @@ import type { Following } from '../follow-hook.ts';
 import { chooseSender } from '../orms/index.ts';
 import type { Admission, Transaction } from '../transaction.ts';
 import { admissionSql, explainRefusal } from './admission.ts';
-import { refuseVersion3 } from './clients/postgres-js.ts';
 import { probeClient } from './clients/probe.ts';
 import { PostgresConnection, type Server } from './connection.ts';
 import { databaseError } from './errors.ts';
@@ -143,4 +142,16 @@ class PostgresDialect implements Dialect, Server {
   #evaluate(expression: string): Promise<Answer> {
     return evaluate(this.driver, this.verifier.clock, expression);
   }
+}
+
+/**
+ * The guard cannot stop the statements of a transaction that the application has begun. postgres.js 3 is recognized by its
+ * result, because Drizzle or a function may hide the client. Errors: `unsupported`.
+ */
+function refuseVersion3(result: unknown): void {
+  if (!Array.isArray(result) || !Object.hasOwn(result, 'statement')) return;
+  throw new HoldfastError(
+    'unsupported',
+    'a transaction of postgres.js 3 cannot be fenced: after the loss of its connection, its statements would commit on the next one. Call enter(grant, work), or use postgres.js 4',
+  );
 }

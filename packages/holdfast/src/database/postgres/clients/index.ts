@@ -9,10 +9,7 @@ import {
   wrapInDrizzle,
 } from '../../orms/index.ts';
 import type { Driver } from '../gate.ts';
-import { kyselyDriver } from './kysely.ts';
 import { bridgeDriver, poolDriver } from './pg.ts';
-import { postgresJsDriver } from './postgres-js.ts';
-import { prismaDriver } from './prisma.ts';
 
 /** An ORM or query builder; Drizzle for PostgreSQL; the `sql` of postgres.js; a pool of `pg`. */
 export type PostgresClient =
@@ -44,14 +41,17 @@ export async function chooseDriver(client: Foreign): Promise<Driver> {
   );
 }
 
+/** A program uses one client, so the drivers for the others are never loaded. */
 async function recognize(client: Foreign): Promise<Driver | undefined> {
-  if (client.$transaction) return client.$connect && prismaDriver(client);
+  if (client.$transaction)
+    return client.$connect && (await import('./prisma.ts')).prismaDriver(client);
   if (isPool(client)) return poolDriver(client);
-  if (isPostgresJs(client)) return postgresJsDriver(client);
+  if (isPostgresJs(client)) return (await import('./postgres-js.ts')).postgresJsDriver(client);
   if (client.session?.client) return drizzleDriver(client.session);
   const bridge = await findBridge(client);
   if (bridge?.driver !== 'pg') return undefined;
-  return 'acquire' in bridge ? bridgeDriver(bridge) : kyselyDriver(bridge);
+  if ('acquire' in bridge) return bridgeDriver(bridge);
+  return (await import('./kysely.ts')).kyselyDriver(bridge);
 }
 
 function isPostgresJs(client: Foreign): boolean {
@@ -62,11 +62,12 @@ function isPool(client: Foreign): boolean {
   return typeof client.totalCount === 'number';
 }
 
-function drizzleDriver(session: Foreign): Driver | undefined {
+async function drizzleDriver(session: Foreign): Promise<Driver | undefined> {
   const wrap = (client: Foreign, work: (tx: Foreign) => unknown) =>
     wrapInDrizzle(session, client, work);
   if (isPool(session.client)) return poolDriver(session.client, wrap);
   if (!isPostgresJs(session.client)) return undefined;
+  const { postgresJsDriver } = await import('./postgres-js.ts');
   return postgresJsDriver(session.client, (sql, work) =>
     wrap({ begin: (run: (tx: Foreign) => unknown) => run(sql) }, work),
   );

@@ -6,7 +6,6 @@
 import { readFile } from 'node:fs/promises';
 import { dirname } from 'node:path';
 import { finished } from 'node:stream/promises';
-import { HoldfastError } from '../../../model/errors.ts';
 import { endedError } from '../../errors.ts';
 import type { Wrap } from '../../orms/bridge.ts';
 import type { Foreign } from '../../orms/foreign.ts';
@@ -45,18 +44,6 @@ export function postgresJsDriver(sql: Foreign, wrap: Wrap = (tx, work) => work(t
     poolSize: Number(sql.options.max),
     reveal: settings ? () => settings : undefined,
   };
-}
-
-/**
- * The guard cannot stop the statements of a transaction that the application has begun. Version 3 is recognized by its
- * result, because Drizzle or a function may hide the client. Errors: `unsupported`.
- */
-export function refuseVersion3(result: unknown): void {
-  if (!Array.isArray(result) || !Object.hasOwn(result, 'statement')) return;
-  throw new HoldfastError(
-    'unsupported',
-    'a transaction of postgres.js 3 cannot be fenced: after the loss of its connection, its statements would commit on the next one. Call enter(grant, work), or use postgres.js 4',
-  );
 }
 
 /** Undefined if `pg` cannot connect in the same way. */

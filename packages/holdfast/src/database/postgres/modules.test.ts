@@ -1,0 +1,53 @@
+/** A program only loads the code for the features that it uses. */
+import { describe, expect, test } from 'vitest';
+import { listModulesOf } from '../../../../../test/support/loaded-modules.ts';
+import { hasPostgres, usePostgres } from '../../../../../test/support/postgres-engine.ts';
+
+const OPTIONAL = [
+  /^follow\//,
+  /^operator\//,
+  /^jobs\/operator\/(?!on-demand)/,
+  /^database\/orms\/(knex|mikro-orm|sequelize|typeorm)/,
+  /^database\/postgres\/clients\/(kysely|postgres-js|prisma)/,
+];
+
+describe.skipIf(!hasPostgres)('a program that uses locks, jobs, and schedules on a pg pool', () => {
+  const { servers } = usePostgres();
+
+  async function listOptionalModules(extraCode = ''): Promise<string[]> {
+    const loaded = await listModulesOf(`
+      import pg from 'pg';
+      import { guardPostgres } from 'holdfast/guard/postgres';
+      const pool = new pg.Pool({ connectionString: '${servers.direct.url}' });
+      const db = await guardPostgres(pool);
+      await db.withLock('a', (tx) => tx.query('select'));
+      await db.client.lock('a').run(() => {});
+      await db.effect(String(process.pid), { call: () => 'sent' });
+      await db.job('import', (job) => job.commit(1)).run(String(process.pid));
+      db.schedule('billing', '0 2 1 1 *', () => {});
+      const serveConsole = db.console({ path: '/console', authorize: () => true });
+      ${extraCode}
+      await db.close();
+      await pool.end();`);
+    expect(loaded).toContain('database/guard.ts');
+    return loaded.filter((name) => OPTIONAL.some((pattern) => pattern.test(name)));
+  }
+
+  test("doesn't load follow, the operator tools, or the code for other clients", async () => {
+    expect(await listOptionalModules()).toEqual([]);
+  }, 60_000);
+
+  test('loads follow and the operator tools once it uses them', async () => {
+    const loaded = await listOptionalModules(`
+      await import('holdfast/follow');
+      await db.jobs.list();
+      await serveConsole(new Request('http://localhost/console/'));`);
+    expect(loaded).toEqual(
+      expect.arrayContaining([
+        'follow/plugin.ts',
+        'jobs/operator/jobs.ts',
+        'operator/console/handler.ts',
+      ]),
+    );
+  }, 60_000);
+});
