@@ -13,13 +13,13 @@ import { promisify } from 'node:util';
 import pg from 'pg';
 import type { Context, Experiment } from '../../../scripts/experiment.ts';
 import { SOURCE_FLAGS } from '../../../scripts/source.mjs';
+import type { Release } from '../../support/later-release.ts';
 import { startPgBouncer, startPostgres } from '../../support/servers/postgres.ts';
 import { eventually } from '../../support/waiting.ts';
-import type { Release } from './upgrade/release.ts';
 import type { Outcome } from './upgrade/worker.ts';
 
 const pathOf = (relative: string): string => fileURLToPath(new URL(relative, import.meta.url));
-const FLAGS = [...SOURCE_FLAGS, '--import', pathOf('upgrade/release.ts')];
+const FLAGS = [...SOURCE_FLAGS, '--import', pathOf('../../support/later-release.ts')];
 /** A grant is lost with this advice when its renewal is refused. */
 const ADVICE = /^(unsupported|grant-lost): .*upgrade the package holdfast/;
 const LOOPS = ['lease', 'withLock', 'held'] as const;

@@ -1,6 +1,6 @@
 /**
- * The SQL that creates and upgrades a schema of Holdfast. A schema is a list of steps, one for each numbered `.sql` file.
- * CONTRIBUTING.md has the rules for a new step.
+ * The SQL that creates and upgrades a schema of Holdfast. A schema is a list of steps, and a step consists of the `.sql`
+ * files that start with its number. CONTRIBUTING.md has the rules for a new step.
  *
  * The function `holdfast_version` tells how many steps a schema has, and which was the last breaking one. It is not a
  * row, because a schema-only dump has no rows. No statement here contains a question mark, which some migration tools
@@ -13,7 +13,7 @@ import { SEARCH_PATH } from './facts.ts';
 
 export interface Schema {
   readonly name: string;
-  /** The texts of the files, in order. */
+  /** The SQL of each step, in order. */
   readonly steps: readonly string[];
 }
 
@@ -37,6 +37,16 @@ export const BUSY_ADVICE =
 
 /** The line that marks a step as breaking. It lists the routines that older processes must no longer run. */
 const BREAKING = /^-- Breaking:(.*)$/m;
+
+/** Joins the files that share a number, such as `001a-tables.sql` and `001b-tokens.sql`, into one step. They must be sorted by name. */
+export function toSteps(files: Readonly<Record<string, string>>): string[] {
+  const steps = new Map<number, string>();
+  for (const [name, text] of Object.entries(files)) {
+    const number = Number.parseInt(name, 10);
+    steps.set(number, steps.has(number) ? `${steps.get(number)}\n${text}` : text);
+  }
+  return [...steps.values()];
+}
 
 export function tooNewMessage(name: string): string {
   return `a newer version of Holdfast has upgraded the schema ${name}, and this version cannot use it any more: upgrade the package holdfast in this program`;

@@ -4,6 +4,8 @@ import { readdirSync } from 'node:fs';
 import pg from 'pg';
 import { describe, expect, onTestFinished, test, vi } from 'vitest';
 import { locate } from '../../../../scripts/packages.mjs';
+import { SOURCE_FLAGS } from '../../../../scripts/source.mjs';
+import { COMPATIBLE } from '../../../../test/support/later-release.ts';
 import {
   hasPostgres,
   openSession,
@@ -18,14 +20,16 @@ import { guardPostgres } from '../database/postgres/index.ts';
 import { GUARD_SCHEMA } from '../database/postgres/sql/schema.ts';
 import { open } from '../engine/postgres/open.ts';
 import { engineSchema, grantsSql } from '../engine/postgres/schema.ts';
+import { SOURCES as ENGINE_SOURCES } from '../engine/postgres/sql/gen/sources.ts';
 import { withConnection } from '../guard/migration/database.ts';
 import { takeOver } from '../guard/migration/mark.ts';
 import { SOURCES as MIGRATION_SOURCES } from '../guard/migration/sql/gen/sources.ts';
-import { type Schema, stepsSql, versionSql, withRetriesSql } from './steps.ts';
+import { type Schema, stepsSql, toSteps, versionSql, withRetriesSql } from './steps.ts';
 import { compareVersion } from './upgrade.ts';
 
 const ENGINE = engineSchema('holdfast');
-const MIGRATION: Schema = { name: 'holdfast_migration', steps: Object.values(MIGRATION_SOURCES) };
+const GUARD: Schema = { ...GUARD_SCHEMA };
+const MIGRATION: Schema = { name: 'holdfast_migration', steps: toSteps(MIGRATION_SOURCES) };
 const TOY: Schema = {
   name: 'toy',
   steps: [
@@ -40,10 +44,32 @@ const withStep = (schema: Schema, step: string): Schema => ({
   ...schema,
   steps: [...schema.steps, step],
 });
-/** The schema of a release that lacked the last step. */
-const earlier = (schema: Schema): Schema => ({ ...schema, steps: schema.steps.slice(0, -1) });
 const printSql = (...args: string[]): string =>
   String(execFileSync(process.execPath, [MAIN, 'sql', ...args]));
+
+/** `holdfast sql` in the release that `useLaterRelease` emulates. */
+function printLaterSql(...args: string[]): string {
+  const flags = [...SOURCE_FLAGS, '--import', './test/support/later-release.ts'];
+  const main = 'packages/holdfast/src/cli/main.ts';
+  const env = { ...process.env, RELEASE: 'compatible' };
+  return String(execFileSync(process.execPath, [...flags, main, 'sql', ...args], { env }));
+}
+
+/** Adds a step to the library's schemas until the test ends, so that `ENGINE` and `GUARD` need an upgrade. */
+function useLaterRelease(): { readonly engine: Schema; readonly guard: Schema } {
+  Object.assign(ENGINE_SOURCES, { '998-compatible.sql': COMPATIBLE.engine });
+  Object.assign(GUARD_SCHEMA, withStep(GUARD, COMPATIBLE.guard));
+  onTestFinished(() => {
+    Reflect.deleteProperty(ENGINE_SOURCES, '998-compatible.sql');
+    Object.assign(GUARD_SCHEMA, GUARD);
+  });
+  return { engine: engineSchema('holdfast'), guard: GUARD_SCHEMA };
+}
+
+test('files that share a number form one step', () => {
+  const files = { '001a-x.sql': 'a;', '001b-y.sql': 'b;', '002-z.sql': 'c;' };
+  expect(toSteps(files)).toEqual(['a;\nb;', 'c;']);
+});
 
 test.each(['engine/postgres', 'database/postgres', 'guard/migration'])(
   'the steps of %s are numbered from 1, without a gap',
@@ -51,8 +77,8 @@ test.each(['engine/postgres', 'database/postgres', 'guard/migration'])(
     const files = readdirSync(`packages/holdfast/src/${folder}/sql`).filter((name) =>
       name.endsWith('.sql'),
     );
-    const numbers = files.map((_, at) => `${String(at + 1).padStart(3, '0')}-`);
-    expect(files.sort().map((name) => name.slice(0, 4))).toEqual(numbers);
+    const numbers = [...new Set(files.sort().map((name) => /^(\d{3})[a-z]?-/.exec(name)?.[1]))];
+    expect(numbers).toEqual(numbers.map((_, at) => String(at + 1).padStart(3, '0')));
   },
 );
 
@@ -116,9 +142,11 @@ describe.skipIf(!hasPostgres)('upgrading a PostgreSQL schema', () => {
 
   test.each(ROUTES)('processes that open together apply a missing step once: %s', async (route) => {
     const { url, pool, ageOf } = await createDatabase(route);
-    for (const schema of [ENGINE, GUARD_SCHEMA]) await pool.query(stepsSql(earlier(schema)));
+    for (const schema of [ENGINE, GUARD]) await pool.query(stepsSql(schema));
+    const { engine, guard } = useLaterRelease();
+    expect([await ageOf(engine), await ageOf(guard)]).toEqual(['older', 'older']);
     await Promise.all([1, 2, 3, 4].flatMap(() => [startClient(url), guardPostgres(pool)]));
-    expect([await ageOf(ENGINE), await ageOf(GUARD_SCHEMA)]).toEqual(['same', 'same']);
+    expect([await ageOf(engine), await ageOf(guard)]).toEqual(['same', 'same']);
   });
 
   test('concurrent runs apply each step once, also from an old snapshot', async () => {
@@ -155,35 +183,40 @@ describe.skipIf(!hasPostgres)('upgrading a PostgreSQL schema', () => {
 
   test.each([
     ['engine', ENGINE, (url: string) => startClient(url)],
-    ['guard', GUARD_SCHEMA, (_: string, pool: pg.Pool) => guardPostgres(pool)],
-  ])('the %s repeats a blocked upgrade, and at last says why', async (_, schema, start) => {
-    const { url, pool, begin, ageOf, waitForLockWait } = await createDatabase();
-    await pool.query(stepsSql(earlier(schema)));
-    const other = await begin(stepsSql(earlier(schema)));
-    const givingUp = start(url, pool).catch((error: unknown) => error);
-    await waitForLockWait();
-    const now = systemClock.now.bind(systemClock);
-    const later = vi.spyOn(systemClock, 'now').mockImplementation(() => now() + 31_000);
-    onTestFinished(() => later.mockRestore());
-    expect(await givingUp).toMatchObject({
-      code: 'deadline-exceeded',
-      message: expect.stringContaining('pg_stat_activity'),
-    });
-    later.mockRestore();
-    const opening = start(url, pool);
-    await waitForLockWait();
-    await other.query('select pg_sleep(0.5); commit');
-    await opening;
-    expect(await ageOf(schema)).toBe('same');
-  });
+    ['guard', GUARD, (_: string, pool: pg.Pool) => guardPostgres(pool)],
+  ] as const)(
+    'the %s repeats a blocked upgrade, and at last says why',
+    async (part, schema, start) => {
+      const { url, pool, begin, ageOf, waitForLockWait } = await createDatabase();
+      await pool.query(stepsSql(schema));
+      const upgraded = useLaterRelease()[part];
+      const other = await begin(stepsSql(schema));
+      const givingUp = start(url, pool).catch((error: unknown) => error);
+      await waitForLockWait();
+      const now = systemClock.now.bind(systemClock);
+      const later = vi.spyOn(systemClock, 'now').mockImplementation(() => now() + 31_000);
+      onTestFinished(() => later.mockRestore());
+      expect(await givingUp).toMatchObject({
+        code: 'deadline-exceeded',
+        message: expect.stringContaining('pg_stat_activity'),
+      });
+      later.mockRestore();
+      const opening = start(url, pool);
+      await waitForLockWait();
+      await other.query('select pg_sleep(0.5); commit');
+      await opening;
+      expect(await ageOf(upgraded)).toBe('same');
+    },
+  );
 
   test('a role that may not upgrade is told what to run, and the owner stays the owner', async () => {
     const { name, pool, urlOf, poolOf, value } = await createDatabase();
     await sql(`create role keeper; create role app login; alter database ${name} owner to keeper`);
-    for (const schema of [ENGINE, GUARD_SCHEMA])
-      await pool.query(stepsSql(earlier(schema), { ownerSql: `'keeper'` }));
+    for (const schema of [ENGINE, GUARD])
+      await pool.query(stepsSql(schema, { ownerSql: `'keeper'` }));
     await pool.query(`${grantsSql('holdfast', 'app')}
       alter default privileges for role keeper revoke execute on functions from public`);
+    useLaterRelease();
     const advice = { code: 'permission-denied', message: expect.stringContaining('holdfast sql') };
     await expect(open(urlOf('app'))).rejects.toMatchObject(advice);
     await expect(guardPostgres(poolOf('app'))).rejects.toMatchObject(advice);
@@ -192,7 +225,9 @@ describe.skipIf(!hasPostgres)('upgrading a PostgreSQL schema', () => {
     await pool.query('revoke execute on all routines in schema holdfast from app, public');
     await startClient(urlOf('postgres'));
     await openSession((await startClient(urlOf('app'))).engine);
-    await pool.query(printSql('--app', 'app'));
+    const mayCall = `select has_function_privilege('app', 'holdfast.default_region()', 'execute')`;
+    expect(await value(mayCall)).toBe(true);
+    await pool.query(printLaterSql('--app', 'app'));
     await useLock(urlOf('app'), poolOf('app'));
     const owners = `select string_agg(distinct proowner::regrole::text, ',') from pg_proc
       where pronamespace::regnamespace::text like 'holdfast%'`;
@@ -201,15 +236,17 @@ describe.skipIf(!hasPostgres)('upgrading a PostgreSQL schema', () => {
 
   test('`holdfast sql --schema` upgrades an engine in another schema', async () => {
     const { pool, ageOf } = await createDatabase();
-    await pool.query(stepsSql(earlier(engineSchema('locks'))));
-    await pool.query(printSql('--schema', 'locks'));
+    await pool.query(stepsSql(engineSchema('locks')));
+    useLaterRelease();
+    expect(await ageOf(engineSchema('locks'))).toBe('older');
+    await pool.query(printLaterSql('--schema', 'locks'));
     expect(await ageOf(engineSchema('locks'))).toBe('same');
   });
 
   test('a newer schema is used as it is, with the rights that the newer version has set', async () => {
     const { url, pool, value, ageOf } = await createDatabase();
     await useLock(url, pool);
-    const schemas = [ENGINE, GUARD_SCHEMA, MIGRATION];
+    const schemas = [ENGINE, GUARD, MIGRATION];
     for (const schema of schemas) {
       const step = `create function ${schema.name}.added() returns int language sql as 'select 1';`;
       await pool.query(stepsSql(withStep(schema, step)));
@@ -224,7 +261,7 @@ describe.skipIf(!hasPostgres)('upgrading a PostgreSQL schema', () => {
 
   test('an unknown breaking step is refused, also behind a compatible one', async () => {
     const { url, pool } = await createDatabase();
-    for (const schema of [ENGINE, GUARD_SCHEMA, MIGRATION])
+    for (const schema of [ENGINE, GUARD, MIGRATION])
       await pool.query(stepsSql(withStep(withStep(schema, '-- Breaking:\nselect;'), 'select;')));
     await expect(open(url)).rejects.toMatchObject(TOO_NEW);
     await expect(guardPostgres(pool)).rejects.toMatchObject(TOO_NEW);

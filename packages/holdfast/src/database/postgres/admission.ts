@@ -1,4 +1,4 @@
-/** The statement that admits grants (`sql/002-admission.sql`), and the meaning of its refusals. */
+/** The statement that admits grants (`sql/001b-admission.sql`), and the meaning of its refusals. */
 import type { GrantVerifier } from '../../guard/grants/grant-verifier.ts';
 import type { LockGrant } from '../../guard/grants/verified-grant.ts';
 import { ensureComparable } from '../../guard/marks/mark.ts';
@@ -18,7 +18,7 @@ export function admissionSql(admission: Admission, idleMs?: number): string {
   return `(array[${calls.map((one) => `${one}::text`)}])[${calls.length}]`;
 }
 
-/** The name of a grant's mark. The engine of a test has marks of its own (`sql/005-tests.sql`). */
+/** The name of a grant's mark. The engine of a test has marks of its own (`sql/001e-tests.sql`). */
 export function markOf({ authority, resource }: LockGrant): string {
   return isTestAuthority(authority) ? `.holdfast/test//~${authority}/${resource}` : resource;
 }

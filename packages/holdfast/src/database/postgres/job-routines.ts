@@ -1,5 +1,5 @@
 /**
- * The fast path for the most frequent job statements. The routines in `sql/006-jobs.sql` run them with cached plans, and can write
+ * The fast path for the most frequent job statements. The routines in `sql/001f-jobs.sql` run them with cached plans, and can write
  * many callers' rows at once. Any statement that they can't express goes through the generic path in `job-statements.ts`.
  */
 import { isDeepStrictEqual } from 'node:util';

@@ -1,6 +1,6 @@
 /**
  * Transaction locks. Where the engine is in the guarded database, a transaction holds names by itself: one commit, and
- * no lease or token. It yields to each name's queue, so it still excludes leases (`sql/004-transaction-locks.sql`).
+ * no lease or token. It yields to each name's queue, so it still excludes leases (`sql/001d-transaction-locks.sql`).
  */
 import type { ClientContext } from '../../client/context.ts';
 import { asActivity } from '../../client/session/activity.ts';

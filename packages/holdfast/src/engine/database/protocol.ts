@@ -1,4 +1,4 @@
-/** The requests and answers of the code in the database: `postgres/sql/006-serve.sql` and `redis/lua/7-serve.lua`. */
+/** The requests and answers of the code in the database: `postgres/sql/001f-serve.sql` and `redis/lua/7-serve.lua`. */
 import type {
   Batch,
   Claim,

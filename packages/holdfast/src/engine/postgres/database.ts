@@ -180,7 +180,7 @@ export class PostgresDatabase implements Database {
   }
 
   /**
-   * Tries the short path of `sql/010-plain-batches.sql`. Returns `undefined` if the batch needs the general path, or if
+   * Tries the short path of `sql/001j-plain-batches.sql`. Returns `undefined` if the batch needs the general path, or if
    * housekeeping is due.
    */
   async #applyPlain(

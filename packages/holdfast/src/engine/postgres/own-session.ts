@@ -1,6 +1,6 @@
 /**
  * The state of a session that this process has opened, and the client's side of the short path in
- * `sql/010-plain-batches.sql`.
+ * `sql/001j-plain-batches.sql`.
  */
 import type {
   Batch,

@@ -12,7 +12,7 @@ import {
   refusePglite,
   requireUtf8,
 } from '../../postgres/platforms.ts';
-import { type Schema, stepsSql, versionSql } from '../../postgres/steps.ts';
+import { type Schema, stepsSql, toSteps, versionSql } from '../../postgres/steps.ts';
 import { compareVersion, retryWhileBusy } from '../../postgres/upgrade.ts';
 import type { PostgresConnection } from './connection.ts';
 import { SOURCES } from './sql/gen/sources.ts';
@@ -57,7 +57,7 @@ export function checkSchema(name: string): string {
 }
 
 export function engineSchema(name: string): Schema {
-  const steps = Object.values(SOURCES).map((text) => text.replaceAll('holdfast.', `"${name}".`));
+  const steps = toSteps(SOURCES).map((text) => text.replaceAll('holdfast.', `"${name}".`));
   return { name, steps };
 }
 

@@ -10,7 +10,7 @@ import { systemClock } from '../../base/node/system.ts';
 import { HoldfastError } from '../../model/errors.ts';
 import type { GrantRecord } from '../../model/grant.ts';
 import { sqlState } from '../../postgres/driver.ts';
-import { type Schema, stepsSql, versionSql } from '../../postgres/steps.ts';
+import { type Schema, stepsSql, toSteps, versionSql } from '../../postgres/steps.ts';
 import { compareVersion, retryWhileBusy } from '../../postgres/upgrade.ts';
 import { type Backend, execute, type MigrationConnection } from './database.ts';
 import { SOURCES } from './sql/gen/sources.ts';
@@ -20,7 +20,7 @@ export type Migrator = Pick<GrantRecord, 'token' | 'sessionId' | 'authorityName'
 const END_MS_MAX = 60_000;
 const END_POLL_MS = 50;
 
-const SCHEMA: Schema = { name: 'holdfast_migration', steps: Object.values(SOURCES) };
+const SCHEMA: Schema = { name: 'holdfast_migration', steps: toSteps(SOURCES) };
 
 /**
  * When this resolves, no earlier migrator can run another statement. Returns whether the last one was interrupted or

@@ -1,10 +1,10 @@
 /** Installs and upgrades the SQL objects of the guard, and sets their rights (rights.ts). */
-import { type Schema, stepsSql, withRetriesSql } from '../../../postgres/steps.ts';
+import { type Schema, stepsSql, toSteps, withRetriesSql } from '../../../postgres/steps.ts';
 import { literal } from '../literal.ts';
 import { SOURCES } from './gen/sources.ts';
 import { setRightsSql } from './rights.ts';
 
-export const GUARD_SCHEMA: Schema = { name: 'holdfast_guard', steps: Object.values(SOURCES) };
+export const GUARD_SCHEMA: Schema = { name: 'holdfast_guard', steps: toSteps(SOURCES) };
 
 export interface Roles {
   /** The role that owns the objects of a new schema. Default: the role that runs the statement. */

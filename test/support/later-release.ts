@@ -1,17 +1,18 @@
 /**
- * Turns a process into a later release, by adding steps to the schemas of engine and guard. It is loaded with `--import`,
- * before the library reads the steps. The variable RELEASE names the release.
+ * Turns a process into a later release, by adding steps to the PostgreSQL schemas of the lock backend and the guard. Load it
+ * with `--import`, before the library reads its steps, and name the release in the RELEASE environment variable.
  */
 
-import { SOURCES as GUARD } from '../../../../packages/holdfast/src/database/postgres/sql/gen/sources.ts';
-import { SOURCES as ENGINE } from '../../../../packages/holdfast/src/engine/postgres/sql/gen/sources.ts';
+import { SOURCES as GUARD } from '../../packages/holdfast/src/database/postgres/sql/gen/sources.ts';
+import { SOURCES as ENGINE } from '../../packages/holdfast/src/engine/postgres/sql/gen/sources.ts';
 
 export type Release = 'present' | 'compatible' | 'breaking' | 'unmarked';
 
-/** New columns in the busiest tables, and new bodies for functions that every lock uses. */
-const COMPATIBLE = {
+/** New columns in the busiest tables, a new function, and new bodies for functions that every lock uses. */
+export const COMPATIBLE = {
   engine: `alter table holdfast.session add column region text;
     alter table holdfast.claim add column priority integer not null default 0;
+    create function holdfast.default_region() returns text language sql as $$ select 'eu' $$;
     create or replace function holdfast.clock_token() returns bigint language sql as $$
       select (date_part('epoch', clock_timestamp() - timestamptz '2020-01-01 00:00Z') * 1e5)::bigint
     $$;`,
@@ -32,15 +33,17 @@ const INCOMPATIBLE = {
   guard: 'update holdfast_guard.mark set mark = mark / 100, writer[1] = writer[1] / 100;',
 };
 
-function addSteps(sources: object, part: 'engine' | 'guard', release: Release): void {
+function addSteps(sources: object, part: 'engine' | 'guard', release: Release = 'present'): void {
   if (release === 'present') return;
   const created = Object.values(sources)
     .join('\n')
     .matchAll(/^create (?:function|procedure) \w+\.(\w+)/gm);
   const line = `-- Breaking: ${[...created].map(([, name]) => name).join(', ')}\n`;
-  Object.assign(sources, { compatible: COMPATIBLE[part] });
+  Object.assign(sources, { '998-compatible.sql': COMPATIBLE[part] });
   if (release === 'compatible') return;
-  Object.assign(sources, { last: (release === 'breaking' ? line : '') + INCOMPATIBLE[part] });
+  Object.assign(sources, {
+    '999-last.sql': (release === 'breaking' ? line : '') + INCOMPATIBLE[part],
+  });
 }
 
 addSteps(ENGINE, 'engine', process.env.RELEASE as Release);
