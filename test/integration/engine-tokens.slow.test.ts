@@ -59,7 +59,7 @@ async function tokensOf(engine: Engine): Promise<Token[]> {
   await using hf = await connect(engine);
   const grants = [
     await hf.unique('once').claim('me'),
-    await hf.resume(await (await hf.lock('lock').acquire()).detach({ ttl: '1m' })),
+    ...(await hf.ownedLocks.acquire('lock', { owner: 'me', ttl: '1m' })),
     await hf.semaphore('semaphore', 1).acquire(),
     await hf.group('group').join({ value: 'me' }),
   ];

@@ -39,7 +39,10 @@ const IN_A_SHELL = ['run', 'lead'];
 /** What the examples of a command rely on. */
 const BEFORE: Readonly<Record<string, readonly string[]>> = {
   cron: ['holdfast cron run billing --extra'],
-  'lock renew': ['grant=$(holdfast lock take renewed)'],
+  'lock renew': [
+    'grant=$(holdfast lock take renewed)',
+    'holdfast lock take deploy --owner build-81',
+  ],
   'lock release': ['grant=$(holdfast lock take released)'],
   'lock who': ['holdfast lock take backup'],
   'lock break': ['holdfast lock take nightly'],

@@ -18,9 +18,7 @@ async function open(url: string): Promise<Client> {
 }
 
 /** Stores one of each thing that a call can delete, and then a large value until the store is full. */
-async function fill(
-  url = freshDirectory('full'),
-): Promise<{ url: string; hf: Client; taken: string }> {
+async function fill(url = freshDirectory('full')): Promise<{ url: string; hf: Client }> {
   const hf = await open(url);
   const schedule = hf.schedule('s', '0 0 1 1 *', () => {});
   await schedule.run();
@@ -28,17 +26,17 @@ async function fill(
   await hf.unique('name').claim('ada');
   await hf.barrier('b').hold();
   await hf.lock('stuck').cooldown('1h');
-  const taken = await (await hf.lock('taken').acquire()).detach({ ttl: '1h' });
+  await hf.ownedLocks.acquire('taken', { owner: 'ada', ttl: '1h' });
   const write = () =>
     hf.transact((at) => at.put('large', 'x'.repeat(400_000))).catch((error) => error);
   await expect.poll(write, { timeout: 20_000 }).toMatchObject(FULL);
   await expect(hf.lock('x').acquire()).rejects.toMatchObject(FULL);
-  return { url, hf, taken };
+  return { url, hf };
 }
 
 describe('a full store is emptied', () => {
   test.each(['its client', 'a new guest', 'a new owner'])('by %s', async (who) => {
-    const { url, hf: first, taken } = await fill();
+    const { url, hf: first } = await fill();
     if (who === 'a new owner') await first.close();
     const hf = who === 'its client' ? first : await open(url);
     await hf.schedules.remove('s');
@@ -48,7 +46,7 @@ describe('a full store is emptied', () => {
     await hf.barrier('b').release();
     await hf.barrier('b').wait();
     expect(await hf.lock('stuck').forceRelease({ reason: 'a test' })).toBe(true);
-    await hf.releaseDetached(taken);
+    expect(await hf.ownedLocks.release('taken', { owner: 'ada' })).toBe(true);
     await expect(hf.lock('x').acquire()).rejects.toMatchObject(FULL);
     await hf.transact((at) => at.delete('large'));
     await hf.locks(['stuck', 'taken']).acquire({ wait: '10s' });
@@ -57,22 +55,22 @@ describe('a full store is emptied', () => {
   test.skipIf(!installed('etcd'))('on etcd, by its client and by a new one', async () => {
     const etcd = await startEtcd({ args: ['--quota-backend-bytes', '2000000'] });
     onTestFinished(() => etcd.stop());
-    const { url, hf: first, taken } = await fill(etcd.url.replace('http', 'etcd'));
+    const { url, hf: first } = await fill(etcd.url.replace('http', 'etcd'));
     expect(await first.unique('name').release('ada')).toBe(true);
     const hf = await open(url);
     await hf.schedules.remove('s');
     expect(await hf.schedules.history('s')).toEqual([]);
     expect(await hf.lock('stuck').forceRelease({ reason: 'a test' })).toBe(true);
-    await hf.releaseDetached(taken);
+    expect(await hf.ownedLocks.release('taken', { owner: 'ada' })).toBe(true);
     expect((await hf.lock('taken').inspect()).holder).toBeUndefined();
   });
 
   test('by commands', async () => {
-    const { url, hf, taken } = await fill();
+    const { url, hf } = await fill();
     for (const args of [
       ['cron', 'rm', 's'],
       ['lock', 'break', 'stuck', '--reason', 'a test'],
-      ['lock', 'release', taken],
+      ['lock', 'release', 'taken', '--owner', 'ada'],
       ['kv', 'del', 'large'],
     ]) {
       await promisify(execFile)(process.execPath, [

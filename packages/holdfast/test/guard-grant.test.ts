@@ -58,27 +58,6 @@ describe('a grant at a guard', () => {
     expect(JSON.parse(result)).toMatchObject({ name: 'billing', attempt: 1, token });
   });
 
-  it('is refused at all resources of its lock after another process has resumed it', async () => {
-    await using directory = await guardFiles(root, { lock: 'orders' });
-    const first = await client.lock('orders').acquire();
-    const sent = String(first);
-    await directory.enter(sent, (dir) => dir.write('1.json', 'one'));
-    const text = await first.detach();
-    await directory.enter(text, (dir) => dir.write('1.json', 'by its text'));
-    const second = await client.resume(text);
-    await directory.enter(second, (dir) => dir.write('1.json', 'two'));
-    const stale = { code: 'stale', message: expect.stringContaining('has resumed this grant') };
-    for (const earlier of [sent, text]) {
-      await expect(
-        directory.enter(earlier, (dir) => dir.write('1.json', 'late')),
-      ).rejects.toMatchObject(stale);
-      await expect(
-        directory.enter(earlier, (dir) => dir.write('2.json', 'late')),
-      ).rejects.toMatchObject(stale);
-    }
-    await directory.enter(second, (objects) => objects.write('2.json', 'two'));
-  });
-
   it('of one lock does not affect the holder of another, whichever was granted first', async () => {
     await using single = await guardFiles(join(root, 'single'), { lock: 'all' });
     await using directory = await orders();

@@ -168,7 +168,8 @@ describe.skipIf(!installed('kube-apiserver'))('Leases (needs kube-apiserver)', (
     await old.release();
     expect((await read('data')).metadata.resourceVersion).toBe(String(grant.token));
     await expect(files.withLock(['a', 'b'], () => {})).rejects.toMatchObject(UNSUPPORTED);
-    await expect(grant.detach()).rejects.toMatchObject(UNSUPPORTED);
+    // @ts-expect-error The types leave it out, but JavaScript can still call it.
+    await expect(hf.lock('once').cooldown('1h')).rejects.toMatchObject(UNSUPPORTED);
   });
 
   test('a candidate goes on after lost answers', async () => {

@@ -70,14 +70,6 @@ test.each<[string, (within?: Grant) => Promise<Grant>]>([
   await expect(hf.lock('between').run(acquire, { within })).rejects.toMatchObject(DEADLOCK);
 });
 
-test('a resumed grant does not wait for itself', async () => {
-  for (const lock of [hf.lock('x'), hf.semaphore('s', 1)]) {
-    const within = await hf.resume(await (await lock.acquire()).detach());
-    await expect(lock.acquire({ within })).rejects.toMatchObject(DEADLOCK);
-    expect(await lock.tryAcquire({ within })).toBeUndefined();
-  }
-});
-
 test.each([
   ['its session is lost', () => clock.advance(60_000)],
   ['it is released by force', () => other.lock('outer').forceRelease({ reason: 'a test' })],

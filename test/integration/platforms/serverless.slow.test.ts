@@ -109,9 +109,11 @@ const CALLS: Readonly<Record<string, (hf: Client) => Promise<unknown>>> = {
   'runs that wait for each other': (hf) =>
     Promise.all(['9s', '10s', '10s'].map((ttl) => hf.lock('a', { ttl }).run(() => pause(60)))),
   release: async (hf) => (await hf.lock('a').acquire()).release(),
-  'detach and resume': async (hf) =>
-    (await hf.resume(await (await hf.lock('a').acquire()).detach())).release(),
-  detach: async (hf) => (await hf.lock('detached').acquire()).detach(),
+  'an owned lock': async (hf) => {
+    await hf.ownedLocks.acquire('a', { owner: 'me', ttl: '1m' });
+    await hf.ownedLocks.release('a', { owner: 'me' });
+  },
+  cooldown: (hf) => hf.lock('once').cooldown('1m'),
   inspect: (hf) => hf.lock('a').inspect(),
   'a stream': async (hf) => {
     for await (const _ of hf.election('e').observe({ signal: AbortSignal.timeout(200) }));

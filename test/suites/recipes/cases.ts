@@ -1,5 +1,4 @@
 /** All cases of the recipe suite, which tests every recipe on any engine. */
-import { detachedCases } from './detached.ts';
 import { electionCases } from './elections.ts';
 import { lockCases } from './locks.ts';
 import { otherCases } from './others.ts';
@@ -15,7 +14,6 @@ export function recipeCases(): readonly RecipeCase[] {
     ...sessionCases(),
     ...lockCases(),
     ...sharedLockCases(),
-    ...detachedCases(),
     ...ownedCases(),
     ...electionCases(),
     ...spreadCases(),

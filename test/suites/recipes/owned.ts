@@ -49,6 +49,21 @@ const CASES = [
     },
   },
   {
+    name: 'a cooldown lasts for its time, and longer than the client that began it',
+    run: async (world: World) => {
+      const time = `${3 * world.ttlMs}ms`;
+      const first = world.client('first');
+      expectEqual(await first.lock('a').cooldown(time), true);
+      await first.close();
+      const lock = world.client('other').lock('a');
+      expectEqual(await lock.cooldown(time), false);
+      await world.advance(2 * world.ttlMs);
+      expectEqual(await lock.cooldown(time), false);
+      await world.advance(2 * world.ttlMs);
+      expectEqual(await lock.cooldown(time), true);
+    },
+  },
+  {
     name: 'an owner acquires its lock again only on request, and a failed call keeps what it had',
     run: async (world: World) => {
       const locks = locksOf(world);

@@ -210,7 +210,7 @@ class EtcdEngine implements Engine {
       .catch(ignore('no-space'));
   }
 
-  /** Forgets sessions that have expired, or that another process has ended, such as those of detached locks. */
+  /** Forgets sessions that have expired, or that another process has ended, such as the sessions of owned locks. */
   async #sweep(): Promise<void> {
     this.#sweepAtSize = 2 * this.#sessions.size;
     for (const { session } of [...this.#sessions.values()]) {

@@ -53,7 +53,7 @@ describe.skipIf(!installed('redis-server'))('on Redis', () => {
     expect(await out('ls')).toContain(token);
     expect(await out('lock', 'who', 'a')).toContain(token);
     expect((await run('lock', 'take', 'a', '--try')).said).toContain('held by');
-    await out('lock', 'renew', grant);
+    await out('lock', 'renew', grant, '--ttl', '1h');
     await out('lock', 'break', 'a', '--reason', 'hangs');
     await out('lock', 'release', await out('lock', 'take', 'a', '--try'));
     expect(await run('ls')).toEqual({

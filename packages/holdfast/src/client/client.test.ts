@@ -90,8 +90,7 @@ it('refuses times that are probably meant in seconds', async () => {
   await using hf = await connect('memory:', { ttl: '600ms' });
   await expect(hf.lock('a').acquire({ ttl: 600 })).rejects.toThrow(text);
   expect(() => hf.lock('a', { lockDelay: 600 })).toThrow(text);
-  const grant = await hf.lock('a').acquire();
-  await expect(grant.detach({ ttl: 600 })).rejects.toThrow(text);
+  await expect(hf.ownedLocks.acquire('a', { owner: 'me', ttl: 600 })).rejects.toThrow(text);
   for (const option of ['timeLimit', 'backOff']) {
     expect(() => hf.schedule('a', '0 0 1 1 *', () => {}, { [option]: 600 })).toThrow(text);
   }
@@ -115,11 +114,6 @@ it('a grant that is used after its release says that its work must be awaited', 
   const grant = await hf.lock('a').acquire();
   await grant.release();
   expect(grant.ensureHeld).toThrow('await all work that uses it before');
-});
-
-it('the name of a lock cannot be resumed', async () => {
-  await using hf = await connect('memory:');
-  await expect(hf.resume('a')).rejects.toThrow('pass what `detach` or `holdfast lock take` gave');
 });
 
 it.each([

@@ -46,7 +46,6 @@ import type { ExclusiveOptions, TtlOptions } from './recipes/lockable.ts';
 import { MultiLock } from './recipes/multi-lock.ts';
 import { OwnedLocks } from './recipes/owned/owned-locks.ts';
 import { ReadWriteLock } from './recipes/read-write-lock.ts';
-import { type ResumeOptions, releaseDetached, renewDetached, resume } from './recipes/resume.ts';
 import { Semaphore } from './recipes/semaphore.ts';
 import { Spread, type SpreadOptions } from './recipes/spread/spread.ts';
 import { Stock } from './recipes/stock.ts';
@@ -425,25 +424,6 @@ export class Client implements AsyncDisposable {
   ): Promise<T> {
     ensureDurable(this.engine, 'transact');
     return await transact(this.#context, work, options);
-  }
-
-  /**
-   * Resumes a grant from `grant.detach()` or `holdfast lock take`, with the same token. The text works only once. Errors:
-   * `grant-lost` if the lock was released or lost, or was resumed with this text before; `token-invalid`, `wrong-lock`.
-   * @beta
-   */
-  resume(text: string, options?: ResumeOptions): Promise<Grant> {
-    return resume(this.#context, text, options);
-  }
-
-  /** Renews a detached grant for its whole TTL, and returns that TTL in ms. Errors: as with `resume`. @internal */
-  renewDetached(text: string, options?: WaitOptions): Promise<number> {
-    return renewDetached(this.#context, text, options);
-  }
-
-  /** Releases a detached grant, even if the store is full or has begun a new history. Errors: as with `resume`. @beta */
-  releaseDetached(text: string, options?: WaitOptions): Promise<void> {
-    return releaseDetached(this.#context, text, options);
   }
 
   /** For tests. @internal */

@@ -99,12 +99,13 @@ test('a drain ends a leader that works within another grant', async () => {
   await expect(running).resolves.toBeUndefined();
 });
 
-test('a drain waits until a grant is detached', async () => {
-  const { hf, other, link, finish } = await setUp();
-  const grant = await hf.lock('a').acquire();
+test('a drain waits until a cooldown has started', async () => {
+  const { hf, other, link, pass, finish } = await setUp();
   link.inject(onMethod('apply', delay(100)));
-  const [, text] = await finish(Promise.all([hf.close({ drain: '30s' }), grant.detach()]));
-  expect((await other.resume(text)).token).toBe(grant.token);
+  const starting = hf.lock('a').cooldown('1h');
+  await pass(150);
+  const [, isFirst] = await finish(Promise.all([hf.close({ drain: '30s' }), starting]));
+  expect([isFirst, await other.lock('a').tryAcquire()]).toEqual([true, undefined]);
 });
 
 test('a client that closes delays only the locks that it has held', async () => {

@@ -12,20 +12,16 @@ import { abortable, linkAbort, onAbort } from '../base/abort.ts';
 import { waitAtMost } from '../base/clock.ts';
 import { toText } from '../base/thrown.ts';
 import type { Certification } from '../model/certification.ts';
-import type { Duration } from '../model/duration.ts';
-import { HoldfastError, type LossReason, withOutcome } from '../model/errors.ts';
+import { HoldfastError, type LossReason } from '../model/errors.ts';
 import { formatGrant, type GrantKind, type GrantRecord } from '../model/grant.ts';
 import { checkText } from '../model/names.ts';
-import type { OptionNames } from '../model/options.ts';
 import type { SealedToken } from '../model/seal.ts';
 import type { Token } from '../model/token.ts';
 import type { ClientContext } from './context.ts';
-import { detachHold } from './detach.ts';
-import { WAIT_OPTIONS, type WaitOptions, withLimits } from './limits.ts';
+import { type WaitOptions, withLimits } from './limits.ts';
 import { SealCache, type SealOptions } from './seals.ts';
 import { CONFIRMATION_MS } from './session/requests.ts';
 import type { Loss, OwnClaim, Session } from './session/session.ts';
-import { parseTtl } from './session/sessions.ts';
 
 /** The argument of the constructor of `Grant`, which recipes create. */
 export interface GrantInit {
@@ -35,7 +31,6 @@ export interface GrantInit {
   readonly claim: OwnClaim;
   /** The mode of a read-write lock. Other grants have none. */
   readonly mode?: 'read' | 'write' | undefined;
-  readonly canDetach?: boolean;
   readonly certification?: Certification | undefined;
   /** The grant that encloses this one. */
   readonly within?: Grant | undefined;
@@ -43,13 +38,6 @@ export interface GrantInit {
   readonly beforeRelease?: () => Promise<void>;
 }
 
-/** @beta */
-export interface DetachOptions extends WaitOptions {
-  /** For how long the lock stays taken if no process renews or resumes it. Default: the TTL of the session. */
-  readonly ttl?: Duration | undefined;
-}
-
-const DETACH_OPTIONS: OptionNames<DetachOptions> = { ...WAIT_OPTIONS, ttl: true };
 const ignore = (): void => {};
 
 export class Grant implements AsyncDisposable {
@@ -76,7 +64,6 @@ export class Grant implements AsyncDisposable {
   #ended: Loss | undefined;
   #error: HoldfastError | undefined;
   #releasing: Promise<void> | undefined;
-  #isDetached = false;
   #seals: readonly SealCache[] | undefined;
 
   /** @internal */
@@ -119,14 +106,6 @@ export class Grant implements AsyncDisposable {
   /** The name of the lock for guards, including the namespace. A multi-lock has several. */
   get lock(): string | readonly string[] {
     return this.context.namespace + this.name;
-  }
-
-  /**
-   * Counts the moves of a resumed grant between sessions. Guards use it to refuse earlier holders of the same grant.
-   * @internal
-   */
-  get generation(): number | undefined {
-    return this.claim.generation || undefined;
   }
 
   /** @internal */
@@ -203,11 +182,6 @@ export class Grant implements AsyncDisposable {
     else onAbort(ended, end);
   }
 
-  /** Whether the lock outlives this grant. @internal */
-  get isDetached(): boolean {
-    return this.#isDetached;
-  }
-
   /** Whether the grant is held. Reads the clock. */
   get held(): boolean {
     // `#ended` is tested again at the end, because the getters before it read the clock and may end this grant.
@@ -271,10 +245,6 @@ export class Grant implements AsyncDisposable {
         'unsupported',
         `"${this.name}": witnesses certify it, so give the guard the option \`witnesses\` instead of \`seal\``,
       );
-    if (this.generation !== undefined) {
-      const text = `"${this.name}": a resumed grant cannot be sealed; release the lock and acquire it again`;
-      throw new HoldfastError('unsupported', text);
-    }
     this.#seals ??= this.claim.holds.map((hold) => new SealCache(this.context, this.session, hold));
     const sealed = await this.#seals[at]!.get(options);
     this.ensureHeld();
@@ -328,46 +298,8 @@ export class Grant implements AsyncDisposable {
     );
   }
 
-  /**
-   * Ends this grant, but keeps the lock. Returns a text that a later process passes to `client.resume(text)`. Await all
-   * work under the grant first. Errors: `unsupported` for elections, groups, several locks, and locks with
-   * a lock-delay; `grant-lost`. After an error with an unknown outcome, the lock is released. Other
-   * errors change nothing.
-   * @beta
-   */
-  async detach(options: DetachOptions = {}): Promise<string> {
-    const { context, session } = this;
-    this.ensureHeld();
-    if (!this.#init.canDetach) {
-      const text = `"${this.name}": this kind of grant cannot be detached, only a simple lock, read-write lock or permit`;
-      throw new HoldfastError('unsupported', text);
-    }
-    const detach = async (signal: AbortSignal): Promise<string> => {
-      const ttlMs = options.ttl === undefined ? session.ttlMs : parseTtl(options.ttl);
-      const request = { grant: this.toJSON(), hold: this.claim.holds[0]!, ttlMs };
-      // The signal must abort before another process can use the lock.
-      this.#end('released', 'the grant was detached');
-      try {
-        const text = await detachHold(context, request, signal);
-        this.#isDetached = true;
-        return text;
-      } catch (error) {
-        throw withOutcome(error, 'unknown');
-      } finally {
-        // If the claim has moved, this release only lets the engine forget the old claim. Otherwise it frees the lock.
-        const answer = this.release();
-        if (context.isServerless) await answer;
-      }
-    };
-    const endWork = context.drain.beginWork();
-    return await withLimits(context, options, detach, {
-      names: DETACH_OPTIONS,
-      until: session.signal,
-    }).finally(endWork);
-  }
-
   toJSON(): GrantRecord {
-    const { lock, kind, mode, name, token, authorityName, holder, held, generation } = this;
+    const { lock, kind, mode, name, token, authorityName, holder, held } = this;
     return {
       lock,
       kind,
@@ -379,7 +311,6 @@ export class Grant implements AsyncDisposable {
       holder,
       sessionId: this.sessionId,
       held,
-      generation,
     };
   }
 

@@ -11,16 +11,6 @@ test('a time limit and a session leave no timer', async () => {
   expect(clock.nextAlarmAt()).toBeUndefined();
 });
 
-test('a resumed grant ends the session that has kept it', async () => {
-  const { hf, other, link, engine, pass } = await setUp();
-  const open = vi.spyOn(link, 'open');
-  const text = await (await hf.lock('a').acquire()).detach({ ttl: '1h' });
-  const { id } = await open.mock.results.at(-1)!.value;
-  await other.resume(text);
-  await pass();
-  await expect(engine.renew(id)).rejects.toMatchObject({ code: 'session-lost' });
-});
-
 test('`onWait` hears nothing after the grant, also of a read that was under way', async () => {
   const { hf, other, link, pass } = await setUp();
   const held = await other.lock('a').acquire();

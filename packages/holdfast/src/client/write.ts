@@ -65,6 +65,6 @@ async function onAnySession(
 }
 
 /** Whether the session was lost before the operation could be applied. */
-export function isUnsent(error: unknown): boolean {
+function isUnsent(error: unknown): boolean {
   return HoldfastError.is(error, 'session-lost') && error.outcome === 'rejected';
 }

@@ -28,7 +28,6 @@ export interface GrantRecord {
   readonly holder: string;
   readonly sessionId: string;
   readonly held: boolean;
-  readonly generation?: number | undefined;
 }
 
 /** The length of an authority's name is limited, because guards store it. */

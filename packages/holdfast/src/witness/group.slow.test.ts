@@ -47,7 +47,7 @@ test('holders exclude each other beyond one lease, although their engines do not
   });
   expect((await bob.hf.lock('a').tryRun(() => {})).ran).toBe(true);
   expect(grant.toJSON()).toMatchObject({ held: true, authorityName: 'witnesses-all' });
-  await expect(grant.detach()).rejects.toMatchObject({ code: 'unsupported' });
+  await expect(alice.lock.cooldown('1h')).rejects.toMatchObject({ code: 'unsupported' });
   await grant.release();
   expect(() => grant.certification!.sign(utf8('late'))).toThrow('released');
   expect((await bob.lock.acquire()).token).toBeGreaterThan(grant.token);

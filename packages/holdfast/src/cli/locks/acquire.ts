@@ -1,6 +1,7 @@
 import type { AcquireOptions } from '../../client/acquire.ts';
 import type { Client } from '../../client/client.ts';
 import type { Grant } from '../../client/grant.ts';
+import type { Duration } from '../../model/duration.ts';
 import { HoldfastError, invalidArgument } from '../../model/errors.ts';
 import { parseGrant } from '../../model/grant.ts';
 import { Command } from '../command.ts';
@@ -9,12 +10,18 @@ import { printMessage } from '../output.ts';
 import { enclosingGrants } from '../run/environment.ts';
 import { readLocksNamed } from './list-locks.ts';
 
+export const TRY_OPTION = ['--try', 'give up at once if the lock is taken'] as const;
+export const WAIT_OPTION = [
+  '--wait <duration>',
+  'give up if it is not free in this time, such as 30s or 5m',
+] as const;
+
 /** Declares the lock, its kind, and how long to wait for it. */
 export function lockCommand(name: string) {
   return new Command(name)
     .argument('<lock>')
-    .option('--try', 'give up at once if the lock is taken')
-    .option('--wait <duration>', 'give up if it is not free in this time, such as 30s or 5m')
+    .option(...TRY_OPTION)
+    .option(...WAIT_OPTION)
     .option('--shared', 'beside other shared holders')
     .option('--exclusive', 'alone, where other holders use --shared')
     .option('--permits <n>', 'up to n holders at once; use the same n everywhere', wholeNumber(1))
@@ -23,17 +30,29 @@ export function lockCommand(name: string) {
 
 type LockValues = Partial<ReturnType<typeof lockCommand>['values']>;
 
-/** If the lock is taken and `--try` was given, prints the holder and returns `undefined`. */
+/** Acquires the kind of lock that the flags ask for. See `acquireWith`. */
 export async function acquire(
   hf: Client,
   name: string,
   values: LockValues,
-  signal?: AbortSignal,
+  signal: AbortSignal,
 ): Promise<Grant | undefined> {
   const acquireKind = chooseKind(hf, name, values);
+  return await acquireWith(hf, name, values, (wait) => acquireKind({ wait, signal }));
+}
+
+/** Calls `take` with the timeout from `--try` or `--wait`. If `--try` finds the lock held, prints the holder and returns `undefined`. */
+export async function acquireWith<T>(
+  hf: Client,
+  name: string,
+  values: LockValues,
+  take: (wait: Duration | undefined) => Promise<T>,
+): Promise<T | undefined> {
+  if (values.try && values.wait !== undefined)
+    throw invalidArgument('use only one of --try and --wait');
   await refuseOwnLock(hf, name, values);
   try {
-    return await acquireKind({ wait: values.try ? 0 : values.wait, signal });
+    return await take(values.try ? 0 : values.wait);
   } catch (error) {
     if (!values.try || !HoldfastError.is(error, 'not-acquired')) throw error;
     printMessage(`holdfast: ${error.message}`);
@@ -66,12 +85,10 @@ export async function refuseOwnLock(
 function chooseKind(
   hf: Client,
   name: string,
-  { shared, exclusive, permits, try: isTry, wait }: LockValues,
+  { shared, exclusive, permits }: LockValues,
 ): (options: AcquireOptions) => Promise<Grant> {
-  if ([shared, exclusive, permits].filter(Boolean).length > 1 || (isTry && wait !== undefined)) {
-    const text = 'use only one of --shared, --exclusive and --permits, and one of --try and --wait';
-    throw invalidArgument(text);
-  }
+  if ([shared, exclusive, permits].filter(Boolean).length > 1)
+    throw invalidArgument('use only one of --shared, --exclusive and --permits');
   if (permits !== undefined) {
     const semaphore = hf.semaphore(name, permits);
     return (options) => semaphore.acquire(options);

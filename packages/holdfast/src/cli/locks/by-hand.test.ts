@@ -11,13 +11,14 @@ import { eventually } from '../../../../../test/support/waiting.ts';
 import { utf8 } from '../../base/bytes.ts';
 import type { Command } from '../command.ts';
 import { EXIT } from '../exit-codes.ts';
-import { refuseOwnLock } from './acquire.ts';
+import { acquire, refuseOwnLock } from './acquire.ts';
 import { command as breakLock } from './break.ts';
 import { command as cooldown } from './cooldown.ts';
 import { readLocksNamed, table } from './list-locks.ts';
 import { command as ls } from './ls.ts';
 import { command as release } from './release.ts';
 import { command as renew } from './renew.ts';
+import { command as run } from './run.ts';
 import { command as take } from './take.ts';
 import { command as token } from './token.ts';
 import { command as who } from './who.ts';
@@ -137,39 +138,37 @@ test('a lock that was taken by hand is renewed, and released once', async () => 
   expect((await server.run(who, 'deploy')).out).toContain(`@${hostname()}`);
   const held = Number((await server.run(token, 'deploy')).out);
   expect(await json(token, grant)).toEqual([held]);
-  expect(await json(renew, grant)).toEqual({ ttlMs: 300_000 });
-  expect(await server.run(renew, grant)).toEqual(printed());
-  expect(await json(release, grant)).toEqual({ lock: 'deploy', token: held });
+  const owner = JSON.parse(grant).holder;
+  expect(await json(renew, grant, '--ttl=5m')).toEqual({ lock: 'deploy', owner, token: held });
+  expect(await server.run(renew, grant, '--ttl=5m')).toEqual(printed());
+  expect(await json(release, grant)).toEqual({ lock: 'deploy', owner });
   expect((await server.run(who, 'deploy')).code).toBe(EXIT.free);
   expect((await server.run(release, grant)).code).toBe(EXIT.lost);
-  expect((await server.run(renew, grant)).code).toBe(EXIT.lost);
+  expect((await server.run(renew, grant, '--ttl=5m')).code).toBe(EXIT.lost);
 });
 
 test('take holds for ten minutes by default, and --try names the holder', async () => {
-  const grant = await taken('deploy');
-  expect(await json(renew, grant)).toEqual({ ttlMs: 600_000 });
+  await taken('deploy');
+  const { holder } = await (await server.connectAs('ann')).lock('deploy').inspect();
+  expect(Math.round(holder!.ttlLeftMs! / 60_000)).toBe(10);
   const refused = failed(EXIT.notAcquired, `@${hostname()}`);
   expect(await server.run(take, 'deploy', '--try')).toEqual(refused);
 });
 
 test.each([
-  ['--shared', '--shared', 0],
-  ['--shared', '--exclusive', EXIT.notAcquired],
-  ['--exclusive', '--shared', EXIT.notAcquired],
-  ['--permits=2', '--permits=2', 0],
-  ['--permits=1', '--permits=1', EXIT.notAcquired],
-])('beside a holder with %s, take %s has the exit code %i', async (first, second, code) => {
-  await taken('a', first);
-  expect((await server.run(take, 'a', second, '--try')).code).toBe(code);
-});
-
-test.each([
-  [[], ['--shared']],
-  [['--shared'], ['--permits=2']],
-  [['--permits=2'], []],
-])('a holder with %j excludes one with %j', async (first, second) => {
-  await taken('a', ...first);
-  expect((await server.run(take, 'a', ...second, '--try')).code).toBe(EXIT.notAcquired);
+  [{ shared: true }, { shared: true }, true],
+  [{ shared: true }, { exclusive: true }, false],
+  [{ exclusive: true }, { shared: true }, false],
+  [{ permits: 2 }, { permits: 2 }, true],
+  [{ permits: 1 }, { permits: 1 }, false],
+  [{}, { shared: true }, false],
+  [{ shared: true }, { permits: 2 }, false],
+  [{ permits: 2 }, {}, false],
+])('while the lock is held with %j, %j acquires it: %s', async (first, second, isAcquired) => {
+  const { signal } = new AbortController();
+  await acquire(await server.connectAs('ann'), 'a', first, signal);
+  const grant = await acquire(await server.connectAs('bob'), 'a', { ...second, try: true }, signal);
+  expect(grant !== undefined).toBe(isAcquired);
 });
 
 test('a command is refused only if it would wait for the lock that it runs under', async () => {
@@ -190,10 +189,14 @@ test('a command is refused only if it would wait for the lock that it runs under
 });
 
 test.each([
-  ["'0x10' is invalid. It takes a whole number from 1", take, ['a', '--permits=0x10']],
-  ['use only one of', take, ['a', '--shared', '--exclusive']],
-  ['use only one of', take, ['a', '--shared', '--permits=2']],
+  ["'0x10' is invalid. It takes a whole number from 1", run, ['a', '--permits=0x10', '--', 'true']],
+  ['use only one of', run, ['a', '--shared', '--exclusive', '--', 'true']],
+  ['use only one of', run, ['a', '--shared', '--permits=2', '--', 'true']],
   ['use only one of', take, ['a', '--try', '--wait=1s']],
+  ['Add --owner', release, ['a']],
+  ['leave out --owner', release, ['{"lock":"a","token":1,"holder":"ann"}', '--owner=bob']],
+  ["isn't from holdfast lock take", release, ['{"lock":"a","token":1}']],
+  ["required option '--ttl <duration>'", renew, ['a', '--owner=ann']],
   ['too many arguments', take, ['a', 'b']],
   ['the lock is empty', who, ['']],
   ['too many arguments', ls, ['a', 'b']],

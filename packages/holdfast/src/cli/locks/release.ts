@@ -1,23 +1,30 @@
-/** `holdfast lock release`: releases a lock that `holdfast lock take` has taken. */
-import { parseGrant } from '../../model/grant.ts';
+/** `holdfast lock release`: releases a lock from `holdfast lock take`. */
+import { HoldfastError } from '../../model/errors.ts';
 import { openClient } from '../client-options.ts';
 import { Command } from '../command.ts';
+import { EXIT } from '../exit-codes.ts';
 import { URL_OPTION } from '../options.ts';
 import { print } from '../output.ts';
+import { OWNER_OPTION, parseOwnedLock } from './owned-lock.ts';
 
 export const command = new Command('release')
-  .description(`release a lock that was taken by hand
+  .description(`release a lock from holdfast lock take
 
-  holdfast lock release "$grant"                             $grant is what holdfast lock take has printed
+  holdfast lock release "$grant"                             $grant is what holdfast lock take printed
+  holdfast lock release deploy --owner build-81
 
-If the lock was lost or released before, the exit code is 79. To take a lock from another holder, see holdfast lock break.`)
-  .argument('<grant>')
-  .option('--json', 'print the lock and its token')
+The exit code is ${EXIT.lost} if the owner no longer holds the lock. To release someone else's lock, use holdfast lock break.`)
+  .argument('<lock>')
+  .option(...OWNER_OPTION)
+  .option('--json', 'print the lock and its owner')
   .option(...URL_OPTION)
-  .handle(async ({ grant: text, ...values }) => {
+  .handle(async ({ lock, ...values }) => {
+    const { name, owner } = parseOwnedLock(lock, values.owner);
     await using hf = await openClient(values);
-    await hf.releaseDetached(text);
-    const { lock, token } = parseGrant(text);
-    if (values.json) print(JSON.stringify({ lock, token }));
+    if (!(await hf.ownedLocks.release(name, { owner }))) {
+      const text = `"${owner}" doesn't hold the lock "${name}". It may have expired or already been released.`;
+      throw new HoldfastError('grant-lost', text);
+    }
+    if (values.json) print(JSON.stringify({ lock: name, owner }));
     return 0;
   });

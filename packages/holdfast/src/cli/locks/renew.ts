@@ -1,21 +1,27 @@
-/** `holdfast lock renew`: extends the time of a lock that `holdfast lock take` has taken. */
+/** `holdfast lock renew`: extends a lock from `holdfast lock take`. */
 import { openClient } from '../client-options.ts';
 import { Command } from '../command.ts';
+import { EXIT } from '../exit-codes.ts';
 import { URL_OPTION } from '../options.ts';
 import { print } from '../output.ts';
+import { OWNER_OPTION, parseOwnedLock } from './owned-lock.ts';
 
 export const command = new Command('renew')
-  .description(`extend the time of a lock that was taken by hand
+  .description(`extend a lock from holdfast lock take
 
-  holdfast lock renew "$grant"                               $grant is what holdfast lock take has printed
+  holdfast lock renew "$grant" --ttl 10m                     $grant is what holdfast lock take printed
+  holdfast lock renew deploy --owner build-81 --ttl 1h
 
-The lock stays taken for its whole time from now on. If it was lost, the exit code is 79.`)
-  .argument('<grant>')
-  .option('--json', 'print the new time in ms: {"ttlMs":600000}')
+The exit code is ${EXIT.lost} if the owner no longer holds the lock.`)
+  .argument('<lock>')
+  .requiredOption('--ttl <duration>', 'how long from now until the lock expires')
+  .option(...OWNER_OPTION)
+  .option('--json', 'print the lock, its owner, and its token')
   .option(...URL_OPTION)
-  .handle(async ({ grant: text, ...values }) => {
+  .handle(async ({ lock, ttl, ...values }) => {
+    const { name, owner } = parseOwnedLock(lock, values.owner);
     await using hf = await openClient(values);
-    const ttlMs = await hf.renewDetached(text);
-    if (values.json) print(JSON.stringify({ ttlMs }));
+    const [grant] = await hf.ownedLocks.renew(name, { owner, ttl });
+    if (values.json) print(JSON.stringify({ lock: name, owner, token: grant!.token }));
     return 0;
   });

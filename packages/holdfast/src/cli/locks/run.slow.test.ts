@@ -73,7 +73,7 @@ describe('holdfast run', () => {
 
   test.concurrent('has an exit code for each reason', async (context) => {
     const { holdfast } = workplace(context);
-    const { out: grant } = await holdfast('lock', 'take', 'taken', '--ttl', '5m');
+    await holdfast('lock', 'take', 'taken', '--ttl', '5m');
     const scenarios: Readonly<Record<keyof typeof EXIT, readonly string[] | undefined>> = {
       free: ['lock', 'who', 'nothing'],
       usage: ['run', 'a'],
@@ -94,8 +94,7 @@ describe('holdfast run', () => {
         '--',
         'true',
       ],
-      // Not the generation that holds the lock.
-      lost: ['lock', 'release', grant.replace(/"generation":\d+/, '"generation":2')],
+      lost: ['lock', 'release', 'taken', '--owner', 'someone-else'],
       timedOut: ['run', '--wait', '10s', 'taken', '--', 'true'],
       cannotStart: ['run', 'a', '--', '/'],
       notFound: ['run', 'b', '--', './missing'],
@@ -345,18 +344,40 @@ test.concurrent('holdfast lead ends on a signal between two terms', async (conte
   expect((await ran).code).toBe(143);
 });
 
-test.concurrent('a program continues a lock that holdfast lock take has taken', async (context) => {
+test.concurrent('the shell and a program share a lock through its owner', async (context) => {
   const { holdfast, path } = workplace(context);
-  const { out: text } = await holdfast('lock', 'take', 'a');
-  expect((await holdfast('lock', 'who', 'a')).out).toContain(`@${hostname()}`);
-  expect(JSON.parse((await holdfast('lock', 'renew', text, '--json')).out)).toEqual({
-    ttlMs: 600_000,
-  });
+  const { out: grant } = await holdfast('lock', 'take', 'a', '--owner', 'build-81');
+  const { token } = JSON.parse(grant);
   await using hf = await connect(path('locks'));
-  const grant = await hf.resume(text);
-  expect((await holdfast('lock', 'renew', text)).code).toBe(EXIT.lost);
-  expect((await holdfast('lock', 'release', await grant.detach())).code).toBe(0);
+  const renewed = await hf.ownedLocks.renew('a', { owner: 'build-81', ttl: '1m' });
+  expect(renewed).toEqual([JSON.parse(grant)]);
+  const { out } = await holdfast(
+    'lock',
+    'renew',
+    'a',
+    '--owner',
+    'build-81',
+    '--ttl',
+    '1h',
+    '--json',
+  );
+  expect(JSON.parse(out)).toEqual({ lock: 'a', owner: 'build-81', token });
+  expect((await hf.lock('a').inspect()).holder?.ttlLeftMs).toBeGreaterThan(3_000_000);
+  const ownerless = await holdfast('lock', 'release', 'a');
+  expect(ownerless).toMatchObject({ code: EXIT.usage, said: expect.stringContaining('--owner') });
+  expect((await holdfast('lock', 'release', 'a', '--owner', 'build-81')).code).toBe(0);
   expect(await hf.lock('a').tryAcquire()).toBeDefined();
+});
+
+test.concurrent("an old grant can't renew or release the same user's next lock", async (context) => {
+  const { holdfast } = workplace(context);
+  const { out: old } = await holdfast('lock', 'take', 'a');
+  expect((await holdfast('lock', 'release', old)).code).toBe(0);
+  const { out: next } = await holdfast('lock', 'take', 'a');
+  expect((await holdfast('lock', 'who', 'a')).out).toContain(`@${hostname()}`);
+  expect((await holdfast('lock', 'renew', old, '--ttl', '1h')).code).toBe(EXIT.lost);
+  expect((await holdfast('lock', 'release', old)).code).toBe(EXIT.lost);
+  expect((await holdfast('lock', 'renew', next, '--ttl', '1h')).code).toBe(0);
 });
 
 test.concurrent('Ctrl-C ends a waiting holdfast lock take by the signal, so that its script stops', async (context) => {

@@ -1,39 +1,57 @@
 /** `holdfast lock take`: acquires a lock that outlives this process. */
+import { randomBytes } from 'node:crypto';
 import { hostname, userInfo } from 'node:os';
+import { formatGrant } from '../../model/grant.ts';
 import { openClient } from '../client-options.ts';
+import { Command } from '../command.ts';
 import { EXIT } from '../exit-codes.ts';
+import { URL_OPTION } from '../options.ts';
 import { tryPrint } from '../output.ts';
 import { exitBySignal, waitForStopSignal } from '../signals.ts';
-import { acquire, lockCommand } from './acquire.ts';
+import { acquireWith, TRY_OPTION, WAIT_OPTION } from './acquire.ts';
 
-export const command = lockCommand('take')
-  .description(`take a lock by hand, until it is released or its time is over
+export const command = new Command('take')
+  .description(`acquire a lock that stays held until you release it or it expires
 
   grant=$(holdfast lock take deploy)
-  holdfast lock renew "$grant"                               before 10 minutes are over
+  holdfast lock renew "$grant" --ttl 10m
   holdfast lock release "$grant"
 
-Prints a text. With it, other processes act on the same lock: the commands above, and client.resume(text) in a
-program. Guards accept it as the grant.`)
-  .option('--ttl <duration>', 'for how long, unless it is renewed', '10m')
-  .handle(async ({ lock: name, ttl, ...values }) => {
+  holdfast lock take deploy --owner build-81                 or name the owner yourself
+  holdfast lock release deploy --owner build-81
+
+Prints the grant, which guards accept. Anyone who knows the owner can renew or release the lock, with these commands
+or with hf.ownedLocks.`)
+  .argument('<lock>')
+  .option('--owner <id>', 'who owns the lock, such as a build ID (default: a new unique ID)')
+  .option('--ttl <duration>', 'how long until the lock expires, unless you renew it', '10m')
+  .option(...TRY_OPTION)
+  .option(...WAIT_OPTION)
+  .option(...URL_OPTION)
+  .handle(async ({ lock: name, ttl, owner = uniqueOwner(), ...values }) => {
     await using hf = await openClient(values, { holder: userName() });
     // A signal aborts the wait. If the process just exited, the claim would stay in the queue until its session ends.
     const stopping = new AbortController();
     const ending = waitForStopSignal().finally(() => stopping.abort());
     try {
-      const grant = await acquire(hf, name, values, stopping.signal);
-      if (!grant) return EXIT.notAcquired;
-      const text = await grant.detach({ ttl });
-      if (await tryPrint(text)) return 0;
-      // Without the text, the lock could not be used or released.
-      await (await hf.resume(text)).release();
+      const grants = await acquireWith(hf, name, values, (wait) =>
+        hf.ownedLocks.acquire(name, { owner, ttl, wait, signal: stopping.signal }),
+      );
+      if (!grants) return EXIT.notAcquired;
+      if (await tryPrint(formatGrant(grants[0]!))) return 0;
+      // The script didn't get the grant, so it won't release the lock.
+      await hf.ownedLocks.release(name, { owner });
       return EXIT.unavailable;
     } catch (error) {
       if (!stopping.signal.aborted) throw error;
       return exitBySignal(await ending);
     }
   });
+
+/** The random part keeps a script whose lock has expired from releasing the lock of the same user's next script. */
+function uniqueOwner(): string {
+  return `${userName()}/${randomBytes(6).toString('hex')}`;
+}
 
 function userName(): string {
   try {

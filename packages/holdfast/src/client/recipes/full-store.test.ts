@@ -13,14 +13,14 @@ it.each(GRANTS)('%s can be released, but not taken', async (_, take) => {
 
 it('a client without a session can free locks and delete records', async () => {
   const { hf, other, engine, tables, queues } = await setUp();
-  const text = await (await hf.lock('detached').acquire()).detach();
+  await hf.ownedLocks.acquire('owned', { owner: 'ann', ttl: '1h' });
   await Promise.all([
     hf.lock('held').acquire(),
     hf.unique('name').claim('ann'),
     hf.barrier('gate').hold(),
   ]);
   tables.isFull = true;
-  await other.releaseDetached(text);
+  await other.ownedLocks.release('owned', { owner: 'ann' });
   await other.lock('held').forceRelease({ reason: 'a test' });
   await other.unique('name').release('ann');
   await other.barrier('gate').release();

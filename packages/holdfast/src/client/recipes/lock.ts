@@ -11,8 +11,9 @@ import { breakHold } from '../break-hold.ts';
 import type { ClientContext } from '../context.ts';
 import { Grant } from '../grant.ts';
 import { WAIT_OPTIONS, type WaitOptions, withLimits } from '../limits.ts';
-import { ANSWER_MS_MAX } from '../session/requests.ts';
+import { parseTtl } from '../session/sessions.ts';
 import { type ExclusiveOptions, Lockable } from './lockable.ts';
+import { startCooldown } from './owned/cooldown.ts';
 
 export interface LockOptions extends ExclusiveOptions {
   /**
@@ -47,7 +48,7 @@ const FORCE_RELEASE_OPTIONS: OptionNames<ForceReleaseOptions> = {
 export class Lock extends Lockable<Grant> {
   readonly name: string;
   readonly #context: ClientContext;
-  readonly #delayMs: number;
+  readonly #allowsCooldown: boolean;
 
   /** @internal */
   constructor(name: string, context: ClientContext, options: LockOptions = {}) {
@@ -69,38 +70,28 @@ export class Lock extends Lockable<Grant> {
     });
     this.name = name;
     this.#context = context;
-    this.#delayMs = delayMs;
+    this.#allowsCooldown = delayMs === 0 && !options.witnesses;
   }
 
   /**
-   * Takes the lock for a time such as `'1h'`, even if the process ends earlier. Returns false if the lock is not free.
-   * For work that may run at most once in this time. After an error the lock is released. Errors: `unsupported` if the
-   * lock has a lock-delay.
+   * Limits something to at most once per `time`, such as `'1h'`. Returns true if the lock was free, and keeps it held for
+   * that long, even if the process exits. The lock then belongs to the owner `cooldown` in `hf.ownedLocks`. If the call
+   * throws, the lock is released. Throws `unsupported` if the lock has `lockDelay` or `witnesses`.
    * @beta
    */
   async cooldown(time: string, options: TryOptions = {}): Promise<boolean> {
     // The time must have a unit. A cooldown often lasts minutes or hours, so even a large number may be meant as
     // seconds.
-    const ttlMs = parseDurationStrict(time, 'cooldown', Number.POSITIVE_INFINITY);
-    if (ttlMs === 0) throw invalidArgument('cooldown: expected more than 0');
-    if (this.#delayMs > 0) {
-      const message = `"${this.name}": call \`cooldown\` on a lock without the option \`lockDelay\``;
+    const timeMs = parseDurationStrict(time, 'cooldown', Number.POSITIVE_INFINITY);
+    if (timeMs === 0) throw invalidArgument('cooldown: expected more than 0');
+    if (!this.#allowsCooldown) {
+      const message = `"${this.name}": call \`cooldown\` on a lock without the options \`lockDelay\` and \`witnesses\``;
       throw new HoldfastError('unsupported', message);
     }
-    const { clock } = this.#context;
+    const ttlMs = parseTtl(`${timeMs}ms`);
     const grant = await this.tryAcquire(options);
     if (!grant) return false;
-    const untilMs = clock.now() + ttlMs;
-    try {
-      await grant.detach({ ttl: `${ttlMs}ms`, signal: options.signal, wait: ANSWER_MS_MAX });
-    } catch (error) {
-      // Some errors of `detach` leave the grant held, and the caller cannot release it.
-      void grant.release();
-      // A very short time may be over before the engine has stored it.
-      const isOver =
-        HoldfastError.is(error, 'session-lost') && grant.session.alive && clock.now() >= untilMs;
-      if (!isOver) throw error;
-    }
+    await startCooldown(grant, ttlMs, options.signal);
     return true;
   }
 

@@ -4,7 +4,6 @@ import { expect, it, vi } from 'vitest';
 import { beginHistory, NEVER_ARRIVES, setUp } from '../../../../../test/support/clients.ts';
 import { openMemoryEngine } from '../../engine/memory.ts';
 import { Client } from '../client.ts';
-import type { Grant } from '../grant.ts';
 import type { Transaction } from './transact.ts';
 
 it('the work never sees a state that did not exist, even if it catches errors', async () => {
@@ -76,20 +75,6 @@ it('a transaction with a forgotten `await` changes nothing', async () => {
   await expect(transfer).rejects.toMatchObject(ended);
   for (const one of late) await expect(one).rejects.toMatchObject(ended);
   expect([await hf.cell('a').get(), await hf.cell('b').get()]).toEqual([undefined, undefined]);
-});
-
-it('a transaction refuses an earlier grant of a lock that the same client has resumed', async () => {
-  await using hf = new Client(openMemoryEngine(), {}, { ownsEngine: true });
-  const earlier = await hf.lock('a').acquire();
-  const resumed = await hf.resume(await earlier.detach());
-  const write = (grant: Grant): Promise<void> =>
-    hf.transact((transaction) => {
-      transaction.require(grant);
-      transaction.put('row', '1');
-    });
-  await expect(write(earlier)).rejects.toMatchObject({ code: 'grant-lost', outcome: 'rejected' });
-  expect(await hf.cell('row').get()).toBeUndefined();
-  await write(resumed);
 });
 
 it.each([

@@ -176,11 +176,11 @@ it('takes no job of an unrelated older process for a child, but an orphan that a
   expect(await mayHaveChildren(identity, proc)).toBe(true);
 });
 
-it('a detached lock is free after its TTL, also if no process has used the store since', async () => {
+it('an owned lock is free after its TTL, also if no process has used the store since', async () => {
   const path = await directory();
   const first = await connect(path);
-  await (await first.lock('short').acquire()).detach({ ttl: '1s' });
-  await (await first.lock('long').acquire()).detach({ ttl: '5m' });
+  await first.ownedLocks.acquire('short', { owner: 'ann', ttl: '1s' });
+  await first.ownedLocks.acquire('long', { owner: 'ann', ttl: '5m' });
   await first.close();
   await sleep(systemClock, 1_050);
   await using second = await connect(path);

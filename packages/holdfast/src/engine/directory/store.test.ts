@@ -156,7 +156,7 @@ test('each format refuses the directory and the backup of the other, and changes
 });
 
 test.each(['restore', 'copy'])(
-  'after a %s, a lock stays taken for a whole TTL, but cannot be renewed or resumed',
+  'after a %s, a lock stays taken for a whole TTL, but cannot be renewed',
   async (how) => {
     const [path, target] = [temporaryDirectory(), temporaryDirectory()];
     const clock = new ManualClock();
@@ -164,7 +164,8 @@ test.each(['restore', 'copy'])(
     const { id: session, authority, history } = await engine.open({ ...SESSION, life: 'ttl' });
     await engine.apply({ session, number: 1, operations: [claim('held')] });
     const before = await connect(engine);
-    const text = await (await before.lock('detached').acquire()).detach({ ttl: '5m' });
+    const terms = { owner: 'ann', ttl: '5m' };
+    await before.ownedLocks.acquire('owned', terms);
     await before.close();
     const backup = await buffer(engine.backup());
     await engine.close();
@@ -173,11 +174,13 @@ test.each(['restore', 'copy'])(
     else cpSync(path, target, { recursive: true, verbatimSymlinks: true });
 
     await using control = await connect(await member(path, { clock }));
-    await control.resume(text);
+    await control.ownedLocks.renew('owned', terms);
     await using after = await connect(await member(target, { clock }));
-    await expect(after.resume(text)).rejects.toMatchObject({ code: 'grant-lost' });
+    await expect(after.ownedLocks.renew('owned', terms)).rejects.toMatchObject({
+      code: 'grant-lost',
+    });
     await expect(after.engine.renew(session)).rejects.toMatchObject({ code: 'session-lost' });
-    expect(await after.lock('detached').tryAcquire()).toBeUndefined();
+    expect(await after.lock('owned').tryAcquire()).toBeUndefined();
     const page = await after.engine.queues({ exactly: ['held'] });
     expect(page.items[0]?.holders[0]?.ttlLeftMs).toBe(SESSION.ttlMs);
     expect(page.history).not.toBe(history);

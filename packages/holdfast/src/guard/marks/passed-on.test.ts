@@ -1,10 +1,6 @@
 /** Grants that pass on (`detach`, `resume`) keep their token. Guards must tell their holders apart. */
-import { setTimeout as pause } from 'node:timers/promises';
 import { expect, test } from 'vitest';
 import { seededRandom } from '../../base/random.ts';
-import { Client } from '../../client/client.ts';
-import { openMemoryEngine } from '../../engine/memory.ts';
-import { HttpGuard } from '../http/guard.ts';
 import type { Access } from './mark.ts';
 import { MemoryMarks } from './mark-store.ts';
 
@@ -39,36 +35,4 @@ test('an earlier holder never writes after a later one has read, been admitted o
       }
     }
   }
-});
-
-test('the HTTP guard waits for the earlier holder, also on other resources of the lock', async () => {
-  await using engine = openMemoryEngine();
-  await using client = new Client(engine, {});
-  const guard = new HttpGuard(new MemoryMarks(), { lock: 'orders' });
-  const requestOf = (grant: unknown) => ({ headers: { 'holdfast-token': String(grant) } });
-  const first = await client.lock('orders').acquire();
-  const effects: string[] = [];
-  let finish = (): void => {};
-  const started = new Promise<void>((resolve) => {
-    const work = async (): Promise<void> => {
-      resolve();
-      await new Promise<void>((end) => {
-        finish = end;
-      });
-      effects.push('first');
-    };
-    void guard.enter(requestOf(first) as never, work, { resource: 'a' }).catch(() => {});
-  });
-  await started;
-  const second = await client.resume(await first.detach());
-  const acting = guard.enter(requestOf(second) as never, async () => void effects.push('second'), {
-    resource: 'b',
-  });
-  // Without generations, the second one would act now.
-  await pause(50);
-  expect(effects).toEqual([]);
-  finish();
-  await acting;
-  expect(effects).toEqual(['first', 'second']);
-  await second.release();
 });

@@ -226,13 +226,14 @@ describe.skipIf(!installed('etcd'))('with a real etcd', () => {
     expect(await grant(idle, id)).toBeGreaterThan(before);
   });
 
-  it('a client that has not noticed the new history yet cannot resume a lock of the old one', async () => {
+  it('a client that has not noticed the new history yet cannot renew an owned lock of the old one', async () => {
     const etcd = await server();
     const [first, second] = [await clientAt(etcd.port), await clientAt(etcd.port)];
     await second.lock('other').acquire();
-    const text = await (await first.lock('a').acquire()).detach({ ttl: '10m' });
+    const terms = { owner: 'ann', ttl: '10m' };
+    await first.ownedLocks.acquire('a', terms);
     await (await kvAt(etcd.port)).raiseHistory(1);
-    await expect(second.resume(text)).rejects.toMatchObject({ code: 'grant-lost' });
+    await expect(second.ownedLocks.renew('a', terms)).rejects.toMatchObject({ code: 'grant-lost' });
     expect((await second.lock('a').inspect()).holder).toMatchObject({ generation: 1 });
   });
 

@@ -150,7 +150,7 @@ export class OwnedLocks {
   }
 
   /**
-   * All processes of an owner are one holder to a guard, across renewals. So the grant has no generation, and a hash of the
+   * All processes of an owner are one holder to a guard, across renewals. So a hash of the
    * owner replaces the session, by which guards tell equal tokens apart.
    */
   #toGrant({ hold, session }: MovedHold, owner: string): GrantRecord {

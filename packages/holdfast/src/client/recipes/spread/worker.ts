@@ -40,7 +40,7 @@ async function runOnce(context: ClientContext, worker: Worker): Promise<void> {
     names: [lock],
     mode: 'exclusive',
     value: SPREAD_VALUE,
-    toGrant: (init) => new Grant({ ...init, canDetach: false }),
+    toGrant: (init) => new Grant(init),
   };
   const ended = deferred<Grant | undefined>();
   let hasBegun = false;

@@ -1,0 +1,94 @@
+/** Cooldowns while the backend is slow or unreachable. */
+import { expect, it } from 'vitest';
+import { setUp, TTL_MS } from '../../../../../../test/support/clients.ts';
+import type { Rule, Verdict } from '../../../testing/verdicts.ts';
+import { delayAnswer, dropAnswer, dropRequest, onMethod } from '../../../testing/verdicts.ts';
+
+/** Cuts the connection when a claim moves. `first` is the verdict for the request that moves it. */
+function cutAtMove(first: Verdict = dropRequest()): Rule {
+  let isCut = false;
+  return (call) => {
+    if (isCut) return dropRequest();
+    isCut = call.method === 'apply' && call.request.operations.some(({ type }) => type === 'move');
+    return isCut ? first : undefined;
+  };
+}
+
+it('a cooldown whose connection fails ends with its signal, and soon without one', async () => {
+  const { hf, link, pass, finish } = await setUp({ ttl: '10m' });
+  link.inject(cutAtMove());
+  const caller = new AbortController();
+  const [aborted, unlimited] = [
+    hf.lock('a').cooldown('1h', { signal: caller.signal }),
+    hf.lock('b').cooldown('1h'),
+  ];
+  await pass(1_000);
+  caller.abort();
+  await expect(finish(aborted, 75)).rejects.toMatchObject({
+    code: 'cancelled',
+    outcome: 'unknown',
+  });
+  await expect(finish(unlimited, 5_000)).rejects.toMatchObject({
+    code: 'unavailable',
+    outcome: 'unknown',
+  });
+});
+
+it('a cooldown may be shorter than a second, and than the time of an answer', async () => {
+  const { hf, other, link, clock, finish } = await setUp();
+  expect(await hf.lock('a').cooldown('500ms')).toBe(true);
+  await finish(other.lock('a').acquire());
+  expect(clock.now()).toBe(500);
+  link.inject(onMethod('open', delayAnswer(200)));
+  expect(await finish(hf.lock('b').cooldown('20ms'))).toBe(true);
+});
+
+it('a cooldown holds its lock when the response that opens its session is lost', async () => {
+  const { hf, other, link, pass, finish } = await setUp();
+  const loss = link.inject(onMethod('open', dropAnswer(), 2));
+  expect(await finish(hf.lock('a').cooldown('1h'))).toBe(true);
+  await pass(3 * TTL_MS);
+  expect([loss.hits, hf.stats().sessions, await other.lock('a').tryAcquire()]).toEqual([
+    1,
+    0,
+    undefined,
+  ]);
+});
+
+it('a pending cooldown call fails when the client closes', async () => {
+  const { hf, link, pass, finish } = await setUp();
+  link.inject(cutAtMove());
+  const starting = hf.lock('a').cooldown('1h');
+  await pass(1_000);
+  void hf.close();
+  await expect(finish(starting, 2_000)).rejects.toMatchObject({
+    code: 'session-lost',
+    outcome: 'unknown',
+  });
+});
+
+it('a lock is free after a failed cooldown, even if the outage outlasts the session', async () => {
+  const { hf, other, link, pass, finish } = await setUp();
+  const outage = link.inject(cutAtMove(dropAnswer()));
+  await expect(finish(hf.lock('a').cooldown('1h'))).rejects.toMatchObject({ outcome: 'unknown' });
+  await pass(3 * TTL_MS);
+  expect(await other.lock('a').tryAcquire()).toBeUndefined();
+  outage.uninstall();
+  await finish(other.lock('a').acquire(), 2_000);
+});
+
+it('a cooldown can be ended early as an owned lock', async () => {
+  const { hf, other } = await setUp();
+  await hf.lock('a').cooldown('1h');
+  expect(await other.ownedLocks.release('a', { owner: 'cooldown' })).toBe(true);
+  expect(await hf.lock('a').cooldown('1h')).toBe(true);
+});
+
+it('a rejected cooldown leaves the lock free', async () => {
+  const { hf, queues } = await setUp();
+  await expect(hf.lock('a', { lockDelay: '10s' }).cooldown('1h')).rejects.toMatchObject({
+    code: 'unsupported',
+  });
+  await expect(hf.lock('a').cooldown('0s')).rejects.toMatchObject({ code: 'invalid-argument' });
+  expect(await queues()).toEqual([]);
+});
