@@ -1,66 +1,63 @@
-/** The schedules of the engine and of the database, and the ticks of one schedule. */
+/** All schedules, and the history and controls of one in the database. */
 import type { ComponentChildren, JSX } from 'preact';
+import {
+  describeLastRun,
+  type LockSchedule,
+} from '../../../holdfast/src/operator/lock-schedules.ts';
 import type { ScheduleRow, TickRow } from '../../../holdfast/src/operator/schedule-rows.ts';
 import { ActionButton, IfAllowed, useAction } from '../actions.tsx';
 import { act, actionCount, namespace, read } from '../api.ts';
 import { formatDuration, now } from '../clock.ts';
 import { linkTo, linkToItems, linkToJob, route } from '../navigation.ts';
-import { asKey, type Column, Command, holdfast, Moment, State, Table } from '../parts.tsx';
+import { type Column, Command, holdfast, Moment, State, Table } from '../parts.tsx';
 import { usePolling } from '../polling.ts';
 
 const HISTORY_MAX = 100;
 
 export function Schedules(): JSX.Element {
-  const { subject, query } = route.value;
+  const { subject } = route.value;
   const { answer, error } = usePolling(
     (signal) => read('schedules', {}, signal),
     [actionCount.value],
   );
-  const rows = (answer?.schedules ?? []).filter(
-    ({ name, store }) => name === (subject || name) && store === (query?.store ?? store),
-  );
-  const isInEngine = rows.some(({ store }) => store === 'engine');
+  const isShown = ({ name }: { readonly name: string }) => name === (subject || name);
+  const rows = answer?.schedules.filter(isShown) ?? [];
+  const lockRows = answer?.lockSchedules.filter(isShown) ?? [];
   return (
     <>
       {error && <p role="alert">The schedules cannot be read: {error.message}</p>}
-      {answer && isInEngine && <Processes holders={answer.processes} />}
       {answer?.gaps[0] && <p class="notice">Incomplete: {answer.gaps.join('; ')}.</p>}
       {subject !== '' && rows.length === 1 ? (
-        <SchedulePage key={rows[0]!.store} row={rows[0]!} />
+        <SchedulePage row={rows[0]!} />
       ) : (
-        <Table
-          wraps
-          columns={COLUMNS}
-          rows={rows}
-          id={linkToSchedule}
-          open={linkToSchedule}
-          empty={answer ? <NoSchedules name={subject} /> : 'Reading …'}
-        />
+        (rows.length > 0 || lockRows.length === 0) && (
+          <Table
+            wraps
+            columns={COLUMNS}
+            rows={rows}
+            id={({ name }) => name}
+            open={({ name }) => linkTo('schedules', name)}
+            empty={answer ? <NoSchedules name={subject} /> : 'Reading …'}
+          />
+        )
       )}
-      {isInEngine && (
-        <Command text={subject === '' ? cron('ls') : cron('history', ...asKey(subject))} />
-      )}
+      {lockRows.length > 0 && <LockSchedules rows={lockRows} />}
     </>
   );
 }
 
-function linkToSchedule({ name, store }: ScheduleRow): string {
-  return linkTo('schedules', name, { store });
-}
-
-function cron(verb: string, ...words: readonly string[]): string {
+function LockSchedules({ rows }: { readonly rows: readonly LockSchedule[] }): JSX.Element {
   const options = namespace.value ? ['--namespace', namespace.value] : [];
-  return holdfast(`cron ${verb}`, ...options, ...words);
-}
-
-/** Without a process nothing runs, which looks the same as "nothing is due" in the list. */
-function Processes({ holders }: { readonly holders: readonly string[] }): JSX.Element {
-  if (holders.length === 0) {
-    return (
-      <p role="alert">No process with schedules in the engine is alive, so none of those runs.</p>
-    );
-  }
-  return <p class="faint">Processes with schedules in the engine: {holders.join(', ')}</p>;
+  return (
+    <>
+      <p class="faint">
+        Schedules from <code>hf.schedule</code> and <code>holdfast cron</code> only record their
+        last run.
+      </p>
+      <Table wraps columns={LOCK_COLUMNS} rows={rows} id={({ name }) => name} empty="" />
+      <Command text={holdfast('cron ls', ...options)} />
+    </>
+  );
 }
 
 function NoSchedules({ name }: { readonly name: string }): JSX.Element {
@@ -72,10 +69,22 @@ function NoSchedules({ name }: { readonly name: string }): JSX.Element {
   );
 }
 
-const COLUMNS: readonly Column<ScheduleRow>[] = [
+type Timing = Pick<ScheduleRow | LockSchedule, 'name' | 'state' | 'nextMs' | 'cron' | 'timeZone'>;
+
+const TIMING: readonly Column<Timing>[] = [
   { title: 'name', cell: ({ name }) => <b>{name}</b>, width: 'minmax(5rem, 2fr)' },
   { title: 'state', cell: ({ state }) => <State of={state} />, width: '5rem' },
-  { title: 'next tick', cell: (row) => <NextTick of={row} />, width: '5.5rem' },
+  { title: 'next run', cell: (row) => <NextTick of={row} />, width: '5.5rem' },
+];
+const EXPRESSION: Column<Timing> = {
+  title: 'expression',
+  cell: ({ cron, timeZone }) => <code>{`${cron} (${timeZone})`}</code>,
+  width: 'minmax(8rem, 2fr)',
+  isWide: true,
+};
+
+const COLUMNS: readonly Column<ScheduleRow>[] = [
+  ...TIMING,
   {
     title: 'latest',
     cell: ({ latest, hasFailures }) => (hasFailures ? <b class="refused">{latest}</b> : latest),
@@ -87,17 +96,32 @@ const COLUMNS: readonly Column<ScheduleRow>[] = [
     width: '7rem',
     isWide: true,
   },
+  EXPRESSION,
+];
+
+const LOCK_COLUMNS: readonly Column<LockSchedule>[] = [
+  ...TIMING,
   {
-    title: 'expression',
-    cell: ({ cron, timeZone }) => <code>{`${cron} (${timeZone})`}</code>,
-    width: 'minmax(8rem, 2fr)',
+    title: 'last run',
+    cell: (row) =>
+      row.lastRun?.state === 'failed' ? (
+        <b class="refused">{describeLastRun(row)}</b>
+      ) : (
+        describeLastRun(row)
+      ),
+    width: '3fr',
+  },
+  {
+    title: 'last success',
+    cell: ({ lastSuccessMs }) => <Moment ms={lastSuccessMs} />,
+    width: '7rem',
     isWide: true,
   },
-  { title: 'store', cell: ({ store }) => store, width: '5rem', isWide: true },
+  EXPRESSION,
 ];
 
 /** The next tick may have started since the state was read. */
-function NextTick({ of: { nextMs, state } }: { readonly of: ScheduleRow }): JSX.Element {
+function NextTick({ of: { nextMs, state } }: { readonly of: Timing }): JSX.Element {
   const isDue = nextMs !== undefined && nextMs <= now.value && state !== 'late';
   return isDue ? <span>now</span> : <Moment ms={nextMs} />;
 }
@@ -110,7 +134,7 @@ const HISTORY: readonly Column<TickRow>[] = [
   {
     title: 'notes',
     cell: ({ notes, items }) =>
-      items?.failed || items?.parked ? <b class="refused">{notes}</b> : notes,
+      items.failed || items.parked ? <b class="refused">{notes}</b> : notes,
     width: 'minmax(4rem, 2fr)',
   },
 ];
@@ -121,9 +145,9 @@ function durationCell({ tookMs }: TickRow): ComponentChildren {
 }
 
 function SchedulePage({ row }: { readonly row: ScheduleRow }): JSX.Element {
-  const { name, store } = row;
+  const { name } = row;
   const { answer, error } = usePolling(
-    (signal) => read('ticks', { name, store, limit: String(HISTORY_MAX) }, signal),
+    (signal) => read('ticks', { name, limit: String(HISTORY_MAX) }, signal),
     [actionCount.value],
   );
   const open = ({ id, state }: TickRow): string =>
@@ -146,7 +170,7 @@ function SchedulePage({ row }: { readonly row: ScheduleRow }): JSX.Element {
         columns={HISTORY}
         rows={answer ?? []}
         id={({ id }) => id}
-        {...(store === 'database' && { open })}
+        open={open}
         empty={answer ? 'No tick was due yet.' : 'Reading …'}
       />
     </>
@@ -154,18 +178,15 @@ function SchedulePage({ row }: { readonly row: ScheduleRow }): JSX.Element {
 }
 
 function Control({
-  row: { name, store, state, isResumable },
+  row: { name, state, isResumable },
 }: {
   readonly row: ScheduleRow;
 }): JSX.Element {
   const [outcome, start] = useAction();
   const isPaused = state === 'paused';
   const toggle = async (): Promise<string> => {
-    await act(isPaused ? 'resume' : 'pause', { name, store });
-    if (isPaused) return 'It goes on.';
-    return store === 'engine'
-      ? 'It is paused.'
-      : 'It is paused. The jobs that its ticks have started go on.';
+    await act(isPaused ? 'resume' : 'pause', { name });
+    return isPaused ? 'It has resumed.' : 'It is paused. The jobs that its ticks have started go on.';
   };
   return (
     <section class="tools">
@@ -173,7 +194,7 @@ function Control({
         key={isResumable}
         label={isResumable ? 'Run now: resume the last tick' : 'Run now'}
         action="run"
-        query={{ name, store, extra: String(!isResumable) }}
+        query={{ name, extra: String(!isResumable) }}
         warning={
           isResumable
             ? undefined

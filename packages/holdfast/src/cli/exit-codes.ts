@@ -5,7 +5,6 @@ export const EXIT = {
   free: 1,
   usage: 64,
   unavailable: 69,
-  jobFailed: 70,
   notAcquired: 75,
   denied: 77,
   deadlock: 78,
@@ -18,7 +17,6 @@ export const EXIT = {
 const BY_ERROR: { readonly [code: string]: number | undefined } = {
   'invalid-argument': EXIT.usage,
   'token-invalid': EXIT.usage,
-  'job-failed': EXIT.jobFailed,
   'not-acquired': EXIT.timedOut,
   'permission-denied': EXIT.denied,
   unauthenticated: EXIT.denied,

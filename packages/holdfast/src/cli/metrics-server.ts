@@ -4,6 +4,7 @@ import { once } from 'node:events';
 import { createServer, type Server as HttpServer } from 'node:http';
 import type { Server } from 'node:net';
 import type { Registry } from 'prom-client';
+import type { Client } from '../client/client.ts';
 import type { HoldfastMetrics } from '../integrations/metrics.ts';
 import { HoldfastError } from '../model/errors.ts';
 import { importPeer } from '../peer.ts';
@@ -35,10 +36,21 @@ export function metricsServer(registry: Registry): HttpServer {
   });
 }
 
+interface Metrics {
+  readonly hooks: HoldfastMetrics;
+  readonly page: HttpServer;
+  /** Adds what `findingMetrics` reports about this client's namespace, such as late schedules. */
+  addFindings(hf: Client): void;
+}
+
 /** The hooks that count, and the server that shows their counts. Errors: `unsupported` without prom-client. */
-export async function openMetrics(): Promise<{ hooks: HoldfastMetrics; page: HttpServer }> {
+export async function openMetrics(): Promise<Metrics> {
   const { Registry } = await importPeer<typeof import('prom-client')>('prom-client', '--metrics');
-  const { holdfastMetrics } = await import('../integrations/metrics.ts');
+  const { findingMetrics, holdfastMetrics } = await import('../integrations/metrics.ts');
   const registry = new Registry();
-  return { hooks: holdfastMetrics(registry), page: metricsServer(registry) };
+  return {
+    hooks: holdfastMetrics(registry),
+    page: metricsServer(registry),
+    addFindings: (hf) => findingMetrics(registry, hf),
+  };
 }

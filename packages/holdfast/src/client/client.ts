@@ -56,10 +56,8 @@ import { Instrumentation, type Observer } from './report/instrumentation.ts';
 import { type Refusal, RefusalReporter } from './report/refusals.ts';
 import { SummaryReporter } from './report/summaries.ts';
 import type { Recurrence } from './schedule/expression.ts';
-import type { Schedule } from './schedule/schedule.ts';
-import { type ScheduleOptions, Scheduler } from './schedule/scheduler.ts';
-import { Schedules } from './schedule/schedules.ts';
-import type { ScheduleWork } from './schedule/tick.ts';
+import { Schedule, type ScheduleOptions } from './schedule/schedule.ts';
+import type { ScheduledRun } from './schedule/scheduled-run.ts';
 import { isServerless, serverlessError, serverlessScheduleError } from './serverless.ts';
 import { Activity } from './session/activity.ts';
 import { Requests } from './session/requests.ts';
@@ -230,8 +228,8 @@ async function openWithRetry(
 
 export interface CloseOptions {
   /**
-   * How long to wait for running work: until ticks have ended, and locks are neither held nor awaited. Meanwhile no new
-   * tick starts, and the work of leaders and spreads gets its signal. `lead` returns only after the drain, so give it
+   * How long to wait for running work: until locks are neither held nor awaited. Meanwhile no new
+   * scheduled run starts, and the work of leaders and spreads gets its signal. `lead` returns only after the drain, so give it
    * `within` if it runs under another lock. Default: no wait.
    */
   readonly drain?: Duration | undefined;
@@ -249,11 +247,9 @@ export class Client implements AsyncDisposable {
   /** The engine that keeps the locks. Its names and keys include the namespace. @beta */
   readonly engine: Engine;
   readonly identity: Identity;
-  /** Shows and controls all schedules of the namespace. */
-  readonly schedules: Schedules;
   /** Locks by name and owner, which any process can renew or release. @beta */
   readonly ownedLocks: OwnedLocks;
-  readonly #scheduler: Scheduler;
+  readonly #schedules = new Map<string, Schedule>();
   readonly #ownsEngine: boolean;
   readonly #refusals: RefusalReporter;
   readonly #context: ClientContext;
@@ -300,9 +296,7 @@ export class Client implements AsyncDisposable {
     const sessions = new Sessions(shared, options);
     this.#context = { ...shared, sessions, summaries: new SummaryReporter(shared, sessions) };
     this.#refusals = new RefusalReporter(this.#context);
-    this.#scheduler = new Scheduler(this.#context);
     this.ownedLocks = new OwnedLocks(this.#context);
-    this.schedules = new Schedules(this.#context, this.#scheduler);
     if (shared.isServerless && ownsEngine && engine.disconnect) {
       requests.activity = new Activity(() => this.#disconnectIfUnused());
       engine.disconnect();
@@ -393,17 +387,29 @@ export class Client implements AsyncDisposable {
   }
 
   /**
-   * Runs `work` at the moments of a cron expression or an interval, once for all processes that have this schedule, until the client
-   * closes.
+   * Runs `callback` on a cron expression or an interval, on one replica at a time. If that replica crashes, another replica takes
+   * the run over with a higher fencing token. For retries, history, and manual runs, use `db.schedule`.
+   *
+   * @example hf.schedule('report', '0 3 * * *', (run) => sendReport(run.scheduledAt), { timeZone: 'Europe/Berlin' });
    */
   schedule(
     name: string,
     when: Recurrence,
-    work: ScheduleWork,
+    callback: (run: ScheduledRun) => unknown,
     options: ScheduleOptions = {},
   ): Schedule {
     if (this.#context.isServerless) throw serverlessScheduleError(name);
-    return this.#scheduler.add(name, when, work, options);
+    if (this.#closing || this.#context.drain.signal.aborted) throw closedError();
+    if (this.#schedules.get(name)?.isStopped === false)
+      throw invalidArgument(
+        `this client already has a schedule named "${name}". Stop that one first`,
+      );
+    const schedule = new Schedule(this.#context, { name, when, callback, options });
+    this.#schedules.set(name, schedule);
+    void schedule.ended.then(
+      () => this.#schedules.get(name) === schedule && this.#schedules.delete(name),
+    );
+    return schedule;
   }
 
   /** A local copy of the keys below a prefix, kept up to date. It must be closed. @beta */
@@ -475,7 +481,7 @@ export class Client implements AsyncDisposable {
 
   async #drain(drainMs: number): Promise<void> {
     const { clock, drain, log } = this.#context;
-    const idle = drain.begin(this.#scheduler.stopAll()).then(() => true);
+    const idle = drain.begin().then(() => true);
     if (await waitAtMost(clock, drainMs, idle)) return;
     log('warn', `work still runs after the drain of ${drainMs} ms, and loses its locks`, {});
   }

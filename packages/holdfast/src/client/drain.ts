@@ -22,11 +22,11 @@ export class Drain {
     return this.#endWork;
   }
 
-  /** Resolves as soon as there is no work, and `stopping` has settled. */
-  begin(stopping: Promise<unknown>): Promise<void> {
+  /** Resolves as soon as there is no work. */
+  begin(): Promise<void> {
     const end = this.beginWork();
     this.#begun.abort(new HoldfastError('closed', 'the client is closing'));
-    stopping.then(end, end);
+    queueMicrotask(end);
     return this.#idle.promise;
   }
 

@@ -153,7 +153,7 @@ export function notAcquiredError(name: string, holder: Claim | undefined): Holdf
   });
 }
 
-export function describeClaim({ holder, session, sinceMs, heldSinceMs = sinceMs }: Claim): string {
+function describeClaim({ holder, session, sinceMs, heldSinceMs = sinceMs }: Claim): string {
   const who = holder ?? `session ${session}`;
   return heldSinceMs === undefined ? who : `${who} since ${new Date(heldSinceMs).toISOString()}`;
 }

@@ -35,7 +35,7 @@ import { withLock } from './with-lock.ts';
 
 /** The work gets a transaction, which is committed when the work returns, and rolled back when it throws. */
 export interface DatabaseGuard<Tx> extends JobCalls<Tx>, Fenceable, AsyncDisposable {
-  /** The client that takes the locks. It also has elections, semaphores, and the controls of schedules. */
+  /** The client that takes the locks. It also has elections, semaphores, and schedules that don't use the database. */
   readonly client: Client;
   /**
    * Takes up to 1,000 locks in sorted order, runs the work, and releases them. The call settles after the work, and
@@ -222,7 +222,7 @@ interface Parts<Tx> {
 
 async function drain<Tx>({ database, own, jobs }: Parts<Tx>, drainMs: number): Promise<void> {
   jobs.drain();
-  const idle = database.drain.begin(Promise.resolve());
+  const idle = database.drain.begin();
   if (drainMs === 0) return;
   // The drain of a client also waits for the calls of the guard.
   if (own) await own.drain(drainMs);

@@ -20,6 +20,7 @@ export type {
   JobOptions,
   OnceOptions,
 } from '../jobs/calls.ts';
+export type { DatabaseScheduleOptions } from '../jobs/ticks/options.ts';
 export type { GrantData } from '../model/grant.ts';
 export type {
   DatabaseScheduleReport,

@@ -5,11 +5,7 @@ import { invalidArgument } from '../model/errors.ts';
 import type { JobOperations } from '../model/work.ts';
 import { type Diagnosis, diagnose } from '../operator/diagnosis/diagnose.ts';
 import { ADVICE } from '../operator/diagnosis/findings.ts';
-import {
-  fromDatabaseSchedule,
-  fromEngineSchedule,
-  type ScheduleRow,
-} from '../operator/schedule-rows.ts';
+import { fromDatabaseSchedule } from '../operator/schedule-rows.ts';
 import { findStores, type Stores } from '../operator/stores.ts';
 
 /** Well below the usual timeout of a scrape. */
@@ -56,11 +52,11 @@ const METRICS: readonly Metric[] = [
   },
   {
     name: 'holdfast_stored_schedule_last_success_timestamp_seconds',
-    help: 'When a tick of a schedule in the engine or the database last succeeded.',
+    help: 'When a run of a schedule in the engine or the database last succeeded.',
     labelNames: ['schedule', 'store'],
     record(gauge, seen) {
-      for (const { name: schedule, store, lastDoneMs } of listSchedules(seen))
-        if (lastDoneMs) gauge.set({ schedule, store }, lastDoneMs / 1_000);
+      for (const { name: schedule, store, lastSuccessMs } of listSchedules(seen))
+        if (lastSuccessMs) gauge.set({ schedule, store }, lastSuccessMs / 1_000);
     },
   },
 ];
@@ -110,9 +106,10 @@ function diagnoseAll(all: readonly Stores[]): Promise<Diagnosis[]> {
   );
 }
 
-function listSchedules({ locks, work, atMs }: Diagnosis): ScheduleRow[] {
-  return [
-    ...(locks?.schedules ?? []).map((one) => fromEngineSchedule(one, atMs)),
-    ...(work?.schedules ?? []).map(fromDatabaseSchedule),
-  ];
+function listSchedules({ locks, work }: Diagnosis) {
+  const inEngine = (locks?.schedules ?? []).map((one) => ({ ...one, store: 'engine' }));
+  const inDatabase = (work?.schedules ?? [])
+    .map(fromDatabaseSchedule)
+    .map((one) => ({ ...one, store: 'database', lastSuccessMs: one.lastDoneMs }));
+  return [...inEngine, ...inDatabase];
 }

@@ -12,11 +12,15 @@ import {
 import { DiscoveryModule, DiscoveryService } from '@nestjs/core';
 import { Client } from '../client/client.ts';
 import type { Recurrence } from '../client/schedule/expression.ts';
-import type { Schedule } from '../client/schedule/schedule.ts';
-import type { ScheduleOptions } from '../client/schedule/scheduler.ts';
-import type { Tick } from '../client/schedule/tick.ts';
+import type { Schedule, ScheduleOptions } from '../client/schedule/schedule.ts';
+import type { ScheduledRun } from '../client/schedule/scheduled-run.ts';
 import type { CanFollow } from '../database/follow-hook.ts';
-import type { CronJobOptions, DatabaseGuard, JobOptions } from '../guard/index.ts';
+import type {
+  CronJobOptions,
+  DatabaseGuard,
+  DatabaseScheduleOptions,
+  JobOptions,
+} from '../guard/index.ts';
 import { type Duration, parseDurationStrict } from '../model/duration.ts';
 import { invalidArgument } from '../model/errors.ts';
 import { checkPeer } from '../peer.ts';
@@ -42,7 +46,7 @@ export interface HoldfastModuleOptions
   readonly database?:
     | Pick<FactoryProvider<Pick<DatabaseGuard<unknown>, 'jobs' | 'close'>>, 'inject' | 'useFactory'>
     | undefined;
-  /** How long a shutdown waits for running ticks, jobs and locks. @default '20s' */
+  /** How long a shutdown waits for scheduled runs, jobs and locks. @default '20s' */
   readonly drain?: Duration | undefined;
 }
 
@@ -80,7 +84,7 @@ export function InjectDatabase(): PropertyDecorator & ParameterDecorator {
   return Inject(DATABASE_GUARD);
 }
 
-/** Like `hf.schedule`: the method gets the `Tick`. */
+/** Like `hf.schedule`: the method gets the `ScheduledRun`. */
 export function Cron(cron: Recurrence, options: CronOptions): MethodDecorator {
   return decorate({ decorator: 'Cron', cron, options });
 }
@@ -88,7 +92,7 @@ export function Cron(cron: Recurrence, options: CronOptions): MethodDecorator {
 /** Like `db.schedule`: the method gets the transaction and the `DatabaseTick`. */
 export function DatabaseCron(
   cron: Recurrence,
-  options: Omit<CronOptions, 'follow'>,
+  options: DatabaseScheduleOptions & Pick<CronOptions, 'name' | 'disabled'>,
 ): MethodDecorator {
   return decorate({ decorator: 'DatabaseCron', cron, options });
 }
@@ -183,9 +187,9 @@ export class HoldfastModule {
       throw invalidArgument(
         `@${definition.decorator} "${name}" has the option follow: give HoldfastModule.forRootAsync a \`database\` that was opened with { follow: followQueries() }`,
       );
-    // The first argument is the tick or the job.
+    // The first argument is the scheduled run or the job.
     const work: Work = follow
-      ? (...args) => db!.follow(args[0] as Tick, () => method(...args))
+      ? (...args) => db!.follow(args[0] as ScheduledRun, () => method(...args))
       : method;
     if (definition.decorator === 'Cron') {
       this.#schedules.push((client ?? db!.client).schedule(name, definition.cron, work, options));

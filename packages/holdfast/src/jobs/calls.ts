@@ -1,6 +1,5 @@
 /** The calls for work that outlives its process, which all database guards have (docs/reference/jobs.md). */
 import type { Recurrence } from '../client/schedule/expression.ts';
-import type { ScheduleOptions } from '../client/schedule/scheduler.ts';
 import type { PresentedGrant } from '../guard/grants/presented-grant.ts';
 import type { Duration } from '../model/duration.ts';
 import type {
@@ -9,6 +8,7 @@ import type {
   JobOperations,
   TriggerOptions,
 } from '../model/work.ts';
+import type { DatabaseScheduleOptions } from './ticks/options.ts';
 
 /** A value after it was stored as JSON: a `Date` has become a string, and an array has only its elements. */
 export type AsJson<T> = T extends { toJSON(): infer J }
@@ -136,7 +136,7 @@ export interface JobOptions {
 
 export interface CronJobOptions
   extends Omit<JobOptions, 'worker' | 'coalesce'>,
-    Omit<ScheduleOptions, keyof JobOptions> {
+    Omit<DatabaseScheduleOptions, keyof JobOptions> {
   readonly cron: Recurrence;
 }
 
@@ -229,6 +229,6 @@ export interface JobCalls<Tx> extends JobOperations {
     name: string,
     when: Recurrence,
     work: (tx: Tx, tick: DatabaseTick) => unknown,
-    options?: ScheduleOptions,
+    options?: DatabaseScheduleOptions,
   ): DatabaseSchedule;
 }

@@ -31,7 +31,7 @@ export const ERROR_CODES = {
   'session-lost': 'The session ended; what it held is gone.',
   'grant-lost': 'The grant is no longer held.',
   deadlock: 'Waiting here would close a cycle of holders and waiters.',
-  'job-failed': 'A job has failed, or the tick of a schedule was cancelled.',
+  'job-failed': 'A job has failed.',
   'in-doubt': 'An effect may or may not have happened. Ask its provider, and resolve it.',
   'input-differs': 'The id of a job, an effect or a `once` is known with another input.',
   conflict: 'The request conflicts with the change of another writer; the message says more.',

@@ -1,20 +1,9 @@
-/** Gives the schedules and ticks of an engine and of a database one form. Pure, also for browsers. */
-
-import {
-  describeAttempts,
-  type ScheduleStatus,
-  type StoredSchedule,
-  statusOf,
-} from '../client/schedule/records.ts';
-import type { TickReport } from '../client/schedule/state.ts';
+/** How the console and the CLI show the schedules in a database, and their ticks. It also runs in browsers. */
 import type { DatabaseScheduleReport, JobCounts, TickJobReport } from '../model/work.ts';
 import { describeCause, describeCounts, describeState } from './advice.ts';
 
-export const SCHEDULE_STORES = ['engine', 'database'] as const;
-export type ScheduleStore = (typeof SCHEDULE_STORES)[number];
-
-export interface ScheduleRow extends Pick<ScheduleStatus, 'name' | 'cron' | 'timeZone' | 'state'> {
-  readonly store: ScheduleStore;
+export interface ScheduleRow extends Pick<DatabaseScheduleReport, 'name' | 'cron' | 'timeZone'> {
+  readonly state: 'waiting' | 'running' | 'paused' | 'late';
   readonly nextMs: number | undefined;
   readonly lastDoneMs: number | undefined;
   /** What became of the latest work, such as `done; items: 5 failed`. */
@@ -25,37 +14,14 @@ export interface ScheduleRow extends Pick<ScheduleStatus, 'name' | 'cron' | 'tim
 }
 
 export interface TickRow {
-  /** The moment in ISO form, or a period of skipped ticks. */
+  /** The moment in ISO form. */
   readonly id: string;
-  /** An `open` tick of an engine runs, or waits for a process or a retry. */
-  readonly state: TickJobReport['state'] | 'stalled' | 'open';
+  readonly state: TickJobReport['state'] | 'stalled';
   readonly tookMs?: number | undefined;
   readonly holder?: string | undefined;
   readonly notes: string;
-  /** The jobs that a tick in a database has started and that are not done. */
-  readonly items?: JobCounts;
-}
-
-export function fromEngineSchedule(schedule: StoredSchedule, wallMs: number): ScheduleRow {
-  const { name, cron, timeZone, state, open } = statusOf(schedule, wallMs);
-  const { nextMs, doneMs, recent = '' } = schedule.state;
-  const failures = recent.replaceAll('+', '').length;
-  const latest = joinNotes(
-    recent && (failures > 0 ? `${failures} of ${recent.length} failed` : `${recent.length} done`),
-    open.length > (state === 'running' ? 1 : 0) && `${open.length} open`,
-  );
-  return {
-    store: 'engine',
-    name,
-    cron,
-    timeZone,
-    state,
-    nextMs,
-    lastDoneMs: doneMs,
-    latest,
-    hasFailures: failures > 0,
-    isResumable: false,
-  };
+  /** The jobs that a tick has started and that are not done. */
+  readonly items: JobCounts;
 }
 
 export function fromDatabaseSchedule({
@@ -68,7 +34,6 @@ export function fromDatabaseSchedule({
   const activity = last?.state === 'running' ? 'running' : 'waiting';
   const earlier = describeCounts(earlierItems);
   return {
-    store: 'database',
     ...schedule,
     state: isPaused ? 'paused' : isLate ? 'late' : activity,
     latest: joinNotes(
@@ -89,19 +54,6 @@ export function isResumable({ state, items }: TickJobReport): boolean {
   return (
     state !== 'done' || Object.keys(items).some((one) => one !== 'cancelled' && one !== 'delayed')
   );
-}
-
-export function fromEngineTick(report: TickReport): TickRow {
-  const { atMs, untilMs, state, startedMs, endedMs, by } = report;
-  return {
-    id: [atMs, untilMs]
-      .flatMap((ms) => (ms === undefined ? [] : new Date(ms).toJSON()))
-      .join(' to '),
-    state,
-    tookMs: startedMs === undefined || endedMs === undefined ? undefined : endedMs - startedMs,
-    holder: by,
-    notes: describeAttempts(report),
-  };
 }
 
 export function fromDatabaseTick(tick: TickJobReport): TickRow {

@@ -1,25 +1,18 @@
-/** Lists and controls the schedules of both stores, for the console and the command. */
-import { isFlatObject } from '../base/text.ts';
+/** Lists and controls schedules for the console and the CLI. Only those in a database have a history and controls. */
+import { parseObject } from '../base/text.ts';
+import { readProperty } from '../base/thrown.ts';
 import type { Client } from '../client/client.ts';
 import { withLimits } from '../client/limits.ts';
-import {
-  parseSchedules,
-  parseState,
-  schedulesPrefix,
-  stateKey,
-} from '../client/schedule/records.ts';
-import { addTick } from '../client/schedule/store.ts';
-import { errorMessage, HoldfastError, invalidArgument } from '../model/errors.ts';
-import type { DatabaseWaitOptions, JobOperations } from '../model/work.ts';
+import { type Transaction, transact } from '../client/recipes/transact.ts';
+import { scheduleKey } from '../client/schedule/record.ts';
+import { errorMessage, HoldfastError } from '../model/errors.ts';
+import type { DatabaseSchedules, DatabaseWaitOptions } from '../model/work.ts';
+import { type LockSchedule, parseSchedules, withState } from './lock-schedules.ts';
 import type { Outcome } from './repairs.ts';
 import {
   fromDatabaseSchedule,
   fromDatabaseTick,
-  fromEngineSchedule,
-  fromEngineTick,
-  SCHEDULE_STORES,
   type ScheduleRow,
-  type ScheduleStore,
   type TickRow,
 } from './schedule-rows.ts';
 import { readWithin, type Stores } from './stores.ts';
@@ -29,16 +22,14 @@ const LIMITS = { wait: WAIT_MS };
 const RECORDS_MAX = 5_000;
 
 export interface ScheduleList {
+  /** The schedules in the database. */
   readonly schedules: readonly ScheduleRow[];
-  /** The live processes that have schedules in the engine. */
-  readonly processes: readonly string[];
+  readonly lockSchedules: readonly LockSchedule[];
   /** What could not be read. */
   readonly gaps: readonly string[];
 }
 
 export interface ScheduleControl {
-  /** The client, if the schedule is in the engine. */
-  readonly hf?: Client;
   /** The newest ticks first. */
   history(limit: number): Promise<TickRow[]>;
   /** Makes a tick due. Errors: `conflict` if that would be an extra tick, and `extra` does not confirm it. */
@@ -48,142 +39,75 @@ export interface ScheduleControl {
 
 /** A store that cannot be read leaves a gap, unless there is nothing else to show. */
 export async function listSchedules(stores: Stores): Promise<ScheduleList> {
-  const { found, failures } = await askStores(stores, {
-    engine: listInEngine,
-    async database({ schedules }, limits) {
-      return {
-        schedules: (await schedules.list(limits)).map(fromDatabaseSchedule),
-        processes: [],
-        gaps: [],
-      };
-    },
-  });
-  return {
-    schedules: found.flatMap(({ schedules }) => schedules),
-    processes: found.flatMap(({ processes }) => processes),
-    gaps: [...found.flatMap(({ gaps }) => gaps), ...failures],
-  };
+  const gaps: string[] = [];
+  const errors: unknown[] = [];
+  const read = <T>(store: string, list: (limits: DatabaseWaitOptions) => Promise<T>) =>
+    readWithin(stores, WAIT_MS, list).catch((error) => {
+      errors.push(error);
+      gaps.push(`the ${store} cannot be read: ${errorMessage(error)}`);
+    });
+  const [locks, database] = await Promise.all([
+    read('engine', (limits) =>
+      stores.findClient().then((hf) => hf && listLockSchedules(hf, limits)),
+    ),
+    read('database', async (limits) => (await stores.findDatabase())?.schedules.list(limits)),
+  ]);
+  if (!locks && !database && errors.length > 0) throw errors[0];
+  const lockSchedules = locks ? locks.schedules : [];
+  if (locks?.hasMore)
+    gaps.push(`only the first ${lockSchedules.length} schedules of the engine were read`);
+  return { schedules: (database || []).map(fromDatabaseSchedule), lockSchedules, gaps };
 }
 
-/** `store` is needed only if both stores have the name. Errors: `not-found`, `invalid-argument`. */
-export async function findSchedule(
-  stores: Stores,
-  name: string,
-  store: string | undefined,
-): Promise<ScheduleControl> {
-  const { found } = await askStores(stores, {
-    only: store,
-    engine: (hf, limits) => findInEngine(hf, name, limits),
-    database: (database, limits) => findInDatabase(database, name, limits),
-  });
-  if (found.length > 1)
-    throw invalidArgument(
-      `the engine and the database both have a schedule "${name}": choose one with \`store\``,
-    );
-  if (found[0]) return found[0];
-  throw new HoldfastError(
-    'not-found',
-    `there is no schedule "${name}" in this namespace: name that of its program with \`namespace\``,
-  );
-}
-
-interface Questions<T> {
-  readonly only?: string | undefined;
-  engine(hf: Client, limits: DatabaseWaitOptions): Promise<T | undefined>;
-  database(database: JobOperations, limits: DatabaseWaitOptions): Promise<T | undefined>;
-}
-
-/** An outage of one store must not keep a person from pausing a schedule in the other. */
-async function askStores<T>(
-  stores: Stores,
-  questions: Questions<T>,
-): Promise<{ found: T[]; failures: string[] }> {
-  const ask = (store: ScheduleStore) =>
-    readWithin(stores, WAIT_MS, (limits) =>
-      store === 'engine'
-        ? stores.findClient().then((hf) => hf && questions.engine(hf, limits))
-        : stores
-            .findDatabase()
-            .then((database) => database && questions.database(database, limits)),
-    );
-  const asked = SCHEDULE_STORES.filter((store) => store === (questions.only ?? store));
-  const results = await Promise.allSettled(asked.map(ask));
-  const found = results.flatMap((one) =>
-    one.status === 'fulfilled' && one.value ? [one.value] : [],
-  );
-  const failures = results.flatMap((one, at) => {
-    if (one.status === 'fulfilled') return [];
-    if (found.length === 0) throw one.reason;
-    return `the ${asked[at]} cannot be read: ${errorMessage(one.reason)}`;
-  });
-  return { found, failures };
-}
-
-function listInEngine(
-  { context, schedules }: Client,
-  limits: DatabaseWaitOptions,
-): Promise<ScheduleList> {
+function listLockSchedules({ context }: Client, limits: DatabaseWaitOptions) {
   const { namespace, reader, clock } = context;
   return withLimits(context, limits, async (signal) => {
-    const { items, hasMore } = await reader.records(
-      { prefix: schedulesPrefix(namespace), limit: RECORDS_MAX },
-      signal,
-    );
-    const rows = parseSchedules(items, namespace).map((one) =>
-      fromEngineSchedule(one, clock.wall()),
-    );
-    return {
-      schedules: rows,
-      processes: (await schedules.processes({ signal })).map(({ holder = '?' }) => holder),
-      gaps: hasMore ? [`only the first ${rows.length} schedules of the engine were read`] : [],
-    };
+    const query = { prefix: scheduleKey(namespace, ''), limit: RECORDS_MAX };
+    const { items, hasMore } = await reader.records(query, signal);
+    const schedules = parseSchedules(items, namespace).map(async (record) => {
+      const isRunning = record.lastRun?.state === 'running';
+      const lock = isRunning ? await reader.queue(namespace + record.name, signal) : undefined;
+      return withState(record, lock, clock.wall());
+    });
+    return { schedules: await Promise.all(schedules), hasMore };
   });
 }
 
-async function findInEngine(
-  hf: Client,
-  name: string,
-  limits: DatabaseWaitOptions,
-): Promise<ScheduleControl | undefined> {
-  const { context, schedules } = hf;
-  const record = await withLimits(context, limits, (signal) =>
-    context.reader.record(stateKey(context.namespace, name), signal),
-  );
-  if (!record) return undefined;
-  return {
-    hf,
-    async history(limit) {
-      // Any client of a server may have written the reports.
-      const reports = (await schedules.history(name, { ...LIMITS, limit })).filter(
-        (report) =>
-          isFlatObject(report) && Number.isFinite(report.atMs) && typeof report.state === 'string',
+/** Deletes the record of a schedule in the lock backend. Errors: `not-found`, or `conflict` during a run. */
+export async function removeLockSchedule(stores: Stores, name: string): Promise<void> {
+  const hf = await readWithin(stores, WAIT_MS, () => stores.findClient());
+  const missing = `there is no schedule "${name}" in this namespace: name that of its program with \`namespace\``;
+  if (!hf) throw new HoldfastError('not-found', missing);
+  const key = scheduleKey('', name);
+  const remove = async (tx: Transaction) => {
+    const record = await tx.get(key);
+    if (!record) throw new HoldfastError('not-found', missing);
+    // Without its record, a run in progress couldn't be taken over, and might start a second time.
+    const { holder } = await hf.lock(name).inspect(LIMITS);
+    if (holder && readProperty(parseObject(record.value)?.lastRun, 'state') === 'running')
+      throw new HoldfastError(
+        'conflict',
+        `"${name}" is running. Remove it after the run has finished`,
       );
-      const open = parseState(record).open.filter(
-        ({ atMs }) => !reports.some((one) => one.atMs === atMs),
-      );
-      return [
-        ...open.map(
-          ({ atMs }): TickRow => ({ id: new Date(atMs).toJSON(), state: 'open', notes: '' }),
-        ),
-        ...reports.map(fromEngineTick),
-      ];
-    },
-    async run(extra) {
-      const text = `"${name}" is in the engine, where an open tick goes on by itself. An extra tick would do its work one more time: confirm that with \`extra\``;
-      if (!extra) throw new HoldfastError('conflict', text);
-      const { atMs } = await addTick(context, name, LIMITS);
-      return describeRun({ id: new Date(atMs).toJSON(), isExtra: true });
-    },
-    change: (action) => schedules[action](name, LIMITS),
+    tx.delete(key);
   };
+  await transact(hf.context, remove, LIMITS);
 }
 
-async function findInDatabase(
-  { schedules }: JobOperations,
-  name: string,
-  limits: DatabaseWaitOptions,
-): Promise<ScheduleControl | undefined> {
-  if (!(await schedules.list(limits)).some((one) => one.name === name)) return undefined;
+/** Finds a schedule in the database. Errors: `not-found`. */
+export async function findSchedule(stores: Stores, name: string): Promise<ScheduleControl> {
+  const schedules = await readWithin(stores, WAIT_MS, async (limits) => {
+    const found = (await stores.findDatabase())?.schedules;
+    return (await found?.list(limits))?.some((one) => one.name === name) ? found : undefined;
+  });
+  if (schedules) return toControl(schedules, name);
+  throw new HoldfastError(
+    'not-found',
+    `there is no schedule "${name}" in a database. Schedules from hf.schedule and holdfast cron only record their last run, which holdfast cron ls shows. For a db.schedule, check the database and the \`namespace\``,
+  );
+}
+
+function toControl(schedules: DatabaseSchedules, name: string): ScheduleControl {
   return {
     history: async (limit) =>
       (await schedules.history(name, { ...LIMITS, limit })).items.map(fromDatabaseTick),

@@ -9,7 +9,7 @@ export type Reading = number | undefined | Iterable<readonly [Labels, number]>;
 /** The upper bounds of all histograms of durations: from 0.5 ms to 8 s. */
 export const SECONDS_BUCKETS: number[] = Array.from({ length: 15 }, (_, i) => 0.0005 * 2 ** i);
 
-/** `series` is the name of the metric with the names of its labels: `holdfast_schedule_state{schedule,state}`. */
+/** `series` is the name of the metric with the names of its labels: `holdfast_example_total{method,code}`. */
 type Register = (series: string, help: string, read: () => Reading) => void;
 
 /** The caller passes the classes, so that this file loads without prom-client, which is an optional peer. */

@@ -2,7 +2,6 @@
 import { compareText, escapeControls } from '../../base/text.ts';
 import type { Client } from '../../client/client.ts';
 import { claimantName, displayName, kindOf } from '../../client/report/describe-queue.ts';
-import { isSchedulersGroup } from '../../client/schedule/records.ts';
 import type { Claim, Page, Query, Queue } from '../../engine/contract.ts';
 import { readPages } from '../../engine/pages.ts';
 import { HoldfastError } from '../../model/errors.ts';
@@ -14,7 +13,7 @@ export async function readLocks(hf: Client, prefix: string): Promise<Queue[]> {
   const found = await readWithGroups(prefix, async (start) => {
     const queues: Queue[] = [];
     for await (const page of readPages((query) => readQueues(hf, query), start))
-      queues.push(...page.filter(({ name }) => !isSchedulersGroup(name)));
+      queues.push(...page);
     return queues;
   });
   return found.sort((a, b) => compareText(displayName(a.name), displayName(b.name)));

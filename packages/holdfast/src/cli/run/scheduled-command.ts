@@ -1,14 +1,14 @@
-/** Runs a command as the attempt of a tick. It is dead before another attempt can start. */
+/** Runs a command as one attempt at a scheduled run. It is dead before another attempt can start. */
 import { onAbort } from '../../base/abort.ts';
 import { systemClock as clock } from '../../base/node/system.ts';
-import { STOP_MS } from '../../client/schedule/run-work.ts';
-import { type Tick, WorkTerminatedError } from '../../client/schedule/tick.ts';
+import { STOP_MS } from '../../client/schedule/schedule.ts';
+import type { ScheduledRun } from '../../client/schedule/scheduled-run.ts';
 import { describeStartError } from './start-problem.ts';
 import { superviseCommand } from './supervised-command.ts';
 import type { Result } from './supervisor.ts';
 
 /**
- * When the signal of the tick aborts, the command gets SIGTERM, and SIGKILL after this time. Both come before the
+ * When the signal of the run aborts, the command gets SIGTERM, and SIGKILL after this time. Both come before the
  * attempt is given up.
  */
 const GRACE_MS = STOP_MS - 3_000;
@@ -16,13 +16,13 @@ const GRACE_MS = STOP_MS - 3_000;
 const KILL_MS = STOP_MS - 2_000;
 
 /** `program` is the path of the `holdfast` executable. Rejects unless the command ends with the exit code 0. */
-export async function runTickCommand(
-  { id, grant, signal }: Pick<Tick, 'id' | 'grant' | 'signal'>,
+export async function runScheduledCommand(
+  { id, grant, signal }: Pick<ScheduledRun, 'id' | 'grant' | 'signal'>,
   command: readonly string[],
   program: string,
 ): Promise<void> {
   signal.throwIfAborted();
-  const running = superviseCommand(grant, command, { program, env: { HOLDFAST_TICK: id } });
+  const running = superviseCommand(grant, command, { program, env: { HOLDFAST_RUN_ID: id } });
   // The grant may end early, for instance because the client closes. Another attempt can then start soon.
   grant.onEnd(running.kill);
   let cancelKill = (): void => {};
@@ -42,7 +42,7 @@ export async function runTickCommand(
       // A late renewal may have kept the lock. Without this release, the command would count as failed.
       await grant.release();
     }
-    throw result.wasToldToEnd ? new WorkTerminatedError(failure) : new Error(failure);
+    throw new Error(failure);
   } finally {
     unlink();
     cancelKill();

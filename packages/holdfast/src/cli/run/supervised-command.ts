@@ -116,7 +116,7 @@ function resultOf(supervisor: ChildProcess): Promise<Result | undefined> {
       const crash = code ? { error: `its supervisor ended with the exit code ${code}` } : undefined;
       // systemd signals all processes of a unit, also a supervisor that has no handlers yet.
       const isStopped = signal === 'SIGTERM' || signal === 'SIGINT';
-      resolve(result ?? (isStopped ? { signal, wasToldToEnd: true } : crash));
+      resolve(result ?? (isStopped ? { signal } : crash));
     });
   });
 }

@@ -33,8 +33,6 @@ export interface Result {
   readonly isTooLate?: boolean;
   /** The command was told to end, because the lock was lost or about to be. */
   readonly isLost?: boolean;
-  /** The command got a signal to end, from this program or from another one. */
-  readonly wasToldToEnd?: boolean;
 }
 
 /** The signals that `holdfast run` passes on to the command. */
@@ -186,8 +184,7 @@ class Supervisor {
   #report(result: Result): void {
     // The command may have left processes behind, which must not work without the lock.
     const end = (): void => this.#sendSignal('SIGKILL');
-    const flags = { isLost: this.#isLost, wasToldToEnd: this.#wasToldToEnd };
-    if (process.connected) process.send!({ ...result, ...flags }, end);
+    if (process.connected) process.send!({ ...result, isLost: this.#isLost }, end);
     else end();
   }
 

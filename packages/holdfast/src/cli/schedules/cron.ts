@@ -1,34 +1,38 @@
-/** `holdfast cron`: runs commands on schedules, and shows and controls the schedules in an engine and in a database. */
-import type { Client } from '../../client/client.ts';
+/** `holdfast cron`: runs commands on schedules, lists all schedules, and controls those in a database. */
+import { invalidArgument } from '../../model/errors.ts';
+import { describeLastRun, type LockSchedule } from '../../operator/lock-schedules.ts';
+import type { ScheduleRow, TickRow } from '../../operator/schedule-rows.ts';
 import {
-  fromEngineTick,
-  SCHEDULE_STORES,
-  type ScheduleRow,
-  type TickRow,
-} from '../../operator/schedule-rows.ts';
-import { findSchedule, listSchedules, type ScheduleControl } from '../../operator/schedules.ts';
+  findSchedule,
+  listSchedules,
+  removeLockSchedule,
+  type ScheduleControl,
+} from '../../operator/schedules.ts';
 import { EXIT } from '../exit-codes.ts';
 import { table } from '../locks/list-locks.ts';
 import { oneOf, wholeNumber } from '../options.ts';
-import { type Lines, printMessage, printResult } from '../output.ts';
+import { type Lines, printResult } from '../output.ts';
 import { formatCommand, indent } from '../work/print.ts';
-import { addStoreOptions, type CommandStores, withStores } from '../work/stores.ts';
+import { addStoreOptions, type CommandStores, LIMITS, withStores } from '../work/stores.ts';
 import { cronCommand, runSchedules } from './run-schedules.ts';
 
 export const command = cronCommand
   .description(`run commands on schedules, once for all machines
 
-  holdfast cron '0 3 * * *' -- ./job.sh        until it is stopped; of all processes with this line and URL, one runs each tick
+  holdfast cron '0 3 * * *' -- ./job.sh        runs until you stop it; one of the processes with this line and URL starts each run
   holdfast cron --file schedules.json
 
-  holdfast cron ls
+  holdfast cron ls                             shows each schedule's next run and last result
+  holdfast cron rm billing
+
+Schedules in a database (db.schedule) also have a history and controls:
+
   holdfast cron history billing
   holdfast cron run billing --extra            without --extra, it only resumes the last tick
   holdfast cron pause billing
   holdfast cron resume billing
-  holdfast cron rm billing
 
-Times are in UTC. In the file, a schedule can have the options of hf.schedule, such as timeZone, retries and timeLimit:
+Times are in UTC. In the file, a schedule can have the options timeZone, timeout, and atMostOnce:
 
   {"billing": {"cron": "0 2 1 * *", "timeZone": "Europe/Berlin", "command": ["./bill.sh"]}}`)
   .handle(runSchedules);
@@ -37,22 +41,21 @@ addStoreOptions(command.verb('ls', 'list the schedules in the engine and in the 
   (values) =>
     withStores(values, async (stores) => {
       const list = await listSchedules(stores);
-      const { schedules, processes, gaps } = list;
+      const { schedules, lockSchedules, gaps } = list;
       const read = stores.describe();
       if (!read) throw stores.explainAbsence();
-      const rows =
-        schedules.length > 0
-          ? table(schedules.map(formatSchedule))
-          : ['no schedules in this namespace (--namespace)'];
-      const alive = schedules.some(({ store }) => store === 'engine')
-        ? [`processes with schedules in the engine: ${processes.join(', ') || 'none'}`]
-        : [];
-      printResult(values.json, [...rows, '', ...alive, ...gaps, read], list);
+      const rows = [...lockSchedules.map(formatLockSchedule), ...schedules.map(formatSchedule)];
+      const lines =
+        rows.length > 0 ? table(rows) : ['no schedules in this namespace (--namespace)'];
+      printResult(values.json, [...lines, '', ...gaps, read], list);
       return gaps.length > 0 ? EXIT.unavailable : 0;
     }),
 );
 
-verb('history', 'show what became of the last ticks, and of the jobs that they have started')
+verb(
+  'history',
+  'show what became of the last ticks of a database schedule, and of the jobs that they have started',
+)
   .option('--limit <n>', 'how many ticks', wholeNumber(1), 20)
   .handle(
     printing(async (schedule, { name, limit }, stores) => {
@@ -65,52 +68,61 @@ verb('history', 'show what became of the last ticks, and of the jobs that they h
     }),
   );
 
-verb(
-  'run',
-  `resume the last tick, and retry its failed items
-
-A schedule in an engine has only extra ticks. There the command waits for the end of the tick; Ctrl-C ends only the wait.`,
-)
+verb('run', 'resume the last tick of a database schedule, and retry its failed items')
   .option('--extra', 'confirm an extra tick, which does the work one more time')
   .handle(
-    printing(async (schedule, { name, extra = false }) => {
-      if (schedule.hf && extra) return await runAndWait(schedule.hf, name);
+    printing(async (schedule, { extra = false }) => {
       const outcome = await schedule.run(extra);
       return { text: outcome.text, json: outcome };
     }),
   );
 
-verb('pause', 'skip the ticks of a schedule').handle(
+verb('pause', 'skip the ticks of a database schedule').handle(
   printing(async (schedule, { name }) => {
     await schedule.change('pause');
-    const note = schedule.hf ? '' : '; the jobs that its ticks have started go on';
-    return { text: `${name} is paused${note}`, json: { name, paused: true } };
+    return {
+      text: `${name} is paused; the jobs that its ticks have started go on`,
+      json: { name, paused: true },
+    };
   }),
 );
 
-verb('resume', 'end the pause of a schedule').handle(
+verb('resume', 'end the pause of a database schedule').handle(
   printing(async (schedule, { name }) => {
     await schedule.change('resume');
     return { text: `${name} goes on`, json: { name, paused: false } };
   }),
 );
 
-verb('rm', 'remove a schedule that no program has any more, with its ticks').handle(
-  printing(async (schedule, { name }) => {
-    await schedule.change('remove');
-    return {
-      text: `${name} is removed; a program that still has it makes it again`,
-      json: { name, removed: true },
-    };
-  }),
-);
-
-function verb(name: string, about: string) {
-  return addStoreOptions(command.verb(name, about).argument('<name>')).option(
+verb('rm', 'remove a schedule that no program defines anymore')
+  .option(
     '--store <store>',
     'engine or database, if both have this schedule',
-    oneOf(SCHEDULE_STORES),
+    oneOf(['engine', 'database']),
+  )
+  .handle((values) =>
+    withStores(values, async (stores) => {
+      const { name, json, store = await findStore(stores, name) } = values;
+      if (store === 'database') await (await findSchedule(stores, name)).change('remove');
+      else await removeLockSchedule(stores, name);
+      const text = `${name} is removed; a program that still has it makes it again`;
+      printResult(json, text, { name, removed: true });
+      return 0;
+    }),
   );
+
+async function findStore(stores: CommandStores, name: string): Promise<'engine' | 'database'> {
+  const inDatabase = await (await stores.findDatabase())?.schedules.list(LIMITS);
+  if (!inDatabase?.some((one) => one.name === name)) return 'engine';
+  const { lockSchedules } = await listSchedules(stores);
+  if (!lockSchedules.some((one) => one.name === name)) return 'database';
+  throw invalidArgument(
+    `the engine and the database both have a schedule "${name}": choose one with \`store\``,
+  );
+}
+
+function verb(name: string, about: string) {
+  return addStoreOptions(command.verb(name, about).argument('<name>'));
 }
 
 interface Result {
@@ -124,28 +136,15 @@ function printing<V extends ReturnType<typeof verb>['values']>(
   return (values) =>
     withStores(values, async (stores) => {
       if (!stores.engineUrl && !stores.databaseUrl) throw stores.explainAbsence();
-      const { text, json } = await action(
-        await findSchedule(stores, values.name, values.store),
-        values,
-        stores,
-      );
+      const { text, json } = await action(await findSchedule(stores, values.name), values, stores);
       printResult(values.json, text, json);
       return 0;
     });
 }
 
-async function runAndWait(hf: Client, name: string): Promise<Result> {
-  process.once('SIGINT', () => {
-    printMessage(`holdfast: the tick of ${name} still runs, or waits; see holdfast cron ls`);
-    process.kill(process.pid, 'SIGINT');
-  });
-  const report = await hf.schedules.run(name);
-  return { text: table([formatTick(fromEngineTick(report))]), json: report };
-}
-
 /** The commands for the newest tick that has failed items. */
 function explainItems(name: string, ticks: readonly TickRow[], stores: CommandStores): string[] {
-  const tick = ticks.find(({ items }) => items?.failed || items?.parked);
+  const tick = ticks.find(({ items }) => items.failed || items.parked);
   if (!tick) return [];
   const flags = ['--tick', `${name}/${tick.id}`];
   const commands = [
@@ -155,17 +154,23 @@ function explainItems(name: string, ticks: readonly TickRow[], stores: CommandSt
   return ['', 'to list the items, and to retry the failed ones:', ...indent(commands)];
 }
 
-function formatSchedule({
+function formatLockSchedule(schedule: LockSchedule): string[] {
+  return [...formatTiming(schedule), 'engine', describeLastRun(schedule)];
+}
+
+function formatSchedule(schedule: ScheduleRow): string[] {
+  return [...formatTiming(schedule), 'database', schedule.latest && `latest: ${schedule.latest}`];
+}
+
+function formatTiming({
   name,
   state,
   nextMs,
   cron,
   timeZone,
-  store,
-  latest,
-}: ScheduleRow): string[] {
+}: LockSchedule | ScheduleRow): string[] {
   const next = nextMs === undefined ? 'never' : new Date(nextMs).toISOString();
-  return [name, state, next, `${cron} (${timeZone})`, store, latest && `latest: ${latest}`];
+  return [name, state, next, `${cron} (${timeZone})`];
 }
 
 function formatTick({ id, state, tookMs, holder = '', notes }: TickRow): string[] {

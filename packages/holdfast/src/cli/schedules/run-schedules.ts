@@ -1,9 +1,10 @@
-/** Runs commands on cron schedules. If several machines run the same schedule, only one of them runs each tick. */
+/** Runs commands on cron schedules. If several machines run the same schedule, only one of them starts each run. */
 import { readFileSync } from 'node:fs';
+import { waitAtMost } from '../../base/clock.ts';
 import { systemClock } from '../../base/node/system.ts';
-import { firstTickAfter } from '../../client/schedule/expression.ts';
-import { parseSettings, type ScheduleOptions } from '../../client/schedule/scheduler.ts';
-import type { ScheduleWork } from '../../client/schedule/tick.ts';
+import { firstRunAfter } from '../../client/schedule/expression.ts';
+import { checkScheduleOptions, type ScheduleOptions } from '../../client/schedule/schedule.ts';
+import type { ScheduledRun } from '../../client/schedule/scheduled-run.ts';
 import { HoldfastError, invalidArgument } from '../../model/errors.ts';
 import {
   exportUrlToChildren,
@@ -16,8 +17,8 @@ import { Command } from '../command.ts';
 import { listenAt, openMetrics } from '../metrics-server.ts';
 import { NAMESPACE_OPTION, URL_OPTION } from '../options.ts';
 import { printMessage } from '../output.ts';
+import { runScheduledCommand } from '../run/scheduled-command.ts';
 import { checkCommand } from '../run/start-problem.ts';
-import { runTickCommand } from '../run/tick-command.ts';
 import { waitForStopSignal } from '../signals.ts';
 
 /** `holdfast cron` without its subcommands. */
@@ -34,10 +35,10 @@ export const cronCommand = new Command('cron')
 type Values = typeof cronCommand.values;
 
 /**
- * How long a shutdown waits for running ticks. Their commands are killed after 7 s, and the results must then be
+ * How long a shutdown waits for runs in progress. Their commands are killed after 7 s, and the results must then be
  * recorded. Docker kills this process after 10 s.
  */
-const STOP_WAIT = '8.5s';
+const STOP_WAIT_MS = 8_500;
 
 /** An entry of the file: the options of `hf.schedule`, the expression and the command. */
 interface Entry extends ScheduleOptions {
@@ -54,7 +55,7 @@ export async function runSchedules(values: Values): Promise<number> {
   }
   const entries = file === undefined ? entryOf(values) : readEntries(file, values);
   const nextMs = Math.min(
-    ...Object.entries(entries).map(([name, entry]) => checkedNextTickMs(name, entry)),
+    ...Object.entries(entries).map(([name, entry]) => checkedNextRunMs(name, entry)),
   );
   const stopping = new AbortController();
   const ending = waitForStopSignal().then(() => stopping.abort());
@@ -74,35 +75,31 @@ export async function runSchedules(values: Values): Promise<number> {
   if (!hf) return 0;
   exportUrlToChildren(values);
   warnIfLocal(values);
-  const stored = await hf.schedules.list({ wait: 0 }).catch(() => []);
-  const paused = stored.filter(({ name, state }) => state === 'paused' && entries[name]);
+  metrics?.addFindings(hf);
   const schedules = Object.entries(entries).map(([name, { cron, command, ...options }]) =>
-    hf.schedule(name, cron, createWork(command, stopping.signal), options),
+    hf.schedule(name, cron, createCallback(command, stopping.signal), options),
   );
   const next = new Date(nextMs).toISOString();
   printMessage(
     `holdfast: ${schedules.length} scheduled, next at ${next}; holdfast cron ls shows them`,
   );
-  for (const { name } of paused) {
-    printMessage(`holdfast: ${name} is paused; holdfast cron resume continues it`);
-  }
   await ending;
-  await Promise.all(schedules.map((schedule) => schedule.stop({ wait: STOP_WAIT }))).catch(() =>
+  const stopped = Promise.all(schedules.map((schedule) => schedule.stop()));
+  if (!(await waitAtMost(systemClock, STOP_WAIT_MS, stopped)))
     printMessage(
-      `holdfast: not all ticks were recorded within ${STOP_WAIT}, so they may run again`,
-    ),
-  );
+      `holdfast: some runs weren't recorded within ${STOP_WAIT_MS} ms, so they may run again`,
+    );
   return 0;
 }
 
-/** If this process shuts down before the command has finished, the tick is left to another process. */
-function createWork(command: readonly string[], stopping: AbortSignal): ScheduleWork {
-  return async (tick) => {
-    const unlink = tick.grant.abortWith(stopping);
+/** If this process shuts down before the command has finished, the run is left to another process. */
+function createCallback(command: readonly string[], stopping: AbortSignal) {
+  return async (run: ScheduledRun) => {
+    const unlink = run.grant.abortWith(stopping);
     try {
-      await runTickCommand(tick, command, process.argv[1]!);
+      await runScheduledCommand(run, command, process.argv[1]!);
     } catch (error) {
-      if (stopping.aborted) await tick.grant.release();
+      if (stopping.aborted) await run.grant.release();
       throw error;
     } finally {
       unlink();
@@ -155,10 +152,11 @@ function readEntries(
 }
 
 /** Needs no connection, so a mistake in the entry is reported even while the server is down. */
-function checkedNextTickMs(name: string, { cron, command, ...options }: Entry): number {
+function checkedNextRunMs(name: string, { cron, command, ...options }: Entry): number {
   try {
     checkCommand(command);
-    return firstTickAfter(parseSettings(cron, options), systemClock.wall());
+    checkScheduleOptions(options);
+    return firstRunAfter({ cron, timeZone: options.timeZone ?? 'UTC' }, systemClock.wall());
   } catch (error) {
     if (!HoldfastError.is(error, 'invalid-argument')) throw error;
     throw invalidArgument(`${name}: ${error.message}`);

@@ -42,11 +42,6 @@ export interface JoinOptions extends WaitOptions {
   readonly value?: string | undefined;
 }
 
-interface GroupOptions extends TtlOptions {
-  /** The group is Holdfast's own; see `OwnClaim.isInternal`. */
-  readonly isInternal?: boolean;
-}
-
 const JOIN_OPTIONS: OptionNames<JoinOptions> = { ...WAIT_OPTIONS, value: 'string' };
 const FAREWELL_TTL_MS = 60_000;
 const FAREWELL_WAIT_MS = 1_000;
@@ -55,11 +50,11 @@ const FAREWELL_WAIT_MS = 1_000;
 export class Group {
   readonly name: string;
   readonly #context: ClientContext;
-  readonly #options: GroupOptions;
+  readonly #options: TtlOptions;
   readonly #queue: string;
 
   /** @internal */
-  constructor(name: string, context: ClientContext, options: GroupOptions = {}) {
+  constructor(name: string, context: ClientContext, options: TtlOptions = {}) {
     this.name = checkName(name, context.namespace);
     this.#context = context;
     this.#options = options;
@@ -80,7 +75,6 @@ export class Group {
         wait: true,
       } as const;
       const claim = (await acquire(context, request, signal))!;
-      claim.isInternal = this.#options.isInternal === true;
       return new Membership({ context, claim, kind: 'group', name });
     };
     return withLimits(context, options, join, { names: JOIN_OPTIONS });

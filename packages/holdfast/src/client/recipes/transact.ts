@@ -13,7 +13,6 @@ import type { Token } from '../../model/token.ts';
 import type { ClientContext } from '../context.ts';
 import { Grant } from '../grant.ts';
 import { hasTimedOut, type WaitOptions, withLimits } from '../limits.ts';
-import type { Session } from '../session/session.ts';
 import { write } from '../write.ts';
 
 /** Keys are relative to the namespace of the client. A transaction has at most 100 reads and writes. @beta */
@@ -24,8 +23,6 @@ export interface Transaction {
   delete(key: string): void;
   /** The transaction fails with `grant-lost` unless the grant is held at its end. */
   require(grant: Grant): void;
-  /** The record ends with the session, which the caller must `keep`. @internal */
-  putEphemeral(key: string, value: string, session: Session): void;
   /** The history of the reads. @internal */
   readonly history: string | undefined;
 }
@@ -78,7 +75,6 @@ class Run implements Transaction {
   readonly #reads = new Map<string, StoredRecord | undefined>();
   readonly #changes = new Map<string, Change>();
   readonly #grants: Grant[] = [];
-  #session: Session | undefined;
   #lastRead: Promise<void> = Promise.resolve();
   #openGets = 0;
   #hasConflict = false;
@@ -123,11 +119,6 @@ class Run implements Transaction {
     this.#change(key, { value: checkText(value, 'value') });
   }
 
-  putEphemeral(key: string, value: string, session: Session): void {
-    this.#change(key, { value, isEphemeral: true });
-    this.#session = session;
-  }
-
   delete(key: string): void {
     this.#change(key, { value: null });
   }
@@ -135,7 +126,7 @@ class Run implements Transaction {
   require(grant: Grant): void {
     if (this.#hasEnded) throw endedError();
     if (!(grant instanceof Grant))
-      throw invalidArgument('require: expected a grant; for a tick, pass `tick.grant`');
+      throw invalidArgument('require: expected a grant; for a scheduled run, pass `run.grant`');
     this.#grants.push(grant);
   }
 
@@ -173,7 +164,7 @@ class Run implements Transaction {
     const changes = [...this.#changes.values()];
     // Reads alone are committed too: that orders them after the earlier writes of this client, even abandoned ones.
     if (holds.length + expect.length + changes.length === 0) return 0;
-    const request = { expect, holds, changes, history: this.history, session: this.#session };
+    const request = { expect, holds, changes, history: this.history };
     const answer = await write(this.#context, request, this.#signal);
     if (answer.type === 'not-held')
       throw new HoldfastError(

@@ -37,45 +37,24 @@ export interface HoldEnd extends RecipeEvent {
   readonly heldMs: number;
 }
 
-/** An attempt of a tick begins. @beta */
-export interface TickStart {
+/** @beta */
+export interface ScheduleEvent {
+  /** The name of the schedule. */
   readonly schedule: string;
-  /** 1 for the first one. */
+}
+
+/** @beta */
+export interface ScheduledRunStart extends ScheduleEvent {
+  /** Anything above 1 is a takeover of an interrupted run. */
   readonly attempt: number;
-  /** An earlier attempt was lost with its process. */
-  readonly isTakeover: boolean;
-  /** The time since the tick was due. */
+  /** The time since the run was due. */
   readonly lateMs: number;
 }
 
 /** @beta */
-export interface TickEnd {
-  readonly schedule: string;
-  /**
-   * `skipped` and `missed` may stand for one tick or for all ticks of a period. `missed`: no process could run the tick
-   * in time. `refused`: an attempt of this process has lost its lock, so its result does not count.
-   */
-  readonly result: 'done' | 'failed' | 'cancelled' | 'skipped' | 'missed' | 'refused';
-}
-
-/** What this process knows about its own schedules. @beta */
-export interface SchedulerStatus {
-  /** Whether this process can start ticks: it has a session, and follows its schedules. */
-  readonly isUp: boolean;
-  readonly schedules: readonly {
-    readonly name: string;
-    readonly state: 'waiting' | 'running' | 'paused' | 'late';
-    readonly next: Date | undefined;
-    readonly lastDone: Date | undefined;
-  }[];
-}
-
-/** @beta */
-export interface SchedulerEvent {
-  /** Returns the present status. */
-  readonly read: () => SchedulerStatus;
-  /** Aborts when the client closes. */
-  readonly signal: AbortSignal;
+export interface ScheduledRunEnd extends ScheduleEvent {
+  /** `interrupted` means that this replica lost the lock or couldn't record its result, so the attempt doesn't count. */
+  readonly result: 'completed' | 'failed' | 'interrupted';
 }
 
 /** Hooks for metrics. They must not block. Errors that they throw are ignored. */
@@ -88,12 +67,12 @@ export interface Observer {
   onHoldEnd?(event: HoldEnd): void;
   /** The session of a held grant was renewed. Called for each grant. @beta */
   onRenewal?(event: RecipeEvent & Renewal): void;
-  /** The client has its first schedule. @beta */
-  onScheduler?(event: SchedulerEvent): void;
-  /** @beta */
-  onTickStart?(event: TickStart): void;
-  /** This process has recorded the result of a tick. @beta */
-  onTickEnd?(event: TickEnd): void;
+  /** `hf.schedule` was called. @beta */
+  onSchedule?(event: ScheduleEvent): void;
+  /** This replica is starting a scheduled run, or taking one over. @beta */
+  onScheduledRunStart?(event: ScheduledRunStart): void;
+  /** A scheduled run has ended on this replica. @beta */
+  onScheduledRunEnd?(event: ScheduledRunEnd): void;
 }
 
 export interface InstrumentationOptions {

@@ -1,5 +1,5 @@
 /**
- * Finds the day on which a schedule does not run because the clocks of its zone skip the hour of its ticks. Only
+ * Finds the day on which a schedule does not run because the clocks of its zone skip the hour of its runs. Only
  * expressions with a wildcard or a step, such as every 15 minutes from 02:00 to 02:59, are affected: see `expression.ts`.
  */
 import { type Expression, intervalMsOf, nextMoment } from './expression.ts';

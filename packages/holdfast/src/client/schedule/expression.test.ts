@@ -1,5 +1,5 @@
 import { expect, test } from 'vitest';
-import { firstTickAfter, newestMoments, nextMoment } from './expression.ts';
+import { firstRunAfter, newestMoments, nextMoment } from './expression.ts';
 
 const BERLIN = 'Europe/Berlin';
 const NOW_MS = Date.UTC(2027, 0, 1);
@@ -44,5 +44,5 @@ test.each([
   ['0 0 30 2 *', BERLIN, /has no moment in the future/],
   ['0 2 * * *', 'Europe/Berln', /there is no time zone "Europe\/Berln"/],
 ])('%s in %s is refused', (cron, timeZone, message) => {
-  expect(() => firstTickAfter({ cron, timeZone }, NOW_MS)).toThrow(message);
+  expect(() => firstRunAfter({ cron, timeZone }, NOW_MS)).toThrow(message);
 });

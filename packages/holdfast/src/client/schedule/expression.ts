@@ -11,7 +11,7 @@ import { type Duration, parseDuration } from '../../model/duration.ts';
 import { invalidArgument } from '../../model/errors.ts';
 import { checkOptions } from '../../model/options.ts';
 
-/** A cron expression, or an interval. Intervals count from 1970 in UTC, so all processes agree on the ticks. */
+/** A cron expression, or an interval. Intervals count from 1970 in UTC, so all processes agree on the runs. */
 export type Recurrence = string | { readonly every: Duration };
 
 export interface Expression {
@@ -19,6 +19,9 @@ export interface Expression {
   readonly cron: string;
   readonly timeZone: string;
 }
+
+/** A run that hasn't started this long after it was due is late. */
+export const LATE_MS_MAX = 60_000;
 
 /** A parsed expression takes 85 KB, so only some are kept. */
 const PARSED_MAX = 50;
@@ -81,7 +84,7 @@ export function newestMoments(expression: Expression, untilMs: number, count: nu
  * Returns the first moment after `nowMs`. Errors: `invalid-argument` if the expression or the time zone is invalid, or
  * if no future time matches.
  */
-export function firstTickAfter(expression: Expression, nowMs: number): number {
+export function firstRunAfter(expression: Expression, nowMs: number): number {
   const { cron, timeZone } = expression;
   if (typeof cron !== 'string')
     throw invalidArgument(`expected a cron expression, got ${String(cron)}`);

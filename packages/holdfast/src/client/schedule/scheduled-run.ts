@@ -1,50 +1,43 @@
-/** What the work gets: one attempt to run a tick. */
+/** What the callback of `hf.schedule` gets. */
 
 import type { GrantRecord } from '../../model/grant.ts';
 import type { Token } from '../../model/token.ts';
 import type { Grant } from '../grant.ts';
-import type { OpenTick } from './state.ts';
+import { runId, type StoredRun } from './record.ts';
 
-/** The JSON form of a tick, for logs. */
-export interface TickRecord {
+/** One attempt at a scheduled run. Pass it to a guard just like a grant. */
+export class ScheduledRun {
+  /** Identifies the run, and stays the same after a takeover: `billing/2027-01-01T01:00:00.000Z`. */
   readonly id: string;
+  /** The name of the schedule, which is also the name of its lock. */
   readonly name: string;
+  /** When the run was due. It may start later. */
   readonly scheduledAt: Date;
-  readonly attempt: number;
-  readonly token: Token;
-  readonly grant: GrantRecord;
-}
-
-/** One attempt to run a tick. Show it to a guard like a grant. */
-export class Tick {
-  /** The same for all attempts: `billing/2027-01-01T01:00:00.000Z`. */
-  readonly id: string;
-  readonly name: string;
-  /** The moment of the schedule. The work may start later. */
-  readonly scheduledAt: Date;
-  /** 1 for the first attempt. */
+  /** Starts at 1, and goes up each time an interrupted run is taken over. */
   readonly attempt: number;
   readonly grant: Grant;
-  /** Higher for each attempt, so that guards refuse the earlier ones. */
+  /** The fencing token. It's higher for each attempt, so that guards reject the earlier ones. */
   readonly token: Token;
-  /** Aborts when the grant is lost, at the time limit, and when the next tick cancels this one. */
+  /** Aborts when the lock is lost or the run times out. */
   readonly signal: AbortSignal;
-  /** Throws `grant-lost` if the grant is no longer held. */
+  /** Throws `grant-lost` if the lock is no longer held. */
   readonly ensureHeld: () => void;
 
   /** @internal */
-  constructor(name: string, { atMs, attempts }: OpenTick, grant: Grant) {
-    this.id = tickId(name, atMs);
-    this.name = name;
-    this.scheduledAt = new Date(atMs);
-    this.attempt = attempts;
+  constructor({ scheduledAtMs, attempt }: StoredRun, grant: Grant) {
+    this.id = runId(grant.name, scheduledAtMs);
+    this.name = grant.name;
+    this.scheduledAt = new Date(scheduledAtMs);
+    this.attempt = attempt;
     this.grant = grant;
     this.token = grant.token;
     this.signal = grant.signal;
     this.ensureHeld = grant.ensureHeld;
   }
 
-  toJSON(): TickRecord {
+  toJSON(): Pick<ScheduledRun, 'id' | 'name' | 'scheduledAt' | 'attempt' | 'token'> & {
+    readonly grant: GrantRecord;
+  } {
     const { id, name, scheduledAt, attempt, token, grant } = this;
     return { id, name, scheduledAt, attempt, token, grant: grant.toJSON() };
   }
@@ -53,14 +46,4 @@ export class Tick {
   toString(): string {
     return String(this.grant);
   }
-}
-
-/** What a schedule does at each tick. */
-export type ScheduleWork = (tick: Tick) => unknown;
-
-/** The work was ended from outside, as systemd does with all processes of a service. During a shutdown, its tick runs again. */
-export class WorkTerminatedError extends Error {}
-
-export function tickId(name: string, atMs: number): string {
-  return `${name}/${new Date(atMs).toISOString()}`;
 }

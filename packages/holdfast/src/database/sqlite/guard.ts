@@ -1,8 +1,8 @@
 /** Opens the guard for SQLite. */
 import type { Recurrence } from '../../client/schedule/expression.ts';
-import type { ScheduleOptions } from '../../client/schedule/scheduler.ts';
 import type { PresentedGrant } from '../../guard/grants/presented-grant.ts';
 import type { AsJson, DatabaseSchedule, DatabaseTick, OnceOptions } from '../../jobs/calls.ts';
+import type { DatabaseScheduleOptions } from '../../jobs/ticks/options.ts';
 import { HoldfastError, invalidArgument } from '../../model/errors.ts';
 import { checkPeer } from '../../peer.ts';
 import { adapterSource } from '../adapter/dialect.ts';
@@ -36,7 +36,7 @@ export interface SqliteGuard<D>
     name: string,
     when: Recurrence,
     work: (tx: D, tick: DatabaseTick) => Synchronous<T>,
-    options?: ScheduleOptions,
+    options?: DatabaseScheduleOptions,
   ): DatabaseSchedule;
 }
 

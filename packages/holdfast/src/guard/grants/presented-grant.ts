@@ -12,7 +12,7 @@ import { isSealed, type SealedToken } from '../../model/seal.ts';
 import type { VerifiedGrant } from './verified-grant.ts';
 
 /**
- * A grant, a tick, a sealed token, `{ lock, token }`, or the text of one of them. The value of a header can be passed
+ * A grant, a scheduled run, a sealed token, `{ lock, token }`, or the text of one of them. The value of a header can be passed
  * as it is: a missing or repeated header is refused.
  */
 export type PresentedGrant =
@@ -23,7 +23,7 @@ export type PresentedGrant =
   | null
   | undefined;
 
-/** A tick, or another object that contains a grant. */
+/** A scheduled run, or another object that contains a grant. */
 export interface GrantCarrier {
   readonly grant: GrantLike | string;
   /** Replaces the name of the holder in messages. */
@@ -49,7 +49,7 @@ export interface ParsedGrant
 /** Errors: `token-invalid`. */
 export function parsePresented(presented: PresentedGrant): ParsedGrant {
   const outer = unwrap(onlyValue(presented));
-  // Carriers can be nested: a server wraps the text that it has received, and that text may be a tick with a grant
+  // Carriers can be nested: a server wraps the text that it has received, and that text may be a scheduled run with a grant
   // inside.
   const inner = unwrap(outer.grant);
   const { grant } = unwrap(inner.grant);

@@ -1,5 +1,5 @@
 /** Counts the unfinished jobs of each name. */
-import { LATE_MS_MAX } from '../../client/schedule/rules.ts';
+import { LATE_MS_MAX } from '../../client/schedule/expression.ts';
 import type { JobSummary, JobsOverview } from '../../model/work.ts';
 import type { Limits } from '../host.ts';
 import { ACTIVE, selectLiveWorkers, UNFINISHED } from '../job-rows.ts';

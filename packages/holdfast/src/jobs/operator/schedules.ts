@@ -1,5 +1,5 @@
 /** The calls with which operators see and control the schedules in a database. The state of a tick is that of its job. */
-import { findExtraMoment, LATE_MS_MAX } from '../../client/schedule/rules.ts';
+import { LATE_MS_MAX } from '../../client/schedule/expression.ts';
 import { HoldfastError } from '../../model/errors.ts';
 import type {
   DatabaseScheduleReport,
@@ -23,6 +23,7 @@ import {
   update,
 } from '../store/statements.ts';
 import { BATCH_ROWS, type Tables } from '../store/tables.ts';
+import { findExtraMoment } from '../ticks/rules.ts';
 import { newTick, ticksOf } from '../ticks/tick-rows.ts';
 import { resumeJob, retryFailed } from './jobs.ts';
 import { cutPage, PAGE_OPTIONS, parsePage } from './pages.ts';

@@ -1,10 +1,14 @@
 /**
- * The rules for definitions, missed ticks, overlap and pause. They are pure, and the same for `hf.schedule`, whose state is
- * in the engine, and for `db.schedule`, whose ticks are jobs.
+ * The rules for definitions, missed ticks, overlap and pause. They are pure.
  *
  * A due moment is *decided*: it is either opened or skipped. `decidedMs` only rises, so no moment becomes due twice.
  */
-import { type Expression, newestMoments, nextMoment } from './expression.ts';
+import {
+  type Expression,
+  LATE_MS_MAX,
+  newestMoments,
+  nextMoment,
+} from '../../client/schedule/expression.ts';
 
 /** The rules of a schedule. Each process uses its own. */
 export interface Rules {
@@ -12,11 +16,8 @@ export interface Rules {
   /** With `all`: the number of missed ticks that run at most. */
   readonly missedMax: number;
   readonly overlap: 'skip' | 'one-more' | 'cancel' | 'allow';
-  readonly retries: number;
-  readonly atMostOnce: boolean;
   /** The number of reports that the history keeps. */
   readonly historyMax: number;
-  readonly backOffMs: number;
 }
 
 /** How far a schedule has come. */
@@ -54,12 +55,10 @@ interface Decision<M> {
   };
 }
 
-/** A tick that starts later than this was missed. */
-export const LATE_MS_MAX = 60_000;
 /** With this many open ticks, due ticks are skipped. */
 export const OPEN_MAX = 100;
 /** Reasons for skipping a tick. */
-export const MISSED = 'missed' as const;
+const MISSED = 'missed';
 export const REPLACED = 'a newer tick was due';
 const OVERLAPPED = 'the previous tick still ran';
 const BACK_OFF_MS_MAX = 3_600_000;

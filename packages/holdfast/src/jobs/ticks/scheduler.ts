@@ -1,8 +1,7 @@
 /** The schedules of one guard. Each has a timer for its next moment, and one poll finds what other processes have changed. */
 
+import { checkExpression } from '../../client/schedule/check.ts';
 import type { Recurrence } from '../../client/schedule/expression.ts';
-import { OPEN_MAX } from '../../client/schedule/rules.ts';
-import { checkSchedule, type ScheduleOptions } from '../../client/schedule/scheduler.ts';
 import { serverlessScheduleError } from '../../client/serverless.ts';
 import { invalidArgument } from '../../model/errors.ts';
 import type { CronJobOptions, DatabaseSchedule, DatabaseTick, Job } from '../calls.ts';
@@ -15,6 +14,8 @@ import { type Definition, parseDefinition } from '../worker/definition.ts';
 import type { Queue } from '../worker/queue.ts';
 import { startAndAwait } from '../worker/run.ts';
 import type { Worker } from '../worker/worker.ts';
+import { type DatabaseScheduleOptions, parseRules } from './options.ts';
+import { OPEN_MAX } from './rules.ts';
 import { Timetable } from './timetable.ts';
 
 interface ScheduleArguments {
@@ -35,8 +36,11 @@ export class Scheduler {
     this.#loop = new Loop(this.#tables, 'read the schedules', () => this.#poll());
   }
 
-  /** Defines a job with one commit, and with the defaults of `hf.schedule`. */
-  addSchedule({ name, when, work }: ScheduleArguments, options: ScheduleOptions): DatabaseSchedule {
+  /** Defines a job with one commit, which isn't retried by default. */
+  addSchedule(
+    { name, when, work }: ScheduleArguments,
+    options: DatabaseScheduleOptions,
+  ): DatabaseSchedule {
     this.#tables.checkJobName(name);
     if (typeof work !== 'function')
       throw invalidArgument('expected schedule(name, when, work, options)');
@@ -53,11 +57,9 @@ export class Scheduler {
     if (host.isServerless) throw serverlessScheduleError(name);
     const { cron, concurrency = OPEN_MAX, stalledAfter, ...rest } = options;
     const { retries, backOff, timeLimit, atMostOnce } = rest;
-    const settings = checkSchedule(
-      { name, when: cron, options: rest },
-      this.#tables.calendarNow(),
-      host.log,
-    );
+    const rules = parseRules(rest);
+    const timing = { name, when: cron, timeZone: rest.timeZone };
+    const settings = { ...rules, ...checkExpression(timing, this.#tables.calendarNow(), host.log) };
     const definition = parseDefinition(name, work, {
       concurrency,
       stalledAfter,

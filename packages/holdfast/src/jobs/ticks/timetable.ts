@@ -1,18 +1,8 @@
 /**
- * Turns the due moments of one schedule into jobs, by the rules of `client/schedule/rules.ts`. Every replica tries. The ticks
+ * Turns the due moments of one schedule into jobs, by the rules of `rules.ts`. Every replica tries. The ticks
  * are inserted in the transaction that advances the schedule's row, so a late replica adds nothing.
  */
-import type { Expression } from '../../client/schedule/expression.ts';
-import {
-  decideTicks,
-  findReplaced,
-  isCatchingUp,
-  LATE_MS_MAX,
-  type Moments,
-  REPLACED,
-  type Rules,
-  redefine,
-} from '../../client/schedule/rules.ts';
+import { type Expression, LATE_MS_MAX } from '../../client/schedule/expression.ts';
 import type { Send } from '../host.ts';
 import { ACTIVE, changeJob, selectLiveWorkers, toCancelled, updateJob } from '../job-rows.ts';
 import { Loop } from '../loop.ts';
@@ -22,6 +12,15 @@ import { hold, insert, type Statement, select, update } from '../store/statement
 import type { Tables } from '../store/tables.ts';
 import type { Selector } from '../worker/queue.ts';
 import type { Worker } from '../worker/worker.ts';
+import {
+  decideTicks,
+  findReplaced,
+  isCatchingUp,
+  type Moments,
+  REPLACED,
+  type Rules,
+  redefine,
+} from './rules.ts';
 import { newTick, ticksOf, trimHistory } from './tick-rows.ts';
 
 const OPEN_COLUMNS = [

@@ -1,6 +1,5 @@
 /** How an attempt can end, and what becomes of its job. Errors, crashes and hand-overs are counted apart. */
 import { systemRandom } from '../../base/node/system.ts';
-import { findRetryPauseMs } from '../../client/schedule/rules.ts';
 import { HoldfastError } from '../../model/errors.ts';
 import { isNonRetryable } from '../../model/non-retryable.ts';
 import { findObstacle } from '../effects/errors.ts';
@@ -8,6 +7,7 @@ import { describeFailure } from '../error-texts.ts';
 import { afterCrash, afterHandOver, type JobChange, toCancelled, toWaiting } from '../job-rows.ts';
 import type { JobRow } from '../store/schema.ts';
 import type { Tables } from '../store/tables.ts';
+import { findRetryPauseMs } from '../ticks/rules.ts';
 import type { Definition } from './definition.ts';
 
 export const TAKEN_COLUMNS = [

@@ -110,8 +110,8 @@ function findRoute(method: string, path: string): Route {
   };
 }
 
-function requireSchedule({ stores, name, query }: Call): Promise<ScheduleControl> {
-  return findSchedule(stores, name, query.get('store') || undefined);
+function requireSchedule({ stores, name }: Call): Promise<ScheduleControl> {
+  return findSchedule(stores, name);
 }
 
 async function requireEngine({ stores }: Call): Promise<ClientContext> {

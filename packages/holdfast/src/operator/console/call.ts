@@ -1,5 +1,5 @@
 /** One request to the API of the console, and the check of its permission. */
-import { stateKey } from '../../client/schedule/records.ts';
+import { scheduleKey } from '../../client/schedule/record.ts';
 import { HoldfastError } from '../../model/errors.ts';
 import type { Stores } from '../stores.ts';
 import type { About } from './protocol.ts';
@@ -35,7 +35,7 @@ export async function mayChange(
   { source, request, stores, name }: Call,
   isLock: boolean,
 ): Promise<boolean> {
-  const key = isLock ? `${name}/` : stateKey(stores.namespace, name);
+  const key = isLock ? `${name}/` : scheduleKey(stores.namespace, name);
   return (await source.mayChange(key, request)) === true;
 }
 

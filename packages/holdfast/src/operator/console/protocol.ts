@@ -81,7 +81,7 @@ export interface Reads extends WorkReads {
   /** Unlike the list, it tells how long the sessions of the holders last. */
   readonly queue: Queue;
   readonly schedules: ScheduleList;
-  /** The newest first. A schedule is named by `name`, and by `store` if both stores have that name. */
+  /** The newest first. `name` is a schedule in the database. */
   readonly ticks: readonly TickRow[];
   readonly 'may-change': boolean;
 }

@@ -2,11 +2,11 @@
 
 import { claimantName } from '../../client/report/describe-queue.ts';
 import type { RefusalRecord } from '../../client/report/refusal-record.ts';
-import { type StoredSchedule, statusOf } from '../../client/schedule/records.ts';
-import { LATE_MS_MAX } from '../../client/schedule/rules.ts';
+import { LATE_MS_MAX } from '../../client/schedule/expression.ts';
 import type { Queue } from '../../engine/contract.ts';
 import type { Token } from '../../model/token.ts';
 import type { JobState } from '../../model/work.ts';
+import type { LockSchedule } from '../lock-schedules.ts';
 import { type CycleStep, findCycles, findStuck } from './deadlocks.ts';
 
 /** What to do about each kind, the most urgent first. */
@@ -31,9 +31,9 @@ export const ADVICE = {
   'refused-write':
     'The data is safe. Look for long pauses of that process, and for a TTL that is too short.',
   'failing-schedule':
-    'Remove the cause of its error. Its history shows the ticks that have failed.',
+    "Fix the cause of the error. A failed run isn't retried, but the next one starts as scheduled.",
   'overdue-schedule':
-    'Check that a process with this schedule runs and reaches its store. A timeLimit ends a tick that hangs. Remove a schedule that no program has any more, with holdfast cron rm.',
+    'Check that a process with this schedule runs and reaches its store. A timeout ends a run that hangs. Remove a schedule that no program defines anymore, with holdfast cron rm.',
   'long-wait': 'Find out why the holder takes so long.',
   'hot-lock': 'Hold it for less time, or split it into a lock for each item.',
 } as const;
@@ -81,7 +81,7 @@ export interface Observations {
   readonly queues: readonly Queue[];
   /** The most waiting first. */
   readonly contention: readonly Contention[];
-  readonly schedules: readonly StoredSchedule[];
+  readonly schedules: readonly LockSchedule[];
   /** The newest first. */
   readonly refusals: readonly (RefusalRecord & { readonly token: Token })[];
 }
@@ -103,7 +103,7 @@ export function listFindings(seen: Observations): Finding[] {
   return [
     ...cycles.map(describeCycle),
     ...refusals.filter(({ lastMs }) => atMs - lastMs < RECENT_REFUSAL_MS).map(describeRefusal),
-    ...schedules.flatMap(checkFailures),
+    ...schedules.flatMap(checkFailure),
     ...schedules.flatMap((one) => checkOverdue(one, atMs)),
     ...findLongWaits(seen).filter(({ name }) => !inCycles.has(name)),
     ...contention.flatMap(checkContention),
@@ -171,32 +171,17 @@ function findLongWaits({ queues, atMs }: Observations): Finding[] {
   return [...texts].map(([name, text]) => ({ kind: 'long-wait', name, text }));
 }
 
-function checkOverdue(schedule: StoredSchedule, atMs: number): Finding[] {
-  const {
-    name,
-    state: { nextMs = atMs, paused },
-  } = schedule;
-  const { state } = statusOf(schedule, atMs);
-  const isBlocked = state === 'running' && !paused && nextMs < atMs - LATE_MS_MAX;
+function checkOverdue({ name, state, nextMs = Infinity }: LockSchedule, atMs: number): Finding[] {
+  const isBlocked = state === 'running' && nextMs < atMs - LATE_MS_MAX;
   if (state !== 'late' && !isBlocked) return [];
-  const why = isBlocked ? 'its previous tick still runs' : 'no process has started it';
+  const why = isBlocked ? 'its previous run is still in progress' : 'no process has started it';
   return [{ kind: 'overdue-schedule', name, text: `"${name}" is due, and ${why}` }];
 }
 
-/** One success must not hide a job that fails every other time. */
-function checkFailures({
-  name,
-  state: { recent = '', lastError, paused },
-}: StoredSchedule): Finding[] {
-  const failures = recent.replaceAll('+', '').length;
-  if (paused || (failures < 2 && !recent.endsWith('-'))) return [];
-  return [
-    {
-      kind: 'failing-schedule',
-      name,
-      text: `"${name}" failed in ${failures} of its last ${recent.length} attempts${lastError ? `; last error: ${lastError}` : ''}`,
-    },
-  ];
+function checkFailure({ name, lastRun }: LockSchedule): Finding[] {
+  if (lastRun?.state !== 'failed') return [];
+  const text = `the last run of "${name}" failed: ${lastRun.error}`;
+  return [{ kind: 'failing-schedule', name, text }];
 }
 
 function checkContention({ name, grantsPerSecond, meanWaitMs }: Contention): Finding[] {

@@ -2,15 +2,12 @@
 import { isFlatObject, parseObject } from '../../base/text.ts';
 import type { ClientContext } from '../../client/context.ts';
 import { withLimits } from '../../client/limits.ts';
-import {
-  isSchedulersGroup,
-  parseSchedules,
-  schedulesPrefix,
-} from '../../client/schedule/records.ts';
+import { scheduleKey } from '../../client/schedule/record.ts';
 import type { Page, PrefixQuery, Queue, StoredRecord } from '../../engine/contract.ts';
 import { readPages } from '../../engine/pages.ts';
 import { errorMessage } from '../../model/errors.ts';
 import { reservedKey } from '../../model/names.ts';
+import { parseSchedules, withState } from '../lock-schedules.ts';
 import { addUpSummaries } from './contention.ts';
 import { findStuck, STUCK_QUEUES_MAX } from './deadlocks.ts';
 import { type Finding, listFindings, type Observations } from './findings.ts';
@@ -56,19 +53,21 @@ export function survey(context: ClientContext, waitMs = 10_000): Promise<Survey>
         });
     // Before the reads, so that a slow survey makes no lock seem stuck.
     const atMs = clock.wall();
-    const [queues, contention, schedules, refusals] = await Promise.all([
+    const [queues, contention, records, refusals] = await Promise.all([
       readAll('locks', namespace, (query) =>
         // A long list takes seconds on a busy engine. If it began again halfway, neither attempt would end in time.
         requests.retry((limit) => engine.queues(query, limit), signal, { answerMs: waitMs }),
-      ).then((all) => all.filter(({ name }) => !isSchedulersGroup(name))),
+      ),
       readRecords('summaries', namespace + reservedKey('summary', ''), addUpSummaries),
-      readRecords('schedules', schedulesPrefix(namespace), (records) =>
+      readRecords('schedules', scheduleKey(namespace, ''), (records) =>
         parseSchedules(records, namespace),
       ),
       readRecords('refused writes', namespace + reservedKey('refused', ''), parseRefusals),
     ]);
     if (findStuck(queues, atMs).length > STUCK_QUEUES_MAX)
       gaps.push(`only ${STUCK_QUEUES_MAX} locks were searched for deadlocks`);
+    const locks = new Map(queues.map((queue) => [queue.name, queue]));
+    const schedules = records.map((one) => withState(one, locks.get(namespace + one.name), atMs));
     const seen = { atMs, queues, contention, schedules, refusals };
     return { ...seen, findings: listFindings(seen), gaps };
   });

@@ -15,17 +15,16 @@ select c.name, row_number() over (partition by c.name order by c.token) as posit
 from holdfast.claim c join holdfast.session s on s.id = c.session join holdfast.deadline d on d.session = c.session
 where c.state = 'waiting' and d.expires > now();
 
--- `client/schedule/records.ts` describes these records.
+-- `client/schedule/record.ts` describes these records.
 create view holdfast.schedules as
 with stored as materialized (
-  select key, regexp_match(key, '^(.*)[.]holdfast/schedule/([^/]+)$') as parts, value::json as state
+  select regexp_match(key, '^(.*)[.]holdfast/schedule/([^/]+)$') as parts, value::json as state
   from holdfast.record where key ~ '[.]holdfast/schedule/[^/]+$'
 )
 select parts[1] as namespace, replace(replace(parts[2], '%2F', '/'), '%25', '%') as name,
   state ->> 'cron' as cron, state ->> 'timeZone' as time_zone,
   to_timestamp((state ->> 'nextMs')::float8 / 1000) as next,
-  to_timestamp((state ->> 'doneMs')::float8 / 1000) as last_done,
-  (state ->> 'paused')::boolean is true as is_paused,
-  exists (select from holdfast.record r join holdfast.deadline d using (session)
-    where r.key > stored.key || '/' and r.key < stored.key || '0' and d.expires > now()) as is_running
+  to_timestamp((state ->> 'lastSuccessMs')::float8 / 1000) as last_success,
+  to_timestamp((state #>> '{lastRun,scheduledAtMs}')::float8 / 1000) as last_scheduled_at,
+  state #>> '{lastRun,state}' as last_state, state #>> '{lastRun,error}' as last_error
 from stored;

@@ -1,0 +1,64 @@
+/** The one record that the lock backend keeps for each schedule. The console and the view `holdfast.schedules` read it too. */
+import { isFlatObject, parseObject } from '../../base/text.ts';
+import type { StoredRecord } from '../../engine/contract.ts';
+import { HoldfastError } from '../../model/errors.ts';
+import { reservedKey } from '../../model/names.ts';
+import type { Token } from '../../model/token.ts';
+import type { Expression } from './expression.ts';
+
+export interface ScheduleRecord extends Expression {
+  /** When the next run is due. Absent if the expression never matches again. */
+  readonly nextMs?: number | undefined;
+  readonly lastRun?: StoredRun | undefined;
+  /** When a run last completed. */
+  readonly lastSuccessMs?: number | undefined;
+}
+
+export interface StoredRun {
+  readonly scheduledAtMs: number;
+  /** A run that's `running` while nobody holds the lock was interrupted. */
+  readonly state: 'running' | 'completed' | 'failed';
+  readonly attempt: number;
+  readonly token: Token;
+  readonly holder: string;
+  /** Stored so that it also binds replicas that don't have the option. */
+  readonly atMostOnce: boolean;
+  readonly startedAtMs: number;
+  readonly endedAtMs?: number | undefined;
+  readonly error?: string | undefined;
+}
+
+/** With an empty name, this is the prefix of all schedules. */
+export function scheduleKey(namespace: string, name: string): string {
+  return namespace + reservedKey('schedule', name);
+}
+
+export function runId(name: string, scheduledAtMs: number): string {
+  return `${name}/${new Date(scheduledAtMs).toISOString()}`;
+}
+
+const RECORD_LENGTH_MAX = 65_536;
+
+/** Errors: `corrupt`. */
+export function parseRecord({ key, value }: StoredRecord): ScheduleRecord {
+  const record = value.length > RECORD_LENGTH_MAX ? undefined : parseObject(value);
+  if (record && isWellFormed(record)) return record as unknown as ScheduleRecord;
+  const text = `"${key}" isn't the record of a schedule. Delete it with holdfast cron rm`;
+  throw new HoldfastError('corrupt', text);
+}
+
+/** On a shared server, any user may have written the record that the console shows. */
+function isWellFormed({ lastRun, ...record }: Partial<ScheduleRecord>): boolean {
+  const isText = (value: unknown) => typeof value === 'string';
+  const isTime = (value: unknown) => typeof value === 'number' && Math.abs(value) <= 8.64e15;
+  const { cron, timeZone, nextMs = 0, lastSuccessMs = 0 } = record;
+  if (!isFlatObject(record) || ![cron, timeZone].every(isText)) return false;
+  if (![nextMs, lastSuccessMs].every(isTime)) return false;
+  return (
+    lastRun === undefined ||
+    (isFlatObject(lastRun) &&
+      Number.isInteger(lastRun.attempt) &&
+      [lastRun.state, lastRun.holder, lastRun.error ?? ''].every(isText) &&
+      [lastRun.scheduledAtMs, lastRun.startedAtMs, lastRun.endedAtMs ?? 0].every(isTime))
+  );
+}
