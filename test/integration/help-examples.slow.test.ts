@@ -10,10 +10,10 @@ import { afterAll, beforeAll, expect, test, vi } from 'vitest';
 import type { Command } from '../../packages/holdfast/src/cli/command.ts';
 import { loadProgram } from '../../packages/holdfast/src/cli/program.ts';
 import { type Client, connect } from '../../packages/holdfast/src/client/client.ts';
+import { waitUntilStored } from '../support/schedules.ts';
 import { installed } from '../support/servers/daemon.ts';
 import { MAIN, type Serving, serving } from '../support/servers/holdfast.ts';
 import { startRedis } from '../support/servers/redis.ts';
-import { eventually } from '../support/waiting.ts';
 
 // Processes start slowly on a busy machine.
 vi.setConfig({ testTimeout: 600_000, hookTimeout: 300_000 });
@@ -38,7 +38,6 @@ const IN_A_SHELL = ['run', 'lead'];
 
 /** What the examples of a command rely on. */
 const BEFORE: Readonly<Record<string, readonly string[]>> = {
-  cron: ['holdfast cron run billing --extra'],
   'lock renew': [
     'grant=$(holdfast lock take renewed)',
     'holdfast lock take deploy --owner build-81',
@@ -64,6 +63,8 @@ const BEFORE: Readonly<Record<string, readonly string[]>> = {
 
 /** Examples that cannot succeed here: a token that exists only in the help, and addresses of the network. */
 const FICTIONAL = ['--token 33', '--address', '--database'];
+/** These need a database, so `cli/work.slow.test.ts` runs them. */
+const DATABASE_SCHEDULES = ['cron history', 'cron run', 'cron pause', 'cron resume'];
 
 /** These run until they are stopped. */
 const ENDLESS = ["cron '", 'cron --file'];
@@ -94,8 +95,7 @@ beforeAll(async () => {
   server = await serving(['--store', 'memory:']);
   program = await connect(`etcd://127.0.0.1:${server.port}`, { log: () => {} });
   program.schedule('billing', '0 0 1 1 *', () => {});
-  const isStored = async (): Promise<boolean> => (await program.schedules.list()).length > 0;
-  await eventually(isStored, 'the schedule', 60_000);
+  await waitUntilStored(program, 'billing');
   vi.stubEnv('HOLDFAST_URL', `etcd://root@127.0.0.1:${server.port}`);
   // Instead of a file, a command reads its name.
   vi.stubEnv('HOLDFAST_PASSWORD', 'password-file');
@@ -195,7 +195,8 @@ test('the examples in the help work', async () => {
     if (TESTED_ELSEWHERE.includes(name)) continue;
     for (const line of BEFORE[name] ?? []) await run('', line);
     for (const example of examplesIn(usage)) {
-      if ([...FICTIONAL, ...ENDLESS].some((part) => example.includes(part))) continue;
+      if ([...FICTIONAL, ...DATABASE_SCHEDULES, ...ENDLESS].some((part) => example.includes(part)))
+        continue;
       const local = example
         .replace('./locks etcd://10.0.0.1:2379', './locks ./copied')
         .replace('redis://10.0.0.1', redis?.url ?? 'memory:');

@@ -1,9 +1,7 @@
 /** Checks that the dashboard and the alert rules use only metrics and labels that exist. */
-import { execFile, spawnSync } from 'node:child_process';
-import { mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
-import { tmpdir } from 'node:os';
-import { join, resolve } from 'node:path';
-import { promisify } from 'node:util';
+
+import { spawnSync } from 'node:child_process';
+import { readFileSync } from 'node:fs';
 import { Registry } from 'prom-client';
 import { afterAll, beforeAll, describe, expect, test } from 'vitest';
 import { etcdEngine } from '../../packages/etcd/src/engine/engine.ts';
@@ -22,10 +20,9 @@ import {
   findingMetrics,
   holdfastMetrics,
 } from '../../packages/holdfast/src/integrations/metrics.ts';
+import { runOnce } from '../support/schedules.ts';
 import { installed } from '../support/servers/daemon.ts';
-import { eventually } from '../support/waiting.ts';
 
-const run = promisify(execFile);
 const DASHBOARD = 'docs/observability/dashboard.json';
 const ALERTS = 'docs/observability/alerts.yml';
 const PAGE = 'docs/reference/metrics.md';
@@ -40,10 +37,8 @@ const CLIENT_METRICS = new Set([
   'holdfast_waiters',
   'holdfast_findings',
   'holdfast_lost_total',
-  'holdfast_scheduler_up',
-  'holdfast_schedule_state',
   'holdfast_stored_schedule_state',
-  'holdfast_schedule_ticks_total',
+  'holdfast_schedule_runs_total',
   'holdfast_schedule_takeovers_total',
   'holdfast_schedule_late_seconds_bucket',
   'holdfast_guard_rejected_total',
@@ -127,10 +122,7 @@ beforeAll(async () => {
   const metrics = holdfastMetrics(registry);
   hf = await connect(etcdEngine(kv), { observer: metrics.observer });
   findingMetrics(registry, hf);
-  await hf.schedule('billing', '0 2 1 1 *', () => {}).run();
-  const hasRun = async () =>
-    (await registry.metrics()).includes('\nholdfast_schedule_last_success');
-  await eventually(hasRun, 'a tick');
+  await runOnce(hf, 'billing');
   clientSeries = rendered(await registry.metrics());
 });
 
@@ -181,53 +173,9 @@ test('control: a missing metric and a missing label are reported', () => {
 
 test.skipIf(!installed('promtool'))('promtool accepts the rules (needs promtool)', () => {
   const { status, stdout, stderr } = spawnSync('promtool', ['check', 'rules', ALERTS]);
-  expect(`${stdout}${stderr}`).toMatch(/SUCCESS: 20 rules found/);
+  expect(`${stdout}${stderr}`).toMatch(/SUCCESS: 19 rules found/);
   expect(status).toBe(0);
 });
-
-/**
- * Two jobs ran schedules for two hours. Then no tick is due in `idle`, the process of `dead` has ended, and that of `cut` no
- * longer reaches the authority.
- */
-const RULES_TEST = `rule_files: [${resolve(ALERTS)}]
-evaluation_interval: 1m
-tests:
-  - interval: 1m
-    input_series:
-      - { series: 'holdfast_scheduler_up{job="idle"}', values: '1x180' }
-      - { series: 'holdfast_scheduler_up{job="dead"}', values: '1x120' }
-      - { series: 'holdfast_scheduler_up{job="cut"}', values: '1x120 0x60' }
-    alert_rule_test:
-      - { alertname: HoldfastSchedulersDown, eval_time: 100m }
-      - alertname: HoldfastSchedulersDown
-        eval_time: 140m
-        exp_alerts:
-`;
-
-test.skipIf(!installed('promtool'))(
-  'a scheduler that is dead causes an alert, and one without due ticks does not (needs promtool)',
-  async () => {
-    const directory = mkdtempSync(join(tmpdir(), 'holdfast-rules-'));
-    const file = join(directory, 'test.yml');
-    const alert = (
-      job: string,
-    ): string => `          - exp_labels: { job: ${job}, severity: critical }
-            exp_annotations:
-              summary: "${job}: no process can start the ticks of its schedules"
-              description: An hour ago there was one. Either no process with schedules runs, or none reaches the authority.
-`;
-    const check = async (...jobs: string[]): Promise<void> => {
-      writeFileSync(file, RULES_TEST + jobs.map(alert).join(''));
-      await run('promtool', ['test', 'rules', file]);
-    };
-    try {
-      await check('cut', 'dead');
-      await expect(check('cut', 'dead', 'idle')).rejects.toMatchObject({ code: 1 });
-    } finally {
-      rmSync(directory, { recursive: true });
-    }
-  },
-);
 
 test.skipIf(!installed('promtool'))('promtool accepts the metrics (needs promtool)', async () => {
   const input = await (await fetch(`${server.url}/metrics`)).text();

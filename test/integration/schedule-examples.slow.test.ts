@@ -1,4 +1,5 @@
 /** Runs the examples of docs/guides/schedules.md and README.md that `schedules.slow.test.ts` and `nestjs.test.ts` do not. */
+
 import { execFile, spawn } from 'node:child_process';
 import { once } from 'node:events';
 import { mkdirSync, mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
@@ -6,7 +7,9 @@ import { tmpdir } from 'node:os';
 import { delimiter, join, resolve } from 'node:path';
 import { promisify } from 'node:util';
 import { afterEach, beforeEach, expect, onTestFinished, test } from 'vitest';
+import { connect } from '../../packages/holdfast/src/index.ts';
 import { SOURCE_FLAGS } from '../../scripts/source.mjs';
+import { makeOverdue } from '../support/schedules.ts';
 import { installed } from '../support/servers/daemon.ts';
 import { MAIN } from '../support/servers/holdfast.ts';
 import { postgresCommands, startPostgres } from '../support/servers/postgres.ts';
@@ -42,14 +45,18 @@ function example(part: string, page = 'docs/guides/schedules.md'): string {
 const whatRan = (): string => readFileSync(join(home, 'ran'), 'utf8');
 const shell = (script: string) => run('sh', ['-ec', script], { cwd: home, env });
 
-/** Runs a line that makes schedules while `work` lasts. */
-async function whileRunning(line: string, work: () => Promise<unknown>): Promise<void> {
+/** Runs a line that defines an overdue schedule, until that has run. */
+async function runOverdue(
+  line: string,
+  ...schedule: [name: string, cron: string, timeZone?: string]
+): Promise<void> {
+  await using hf = await connect(env.HOLDFAST_URL);
+  await makeOverdue(hf, ...schedule);
   const program = spawn('sh', ['-c', `exec ${line}`], { cwd: home, env });
   const ended = once(program, 'exit');
   try {
-    const listed = async (): Promise<string> => (await shell('holdfast cron ls')).stdout;
-    await expect.poll(listed, { timeout: 60_000 }).toContain('waiting');
-    await work();
+    const listed = async (): Promise<string> => (await shell(example('holdfast cron ls'))).stdout;
+    await expect.poll(listed, { timeout: 60_000 }).toContain('completed');
   } finally {
     program.kill();
     await ended;
@@ -68,15 +75,14 @@ async function runProgram(code: string): Promise<string> {
 
 test('a schedule on the command line', async () => {
   const line = example("holdfast cron '0 3").replace(' --url etcd://10.0.0.2:2379', '');
-  await whileRunning(line, () => shell('holdfast cron run backup --extra'));
+  await runOverdue(line, 'backup', '0 3 * * *');
   expect(whatRan()).toContain('backup.sh\n');
 });
 
-test('a file of schedules, and the commands that control them', async () => {
+test('a file of schedules', async () => {
   writeFileSync(join(home, 'schedules.json'), example('"backup":'));
-  await whileRunning(example('--file'), () => shell(example('holdfast cron ls')));
+  await runOverdue(example('--file'), 'billing', '0 2 1 * *', 'Europe/Berlin');
   expect(whatRan()).toContain('bill.sh --all\n');
-  expect((await shell('holdfast cron ls')).stdout).toMatch(/^billing +paused/m);
 });
 
 test.skipIf(!installed(...postgresCommands))('a transaction that bills once a month', async () => {

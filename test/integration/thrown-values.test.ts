@@ -2,7 +2,7 @@
 import { constants } from 'node:buffer';
 import fc from 'fast-check';
 import { expect, test } from 'vitest';
-import { describeError } from '../../packages/holdfast/src/client/schedule/run-work.ts';
+import { describeError } from '../../packages/holdfast/src/client/schedule/describe-error.ts';
 import { isStopError } from '../../packages/holdfast/src/client/stopping.ts';
 import * as mongodb from '../../packages/holdfast/src/database/mongodb/errors.ts';
 import * as mysql from '../../packages/holdfast/src/database/mysql/errors.ts';

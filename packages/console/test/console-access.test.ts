@@ -1,8 +1,10 @@
 /** Tests which requests reach the data and the actions of the console, standalone and on a server. */
+
 import { once } from 'node:events';
 import { createServer, request } from 'node:http';
 import { text } from 'node:stream/consumers';
 import { expect, onTestFinished, test, vi } from 'vitest';
+import { waitUntilStored } from '../../../test/support/schedules.ts';
 import { AuthService } from '../../etcd/src/wire/messages/methods.ts';
 import { PASSWORDS, ServerFixture } from '../../etcd/test/security/server-fixture.ts';
 import { listenAt } from '../../holdfast/src/cli/metrics-server.ts';
@@ -21,15 +23,22 @@ async function send(url: string, method = 'GET', headers: Record<string, string>
   return { status: response.statusCode, body: await text(response) };
 }
 
-async function stateOf(hf: Client): Promise<string | undefined> {
-  return (await hf.schedules.list())[0]?.state;
+async function stateOf(hf: Client, lock = 'secret'): Promise<string> {
+  return (await hf.lock(lock).inspect()).holder ? 'held' : 'free';
+}
+
+/** The query of an action that breaks this lock. */
+async function breakOf(hf: Client, lock = 'secret'): Promise<string> {
+  const { token } = (await hf.lock(lock).inspect()).holder!;
+  const { namespace } = hf.context;
+  return `break&namespace=${namespace}&name=${namespace}${lock}&token=${token}&generation=0&reason=r`;
 }
 
 async function startApp(url: string, lock: string, namespace = ''): Promise<Client> {
   const hf = await connect(url, { namespace, log: () => {} });
   onTestFinished(() => hf.close());
   hf.schedule('s', '0 0 1 1 *', () => {});
-  await Promise.all([hf.lock(lock).acquire(), stateOf(hf)]);
+  await Promise.all([hf.lock(lock).acquire(), waitUntilStored(hf, 's')]);
   return hf;
 }
 
@@ -51,12 +60,12 @@ test.each([
 ])('%s neither reads nor acts', async (_, headers) => {
   const { hf, api } = await standalone(true);
   expect((await send(`${api}=overview`, 'GET', headers)).status).toBe(403);
-  expect((await send(`${api}=pause&name=s`, 'POST', headers)).status).toBe(403);
-  expect(await stateOf(hf)).toBe('waiting');
+  expect((await send(`${api}=${await breakOf(hf)}`, 'POST', headers)).status).toBe(403);
+  expect(await stateOf(hf)).toBe('held');
   // Control: the console's own page does both.
   expect((await send(`${api}=overview`)).body).toContain('secret');
-  await send(`${api}=pause&name=s`, 'POST');
-  expect(await stateOf(hf)).toBe('paused');
+  await send(`${api}=${await breakOf(hf)}`, 'POST');
+  expect(await stateOf(hf)).toBe('free');
 });
 
 /** The two places, besides the `holdfast console` command, that serve the console. */
@@ -81,14 +90,14 @@ test('over plain HTTP, where browsers omit Sec-Fetch-Site, other origins neither
   const from = (origin: string) => ({ ...OWN, host: 'app.test', origin });
   for (const origin of ['http://app.test:8080', 'http://evil.test', 'null']) {
     expect((await send(`${api}=overview`, 'GET', from(origin))).status).toBe(403);
-    expect((await send(`${api}=pause&name=s`, 'POST', from(origin))).status).toBe(403);
+    expect((await send(`${api}=${await breakOf(hf)}`, 'POST', from(origin))).status).toBe(403);
   }
-  expect(await stateOf(hf)).toBe('waiting');
-  await send(`${api}=pause&name=s`, 'POST', from('http://app.test'));
-  expect(await stateOf(hf)).toBe('paused');
+  expect(await stateOf(hf)).toBe('held');
+  await send(`${api}=${await breakOf(hf)}`, 'POST', from('http://app.test'));
+  expect(await stateOf(hf)).toBe('free');
   // A proxy may rewrite the host, which doesn't matter when the browser vouches for the page.
   const proxied = { ...from('https://shop.example'), 'sec-fetch-site': 'same-origin' };
-  expect((await send(`${api}=resume&name=s`, 'POST', proxied)).status).toBe(200);
+  expect((await send(`${api}=overview`, 'GET', proxied)).status).toBe(200);
 });
 
 test.each(Object.entries(HOSTS))('the console of %s shortens long values', async (_, start) => {
@@ -120,9 +129,9 @@ test('a console without actions changes nothing, and survives bad requests', asy
     expect((await send(`${api}=${action}&name=s`)).status).toBe(404);
   }
   expect((await send(`${api}=overview`, 'TRACE')).status).toBe(400);
-  for (const read of ['about', 'overview', 'queue', 'schedules', 'ticks', 'may-change'])
+  for (const read of ['about', 'overview', 'queue', 'schedules', 'may-change'])
     expect((await send(`${api}=${read}&name=s`)).status).toBe(200);
-  expect((await send(`${api}=ticks&name=other`)).status).toBe(404);
+  expect((await send(`${api}=ticks&name=s`)).status).toBe(404);
   expect((await send(`${api}=constructor`)).status).toBe(404);
   expect((await send(`${api}=queue&name=%00`)).status).toBe(400);
   expect(open).not.toHaveBeenCalled();
@@ -134,8 +143,8 @@ test('only an answer of true allows an action', async () => {
     ['no', 403],
     [true, 200],
   ]) {
-    const { api } = await standalone(async () => answer as boolean);
-    expect((await send(`${api}=pause&name=s`, 'POST')).status).toBe(status);
+    const { hf, api } = await standalone(async () => answer as boolean);
+    expect((await send(`${api}=${await breakOf(hf)}`, 'POST')).status).toBe(status);
   }
 });
 
@@ -189,7 +198,7 @@ test('on a server, each user and tenant sees and changes only its own', async ()
   const at = (path: string): string =>
     `${url}/console/?api=${path}&namespace=a/&name=${path === 'queue' ? 'a/s' : 's'}`;
 
-  for (const path of ['overview', 'queue', 'schedules', 'ticks', 'pause']) {
+  for (const path of ['overview', 'queue', 'schedules', 'pause']) {
     const users = [OWN, { ...OWN, authorization: 'forged' }, eve];
     const answers = await Promise.all(
       users.map((user) => send(at(path), path === 'pause' ? 'POST' : 'GET', user)),
@@ -200,10 +209,11 @@ test('on a server, each user and tenant sees and changes only its own', async ()
   expect((await send(at('overview'), 'GET', tenant)).body.match(/ours|theirs/g)).toEqual([
     'theirs',
   ]);
-  expect(await send(at('pause'), 'POST', tenant)).toEqual({ status: 200, body: 'null' });
-  expect([await stateOf(ours), await stateOf(theirs)]).toEqual(['waiting', 'paused']);
-  await send(at('pause'), 'POST', ann);
-  expect(await stateOf(ours)).toBe('paused');
+  const states = async () => [await stateOf(ours, 'ours'), await stateOf(theirs, 'theirs')];
+  await send(`${url}/console/?api=${await breakOf(ours, 'ours')}`, 'POST', tenant);
+  expect(await states()).toEqual(['held', 'held']);
+  await send(`${url}/console/?api=${await breakOf(theirs, 'theirs')}`, 'POST', tenant);
+  expect(await states()).toEqual(['held', 'free']);
   const { token } = await ours.lock('x').acquire();
   const breakAs = (user: typeof ann) =>
     send(

@@ -20,6 +20,7 @@ import { locate } from '../../../scripts/packages.mjs';
 import { temporaryDirectory } from '../../../test/support/directory.ts';
 import { lockNetwork, NETWORK_LOCK_MS } from '../../../test/support/network-lock.ts';
 import { hasPostgres } from '../../../test/support/postgres-engine.ts';
+import { runOnce } from '../../../test/support/schedules.ts';
 import { installed } from '../../../test/support/servers/daemon.ts';
 import { holdfast, waitForOutput } from '../../../test/support/servers/holdfast.ts';
 import { startPostgres } from '../../../test/support/servers/postgres.ts';
@@ -157,7 +158,7 @@ describe.skipIf(!installed('chromium'))('the console', () => {
       onTestFinished(() => (server ? server.stop() : rmSync(url, { recursive: true })));
       await using app = await connect(url, { holder: 'api-9', namespace: 'shop/' });
       const late = await app.lock('printer').acquire();
-      app.schedule('billing', '0 2 1 * *', () => {});
+      await runOnce(app, 'billing');
       const run = holdfast([
         'console',
         url,
@@ -181,10 +182,7 @@ describe.skipIf(!installed('chromium'))('the console', () => {
       app.reportRefusal({ guard: 'file', resource: 'pages', token: late.token, mark: next.token });
       await page.locator('.refusal title').waitFor({ state: 'attached' });
       await page.getByRole('link', { name: 'Schedules' }).click();
-      await page.locator('a.row', { hasText: 'billing' }).click();
-      await page.getByRole('button', { name: 'Run now' }).click();
-      await page.getByRole('button', { name: 'Confirm' }).click();
-      await page.locator('.row', { hasText: 'done' }).waitFor();
+      await page.locator('.row', { hasText: 'billing' }).getByText('completed on api-9').waitFor();
       await page.close();
       run.child.kill('SIGTERM');
       expect(await run.ended).toBe(0);
@@ -338,61 +336,14 @@ describe.skipIf(!installed('chromium'))('the console', () => {
     expectedErrors = /status of 40[0-3]/;
   });
 
-  test('shows the schedules, and runs, pauses and resumes one', async () => {
+  test("shows a schedule's last result, without any controls", async () => {
     const page = await open('#/schedules');
     await page.getByText('There is no schedule').waitFor();
-    hf.schedule(
-      'billing',
-      '0 2 1 * *',
-      () => {
-        throw new Error('no paper');
-      },
-      { timeZone: 'Europe/Berlin' },
-    );
-    const row = page.locator('a.row', { hasText: 'billing' });
+    await runOnce(hf, 'billing', () => Promise.reject(new Error('no paper')));
+    const row = page.locator('.row', { hasText: 'billing' });
+    await row.getByText(/failed on api-7 .* no paper/).waitFor();
     await row.getByText('waiting').waitFor();
-    await page.getByText('Processes with schedules in the engine: api-7').waitFor();
-    await row.click();
-    await page.getByText('No tick was due yet.').waitFor();
-    await page.getByRole('button', { name: 'Run now' }).click();
-    await page.getByRole('button', { name: 'Confirm' }).click();
-    const tick = page.locator('.row', { hasText: 'no paper' });
-    await tick.getByText('failed').waitFor();
-    await page.getByRole('button', { name: 'Pause', exact: true }).click();
-    await page.getByRole('button', { name: 'End the pause' }).waitFor();
-    expect(await hf.schedules.list()).toMatchObject([{ name: 'billing', state: 'paused' }]);
-    await page.getByRole('button', { name: 'End the pause' }).click();
-    await page.getByRole('button', { name: 'Pause', exact: true }).waitFor();
-    expect(await hf.schedules.list()).toMatchObject([{ name: 'billing', state: 'waiting' }]);
-    await hf.close();
-    await page.getByText('No process with schedules in the engine is alive').waitFor();
-  });
-
-  test('a user without write permission sees a schedule without buttons', async () => {
-    const shop = await connect(etcdEngine(fixture.kv), { namespace: 'a/', holder: 'api-8' });
-    await shop.schedule('billing', '0 2 1 * *', () => {}).run();
-    await fixture.withAccessControl();
-    const root = await fixture.as('root');
-    const perm = { permType: 0, key: utf8('a/'), rangeEnd: utf8('a0') };
-    await root.unary(AuthService.RoleAdd, { name: 'reader' });
-    await root.unary(AuthService.RoleGrantPermission, { name: 'reader', perm });
-    await root.unary(AuthService.UserGrantRole, { user: 'eve', role: 'reader' });
-    const page = await open('#/schedules/billing?below=a%2F');
-    for (const name of ['eve', 'ann'] as const) {
-      await page.getByLabel('Name', { exact: true }).fill(name);
-      await page.getByLabel('Password').fill(PASSWORDS[name]);
-      await page.getByRole('button', { name: 'Sign in' }).click();
-      await page.locator('.row', { hasText: 'done' }).waitFor();
-      const isReader = name === 'eve';
-      if (isReader) await page.getByText('You may not change this schedule').waitFor();
-      else await page.getByRole('button', { name: 'Run now' }).waitFor();
-      expect(await page.getByRole('button', { name: 'Pause', exact: true }).count()).toBe(
-        isReader ? 0 : 1,
-      );
-      await page.getByRole('button', { name: 'sign out' }).click();
-    }
-    await shop.close();
-    expectedErrors = /status of 40[0-3]/;
+    expect(await page.getByRole('button', { name: /Run now|Pause/ }).count()).toBe(0);
   });
 
   describe.skipIf(!hasPostgres)('with jobs', () => {
@@ -417,6 +368,23 @@ describe.skipIf(!installed('chromium'))('the console', () => {
         expect.poll(() => page.locator('.facts').textContent(), { timeout: WAIT_MS });
       return { db, page, click, facts };
     }
+
+    test('runs, pauses, and resumes a schedule in the database', async () => {
+      const { db, page, click } = await openJobs();
+      db.schedule('billing', '0 2 1 * *', () => Promise.reject(new Error('no paper')));
+      await click('link', 'Schedules');
+      await page.locator('a.row', { hasText: 'billing' }).click();
+      await page.getByText('No tick was due yet.').waitFor();
+      await click('button', 'Run now');
+      await click('button', 'Confirm');
+      await page.locator('.row', { hasText: 'no paper' }).getByText('failed').waitFor();
+      await click('button', 'Pause');
+      await page.getByRole('button', { name: 'End the pause' }).waitFor();
+      expect(await db.schedules.list()).toMatchObject([{ isPaused: true }]);
+      await click('button', 'End the pause');
+      await page.getByRole('button', { name: 'Pause', exact: true }).waitFor();
+      expect(await db.schedules.list()).toMatchObject([{ isPaused: false }]);
+    });
 
     test('leads from a blocked ordering key to its holder, and confirms before freeing the key', async () => {
       const { db, page, click, facts } = await openJobs();
@@ -467,19 +435,14 @@ describe.skipIf(!installed('chromium'))('the console', () => {
   });
 
   test('fits on a phone, also in dark mode', async () => {
-    hf.schedule('billing', '0 2 1 * *', () => {}, { timeZone: 'Europe/Berlin' });
+    await runOnce(hf, 'billing', () => {}, { timeZone: 'Europe/Berlin' });
     await hf.lock('orders/42').acquire();
     const phone = { viewport: { width: 375, height: 700 }, colorScheme: 'dark' } as const;
     const page = await open('#/schedules', phone);
-    const row = page.locator('a.row', { hasText: 'billing' });
+    const row = page.locator('.row', { hasText: 'billing' });
     await row.getByText('waiting').waitFor();
     expect(await page.getByText('Europe/Berlin').count()).toBe(0);
     expect(await page.evaluate(BRIGHTNESS)).toBeLessThan(150);
-    expect(await page.evaluate(OVERFLOW)).toBeLessThanOrEqual(0);
-    await row.click();
-    await page.getByRole('button', { name: 'Run now' }).click();
-    await page.getByRole('button', { name: 'Confirm' }).click();
-    await page.locator('.row', { hasText: 'done' }).waitFor();
     expect(await page.evaluate(OVERFLOW)).toBeLessThanOrEqual(0);
     for (const title of ['Locks', 'Refused writes', 'Leases', 'Keys', 'Server']) {
       await page.getByRole('link', { name: title }).click();

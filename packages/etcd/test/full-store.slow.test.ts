@@ -1,12 +1,21 @@
 /** A store that has reached its quota can be emptied by the ordinary calls and commands. */
+
 import { execFile } from 'node:child_process';
 import { promisify } from 'node:util';
 import { describe, expect, onTestFinished, test, vi } from 'vitest';
 import { SOURCE_FLAGS } from '../../../scripts/source.mjs';
+import {
+  listLockSchedules,
+  makeOverdue,
+  runOnce,
+  YEARLY,
+} from '../../../test/support/schedules.ts';
 import { freshDirectory, installed } from '../../../test/support/servers/daemon.ts';
 import { startEtcd } from '../../../test/support/servers/etcd.ts';
 import { deferred } from '../../holdfast/src/base/deferred.ts';
 import { type Client, connect } from '../../holdfast/src/client/client.ts';
+import { removeLockSchedule } from '../../holdfast/src/operator/schedules.ts';
+import { findStores } from '../../holdfast/src/operator/stores.ts';
 
 const FULL = { code: 'no-space' };
 
@@ -20,9 +29,7 @@ async function open(url: string): Promise<Client> {
 /** Stores one of each thing that a call can delete, and then a large value until the store is full. */
 async function fill(url = freshDirectory('full')): Promise<{ url: string; hf: Client }> {
   const hf = await open(url);
-  const schedule = hf.schedule('s', '0 0 1 1 *', () => {});
-  await schedule.run();
-  await schedule.stop();
+  await runOnce(hf, 's');
   await hf.unique('name').claim('ada');
   await hf.barrier('b').hold();
   await hf.lock('stuck').cooldown('1h');
@@ -39,8 +46,8 @@ describe('a full store is emptied', () => {
     const { url, hf: first } = await fill();
     if (who === 'a new owner') await first.close();
     const hf = who === 'its client' ? first : await open(url);
-    await hf.schedules.remove('s');
-    expect([await hf.schedules.list(), await hf.schedules.history('s')]).toEqual([[], []]);
+    await removeLockSchedule(findStores(hf), 's');
+    expect(await listLockSchedules(hf)).toEqual([]);
     expect(await hf.unique('name').release('bob')).toBe(false);
     expect(await hf.unique('name').release('ada')).toBe(true);
     await hf.barrier('b').release();
@@ -58,8 +65,8 @@ describe('a full store is emptied', () => {
     const { url, hf: first } = await fill(etcd.url.replace('http', 'etcd'));
     expect(await first.unique('name').release('ada')).toBe(true);
     const hf = await open(url);
-    await hf.schedules.remove('s');
-    expect(await hf.schedules.history('s')).toEqual([]);
+    await removeLockSchedule(findStores(hf), 's');
+    expect(await listLockSchedules(hf)).toEqual([]);
     expect(await hf.lock('stuck').forceRelease({ reason: 'a test' })).toBe(true);
     expect(await hf.ownedLocks.release('taken', { owner: 'ada' })).toBe(true);
     expect((await hf.lock('taken').inspect()).holder).toBeUndefined();
@@ -81,34 +88,29 @@ describe('a full store is emptied', () => {
         url,
       ]);
     }
-    expect(await hf.schedules.history('s')).toEqual([]);
+    expect(await listLockSchedules(hf)).toEqual([]);
     await hf.locks(['stuck', 'taken']).acquire({ wait: '10s' });
   }, 120_000);
 });
 
-test('on a full store, a schedule can be paused, and stopped during a job and before a requested tick', async () => {
+test('on a full store, a schedule can be stopped during a run and before one', async () => {
   const hf = await open(freshDirectory('full'));
   const [hasBegun, mayEnd] = [deferred<void>(), deferred<void>()];
-  const running = hf.schedule('running', '0 0 1 1 *', () =>
+  const blocker = await hf.lock('due').acquire();
+  for (const name of ['running', 'due']) await makeOverdue(hf, name);
+  const running = hf.schedule('running', YEARLY, () =>
     Promise.resolve(hasBegun.resolve()).then(() => mayEnd.promise),
   );
-  const requested = hf.schedule('requested', '0 0 1 1 *', () => {});
-  const blocker = await hf.lock('requested').acquire();
-  for (const schedule of [running, requested]) schedule.run().catch(() => {});
+  const due = hf.schedule('due', YEARLY, () => {});
   await hasBegun.promise;
-  await expect
-    .poll(async () => (await hf.schedules.list()).flatMap(({ open }) => open))
-    .toHaveLength(2);
-  await hf.schedule('idle', '0 0 1 1 *', () => {}).run();
   const write = () =>
     hf.transact((at) => at.put('large', 'x'.repeat(400_000))).catch((error) => error);
   await expect.poll(write, { timeout: 20_000 }).toMatchObject(FULL);
   await blocker.release();
   mayEnd.resolve();
-  await hf.schedules.pause('idle');
-  await Promise.all([running, requested].map((schedule) => schedule.stop({ wait: '10s' })));
-  const states = (await hf.schedules.list()).map(({ name, state }) => `${name} ${state}`);
-  expect(states).toEqual(['idle paused', 'requested waiting', 'running waiting']);
+  await Promise.all([running.stop(), due.stop()]);
+  expect(await due.lastRun()).toBeUndefined();
+  expect((await hf.lock('running').inspect()).holder).toBeUndefined();
 });
 
 test('a late copy of a delete on a full store leaves a newer claim', async () => {

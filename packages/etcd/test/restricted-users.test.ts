@@ -3,6 +3,7 @@
 import { once } from 'node:events';
 import { readFileSync } from 'node:fs';
 import { afterAll, beforeAll, expect, it } from 'vitest';
+import { runOnce } from '../../../test/support/schedules.ts';
 import { utf8 } from '../../holdfast/src/base/bytes.ts';
 import { type Client, connect } from '../../holdfast/src/client/client.ts';
 import { prefixEnd } from '../src/kv/model/range.ts';
@@ -29,9 +30,7 @@ const RECIPES: Readonly<Record<string, (client: Client) => Promise<unknown>>> = 
   barrier: (client) => client.barrier(NAME).hold(),
   unique: (client) => client.unique(NAME).claim('ann'),
   cell: (client) => client.cell(NAME).compareAndSet(0, 'paid'),
-  schedule: async (client) => {
-    await client.schedule(NAME, '0 0 1 1 *', () => {}).run();
-  },
+  schedule: (client) => runOnce(client, NAME),
 };
 
 /** The prefixes of each recipe, from the table in the documentation. */

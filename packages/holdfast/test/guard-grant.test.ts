@@ -3,6 +3,7 @@ import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { afterEach, beforeEach, describe, expect, it, test, vi } from 'vitest';
 import { markOf } from '../../../test/support/marks.ts';
+import { runOnce } from '../../../test/support/schedules.ts';
 import { ObjectServer } from '../../../test/support/servers/object-server.ts';
 import { ManualClock } from '../src/base/clock.ts';
 import { type Client, connect } from '../src/client/client.ts';
@@ -47,15 +48,16 @@ describe('a grant at a guard', () => {
     }
   });
 
-  it('may be that of a tick, also as text, and a tick can be logged', async () => {
+  it('can be a scheduled run, its string, or its JSON', async () => {
     await using directory = await guardFiles(root, { lock: 'billing' });
-    const billing = client.schedule('billing', '0 2 1 * *', async (tick) => {
-      const shown = [tick, String(tick), JSON.stringify(tick)];
-      for (const one of shown) await directory.enter(one, (dir) => dir.write('bills', 'text'));
-      return tick;
+    let logged = '';
+    const { state, token } = await runOnce(client, 'billing', async (run) => {
+      logged = JSON.stringify(run);
+      for (const one of [run, String(run), logged])
+        await directory.enter(one, (dir) => dir.write('bills', 'text'));
     });
-    const { result = '', token } = await billing.run();
-    expect(JSON.parse(result)).toMatchObject({ name: 'billing', attempt: 1, token });
+    expect(state).toBe('completed');
+    expect(JSON.parse(logged)).toMatchObject({ name: 'billing', attempt: 1, token });
   });
 
   it('of one lock does not affect the holder of another, whichever was granted first', async () => {

@@ -118,7 +118,7 @@ describe('the watchdog', () => {
 
   test('leaves a process alone that only has a schedule', async () => {
     const steps = `hf.schedule('nightly', '0 2 1 1 *', () => {});
-      while ((await hf.group('holdfast.schedulers').members()).length === 0) await pause(10);
+      while (!(await hf.transact((tx) => tx.get('.holdfast/schedule/nightly')))) await pause(10);
       await pause(50); block(1_500); console.log('survived');`;
     expect((await runWithClient(`{ ttl: '500ms' }`, steps)).output).toContain('survived');
   });

@@ -211,7 +211,8 @@ test('holdfast cron serves metrics of its schedules', async () => {
   const program = start('cron', '0 2 1 1 *', '--name', 'billing', ...options, '--', 'true');
   const [, page] = await program.said(/metrics on (127\.0\.0\.1:\d+)/);
   const metrics = async (): Promise<string> => (await fetch(`http://${page}/metrics`)).text();
-  const waiting = 'holdfast_schedule_state{schedule="billing",state="waiting"} 1';
+  const waiting =
+    'holdfast_stored_schedule_state{schedule="billing",store="engine",state="waiting"} 1';
   await eventually(async () => (await metrics()).includes(waiting), 'the schedule');
   program.child.kill('SIGTERM');
   expect(await program.done).toMatchObject({ code: 0 });

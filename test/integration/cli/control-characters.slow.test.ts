@@ -1,8 +1,10 @@
 /** Names and values come from other programs. In the output of a command, they neither control the terminal nor forge a line. */
+
 import { execFile } from 'node:child_process';
 import { expect, onTestFinished, test } from 'vitest';
 import { logger } from '../../../packages/etcd/src/cli/log/log.ts';
 import { serveMemory } from '../../support/commands.ts';
+import { runOnce } from '../../support/schedules.ts';
 import { MAIN } from '../../support/servers/holdfast.ts';
 
 /** C0, DEL, C1, the separators of lines and paragraphs, and an override and an isolate of direction. */
@@ -14,8 +16,7 @@ async function start() {
   const hf = await server.connectAs(NAME);
   await hf.lock(NAME).acquire();
   await hf.cell(NAME).update(() => NAME);
-  hf.schedule(`${NAME}-schedule`, '0 0 1 1 *', () => {});
-  await hf.schedules.list();
+  await runOnce(hf, `${NAME}-schedule`, () => Promise.reject(new Error(NAME)));
   const env = { ...process.env, HOLDFAST_URL: server.url };
   return (...args: string[]) =>
     new Promise<string>((resolve) => {
@@ -35,7 +36,8 @@ test.each([
   ['the log of a wait, and its error', ['run', NAME, '--wait', '2500ms', '--', 'true']],
   ['a forced release', ['lock', 'break', NAME, '--reason', 'test', '--json']],
   ['keys and values', ['kv', 'get', 'a', '--prefix']],
-  ['the result of an action', ['cron', 'pause', `${NAME}-schedule`]],
+  ['the error of a scheduled run', ['cron', 'ls']],
+  ['the result of an action', ['cron', 'rm', `${NAME}-schedule`]],
   ['an unknown command', [NAME]],
 ])('control characters are escaped in %s', async (_, args) => {
   const output = await (await start())(...args);

@@ -27,6 +27,7 @@ import {
 import type { FindingKind } from '../../../packages/holdfast/src/operator/diagnosis/findings.ts';
 import { failed, runCommand } from '../../support/commands.ts';
 import { temporaryDirectory } from '../../support/directory.ts';
+import { listLockSchedules, runOnce } from '../../support/schedules.ts';
 import { freePort, installed } from '../../support/servers/daemon.ts';
 import { startMysql } from '../../support/servers/mysql.ts';
 import { postgresCommands } from '../../support/servers/postgres.ts';
@@ -574,24 +575,26 @@ describe.skipIf(!installed(...postgresCommands))('on PostgreSQL', () => {
       );
   }
 
-  test('the schedules of both stores are shown, and a name in both needs a choice', async () => {
+  test('the schedules of both stores are shown, and removing a name in both needs a choice', async () => {
     const { db, run } = await start();
     await db.schedule('billing', RARELY, () => {}).run({ extra: true });
-    await db.client.schedule('billing', RARELY, () => {}).run();
-    expect(await run('cron pause billing')).toEqual(failed(EXIT.usage, '--store'));
-    expect(await run('cron run billing --store engine')).toEqual(
-      failed(EXIT.unavailable, '--extra'),
-    );
-    await run('cron pause billing --store database');
+    await runOnce(db.client, 'billing');
+    expect(await run('cron rm billing')).toEqual(failed(EXIT.usage, '--store'));
+    await run('cron pause billing');
     expect((await run('cron ls')).out).toMatch(/waiting .* engine .*\nbilling +paused .* database/);
     await poll(() => scrape(db)).toMatch(
       /store="engine",state="waiting"} 1.*store="database",state="paused"} 1/s,
     );
     // The database can be repaired while the engine cannot be read.
     await run(`cron resume billing --url ${temporaryDirectory()}/missing`);
-    expect(JSON.parse((await ask(db.console(MOUNT), 'schedules')).text).schedules).toMatchObject([
-      { store: 'engine' },
-      { store: 'database', state: 'waiting' },
+    expect(JSON.parse((await ask(db.console(MOUNT), 'schedules')).text)).toMatchObject({
+      schedules: [{ state: 'waiting' }],
+      lockSchedules: [{ lastRun: { state: 'completed' } }],
+    });
+    await run('cron rm billing --store engine');
+    expect([await listLockSchedules(db.client), (await db.schedules.list()).length]).toEqual([
+      [],
+      1,
     ]);
   });
 

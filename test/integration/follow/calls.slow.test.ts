@@ -14,10 +14,9 @@ import { locate } from '../../../scripts/packages.mjs';
 import { stayInside } from '../../suites/database/scene.ts';
 import { asRole } from '../../support/orms/database.ts';
 import { hasPostgres, startClient } from '../../support/postgres-engine.ts';
+import { runOnce } from '../../support/schedules.ts';
 import { eventually } from '../../support/waiting.ts';
 import { FAILURE, outcomeOf, STALE, transact, useShop } from './shop.ts';
-
-const YEARLY = '0 0 1 1 *';
 
 describe.skipIf(!hasPostgres).each(['a directory', 'the same database'] as const)(
   'follow, with locks in %s',
@@ -292,14 +291,12 @@ describe.skipIf(!hasPostgres).each(['a directory', 'the same database'] as const
       expect(await shop.sales()).toEqual(['enter', 'renewed', 'new']);
     });
 
-    test('it follows a tick', async () => {
+    test('it follows a scheduled run', async () => {
       const { db, sell } = await shop.open();
-      const schedule = shop.hf.schedule(shop.seat, YEARLY, (tick) =>
-        db.follow(tick, async () => void (await sell('tick'))),
+      await runOnce(shop.hf, shop.seat, (run) =>
+        db.follow(run, async () => void (await sell('run'))),
       );
-      onTestFinished(() => schedule.stop());
-      await schedule.run();
-      expect(await shop.sales()).toEqual(['tick']);
+      expect(await shop.sales()).toEqual(['run']);
     });
 
     test('another replica takes over a job whose attempt hangs', async () => {

@@ -1,4 +1,5 @@
 /** How the hook of `db.follow` lives beside others: tracers, spies, NestJS, and a second copy of Holdfast. */
+
 import { NestFactory } from '@nestjs/core';
 import { PgInstrumentation } from '@opentelemetry/instrumentation-pg';
 import {
@@ -17,6 +18,7 @@ import {
 } from '../../../packages/holdfast/src/integrations/nestjs.ts';
 import { openPrisma } from '../../support/orms/libraries.ts';
 import { hasPostgres } from '../../support/postgres-engine.ts';
+import { listLockSchedules, makeOverdue, YEARLY } from '../../support/schedules.ts';
 import { eventually } from '../../support/waiting.ts';
 import { FAILURE, type Guard, INSERT, loadCopyOfPg, outcomeOf, STALE, useShop } from './shop.ts';
 
@@ -135,13 +137,16 @@ describe.skipIf(!hasPostgres)('follow', () => {
           leftovers.push(ended.promise.then(() => forTick.sell('old')));
           throw FAILURE;
         };
-        await start(forTick.db, Cron('0 0 1 1 *', { name: shop.seat, retries: 0, follow }), method);
+        await makeOverdue(shop.hf, shop.seat);
+        await start(forTick.db, Cron(YEARLY, { name: shop.seat, follow }), method);
         await start(forJob.db, JobWorker(shop.seat, { retries: 0, follow }), method);
         await eventually(
-          async () => (await shop.hf.schedules.list()).some(({ name }) => name === shop.seat),
-          'the schedule',
+          async () =>
+            (await listLockSchedules(shop.hf)).some(
+              ({ name, lastRun }) => name === shop.seat && lastRun?.endedAtMs,
+            ) && !(await shop.hf.lock(shop.seat).inspect()).holder,
+          'the scheduled run',
         );
-        await outcomeOf(shop.hf.schedules.run(shop.seat));
         await outcomeOf(forJob.db.job<string>(shop.seat).run('1', 'job'));
         ended.resolve();
         await Promise.allSettled(leftovers);

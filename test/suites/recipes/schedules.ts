@@ -1,6 +1,6 @@
-/** Recipe cases for schedules: one run for each tick, and another client that continues after a loss. */
-import type { Tick } from '../../../packages/holdfast/src/client/schedule/tick.ts';
-import { expectEqual, expectError, expectTrue } from '../expect.ts';
+/** Recipe cases for schedules: each run starts once, and another client that continues after a loss. */
+import type { ScheduledRun } from '../../../packages/holdfast/src/client/schedule/scheduled-run.ts';
+import { expectEqual, expectTrue } from '../expect.ts';
 import type { RecipeCase, World } from './world.ts';
 
 export function scheduleCases(): readonly RecipeCase[] {
@@ -8,65 +8,46 @@ export function scheduleCases(): readonly RecipeCase[] {
 }
 
 const EVERY_SECOND = '* * * * * *';
-/** Practically never due, so that the case can trigger its tick with `run`. */
-const ONCE_A_YEAR = '0 0 1 1 *';
 
 const SCHEDULES = [
   {
-    name: 'trigger resolves before its tick starts, and the tick outlives the caller',
+    name: 'several clients start each run once, with increasing tokens',
     run: async (world: World) => {
-      const [former, caller] = [world.client('former'), world.client('caller')];
-      await expectError(caller.schedules.trigger('s'), 'invalid-argument');
-      await world.finish(
-        former.schedule('s', ONCE_A_YEAR, () => {}).run(),
-        'the first tick',
-        60_000,
-      );
-      await former.close();
-      const { id } = await caller.schedules.trigger('s');
-      await caller.close();
-      const ids: string[] = [];
-      world.client('worker').schedule('s', ONCE_A_YEAR, (tick) => ids.push(tick.id));
-      await world.until(() => ids.length > 0, 'the triggered tick', 60_000);
-      expectEqual(ids, [id]);
-    },
-  },
-  {
-    name: 'each tick of several clients runs once, with a rising token',
-    run: async (world: World) => {
-      const ticks: Tick[] = [];
+      const runs: ScheduledRun[] = [];
       for (const name of ['a', 'b', 'c']) {
-        world.client(name).schedule('s', EVERY_SECOND, (tick) => ticks.push(tick));
+        world.client(name).schedule('s', EVERY_SECOND, (run) => runs.push(run));
       }
-      await world.until(() => ticks.length >= 4, 'four ticks', 60_000);
-      const moments = ticks.map(({ scheduledAt }) => scheduledAt.getTime());
+      await world.until(() => runs.length >= 4, 'four runs', 60_000);
+      const moments = runs.map(({ scheduledAt }) => scheduledAt.getTime());
       expectEqual(moments, [...new Set(moments)].sort());
-      for (const [i, { token }] of ticks.entries()) {
-        expectTrue(i === 0 || token > ticks[i - 1]!.token, 'the token rose');
+      for (const [i, { token }] of runs.entries()) {
+        expectTrue(i === 0 || token > runs[i - 1]!.token, 'the token rose');
       }
     },
   },
   {
-    name: 'another client takes over the tick of a lost one, with a higher token',
+    name: 'another client takes over an interrupted run, with a higher token',
     run: async (world: World) => {
-      const ticks: Tick[] = [];
+      const runs: ScheduledRun[] = [];
       const { client, connection } = world.connect('a', { log: () => {} });
-      const first = client.schedule('s', ONCE_A_YEAR, (tick) => {
-        ticks.push(tick);
+      client.schedule('s', EVERY_SECOND, (run) => {
+        runs.push(run);
         return new Promise(() => {});
       });
-      const running = first.run();
-      await world.until(() => ticks.length === 1, 'the first attempt', 60_000);
-      const other = world.client('b');
-      other.schedule('s', ONCE_A_YEAR, (tick) => ticks.push(tick));
+      await world.until(() => runs.length === 1, 'the first attempt', 60_000);
+      const other = world.client('b').schedule('s', EVERY_SECOND, (run) => {
+        runs.push(run);
+        void other.stop();
+      });
       connection.cut = true;
-      await world.until(() => ticks.length === 2, 'the second attempt', 60_000);
-      expectEqual([ticks[1]?.id, ticks[1]?.attempt], [ticks[0]?.id, 2]);
-      expectTrue(ticks[1]!.token > ticks[0]!.token, 'the token rose');
-      expectTrue(ticks[0]!.signal.aborted, 'the first attempt was told');
+      await world.until(() => runs.length === 2, 'the second attempt', 60_000);
+      expectEqual([runs[1]?.id, runs[1]?.attempt], [runs[0]?.id, 2]);
+      expectTrue(runs[1]!.token > runs[0]!.token, 'the token rose');
+      expectTrue(runs[0]!.signal.aborted, 'the first attempt was told');
+      await world.finish(other.stop(), 'the end of the run', 60_000);
+      const last = await world.finish(other.lastRun(), 'the last run', 60_000);
+      expectEqual([last?.state, last?.attempt], ['completed', 2]);
       connection.cut = false;
-      const { attempts, takenOver } = await world.finish(running, 'the report', 60_000);
-      expectEqual([attempts, takenOver], [2, 1]);
     },
   },
 ];

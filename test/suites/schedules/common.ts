@@ -1,4 +1,4 @@
-/** The behaviour that `hf.schedule` and `db.schedule` share. The cases that wait for a TTL come first. */
+/** The scheduling rules of `db.schedule`. The cases that wait for a TTL come first. */
 import { once } from 'node:events';
 import { expect, test } from 'vitest';
 import { deferred } from '../../../packages/holdfast/src/base/deferred.ts';

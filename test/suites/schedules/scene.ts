@@ -7,11 +7,8 @@ import { expect, type TestContext, vi } from 'vitest';
 import { ManualClock } from '../../../packages/holdfast/src/base/clock.ts';
 import { realClock } from '../../../packages/holdfast/src/base/node/system.ts';
 import { openTestEngine } from '../../../packages/holdfast/src/engine/memory.ts';
-import {
-  type Client,
-  connect,
-  type ScheduleOptions,
-} from '../../../packages/holdfast/src/index.ts';
+import { type Client, connect } from '../../../packages/holdfast/src/index.ts';
+import type { DatabaseScheduleOptions } from '../../../packages/holdfast/src/jobs/ticks/options.ts';
 import { PausableClock } from '../../../packages/holdfast/src/testing/index.ts';
 
 export const NAME = 'billing';
@@ -23,9 +20,8 @@ const STEP_MS = 500;
 
 export type Work = (tick: { scheduledAt: Date; attempt: number; signal: AbortSignal }) => unknown;
 
-/** What `hf` and `db` have in common. */
 export interface Scheduler {
-  define(cron: string, work: Work, options: ScheduleOptions): void;
+  define(cron: string, work: Work, options: DatabaseScheduleOptions): void;
   readonly controls: Record<'pause' | 'resume', (name: string) => Promise<void>>;
   /** `isDecided`: the moments up to `nowMs` need no more real time to be opened or skipped. */
   readStatus(
@@ -96,7 +92,7 @@ export class Scene<S extends Scheduler = Scheduler> {
     cron = EACH_MINUTE,
     work,
     ...options
-  }: ScheduleOptions & { cron?: string; work?: Work } = {}): Promise<Replica<S>> {
+  }: DatabaseScheduleOptions & { cron?: string; work?: Work } = {}): Promise<Replica<S>> {
     const replica = await this.connect();
     const noteAndWork: Work = (tick) => {
       this.begun.push(toMinute(tick.scheduledAt.getTime()));
@@ -145,7 +141,7 @@ export class Scene<S extends Scheduler = Scheduler> {
     return this.expect(read, lines);
   }
 
-  /** Gives a standby two seconds of the manual clock, and the database the real time that it needs. */
+  /** Gives the replicas two seconds of the manual clock, and the database the real time that it needs. */
   async expect(read: () => unknown, expected: object): Promise<void> {
     await this.pass(2_000);
     await vi.waitFor(async () => expect(await read()).toMatchObject(expected), {

@@ -91,9 +91,7 @@ it('refuses times that are probably meant in seconds', async () => {
   await expect(hf.lock('a').acquire({ ttl: 600 })).rejects.toThrow(text);
   expect(() => hf.lock('a', { lockDelay: 600 })).toThrow(text);
   await expect(hf.ownedLocks.acquire('a', { owner: 'me', ttl: 600 })).rejects.toThrow(text);
-  for (const option of ['timeLimit', 'backOff']) {
-    expect(() => hf.schedule('a', '0 0 1 1 *', () => {}, { [option]: 600 })).toThrow(text);
-  }
+  expect(() => hf.schedule('a', '0 0 1 1 *', () => {}, { timeout: 600 })).toThrow(text);
   const hour = 3600 as unknown as string;
   await expect(hf.lock('b').cooldown(hour)).rejects.toThrow("write '3600s'");
 });

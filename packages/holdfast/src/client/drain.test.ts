@@ -2,6 +2,7 @@ import { once } from 'node:events';
 import { setTimeout as sleep } from 'node:timers/promises';
 import { expect, test, vi } from 'vitest';
 import { setUp } from '../../../../test/support/clients.ts';
+import { makeOverdue, YEARLY } from '../../../../test/support/schedules.ts';
 import { deferred } from '../base/deferred.ts';
 import { delay, onMethod } from '../testing/verdicts.ts';
 import { type Client, connect } from './client.ts';
@@ -15,7 +16,7 @@ const STARTS: Record<string, Start> = {
     await using _grant = await hf.lock('a').acquire();
     await work();
   },
-  tick: (hf, work) => hf.schedule('a', '0 0 1 1 *', work).run(),
+  'scheduled run': (hf, work) => makeOverdue(hf, 'a').then(() => hf.schedule('a', YEARLY, work)),
   leader: (hf, work) =>
     hf.election('a').lead(({ signal }) => Promise.all([work(), once(signal, 'abort')])),
 };

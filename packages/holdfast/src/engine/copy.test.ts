@@ -1,6 +1,6 @@
 import { expect, onTestFinished, test, vi } from 'vitest';
+import { runOnce } from '../../../../test/support/schedules.ts';
 import { ManualClock } from '../base/clock.ts';
-import { deferred } from '../base/deferred.ts';
 import { type Client, type ClientOptions, connect } from '../client/client.ts';
 import { copy } from './copy.ts';
 
@@ -39,21 +39,12 @@ test('a lock stays taken for the rest of its time, and the next token is higher'
 
 test('records that end with a session are left out', async () => {
   const [from, to] = [await open(), await open()];
-  const [started, done] = [deferred<void>(), deferred<void>()];
   from.reportRefusal({ guard: 'file', resource: 'a', token: 1 });
   await (await from.group('g').join()).release();
-  const running = from
-    .schedule('a/b', '0 0 1 1 *', () => {
-      started.resolve();
-      return done.promise;
-    })
-    .run();
-  await started.promise;
-  await expect.poll(() => keysOf(from)).toHaveLength(4);
+  await runOnce(from, 'a/b');
+  await expect.poll(() => keysOf(from)).toHaveLength(3);
   await copy(from.engine, to.engine);
   expect(await keysOf(to)).toEqual(['.holdfast/schedule/a%2Fb']);
-  done.resolve();
-  await running;
 });
 
 test.each<[string, (hf: Client) => Promise<unknown>]>([

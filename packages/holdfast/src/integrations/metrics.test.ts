@@ -3,18 +3,16 @@ import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { setTimeout as pause } from 'node:timers/promises';
 import { Registry } from 'prom-client';
-import { afterEach, beforeEach, expect, test, vi } from 'vitest';
+import { afterEach, beforeEach, expect, test } from 'vitest';
 import { advanceManualClock } from '../../../../test/suites/recipes/manual-time.ts';
+import { runOnce } from '../../../../test/support/schedules.ts';
 import { eventually, turn } from '../../../../test/support/waiting.ts';
 import { ManualClock } from '../base/clock.ts';
-import { deferred } from '../base/deferred.ts';
 import { type Client, connect } from '../client/client.ts';
 import type { AcquireResult, HoldEnd } from '../client/report/instrumentation.ts';
-import type { Tick } from '../client/schedule/tick.ts';
 import type { Engine } from '../engine/contract.ts';
 import { openMemoryEngine } from '../engine/memory.ts';
 import { guardFiles } from '../guard/file/index.ts';
-import { HoldfastError } from '../model/errors.ts';
 import { faultyEngine } from '../testing/faults.ts';
 import { failWith, onMethod } from '../testing/verdicts.ts';
 import { type HoldfastMetrics, holdfastMetrics } from './metrics.ts';
@@ -70,68 +68,26 @@ test('a lost grant is counted', async () => {
   expect(await value('holdfast_hold_seconds_count')).toBe(1);
 });
 
-test('a client reports its schedules and their ticks', async () => {
-  const of = (labels: string): string => `{schedule="billing",${labels}}`;
-  expect(await registry.metrics()).not.toMatch(/^holdfast_scheduler_up/m);
-  const billing = hf.schedule('billing', '0 2 1 1 *', () => {});
-  const isUp = async () => (await registry.metrics()).includes('holdfast_scheduler_up 1');
-  await eventually(isUp, 'the first schedule');
-  await billing.run();
-  const done = `holdfast_schedule_ticks_total${of('result="done"')}`;
-  await eventually(async () => (await registry.metrics()).includes(`${done} 1`), 'the tick');
-  expect(await value(`holdfast_schedule_ticks_total${of('result="failed"')}`)).toBe(0);
-  expect(await value('holdfast_schedule_late_seconds_count')).toBe(1);
-  const [lastDone, next] = await Promise.all(
-    ['last_success', 'next'].map((name) =>
-      value(`holdfast_schedule_${name}_timestamp_seconds{schedule="billing"}`),
-    ),
-  );
-  expect(next! - lastDone!).toBeGreaterThan(0);
-  await hf.schedules.pause('billing');
-  const paused = `holdfast_schedule_state${of('state="paused"')}`;
-  await eventually(async () => (await value(paused)) === 1, 'the pause');
-  expect(await value(`holdfast_schedule_state${of('state="waiting"')}`)).toBe(0);
-  await hf.close();
-  expect(await registry.metrics()).not.toContain('billing');
+test('scheduled runs are counted by result', async () => {
+  const runs = (result: string) =>
+    value(`holdfast_schedule_runs_total{schedule="billing",result="${result}"}`);
+  await runOnce(hf, 'billing');
+  expect([await runs('completed'), await runs('failed')]).toEqual([1, 0]);
+  await runOnce(hf, 'billing', () => Promise.reject(new Error('no paper')));
+  expect([await runs('completed'), await runs('failed')]).toEqual([1, 1]);
+  expect(await value('holdfast_schedule_late_seconds_count')).toBe(2);
 });
 
-test('ticks that were taken over from lost processes are counted', async () => {
-  const faulty = faultyEngine(engine);
-  const other = await connect(faulty);
-  const started = deferred<Tick>();
-  const billing = other.schedule('billing', '0 2 1 1 *', async (tick) => {
-    started.resolve(tick);
-    await new Promise<void>((resolve) => tick.grant.onEnd(resolve));
-  });
-  const running = billing.run();
-  const { grant } = await started.promise;
-  hf.schedule('billing', '0 2 1 1 *', () => {});
-  await eventually(
-    async () => (await registry.metrics()).includes('state="running"} 1'),
-    'the schedule',
-  );
-  const takeovers = 'holdfast_schedule_takeovers_total{schedule="billing"}';
-  expect(await value(takeovers)).toBe(0);
-  // With a new session, the lost process could take its own tick again.
-  faulty.inject(onMethod('open', failWith('unavailable')));
-  await engine.end(grant.session.id);
-  await running;
-  expect(await value(takeovers)).toBe(1);
-  await other.close();
-});
-
-test('a scheduler that cannot reach the authority is reported, also if no tick is due', async () => {
-  hf.schedule('billing', '0 2 1 1 *', () => {});
-  const isUp = async () => (await value('holdfast_scheduler_up')) === 1;
-  await eventually(isUp, 'the first schedule');
-  const { session } = await hf.lock('a').acquire();
-  const refusing = vi
-    .spyOn(engine, 'open')
-    .mockRejectedValue(new HoldfastError('unavailable', 'of the test'));
-  await engine.end(session.id);
-  await eventually(async () => !(await isUp()), 'the loss');
-  refusing.mockRestore();
-  await eventually(isUp, 'another session');
+test('interrupted runs and takeovers are counted', async () => {
+  const counts = () =>
+    Promise.all([
+      value('holdfast_schedule_runs_total{schedule="billing",result="interrupted"}'),
+      value('holdfast_schedule_takeovers_total{schedule="billing"}'),
+    ]);
+  await runOnce(hf, 'billing');
+  expect(await counts()).toEqual([0, 0]);
+  await runOnce(hf, 'billing', ({ attempt, grant }) => attempt === 1 && grant.release());
+  expect(await counts()).toEqual([1, 1]);
 });
 
 test('a guard counts what it admits and refuses', async () => {

@@ -1,4 +1,5 @@
 /** Runs the example of docs/guides/frameworks.md in two applications of NestJS. */
+
 import { once } from 'node:events';
 import { readFileSync } from 'node:fs';
 import { setTimeout as sleep } from 'node:timers/promises';
@@ -7,6 +8,7 @@ import { NestFactory } from '@nestjs/core';
 import * as nestSchedule from '@nestjs/schedule';
 import { transformSync } from 'esbuild';
 import { afterEach, beforeEach, expect, test } from 'vitest';
+import { listLockSchedules, runOnce } from '../../../../test/support/schedules.ts';
 import { eventually } from '../../../../test/support/waiting.ts';
 import { Client, connect } from '../client/client.ts';
 import { openMemoryEngine } from '../engine/memory.ts';
@@ -115,7 +117,7 @@ test('control: with the decorator of @nestjs/schedule, each instance runs each t
     "{ Cron, ScheduleModule } from '@nestjs/schedule'",
   )
     .replace(/HoldfastModule\.forRootAsync\(.*\)(?=\])/, 'ScheduleModule.forRoot()')
-    .replace('tick.id', 'Math.round(Date.now() / 1_000)');
+    .replace('run.id', 'Math.round(Date.now() / 1_000)');
   await start(theirs);
   await start(theirs);
   await eventually(() => new Set(sent).size < sent.length, 'a tick that ran twice', 20_000);
@@ -124,7 +126,8 @@ test('control: with the decorator of @nestjs/schedule, each instance runs each t
 test('a schedule without a name is refused, and a disabled one does not run', async () => {
   expect(() => nestjs.Cron('0 3 * * *', {} as nestjs.CronOptions)).toThrow(/expected a name/);
   const app = await start(EXAMPLE.replace("name: 'report'", "name: 'report', disabled: true"));
-  expect(await app.get(Client).schedules.list()).toEqual([]);
+  await runOnce(app.get(Client), 'other');
+  expect(await listLockSchedules(app.get(Client))).toMatchObject([{ name: 'other' }]);
 });
 
 test('a class can replace the schedule that it inherits', async () => {
@@ -133,7 +136,7 @@ test('a class can replace the schedule that it inherits', async () => {
     "@Injectable() class Own extends Reports {\n@Cron('0 4 * * *', { name: 'own' }) async send() {}\n}\n@Module",
   ).replace('providers: [Reports]', 'providers: [Own]');
   const app = await start(changed);
-  const names = async () => (await app.get(Client).schedules.list()).map(({ name }) => name);
+  const names = async () => (await listLockSchedules(app.get(Client))).map(({ name }) => name);
   await eventually(async () => (await names()).length > 0, 'the schedule');
   expect(await names()).toEqual(['own']);
 });

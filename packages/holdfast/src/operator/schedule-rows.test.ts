@@ -1,5 +1,5 @@
 import { expect, it } from 'vitest';
-import { fromDatabaseSchedule, fromEngineTick } from './schedule-rows.ts';
+import { fromDatabaseSchedule } from './schedule-rows.ts';
 
 const NEW = {
   name: 'billing',
@@ -23,10 +23,4 @@ it.each([
   ],
 ])('a schedule with %j is shown as %j', (report, row) => {
   expect(fromDatabaseSchedule({ ...NEW, ...report })).toMatchObject(row);
-});
-
-it('a tick has a duration only if it has started', () => {
-  const tick = { atMs: 0, state: 'cancelled', endedMs: 12 } as const;
-  expect(fromEngineTick(tick).tookMs).toBeUndefined();
-  expect(fromEngineTick({ ...tick, startedMs: 5 }).tookMs).toBe(7);
 });

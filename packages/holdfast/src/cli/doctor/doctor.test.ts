@@ -7,6 +7,7 @@ import pg from 'pg';
 import { Registry } from 'prom-client';
 import { afterEach, beforeEach, expect, test, vi } from 'vitest';
 import { runCommand, serveMemory } from '../../../../../test/support/commands.ts';
+import { runOnce } from '../../../../../test/support/schedules.ts';
 import { installed } from '../../../../../test/support/servers/daemon.ts';
 import {
   postgresCommands,
@@ -52,8 +53,7 @@ test('the doctor and the metrics name a failing schedule in a namespace', async 
   const counts = async (n: number) =>
     (await registry.metrics()).includes(`holdfast_findings{kind="failing-schedule"} ${n}`);
   expect(await counts(0)).toBe(true);
-  const billing = hf.schedule('billing', '0 2 1 1 *', () => Promise.reject(new Error('no paper')));
-  await expect(billing.run()).rejects.toThrow('no paper');
+  await runOnce(hf, 'billing', () => Promise.reject(new Error('no paper')));
   await eventually(() => counts(1), 'the finding');
   const { findings } = await doctor('--url', url, '--namespace', 'shop/');
   expect(find(findings, 'failing-schedule')?.text).toContain('billing');

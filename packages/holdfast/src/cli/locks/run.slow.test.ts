@@ -79,7 +79,6 @@ describe('holdfast run', () => {
       usage: ['run', 'a'],
       unavailable: ['run', '--url', 'etcd://127.0.0.1:1', 'a', '--', 'true'],
       notAcquired: ['run', '--try', 'taken', '--', 'true'],
-      jobFailed: undefined,
       denied: undefined,
       deadlock: [
         'run',
@@ -103,7 +102,6 @@ describe('holdfast run', () => {
     for (const [name, args] of Object.entries(scenarios)) {
       if (args) codes.push([name, (await holdfast(...args)).code]);
     }
-    codes.push(['jobFailed', exitCodeOf(new HoldfastError('job-failed', ''))]);
     codes.push(['denied', exitCodeOf(new HoldfastError('permission-denied', ''))]);
     expect(Object.fromEntries(codes)).toEqual(EXIT);
     expect((await holdfast('run', 'c', '--', 'sh', '-c', 'kill -9 $$')).code).toBe(128 + 9);

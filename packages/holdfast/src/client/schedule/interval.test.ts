@@ -2,25 +2,22 @@ import { expect, test } from 'vitest';
 import { connect } from '../client.ts';
 import { cronOf, newestMoments, nextMoment } from './expression.ts';
 
-test('the ticks of an interval are its multiples, also if it does not divide an hour', () => {
+test('the runs of an interval are its multiples, even if it does not divide an hour', () => {
   const expression = { cron: cronOf({ every: '7m' }), timeZone: 'UTC' };
   expect(nextMoment(expression, 3_360_000)).toBe(3_780_000);
   expect(nextMoment(expression, 3_359_999)).toBe(3_360_000);
   expect(newestMoments(expression, 3_780_000, 2)).toEqual([3_360_000, 3_780_000]);
 });
 
-test('two clients run each tick of an interval once', async () => {
+test('two clients start each run of an interval once', async () => {
   await using first = await connect('memory:', { holder: 'first' });
   await using second = await connect(first.engine, { holder: 'second' });
-  const ticks: number[] = [];
+  const runs: number[] = [];
   for (const hf of [first, second]) {
-    hf.schedule('s', { every: 1_000 }, ({ scheduledAt }) => ticks.push(+scheduledAt), {
-      missed: 'all',
-      overlap: 'one-more',
-    });
+    hf.schedule('s', { every: 1_000 }, ({ scheduledAt }) => runs.push(+scheduledAt));
   }
-  await expect.poll(() => ticks.length, { timeout: 20_000 }).toBeGreaterThanOrEqual(2);
-  expect([ticks[0]! % 1_000, ticks[1]! - ticks[0]!]).toEqual([0, 1_000]);
+  await expect.poll(() => runs.length, { timeout: 20_000 }).toBeGreaterThanOrEqual(2);
+  expect([runs[0]! % 1_000, runs[1]! % 1_000, runs[1]! > runs[0]!]).toEqual([0, 0, true]);
 });
 
 test.each([

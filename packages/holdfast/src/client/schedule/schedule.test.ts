@@ -2,989 +2,377 @@ import { afterEach, beforeEach, describe, expect, test, vi } from 'vitest';
 import { GOOD_CONDITIONS } from '../../../../../test/suites/simulation/network.ts';
 import { SimulatedWorld } from '../../../../../test/suites/simulation/world.ts';
 import { sleep } from '../../base/clock.ts';
-import type { Batch, Engine, Operation } from '../../engine/contract.ts';
 import { HoldfastError } from '../../model/errors.ts';
-import { EngineWrapper } from '../../testing/engine-wrapper.ts';
-import { Client } from '../client.ts';
-import type { TickEnd } from '../report/instrumentation.ts';
-import { stateKey } from './records.ts';
-import type { ScheduleOptions } from './scheduler.ts';
-import type { ScheduleState } from './state.ts';
-import type { Tick } from './tick.ts';
+import { removeLockSchedule } from '../../operator/schedules.ts';
+import { findStores } from '../../operator/stores.ts';
+import type { Client } from '../client.ts';
+import { scheduleKey } from './record.ts';
+import type { Schedule, ScheduleOptions } from './schedule.ts';
+import type { ScheduledRun } from './scheduled-run.ts';
 
-/** Every ten seconds. */
-const CRON = '*/10 * * * * *';
-const TTL_MS = 10_000;
+const EACH_MINUTE = '* * * * *';
+const KEY = scheduleKey('', 's');
 
 let world: SimulatedWorld;
 let a: Client;
 let b: Client;
-/** The seconds at which jobs began and ended, since the first tick. */
-let log: string[];
+let runs: ScheduledRun[];
+/** When the first run is due. All times in these tests are seconds since then. */
 let firstMs: number;
 
 beforeEach(async () => {
   const conditions = GOOD_CONDITIONS;
-  world = await SimulatedWorld.open({ seed: 1, ttlMs: TTL_MS, processes: 2, drift: 0, conditions });
+  world = await SimulatedWorld.open({ seed: 1, ttlMs: 10_000, processes: 2, drift: 0, conditions });
   [a, b] = world.processes.map(({ client }) => client) as [Client, Client];
-  log = [];
-  firstMs = Math.floor(world.clock.wall() / 10_000) * 10_000 + 10_000;
+  runs = [];
+  firstMs = Math.floor(world.clock.wall() / 3_600_000) * 3_600_000 + 3_600_000;
+  await until(-30);
 });
 
 afterEach(() => world.dispose());
 
-/** Lets time pass until so many seconds after the first tick. */
 async function until(second: number): Promise<void> {
   const untilMs = world.clock.now() + firstMs + second * 1_000 - world.clock.wall();
   await world.run(untilMs);
   world.clock.advanceTo(untilMs);
 }
 
-async function finish<T>(work: Promise<T>): Promise<T> {
+async function finish<T>(promise: Promise<T>): Promise<T> {
   let isSettled = false;
   const settle = (): void => {
     isSettled = true;
   };
-  work.then(settle, settle);
+  promise.then(settle, settle);
   await world.run(world.clock.now() + 60_000, () => isSettled);
-  return await work;
+  expect(isSettled).toBe(true);
+  return await promise;
 }
 
-function write(what: string): void {
-  log.push(`${what} ${Math.floor((world.clock.wall() - firstMs) / 1_000)}`);
+interface Setup extends ScheduleOptions {
+  readonly cron?: string;
+  readonly callback?: (run: ScheduledRun) => unknown;
 }
 
-function puts({ operations }: Pick<Batch, 'operations'>, part: string): boolean {
-  return operations.some(
-    (one) =>
-      one.type === 'write' &&
-      one.changes.some(({ key, value }) => value !== null && key.includes(part)),
-  );
+function start(hf: Client, { cron = EACH_MINUTE, callback, ...options }: Setup = {}): Schedule {
+  const note = (run: ScheduledRun) => runs.push(run) && callback?.(run);
+  return hf.schedule('s', cron, note, options);
 }
 
-/** The engine refuses these writes of the first process, until the result is called. */
-function refusePuts(part: string, code: 'no-space' | 'permission-denied'): () => void {
-  const { engine } = world.processes[0]!.client;
-  const apply = engine.apply.bind(engine);
-  const nothing: Operation = { type: 'write', expect: [], holds: [], changes: [] };
-  engine.apply = async (batch) => {
-    const operations = batch.operations.map((one) =>
-      puts({ operations: [one] }, part) ? nothing : one,
-    );
-    const results = await apply({ ...batch, operations });
-    return results.map((result, at) =>
-      operations[at] === nothing ? { type: 'refused', code, message: code } : result,
-    );
-  };
-  return () => {
-    engine.apply = apply;
-  };
-}
-
-function jobOf(seconds: number): (tick: Tick) => Promise<void> {
-  return async ({ scheduledAt, signal }) => {
-    const name = `${(scheduledAt.getTime() - firstMs) / 1_000}`;
-    write(`${name} begins`);
-    await sleep(world.clock, seconds * 1_000, signal).finally(() => write(`${name} ends`));
-  };
-}
-
-test('a tick runs in one process, and in another one after this one is lost', async () => {
-  const ran: string[] = [];
-  a.schedule('s', CRON, () => ran.push('a'));
-  await until(-1);
-  b.schedule('s', CRON, () => ran.push('b'));
-  await until(25);
-  expect(ran).toEqual(['a', 'a', 'a']);
-  world.processes[0]!.clock.pause();
-  await until(55);
-  expect(ran).toEqual(['a', 'a', 'a', 'b', 'b', 'b']);
-  world.processes[0]!.clock.resume();
-  await until(65);
-  expect(ran).toEqual(['a', 'a', 'a', 'b', 'b', 'b', 'b']);
-});
-
-test('stop leaves retries to another process, and starts only the ticks that this one has asked for', async () => {
-  const schedule = a.schedule(
-    's',
-    CRON,
-    ({ scheduledAt }) => {
-      write(Number(scheduledAt) % 10_000 === 0 ? 'tick' : 'run');
-      throw new Error('no paper');
-    },
-    { retries: 1, backOff: '1h' },
-  );
-  await until(-5);
-  schedule.run().catch(() => {});
-  await until(-2);
-  schedule.run().catch(() => {});
-  const stopping = schedule.stop().then(() => write('stopped'));
-  await until(25);
-  await stopping;
-  expect(log.map((line) => line.split(' ')[0])).toEqual(['run', 'run', 'stopped']);
-});
-
-test('stop does not wait for a requested tick that a pause holds back', async () => {
-  const schedule = a.schedule('s', '0 0 1 1 *', jobOf(3));
-  void Promise.allSettled([schedule.run(), schedule.run()]);
-  await until(-8);
-  await finish(b.schedules.pause('s'));
-  void schedule.stop().then(() => log.push('stopped'));
-  await until(15);
-  expect(log.slice(2)).toEqual(['stopped']);
-});
-
-test('stop ends with its time limit, and the job goes on', async () => {
-  const schedule = a.schedule('s', CRON, jobOf(15));
-  await until(1);
-  await expect(finish(schedule.stop({ wait: '2s' }))).rejects.toMatchObject({
-    code: 'deadline-exceeded',
-  });
-  write('gave up');
-  await until(25);
-  expect(log).toEqual(['0 begins 0', 'gave up 3', '0 ends 15']);
-});
-
-test('run fails when the engine has lost its tick', async () => {
-  const schedule = a.schedule('s', '0 0 1 1 *', jobOf(0));
-  await finish(a.schedules.list());
-  await finish(schedule.stop());
-  const key = stateKey('', 's');
-  const { value } = (await finish(a.cell(key).get()))!;
-  const { clock } = world.processes[1]!;
-  const { engine } = world.processes[1]!.client;
-  const running = new Client(engine, { clock, ttl: TTL_MS }).schedules
-    .run('s')
-    .catch((error) => error);
-  await until(-5);
-  await finish(a.cell(key).update(() => value));
-  expect(await finish(running)).toMatchObject({ code: 'job-failed', outcome: 'unknown' });
-});
-
-test('run fails when the engine has lost its tick before the call reads it', async () => {
-  const schedule = a.schedule('s', '0 0 1 1 *', jobOf(0));
-  await finish(a.schedules.list());
-  await finish(schedule.stop());
-  const key = stateKey('', 's');
-  const { value } = (await finish(a.cell(key).get()))!;
-  class Forgetful extends EngineWrapper {
-    override async apply(...given: Parameters<Engine['apply']>): ReturnType<Engine['apply']> {
-      const result = await super.apply(...given);
-      await a.cell(key).update(() => value);
-      return result;
-    }
-  }
-  const { clock } = world.processes[1]!;
-  const { engine } = world.processes[1]!.client;
-  const client = new Client(new Forgetful(engine), { clock, ttl: TTL_MS });
-  const running = client.schedules.run('s', { wait: '1m' }).catch((error) => error);
-  expect(await finish(running)).toMatchObject({ code: 'job-failed' });
-});
-
-test('run adds a new tick, also if one has ended at the present moment', async () => {
-  let runs = 0;
-  const schedule = a.schedule('s', '0 0 1 1 *', () => ++runs);
-  const first = await finish(schedule.run());
-  vi.spyOn(world.processes[1]!.clock, 'wall').mockReturnValue(first.atMs);
-  expect(await finish(b.schedules.run('s'))).toMatchObject({ result: '2' });
-});
-
-test('a job can stop its own schedule', async () => {
-  const schedule = a.schedule('s', CRON, () => {
-    write('begins');
-    void schedule.stop();
-    write('ends');
-  });
-  await until(25);
-  expect(log).toEqual(['begins 0', 'ends 0']);
-  expect(await finish(b.schedules.list())).toMatchObject([{ state: 'waiting', open: [] }]);
-});
-
-test('a job that ended at the beginning of a long outage is recorded afterwards', async () => {
-  const { network } = world.processes[0]!;
-  a.schedule(
-    's',
-    '*/10 * * * *',
-    () => {
-      network.partitioned = log.push('ran') === 1;
-    },
-    { missed: 'skip' },
-  );
-  await world.run(world.clock.now() + 700_000, () => log.length > 0);
-  await world.run(world.clock.now() + 4 * TTL_MS);
-  network.partitioned = false;
-  await world.run(world.clock.now() + 4 * TTL_MS);
-  expect(log).toEqual(['ran']);
-  expect(await finish(b.schedules.history('s'))).toMatchObject([{ state: 'done', attempts: 1 }]);
-});
-
-test('a tick whose record arrived just before a long outage is not reported as refused', async () => {
-  const { network } = world.processes[0]!;
-  const apply = world.engine.apply.bind(world.engine);
-  vi.spyOn(world.engine, 'apply').mockImplementation(async (request, call) => {
-    const result = await apply(request, call);
-    if (!puts(request, '/tick/') || log.push('recorded') > 1) return result;
-    network.partitioned = true;
-    throw new HoldfastError('unavailable', 'the answer is lost', { outcome: 'unknown' });
-  });
-  a.schedule('s', '*/10 * * * *', () => {}, { missed: 'skip' });
-  await world.run(world.clock.now() + 700_000, () => log.length > 0);
-  await world.run(world.clock.now() + 4 * TTL_MS);
-  network.partitioned = false;
-  await world.run(world.clock.now() + 4 * TTL_MS);
-  const [report] = await finish(b.schedules.history('s'));
-  expect(report).toMatchObject({ state: 'done', attempts: 1 });
-  expect(report?.refused).toBeUndefined();
-});
-
-test('a client that closes while a tick is recorded does not go on trying', async () => {
-  const { network, clock } = world.processes[0]!;
-  const sleeps = vi.spyOn(clock, 'wakeAt');
-  a.schedule('s', CRON, () => {
-    network.partitioned = true;
-  });
-  await until(1);
-  await finish(a.close());
-  await until(20);
-  sleeps.mockClear();
-  await until(30);
-  expect(sleeps).not.toHaveBeenCalled();
-});
-
-test('a schedule can be paused directly after it was made', async () => {
-  a.schedule('s', CRON, jobOf(0));
-  await finish(a.schedules.pause('s'));
-  a.schedule('t', CRON, () => {});
-  expect(await finish(a.schedules.list())).toMatchObject([{ state: 'paused' }, { name: 't' }]);
-  await until(15);
-  expect(log).toEqual([]);
-});
-
-test('a long result stays JSON, and a stopped schedule runs nothing', async () => {
-  const schedule = a.schedule('s', '0 0 1 1 *', () => Array(500).fill('"'));
-  expect(JSON.parse((await finish(schedule.run())).result!)).toMatch(/^\[.*…$/);
-  await finish(schedule.stop());
-  await expect(schedule.run()).rejects.toMatchObject({ code: 'closed' });
-});
-
-test('an observer gets the ticks that were missed', async () => {
-  const results: string[] = [];
-  const { clock } = world.processes[0]!;
-  const { engine } = world.processes[0]!.client;
-  const observer = { onTickEnd: ({ result }: TickEnd) => results.push(result) };
-  const observed = new Client(engine, { clock, ttl: TTL_MS, observer });
-  observed.schedule('s', CRON, () => {});
-  await until(5);
-  clock.pause();
-  await until(95);
-  clock.resume();
-  await until(105);
-  expect(results).toEqual(['done', 'missed', 'done', 'done']);
-  observed.schedule('long', CRON, jobOf(30));
-  await until(115);
-  b.schedule('long', CRON, jobOf(30));
-  clock.pause();
-  await until(145);
-  clock.resume();
-  await until(155);
-  expect(results).toContain('refused');
-  await finish(observed.close());
-});
-
-test('an attempt that was lost is taken over with a higher token', async () => {
-  const ticks: Tick[] = [];
-  const job = async (tick: Tick): Promise<void> => {
-    ticks.push(tick);
-    await sleep(world.clock, 2_000);
-  };
-  a.schedule('s', CRON, job);
-  b.schedule('s', CRON, job);
-  await until(1);
-  const [first] = ticks;
-  const lost = world.processes.find(({ client }) => client.identity.holder === first!.grant.holder);
-  lost!.clock.pause();
-  await until(19);
-  const [, second] = ticks;
-  expect(second).toMatchObject({ id: first!.id, attempt: 2 });
-  expect(second!.token).toBeGreaterThan(first!.token);
-  lost!.clock.resume();
-  await until(28);
-  expect(first!.signal.aborted).toBe(true);
-  const reports = await finish(a.schedules.history('s'));
-  expect(reports.find(({ atMs }) => atMs === firstMs)).toMatchObject({
-    state: 'done',
-    attempts: 2,
-    takenOver: 1,
-    refused: 1,
-    token: second!.token,
-  });
-});
-
-test('a clock that was ahead is reported, and the schedule goes on after it was removed', async () => {
-  const dayMs = 86_400_000;
-  const ran: number[] = [];
-  const lines: string[] = [];
-  const log = (_level: string, message: string): unknown => lines.push(message);
-  a.schedule('s', CRON, ({ scheduledAt }) => ran.push(scheduledAt.getTime()));
-  await until(1);
-  world.clock.setWall(world.clock.wall() + dayMs);
-  await world.run(world.clock.now() + 10_000);
-  expect(ran.at(-1)).toBeGreaterThan(firstMs + dayMs);
-  world.clock.setWall(world.clock.wall() - dayMs);
-  const { length } = ran;
-  const client = new Client(world.engine, { clock: world.clock, log });
-  client.schedule('s', CRON, ({ scheduledAt }) => ran.push(scheduledAt.getTime()));
-  await world.run(world.clock.now() + 60_000);
-  expect(ran).toHaveLength(length);
-  expect(lines).toEqual([expect.stringMatching(/^schedule "s" does not run until .* was ahead/)]);
-  await finish(b.schedules.remove('s'));
-  await world.run(world.clock.now() + 60_000);
-  expect(ran.length).toBeGreaterThan(length);
-  await finish(client.close());
-});
-
-test('a schedule that was defined by a clock ahead is reported, and runs after it was removed', async () => {
-  const dayMs = 86_400_000;
-  const lines: string[] = [];
-  const log = (_level: string, message: string): unknown => lines.push(message);
-  world.clock.setWall(world.clock.wall() + dayMs);
-  a.schedule('s', CRON, jobOf(0));
-  await world.run(world.clock.now() + 1_000);
-  await finish(a.close());
-  world.clock.setWall(world.clock.wall() - dayMs);
-  const client = new Client(world.engine, { clock: world.clock, log });
-  let count = 0;
-  client.schedule('s', CRON, () => count++);
-  await world.run(world.clock.now() + 60_000);
-  expect(count).toBe(0);
-  expect(lines).toEqual([expect.stringMatching(/does not run until .*: holdfast cron rm s$/)]);
-  await finish(b.schedules.remove('s'));
-  await world.run(world.clock.now() + 60_000);
-  expect(count).toBeGreaterThan(0);
-  await finish(client.close());
-});
-
-test.each([
-  ['behind', -365],
-  ['ahead', 365],
-])(
-  'a machine whose clock is %s until after its start runs no tick of that time',
-  async (_, days) => {
-    const offsetMs = days * 86_400_000;
-    const ran: number[] = [];
-    const job = ({ scheduledAt }: Tick): unknown => ran.push(scheduledAt.getTime());
-    world.clock.setWall(world.clock.wall() + offsetMs);
-    a.schedule('monthly', '0 2 1 * *', job);
-    a.schedule('often', '* * * * *', job);
-    await world.run(world.clock.now() + 1_000);
-    world.clock.setWall(world.clock.wall() - offsetMs);
-    const nowMs = world.clock.wall();
-    await world.run(world.clock.now() + 120_000);
-    expect(ran.length).toBeGreaterThan(0);
-    expect(ran.filter((atMs) => atMs < nowMs || atMs > world.clock.wall())).toEqual([]);
-  },
-);
-
-test('a first tick that a step of the clock skips is reported', async () => {
-  const lines: string[] = [];
-  const log = (_level: string, message: string): unknown => lines.push(message);
-  const client = new Client(world.engine, { clock: world.clock, log });
-  const dueMs = Date.UTC(2030, 1, 1);
-  world.clock.setWall(dueMs - 120_000);
-  client.schedule('monthly', '0 0 1 * *', () => {});
-  await world.run(world.clock.now() + 1_000);
-  world.clock.setWall(dueMs + 180_000);
-  await world.run(world.clock.now() + 120_000);
-  expect(lines.join()).toContain('monthly/2030-02-01T00:00:00.000Z does not run');
-});
-
-test('a schedule that the clocks of its zone skip for a day is reported', async () => {
-  const lines: string[] = [];
-  const log = (_level: string, message: string): unknown => lines.push(message);
-  const client = new Client(world.engine, { clock: world.clock, log });
-  const timeZone = 'Europe/Berlin';
-  client.schedule('skipped', '*/15 2 * * *', () => {}, { timeZone });
-  client.schedule('fixed', '15 2 * * *', () => {}, { timeZone });
-  expect(lines).toEqual([expect.stringMatching(/^schedule "skipped" does not run on 20\d\d-03-/)]);
-  await finish(client.close());
-});
-
-describe('a tick that is due while the previous one runs', () => {
-  const run = async (overlap: ScheduleOptions['overlap']): Promise<string[]> => {
-    a.schedule('s', CRON, jobOf(12), { overlap });
-    await until(25);
-    return log;
-  };
-
-  test('is skipped', async () => {
-    expect(await run('skip')).toEqual(['0 begins 0', '0 ends 12', '20 begins 20']);
-  });
-
-  test('runs after it', async () => {
-    expect(await run('one-more')).toEqual([
-      '0 begins 0',
-      '0 ends 12',
-      '10 begins 12',
-      '10 ends 24',
-      '20 begins 24',
-    ]);
-  });
-
-  test('cancels it', async () => {
-    expect(await run('cancel')).toEqual([
-      '0 begins 0',
-      '0 ends 10',
-      '10 begins 10',
-      '10 ends 20',
-      '20 begins 20',
-    ]);
-  });
-
-  test('runs beside it', async () => {
-    expect(await run('allow')).toEqual([
-      '0 begins 0',
-      '10 begins 10',
-      '0 ends 12',
-      '20 begins 20',
-      '10 ends 22',
-    ]);
-  });
-});
-
-test('a job is cancelled by the next tick also after stop, and another process goes on', async () => {
-  const schedule = a.schedule('s', CRON, jobOf(1_000), { overlap: 'cancel' });
-  await until(2);
-  b.schedule('s', CRON, jobOf(1_000), { overlap: 'cancel' });
-  void schedule.stop().then(() => write('stopped'));
-  await until(15);
-  expect(log).toEqual(['0 begins 0', '0 ends 10', 'stopped 10', '10 begins 11']);
-});
-
-test.each([false, true])(
-  'the job of a stopped schedule gets its signal when the schedule is removed (made again: %s)',
-  async (isMadeAgain) => {
-    const schedule = a.schedule('s', CRON, jobOf(1_000));
-    await until(2);
-    void schedule.stop();
-    if (isMadeAgain) a.schedule('s', CRON, jobOf(1));
-    await until(70);
-    await finish(b.schedules.remove('s'));
-    await until(75);
-    expect(log).toEqual(['0 begins 0', '0 ends 70']);
-  },
-);
-
-test('a job that ignores its signal loses its lock ten seconds after its time limit', async () => {
-  const tokens: number[] = [];
-  const job = ({ token }: Tick): Promise<void> => {
-    tokens.push(token);
-    return new Promise(() => {});
-  };
-  a.schedule('s', CRON, job, { timeLimit: '3s', overlap: 'one-more' });
-  await until(12);
-  expect(tokens).toHaveLength(1);
-  await until(14);
-  expect(tokens).toHaveLength(2);
-  const [report] = await finish(a.schedules.history('s'));
-  expect(report).toMatchObject({ state: 'failed', why: /took longer than 3000 ms/ });
-});
-
-test('each failure of a job is an error in the log, whatever its code', async () => {
-  const lines: string[] = [];
-  const log = (level: string, message: string): unknown => lines.push(`${level}: ${message}`);
-  const client = new Client(world.engine, { clock: world.clock, log });
-  const late = { timeLimit: '1s', retries: 1, backOff: '1ms' };
-  client.schedule('late', CRON, ({ signal }) => sleep(world.clock, 5_000, signal), late);
-  client.schedule('grant', CRON, async () => {
-    const grant = await b.lock('other').acquire();
-    await grant.release();
-    grant.ensureHeld();
-  });
-  client.schedule('service', CRON, () => {
-    throw new HoldfastError('unavailable', 'test');
-  });
-  await until(4);
-  expect(lines.sort()).toEqual([
-    expect.stringMatching(/^error: schedule "grant": grant\/.* failed: .*grant was released/),
-    expect.stringMatching(/^error: schedule "late": late\/.* failed: .*longer than 1000 ms/),
-    expect.stringMatching(/^error: schedule "late": late\/.* failed: .*longer than 1000 ms/),
-    expect.stringMatching(/^error: schedule "service": service\/.* failed: .*test/),
-  ]);
-  await finish(client.close());
-});
-
-test('a tick that fails because five processes were lost is an error in the log, too', async () => {
-  const lines: string[] = [];
-  const log = (level: string, message: string): unknown => lines.push(`${level}: ${message}`);
-  const client = new Client(world.engine, { clock: world.clock, log });
-  client.schedule('s', CRON, () => {});
-  await until(-5);
-  const lost = { atMs: firstMs - 6_000, attempts: 5, failures: 0 };
-  const key = '.holdfast/schedule/s';
-  const lose = b.transact(async (at) => {
-    const state = JSON.parse((await at.get(key))!.value) as ScheduleState;
-    at.put(key, JSON.stringify({ ...state, open: [lost] }));
-  });
-  await finish(lose);
-  await until(-2);
-  expect(lines).toEqual([expect.stringMatching(/^error: .* failed: 5 processes were lost/)]);
-  await finish(client.close());
-});
-
-test('run resolves with the report when the tick has ended, also in another process', async () => {
-  const yearly = '0 0 1 1 *';
-  b.schedule('s', yearly, () => sleep(world.clock, 3_000).then(() => ({ bill: 7n })));
-  await until(-5);
-  const report = await finish(a.schedules.run('s'));
-  expect(report).toMatchObject({ state: 'done', result: '{"bill":"7"}', by: b.identity.holder });
-  const failing = a.schedule('failing', yearly, () => {
-    throw new Error('no paper');
-  });
-  await expect(finish(failing.run())).rejects.toMatchObject({
-    code: 'job-failed',
-    message: expect.stringMatching(/^failing\/.*Z failed: Error: no paper$/),
-  });
-});
-
-test('stop waits for a tick that this process has asked for, unless there is an outage', async () => {
-  const schedule = a.schedule('s', '0 0 1 1 *', jobOf(3));
-  void schedule.run();
-  await finish(schedule.stop());
-  expect(log).toHaveLength(2);
-  const again = a.schedule('s', '0 0 1 1 *', jobOf(3));
-  const unanswered = expect(again.run()).rejects.toMatchObject({ code: 'closed' });
-  world.processes[0]!.network.partitioned = true;
-  await finish(again.stop());
-  expect(log).toHaveLength(2);
-  await finish(a.close());
-  await finish(unanswered);
-});
-
-test('a tick that no process starts is reported, and goes on after the time limit', async () => {
-  const lines: string[] = [];
-  const client = new Client(world.engine, {
-    clock: world.clock,
-    log: (_, message) => lines.push(message),
-  });
-  const schedule = a.schedule('s', '0 0 1 1 *', jobOf(0));
-  await until(-5);
-  await finish(schedule.stop());
-  const running = client.schedules.run('s', { wait: '10s' });
-  await expect(finish(running)).rejects.toMatchObject({
-    code: 'deadline-exceeded',
-    outcome: 'unknown',
-  });
-  expect(lines).toEqual([
-    expect.stringMatching(/^s\/.*Z has not started, and waits for a process with this schedule$/),
-  ]);
-  b.schedule('s', '0 0 1 1 *', () => write('b'));
-  await until(20);
-  expect(log).toEqual([expect.stringMatching(/^b/)]);
-  await finish(client.close());
-});
-
-test('run warns if a lock with the name of the schedule keeps its tick from starting', async () => {
-  const lines: string[] = [];
-  const log = (level: string, message: string): unknown => level === 'warn' && lines.push(message);
-  const client = new Client(world.engine, { clock: world.clock, log });
-  a.schedule('s', '0 0 1 1 *', () => {});
-  await finish(a.schedules.list());
-  await finish(b.lock('s').acquire());
-  await finish(client.schedules.run('s', { wait: '6s' }).catch(() => {}));
-  expect(lines).toEqual([expect.stringContaining('waits for the lock "s", held by')]);
-  await finish(client.close());
-});
-
-test('stop waits for the tick that runs, and another process runs the next one', async () => {
-  const schedule = a.schedule('s', CRON, jobOf(3));
-  await until(1);
-  const stopping = schedule.stop().then(() => write('stopped'));
-  b.schedule('s', CRON, () => write('b'));
-  await until(12);
-  await stopping;
-  expect(log).toEqual(['0 begins 0', '0 ends 3', 'stopped 3', 'b 11']);
-});
-
-test.each([
-  ['runs', jobOf(3)],
-  ['leaves its tick to others', ({ grant }: Tick) => sleep(world.clock, 3_000).then(grant.release)],
-])('during an outage, stop ends with the session while a job %s', async (_, job) => {
-  const schedule = a.schedule('s', CRON, job);
-  await until(1);
-  world.processes[0]!.network.partitioned = true;
-  const stopping = schedule.stop().then(() => write('stopped'));
-  await until(2 + TTL_MS / 1_000);
-  expect(log.at(-1)).toMatch(/^stopped/);
-  await stopping;
-});
-
-test('during an outage, stop also ends while a tick is being started', async () => {
-  const schedule = a.schedule('s', CRON, jobOf(0));
-  await until(-1);
-  const { network } = world.processes[0]!;
-  const { engine } = world.processes[0]!.client;
-  const apply = engine.apply.bind(engine);
-  engine.apply = (request, ...rest) => {
-    if (puts(request, 'schedule/s/')) network.partitioned = true;
-    return apply(request, ...rest);
-  };
-  await until(1);
-  expect(network.partitioned).toBe(true);
-  const stopping = schedule.stop().then(() => write('stopped'));
-  await until(2 + TTL_MS / 1_000);
-  expect(log).toEqual([expect.stringMatching(/^stopped/)]);
-  await stopping;
-});
-
-test('a tick whose lock is broken while it is being started runs again', async () => {
-  a.schedule('s', CRON, jobOf(0));
-  await until(-1);
-
-  const { engine } = world.processes[0]!.client;
-  const apply = engine.apply.bind(engine);
-  let isBroken = false;
-  engine.apply = async (request, ...rest) => {
-    const answer = await apply(request, ...rest);
-    if (isBroken || !puts(request, 'schedule/s/')) return answer;
-    isBroken = true;
-    await b.lock('s').forceRelease({ reason: 'test' });
-    await sleep(world.clock, 500);
-    return answer;
-  };
-  await until(9);
-  expect(isBroken).toBe(true);
-  expect(log).toEqual([expect.stringMatching(/^0 begins/), expect.stringMatching(/^0 ends/)]);
-});
-
-test('a schedule that the engine refuses does not keep later ones from running', async () => {
-  const allow = refusePuts('schedule/secret', 'permission-denied');
-  a.schedule('secret', CRON, () => write('secret'));
-  await until(-5);
-  a.schedule('later', CRON, () => write('later'));
-  await until(5);
-  expect(log).toEqual(['later 0']);
-  allow();
-  await until(15);
-  expect(log.slice(1).sort()).toEqual(['later 10', 'secret 10']);
-});
-
-test('a schedule that a process adds later takes over from a lost one', async () => {
-  a.schedule('s', CRON, () => {});
-  b.schedule('other', '0 0 1 1 *', () => {});
-  await until(1);
-  b.schedule('s', CRON, () => write('b'));
-  await until(5);
-  world.processes[0]!.clock.pause();
-  await until(41);
-  expect(log).toContain('b 40');
-  world.processes[0]!.clock.resume();
-});
-
-test('a schedule that has stopped can be made again, with another expression', async () => {
-  const first = a.schedule('s', CRON, jobOf(0));
-  await until(1);
-  await finish(first.stop());
-  a.schedule('s', '*/30 * * * * *', () => write('again'));
-  await until(15);
-  expect(log).toEqual(['0 begins 0', '0 ends 0', 'again 10']);
-});
-
-test('pause, resume and run act on all processes', async () => {
-  a.schedule('s', CRON, jobOf(0));
-  await until(-1);
-  await finish(b.schedules.pause('s'));
-  await until(5);
-  expect(log).toEqual([]);
-  expect(await finish(b.schedules.list())).toMatchObject([{ name: 's', state: 'paused' }]);
-  await finish(b.schedules.run('s'));
-  await until(8);
-  expect(log).toHaveLength(2);
-  await finish(b.schedules.resume('s'));
-  await until(11);
-  expect(log.slice(2)).toEqual(['10 begins 10', '10 ends 10']);
-  const states = (await finish(b.schedules.history('s'))).map(({ state, why }) => why ?? state);
-  expect(states).toEqual(['done', 'done', 'paused']);
-});
-
-test('the list shows living processes, and a schedule that no process runs', async () => {
-  a.schedule('s', CRON, () => {});
-  await until(1);
-  const holders = async (): Promise<unknown[]> =>
-    (await finish(b.schedules.processes())).map(({ holder }) => holder);
-  expect(await holders()).toEqual([a.identity.holder]);
-  expect(await finish(b.schedules.list())).toMatchObject([{ state: 'waiting' }]);
-  world.processes[0]!.clock.pause();
-  await until(100);
-  expect(await holders()).toEqual([]);
-  expect(await finish(b.schedules.list())).toMatchObject([{ state: 'late' }]);
-  world.processes[0]!.clock.resume();
-});
-
-test('a group of the application named "schedulers" is separate from the processes with schedules', async () => {
-  a.schedule('s', CRON, () => {});
-  await finish(b.group('schedulers').join());
-  await until(1);
-  expect(await finish(b.schedules.processes())).toMatchObject([{ holder: a.identity.holder }]);
-  expect(await finish(a.group('schedulers').members())).toMatchObject([
-    { holder: b.identity.holder },
-  ]);
-});
-
-test('a process with an older expression follows the newer one', async () => {
-  const older = a.schedule('s', CRON, jobOf(0));
-  await until(1);
-  b.schedule('s', '*/30 * * * * *', jobOf(0));
-  await until(5);
-  await finish(older.run());
-  log = [];
-  await until(65);
-  const begins = log.filter((line) => line.includes('begins')).length;
-  // 15:07:00 and 15:07:30 follow the first tick, 15:06:50.
-  expect({ begins, firstMs: firstMs % 60_000 }).toEqual({ begins: 2, firstMs: 50_000 });
-});
-
-test('processes with different rules for overlaps do not run a tick at the same time', async () => {
-  const leader = new Client(world.engine, { clock: world.clock });
-  leader.schedule('s', CRON, () => {});
-  await until(-8);
-  a.schedule('s', CRON, jobOf(5), { overlap: 'allow' });
-  b.schedule('s', CRON, jobOf(5));
-  await until(-5);
-  // Now both start the next tick, and at the same time.
-  await finish(leader.close());
-  await until(9);
-  expect(log).toEqual(['0 begins 1', '0 ends 6']);
-});
-
-test('an older expression does not return while the process that started last lives', async () => {
-  const { clock } = world.processes[0]!;
-  const { engine } = world.processes[0]!.client;
-  const first = new Client(engine, { clock, ttl: TTL_MS, holder: 'first' });
-  for (const [client, cron] of [
-    [a, '0 2 * * *'],
-    [first, '0 5 * * *'],
-    [b, '0 5 * * *'],
-  ] as const) {
-    client.schedule('s', cron, () => {});
-    await finish(client.schedules.list());
-  }
-  await finish(first.close());
-  await until(130);
-  expect(await finish(b.schedules.list())).toMatchObject([{ cron: '0 5 * * *' }]);
-});
-
-test('the expression of a process that has ended gives way, also to one with the same `holder`', async () => {
-  Object.assign(b.identity, { holder: a.identity.holder, pid: a.identity.pid + 1 });
-  a.schedule('s', CRON, () => {});
-  await until(1);
-  b.schedule('s', '0 0 1 1 *', () => {});
-  await until(95);
-  const cron = async (): Promise<unknown> => (await finish(a.schedules.list()))[0]?.cron;
-  expect(await cron()).toBe('0 0 1 1 *');
-  await finish(b.close());
-  await until(130);
-  expect(await cron()).toBe(CRON);
-});
-
-test('a removed schedule is gone with its history, and comes back with a process that has it', async () => {
-  const first = a.schedule('s', CRON, jobOf(5), { overlap: 'allow' });
-  await until(1);
-  const cancelled = expect(first.run()).rejects.toMatchObject({ code: 'job-failed' });
-  void first.stop();
-  await until(2);
-  await finish(b.schedules.remove('s'));
-  await finish(cancelled);
-  expect(await finish(b.schedules.list())).toEqual([]);
-  await expect(finish(b.schedules.pause('s'))).rejects.toThrow(/there is no schedule "s"/);
-  const states = async (): Promise<string[]> =>
-    (await finish(b.schedules.history('s'))).map(({ state }) => state);
-  expect(await states()).toEqual([]);
-  await until(8);
-  expect(log).toContain('0 ends 2');
-  expect(await states()).toEqual([]);
-  b.schedule('s', CRON, jobOf(0));
-  await until(21);
-  expect(await states()).toEqual(['done', 'done']);
-});
-
-test('a tick of a schedule that is renamed meanwhile goes on, and the new one has ticks of its own', async () => {
-  a.schedule('old', CRON, jobOf(12));
-  await until(5);
-  b.schedule('new', CRON, ({ id }) => write(id.split('/')[0]!));
-  await until(15);
-  expect(log).toEqual(['0 begins 0', 'new 10', '0 ends 12']);
-});
-
-test('a job that releases its grant leaves its tick to another process', async () => {
-  const lines: string[] = [];
-  const client = new Client(world.engine, {
-    clock: world.clock,
-    log: (_, message) => lines.push(message),
-  });
-  const first = client.schedule('s', CRON, async ({ grant }) => {
-    void first.stop();
-    await grant.release();
-  });
-  await until(1);
-  b.schedule('s', CRON, jobOf(0));
-  await until(5);
-  expect(log[0]).toMatch(/^0 begins/);
-  const [report] = await finish(b.schedules.history('s'));
-  expect(report).toMatchObject({ atMs: firstMs, state: 'done', takenOver: 1 });
-  expect(report).not.toHaveProperty('refused');
-  expect(lines).toEqual([
-    expect.stringMatching(/^schedule "s": its work has left s\/.*Z to the next/),
-  ]);
-  await finish(client.close());
-});
-
-test('a job that releases its grant, and goes on, leaves its tick to another process', async () => {
-  a.schedule('s', CRON, ({ grant }) => grant.release());
-  await until(-1);
-  b.schedule('s', CRON, () => write('b'));
-  await until(9);
-  expect(log).toEqual([expect.stringMatching(/^b/)]);
-  const [report] = await finish(b.schedules.history('s'));
-  expect(report).toMatchObject({ atMs: firstMs, state: 'done', attempts: 2 });
-});
-
-test('a tick runs when there is room again, if the store was full at its start', async () => {
-  a.schedule('s', CRON, jobOf(0));
-  await until(-1);
-  const makeRoom = refusePuts('schedule/s', 'no-space');
-  await until(5);
-  expect(log).toEqual([]);
-  makeRoom();
-  await until(9);
-  expect(log).toEqual([expect.stringMatching(/^0 begins/), expect.stringMatching(/^0 ends/)]);
-});
-
-test('a failure counts once, also if the store was full for its record', async () => {
-  let makeRoom = (): void => {};
-  a.schedule(
-    's',
-    CRON,
-    ({ attempt }) => {
-      if (attempt > 1) return;
-      makeRoom = refusePuts('schedule/s', 'no-space');
-      throw new Error('once');
-    },
-    { retries: 1, backOff: '1s' },
-  );
-  await until(3);
-  makeRoom();
-  await until(9);
-  const [report] = await finish(b.schedules.history('s'));
-  expect(report).toMatchObject({ atMs: firstMs, state: 'done', attempts: 2 });
-});
-
-test('an hourly schedule goes on if a read of the history is never answered', async () => {
-  const { clock } = world.processes[0]!;
-  const { engine } = world.processes[0]!.client;
-  const client = new Client(engine, { clock, ttl: '1h' });
-  const records = engine.records.bind(engine);
-  let isLost = false;
-  engine.records = (request, ...rest) => {
-    if (isLost || !JSON.stringify(request).includes('/tick/s/')) return records(request, ...rest);
-    isLost = true;
-    return new Promise(() => {});
-  };
-  client.schedule('s', '0 * * * *', () => write('runs'));
-  await until(2 * 3_600);
-  expect(isLost).toBe(true);
-  expect(log).toHaveLength(2);
-  await finish(client.close());
-});
-
-test('the history keeps the newest 100 reports, shrinks to a lower limit, and ends with its schedule', async () => {
-  const seconds = async (): Promise<number[]> =>
-    (await finish(b.schedules.history('s', { limit: 1_000 }))).map(
-      ({ atMs }) => (atMs - firstMs) / 1_000,
-    );
-  const first = a.schedule('s', CRON, () => {});
-  await until(1_205);
-  expect(await seconds()).toEqual(Array.from({ length: 100 }, (_, i) => 1_200 - 10 * i));
-  await finish(first.stop());
-  a.schedule('s', CRON, () => {}, { historyMax: 2 });
-  await until(1_305);
-  expect(await seconds()).toEqual([1_300, 1_290]);
-  await finish(b.schedules.remove('s'));
-  expect(await seconds()).toEqual([]);
-});
-
-test.each([
-  [['s', 'x', () => {}], /"x" is not a cron expression/],
-  [['s', CRON, () => {}, { timeZone: 'Mars' }], /there is no time zone "Mars"/],
-  [
-    ['s', CRON, () => {}, { overlap: 'maybe' }],
-    /overlap: expected one of skip, one-more, cancel, allow/,
-  ],
-  [['s', CRON, () => {}, { missedMax: 101 }], /missedMax: expected a whole number from 1 to 100/],
-  [['s', CRON, () => {}, { zone: 'UTC' }], /there is no option "zone"/],
-  [['s', CRON, () => {}, { timeLimit: '0s' }], /leave it out for no limit/],
-  [['s', CRON], /with a function as the work/],
-  [['/s', CRON, () => {}], /"\/s" is not a name/],
-])('%j is refused when it is made', (given, message) => {
-  const make = a.schedule.bind(a) as (...args: readonly unknown[]) => unknown;
-  expect(() => make(...given)).toThrow(message);
-});
-
-test('a call with a time limit ends within it, also if its first request is slow', async () => {
-  const slow = new (class extends EngineWrapper {
-    override async apply(
-      ...[request, call]: Parameters<Engine['apply']>
-    ): ReturnType<Engine['apply']> {
-      await sleep(world.clock, 1_000);
-      return await super.apply(request, call);
-    }
-  })(world.engine);
-  const client = new Client(slow, { clock: world.clock, log: () => {} });
-  const schedule = client.schedule('s', '0 0 1 1 *', jobOf(100));
-  const sinceMs = world.clock.now();
-  await expect(finish(schedule.run({ wait: '20s' }))).rejects.toMatchObject({ outcome: 'unknown' });
-  expect(world.clock.now() - sinceMs).toBeLessThanOrEqual(20_100);
-  await finish(client.close());
-});
-
-test('frequent changes do not postpone a process that is not the leader', async () => {
-  const first = a.schedule('s', '0 0 1 1 *', () => {});
-  await until(0);
-  await finish(first.stop());
-  b.schedule('s', '0 0 1 1 *', () => write('b'));
-  for (let second = 1; second < 4; second += 0.5) {
-    await until(second);
-    a.schedules.run('s').catch(() => {});
-  }
-  expect(log).toContain('b 2');
-});
-
-test('a job that throws a value without text fails like any other', async () => {
-  const schedule = a.schedule('s', '0 0 1 1 *', () => {
-    throw Object.assign(Object.create(null), { code: 7 });
-  });
-  await expect(finish(schedule.run())).rejects.toThrow('failed: {"code":7}');
-});
-
-test('a schedule that is stopped before it was stored does not store its expression later', async () => {
-  await finish(a.schedule('s', '0 0 1 1 *', jobOf(0)).stop());
-  await until(0);
-  expect(await finish(b.schedules.list())).toEqual([]);
-});
-
-test('a schedule whose lock is held for another purpose says so, once', async () => {
+const started = (): number[] => runs.map(({ scheduledAt }) => (+scheduledAt - firstMs) / 1_000);
+const hang = (): Promise<never> => new Promise(() => {});
+const takes =
+  (seconds: number) =>
+  ({ signal }: ScheduledRun) =>
+    sleep(world.clock, seconds * 1_000, signal);
+const processOf = (hf: Client) => world.processes.find(({ client }) => client === hf)!;
+
+/** Collects the errors that a client logs. */
+function errorsOf(hf: Client): string[] {
   const errors: string[] = [];
-  const log = (level: string, line: string): unknown => level === 'error' && errors.push(line);
-  const client = new Client(world.engine, { clock: world.clock, log });
-  await finish(b.election('s').campaign());
-  client.schedule('s', CRON, jobOf(0));
-  await until(60);
-  expect(errors).toEqual([expect.stringContaining('a tick cannot start, because "s" is held')]);
-  await finish(client.close());
+  vi.spyOn(hf.context, 'log').mockImplementation((level, message) => {
+    if (level === 'error') errors.push(message);
+  });
+  return errors;
+}
+
+test('each run starts on one replica, with a higher token than the one before', async () => {
+  const [schedule] = [start(a), start(b)];
+  expect(await finish(schedule.lastRun())).toBeUndefined();
+  await until(130);
+  expect(started()).toEqual([0, 60, 120]);
+  expect(runs[0]!.token < runs[1]!.token && runs[1]!.token < runs[2]!.token).toBe(true);
+  const { id, scheduledAt, token, grant } = runs[2]!;
+  expect(id).toBe(`s/${scheduledAt.toISOString()}`);
+  expect(await finish(schedule.lastRun())).toMatchObject({
+    ...{ id, scheduledAt, token, holder: grant.holder },
+    ...{ state: 'completed', attempt: 1, error: undefined },
+  });
 });
 
-test('the report on a failed job names the cause of its error', async () => {
-  const schedule = a.schedule('s', '0 0 1 1 *', () => {
-    throw new TypeError('fetch failed', { cause: new Error('ECONNREFUSED') });
+test('replicas send nothing between runs', async () => {
+  for (const hf of [a, b]) start(hf, { cron: '0 * * * *' });
+  await until(60);
+  const methods = ['open', 'renew', 'apply', 'records', 'queues', 'followHolders'] as const;
+  const spies = [a, b].flatMap(({ engine }) => methods.map((name) => vi.spyOn(engine, name)));
+  const count = () => spies.flatMap(({ mock }) => mock.calls as unknown[]).length;
+  await until(3_590);
+  expect([count(), a.stats().sessions, b.stats().sessions]).toEqual([0, 0, 0]);
+  await until(3_610);
+  expect(count()).toBeGreaterThan(0);
+  expect(started()).toEqual([0, 3_600]);
+});
+
+test('runs that come due during a run are skipped', async () => {
+  for (const hf of [a, b]) start(hf, { callback: takes(130) });
+  await until(200);
+  expect(started()).toEqual([0, 180]);
+});
+
+test.each([
+  ['after a run', 10, [0, 240, 300]],
+  ['before the first run', -20, [240, 300]],
+])('after downtime %s, only the newest missed run catches up', async (_, stopAt, expected) => {
+  const schedule = start(a);
+  await until(stopAt);
+  await finish(schedule.stop());
+  await until(270);
+  start(b);
+  await until(310);
+  expect(started()).toEqual(expected);
+});
+
+describe('an interrupted run', () => {
+  /** Starts a run on `a` that never ends, and freezes `a`. */
+  async function interrupt(options: Setup = {}): Promise<void> {
+    start(a, { callback: hang, ...options });
+    await until(1);
+    processOf(a).clock.pause();
+  }
+
+  test('is taken over within a TTL, with the same ID and a higher token', async () => {
+    await interrupt();
+    const schedule = start(b);
+    await until(12);
+    const [first, second] = runs;
+    expect(second).toMatchObject({ id: first!.id, scheduledAt: first!.scheduledAt, attempt: 2 });
+    expect(second!.token).toBeGreaterThan(first!.token);
+    expect(await finish(schedule.lastRun())).toMatchObject({ state: 'completed', attempt: 2 });
   });
-  await expect(finish(schedule.run())).rejects.toThrow('fetch failed (Error: ECONNREFUSED)');
+
+  test('is taken over after downtime, and the newest missed run follows it', async () => {
+    await interrupt();
+    await until(200);
+    start(b);
+    await until(230);
+    expect(started()).toEqual([0, 0, 180]);
+  });
+
+  test("fails with atMostOnce, even on a replica that doesn't have the option", async () => {
+    await interrupt({ atMostOnce: true });
+    const [errors, schedule] = [errorsOf(b), start(b)];
+    await until(30);
+    const error = expect.stringContaining('atMostOnce');
+    expect(await finish(schedule.lastRun())).toMatchObject({ state: 'failed', attempt: 1, error });
+    expect(errors).toEqual([error]);
+    await until(70);
+    expect(started()).toEqual([0, 60]);
+  });
+
+  test('fails after ten attempts, and says so', async () => {
+    const errors = errorsOf(a);
+    const schedule = start(a, { cron: '0 * * * *', callback: ({ grant }) => grant.release() });
+    await until(120);
+    expect(started()).toEqual(Array(10).fill(0));
+    expect(await finish(schedule.lastRun())).toMatchObject({ state: 'failed', attempt: 10 });
+    expect(errors).toEqual([expect.stringContaining('interrupted 10 times')]);
+  });
+
+  test("can't overwrite its successor's result when it wakes up", async () => {
+    await interrupt({ callback: () => sleep(processOf(a).clock, 2_000), timeout: '1500ms' });
+    const schedule = start(b);
+    await until(20);
+    processOf(a).clock.resume();
+    await until(40);
+    expect(await finish(schedule.lastRun())).toMatchObject({ state: 'completed', attempt: 2 });
+  });
+
+  test("doesn't count as completed if the callback returned because of its signal", async () => {
+    start(a, { callback: (run) => run.attempt > 1 || takes(50)(run).catch(() => {}) });
+    await until(1);
+    await finish(b.lock('s').forceRelease({ reason: 'a test' }));
+    await until(10);
+    expect(started()).toEqual([0, 0]);
+  });
+});
+
+test('a run that finished at the start of an outage is recorded afterward, and not repeated', async () => {
+  const { network } = processOf(a);
+  const schedule = start(a, { cron: '0 * * * *', callback: takes(2) });
+  await until(1);
+  network.partitioned = true;
+  await until(100);
+  network.partitioned = false;
+  await until(130);
+  expect(started()).toEqual([0]);
+  expect(await finish(schedule.lastRun())).toMatchObject({ state: 'completed' });
+});
+
+test.each([
+  [
+    new TypeError('fetch failed', { cause: new Error('reset') }),
+    'TypeError: fetch failed (Error: reset)',
+  ],
+  [{ status: 500 }, '{"status":500}'],
+  [new HoldfastError('grant-lost', 'another lock'), expect.stringContaining('another lock')],
+])("a run that throws %o fails, is logged, and isn't retried", async (thrown, error) => {
+  const errors = errorsOf(a);
+  const schedule = start(a, { callback: () => Promise.reject(thrown) });
+  await until(70);
+  expect(started()).toEqual([0, 60]);
+  expect(await finish(schedule.lastRun())).toMatchObject({ state: 'failed', error });
+  expect(errors).toHaveLength(2);
+});
+
+test.each([
+  ['stops', takes(50), 5],
+  ['returns early', (run: ScheduledRun) => takes(50)(run).catch(() => {}), 5],
+  ['ignores its signal', hang, 15],
+])('a run fails at its timeout if the callback %s', async (_, callback, releasedAt) => {
+  const schedule = start(a, { timeout: '5s', callback });
+  await until(releasedAt - 0.5);
+  expect(runs[0]!.grant.held).toBe(true);
+  await until(releasedAt + 1);
+  expect(runs[0]!.grant.held).toBe(false);
+  const error = expect.stringContaining('timed out after 5000 ms');
+  expect(await finish(schedule.lastRun())).toMatchObject({ state: 'failed', error });
+  await until(61);
+  expect(started()).toEqual([0, 60]);
+});
+
+describe('a shutdown', () => {
+  test.each([
+    ['stop', (schedule: Schedule) => schedule.stop()],
+    ['a drain', () => a.close({ drain: '30s' })],
+  ])('through %s lets the current run finish, and starts no other', async (_, stop) => {
+    const schedule = start(a, { callback: takes(5) });
+    await until(1);
+    await finish(stop(schedule));
+    expect(world.clock.wall() - firstMs).toBeGreaterThanOrEqual(5_000);
+    expect(world.clock.wall() - firstMs).toBeLessThan(7_000);
+    await until(70);
+    start(b, { cron: '30 * * * *' });
+    await until(90);
+    expect(started()).toEqual([0]);
+  });
+
+  test("doesn't wait for another replica's run", async () => {
+    start(a, { callback: hang });
+    await until(1);
+    start(b);
+    await until(5);
+    await finish(b.close({ drain: '30s' }));
+    expect(world.clock.wall() - firstMs).toBeLessThan(7_000);
+  });
+
+  test('without a drain hands the run over right away', async () => {
+    start(a, { callback: hang });
+    await until(1);
+    start(b);
+    await until(5);
+    await finish(a.close());
+    await until(7);
+    expect(started()).toEqual([0, 0]);
+  });
+
+  test.each([-1, 1])('ends during an outage that began at second %i', async (second) => {
+    const schedule = start(a, { callback: takes(2) });
+    await until(second);
+    processOf(a).network.partitioned = true;
+    await until(3);
+    await finish(schedule.stop());
+  });
+});
+
+describe('a new expression', () => {
+  test("applies from now on, and doesn't catch up on the past", async () => {
+    const schedule = start(a, { cron: '0 * * * *' });
+    await until(150);
+    await finish(schedule.stop());
+    start(a, { cron: '1,4 * * * *' });
+    await until(300);
+    expect(started()).toEqual([0, 240]);
+  });
+
+  test("runs alongside the old one until the old replicas are gone, but doesn't double a run", async () => {
+    start(a, { cron: '0,2,3 * * * *' });
+    start(b, { cron: '1,2,4 * * * *' });
+    await until(300);
+    expect(started()).toEqual([0, 60, 120, 180, 240]);
+  });
+});
+
+test.each(['lost', 'restored from a snapshot'])(
+  'if the record is %s, a live replica neither repeats nor misses a run',
+  async (fate) => {
+    start(a);
+    await until(-10);
+    const { value } = (await finish(b.transact((tx) => tx.get(KEY))))!;
+    await until(0.5);
+    await finish(b.transact((tx) => (fate === 'lost' ? tx.delete(KEY) : tx.put(KEY, value))));
+    // Makes `a` read the record early, as an outage would.
+    world.clock.setWall(world.clock.wall() - 400);
+    await until(70);
+    expect(started()).toEqual([0, 60]);
+  },
+);
+
+test('a clock that was ahead is reported, and removing the schedule recovers from it', async () => {
+  const errors = errorsOf(a);
+  start(a);
+  await until(-20);
+  world.clock.setWall(firstMs + 86_400_000);
+  await until(86_440);
+  world.clock.setWall(firstMs - 50_000);
+  await until(10);
+  expect(started()).toEqual([86_400]);
+  expect(errors[0]).toMatch(/won't run until .* holdfast cron rm s$/);
+  await finish(removeLockSchedule(findStores(b), 's'));
+  await until(70);
+  expect(started()).toEqual([86_400, 60]);
+});
+
+test("a schedule can't be removed during a run", async () => {
+  start(a, { callback: hang });
+  await until(1);
+  await expect(finish(removeLockSchedule(findStores(b), 's'))).rejects.toMatchObject({
+    code: 'conflict',
+  });
+});
+
+test('another lock with the same name is reported once, and only delays the run', async () => {
+  const errors = errorsOf(a);
+  const grant = await finish(b.lock('s').acquire());
+  start(a);
+  await until(40);
+  expect(errors).toEqual([expect.stringContaining('another lock or election')]);
+  await finish(grant.release());
+  await until(45);
+  expect(started()).toEqual([0]);
+});
+
+test('a backend that rejects writes is reported once, and the schedule resumes afterward', async () => {
+  const errors = errorsOf(a);
+  start(a);
+  await until(-10);
+  const open = vi.spyOn(a.engine, 'open').mockRejectedValue(new HoldfastError('no-space', 'full'));
+  await until(30);
+  expect(errors).toEqual([expect.stringContaining('full')]);
+  open.mockRestore();
+  await until(35);
+  expect(started()).toEqual([0]);
+});
+
+test.each([
+  [{ timeout: 0 }, 'timeout'],
+  [{ retries: 1 }, 'no option "retries"'],
+  [{ timeZone: 'Mars/Olympus' }, 'Mars'],
+  [{ cron: '61 * * * *' }, '61'],
+])('%j is rejected', (options, text) => {
+  const error = { code: 'invalid-argument', message: expect.stringContaining(text) };
+  expect(() => start(a, options as Setup)).toThrow(expect.objectContaining(error));
+});
+
+test('a client rejects a second schedule with the same name, until the first one is stopped', () => {
+  const schedule = start(a);
+  expect(() => start(a)).toThrow('already has');
+  void schedule.stop();
+  start(a);
+});
+
+test('a day that daylight saving time skips is reported', () => {
+  const log = vi.spyOn(a.context, 'log');
+  start(a, { cron: '*/15 2 * * *', timeZone: 'Europe/Berlin' });
+  expect(log).toHaveBeenCalledWith('warn', expect.stringContaining('does not run on'), {
+    schedule: 's',
+  });
 });

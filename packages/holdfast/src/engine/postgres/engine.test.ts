@@ -256,8 +256,8 @@ describe.skipIf(!hasPostgres)('the PostgreSQL engine', () => {
       `${token}|exclusive|me`,
     );
     await shown('select name, position from shown.waiters').toBe('a|1');
-    await shown('select name, cron, next > now(), is_running from shown.schedules').toBe(
-      'bills/new|0 2 1 1 *|t|f',
+    await shown('select name, cron, next > now(), last_state is null from shown.schedules').toBe(
+      'bills/new|0 2 1 1 *|t|t',
     );
   });
 });

@@ -1,5 +1,6 @@
 import { expect, test } from 'vitest';
 import { setUp } from '../../../../../test/support/clients.ts';
+import { makeOverdue, YEARLY } from '../../../../../test/support/schedules.ts';
 import { type Clock, sleep } from '../../base/clock.ts';
 import { type Client, connect } from '../../client/client.ts';
 import { write } from '../../client/write.ts';
@@ -116,26 +117,22 @@ test.each([-60_000, 6_000])(
   },
 );
 
-test('the group of the processes with schedules is no lock of the application', async () => {
-  const { hf, other, pass } = await setUp();
-  other.schedule('bill', '0 0 1 1 *', () => {});
-  await pass(1_000);
-  expect(await hf.schedules.processes()).toHaveLength(1);
-  expect((await survey(hf.context)).queues).toEqual([]);
+test('an interrupted run that no process takes over makes its schedule overdue', async () => {
+  const { hf, other, pass, finish } = await setUp();
+  await finish(makeOverdue(other, 'bill'));
+  other.schedule('bill', YEARLY, () => new Promise(() => {}));
+  await pass(62_000);
+  expect(await texts(hf)).toEqual([]);
+  await finish(other.close());
+  expect(await texts(hf)).toEqual(['"bill" is due, and no process has started it']);
 });
 
-test('a schedule that fails every other time is failing, and one without a process is overdue', async () => {
+test('a schedule whose last run failed is failing, and one without a process is overdue', async () => {
   const { hf, other, pass, finish } = await setUp();
-  let ticks = 0;
-  other.schedule(
-    'bill',
-    '* * * * * *',
-    () => ++ticks % 2 === 1 && ticks < 4 && Promise.reject(new Error('no paper')),
-  );
+  let runs = 0;
+  other.schedule('bill', '* * * * * *', () => ++runs < 7 && Promise.reject(new Error('no paper')));
   await pass(4_500);
-  expect(await texts(hf)).toEqual([
-    '"bill" failed in 2 of its last 4 attempts; last error: Error: no paper',
-  ]);
+  expect(await texts(hf)).toEqual(['the last run of "bill" failed: Error: no paper']);
   await pass(5_000);
   expect(await texts(hf)).toEqual([]);
   await finish(other.close());
@@ -186,7 +183,7 @@ test('a job that hangs makes its schedule overdue', async () => {
   await pass(50_000);
   expect(await texts(hf)).toEqual([]);
   await pass(15_000);
-  expect(await texts(hf)).toEqual(['"bill" is due, and its previous tick still runs']);
+  expect(await texts(hf)).toEqual(['"bill" is due, and its previous run is still in progress']);
 });
 
 test('a holder that is refused by its own deadline is shown with its successor, for 15 minutes', async () => {
@@ -219,11 +216,11 @@ test('damaged records are left out or named as a gap', async () => {
   });
 });
 
-test.each([{ seenMs: [0, 0] }, { open: [0] }, { more: [[]] }, { cron: '1,'.repeat(40_000) }])(
+test.each([{ nextMs: [0, 0] }, { lastRun: [0] }, { more: [[]] }, { cron: '1,'.repeat(40_000) }])(
   'a schedule that would be costly to examine is refused (%#)',
   async (change) => {
     const { hf } = await setUp();
-    const state = { cron: '* * * * *', timeZone: 'UTC', open: [], seenMs: 0 };
+    const state = { cron: '* * * * *', timeZone: 'UTC' };
     const gapsWith = async (value: object) => {
       const changes = [{ key: '.holdfast/schedule/a', value: JSON.stringify(value) }];
       await write(hf.context, { expect: [], changes }, hf.context.closed);
