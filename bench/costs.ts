@@ -1,4 +1,4 @@
-/** What has no peer to compare with: an idle client, the delay of a tick, and the size of the package and its sources. */
+/** What has no peer to compare with: an idle client, the delay of a scheduled run, and the size of the package and its sources. */
 import { execFileSync } from 'node:child_process';
 import { readdirSync, readFileSync, statSync } from 'node:fs';
 import { join } from 'node:path';
@@ -11,12 +11,12 @@ import { pack } from '../scripts/packed.mjs';
 import { quantile } from '../test/experiments/support/child.ts';
 import { startPostgres } from '../test/support/servers/postgres.ts';
 
-const TICKS = 15;
+const RUNS = 15;
 const IDLE_S = 10;
 const INSTALLED_MB_MAX = 5;
 
 export const experiment: Experiment = {
-  about: 'queries of an idle client, the delay of a tick, and the size of the package',
+  about: 'queries of an idle client, the delay of a scheduled run, and the size of the package',
   needs: { initdb: 'postgresql' },
   async run({ scratch }) {
     const install = ['install', '--silent', '--ignore-scripts', '--prefix', scratch, await pack()];
@@ -25,8 +25,8 @@ export const experiment: Experiment = {
     await using server = await startPostgres();
     const results = {
       'idle queries/s': await measureIdleQueries(server.url),
-      'tick delay on a directory, ms': await measureTickDelay(join(scratch, 'locks')),
-      'tick delay on PostgreSQL, ms': await measureTickDelay(server.url),
+      'schedule delay on a directory, ms': await measureScheduleDelay(join(scratch, 'locks')),
+      'schedule delay on PostgreSQL, ms': await measureScheduleDelay(server.url),
       'library with dependencies, MB': Number(
         (installed.reduce((sum, path) => sum + statSync(path).size, 0) / 1e6).toFixed(2),
       ),
@@ -68,12 +68,12 @@ async function measureIdleQueries(connectionString: string): Promise<number> {
   return queries / IDLE_S;
 }
 
-async function measureTickDelay(url: string): Promise<number> {
+async function measureScheduleDelay(url: string): Promise<number> {
   await using hf = await connect(url);
   const delaysMs: number[] = [];
   hf.schedule('due', { every: '1s' }, ({ scheduledAt }) =>
     delaysMs.push(Date.now() - scheduledAt.getTime()),
   );
-  while (delaysMs.length < TICKS) await pause(200);
+  while (delaysMs.length < RUNS) await pause(200);
   return quantile(delaysMs, 0.5);
 }

@@ -1,9 +1,9 @@
 // A scheduler strategy for Vendure. Each task runs on one worker, and the database refuses a worker that was replaced.
 import type { Injector, ScheduledTask, SchedulerStrategy } from '@vendure/core';
-import { ConfigService, ProcessContext, TransactionalConnection } from '@vendure/core';
+import { ConfigService, Logger, ProcessContext, TransactionalConnection } from '@vendure/core';
 import { CronTime } from 'cron-time-generator';
-import type { Tick } from 'holdfast';
 import { type CanFollow, followQueries } from 'holdfast/follow';
+import type { Job } from 'holdfast/guard';
 import { type DatabaseGuard, guardPostgres } from 'holdfast/guard/postgres';
 
 export class HoldfastScheduler implements SchedulerStrategy {
@@ -23,34 +23,46 @@ export class HoldfastScheduler implements SchedulerStrategy {
     if (all.runTasksInWorkerOnly && !this.injector.get(ProcessContext).isWorker) return;
     const { schedule, timeout = '60s', timezone = all.timezone } = task.options;
     const cron = typeof schedule === 'function' ? schedule(CronTime) : schedule;
-    const run = (tick: Tick) => this.db.follow(tick, () => task.execute(this.injector));
+    const run = (job: Job<unknown>) =>
+      this.db
+        .follow(job, () => task.execute(this.injector))
+        .catch((error) => {
+          Logger.error(`Scheduled task "${task.id}" failed: ${error}`);
+          throw error;
+        });
     // Vendure's tasks do not expect that an interrupted run is repeated.
-    const options = { timeLimit: timeout, timeZone: timezone, atMostOnce: true };
-    this.db.client.schedule(task.id, cron, run, options);
+    this.db.job(task.id, run, { cron, timeLimit: timeout, timeZone: timezone, atMostOnce: true });
   }
 
   // Holdfast keeps the time, so Vendure's own timer has nothing to do.
   executeTask = () => () => {};
 
   async triggerTask({ id }: ScheduledTask) {
-    await this.db.client.schedules.trigger(id);
+    const { last } = (await this.db.schedules.list()).find(({ name }) => name === id) ?? {};
+    // With `atMostOnce`, running a failed task again takes a confirmation, which is what the dashboard's button means.
+    if (last?.state === 'failed') await this.db.jobs.retry(id, last.id, { again: true });
+    else await this.db.schedules.trigger(id, { extra: true });
   }
 
   async updateTask({ id, enabled }: { id: string; enabled?: boolean }) {
-    await this.db.client.schedules[enabled === false ? 'pause' : 'resume'](id);
+    await this.db.schedules[enabled === false ? 'pause' : 'resume'](id);
     return (await this.getTask(id))!;
   }
 
   getTask = async (id: string) => (await this.getTasks()).find((task) => task.id === id);
 
   async getTasks() {
-    const { schedules } = this.db.client;
-    const reports = (await schedules.list()).map(async ({ name: id, state }) => {
-      const last = (await schedules.history(id)).find((tick) => tick.endedMs);
-      const lastExecutedAt = last ? new Date(last.endedMs!) : null;
-      const lastResult = last?.why ? { error: last.why } : JSON.parse(last?.result ?? 'null');
-      const isRunning = state === 'running';
-      return { id, lastExecutedAt, lastResult, isRunning, enabled: state !== 'paused' };
+    const reports = (await this.db.schedules.list()).map(async ({ name: id, isPaused, last }) => {
+      const job = last && (await this.db.jobs.get(id, last.id));
+      const lastExecutedAt = job?.startedAtMs ? new Date(job.startedAtMs) : null;
+      const lastResult = job?.error ? { error: job.error } : (job?.result ?? null);
+      return {
+        id,
+        lastExecutedAt,
+        lastResult,
+        isRunning: job?.state === 'running',
+        enabled: !isPaused,
+      };
     });
     return await Promise.all(reports);
   }

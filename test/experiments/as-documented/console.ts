@@ -10,6 +10,7 @@
  *
  * `--only redis,work,views,next` selects parts. Next.js is kept in `.cache/console`.
  */
+
 import { setTimeout as pause } from 'node:timers/promises';
 import axe from 'axe-core';
 import type { Page } from 'playwright-core';
@@ -17,6 +18,7 @@ import type { Client } from '../../../packages/holdfast/src/index.ts';
 import type { Effects } from '../../../packages/holdfast/src/model/work.ts';
 import { CONSOLE_HEADER } from '../../../packages/holdfast/src/operator/console/protocol.ts';
 import type { Context, Experiment } from '../../../scripts/experiment.ts';
+import { waitUntilStored } from '../../support/schedules.ts';
 import { eventually } from '../../support/waiting.ts';
 import { withEngine } from '../support/engines.ts';
 import { CUSTOMERS, startBilling } from './console/billing.ts';
@@ -42,7 +44,7 @@ const VIEWS = {
   [`queue/${encodeURIComponent(EU)}`]: '.claim p',
   'queue/inventory': '.tenure.past',
   spreads: '.rows details',
-  schedules: 'a.row',
+  schedules: '.rows .row',
   'schedules/billing': '.rows .row',
   refusals: '.rows .row',
   leases: 'a.row',
@@ -304,7 +306,7 @@ async function attackMounted(trial: Trial): Promise<void> {
   const { token } = await hf.lock('billing').acquire();
   hf.schedule('billing', '0 0 29 2 *', () => {});
   const origin = await FRAMEWORKS[part]!(trial, url);
-  await hf.schedules.pause('billing');
+  await waitUntilStored(hf, 'billing');
   const stranger = await fetch(`${origin}/admin/locks?api=overview`, {
     headers: { [CONSOLE_HEADER]: '1' },
   });

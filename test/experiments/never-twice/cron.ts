@@ -1,11 +1,11 @@
 /**
- * Runs schedules in several processes under faults: simulated, with one fault at each step of a tick, and in real
- * processes that are killed and stopped. Every tick must be done or reported, and none may have two effects. Hosts
- * with different time zones must agree about the ticks. `--part processes` runs one part only, and `--engine postgres` its
+ * Runs schedules in several processes under faults: simulated, with one fault at each step of a run, and in real
+ * processes that are killed and stopped. No run may commit twice, an interrupted run must finish, and runs must resume. Hosts
+ * with different time zones must agree on when runs are due. `--part processes` runs one part only, and `--engine postgres` its
  * processes on a real server. The part `databases` does the same to `db.schedule`.
  *
  * Control: the same effects without the file guard, or outside the transaction. A process that was stopped then
- * writes its bill although another one has taken over the tick.
+ * writes its bill although another process has taken over the run.
  */
 
 import type { Context, Experiment, Report } from '../../../scripts/experiment.ts';
@@ -28,7 +28,7 @@ const PARTS: Readonly<Record<string, (context: Context) => Promise<Part>>> = {
 };
 
 export const experiment: Experiment = {
-  about: 'schedules of several processes: every tick is reported, none has two effects',
+  about: 'schedules of several processes: no run commits twice, and runs resume after every fault',
   needs: { ...ENGINE_PACKAGES, ...STORE_PACKAGES },
   async run(context: Context): Promise<Report> {
     const { part } = context.options;
@@ -48,13 +48,13 @@ export const experiment: Experiment = {
       ok: parts.every(({ ok }) => ok) && (twice > 0 || !isControlled),
       meetsTargets: parts.every(({ meetsTargets = true }) => meetsTargets),
       results: Object.assign({}, ...parts.map(({ results }) => results)),
-      control: { broke: twice > 0, 'ticks with two effects': twice },
+      control: { broke: twice > 0, 'runs that committed twice': twice },
     };
   },
 };
 
-const TICKS_OF_SEED = 100;
-/** A short tick has ended after so many steps of the simulation. */
+const RUNS_PER_SEED = 100;
+/** A short run has ended after so many steps of the simulation. */
 const STEPS = 120;
 /** One in ten seeds shows the planted fault at least. */
 const CONTROL_SEEDS = 20;
@@ -62,25 +62,26 @@ const CONTROL_SEEDS = 20;
 async function simulateFaults({ long, seed, options, log }: Context): Promise<Part> {
   const faults = new FaultCounts();
   const found: SimulationResult[] = [];
-  const ticks = Number(options.ticks ?? (long ? 10_000 : 300));
-  for (let i = 0; i * TICKS_OF_SEED < ticks; i++) {
-    found.push(await simulate({ seed: seed + i, ticks: TICKS_OF_SEED, faults }));
+  const runs = Number(options.runs ?? (long ? 10_000 : 300));
+  for (let i = 0; i * RUNS_PER_SEED < runs; i++) {
+    found.push(await simulate({ seed: seed + i, runs: RUNS_PER_SEED, faults }));
   }
   const steps: number[] = [];
   for (let step = 0; step < STEPS; step += long ? 1 : 7) steps.push(step);
-  for (const faultAtStep of steps) found.push(await simulate({ seed, ticks: 3, faultAtStep }));
+  for (const faultAtStep of steps) found.push(await simulate({ seed, runs: 3, faultAtStep }));
   let twice = 0;
   for (let i = 0; i < CONTROL_SEEDS && twice === 0; i++) {
-    twice += (await simulate({ seed: seed + i, ticks: 30, isUnrecorded: true })).violations.length;
+    const { violations } = await simulate({ seed: seed + i, runs: 30, isUnguarded: true });
+    twice += violations.filter((text) => text.includes('was billed')).length;
   }
   const violations = found.flatMap((one) => one.violations);
   for (const violation of violations) log(violation);
   return {
     ok: violations.length === 0 && faults.hasAll() && found.some(({ takenOver }) => takenOver > 0),
     results: {
-      'simulated ticks': found.reduce((sum, one) => sum + one.ticks, 0),
-      'steps of a tick with a fault': steps.length,
-      'ticks that were taken over': found.reduce((sum, one) => sum + one.takenOver, 0),
+      'simulated runs that committed': found.reduce((sum, one) => sum + one.bills, 0),
+      'steps of a run with a fault': steps.length,
+      'runs that were taken over': found.reduce((sum, one) => sum + one.takenOver, 0),
       ...faults.counts,
       violations: violations.length,
     },

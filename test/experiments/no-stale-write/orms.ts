@@ -6,6 +6,7 @@
  * `--installed` leaves out Prisma 6 and MikroORM 7. `--clients Knex,Prisma` runs only these. `--long` adds the tests of the drivers,
  * for the clients that `--tests` names.
  */
+
 import { execFileSync, spawnSync } from 'node:child_process';
 import { setTimeout as pause } from 'node:timers/promises';
 import { createPool, type RowDataPacket } from 'mysql2/promise';
@@ -15,6 +16,7 @@ import type { Context, Experiment, Report } from '../../../scripts/experiment.ts
 import { SOURCE_FLAGS } from '../../../scripts/source.mjs';
 import { asRole, customersOf, prepareShop } from '../../support/orms/database.ts';
 import { CREATE_SALES } from '../../support/orms/mysql-clients.ts';
+import { runOnce } from '../../support/schedules.ts';
 import { startMysql } from '../../support/servers/mysql.ts';
 import { startPgBouncer, startPostgres } from '../../support/servers/postgres.ts';
 import { startRedis } from '../../support/servers/redis.ts';
@@ -327,11 +329,7 @@ async function restartDuringTick(world: World): Promise<Seen[]> {
         .catch(() => {});
       return (await db.schedules.history(name)).items.map(({ state }) => state);
     }
-    await hf
-      .schedule(name, when, (tick) => db.enter(tick, job))
-      .run()
-      .catch(() => {});
-    return (await hf.schedules.history(name)).map(({ state }) => state);
+    return [(await runOnce(hf, name, (run) => db.enter(run, job))).state];
   });
   await eventually(() => working.size === 2 * shops.length, 'all jobs', 30_000);
   await world.restart();

@@ -1,8 +1,8 @@
 /**
  * Real processes move money under locks and guards and share a schedule, through the public interface only. They are paused,
  * killed and deployed anew, and their engine restarts and fails over. No money may be lost or doubled, and work must go on
- * after each fault. The money is in a database of its own. No tick may be doubled. A tick may be
- * missing only if it was due while a Redis recovered from the loss of all its data.
+ * after each fault. The money is in a database of its own. No scheduled run may commit twice, and
+ * runs must resume after each fault.
  *
  * `--engine` names an engine to start (`support/engines.ts`). With a URL instead, only the processes have faults. The short
  * form makes each fault once. The long one goes on for five minutes on each engine, or for `--seconds`. `--bank` names the
@@ -49,16 +49,15 @@ export const experiment: Experiment = {
       const name = `${withoutCredentials(target)}, money in ${store}`;
       context.log(`on ${name}`);
       await withEngine(context, target, async (engine, own) => {
-        const { events, audit, skipped } = await runGuarded(own, engine, store);
+        const { events, audit } = await runGuarded(own, engine, store);
         const harm = await runUnguarded(own, engine, store);
         for (const [what, count] of Object.entries({ ...events, ...audit }))
           results[`${name}: ${what}`] = count;
-        if (engine.totalLosses) results[`${name}: ticks skipped after a total loss`] = skipped;
         for (const [what, count] of Object.entries(harm)) control[`${name}: ${what}`] = count;
         ok &&=
           Object.values(events).every((count) => count > 0) &&
           Object.values(audit).every((count) => count === 0);
-        broke &&= harm['money lost or made'] > 0;
+        broke &&= harm['money lost or made'] > 0 && harm['runs committed twice'] > 0;
       });
     }
     return { ok: ok && broke, results, control: { broke, ...control } };
@@ -99,7 +98,6 @@ async function runGuarded(
 ): Promise<{
   readonly events: Record<string, number>;
   readonly audit: Audit;
-  readonly skipped: number;
 }> {
   const { long, options, seed, log } = context;
   const random = seededRandom(seed);
@@ -109,8 +107,6 @@ async function runGuarded(
     store: bank.store,
     bankUrl: bank.url,
     isGuarded: true,
-    // A tick can take seconds during an election, and by default the schedule would skip the next ones.
-    ...(bank.faults && { overlap: 'allow' }),
   });
   const faults = { ...fleet.faults, ...engine.faults, ...bank.faults };
   const counts: Record<string, number> = {};
@@ -120,27 +116,23 @@ async function runGuarded(
   while (notMade.length > 0 || performance.now() < untilMs) {
     const fault = notMade.shift() ?? random.pick(Object.keys(faults));
     await pause(random.integer(0, 500));
-    const lastTick = await bank.lastTick();
     await faults[fault]!();
     const tookMs = await fleet.waitForProgress(`after the fault "${fault}"`);
-    if (engine.totalLosses?.includes(fault)) await bank.excuseTicksAfter(lastTick);
     log(`${fault}: work goes on after ${tookMs} ms`);
     recoveryMs = Math.max(recoveryMs, tookMs);
     counts[fault] = (counts[fault] ?? 0) + 1;
   }
-  await bank.waitForMissedTicks();
   await fleet.stop();
   const events = {
     ...counts,
     transfers: fleet.transfers.length,
-    ticks: fleet.ticks,
+    'scheduled runs': fleet.runs,
     'late writes refused': fleet.refusals,
     'longest recovery, ms': recoveryMs,
   };
   return {
     events,
     audit: await bank.audit(fleet.transfers),
-    skipped: await bank.countSkippedTicks(),
   };
 }
 
@@ -160,6 +152,11 @@ async function runUnguarded(
     await fleet.pauseIn('transfer');
     await fleet.waitForProgress('in the control');
     if ((await bank.audit([]))['money lost or made'] > 0) break;
+  }
+  for (let pauses = 0; pauses < CONTROL_PAUSES_MAX; pauses++) {
+    await fleet.pauseIn('run');
+    await fleet.waitForProgress('in the control');
+    if ((await bank.audit([]))['runs committed twice'] > 0) break;
   }
   await fleet.stop();
   return await bank.audit(fleet.transfers);

@@ -26,7 +26,7 @@ const HOST = '127.0.0.1';
 const WRITES = 5;
 const HARM = `
   select writes - value as "updates lost",
-    (select count(*) - count(distinct second) from ticks where side = $1)::int as "ticks twice"
+    (select count(*) - count(distinct second) from ticks where side = $1)::int as "runs committed twice"
   from counters where side = $1`;
 
 export const experiment: Experiment = {
@@ -129,7 +129,7 @@ class Trials {
     const { holdfast, redlock } = this.#harm;
     const broke =
       redlock['updates lost']! > 0 &&
-      redlock['ticks twice']! > 0 &&
+      redlock['runs committed twice']! > 0 &&
       redlock['no fault: updates lost'] === 0;
     const isUnharmed = Object.values(holdfast).every((count) => count === 0);
     return {

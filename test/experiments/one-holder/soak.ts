@@ -74,12 +74,11 @@ async function soak(
   const { bank, fleet, recording, confirmed } = application;
   const { made, longTransaction } = await makeFaults(context, engine, application);
   const period = await application.stopRecording();
-  await bank.waitForMissedTicks();
   await fleet.stop();
   const events = {
     ...made,
     transfers: fleet.transfers.length,
-    ticks: fleet.ticks,
+    'scheduled runs': fleet.runs,
     ...Object.fromEntries([...confirmed].map(([list, { size }]) => [`${list}, entries`, size])),
     'late writes refused': fleet.refusals,
   };
@@ -132,7 +131,6 @@ async function startApplication(
       ...urls,
       store: 'postgres',
       isGuarded: true,
-      overlap: 'allow',
       guardOptions,
       forgetsToRelease,
     },
@@ -155,7 +153,7 @@ async function startApplication(
 async function makeFaults(
   { long, options, seed, log }: Context,
   engine: RunningEngine,
-  { bank, fleet }: Application,
+  { fleet }: Application,
 ): Promise<{ readonly made: Record<string, number>; readonly longTransaction?: Period }> {
   const random = seededRandom(seed);
   const faults = { ...fleet.faults, ...engine.faults };
@@ -165,10 +163,8 @@ async function makeFaults(
 
   async function make(fault: string): Promise<void> {
     await pause(random.integer(0, long ? QUIET_MS_MAX : 500));
-    const lastTick = engine.totalLosses?.includes(fault) ? await bank.lastTick() : undefined;
     await faults[fault]!();
     const tookMs = await fleet.waitForProgress(`after the fault "${fault}"`);
-    if (lastTick !== undefined) await bank.excuseTicksAfter(lastTick);
     log(`${fault}: work goes on after ${tookMs} ms`);
     made[fault] = (made[fault] ?? 0) + 1;
   }

@@ -23,8 +23,6 @@ export interface RunningEngine {
   readonly faults: Faults;
   /** The faults after which the engine lacks writes that it has acknowledged. */
   readonly losses?: readonly string[];
-  /** The faults after which the engine has no data at all. */
-  readonly totalLosses?: readonly string[];
 }
 
 type Engines = Readonly<Record<string, (context: Context) => Promise<RunningEngine>>>;
@@ -173,7 +171,6 @@ async function startRedisPrimary(
     url: `redis://127.0.0.1:${proxy.port}`,
     faults,
     losses: Object.keys(faults),
-    totalLosses: Object.keys(totalLosses),
   };
 }
 

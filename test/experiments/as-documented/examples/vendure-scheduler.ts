@@ -1,5 +1,6 @@
 /** One worker is frozen before it creates a product, and one before it queues a job. A third runs both tasks. */
-import { connect } from '../../../../packages/holdfast/src/index.ts';
+import pg from 'pg';
+import { guardPostgres } from '../../../../packages/holdfast/src/database/postgres/index.ts';
 import { eventually } from '../../../support/waiting.ts';
 import { PATIENCE_MS } from './support/program.ts';
 import { POSTGRES_NEEDS, startDatabase } from './support/services.ts';
@@ -19,12 +20,12 @@ export const story = defineStory({
   expected: { products: 1, 'product names': 1, 'queued newsletters': 1 },
   controls: [
     {
-      change: 'strategy.ts runs the same ticks without follow',
+      change: 'strategy.ts runs the same jobs without follow',
       edits: [
         [
           'strategy.ts',
-          'this.db.follow(tick, () => task.execute(this.injector))',
-          'task.execute(this.injector)',
+          '.follow(job, () => task.execute(this.injector))',
+          '.outside(() => task.execute(this.injector))',
         ],
       ],
       harm: { products: 2, 'queued newsletters': 2 },
@@ -34,26 +35,35 @@ export const story = defineStory({
     const database = await startDatabase(app, context);
     app.env.VENDURE_DISABLE_TELEMETRY = 'true';
     await app.run('setup', 'setup.ts', { isQuiet: true });
-    const hf = await connect(database.url);
-    context.cleanup(() => hf.close());
+    const pool = new pg.Pool({ connectionString: database.url });
+    const db = await guardPostgres(pool);
+    context.cleanup(() => db.close().then(() => pool.end()));
     const frozen = [];
     for (const { worker, task, bytes } of FREEZES) {
       const program = app.start(worker, 'worker.ts', { pauseAt: { bytes } });
       await program.printed(/is ready/);
-      const isStored = async () => (await hf.schedules.list()).some(({ name }) => name === task);
+      const isStored = async () => (await db.schedules.list()).some(({ name }) => name === task);
       await eventually(isStored, `the schedule ${task}`, PATIENCE_MS);
-      await hf.schedules.trigger(task);
+      const { id } = await db.schedules.trigger(task, { extra: true });
       await program.paused();
-      frozen.push({ program, task });
+      frozen.push({ program, task, id });
     }
     app.start('third', 'worker.ts');
-    for (const { task } of frozen) await hf.schedules.run(task);
-    for (const { program, task } of frozen) {
+    for (const { task, id } of frozen) {
+      const reach = (state: string) =>
+        eventually(
+          async () => (await db.jobs.get(task, id))?.state === state,
+          `${task} to be ${state}`,
+          PATIENCE_MS,
+        );
+      // The tasks have `atMostOnce`, so an operator has to confirm that an interrupted one runs again.
+      await reach('failed');
+      await db.jobs.retry(task, id, { again: true });
+      await reach('done');
+    }
+    for (const { program } of frozen) {
       await program.resume();
-      // A worker reports to the history after its late task has ended, with or without follow.
-      const hasEnded = async () =>
-        (await hf.schedules.history(task)).some(({ refused }) => refused);
-      await eventually(hasEnded, `the end of the late ${task}`, PATIENCE_MS);
+      await program.printed(/creates the deal|queues the newsletter|Scheduled task .* failed/);
     }
     const count = async (rows: string) =>
       Number((await database.psql(`select count(*) from ${rows}`)).stdout);

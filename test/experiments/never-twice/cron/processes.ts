@@ -8,6 +8,8 @@ import { seededRandom } from '../../../../packages/holdfast/src/base/random.ts';
 import { withoutCredentials } from '../../../../packages/holdfast/src/base/url.ts';
 import { type Client, connect } from '../../../../packages/holdfast/src/client/client.ts';
 import type { Context } from '../../../../scripts/experiment.ts';
+import { listLockSchedules } from '../../../support/schedules.ts';
+import { eventually } from '../../../support/waiting.ts';
 import { startChild } from '../../support/child.ts';
 import { chooseEngines, withEngine } from '../../support/engines.ts';
 import { joinParts, type Part } from './part.ts';
@@ -17,8 +19,7 @@ const SCHEDULES = 5;
 const NAMES = Array.from({ length: SCHEDULES }, (_, i) => `s${i}`);
 /** Longer than the TTL, so that other processes take over. */
 const STOP_MS = 5_000;
-/** The ticks that are open at the end must be done within this time. */
-const END_MS_MAX = 300_000;
+const RECOVERY_MS_MAX = 60_000;
 
 /** On the engine that `--engine` names. Otherwise on a directory, and with `--long` on all engines. */
 export async function runProcesses(context: Context): Promise<Part> {
@@ -53,82 +54,60 @@ async function runOn(context: Context, { name: engine, folder, url }: Place): Pr
   const hf = await connect(url, { wait: '5m', log: () => {} });
   for (let round = 0; round < (long ? 20 : 4); round++) {
     await pause(1_000 + random.next() * 2_000);
-    const leader = await leaderOf(hf, random.pick(NAMES), workers);
-    const worker = workers.get(leader)!;
+    const runner = await findRunner(hf, workers);
+    const worker = workers.get(runner)!;
     const isKill = round % 2 === 1;
-    log(`${isKill ? 'kill' : 'stop'} ${leader}`);
+    log(`${isKill ? 'kill' : 'stop'} ${runner}`);
     if (isKill) {
       worker.removeAllListeners('exit').kill('SIGKILL');
-      workers.delete(leader);
+      workers.delete(runner);
       await start(`p${PROCESSES + round}`);
     } else {
       worker.kill('SIGSTOP');
       await pause(STOP_MS);
       worker.kill('SIGCONT');
     }
+    const faultMs = Date.now();
+    const hasResumed = (name: string) =>
+      readLines(join(folder, 'guarded')).some(
+        (id) => id.startsWith(`${name}/`) && Date.parse(id.slice(name.length + 1)) > faultMs,
+      );
+    await eventually(() => NAMES.every(hasResumed), 'a new run of each schedule', RECOVERY_MS_MAX);
   }
-  await finish(hf);
-  const { ticks, unreported } = await countReports(hf);
+  const begun = readLines(join(folder, 'begun'));
+  const countUnfinished = () => begun.filter((path) => !existsSync(join(folder, path))).length;
+  await eventually(() => countUnfinished() === 0, 'the last runs', RECOVERY_MS_MAX).catch(() => {});
+  const [unfinished, takeovers] = [countUnfinished(), countTwice(join(folder, 'begun'))];
   await hf.close();
   for (const worker of workers.values()) worker.removeAllListeners('exit').kill('SIGKILL');
   const twice = countTwice(join(folder, 'guarded'));
   return {
-    ok: unreported === 0 && twice === 0,
+    ok: unfinished === 0 && twice === 0 && takeovers > 0,
     results: {
-      [`${engine}: ticks in real processes`]: ticks,
-      [`${engine}: of these neither done nor reported`]: unreported,
-      [`${engine}: of these with two effects`]: twice,
+      [`${engine}: runs in real processes`]: new Set(begun).size,
+      [`${engine}: takeovers`]: takeovers,
+      [`${engine}: runs that never finished`]: unfinished,
+      [`${engine}: runs that committed twice`]: twice,
     },
     twice: countTwice(join(folder, 'unguarded')),
   };
 }
 
-/** The living process that has run the last tick, and probably runs the next one. */
-async function leaderOf(
-  hf: Client,
-  name: string,
-  workers: ReadonlyMap<string, ChildProcess>,
-): Promise<string> {
+/** Returns a live process that's in the middle of a run. */
+async function findRunner(hf: Client, workers: ReadonlyMap<string, ChildProcess>): Promise<string> {
   for (;;) {
-    const reports = await hf.schedules.history(name);
-    const { by = '' } = reports.find((one) => one.by !== undefined) ?? {};
-    if (workers.has(by)) return by;
-    await pause(200);
+    for (const { lastRun } of await listLockSchedules(hf))
+      if (lastRun?.state === 'running' && workers.has(lastRun.holder)) return lastRun.holder;
+    await pause(50);
   }
 }
 
-/** Pauses the schedules, and waits for the ticks that run. */
-async function finish(hf: Client): Promise<void> {
-  for (const name of NAMES) await hf.schedules.pause(name);
-  const untilMs = performance.now() + END_MS_MAX;
-  while (performance.now() < untilMs) {
-    if ((await hf.schedules.list()).every(({ state }) => state === 'paused')) return;
-    await pause(500);
-  }
-}
-
-/** Counts the ticks between the first and the last one. Open ones wait for the end of the pause, and are not lost. */
-async function countReports(
-  hf: Client,
-): Promise<{ readonly ticks: number; readonly unreported: number }> {
-  let ticks = 0;
-  let unreported = 0;
-  for (const { name, open } of await hf.schedules.list()) {
-    const reported = new Set(open.map(Number));
-    for (const report of await hf.schedules.history(name, { limit: 100_000 })) {
-      const { atMs, untilMs = atMs } = report;
-      for (let tickMs = atMs; tickMs <= untilMs; tickMs += 1_000) reported.add(tickMs);
-    }
-    const tickMs = [...reported];
-    const all = (Math.max(...tickMs) - Math.min(...tickMs)) / 1_000 + 1;
-    ticks += all;
-    unreported += all - reported.size;
-  }
-  return { ticks, unreported };
+function readLines(path: string): string[] {
+  return existsSync(path) ? readFileSync(path, 'utf8').trim().split('\n') : [];
 }
 
 /** How many lines of the file are there a second time. */
 function countTwice(path: string): number {
-  const lines = existsSync(path) ? readFileSync(path, 'utf8').trim().split('\n') : [];
+  const lines = readLines(path);
   return lines.length - new Set(lines).size;
 }

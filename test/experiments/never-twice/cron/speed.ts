@@ -1,14 +1,15 @@
-/** Measures the delay from a tick to the start of its job, and the processor time of schedules that are not due. */
+/** Measures the delay before a due run starts, and the processor time of schedules that are not due. */
 import { join } from 'node:path';
 import { setTimeout as pause } from 'node:timers/promises';
 import { connect } from '../../../../packages/holdfast/src/client/client.ts';
+import { scheduleKey } from '../../../../packages/holdfast/src/client/schedule/record.ts';
 import type { Context } from '../../../../scripts/experiment.ts';
 import { quantile } from '../../support/child.ts';
 import type { Part } from './part.ts';
 
 const IDLE_SCHEDULES = 10_000;
 const IDLE_PERCENT_MAX = 1;
-/** Includes a look at all schedules, which comes every 30 s. */
+/** Includes each schedule's check of the clock, which comes every 30 s. */
 const IDLE_MS = 35_000;
 const DELAYS = 15;
 const DELAY_MS_MAX = 50;
@@ -23,7 +24,8 @@ export async function measureSpeed({ scratch }: Context): Promise<Part> {
   await due.stop();
   const alonePercent = await measureIdle();
   for (let i = 0; i < IDLE_SCHEDULES; i++) hf.schedule(`idle/${i}`, '0 0 1 1 *', () => {});
-  while ((await hf.schedules.list()).length <= IDLE_SCHEDULES) await pause(1_000);
+  const listRecords = () => hf.context.reader.list(scheduleKey('', ''), hf.context.closed);
+  while ((await listRecords()).length <= IDLE_SCHEDULES) await pause(1_000);
   await pause(5_000);
   const idlePercent = (await measureIdle()) - alonePercent;
   await hf.close();

@@ -1,5 +1,5 @@
 /**
- * A process with the schedules of the experiment `cron`. Each tick writes two bills: one after the file guard has
+ * A process with the schedules of the experiment `cron`. Each run writes two bills: one after the file guard has
  * accepted the end of the job, and one without asking it (the control).
  */
 import { appendFileSync } from 'node:fs';
@@ -18,20 +18,17 @@ const hf = await connect(url, {
 });
 for (const lock of schedules) {
   const guard = await guardFiles(join(folder, `jobs-${lock}`), { lock });
-  hf.schedule(
-    lock,
-    '* * * * * *',
-    (tick) =>
-      guard.enter(tick, async (records) => {
-        const record = `${tick.scheduledAt.getTime()}`;
-        if (await records.read(record)) return;
-        await pause(Math.random() * 600);
-        appendFileSync(join(folder, 'unguarded'), `${tick.id}\n`);
-        await records.write(record, 'done');
-        appendFileSync(join(folder, 'guarded'), `${tick.id}\n`);
-      }),
-    { missed: 'all', historyMax: 1_000 },
-  );
+  hf.schedule(lock, '* * * * * *', (run) => {
+    const record = `${run.scheduledAt.getTime()}`;
+    appendFileSync(join(folder, 'begun'), `jobs-${lock}/${record}\n`);
+    return guard.enter(run, async (records) => {
+      if (await records.read(record)) return;
+      await pause(Math.random() * 600);
+      appendFileSync(join(folder, 'unguarded'), `${run.id}\n`);
+      await records.write(record, 'done');
+      appendFileSync(join(folder, 'guarded'), `${run.id}\n`);
+    });
+  });
 }
 process.on('disconnect', () => process.exit());
 process.send?.('running');

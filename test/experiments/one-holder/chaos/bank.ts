@@ -1,7 +1,6 @@
 /** The database with the money. It has no constraint that would keep a late or doubled write out. */
 import type { Context } from '../../../../scripts/experiment.ts';
 import { STORES, type StoreName } from '../../../support/stores/index.ts';
-import { eventually } from '../../../support/waiting.ts';
 import { ACCOUNTS, type Entry, type Transfer } from './messages.ts';
 
 /** All are 0 in a sound bank. */
@@ -10,8 +9,7 @@ export type Audit = Readonly<
     | 'money lost or made'
     | 'confirmed transfers missing'
     | 'transfers doubled'
-    | 'ticks missing'
-    | 'ticks doubled',
+    | 'runs committed twice',
     number
   >
 >;
@@ -21,13 +19,6 @@ export interface Bank {
   /** The entries that the processes have appended to a list, in no order. */
   readList(list: string): Promise<Entry[]>;
   audit(confirmedTransfers: readonly string[]): Promise<Audit>;
-  /** Gives the schedule time to catch up. The audit reports what is missing then. */
-  waitForMissedTicks(): Promise<void>;
-  /** In seconds since 1970. */
-  lastTick(): Promise<number>;
-  /** The ticks from then until now count as skipped, and not as missing, if they never run. */
-  excuseTicksAfter(second: number): Promise<void>;
-  countSkippedTicks(): Promise<number>;
 }
 
 type Rows = Readonly<Record<string, string>>;
@@ -38,26 +29,16 @@ export async function openBank(context: Context, name: StoreName, address?: stri
   const url = address ?? (await store.start(context)).address;
   const { readAll, close } = await store.open(url);
   context.cleanup(close);
-  const excused = new Set<number>();
-  const audit: Bank['audit'] = async (confirmed) => auditRows(await readAll(), confirmed, excused);
-  const hasAllTicks = async (): Promise<boolean> => (await audit([]))['ticks missing'] === 0;
   return {
     url,
     readList: async (list) => parseAll(await readAll(), `${list}/`),
-    audit,
-    lastTick: async () => Math.max(...parseAll<number>(await readAll(), 'tick/')),
-    async excuseTicksAfter(last) {
-      for (let second = last + 1; second <= Date.now() / 1_000; second++) excused.add(second);
-    },
-    countSkippedTicks: async () =>
-      findGaps(parseAll(await readAll(), 'tick/')).filter((second) => excused.has(second)).length,
-    waitForMissedTicks: () => eventually(hasAllTicks, 'missed ticks').catch(() => {}),
+    audit: async (confirmed) => auditRows(await readAll(), confirmed),
   };
 }
 
-function auditRows(rows: Rows, confirmed: readonly string[], excused: ReadonlySet<number>): Audit {
+function auditRows(rows: Rows, confirmed: readonly string[]): Audit {
   const transfers = parseAll<Transfer>(rows, 'transfer/');
-  const ticks = parseAll<number>(rows, 'tick/');
+  const runs = parseAll<number>(rows, 'run/');
   const ids = new Set(transfers.map(({ id }) => id));
   const errors = Array.from({ length: ACCOUNTS }, (_, id) => Number(rows[`account/${id}`] ?? 0));
   for (const { source, target, amount } of transfers) {
@@ -68,8 +49,7 @@ function auditRows(rows: Rows, confirmed: readonly string[], excused: ReadonlySe
     'money lost or made': errors.reduce((sum, error) => sum + Math.abs(error), 0),
     'confirmed transfers missing': confirmed.filter((id) => !ids.has(id)).length,
     'transfers doubled': transfers.length - ids.size,
-    'ticks missing': findGaps(ticks).filter((second) => !excused.has(second)).length,
-    'ticks doubled': ticks.length - new Set(ticks).size,
+    'runs committed twice': runs.length - new Set(runs).size,
   };
 }
 
@@ -77,10 +57,4 @@ function parseAll<T>(rows: Rows, prefix: string): T[] {
   return Object.entries(rows)
     .filter(([name]) => name.startsWith(prefix))
     .map(([, value]) => JSON.parse(value));
-}
-
-function findGaps(seconds: readonly number[]): number[] {
-  const first = Math.min(...seconds);
-  const all = Array.from({ length: Math.max(...seconds) - first }, (_, index) => first + index);
-  return all.filter((second) => !seconds.includes(second));
 }

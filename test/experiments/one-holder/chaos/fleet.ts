@@ -27,7 +27,7 @@ export interface FleetOptions {
 export class Fleet {
   /** The ids of the confirmed transfers. */
   readonly transfers: string[] = [];
-  ticks = 0;
+  runs = 0;
   refusals = 0;
   readonly #context: Context;
   readonly #settings: Settings;
@@ -65,7 +65,7 @@ export class Fleet {
   get faults(): Faults {
     return {
       'pause in a transfer': () => this.pauseIn('transfer'),
-      'pause in a tick': () => this.pauseIn('tick'),
+      'pause in a run': () => this.pauseIn('run'),
       'pause at any moment': () => this.#pauseOne(),
       kill: () => this.#killOne(),
       'kill of all processes': () => this.#killAll(),
@@ -73,32 +73,32 @@ export class Fleet {
     };
   }
 
-  /** Waits for a tick, and for a transfer of every process. Returns the time that this took. */
+  /** Waits for a run, and for a transfer of every process. Returns the time that this took. */
   async waitForProgress(when: string): Promise<number> {
     const sinceMs = performance.now();
-    const { ticks } = this;
+    const { runs } = this;
     await this.#until(() => Math.min(...this.#workers.values()) > sinceMs, `transfers ${when}`);
-    await this.#until(() => this.ticks > ticks, `a tick ${when}`);
+    await this.#until(() => this.runs > runs, `a run ${when}`);
     return Math.ceil(performance.now() - sinceMs);
   }
 
   /** Stops a process just before it writes, until the others have gone on without it. */
   async pauseIn(work: Work): Promise<void> {
-    // Any process may run the next tick.
-    const asked = work === 'tick' ? this.#all : [this.#random.pick(this.#all)];
+    // Any process may run the next run.
+    const asked = work === 'run' ? this.#all : [this.#random.pick(this.#all)];
     for (const worker of asked) worker.send({ pauseIn: work } satisfies Command);
     await this.#until(() => asked.some(({ pid }) => isStopped(pid!)), `a pause in a ${work}`);
     for (const worker of asked) worker.send({} satisfies Command);
     await pause(TTL_MS);
     const {
-      ticks,
+      runs,
       transfers: { length },
     } = this;
     await this.#until(
       () => this.transfers.length > length + TRANSFERS_IN_PAUSE,
       'transfers during a pause',
     );
-    await this.#until(() => this.ticks > ticks, 'a tick during a pause');
+    await this.#until(() => this.runs > runs, 'a run during a pause');
     for (const worker of asked) worker.kill('SIGCONT');
   }
 
@@ -159,7 +159,7 @@ export class Fleet {
       this.transfers.push(event.id);
       if (this.#workers.has(worker)) this.#workers.set(worker, performance.now());
     } else if (event.type === 'log') this.#log.push(`${worker.pid}: ${event.message}`);
-    else if (event.type === 'tick') this.ticks++;
+    else if (event.type === 'run') this.runs++;
     else if (event.type === 'refused') this.refusals++;
     this.#options.onEvent?.(event);
   }

@@ -12,13 +12,11 @@ export interface Settings {
   readonly releaseInBackground: boolean;
   readonly isGuarded: boolean;
   readonly guardOptions?: { readonly forgetAfter: number; readonly rememberFor: number };
-  /** By default, a tick is skipped if the one before it takes longer than a second. */
-  readonly overlap?: 'allow';
   /** For the control of `soak`: the process never releases the locks of its orders. */
   readonly forgetsToRelease?: boolean;
 }
 
-/** The bank has the notes `account/NUMBER` with a balance, `tick/…` with a second, and `transfer/…` with this as JSON. */
+/** The bank has the notes `account/NUMBER` with a balance, `run/…` with a second, and `transfer/…` with this as JSON. */
 export interface Transfer {
   readonly id: string;
   readonly source: number;
@@ -29,7 +27,7 @@ export interface Transfer {
 /** What a process appends to another list in the bank. No list may have an entry twice. */
 export type Entry = number | string;
 
-export type Work = 'transfer' | 'tick';
+export type Work = 'transfer' | 'run';
 
 /** The process stops itself before the next write of this work. */
 export interface Command {
@@ -38,7 +36,7 @@ export interface Command {
 
 export type Event =
   | { readonly type: 'transfer'; readonly id: string }
-  | { readonly type: 'tick' | 'refused' }
+  | { readonly type: 'run' | 'refused' }
   | { readonly type: 'confirmed'; readonly list: string; readonly entry: Entry }
   | { readonly type: 'heap'; readonly bytes: number }
   | { readonly type: 'log'; readonly message: string };

@@ -1,5 +1,5 @@
 /**
- * A service that moves money between accounts, and records a tick each second. A transfer reads and writes in separate
+ * A service that moves money between accounts, and records a scheduled run each second. A transfer reads and writes in separate
  * transactions, so only its locks and the guard keep the balances right. Any unexpected error ends the process.
  */
 import { randomInt, randomUUID } from 'node:crypto';
@@ -8,7 +8,7 @@ import {
   connect,
   type Grant,
   HoldfastError,
-  type Tick,
+  type ScheduledRun,
 } from '../../../../packages/holdfast/src/index.ts';
 import { STORES } from '../../../support/stores/index.ts';
 import {
@@ -50,17 +50,11 @@ export const hf = await connect(engineUrl, {
   log: (_level, message) => report({ type: 'log', message }),
 });
 export const db = isGuarded ? await bank.guard({ hf, ...guardOptions }) : undefined;
-const everyTick = { missed: 'all', retries: 10, overlap: settings.overlap } as const;
 // The faults are those of the engine, which `db.schedule` does not use.
-hf.schedule(
-  'ticks',
-  '* * * * * *',
-  (tick) => {
-    const record = (tx: unknown) => recordTick(tx, tick);
-    return db ? db.once(tick.id, record, { grant: tick }) : bank.transaction(record);
-  },
-  everyTick,
-);
+hf.schedule('each-second', '* * * * * *', (run) => {
+  const record = (tx: unknown) => recordRun(tx, run);
+  return db ? db.once(run.id, record, { grant: run }) : bank.transaction(record);
+});
 
 /** Repeats transfers, and each of `otherTasks` beside them, until SIGTERM. */
 export async function serve(...otherTasks: (() => Promise<unknown>)[]): Promise<void> {
@@ -115,10 +109,10 @@ async function transfer(): Promise<void> {
     .run(work, { guards: db ? [db] : [] });
 }
 
-async function recordTick(tx: unknown, { scheduledAt }: Tick): Promise<void> {
-  pauseIfAsked('tick');
-  await append(tx, 'tick', scheduledAt.getTime() / 1_000);
-  report({ type: 'tick' });
+async function recordRun(tx: unknown, { scheduledAt }: ScheduledRun): Promise<void> {
+  pauseIfAsked('run');
+  await append(tx, 'run', scheduledAt.getTime() / 1_000);
+  report({ type: 'run' });
 }
 
 /** Each write gets a new name, so that a doubled one shows. */

@@ -1,6 +1,8 @@
 /** The ways in which Redis loses acknowledged writes. */
+
 import assert from 'node:assert/strict';
 import { connect } from '../../../../packages/holdfast/src/index.ts';
+import { listLockSchedules } from '../../../support/schedules.ts';
 import type { TcpProxy } from '../../../support/servers/proxy.ts';
 import type { Redis, Replica, Sentinel } from '../../../support/servers/redis.ts';
 import { eventually } from '../../../support/waiting.ts';
@@ -60,7 +62,7 @@ export function failover(primary: Redis, replica: Replica, sentinel: Sentinel): 
   return { name: 'Sentinel failover', primary, prepare: () => replica.lag(), cause };
 }
 
-/** The holders stay with the old primary until both primaries have started the same tick. */
+/** The holders stay with the old primary until both primaries have started the same run. */
 export function splitBrain(
   primary: Redis,
   replica: Replica,
@@ -82,18 +84,18 @@ export function splitBrain(
     async heal() {
       const sinceMs = Date.now();
       const hasRepeated = async (): Promise<boolean> => {
-        const [one, other] = await Promise.all([readTicks(primary), readTicks(replica)]);
-        return one.some((atMs) => atMs > sinceMs && other.includes(atMs));
+        const [one, other] = await Promise.all([readLastRunMs(primary), readLastRunMs(replica)]);
+        return one > sinceMs && one === other;
       };
-      await eventually(hasRepeated, 'a tick on both primaries', RECOVERY_MS_MAX);
+      await eventually(hasRepeated, 'the same run on both primaries', RECOVERY_MS_MAX);
       redirect(routes.holder);
     },
   };
 }
 
-async function readTicks({ url }: Redis): Promise<number[]> {
+async function readLastRunMs({ url }: Redis): Promise<number> {
   // With more rights than the workers, this client would notice the failover for them.
   await using hf = await connect(url.replace('//', `//${LOGIN.username}:${LOGIN.password}@`));
-  const reports = await hf.schedules.history('ticks');
-  return reports.filter(({ state }) => state !== 'skipped').map(({ atMs }) => atMs);
+  const [schedule] = await listLockSchedules(hf);
+  return schedule?.lastRun?.scheduledAtMs ?? 0;
 }

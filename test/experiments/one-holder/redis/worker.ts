@@ -1,5 +1,5 @@
 /**
- * A process of `prove redis-faults`. It increments a counter in PostgreSQL under a lock in Redis, and records a tick
+ * A process of `prove redis-faults`. It increments a counter in PostgreSQL under a lock in Redis, and records a scheduled run
  * each second. Any unexpected error ends it.
  */
 import assert from 'node:assert/strict';
@@ -40,13 +40,13 @@ async function startHoldfast(): Promise<() => Promise<void>> {
   assert.equal(hf.engine.properties.warning === undefined, hasInfo);
   const db = await guardPostgres(pool, { hf });
   // The faults are those of Redis, which `db.schedule` does not use.
-  hf.schedule('ticks', '* * * * * *', (tick) =>
+  hf.schedule('ticks', '* * * * * *', (run) =>
     db.once(
-      tick.id,
+      run.id,
       async (tx) => {
-        await tx.query(TICK, [side, tick.scheduledAt.getTime() / 1_000]);
+        await tx.query(TICK, [side, run.scheduledAt.getTime() / 1_000]);
       },
-      { grant: tick },
+      { grant: run },
     ),
   );
   const work = async (grant: Grant): Promise<void> => {

@@ -1,5 +1,5 @@
 /**
- * A process of the experiment `soak`. Beside the transfers and ticks of `chaos`, it fulfils orders under ever new locks,
+ * A process of the experiment `soak`. Beside the transfers and scheduled runs of `chaos`, it fulfils orders under ever new locks,
  * campaigns to lead a relay, and works on one job after another. Each piece of work appends an entry to a list in the bank.
  */
 import { randomUUID } from 'node:crypto';

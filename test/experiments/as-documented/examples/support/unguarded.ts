@@ -10,7 +10,7 @@ import { createServer as createSocketServer } from 'node:net';
 import { join } from 'node:path';
 import { createInterface } from 'node:readline';
 import type { Duplex } from 'node:stream';
-import { type Client, type ClientOptions, connect, type Grant, type Tick } from 'holdfast';
+import { type Client, type ClientOptions, connect, type Grant } from 'holdfast';
 import type { CacheGuardOptions } from 'holdfast/guard/cache';
 import { type ConsoleOptions, consoleHandler } from 'holdfast/http';
 import type { Context } from 'hono';
@@ -19,7 +19,7 @@ import type { Pool } from 'pg';
 
 export { varnishCache } from 'holdfast/guard/cache';
 
-type Work = (handle: unknown, grant?: Grant | Tick) => Promise<unknown>;
+type Work = (handle: unknown, grant?: Grant | { scheduledAt: Date }) => Promise<unknown>;
 type Enter = (work: Work) => Promise<unknown>;
 type Options = { readonly hf: Client };
 
@@ -73,8 +73,9 @@ export async function guardPostgres(
   return {
     ...lockOnly({ hf }, transact),
     schedule(name: string, when: string, work: Work) {
-      const schedule = hf.schedule(name, when, (tick) => transact((tx) => work(tx, tick)));
-      return { run: () => schedule.run() };
+      const run = (scheduledAt: Date) => transact((tx) => work(tx, { scheduledAt }));
+      hf.schedule(name, when, ({ scheduledAt }) => run(scheduledAt));
+      return { run: () => hf.lock(name).run(() => run(new Date())) };
     },
     async effect(id: string, { call, store }: Effect) {
       await using _ = await hf.lock(id).acquire();
