@@ -80,30 +80,21 @@ groups:
           summary: "{{ $labels.instance }} lost {{ $value | humanize }} grants in ten minutes"
 
       - alert: HoldfastScheduleLate
-        expr: max by (schedule) (holdfast_schedule_state{state="late"} or holdfast_stored_schedule_state{state="late"}) == 1
+        expr: max by (schedule) (holdfast_stored_schedule_state{state="late"}) == 1
         for: 1m
         labels:
           severity: critical
         annotations:
           summary: "the schedule {{ $labels.schedule }} is late"
-          description: A tick is due, and no process has started it.
+          description: A run is due, and no process has started it.
 
-      - alert: HoldfastSchedulersDown
-        expr: sum by (job) (holdfast_scheduler_up offset 1h) > 0 unless sum by (job) (holdfast_scheduler_up) > 0
-        for: 1m
-        labels:
-          severity: critical
-        annotations:
-          summary: "{{ $labels.job }}: no process can start the ticks of its schedules"
-          description: An hour ago there was one. Either no process with schedules runs, or none reaches the authority.
-
-      - alert: HoldfastTicksFail
-        expr: sum by (schedule) (increase(holdfast_schedule_ticks_total{result=~"failed|missed"}[1h])) > 0
+      - alert: HoldfastScheduledRunsFail
+        expr: sum by (schedule) (increase(holdfast_schedule_runs_total{result="failed"}[1h])) > 0
         labels:
           severity: warning
         annotations:
-          summary: "the schedule {{ $labels.schedule }} failed or was missed {{ $value | humanize }} times in an hour"
-          description: "holdfast cron history shows why."
+          summary: "the schedule {{ $labels.schedule }} failed {{ $value | humanize }} times in an hour"
+          description: "holdfast cron ls shows the result of its last run."
 
       - alert: HoldfastLeasesExpire
         expr: sum by (instance) (rate(holdfast_lease_expired_total[10m])) > 1
