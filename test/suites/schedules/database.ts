@@ -2,7 +2,7 @@
 import { rmSync } from 'node:fs';
 import { afterAll, beforeAll, expect, test, vi } from 'vitest';
 import type { Clock } from '../../../packages/holdfast/src/base/clock.ts';
-import { Database } from '../../../packages/holdfast/src/database/database.ts';
+import { Transaction } from '../../../packages/holdfast/src/database/transaction.ts';
 import { connect } from '../../../packages/holdfast/src/index.ts';
 import type { PausableClock } from '../../../packages/holdfast/src/testing/index.ts';
 import { freshDirectory } from '../../support/servers/daemon.ts';
@@ -265,18 +265,19 @@ function useStore(name: StoreName): (onStatement?: (text: string) => void) => Pr
 }
 
 function useHooks(): void {
-  const { transact } = Database.prototype;
+  const { run } = Transaction.prototype;
   beforeAll(() => {
-    const spy = vi.spyOn(Database.prototype, 'transact');
-    spy.mockImplementation(async function (this: Database, request, work) {
-      const hook = hooks.get(this.clock);
-      const decide: typeof work = async (open) => {
-        const result = await work(open);
+    const spy = vi.spyOn(Transaction.prototype, 'run');
+    spy.mockImplementation(async function (this: Transaction, body, keys) {
+      const { clock, isInternal } = this.plan;
+      const hook = 'runOnTables' in this.driver ? hooks.get(clock) : undefined;
+      const decide = async () => {
+        const value = await body();
         await hook?.('before the decision commits');
-        return result;
+        return value;
       };
-      const result = await transact.call(this, request, hook && request.isInternal ? decide : work);
-      if (!request.isInternal) await hook?.('after the work has committed');
+      const result = await run.call(this, hook && isInternal ? decide : body, keys);
+      if (!isInternal && result.kind === 'committed') await hook?.('after the work has committed');
       return result;
     });
     return () => spy.mockRestore();

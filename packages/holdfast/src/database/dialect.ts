@@ -10,7 +10,6 @@ import type { LockGrant } from '../guard/grants/verified-grant.ts';
 import type { Forgetting, Sweep } from '../guard/marks/forgetting.ts';
 import type { Store } from '../jobs/store/contract.ts';
 import type { Statement } from '../jobs/store/statements.ts';
-import type { SqlClient } from './orms/bridge.ts';
 import type { Admission, Transaction, TransactionDriver } from './transaction.ts';
 
 export interface Dialect {
@@ -49,8 +48,6 @@ export interface Dialect {
 export interface Connection extends TransactionDriver {
   /** The marks of an adapter. */
   readonly texts?: Texts;
-  /** The results of the plan's `opening`. They may end after the first statement that has changed no row. */
-  readonly openingResults: readonly unknown[];
   runOnTables(statements: readonly Statement[]): Promise<unknown[]>;
   /** Like `runOnTables`, but the statements may travel with the commit. */
   runBeforeCommit(statements: readonly Statement[]): unknown;
@@ -68,9 +65,6 @@ export interface TransactionLocks {
   readonly authority: string | undefined;
   locate(): Promise<unknown>;
 }
-
-/** A transaction fails with this error if a name of its plan cannot be held without a lease. Callers never see it. */
-export const NEEDS_LEASE: Error = new Error('the lock needs a lease');
 
 export type Text = string | null | undefined;
 
@@ -96,15 +90,4 @@ export interface DialectHost {
   readonly forgetting: Forgetting | undefined;
   /** The inner parts of the client that takes the locks. A client of Kubernetes Leases does not show them. */
   readonly context: ClientContext | undefined;
-  /** Runs statements of the guard in a transaction of their own, and again after a conflict. */
-  runStatements<T>(statements: (texts: Texts) => Promise<T>, limits: Limits): Promise<T>;
-}
-
-export interface DialectSource {
-  /** The kind of guard, for errors, reports and metrics. */
-  readonly name: string;
-  /** Returns a pool of `pg`, or settings for one, if the locks can be kept in the guarded database. */
-  readonly reveal?: (() => object | Promise<object>) | undefined;
-  readonly sql?: SqlClient | undefined;
-  createDialect(host: DialectHost): Dialect;
 }

@@ -18,8 +18,7 @@ import type { JobOperations } from '../model/work.ts';
 import type { Stores } from '../operator/stores.ts';
 import { isTestAuthority } from '../test-authority.ts';
 import { Call } from './call.ts';
-import { Database, toAdmission } from './database.ts';
-import type { DialectSource } from './dialect.ts';
+import { Database, type DialectSource, type OpenTransaction, toAdmission } from './database.ts';
 import type { CanFollow, Following } from './follow-hook.ts';
 import type {
   DatabaseEnterOptions,
@@ -29,7 +28,8 @@ import type {
 } from './options.ts';
 import { probeTx } from './orms/probe.ts';
 import { createJobService } from './tables/host.ts';
-import { WAIT_MS, type WorkContext } from './transaction.ts';
+import { transact } from './transact.ts';
+import { unwrap, WAIT_MS, type WorkContext } from './transaction.ts';
 import { limitWait } from './turns.ts';
 import { withLock } from './with-lock.ts';
 
@@ -125,15 +125,13 @@ export function createGuard<Tx>(
     async enter(presented, work, options = {}) {
       checkOptions(options, { ...ENTER_OPTIONS, rule: true, repeat: 'boolean' });
       if (typeof work !== 'function') throw invalidArgument('expected enter(grant, work, options)');
-      const { lock, signal, repeat } = options;
+      const { lock, repeat } = options;
       const rule = checkRule(options.rule);
       database.contexts.refuseEnclosingTransaction();
       const call = new Call(database, options);
-      return await call.run(async () => {
-        const grants = await verifier.verify(presented, { lock, mustKnowLock: true });
-        const request = { grants, rule, waitMs: call.waitMs, signal, repeat };
-        return await database.enter(request, (open) => call.work(open, work));
-      });
+      const verifyGrants = () => verifier.verify(presented, { lock, mustKnowLock: true });
+      const body = (open: OpenTransaction) => call.runCallback(open, work);
+      return unwrap(await call.run(() => transact(call, { verifyGrants, rule, repeat }, body)));
     },
     follow: rejectFollow,
     canFollow: false,
@@ -199,10 +197,11 @@ async function fence(
   if (tx === undefined) database.contexts.refuseEnclosingTransaction();
   const call = new Call(database, options);
   await call.run(async () => {
-    const { waitMs, signal } = call;
-    const grants = await verifier.verify(presented, { lock, mustKnowLock: tx !== undefined });
+    const verifyGrants = () => verifier.verify(presented, { lock, mustKnowLock: tx !== undefined });
     if (tx === undefined)
-      return await database.enter({ grants, rule: 'fence', waitMs, signal }, async () => {});
+      return unwrap(await transact(call, { verifyGrants, rule: 'fence' }, async () => {}));
+    const { waitMs, signal } = call;
+    const grants = await verifyGrants();
     const admission = toAdmission({ grants }, waitMs);
     const timeoutError = () => notFencedInTime('fence');
     const limits = { waitMs: admission.waitMs ?? WAIT_MS, signal, timeoutError };

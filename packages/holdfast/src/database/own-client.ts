@@ -3,7 +3,7 @@ import { Client, checkClientOptions, connect } from '../client/client.ts';
 import { OnDemandEngine } from '../engine/on-demand.ts';
 import { openEngine } from '../engine/open.ts';
 import { toPool } from '../postgres/driver.ts';
-import type { DialectSource } from './dialect.ts';
+import type { DialectSource } from './database.ts';
 import { type DatabaseGuardOptions, pickClientOptions } from './options.ts';
 
 /** Without `locks`, the engine is in the guarded database if it can be, and connects when it is first used. */

@@ -4,12 +4,12 @@ import { sleep } from '../base/clock.ts';
 import { captureContexts } from '../base/node/async-context.ts';
 import { checkSignal } from '../client/limits.ts';
 import { Call } from '../database/call.ts';
-import type { Database, Request } from '../database/database.ts';
+import type { Database, OpenTransaction } from '../database/database.ts';
 import type { Connection } from '../database/dialect.ts';
 import type { DatabaseFollowOptions } from '../database/follow-hook.ts';
 import { sortNames } from '../database/leases.ts';
-import type { ConnectionDeadline } from '../database/pool/connection-deadline.ts';
-import type { WorkContext } from '../database/transaction.ts';
+import { type Request, transact, transactInternally } from '../database/transact.ts';
+import { unwrap, type WorkContext } from '../database/transaction.ts';
 import { ensureCanWrite, type LockGrant } from '../guard/grants/verified-grant.ts';
 import { findAttempt } from '../jobs/worker/attempt.ts';
 import { invalidArgument, withOutcome } from '../model/errors.ts';
@@ -64,44 +64,49 @@ export async function follow<T>(
   const subjectSignal: AbortSignal | undefined = Object(subject).signal;
   const { signal, unlink } = linkAbort(options.signal, attempt && subjectSignal);
   const call = new Call(database, { ...options, signal });
-  const fenceAndRun = async (
-    grants: readonly LockGrant[],
-    deadline?: ConnectionDeadline,
-  ): Promise<T> => {
+  const verifyGrants = async () => {
+    const expected = { lock: options.lock, mustKnowLock: true };
+    const grants = await database.verifier.verify(subject as GrantLike, expected);
     for (const grant of grants) ensureCanWrite(grant);
-    await fence(host, grants, { waitMs: call.waitMs, signal: call.signal, deadline });
-    const patienceMs = Math.min(database.chooseIdleMs(options.ttl), call.waitMs ?? Infinity);
-    await predecessors.waitFor(grants, patienceMs / 2, call.signal);
-    // A newer attempt may have had the lock before. From now on, it would have to take it from this one.
-    await attempt?.ensureCurrent();
-    call.hasWorked = true;
-    const running = run(host, call, { grants, work, subjectSignal });
-    predecessors.track(grants, running);
-    // The next attempt needs the lock, even if the work of this one hangs.
-    return await abortable(running, attempt && subjectSignal);
+    return grants;
   };
+  let hasStarted = false;
   try {
     return await call.run(async () => {
-      if (names) return await call.withLeases(names, fenceAndRun);
-      const expected = { lock: options.lock, mustKnowLock: true };
-      return await fenceAndRun(await database.verifier.verify(subject as GrantLike, expected));
+      const grants = await fence(host, call, names ? { leases: names } : { verifyGrants });
+      const patienceMs = Math.min(database.chooseIdleMs(options.ttl), call.waitMs ?? Infinity);
+      await predecessors.waitFor(grants, patienceMs / 2, call.signal);
+      // A newer attempt may have had the lock before. From now on, it would have to take it from this one.
+      await attempt?.ensureCurrent();
+      hasStarted = true;
+      const running = call.inHoldSpan(() => run(host, call, { grants, work, subjectSignal }));
+      predecessors.track(grants, running);
+      // The next attempt needs the lock, even if this one's callback hangs.
+      return await abortable(running, attempt && subjectSignal);
     });
   } catch (error) {
-    throw call.hasWorked ? error : withOutcome(error, 'rejected');
+    throw hasStarted ? error : withOutcome(error, 'rejected');
   } finally {
     unlink();
   }
 }
 
-/** Commits the marks. Afterwards no transaction of an earlier holder is open, or can write again. */
-async function fence(
-  { database, following }: FollowHost,
-  grants: readonly LockGrant[],
-  { waitMs, signal, deadline }: Request,
-): Promise<void> {
-  if (grants.length === 0) return signal?.throwIfAborted();
-  const request = { grants, rule: 'fence', isInternal: true, waitMs, signal, deadline } as const;
-  await database.enter(request, async ({ driver }) => following.register(driver, grants));
+/** Commits the high-water marks. After that, no earlier holder has an open transaction or can write again. */
+async function fence(host: FollowHost, call: Call, locks: Request): Promise<readonly LockGrant[]> {
+  if (locks.leases?.length === 0) {
+    call.signal.throwIfAborted();
+    return [];
+  }
+  const request = { ...locks, rule: 'fence', isInternal: true } as const;
+  return unwrap(await transact(call, request, (open) => register(host, open)));
+}
+
+async function register(
+  { following }: FollowHost,
+  { driver, plan }: OpenTransaction,
+): Promise<readonly LockGrant[]> {
+  following.register(driver, plan.grants);
+  return plan.grants;
 }
 
 interface FencedTask<T> extends Pick<Task<T>, 'work'> {
@@ -146,9 +151,12 @@ function abortInContext(signal: AbortSignal): AbortSignal {
 /** The transactions of the work write no mark, so `forgetAfter` would take it for unused. */
 async function keepMarks(host: FollowHost, follower: Follower, signal: AbortSignal): Promise<void> {
   const { forgetting, clock } = host.database;
-  while (forgetting) {
+  while (forgetting && follower.grants.length > 0) {
     await sleep(clock, forgetting.intervalMs, signal);
     if (!follower.mayWrite()) return;
-    await fence(host, follower.grants, { signal }).catch(() => {});
+    const request = { verifyGrants: async () => follower.grants, rule: 'fence', signal } as const;
+    await transactInternally(host.database, request, (open) => register(host, open)).catch(
+      () => {},
+    );
   }
 }

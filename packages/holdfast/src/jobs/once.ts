@@ -39,9 +39,9 @@ export async function runOnce<T>(
     // An update would search for the row, and so conflict with the serializable transactions of other ids.
     return result === null ? [] : [put('once', { ...row, result })];
   };
+  const commit = { ...options, ...limits, name: id, tag, opening, work, closing };
   for (;;) {
-    if (await host.commit({ ...options, ...limits, name: id, tag, opening, work, closing }))
-      return decodeValue(result);
+    if ((await host.commit(commit)) === 'committed') return decodeValue(result);
     // If the work has returned, the known row may be its own, whose commit was not confirmed.
     const known = await tables.read('once', key, limits).catch((error) => {
       throw hasWorkReturned ? withOutcome(error, 'unknown') : error;

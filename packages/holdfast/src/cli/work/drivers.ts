@@ -5,7 +5,7 @@
 import { existsSync } from 'node:fs';
 import { systemClock } from '../../base/node/system.ts';
 import { adapterSource } from '../../database/adapter/dialect.ts';
-import type { DialectSource } from '../../database/dialect.ts';
+import type { DialectSource } from '../../database/database.ts';
 import type { SqliteDatabase } from '../../database/sqlite/connection.ts';
 import { HoldfastError } from '../../model/errors.ts';
 import { importPeer } from '../../peer.ts';

@@ -126,7 +126,7 @@ export class Instrumentation {
   /** Reports a lock that a transaction has got, and runs its work. The transaction was stopped if it has a `stopReason`. */
   async holdInTransaction<T>(
     { name, waitMs }: Pick<AcquireResult, 'name' | 'waitMs'>,
-    transaction: { readonly stopReason: unknown },
+    transaction: { readonly signal: AbortSignal },
     work: () => Promise<T>,
   ): Promise<T> {
     const { clock, tracer, observer } = this.#options;
@@ -139,7 +139,7 @@ export class Instrumentation {
     try {
       return await (span && tracer ? tracer.within(span, work) : work());
     } finally {
-      const isLost = isTransient(transaction.stopReason);
+      const isLost = isTransient(transaction.signal.reason);
       const reason = isLost ? 'unreachable' : 'released';
       span?.set({ 'holdfast.reason': reason });
       span?.end();

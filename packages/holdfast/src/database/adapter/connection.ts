@@ -1,18 +1,17 @@
 /** Runs one transaction of the guard through an adapter. It begins by locking and raising the marks. */
 
 import { type LockGrant, refuse } from '../../guard/grants/verified-grant.ts';
-import type { Statement } from '../../jobs/store/statements.ts';
+import { matchedNoRow, type Statement } from '../../jobs/store/statements.ts';
 import { errorMessage, HoldfastError } from '../../model/errors.ts';
 import type { Connection, Text, Texts } from '../dialect.ts';
 import { lostCommitError } from '../errors.ts';
-import type { Admission, Transaction } from '../transaction.ts';
+import type { Admission, Obstacle, Transaction } from '../transaction.ts';
 import type { WorkHooks } from '../work-hooks.ts';
 import type { BuiltInAdapter } from './built-in.ts';
 import type { Marks } from './marks.ts';
 import { createTexts } from './texts.ts';
 
 export class AdapterConnection<Tx> implements Connection {
-  readonly openingResults: unknown[] = [];
   readonly #adapter: BuiltInAdapter<Tx>;
   readonly #marks: Marks<Tx>;
   readonly #transaction: Transaction;
@@ -34,7 +33,7 @@ export class AdapterConnection<Tx> implements Connection {
   async transact(): Promise<void> {
     const transaction = this.#transaction;
     const { name } = this.#adapter;
-    const { grants, graceMs, idleMs } = transaction.plan;
+    const { grants, graceMs, idleMs, opening } = transaction.plan;
     const body = async (tx: Tx, hooks?: WorkHooks): Promise<void> => {
       if (transaction.phase !== 'opening') {
         const text = `${name}: \`transaction\` must call its body only once`;
@@ -42,9 +41,9 @@ export class AdapterConnection<Tx> implements Connection {
       }
       transaction.noteConnected();
       transaction.ensureUsable();
-      if (grants.length > 0) await transaction.unlessInterrupted(this.#admitFirst(tx));
-      if (transaction.plan.opening) await transaction.unlessInterrupted(this.#open(tx));
-      await transaction.lend(tx, hooks);
+      if (grants.length > 0) await transaction.unlessAborted(this.#admitFirst(tx));
+      const obstacle = opening && (await transaction.unlessAborted(this.#open(tx, opening)));
+      await transaction.lend(tx, hooks, obstacle);
     };
     const ensureOpen = (): void => {
       const refusal = this.#keepAlive !== 'sending' && transaction.checkStatement();
@@ -80,7 +79,7 @@ export class AdapterConnection<Tx> implements Connection {
     if (mayBeSilent) void this.#sendKeepAlive();
     else if (!this.#adapter.keepAlive && silentMs >= idleMs) {
       const text = `the work under a received grant has begun no statement for ${idleMs} ms, and was rolled back: await slow things before enter, or raise idleTimeout`;
-      this.#transaction.interrupt(new HoldfastError('deadline-exceeded', text));
+      this.#transaction.abort(new HoldfastError('deadline-exceeded', text));
     }
   }
 
@@ -95,7 +94,7 @@ export class AdapterConnection<Tx> implements Connection {
 
   /** Leases hold the locks until the work settles, so the whole transaction can end at once. */
   cancelStatement(): void {
-    this.#transaction.interrupt(this.#transaction.stopReason);
+    this.#transaction.abort(this.#transaction.signal.reason);
   }
 
   async admit(admission: Admission): Promise<void> {
@@ -123,11 +122,12 @@ export class AdapterConnection<Tx> implements Connection {
     return this.runOnTables(statements);
   }
 
-  async #open(tx: Tx): Promise<void> {
-    for (const statement of this.#transaction.plan.opening!) {
-      if (this.openingResults.includes(0)) return;
-      this.openingResults.push(await this.#adapter.runOnTables!(tx, statement));
+  async #open(tx: Tx, opening: readonly Statement[]): Promise<Obstacle | undefined> {
+    for (const statement of opening) {
+      const result = await this.#adapter.runOnTables!(tx, statement);
+      if (matchedNoRow(statement, result)) return 'row-mismatch';
     }
+    return undefined;
   }
 
   async #admitFirst(tx: Tx): Promise<void> {
@@ -160,7 +160,7 @@ export class AdapterConnection<Tx> implements Connection {
     const transaction = this.#transaction;
     try {
       transaction.ensureUsable();
-      return await transaction.unlessInterrupted(request(transaction.tx as Tx));
+      return await transaction.unlessAborted(request(transaction.tx as Tx));
     } catch (error) {
       throw adapterError(this.#adapter.name, error);
     }

@@ -3,18 +3,20 @@ import type { LockGrant } from '../../guard/grants/verified-grant.ts';
 import type { Sweep } from '../../guard/marks/forgetting.ts';
 import { ensureComparable, otherAuthorityError } from '../../guard/marks/mark.ts';
 import { HoldfastError, invalidArgument, withOutcome } from '../../model/errors.ts';
-import type { Connection, Dialect, DialectHost, DialectSource, Limits } from '../dialect.ts';
+import type { Database, DialectSource } from '../database.ts';
+import type { Connection, Dialect, Limits } from '../dialect.ts';
 import type { Admission, Transaction } from '../transaction.ts';
 import type { BuiltInAdapter } from './built-in.ts';
 import { AdapterConnection, adapterError } from './connection.ts';
 import { findUnused, forgetMarks, Marks, pinAuthority, readAuthority } from './marks.ts';
 import { probeAdapter } from './probe.ts';
+import { runStatements } from './run-statements.ts';
 
 /** Holders may wait behind a transaction of a sweep, so it must be short. */
 const SWEEP_LIMITS = { waitMs: 5_000 };
 
 export function adapterSource<Tx>(adapter: BuiltInAdapter<Tx>): DialectSource {
-  return { name: adapter.name, createDialect: (host) => new AdapterDialect(adapter, host) };
+  return { name: adapter.name, createDialect: (database) => new AdapterDialect(adapter, database) };
 }
 
 class AdapterDialect<Tx> implements Dialect {
@@ -23,31 +25,31 @@ class AdapterDialect<Tx> implements Dialect {
   readonly tracksChanges: boolean;
   readonly store: Dialect['store'];
   readonly #adapter: BuiltInAdapter<Tx>;
-  readonly #host: DialectHost;
+  readonly #database: Database;
   readonly #marks: Marks<Tx>;
 
-  constructor(adapter: BuiltInAdapter<Tx>, host: DialectHost) {
+  constructor(adapter: BuiltInAdapter<Tx>, database: Database) {
     this.pool = adapter.pool;
     this.poolSize = adapter.poolSize;
     // The guard knows nothing about the client of a user's adapter.
     this.tracksChanges = adapter.tracksChanges ?? true;
     this.store = adapter.runOnTables ? adapter.store : undefined;
     this.#adapter = adapter;
-    this.#host = host;
-    this.#marks = new Marks(adapter, host);
+    this.#database = database;
+    this.#marks = new Marks(adapter, database);
   }
 
   async open(): Promise<void> {
     const { name, listMarks, deleteMark } = this.#adapter;
-    if (this.#host.forgetting && !(listMarks && deleteMark))
+    if (this.#database.forgetting && !(listMarks && deleteMark))
       throw invalidArgument(
         `forgetAfter is not supported: the adapter ${name} lacks listMarks or deleteMark`,
       );
-    await probeAdapter(this.#adapter, this.#host);
+    await probeAdapter(this.#adapter, this.#database);
   }
 
   async checkEngine(authority: string): Promise<void> {
-    const pinned = await this.#host.runStatements(readAuthority, {});
+    const pinned = await runStatements(this.#database, readAuthority, {});
     if (pinned && pinned !== authority) throw otherAuthorityError(authority, pinned);
   }
 
@@ -74,17 +76,20 @@ class AdapterDialect<Tx> implements Dialect {
   }
 
   async forget(sweep: Sweep): Promise<boolean> {
-    const host = this.#host;
+    const database = this.#database;
     for (let after = ''; ; ) {
-      const { keys, last } = await host.runStatements(
+      const { keys, last } = await runStatements(
+        database,
         (texts) => findUnused(texts, after, sweep),
         SWEEP_LIMITS,
       );
       // A holder may keep one of these rows locked, which must not end the sweep of the later pages.
       if (keys.length > 0)
-        await host
-          .runStatements((texts) => forgetMarks(texts, keys, sweep), SWEEP_LIMITS)
-          .catch(() => {});
+        await runStatements(
+          database,
+          (texts) => forgetMarks(texts, keys, sweep),
+          SWEEP_LIMITS,
+        ).catch(() => {});
       if (last === undefined) return true;
       after = last;
     }
@@ -105,7 +110,8 @@ class AdapterDialect<Tx> implements Dialect {
   /** The pin has a short transaction of its own. In that of the work, its row would block the holders of all locks. */
   async #pin(grant: LockGrant, limits: Limits): Promise<void> {
     try {
-      this.#marks.authority = await this.#host.runStatements(
+      this.#marks.authority = await runStatements(
+        this.#database,
         (texts) => pinAuthority(texts, grant.authority!),
         limits,
       );

@@ -4,6 +4,7 @@
  */
 import { HoldfastError } from '../../model/errors.ts';
 import type { Database } from '../database.ts';
+import { transactInternally } from '../transact.ts';
 import { type Transaction, WAIT_MS } from '../transaction.ts';
 import type { Bridge, SqlClient } from './bridge.ts';
 import { explainTypeError, unsuitableLibrary } from './foreign.ts';
@@ -21,19 +22,19 @@ export async function probeTx(database: Database, sql: SqlClient | undefined): P
     await contexts.probe(open);
     for (const exit of listExits(sql)) await contexts.enter(open, () => probeExit(exit));
   };
-  await database.transact({ isInternal: true }, (open) => {
+  await transactInternally(database, {}, (open) => {
     // In a pool of one, a statement that misses the transaction waits for its connection.
-    const giveUp = () => open.abandon(unsuitableLibrary('a statement of its tx got no answer'));
+    const giveUp = () => open.abort(unsuitableLibrary('a statement of its tx got no answer'));
     open.onEnd(clock.wakeAt(clock.now() + WAIT_MS, giveUp));
-    return open.unlessInterrupted(probe(open).catch(explainTypeError));
+    return open.unlessAborted(probe(open).catch(explainTypeError));
   });
 }
 
 async function probeHandles(open: Transaction, bridge: Bridge | undefined): Promise<void> {
   for (const handle of [open.tx, ...(bridge?.listHandles?.(open.tx) ?? [])]) {
-    const before = open.statements;
+    const before = open.keepAlive.statements;
     await chooseSender(handle)(STATEMENT);
-    if (open.statements === before)
+    if (open.keepAlive.statements === before)
       throw unsuitableLibrary("a statement of its tx does not reach the guard's transaction");
   }
 }

@@ -5,32 +5,43 @@ import { realClock } from '../../base/node/system.ts';
 import type { Transaction } from '../transaction.ts';
 import type { Slot } from './share.ts';
 
-/** Tells a call to give up its leases and wait for the pool. Callers never see it. */
-export const NO_CONNECTION: Error = new Error('the pool has no connection to give');
+interface DeadlineOptions {
+  /** How long each attempt may wait for its connection. */
+  readonly patienceMs: number;
+  /** How much of that time is already used up for the first attempt. */
+  readonly elapsedMs: number;
+  /** The slot that the call reserved before it took its leases. It may have expired since. */
+  readonly slot: Slot | undefined;
+}
 
 export class ConnectionDeadline {
+  /** How long the first attempt may wait. */
+  readonly waitMs: number;
   readonly #patienceMs: number;
-  readonly #missed = deferred<never>();
+  readonly #missed = deferred<void>();
   #isMissed = false;
   #slot: Slot | undefined;
   #transaction: Transaction | undefined;
   #cancelTimer: (() => void) | undefined;
 
-  /** `slot` is the one that the call reserved before it took its leases. It may have expired since. */
-  constructor(patienceMs: number, slot: Slot | undefined) {
+  constructor({ patienceMs, elapsedMs, slot }: DeadlineOptions) {
+    this.waitMs = patienceMs - elapsedMs;
     this.#patienceMs = patienceMs;
     this.#slot = slot;
   }
 
-  /** Settles like `use`, or rejects with `NO_CONNECTION` at the deadline. `elapsedMs` of the patience are already used up. */
-  async run<T>(elapsedMs: number, use: () => Promise<T>): Promise<T> {
-    this.#startTimer(this.#patienceMs - elapsedMs);
-    try {
-      return await Promise.race([use(), this.#missed.promise]);
-    } finally {
-      this.#stopTimer();
-      this.takeSlot()?.release();
-    }
+  get isMissed(): boolean {
+    return this.#isMissed;
+  }
+
+  start(): this {
+    this.#startTimer(this.waitMs);
+    return this;
+  }
+
+  /** Settles like `step`, or resolves when the deadline is missed. */
+  race(step: Promise<void>): Promise<void> {
+    return Promise.race([step, this.#missed.promise]);
   }
 
   /** Returns the reserved slot, once. */
@@ -42,22 +53,23 @@ export class ConnectionDeadline {
 
   /** Applies the deadline to a transaction that hasn't started yet. Each retry gets a new deadline. */
   watch(transaction: Transaction): void {
-    if (this.#isMissed) {
-      transaction.interrupt(NO_CONNECTION);
-      return;
-    }
     this.#transaction = transaction;
     if (!this.#cancelTimer) this.#startTimer(this.#patienceMs);
     transaction.onConnected(() => this.#stopTimer());
     transaction.onEnd(() => this.#stopTimer());
   }
 
+  end(): void {
+    this.#stopTimer();
+    this.takeSlot()?.release();
+  }
+
   #startTimer(ms: number): void {
     const atMs = realClock.now() + Math.max(0, ms);
     this.#cancelTimer = setResponseTimeout(realClock, { atMs }, () => {
       this.#isMissed = true;
-      this.#missed.reject(NO_CONNECTION);
-      this.#transaction?.interrupt(NO_CONNECTION);
+      this.#missed.resolve();
+      this.#transaction?.decline('no-connection');
     });
   }
 

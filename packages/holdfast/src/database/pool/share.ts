@@ -260,7 +260,7 @@ export class PoolShare {
 
   #countWorking(): number {
     let working = 0;
-    for (const { transaction } of this.#granted) if (transaction?.phase === 'working') working++;
+    for (const { transaction } of this.#granted) if (transaction?.phase === 'open') working++;
     return working;
   }
 
@@ -339,12 +339,15 @@ export class PoolShare {
    */
   #watchLoan(slot: Slot): void {
     const countStatements = () =>
-      [...this.#granted].reduce((sum, { transaction }) => sum + (transaction?.statements ?? 0), 0);
+      [...this.#granted].reduce(
+        (sum, { transaction }) => sum + (transaction?.keepAlive.statements ?? 0),
+        0,
+      );
     const before = countStatements();
     const check = async (): Promise<void> => {
       const isHarmless =
         !slot.isLoan ||
-        [...this.#granted].some(({ transaction }) => transaction?.isRunningStatement) ||
+        [...this.#granted].some(({ transaction }) => transaction?.keepAlive.isRunningStatement) ||
         this.#spare.isNobodyWaiting ||
         (await this.#spare.check(slot.user, PATIENCE_MS));
       if (!slot.isLoan) return;
@@ -365,7 +368,7 @@ export class PoolShare {
     transaction?.onSettled(() => {
       if (this.#noLoanUntilMs === untilMs) this.#noLoanUntilMs = 0;
     });
-    transaction?.abandon(recallError());
+    if (transaction?.phase !== 'committing') transaction?.abort(recallError());
   }
 
   #shrinkToFit({ log }: PoolUser): void {

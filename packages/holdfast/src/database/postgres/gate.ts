@@ -10,7 +10,7 @@ import type { PgModule } from '../../postgres/driver.ts';
 import { isStandbyWarning, UNCONFIRMED_COMMIT } from '../../postgres/facts.ts';
 import { endedError, silentConnectionError } from '../errors.ts';
 import { RunningStatements } from '../running-statements.ts';
-import { Transaction, type TransactionDriver } from '../transaction.ts';
+import { type Obstacle, Transaction, type TransactionDriver, unwrap } from '../transaction.ts';
 import type { WorkHooks } from '../work-hooks.ts';
 import {
   commitError,
@@ -111,9 +111,9 @@ export class StatementGate implements TransactionDriver {
   }
 
   /** A driver calls this after the opening. It commits if the result resolves, and rolls back if it rejects. */
-  lend(connection: OpenConnection): Promise<void> {
+  lend(connection: OpenConnection, obstacle?: Obstacle): Promise<void> {
     this.connection = connection;
-    return this.transaction.lend(connection.tx, connection.hooks);
+    return this.transaction.lend(connection.tx, connection.hooks, obstacle);
   }
 
   /** Returns an error if the driver must not send this statement. A `commit` would leave the later ones unprotected. */
@@ -126,7 +126,7 @@ export class StatementGate implements TransactionDriver {
 
   /** Whether this is a library's own `begin`, `commit` or `rollback`. Drivers skip such a statement, and send their own. */
   isLibraryControl(text: unknown): boolean {
-    if (this.transaction.phase === 'working' && !this.transaction.isInterrupted) return false;
+    if (this.transaction.phase === 'open' && !this.transaction.isAborted) return false;
     const control = findTransactionControl(String(text));
     // A late text of the work that only contains a `commit` must be refused, not skipped.
     if (!control || !String(text).trimStart().startsWith(control)) return false;
@@ -135,13 +135,13 @@ export class StatementGate implements TransactionDriver {
   }
 
   readonly loseConnection = (error: unknown): void => {
-    this.#isLost ||= !this.transaction.isInterrupted;
-    this.transaction.interrupt(error);
+    this.#isLost ||= !this.transaction.isAborted;
+    this.transaction.abort(error);
   };
 
   readonly onNotice = (notice: { readonly routine?: string }): void => {
     if (!isStandbyWarning(notice)) return;
-    this.transaction.interrupt(
+    this.transaction.abort(
       new HoldfastError('unavailable', UNCONFIRMED_COMMIT, { outcome: 'unknown' }),
     );
   };
@@ -154,7 +154,7 @@ export class StatementGate implements TransactionDriver {
     const { query, isBusy } = this.open;
     const { clock, idleMs } = this.transaction.plan;
     const isOverdue = clock.now() > (this.#keepAliveDueMs ?? Infinity);
-    if (isOverdue && !this.transaction.wasPaused) this.giveUpSilent();
+    if (isOverdue && !this.transaction.keepAlive.wasPaused) this.giveUpSilent();
     if (this.#keepAliveDueMs !== undefined || isBusy?.()) return;
     const onAnswer = (): void => {
       this.#keepAliveDueMs = undefined;
@@ -165,7 +165,7 @@ export class StatementGate implements TransactionDriver {
   }
 
   protected giveUpSilent(): void {
-    if (this.transaction.phase !== 'working') return;
+    if (this.transaction.phase !== 'open') return;
     const error = silentConnectionError();
     this.loseConnection(error);
     this.running.fail(error);
@@ -175,12 +175,12 @@ export class StatementGate implements TransactionDriver {
     const { finish, query } = this.open;
     // After a pause the database may have closed the connection. A probe fails with a known outcome, which a commit
     // would not.
-    return this.transaction.wasPaused ? query('select 1').then(finish) : finish?.();
+    return this.transaction.keepAlive.wasPaused ? query('select 1').then(finish) : finish?.();
   }
 
   explain(error: unknown): unknown {
     if (HoldfastError.is(error)) return error;
-    const { phase, isInterrupted, wasPaused } = this.transaction;
+    const { phase, isAborted, keepAlive } = this.transaction;
     const state = findServerError(error)?.state ?? '';
     // These are the refusals of the guard's SQL, and conflicts.
     if (phase === 'opening' || /^(HF|40001|40P01)/.test(state)) return databaseError(error);
@@ -188,15 +188,15 @@ export class StatementGate implements TransactionDriver {
     if (phase === 'committing') return commitError(error);
     const isEndedByServer = state.startsWith('57P');
     // The last message of a backend can arrive long before the end of its connection. The rollback then has no answer.
-    const hasBackendEnded = isInterrupted && isEndedByServer;
+    const hasBackendEnded = isAborted && isEndedByServer;
     if (!this.#isLost && !hasBackendEnded) return error;
     // PgBouncer and some clients drop the reason for which the database has closed the connection.
-    return wasPaused && !isEndedByServer ? idleError(error) : lostConnectionError(error);
+    return keepAlive.wasPaused && !isEndedByServer ? idleError(error) : lostConnectionError(error);
   }
 }
 
 /** Runs a transaction that shows no grant. `body` gets the answer of the opening. */
-export function runScript<T>(
+export async function runScript<T>(
   driver: Driver,
   { clock, opening }: { readonly clock: Clock; readonly opening: readonly string[] },
   body: (connection: OpenConnection) => Promise<T>,
@@ -207,12 +207,13 @@ export function runScript<T>(
     plan,
     (made) => new StatementGate(driver, made, { opening, closing: [] }),
   );
-  return transaction.run(() => {
+  const result = await transaction.run(() => {
     const { open } = transaction.driver;
     // An enclosing `follow` must not check the guard's own statements. The body keeps the caller's context, though,
     // because it may start a job, which a replaced holder isn't allowed to do.
     return body({ ...open, query: (text) => runOutside(() => open.query(text)) });
   });
+  return unwrap(result);
 }
 
 /** Runs statements of the guard in a transaction of their own. */

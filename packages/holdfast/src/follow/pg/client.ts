@@ -5,6 +5,7 @@
 
 import { errorMonitor } from 'node:events';
 import { realClock } from '../../base/node/system.ts';
+import { KEEP_ALIVES_PER_IDLE_LIMIT } from '../../database/keep-alive.ts';
 import type { Foreign } from '../../database/orms/foreign.ts';
 import { outliveErrors } from '../../database/postgres/clients/pg.ts';
 import { KEEP_ALIVE } from '../../database/postgres/gate.ts';
@@ -14,7 +15,6 @@ import {
   type SqlStatement,
   splitStatements,
 } from '../../database/postgres/transaction-control.ts';
-import { KEEP_ALIVES_PER_IDLE_LIMIT } from '../../database/transaction.ts';
 import { invalidArgument } from '../../model/errors.ts';
 import { captureTrace } from '../../model/trace.ts';
 import { needsTraces } from '../bypass.ts';

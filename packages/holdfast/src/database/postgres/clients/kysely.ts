@@ -45,11 +45,11 @@ export function kyselyDriver({
     provide(async (connection: Foreign) => {
       const { execute, wire } = await prepare(connection);
       const send = (text: string) =>
-        gate.transaction.unlessInterrupted(readAnswer(wire, gate.running.add(execute(text))));
+        gate.transaction.unlessAborted(readAnswer(wire, gate.running.add(execute(text))));
       const stopListening = listen(wire, gate);
       // The pool closes a client that has had an error.
       const discard = (cause: unknown): void => {
-        gate.transaction.interrupt(cause);
+        gate.transaction.abort(cause);
         wire.emit('error', new Error('the rollback has failed', { cause }));
       };
       const checked = checkedConnection(connection, gate);

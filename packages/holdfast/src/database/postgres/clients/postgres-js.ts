@@ -171,7 +171,7 @@ class Connection {
       run(inner).finally(() => this.#hangIfClosed()),
     );
     this.#savepoints.push(savepoint);
-    return await this.#gate.transaction.unlessInterrupted(savepoint);
+    return await this.#gate.transaction.unlessAborted(savepoint);
   }
 
   /** The client sends a query with its `handler` when it is awaited, which may be long after it was created. */

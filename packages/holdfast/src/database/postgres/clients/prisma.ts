@@ -22,7 +22,7 @@ export async function prismaDriver(prisma: Foreign): Promise<Driver> {
     };
     const run = async (tx: Foreign): Promise<void> => {
       gate.transaction.noteConnected();
-      if (gate.transaction.isInterrupted) return;
+      if (gate.transaction.isAborted) return;
       const query = async (text: string) => {
         ownTexts.add(text);
         return (await tx.$queryRawUnsafe(text))[0]?.answer;

@@ -1,0 +1,24 @@
+/** Reads and writes an adapter's high-water marks in a transaction of their own. */
+import { clampWait } from '../../guard/contract.ts';
+import type { Database } from '../database.ts';
+import type { Limits, Texts } from '../dialect.ts';
+import { notBegunError } from '../errors.ts';
+import { transactInternally } from '../transact.ts';
+import { WAIT_MS } from '../transaction.ts';
+
+export function runStatements<T>(
+  database: Database,
+  statements: (texts: Texts) => Promise<T>,
+  { waitMs, signal }: Limits,
+): Promise<T> {
+  const { clock } = database;
+  return transactInternally(database, { waitMs, signal }, (open) => {
+    // There's no user callback here, so the timeout can cover all of the statements.
+    const timeOut = (): void => {
+      if (open.phase !== 'committing') open.abort(notBegunError());
+    };
+    open.onEnd(clock.wakeAt(clock.now() + clampWait(waitMs ?? WAIT_MS), timeOut));
+    open.abortOn(signal);
+    return statements(open.driver.texts!);
+  });
+}

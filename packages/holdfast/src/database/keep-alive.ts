@@ -1,0 +1,104 @@
+/**
+ * Keeps an open transaction from reaching the database's idle timeout while this process is running. A paused process sends
+ * nothing, which is how the database tells it from a callback that's awaiting something slow.
+ */
+import type { Clock } from '../base/clock.ts';
+
+export const KEEP_ALIVES_PER_IDLE_LIMIT = 4;
+
+export interface KeepAliveDriver {
+  /** Resets the database's idle timer. `silentMs` is the time since the callback's last statement. */
+  keepAlive(silentMs: number): void;
+  /**
+   * Called once per idle timeout, to abort the transaction if its connection is dead. After a failover, or when a router drops
+   * a connection, no error may ever arrive, and only a second connection can tell that from a slow statement.
+   */
+  checkConnection?(): Promise<void>;
+  /** Whether a statement is running. It's absent if the driver can't tell. */
+  isBusy?(): boolean;
+}
+
+export class KeepAlive {
+  /** Called once if the callback doesn't send a statement for a whole idle timeout. */
+  onLongSilence: (() => void) | undefined;
+  readonly #driver: KeepAliveDriver;
+  readonly #clock: Clock;
+  readonly #idleMs: number;
+  #statements = 0;
+  /** True if the last keep-alive found no statement running, and the callback hasn't sent one since. */
+  #isIdle = false;
+  #wasPaused = false;
+  /** When this process last sent a statement, or had the chance to. */
+  #activeAtMs = 0;
+  /** When the callback last sent a statement. */
+  #statementAtMs = 0;
+  /** Only set between `start` and `stop`. */
+  #cancelTimer: (() => void) | undefined;
+
+  constructor(driver: KeepAliveDriver, { clock, idleMs }: { clock: Clock; idleMs: number }) {
+    this.#driver = driver;
+    this.#clock = clock;
+    this.#idleMs = idleMs;
+  }
+
+  /** How many statements have been sent, not counting keep-alives. */
+  get statements(): number {
+    return this.#statements;
+  }
+
+  /** Whether the process was paused for so long that the database may have rolled back. */
+  get wasPaused(): boolean {
+    return this.#wasPaused;
+  }
+
+  /** Whether a statement other than a keep-alive is running. It's false if the driver can't tell. */
+  get isRunningStatement(): boolean {
+    return !this.#isIdle && Boolean(this.#driver.isBusy?.());
+  }
+
+  start(): void {
+    this.#activeAtMs = this.#clock.now();
+    this.#statementAtMs = this.#activeAtMs;
+    this.#schedule(1);
+  }
+
+  stop(): void {
+    this.checkForPause();
+    this.#cancelTimer?.();
+    this.#cancelTimer = undefined;
+  }
+
+  /** Updates `wasPaused`. */
+  checkForPause(): void {
+    if (!this.#cancelTimer) return;
+    const nowMs = this.#clock.now();
+    this.#wasPaused ||= nowMs - this.#activeAtMs >= this.#idleMs;
+    this.#activeAtMs = nowMs;
+  }
+
+  /** Call this right after `checkForPause`. */
+  noteStatement(): void {
+    this.#statementAtMs = this.#activeAtMs;
+    this.#statements++;
+    this.#isIdle = false;
+  }
+
+  #schedule(round: number): void {
+    const atMs = this.#clock.now() + this.#idleMs / KEEP_ALIVES_PER_IDLE_LIMIT;
+    this.#cancelTimer = this.#clock.wakeAt(atMs, () => this.#send(round));
+  }
+
+  #send(round: number): void {
+    this.checkForPause();
+    this.#schedule(round + 1);
+    // A failed check proves nothing, and another one follows.
+    if (round % KEEP_ALIVES_PER_IDLE_LIMIT === 0) this.#driver.checkConnection?.().catch(() => {});
+    if (!this.#cancelTimer) return;
+    const silentMs = this.#activeAtMs - this.#statementAtMs;
+    this.#isIdle = !this.isRunningStatement;
+    this.#driver.keepAlive(silentMs);
+    if (silentMs < this.#idleMs) return;
+    this.onLongSilence?.();
+    this.onLongSilence = undefined;
+  }
+}

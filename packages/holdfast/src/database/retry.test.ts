@@ -1,0 +1,119 @@
+import { describe, expect, test } from 'vitest';
+import { type ErrorCode, HoldfastError, type Outcome } from '../model/errors.ts';
+import {
+  type Decision,
+  decideRetry,
+  type FailedAttempt,
+  initialRetryState,
+  type RetryPolicy,
+} from './retry.ts';
+
+const PLAIN: RetryPolicy = { mayRerunCallback: false, leaseCount: 1, recovery: undefined };
+const WITH_ROW: RetryPolicy = { ...PLAIN, mayRerunCallback: true, recovery: { waitMs: 60_000 } };
+
+function failWith(code: ErrorCode, outcome: Outcome = 'rejected'): Pick<FailedAttempt, 'failure'> {
+  return { failure: { kind: 'error', error: new HoldfastError(code, code, { outcome }) } };
+}
+
+/** Feeds the attempts to `decideRetry` one after another, and returns its decisions. */
+function decide(policy: RetryPolicy, ...attempts: Partial<FailedAttempt>[]): Decision[] {
+  let state = initialRetryState(policy, 0);
+  return attempts.map((attempt) => {
+    const decision = decideRetry(policy, state, {
+      ...failWith('unavailable'),
+      stage: 'opening',
+      isCallbackError: false,
+      wasCommitting: false,
+      isCancelled: false,
+      isLastChance: false,
+      leftMs: 1_000,
+      nowMs: 0,
+      ...attempt,
+    });
+    if (decision.action !== 'fail') state = decision.state;
+    return decision;
+  });
+}
+
+const actionsOf = (decisions: Decision[]) => decisions.map(({ action }) => action);
+
+describe('any transaction', () => {
+  test('polls for a locked row until its timeout, and keeps its locks meanwhile', () => {
+    const conflict = failWith('conflict');
+    expect(decide(PLAIN, conflict, { ...conflict, leftMs: 0 })).toMatchObject([
+      { action: 'retry' },
+      { action: 'fail', error: { code: 'deadline-exceeded' } },
+    ]);
+  });
+
+  test('reruns the callback after a conflict only if the caller allows it', () => {
+    const attempt = { ...failWith('conflict'), stage: 'callback' } as const;
+    expect(actionsOf(decide(PLAIN, attempt))).toEqual(['fail']);
+    expect(actionsOf(decide({ ...PLAIN, mayRerunCallback: true }, attempt))).toEqual(['retry']);
+  });
+
+  test("never retries the callback's own error", () => {
+    const attempt = { ...failWith('conflict'), stage: 'callback', isCallbackError: true } as const;
+    expect(actionsOf(decide(WITH_ROW, attempt))).toEqual(['fail']);
+  });
+
+  test('gives up its leases when the pool has no connection for it', () => {
+    expect(actionsOf(decide(PLAIN, { failure: { kind: 'no-connection' } }))).toEqual([
+      'start-over',
+    ]);
+  });
+
+  test('takes its leases again twice when their tokens are too old', () => {
+    const old = failWith('too-old');
+    expect(actionsOf(decide(PLAIN, old, old, old))).toEqual(['start-over', 'start-over', 'fail']);
+    expect(actionsOf(decide({ ...PLAIN, leaseCount: 0 }, old))).toEqual(['fail']);
+  });
+
+  test("isn't retried after a lost commit, unless it has a row", () => {
+    const lost = { ...failWith('unavailable', 'unknown'), stage: 'callback' } as const;
+    expect(actionsOf(decide(PLAIN, lost))).toEqual(['fail']);
+    expect(actionsOf(decide(WITH_ROW, lost))).toEqual(['start-over']);
+  });
+});
+
+describe('a transaction with a row', () => {
+  const lost = { ...failWith('unavailable', 'unknown'), stage: 'callback' } as const;
+
+  test('reports an unknown outcome if it runs out of time after a lost commit', () => {
+    expect(decide(WITH_ROW, lost, { nowMs: 60_000 })[1]).toMatchObject({
+      action: 'fail',
+      error: { outcome: 'unknown' },
+      isLost: true,
+    });
+  });
+
+  test('knows that a lost commit rolled back once the row matches again', () => {
+    expect(decide(WITH_ROW, lost, { stage: 'fenced', nowMs: 60_000 })[1]).toMatchObject({
+      action: 'fail',
+      error: { outcome: 'rejected' },
+      isLost: false,
+    });
+  });
+
+  test("only checks the row once the callback can't run again", () => {
+    const finalErrors = (decisions: Decision[]) =>
+      decisions.map((one) => one.action !== 'fail' && one.state.finalError !== undefined);
+    expect(finalErrors(decide({ ...WITH_ROW, mayRerunCallback: false }, lost))).toEqual([true]);
+    const fiveLosses = finalErrors(decide(WITH_ROW, lost, lost, lost, lost, lost));
+    expect(fiveLosses).toEqual([false, false, false, false, true]);
+  });
+
+  test("takes a lost lock again, but can't replace a grant that it was given", () => {
+    const attempt = { ...failWith('grant-lost'), stage: 'callback' } as const;
+    expect(actionsOf(decide(WITH_ROW, attempt))).toEqual(['start-over']);
+    expect(actionsOf(decide({ ...WITH_ROW, leaseCount: 0 }, attempt))).toEqual(['fail']);
+  });
+
+  test('waits out an outage, but not a database that keeps rejecting it', () => {
+    const policy = { ...WITH_ROW, recovery: { waitMs: Infinity, failingMsMax: 100 } };
+    const run = (stage: FailedAttempt['stage']) =>
+      actionsOf(decide(policy, { stage }, { stage, nowMs: 101 }));
+    expect(run('connecting')).toEqual(['start-over', 'start-over']);
+    expect(run('opening')).toEqual(['start-over', 'fail']);
+  });
+});
