@@ -8,8 +8,8 @@ import { PUBLIC_ENTRY_POINTS } from './workspaces.mjs';
 
 /** The entry points that follow semver (docs/stability.md), with their purpose. */
 const STABLE: Readonly<Record<string, string>> = {
-  '.': '`connect`, and the client with its locks, elections, semaphores and schedules',
-  './guard': 'The types of `db` with its jobs and effects, and the options that all guards share',
+  '.': '`connect`, and the client with its locks, elections, semaphores and schedules. Also the types of `db` and its jobs',
+  './guard': 'The types that all guards share',
   './guard/postgres': '`db` on PostgreSQL',
   './guard/mysql': '`db` on MySQL and MariaDB',
   './guard/sqlite': '`db` on SQLite',

@@ -2,7 +2,7 @@
 // key takes two seconds to handle, which gives the later ones a real chance to overtake it.
 import { setTimeout as sleep } from 'node:timers/promises';
 import { getRandomKey, testMessageQueue } from '@fedify/testing';
-import type { DatabaseGuard } from 'holdfast/guard';
+import type { DatabaseGuard } from 'holdfast';
 import { guardPostgres } from 'holdfast/guard/postgres';
 import pg from 'pg';
 import { HoldfastQueue } from './queue.ts';

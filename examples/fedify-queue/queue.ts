@@ -6,7 +6,7 @@ import type {
   MessageQueueEnqueueOptions,
   MessageQueueListenOptions,
 } from '@fedify/fedify';
-import type { DatabaseGuard, JobHandle } from 'holdfast/guard';
+import type { DatabaseGuard, JobHandle } from 'holdfast';
 
 const KEY_LENGTH_MAX = 512;
 

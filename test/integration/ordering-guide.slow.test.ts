@@ -6,7 +6,7 @@ import pg from 'pg';
 import { afterAll, beforeAll, describe, expect, onTestFinished, test, vi } from 'vitest';
 import { deferred } from '../../packages/holdfast/src/base/deferred.ts';
 import { guardPostgres } from '../../packages/holdfast/src/database/postgres/index.ts';
-import type { DatabaseGuard, JobHandle } from '../../packages/holdfast/src/guard/index.ts';
+import type { DatabaseGuard, JobHandle } from '../../packages/holdfast/src/index.ts';
 import { NonRetryableError } from '../../packages/holdfast/src/index.ts';
 import { findBlocks } from '../../scripts/markdown.ts';
 import { replaceOnce } from '../experiments/as-documented/tutorials/reader.ts';

@@ -28,12 +28,30 @@ export type { Recurrence } from './client/schedule/expression.ts';
 export type { LastRun, Schedule, ScheduleOptions } from './client/schedule/schedule.ts';
 export type { ScheduledRun } from './client/schedule/scheduled-run.ts';
 export type { WaitReport } from './client/waiting.ts';
+export type { DatabaseGuard } from './database/guard.ts';
+export type { DatabaseGuardOptions, DatabaseLockOptions } from './database/options.ts';
+export type { WorkContext } from './database/transaction.ts';
 export type { Claim, Engine, Identity, Mode, StoredRecord } from './engine/contract.ts';
 export type { DirectoryOptions } from './engine/directory/options.ts';
 export type { EtcdOptions } from './engine/etcd-options.ts';
 export type { EngineTarget } from './engine/open.ts';
 export type { PostgresOptions } from './engine/postgres/open.ts';
 export type { RedisOptions } from './engine/redis/open.ts';
+export type {
+  AsJson,
+  CronJobOptions,
+  DatabaseSchedule,
+  DatabaseTick,
+  EffectCall,
+  EffectOptions,
+  EffectRecovery,
+  EnqueueOptions,
+  InTransaction,
+  Job,
+  JobHandle,
+  JobOptions,
+  OnceOptions,
+} from './jobs/calls.ts';
 export type { Duration } from './model/duration.ts';
 export {
   type ErrorCode,
@@ -46,3 +64,22 @@ export type { Fenceable, GrantKind, GrantRecord } from './model/grant.ts';
 export { NonRetryableError } from './model/non-retryable.ts';
 export type { SealedToken } from './model/seal.ts';
 export type { Token } from './model/token.ts';
+export type {
+  DatabaseScheduleReport,
+  DatabaseSchedules,
+  EffectDetails,
+  EffectReport,
+  EffectResolution,
+  Effects,
+  JobCounts,
+  JobDetails,
+  JobId,
+  JobReport,
+  JobState,
+  JobSummary,
+  Jobs,
+  JobsOverview,
+  ReportPage,
+  TickJobReport,
+} from './model/work.ts';
+export type { DatabaseScheduleOptions } from './jobs/ticks/options.ts';

@@ -4,7 +4,7 @@
  */
 import { describe, type TestContext, test } from 'vitest';
 import { deferred } from '../../../packages/holdfast/src/base/deferred.ts';
-import type { Job } from '../../../packages/holdfast/src/guard/index.ts';
+import type { Job } from '../../../packages/holdfast/src/index.ts';
 import { hasPostgres } from '../../support/postgres-engine.ts';
 import { LIBRARIES, type Replica, times, usePostgres, type Wrap } from './app.ts';
 

@@ -1,8 +1,5 @@
 /** What the suite needs of a database and of each of its clients. All of them have sales and counters. */
-import type {
-  DatabaseGuard,
-  DatabaseGuardOptions,
-} from '../../../packages/holdfast/src/guard/index.ts';
+import type { DatabaseGuard, DatabaseGuardOptions } from '../../../packages/holdfast/src/index.ts';
 import type { Sale } from '../../support/orms/libraries.ts';
 
 /** What a case can need, and the databases or clients that lack it. Each is a row of "Where databases differ" in docs/reference/databases.md. */

@@ -2,10 +2,10 @@
 import assert from 'node:assert/strict';
 import { deferred } from '../../../packages/holdfast/src/base/deferred.ts';
 import type {
+  Client,
   DatabaseGuard,
   DatabaseGuardOptions,
-} from '../../../packages/holdfast/src/guard/index.ts';
-import type { Client } from '../../../packages/holdfast/src/index.ts';
+} from '../../../packages/holdfast/src/index.ts';
 import { eventually } from '../../support/waiting.ts';
 import type { DatabaseClient, Feature, Server } from './pair.ts';
 

@@ -4,7 +4,7 @@ import { rmSync } from 'node:fs';
 import { join } from 'node:path';
 import Database from 'better-sqlite3';
 import { guardSqlite } from '../../../packages/holdfast/src/database/sqlite/index.ts';
-import type { DatabaseGuard } from '../../../packages/holdfast/src/guard/index.ts';
+import type { DatabaseGuard } from '../../../packages/holdfast/src/index.ts';
 import type { Sale } from '../../support/orms/libraries.ts';
 import { freshDirectory } from '../../support/servers/daemon.ts';
 import { buildBetterSqlite } from '../../support/stores/better-sqlite3.ts';

@@ -2,7 +2,7 @@
 import { vi } from 'vitest';
 import type { Clock } from '../../../packages/holdfast/src/base/clock.ts';
 import { realClock } from '../../../packages/holdfast/src/base/node/system.ts';
-import type { DatabaseGuardOptions } from '../../../packages/holdfast/src/guard/index.ts';
+import type { DatabaseGuardOptions } from '../../../packages/holdfast/src/index.ts';
 import { HoldfastError } from '../../../packages/holdfast/src/index.ts';
 import type { Statement } from '../../../packages/holdfast/src/jobs/store/statements.ts';
 import { Tables } from '../../../packages/holdfast/src/jobs/store/tables.ts';

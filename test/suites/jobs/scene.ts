@@ -8,7 +8,7 @@ import type {
   EffectResolution,
   JobDetails,
   JobState,
-} from '../../../packages/holdfast/src/guard/index.ts';
+} from '../../../packages/holdfast/src/index.ts';
 import type { JobChange } from '../../../packages/holdfast/src/jobs/job-rows.ts';
 import { remove, update } from '../../../packages/holdfast/src/jobs/store/statements.ts';
 import { startProxy, type TcpProxy } from '../../support/servers/proxy.ts';

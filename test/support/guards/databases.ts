@@ -7,12 +7,9 @@ import { Database } from '../../../packages/holdfast/src/database/database.ts';
 import { createGuard } from '../../../packages/holdfast/src/database/guard.ts';
 import { guardPostgres } from '../../../packages/holdfast/src/database/postgres/index.ts';
 import { refuseTransactionControl } from '../../../packages/holdfast/src/database/postgres/transaction-control.ts';
-import type {
-  DatabaseGuard,
-  DatabaseGuardOptions,
-} from '../../../packages/holdfast/src/guard/index.ts';
 import { withConnection } from '../../../packages/holdfast/src/guard/migration/database.ts';
 import { admitBackend, takeOver } from '../../../packages/holdfast/src/guard/migration/mark.ts';
+import type { DatabaseGuard, DatabaseGuardOptions } from '../../../packages/holdfast/src/index.ts';
 import type {
   GuardFixture,
   GuardSubject,

@@ -1,8 +1,5 @@
 /** Texts under names, in any database that has a guard. Tests, experiments and benchmarks use all databases through it. */
-import type {
-  DatabaseGuard,
-  DatabaseGuardOptions,
-} from '../../../packages/holdfast/src/guard/index.ts';
+import type { DatabaseGuard, DatabaseGuardOptions } from '../../../packages/holdfast/src/index.ts';
 import type { JobCalls } from '../../../packages/holdfast/src/jobs/calls.ts';
 import type { Context } from '../../../scripts/experiment.ts';
 

@@ -2,7 +2,7 @@
 import { join } from 'node:path';
 import Database from 'better-sqlite3';
 import { guardSqlite } from '../../../packages/holdfast/src/database/sqlite/index.ts';
-import type { DatabaseGuard } from '../../../packages/holdfast/src/guard/index.ts';
+import type { DatabaseGuard } from '../../../packages/holdfast/src/index.ts';
 import { buildBetterSqlite } from './better-sqlite3.ts';
 import { byName, type Notes, type Store } from './notes.ts';
 

@@ -20,7 +20,7 @@ import type {
   DatabaseGuard,
   DatabaseScheduleOptions,
   JobOptions,
-} from '../guard/index.ts';
+} from '../index.ts';
 import { type Duration, parseDurationStrict } from '../model/duration.ts';
 import { invalidArgument } from '../model/errors.ts';
 import { checkPeer } from '../peer.ts';

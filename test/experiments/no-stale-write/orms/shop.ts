@@ -5,7 +5,7 @@ import {
   type DatabaseGuard,
   guardPostgres,
 } from '../../../../packages/holdfast/src/database/postgres/index.ts';
-import type { DatabaseGuardOptions } from '../../../../packages/holdfast/src/guard/index.ts';
+import type { DatabaseGuardOptions } from '../../../../packages/holdfast/src/index.ts';
 import { type Client, HoldfastError } from '../../../../packages/holdfast/src/index.ts';
 import { ORMS, type Orm } from '../../../support/orms/clients.ts';
 import { MYSQL_ORMS } from '../../../support/orms/mysql-clients.ts';

@@ -1,8 +1,8 @@
 /** A user's NestJS service. `prove test-runners` copies it into projects that have installed the packed package. */
 import { Injectable, Module } from '@nestjs/common';
 import { TypeOrmModule } from '@nestjs/typeorm';
+import type { DatabaseSchedule, Job } from 'holdfast';
 import { Client, connect } from 'holdfast';
-import type { DatabaseSchedule, Job } from 'holdfast/guard';
 import { type DatabaseGuard, guardPostgres } from 'holdfast/guard/postgres';
 import { Cron, HoldfastModule, InjectDatabase, JobWorker } from 'holdfast/nestjs';
 import { Column, DataSource, Entity, type EntityManager, PrimaryGeneratedColumn } from 'typeorm';

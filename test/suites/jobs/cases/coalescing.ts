@@ -1,7 +1,7 @@
 /** Coalescing: a job absorbs the identical jobs behind it, but a handler always starts after the last of them was enqueued. */
 import assert from 'node:assert/strict';
 import { setImmediate } from 'node:timers/promises';
-import type { Job } from '../../../../packages/holdfast/src/guard/index.ts';
+import type { Job } from '../../../../packages/holdfast/src/index.ts';
 import { BATCH_ROWS } from '../../../../packages/holdfast/src/jobs/store/tables.ts';
 import { fails, stayInside } from '../../database/scene.ts';
 import { holdNext, KEY, keyed, untilDispatched } from '../keys.ts';

@@ -1,7 +1,7 @@
 /** The row of a job is its fence: only the present attempt commits, and each page once. */
 import assert from 'node:assert/strict';
 import { deferred } from '../../../../packages/holdfast/src/base/deferred.ts';
-import type { Job } from '../../../../packages/holdfast/src/guard/index.ts';
+import type { Job } from '../../../../packages/holdfast/src/index.ts';
 import { fails, nothing } from '../../database/scene.ts';
 import { type Case, cases, hang, JOB, range, Stop, until } from '../scene.ts';
 

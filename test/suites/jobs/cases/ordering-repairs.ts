@@ -1,6 +1,6 @@
 /** Ordering keys when things go wrong: calls without a response, bulk retries, cancellations, and waits that can't end. */
 import assert from 'node:assert/strict';
-import type { Job } from '../../../../packages/holdfast/src/guard/index.ts';
+import type { Job } from '../../../../packages/holdfast/src/index.ts';
 import { NonRetryableError } from '../../../../packages/holdfast/src/index.ts';
 import { fails, nothing } from '../../database/scene.ts';
 import { holdNext, isBlocked, KEY, keyed, readRow } from '../keys.ts';

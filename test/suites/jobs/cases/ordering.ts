@@ -1,6 +1,6 @@
 /** Ordering keys: jobs with the same key run one at a time and in order, and a key never gets stuck. */
 import assert from 'node:assert/strict';
-import type { Job } from '../../../../packages/holdfast/src/guard/index.ts';
+import type { Job } from '../../../../packages/holdfast/src/index.ts';
 import { HoldfastError } from '../../../../packages/holdfast/src/index.ts';
 import { FLAG } from '../../../../packages/holdfast/src/jobs/job-rows.ts';
 import { select } from '../../../../packages/holdfast/src/jobs/store/statements.ts';

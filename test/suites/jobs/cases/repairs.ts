@@ -2,7 +2,7 @@
 
 import assert from 'node:assert/strict';
 import { setTimeout as sleep } from 'node:timers/promises';
-import type { Job } from '../../../../packages/holdfast/src/guard/index.ts';
+import type { Job } from '../../../../packages/holdfast/src/index.ts';
 import { fails, nothing } from '../../database/scene.ts';
 import { type Case, cases, fail, JOB, jobsFor, range, type Scene, Stop, until } from '../scene.ts';
 

@@ -2,7 +2,7 @@
 import assert from 'node:assert/strict';
 import { once } from 'node:events';
 import { setTimeout as sleep } from 'node:timers/promises';
-import type { Job } from '../../../../packages/holdfast/src/guard/index.ts';
+import type { Job } from '../../../../packages/holdfast/src/index.ts';
 import { connect } from '../../../../packages/holdfast/src/index.ts';
 import { fails, type Guard, nothing } from '../../database/scene.ts';
 import type { Replica } from '../replica.ts';

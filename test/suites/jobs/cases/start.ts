@@ -1,7 +1,7 @@
 /** Starting jobs, and awaiting them. */
 import assert from 'node:assert/strict';
 import { AsyncLocalStorage } from 'node:async_hooks';
-import type { JobOptions } from '../../../../packages/holdfast/src/guard/index.ts';
+import type { JobOptions } from '../../../../packages/holdfast/src/index.ts';
 import { fails, nothing } from '../../database/scene.ts';
 import { type Case, cases, fail, JOB, jobsFor, Stop } from '../scene.ts';
 

@@ -2,7 +2,7 @@
 import assert from 'node:assert/strict';
 import { setTimeout as sleep } from 'node:timers/promises';
 import { TTL_MS_DEFAULT } from '../../../../packages/holdfast/src/client/session/sessions.ts';
-import type { Job } from '../../../../packages/holdfast/src/guard/index.ts';
+import type { Job } from '../../../../packages/holdfast/src/index.ts';
 import { prepareJobs } from '../../../../packages/holdfast/src/jobs/start.ts';
 import type { ScheduleRow } from '../../../../packages/holdfast/src/jobs/store/schema.ts';
 import { insert } from '../../../../packages/holdfast/src/jobs/store/statements.ts';

@@ -15,7 +15,7 @@ import {
   server,
   useShop,
 } from '../../../../../test/support/orms/mysql-shop.ts';
-import type { DatabaseGuard } from '../../guard/index.ts';
+import type { DatabaseGuard } from '../../index.ts';
 import type { Foreign } from '../orms/foreign.ts';
 import { guardMysql, type MysqlGuardOptions } from './index.ts';
 

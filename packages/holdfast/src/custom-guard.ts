@@ -1,15 +1,15 @@
 /** `holdfast/guard/custom`: the contracts for guards of your own. See docs/guides/write-your-own.md. */
 
-export type { DatabaseAdapter, TransactionScope } from '../database/adapter/contract.ts';
-export { guardDatabase } from '../database/adapter/guard.ts';
-export { refuseTransactionControl } from '../database/postgres/transaction-control.ts';
+export type { DatabaseAdapter, TransactionScope } from './database/adapter/contract.ts';
+export { guardDatabase } from './database/adapter/guard.ts';
+export { refuseTransactionControl } from './database/postgres/transaction-control.ts';
 export {
   type Gate,
   type GateEnterOptions,
   type GateHandle,
   type GateOptions,
   openGate,
-} from './gate/gate.ts';
+} from './guard/gate/gate.ts';
 export {
   guardResource,
   type MarkCheck,
@@ -17,4 +17,4 @@ export {
   type Resource,
   type ResourceGuard,
   type ResourceScope,
-} from './resource/guard.ts';
+} from './guard/resource/guard.ts';
