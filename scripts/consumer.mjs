@@ -110,7 +110,9 @@ function writeProject(folder, entries) {
   // The declarations of this file must name types that it does not import.
   file(
     'inferred.ts',
+    `import { followQueries } from 'holdfast/follow';`,
     `import { guardPostgres } from 'holdfast/guard/postgres';`,
+    `export const following = await guardPostgres({ connect: 0, totalCount: 0 }, { follow: followQueries() });`,
     `export const db = await guardPostgres({ connect: 0, totalCount: 0 });`,
     `export const imports = db.job('import', (job) => job.id);`,
     `export const billing = db.schedule('billing', '0 2 1 * *', () => {});`,
