@@ -2,8 +2,8 @@
 import type { Injector, ScheduledTask, SchedulerStrategy } from '@vendure/core';
 import { ConfigService, Logger, ProcessContext, TransactionalConnection } from '@vendure/core';
 import { CronTime } from 'cron-time-generator';
+import type { Job } from 'holdfast';
 import { type CanFollow, followQueries } from 'holdfast/follow';
-import type { Job } from 'holdfast/guard';
 import { type DatabaseGuard, guardPostgres } from 'holdfast/guard/postgres';
 
 export class HoldfastScheduler implements SchedulerStrategy {

@@ -52,6 +52,7 @@ export type {
   JobOptions,
   OnceOptions,
 } from './jobs/calls.ts';
+export type { DatabaseScheduleOptions } from './jobs/ticks/options.ts';
 export type { Duration } from './model/duration.ts';
 export {
   type ErrorCode,
@@ -82,4 +83,3 @@ export type {
   ReportPage,
   TickJobReport,
 } from './model/work.ts';
-export type { DatabaseScheduleOptions } from './jobs/ticks/options.ts';

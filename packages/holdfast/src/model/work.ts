@@ -234,6 +234,13 @@ export interface TickJobReport extends JobReport {
   readonly items: JobCounts;
 }
 
+/** Resuming a run doesn't touch its cancelled or delayed jobs, so they don't count as something to resume. */
+export function isResumable({ state, items }: TickJobReport): boolean {
+  return (
+    state !== 'done' || Object.keys(items).some((one) => one !== 'cancelled' && one !== 'delayed')
+  );
+}
+
 export interface DatabaseScheduleReport {
   readonly name: string;
   readonly cron: string;

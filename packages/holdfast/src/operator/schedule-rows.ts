@@ -1,5 +1,10 @@
 /** How the console and the CLI show the schedules in a database, and their ticks. It also runs in browsers. */
-import type { DatabaseScheduleReport, JobCounts, TickJobReport } from '../model/work.ts';
+import {
+  type DatabaseScheduleReport,
+  isResumable,
+  type JobCounts,
+  type TickJobReport,
+} from '../model/work.ts';
 import { describeCause, describeCounts, describeState } from './advice.ts';
 
 export interface ScheduleRow extends Pick<DatabaseScheduleReport, 'name' | 'cron' | 'timeZone'> {
@@ -47,13 +52,6 @@ export function fromDatabaseSchedule({
       (state) => last?.state === state || last?.items[state] || earlierItems[state],
     ),
   };
-}
-
-/** Resuming a run doesn't touch its cancelled or delayed jobs, so they don't count as something to resume. */
-export function isResumable({ state, items }: TickJobReport): boolean {
-  return (
-    state !== 'done' || Object.keys(items).some((one) => one !== 'cancelled' && one !== 'delayed')
-  );
 }
 
 export function fromDatabaseTick(tick: TickJobReport): TickRow {

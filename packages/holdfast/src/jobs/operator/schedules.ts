@@ -8,7 +8,7 @@ import type {
   TickJobReport,
   TriggerOptions,
 } from '../../model/work.ts';
-import { isResumable } from '../../operator/schedule-rows.ts';
+import { isResumable } from '../../model/work.ts';
 import type { Limits } from '../host.ts';
 import { selectLiveWorkers, UNFINISHED } from '../job-rows.ts';
 import { parseLimits } from '../limits.ts';
