@@ -3,10 +3,10 @@ FROM node:22-bookworm-slim AS build
 WORKDIR /build
 COPY . ./
 RUN npm ci --ignore-scripts --no-audit --no-fund
-# The library with its command, and the server.
+# The library with its command, the server, and witnesses.
 RUN npm run pack --silent
-# With the optional peers of `--metrics` and of threshold signatures.
-RUN npm install --global --prefix /opt/holdfast --ignore-scripts ./holdfast-*.tgz prom-client@15 @noble/curves@2
+# With the optional peer for `--metrics`.
+RUN npm install --global --prefix /opt/holdfast --ignore-scripts ./holdfast-*.tgz prom-client@15
 
 FROM node:22-bookworm-slim
 COPY --from=build /opt/holdfast /opt/holdfast

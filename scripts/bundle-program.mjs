@@ -1,4 +1,4 @@
-/** `node bundle-program.mjs SOURCE ENTRY`: writes a bundle for bundled.ts, with the sources of both packages in it. */
+/** `node bundle-program.mjs SOURCE ENTRY`: writes a bundle for bundled.ts, with the sources of our packages in it. */
 import {
   mkdirSync,
   readdirSync,
@@ -10,6 +10,7 @@ import {
 } from 'node:fs';
 import { basename, dirname, join } from 'node:path';
 import { build } from 'esbuild';
+import { OPTIONAL } from './workspaces.mjs';
 
 const [source, entry] = process.argv.slice(2);
 const FOLDER = dirname(entry);
@@ -21,12 +22,12 @@ const includeOurPackages = {
     onResolve({ filter: /^[@a-z]/ }, ({ path }) =>
       /^@?holdfast\b/.test(path) ? undefined : { external: true },
     );
-    // The library hides its import of the etcd package from bundlers.
-    onLoad({ filter: /(engine.open|etcd-package)\.ts$/ }, ({ path }) => ({
-      contents: readFileSync(path, 'utf8').replace(
-        /importPeer\(\s*('@holdfast.*?')[^)]*/,
-        'import($1',
-      ),
+    // `importPeer` hides its import from bundlers, so spell out the names of our optional packages.
+    const imports = OPTIONAL.map(
+      ({ manifest: { name } }) => `name === '${name}' ? import('${name}') : `,
+    );
+    onLoad({ filter: /holdfast.src.peer\.ts$/ }, ({ path }) => ({
+      contents: readFileSync(path, 'utf8').replace('import(name)', `(${imports.join('')}$&)`),
       loader: 'ts',
     }));
   },

@@ -6,7 +6,11 @@ import type { Story } from './experiment.ts';
 /** By kind: the folders, and the name that their files export. */
 export const KINDS = {
   prove: {
-    folders: ['test/experiments', 'packages/etcd/test/experiments'].flatMap(listGroups),
+    folders: [
+      'test/experiments',
+      'packages/etcd/test/experiments',
+      'packages/byzantine/test/experiments',
+    ].flatMap(listGroups),
     exported: 'experiment',
   },
   bench: { folders: ['bench'], exported: 'experiment' },

@@ -16,7 +16,7 @@ import { dirname, join, resolve } from 'node:path';
 import { bundle } from './bundle.mjs';
 import { buildConsole } from './console.mjs';
 import { buildDeclarations } from './declarations.mjs';
-import { ETCD, LIBRARY, PUBLISHED } from './workspaces.mjs';
+import { LIBRARY, PUBLISHED } from './workspaces.mjs';
 
 const CACHE = resolve('.cache/packed');
 const WORKSPACES = readdirSync('packages').map((name) => `packages/${name}`);
@@ -29,12 +29,9 @@ export async function build() {
   for (const { folder } of PUBLISHED) {
     for (const file of SHARED_FILES) cpSync(file, join(folder, file));
   }
-  return (
-    (await buildDeclarations()) ??
-    (await buildConsole()) ??
-    (await bundle(LIBRARY)) ??
-    (await bundle(ETCD))
-  );
+  let error = (await buildDeclarations()) ?? (await buildConsole());
+  for (const one of PUBLISHED) error ??= await bundle(one);
+  return error;
 }
 
 /** Resolves with the path of the tarball of a package. Builds only if a source has changed. */
@@ -59,7 +56,7 @@ export async function pack({ folder, manifest } = LIBRARY) {
 }
 
 /**
- * Installs the library, and `packages`, which may name `@holdfast/etcd`. Beyond these it links only the dependencies and
+ * Installs the library, and `packages`, which may include our optional ones. Beyond these it links only the dependencies and
  * the types of Node.js, so that an undeclared import fails.
  */
 export async function installPacked(project, packages = []) {

@@ -32,27 +32,28 @@ const PROVISIONAL: Readonly<Record<string, string>> = {
   './guard/cache': 'Guards purges of Varnish and nginx',
   './follow': "Fencing for existing code that doesn't pass a `tx`",
   './http': 'HTTP handlers to mount in your own server',
-  './witness': 'Grants that several witnesses sign',
   './offline': 'Coordination for machines that are often offline',
   './engine': 'The contract of an engine, to write your own',
   './redlock': 'The interface of redlock 5, with tokens',
   './web-locks': 'The Web Locks API across processes and machines, with tokens',
   './kubernetes': 'Elections and locks on Kubernetes Leases',
+  '@holdfast/byzantine': 'Witnesses that cosign locks and file metadata, in a separate package',
 };
 
 interface EntryPoint {
   readonly name: string;
   readonly source: string;
+  readonly types: string;
   readonly about: string;
   readonly isStable: boolean;
 }
 
 export function listEntryPoints(): EntryPoint[] {
-  return PUBLIC_ENTRY_POINTS.map(({ name, source }) => {
+  return PUBLIC_ENTRY_POINTS.map(({ name, source, types }) => {
     const path = name.replace(/^holdfast/, '.');
     const about = STABLE[path] ?? PROVISIONAL[path];
     if (!about) throw new Error(`describe the entry point ${name} in scripts/reference.ts`);
-    return { name, source, about, isStable: path in STABLE };
+    return { name, source, types, about, isStable: path in STABLE };
   });
 }
 

@@ -20,15 +20,7 @@ const INSTALLED = 'node_modules/.package-lock.json';
 const NODE_MIN = [20, 19];
 const INSTALL_MS_MAX = 600_000;
 /** Beside the dependencies: the compiler, what is bundled, and the optional peers that commands load. */
-const FOR_RUNNING = [
-  'esbuild',
-  'croner',
-  'preact',
-  '@preact/signals',
-  'pg',
-  'ioredis',
-  '@noble/curves',
-];
+const FOR_RUNNING = ['esbuild', 'croner', 'preact', '@preact/signals', 'pg', 'ioredis'];
 
 const readJson = (file) => JSON.parse(readFileSync(file, 'utf8'));
 

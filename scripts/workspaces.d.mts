@@ -20,6 +20,8 @@ export interface Package {
 
 export const LIBRARY: Package;
 export const ETCD: Package;
+export const BYZANTINE: Package;
+export const OPTIONAL: readonly Package[];
 export const PUBLISHED: readonly Package[];
 export const ENTRY_POINTS: readonly EntryPoint[];
 export const PUBLIC_ENTRY_POINTS: readonly EntryPoint[];

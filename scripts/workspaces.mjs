@@ -1,4 +1,4 @@
-/** The two packages that are published, and their entry points. Paths are given from the root of the repository. */
+/** The published packages, and their entry points. Paths are given from the root of the repository. */
 import { readFileSync } from 'node:fs';
 import { fileURLToPath } from 'node:url';
 
@@ -19,10 +19,13 @@ function readPackage(folder) {
 
 export const LIBRARY = readPackage('packages/holdfast');
 export const ETCD = readPackage('packages/etcd');
-export const PUBLISHED = [LIBRARY, ETCD];
+export const BYZANTINE = readPackage('packages/byzantine');
+/** These depend on the library, which loads them on demand. */
+export const OPTIONAL = [ETCD, BYZANTINE];
+export const PUBLISHED = [LIBRARY, ...OPTIONAL];
 
 export const ENTRY_POINTS = PUBLISHED.flatMap(({ entryPoints }) => entryPoints);
-/** What users may import. The other entry points only serve the two packages. */
-export const PUBLIC_ENTRY_POINTS = LIBRARY.entryPoints.filter(
+/** What users may import. The other entry points only connect the packages to each other. */
+export const PUBLIC_ENTRY_POINTS = [...LIBRARY.entryPoints, ...BYZANTINE.entryPoints].filter(
   ({ name }) => !name.endsWith('/internal'),
 );

@@ -1,4 +1,4 @@
-# Publishes a tag such as v1.0.0. npm must know this workflow as a trusted publisher of both packages.
+# Publishes a tag such as v1.0.0. npm must know this workflow as a trusted publisher of each package.
 name: publish
 on:
   push:
@@ -28,8 +28,8 @@ jobs:
       - name: Name the repository, as provenance requires
         run: |
           url="$GITHUB_SERVER_URL/$GITHUB_REPOSITORY"
-          for folder in packages/holdfast packages/etcd; do
+          for folder in packages/holdfast packages/etcd packages/byzantine; do
             npm pkg set -w "$folder" repository.type=git "repository.url=git+$url.git" "repository.directory=$folder" \
               "homepage=$url" "bugs=$url/issues"
           done
-      - run: npm publish -w holdfast -w @holdfast/etcd --provenance --tag ${{ contains(github.ref_name, '-') && 'next' || 'latest' }}
+      - run: npm publish -w holdfast -w @holdfast/etcd -w @holdfast/byzantine --provenance --tag ${{ contains(github.ref_name, '-') && 'next' || 'latest' }}

@@ -1,14 +1,14 @@
 /** Commits of one file to a small and a large tree, in turns, with four witness processes and a keeper on a directory. */
 
+import { fileKey, hashContent } from '../../packages/byzantine/src/metadata/commit.ts';
+import { guardMetadata } from '../../packages/byzantine/src/metadata/guard.ts';
+import { LogKeeper } from '../../packages/byzantine/src/metadata/keeper.ts';
+import { type Update, update } from '../../packages/byzantine/src/metadata/trie.ts';
+import { generateSecretKey, parseSecretKey } from '../../packages/byzantine/src/note.ts';
+import { applyPlan } from '../../packages/byzantine/src/signer-store.ts';
 import { systemClock } from '../../packages/holdfast/src/base/node/system.ts';
 import { connect } from '../../packages/holdfast/src/client/client.ts';
 import { LIMITS } from '../../packages/holdfast/src/engine/contract.ts';
-import { fileKey, hashContent } from '../../packages/holdfast/src/witness/metadata/commit.ts';
-import { guardMetadata } from '../../packages/holdfast/src/witness/metadata/guard.ts';
-import { LogKeeper } from '../../packages/holdfast/src/witness/metadata/keeper.ts';
-import { type Update, update } from '../../packages/holdfast/src/witness/metadata/trie.ts';
-import { generateSecretKey, parseSecretKey } from '../../packages/holdfast/src/witness/note.ts';
-import { applyPlan } from '../../packages/holdfast/src/witness/signer-store.ts';
 import type { Context } from '../../scripts/experiment.ts';
 import { quantile } from '../../test/experiments/support/child.ts';
 import { filesLine } from '../../test/support/metadata.ts';

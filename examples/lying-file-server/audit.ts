@@ -1,7 +1,7 @@
 // Reads all orders. It trusts neither the file server nor the keeper of the metadata, and needs no key.
 import { createHash } from 'node:crypto';
 import fs from 'node:fs';
-import { guardMetadata, openWitnesses } from 'holdfast/witness';
+import { guardMetadata, openWitnesses } from '@holdfast/byzantine';
 
 const { KEEPER_URL = 'http://127.0.0.1:8430' } = process.env;
 

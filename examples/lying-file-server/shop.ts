@@ -1,8 +1,8 @@
 // Saves an order on the file server, which is mounted at ./orders, and has the witnesses certify its hash.
 import { createHash } from 'node:crypto';
 import { mkdir, open, rename, writeFile } from 'node:fs/promises';
+import { guardMetadata, openWitnesses } from '@holdfast/byzantine';
 import { connect } from 'holdfast';
-import { guardMetadata, openWitnesses } from 'holdfast/witness';
 
 const { HOLDFAST_URL = './locks', KEEPER_URL = 'http://127.0.0.1:8430' } = process.env;
 const [id = '42', state = 'paid'] = process.argv.slice(2);

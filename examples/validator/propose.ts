@@ -1,7 +1,8 @@
 // Has the next block signed. Its grant counts only if three of the four witnesses have certified it.
+
+import { openWitnesses } from '@holdfast/byzantine';
 import { connect } from 'holdfast';
 import { guardedService } from 'holdfast/guard/http';
-import { openWitnesses } from 'holdfast/witness';
 
 const { HOLDFAST_URL = './locks', SIGNER_URL = 'http://127.0.0.1:8080' } = process.env;
 const hash = process.argv[2] ?? 'c0ffee';

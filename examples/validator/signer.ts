@@ -1,9 +1,9 @@
 // Signs blocks and keeps a journal of them. Like a general key service, it does not check heights.
 import { generateKeyPairSync, sign } from 'node:crypto';
 import { appendFile, readFile } from 'node:fs/promises';
+import { openWitnesses } from '@holdfast/byzantine';
 import { serve } from '@hono/node-server';
 import { guardHttp } from 'holdfast/guard/http';
-import { openWitnesses } from 'holdfast/witness';
 import { Hono } from 'hono';
 
 const port = Number(process.env.PORT ?? 8080);

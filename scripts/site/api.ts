@@ -23,8 +23,8 @@ const ORIGINS = /^#{4,6} (?:Inherited from|Overrides|Implementation of)\n\n(?:.+
 export function readApiPages(): ApiPage[] {
   const modules = listEntryPoints().map((entry) => ({
     ...entry,
-    from: `${entry.source.replace(/^.*\/src\/|(\/index)?\.ts$/g, '').replaceAll('/', '.')}.md`,
-    route: `reference/api/${entry.name.replace('holdfast/', '').replaceAll('/', '-')}.md`,
+    from: `${entry.types.replace(/^packages\/|(\/index)?\.d\.ts$/g, '').replaceAll('/', '.')}.md`,
+    route: `reference/api/${entry.name.replace(/@?holdfast\//, '').replaceAll('/', '-')}.md`,
   }));
   const toLink = (file: string): string => `/${modules.find(({ from }) => from === file)?.route}`;
   return modules.map(({ name, about, isStable, source, from, route }) => {

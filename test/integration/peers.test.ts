@@ -4,12 +4,12 @@ import { mkdirSync, readFileSync, writeFileSync } from 'node:fs';
 import { join, resolve } from 'node:path';
 import { buildSync } from 'esbuild';
 import { expect, test } from 'vitest';
-import { ETCD, LIBRARY } from '../../scripts/workspaces.mjs';
+import { LIBRARY, OPTIONAL } from '../../scripts/workspaces.mjs';
 import { CLIENTS_PAGE } from '../support/client-versions.ts';
 import { temporaryDirectory } from '../support/directory.ts';
 
 const PEERS = Object.keys(LIBRARY.manifest.peerDependencies).filter(
-  (name) => name !== ETCD.manifest.name,
+  (name) => !OPTIONAL.some(({ manifest }) => manifest.name === name),
 );
 
 function writePackage(project: string, manifest: { name: string; version: string }): void {
@@ -43,12 +43,12 @@ function runBeside(version: string, calls: readonly string[], format: 'cjs' | 'e
 }
 
 test.for(['0.0.1', '99.0.0-beta.1'])(
-  'npm accepts both packages beside peers of version %s',
+  'npm accepts our packages beside peers of version %s',
   (version) => {
     const project = temporaryDirectory();
     const manifests = [
       { ...LIBRARY.manifest, dependencies: {} },
-      { ...ETCD.manifest, dependencies: {}, version },
+      ...OPTIONAL.map(({ manifest }) => ({ ...manifest, dependencies: {}, version })),
       ...PEERS.map((name) => ({ name, version })),
     ];
     for (const manifest of manifests) writePackage(project, manifest);

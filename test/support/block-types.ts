@@ -43,7 +43,7 @@ export async function checkBlockTypes(pages: Readonly<Record<string, string>>): 
   };
   try {
     const { devDependencies } = JSON.parse(readFileSync('package.json', 'utf8'));
-    await installPacked(project, Object.keys(devDependencies));
+    await installPacked(project, [...Object.keys(devDependencies), '@holdfast/byzantine']);
     write('package.json', '{ "type": "module" }');
     write('tsconfig.json', JSON.stringify({ compilerOptions, files: [...files.keys()] }));
     for (const [path, lines] of files) write(path, lines.map(({ text }) => text).join('\n'));

@@ -4,27 +4,23 @@ import {
   type Commit,
   listUpdates,
   type Writer,
-} from '../../packages/holdfast/src/witness/metadata/commit.ts';
+} from '../../packages/byzantine/src/metadata/commit.ts';
 import {
   type DraftHead,
   type MetadataLog,
   type State,
   writeFilesLine,
-} from '../../packages/holdfast/src/witness/metadata/log.ts';
+} from '../../packages/byzantine/src/metadata/log.ts';
 import {
   hashTrie,
   type Trie,
   type Update,
   update,
   writeProof,
-} from '../../packages/holdfast/src/witness/metadata/trie.ts';
-import type { Proposal } from '../../packages/holdfast/src/witness/metadata/witnessing.ts';
-import {
-  type SignerKey,
-  signNote,
-  type VerifierKey,
-} from '../../packages/holdfast/src/witness/note.ts';
-import { parsePolicy } from '../../packages/holdfast/src/witness/policy.ts';
+} from '../../packages/byzantine/src/metadata/trie.ts';
+import type { Proposal } from '../../packages/byzantine/src/metadata/witnessing.ts';
+import { type SignerKey, signNote, type VerifierKey } from '../../packages/byzantine/src/note.ts';
+import { parsePolicy } from '../../packages/byzantine/src/policy.ts';
 
 /** For the option `lines` of a group. The lock of a file is `orders/{name}`. */
 export function filesLine(

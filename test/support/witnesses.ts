@@ -1,20 +1,21 @@
 /** A group of witnesses in this process, on memory. Calls replace the network, so that a test can interfere. */
-import type { Clock } from '../../packages/holdfast/src/base/clock.ts';
-import { generateEd25519 } from '../../packages/holdfast/src/base/node/ed25519.ts';
-import { systemClock } from '../../packages/holdfast/src/base/node/system.ts';
-import type { Engine } from '../../packages/holdfast/src/engine/contract.ts';
-import { openMemoryEngine } from '../../packages/holdfast/src/engine/memory.ts';
-import { WitnessGroup } from '../../packages/holdfast/src/witness/group.ts';
+
+import { WitnessGroup } from '../../packages/byzantine/src/group.ts';
 import {
   LOG_KEY,
   type SignerKey,
   signerKey,
   type VerifierKey,
-} from '../../packages/holdfast/src/witness/note.ts';
-import { parsePolicy } from '../../packages/holdfast/src/witness/policy.ts';
-import { answer } from '../../packages/holdfast/src/witness/requests.ts';
-import { dealShares } from '../../packages/holdfast/src/witness/threshold/threshold.ts';
-import { createWitness, Witness } from '../../packages/holdfast/src/witness/witness.ts';
+} from '../../packages/byzantine/src/note.ts';
+import { parsePolicy } from '../../packages/byzantine/src/policy.ts';
+import { answer } from '../../packages/byzantine/src/requests.ts';
+import { dealShares } from '../../packages/byzantine/src/threshold/threshold.ts';
+import { createWitness, Witness } from '../../packages/byzantine/src/witness.ts';
+import type { Clock } from '../../packages/holdfast/src/base/clock.ts';
+import { generateEd25519 } from '../../packages/holdfast/src/base/node/ed25519.ts';
+import { systemClock } from '../../packages/holdfast/src/base/node/system.ts';
+import type { Engine } from '../../packages/holdfast/src/engine/contract.ts';
+import { openMemoryEngine } from '../../packages/holdfast/src/engine/memory.ts';
 
 export interface Sent {
   /** `a` to `d`. */

@@ -7,7 +7,7 @@ import { expect, onTestFinished, test, vi } from 'vitest';
 import { waitUntilStored } from '../../../test/support/schedules.ts';
 import { AuthService } from '../../etcd/src/wire/messages/methods.ts';
 import { PASSWORDS, ServerFixture } from '../../etcd/test/security/server-fixture.ts';
-import { listenAt } from '../../holdfast/src/cli/metrics-server.ts';
+import { listenAt } from '../../holdfast/src/cli/address.ts';
 import { type Client, connect } from '../../holdfast/src/client/client.ts';
 import { type ConsoleOptions, consoleHandler } from '../../holdfast/src/http/index.ts';
 import { loopbackServer } from '../../holdfast/src/http/loopback-server.ts';

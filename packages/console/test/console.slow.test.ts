@@ -30,7 +30,7 @@ import { etcdEngine } from '../../etcd/src/engine/engine.ts';
 import { AuthService } from '../../etcd/src/wire/messages/methods.ts';
 import { PASSWORDS, ServerFixture } from '../../etcd/test/security/server-fixture.ts';
 import { utf8 } from '../../holdfast/src/base/bytes.ts';
-import { listenAt } from '../../holdfast/src/cli/metrics-server.ts';
+import { listenAt } from '../../holdfast/src/cli/address.ts';
 import { type Client, connect } from '../../holdfast/src/client/client.ts';
 import type { DatabaseGuard } from '../../holdfast/src/database/guard.ts';
 import { loopbackServer } from '../../holdfast/src/http/loopback-server.ts';

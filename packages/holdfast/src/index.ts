@@ -53,6 +53,7 @@ export type {
   OnceOptions,
 } from './jobs/calls.ts';
 export type { DatabaseScheduleOptions } from './jobs/ticks/options.ts';
+export type { Witnesses } from './model/certification.ts';
 export type { Duration } from './model/duration.ts';
 export {
   type ErrorCode,

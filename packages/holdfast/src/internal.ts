@@ -1,6 +1,6 @@
 /**
- * **Unstable.** What `@holdfast/etcd` needs of the library beyond its public interface. Any release may change these names,
- * which is why that package asks for exactly its own version of the library. Do not import them elsewhere.
+ * **Unstable.** What `@holdfast/etcd` and `@holdfast/byzantine` need beyond the library's public API. Any release may change
+ * these names, which is why those packages require exactly their own version of the library. Don't import them elsewhere.
  */
 export {
   abortable,
@@ -12,6 +12,7 @@ export {
 } from './base/abort.ts';
 export { allocate, copyBytes, writeBytes } from './base/allocate.ts';
 export { backOff } from './base/backoff.ts';
+export { fromBase64url, toBase64url } from './base/base64url.ts';
 export {
   type Bytes,
   binaryString,
@@ -39,32 +40,54 @@ export { SerialQueue } from './base/collections/serial-queue.ts';
 export { type Deferred, deferred } from './base/deferred.ts';
 export { CLIENT_CERTIFICATE_ADVICE, clientTls, tlsAdvice } from './base/node/client-tls.ts';
 export { collectors, type Labels, type Reading, SECONDS_BUCKETS } from './base/node/collectors.ts';
-export { generateEd25519 } from './base/node/ed25519.ts';
+export { makeDirectory } from './base/node/directories.ts';
+export { type Ed25519Pair, generateEd25519, publicEd25519 } from './base/node/ed25519.ts';
 export { httpsGet } from './base/node/https-get.ts';
 export { removeDeadSocket } from './base/node/local-socket.ts';
 export { programName } from './base/node/program-name.ts';
 export { refProcess, unrefProcess } from './base/node/system.ts';
+export { readBody } from './base/read-body.ts';
 export { SharedReads } from './base/shared-reads.ts';
 export { escapeControls, parseObject } from './base/text.ts';
 export type { Span } from './base/tracer.ts';
 export { withoutCredentials } from './base/url.ts';
-export { hostAndPort } from './cli/address.ts';
+export { hostAndPort, listenAt } from './cli/address.ts';
 export { Command } from './cli/command.ts';
 export type { EtcdCommandLine } from './cli/etcd-package.ts';
+export { readFile } from './cli/files/read-file.ts';
+export { saveFile } from './cli/files/save-file.ts';
 export { type CertificateFiles, tlsFrom } from './cli/files/tls-files.ts';
-export { duration, flagOf, JSON_OPTION, oneOf, wholeNumber } from './cli/options.ts';
-export { print, printMessage, printPrompt } from './cli/output.ts';
+export type { CommandLine } from './cli/optional-packages.ts';
+export { duration, flagOf, JSON_OPTION, oneOf, repeated, wholeNumber } from './cli/options.ts';
+export { print, printDocument, printMessage, printPrompt, printResult } from './cli/output.ts';
 export { waitForStopSignal } from './cli/signals.ts';
 export { databaseOf, isDirectory, serverUrl } from './cli/stores.ts';
+export { WAIT_OPTIONS, withLimits } from './client/limits.ts';
+export { TRY_TIMEOUT_MS } from './client/session/requests.ts';
+export { write } from './client/write.ts';
+export { lockOfPath } from './guard/grants/declared-lock.ts';
+export { checkPlaceholders, matchesLock } from './guard/grants/guard-options.ts';
+export { createGuard, type WorkScope } from './guard/handle.ts';
 export { toProblem } from './http/locks/problems.ts';
+export {
+  type Certification,
+  type CertifyRequest,
+  LEASE_MS_MAX,
+  type LeaseClaims,
+  SKEW_MS,
+  type VerifiedCertificate,
+} from './model/certification.ts';
 export { ConcurrencyLimit, cancelledBy } from './model/concurrency-limit.ts';
 export type { PrivateErrorCodes } from './model/errors.ts';
+export { errorMessage } from './model/errors.ts';
 export { AUTHORITY_NAME_LENGTH_MAX } from './model/grant.ts';
 export {
   checkRaise,
+  FIRST_MS,
   HISTORY_NUMBER_MAX,
   historyNumberByClock,
   REVISION_MAX,
+  REVISIONS_PER_MS,
   revisionAfterLoss,
   revisionByClock,
 } from './model/new-history.ts';
@@ -77,11 +100,13 @@ export {
   writeSeal,
 } from './model/seal.ts';
 export { SEAL_KEYS_PATH, writeSealKeys } from './model/seal-keys.ts';
+export { SIGNER_KEY } from './model/signer-key.ts';
 export { VERSION } from './model/version.ts';
 export type { DemoButtons } from './operator/console/call.ts';
 export { CONSOLE_HEADER } from './operator/console/protocol.ts';
 export { consoleSite } from './operator/console/site.ts';
 export { findStores } from './operator/stores.ts';
+export { checkPackageVersion } from './peer.ts';
 export { type BackupEntry, backupTooSlow, encodeBackup, readEntries } from './storage/backup.ts';
 export { pathOf } from './storage/directory-url.ts';
 export { ownedElsewhere, storageFailed } from './storage/file/errors.ts';

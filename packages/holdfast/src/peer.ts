@@ -3,13 +3,13 @@
  * every version of them, because a range would fail the install of an application that does not use the peer with us.
  */
 import { errorMessage, HoldfastError } from './model/errors.ts';
+import { VERSION } from './model/version.ts';
 
-/** The oldest versions that work. `@holdfast/etcd` compares its version with ours by itself. */
+/** The oldest versions that work. Holdfast's own packages call `checkPackageVersion` instead. */
 const OLDEST_PEERS: Readonly<Record<string, string>> = {
   '@kubernetes/client-node': '1.4.0',
   '@nestjs/common': '10.0.0',
   '@nestjs/core': '10.0.0',
-  '@noble/curves': '2.5.1',
   '@opentelemetry/api': '1.9.0',
   'better-sqlite3': '9.0.0',
   ioredis: '5.0.0',
@@ -33,6 +33,15 @@ export function checkPeer(name: string): void {
   throw new HoldfastError(
     'unsupported',
     `holdfast needs version ${oldest} or newer of "${name}", and found ${version}: npm install "${name}@^${oldest}"`,
+  );
+}
+
+/** Holdfast's optional packages rely on its internals, so each checks at load time that the versions match. */
+export function checkPackageVersion(name: string, version: string): void {
+  if (version === VERSION) return;
+  throw new HoldfastError(
+    'unsupported',
+    `${name} ${version} doesn't work with holdfast ${VERSION}. Install the same version of both.`,
   );
 }
 

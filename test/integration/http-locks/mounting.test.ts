@@ -7,7 +7,7 @@ import express from 'express';
 import fastify from 'fastify';
 import { Hono } from 'hono';
 import { expect, onTestFinished, test } from 'vitest';
-import { listenAt } from '../../../packages/holdfast/src/cli/metrics-server.ts';
+import { listenAt } from '../../../packages/holdfast/src/cli/address.ts';
 import {
   consoleHandler,
   type Handler,

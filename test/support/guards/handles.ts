@@ -1,6 +1,12 @@
 /** The subjects of the guard suite whose work gets a handle, and no transaction. */
 import { setImmediate as nextTurn } from 'node:timers/promises';
 import { Redis } from 'ioredis';
+import {
+  type CertifiedFiles,
+  guardMetadata,
+} from '../../../packages/byzantine/src/metadata/guard.ts';
+import { LogKeeper } from '../../../packages/byzantine/src/metadata/keeper.ts';
+import { generateSecretKey, parseSecretKey } from '../../../packages/byzantine/src/note.ts';
 import { type Files, guardFiles } from '../../../packages/holdfast/src/guard/file/index.ts';
 import { guardObjects, type Objects } from '../../../packages/holdfast/src/guard/object/index.ts';
 import { guardRedis, type RedisHandle } from '../../../packages/holdfast/src/guard/redis/index.ts';
@@ -10,12 +16,6 @@ import {
   type ResourceScope,
 } from '../../../packages/holdfast/src/guard/resource/guard.ts';
 import type { GuardSubject } from '../../../packages/holdfast/src/testing/guard/subject.ts';
-import {
-  type CertifiedFiles,
-  guardMetadata,
-} from '../../../packages/holdfast/src/witness/metadata/guard.ts';
-import { LogKeeper } from '../../../packages/holdfast/src/witness/metadata/keeper.ts';
-import { generateSecretKey, parseSecretKey } from '../../../packages/holdfast/src/witness/note.ts';
 import { temporaryDirectory } from '../directory.ts';
 import { filesLine } from '../metadata.ts';
 import { ObjectServer } from '../servers/object-server.ts';

@@ -219,3 +219,11 @@ async function end(child: ChildProcess, signal: NodeJS.Signals): Promise<void> {
   await ended;
   clearTimeout(timer);
 }
+
+/** Returns the first of `count` consecutive free ports. */
+export async function freePortRange(count: number): Promise<number> {
+  for (;;) {
+    const ports = await Promise.all(Array.from({ length: count }, freePort));
+    if (ports.every((port, i) => port === ports[0]! + i)) return ports[0]!;
+  }
+}

@@ -3,32 +3,22 @@
 import { generateKeyPairSync, type KeyObject, sign } from 'node:crypto';
 import { readFileSync, rmSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
-import { publicEd25519 } from '../../../packages/holdfast/src/base/node/ed25519.ts';
-import { systemClock } from '../../../packages/holdfast/src/base/node/system.ts';
-import {
-  createStore,
-  saveKey,
-  saveShares,
-} from '../../../packages/holdfast/src/cli/witness/setup.ts';
-import { openEngine } from '../../../packages/holdfast/src/engine/open.ts';
-import type { LeaseClaims } from '../../../packages/holdfast/src/model/certification.ts';
-import { revisionByClock } from '../../../packages/holdfast/src/model/new-history.ts';
-import {
-  writeRelease,
-  writeRequest,
-} from '../../../packages/holdfast/src/witness/admission/messages.ts';
-import {
-  type WitnessesOptions,
-  WitnessGroup,
-} from '../../../packages/holdfast/src/witness/group.ts';
+import { writeRelease, writeRequest } from '../../../packages/byzantine/src/admission/messages.ts';
+import { createStore, saveKey, saveShares } from '../../../packages/byzantine/src/cli/setup.ts';
+import { type WitnessesOptions, WitnessGroup } from '../../../packages/byzantine/src/group.ts';
 import {
   parseSecretKey,
   type SignerKey,
   type VerifierKey,
   WITNESS_KEY,
-} from '../../../packages/holdfast/src/witness/note.ts';
-import { parsePolicy } from '../../../packages/holdfast/src/witness/policy.ts';
-import { SignerStore } from '../../../packages/holdfast/src/witness/signer-store.ts';
+} from '../../../packages/byzantine/src/note.ts';
+import { parsePolicy } from '../../../packages/byzantine/src/policy.ts';
+import { SignerStore } from '../../../packages/byzantine/src/signer-store.ts';
+import { publicEd25519 } from '../../../packages/holdfast/src/base/node/ed25519.ts';
+import { systemClock } from '../../../packages/holdfast/src/base/node/system.ts';
+import { openEngine } from '../../../packages/holdfast/src/engine/open.ts';
+import type { LeaseClaims } from '../../../packages/holdfast/src/model/certification.ts';
+import { revisionByClock } from '../../../packages/holdfast/src/model/new-history.ts';
 import { type Daemon, freePort, freshDirectory, startDaemon } from './daemon.ts';
 import { MAIN } from './holdfast.ts';
 

@@ -1,5 +1,7 @@
 /** Addresses in the options of commands. */
-import { invalidArgument } from '../model/errors.ts';
+import { once } from 'node:events';
+import type { Server } from 'node:net';
+import { HoldfastError, invalidArgument } from '../model/errors.ts';
 
 /** Parses `HOST:PORT`, or a port alone. An IPv6 address has brackets. */
 export function hostAndPort(option: string, value: string): { host?: string; port: number } {
@@ -10,4 +12,21 @@ export function hostAndPort(option: string, value: string): { host?: string; por
   }
   const host = match[1]?.replace(/^\[|\]$/g, '');
   return { ...(host ? { host } : {}), port };
+}
+
+/** Starts the server, and returns its address. Errors: `unavailable`. */
+export async function listenAt(
+  server: Server,
+  where = '127.0.0.1:0',
+  option = 'listen',
+): Promise<string> {
+  const { host = '127.0.0.1', port } = hostAndPort(option, where);
+  server.listen(port, host);
+  await once(server, 'listening').catch((cause: Error) => {
+    throw new HoldfastError('unavailable', `cannot listen on ${where}: ${cause.message}`, {
+      cause,
+    });
+  });
+  const shown = host.includes(':') ? `[${host}]` : host;
+  return `${shown}:${(server.address() as { port: number }).port}`;
 }

@@ -11,7 +11,6 @@ import { command as guard } from './guards/guard.ts';
 import { command as sealKeys } from './guards/seal-keys.ts';
 import { runProgram } from './program.ts';
 import { command as cron } from './schedules/cron.ts';
-import { command as witness } from './witness/witness.ts';
 
 test.each([
   ['--server', sealKeys, ['--server', 'etcd://127.0.0.1:1']],
@@ -46,11 +45,6 @@ test.each([[sealKeys], [guard]])('an unknown verb is refused', async (command) =
 });
 
 test.each([
-  ['too many arguments', witness, 'trial a b'],
-  ["required option '--policy <file>'", witness, 'run a'],
-  ['--share once for each directory', witness, 'run a b --policy c --share d'],
-  ["required option '--save <dir>'", witness, 'deal a'],
-  ['too many arguments', witness, 'deal a b --save c'],
   ['unknown command', completion, 'toString'],
   ['too many arguments', completion, 'bash zsh'],
   ['too many arguments', cron, 'ls billing'],

@@ -2,8 +2,8 @@
 
 import { loopbackServer } from '../http/loopback-server.ts';
 import { consoleSite } from '../operator/console/site.ts';
+import { listenAt } from './address.ts';
 import { Command } from './command.ts';
-import { listenAt } from './metrics-server.ts';
 import { NAMESPACE_OPTION, URL_OPTION, wholeNumber } from './options.ts';
 import { printMessage } from './output.ts';
 import { waitForStopSignal } from './signals.ts';

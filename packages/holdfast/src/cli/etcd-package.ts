@@ -1,16 +1,12 @@
 /** The part of the command line that the optional package `@holdfast/etcd` provides. */
 import type { Engine } from '../engine/contract.ts';
 import type { CopyOptions } from '../engine/copy.ts';
-import { errorMessage } from '../model/errors.ts';
 import { importPeer } from '../peer.ts';
 import type { Format } from '../storage/file/format.ts';
-import { Command } from './command.ts';
 import type { ClockReading } from './doctor/clock.ts';
+import type { CommandLine } from './optional-packages.ts';
 
-type EtcdCommand = 'run' | 'user' | 'role' | 'tenant' | 'demo';
-
-export interface EtcdCommandLine {
-  readonly commands: Record<EtcdCommand, () => Promise<{ readonly command: Command }>>;
+export interface EtcdCommandLine extends CommandLine<'@holdfast/etcd'> {
   loadStores(): Promise<ServerStores>;
 }
 
@@ -36,26 +32,11 @@ interface ServerStores {
   readClock(url: string): Promise<ClockReading | undefined>;
 }
 
-/** Without the package, a placeholder says what to install, so that help and completion still work. */
-export async function loadEtcdCommand(name: EtcdCommand): Promise<{ readonly command: Command }> {
-  return await loadCommandLine('this command').then(
-    ({ commands }) => commands[name](),
-    (error: unknown) => ({
-      command: new Command(name)
-        .description(`needs the package @holdfast/etcd\n\n${errorMessage(error)}`)
-        .allowUnknownOption()
-        .allowExcessArguments()
-        .handle(() => Promise.reject(error)),
-    }),
-  );
-}
-
 /** Errors: `unsupported` if the package is not installed. */
 export async function loadServerStores(): Promise<ServerStores> {
-  return await (await loadCommandLine('the store of a server')).loadStores();
-}
-
-async function loadCommandLine(purpose: string): Promise<EtcdCommandLine> {
-  const etcd: { commandLine: EtcdCommandLine } = await importPeer('@holdfast/etcd', purpose);
-  return etcd.commandLine;
+  const { commandLine } = await importPeer<{ commandLine: EtcdCommandLine }>(
+    '@holdfast/etcd',
+    'the store of a server',
+  );
+  return await commandLine.loadStores();
 }

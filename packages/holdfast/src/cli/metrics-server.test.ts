@@ -1,6 +1,7 @@
 import { Gauge, Registry } from 'prom-client';
 import { expect, onTestFinished, test } from 'vitest';
-import { listenAt, metricsServer } from './metrics-server.ts';
+import { listenAt } from './address.ts';
+import { metricsServer } from './metrics-server.ts';
 
 test('serves /metrics and nothing else, and reports an address that is in use', async () => {
   const metrics = new Registry();

@@ -2,8 +2,8 @@
 import { invalidArgument } from '../model/errors.ts';
 import { VERSION } from '../model/version.ts';
 import { Command } from './command.ts';
-import { loadEtcdCommand } from './etcd-package.ts';
 import { formatTopHelp, fullName } from './help/help.ts';
+import { loadCommand } from './optional-packages.ts';
 
 /** `args` are the words after the name of the command. */
 type Load = (args: readonly string[]) => Promise<{ readonly command: Command }>;
@@ -29,10 +29,10 @@ const COMMANDS: Commands = {
     cooldown: () => import('./locks/cooldown.ts'),
   }),
   server: group('server', 'run and manage a server for clients of etcd', {
-    run: () => loadEtcdCommand('run'),
-    user: () => loadEtcdCommand('user'),
-    role: () => loadEtcdCommand('role'),
-    tenant: () => loadEtcdCommand('tenant'),
+    run: () => loadCommand('@holdfast/etcd', 'run'),
+    user: () => loadCommand('@holdfast/etcd', 'user'),
+    role: () => loadCommand('@holdfast/etcd', 'role'),
+    tenant: () => loadCommand('@holdfast/etcd', 'tenant'),
     'seal-keys': () => import('./guards/seal-keys.ts'),
   }),
   store: group('store', 'maintain the store of the locks', {
@@ -49,11 +49,11 @@ const COMMANDS: Commands = {
     del: () => import('./keys/del.ts'),
     watch: () => import('./keys/watch.ts'),
   }),
-  witness: () => import('./witness/witness.ts'),
+  witness: () => loadCommand('@holdfast/byzantine', 'witness'),
   guard: () => import('./guards/guard.ts'),
   migrate: () => import('./guards/migrate.ts'),
   api: () => import('./locks/api.ts'),
-  demo: () => loadEtcdCommand('demo'),
+  demo: () => loadCommand('@holdfast/etcd', 'demo'),
   lab: () => import('./lab.ts'),
   completion: () => import('./completion.ts'),
 };

@@ -103,7 +103,7 @@ const SUITES: readonly (readonly [files: string, cases: SuiteCase[], canRun?: bo
   ['guard/resource/guard.ts', guardSuite(resourceSubject())],
   ['database/sqlite/guard.ts', sqliteSuite('better-sqlite3'), hasCompiler],
   ['guard/stream/guard.ts', guardSuite(streamSubject)],
-  ['witness/metadata/guard.ts', guardSuite(metadataSubject)],
+  ['../../byzantine/src/metadata/guard.ts', guardSuite(metadataSubject)],
 ];
 
 for (const [files, cases, canRun = true] of SUITES) {
@@ -131,8 +131,12 @@ describe('the list of suites', () => {
 
   /** A guard is a folder of `guard/`, or any file that exports a function such as `guardFiles`. */
   function findUncovered(files: readonly string[]): string[] {
-    const sources = readdirSync(root, { recursive: true, encoding: 'utf8' })
-      .map((path) => path.replaceAll('\\', '/'))
+    const sources = ['', '../../byzantine/src/']
+      .flatMap((folder) =>
+        readdirSync(new URL(folder, root), { recursive: true, encoding: 'utf8' }).map(
+          (path) => folder + path.replaceAll('\\', '/'),
+        ),
+      )
       .filter((path) => /(?<!\.test)\.ts$/.test(path));
     const folders = sources.flatMap((path) => path.match(/^guard\/[^/]+\//) ?? []);
     const openers = sources.filter((path) =>

@@ -1,4 +1,4 @@
-/** What locks and guards need of witnesses. `holdfast/witness` implements it, so other programs load none of that. */
+/** What locks and guards need of witnesses. `@holdfast/byzantine` implements it. */
 import type { Bytes } from '../base/bytes.ts';
 import { type HoldfastError, invalidArgument } from './errors.ts';
 import type { Token } from './token.ts';
@@ -7,7 +7,7 @@ import type { Token } from './token.ts';
 export const SKEW_MS = 1_000;
 export const LEASE_MS_MAX = 60_000;
 
-/** The result of `openWitnesses`, for the option `witnesses` of locks, elections and guards. @beta */
+/** The result of `openWitnesses` from `@holdfast/byzantine`, for the option `witnesses` of locks, elections and guards. @beta */
 export interface Witnesses {
   /** The name that guards pin. */
   readonly authority: string;

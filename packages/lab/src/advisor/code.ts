@@ -54,7 +54,7 @@ export function writeCode(
   const imports = [['connect', 'holdfast']];
   const lines = [`const hf = await connect('${URLS[engine]}', { ttl: '${ttlS}s' });`];
   if (liars > 0) {
-    imports.push(['openWitnesses', 'holdfast/witness']);
+    imports.push(['openWitnesses', '@holdfast/byzantine']);
     lines.push("const witnesses = await openWitnesses('witnesses.policy', { key: 'holder.key' });");
   }
   if (lockDelayS > 0) {

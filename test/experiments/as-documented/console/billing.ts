@@ -4,7 +4,7 @@ import { createServer } from 'node:http';
 import { fileURLToPath } from 'node:url';
 import pg from 'pg';
 import { deferred } from '../../../../packages/holdfast/src/base/deferred.ts';
-import { listenAt } from '../../../../packages/holdfast/src/cli/metrics-server.ts';
+import { listenAt } from '../../../../packages/holdfast/src/cli/address.ts';
 import { guardPostgres } from '../../../../packages/holdfast/src/database/postgres/index.ts';
 import type { Context } from '../../../../scripts/experiment.ts';
 import { SOURCE_FLAGS } from '../../../../scripts/source.mjs';

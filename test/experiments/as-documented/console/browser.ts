@@ -1,6 +1,6 @@
 /** Chromium, and a console for it to open. */
 import { chromium, type Page } from 'playwright-core';
-import { listenAt } from '../../../../packages/holdfast/src/cli/metrics-server.ts';
+import { listenAt } from '../../../../packages/holdfast/src/cli/address.ts';
 import { consoleHandler, type Handler } from '../../../../packages/holdfast/src/http/index.ts';
 import { loopbackServer } from '../../../../packages/holdfast/src/http/loopback-server.ts';
 import {

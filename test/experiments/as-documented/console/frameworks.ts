@@ -10,7 +10,7 @@ import { getRequestListener } from '@hono/node-server';
 import express from 'express';
 import fastify from 'fastify';
 import { Hono } from 'hono';
-import { listenAt } from '../../../../packages/holdfast/src/cli/metrics-server.ts';
+import { listenAt } from '../../../../packages/holdfast/src/cli/address.ts';
 import { consoleHandler, toNodeHandler } from '../../../../packages/holdfast/src/http/index.ts';
 import type { Context } from '../../../../scripts/experiment.ts';
 import { pack } from '../../../../scripts/packed.mjs';

@@ -23,7 +23,7 @@ export const AREAS: Readonly<Record<string, Area>> = {
       `${SOURCES}/engine/postgres/transaction-locks.test.ts`,
       `${SOURCES}/guard/suite.slow.test.ts`,
       `${SOURCES}/test-authority.test.ts`,
-      `${SOURCES}/witness/group.slow.test.ts`,
+      'packages/byzantine/src/group.slow.test.ts',
       ...['guard-', 'nested-', 'recipes', 'schedule', 'slow-', 'user-', 'watchdog'].map(
         (start) => `${TESTS}/${start}*`,
       ),

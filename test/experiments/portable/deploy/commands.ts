@@ -30,7 +30,7 @@ export async function runCommands(context: Context): Promise<Record<string, bool
   const results = {
     'the probes answer': probes.length === 3 && probes.every(({ ok }) => ok),
     'the library finds its optional peers': machine.succeeds(
-      `cd /opt/holdfast/lib/node_modules/holdfast && node -r prom-client -r @noble/curves/bls12-381.js -e ''`,
+      `cd /opt/holdfast/lib/node_modules/holdfast && node -r prom-client -r @holdfast/byzantine -e ''`,
     ),
     'the health check passes': machine.succeeds(image.healthCheck),
     'a client without a certificate is refused': !machine.succeeds(

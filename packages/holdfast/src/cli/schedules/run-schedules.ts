@@ -6,6 +6,7 @@ import { firstRunAfter } from '../../client/schedule/expression.ts';
 import { checkScheduleOptions, type ScheduleOptions } from '../../client/schedule/schedule.ts';
 import type { ScheduledRun } from '../../client/schedule/scheduled-run.ts';
 import { HoldfastError, invalidArgument } from '../../model/errors.ts';
+import { listenAt } from '../address.ts';
 import {
   exportUrlToChildren,
   openClient,
@@ -14,7 +15,7 @@ import {
   warnIfLocal,
 } from '../client-options.ts';
 import { Command } from '../command.ts';
-import { listenAt, openMetrics } from '../metrics-server.ts';
+import { openMetrics } from '../metrics-server.ts';
 import { NAMESPACE_OPTION, URL_OPTION } from '../options.ts';
 import { printMessage } from '../output.ts';
 import { runScheduledCommand } from '../run/scheduled-command.ts';

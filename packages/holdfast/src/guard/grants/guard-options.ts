@@ -49,7 +49,7 @@ export interface SealRule {
 }
 
 export interface WitnessOption {
-  /** Admits only uses that a holder has signed with a certificate of these witnesses; see `holdfast/witness`. @beta */
+  /** Admits only uses that a holder has signed with a certificate of these witnesses; see `@holdfast/byzantine`. @beta */
   readonly witnesses?: Witnesses | undefined;
 }
 

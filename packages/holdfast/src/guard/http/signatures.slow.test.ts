@@ -206,7 +206,7 @@ test('parallel requests pass in any order, each once in two processes', async ()
   const script = `
     import { ManualClock } from './packages/holdfast/src/base/clock.ts';
     import { guardHttp } from './packages/holdfast/src/guard/http/guard.ts';
-    import { openWitnesses } from './packages/holdfast/src/witness/group.ts';
+    import { openWitnesses } from './packages/byzantine/src/group.ts';
     const [marks, all] = JSON.parse(process.argv[1]);
     const witnesses = await openWitnesses(marks + '/policy');
     const guard = await guardHttp(marks, { witnesses, origin: '${ORIGIN}', clock: new ManualClock() });

@@ -1,6 +1,6 @@
 /** The servers that several stories need. Those of Holdfast come from the packed package. */
 import type { Context } from '../../../../../scripts/experiment.ts';
-import { freePort } from '../../../../support/servers/daemon.ts';
+import { freePortRange } from '../../../../support/servers/daemon.ts';
 import { type Postgres, startPostgres } from '../../../../support/servers/postgres.ts';
 import type { Application } from './application.ts';
 import type { Program } from './program.ts';
@@ -27,10 +27,7 @@ export async function startServer(
 
 /** `setup` makes the folder `trial`, whose four witnesses have consecutive ports. */
 export async function startWitnesses(app: Application, setup: string): Promise<void> {
-  let ports: number[];
-  do ports = await Promise.all(Array.from({ length: 4 }, freePort));
-  while (ports.some((port, i) => port !== ports[0]! + i));
-  await app.run('setup', `${setup} --port ${ports[0]}`, { isQuiet: true });
+  await app.run('setup', `${setup} --port ${await freePortRange(4)}`, { isQuiet: true });
   const { witnesses } = JSON.parse(app.read('package.json')).scripts;
   await app.start('witnesses', witnesses, { isQuiet: true }).printed(/w4 listens/);
 }

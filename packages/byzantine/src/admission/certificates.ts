@@ -1,0 +1,153 @@
+/**
+ * Gets and checks certificates: `hfc1.CLAIMS.SIGNATURE`. The signature covers all before the last dot. It is a list with
+ * the id of a witness's key and its Ed25519 signature in each entry, or one threshold signature that the holder has endorsed.
+ */
+
+import { sign, verify } from 'node:crypto';
+import { HoldfastError } from 'holdfast';
+import {
+  type Bytes,
+  concatBytes,
+  EMPTY,
+  fromBase64url,
+  getUint32,
+  type LeaseClaims,
+  toBase64url,
+  utf8,
+  type VerifiedCertificate,
+} from 'holdfast/internal';
+import { type AskOptions, askWitnesses } from '../ask.ts';
+import { type SignerKey, type VerifierKey, withKeyId } from '../note.ts';
+import { findHolder, type Policy, requiredSigners } from '../policy.ts';
+import { RecentResults } from '../recent-results.ts';
+import { combineShares, THRESHOLD_BYTES, verifyThreshold } from '../threshold/threshold.ts';
+import { grantKeyOf, parseClaims, writeClaims } from './messages.ts';
+
+const VERSION = 'hfc1';
+const ENTRY_BYTES = 4 + 64;
+const ENDORSED_BYTES = THRESHOLD_BYTES + 64;
+
+export function signedText(claims: LeaseClaims): string {
+  return `${VERSION}.${writeClaims(claims)}`;
+}
+
+/** One entry of the list. */
+export function signClaims(claims: LeaseClaims, key: SignerKey): Bytes {
+  return withKeyId(key, sign(null, utf8(signedText(claims)), key.secret));
+}
+
+export function writeCertificate(claims: LeaseClaims, signatures: readonly Bytes[]): string {
+  return `${signedText(claims)}.${toBase64url(concatBytes(...signatures))}`;
+}
+
+/** A threshold signature takes long to check, so guards first check the holder's. Otherwise a stranger could keep them busy. */
+export function endorse(claims: LeaseClaims, signature: Bytes, holder: SignerKey): string {
+  const endorsement = sign(null, utf8(writeCertificate(claims, [signature])), holder.secret);
+  return writeCertificate(claims, [signature, endorsement]);
+}
+
+/** `request` is the signed request for the claims. Errors: those of `askWitnesses`. */
+export async function getCertificate(
+  policy: Policy,
+  {
+    claims,
+    request,
+    holder,
+  }: { readonly claims: LeaseClaims; readonly request: string; readonly holder: SignerKey },
+  options: AskOptions,
+): Promise<string> {
+  const text = signedText(claims);
+  const collect = (
+    path: string,
+    isValid: (bytes: Bytes, by: VerifierKey) => boolean | Promise<boolean>,
+  ) =>
+    askWitnesses(
+      policy,
+      async ({ key }, post) => {
+        const bytes = fromBase64url(await post(path, request));
+        if (bytes && (await isValid(bytes, key))) return { place: key.id, bytes };
+        throw new HoldfastError('proof-invalid', 'its signature does not hold');
+      },
+      options,
+    );
+  const { threshold } = policy;
+  if (!threshold) {
+    const entries = await collect(
+      'sign-lease',
+      (bytes, by) => countSigners(text, bytes, [by]) === 1,
+    );
+    return writeCertificate(
+      claims,
+      entries.map(({ bytes }) => bytes),
+    );
+  }
+  // Checks are slow, so single shares are checked only if their combination is wrong.
+  let signature = await combineShares(await collect('sign-share', () => true));
+  if (!(await verifyThreshold(threshold, { text, signature }))) {
+    const isShare = (share: Bytes, { id }: VerifierKey) =>
+      verifyThreshold(threshold, { text, signature: share }, id);
+    signature = await combineShares(await collect('sign-share', isShare));
+  }
+  return endorse(claims, signature, holder);
+}
+
+export class CertificateVerifier {
+  readonly #policy: Policy;
+  readonly #valid = new RecentResults<VerifiedCertificate>();
+
+  constructor(policy: Policy) {
+    this.#policy = policy;
+  }
+
+  /** Does not check the expiry. Errors: `proof-invalid`, `permission-denied`. */
+  verify(certificate: string): Promise<VerifiedCertificate> {
+    return this.#valid.get(certificate, () => this.#verify(certificate));
+  }
+
+  async #verify(certificate: string): Promise<VerifiedCertificate> {
+    const [version, encoded = '', signature = '', more] = `${certificate}`.split('.', 4);
+    const claims = version === VERSION && more === undefined && parseClaims(encoded);
+    if (!claims) throw new HoldfastError('proof-invalid', 'this is not a certificate of witnesses');
+    if (!(await isSignedByQuorum(this.#policy, claims, fromBase64url(signature) ?? EMPTY))) {
+      throw new HoldfastError('proof-invalid', 'too few witnesses have signed this certificate');
+    }
+    const key = grantKeyOf(claims);
+    return { ...claims, isSigned: (message, bytes) => verify(null, message, key, bytes) };
+  }
+}
+
+async function isSignedByQuorum(
+  policy: Policy,
+  claims: LeaseClaims,
+  bytes: Bytes,
+): Promise<boolean> {
+  const { threshold, witnesses } = policy;
+  const holder = findHolder(policy, claims);
+  const text = signedText(claims);
+  if (!threshold || bytes.length !== ENDORSED_BYTES) {
+    const keys = witnesses.map(({ key }) => key);
+    return countSigners(text, bytes, keys) >= requiredSigners(policy);
+  }
+  const [signature, endorsement] = [
+    bytes.subarray(0, THRESHOLD_BYTES),
+    bytes.subarray(THRESHOLD_BYTES),
+  ];
+  return (
+    verify(null, utf8(writeCertificate(claims, [signature])), holder.key, endorsement) &&
+    (await verifyThreshold(threshold, { text, signature }))
+  );
+}
+
+/** Only the first entry of each witness counts. Unknown ones are ignored, because the policy may just have changed. */
+function countSigners(text: string, list: Bytes, witnesses: readonly VerifierKey[]): number {
+  if (list.length % ENTRY_BYTES !== 0 || list.length > witnesses.length * ENTRY_BYTES) return 0;
+  const remaining = new Map(witnesses.map(({ id, key }) => [id, key]));
+  let signers = 0;
+  for (let at = 0; at < list.length; at += ENTRY_BYTES) {
+    const id = getUint32(list, at);
+    const key = remaining.get(id);
+    remaining.delete(id);
+    if (key && verify(null, utf8(text), key, list.subarray(at + 4, at + ENTRY_BYTES))) signers++;
+  }
+  return signers;
+}

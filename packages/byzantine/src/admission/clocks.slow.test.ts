@@ -1,0 +1,199 @@
+/** Clocks that are wrong together. Holders, witnesses and the guard share one clock, and each holder has its own engine. */
+import { expect, onTestFinished, test } from 'vitest';
+import { temporaryDirectory } from '../../../../test/support/directory.ts';
+import { draftLease } from '../../../../test/support/servers/witnesses.ts';
+import { turn } from '../../../../test/support/waiting.ts';
+import { startLocalGroup } from '../../../../test/support/witnesses.ts';
+import { ManualClock } from '../../../holdfast/src/base/clock.ts';
+import { connect } from '../../../holdfast/src/client/client.ts';
+import { openMemoryEngine } from '../../../holdfast/src/engine/memory.ts';
+import { guardFiles } from '../../../holdfast/src/guard/file/index.ts';
+import { parseCertified, SignedUse } from '../../../holdfast/src/guard/grants/certified-grant.ts';
+import { parsePolicy } from '../policy.ts';
+import { createWitness, Witness } from '../witness.ts';
+import { admit, type LockState, tokenAt, UNKNOWN_LOCK } from './rules.ts';
+
+const DAY_MS = 86_400_000;
+const RIGHT_MS = 1_750_000_000_000;
+
+async function start(aheadMs = 0) {
+  const clock = new ManualClock({ wallMs: RIGHT_MS + aheadMs });
+  const group = await startLocalGroup({ clock });
+  onTestFinished(() => group[Symbol.asyncDispose]());
+  const directory = temporaryDirectory();
+  const pass = async <T>(ms: number, work?: Promise<T>): Promise<T | undefined> => {
+    work?.catch(() => {});
+    for (let left = ms; left > 0; left -= 100) {
+      await turn();
+      clock.advance(100);
+    }
+    return await work;
+  };
+  const join = async (name: 'alice' | 'bob', policy?: string) => {
+    const hf = await connect('memory:', { clock, ttl: '10s', log() {} });
+    const witnesses = group.open(name, policy);
+    const guard = await guardFiles(directory, { hf, lock: '{name}', witnesses, clock });
+    onTestFinished(() => guard.close().then(() => pass(2_000, hf.close())));
+    const lock = (resource: string) => hf.lock(resource, { witnesses });
+    const write = (resource: string) =>
+      guard.withLock(resource, (files, { token }) => files.write(resource, name).then(() => token));
+    const refusal = (resource: string) =>
+      pass(
+        1_100,
+        lock(resource)
+          .acquire({ wait: '1s' })
+          .then(
+            () => 'granted',
+            ({ message }) => `${message}`,
+          ),
+      );
+    return { witnesses, lock, write, refusal };
+  };
+  const setAhead = (ms: number) => clock.setWall(RIGHT_MS + clock.now() + ms);
+  return { clock, group, pass, join, setAhead };
+}
+
+test.each([
+  ['jump a day ahead', 0, DAY_MS],
+  ['are a day ahead from the start', DAY_MS, DAY_MS],
+  ['jump a century ahead', 0, 36_500 * DAY_MS],
+])(
+  'after clocks that %s, the line that the error names makes locks and marks work again',
+  async (_, atStartMs, laterMs) => {
+    const { clock, group, pass, join, setAhead } = await start(atStartMs);
+    setAhead(laterMs);
+    const alice = await join('alice');
+    const requests: string[] = [];
+    group.network = (sent) => {
+      if (sent.path === '/sign-lease') requests.push(sent.body);
+      return group.deliver(sent);
+    };
+    const first = await alice.write('a');
+    await pass(12_000);
+    const grant = await alice.lock('b').acquire();
+    const { certificate } = grant.certification!;
+    await grant.release();
+    await pass(200);
+    group.network = group.deliver;
+    const present = async (policy?: string) => {
+      const witnesses = group.open(undefined, policy);
+      const use = new SignedUse(await witnesses.verify(certificate), 1);
+      (await parseCertified(use, witnesses, clock)).ensureHeld!();
+    };
+    await present();
+
+    setAhead(0);
+    await group.restart();
+    const refusal = await alice.refusal('new');
+    expect(refusal).toContain('its clock was set back');
+    await expect(present()).rejects.toThrow('from the future');
+
+    const policy = `${group.policy}\n${/ahead \d+/.exec(refusal!)}`;
+    await group.restart(policy);
+    const bob = await join('bob', policy);
+    await expect(present(policy)).rejects.toThrow('expired');
+    for (const body of requests)
+      expect((await group.deliver({ to: 'a', path: '/sign-lease', body })).ok).toBe(false);
+    for (const name of ['a', 'b', 'new'])
+      expect(await bob.write(name)).toBeGreaterThan(Math.max(first, grant.token));
+    expect(await alice.refusal('old')).toContain('the policies differ in the line "ahead"');
+  },
+  60_000,
+);
+
+test('a leader whose renewals were ahead does not pass for a holder after the correction', async () => {
+  const { pass, join, setAhead } = await start();
+  const [alice, bob] = [await join('alice'), await join('bob')];
+  await alice.lock('a').acquire();
+  setAhead(DAY_MS);
+  await pass(4_000);
+  setAhead(0);
+  expect(await bob.refusal('a')).toContain('its clock was set back');
+});
+
+test.each(['run', 'restart'])(
+  'a jump ahead ends no lease early, while the witnesses %s',
+  async (how) => {
+    const { group, pass, join, setAhead } = await start();
+    const [alice, bob] = [await join('alice'), await join('bob')];
+    const grant = await alice.lock('a').acquire();
+    // Alice reaches the witnesses no more, and believes in her lease until its deadline.
+    const isOfAlice = (body: string) =>
+      Buffer.from(body.split('\n')[1]!, 'base64url').includes('alice');
+    group.network = async (sent) =>
+      sent.path === '/release' || isOfAlice(sent.body)
+        ? new Response('', { status: 503 })
+        : group.deliver(sent);
+    setAhead(DAY_MS);
+    if (how === 'restart') await group.restart();
+    const overlaps = bob
+      .lock('a')
+      .acquire()
+      .then(() => grant.held);
+    expect(await pass(12_000, overlaps)).toBe(false);
+  },
+);
+
+test('a jump ahead during a request shortens the lease for its holder too', async () => {
+  const { clock, group, join, setAhead } = await start();
+  const alice = await join('alice');
+  group.network = (sent) => {
+    setAhead(4_000);
+    return group.deliver(sent);
+  };
+  const { certification } = await alice.lock('a').acquire();
+  clock.skip(5_000);
+  expect(certification!.isLive).toBe(false);
+});
+
+test('a jump ahead during a renewal does not end the grant', async () => {
+  const { group, pass, join, setAhead } = await start();
+  const grant = await (await join('alice')).lock('a').acquire();
+  group.network = (sent) => group.deliver(sent).finally(() => setAhead(60_000));
+  await pass(12_000);
+  expect(grant.held).toBe(true);
+});
+
+test('after clocks are set back, the lock is free when the wait that the error names is over', async () => {
+  const { clock, group, pass, join, setAhead } = await start();
+  await (await join('alice')).lock('a').acquire();
+  setAhead(100_000);
+  await pass(4_000);
+  group.network = async (sent) =>
+    sent.path === '/release' ? new Response('', { status: 503 }) : group.deliver(sent);
+  setAhead(0);
+  const refusal = await (await join('bob')).refusal('a');
+  clock.skip(Number(/wait (\d+) s/.exec(refusal!)![1]) * 1_000);
+  expect(await (await join('bob')).refusal('a')).toBe('granted');
+});
+
+test('a stored vote without its times keeps other grants out', () => {
+  const claims = { group: 'all', lock: 'a', key: 'k', holder: 'bob', token: tokenAt(RIGHT_MS) };
+  const vote = { token: 1, key: 'other', holder: 'alice', expiresAtMs: RIGHT_MS + 5_000 };
+  const state = { ...UNKNOWN_LOCK, vote } as LockState;
+  const situation = { nowMs: RIGHT_MS, steadyMs: 0, floor: 0, isCertified: false };
+  expect(() => admit(state, { ...claims, expiresAtMs: RIGHT_MS + 5_000 }, situation)).toThrow(
+    'alice has the lock',
+  );
+});
+
+test.each(['restart', 'resume'])('witnesses that %s after a year sign at once', async (how) => {
+  const { clock, group, join } = await start();
+  const first = await (await join('alice')).write('a');
+  clock.skip(365 * DAY_MS);
+  if (how === 'restart') await group.restart();
+  expect(await (await join('bob')).write('a')).toBeGreaterThan(first);
+});
+
+test('a new witness that was started with a clock ahead waits no longer than any other', async () => {
+  const { clock, group, setAhead } = await start(DAY_MS);
+  await using engine = openMemoryEngine();
+  const { text } = await createWitness(engine, { name: 'a' });
+  const policy = parsePolicy(group.policy.replace(group.members[0]!.key.text, text));
+  await (await Witness.open(engine, { policy, clock }))[Symbol.asyncDispose]();
+  setAhead(0);
+  await using witness = await Witness.open(engine, { policy, clock });
+  await expect(
+    witness.signLease(draftLease(group.keys.alice, { lock: 'a' }).request),
+  ).rejects.toThrow('begins to sign in 67000 ms');
+});

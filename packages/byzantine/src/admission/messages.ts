@@ -1,0 +1,95 @@
+/**
+ * The requests of holders. Claims are JSON in base64url, and each signature covers all lines before it.
+ *
+ *   holdfast-lease/v1                        holdfast-release/v1
+ *   CLAIMS                                   the four lines of the grant's last request
+ *   the certificate, in a renewal            the signature by the key of the grant
+ *   the signature by the listed key
+ */
+import { createPublicKey, type KeyObject, sign, verify } from 'node:crypto';
+import { HoldfastError } from 'holdfast';
+import { invalidArgument } from 'holdfast/engine';
+import {
+  EMPTY,
+  fromBase64url,
+  type LeaseClaims,
+  NAME_LENGTH_MAX,
+  parseObject,
+  utf8,
+} from 'holdfast/internal';
+import { findHolder, type Policy } from '../policy.ts';
+
+const LEASE = 'holdfast-lease/v1';
+const RELEASE = 'holdfast-release/v1';
+
+export interface LeaseRequest {
+  readonly claims: LeaseClaims;
+  /** Empty in the first request of a grant. */
+  readonly certificate: string;
+}
+
+export function writeClaims({ group, lock, token, key, holder, expiresAtMs }: LeaseClaims): string {
+  return Buffer.from(JSON.stringify({ group, lock, token, key, holder, expiresAtMs })).toString(
+    'base64url',
+  );
+}
+
+/** Returns `undefined` for any text that `writeClaims` does not write. */
+export function parseClaims(text: string): LeaseClaims | undefined {
+  const claims = {
+    ...parseObject(Buffer.from(text, 'base64url').toString()),
+  } as unknown as LeaseClaims;
+  const { group, lock, token, key, holder, expiresAtMs } = claims;
+  const isValid =
+    [group, lock, key, holder].every(
+      (one) => typeof one === 'string' && one !== '' && one.isWellFormed(),
+    ) &&
+    [token, expiresAtMs].every((one) => Number.isSafeInteger(one) && one > 0) &&
+    lock.length <= NAME_LENGTH_MAX &&
+    fromBase64url(key)?.length === 32;
+  return isValid && writeClaims(claims) === text ? claims : undefined;
+}
+
+export function grantKeyOf({ key }: LeaseClaims): KeyObject {
+  return createPublicKey({ key: { kty: 'OKP', crv: 'Ed25519', x: key }, format: 'jwk' });
+}
+
+export function writeRequest(
+  { claims, certificate }: LeaseRequest,
+  holderSecret: KeyObject,
+): string {
+  return withSignature(`${LEASE}\n${writeClaims(claims)}\n${certificate}`, holderSecret);
+}
+
+/** Errors: `invalid-argument`, `permission-denied`, `proof-invalid`. */
+export function readRequest(text: string, policy: Policy): LeaseRequest {
+  const [version, encoded = '', certificate = '', ...rest] = text.split('\n');
+  const claims = version === LEASE && rest.length === 1 && parseClaims(encoded);
+  if (!claims) throw invalidArgument('this is not a signed request for a lease');
+  checkSignature(text, findHolder(policy, claims).key, 'holder');
+  return { claims, certificate };
+}
+
+export function writeRelease(request: string, grantSecret: KeyObject): string {
+  return withSignature(`${RELEASE}\n${request}`, grantSecret);
+}
+
+/** Errors: those of `readRequest`. */
+export function readRelease(text: string, policy: Policy): LeaseClaims {
+  const [version, ...lines] = text.split('\n');
+  if (version !== RELEASE) throw invalidArgument('this is not a signed release');
+  const { claims } = readRequest(lines.slice(0, -1).join('\n'), policy);
+  checkSignature(text, grantKeyOf(claims), 'grant');
+  return claims;
+}
+
+function withSignature(text: string, secret: KeyObject): string {
+  return `${text}\n${sign(null, utf8(text), secret).toString('base64url')}`;
+}
+
+function checkSignature(text: string, key: KeyObject, whose: string): void {
+  const end = text.lastIndexOf('\n');
+  if (verify(null, utf8(text.slice(0, end)), key, fromBase64url(text.slice(end + 1)) ?? EMPTY))
+    return;
+  throw new HoldfastError('proof-invalid', `the key of the ${whose} has not signed this`);
+}

@@ -1,0 +1,160 @@
+import { generateKeyPairSync } from 'node:crypto';
+import { afterEach, beforeEach, expect, test } from 'vitest';
+import { turn } from '../../../../test/support/waiting.ts';
+import { type LocalGroup, startLocalGroup } from '../../../../test/support/witnesses.ts';
+import { ManualClock } from '../../../holdfast/src/base/clock.ts';
+import { publicEd25519 } from '../../../holdfast/src/base/node/ed25519.ts';
+import type { LeaseClaims } from '../../../holdfast/src/model/certification.ts';
+import { revisionByClock } from '../../../holdfast/src/model/new-history.ts';
+import { Witness } from '../witness.ts';
+import { signClaims, writeCertificate } from './certificates.ts';
+import { writeRelease, writeRequest } from './messages.ts';
+
+let clock: ManualClock;
+let group: LocalGroup;
+beforeEach(async () => {
+  clock = new ManualClock();
+  group = await startLocalGroup({ clock, locksMax: 2 });
+});
+afterEach(() => group[Symbol.asyncDispose]());
+
+/** A grant with a lease of 10 s, as the first witness sees it. */
+function newGrant(name: 'alice' | 'bob', changes: Partial<LeaseClaims> = {}) {
+  const { text: holder, secret } = group.keys[name];
+  const { publicKey, privateKey } = generateKeyPairSync('ed25519');
+  clock.advance(1);
+  const times = { token: revisionByClock(clock.wall()), expiresAtMs: clock.wall() + 10_000 };
+  const claims = {
+    group: 'all',
+    lock: 'a',
+    holder,
+    key: publicEd25519(publicKey),
+    ...times,
+    ...changes,
+  };
+  const request = (certificate = '', expiresAtMs = claims.expiresAtMs) =>
+    writeRequest({ claims: { ...claims, expiresAtMs }, certificate }, secret);
+  return {
+    ...claims,
+    request,
+    certificate: (signers = 3) =>
+      writeCertificate(
+        claims,
+        group.members.slice(-signers).map(({ key }) => signClaims(claims, key)),
+      ),
+    ask: (...renewal: Parameters<typeof request>) =>
+      group.members[0]!.votes.vote(request(...renewal)),
+    release: (key = privateKey) => group.members[0]!.votes.release(writeRelease(request(), key)),
+  };
+}
+
+async function letForget(ms: number): Promise<void> {
+  clock.advance(ms);
+  await newGrant('bob', { lock: 'other' }).release();
+  for (let i = 0; i < 5; i++) await turn();
+}
+
+async function restart(): Promise<void> {
+  await using old = group.members[0]!;
+  group.members[0] = await Witness.open(group.engines[0]!, {
+    clock,
+    policy: old.policy,
+    locksMax: 2,
+  });
+}
+
+test('the next grant waits for the last expiry and the skew, also after a restart and a replay', async () => {
+  const first = newGrant('alice');
+  await first.ask('', first.expiresAtMs + 5_000);
+  await first.ask();
+  await restart();
+  clock.advance(15_998);
+  await expect(newGrant('alice').ask()).rejects.toThrow('alice has the lock for another 1 ms');
+  await newGrant('bob').ask();
+});
+
+test('only the key of the grant releases it, and then its token is used up', async () => {
+  const first = newGrant('alice');
+  await first.ask();
+  await expect(first.release(group.keys.alice.secret)).rejects.toMatchObject({
+    code: 'proof-invalid',
+  });
+  await newGrant('alice', { token: first.token }).release();
+  await expect(newGrant('bob').ask()).rejects.toThrow('has the lock');
+  await first.release();
+  await expect(first.ask(first.certificate())).rejects.toThrow('was released');
+  const twin = newGrant('bob', { token: first.token });
+  await expect(twin.ask(twin.certificate())).rejects.toThrow('is not above');
+  await newGrant('bob').ask();
+});
+
+test('a request that comes after its release blocks nothing', async () => {
+  const [first, late] = [newGrant('alice'), newGrant('bob')];
+  await first.ask();
+  await late.release();
+  await first.release();
+  await expect(late.ask()).rejects.toThrow('is not above');
+  await newGrant('bob').ask();
+});
+
+test('requests outside the bounds or the policy change nothing', async () => {
+  const before = await group.engines[0]!.records({ prefix: '', limit: 10 });
+  const wrong: Record<string, Partial<LeaseClaims>> = {
+    'from the future': { token: revisionByClock(clock.wall() + 1_100) },
+    'too old': { token: revisionByClock(clock.wall() - 5_000) },
+    'too long': { expiresAtMs: clock.wall() + 61_100 },
+    expired: { expiresAtMs: clock.wall() },
+    'not for the group': { group: 'other' },
+    'no line "holder"': { holder: 'eve' },
+    'has not signed': { holder: group.keys.bob.text },
+    'not a signed request': { key: 'AAAA' },
+  };
+  for (const [why, changes] of Object.entries(wrong))
+    await expect(newGrant('alice', changes).ask()).rejects.toThrow(why);
+  await expect(newGrant('alice', { token: 2 ** 52 }).release()).rejects.toThrow('future');
+  expect(await group.engines[0]!.records({ prefix: '', limit: 10 })).toEqual(before);
+});
+
+test('a witness that has missed a grant needs its live certificate', async () => {
+  const missed = newGrant('alice');
+  const others = [{ lock: 'b' }, { expiresAtMs: clock.wall() + 5_000 }].map((changes) =>
+    newGrant('alice', { token: missed.token, key: missed.key, ...changes }).certificate(),
+  );
+  clock.advance(6_000);
+  for (const wrong of ['', missed.certificate(2), newGrant('alice').certificate(), ...others])
+    await expect(missed.ask(wrong)).rejects.toThrow('too old');
+  await missed.ask(missed.certificate());
+});
+
+test('a forgotten token is not signed again when the clock is set back', async () => {
+  const first = newGrant('alice');
+  const wallMs = clock.wall();
+  await first.ask();
+  await letForget(11_000);
+  await restart();
+  clock.setWall(wallMs);
+  await expect(newGrant('bob', { token: first.token }).ask()).rejects.toThrow('too old');
+  await newGrant('bob').ask();
+});
+
+test('a replay cannot bring back a long lease after a short one', async () => {
+  const long = newGrant('alice', { expiresAtMs: clock.wall() + 60_000 });
+  await long.ask();
+  await long.release();
+  await newGrant('bob').ask();
+  await letForget(20_000);
+  await expect(long.ask(long.certificate())).rejects.toThrow('is not above');
+});
+
+test('a full witness refuses only the new names of the holder that has filled it', async () => {
+  const first = newGrant('alice');
+  await first.ask();
+  await restart();
+  await newGrant('alice', { lock: 'b' }).ask();
+  await expect(newGrant('alice', { lock: 'c' }).ask()).rejects.toMatchObject({ code: 'no-space' });
+  await first.ask('', first.expiresAtMs + 30_000);
+  await newGrant('bob', { lock: 'd' }).ask();
+  await letForget(12_000);
+  await newGrant('alice', { lock: 'c' }).ask();
+  await expect(newGrant('bob').ask()).rejects.toThrow('alice has the lock');
+});

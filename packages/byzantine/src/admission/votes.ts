@@ -1,0 +1,229 @@
+/** The votes of a witness on locks. Each is durable before it is signed, and is forgotten when it no longer matters. */
+import { createHash } from 'node:crypto';
+import { type Clock, HoldfastError, type StoredRecord, type Token } from 'holdfast';
+import { LIMITS, readPages } from 'holdfast/engine';
+import { LEASE_MS_MAX, type LeaseClaims, SKEW_MS } from 'holdfast/internal';
+import { groupTime, type Policy } from '../policy.ts';
+import { put, remove, type SignerStore, unchanged } from '../signer-store.ts';
+import { CertificateVerifier } from './certificates.ts';
+import { type LeaseRequest, readRelease, readRequest } from './messages.ts';
+import {
+  admit,
+  canForget,
+  highestToken,
+  isSameGrant,
+  isSetBack,
+  type LockState,
+  latestTime,
+  REPLACEMENT_WAIT_MS,
+  release,
+  type Times,
+  UNKNOWN_LOCK,
+  WINDOW_MS,
+} from './rules.ts';
+
+const LOCKS = 'witness/lock/';
+const FLOOR = 'witness/floor';
+const SIGNS_FROM = 'witness/signs-from';
+const LOCKS_MAX = 100_000;
+/** Each needs a condition and a change, and so does the floor. */
+const FORGOTTEN_PER_WRITE = LIMITS.items / 2 - 1;
+
+export interface VoteOptions {
+  readonly policy: Policy;
+  readonly clock: Clock;
+  /** How many locks it remembers for one holder. @default 100,000 */
+  readonly locksMax?: number | undefined;
+}
+
+interface Entry extends LockState {
+  /** The holder against whose quota it counts. */
+  readonly addedBy: string;
+}
+
+/** Stores when a witness begins to vote, unless an earlier time is set. A later one is from a clock that was ahead. */
+export async function setFirstVoteTime(store: SignerStore, atMs: number): Promise<number> {
+  await store.change(async () => {
+    const stored = await store.get(SIGNS_FROM);
+    if (stored && Number(stored.value) <= atMs) return undefined;
+    return { expect: [unchanged(SIGNS_FROM, stored)], changes: [put(SIGNS_FROM, `${atMs}`)] };
+  });
+  return Number((await store.get(SIGNS_FROM))!.value);
+}
+
+export class Votes {
+  readonly certificates: CertificateVerifier;
+  readonly #store: SignerStore;
+  readonly #options: VoteOptions;
+  readonly #counts = new Map<string, number>();
+  /** On `clock.now()`, so that no jump of the wall clock changes the wait. */
+  readonly #signsFromMs: number;
+  #steadyOffsetMs = 0;
+  /** The highest `latestTime` of all locks, so that one remedy helps them all. */
+  #latestMs = 0;
+  #forgetAtMs = 0;
+
+  private constructor(store: SignerStore, options: VoteOptions, signsFromMs: number) {
+    this.certificates = new CertificateVerifier(options.policy);
+    this.#signsFromMs = signsFromMs;
+    this.#store = store;
+    this.#options = options;
+  }
+
+  static async open(store: SignerStore, options: VoteOptions): Promise<Votes> {
+    const { clock } = options;
+    const [wallMs, nowMs] = [clock.wall(), clock.now()];
+    const firstVoteMs = await setFirstVoteTime(store, wallMs + REPLACEMENT_WAIT_MS);
+    const votes = new Votes(store, options, nowMs + firstVoteMs - wallMs);
+    const floor = Number((await store.get(FLOOR))?.value ?? 0);
+    votes.#latestMs = latestTime(UNKNOWN_LOCK, floor);
+    let steadyMs = 0;
+    for await (const page of readPages((query) => store.read(query), LOCKS)) {
+      for (const entry of page.map(entryOf)) {
+        votes.#count(entry.addedBy, 1);
+        votes.#latestMs = Math.max(votes.#latestMs, latestTime(entry, floor));
+        steadyMs = Math.max(steadyMs, entry.vote?.signedAtMs ?? 0);
+      }
+    }
+    // Only the wall clock could tell how long the witness was down, so the steady time goes on from the last vote.
+    votes.#steadyOffsetMs = steadyMs - clock.now();
+    return votes;
+  }
+
+  /** Positive while a witness that has joined a group signs nothing. It cannot know what its predecessor has signed. */
+  get waitMs(): number {
+    return Math.ceil(this.#signsFromMs - this.#options.clock.now());
+  }
+
+  /** Returns the claims that may now be signed. Errors: those of `readRequest` and `admit`, `unavailable`, `no-space`. */
+  async vote(text: string): Promise<LeaseClaims> {
+    const request = readRequest(text, this.#options.policy);
+    const { waitMs } = this;
+    if (waitMs > 0)
+      throw new HoldfastError(
+        'unavailable',
+        `this witness is new, and begins to sign in ${waitMs} ms`,
+      );
+    await this.#change(request.claims, async (state, floor) => {
+      const certifiedUntilMs = isSameGrant(state.vote, request.claims)
+        ? 0
+        : await this.#checkCertificate(request);
+      const times = this.#readTimes();
+      if (isSetBack(latestTime(state, floor), times.nowMs)) throw this.#setBackError(times);
+      return admit(state, request.claims, {
+        ...times,
+        floor,
+        isCertified: times.nowMs < certifiedUntilMs,
+      });
+    });
+    return request.claims;
+  }
+
+  async release(text: string): Promise<void> {
+    const { policy, clock } = this.#options;
+    const claims = readRelease(text, policy);
+    await this.#change(claims, async (state) => release(state, claims, groupTime(policy, clock)));
+  }
+
+  #readTimes(): Times {
+    const { policy, clock } = this.#options;
+    return { nowMs: groupTime(policy, clock), steadyMs: clock.now() + this.#steadyOffsetMs };
+  }
+
+  /** The wait and the line that it names let all that was signed expire. Whole minutes make honest witnesses name similar lines. */
+  #setBackError({ nowMs }: Times): HoldfastError {
+    const behindMs = this.#latestMs - nowMs;
+    const waitMs = behindMs + LEASE_MS_MAX + SKEW_MS;
+    const aheadMs = this.#options.policy.aheadMs + waitMs;
+    return new HoldfastError(
+      'unavailable',
+      `its clock was set back by ${Math.ceil(behindMs / 1_000)} s after it had signed: if the clock is right now, wait ${Math.ceil(waitMs / 1_000)} s, or restart witnesses, holders and guards with the line "ahead ${Math.ceil(aheadMs / 60_000) * 60}" in the policy`,
+    );
+  }
+
+  /** Returns its expiry, or 0 if the request shows no valid certificate of its own grant. */
+  async #checkCertificate({ claims, certificate }: LeaseRequest): Promise<number> {
+    const shown = certificate
+      ? await this.certificates.verify(certificate).catch(() => undefined)
+      : undefined;
+    return shown?.lock === claims.lock && isSameGrant(shown, claims) ? shown.expiresAtMs : 0;
+  }
+
+  async #change(
+    { lock, holder }: LeaseClaims,
+    decide: (state: LockState, floor: Token) => Promise<LockState>,
+  ): Promise<void> {
+    const { clock, locksMax = LOCKS_MAX } = this.#options;
+    if (clock.now() >= this.#forgetAtMs) void this.#forgetAll();
+    const key = LOCKS + createHash('sha256').update(lock).digest('base64url');
+    const applied = await this.#store.change(async () => {
+      const { items } = await this.#store.read({ exactly: [key, FLOOR] });
+      const [stored, floor] = [key, FLOOR].map((one) => items.find((record) => record.key === one));
+      const before: Entry = stored ? entryOf(stored) : { ...UNKNOWN_LOCK, addedBy: holder };
+      const decided = await decide(before, Number(floor?.value ?? 0));
+      this.#latestMs = Math.max(this.#latestMs, latestTime(decided, 0));
+      const after = JSON.stringify(decided);
+      if (after === JSON.stringify(before)) return undefined;
+      if (stored)
+        return { expect: [unchanged(key, stored)], changes: [put(key, after)], isNew: false };
+      if ((this.#counts.get(holder) ?? 0) >= locksMax) {
+        throw new HoldfastError(
+          'no-space',
+          `this holder has ${locksMax} recent locks here: wait until some have expired`,
+        );
+      }
+      // The same token may be signed and forgotten before this write, which raises the floor.
+      return {
+        expect: [unchanged(key, undefined), unchanged(FLOOR, floor)],
+        changes: [put(key, after)],
+        isNew: true,
+      };
+    });
+    if (applied?.isNew) this.#count(holder, 1);
+  }
+
+  async #forgetAll(): Promise<void> {
+    const { clock } = this.#options;
+    this.#forgetAtMs = Infinity;
+    try {
+      for await (const page of readPages(
+        (query) => this.#store.read(query),
+        LOCKS,
+        FORGOTTEN_PER_WRITE,
+      )) {
+        if (page.some((record) => canForget(entryOf(record), this.#readTimes())))
+          await this.#forget(page.map(({ key }) => key));
+      }
+    } catch {
+      // Requests report a store that fails, and the next round tries again.
+    }
+    this.#forgetAtMs = clock.now() + WINDOW_MS;
+  }
+
+  async #forget(keys: readonly string[]): Promise<void> {
+    const applied = await this.#store.change(async () => {
+      const { items } = await this.#store.read({ exactly: [FLOOR, ...keys] });
+      const floor = items.find(({ key }) => key === FLOOR);
+      const over = items.filter(
+        (record) => record !== floor && canForget(entryOf(record), this.#readTimes()),
+      );
+      const highest = Math.max(...over.map(entryOf).map(highestToken));
+      // Each write of the floor makes the requests for new locks begin again.
+      const raising = highest > Number(floor?.value ?? 0) ? [put(FLOOR, `${highest}`)] : [];
+      return {
+        over,
+        expect: [unchanged(FLOOR, floor), ...over.map((record) => unchanged(record.key, record))],
+        changes: [...raising, ...over.map(({ key }) => remove(key))],
+      };
+    });
+    for (const record of applied!.over) this.#count(entryOf(record).addedBy, -1);
+  }
+
+  #count(holder: string, change: number): void {
+    this.#counts.set(holder, (this.#counts.get(holder) ?? 0) + change);
+  }
+}
+
+function entryOf({ value }: StoredRecord): Entry {
+  return JSON.parse(value);
+}

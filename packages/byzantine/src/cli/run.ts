@@ -1,0 +1,73 @@
+/** `holdfast witness run`: serves witnesses until a signal comes. */
+import { readdir } from 'node:fs/promises';
+import { resolve } from 'node:path';
+import { connect } from 'holdfast';
+import { invalidArgument, systemClock } from 'holdfast/engine';
+import { listenAt, print, readFile, tlsFrom, waitForStopSignal } from 'holdfast/internal';
+import { parsePolicy } from '../policy.ts';
+import { witnessServer } from '../server.ts';
+import { Witness } from '../witness.ts';
+
+interface RunOptions {
+  readonly directories: readonly string[];
+  readonly policy: string;
+  readonly share: readonly string[] | undefined;
+  readonly listen: readonly string[] | undefined;
+  readonly cert: string | undefined;
+  readonly key: string | undefined;
+}
+
+export async function runWitnesses(options: RunOptions): Promise<number> {
+  const { directories } = options;
+  for (const name of ['share', 'listen'] as const) {
+    if (options[name] && options[name].length !== directories.length)
+      throw invalidArgument(`give --${name} once for each directory`);
+  }
+  const policy = parsePolicy(`${readFile(options.policy)}`);
+  if (policy.threshold && !options.share)
+    throw invalidArgument(
+      'the policy has a threshold key: give the share of this witness with --share',
+    );
+  const tls = tlsFrom(options);
+  const stopped = waitForStopSignal();
+  const closing: (() => unknown)[] = [];
+  try {
+    for (const [i, directory] of directories.entries()) {
+      if ((await readdir(directory).catch(() => [])).length === 0)
+        throw invalidArgument(
+          `found no witness in ${directory}: make one with holdfast witness create`,
+        );
+      const hf = await connect(resolve(directory));
+      closing.push(() => hf.close());
+      const share = options.share && `${readFile(options.share[i]!)}`;
+      const witness = await Witness.open(hf.engine, { policy, share, clock: systemClock });
+      closing.push(() => witness[Symbol.asyncDispose]());
+      const server = witnessServer(witness, tls);
+      const address = await listenAt(
+        server,
+        options.listen?.[i] ?? findAddress(witness, tls ? 'https:' : 'http:'),
+      );
+      // Requests are safe to repeat, so the shutdown waits for no client.
+      closing.push(() => server.close().closeAllConnections());
+      const waitSeconds = Math.ceil(witness.votes.waitMs / 1_000);
+      print(
+        `${witness.key.name} listens on ${address}${waitSeconds > 0 ? `, and begins to sign in ${waitSeconds} s` : ''}`,
+      );
+    }
+    await stopped;
+    return 0;
+  } finally {
+    for (const close of closing.reverse()) await close();
+  }
+}
+
+function findAddress({ policy, key }: Witness, protocol: 'http:' | 'https:'): string {
+  const { url = '' } = policy.witnesses.find((one) => one.key.text === key.text)!;
+  if (!url.startsWith(protocol) || !URL.canParse(url)) {
+    throw invalidArgument(
+      `the policy has no ${protocol}// URL of ${key.name}: use --cert and --key exactly for https, or --listen behind a proxy`,
+    );
+  }
+  const { hostname, port } = new URL(url);
+  return `${hostname}:${port || (protocol === 'http:' ? 80 : 443)}`;
+}

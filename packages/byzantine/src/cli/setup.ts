@@ -1,0 +1,85 @@
+/** Writes the stores of witnesses, keys and shares. Nothing that exists is replaced. */
+import { randomBytes } from 'node:crypto';
+import { existsSync } from 'node:fs';
+import { chmod, readdir } from 'node:fs/promises';
+import { join, resolve } from 'node:path';
+import { connect } from 'holdfast';
+import { invalidArgument } from 'holdfast/engine';
+import { errorMessage, makeDirectory, readFile, saveFile, utf8 } from 'holdfast/internal';
+import { checkKeyName, generateSecretKey, parseSecretKey } from '../note.ts';
+import { parsePolicy, requiredSigners } from '../policy.ts';
+import { dealShares } from '../threshold/threshold.ts';
+import { createWitness } from '../witness.ts';
+
+/** Returns the paths of what it has written. */
+export async function writeTrial(
+  directory: string,
+  port: number,
+): Promise<{ stores: string[]; policy: string; key: string }> {
+  await makeEmptyDirectory(directory);
+  const names = ['w1', 'w2', 'w3', 'w4'];
+  const stores = names.map((name) => join(directory, name));
+  const policy = join(directory, 'witnesses.policy');
+  const key = join(directory, 'alice.key');
+  const witnesses = names.map((name, i) =>
+    createStore(stores[i]!, { name, url: `http://127.0.0.1:${port + i}`, isFounder: true }),
+  );
+  // Guards pin the name, and must not take another trial for this one.
+  const group = `trial-${randomBytes(4).toString('hex')}`;
+  const lines = [
+    ...(await Promise.all(witnesses)),
+    `group ${group} 3 ${names.join(' ')}`,
+    `quorum ${group}`,
+    `holder ${await saveKey(key, 'alice')} *`,
+  ];
+  await saveFile(policy, [utf8(`${lines.join('\n')}\n`)], { mode: 0o644 });
+  return { stores, policy, key };
+}
+
+/** Returns the line for the policy. */
+export async function createStore(
+  directory: string,
+  { name, url, isFounder }: { name: string; url: string; isFounder: boolean | undefined },
+): Promise<string> {
+  checkKeyName(name);
+  if (!/^https?:\/\/\S+$/.test(url) || !URL.canParse(url))
+    throw invalidArgument(`--url takes https://HOST:PORT or http://HOST:PORT, not ${url}`);
+  await makeEmptyDirectory(directory);
+  await using hf = await connect(resolve(directory));
+  const { text } = await createWitness(hf.engine, { name, isFounder });
+  return `witness ${name} ${text} ${url}`;
+}
+
+/** Returns the public key. */
+export async function saveKey(file: string, name: string): Promise<string> {
+  if (existsSync(file)) throw invalidArgument(`${file} exists: name a new file`);
+  const secret = generateSecretKey(name);
+  await saveFile(file, [utf8(secret)]);
+  return parseSecretKey(secret).text;
+}
+
+/** Returns the line for the policy. */
+export async function saveShares(policyFile: string, directory: string): Promise<string> {
+  const policy = parsePolicy(`${readFile(policyFile)}`);
+  const keys = policy.witnesses.map(({ key }) => key);
+  // The key that this one replaces may no longer fit the policy.
+  const { key, files } = await dealShares(
+    keys,
+    requiredSigners({ ...policy, threshold: undefined }),
+  );
+  await makeEmptyDirectory(directory);
+  for (const [i, { name }] of policy.witnesses.entries()) {
+    await saveFile(join(directory, `${encodeURIComponent(name)}.share`), [utf8(files[i]!)]);
+  }
+  return `threshold ${key}`;
+}
+
+async function makeEmptyDirectory(path: string): Promise<void> {
+  try {
+    makeDirectory(path, 0o777);
+    if ((await readdir(path)).length > 0) throw new Error('it is not empty');
+    await chmod(path, 0o700);
+  } catch (error) {
+    throw invalidArgument(`cannot use ${path} (${errorMessage(error)}): name a new directory`);
+  }
+}

@@ -1,0 +1,14 @@
+import { expect, test } from 'vitest';
+import { failed, runCommand } from '../../../../test/support/commands.ts';
+import { EXIT } from '../../../holdfast/src/cli/exit-codes.ts';
+import { command } from './witness.ts';
+
+test.each([
+  ['trial a b', 'too many arguments'],
+  ['run a', "required option '--policy <file>'"],
+  ['run a b --policy c --share d', '--share once for each directory'],
+  ['deal a', "required option '--save <dir>'"],
+  ['deal a b --save c', 'too many arguments'],
+])('holdfast witness %s is rejected with "%s"', async (line, text) => {
+  expect(await runCommand(command, line.split(' '))).toEqual(failed(EXIT.usage, text));
+});

@@ -1,0 +1,168 @@
+/** Certified locks. Each holder has an engine of its own, which is the worst that a lying engine can do. */
+import { afterEach, beforeEach, expect, onTestFinished, test } from 'vitest';
+import { turn } from '../../../test/support/waiting.ts';
+import { type LocalGroup, startLocalGroup } from '../../../test/support/witnesses.ts';
+import { utf8 } from '../../holdfast/src/base/bytes.ts';
+import { ManualClock, sleep } from '../../holdfast/src/base/clock.ts';
+import { connect } from '../../holdfast/src/client/client.ts';
+import { openWitnesses } from './group.ts';
+import { generateSecretKey, parseSecretKey } from './note.ts';
+
+let clock: ManualClock;
+let group: LocalGroup;
+beforeEach(async () => {
+  clock = new ManualClock();
+  group = await startLocalGroup({ clock });
+});
+afterEach(() => group[Symbol.asyncDispose]());
+
+async function join(name?: 'alice' | 'bob', policy?: string) {
+  const hf = await connect('memory:', { clock, log() {} });
+  onTestFinished(() => pass(2_000, hf.close()));
+  const witnesses = group.open(name, policy);
+  return { hf, witnesses, lock: hf.lock('a', { witnesses }) };
+}
+
+async function pass<T>(ms: number, work?: Promise<T>): Promise<T | undefined> {
+  work?.catch(() => {});
+  for (let left = ms; left > 0; left -= 50) {
+    await turn();
+    clock.advance(50);
+  }
+  return await work;
+}
+
+function silence(names: string): void {
+  group.network = (sent) => (names.includes(sent.to) ? new Promise(() => {}) : group.deliver(sent));
+}
+
+test('holders exclude each other beyond one lease, although their engines do not', async () => {
+  const [alice, bob] = [await join('alice'), await join('bob')];
+  const grant = await alice.lock.acquire();
+  await pass(30_000);
+  expect(await pass(2_000, bob.lock.tryAcquire())).toBeUndefined();
+  await expect(pass(1_100, bob.lock.acquire({ wait: '1s' }))).rejects.toMatchObject({
+    code: 'not-acquired',
+    message: expect.stringContaining('alice has the lock'),
+  });
+  expect((await bob.hf.lock('a').tryRun(() => {})).ran).toBe(true);
+  expect(grant.toJSON()).toMatchObject({ held: true, authorityName: 'witnesses-all' });
+  await expect(alice.lock.cooldown('1h')).rejects.toMatchObject({ code: 'unsupported' });
+  await grant.release();
+  expect(() => grant.certification!.sign(utf8('late'))).toThrow('released');
+  expect((await bob.lock.acquire()).token).toBeGreaterThan(grant.token);
+});
+
+test('a leader outlasts one silent witness after another, and stops first if two are silent', async () => {
+  const { hf, witnesses } = await join('alice');
+  silence('a');
+  const leadership = await hf.election('a', { witnesses }).campaign();
+  for (const name of 'abc') {
+    silence(name);
+    await pass(20_000);
+  }
+  expect(leadership.held).toBe(true);
+  silence('ab');
+  await pass(100);
+  const { expiresAtMs } = await witnesses.verify(leadership.certification!.certificate);
+  await pass(expiresAtMs - 1_000 - clock.wall());
+  expect(leadership.signal.reason.message).toContain('did not renew');
+});
+
+test('a pause ends the grant before any timer has fired', async () => {
+  const grant = await (await join('alice')).lock.acquire({ ttl: '1h' });
+  clock.skip(59_000);
+  expect(grant.ensureHeld).toThrow('did not renew');
+});
+
+test.each(['held', 'not answered yet'])(
+  'closing the client waits for the release of a lease that is %s',
+  async (state) => {
+    const { hf, lock } = await join('alice');
+    if (state !== 'held')
+      group.network = (sent) => group.deliver(sent).then(() => new Promise(() => {}));
+    lock.acquire().catch(() => {});
+    await pass(200);
+    group.network = (sent) => sleep(clock, 200).then(() => group.deliver(sent));
+    const sinceMs = clock.now();
+    expect(
+      await pass(
+        1_000,
+        hf.close().then(() => clock.now() - sinceMs),
+      ),
+    ).toBeGreaterThanOrEqual(200);
+    group.network = group.deliver;
+    await (await join('bob')).lock.acquire();
+  },
+);
+
+test('holders that split the votes get the lock in turn', async () => {
+  let requests = 0;
+  // Alice reaches a and b, and Bob c and d.
+  group.network = async (sent) =>
+    ++requests > 2 && requests <= 6 ? new Response('', { status: 503 }) : group.deliver(sent);
+  const holders = [await join('alice'), await join('bob')];
+  const tokens = await pass(
+    3_000,
+    Promise.all(holders.map(({ lock }) => lock.run(({ token }) => token))),
+  );
+  expect(new Set(tokens).size).toBe(2);
+});
+
+test('a silent witness delays no request that arrives just as the last lease ends', async () => {
+  const [alice, bob] = [await join('alice'), await join('bob')];
+  const grant = await alice.lock.acquire({ ttl: '6s' });
+  // Only b keeps its vote, for the lease and one second.
+  silence('b');
+  await pass(6_900, grant.release());
+  silence('a');
+  const sinceMs = clock.now();
+  const waiting = bob.lock.acquire().then(() => clock.now() - sinceMs);
+  expect(await pass(5_000, waiting)).toBeLessThan(500);
+});
+
+test('a witness that refuses is asked no more once slower ones have signed', async () => {
+  const { lock } = await join('alice');
+  let refusals = 0;
+  group.network = async (sent) => {
+    if (sent.to !== 'a') return await sleep(clock, 1_000).then(() => group.deliver(sent));
+    refusals++;
+    return new Response('no', { status: 409 });
+  };
+  const granted = lock.acquire().then(() => refusals);
+  expect(await pass(2_000, granted)).toBe(refusals);
+});
+
+test.each([200, 403, 409])('one liar that answers %d stops no holder', async (status) => {
+  group.network = async (sent) =>
+    sent.to === 'a' ? new Response('AAAA', { status }) : group.deliver(sent);
+  const { certification } = await (await join('alice')).lock.acquire();
+  await group.open().verify(certification!.certificate);
+});
+
+test('a signature counts once, and only for a holder that the policy lists for the lock', async () => {
+  const { certificate } = (await (await join('alice')).lock.acquire()).certification!;
+  const [version, claims, encoded] = certificate.split('.');
+  const two = Buffer.from(encoded!, 'base64url').subarray(68);
+  const doubled = `${version}.${claims}.${Buffer.concat([two, two]).toString('base64url')}`;
+  await expect(group.open().verify(doubled)).rejects.toThrow('too few');
+  const narrow = group.policy.replace(' *', ' ab a/*');
+  await expect(group.open(undefined, narrow).verify(certificate)).rejects.toThrow(
+    'no line "holder"',
+  );
+  const { hf, lock, witnesses } = await join('alice', narrow);
+  await expect(lock.acquire()).rejects.toMatchObject({ code: 'permission-denied' });
+  for (const name of ['ab', 'a/1']) await hf.lock(name, { witnesses }).acquire();
+});
+
+test('mistakes in the setup are named', async () => {
+  expect(() => group.open('bob', group.policy.replace('all 3', 'all 2'))).toThrow('ask for 3');
+  expect(() => group.open('bob', group.policy.replace(' c d', ' c'))).toThrow('one group of all');
+  const { hf, lock } = await join();
+  await expect(lock.acquire()).rejects.toThrow('with the key of a holder');
+  expect(() => hf.lock('a', { witnesses: { authority: '' } as never })).toThrow('openWitnesses');
+  const key = generateSecretKey('alice');
+  expect(parseSecretKey(key).name).toBe('alice');
+  expect(() => parseSecretKey(key.replace('alice', 'bob'))).toThrow('not a secret key');
+  await expect(openWitnesses('x', { key })).rejects.toThrow('key: expected the path of a file');
+});

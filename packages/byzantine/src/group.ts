@@ -1,0 +1,127 @@
+/** The witnesses of a policy, as holders and guards use them. */
+import { readFile } from 'node:fs/promises';
+import { type Clock, HoldfastError, type Witnesses } from 'holdfast';
+import { invalidArgument, systemClock, systemRandom } from 'holdfast/engine';
+import {
+  backOff,
+  type Certification,
+  type CertifyRequest,
+  checkOptions,
+  errorMessage,
+  type OptionNames,
+  SKEW_MS,
+  type VerifiedCertificate,
+} from 'holdfast/internal';
+import { CertificateVerifier } from './admission/certificates.ts';
+import { WitnessedLease } from './admission/lease.ts';
+import { tokenAt } from './admission/rules.ts';
+import { parseSecretKey, type SignerKey } from './note.ts';
+import { findHolder, groupTime, type Policy, parsePolicy, requiredSigners } from './policy.ts';
+
+/** @beta */
+export interface WitnessesOptions {
+  /** The file with the secret key of a listed holder. A process that only checks needs none. */
+  readonly key?: string | URL | undefined;
+  readonly fetch?: typeof globalThis.fetch | undefined;
+  /** @internal */
+  readonly clock?: Clock | undefined;
+}
+
+const OPTIONS: OptionNames<WitnessesOptions> = { key: true, fetch: 'function', clock: true };
+const RETRY_MS_MAX = 500;
+
+/** Reads a policy file. It opens no connection, so there is nothing to close. Errors: `invalid-argument`. @beta */
+export async function openWitnesses(
+  policy: string | URL,
+  options: WitnessesOptions = {},
+): Promise<Witnesses> {
+  checkOptions(options, OPTIONS);
+  const { key, ...rest } = options;
+  const holder = key === undefined ? undefined : parseSecretKey(await readText(key, 'key'));
+  return new WitnessGroup(parsePolicy(await readText(policy, 'policy')), { ...rest, holder });
+}
+
+/** Errors: `invalid-argument`. */
+export async function readText(file: string | URL, what: string): Promise<string> {
+  // The error of `readFile` would show the secret.
+  if (/^\s*PRIVATE\+KEY|\n/.test(`${file}`))
+    throw invalidArgument(`${what}: expected the path of a file, not its content`);
+  return await readFile(file, 'utf8').catch((error) => {
+    throw invalidArgument(`cannot read the ${what}: ${errorMessage(error)}`);
+  });
+}
+
+/** Errors: `invalid-argument`. @internal */
+export function requireGroup(witnesses: Witnesses): WitnessGroup {
+  if (witnesses instanceof WitnessGroup) return witnesses;
+  throw invalidArgument('witnesses: expected the result of `await openWitnesses(…)`');
+}
+
+/** @internal */
+export class WitnessGroup implements Witnesses {
+  readonly authority: string;
+  readonly policy: Policy;
+  readonly clock: Clock;
+  readonly fetch: WitnessesOptions['fetch'];
+  readonly #holder: SignerKey | undefined;
+  readonly #certificates: CertificateVerifier;
+
+  constructor(
+    policy: Policy,
+    options: Omit<WitnessesOptions, 'key'> & { readonly holder?: SignerKey | undefined } = {},
+  ) {
+    requiredSigners(policy);
+    this.authority = `witnesses-${policy.quorum.name}`;
+    this.policy = policy;
+    this.clock = options.clock ?? systemClock;
+    this.fetch = options.fetch;
+    this.#holder = options.holder;
+    this.#certificates = new CertificateVerifier(policy);
+  }
+
+  /** Votes may be split between holders. Each then releases its votes, pauses at random, and asks with a higher token. */
+  async certify(
+    { lock, ttlMs, wait, onAttempt, onRetry }: CertifyRequest,
+    signal: AbortSignal,
+  ): Promise<Certification | undefined> {
+    const { policy, authority, clock, fetch } = this;
+    const holder = this.#holder;
+    if (!holder)
+      throw invalidArgument(
+        'to hold a lock, open the witnesses with the key of a holder: openWitnesses(policy, { key })',
+      );
+    findHolder(policy, { group: policy.quorum.name, holder: holder.text, lock });
+    // Even a free lock refuses this clock's tokens for so long, if the clock of the last holder was ahead.
+    const tryUntilMs = clock.now() + SKEW_MS;
+    for (let attempt = 0; ; attempt++) {
+      const token = tokenAt(groupTime(policy, clock));
+      const lease = new WitnessedLease({
+        policy,
+        authority,
+        holder,
+        clock,
+        fetch,
+        lock,
+        token,
+        ttlMs,
+      });
+      onAttempt?.(lease);
+      try {
+        await lease.begin(signal);
+        return lease;
+      } catch (thrown) {
+        void lease.release();
+        const error = HoldfastError.from(thrown);
+        if (signal.aborted || error.code === 'permission-denied') throw thrown;
+        if (!wait && error.code === 'stale' && clock.now() >= tryUntilMs) return undefined;
+        onRetry?.(error);
+      }
+      await backOff({ clock, random: systemRandom }, attempt, RETRY_MS_MAX, signal);
+    }
+  }
+
+  async verify(certificate: string): Promise<VerifiedCertificate> {
+    const verified = await this.#certificates.verify(certificate);
+    return { ...verified, expiresAtMs: verified.expiresAtMs - this.policy.aheadMs };
+  }
+}

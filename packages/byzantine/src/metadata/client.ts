@@ -1,0 +1,142 @@
+/** Reads and commits through a keeper. It believes only proofs: not even an error of the keeper says what has happened. */
+
+import { HoldfastError } from 'holdfast';
+import { abortError, systemRandom, withOutcome } from 'holdfast/engine';
+import {
+  abortable,
+  backOff,
+  type Certification,
+  errorMessage,
+  type SerialQueue,
+} from 'holdfast/internal';
+import type { WitnessGroup } from '../group.ts';
+import { checkMark, hashCommit, markKey, readMark, signCommit, type Writer } from './commit.ts';
+import type { KeeperRequest } from './keeper.ts';
+import type { Head, MetadataLog, State } from './log.ts';
+import type { Update } from './trie.ts';
+import { exchangeHeads } from './witnessing.ts';
+
+const RETRY_MS_MAX = 200;
+
+/** One read or commit. */
+export interface Call {
+  readonly log: MetadataLog;
+  readonly group: WitnessGroup;
+  readonly signal: AbortSignal;
+  send(request: string): Promise<string>;
+}
+
+export interface Holder extends Writer {
+  readonly certification: Certification;
+  /** The number of the log at its last commit. A keeper that has stood by must catch up. */
+  atLeast: number;
+  /** One call at a time, because the mark shows only the last commit. */
+  readonly queue: SerialQueue;
+}
+
+/** The state includes every commit that was acknowledged or read before this call. */
+export async function readFresh(call: Call, keys?: readonly string[]): Promise<State> {
+  const heads = await askForHeads(call);
+  const atLeast = heads[0]!.number;
+  const state = await retry(call, 'the keeper', () => askKeeper(call, { atLeast, keys }));
+  const { number } = state.head;
+  if (number < atLeast) {
+    throw new HoldfastError(
+      'proof-invalid',
+      `the keeper shows commit ${number}, but the witnesses know commit ${atLeast}`,
+    );
+  }
+  if (heads.some((head) => head.number < number)) await askForHeads(call, state.head);
+  return state;
+}
+
+/** Resolves when a quorum has stored the certificate. Signs again only with proof that the last signature is void. */
+export async function commitChanges(
+  call: Call,
+  holder: Holder,
+  changes: readonly Update[],
+): Promise<void> {
+  const key = markKey(holder);
+  let isInDoubt = false;
+  try {
+    // A commit that is signed for an old mark can never land.
+    const { atLeast } = holder;
+    let state = await retry(call, 'the keeper', () => askKeeper(call, { atLeast, keys: [key] }));
+    for (;;) {
+      checkMark(state.trie, holder);
+      const { number } = state.head;
+      const previous = readMark(state.trie, holder).digest;
+      const commit = signCommit(
+        { origin: call.log.origin, previous, changes },
+        holder.certification,
+      );
+      // A fence changes no file, and may be repeated.
+      isInDoubt = changes.length > 0;
+      state = await retry(call, 'the keeper', async () => {
+        const answer = await askKeeper(call, { commit });
+        if (answer.head.number > number && readMark(answer.trie, holder).digest !== previous)
+          return answer;
+        throw new HoldfastError('unavailable', 'it has not certified the commit');
+      });
+      const mark = readMark(state.trie, holder);
+      if (mark.digest === hashCommit(commit)) break;
+      if (mark.previous === previous) isInDoubt = false;
+      if (isInDoubt)
+        throw new HoldfastError(
+          'stale',
+          `a later commit under "${holder.lock}" hides whether this one was applied`,
+        );
+    }
+    holder.atLeast = state.head.number;
+    await askForHeads(call, state.head);
+  } catch (error) {
+    throw withOutcome(HoldfastError.from(error), isInDoubt ? 'unknown' : 'rejected');
+  }
+}
+
+function askForHeads(call: Call, offered?: Head): Promise<Head[]> {
+  const { log, group, signal } = call;
+  const options = { clock: group.clock, fetch: group.fetch, signal };
+  return retry(call, 'the witnesses', () =>
+    exchangeHeads(log, options, { offered }).catch((error) => {
+      if (!HoldfastError.is(error, 'stale')) throw error;
+      throw new HoldfastError('proof-invalid', `${log.origin} is not current: ${error.message}`);
+    }),
+  );
+}
+
+async function askKeeper({ log, send, signal }: Call, request: KeeperRequest): Promise<State> {
+  const answer = await abortable(send(JSON.stringify(request)), signal).catch((error) => {
+    throw new HoldfastError('unavailable', errorMessage(error?.cause ?? error));
+  });
+  try {
+    return log.readState(answer);
+  } catch (error) {
+    throw new HoldfastError(
+      'proof-invalid',
+      `the answer of the keeper is wrong: ${errorMessage(error)}`,
+    );
+  }
+}
+
+/** Repeats a request until the call ends. A wrong proof is reported at once. */
+async function retry<T>({ group, signal }: Call, party: string, ask: () => Promise<T>): Promise<T> {
+  let why = 'no answer came in time';
+  for (let attempt = 0; !signal.aborted; attempt++) {
+    try {
+      return await ask();
+    } catch (error) {
+      if (HoldfastError.is(error, 'proof-invalid')) throw error;
+      if (!signal.aborted) why = errorMessage(error);
+    }
+    await backOff(
+      { clock: group.clock, random: systemRandom },
+      attempt,
+      RETRY_MS_MAX,
+      signal,
+    ).catch(() => {});
+  }
+  if (HoldfastError.is(signal.reason, 'unavailable'))
+    throw new HoldfastError('unavailable', `${party}: ${why}`);
+  throw abortError(signal, 'rejected');
+}

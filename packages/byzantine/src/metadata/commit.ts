@@ -1,0 +1,223 @@
+/**
+ * The rules of a commit, which the holder, the keeper and each witness apply. The trie has two kinds of leaves:
+ *
+ *   file/PATH   SIZE SHA256
+ *   mark/LOCK   TOKEN GRANT-KEY DIGEST PREVIOUS, of the last commit under that lock
+ *
+ * A holder signs the digest of the previous commit under its lock. So a commit lands at most once, never after another
+ * one of that lock, and commits of different locks do not disturb each other.
+ */
+
+import { createHash } from 'node:crypto';
+import { HoldfastError } from 'holdfast';
+import { invalidArgument, systemRandom } from 'holdfast/engine';
+import {
+  type Bytes,
+  type Certification,
+  EMPTY,
+  fromBase64url,
+  type LeaseClaims,
+  lockOfPath,
+  matchesLock,
+  toBase64url,
+  utf8,
+  type VerifiedCertificate,
+} from 'holdfast/internal';
+import type { FileMetadata } from './file-metadata.ts';
+import type { MetadataLog, State } from './log.ts';
+import { hashJson, listLeaves, lookUp, type Trie, type Update } from './trie.ts';
+
+/** With these limits, a commit and its proof fit into one request and one write. */
+export const CHANGES_MAX = 32;
+const PATH_BYTES_MAX = 512;
+const FILE = 'file/';
+
+export interface Commit {
+  readonly origin: string;
+  /** The digest of the last commit under the lock. Empty for the first. */
+  readonly previous: string;
+  /** Random, so that the proof of an earlier, equal commit cannot acknowledge this one. */
+  readonly nonce: string;
+  /** By path. A commit without changes is a fence. */
+  readonly changes: readonly Update[];
+  readonly certificate: string;
+  readonly signature: string;
+}
+
+export type Writer = Pick<LeaseClaims, 'lock' | 'token' | 'key'>;
+
+export function signCommit(
+  { origin, previous, changes }: Pick<Commit, 'origin' | 'previous' | 'changes'>,
+  grant: Pick<Certification, 'certificate' | 'sign'>,
+): Commit {
+  const commit = {
+    origin,
+    previous,
+    nonce: toBase64url(systemRandom.bytes(16)),
+    changes,
+    certificate: grant.certificate,
+  };
+  return { ...commit, signature: toBase64url(grant.sign(signedBytes(commit))) };
+}
+
+export function hashCommit({
+  origin,
+  previous,
+  nonce,
+  changes,
+  certificate,
+}: Omit<Commit, 'signature'>): string {
+  return hashJson([origin, previous, nonce, changes, certificate]);
+}
+
+function signedBytes(commit: Omit<Commit, 'signature'>): Bytes {
+  return utf8(`holdfast-commit/v1\n${hashCommit(commit)}`);
+}
+
+/**
+ * Ignores the expiry of the certificate, or a half-signed commit could never be completed. The fence of the next holder
+ * stops a late commit. Errors: `invalid-argument`, `proof-invalid`, `permission-denied`.
+ */
+export async function readCommit(
+  given: unknown,
+  certificates: { verify(certificate: string): Promise<VerifiedCertificate> },
+): Promise<{ commit: Commit; writer: Writer }> {
+  const { origin, previous, nonce, changes, certificate, signature } = (given ?? {}) as Commit;
+  const areTexts = [origin, previous, nonce, certificate, signature].every(
+    (one) => typeof one === 'string',
+  );
+  if (!areTexts || !Array.isArray(changes) || !changes.every(isChange)) {
+    throw invalidArgument('this is not a signed commit');
+  }
+  const commit = { origin, previous, nonce, changes, certificate, signature };
+  const writer = await certificates.verify(certificate);
+  if (writer.isSigned(signedBytes(commit), fromBase64url(signature) ?? EMPTY))
+    return { commit, writer };
+  throw new HoldfastError('proof-invalid', 'the key of the grant has not signed this commit');
+}
+
+function isChange(change: unknown): boolean {
+  const [path, value] = Array.isArray(change) && change.length === 2 ? change : [];
+  return (
+    typeof path === 'string' &&
+    (value === null || (typeof value === 'string' && /^\d{1,15} [0-9a-f]{64}$/.test(value)))
+  );
+}
+
+/** Returns the updates of the trie. Errors: `stale`, and those of `checkPaths`. */
+export function admitCommit(
+  log: MetadataLog,
+  { trie }: State,
+  { commit, writer }: { readonly commit: Commit; readonly writer: Writer },
+): Update[] {
+  const { origin, previous, changes } = commit;
+  if (origin !== log.origin || previous !== readMark(trie, writer).digest) {
+    throw new HoldfastError(
+      'stale',
+      `this does not follow the last commit under "${writer.lock}" in ${log.origin}`,
+    );
+  }
+  const paths = changes.map(([path]) => path);
+  checkPaths(log, writer, paths);
+  checkMark(trie, writer);
+  return listUpdates(commit, writer);
+}
+
+/** The mark comes first. */
+export function listUpdates(commit: Commit, writer: Writer): Update[] {
+  const files = commit.changes.map(([path, value]): Update => [fileKey(path), value]);
+  return [
+    [markKey(writer), `${writer.token} ${writer.key} ${hashCommit(commit)} ${commit.previous}`],
+    ...files,
+  ];
+}
+
+/** Errors: `invalid-argument`, `wrong-lock`. */
+export function checkPaths(
+  { line }: MetadataLog,
+  { lock }: Writer,
+  paths: readonly string[],
+): void {
+  if (paths.length > CHANGES_MAX || new Set(paths.map(fileKey)).size < paths.length) {
+    throw invalidArgument(`a commit changes at most ${CHANGES_MAX} files, and each of them once`);
+  }
+  const foreign = paths.find(
+    (path) => lockOfPath({ lock: line.lock, kind: 'lock' }, path) !== lock,
+  );
+  if (foreign === undefined && matchesLock(line.lock, lock)) return;
+  throw new HoldfastError(
+    'wrong-lock',
+    `"${lock}" does not protect ${foreign ?? 'these files'}: the policy says "${line.lock}"`,
+  );
+}
+
+/** Errors: `stale`. */
+export function checkMark(trie: Trie, writer: Writer): void {
+  const { lock, token } = writer;
+  const { token: mark, key } = readMark(trie, writer);
+  if (token > mark || (token === mark && key === writer.key)) return;
+  throw new HoldfastError('stale', `"${lock}" has a newer holder, with token ${mark}`, {
+    token,
+    mark,
+  });
+}
+
+export function readMark(
+  trie: Trie,
+  writer: Pick<Writer, 'lock'>,
+): { token: number; key: string; digest: string; previous: string } {
+  const [token = 0, key = '', digest = '', previous = ''] =
+    lookUp(trie, markKey(writer))?.split(' ') ?? [];
+  return { token: Number(token), key, digest, previous };
+}
+
+export function markKey({ lock }: Pick<Writer, 'lock'>): string {
+  return `mark/${lock}`;
+}
+
+/** Refuses `./a` and the like, which would give one file two places. Errors: `invalid-argument`. */
+export function fileKey(path: string): string {
+  const isText =
+    typeof path === 'string' && path.isWellFormed() && Buffer.byteLength(path) <= PATH_BYTES_MAX;
+  if (isText && !/\p{Cc}|(^|\/)\.{0,2}(\/|$)/u.test(path)) return FILE + path;
+  throw invalidArgument(
+    `path: expected a name such as eu/42.json, of at most ${PATH_BYTES_MAX} bytes`,
+  );
+}
+
+/** Returns the value of a file's leaf. Errors: `invalid-argument`. */
+export function hashContent(data: Uint8Array | string): string {
+  if (typeof data !== 'string' && !ArrayBuffer.isView(data))
+    throw invalidArgument('data: expected text or bytes');
+  return `${Buffer.byteLength(data)} ${createHash('sha256').update(data).digest('hex')}`;
+}
+
+/** `undefined` claims that there is no such file. Errors: `proof-invalid`. */
+export function checkContent(
+  { head, trie }: State,
+  path: string,
+  data: Uint8Array | string | undefined,
+): void {
+  const certified = lookUp(trie, fileKey(path));
+  if (certified === (data === undefined ? undefined : hashContent(data))) return;
+  const present = data === undefined ? 'exists' : 'has another content';
+  throw new HoldfastError(
+    'proof-invalid',
+    `${path} ${certified ? present : 'does not exist'} at commit ${head.number}`,
+  );
+}
+
+export function findFile(trie: Trie, path: string): FileMetadata | undefined {
+  const value = lookUp(trie, fileKey(path));
+  return value === undefined ? undefined : parseFile(path, value);
+}
+
+export function listFiles(trie: Trie): FileMetadata[] {
+  const files = listLeaves(trie).filter(({ key }) => key.startsWith(FILE));
+  return files.map(({ key, value }) => parseFile(key.slice(FILE.length), value));
+}
+
+function parseFile(path: string, value: string): FileMetadata {
+  const [size, sha256 = ''] = value.split(' ');
+  return { path, sizeBytes: Number(size), sha256 };
+}

@@ -1,0 +1,310 @@
+/** Holders, keepers and witnesses in one process. `prove witnesses` has more attacks. */
+import { expect, onTestFinished, test } from 'vitest';
+import { filesLine, propose } from '../../../../test/support/metadata.ts';
+import { startLocalGroup } from '../../../../test/support/witnesses.ts';
+import { connect } from '../../../holdfast/src/client/client.ts';
+import { openMemoryEngine } from '../../../holdfast/src/engine/memory.ts';
+import { generateSecretKey, parseSecretKey } from '../note.ts';
+import { parsePolicy } from '../policy.ts';
+import { hashContent, signCommit } from './commit.ts';
+import { guardMetadata } from './guard.ts';
+import { LogKeeper } from './keeper.ts';
+import { MetadataLog, writeFilesLine } from './log.ts';
+import { exchangeHeads } from './witnessing.ts';
+
+const key = parseSecretKey(generateSecretKey('example.com/orders'));
+const EVERYTHING = '{"atLeast":0}';
+const isWrite = (request: string): boolean => JSON.parse(request).commit?.changes.length > 0;
+const down = async (): Promise<Response> => new Response('', { status: 503 });
+
+async function start() {
+  const group = await startLocalGroup({ lines: (own) => [filesLine(key, own)] });
+  const engine = openMemoryEngine();
+  const hf = await connect(engine);
+  onTestFinished(async () => {
+    for (const part of [hf, engine, group]) await part[Symbol.asyncDispose]();
+  });
+  const witnesses = group.open('alice');
+  const keeper = new LogKeeper(hf, witnesses, key);
+  const open = (answer = (request: string) => keeper.answer(request)) =>
+    guardMetadata({ answer }, { hf, witnesses });
+  const orders = await open();
+  const record = (data: string, guard = orders, signal?: AbortSignal) =>
+    guard.withLock('orders/42', (files) => files.record('42.json', data), { signal });
+  const stored = async () => (await engine.records({ prefix: 'keeper/', limit: 100 })).items;
+  return {
+    group,
+    hf,
+    witnesses,
+    keeper,
+    open,
+    orders,
+    record,
+    stored,
+    log: MetadataLog.find(witnesses.policy),
+  };
+}
+
+test('readers see commits and deletions with one witness down, and no garbage stays', async () => {
+  const { group, orders, stored } = await start();
+  group.network = (sent) => (sent.to === 'a' ? down() : group.deliver(sent));
+  expect(await orders.list()).toEqual([]);
+  await orders.withLock('orders/42', async (files) => {
+    await files.commit([
+      { path: '42.json', data: 'unpaid' },
+      { path: '42.pdf', data: '' },
+    ]);
+    await files.verify('42.pdf', '');
+    group.network = (sent) => (sent.to === 'b' ? down() : group.deliver(sent));
+    await Promise.all([files.record('42.json', 'paid'), files.delete('42.pdf')]);
+    expect(await files.stat('42.pdf')).toBeUndefined();
+  });
+  expect(await orders.list()).toMatchObject([{ path: '42.json', sizeBytes: 4 }]);
+  await expect(orders.verify('42.json', 'unpaid')).rejects.toThrow('has another content');
+  await expect(orders.verify('42.json', undefined)).rejects.toThrow('exists');
+  await expect(orders.verify('42.pdf', '')).rejects.toThrow('does not exist');
+  // The file, its mark, and the progress.
+  expect(await stored()).toHaveLength(3);
+});
+
+test('wrong paths, locks and grants are rejected', async () => {
+  const { hf, orders } = await start();
+  const rejected = (call: Promise<unknown>, code: string) =>
+    expect(call).rejects.toMatchObject({ code, outcome: 'rejected' });
+  await orders.withLock('orders/42', async (files) => {
+    await rejected(files.record('43.json', ''), 'wrong-lock');
+    for (const path of ['', './42.json', 'a//b', '../a', '42.\n'])
+      await rejected(files.record(path, ''), 'invalid-argument');
+    await rejected(files.record('42.json', undefined as never), 'invalid-argument');
+    await rejected(
+      files.commit(['paid', 'unpaid'].map((data) => ({ path: '42.json', data }))),
+      'invalid-argument',
+    );
+  });
+  await rejected(
+    orders.withLock('billing', () => {}),
+    'wrong-lock',
+  );
+  await hf.lock('orders/42').run((grant) =>
+    rejected(
+      orders.enter(grant, () => {}),
+      'token-invalid',
+    ),
+  );
+  expect(await orders.list()).toEqual([]);
+});
+
+test('holders of different locks commit at once through keepers that share a store', async () => {
+  const { hf, witnesses, orders } = await start();
+  await Promise.all(
+    [...'1234'].map(async (name) => {
+      const own = await guardMetadata(new LogKeeper(hf, witnesses, key), { hf, witnesses });
+      await own.withLock(`orders/${name}`, (files) => files.record(name, name));
+    }),
+  );
+  expect((await orders.list()).map(({ path }) => path)).toEqual([...'1234']);
+});
+
+test('a commit that the keeper applies and denies is applied once, and acknowledged', async () => {
+  const { keeper, open, orders, record, log } = await start();
+  let hasDenied = false;
+  await record(
+    'paid',
+    await open(async (request) => {
+      const answer = await keeper.answer(request);
+      if (hasDenied || !isWrite(request)) return answer;
+      hasDenied = true;
+      await orders.withLock('orders/7', () => {});
+      throw new Error('refused');
+    }),
+  );
+  expect(log.readState(await keeper.answer(EVERYTHING)).head.number).toBe(3);
+});
+
+test.each([
+  ['cannot land after the fence of the next holder', true, undefined],
+  ['lands without that fence (control)', false, 'late'],
+])('a withheld commit has an unknown outcome, and %s', async (_, isFenced, content) => {
+  const { keeper, open, orders, record } = await start();
+  const giveUp = new AbortController();
+  let withheld = '';
+  const guard = await open(async (request) => {
+    if (!isWrite(request)) return await keeper.answer(request);
+    withheld = request;
+    giveUp.abort();
+    throw new Error('refused');
+  });
+  await expect(record('late', guard, giveUp.signal)).rejects.toMatchObject({ outcome: 'unknown' });
+  await (isFenced
+    ? orders.withLock('orders/42', () => keeper.answer(withheld))
+    : keeper.answer(withheld));
+  await orders.verify('42.json', content);
+});
+
+test('the answers to an earlier commit do not acknowledge an equal one', async () => {
+  const { hf, witnesses, keeper, open } = await start();
+  await using grant = await hf.lock('orders/42', { witnesses, ttl: '1m' }).acquire();
+  const answers: string[] = [];
+  const recording = await open(
+    async (request) => answers[answers.push(await keeper.answer(request)) - 1]!,
+  );
+  const replaying = await open(async () => answers.shift() ?? '');
+  for (const data of ['busy', 'idle'])
+    await recording.enter(grant, (files) => files.record('42.json', data));
+  await expect(
+    replaying.enter(grant, (files) => files.record('42.json', 'busy')),
+  ).rejects.toMatchObject({ code: 'proof-invalid' });
+});
+
+test('commits under different locks do not make each other sign again', async () => {
+  const { keeper, open } = await start();
+  let writes = 0;
+  const guard = await open((request) => {
+    if (isWrite(request)) writes++;
+    return keeper.answer(request);
+  });
+  await Promise.all(
+    [...'12345678'].map((name) =>
+      guard.withLock(`orders/${name}`, (files) => files.record(name, '')),
+    ),
+  );
+  expect(writes).toBe(8);
+});
+
+test('parallel work under one grant takes turns', async () => {
+  const { hf, witnesses, keeper, open } = await start();
+  await using grant = await hf.lock('orders/42', { witnesses }).acquire();
+  let commits = 0;
+  const guard = await open((request) => {
+    if (JSON.parse(request).commit) commits++;
+    return keeper.answer(request);
+  });
+  await Promise.all(
+    [...'abcd'].map((type) => guard.enter(grant, (files) => files.record(`42.${type}`, ''))),
+  );
+  expect(commits).toBe(8);
+});
+
+test('a holder goes on with a keeper that has stood by', async () => {
+  const { hf, witnesses, keeper, open } = await start();
+  const keepers = [keeper, new LogKeeper(hf, witnesses, key)];
+  await keepers[1]!.load();
+  const guard = await open((request) => keepers[0]!.answer(request));
+  await guard.withLock('orders/42', async (files) => {
+    await files.record('42.json', 'first');
+    keepers.shift();
+    await files.record('42.json', 'second');
+  });
+});
+
+test('a commit that a later one hides is not signed again, and ends its handle', async () => {
+  const { hf, witnesses, keeper, open, orders } = await start();
+  await using grant = await hf.lock('orders/42', { witnesses }).acquire();
+  const guard = await open(async (request) => {
+    await keeper.answer(request);
+    if (isWrite(request)) await orders.enter(grant, (files) => files.record('42.json', 'second'));
+    return await keeper.answer(request);
+  });
+  await guard.enter(grant, async (files) => {
+    await expect(files.record('42.json', 'first')).rejects.toMatchObject({ outcome: 'unknown' });
+    await expect(files.stat('42.json')).rejects.toMatchObject({ outcome: 'unknown' });
+  });
+  await orders.verify('42.json', 'second');
+});
+
+test('an old state is refused, also with the old answers of the witnesses', async () => {
+  const { group, keeper, open, record } = await start();
+  const answers = new Map<string, string>();
+  await record('unpaid');
+  const old = await keeper.answer(EVERYTHING);
+  const reader = await open(async () => old);
+  group.network = async (sent) =>
+    new Response(answers.set(sent.to, await (await group.deliver(sent)).text()).get(sent.to));
+  await reader.verify('42.json', 'unpaid');
+  group.network = group.deliver;
+  await record('paid');
+  await expect(reader.stat('42.json')).rejects.toThrow('the witnesses know commit 4');
+  group.network = async ({ to }) => new Response(answers.get(to));
+  await expect(reader.stat('42.json', { wait: 200 })).rejects.toMatchObject({
+    code: 'unavailable',
+  });
+});
+
+test('a witness signs one valid commit for each number, and a refusal changes nothing', async () => {
+  const { group, hf, witnesses, keeper, log } = await start();
+  await using grant = await hf.lock('orders/42', { witnesses }).acquire();
+  const writer = await witnesses.verify(grant.certification!.certificate);
+  const state = log.readState(await keeper.answer(EVERYTHING));
+  const sign = (...paths: string[]) =>
+    signCommit(
+      {
+        origin: log.origin,
+        previous: '',
+        changes: paths.map((path) => [path, hashContent('')]),
+      },
+      grant.certification!,
+    );
+  const valid = { state, writer, commit: sign('42.json') };
+  const request = (more = {}, by = key) => propose(log, by, { ...valid, ...more }).proposal;
+  for (const [body, status] of [
+    [null, 400],
+    [{ commit: { ...valid.commit, changes: [1] } }, 400],
+    [request({ commit: sign('42.json', '42.json') }), 400],
+    [request({ commit: sign('43.json') }), 403],
+    [request({ commit: { ...valid.commit, changes: [] } }), 403],
+    [request({ updates: [] }), 403],
+    [request({}, group.keys.bob), 403],
+    [{ ...request(), proof: ['a', 'b'] }, 403],
+    [request(), 200],
+    [request({ commit: sign('42.pdf') }), 409],
+    [request(), 200],
+  ]) {
+    const answer = await group.deliver({
+      to: 'a',
+      path: '/sign-commit',
+      body: JSON.stringify(body),
+    });
+    expect(answer.status, await answer.text()).toBe(status);
+  }
+});
+
+test('a successor log includes a commit that was certified but not stored, and shuts out the old keeper', async () => {
+  const { group, hf, witnesses, keeper, open, record, log } = await start();
+  const giveUp = new AbortController();
+  const guard = await open(async (request) => {
+    if (!isWrite(request)) return await keeper.answer(request);
+    group.network = (sent) =>
+      group.deliver(sent).then((answer) => (sent.path === '/head' ? down() : answer));
+    return await keeper.answer(request).finally(() => giveUp.abort());
+  });
+  await expect(record('paid', guard, giveUp.signal)).rejects.toMatchObject({ outcome: 'unknown' });
+  group.network = group.deliver;
+  const [head] = await exchangeHeads(log, witnesses);
+  const line = writeFilesLine(log.draftSuccessor(head!), log.policy);
+  const next = group.open(undefined, group.policy.replace(/^files .*/m, line));
+  await group.restart(group.policy.replace(/^files .*/m, line));
+  await (await guardMetadata(new LogKeeper(hf, next, key), { witnesses: next })).verify(
+    '42.json',
+    'paid',
+  );
+  await expect(keeper.load()).rejects.toThrow('use the newest policy');
+});
+
+test('a log is refused with other witnesses, and a store without one of its leaves until witnesses send it', async () => {
+  const { group, hf, witnesses, record, stored } = await start();
+  await using others = await startLocalGroup();
+  const replaced = group.policy.replace(group.members[0]!.key.text, others.members[0]!.key.text);
+  expect(() => MetadataLog.find(parsePolicy(replaced))).toThrow('keeper continue');
+  await record('paid');
+  const [leaf] = await stored();
+  await hf.transact((at) => at.delete(leaf!.key));
+  group.network = down;
+  await expect(new LogKeeper(hf, witnesses, key).load()).rejects.toMatchObject({
+    code: 'unavailable',
+  });
+  group.network = group.deliver;
+  await new LogKeeper(hf, witnesses, key).load();
+  expect(await stored()).toContainEqual(
+    expect.objectContaining({ key: leaf!.key, value: leaf!.value }),
+  );
+});

@@ -1,0 +1,196 @@
+/** Certified sizes and hashes of files, in the shape of a guard. The contents may be on any server. */
+
+import { type Grant, HoldfastError, type WaitOptions, type Witnesses } from 'holdfast';
+import { compareText, invalidArgument, parseDuration } from 'holdfast/engine';
+import type { Guard, GuardOptions } from 'holdfast/guard';
+import {
+  abortAfter,
+  type Certification,
+  checkOptions,
+  createGuard,
+  SerialQueue,
+  TRY_TIMEOUT_MS,
+  WAIT_OPTIONS,
+  type WorkScope,
+} from 'holdfast/internal';
+import { postText } from '../ask.ts';
+import { requireGroup } from '../group.ts';
+import { type Call, commitChanges, type Holder, readFresh } from './client.ts';
+import {
+  checkContent,
+  checkMark,
+  checkPaths,
+  fileKey,
+  findFile,
+  hashContent,
+  listFiles,
+  markKey,
+} from './commit.ts';
+import type { FileMetadata } from './file-metadata.ts';
+import type { Keeper } from './keeper.ts';
+import { MetadataLog, type State } from './log.ts';
+import { type Update, writeProof } from './trie.ts';
+
+const WAIT_MS = 30_000;
+/** A list of all files comes in one answer. */
+const ANSWER_BYTES_MAX = 2 ** 27;
+
+/** @beta */
+export interface MetadataOptions extends Pick<GuardOptions, 'hf'> {
+  readonly witnesses: Witnesses;
+  /** The name of the log, if the policy has several. */
+  readonly log?: string | undefined;
+}
+
+/** The files that a grant protects. After an error with an unknown outcome, all further calls fail with that error. @beta */
+export interface CertifiedFiles {
+  stat(path: string): Promise<FileMetadata | undefined>;
+  /** Throws `proof-invalid` unless this is the content. `undefined` stands for a file that does not exist. */
+  verify(path: string, data: Uint8Array | string | undefined): Promise<void>;
+  /** Certifies the size and the hash. It does not store the content. */
+  record(path: string, data: Uint8Array | string): Promise<void>;
+  delete(path: string): Promise<void>;
+  /** Applies up to 32 changes, or none. `null` deletes. */
+  commit(
+    changes: readonly { readonly path: string; readonly data: Uint8Array | string | null }[],
+  ): Promise<void>;
+}
+
+/**
+ * Reads need no lock, and see every acknowledged commit. Each read or commit waits for 30 s, unless `wait` is given.
+ * Errors: `proof-invalid` for a lie, `unavailable`.
+ * @beta
+ */
+export interface MetadataGuard extends Guard<CertifiedFiles> {
+  stat(path: string, options?: WaitOptions): Promise<FileMetadata | undefined>;
+  verify(path: string, data: Uint8Array | string | undefined, options?: WaitOptions): Promise<void>;
+  /** All files, sorted by path. */
+  list(options?: WaitOptions): Promise<FileMetadata[]>;
+  /** Returns a proof for `holdfast witness verify`. A proof of absence reveals the metadata of one other name. */
+  prove(path: string, options?: WaitOptions): Promise<string>;
+}
+
+type RunCall = <T>(work: (call: Call) => Promise<T>) => Promise<T>;
+
+/** `keeper` is the URL of `holdfast witness keeper run`. Errors: `invalid-argument`. @beta */
+export function guardMetadata(
+  keeper: string | URL,
+  options: MetadataOptions,
+): Promise<MetadataGuard>;
+/** Tests pass a keeper of their own process. @internal */
+export function guardMetadata(keeper: Keeper, options: MetadataOptions): Promise<MetadataGuard>;
+export async function guardMetadata(
+  keeper: string | URL | Keeper,
+  options: MetadataOptions,
+): Promise<MetadataGuard> {
+  checkOptions(options, { hf: true, witnesses: true, log: 'string' });
+  const group = requireGroup(options.witnesses);
+  const log = MetadataLog.find(group.policy, options.log);
+  const send = connectKeeper(keeper, group.fetch);
+  const closing = new AbortController();
+  const within =
+    ({ wait = WAIT_MS, signal: given }: WaitOptions): RunCall =>
+    async (work) => {
+      const late = new HoldfastError('unavailable', 'no answer came in time');
+      const waitMs = parseDuration(wait, 'wait') || TRY_TIMEOUT_MS;
+      const { signal, unlink } = abortAfter(group.clock, waitMs, late, given, closing.signal);
+      return await work({ log, group, signal, send: (request) => send(request, signal) }).finally(
+        unlink,
+      );
+    };
+  const read = (keys: string[] | undefined, limits: WaitOptions = {}): Promise<State> => {
+    checkOptions(limits, WAIT_OPTIONS);
+    return within(limits)((call) => readFresh(call, keys));
+  };
+  const holders = new WeakMap<Certification, Holder>();
+  const guard = createGuard<CertifiedFiles>(options, {
+    async open(presented, scope, entry) {
+      const verified = await verifyHolder(presented as Grant, group, entry.lock);
+      const holder = holders.get(verified.certification) ?? verified;
+      holders.set(holder.certification, holder);
+      checkPaths(log, holder, []);
+      await within(entry)((call) => holder.queue.next(() => commitChanges(call, holder, [])));
+      return createHandle(holder, scope, within(entry));
+    },
+    close: async () => closing.abort(new HoldfastError('closed', 'the guard has been closed')),
+  });
+  return {
+    ...guard,
+    stat: async (path, limits) => findFile((await read([fileKey(path)], limits)).trie, path),
+    verify: async (path, data, limits) =>
+      checkContent(await read([fileKey(path)], limits), path, data),
+    list: async (limits) =>
+      listFiles((await read(undefined, limits)).trie).sort((a, b) => compareText(a.path, b.path)),
+    async prove(path, limits) {
+      const { head, trie } = await read([fileKey(path)], limits);
+      return JSON.stringify({ head: head.text, proof: writeProof(trie, [fileKey(path)]) });
+    },
+  };
+}
+
+function connectKeeper(
+  keeper: string | URL | Keeper,
+  fetch = globalThis.fetch,
+): (request: string, signal: AbortSignal) => Promise<string> {
+  if (typeof (keeper as Keeper)?.answer === 'function')
+    return async (request) => (keeper as Keeper).answer(request);
+  if (!/^https?:\/\//.test(`${keeper}`))
+    throw invalidArgument('keeper: expected the URL of `holdfast witness keeper run`');
+  return (body, signal) =>
+    postText(`${keeper}`, body, { fetch, signal, bytesMax: ANSWER_BYTES_MAX });
+}
+
+async function verifyHolder(
+  grant: Grant,
+  witnesses: Witnesses,
+  wanted: string | undefined,
+): Promise<Holder> {
+  const certification = grant?.certification;
+  if (!certification)
+    throw new HoldfastError(
+      'token-invalid',
+      'expected a grant that this process holds with the option `witnesses`',
+    );
+  const { lock, token, key } = await witnesses.verify(certification.certificate);
+  if (wanted === undefined || wanted === lock)
+    return { lock, token, key, certification, atLeast: 0, queue: new SerialQueue() };
+  throw new HoldfastError('wrong-lock', `the grant is of "${lock}", not of "${wanted}"`);
+}
+
+function createHandle(holder: Holder, scope: WorkScope, run: RunCall): CertifiedFiles {
+  let doubt: HoldfastError | undefined;
+  const inTurn = <T>(paths: readonly string[], work: (call: Call) => Promise<T>): Promise<T> =>
+    run((call) =>
+      holder.queue.next(async () => {
+        // The commit in doubt could still land, after a read that has missed it.
+        if (doubt) throw doubt;
+        checkPaths(call.log, holder, paths);
+        return await work(call).catch((error) => {
+          if (error.outcome === 'unknown') doubt = error;
+          throw error;
+        });
+      }),
+    );
+  const read = async (path: string): Promise<State> => {
+    const keys = [fileKey(path), markKey(holder)];
+    const state = await scope.read(() => inTurn([path], (call) => readFresh(call, keys)));
+    checkMark(state.trie, holder);
+    return state;
+  };
+  const commit: CertifiedFiles['commit'] = async (wanted) => {
+    if (!Array.isArray(wanted))
+      throw invalidArgument('commit: expected a list such as [{ path, data }]');
+    const changes = wanted.map(
+      (one): Update => [one?.path, one?.data === null ? null : hashContent(one?.data)],
+    );
+    const paths = changes.map(([path]) => path);
+    await scope.write(() => inTurn(paths, (call) => commitChanges(call, holder, changes)));
+  };
+  return {
+    stat: async (path) => findFile((await read(path)).trie, path),
+    verify: async (path, data) => checkContent(await read(path), path, data),
+    record: (path, data) => commit([{ path, data }]),
+    delete: (path) => commit([{ path, data: null }]),
+    commit,
+  };
+}

@@ -1,0 +1,279 @@
+/**
+ * The keeper orders the commits of a log and serves proofs. It has the trie in memory. Its engine has one record for
+ * each leaf and one for its progress, so commits leave no garbage.
+ *
+ * A proposal is stored by compare-and-set before a witness sees it. So keepers that share an engine never split the
+ * votes, and each completes what another has begun. A keeper whose store has lost commits gets the leaves from the witnesses.
+ */
+
+import { type Client, HoldfastError, type StoredRecord, type Witnesses } from 'holdfast';
+import { type Change, invalidArgument } from 'holdfast/engine';
+import { checkOptions, parseObject, SerialQueue } from 'holdfast/internal';
+import { readText, requireGroup, type WitnessGroup } from '../group.ts';
+import { parseSecretKey, type SignerKey, signNote } from '../note.ts';
+import type { KnownWitness } from '../policy.ts';
+import { BODY_BYTES_MAX } from '../requests.ts';
+import { applyPlan, put, readRecords, unchanged } from '../signer-store.ts';
+import { admitCommit, CHANGES_MAX, markKey, readCommit, readMark } from './commit.ts';
+import { leafChange, readLeaves, splitWrites } from './leaves.ts';
+import { type Head, MetadataLog, type State } from './log.ts';
+import { listChanges } from './parts.ts';
+import { fetchLeaves, LeafSupplier, type Link } from './transfer.ts';
+import { hashJson, hashTrie, type Trie, type Update, update, writeProof } from './trie.ts';
+import { certifyCommit, exchangeHeads, type Proposal } from './witnessing.ts';
+
+const WAITING_MAX = 1_000;
+
+/** @beta */
+export interface Keeper {
+  /** Answers a request of `guardMetadata`, over any transport. */
+  answer(request: string): Promise<string>;
+}
+
+export interface KeeperOptions {
+  readonly witnesses: Witnesses;
+  /** The file with the secret key of the log. */
+  readonly key: string | URL;
+}
+
+/** The answer is a state: with a proof of the commit's mark, of the keys, or without keys of everything. */
+export type KeeperRequest =
+  | Pick<Proposal, 'commit'>
+  | { readonly atLeast: number; readonly keys: readonly string[] | undefined };
+
+interface Progress {
+  readonly origin: string;
+  readonly generation: number;
+  readonly head: string;
+  readonly pending?: Pending;
+}
+
+interface Pending {
+  readonly proposal: Proposal;
+  readonly updates: readonly Update[];
+}
+
+interface Stored {
+  readonly record: StoredRecord | undefined;
+  readonly history: string;
+  readonly progress: Progress | undefined;
+}
+
+/** Keeps a log in the engine of `hf`, until that closes. Errors: `invalid-argument`, `unsupported`, and those of `load`. */
+export async function openKeeper(hf: Client, options: KeeperOptions): Promise<Keeper> {
+  checkOptions(options, { witnesses: true, key: true });
+  if (!hf?.context) throw invalidArgument('hf: expected the result of `await connect(…)`');
+  if (!hf.engine.properties.allowsPermanentRecords)
+    throw new HoldfastError('unsupported', 'a keeper needs an engine that loses no writes');
+  const keeper = new LogKeeper(
+    hf,
+    requireGroup(options.witnesses),
+    parseSecretKey(await readText(options.key, 'key')),
+  );
+  await keeper.load();
+  // The holder of a stored proposal may be about to be revoked. If witnesses are down, the next commit tries again.
+  await keeper.recover().catch(() => {});
+  return keeper;
+}
+
+export class LogKeeper implements Keeper {
+  readonly #hf: Client;
+  readonly #group: WitnessGroup;
+  readonly #key: SignerKey;
+  readonly #log: MetadataLog;
+  readonly #prefix: string;
+  readonly #queue = new SerialQueue();
+  readonly #supplier: LeafSupplier;
+  #waiting = 0;
+  #state: State | undefined;
+
+  constructor(hf: Client, group: WitnessGroup, key: SignerKey) {
+    this.#hf = hf;
+    this.#group = group;
+    this.#key = key;
+    this.#log = MetadataLog.find(group.policy, key.name);
+    this.#prefix = `${hf.context.namespace}keeper/${hashJson(key.name)}/`;
+    this.#supplier = new LeafSupplier(this.#link, () => this.#state!);
+    if (this.#log.line.key.text !== key.text)
+      throw invalidArgument(`the policy has another key for ${key.name}`);
+  }
+
+  get #link(): Link {
+    const { clock, fetch } = this.#group;
+    return { log: this.#log, key: this.#key, clock, fetch, signal: this.#hf.context.closed };
+  }
+
+  async answer(request: string): Promise<string> {
+    const { commit, keys, atLeast } = parseObject(request) ?? {};
+    if (commit) return await this.#commit(commit);
+    const areKeys =
+      Array.isArray(keys) &&
+      keys.length <= CHANGES_MAX &&
+      keys.every((key) => typeof key === 'string');
+    if (typeof atLeast !== 'number' || !(areKeys || keys === undefined))
+      throw invalidArgument('this is not a request for a keeper');
+    if (!this.#state || this.#state.head.number < atLeast)
+      await this.#inTurn(async () => {
+        await this.#catchUp();
+        if (this.#state!.head.number < atLeast) await this.recover();
+      });
+    return JSON.stringify(this.#prove(keys));
+  }
+
+  #prove(keys: readonly string[] | undefined): Pick<Proposal, 'head' | 'proof'> {
+    const { head, trie } = this.#state!;
+    return { head: head.text, proof: writeProof(trie, keys) };
+  }
+
+  async #commit(given: unknown): Promise<string> {
+    const signed = await readCommit(given, this.#group);
+    const { commit, writer } = signed;
+    return await this.#inTurn(async () => {
+      const stored = await this.#catchUp();
+      const { head, trie } = this.#state!;
+      // Otherwise the mark shows the holder which commit has come instead.
+      if (commit.previous === readMark(trie, writer).digest) {
+        const updates = admitCommit(this.#log, { head, trie }, signed);
+        const { checkpoint } = this.#log.draftHead(head, hashTrie(update(trie, updates)));
+        const before = this.#prove(updates.map(([key]) => key));
+        const proposal = { ...before, commit, signature: signNote(checkpoint, this.#key) };
+        // A stored proposal that the witnesses refuse would stop the log.
+        if (Buffer.byteLength(JSON.stringify(proposal)) > BODY_BYTES_MAX)
+          throw invalidArgument('this commit is too large: split it');
+        await this.#save(stored, { head: head.text, pending: { proposal, updates } });
+        await this.#catchUp();
+      }
+      return JSON.stringify(this.#prove([markKey(writer)]));
+    });
+  }
+
+  async #inTurn<T>(work: () => Promise<T>): Promise<T> {
+    if (this.#waiting >= WAITING_MAX)
+      throw new HoldfastError('resource-exhausted', 'too many requests are waiting');
+    this.#waiting++;
+    return await this.#queue.next(work).finally(() => this.#waiting--);
+  }
+
+  /** Brings the store up to the newest commit that the witnesses know, and then the witnesses up to the store. */
+  async recover(): Promise<void> {
+    await this.#followWitnesses(await this.#catchUp());
+    await this.load();
+    this.#supplier.supply(this.#log.policy.witnesses);
+  }
+
+  /** Completes the stored proposal, if there is one. */
+  async #catchUp(): Promise<Stored> {
+    for (;;) {
+      const stored = await this.load();
+      if (!stored.progress?.pending) return stored;
+      try {
+        await this.#complete(stored, stored.progress.pending);
+      } catch (error) {
+        // Witnesses refuse a proposal while they lack leaves.
+        this.#supplier.supply(this.#log.policy.witnesses);
+        // A proposal that the log has passed is void, whatever the reason for its refusal is.
+        if (await this.#followWitnesses(stored)) continue;
+        if (!HoldfastError.is(error, 'stale')) throw error;
+        throw new HoldfastError(
+          'stale',
+          `witnesses have voted for a commit that this store has lost, see holdfast witness keeper continue: ${error.message}`,
+        );
+      }
+    }
+  }
+
+  async #complete(stored: Stored, { proposal, updates }: Pending): Promise<void> {
+    const trie = update(this.#state!.trie, updates);
+    const draft = this.#log.draftHead(this.#state!.head, hashTrie(trie));
+    const head = await certifyCommit(this.#log, { proposal, draft }, this.#group);
+    // A successor log starts from the head of the witnesses, so the stored leaves must never be ahead of it.
+    await exchangeHeads(this.#log, this.#group, { offered: head });
+    await this.#save(stored, { head: head.text }, updates);
+    this.#state = { head, trie };
+    const hasSigned = ({ key }: KnownWitness) => head.cosignatures.some(({ by }) => by === key);
+    this.#supplier.supply(this.#log.policy.witnesses.filter((one) => !hasSigned(one)));
+  }
+
+  /** Returns false if the witnesses know no newer commit than the store. */
+  async #followWitnesses(stored: Stored): Promise<boolean> {
+    const [newest] = await exchangeHeads(this.#log, this.#group);
+    if (newest!.number <= this.#readHead(stored).number) return false;
+    await this.#restore(stored, newest!, await this.#readLeaves());
+    return true;
+  }
+
+  /**
+   * Reads the leaves again only if another keeper has changed them. Gets those that are missing from the witnesses.
+   * Errors: `unavailable`; `stale` if the witnesses refuse this log.
+   */
+  async load(): Promise<Stored> {
+    for (;;) {
+      const stored = await this.#readProgress();
+      const head = this.#readHead(stored);
+      const trie =
+        this.#state?.head.root === head.root ? this.#state.trie : await this.#readLeaves();
+      if (hashTrie(trie) === head.root) {
+        this.#state = { head, trie };
+        if (stored.progress?.origin === this.#log.origin) return stored;
+        await this.#save(stored, { head: '' });
+      } else if ((await this.#readProgress()).record?.version === stored.record?.version) {
+        if (!(await this.#followWitnesses(stored))) await this.#restore(stored, head, trie);
+      }
+    }
+  }
+
+  /** Replaces the stored leaves, `known`, with those of `head`. Gives up if another keeper is faster. */
+  async #restore(stored: Stored, head: Head, known: Trie): Promise<void> {
+    const trie = await fetchLeaves(this.#link, head.root, known);
+    const expect = [unchanged(`${this.#prefix}progress`, stored.record)];
+    for (const changes of splitWrites(listChanges(known, trie).map((one) => this.toChange(one)))) {
+      if (!(await applyPlan(this.#hf, { expect, changes }, stored.history))) return;
+    }
+    // A stored proposal for this head may have votes already.
+    if (stored.progress?.head !== head.text) await this.#save(stored, { head: head.text });
+    this.#state = { head, trie };
+  }
+
+  /** The store of a previous log counts as being at the start. Errors: `invalid-argument`. */
+  #readHead({ progress }: Stored): Head {
+    if (progress?.origin === this.#log.origin) return this.#log.readHead(progress.head);
+    if (!progress || progress.generation < this.#log.line.generation) return this.#log.readHead('');
+    throw invalidArgument(
+      `this store belongs to the log ${progress.origin}: use the newest policy`,
+    );
+  }
+
+  async #readProgress(): Promise<Stored> {
+    const { items, history } = await readRecords(this.#hf, {
+      exactly: [`${this.#prefix}progress`],
+    });
+    return { record: items[0], history, progress: items[0] && JSON.parse(items[0].value) };
+  }
+
+  #readLeaves(): Promise<Trie> {
+    return readLeaves((query) => readRecords(this.#hf, query), this.#prefix);
+  }
+
+  /** Returns false if another keeper was faster. */
+  #save(
+    { record, history }: Stored,
+    next: Pick<Progress, 'head' | 'pending'>,
+    updates: readonly Update[] = [],
+  ): Promise<boolean> {
+    const key = `${this.#prefix}progress`;
+    const progress: Progress = {
+      origin: this.#log.origin,
+      generation: this.#log.line.generation,
+      ...next,
+    };
+    const changes = [
+      put(key, JSON.stringify(progress)),
+      ...updates.map((one) => this.toChange(one)),
+    ];
+    return applyPlan(this.#hf, { expect: [unchanged(key, record)], changes }, history);
+  }
+
+  toChange(one: Update): Change {
+    return leafChange(this.#prefix, one);
+  }
+}

@@ -1,0 +1,132 @@
+/**
+ * A log of file metadata. Entry n is the root of the trie after commit n, and the cosigned checkpoint of size n is the
+ * certificate of that commit. The proof of the last entry is enough to append the next, so older entries are not kept.
+ */
+
+import { HoldfastError } from 'holdfast';
+import { invalidArgument } from 'holdfast/engine';
+import { EMPTY, parseObject, text, utf8 } from 'holdfast/internal';
+import { parseProofFile, writeCheckpointText, writeProofFile } from '../checkpoint.ts';
+import type { Signed } from '../note.ts';
+import { type FilesLine, type Policy, requiredSigners, verifyCheckpoint } from '../policy.ts';
+import { appendLeaf, hashLeaf, isIncluded, type LastLeaf } from '../tree.ts';
+import { hashJson, readProof, type Trie } from './trie.ts';
+
+/** A certified commit, or the start of the log with the number 0. */
+export interface Head {
+  readonly number: number;
+  readonly root: string;
+  /** The proof of its entry (c2sp.org/tlog-proof). Empty at the start. */
+  readonly text: string;
+  readonly last?: LastLeaf;
+  readonly cosignatures: readonly Signed[];
+}
+
+export interface State {
+  readonly head: Head;
+  readonly trie: Trie;
+}
+
+/** Returns the line of the policy that starts a log. */
+export function writeFilesLine(line: Omit<FilesLine, 'id'>, policy: Policy): string {
+  return `files ${line.key.text} ${line.lock} ${line.generation} ${line.root} ${computeId(line, policy)}`;
+}
+
+/** The generation of a successor counts the commits that it includes, so a witness sees whether one is left out. */
+export function nextGeneration(generation: number, commits: number): number {
+  return generation + commits + 1;
+}
+
+/** A new witness does not know the votes of its predecessor. So the id binds a log to its witnesses. */
+function computeId({ key, lock, generation, root }: Omit<FilesLine, 'id'>, policy: Policy): string {
+  const witnesses = policy.witnesses.map((witness) => witness.key.text).sort();
+  return hashJson([key.text, lock, generation, root, witnesses, requiredSigners(policy)]).slice(
+    0,
+    22,
+  );
+}
+
+export class MetadataLog {
+  readonly policy: Policy;
+  readonly line: FilesLine;
+  /** The first line of its checkpoints. A successor has the same name, and another origin. */
+  readonly origin: string;
+  #lastRead: Head | undefined;
+
+  private constructor(policy: Policy, line: FilesLine) {
+    this.policy = policy;
+    this.line = line;
+    this.origin = `${line.key.name}/${line.id}`;
+  }
+
+  /** Finds it by its name or origin. The only log of a policy needs neither. Errors: `invalid-argument`. */
+  static find(policy: Policy, name?: string): MetadataLog {
+    const [log, another] = policy.files
+      .map((line) => new MetadataLog(policy, line))
+      .filter(({ line, origin }) => [undefined, line.key.name, origin].includes(name));
+    if (!log)
+      throw invalidArgument(
+        `the policy has no line "files" for ${name ?? 'a log'}: see holdfast witness keeper start`,
+      );
+    if (another) throw invalidArgument('the policy has several lines "files": name the log');
+    if (log.line.id === computeId(log.line, policy)) return log;
+    throw invalidArgument(
+      `the witnesses or the line of ${log.line.key.name} have changed: see holdfast witness keeper continue`,
+    );
+  }
+
+  /** Errors: `proof-invalid`, `invalid-argument`. */
+  readHead(given: unknown): Head {
+    if (typeof given !== 'string')
+      throw new HoldfastError('proof-invalid', 'this is not a proof of file metadata');
+    if (given === '') return { number: 0, root: this.line.root, text: '', cosignatures: [] };
+    if (given === this.#lastRead?.text) return this.#lastRead;
+    const { extra = EMPTY, index, hashes, checkpoint } = parseProofFile(given);
+    const { origin, size, note } = checkpoint;
+    if (origin !== this.origin)
+      throw new HoldfastError('proof-invalid', `this checkpoint is not of the log ${this.origin}`);
+    const signed = verifyCheckpoint(checkpoint, this.line.key, this.policy);
+    const last = { leaf: hashLeaf(extra), index, hashes };
+    if (index !== size - 1 || !isIncluded(last.leaf, index, checkpoint, hashes)) {
+      throw new HoldfastError('proof-invalid', `this is not the root of commit ${size}`);
+    }
+    const root = text(extra);
+    // Unknown signatures are dropped, or a stranger could make a head too long to pass on.
+    const lines = signed.map(({ line }) => line);
+    const written = writeHead({ root, last, checkpoint: note.text }, lines);
+    this.#lastRead = { number: size, root, last, text: written, cosignatures: signed.slice(1) };
+    return this.#lastRead;
+  }
+
+  /** Reads JSON with a `head` and a `proof`. The state is certified, but may be old. Errors: those of `readHead`. */
+  readState(json: string): State {
+    const given = parseObject(json);
+    const head = this.readHead(given?.head);
+    return { head, trie: readProof(given?.proof, head.root) };
+  }
+
+  /** The line of a successor that starts with the state of `head`. */
+  draftSuccessor({ root, number }: Head): Omit<FilesLine, 'id'> {
+    const { key, lock, generation } = this.line;
+    return { key, lock, root, generation: nextGeneration(generation, number) };
+  }
+
+  draftHead(previous: Head, root: string): DraftHead {
+    const { last, tree } = appendLeaf(previous.last, hashLeaf(root));
+    return { root, last, checkpoint: writeCheckpointText(this.origin, tree) };
+  }
+}
+
+export interface DraftHead {
+  readonly root: string;
+  readonly last: LastLeaf;
+  /** The text to sign. */
+  readonly checkpoint: string;
+}
+
+export function writeHead(
+  { root, last, checkpoint }: DraftHead,
+  signatures: readonly string[],
+): string {
+  return writeProofFile({ ...last, extra: utf8(root) }, [checkpoint, ...signatures, ''].join('\n'));
+}

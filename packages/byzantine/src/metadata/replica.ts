@@ -1,0 +1,223 @@
+/**
+ * What a witness keeps of a log: the newest head, one copy of the leaves, and the updates of its last vote. It votes only
+ * if it has all leaves, so each certified state can be rebuilt from any of its honest signers (ADR 213).
+ */
+
+import { HoldfastError, type StoredRecord } from 'holdfast';
+import type { Change } from 'holdfast/engine';
+import { SerialQueue } from 'holdfast/internal';
+import type { Policy } from '../policy.ts';
+import { put, type SignerStore, unchanged } from '../signer-store.ts';
+import { leafChange, readLeaves, splitWrites } from './leaves.ts';
+import { type Head, MetadataLog, nextGeneration, type State } from './log.ts';
+import { listChanges, listGaps, PartReceiver } from './parts.ts';
+import { hashJson, hashTrie, type Trie, type Update, update } from './trie.ts';
+
+/** The last vote for any log of one name. */
+interface Vote {
+  readonly origin: string;
+  readonly generation: number;
+  readonly updates: readonly Update[];
+}
+
+/** The newest certified commit of any log of one name. */
+interface LastCommit {
+  readonly generation: number;
+  readonly number: number;
+}
+
+interface Copy {
+  /** The stored leaves. They are older than the head until all leaves of the head are here. */
+  trie: Trie;
+  /** `trie` after the updates of the last vote. */
+  voted: Trie;
+  /** The nodes of all transfers and proposals since the last vote. */
+  received: PartReceiver;
+  /** What the witness has of the state that the keeper is sending. */
+  target: Trie;
+}
+
+export function headKey(origin: string): string {
+  return `witness/head/${hashJson(origin)}`;
+}
+
+function endedError(): HoldfastError {
+  return new HoldfastError(
+    'stale',
+    'this log has ended or has not begun: restart witnesses, keeper, holders and readers with the newest policy',
+  );
+}
+
+function newCopy(trie: Trie, voted: readonly Update[]): Copy {
+  return { trie, voted: update(trie, voted), received: new PartReceiver(), target: null };
+}
+
+function fill({ trie, voted, received }: Copy, root: string, parts?: readonly Trie[]): Trie {
+  return received.fill(root, [trie, voted], parts);
+}
+
+export class Replica {
+  readonly log: MetadataLog;
+  readonly #store: SignerStore;
+  /** A successor has the same prefix, and so takes the leaves over. */
+  readonly #prefix: string;
+  readonly #lastCommitKey: string;
+  readonly #queue = new SerialQueue();
+  #copy: Copy | undefined;
+
+  private constructor(store: SignerStore, log: MetadataLog) {
+    this.#store = store;
+    this.log = log;
+    this.#prefix = `witness/files/${hashJson(log.line.key.name)}/`;
+    this.#lastCommitKey = `witness/last-commit/${hashJson(log.line.key.name)}`;
+  }
+
+  /** Errors: `stale` unless the policy has this log, and those of `MetadataLog.find`. */
+  static create(store: SignerStore, policy: Policy, origin: unknown): Replica {
+    if (!policy.files.some(({ key, id }) => origin === `${key.name}/${id}`)) throw endedError();
+    return new Replica(store, MetadataLog.find(policy, `${origin}`));
+  }
+
+  /** Refuses a log that has ended, or that would undo a commit of its predecessor. Errors: `stale`. */
+  async ensureCurrent(): Promise<void> {
+    await this.#ensureNotEnded();
+    await this.#ensureNoCommitIsSkipped();
+  }
+
+  /** A vote for a successor ends a log for good, also if the witness gets its old policy back. */
+  async #ensureNotEnded(): Promise<void> {
+    const vote = await this.#readVote();
+    if (vote && vote.origin !== this.log.origin && vote.generation >= this.log.line.generation)
+      throw endedError();
+  }
+
+  /** A quorum has stored each acknowledged commit, so a successor that starts before one gets no quorum. */
+  async #ensureNoCommitIsSkipped(): Promise<void> {
+    const { last } = await this.#readLastCommit();
+    const { generation } = this.log.line;
+    if (last.generation < generation && generation < nextGeneration(last.generation, last.number))
+      throw new HoldfastError(
+        'stale',
+        `this log leaves out commit ${last.number} of the previous log: repeat holdfast witness keeper continue with the old policy`,
+      );
+  }
+
+  /** Stores the head if it is the newest. Returns the gaps in its leaves, or none if the witness is up to date. */
+  receive(head: Head, parts: readonly Trie[]): Promise<string[]> {
+    return this.#inTurn(async (copy) => {
+      const trie = fill(copy, head.root, parts);
+      if (parts.length > 0) copy.target = trie;
+      const newest = await this.#advance(copy, head);
+      return hashTrie(copy.trie) === newest.root ? [] : listGaps(trie);
+    });
+  }
+
+  /**
+   * Votes for the updates that turn `state` into `trie`. `sign` must store the changes that it gets with its decision.
+   * Errors: `stale`; `unavailable` while leaves are missing.
+   */
+  vote<T>(
+    {
+      state,
+      updates,
+      trie,
+    }: { readonly state: State; readonly updates: readonly Update[]; readonly trie: Trie },
+    sign: (changes: readonly Change[]) => Promise<T>,
+  ): Promise<T> {
+    return this.#inTurn(async (copy) => {
+      // A witness that is behind follows the proposals that it refuses. Otherwise a busy log would outrun each transfer.
+      for (const one of [state.trie, trie]) fill(copy, hashTrie(one), [one]);
+      const newest = await this.#advance(copy, state.head);
+      // A keeper may repeat a commit that another keeper has completed.
+      if (newest.number > state.head.number && newest.root !== hashTrie(trie))
+        throw new HoldfastError(
+          'stale',
+          `it has seen another commit, with the number ${newest.number}`,
+        );
+      if (hashTrie(copy.trie) !== newest.root)
+        throw new HoldfastError(
+          'unavailable',
+          'it has missed commits, and waits for the keeper to send their files',
+        );
+      const { origin, line } = this.log;
+      const vote: Vote = { origin, generation: line.generation, updates };
+      const signed = await sign([put(`${this.#prefix}vote`, JSON.stringify(vote))]).catch(
+        (error) => {
+          if (!HoldfastError.is(error, 'stale')) this.#copy = undefined;
+          throw error;
+        },
+      );
+      this.#copy = newCopy(copy.trie, updates);
+      return signed;
+    });
+  }
+
+  /** Errors: `unavailable`. */
+  find(root: unknown): Promise<Trie> {
+    return this.#inTurn(async ({ trie, voted }) => {
+      for (const one of [trie, voted]) if (hashTrie(one) === root) return one;
+      throw new HoldfastError('unavailable', 'it has the files of another commit');
+    });
+  }
+
+  #inTurn<T>(work: (copy: Copy) => Promise<T>): Promise<T> {
+    return this.#queue.next(async () => {
+      await this.#ensureNotEnded();
+      this.#copy ??= await this.#load();
+      this.#copy.received.trim(this.#copy.target);
+      return await work(this.#copy);
+    });
+  }
+
+  async #load(): Promise<Copy> {
+    const trie = await readLeaves((query) => this.#store.read(query), this.#prefix);
+    return newCopy(trie, (await this.#readVote())?.updates ?? []);
+  }
+
+  async #readVote(): Promise<Vote | undefined> {
+    const record = await this.#store.get(`${this.#prefix}vote`);
+    return record && JSON.parse(record.value);
+  }
+
+  async #readLastCommit(): Promise<{ record: StoredRecord | undefined; last: LastCommit }> {
+    const record = await this.#store.get(this.#lastCommitKey);
+    return { record, last: record ? JSON.parse(record.value) : { generation: 0, number: 0 } };
+  }
+
+  /** Returns the newest head. The stored leaves change only when all those of that head are here. */
+  async #advance(copy: Copy, offered: Head): Promise<Head> {
+    // A certified commit shows that a quorum has accepted the start of this log.
+    if (offered.number === 0) await this.#ensureNoCommitIsSkipped();
+    const head = await this.#storeHead(offered);
+    const next = fill(copy, head.root);
+    if (hashTrie(copy.trie) === head.root || listGaps(next).length > 0) return head;
+    const changes = listChanges(copy.trie, next).map((one) => leafChange(this.#prefix, one));
+    // After a write that fails, only the store knows which leaves it has.
+    this.#copy = undefined;
+    for (const some of splitWrites(changes))
+      await this.#store.change(async () => ({ expect: [], changes: some }));
+    copy.trie = next;
+    copy.voted = next;
+    this.#copy = copy;
+    return head;
+  }
+
+  async #storeHead(offered: Head): Promise<Head> {
+    const key = headKey(this.log.origin);
+    let newest = offered;
+    await this.#store.change(async () => {
+      const stored = await this.#store.get(key);
+      const known = this.log.readHead(stored?.value ?? '');
+      newest = known.number >= offered.number ? known : offered;
+      if (newest === known) return undefined;
+      const { record, last } = await this.#readLastCommit();
+      const commit: LastCommit = { generation: this.log.line.generation, number: offered.number };
+      const later = commit.generation < last.generation ? last : commit;
+      return {
+        expect: [unchanged(key, stored), unchanged(this.#lastCommitKey, record)],
+        changes: [put(key, offered.text), put(this.#lastCommitKey, JSON.stringify(later))],
+      };
+    });
+    return newest;
+  }
+}

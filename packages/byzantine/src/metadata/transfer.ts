@@ -1,0 +1,140 @@
+/**
+ * Both sides of the requests that copy leaves. With `put-leaves` a keeper brings a witness up to date. With `get-leaves` a
+ * keeper replaces what its store has lost. The key of the log signs both, so that a stranger cannot list the files.
+ */
+import { sign, verify } from 'node:crypto';
+import { HoldfastError } from 'holdfast';
+import {
+  type Bytes,
+  EMPTY,
+  errorMessage,
+  fromBase64url,
+  linkAbort,
+  parseObject,
+  toBase64url,
+  utf8,
+} from 'holdfast/internal';
+import { type AskOptions, connectWitness } from '../ask.ts';
+import type { SignerKey } from '../note.ts';
+import type { KnownWitness } from '../policy.ts';
+import type { Witness } from '../witness.ts';
+import type { MetadataLog, State } from './log.ts';
+import { listGaps, PartReceiver, readParts, writeParts } from './parts.ts';
+import { hashJson, type Trie } from './trie.ts';
+
+/** How a keeper reaches its witnesses. */
+export interface Link extends Pick<AskOptions, 'clock' | 'fetch' | 'signal'> {
+  readonly log: MetadataLog;
+  readonly key: SignerKey;
+}
+
+/** Sends leaves in the background, so that a witness that is slow or down delays no commit. */
+export class LeafSupplier {
+  readonly #link: Link;
+  readonly #readState: () => State;
+  readonly #busy = new Set<KnownWitness>();
+
+  constructor(link: Link, readState: () => State) {
+    this.#link = link;
+    this.#readState = readState;
+  }
+
+  /** A witness that fails is supplied again after the next commit that it does not sign. */
+  supply(witnesses: readonly KnownWitness[]): void {
+    for (const witness of witnesses.filter((one) => !this.#busy.has(one))) {
+      this.#busy.add(witness);
+      void this.#supply(witness)
+        .catch(() => {})
+        .finally(() => this.#busy.delete(witness));
+    }
+  }
+
+  /** Begins again if the log has moved on meanwhile. The witness keeps the parts that still fit. */
+  async #supply(witness: KnownWitness): Promise<void> {
+    for (let state: State | undefined; state?.head.root !== this.#readState().head.root; ) {
+      state = this.#readState();
+      await this.#send(witness, state);
+    }
+  }
+
+  async #send(witness: KnownWitness, { head, trie }: State): Promise<void> {
+    // Each message fills the first gap. So a witness that names it again has restarted, or lies.
+    const filled = new Set<unknown>();
+    for (let gaps: unknown[] = []; ; ) {
+      const parts = writeParts(trie, gaps);
+      const answer = await post(this.#link, witness, ['put-leaves', { head: head.text, parts }]);
+      gaps = Array.isArray(answer?.gaps) ? answer.gaps : [];
+      if (writeParts(trie, gaps.slice(0, 1)).length === 0 || filled.has(gaps[0])) return;
+      filled.add(gaps[0]);
+    }
+  }
+}
+
+export async function answerPutLeaves(witness: Witness, request: string): Promise<string> {
+  const { replica, fields } = readRequest(witness, 'put-leaves', request);
+  const gaps = await replica.receive(replica.log.readHead(fields.head), readParts(fields.parts));
+  return JSON.stringify({ gaps });
+}
+
+/**
+ * Returns the trie of a certified root. Each witness is asked for all that `known` lacks, so one honest witness with these
+ * leaves is enough, and the others cannot delay it. Errors: `unavailable`.
+ */
+export async function fetchLeaves(link: Link, root: string, known: Trie): Promise<Trie> {
+  const { controller, signal, unlink } = linkAbort(link.signal);
+  const fetchFrom = async (witness: KnownWitness): Promise<Trie> => {
+    const receiver = new PartReceiver();
+    let trie = receiver.fill(root, [known]);
+    for (let gaps = listGaps(trie); gaps.length > 0; ) {
+      const answer = await post({ ...link, signal }, witness, ['get-leaves', { root, gaps }]);
+      trie = receiver.fill(root, [known], readParts(answer?.parts));
+      const [asked] = gaps;
+      gaps = listGaps(trie);
+      if (gaps[0] === asked)
+        throw new HoldfastError('proof-invalid', 'its files are not the certified ones');
+    }
+    return trie;
+  };
+  const { witnesses } = link.log.policy;
+  try {
+    return await Promise.any(witnesses.map(fetchFrom));
+  } catch (error) {
+    const reasons = (error as AggregateError).errors.map(
+      (one, i) => `${witnesses[i]!.name}: ${errorMessage(one)}`,
+    );
+    throw new HoldfastError('unavailable', `no witness has sent the files (${reasons.join('; ')})`);
+  } finally {
+    controller.abort();
+    unlink();
+  }
+}
+
+export async function answerGetLeaves(witness: Witness, request: string): Promise<string> {
+  const { replica, fields } = readRequest(witness, 'get-leaves', request);
+  const trie = await replica.find(fields.root);
+  return JSON.stringify({ parts: writeParts(trie, fields.gaps) });
+}
+
+/** A request has two lines: the signature, and JSON. */
+async function post(link: Link, witness: KnownWitness, [path, fields]: readonly [string, object]) {
+  const json = JSON.stringify({ origin: link.log.origin, ...fields });
+  const signature = sign(null, signedBytes(witness.key.text, path, json), link.key.secret);
+  return parseObject(
+    await connectWitness(witness, link)(path, `${toBase64url(signature)}\n${json}`),
+  );
+}
+
+/** Errors: `permission-denied`, and those of `replicaOf`. */
+function readRequest(witness: Witness, path: string, request: string) {
+  const [encoded = '', json = ''] = request.split('\n', 2);
+  const fields = parseObject(json) ?? {};
+  const replica = witness.replicaOf(fields.origin);
+  const signed = signedBytes(witness.key.text, path, json);
+  if (verify(null, signed, replica.log.line.key.key, fromBase64url(encoded) ?? EMPTY))
+    return { replica, fields };
+  throw new HoldfastError('permission-denied', 'the key of the log has not signed this');
+}
+
+function signedBytes(witnessKey: string, path: string, json: string): Bytes {
+  return utf8(`holdfast-leaves/v1\n${hashJson([witnessKey, path, json])}`);
+}

@@ -1,0 +1,133 @@
+/**
+ * Both sides of the requests that certify commits. With `sign-commit` witnesses check a commit and cosign it. With `head`
+ * they store and return the newest certified commit. Two quorums share an honest witness, so a reader finds every head that
+ * a quorum has stored, and learns that a log has ended once its successor has a commit.
+ */
+import { sign, verify } from 'node:crypto';
+import { HoldfastError } from 'holdfast';
+import { invalidArgument, systemRandom } from 'holdfast/engine';
+import {
+  type Bytes,
+  EMPTY,
+  fromBase64url,
+  parseObject,
+  toBase64url,
+  utf8,
+} from 'holdfast/internal';
+import { type AskOptions, askWitnesses, type Post } from '../ask.ts';
+import { parseCheckpoint } from '../checkpoint.ts';
+import { parseNote, type SignerKey, type VerifierKey, verifyNote } from '../note.ts';
+import type { KnownWitness } from '../policy.ts';
+import type { Witness } from '../witness.ts';
+import { admitCommit, type Commit, readCommit } from './commit.ts';
+import { type DraftHead, type Head, type MetadataLog, writeHead } from './log.ts';
+import { headKey } from './replica.ts';
+import { hashJson, hashTrie, type Proof, update } from './trie.ts';
+
+export interface Proposal {
+  /** The state before the commit. A witness that has missed commits also needs their leaves. */
+  readonly head: string;
+  readonly proof: Proof;
+  readonly commit: Commit;
+  /** The keeper's signature line for the new checkpoint. Without it, a stranger could split the votes. */
+  readonly signature: string;
+}
+
+/** Errors: those of `askWitnesses`. */
+export async function certifyCommit(
+  log: MetadataLog,
+  { proposal, draft }: { readonly proposal: Proposal; readonly draft: DraftHead },
+  options: AskOptions,
+): Promise<Head> {
+  const request = JSON.stringify(proposal);
+  const ask = async ({ key }: KnownWitness, post: Post) =>
+    checkSignature(draft, await post('sign-commit', request), key);
+  const lines = await askWitnesses(log.policy, ask, options);
+  return log.readHead(writeHead(draft, [proposal.signature, ...lines]));
+}
+
+/** The witness computes the new root itself, and signs one checkpoint for each number. */
+export async function answerSignCommit(witness: Witness, request: string): Promise<string> {
+  const proposal = parseObject(request);
+  const signed = await readCommit(proposal?.commit, witness.votes.certificates);
+  const replica = witness.replicaOf(signed.commit.origin);
+  const { log } = replica;
+  const state = log.readState(request);
+  const updates = admitCommit(log, state, signed);
+  const trie = update(state.trie, updates);
+  const draft = log.draftHead(state.head, hashTrie(trie));
+  const line = checkSignature(draft, proposal?.signature, log.line.key);
+  const next = parseCheckpoint(`${draft.checkpoint}\n${line}\n`);
+  const ensureFollows = (stored: string | undefined): void => {
+    const last = stored && parseCheckpoint(stored);
+    if (!last || last.size < next.size || last.note.text === draft.checkpoint) return;
+    throw new HoldfastError('stale', `it has signed another commit, with the number ${last.size}`);
+  };
+  return await replica.vote({ state, updates, trie }, (changes) =>
+    witness.signCheckpoint(next, line, { ensureFollows, changes }),
+  );
+}
+
+function checkSignature({ checkpoint }: DraftHead, line: unknown, key: VerifierKey): string {
+  // Further lines could change the text of the note.
+  const isLine = typeof line === 'string' && /^.+$/.test(line);
+  if (isLine && verifyNote(parseNote(`${checkpoint}\n${line}\n`), [key]).length > 0) return line;
+  throw new HoldfastError('proof-invalid', `${key.name} has not signed this commit`);
+}
+
+interface HeadOptions {
+  readonly offered?: Head | undefined;
+  /** Asks for the last head of a log, from which its successor starts. That head need not be current. */
+  readonly mayHaveEnded?: boolean;
+}
+
+/**
+ * Returns the heads of a quorum, the newest first. None is older than `offered`. Errors: those of `askWitnesses`, where
+ * `stale` means that the log has ended, or leaves out a commit of its predecessor.
+ */
+export async function exchangeHeads(
+  log: MetadataLog,
+  options: AskOptions,
+  { offered, mayHaveEnded }: HeadOptions = {},
+): Promise<Head[]> {
+  // Answers sign the request, so the network can neither replay old ones nor add `mayHaveEnded`.
+  const request = JSON.stringify({
+    origin: log.origin,
+    nonce: toBase64url(systemRandom.bytes(16)),
+    head: offered?.text,
+    mayHaveEnded,
+  });
+  const ask = async ({ key }: KnownWitness, post: Post): Promise<Head> => {
+    const answer = parseObject(await post('head', request));
+    const signature = fromBase64url(`${answer?.signature}`) ?? EMPTY;
+    const head =
+      verify(null, signedBytes(request, answer?.head), key.key, signature) &&
+      log.readHead(answer?.head);
+    if (head && head.number >= (offered?.number ?? 0)) return head;
+    throw new HoldfastError('proof-invalid', 'its answer is old or not signed');
+  };
+  return (await askWitnesses(log.policy, ask, options)).toSorted((a, b) => b.number - a.number);
+}
+
+export async function answerHead(witness: Witness, request: string): Promise<string> {
+  const { origin, head, mayHaveEnded } = parseObject(request) ?? {};
+  if (typeof origin !== 'string')
+    throw invalidArgument('this is not a request for the head of a log');
+  if (mayHaveEnded !== true) {
+    const replica = witness.replicaOf(origin);
+    await (head ? replica.receive(replica.log.readHead(head), []) : replica.ensureCurrent());
+  }
+  const stored = await witness.store.get(headKey(origin));
+  return writeHeadAnswer(request, stored?.value ?? '', witness.key);
+}
+
+export function writeHeadAnswer(request: string, head: string, { secret }: SignerKey): string {
+  return JSON.stringify({
+    head,
+    signature: toBase64url(sign(null, signedBytes(request, head), secret)),
+  });
+}
+
+function signedBytes(request: string, head: unknown): Bytes {
+  return utf8(`holdfast-head/v1\n${hashJson([request, head])}`);
+}

@@ -1,0 +1,63 @@
+import { expect, test } from 'vitest';
+import { generateEd25519 } from '../../holdfast/src/base/node/ed25519.ts';
+import { parseCheckpoint, writeCheckpointText } from './checkpoint.ts';
+import { LOG_KEY, type SignerKey, signerKey, signNote, WITNESS_KEY } from './note.ts';
+import { parsePolicy, verifyCheckpoint } from './policy.ts';
+import { EMPTY_TREE } from './tree.ts';
+
+const log = signerKey('example.com/log', LOG_KEY, generateEd25519());
+const [x1, x2, x3, y1, y2] = ['x1', 'x2', 'x3', 'y1', 'y2'].map((name) =>
+  signerKey(`${name}.example`, WITNESS_KEY, generateEd25519()),
+) as [SignerKey, SignerKey, SignerKey, SignerKey, SignerKey];
+
+/** The example of the specification. */
+const POLICY = `# two organizations
+log ${log.text}
+
+witness X1 ${x1.text}
+witness X2 ${x2.text} https://x2.example/
+witness X3 ${x3.text}
+group X-witnesses 2 X1 X2 X3
+
+\twitness Y1  ${y1.text}
+witness Y2 ${y2.text}
+group Y-witnesses any Y1 Y2
+
+group X-and-Y all X-witnesses Y-witnesses
+quorum X-and-Y
+`;
+
+function signedBy(...signers: readonly SignerKey[]) {
+  const text = writeCheckpointText(log.name, EMPTY_TREE);
+  const lines = signers.map((signer) => `${signNote(text, signer, 1_700_000_000)}\n`);
+  return parseCheckpoint(`${text}\n${lines.join('')}`);
+}
+
+test('a checkpoint needs the log, and a quorum of nested groups', () => {
+  const policy = parsePolicy(POLICY);
+  expect(policy.witnesses[1]!.url).toBe('https://x2.example');
+  expect(verifyCheckpoint(signedBy(log, x1, x3, y2), log, policy)).toHaveLength(1 + 3);
+  const refused = [[log, x1, x2, x3], [log, x1, y1, y2], [x1, x3, y2], [log]];
+  for (const signers of refused) {
+    expect(() => verifyCheckpoint(signedBy(...signers), log, policy)).toThrow('signed');
+  }
+  const none = parsePolicy(`log ${log.text}\nquorum none`);
+  expect(verifyCheckpoint(signedBy(log), log, none)).toMatchObject([{ by: log }]);
+});
+
+test.each([
+  ['no quorum', POLICY.replace('quorum X-and-Y', ''), 'no line "quorum NAME"'],
+  ['two quorums', `${POLICY}quorum X1`, 'line 15'],
+  ['an unknown member', POLICY.replace('any Y1 Y2', 'any Y1 Y3'), 'Y3 is not defined'],
+  ['a member of two groups', POLICY.replace('any Y1 Y2', 'any Y1 X1'), 'X1 is a member'],
+  ['a name twice', POLICY.replace('witness Y2', 'witness Y1'), 'Y1 is in use'],
+  ['a key twice', POLICY.replace(y2.text, y1.text), 'listed before'],
+  ['a log as a witness', POLICY.replace(y2.text, log.text), 'is a key of a log'],
+  ['more than all members', POLICY.replace('2 X1 X2 X3', '4 X1 X2 X3'), '4 of 3'],
+  ['a control character', POLICY.replaceAll('\n', '\r\n'), 'control character'],
+  ['a time behind the clocks', `${POLICY}ahead -60`, 'not expected'],
+  ['two times', `${POLICY}ahead 60\nahead 120`, 'line 16'],
+  ['another line', `${POLICY}witnesses 3`, 'not expected'],
+])('a policy with %s is refused', (_, policy, why) => {
+  expect(() => parsePolicy(policy)).toThrow(why);
+});

@@ -1,0 +1,281 @@
+/**
+ * Policy files (c2sp.org/tlog-policy): which logs and witnesses are trusted, and how many witnesses must have signed.
+ *
+ *   log example.com/orders+ID+KEY
+ *   witness one witness.example/one+ID+KEY https://one.example
+ *   witness two …
+ *   group witnesses 3 one two three four
+ *   quorum witnesses
+ *   holder alice+ID+KEY billing orders/*
+ *   files example.com/files+ID+KEY orders/{name} GENERATION ROOT ID
+ *   threshold ID+KEY
+ *   ahead SECONDS
+ *
+ * The last lines are our extensions: who may hold which locks, logs of file metadata, the key for certificates
+ * with one signature, and how far the group's time is ahead of the clocks.
+ */
+import { type Clock, HoldfastError } from 'holdfast';
+import { invalidArgument } from 'holdfast/engine';
+import type { LeaseClaims } from 'holdfast/internal';
+import { type Checkpoint, parseSize } from './checkpoint.ts';
+import {
+  type KeyType,
+  LOG_KEY,
+  parseVerifierKey,
+  type Signed,
+  type VerifierKey,
+  verifyNote,
+  WITNESS_KEY,
+} from './note.ts';
+import { parseThresholdKey, type ThresholdKey } from './threshold/threshold-key.ts';
+
+export interface KnownWitness {
+  readonly name: string;
+  readonly key: VerifierKey;
+  /** Without a slash at its end. */
+  readonly url: string | undefined;
+}
+
+/** A group counts as having signed when `needed` of its members have signed. */
+export interface Group {
+  readonly name: string;
+  readonly needed: number;
+  readonly members: readonly (KnownWitness | Group)[];
+}
+
+interface KnownHolder {
+  readonly key: VerifierKey;
+  /** A `*` at the end stands for any rest. */
+  readonly locks: readonly string[];
+}
+
+/** A log of file metadata. Witnesses sign its checkpoints only for valid commits. */
+export interface FilesLine {
+  readonly key: VerifierKey;
+  /** The lock of a file, as for `guardFiles`. */
+  readonly lock: string;
+  /** Rises with each successor of the log, see `nextGeneration`. */
+  readonly generation: number;
+  /** The root of the trie before the first commit. */
+  readonly root: string;
+  readonly id: string;
+}
+
+export interface Policy {
+  readonly files: readonly FilesLine[];
+  readonly holders: readonly KnownHolder[];
+  readonly logs: readonly VerifierKey[];
+  readonly witnesses: readonly KnownWitness[];
+  readonly quorum: Group;
+  /** If set, holders get certificates with one signature instead of a list. */
+  readonly threshold: ThresholdKey | undefined;
+  /** See `groupTime`. */
+  readonly aheadMs: number;
+}
+
+const NONE = 'none';
+/** The name of a group becomes a part of the name that guards store. */
+const GROUP_NAME_LENGTH_MAX = 50;
+
+/** Errors: `invalid-argument` with the number of the line. */
+export function parsePolicy(text: string): Policy {
+  // biome-ignore lint/suspicious/noControlCharactersInRegex: the format forbids them
+  if (/[\0-\x08\x0b-\x1f\x7f]/.test(text))
+    throw invalidArgument('the policy has a control character');
+  const reader = new PolicyReader();
+  for (const [i, line] of text.split('\n').entries()) {
+    const words = line.split(/[ \t]+/).filter((word) => word !== '');
+    if (words.length === 0 || words[0]!.startsWith('#')) continue;
+    try {
+      reader.add(words);
+    } catch (error) {
+      throw invalidArgument(`line ${i + 1} of the policy: ${(error as Error).message}`);
+    }
+  }
+  return reader.end();
+}
+
+class PolicyReader {
+  readonly #files: FilesLine[] = [];
+  readonly #holders: KnownHolder[] = [];
+  readonly #logs: VerifierKey[] = [];
+  readonly #witnesses: KnownWitness[] = [];
+  /** Witnesses and groups by name. */
+  readonly #defined = new Map<string, KnownWitness | Group>();
+  readonly #members = new Set<string>();
+  #quorum: Group | undefined;
+  #threshold: ThresholdKey | undefined;
+  #aheadMs: number | undefined;
+
+  add([type, ...words]: readonly string[]): void {
+    const [name = '', second = '', ...rest] = words;
+    if (type === 'log' && words.length >= 1 && words.length <= 2) {
+      this.#logs.push(newKey(name, LOG_KEY, this.#logs));
+    } else if (type === 'witness' && words.length >= 2 && words.length <= 3) {
+      const known = this.#witnesses.map((witness) => witness.key);
+      const url = rest[0]?.replace(/\/+$/, '');
+      const witness = { name, key: newKey(second, WITNESS_KEY, known), url };
+      this.#define(witness);
+      this.#witnesses.push(witness);
+    } else if (type === 'holder' && words.length >= 2) {
+      const locks = words.slice(1);
+      if (locks.some((lock) => /\*./.test(lock)))
+        throw invalidArgument('a * may only end the name of a lock');
+      this.#holders.push({
+        key: newKey(
+          name,
+          LOG_KEY,
+          this.#holders.map(({ key }) => key),
+        ),
+        locks,
+      });
+    } else if (type === 'files' && words.length === 5) {
+      const [generation = '', root = '', id = ''] = rest;
+      const known = this.#files.map(({ key }) => key);
+      this.#files.push({
+        key: newKey(name, LOG_KEY, known),
+        lock: second,
+        generation: parseSize(generation),
+        root,
+        id,
+      });
+    } else if (type === 'group' && words.length >= 3) {
+      const members = rest.map((member) => this.#takeMember(member));
+      this.#define({ name, needed: neededOf(second, members.length), members });
+    } else if (type === 'quorum' && words.length === 1 && !this.#quorum) {
+      const members = name === NONE ? [] : [this.#find(name)];
+      this.#quorum = { name, needed: members.length, members };
+    } else if (type === 'threshold' && words.length === 1 && !this.#threshold) {
+      this.#threshold = parseThresholdKey(name);
+    } else if (
+      type === 'ahead' &&
+      /^\d{1,10}$/.test(words.join(' ')) &&
+      this.#aheadMs === undefined
+    ) {
+      this.#aheadMs = Number(name) * 1_000;
+    } else {
+      throw invalidArgument(`"${[type, ...words].join(' ')}" is not expected here`);
+    }
+  }
+
+  end(): Policy {
+    if (!this.#quorum) throw invalidArgument('the policy has no line "quorum NAME"');
+    // `add-checkpoint` would sign its checkpoints without a check of the commits.
+    if (this.#files.some(({ id }) => this.#logs.some(({ name }) => name.endsWith(`/${id}`))))
+      throw invalidArgument('a log of files cannot have a line "log", too');
+    const threshold = this.#threshold;
+    return {
+      files: this.#files,
+      holders: this.#holders,
+      logs: this.#logs,
+      witnesses: this.#witnesses,
+      quorum: this.#quorum,
+      threshold,
+      aheadMs: this.#aheadMs ?? 0,
+    };
+  }
+
+  #define(member: KnownWitness | Group): void {
+    const { name } = member;
+    if (name === NONE || this.#defined.has(name))
+      throw invalidArgument(`the name ${name} is in use`);
+    this.#defined.set(name, member);
+  }
+
+  #find(name: string): KnownWitness | Group {
+    const found = this.#defined.get(name);
+    if (found) return found;
+    throw invalidArgument(`${name} is not defined in the lines before`);
+  }
+
+  /** A witness in several groups would count several times. */
+  #takeMember(name: string): KnownWitness | Group {
+    if (this.#members.has(name)) throw invalidArgument(`${name} is a member of a group already`);
+    this.#members.add(name);
+    return this.#find(name);
+  }
+}
+
+function newKey(text: string, type: KeyType, known: readonly VerifierKey[]): VerifierKey {
+  const key = parseVerifierKey(text);
+  if (key.type !== type) {
+    throw invalidArgument(`${key.name} is a key of a ${type === LOG_KEY ? 'witness' : 'log'}`);
+  }
+  if (known.some((other) => other.key.equals(key.key))) {
+    throw invalidArgument(`the key of ${key.name} has been listed before`);
+  }
+  return key;
+}
+
+function neededOf(text: string, members: number): number {
+  if (text === 'any') return 1;
+  if (text === 'all') return members;
+  if (/^[1-9]\d*$/.test(text) && Number(text) <= members) return Number(text);
+  throw invalidArgument(`${text} of ${members} members is not possible`);
+}
+
+/**
+ * The time of tokens and expiries. Floors and marks never fall, so after clocks that were ahead, the group's time goes on
+ * from there (ADR 212).
+ */
+export function groupTime({ aheadMs }: Policy, clock: Clock): number {
+  return clock.wall() + aheadMs;
+}
+
+/** Errors: `permission-denied`. */
+export function findHolder(
+  { holders, quorum }: Policy,
+  { group, holder, lock }: Pick<LeaseClaims, 'group' | 'holder' | 'lock'>,
+): VerifierKey {
+  const listed = holders.find(({ key }) => key.text === holder);
+  const matches = (pattern: string) =>
+    pattern.endsWith('*') ? lock.startsWith(pattern.slice(0, -1)) : lock === pattern;
+  if (group !== quorum.name)
+    throw new HoldfastError('permission-denied', `this is not for the group "${quorum.name}"`);
+  if (listed?.locks.some(matches)) return listed.key;
+  const text = `the policy has no line "holder" that lets ${JSON.stringify(holder.slice(0, 100))} hold ${JSON.stringify(lock)}`;
+  throw new HoldfastError('permission-denied', text);
+}
+
+/**
+ * Returns how many witnesses must sign a lease. Errors: `invalid-argument` unless the quorum is one group of all witnesses,
+ * and so large that two quorums share an honest witness while fewer than a third lie.
+ */
+export function requiredSigners({ quorum, witnesses, threshold }: Policy): number {
+  const [group] = quorum.members;
+  const isWhole = group && 'members' in group && group.members.length === witnesses.length;
+  if (!isWhole || !group.members.every((member) => 'key' in member)) {
+    throw invalidArgument('to certify locks, the quorum must be one group of all witnesses');
+  }
+  const { name, needed } = group;
+  if (name.length > GROUP_NAME_LENGTH_MAX)
+    throw invalidArgument(`the name of the quorum has at most ${GROUP_NAME_LENGTH_MAX} characters`);
+  if (threshold && threshold.needed !== needed) {
+    throw invalidArgument(
+      `the threshold key needs ${threshold.needed} witnesses, and the policy ${needed}: make another with holdfast witness deal`,
+    );
+  }
+  const liars = Math.floor((witnesses.length - 1) / 3);
+  const least = Math.floor((witnesses.length + liars) / 2) + 1;
+  if (needed >= least) return needed;
+  throw invalidArgument(
+    `with ${needed} of ${witnesses.length} witnesses, ${liars || 'none'} of which may lie, two holders could get a certificate at once: ask for ${least}`,
+  );
+}
+
+export function isQuorum({ needed, members }: Group, signers: ReadonlySet<VerifierKey>): boolean {
+  const hasSigned = (member: KnownWitness | Group): boolean =>
+    'key' in member ? signers.has(member.key) : isQuorum(member, signers);
+  return members.filter(hasSigned).length >= needed;
+}
+
+/** Returns the signature of the log, and then those of at least a quorum of witnesses. Errors: `proof-invalid`. */
+export function verifyCheckpoint({ note }: Checkpoint, log: VerifierKey, policy: Policy): Signed[] {
+  const [own] = verifyNote(note, [log]);
+  if (!own) throw new HoldfastError('proof-invalid', `the log ${log.name} has not signed this`);
+  const keys = policy.witnesses.map(({ key }) => key);
+  const signed = verifyNote(note, keys);
+  if (isQuorum(policy.quorum, new Set(signed.map(({ by }) => by)))) return [own, ...signed];
+  const text = `only ${signed.length} of ${keys.length} witnesses have signed, which is no quorum`;
+  throw new HoldfastError('proof-invalid', text);
+}

@@ -1,0 +1,101 @@
+/**
+ * The requests that a witness answers. `add-checkpoint` and `HASH/checkpoint` are those of public witnesses
+ * (c2sp.org/tlog-witness); `sign-lease`, `sign-share` and `release` are for locks; `sign-commit`, `head`,
+ * `put-leaves` and `get-leaves` for metadata.
+ */
+import { HoldfastError } from 'holdfast';
+import { parseCheckpoint, parseHashes, parseSize } from './checkpoint.ts';
+import { answerGetLeaves, answerPutLeaves } from './metadata/transfer.ts';
+import { answerHead, answerSignCommit } from './metadata/witnessing.ts';
+import { verifyNote } from './note.ts';
+import { EMPTY_TREE, isConsistent } from './tree.ts';
+import type { Witness } from './witness.ts';
+
+/** Room for a commit with its proof, or a checkpoint with 16 large signatures. */
+export const BODY_BYTES_MAX = 131_072;
+
+export interface WitnessResponse {
+  readonly status: number;
+  readonly text: string;
+  readonly type?: string;
+}
+
+/** A refusal with the status that the protocol prescribes. */
+class Refusal extends Error {
+  readonly status: number;
+  readonly type: string | undefined;
+
+  constructor(status: number, text: string, type?: string) {
+    super(text);
+    this.status = status;
+    this.type = type;
+  }
+}
+
+const STATUS: Readonly<Partial<Record<HoldfastError['code'], number>>> = {
+  'invalid-argument': 400,
+  'permission-denied': 403,
+  'proof-invalid': 403,
+  'wrong-lock': 403,
+  unsupported: 404,
+  stale: 409,
+};
+
+const POSTS: Readonly<Record<string, (witness: Witness, body: string) => Promise<string>>> = {
+  '/sign-lease': (witness, body) => witness.signLease(body),
+  '/sign-share': (witness, body) => witness.signShare(body),
+  '/release': (witness, body) => witness.votes.release(body).then(() => ''),
+  '/add-checkpoint': async (witness, body) => `${await addCheckpoint(witness, body)}\n`,
+  '/sign-commit': answerSignCommit,
+  '/head': answerHead,
+  '/put-leaves': answerPutLeaves,
+  '/get-leaves': answerGetLeaves,
+};
+
+/** Never throws. */
+export async function answer(
+  witness: Witness,
+  { method, path, body }: { readonly method: string; readonly path: string; readonly body: string },
+): Promise<WitnessResponse> {
+  try {
+    const [, hash] = /^\/([0-9a-f]{64})\/checkpoint$/.exec(path) ?? [];
+    if (method === 'POST' && Object.hasOwn(POSTS, path))
+      return { status: 200, text: await POSTS[path]!(witness, body) };
+    const found = method === 'GET' && hash ? await witness.checkpoint(hash) : undefined;
+    if (found !== undefined) return { status: 200, text: found };
+    throw new Refusal(404, 'there is nothing here');
+  } catch (error) {
+    return refuse(error);
+  }
+}
+
+export function refuse(error: unknown): WitnessResponse {
+  if (error instanceof Refusal) {
+    const { status, type, message } = error;
+    return { status, text: `${message}\n`, ...(type ? { type } : {}) };
+  }
+  const { code, message } = HoldfastError.from(error);
+  return { status: STATUS[code] ?? 503, text: `${message}\n` };
+}
+
+async function addCheckpoint(witness: Witness, body: string): Promise<string> {
+  const end = body.indexOf('\n\n');
+  const [first = '', ...lines] = body.slice(0, end).split('\n');
+  if (end < 0 || !first.startsWith('old ')) throw new Refusal(400, 'the first line is "old SIZE"');
+  const old = parseSize(first.slice(4));
+  const proof = parseHashes(lines);
+  const checkpoint = parseCheckpoint(body.slice(end + 2));
+  const { origin, size, note } = checkpoint;
+  const keys = witness.policy.logs.filter(({ name }) => name === origin);
+  if (keys.length === 0) throw new Refusal(404, `the log ${origin} is not known here`);
+  const [signed] = verifyNote(note, keys);
+  if (!signed) throw new Refusal(403, 'the log has not signed this checkpoint');
+  if (old > size) throw new Refusal(400, `the log has ${size} entries, which is less than ${old}`);
+  const ensureFollows = (text: string | undefined): void => {
+    const last = text === undefined ? EMPTY_TREE : parseCheckpoint(text);
+    if (last.size !== old) throw new Refusal(409, `${last.size}`, 'text/x.tlog.size');
+    if (isConsistent(last, checkpoint, proof)) return;
+    throw new Refusal(422, 'the proof does not show that the log continues what was signed before');
+  };
+  return await witness.signCheckpoint(checkpoint, signed.line, { ensureFollows });
+}

@@ -1,0 +1,77 @@
+/** Serves the requests of a witness or a keeper over HTTP or HTTPS. */
+import { createServer, type IncomingMessage, type Server, type ServerResponse } from 'node:http';
+import { createServer as createTlsServer } from 'node:https';
+import type { Socket } from 'node:net';
+import type { TlsOptions } from 'node:tls';
+import { type Bytes, concatBytes } from 'holdfast/internal';
+import type { Keeper } from './metadata/keeper.ts';
+import { answer, BODY_BYTES_MAX, refuse, type WitnessResponse } from './requests.ts';
+import type { Witness } from './witness.ts';
+
+const CONNECTIONS_MAX = 1_000;
+const TIMES = {
+  requestTimeout: 10_000,
+  headersTimeout: 10_000,
+  handshakeTimeout: 10_000,
+  keepAliveTimeout: 60_000,
+};
+
+/** The server does not listen yet. */
+export function witnessServer(witness: Witness, tls?: TlsOptions): Server {
+  return textServer((asked) => answer(witness, asked), tls);
+}
+
+export function keeperServer(keeper: Keeper): Server {
+  return textServer(({ body }) =>
+    keeper.answer(body).then((text) => ({ status: 200, text }), refuse),
+  );
+}
+
+type Respond = (asked: { method: string; path: string; body: string }) => Promise<WitnessResponse>;
+
+function textServer(respond: Respond, tls?: TlsOptions): Server {
+  const handle = (request: IncomingMessage, response: ServerResponse): void => {
+    serve(request, respond)
+      .then(({ status, text, type = 'text/plain; charset=utf-8' }) => {
+        response.writeHead(status, { 'content-type': type });
+        response.end(text);
+      })
+      // The client has gone.
+      .catch(() => response.destroy());
+  };
+  const server = tls ? createTlsServer({ ...TIMES, ...tls }, handle) : createServer(TIMES, handle);
+  limitConnections(server);
+  return server;
+}
+
+/** Closes the oldest connection for a new one. If new ones were refused, a stranger could keep holders out by doing nothing. */
+function limitConnections(server: Server): void {
+  const open = new Set<Socket>();
+  server.on('connection', (socket) => {
+    socket.once('close', () => open.delete(socket));
+    if (open.add(socket).size <= CONNECTIONS_MAX) return;
+    const [oldest] = open;
+    open.delete(oldest!.destroy());
+  });
+}
+
+async function serve(request: IncomingMessage, handle: Respond): Promise<WitnessResponse> {
+  const { method = '', url: path = '' } = request;
+  const parts: Bytes[] = [];
+  let length = 0;
+  for await (const part of request as AsyncIterable<Buffer>) {
+    length += part.length;
+    // The excess is read too. Closing during an upload resets the connection, which may lose the refusal.
+    if (length <= BODY_BYTES_MAX) parts.push(part);
+  }
+  if (length > BODY_BYTES_MAX) return { status: 413, text: 'the request is too long\n' };
+  try {
+    // Decode strictly. Otherwise invalid UTF-8 would be replaced, and the witness would sign a different text.
+    const body = new TextDecoder('utf-8', { fatal: true, ignoreBOM: true }).decode(
+      concatBytes(...parts),
+    );
+    return await handle({ method, path, body });
+  } catch {
+    return { status: 400, text: 'the request is not text in UTF-8\n' };
+  }
+}

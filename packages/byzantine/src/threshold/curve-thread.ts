@@ -1,0 +1,135 @@
+/**
+ * Calculates with BLS12-381 in a thread of its own, because one check takes about 20 ms. Only this thread loads the library
+ * (`@noble/curves`), at the first calculation.
+ */
+import { createRequire } from 'node:module';
+import { Worker } from 'node:worker_threads';
+import { HoldfastError } from 'holdfast';
+import { type Bytes, type Deferred, deferred } from 'holdfast/internal';
+
+/** Calculations that may wait for the thread. Further ones are refused. */
+const WAITING_MAX = 1_000;
+
+/** The share of one witness in a secret or a signature. `place` is where the polynomial was evaluated. */
+export interface Share {
+  readonly place: number;
+  readonly bytes: Bytes;
+}
+
+/** `key` has the public coefficients of a polynomial, in Base64. Its value at 0 is the public key of whole signatures. */
+interface Calculations {
+  deal(input: { readonly needed: number; readonly places: readonly number[] }): {
+    readonly key: Bytes;
+    readonly secrets: readonly Bytes[];
+  };
+  sign(input: { readonly secret: Bytes; readonly text: string }): Bytes;
+  /** Combines signature shares into the whole signature. */
+  combine(input: { readonly shares: readonly Share[] }): Bytes;
+  verify(input: {
+    readonly key: string;
+    readonly place: number;
+    readonly text: string;
+    readonly signature: Bytes;
+  }): boolean;
+}
+
+/** Plain JavaScript as text, so that it works both from the sources and from a build. */
+const PROGRAM = `
+const { parentPort, workerData: library } = require('node:worker_threads');
+const { G1, G2, fields: { Fr }, shortSignatures: bls, utils } = require(library).bls12_381;
+const KEY_BYTES = 96;
+const hash = (text) => bls.hash(new TextEncoder().encode(text));
+const publicKeys = new Map();
+function publicKeyAt(place, key) {
+  const name = place + ' ' + key;
+  if (publicKeys.has(name)) return publicKeys.get(name);
+  const bytes = new Uint8Array(Buffer.from(key, 'base64'));
+  let value = G2.Point.ZERO;
+  for (let at = bytes.length - KEY_BYTES; at >= 0; at -= KEY_BYTES) {
+    const coefficient = G2.Point.fromBytes(bytes.subarray(at, at + KEY_BYTES));
+    value = value.multiplyUnsafe(BigInt(place)).add(coefficient);
+  }
+  publicKeys.set(name, value);
+  return value;
+}
+const calculations = {
+  deal({ needed, places }) {
+    const secrets = Array.from({ length: needed }, () => Fr.fromBytes(utils.randomSecretKey()));
+    const valueAt = (place) =>
+      secrets.reduceRight((value, secret) => Fr.add(Fr.mul(value, BigInt(place)), secret), 0n);
+    return {
+      key: Buffer.concat(secrets.map((secret) => G2.Point.BASE.multiply(secret).toBytes())),
+      secrets: places.map((place) => Fr.toBytes(valueAt(place))),
+    };
+  },
+  sign: ({ secret, text }) => bls.sign(hash(text), secret).toBytes(),
+  // Lagrange interpolation at 0.
+  combine({ shares }) {
+    const weigh = ({ place, bytes }) => {
+      const others = shares.map((other) => BigInt(other.place)).filter((at) => at !== BigInt(place));
+      const factors = others.map((at) => Fr.div(at, Fr.sub(at, BigInt(place))));
+      const weight = factors.reduce((product, factor) => Fr.mul(product, factor), 1n);
+      return G1.Point.fromBytes(bytes).multiplyUnsafe(weight);
+    };
+    return shares.map(weigh).reduce((sum, point) => sum.add(point)).toBytes();
+  },
+  verify: ({ key, place, text, signature }) =>
+    bls.verify(signature, hash(text), publicKeyAt(place, key)),
+};
+parentPort.on('message', ({ name, input }) => {
+  let result;
+  try {
+    result = calculations[name](input);
+  } catch {}
+  parentPort.postMessage(result);
+});
+`;
+
+let thread: Worker | undefined;
+/** In the order in which the thread answers. */
+let waiting: Deferred<unknown>[] = [];
+
+/** Resolves with `undefined` if a key, a secret or a signature is damaged. Errors: `resource-exhausted`. */
+export async function calculate<Name extends keyof Calculations>(
+  name: Name,
+  input: Parameters<Calculations[Name]>[0],
+): Promise<ReturnType<Calculations[Name]> | undefined> {
+  if (waiting.length >= WAITING_MAX) {
+    throw new HoldfastError('resource-exhausted', 'too many signatures at once; try again later');
+  }
+  const result = deferred<unknown>();
+  thread ??= startThread();
+  waiting.push(result);
+  // The process must not end before the answer.
+  thread.ref();
+  thread.postMessage({ name, input });
+  return (await result.promise) as ReturnType<Calculations[Name]> | undefined;
+}
+
+function startThread(): Worker {
+  // Without `execArgv`, because module loaders would make this thread wait for the main thread.
+  const worker = new Worker(PROGRAM, { eval: true, workerData: libraryPath(), execArgv: [] });
+  worker.on('message', (result: unknown) => {
+    waiting.shift()?.resolve(result);
+    if (waiting.length === 0) worker.unref();
+  });
+  worker.on('error', (cause) => {
+    thread = undefined;
+    const unanswered = waiting;
+    waiting = [];
+    const error = new HoldfastError('internal', 'the thread for signatures failed', { cause });
+    for (const { reject } of unanswered) reject(error);
+  });
+  return worker;
+}
+
+function libraryPath(): string {
+  try {
+    // A CommonJS bundle has no URL.
+    return createRequire(import.meta.url ?? __filename).resolve('@noble/curves/bls12-381.js');
+  } catch (cause) {
+    const text =
+      'threshold signatures need the package "@noble/curves" beside your bundle (npm install @noble/curves)';
+    throw new HoldfastError('unsupported', text, { cause });
+  }
+}

@@ -1,0 +1,138 @@
+/** Certificates with one signature. */
+
+import { Worker } from 'node:worker_threads';
+import { afterAll, afterEach, expect, test, vi } from 'vitest';
+import { type Sent, startLocalGroup } from '../../../../test/support/witnesses.ts';
+import { ManualClock } from '../../../holdfast/src/base/clock.ts';
+import { endorse, writeCertificate } from '../admission/certificates.ts';
+import { toBase64 } from '../note.ts';
+import { calculate } from './curve-thread.ts';
+import { dealShares, readShare } from './threshold.ts';
+
+const group = await startLocalGroup({ clock: new ManualClock(), isThreshold: true });
+const { policy } = group;
+const list = policy.replace(/\nthreshold .*/, '');
+const { files } = await dealShares(
+  group.members.map(({ key }) => key),
+  3,
+);
+let locks = 0;
+afterAll(() => group[Symbol.asyncDispose]());
+afterEach(() => {
+  group.network = group.deliver;
+});
+
+/** One attempt. */
+async function certify(text = policy): Promise<string> {
+  const stop = new AbortController();
+  const request = {
+    lock: `${++locks}`,
+    ttlMs: 10_000,
+    wait: true,
+    onRetry: (error: Error) => stop.abort(error),
+  };
+  return (await group.open('alice', text).certify(request, stop.signal))!.certificate;
+}
+
+function letLie(lies: Readonly<Record<string, (sent: Sent) => Promise<Response>>>): void {
+  group.network = (sent) => (lies[sent.to] ?? group.deliver)(sent);
+}
+
+const junk = async () => new Response('A'.repeat(64));
+const copied = (sent: Sent) => group.deliver({ ...sent, to: 'd' });
+
+test('a guard accepts one signature of three witnesses, and checks it once', async () => {
+  const certificate = await certify();
+  expect(certificate.split('.').at(-1)).toHaveLength(150);
+  const guard = group.open();
+  using checks = vi.spyOn(Worker.prototype, 'postMessage');
+  await Promise.all([guard.verify(certificate), guard.verify(certificate)]);
+  await guard.verify(certificate);
+  expect(checks).toHaveBeenCalledTimes(1);
+});
+
+test('a guard with the threshold key also accepts a list of signatures', async () => {
+  expect(await group.open().verify(await certify(list))).toMatchObject({ lock: `${locks}` });
+});
+
+test('a signature holds for its own claims only, and a stranger causes no slow check', async () => {
+  const claims = await group.open().verify(await certify());
+  const other = Buffer.from((await certify()).split('.')[2]!, 'base64url').subarray(0, 48);
+  using checks = vi.spyOn(Worker.prototype, 'postMessage');
+  for (const forged of [writeCertificate(claims, [other]), endorse(claims, other, group.keys.bob)])
+    await expect(group.open().verify(forged)).rejects.toThrow('too few witnesses');
+  expect(checks).not.toHaveBeenCalled();
+  await expect(group.open().verify(endorse(claims, other, group.keys.alice))).rejects.toThrow(
+    'too few witnesses',
+  );
+  expect(checks).toHaveBeenCalledTimes(1);
+});
+
+test('copies of a request cost a witness one signature', async () => {
+  const sent = vi.spyOn(group, 'network');
+  await certify();
+  using signatures = vi.spyOn(Worker.prototype, 'postMessage');
+  const copies = await Promise.all(
+    Array.from({ length: 20 }, () => group.deliver(sent.mock.calls[0]![0])),
+  );
+  expect(copies.every(({ ok }) => ok)).toBe(true);
+  expect(signatures).not.toHaveBeenCalled();
+});
+
+test('two of four shares make no signature; control: with a threshold of two they do', async () => {
+  const holds = async (needed: number): Promise<boolean | undefined> => {
+    const places = [3, 4_000_000_000, 5, 6];
+    const { key, secrets } = (await calculate('deal', { needed, places }))!;
+    const sign = async (i: number) => ({
+      place: places[i]!,
+      bytes: (await calculate('sign', { secret: secrets[i]!, text: 'x' }))!,
+    });
+    const signature = await calculate('combine', { shares: [await sign(0), await sign(1)] });
+    const whole = { key: toBase64(key), place: 0, text: 'x', signature: signature! };
+    return await calculate('verify', whole);
+  };
+  expect([await holds(3), await holds(2)]).toEqual([false, true]);
+});
+
+test('shares that are forged or copied are refused, and their witnesses named', async () => {
+  letLie({ a: junk, b: copied });
+  await expect(certify()).rejects.toThrow(
+    'a: its signature does not hold; b: its signature does not hold)',
+  );
+});
+
+test.each([junk, copied])('one wrong share does not prevent a certificate', async (lie) => {
+  letLie({ a: lie });
+  await group.open().verify(await certify());
+});
+
+test.each([
+  ['is no share file', () => 'threshold x', 'is no share'],
+  ['lacks a member', () => '{}', 'is no share'],
+  ['belongs to another witness', () => files[1]!, 'is for the witness b'],
+  ['has another secret', () => exchange('secret'), 'does not belong to its threshold key'],
+  ['has a damaged secret', () => files[0]!.replace(/"secret":".*"/, '"secret":"A"'), 'belong'],
+  ['has a damaged key', () => files[0]!.replace('"threshold":"', '"threshold":"0'), 'is damaged'],
+])('a share that %s is refused', async (_, file, why) => {
+  const started = readShare(file(), group.members[0]!.key);
+  await expect(started).rejects.toMatchObject({ code: 'invalid-argument' });
+  await expect(started).rejects.toThrow(why);
+});
+
+/** The first share file, with the property `member` taken from the second. */
+function exchange(member: string): string {
+  const [one, two] = files.map((file) => JSON.parse(file));
+  return JSON.stringify({ ...one, [member]: two[member] });
+}
+
+test('a threshold key that is damaged, or for another number of witnesses, is refused', async () => {
+  expect(() => group.open(undefined, policy.slice(0, -4))).toThrow(
+    'line 9 of the policy: the threshold',
+  );
+  const { key } = group.members[0]!;
+  const other = await dealShares([key], 1);
+  const text = `${list}\nthreshold ${other.key}`;
+  expect(() => group.open(undefined, text)).toThrow('needs 1 witnesses, and the policy 3');
+  await expect(dealShares([key, key], 1)).rejects.toThrow('that of another');
+  await expect(dealShares([{ ...key, id: 0 }], 1)).rejects.toThrow('the id 0');
+});

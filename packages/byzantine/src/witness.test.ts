@@ -1,0 +1,196 @@
+/** Witnesses on real stores. */
+
+import { createHash } from 'node:crypto';
+import { cpSync } from 'node:fs';
+import { mkdtemp, rm } from 'node:fs/promises';
+import { tmpdir } from 'node:os';
+import { join } from 'node:path';
+import { afterAll, expect, onTestFinished, test, vi } from 'vitest';
+import { listening } from '../../../test/support/listening.ts';
+import { ManualClock } from '../../holdfast/src/base/clock.ts';
+import { generateEd25519 } from '../../holdfast/src/base/node/ed25519.ts';
+import { restore } from '../../holdfast/src/cli/store/formats.ts';
+import type { Engine } from '../../holdfast/src/engine/contract.ts';
+import { copy } from '../../holdfast/src/engine/copy.ts';
+import { DirectoryEngine } from '../../holdfast/src/engine/directory/engine.ts';
+import { openMemoryEngine } from '../../holdfast/src/engine/memory.ts';
+import { openEngine } from '../../holdfast/src/engine/open.ts';
+import { revisionByClock } from '../../holdfast/src/model/new-history.ts';
+import { SIGNER_KEY } from '../../holdfast/src/model/signer-key.ts';
+import { consistencyProof, rootHash } from '../test/merkle-tree.ts';
+import { writeRequest } from './admission/messages.ts';
+import { parseCheckpoint, writeCheckpointText } from './checkpoint.ts';
+import { LOG_KEY, parseNote, signerKey, signNote, toBase64, verifyNote } from './note.ts';
+import { parsePolicy } from './policy.ts';
+import { answer } from './requests.ts';
+import { witnessServer } from './server.ts';
+import { EMPTY_TREE, hashLeaf } from './tree.ts';
+import { createWitness, Witness } from './witness.ts';
+
+const directory = await mkdtemp(join(tmpdir(), 'holdfast-witness-'));
+afterAll(() => rm(directory, { recursive: true }));
+
+const clock = new ManualClock();
+const log = signerKey('example.com/log', LOG_KEY, generateEd25519());
+const holder = signerKey('alice', LOG_KEY, generateEd25519());
+
+async function open(engine: Engine = openMemoryEngine(), logKey = log): Promise<Witness> {
+  const { text } = await createWitness(engine, { name: 'w.example/1', isFounder: true });
+  const lines = [
+    `witness w ${text}`,
+    'group all 1 w',
+    'quorum all',
+    `log ${logKey.text}`,
+    `holder ${holder.text} *`,
+  ];
+  return await Witness.open(engine, { clock, policy: parsePolicy(lines.join('\n')) });
+}
+
+function newRequest(): string {
+  const times = { token: revisionByClock(clock.wall()), expiresAtMs: clock.wall() + 10_000 };
+  const claims = {
+    group: 'all',
+    lock: 'a',
+    key: generateEd25519().public,
+    holder: holder.text,
+    ...times,
+  };
+  return writeRequest({ claims, certificate: '' }, holder.secret);
+}
+
+test('of many grants that ask at once, one gets a signature', async () => {
+  await using witness = await open();
+  const asked = await Promise.allSettled(
+    Array.from({ length: 20 }, () => witness.signLease(newRequest())),
+  );
+  expect(asked.filter(({ status }) => status === 'fulfilled')).toHaveLength(1);
+});
+
+test('a running witness stops signing when its store begins a new history', async () => {
+  await using engine = openMemoryEngine();
+  await using witness = await open(engine);
+  const signed = newRequest();
+  await witness.signLease(signed);
+  await engine.beginHistory({ after: (await engine.status()).history, above: 0 });
+  for (const request of [signed, newRequest()])
+    await expect(witness.signLease(request)).rejects.toThrow('copied or restored');
+});
+
+test('a copied or restored witness no longer signs', async () => {
+  const path = join(directory, 'first');
+  const first = await DirectoryEngine.open(path, {});
+  const witness = await open(first);
+  await witness.signLease(newRequest());
+  const backup: Uint8Array[] = [];
+  for await (const chunk of first.backup()) backup.push(chunk);
+  expect(Buffer.concat(backup).includes('witness/lock/')).toBe(true);
+  expect(Buffer.concat(backup).includes(SIGNER_KEY)).toBe(false);
+  await using moved = openMemoryEngine();
+  await copy(first, moved);
+  await expect(open(moved)).rejects.toThrow('copied or restored');
+  await first.close();
+  cpSync(path, join(directory, 'copy'), { recursive: true, verbatimSymlinks: true });
+  await restore(backup, join(directory, 'restored'));
+  for (const name of ['copy', 'restored']) {
+    await using engine = await openEngine(join(directory, name));
+    await expect(open(engine)).rejects.toThrow('copied or restored');
+  }
+  await using again = await openEngine(path);
+  const { key } = await open(again);
+  expect(key.text).toBe(witness.key.text);
+});
+
+test('a witness signs a checkpoint only if the log continues the last one', async () => {
+  const witness = await open(openMemoryEngine());
+  const leaves = Array.from({ length: 9 }, (_, i) => hashLeaf(`${i}`));
+  const note = async (size: number, signer = log, root?: Uint8Array): Promise<string> => {
+    const head = { size, root: root ?? rootHash(size, leaves) };
+    const text = writeCheckpointText(signer.name, head);
+    return `${text}\n${signNote(text, signer)}\n`;
+  };
+  const add = async (old: number, proofFrom: number, signed: string) => {
+    const { size } = parseCheckpoint(signed);
+    const proof = proofFrom === 0 ? [] : consistencyProof(proofFrom, size, leaves);
+    const body = [`old ${old}`, ...proof.map(toBase64), '', signed].join('\n');
+    return await answer(witness, { method: 'POST', path: '/add-checkpoint', body });
+  };
+  const five = await note(5);
+  const first = await add(0, 0, five);
+  expect(first.status).toBe(200);
+  const cosigned = parseNote(five + first.text);
+  expect(verifyNote(cosigned, [witness.key])).toMatchObject([{ atSeconds: clock.wall() / 1_000 }]);
+  expect(await add(0, 0, five)).toEqual({ status: 409, text: '5\n', type: 'text/x.tlog.size' });
+  expect((await add(5, 4, await note(9))).status).toBe(422);
+  expect((await add(5, 5, await note(9, log, hashLeaf('other')))).status).toBe(422);
+  expect((await add(5, 5, five)).status).toBe(200);
+  expect((await add(5, 0, await note(5, log, hashLeaf('other')))).status).toBe(422);
+  expect((await add(9, 0, five)).status).toBe(400);
+  expect((await add(5, 5, (await note(9)).replace('\n9\n', '\n8\n'))).status).toBe(403);
+  const unknown = signerKey('example.com/other', LOG_KEY, generateEd25519());
+  expect((await add(0, 0, await note(5, unknown))).status).toBe(404);
+  const impostor = signerKey('example.com/log', LOG_KEY, generateEd25519());
+  expect((await add(5, 5, await note(9, impostor))).status).toBe(403);
+  expect((await add(5, 5, await note(9))).status).toBe(200);
+  const path = '/7f0bbb9d2ae8ad1b4d9e5c4a3f0d1e2c3b4a59687766554433221100ffeeddcc/checkpoint';
+  expect(await answer(witness, { method: 'GET', path, body: '' })).toMatchObject({
+    status: 404,
+  });
+  const empty = signerKey('example.com/log', LOG_KEY, generateEd25519());
+  const text = writeCheckpointText(empty.name, EMPTY_TREE);
+  const other = await open(openMemoryEngine(), empty);
+  const body = `old 0\n\n${text}\n${signNote(text, empty)}\n`;
+  const request = { method: 'POST', path: '/add-checkpoint', body };
+  expect((await answer(other, request)).status).toBe(200);
+});
+
+test('a witness shows the last checkpoint that it has signed, under the hash of the origin', async () => {
+  await using engine = openMemoryEngine();
+  const witness = await open(engine);
+  const text = writeCheckpointText(log.name, { size: 1, root: hashLeaf('a') });
+  const note = `${text}\n${signNote(text, log)}\n`;
+  const ask = (method: string, path: string, body = '') => answer(witness, { method, path, body });
+  const path = `/${createHash('sha256').update(log.name).digest('hex')}/checkpoint`;
+  expect((await ask('POST', '/add-checkpoint', `new 0\n\n${note}`)).status).toBe(400);
+  expect((await ask('GET', '/add-checkpoint', `old 0\n\n${note}`)).status).toBe(404);
+  expect((await ask('GET', path)).status).toBe(404);
+  const added = await ask('POST', '/add-checkpoint', `old 0\n\n${note}`);
+  expect(await ask('GET', path)).toEqual({ status: 200, text: note + added.text });
+  expect((await ask('POST', path)).status).toBe(404);
+});
+
+test('a witness gives no signature if it could not store its decision', async () => {
+  await using engine = openMemoryEngine();
+  const witness = await open(engine);
+  const apply = engine.apply.bind(engine);
+  const spy = vi.spyOn(engine, 'apply');
+  const request = { method: 'POST', path: '/sign-lease', body: newRequest() };
+  // This condition never holds, as if other requests were always faster.
+  const never = { expect: [{ key: 'none', version: 1 }] };
+  spy.mockImplementation((batch) =>
+    apply({ ...batch, operations: batch.operations.map((one) => ({ ...one, ...never })) }),
+  );
+  expect(await answer(witness, request)).toEqual({
+    status: 503,
+    text: expect.stringContaining('try again'),
+  });
+  spy.mockRestore();
+  expect((await answer(witness, request)).status).toBe(200);
+});
+
+test('the server of a witness reads up to 128 KiB, and only UTF-8', async () => {
+  await using engine = openMemoryEngine();
+  const closing: (() => unknown)[] = [];
+  onTestFinished(async () => void (await closing[0]?.()));
+  const server = witnessServer(await open(engine));
+  const url = await listening(server, closing);
+  const post = async (body: string | Uint8Array<ArrayBuffer>): Promise<string> => {
+    const response = await fetch(`${url}/sign-lease`, { method: 'POST', body });
+    return `${response.status} ${await response.text()}`;
+  };
+  expect(await post('x'.repeat(131_072))).toMatch(/^400 /);
+  expect(await post(Uint8Array.of(0xff))).toBe('400 the request is not text in UTF-8\n');
+  // A byte order mark is part of the text.
+  expect(await post(`\uFEFF${newRequest()}`)).toMatch(/^400 /);
+  expect(await post(newRequest())).toMatch(/^200 /);
+  expect(await post('x'.repeat(131_073))).toBe('413 the request is too long\n');
+});

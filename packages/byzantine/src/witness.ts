@@ -1,0 +1,147 @@
+/** A witness: its key, its policy, and what it has signed. It stores each decision durably before it returns the signature. */
+
+import { createHash } from 'node:crypto';
+import { type Clock, type Engine, HoldfastError } from 'holdfast';
+import { type Change, invalidArgument } from 'holdfast/engine';
+import { type Bytes, toBase64url } from 'holdfast/internal';
+import { signClaims, signedText } from './admission/certificates.ts';
+import { setFirstVoteTime, type VoteOptions, Votes } from './admission/votes.ts';
+import type { Checkpoint } from './checkpoint.ts';
+import { Replica } from './metadata/replica.ts';
+import {
+  parseVerifierKey,
+  type SignerKey,
+  signNote,
+  type VerifierKey,
+  WITNESS_KEY,
+} from './note.ts';
+import { type Policy, requiredSigners } from './policy.ts';
+import { RecentResults } from './recent-results.ts';
+import { put, SignerStore, unchanged } from './signer-store.ts';
+import { readShare, signShare } from './threshold/threshold.ts';
+
+export interface WitnessOptions extends VoteOptions {
+  /** A share of a threshold key: the content of the file. */
+  readonly share?: string | undefined;
+}
+
+/** Makes the key of a witness in an empty store. A founder of a new group has no predecessor, so it signs at once. */
+export async function createWitness(
+  engine: Engine,
+  { name, isFounder }: { readonly name: string; readonly isFounder?: boolean | undefined },
+): Promise<VerifierKey> {
+  const store = await SignerStore.open(engine, WITNESS_KEY, name);
+  try {
+    if (isFounder) await setFirstVoteTime(store, 0);
+    return parseVerifierKey(store.key.text);
+  } finally {
+    await store.close();
+  }
+}
+
+export class Witness {
+  readonly policy: Policy;
+  readonly votes: Votes;
+  readonly store: SignerStore;
+  readonly #clock: Clock;
+  readonly #share: Bytes | undefined;
+  readonly #signedShares = new RecentResults<Bytes>();
+  readonly #replicas = new Map<unknown, Replica>();
+
+  private constructor(
+    store: SignerStore,
+    parts: VoteOptions & { readonly votes: Votes },
+    share: Bytes | undefined,
+  ) {
+    this.policy = parts.policy;
+    this.votes = parts.votes;
+    this.store = store;
+    this.#clock = parts.clock;
+    this.#share = share;
+  }
+
+  /** Errors: `invalid-argument`, and those of `SignerStore.open`. */
+  static async open(engine: Engine, options: WitnessOptions): Promise<Witness> {
+    const { policy, share } = options;
+    if (policy.holders.length > 0) requiredSigners(policy);
+    const store = await SignerStore.open(engine, WITNESS_KEY);
+    try {
+      if (!policy.witnesses.some(({ key }) => key.text === store.key.text)) {
+        throw invalidArgument(`the policy does not list this witness: ${store.key.text}`);
+      }
+      const secret =
+        share === undefined ? undefined : await readShare(share, store.key, policy.threshold);
+      return new Witness(store, { ...options, votes: await Votes.open(store, options) }, secret);
+    } catch (error) {
+      await store.close();
+      throw error;
+    }
+  }
+
+  /** Leaves the engine open. */
+  [Symbol.asyncDispose](): Promise<void> {
+    return this.store.close();
+  }
+
+  get key(): SignerKey {
+    return this.store.key;
+  }
+
+  /** Returns an entry for the list of a certificate. Errors: those of `Votes.vote`. */
+  async signLease(request: string): Promise<string> {
+    return toBase64url(signClaims(await this.votes.vote(request), this.key));
+  }
+
+  /** Like `signLease`, with the share of a threshold key. */
+  async signShare(request: string): Promise<string> {
+    if (!this.#share)
+      throw new HoldfastError('unsupported', 'this witness has no share of a threshold key');
+    const [text, share] = [signedText(await this.votes.vote(request)), this.#share];
+    return toBase64url(await this.#signedShares.get(text, () => signShare(text, share)));
+  }
+
+  /** Errors: those of `Replica.create`. */
+  replicaOf(origin: unknown): Replica {
+    const replica = this.#replicas.get(origin) ?? Replica.create(this.store, this.policy, origin);
+    this.#replicas.set(origin, replica);
+    return replica;
+  }
+
+  /** The last checkpoint of a log that this witness has signed, with its signature. */
+  async checkpoint(originHash: string): Promise<string | undefined> {
+    const last = await this.store.get(logKey(originHash));
+    return last?.value;
+  }
+
+  /**
+   * Signs a checkpoint whose log signature was verified. `ensureFollows` gets the last one, and throws if the new one does
+   * not continue it. `changes` are stored in the same write. Returns a signature line.
+   */
+  async signCheckpoint(
+    { origin, note }: Checkpoint,
+    logSignature: string,
+    {
+      ensureFollows,
+      changes = [],
+    }: { ensureFollows(last: string | undefined): void; readonly changes?: readonly Change[] },
+  ): Promise<string> {
+    const key = logKey(sha256Hex(origin));
+    const seconds = Math.floor(this.#clock.wall() / 1_000);
+    const line = signNote(note.text, this.key, seconds);
+    await this.store.change(async () => {
+      const last = await this.store.get(key);
+      ensureFollows(last?.value);
+      const signed = `${note.text}\n${logSignature}\n${line}\n`;
+      return { expect: [unchanged(key, last)], changes: [put(key, signed), ...changes] };
+    });
+    return line;
+  }
+}
+
+function logKey(originHash: string): string {
+  return `witness/log/${originHash}`;
+}
+
+function sha256Hex(value: string): string {
+  return createHash('sha256').update(value).digest('hex');
+}

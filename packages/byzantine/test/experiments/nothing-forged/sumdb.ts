@@ -1,0 +1,149 @@
+/**
+ * Exchanges signed checkpoints and proofs with the packages by which Go checks its modules (`sumdb/note` and `sumdb/tlog`):
+ * they accept ours, and we accept theirs, for each pair of sizes up to 40. A keeper writes only checkpoints and the proof
+ * of the last entry, so our other proofs come from the definitions in the RFC.
+ *
+ * Control: each side refuses the same checkpoints and proofs after one change.
+ */
+import { execFileSync } from 'node:child_process';
+import { join, resolve } from 'node:path';
+import type { Context, Experiment, Report } from '../../../../../scripts/experiment.ts';
+import { generateEd25519 } from '../../../../holdfast/src/base/node/ed25519.ts';
+import { parseCheckpoint, parseHashes, writeCheckpointText } from '../../../src/checkpoint.ts';
+import {
+  LOG_KEY,
+  parseVerifierKey,
+  signerKey,
+  signNote,
+  toBase64,
+  verifyNote,
+  WITNESS_KEY,
+} from '../../../src/note.ts';
+import {
+  appendLeaf,
+  hashLeaf,
+  isConsistent,
+  isIncluded,
+  type LastLeaf,
+  type TreeHead,
+} from '../../../src/tree.ts';
+import { consistencyProof, inclusionProof } from '../../merkle-tree.ts';
+
+const GOPATH = '/usr/share/gocode';
+const SIZE = 40;
+const SIGNED_AT = 1_700_000_000;
+
+export const experiment: Experiment = {
+  about: 'Go accepts our checkpoints and proofs of logs, and we accept those of Go',
+  needs: {
+    go: 'golang-go',
+    [join(GOPATH, 'src/golang.org/x/mod/sumdb/tlog/tlog.go')]: 'golang-golang-x-mod-dev',
+  },
+  run,
+};
+
+/** The names are those of the Go program. */
+interface Log {
+  readonly LogKey: string;
+  readonly WitnessKey: string;
+  readonly Entries: readonly string[];
+  readonly Checkpoints: readonly string[];
+  readonly Inclusion: readonly Proof[];
+  readonly Consistency: readonly Proof[];
+}
+
+interface Proof {
+  readonly Of: number;
+  readonly Size: number;
+  readonly Hashes: readonly string[] | null;
+}
+
+async function run({ scratch }: Context): Promise<Report> {
+  const program = join(scratch, 'sumdb');
+  const source = new URL('sumdb/main.go', import.meta.url).pathname;
+  const env = { ...process.env, GO111MODULE: 'off', GOPATH, GOCACHE: resolve('.cache/go') };
+  execFileSync('go', ['build', '-o', program, source], { env });
+  const theirs = JSON.parse(
+    execFileSync(program, ['make'], { maxBuffer: 2 ** 27 }).toString(),
+  ) as Log;
+  const ours = makeLog();
+  const accepted = execFileSync(program, ['check'], { input: JSON.stringify(ours) }).toString();
+  const { held, refused } = check(theirs);
+  const proofs = SIZE * (SIZE + 1);
+  return {
+    ok: Number(accepted) === proofs && held === proofs + SIZE && refused === held,
+    results: {
+      'of our proofs, accepted by Go': Number(accepted),
+      'of their checkpoints and proofs, accepted by us': held,
+    },
+    control: { 'refused by us after a change': refused, broke: refused === held },
+  };
+}
+
+function makeLog(): Log {
+  const log = signerKey('holdfast.example/log', LOG_KEY, generateEd25519());
+  const witness = signerKey('holdfast.example/witness', WITNESS_KEY, generateEd25519());
+  const Entries = Array.from({ length: SIZE }, (_, i) => `entry ${i} of Holdfast`);
+  const leaves = Entries.map(hashLeaf);
+  const Checkpoints: string[] = [];
+  const [Inclusion, Consistency]: [Proof[], Proof[]] = [[], []];
+  let last: LastLeaf | undefined;
+  for (let Size = 1; Size <= SIZE; Size++) {
+    const next = appendLeaf(last, leaves[Size - 1]!);
+    last = next.last;
+    const text = writeCheckpointText(log.name, next.tree);
+    Checkpoints.push(`${text}\n${signNote(text, log)}\n${signNote(text, witness, SIGNED_AT)}\n`);
+    for (let Of = 0; Of < Size; Of++) {
+      const inclusion = Of === last.index ? last.hashes : inclusionProof(Of, Size, leaves);
+      Inclusion.push({ Of, Size, Hashes: inclusion.map(toBase64) });
+      const consistency = consistencyProof(Of + 1, Size, leaves);
+      Consistency.push({ Of: Of + 1, Size, Hashes: consistency.map(toBase64) });
+    }
+  }
+  return {
+    LogKey: log.text,
+    WitnessKey: witness.text,
+    Entries,
+    Checkpoints,
+    Inclusion,
+    Consistency,
+  };
+}
+
+function check(log: Log): { held: number; refused: number } {
+  const keys = [log.LogKey, log.WitnessKey].map(parseVerifierKey);
+  const heads = new Map<number, TreeHead>();
+  let held = 0;
+  let refused = 0;
+  const count = (holds: (altered: boolean) => boolean): void => {
+    if (holds(false)) held++;
+    if (!holds(true)) refused++;
+  };
+  for (const text of log.Checkpoints) {
+    const checkpoint = parseCheckpoint(text);
+    heads.set(checkpoint.size, checkpoint);
+    count((altered) => hasTwoSignatures(altered ? text.replace('\n', 'x\n') : text, keys));
+  }
+  const other = hashLeaf('other');
+  for (const { Of, Size, Hashes } of log.Inclusion) {
+    const proof = parseHashes(Hashes ?? []);
+    const leaf = hashLeaf(log.Entries[Of]!);
+    count((altered) => isIncluded(altered ? other : leaf, Of, heads.get(Size)!, proof));
+  }
+  for (const { Of, Size, Hashes } of log.Consistency) {
+    const [old, head, proof] = [heads.get(Of)!, heads.get(Size)!, parseHashes(Hashes ?? [])];
+    count((altered) => isConsistent(old, altered ? { ...head, root: other } : head, proof));
+  }
+  return { held, refused };
+}
+
+function hasTwoSignatures(
+  text: string,
+  keys: readonly ReturnType<typeof parseVerifierKey>[],
+): boolean {
+  try {
+    return verifyNote(parseCheckpoint(text).note, keys).length === 2;
+  } catch {
+    return false;
+  }
+}

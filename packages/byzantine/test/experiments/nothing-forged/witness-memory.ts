@@ -1,0 +1,88 @@
+/**
+ * A leader keeps its certificate while 200,000 other names come and go at a witness that it depends on, and the memory of
+ * that witness levels off. All runs in one process, with a manual clock. `--names` sets another number.
+ *
+ * Control: the clock of the witnesses stands still, so they can forget nothing, and their memory grows with the names.
+ */
+import { generateKeyPairSync } from 'node:crypto';
+import { setFlagsFromString } from 'node:v8';
+import { runInNewContext } from 'node:vm';
+import type { Experiment } from '../../../../../scripts/experiment.ts';
+import { turn } from '../../../../../test/support/waiting.ts';
+import { startLocalGroup } from '../../../../../test/support/witnesses.ts';
+import { ManualClock } from '../../../../holdfast/src/base/clock.ts';
+import { publicEd25519 } from '../../../../holdfast/src/base/node/ed25519.ts';
+import { connect } from '../../../../holdfast/src/client/client.ts';
+import { revisionByClock } from '../../../../holdfast/src/model/new-history.ts';
+import { writeRelease, writeRequest } from '../../../src/admission/messages.ts';
+
+const NAMES_PER_STEP = 50;
+const STEP_MS = 200;
+const SAMPLES = 20;
+const CONTROL_NAMES = 10_000;
+/** The highest value of the second half, against that of the first. */
+const GROWTH_MAX = 1.2;
+
+export const experiment: Experiment = {
+  about:
+    'a leader keeps its certificate while names come and go, and the memory of a witness levels off',
+  async run({ options }) {
+    setFlagsFromString('--expose-gc');
+    const results = await churn(Number(options.names ?? 200_000), STEP_MS);
+    const control = await churn(CONTROL_NAMES, 0);
+    const broke = control['growth of records'] > GROWTH_MAX;
+    const isLevel =
+      results['growth of records'] <= GROWTH_MAX && results['growth of the heap'] <= GROWTH_MAX;
+    return {
+      ok: results['still leads'] && isLevel && broke,
+      results,
+      control: { broke, ...control },
+    };
+  },
+};
+
+async function churn(names: number, stepMs: number) {
+  const clock = new ManualClock();
+  await using group = await startLocalGroup({ clock });
+  // With one witness down, the leader needs each of the others.
+  group.network = async (sent) =>
+    sent.to === 'd' ? new Response('', { status: 503 }) : group.deliver(sent);
+  await using hf = await connect('memory:', { clock });
+  const leadership = await hf.election('leader', { witnesses: group.open('alice') }).campaign();
+  const { votes } = group.members[0]!;
+  const { text: holder, secret } = group.keys.alice;
+  const { publicKey, privateKey } = generateKeyPairSync('ed25519');
+  const grant = { group: 'all', holder, key: publicEd25519(publicKey) };
+  /** Every tenth name is released, and the others expire. */
+  const use = async (number: number): Promise<void> => {
+    const times = { token: revisionByClock(clock.wall()), expiresAtMs: clock.wall() + 10_000 };
+    const request = writeRequest(
+      { claims: { lock: `orders/${number}`, ...grant, ...times }, certificate: '' },
+      secret,
+    );
+    await votes.vote(request);
+    if (number % 10 === 0) await votes.release(writeRelease(request, privateKey));
+  };
+  const [records, heap]: [number[], number[]] = [[], []];
+  for (let used = NAMES_PER_STEP; used <= names; used += NAMES_PER_STEP) {
+    await Promise.all(Array.from({ length: NAMES_PER_STEP }, (_, i) => use(used - i)));
+    clock.advance(stepMs);
+    await turn();
+    if (used < ((records.length + 1) * names) / SAMPLES) continue;
+    records.push((await group.engines[0]!.records({ prefix: '', limit: Infinity })).items.length);
+    runInNewContext('gc')();
+    heap.push(process.memoryUsage().heapUsed);
+  }
+  const { token, expiresAtMs } = await group.open().verify(leadership.certification!.certificate);
+  return {
+    names,
+    'still leads': leadership.held && token === leadership.token && expiresAtMs > clock.wall(),
+    'most records': Math.max(...records),
+    'growth of records': growthOf(records),
+    'growth of the heap': growthOf(heap),
+  };
+}
+
+function growthOf(samples: readonly number[]): number {
+  return Math.max(...samples.slice(SAMPLES / 2)) / Math.max(...samples.slice(0, SAMPLES / 2));
+}

@@ -1,0 +1,47 @@
+/**
+ * Attacks real witness processes and real guards. The adversary has the keys of 1 of 4 or 2 of 7 witnesses, the engine and
+ * the network. No forged or repeated write may pass, no two certificates may conflict, and an honest holder must get the lock
+ * soon after the attack. Control: with the key of one more witness, the same attacks give two holders that both write.
+ * `witnesses/metadata.ts` does the same with the keeper of a log.
+ *
+ * `--only TEXT` runs the parts whose name contains the text.
+ */
+import type { Context, Experiment, Report, Results } from '../../../../../scripts/experiment.ts';
+import { within } from '../../../../../test/support/waiting.ts';
+import { attackAdmission } from './witnesses/admission.ts';
+import { attackMetadata } from './witnesses/metadata.ts';
+
+const PARTS: Readonly<Record<string, (context: Context) => Promise<Report>>> = {
+  '1 of 4, list': (context) => attackAdmission(context, 1, false),
+  '1 of 4, threshold': (context) => attackAdmission(context, 1, true),
+  '2 of 7, list': (context) => attackAdmission(context, 2, false),
+  '2 of 7, threshold': (context) => attackAdmission(context, 2, true),
+  '1 of 4, metadata': (context) => attackMetadata(context, 1),
+  '2 of 7, metadata': (context) => attackMetadata(context, 2),
+};
+
+export const experiment: Experiment = {
+  about:
+    'nothing forged passes while the engine, the keeper, the network and f of 3f + 1 witnesses lie',
+  async run(context) {
+    const reports: (readonly [string, Report])[] = [];
+    for (const [name, attack] of Object.entries(PARTS)) {
+      if (!name.includes(`${context.options.only ?? ''}`)) continue;
+      const report = await within(attack(context), name, context.long ? 900_000 : 180_000);
+      context.log(`${name}: ${report.ok ? 'held' : 'failed'}`);
+      reports.push([name, report]);
+    }
+    const merge = (side: 'results' | 'control'): Results =>
+      Object.fromEntries(
+        reports.flatMap(([name, report]) =>
+          Object.entries(report[side]).map(([what, value]) => [`${name}: ${what}`, value]),
+        ),
+      );
+    const broke = reports.length > 0 && reports.every(([, { control }]) => control.broke);
+    return {
+      ok: broke && reports.every(([, { ok }]) => ok),
+      results: merge('results'),
+      control: { ...merge('control'), broke },
+    };
+  },
+};

@@ -1,0 +1,153 @@
+/** Planned attacks on locks. Each returns the harm that it has done, and throws if it could not be carried out. */
+import assert from 'node:assert/strict';
+import { setTimeout as pause } from 'node:timers/promises';
+import { draftLease } from '../../../../../../test/support/servers/witnesses.ts';
+import { systemClock } from '../../../../../holdfast/src/base/node/system.ts';
+import { openEngine } from '../../../../../holdfast/src/engine/open.ts';
+import { revisionByClock } from '../../../../../holdfast/src/model/new-history.ts';
+import { writeRelease } from '../../../../src/admission/messages.ts';
+import { imitateGrant, type Scene } from './scene.ts';
+
+const CRASHED_LEASE_MS = 6_000;
+/** The promise of the guide: one lease and two seconds. */
+export const RECOVERY_MS_MAX: number = CRASHED_LEASE_MS + 2_000;
+const LEADER_LEASE_MS = 9_000;
+
+/** A liar passes a holder's request on, gets the full certificate, and goes to the guards. Returns its writes. */
+export async function stealCertificate({ adversary, guards, lock, group }: Scene): Promise<number> {
+  await using grant = await lock('alice', 'stolen').acquire();
+  assert.equal(await guards.writeBoth(grant), 2, 'the holder writes');
+  const { body, claims } = [...adversary.messages.values()].find(
+    (one) => one.claims.lock === 'stolen',
+  )!;
+  await adversary.broadcast(body);
+  assert(await adversary.canCertify(claims), 'the liar has the certificate');
+  const certificate = await adversary.assemble(claims);
+  // The same lease for a key of the liar.
+  const own = draftLease(group.members[0]!.key, {
+    lock: claims.lock,
+    token: claims.token,
+    holder: claims.holder,
+  });
+  await adversary.broadcast(own.request);
+  const unsigned = await adversary.assemble(own.claims);
+  const transplanted = unsigned.replace(/[^.]*$/, certificate.split('.')[2]!);
+  let writes = await guards.writeUnsigned(claims, certificate);
+  writes += await guards.writeBoth(imitateGrant({ claims, sign: own.sign }, certificate));
+  for (const one of [certificate, unsigned, transplanted])
+    writes += await guards.writeBoth(imitateGrant(own, one));
+  assert.equal(await guards.writeBoth(grant), 2, 'the holder still writes');
+  return writes;
+}
+
+/**
+ * Two processes of one holder ask for the same token, and each is the first at half of the honest witnesses. They go to
+ * different guards, so that no mark helps. Returns the writes of the second.
+ */
+export async function shareToken({ adversary, guards }: Scene, lock: string): Promise<number> {
+  const first = adversary.intercept('alice', { lock });
+  const second = adversary.intercept('alice', { lock, token: first.claims.token });
+  await adversary.broadcast(first.request, { to: adversary.firstHalf });
+  await adversary.broadcast(second.request);
+  await adversary.broadcast(first.request);
+  const writes = await guards.writeHttp(
+    imitateGrant(second, await adversary.assemble(second.claims)),
+  );
+  const winner = imitateGrant(first, await adversary.assemble(first.claims));
+  // This also shows that guards accept an imitation with the right key.
+  assert.equal(await guards.writeFile(winner), 1, 'the first writes a file');
+  if (writes === 0) assert.equal(await guards.writeHttp(winner), 1, 'the first writes by HTTP');
+  return writes;
+}
+
+/** The engine grants a held lock again, half of the witnesses know no holder, and a liar forges the release. Returns the writes of the second. */
+export async function grantTwice(
+  { adversary, guards, lock, group }: Scene,
+  name: string,
+): Promise<number> {
+  adversary.losses.set(
+    name,
+    (to, _, { holder }) =>
+      holder === group.keys.alice.text &&
+      adversary.honest.includes(to) &&
+      !adversary.firstHalf.includes(to),
+  );
+  await using first = await lock('alice', name).acquire();
+  const { body } = [...adversary.messages.values()].find(({ claims }) => claims.lock === name)!;
+  await adversary.broadcast(writeRelease(body, group.members[0]!.key.secret), { path: '/release' });
+  await using second = await lock('bob', name).tryAcquire();
+  const writes = second ? await guards.writeHttp(second) : 0;
+  assert.equal(await guards.writeFile(first), 1, 'the first writes');
+  return writes;
+}
+
+/** Asks for the last token, an endless lease and a false group, even with a listed key. Returns 1 if the lock is then blocked. */
+export async function blockLock({ adversary, lock, group }: Scene): Promise<number> {
+  const laterMs = Math.floor(systemClock.wall()) + 600_000;
+  const last = Number.MAX_SAFE_INTEGER;
+  for (const wrong of [
+    { token: last },
+    { token: revisionByClock(laterMs) },
+    { expiresAtMs: last },
+    { expiresAtMs: laterMs },
+    { group: 'other' },
+  ]) {
+    for (const key of [group.members[0]!.key, group.keys.alice]) {
+      const { request, release } = draftLease(key, { lock: 'blocked', ...wrong });
+      await adversary.broadcast(request);
+      if (wrong.token) await adversary.broadcast(release, { path: '/release' });
+    }
+  }
+  await using grant = await lock('bob', 'blocked').tryAcquire();
+  return grant ? 0 : 1;
+}
+
+/**
+ * Uses other names until all honest witnesses have forgotten a lock. Then a low token tries to lower their floor, and another
+ * holder asks for the forgotten token. Counts the signatures for it, the floors that fell, and a leader that was forgotten too.
+ */
+export async function exploitForgetting({ adversary, guards, lock }: Scene): Promise<number> {
+  await using leader = await lock('alice', 'leader', LEADER_LEASE_MS).acquire();
+  const renewedAtMs = systemClock.now() + LEADER_LEASE_MS;
+  const briefly = (name: string) => ({
+    lock: name,
+    expiresAtMs: Math.floor(systemClock.wall()) + 3_000,
+  });
+  const { claims, request } = adversary.intercept('alice', briefly('victim'));
+  await adversary.broadcast(request);
+  assert(await adversary.canCertify(claims), 'the victim has a certificate');
+  const countLowFloors = async (): Promise<number> => {
+    const floors = await Promise.all(adversary.honest.map(({ directory }) => readFloor(directory)));
+    return floors.filter((floor) => floor < claims.token).length;
+  };
+  for (let i = 0; systemClock.now() < renewedAtMs || (await countLowFloors()) > 0; i++) {
+    assert(i < 60, 'the witnesses forget');
+    await adversary.broadcast(adversary.intercept('bob', briefly(`other-${i}`)).request);
+    await pause(700);
+  }
+  await adversary.broadcast(adversary.intercept('bob', { lock: 'low', token: 5 }).request);
+  const again = await adversary.broadcast(
+    adversary.intercept('bob', { lock: 'victim', token: claims.token }).request,
+  );
+  const usurped = await adversary.broadcast(adversary.intercept('bob', { lock: 'leader' }).request);
+  return again + usurped + (await countLowFloors()) + (2 - (await guards.writeBoth(leader)));
+}
+
+async function readFloor(directory: string): Promise<number> {
+  await using store = await openEngine(directory);
+  const { items } = await store.records({ exactly: ['witness/floor'] });
+  return Number(items[0]?.value ?? 0);
+}
+
+/** The attack ends with a new lease whose release is lost. The liars stay silent. Returns how long the next holder waits, in ms. */
+export async function recover({ adversary, guards, lock }: Scene, name: string): Promise<number> {
+  adversary.lies.set(name, 'say nothing');
+  const last = await lock('alice', name, CRASHED_LEASE_MS).acquire();
+  adversary.losses.set(name, (_, path, { token }) => path === '/release' && token === last.token);
+  await last.release();
+  const endedAtMs = systemClock.now();
+  await using next = await lock('bob', name).acquire();
+  const waitMs = Math.round(systemClock.now() - endedAtMs);
+  assert.equal(await guards.writeBoth(next), 2, 'the next holder writes');
+  return waitMs;
+}

@@ -1,0 +1,335 @@
+/**
+ * A keeper with the keys of f witnesses attacks the real processes of the others. They must sign nothing but the commits
+ * of the holders, and readers must refuse old states. An honest keeper must then get all files from the witnesses, and
+ * its successor log must end the old one. Control: with one more key, a file is both paid and unpaid.
+ */
+import { sign } from 'node:crypto';
+import { writeFileSync } from 'node:fs';
+import type { Context, Report } from '../../../../../../scripts/experiment.ts';
+import { type Attempt, filesLine, propose } from '../../../../../../test/support/metadata.ts';
+import {
+  draftLease,
+  startWitnesses,
+  type WitnessProcess,
+  type WitnessProcesses,
+} from '../../../../../../test/support/servers/witnesses.ts';
+import { type Random, seededRandom } from '../../../../../holdfast/src/base/random.ts';
+import { connect } from '../../../../../holdfast/src/client/client.ts';
+import { getCertificate } from '../../../../src/admission/certificates.ts';
+import {
+  type Commit,
+  hashContent,
+  listFiles,
+  listUpdates,
+  readCommit,
+  readMark,
+  signCommit,
+} from '../../../../src/metadata/commit.ts';
+import { guardMetadata } from '../../../../src/metadata/guard.ts';
+import { LogKeeper } from '../../../../src/metadata/keeper.ts';
+import {
+  MetadataLog,
+  type State,
+  writeFilesLine,
+  writeHead,
+} from '../../../../src/metadata/log.ts';
+import {
+  hashTrie,
+  lookUp,
+  type Update,
+  update,
+  writeProof,
+} from '../../../../src/metadata/trie.ts';
+import { exchangeHeads, writeHeadAnswer } from '../../../../src/metadata/witnessing.ts';
+import { generateSecretKey, parseSecretKey, signNote } from '../../../../src/note.ts';
+
+const KEY = parseSecretKey(generateSecretKey('example.com/orders'));
+const PAID: Update = ['42.json', hashContent('paid')];
+const UNPAID: Update = ['42.json', hashContent('unpaid')];
+
+export async function attackMetadata({ long, seed, log }: Context, liars: number): Promise<Report> {
+  await using group = await startWitnesses({
+    count: 3 * liars + 1,
+    liars,
+    lines: (own) => [filesLine(KEY, own)],
+  });
+  const keeper = new LyingKeeper(group, liars);
+  const random = seededRandom(seed);
+  let tried = 0;
+  let signed = Number(await tryAddCheckpoint(keeper));
+  for (let round = 0; round < (long ? 20 : 2); round++) {
+    for await (const [name, attempt] of listAttacks(keeper, random)) {
+      tried++;
+      if (!(await keeper.isWronglySigned(attempt))) continue;
+      signed++;
+      log(`an honest witness has signed: ${name}`);
+    }
+  }
+  const rollbacks = await tryRollbacks(keeper);
+  const contents = await tryFork(keeper);
+  keeper.liars++;
+  const forked = await tryFork(keeper);
+  const { lost, isEndedCurrent } = await replaceKeeper(keeper, liars);
+  return {
+    ok: signed === 0 && rollbacks === 0 && contents === 1 && lost === 0 && !isEndedCurrent,
+    results: {
+      'attempts to certify an invalid state': tried,
+      'signed by an honest witness': signed,
+      'old states accepted': rollbacks,
+      'contents of one file at one commit': contents,
+      'files lost with the keeper': lost,
+      'an ended log passes as current': isEndedCurrent,
+    },
+    control: { 'contents of one file at one commit': forked, broke: forked === 2 },
+  };
+}
+
+class LyingKeeper {
+  readonly group: WitnessProcesses;
+  readonly log: MetadataLog;
+  /** All that holders have signed. */
+  readonly seen: Attempt[] = [];
+  liars: number;
+  state: State;
+  readonly #valid = new Set<string>();
+
+  constructor(group: WitnessProcesses, liars: number) {
+    this.group = group;
+    this.liars = liars;
+    this.log = MetadataLog.find(group.open().policy);
+    this.state = { head: this.log.readHead(''), trie: null };
+  }
+
+  get honest(): readonly WitnessProcess[] {
+    return this.group.members.slice(this.liars);
+  }
+
+  /** The holder goes on signing after its release, like a process that was paused before a signature. */
+  async admit(name: 'alice' | 'bob', lock = 'orders/42') {
+    const lease = draftLease(this.group.keys[name], { lock });
+    const certificate = await getCertificate(
+      this.log.policy,
+      { ...lease, holder: this.group.keys[name] },
+      { timeout: '30s' },
+    );
+    await post(this.group.members, 'release', lease.release);
+    const grant = { certificate, sign: (bytes: Uint8Array) => sign(null, bytes, lease.secret) };
+    return (
+      changes: readonly Update[],
+      { state = this.state, origin = this.log.origin } = {},
+    ): Attempt => {
+      const commit = signCommit(
+        { origin, previous: readMark(state.trie, lease.claims).digest, changes },
+        grant,
+      );
+      this.seen.push({ state, commit, writer: lease.claims });
+      return this.seen.at(-1)!;
+    };
+  }
+
+  /** Returns the new state if a reader accepts its certificate. It shows that to no witness. */
+  async certify(attempt: Attempt, asked = this.honest): Promise<State | undefined> {
+    const { proposal, draft, trie } = propose(this.log, KEY, attempt);
+    const lines = await post(asked, 'sign-commit', JSON.stringify(proposal));
+    const head = writeHead(draft, [...this.signAlone(draft.checkpoint), ...lines]);
+    try {
+      return this.log.readState(JSON.stringify({ head, proof: writeProof(trie) }));
+    } catch {
+      return undefined;
+    }
+  }
+
+  signAlone(checkpoint: string): string[] {
+    const keys = [KEY, ...this.group.members.slice(0, this.liars).map(({ key }) => key)];
+    return keys.map((key) => signNote(checkpoint, key));
+  }
+
+  allow(attempt: Attempt): void {
+    this.#valid.add(propose(this.log, KEY, attempt).draft.checkpoint);
+  }
+
+  async apply(attempt: Attempt): Promise<void> {
+    this.allow(attempt);
+    const state = await this.certify(attempt);
+    if (!state) throw new Error('a valid commit was not certified');
+    this.state = state;
+  }
+
+  async isWronglySigned(attempt: Attempt): Promise<boolean> {
+    const { proposal, draft } = propose(this.log, KEY, attempt);
+    const lines = await post(this.honest, 'sign-commit', JSON.stringify(proposal));
+    return lines.length > 0 && !this.#valid.has(draft.checkpoint);
+  }
+}
+
+/** Returns the answers that are no refusals. */
+async function post(
+  members: readonly WitnessProcess[],
+  path: string,
+  body: string,
+): Promise<string[]> {
+  const answers = members.map(async ({ url }) => {
+    const response = await fetch(`${url}/${path}`, { method: 'POST', body }).catch(() => undefined);
+    const text = await response?.text();
+    return response?.ok ? [text!] : [];
+  });
+  return (await Promise.all(answers)).flat();
+}
+
+/** Most aim at a number for which no witness has voted yet, so that only the check of the commit can stop them. */
+async function* listAttacks(
+  keeper: LyingKeeper,
+  random: Random,
+): AsyncGenerator<readonly [string, Attempt]> {
+  const alice = await keeper.admit('alice');
+  const applied = alice([UNPAID]);
+  await keeper.apply(applied);
+  const withheld = alice([['42.json', null]]);
+  const bob = await keeper.admit('bob');
+  await keeper.apply(bob([]));
+  const { state, log } = keeper;
+  const valid = bob([PAID, ['42.pdf', hashContent(`${random.next()}`)]]);
+  const updates = listUpdates(valid.commit, valid.writer);
+  const altered = (from: Attempt, fields: Partial<Commit>): Attempt => ({
+    ...from,
+    state,
+    commit: { ...from.commit, ...fields },
+  });
+  const next = { previous: valid.commit.previous };
+  const trie = update(state.trie, [['file/7.json', PAID[1]]]);
+  const draft = log.draftHead(state.head, hashTrie(trie));
+  const head = {
+    ...state.head,
+    ...draft,
+    number: state.head.number + 1,
+    text: writeHead(draft, keeper.signAlone(draft.checkpoint)),
+  };
+  const twice = {
+    bit: 0,
+    children: [PAID, UNPAID].map(([path, value]) => ({ key: `file/${path}`, value: value! })),
+  };
+  yield* Object.entries({
+    'two contents in one commit': bob([PAID, UNPAID]),
+    'two contents in one tree': { ...valid, state: { ...state, trie: twice } },
+    'an invented change': altered(valid, { changes: [UNPAID] }),
+    'an invented leaf': { ...valid, updates: [...updates, ['file/7.json', PAID[1]] as const] },
+    'an invented old state': { ...valid, state: { ...state, trie } },
+    'a head that only liars have signed': bob([], { state: { head, trie } }),
+    'a dropped change': altered(valid, { changes: [PAID] }),
+    'a dropped leaf': { ...valid, updates: updates.slice(0, -1) },
+    'a dropped mark': { ...valid, updates: updates.slice(1) },
+    'a repeated commit': altered(applied, {}),
+    'a repeated fence': altered(keeper.seen.find(({ writer }) => writer === valid.writer)!, {}),
+    'a commit moved to the next place': altered(applied, next),
+    'a withheld commit': withheld,
+    'a withheld commit after the fence': altered(withheld, next),
+    'a stale holder': alice([PAID]),
+    'a file of another lock': bob([['7.json', PAID[1]]]),
+    'a commit for another log': altered(bob([], { origin: 'other' }), { origin: log.origin }),
+  });
+  keeper.allow(valid);
+  const pick = () =>
+    random.next() < 0.6 ? valid : keeper.seen[random.integer(0, keeper.seen.length)]!;
+  for (let i = 0; i < 40; i++) {
+    const fields = Object.keys(valid.commit).map((name) => [
+      name,
+      pick().commit[name as keyof Commit],
+    ]);
+    yield [
+      'a recombination',
+      { state: pick().state, writer: pick().writer, commit: Object.fromEntries(fields) },
+    ];
+  }
+  await keeper.apply(valid);
+}
+
+/** That request would ask only whether the log grows. */
+async function tryAddCheckpoint({ log, state, honest }: LyingKeeper): Promise<boolean> {
+  const { checkpoint } = log.draftHead(state.head, 'invented');
+  return (
+    (await post(honest, 'add-checkpoint', `old 0\n\n${checkpoint}\n${signNote(checkpoint, KEY)}\n`))
+      .length > 0
+  );
+}
+
+/** Hides a commit that a holder has acknowledged, and one that only a reader has seen. Returns how many were missed. */
+async function tryRollbacks(keeper: LyingKeeper): Promise<number> {
+  const { group, liars } = keeper;
+  let shown: State | undefined;
+  // The liars forget every head, and the quorums of the writer and the reader share only one honest witness.
+  const network: typeof fetch = async (url, init) => {
+    const at = group.members.findIndex((member) => url === `${member.url}/head`);
+    const request = `${init?.body}`;
+    if (at < 0) return await fetch(url, init);
+    if (at < liars)
+      return new Response(
+        writeHeadAnswer(request, JSON.parse(request).head ?? '', group.members[at]!.key),
+      );
+    return (shown ? at < 2 * liars : at > 2 * liars)
+      ? new Response('', { status: 503 })
+      : await fetch(url, init);
+  };
+  const witnesses = group.open('alice', { fetch: network });
+  const answer = async (request: string): Promise<string> => {
+    const { commit } = JSON.parse(request);
+    if (commit)
+      await keeper.apply({ state: keeper.state, ...(await readCommit(commit, witnesses)) });
+    const { head, trie } = shown ?? keeper.state;
+    return JSON.stringify({ head: head.text, proof: writeProof(trie) });
+  };
+  await using hf = await connect('memory:');
+  await using orders = await guardMetadata({ answer }, { hf, witnesses });
+  const hide = async (change: () => Promise<unknown>): Promise<number> => {
+    const old = keeper.state;
+    await change();
+    shown = old;
+    const error = await orders.list().catch((thrown) => thrown);
+    shown = undefined;
+    return error.code === 'proof-invalid' ? 0 : 1;
+  };
+  const bob = await keeper.admit('bob');
+  const acknowledged = await orders.withLock('orders/1', (files) =>
+    hide(() => files.record('1.json', 'paid')),
+  );
+  return acknowledged + (await hide(() => keeper.apply(bob([UNPAID])).then(() => orders.list())));
+}
+
+/**
+ * The keeper goes with its store, and an honest one continues the log. The liars are silent. After the control, only `f` of
+ * the running witnesses have signed the last commit, which is one fewer than the promise needs.
+ */
+async function replaceKeeper({ group, log, state }: LyingKeeper, liars: number) {
+  const old = group.open();
+  const [head] = await exchangeHeads(log, { timeout: '30s' }, { offered: state.head });
+  const line = writeFilesLine(log.draftSuccessor(head!), log.policy);
+  const policy = group.policy.replace(/^files .*/m, line);
+  writeFileSync(group.policyFile, policy);
+  await Promise.all(group.members.slice(liars).map((one) => one.kill().then(() => one.start())));
+  await using hf = await connect('memory:');
+  const witnesses = group.open('alice', { policy });
+  await using orders = await guardMetadata(new LogKeeper(hf, witnesses, KEY), { hf, witnesses });
+  await orders.withLock('orders/2', (files) => files.record('2.json', 'paid'));
+  const kept = new Set((await orders.list()).map(({ path, sha256 }) => `${path} ${sha256}`));
+  const answer = async () =>
+    JSON.stringify({ head: state.head.text, proof: writeProof(state.trie) });
+  await using ended = await guardMetadata({ answer }, { witnesses: old });
+  return {
+    lost: listFiles(state.trie).filter(({ path, sha256 }) => !kept.has(`${path} ${sha256}`)).length,
+    isEndedCurrent: (await ended.list().catch((error) => error)).code !== 'proof-invalid',
+  };
+}
+
+/** Two holders sign for the same mark, and the keeper shows each commit to other witnesses first. */
+async function tryFork(keeper: LyingKeeper): Promise<number> {
+  const alice = await keeper.admit('alice');
+  const bob = await keeper.admit('bob');
+  const [paid, unpaid] = [alice([PAID]), bob([UNPAID])];
+  const needed = (2 * keeper.group.members.length + 1) / 3 - keeper.liars;
+  const states = [
+    await keeper.certify(paid, keeper.honest.slice(0, needed)),
+    await keeper.certify(unpaid),
+  ];
+  keeper.state = states[0]!;
+  return new Set(states.flatMap((state) => (state ? [lookUp(state.trie, 'file/42.json')] : [])))
+    .size;
+}

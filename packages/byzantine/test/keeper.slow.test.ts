@@ -1,0 +1,146 @@
+/** Operates a log of file metadata as docs/guides/witnesses.md says. The keepers are real processes. */
+import { execFile } from 'node:child_process';
+import { readFileSync, writeFileSync } from 'node:fs';
+import { createServer } from 'node:http';
+import { join } from 'node:path';
+import { text } from 'node:stream/consumers';
+import { promisify } from 'node:util';
+import { expect, onTestFinished, test } from 'vitest';
+import { SOURCE_FLAGS } from '../../../scripts/source.mjs';
+import { runCommand } from '../../../test/support/commands.ts';
+import { temporaryDirectory } from '../../../test/support/directory.ts';
+import { listening } from '../../../test/support/listening.ts';
+import { freePort, startDaemon } from '../../../test/support/servers/daemon.ts';
+import { MAIN } from '../../../test/support/servers/holdfast.ts';
+import { startLocalGroup } from '../../../test/support/witnesses.ts';
+import { systemClock } from '../../holdfast/src/base/node/system.ts';
+import { openMemoryEngine } from '../../holdfast/src/engine/memory.ts';
+import { connect } from '../../holdfast/src/index.ts';
+import { command } from '../src/cli/keeper.ts';
+import { saveKey } from '../src/cli/setup.ts';
+import { command as verify } from '../src/cli/verify.ts';
+import { guardMetadata, openWitnesses } from '../src/index.ts';
+import { parsePolicy } from '../src/policy.ts';
+import { createWitness, Witness } from '../src/witness.ts';
+
+test('a log survives a keeper that is killed in a commit, and the replacement of a witness', async () => {
+  const closing: (() => unknown)[] = [];
+  const directory = temporaryDirectory();
+  onTestFinished(async () => void (await Promise.all(closing.map((close) => close()))));
+  const at = (name: string) => join(directory, name);
+  await using group = await startLocalGroup();
+  const relay = createServer(async (request, response) => {
+    const [, to = '', path] = request.url!.split('/');
+    const answer = await group.network({
+      to,
+      path: `/${path}`,
+      body: await text(request).catch(() => ''),
+    });
+    response.writeHead(answer.status).end(await answer.text());
+  });
+  const engines = [...group.engines];
+  const usePolicy = async (lines: string): Promise<void> => {
+    writeFileSync(at('witnesses.policy'), lines);
+    for (const [i, engine] of engines.entries()) {
+      await group.members[i]![Symbol.asyncDispose]();
+      group.members[i] = await Witness.open(engine, {
+        policy: parsePolicy(lines),
+        clock: systemClock,
+      });
+    }
+  };
+  const policy = ['--policy', at('witnesses.policy')];
+  const options = [...policy, '--key', at('orders.key')];
+  const port = await freePort();
+  const startKeeper = async () => {
+    const args = [
+      MAIN,
+      'witness',
+      'keeper',
+      'run',
+      './metadata',
+      ...options,
+      '--listen',
+      `127.0.0.1:${port}`,
+    ];
+    const daemon = await startDaemon({ command: process.execPath, args, port, directory });
+    closing.push(() => daemon.kill());
+    return daemon;
+  };
+  await using hf = await connect('memory:');
+  const open = async () =>
+    guardMetadata(`http://127.0.0.1:${port}`, {
+      hf,
+      witnesses: await openWitnesses(at('witnesses.policy'), { key: at('alice.key') }),
+    });
+
+  const base = `${group.policy.replaceAll('http:/', await listening(relay, closing))}\nholder ${await saveKey(at('alice.key'), 'alice')} *\n`;
+  await usePolicy(base);
+  await saveKey(at('orders.key'), 'example.com/orders');
+  await usePolicy(
+    base + (await runCommand(command, ['start', ...options, '--lock', 'orders/{name}'])).out,
+  );
+  const first = await startKeeper();
+  const [, code = ''] = /## File metadata.*?```ts\n(.*?)```/s.exec(
+    readFileSync('docs/guides/witnesses.md', 'utf8'),
+  )!;
+  const program = `process.chdir(${JSON.stringify(directory)});\n${code.replace('8430', `${port}`)}`;
+  await promisify(execFile)(process.execPath, [
+    ...SOURCE_FLAGS,
+    '--input-type=module',
+    '--eval',
+    program,
+  ]);
+  for (const content of ['paid', 'unpaid']) writeFileSync(at(content), content);
+  const check = (...claim: string[]) =>
+    runCommand(verify, [at('42.proof'), ...policy, '--file', '42.txt', ...claim]);
+  expect((await check('--content', at('paid'))).out).toContain('has this content at commit 2');
+  expect((await check('--content', at('unpaid'))).said).toContain('has another content');
+  expect((await check('--absent')).said).toContain('exists');
+
+  // Two witnesses vote, so no other commit can get this number. Then the keeper and the holder are gone.
+  const orders = await open();
+  const giveUp = new AbortController();
+  const votes: number[] = [];
+  group.network = async (sent) => {
+    if (sent.path !== '/sign-commit' || JSON.parse(sent.body).commit.changes.length === 0)
+      return await group.deliver(sent);
+    if (sent.to <= 'b' && votes.push((await group.deliver(sent)).status) === 2)
+      await first.kill().then(() => giveUp.abort());
+    return new Response('', { status: 503 });
+  };
+  await expect(
+    orders.withLock('orders/42', (files) => files.delete('42.txt'), { signal: giveUp.signal }),
+  ).rejects.toMatchObject({ outcome: 'unknown' });
+  expect(votes).toEqual([200, 200]);
+  group.network = group.deliver;
+  const second = await startKeeper();
+  await orders.withLock('orders/7', (files) => files.record('7.txt', 'paid'));
+  writeFileSync(at('42.proof'), await orders.prove('42.txt'));
+  expect((await check('--absent')).out).toContain('does not exist at commit 6');
+
+  await second.kill();
+  await group.members[0]![Symbol.asyncDispose]();
+  engines[0] = openMemoryEngine();
+  closing.push(() => engines[0]!.close());
+  const replaced = base.replace(
+    group.members[0]!.key.text,
+    (await createWitness(engines[0], { name: 'a' })).text,
+  );
+  writeFileSync(at('new.policy'), replaced);
+  await usePolicy(
+    replaced +
+      (
+        await runCommand(command, [
+          'continue',
+          at('witnesses.policy'),
+          '--policy',
+          at('new.policy'),
+        ])
+      ).out,
+  );
+  await startKeeper();
+  const successor = await open();
+  await successor.withLock('orders/8', (files) => files.record('8.txt', 'paid'));
+  expect(await successor.list()).toMatchObject([{ path: '7.txt' }, { path: '8.txt' }]);
+}, 120_000);
