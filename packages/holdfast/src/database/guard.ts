@@ -74,7 +74,7 @@ export interface DatabaseGuard<Tx> extends JobCalls<Tx>, Fenceable, AsyncDisposa
 
 const ENTER_OPTIONS = { lock: 'string', wait: true, signal: true } as const;
 
-/** The caller has checked the options. Errors: `wrong-lock`, and those of `connect` and of the dialect. */
+/** The caller has checked the options. Errors: `wrong-lock`, and those of `connect` and of the dialect. @internal */
 export async function openGuard<Tx>(
   source: DialectSource,
   options: DatabaseGuardOptions,
