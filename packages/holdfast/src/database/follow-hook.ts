@@ -45,7 +45,7 @@ export interface DatabaseFollowOptions extends RunOptions {
   readonly lock?: string | undefined;
 }
 
-/** The plugin's state for one guard. @internal */
+/** The plugin's state for one guard. */
 export interface Following {
   /** Patches the driver, checks that the patch works, and returns the guard's `follow` method. Errors: `unsupported`. */
   open(database: Database, sql: SqlClient): Promise<CanFollow['follow']>;
