@@ -53,16 +53,13 @@ export class HoldfastScheduler implements SchedulerStrategy {
 
   async getTasks() {
     const reports = (await this.db.schedules.list()).map(async ({ name: id, isPaused, last }) => {
-      const job = last && (await this.db.jobs.get(id, last.id));
-      const lastExecutedAt = job?.startedAtMs ? new Date(job.startedAtMs) : null;
-      const lastResult = job?.error ? { error: job.error } : (job?.result ?? null);
-      return {
-        id,
-        lastExecutedAt,
-        lastResult,
-        isRunning: job?.state === 'running',
-        enabled: !isPaused,
-      };
+      const { items } = await this.db.schedules.history(id);
+      const ended = items.find(({ state }) => state === 'done' || state === 'failed');
+      const result = ended && (await this.db.jobs.get(id, ended.id))?.result;
+      const lastExecutedAt = ended ? new Date(ended.updatedAtMs) : null;
+      const lastResult = ended?.state === 'failed' ? { error: ended.error } : (result ?? null);
+      const isRunning = last?.state === 'running';
+      return { id, lastExecutedAt, lastResult, isRunning, enabled: !isPaused };
     });
     return await Promise.all(reports);
   }
