@@ -6,7 +6,6 @@ import { TOKEN_MAX } from '../../packages/holdfast/src/model/token.ts';
 export interface RuleStep {
   readonly access: Access;
   readonly token: number;
-  readonly generation?: number;
   readonly session?: string;
   readonly expected: 'admitted' | 'stale' | 'too-old';
 }
@@ -20,17 +19,14 @@ export interface RuleCase {
 }
 
 /** The grant of a step. It is of a read-write lock, so that readers and writers share the mark. */
-export function grantOfStep(
-  lock: string,
-  { access, token, generation, session }: RuleStep,
-): GrantData {
+export function grantOfStep(lock: string, { access, token, session }: RuleStep): GrantData {
   const mode = access === 'read' ? 'read' : 'write';
-  return { lock, kind: 'read-write-lock', mode, token, generation, sessionId: session };
+  return { lock, kind: 'read-write-lock', mode, token, sessionId: session };
 }
 
 const step =
   (access: Access) =>
-  (token: number, more: Pick<RuleStep, 'generation' | 'session'> = {}): RuleStep => ({
+  (token: number, more: Pick<RuleStep, 'session'> = {}): RuleStep => ({
     access,
     token,
     ...more,
@@ -45,7 +41,6 @@ const [write, useOnce, fence, read] = [
 const stale = (refused: RuleStep): RuleStep => ({ ...refused, expected: 'stale' });
 const tooOld = (refused: RuleStep): RuleStep => ({ ...refused, expected: 'too-old' });
 const [a, b] = [{ session: 'a' }, { session: 'b' }];
-const resumed = { generation: 2 };
 
 export const RULE_CASES: readonly RuleCase[] = [
   {
@@ -67,16 +62,6 @@ export const RULE_CASES: readonly RuleCase[] = [
     ],
   },
   {
-    name: 'the generation counts after the token',
-    steps: [
-      write(5),
-      write(5, resumed),
-      stale(write(5)),
-      write(6),
-      stale(write(5, { generation: 9 })),
-    ],
-  },
-  {
     name: 'an equal token of another session is refused',
     steps: [
       write(5, a),
@@ -92,10 +77,6 @@ export const RULE_CASES: readonly RuleCase[] = [
     steps: [fence(5, a), stale(fence(5, b)), stale(write(5, b)), write(5, a)],
   },
   {
-    name: 'a resumed grant may have another session',
-    steps: [write(5, a), write(5, { ...b, ...resumed }), stale(write(5, a))],
-  },
-  {
     name: 'a token without a session passes, and leaves the session in the mark',
     steps: [fence(5, a), write(5), stale(write(5, b))],
   },
@@ -105,25 +86,11 @@ export const RULE_CASES: readonly RuleCase[] = [
   },
   {
     name: 'a single-use token acts once',
-    steps: [
-      useOnce(5),
-      stale(useOnce(5)),
-      write(5),
-      write(6),
-      stale(useOnce(6)),
-      useOnce(6, resumed),
-    ],
+    steps: [useOnce(5), stale(useOnce(5)), write(5), write(6), stale(useOnce(6)), useOnce(7)],
   },
   {
     name: 'a fence refuses older writers',
-    steps: [
-      write(5),
-      fence(6),
-      stale(write(5)),
-      stale(fence(5)),
-      fence(6, resumed),
-      stale(write(6)),
-    ],
+    steps: [write(5), fence(6), stale(write(5)), stale(fence(5)), fence(7), stale(write(6))],
   },
   {
     name: 'a fence neither uses nor renews a single-use token',
@@ -152,7 +119,7 @@ export const RULE_CASES: readonly RuleCase[] = [
     steps: [
       tooOld(write(9)),
       tooOld(useOnce(10)),
-      tooOld(fence(10, resumed)),
+      tooOld(fence(10)),
       tooOld(read(10)),
       useOnce(11),
     ],

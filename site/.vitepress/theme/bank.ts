@@ -1,5 +1,5 @@
 /** The model behind the late write. Each action reaches two copies of one account, of which one has a guard. */
-import { isOlder, refusalText } from '../../../packages/holdfast/src/guard/fence.ts';
+import { refusalText } from '../../../packages/holdfast/src/guard/fence.ts';
 
 export type Name = 'A' | 'B';
 export type Action = 'acquire' | 'freeze' | 'expire' | 'write';
@@ -101,7 +101,7 @@ function store(
   name: Name,
   { token = 0, deposit }: Process,
 ): Account['log'][number]['kind'] {
-  if (account.mark !== undefined && isOlder({ token }, { token: account.mark })) {
+  if (account.mark !== undefined && token < account.mark) {
     account.log.push({ text: refusalText(token, account.mark), kind: 'refused' });
     return 'refused';
   }

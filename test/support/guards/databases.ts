@@ -146,7 +146,6 @@ export function migrationSubject(url: () => string): GuardSubject<Sql> {
     lacks: {
       withLock: ownLock,
       verification: ownLock,
-      generations: ownLock,
       lifetime: program,
       signal: program,
       names: 'a database has one mark for its migrations',

@@ -265,10 +265,10 @@ class Round {
 }
 
 function turnOfGrant(grant: LockGrant, waitMs: number | undefined): TurnRequest {
-  const { token, generation = 0, resource, lockName: name } = grant;
+  const { token, resource, lockName: name } = grant;
   const text = `"${name}": timed out waiting for another transaction that uses the same grant`;
   return {
-    key: `${token} ${generation} ${resource}`,
+    key: `${token} ${resource}`,
     name,
     waitMs: waitMs === undefined ? undefined : clampWait(waitMs),
     timeoutError: () => new HoldfastError('deadline-exceeded', text),

@@ -124,7 +124,7 @@ export class PostgresFollowing implements Following {
 
   #createFence(follower: Follower): Rule {
     const calls = follower.grants.map((grant) =>
-      call('follow', markOf(grant), grant.token, grant.generation ?? 0, grant.resource),
+      call('follow', markOf(grant), grant.token, grant.resource),
     );
     const sql = `coalesce(${calls})`;
     const createCheck = (): Check => {

@@ -65,10 +65,8 @@ export class Predecessors {
   }
 
   #listOlder(grants: readonly LockGrant[]): Run[] {
-    return grants.flatMap(({ resource, token, generation = 0 }) =>
-      [...(this.#runs.get(resource) ?? [])].filter(({ grant }) =>
-        grant.token === token ? (grant.generation ?? 0) < generation : grant.token < token,
-      ),
+    return grants.flatMap(({ resource, token }) =>
+      [...(this.#runs.get(resource) ?? [])].filter(({ grant }) => grant.token < token),
     );
   }
 

@@ -25,26 +25,6 @@ export function checkRule(rule: TokenRule = 'reusable'): TokenRule {
 /** The mark of a resource that has admitted no token yet. Every token passes it. */
 export const NO_MARK: Token = 0;
 
-/**
- * The position of a holder in the order of all holders. A grant that passes to another process keeps its token, and
- * gets a higher generation.
- */
-export interface Position {
-  readonly token: Token;
-  readonly generation?: number | undefined;
-}
-
-/** Compares the tokens, then the generations. */
-export function isOlder(one: Position, other: Position): boolean {
-  if (one.token !== other.token) return one.token < other.token;
-  return (one.generation ?? 0) < (other.generation ?? 0);
-}
-
-/** The message of a refusal for an earlier holder of a resumed grant. */
-export function resumedText(token: Token): string {
-  return `stale: another process has resumed this grant (token ${token})`;
-}
-
 /** The message of a refusal. The rule `single-use` also refuses a token that equals the mark. */
 export function refusalText(token: Token, mark: Token): string {
   if (token === mark) return `stale: token ${token} = mark ${mark}, and each token acts only once`;

@@ -58,8 +58,6 @@ export interface GrantData {
   readonly isPermanent?: boolean | undefined;
   /** The name of the holder, for messages. */
   readonly holder?: string | undefined;
-  /** Rises each time the grant passes to another process, so that guards refuse its earlier holders. @default 0 */
-  readonly generation?: number | undefined;
   /**
    * The holder's session. It tells apart two holders to whom a split brain gave the same token. A permanent token has
    * no session.
@@ -122,16 +120,13 @@ export function validateGrant(
 ): ValidatedGrant {
   if (typeof grant !== 'object' || grant === null) throw invalid(grant);
   const { seal, resource, lock = resource, kind, slot } = grant as HeldGrant & Partial<SealedToken>;
-  const { token, authorityName, mode, generation, sessionId, namespace, isPermanent } =
-    grant as HeldGrant;
+  const { token, authorityName, mode, sessionId, namespace, isPermanent } = grant as HeldGrant;
   // A live grant has its own `ensureHeld`. A grant parsed from text only records whether it was held.
   const { ensureHeld = (grant as HeldGrant).held === false ? refuseEnded : undefined } =
     grant as HeldGrant;
   const { holder = grant.holder } = more;
   const locks = typeof lock === 'string' ? [lock] : lock;
   const isText = (value: unknown): boolean => value === undefined || typeof value === 'string';
-  const isCount = (value: unknown, least: number): boolean =>
-    Number.isSafeInteger(value) && (value as number) >= least;
   const isValid =
     Array.isArray(locks) &&
     locks.length > 0 &&
@@ -143,8 +138,7 @@ export function validateGrant(
     (sessionId?.length ?? 0) <= SESSION_ID_LENGTH_MAX &&
     (mode === undefined || mode === 'read' || mode === 'write') &&
     (ensureHeld === undefined || typeof ensureHeld === 'function') &&
-    (kind === 'semaphore' ? isCount(slot, 0) : slot === undefined) &&
-    (generation === undefined || isCount(generation, 0));
+    (kind === 'semaphore' ? Number.isSafeInteger(slot) && slot! >= 0 : slot === undefined);
   if (!isValid) throw invalid(grant);
   if (kind === 'read-write-lock' && mode === undefined) throw withoutMode();
   return {
@@ -153,7 +147,6 @@ export function validateGrant(
     seal,
     kind: exclusiveKind(kind),
     slot,
-    generation,
     sessionId: sessionId || undefined,
     holder,
     // Clients in other languages send '' for a missing name. It must not replace the name of the real authority.

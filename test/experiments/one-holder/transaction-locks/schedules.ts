@@ -45,11 +45,7 @@ export const SCHEDULES: Readonly<Record<string, Schedule>> = {
   'the guard requires the claim': {
     run: writeAfterTransaction,
     edits: [
-      [
-        'holdfast_guard.enter',
-        'holdfast_guard.require_claim(lock, name, token, generation, pinned)',
-        'true',
-      ],
+      ['holdfast_guard.enter', 'holdfast_guard.require_claim(lock, name, token, pinned)', 'true'],
     ],
     harm: 'updates lost',
   },

@@ -8,7 +8,6 @@
  * Records are written with `updateMany`, which is never a retryable write. The server notes such a write for its session,
  * which the driver reuses. If the snapshot of the next transaction misses that note, its commit fails with a conflict.
  */
-import { isOlder } from '../../guard/fence.ts';
 import type { LockGrant } from '../../guard/grants/verified-grant.ts';
 import { highestToken } from '../../guard/marks/mark.ts';
 import { parseMark } from '../../guard/marks/mark-text.ts';
@@ -33,7 +32,6 @@ interface SessionRecord extends TransactionId {
   readonly locks: readonly {
     readonly key: string;
     readonly token: LockGrant['token'];
-    readonly generation: number;
     readonly authority: string;
   }[];
   /** The tags of the jobs, effects and `once` calls whose rows it locks. */
@@ -72,7 +70,6 @@ export class Evictor {
     const added = claims.map(({ key, grant }) => ({
       key,
       token: grant.token,
-      generation: grant.generation ?? 0,
       authority: grant.authority ?? '',
     }));
     const extend = (field: string, $literal: readonly unknown[]) => ({
@@ -192,11 +189,9 @@ export class Evictor {
 
 /** Whether the record has an older grant of the same authority, for every lock that both want. */
 function isSuperseded({ locks }: SessionRecord, grants: ReadonlyMap<string, LockGrant>): boolean {
-  return locks.every(({ key, token, generation, authority }) => {
+  return locks.every(({ key, token, authority }) => {
     const grant = grants.get(key);
-    return (
-      !grant || (isComparable(authority, grant.authority) && isOlder({ token, generation }, grant))
-    );
+    return !grant || (isComparable(authority, grant.authority) && token < grant.token);
   });
 }
 

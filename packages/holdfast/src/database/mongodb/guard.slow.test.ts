@@ -204,13 +204,6 @@ describe.skipIf(!installed('mongod'))(
       expect(new Set(numbers)).toEqual(new Set([undefined]));
     });
 
-    test('a resumed grant ends the transaction of its earlier holder', async () => {
-      const [holder, next] = [await open(), await open()];
-      const resume = await holder.stall((work) => holder.db.enter(held(5), work));
-      await next.db.enter({ ...held(5), generation: 1 }, (session) => next.add(session), SOON);
-      expect([await resume(), await readCount()]).toEqual(['failed', 1]);
-    });
-
     test('a holder survives an equal token, an older token, and a newer token of another lock', async () => {
       const [holder, other] = [await open(), await open()];
       const resume = await holder.stall((work) => holder.db.enter(held(5), work));

@@ -3,7 +3,6 @@
  * The successor reads that uncommitted row, and kills the connection that has the holder's tag: a named lock with a
  * random name.
  */
-import { isOlder, type Position } from '../../guard/fence.ts';
 import type { LockGrant } from '../../guard/grants/verified-grant.ts';
 import { compareWithMark, fenceAccess } from '../../guard/marks/mark.ts';
 import { parseMark } from '../../guard/marks/mark-text.ts';
@@ -32,15 +31,16 @@ interface Tagged {
   readonly isAdopted?: boolean;
 }
 
-interface Holder extends Position, Tagged {
+interface Holder extends Tagged {
+  readonly token: LockGrant['token'];
   readonly authority?: string;
 }
 
 /** A reader is not described, because a higher token may belong to another reader, which is no successor. */
 export function describeHolder(grant: LockGrant | undefined, tagged: Tagged): string | undefined {
   if (!grant || grant.isReader) return undefined;
-  const { token, generation, authority } = grant;
-  return JSON.stringify({ token, generation, authority, ...tagged });
+  const { token, authority } = grant;
+  return JSON.stringify({ token, authority, ...tagged });
 }
 
 /** The key of a temporary row, which describes a holder that has locked a mark but must not change it yet. */
@@ -89,7 +89,11 @@ export async function endOlderHolders(
     const row = newest.get(key);
     if (!row?.holder || row.version === committed.get(key)?.version) continue;
     const holder: Holder = JSON.parse(row.holder);
-    if (holder.authority !== grant!.authority || !isOlder(holder, grant!) || ended.has(holder.tag))
+    if (
+      holder.authority !== grant!.authority ||
+      holder.token >= grant!.token ||
+      ended.has(holder.tag)
+    )
       continue;
     ended.add(holder.tag);
     const killing = holder.isAdopted

@@ -29,11 +29,11 @@ function listCalls(
   { rule, waitMs, graceMs }: Admission,
   idleMs: number | undefined,
 ): string[] {
-  const { token, holder, generation = 0, session, authority, isReader = false } = grant;
+  const { token, holder, session, authority, isReader = false } = grant;
   const isTest = isTestAuthority(authority);
   const namespace = isTest ? `~${authority}/` : (grant.namespace ?? '');
   const lock = markOf(grant);
-  const position = { lock, token, generation, authority };
+  const position = { lock, token, authority };
   const presented = {
     ...position,
     rule: isReader ? 'read' : rule,

@@ -25,10 +25,9 @@ const held = (lock: string, token: number) => ({ lock, token, ensureHeld: () => 
 
 /** Calls the SQL function, as a program in another language does. */
 async function admit(tx: pg.PoolClient, grant: GrantData, rule = 'reusable'): Promise<void> {
-  const { lock, token, generation, sessionId, authorityName } = grant;
-  const text =
-    'select holdfast_guard.admit($1, $2, $3, generation => $4, session => $5, authority => $6)';
-  await tx.query(text, [lock, token, rule, generation, sessionId, authorityName]).catch((error) => {
+  const { lock, token, sessionId, authorityName } = grant;
+  const text = 'select holdfast_guard.admit($1, $2, $3, session => $4, authority => $5)';
+  await tx.query(text, [lock, token, rule, sessionId, authorityName]).catch((error) => {
     throw databaseError(error);
   });
 }
@@ -247,7 +246,7 @@ describe.skipIf(lacking)('the PostgreSQL guard on a real server', () => {
     }
   });
 
-  it('admits a holder that has written as a reader in plain SQL, without a generation', async () => {
+  it('admits a holder that has written as a reader in plain SQL', async () => {
     await transaction((tx) => admit(tx, held('r', 5)));
     const read = `begin; select holdfast_guard.admit('r', 5, 'read'); commit`;
     await expect(pool.query(read)).resolves.toBeDefined();
@@ -596,28 +595,13 @@ describe.skipIf(lacking)('the PostgreSQL guard on a real server', () => {
     expect(await markOf(pool, 'r')).toBe(5);
   });
 
-  it('refuses earlier holders of a grant that another process has resumed', async () => {
-    const write = (grant: PresentedGrant): Promise<unknown> => guard.enter(grant, async () => {});
-    const resumed = { ...held('r', 5), generation: 2 };
-    await write(held('r', 5));
-    await write(resumed);
-    await write(resumed);
-    for (const earlier of [held('r', 5), { ...resumed, generation: 1 }]) {
-      await expect(write(earlier)).rejects.toThrow('has resumed this grant');
-      const read = transaction((tx) => admitRead(tx, earlier));
-      await expect(read).rejects.toMatchObject({ code: 'stale' });
-    }
-    await transaction((tx) => admitRead(tx, resumed));
-    await write(held('r', 6));
-  });
-
-  it('a read under a resumed grant allows no write, and does not use up its token', async () => {
+  it('a read allows no write, and does not use up its token', async () => {
     await protectTable(pool, 'seat', { lock: 'r' });
-    const resumed = { ...held('r', 5), generation: 2 };
-    const read = () => transaction((tx) => admitRead(tx, resumed));
-    const writeOnce = () => guard.enter(resumed, async () => {}, { rule: 'single-use' });
+    const grant = held('r', 5);
+    const read = () => transaction((tx) => admitRead(tx, grant));
+    const writeOnce = () => guard.enter(grant, async () => {}, { rule: 'single-use' });
     const writeAsReader = transaction(async (tx) => {
-      await admitRead(tx, resumed);
+      await admitRead(tx, grant);
       await tx.query('delete from seat');
     });
     await expect(writeAsReader).rejects.toMatchObject({ code: 'HF002' });
@@ -881,7 +865,7 @@ describe.skipIf(lacking)('the PostgreSQL guard on a real server', () => {
       await guardPostgres(bare);
       await bare.query(
         `create or replace function holdfast_guard.admit(lock text, token bigint,
-           rule text default 'reusable', holder text default null, generation bigint default 0,
+           rule text default 'reusable', holder text default null,
            session text default null, authority text default null, namespace text default null,
            is_permanent boolean default false, wait_ms integer default null) returns bigint
          language sql as 'select token'`,

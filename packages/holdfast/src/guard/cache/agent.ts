@@ -399,14 +399,8 @@ export function lockNameOfPage(target: string): string {
 /** Gives the grant the token of the purge that it repeats. Mutates the grant, because a copy has no trace span. */
 function withFloor(grant: VerifiedGrant, floor: Token): VerifiedGrant {
   if (floor === grant.token) return grant;
-  // A later holder comes after all operations under the earlier token, also if that grant was resumed.
   // Several later holders may repeat the purge, so their sessions are not compared.
-  if (floor < grant.token)
-    return Object.assign(grant, {
-      token: floor,
-      generation: Number.MAX_SAFE_INTEGER,
-      session: undefined,
-    });
+  if (floor < grant.token) return Object.assign(grant, { token: floor, session: undefined });
   const text = `a grant with token ${grant.token} cannot purge content up to token ${floor}`;
   return refuse(grant, invalidArgument(text));
 }

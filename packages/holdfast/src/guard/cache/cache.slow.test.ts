@@ -391,9 +391,9 @@ it('a purge is repeated while a cache serves stored content without a token', as
   expect(purges).toBe(2);
 });
 
-it('a later holder repeats the purge of a grant that was resumed', async () => {
+it('several later holders can repeat the same purge', async () => {
   const agent = startAgent({ origin: 'http://127.0.0.1:1', caches: [] });
-  await agent.purge({ ...held(7), generation: 2 }, '/page');
+  await agent.purge({ ...held(7), sessionId: '7' }, '/page');
   for (const token of [8, 9])
     await agent.purge({ ...held(token), sessionId: `${token}` }, '/page', { floor: 7 });
   expect(await agent.floor('/page')).toBe(7);

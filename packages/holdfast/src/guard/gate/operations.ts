@@ -1,7 +1,8 @@
 /** The operations in this process that gates and HTTP guards have not ended yet. */
 import { type Deferred, deferred } from '../../base/deferred.ts';
 import { HoldfastError } from '../../model/errors.ts';
-import { isOlder, type Position, refusalText, resumedText } from '../fence.ts';
+import type { Token } from '../../model/token.ts';
+import { refusalText } from '../fence.ts';
 import type { VerifiedGrant } from '../grants/verified-grant.ts';
 import type { MarkStore } from '../marks/mark-store.ts';
 
@@ -10,7 +11,7 @@ export interface Unfinished {
   readonly ended: Deferred<void>;
   /** For the error message if the operation does not end in time. */
   readonly description: string;
-  abort(newer: Position): void;
+  abort(newer: Token): void;
 }
 
 const END_LISTENERS = new WeakMap<Unfinished, Set<() => void>>();
@@ -95,9 +96,9 @@ export class Operation implements Unfinished {
     this.#sinceMs = sinceMs;
   }
 
-  abort(newer: Position): void {
+  abort(newer: Token): void {
     if (this.signal.aborted) return;
-    const error = staleError(this.#grant!, newer);
+    const error = staleError(this.#grant!.token, newer);
     this.#abort.abort(error);
     this.#grant!.onRefuse?.(error);
   }
@@ -122,11 +123,11 @@ export function olderOperations(place: Place, newer: VerifiedGrant): Operation[]
   );
 }
 
-export type Holding = Position & Pick<VerifiedGrant, 'isReader'>;
+export type Holding = Pick<VerifiedGrant, 'token' | 'isReader'>;
 
 /** Readers share their lock, so they do not wait for each other. */
 export function mustWaitFor(running: Holding, entering: Holding): boolean {
-  return isOlder(running, entering) && !(running.isReader && entering.isReader);
+  return running.token < entering.token && !(running.isReader && entering.isReader);
 }
 
 /** A lock may protect many resources. A newer holder waits for the older operations on all of them. */
@@ -134,9 +135,7 @@ export function lockKey({ lockMark, resource }: VerifiedGrant): string {
   return lockMark ?? resource;
 }
 
-function staleError(older: Position, { token }: Position): HoldfastError {
-  const text = older.token === token ? resumedText(token) : refusalText(older.token, token);
-  const tokens = { token: older.token, mark: token };
+function staleError(token: Token, mark: Token): HoldfastError {
   // The older operation may have changed something before.
-  return new HoldfastError('stale', text, { ...tokens, outcome: 'unknown' });
+  return new HoldfastError('stale', refusalText(token, mark), { token, mark, outcome: 'unknown' });
 }

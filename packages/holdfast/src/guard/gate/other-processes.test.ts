@@ -249,7 +249,7 @@ describe('operations in several processes', () => {
   });
 
   it('are awaited while this process cannot connect', () => {
-    const other = new RemoteOperation(join(root, 'missing'), 'r_33_0_1-a-0_1');
+    const other = new RemoteOperation(join(root, 'missing'), 'r_33_1-a-0_1');
     expect(other.description).toBe('process 1, which shares the marks, does not answer');
     other.close();
   });

@@ -26,7 +26,7 @@ import {
   socketAddress,
 } from '../../base/node/local-socket.ts';
 import { backgroundClock, systemRandom } from '../../base/node/system.ts';
-import type { Position } from '../fence.ts';
+import type { Token } from '../../model/token.ts';
 import type { VerifiedGrant } from '../grants/verified-grant.ts';
 import type { MarkStore } from '../marks/mark-store.ts';
 import {
@@ -134,15 +134,7 @@ async function removeDead(folder: string): Promise<void> {
 
 /** The name holds all that other processes need to know, because a name appears atomically and content does not. */
 function fileName(grant: VerifiedGrant, socket: string): string {
-  const { token, generation = 0 } = grant;
-  return [
-    hash(lockKey(grant)),
-    token,
-    generation,
-    socket,
-    count++,
-    grant.isReader ? 'r' : 'w',
-  ].join('_');
+  return [hash(lockKey(grant)), grant.token, socket, count++, grant.isReader ? 'r' : 'w'].join('_');
 }
 
 function isOperation(name: string): boolean {
@@ -151,12 +143,8 @@ function isOperation(name: string): boolean {
 
 /** The name of the lock is returned as its hash. */
 function parseName(name: string): Holding & { readonly lock: string; readonly socket: string } {
-  const [lock, token, generation, socket, , mode] = name.split('_') as [string, ...string[]];
-  return { lock, ...parsePosition(token, generation), socket: socket!, isReader: mode === 'r' };
-}
-
-function parsePosition(token = '', generation = ''): Position {
-  return { token: Number(token), generation: Number(generation) };
+  const [lock, token, socket, , mode] = name.split('_') as [string, ...string[]];
+  return { lock, token: Number(token), socket: socket!, isReader: mode === 'r' };
 }
 
 function hash(text: string): string {
@@ -165,20 +153,20 @@ function hash(text: string): string {
 
 /**
  * Another process sends the name of the operation that it waits for, and gets its description. To abort it, the process sends the
- * name again with the token and generation of the newer operation.
+ * name again with the token of the newer operation.
  */
 function answer(folder: string, asking: Socket): void {
   const lines = createInterface({ input: asking.unref() });
   // `readline` repeats the errors of the socket, which has its own error listener.
   lines.on('error', () => {});
   lines.on('line', (line) => {
-    const [name, token, generation] = line.split(' ');
+    const [name, token] = line.split(' ');
     const operation = operationsByFile.get(name!);
     if (!operation) {
       removeFile(join(folder, basename(name!)));
       return asking.destroy();
     }
-    if (token) return operation.abort(parsePosition(token, generation));
+    if (token) return operation.abort(Number(token));
     asking.write(operation.description);
     void operation.ended.promise.then(() => asking.destroy());
   });
@@ -219,8 +207,8 @@ export class RemoteOperation implements Unfinished {
     return this.#description || `process ${pid}, which shares the marks, does not answer`;
   }
 
-  abort({ token, generation = 0 }: Position): void {
-    const line = `${this.#name} ${token} ${generation}\n`;
+  abort(token: Token): void {
+    const line = `${this.#name} ${token}\n`;
     this.#sent += line;
     this.#socket?.write(line);
   }

@@ -173,10 +173,8 @@ describe('the turnstile', () => {
     await turnstile.enter(held(34), 'r');
   });
 
-  it.each([
-    ['tokens', held(33), held(34)],
-    ['generations', held(34), { ...held(34), generation: 2 }],
-  ])('keeps older %s out after a newer one has given up', async (_name, old, young) => {
+  it('keeps older tokens out after a newer one has given up', async () => {
+    const [old, young] = [held(33), held(34)];
     const { clock, turnstile } = setUp();
     const older = await turnstile.enter(old, 'r');
     const newer = turnstile.enter(young, 'r', 'single-use');
@@ -184,7 +182,7 @@ describe('the turnstile', () => {
     older.leave();
     await expect(turnstile.enter(old, 'r')).rejects.toMatchObject({
       code: 'stale',
-      message: expect.stringMatching(/token 33 < mark 34 \(raised at|has resumed/),
+      message: expect.stringMatching(/token 33 < mark 34 \(raised at/),
     });
     (await turnstile.enter(young, 'r', 'single-use')).leave();
   });
@@ -219,18 +217,6 @@ describe('the turnstile', () => {
     first.leave();
     await expect(second).rejects.toMatchObject({ code: 'stale' });
     (await third).leave();
-  });
-
-  it('waits for the earlier holder of a resumed grant, and aborts it when it is late', async () => {
-    const { clock, turnstile } = setUp();
-    const first = await turnstile.enter(held(5), 'r');
-    const second = turnstile.enter({ ...held(5), generation: 2 }, 'r');
-    await settle();
-    clock.advance(DRAIN_MS);
-    await settle();
-    expect(() => first.ensure()).toThrow('has resumed this grant');
-    first.leave();
-    (await second).ensure();
   });
 
   it('does not abort operations because of a grant of another authority', async () => {

@@ -137,8 +137,7 @@ export class Turnstile {
 
   async #admit(operation: Operation, grant: VerifiedGrant, access: Access): Promise<void> {
     // The mark keeps older operations out for good, so only the first request of a writer must look for them.
-    const writer =
-      grant.lockMark && !grant.isReader && `${grant.token} ${grant.generation} ${grant.lockMark}`;
+    const writer = grant.lockMark && !grant.isReader && `${grant.token} ${grant.lockMark}`;
     let admitted = grant;
     if (!writer || !this.#writersAlone.has(writer)) {
       // A single-use token is not used yet, because this operation may have to give up.
@@ -176,7 +175,7 @@ export class Turnstile {
     );
     try {
       if (await this.#endsWithin(all, this.#drainMs)) return;
-      for (const each of older) each.abort(grant);
+      for (const each of older) each.abort(grant.token);
       if (await this.#endsWithin(all, this.#abortMs)) return;
       refuse(grant, stillRunning([...older][0]!));
     } finally {

@@ -44,14 +44,6 @@ describe('a verifier that requires seals', () => {
     expect(refused).toEqual(['token-unsealed', 'token-unsealed']);
   });
 
-  it('refuses a seal that poses as a resumed grant', async () => {
-    const seal = sealToken(keys, claims);
-    const resumed = { lock: 'orders/42', token: 34, seal, generation: 2 };
-    await expect(verifier.verify(resumed, { resource: 'orders/42' })).rejects.toThrow(
-      'has no generation',
-    );
-  });
-
   it('takes the lock from the seal, not from the grant beside it', async () => {
     const seal = sealToken(keys, claims);
     const permit = { lock: 'orders/42', token: 34, seal, kind: 'semaphore', slot: 9 };
@@ -184,7 +176,6 @@ describe('a verifier', () => {
     const odd = [
       { slot: 3 },
       { ensureHeld: 7 },
-      { generation: Number.POSITIVE_INFINITY },
       { holder: 7 },
       { kind: 'semaphore' },
       { lock: ['r', 'a\ud800'] },

@@ -247,7 +247,7 @@ export class GrantVerifier {
       parsed = witnesses
         ? await parseCertified(presented, witnesses, this.clock)
         : parsePresented(presented);
-      const { generation, ensureHeld, mode, live, certifiedBy, useNumber } = parsed;
+      const { ensureHeld, mode, live, certifiedBy, useNumber } = parsed;
       ensureHeld?.();
       if (expected.mustBeLive && !live) throw lockNotNamed();
       const content = await this.#checkSeal(parsed, expected.lock);
@@ -257,7 +257,6 @@ export class GrantVerifier {
       const isReader = mode === 'read';
       const grant = {
         token,
-        generation,
         session,
         holder,
         isSealed,
@@ -305,10 +304,6 @@ export class GrantVerifier {
       throw new HoldfastError('token-unsealed', 'this guard has no keys to verify a seal with', {
         seal: 'unknown-key',
       });
-    }
-    // The generation is not signed. A forged one would lock out the real holder.
-    if (parsed.generation) {
-      throw new HoldfastError('token-invalid', 'a sealed token has no generation');
     }
     await rule.keys.ready?.(seal);
     const { tenant = '', skew = 0 } = rule;

@@ -9,7 +9,6 @@ export interface VerifiedGrant {
   readonly holder: string | undefined;
   /** Whether the guard has verified the authority's signature. Any client can invent a grant without one. */
   readonly isSealed?: boolean;
-  readonly generation?: number | undefined;
   readonly session?: string | undefined;
   readonly authority?: string | undefined;
   readonly namespace?: string | undefined;

@@ -111,7 +111,6 @@ describe('the reverse proxy', () => {
       '{"lock":"r","token":{"toString":1}}',
       '{"lock":{"toString":1},"token":7}',
       '{"grant":{"lock":"r","token":7},"holder":{"toString":1}}',
-      '{"lock":"r","token":7,"generation":{"toString":1}}',
       '{"lock":["r",{"toString":1}],"token":7}',
       '{"lock":"r","token":7,"kind":{"toString":1}}',
       '{"lock":"r","token":7,"slot":{"toString":1}}',

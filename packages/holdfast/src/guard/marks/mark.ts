@@ -1,17 +1,10 @@
 /**
- * The rule of every guard: compare `(token, generation)` with the mark, and for equal ones the session. The Lua and SQL
+ * The rule of every guard: compare the token with the mark, and for equal ones the session. The Lua and SQL
  * versions run the same cases (`test/support/rule-cases.ts`).
  */
 import { HoldfastError } from '../../model/errors.ts';
 import { parseToken, type Token } from '../../model/token.ts';
-import {
-  isOlder,
-  NO_MARK,
-  type Position,
-  refusalText,
-  resumedText,
-  type TokenRule,
-} from '../fence.ts';
+import { NO_MARK, refusalText, type TokenRule } from '../fence.ts';
 import { ensureCanWrite, refuse, type VerifiedGrant } from '../grants/verified-grant.ts';
 import type { UsedNumbers } from './used-numbers.ts';
 
@@ -22,10 +15,8 @@ import type { UsedNumbers } from './used-numbers.ts';
 export interface Mark {
   /** The token of the newest holder that has written. */
   readonly token: Token;
-  readonly generation?: number | undefined;
   /** The token of the newest holder that has only read or fenced, if it is newer than the writer. */
   readonly readers?: Token | undefined;
-  readonly readersGeneration?: number | undefined;
   /** The session of the newest holder. */
   readonly session?: string | undefined;
   /** The numbers of the signed requests that the newest holder has used, so that none can be replayed. */
@@ -85,61 +76,39 @@ export function compareWithMark(
   if (access === 'read') grant.ensureHeld?.();
   else ensureCanWrite(grant);
   const isWrite = access !== 'read' && access !== 'fence';
-  const isNewest = isOlder(newestHolder(mark), grant);
-  if (!(isWrite ? isOlder(mark, grant) : isNewest)) return { admitted: true, raised: false, mark };
-  const { token, generation, holder, lock = mark.lock } = grant;
+  const { token, holder, lock = mark.lock } = grant;
+  const isNewest = token > highestToken(mark);
+  if (!(isWrite ? token > mark.token : isNewest)) return { admitted: true, raised: false, mark };
   const session = grant.session ?? (isNewest ? undefined : mark.session);
   // A floor becomes the writer of the new mark, so that the readers before a forgotten writer stay refused.
-  const places = isWrite
-    ? { token, generation }
-    : {
-        token: mark.token,
-        generation: mark.generation,
-        readers: token,
-        readersGeneration: generation,
-      };
+  const places = isWrite ? { token } : { token: mark.token, readers: token };
   return { admitted: true, raised: true, mark: { ...places, session, lock, holder, atMs } };
 }
 
 function isRefused(mark: Mark, grant: VerifiedGrant, access: Access): boolean {
   if (mark.isFloor) return grant.token <= mark.token;
-  const newest = newestHolder(mark);
+  const newest = highestToken(mark);
   // Readers never refuse each other. A writer must pass them, so that data does not change after a newer holder has read it.
-  if (access === 'read' && newest !== mark) return isOlder(grant, mark);
-  const isUsed = access === 'single-use' && !isOlder(mark, grant);
-  return isOlder(grant, newest) || isRival(grant, mark) || isUsed;
+  if (access === 'read' && newest > mark.token) return grant.token < mark.token;
+  const isUsed = access === 'single-use' && grant.token <= mark.token;
+  return grant.token < newest || isRival(grant, mark) || isUsed;
 }
 
 /** Whether another session has the same token, as after a split brain. */
 function isRival(grant: VerifiedGrant, mark: Mark): boolean {
   if (!grant.session || !mark.session || grant.session === mark.session) return false;
-  const newest = newestHolder(mark);
-  return !isOlder(grant, newest) && !isOlder(newest, grant);
-}
-
-/** The newest holder that has read or written. */
-function newestHolder(mark: Mark): Position {
-  const reader = { token: mark.readers ?? NO_MARK, generation: mark.readersGeneration };
-  return isOlder(mark, reader) ? reader : mark;
+  return grant.token === highestToken(mark);
 }
 
 /** The mark after a write was undone. `unused` is the mark from before the write. Newer readers are kept. */
 export function undoneMark(unused: Mark, present: Mark): Mark {
-  const hasNewerReader = isOlder(newestHolder(unused), newestHolder(present));
-  return hasNewerReader
-    ? { ...present, token: unused.token, generation: unused.generation }
-    : unused;
+  const hasNewerReader = highestToken(unused) < highestToken(present);
+  return hasNewerReader ? { ...present, token: unused.token } : unused;
 }
 
 /** The lowest token that may still write. */
 export function highestToken({ token, readers = token }: Mark): Token {
   return Math.max(token, readers);
-}
-
-/** Whether a later holder of the same grant has acted. */
-function hasPassedOn(grant: Position, mark: Mark): boolean {
-  const newest = newestHolder(mark);
-  return grant.token === newest.token && isOlder(grant, newest);
 }
 
 /** The error for a grant that this mark has refused: `stale`, or `too-old` for a floor. */
@@ -152,7 +121,6 @@ export function refusalBy(mark: Mark, grant: VerifiedGrant): HoldfastError {
 
 function staleText(mark: Mark, grant: VerifiedGrant): string {
   const { token } = grant;
-  if (hasPassedOn(grant, mark)) return resumedText(token);
   const text = isRival(grant, mark)
     ? `stale: another session has used the same token ${token}`
     : refusalText(token, highestToken(mark));
@@ -193,16 +161,13 @@ function quoted(lock: string): string {
 
 export function decodeMark(stored: unknown): Mark | undefined {
   if (stored === undefined) return undefined;
-  const { token, readers, readersGeneration, holder, atMs, generation, session, lock, used } =
-    stored as Record<string, unknown>;
+  const { token, readers, holder, atMs, session, lock, used } = stored as Record<string, unknown>;
   return {
     // A reader may come before the first writer.
     token: token === NO_MARK ? NO_MARK : parseToken(token),
     ...(readers === undefined ? {} : { readers: parseToken(readers) }),
-    ...(typeof readersGeneration === 'number' ? { readersGeneration } : {}),
     ...(typeof holder === 'string' ? { holder } : {}),
     ...(typeof atMs === 'number' ? { atMs } : {}),
-    ...(typeof generation === 'number' ? { generation } : {}),
     ...(typeof session === 'string' ? { session } : {}),
     ...(typeof lock === 'string' ? { lock } : {}),
     ...(used ? { used: used as UsedNumbers } : {}),

@@ -502,18 +502,6 @@ describe.skipIf(!installed('redis-server'))('the Redis guard on a real server (D
     expect(settled.filter(({ status }) => status === 'fulfilled')).toHaveLength(1);
   });
 
-  it('refuses earlier holders of a grant that another process has resumed', async () => {
-    const resumed = { ...held(5), generation: 2 };
-    await runWith(guard, held(5), set('first'));
-    await runWith(guard, resumed, set('second', 'single-use'));
-    await runWith(guard, resumed, set('again'));
-    await expect(runWith(guard, resumed, set('x', 'single-use'))).rejects.toThrow('only once');
-    for (const earlier of [held(5), { ...resumed, generation: 1 }]) {
-      await expect(runWith(guard, earlier, set('x'))).rejects.toThrow('has resumed this grant');
-    }
-    await runWith(guard, held(6), set('next'));
-  });
-
   it('refuses another lock, and another authority', async () => {
     await expect(guard.enter({ lock: 'x', token: 9 }, () => {}, { lock: 'r' })).rejects.toThrow(
       'lock "r"',

@@ -14,7 +14,7 @@ import { ADMIT, ANSWER, COUNT_KEYS, SWEEP, SWEPT_MARKS_MAX } from './scripts.ts'
 
 /** The most unanswered runs that one guard may have for one mark. */
 const RUNS_OPEN_MAX = 32;
-const NUMBERS_OF_MARK = ['token', 'generation', 'readers', 'readersGeneration', 'atMs'];
+const NUMBERS_OF_MARK = ['token', 'readers', 'atMs'];
 /** The replies for a command that the server lacks, or that the user may not run. */
 const FORBIDDEN =
   /unknown \w* ?command|not allowed from script|NOPERM|ACL failure|user executing the script/i;
@@ -146,7 +146,6 @@ export class RedisMarks {
     const hasGuardKeys = !this.#isCluster || marks.length === 0;
     const call = {
       token: String(grant.token),
-      generation: String(grant.generation ?? 0),
       session: grant.session,
       authority: grant.authority,
       // A shortened name may end within a character, which the JSON parser of Redis refuses.

@@ -226,17 +226,6 @@ describe('the stream guard', () => {
     await expect.poll(waiting.heard, { timeout: 10_000 }).toMatch(/^stale: token 6 < mark 7/);
   });
 
-  it('resets the device for the next holder of a resumed grant', async () => {
-    const device = new SlowDevice();
-    const { connect } = await start(device, { preamble: Buffer.from('<reset>') });
-    for (const holder of [1, 2]) {
-      const grant = JSON.stringify({ lock: 'printer', token: '5', generation: holder });
-      const { socket } = await connect(`holdfast ${grant}\n${holder}`, true);
-      await once(socket.end(), 'end');
-    }
-    expect(device.taken).toBe('<reset>1<reset>2');
-  });
-
   it('ends a client that has sent everything before it is admitted', async () => {
     const { raise } = MemoryMarks.prototype;
     const slow = vi.spyOn(MemoryMarks.prototype, 'raise');

@@ -24,7 +24,7 @@ import { type Duration, parseDuration } from '../../model/duration.ts';
 import { HoldfastError, invalidArgument } from '../../model/errors.ts';
 import type { OptionNames } from '../../model/options.ts';
 import type { Token } from '../../model/token.ts';
-import { isOlder, refusalText } from '../fence.ts';
+import { refusalText } from '../fence.ts';
 import { GrantVerifier } from '../grants/grant-verifier.ts';
 import {
   checkGuardOptions,
@@ -137,8 +137,8 @@ export class StreamGuard {
   readonly #sockets = new Set<Socket>();
   readonly #server: Server;
   #client: DeviceClient | undefined;
-  /** The holder for which the device was last reset. A grant that was resumed has another holder. */
-  #resetFor: string | undefined;
+  /** The token of the holder for which the device was last reset. */
+  #resetFor: Token | undefined;
   /** The latest handover of the device to another client. Handovers run one at a time. */
   #handover: Promise<unknown> = Promise.resolve();
   /** A preamble that the device has not accepted yet. Further clients wait for it instead of sending another. */
@@ -254,9 +254,8 @@ export class StreamGuard {
     }
     if (socket.destroyed) return;
     const { preamble } = this.#options;
-    const holder = `${grant.token} ${grant.generation ?? 0}`;
-    if (preamble && this.#resetFor !== holder) await this.#sendPreamble(preamble, grant);
-    this.#resetFor = holder;
+    if (preamble && this.#resetFor !== grant.token) await this.#sendPreamble(preamble, grant);
+    this.#resetFor = grant.token;
     if (socket.destroyed) return;
     this.#verifier.reportAdmitted(grant);
     this.#startClient(socket, grant, rest);
@@ -360,7 +359,7 @@ export class StreamGuard {
         ? refusalText(token, next.token)
         : 'replaced by a newer connection of the same token';
     // A client that was stopped before has already been reported.
-    if (socket.writable && isOlder(client.grant, next)) {
+    if (socket.writable && client.grant.token < next.token) {
       const details = { token, mark: next.token, outcome: 'unknown' } as const;
       client.grant.onRefuse?.(new HoldfastError('stale', text, details));
     }

@@ -104,17 +104,6 @@ export const FENCING_CASES: readonly Case[] = [
       assert.equal(await scene.value(), 'first');
     },
   },
-  {
-    name: 'the earlier holder of a resumed grant is refused',
-    needs: ['grantData', 'generations'],
-    async run(scene) {
-      const grant = await scene.variants();
-      await scene.write(grant(), 'first');
-      await scene.write(grant({ generation: 2 }), 'resumed');
-      await scene.expectRefusal(grant());
-      assert.equal(await scene.value(), 'resumed');
-    },
-  },
   ...(['older', 'newer'] as const).flatMap((first) =>
     [false, true].map(
       (hasMark): Case => ({

@@ -74,6 +74,4 @@ export type GuardFeature =
   /** The guard reads grants as data, so the suite can change their token, session and authority. */
   | 'grantData'
   /** The guard checks that a value is a grant of the right lock. */
-  | 'verification'
-  /** The guard tells the holders of a resumed grant apart. */
-  | 'generations';
+  | 'verification';

@@ -5,12 +5,11 @@ create table holdfast_guard.mark (
   resource text primary key,
   -- The newest holder that has written or fenced, and when it last did.
   mark bigint not null default 0,
-  generation bigint not null default 0,
   session text,
   holder text,
   at timestamptz default clock_timestamp(),
-  -- The token and generation of the newest writer.
-  writer bigint[] not null default '{0,0}',
+  -- The token of the newest writer.
+  writer bigint not null default 0,
   -- The transaction that may write to protected tables. A setting would not do, because every role can change it.
   -- The start time is needed because transaction ids repeat after a dump is loaded into another cluster.
   passed_in xid8,
@@ -23,7 +22,6 @@ create table holdfast_guard.mark (
 create table holdfast_guard.reader (
   resource text not null references holdfast_guard.mark on delete cascade,
   token bigint not null,
-  generation bigint not null,
   session text,
   at timestamptz not null
 );

@@ -48,41 +48,35 @@ create function holdfast_guard.limit_idle(idle_ms integer) returns text language
       then pg_catalog.set_config('lock_timeout', greatest(idle_ms, 10000)::text, true) end)
 $body$;
 
--- Orders holders by token and generation.
-create function holdfast_guard.rank_of(token bigint, generation bigint) returns bigint language sql immutable as $body$
-  select pg_catalog.int8or(pg_catalog.int8shl(token, 8), least(generation, 255))
-$body$;
-
 -- The name of a lock. The marks of other kinds than locks have the kind and the slot before it.
 create function holdfast_guard.name_of(mark text) returns text language sql immutable as $body$
   select case when pg_catalog.starts_with(mark, '.holdfast/') then pg_catalog.regexp_replace(mark, '^([^/]*/){3}', '') else mark end
 $body$;
 
--- Shows a holder in pg_locks, because others cannot read its mark before the commit. The first key reveals its rank to the
--- holders of the same authority, and the second to grants that name none. Any other advisory key could look like a rank,
+-- Shows a holder in pg_locks, because others cannot read its mark before the commit. The first key reveals its token to the
+-- holders of the same authority, and the second to grants that name none. Any other advisory key could look like a token,
 -- so the third confirms it, and ties it to the lock.
-create function holdfast_guard.show_holder(lock text, rank bigint, authority text) returns boolean language sql as $body$
-  select pg_catalog.pg_try_advisory_xact_lock_shared(pg_catalog.int8xor(pg_catalog.hashtextextended(coalesce(authority, ''), 1217), rank))
-    and pg_catalog.pg_try_advisory_xact_lock_shared(pg_catalog.int8xor(pg_catalog.hashtextextended('', 1217), rank))
-    and pg_catalog.pg_try_advisory_xact_lock_shared(pg_catalog.hashtextextended(pg_catalog.concat(rank, ' ', lock), 1218))
+create function holdfast_guard.show_holder(lock text, token bigint, authority text) returns boolean language sql as $body$
+  select pg_catalog.pg_try_advisory_xact_lock_shared(pg_catalog.int8xor(pg_catalog.hashtextextended(coalesce(authority, ''), 1217), token))
+    and pg_catalog.pg_try_advisory_xact_lock_shared(pg_catalog.int8xor(pg_catalog.hashtextextended('', 1217), token))
+    and pg_catalog.pg_try_advisory_xact_lock_shared(pg_catalog.hashtextextended(pg_catalog.concat(token, ' ', lock), 1218))
 $body$;
 
 -- Waits a moment for the transactions of earlier holders, and then ends their backends, whatever they are doing: they
 -- have lost the lock. It spares newer holders, because this call may be late itself, and those of other authorities.
 -- It runs with the rights of its caller, who may end the backends of the same role.
 create function holdfast_guard.make_way(
-  lock text, token bigint, generation bigint, authority text, is_reader boolean, grace_ms integer
+  lock text, token bigint, authority text, is_reader boolean, grace_ms integer
 ) returns boolean language plpgsql set search_path = pg_catalog, pg_temp as $body$
 declare
   mark_key bigint := hashtextextended(lock, 1216);
   authority_key bigint := hashtextextended(coalesce(authority, ''), 1217);
-  own_rank bigint := holdfast_guard.rank_of(token, generation);
   usual_wait text;
 begin
   if (case when is_reader then pg_try_advisory_xact_lock_shared(mark_key) else pg_try_advisory_xact_lock(mark_key) end) then
     return true;
   end if;
-  perform holdfast_guard.show_holder(lock, own_rank, authority);
+  perform holdfast_guard.show_holder(lock, token, authority);
   -- Otherwise the backend of a caller who has given up would go on waiting. Windows lacks this setting.
   perform set_config('client_connection_check_interval', '1000', true) where current_setting('dynamic_shared_memory_type') <> 'windows';
   begin
@@ -100,7 +94,7 @@ begin
     group by pid
     having bool_or(key = mark_key and (mode = 'ExclusiveLock' or not is_reader))
       and array_agg(key) && array_agg(hashtextextended(concat(key # authority_key, ' ', lock), 1218))
-        filter (where key # authority_key between 0 and own_rank - 1)
+        filter (where key # authority_key between 0 and token - 1)
   ) earlier;
   return true;
 exception when insufficient_privilege then
@@ -113,7 +107,7 @@ $body$;
 -- Assignments are used in place of "perform", which is slower. A scan of a small table would conflict with the
 -- serializable transactions of all other locks.
 create function holdfast_guard.enter(
-  lock text, token bigint, rule text, holder text, generation bigint, session text, authority text,
+  lock text, token bigint, rule text, holder text, session text, authority text,
   namespace text, is_permanent boolean, wait_ms integer, idle_ms integer
 ) returns text
 language plpgsql security definer set search_path = pg_catalog, pg_temp set enable_seqscan = off set jit = off as $body$
@@ -123,7 +117,7 @@ declare
   present holdfast_guard.mark;
   place tid;
   is_new boolean;
-  writer bigint[] := case when is_write then array[token, generation] else '{0,0}' end;
+  writer bigint := case when is_write then token else 0 end;
   name text := holdfast_guard.name_of(lock);
   pinned text;
   has_readers boolean;
@@ -137,15 +131,15 @@ begin
     present := holdfast_guard.share_mark(lock, token);
   else
     -- An upsert is used, because a search for the row would conflict with serializable writers of other locks.
-    insert into holdfast_guard.mark as m (resource, mark, generation, session, holder, at, writer, passed_in, passed_at, is_permanent)
-    values (lock, token, generation, session, holder, clock_timestamp(), writer, case when is_write then pg_current_xact_id() end, now(),
+    insert into holdfast_guard.mark as m (resource, mark, session, holder, at, writer, passed_in, passed_at, is_permanent)
+    values (lock, token, session, holder, clock_timestamp(), writer, case when is_write then pg_current_xact_id() end, now(),
       enter.is_permanent)
     on conflict on constraint mark_pkey do update
-      set mark = token, generation = enter.generation, at = excluded.at, writer = greatest(m.writer, excluded.writer),
+      set mark = token, at = excluded.at, writer = greatest(m.writer, excluded.writer),
         holder = enter.holder, passed_in = excluded.passed_in, passed_at = excluded.passed_at, is_permanent = enter.is_permanent,
-        session = coalesce(enter.session, case when (m.mark, m.generation) = (token, enter.generation) then m.session end)
-      where (m.mark, m.generation) < (token, enter.generation)
-        or (m.mark, m.generation) = (token, enter.generation) and (m.session = enter.session) is not false
+        session = coalesce(enter.session, case when m.mark = token then m.session end)
+      where m.mark < token
+        or m.mark = token and (m.session = enter.session) is not false
           and (rule <> 'single-use' or m.writer < excluded.writer)
     returning m.ctid, m.xmax = 0 into place, is_new;
     if is_new then
@@ -154,18 +148,18 @@ begin
   end if;
   -- The mark is locked, so a new statement finds all that the earlier holders of this lock have stored.
   pinned := holdfast_guard.pin(name, namespace, authority);
-  setting := holdfast_guard.show_holder(lock, holdfast_guard.rank_of(token, generation), pinned);
+  setting := holdfast_guard.show_holder(lock, token, pinned);
   has_readers := exists (select from holdfast_guard.reader r where r.resource = lock);
   if rule = 'read' then
-    perform holdfast_guard.add_reader(present, token, generation, session);
+    perform holdfast_guard.add_reader(present, token, session);
   elsif place is null then
     perform holdfast_guard.refuse(m, token) from holdfast_guard.mark m where m.resource = lock;
     raise exception 'the mark of % has refused a token, but cannot be read', lock;
   elsif has_readers or current_setting('transaction_isolation') <> 'read committed' then
-    perform holdfast_guard.pass_readers(lock, token, generation, session, place);
+    perform holdfast_guard.pass_readers(lock, token, session, place);
   end if;
-  if not is_permanent then setting := holdfast_guard.require_claim(lock, name, token, generation, pinned); end if;
-  setting := holdfast_guard.replace_follower(lock, token, generation);
+  if not is_permanent then setting := holdfast_guard.require_claim(lock, name, token, pinned); end if;
+  setting := holdfast_guard.replace_follower(lock, token);
   setting := set_config('lock_timeout', usual_wait, true);
   if idle_ms > 0 then setting := holdfast_guard.limit_idle(idle_ms); end if;
   return holdfast_guard.backend_id();
@@ -251,19 +245,17 @@ begin
     raise exception using errcode = 'HF008', detail = json_build_object('resource', lock, 'mark', forgotten)::text,
       message = format('token %s is too old, because marks up to %s were forgotten: acquire the lock again', token, forgotten);
   elsif forgotten > 0 then
-    update holdfast_guard.mark m set mark = greatest(m.mark, forgotten), writer = greatest(m.writer, array[forgotten, 0])
+    update holdfast_guard.mark m set mark = greatest(m.mark, forgotten), writer = greatest(m.writer, forgotten)
     where m.ctid = place returning m.ctid into place;
   end if;
 end
 $body$;
 
 -- Refuses a reader if a newer writer has acted. Otherwise older writers are refused from now on.
-create function holdfast_guard.add_reader(present holdfast_guard.mark, token bigint, generation bigint, session text)
+create function holdfast_guard.add_reader(present holdfast_guard.mark, token bigint, session text)
 returns void language plpgsql set search_path = pg_catalog, pg_temp as $body$
 begin
-  if array[token, generation] < present.writer or array[token, generation] = present.writer
-    and (token, generation) = (present.mark, present.generation) and session <> present.session
-  then
+  if token < present.writer or token = present.writer and token = present.mark and session <> present.session then
     perform holdfast_guard.refuse(present, token);
   end if;
   -- Only the row of the newest reader is kept. Locked rows are skipped, because another reader may be replacing them.
@@ -272,14 +264,14 @@ begin
       select r.ctid from holdfast_guard.reader r where r.resource = present.resource for update skip locked))
     returning *
   ) insert into holdfast_guard.reader
-    select r.resource, r.token, r.generation, r.session, clock_timestamp() from replaced r
-    union all select present.resource, add_reader.token, add_reader.generation, add_reader.session, clock_timestamp()
-    order by 2 desc, 3 desc, 5 limit 1;
+    select r.resource, r.token, r.session, clock_timestamp() from replaced r
+    union all select present.resource, add_reader.token, add_reader.session, clock_timestamp()
+    order by 2 desc, 4 limit 1;
 end
 $body$;
 
 -- Refuses a writer if a newer holder has read.
-create function holdfast_guard.pass_readers(lock text, token bigint, generation bigint, session text, place tid)
+create function holdfast_guard.pass_readers(lock text, token bigint, session text, place tid)
 returns void language plpgsql set search_path = pg_catalog, pg_temp as $body$
 declare
   newest holdfast_guard.mark;
@@ -294,11 +286,9 @@ begin
     end;
   end if;
   with removed as (delete from holdfast_guard.reader r where r.resource = lock returning *)
-    select r.resource, r.token, r.generation, r.session into newest.resource, newest.mark, newest.generation, newest.session
-    from removed r order by 2 desc, 3 desc limit 1;
-  if (newest.mark, newest.generation) > (token, generation)
-    or (newest.mark, newest.generation) = (token, generation) and newest.session <> session
-  then
+    select r.resource, r.token, r.session into newest.resource, newest.mark, newest.session
+    from removed r order by 2 desc limit 1;
+  if newest.mark > token or newest.mark = token and newest.session <> session then
     perform holdfast_guard.refuse(newest, token);
   end if;
 end
@@ -311,7 +301,7 @@ begin
     message = case when token < present.mark then format('stale: token %s < mark %s', token, present.mark)
       else format('stale: token %s was used up, or another process has acted with it', token) end,
     detail = json_strip_nulls(json_build_object('resource', present.resource, 'token', token, 'mark', present.mark,
-      'generation', present.generation, 'session', present.session, 'holder', present.holder,
+      'session', present.session, 'holder', present.holder,
       'atMs', floor(extract(epoch from present.at) * 1000)))::text;
 end
 $body$;
@@ -319,7 +309,7 @@ $body$;
 -- Admits a token in a transaction of the caller. The rule is 'reusable', 'single-use', 'read' or 'fence'.
 create function holdfast_guard.admit(
   lock text, token bigint, rule text default 'reusable', holder text default null,
-  generation bigint default 0, session text default null, authority text default null,
+  session text default null, authority text default null,
   namespace text default null, is_permanent boolean default false, wait_ms integer default null
 ) returns bigint
 language plpgsql security definer set search_path = pg_catalog, pg_temp set enable_seqscan = off set jit = off as $body$
@@ -333,7 +323,7 @@ begin
   elsif lock is null or length(lock) not between 1 and 600 then
     raise exception using errcode = 'HF004', message = format('%L is not the name of a lock', lock);
   end if;
-  perform holdfast_guard.enter(lock, token, rule, holder, coalesce(generation, 0), nullif(session, ''),
+  perform holdfast_guard.enter(lock, token, rule, holder, nullif(session, ''),
     nullif(authority, ''), coalesce(namespace, ''), is_permanent is true, wait_ms, 0);
   -- If this call may be alone in its transaction, a row in `alone` arms the trigger `refuse_alone`. It is not alone if
   -- a function has called it, or if the query has several statements, which form one transaction even without "begin".
@@ -405,7 +395,7 @@ begin
   -- A follower with an open transaction keeps its mark. Each takes a place in the server's table of locks, hence the limit.
   with unused as materialized (select * from holdfast_guard.follower f where f.resource = any (followed))
   delete from holdfast_guard.follower f using unused u
-  where f.resource = u.resource and pg_try_advisory_xact_lock(holdfast_guard.follower_key(u.resource, u.token, u.generation));
+  where f.resource = u.resource and pg_try_advisory_xact_lock(holdfast_guard.follower_key(u.resource, u.token));
   -- The readers are checked again, because one may have committed just before its mark was locked.
   with removed as (
     delete from holdfast_guard.mark m where m.resource = any (locks)

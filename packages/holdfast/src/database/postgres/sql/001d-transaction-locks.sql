@@ -106,7 +106,7 @@ $body$;
 
 -- Refuses a grant of an engine in this database that no longer holds its name. The caller has the name's advisory lock,
 -- so no transaction lock can begin afterwards.
-create function holdfast_guard.require_claim(lock text, name text, token bigint, generation bigint, authority text)
+create function holdfast_guard.require_claim(lock text, name text, token bigint, authority text)
 returns boolean language plpgsql set search_path = pg_catalog, pg_temp as $body$
 declare
   known holdfast_guard.engine;
@@ -130,15 +130,15 @@ begin
       'Restore it, or let a new one take its place: holdfast store adopt STORE %s. If that is elsewhere, also run: update '
       'holdfast_guard.engine set schema = null, last_token = TOKEN, where no token of the lost engine was higher', known.schema, authority);
   end if;
-  -- A claim that has moved has held its name all along, as the lock of an owner does across renewals. The mark orders generations.
-  search := format('select true from %I.claim where name = $1 and state = ''held'' and token = $2 and generation >= $3', known.schema);
+  -- A claim that has moved has held its name all along, as the lock of an owner does across renewals.
+  search := format('select true from %I.claim where name = $1 and state = ''held'' and token = $2', known.schema);
   if current_setting('transaction_isolation') = 'read committed' then
-    execute search into is_held using name, token, generation;
+    execute search into is_held using name, token;
   else
     -- An old snapshot may show a claim that is gone, but locking its row then fails. The exception undoes the row lock,
     -- which would block the release.
     begin
-      execute search || ' for key share' into is_held using name, token, generation;
+      execute search || ' for key share' into is_held using name, token;
       raise exception using errcode = 'HF009', message = 'undo';
     exception
       when sqlstate 'HF009' then null;

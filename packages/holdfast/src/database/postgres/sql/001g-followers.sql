@@ -5,15 +5,14 @@
 create table holdfast_guard.follower (
   resource text primary key references holdfast_guard.mark on delete cascade,
   token bigint not null,
-  generation bigint not null,
   -- The name of the lock, and the authority of its tokens.
   name text not null,
   authority text,
   is_permanent boolean not null
 );
 
-create function holdfast_guard.follower_key(lock text, token bigint, generation bigint) returns bigint language sql stable as $body$
-  select pg_catalog.hashtextextended(pg_catalog.concat(token, ' ', generation, ' ', lock), 1220)
+create function holdfast_guard.follower_key(lock text, token bigint) returns bigint language sql stable as $body$
+  select pg_catalog.hashtextextended(pg_catalog.concat(token, ' ', lock), 1220)
 $body$;
 
 -- Makes the holder whose mark this transaction has raised a follower.
@@ -23,27 +22,27 @@ declare
   name text := holdfast_guard.name_of(lock);
 begin
   insert into holdfast_guard.follower
-  select lock, m.mark, m.generation, name, holdfast_guard.pin(name, '', null), m.is_permanent
+  select lock, m.mark, name, holdfast_guard.pin(name, '', null), m.is_permanent
   from holdfast_guard.mark m where m.resource = lock
   on conflict do nothing;
 end
 $body$;
 
 -- Returns the advisory key of the follower that this grant replaces, if there is one.
-create function holdfast_guard.find_older_follower(lock text, token bigint, generation bigint, authority text) returns bigint
+create function holdfast_guard.find_older_follower(lock text, token bigint, authority text) returns bigint
 language plpgsql security definer set search_path = pg_catalog, pg_temp set enable_seqscan = off set jit = off as $body$
 #variable_conflict use_variable
 begin
-  return (select holdfast_guard.follower_key(lock, f.token, f.generation) from holdfast_guard.follower f
-    where f.resource = lock and (f.token, f.generation) < (token, generation) and (f.authority = authority) is not false);
+  return (select holdfast_guard.follower_key(lock, f.token) from holdfast_guard.follower f
+    where f.resource = lock and f.token < token and (f.authority = authority) is not false);
 end
 $body$;
 
 -- Like make_way, for the transactions of a follower.
-create function holdfast_guard.evict_follower(lock text, token bigint, generation bigint, authority text, grace_ms integer)
+create function holdfast_guard.evict_follower(lock text, token bigint, authority text, grace_ms integer)
 returns boolean language plpgsql set search_path = pg_catalog, pg_temp set lock_timeout = 0 as $body$
 declare
-  key bigint := holdfast_guard.find_older_follower(lock, token, generation, authority);
+  key bigint := holdfast_guard.find_older_follower(lock, token, authority);
   backend integer;
 begin
   if key is null then return true; end if;
@@ -66,10 +65,10 @@ end
 $body$;
 
 -- Waits for the transactions of an older follower, and keeps it from beginning more. The caller has locked the mark.
-create function holdfast_guard.replace_follower(lock text, token bigint, generation bigint) returns boolean
+create function holdfast_guard.replace_follower(lock text, token bigint) returns boolean
 language plpgsql set search_path = pg_catalog, pg_temp as $body$
 declare
-  key bigint := holdfast_guard.find_older_follower(lock, token, generation, null);
+  key bigint := holdfast_guard.find_older_follower(lock, token, null);
 begin
   if key is null then return false; end if;
   perform pg_advisory_xact_lock(key);
@@ -81,7 +80,7 @@ $body$;
 -- Admits a transaction of a follower, and returns null. If the follower was replaced, it makes the transaction read-only,
 -- and returns the mark. An error would also fail the reads, which a batch may share with other requests. Every role may
 -- call this, because the application may have set one; is_holder checks the right to write to tables that `protects` protects.
-create function holdfast_guard.follow(lock text, token bigint, generation bigint, protects text) returns text
+create function holdfast_guard.follow(lock text, token bigint, protects text) returns text
 language plpgsql security definer set search_path = pg_catalog, pg_temp set enable_seqscan = off set jit = off as $body$
 #variable_conflict use_variable
 declare
@@ -90,13 +89,13 @@ declare
 begin
   -- This statement has taken a snapshot, so PostgreSQL no longer allows "set transaction read write".
   if current_setting('transaction_read_only')::boolean then return null; end if;
-  if not pg_try_advisory_xact_lock_shared(holdfast_guard.follower_key(lock, token, generation)) then raise sqlstate 'HF001'; end if;
+  if not pg_try_advisory_xact_lock_shared(holdfast_guard.follower_key(lock, token)) then raise sqlstate 'HF001'; end if;
   if current_setting('transaction_isolation') = 'read committed' then
-    select * into known from holdfast_guard.follower f where f.resource = lock and f.token = token and f.generation = generation;
+    select * into known from holdfast_guard.follower f where f.resource = lock and f.token = token;
   else
     -- The snapshot is older than the advisory lock, and may show a row that is gone. Locking that row fails.
     begin
-      select * into known from holdfast_guard.follower f where f.resource = lock and f.token = token and f.generation = generation
+      select * into known from holdfast_guard.follower f where f.resource = lock and f.token = token
       for key share;
       raise exception using errcode = 'HF009', message = 'undo';
     exception when sqlstate 'HF009' or serialization_failure then null;
@@ -106,10 +105,10 @@ begin
   if not known.is_permanent then
     -- A transaction lock leaves the row alone. If the claim still exists, that transaction is about to give the name back.
     if not pg_try_advisory_xact_lock_shared(hashtextextended(known.name, 1214)) then
-      setting := holdfast_guard.require_claim(lock, known.name, token, generation, known.authority);
+      setting := holdfast_guard.require_claim(lock, known.name, token, known.authority);
       setting := pg_advisory_xact_lock_shared(hashtextextended(known.name, 1214));
     end if;
-    setting := holdfast_guard.require_claim(lock, known.name, token, generation, known.authority);
+    setting := holdfast_guard.require_claim(lock, known.name, token, known.authority);
   end if;
   setting := set_config('holdfast.followed', concat(current_setting('holdfast.followed', true), '<', hashtextextended(protects, 1214), '>'), true);
   return null;

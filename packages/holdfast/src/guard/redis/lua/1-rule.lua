@@ -1,6 +1,6 @@
 -- The numbered files are one script. This part has the rule of `marks/mark.ts`.
 local call = cjson.decode(ARGV[1])
-local FIELDS = {'token', 'generation', 'readers', 'readersGeneration', 'session', 'holder', 'atMs'}
+local FIELDS = {'token', 'readers', 'session', 'holder', 'atMs'}
 
 local function readMark(key, floor)
   local mark = {}
@@ -9,20 +9,17 @@ local function readMark(key, floor)
   return {token = floor or '0', isFloor = floor and true}
 end
 
-local function compare(token, generation)
-  local order = tonumber(call.token) - tonumber(token)
-  if order ~= 0 then return order end
-  return tonumber(call.generation) - tonumber(generation or 0)
+local function compare(token)
+  return tonumber(call.token) - tonumber(token)
 end
 
 local function compareWithNewest(mark)
-  if mark.readers then return compare(mark.readers, mark.readersGeneration) end
-  return compare(mark.token, mark.generation)
+  return compare(mark.readers or mark.token)
 end
 
 local function isRefused(mark)
   if mark.isFloor then return tonumber(call.token) <= tonumber(mark.token) end
-  local toWriter, toNewest = compare(mark.token, mark.generation), compareWithNewest(mark)
+  local toWriter, toNewest = compare(mark.token), compareWithNewest(mark)
   if call.access == 'read' and mark.readers then return toWriter < 0 end
   local isRival = toNewest == 0 and call.session and mark.session and call.session ~= mark.session
   return toNewest < 0 or isRival or call.access == 'single-use' and toWriter <= 0
@@ -32,11 +29,11 @@ local function raise(key, mark)
   local isNewest = compareWithNewest(mark) > 0
   if call.access == 'read' or call.access == 'fence' then
     if not isNewest then return end
-    redis.call('HSET', key, 'token', mark.token, 'readers', call.token, 'readersGeneration', call.generation)
+    redis.call('HSET', key, 'token', mark.token, 'readers', call.token)
   else
-    if compare(mark.token, mark.generation) <= 0 then return end
-    redis.call('HSET', key, 'token', call.token, 'generation', call.generation)
-    redis.call('HDEL', key, 'readers', 'readersGeneration')
+    if compare(mark.token) <= 0 then return end
+    redis.call('HSET', key, 'token', call.token)
+    redis.call('HDEL', key, 'readers')
   end
   redis.call('HSET', key, 'holder', call.holder or '', 'atMs', call.atMs)
   if call.session then redis.call('HSET', key, 'session', call.session)
