@@ -199,15 +199,19 @@ async function pairCheckpoint(context: Context, name: StoreName): Promise<Pair> 
     const grant = await hf.lock(`r${i}`).acquire();
     const [began, measured] = [deferred<void>(), deferred<void>()];
     const done = guard
-      .job(`job${i}`, (job) => {
-        sides[i] = {
-          enter: () => guard.enter(grant, update),
-          commit: () => job.commit(count, update),
-        };
-        began.resolve();
-        return measured.promise;
-      })
-      .run('one');
+      .defineJob(
+        `job${i}`,
+        (_, job) => {
+          sides[i] = {
+            enter: () => guard.enter(grant, update),
+            commit: () => job.saveCheckpoint(count, update),
+          };
+          began.resolve();
+          return measured.promise;
+        },
+        { initialCheckpoint: 0 },
+      )
+      .enqueueAndWait(undefined, { id: 'one' });
     context.cleanup(() => {
       measured.resolve();
       return done;

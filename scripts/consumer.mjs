@@ -114,7 +114,7 @@ function writeProject(folder, entries) {
     `import { guardPostgres } from 'holdfast/guard/postgres';`,
     `export const following = await guardPostgres({ connect: 0, totalCount: 0 }, { follow: followQueries() });`,
     `export const db = await guardPostgres({ connect: 0, totalCount: 0 });`,
-    `export const imports = db.job('import', (job) => job.id);`,
+    `export const imports = db.defineJob('import', (_, job) => job.id);`,
     `export const billing = db.schedule('billing', '0 2 1 * *', () => {});`,
     `export const reports = [imports.get('a'), db.jobs.list(), db.effects.get('a')] as const;`,
     `export const lock = db.client.lock('a');`,

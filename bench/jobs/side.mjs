@@ -46,14 +46,16 @@ async function workAlone(pool, id) {
 async function openHoldfast() {
   const { guardPostgres } = await import('holdfast/guard/postgres');
   const db = await guardPostgres(openPool());
-  const finish = (job, { id }) => job.finish((tx) => work(tx, id));
+  const finish = ({ id }, job) => job.complete((tx) => work(tx, id));
   const byKey = (at) => (hasKeys ? { orderingKey: `key${at % ORDERING_KEYS}` } : {});
   return {
     add: (name, ids, optionsOf = byKey) =>
-      db.job(name).startMany(ids.map((id, at) => [id, { id }, optionsOf(at)])),
-    addOne: (id) => db.job('pickup').start(id),
-    listen: (handler) => db.job('pickup', handler),
-    begin: (name) => db.job(name, finish, { concurrency: AT_ONCE }).stop,
+      db
+        .defineJob(name)
+        .enqueueMany(ids.map((id, at) => ({ id, payload: { id }, ...optionsOf(at) }))),
+    addOne: (id) => db.defineJob('pickup').enqueue(undefined, { id }),
+    listen: (handler) => db.defineJob('pickup', handler),
+    begin: (name) => db.defineJob(name, finish, { concurrency: AT_ONCE }).stop,
   };
 }
 
@@ -115,10 +117,10 @@ async function openGraphile() {
 /** Copies a real row of Holdfast. The waiting copies are due, but after the timed jobs. */
 async function copyJobs(state, count) {
   const same =
-    'namespace, state, input_hash, start_id, attempt_id, commits, attempts, failures, crashes, worker, holder, started_at, updated_at, stalls_at, retention_ms';
+    'namespace, state, payload_hash, enqueue_id, attempt_id, commits, attempts, failures, crashes, worker, holder, started_at, updated_at, stalls_at, retention_ms';
   await admin.query(
-    `insert into holdfast_guard.jobs (key, name, id, input, due_at, expires_at, ${same})
-     select gen_random_uuid(), 'timed', state || n, case when input is not null then json_build_object('id', state || n) end,
+    `insert into holdfast_guard.jobs (key, name, id, payload, due_at, expires_at, ${same})
+     select gen_random_uuid(), 'timed', state || n, case when payload is not null then json_build_object('id', state || n) end,
        due_at + interval '1 ms', expires_at, ${same}
      from (select * from holdfast_guard.jobs where state = $1 limit 1) model, generate_series(1, $2) n`,
     [state, count],
@@ -167,7 +169,7 @@ async function measureRate(library) {
   if (mode === 'backlog' || mode === 'burst') await addBacklog(library);
   await library.add('timed', listIds('timed', Number(jobs)));
   if (mode === 'crowded')
-    await copyJobs('done', FINISHED_JOBS).then(() => copyJobs('waiting', WAITING_JOBS));
+    await copyJobs('completed', FINISHED_JOBS).then(() => copyJobs('waiting', WAITING_JOBS));
   await admin.query('vacuum analyze');
   await admin.query('checkpoint');
   const figures = await time(library, 'timed', Number(jobs));

@@ -80,7 +80,7 @@ export const CALLS: Readonly<Record<string, Call>> = {
     title: 'once on PostgreSQL',
     servers: ['PostgreSQL'],
     ours: {
-      open: guarded((db) => (name) => db.once(randomUUID(), (tx) => count(tx, name))),
+      open: guarded((db) => (name) => db.withIdempotencyKey(randomUUID(), (tx) => count(tx, name))),
       roundTrips: 4,
     },
     peer: { name: BY_HAND, open: onceByHand, roundTrips: 6 },
@@ -90,7 +90,7 @@ export const CALLS: Readonly<Record<string, Call>> = {
     title: 'effect without store on PostgreSQL',
     servers: ['PostgreSQL'],
     ours: {
-      open: guarded((db) => () => db.effect(randomUUID(), { call: async () => 'done' })),
+      open: guarded((db) => () => db.effect(randomUUID(), async () => 'done')),
       roundTrips: 2,
     },
     peer: { name: BY_HAND, open: jobByHand(0), roundTrips: 2 },
@@ -156,15 +156,15 @@ function withLock(toNames: (name: string) => string | string[]): Side['open'] {
 
 function job(commits: number): Side['open'] {
   return guarded((db) => {
-    const jobs = db.job(
+    const jobs = db.defineJob(
       'count',
-      async (job, name: string) => {
-        for (let at = 0; at < commits; at++) await job.commit(at, (tx) => count(tx, name));
+      async (name: string, job) => {
+        for (let at = 0; at < commits; at++) await job.saveCheckpoint(at, (tx) => count(tx, name));
       },
       // The polls of a worker would be counted as round trips of its calls.
-      { concurrency: POOL_SIZE, worker: false },
+      { concurrency: POOL_SIZE, worker: false, initialCheckpoint: 0 },
     );
-    return (name) => jobs.run(randomUUID(), name);
+    return (name) => jobs.enqueueAndWait(name, { id: randomUUID() });
   });
 }
 

@@ -37,7 +37,7 @@ groups:
           description: The console and holdfast doctor name the locks and their holders.
 
       - alert: HoldfastEffectInDoubt
-        expr: max by (job) (holdfast_findings{kind=~"effect-in-doubt|late-answer|unfinished-effect"}) > 0
+        expr: max by (job) (holdfast_findings{kind=~"effect-in-doubt|late-response|unfinished-effect"}) > 0
         for: 5m
         labels:
           severity: critical
@@ -55,7 +55,7 @@ groups:
           description: The console and holdfast jobs show its last error, and can retry all failed jobs of its name.
 
       - alert: HoldfastJobStalled
-        expr: max by (job) (holdfast_findings{kind=~"stalled-job|parked-job|no-worker"}) > 0
+        expr: max by (job) (holdfast_findings{kind=~"stalled-job|in-doubt-job|no-worker"}) > 0
         for: 10m
         labels:
           severity: warning

@@ -17,7 +17,7 @@ await hf.election('bot').lead(async ({ signal }) => {
       continue;
     }
     try {
-      await db.effect(`message-${line}`, { call: () => answer(message), timeLimit: '10s' });
+      await db.effect(`message-${line}`, () => answer(message), { timeLimit: '10s' });
     } catch (error) {
       if (!HoldfastError.is(error) || !['in-doubt', 'cancelled'].includes(error.code)) throw error;
       console.log(`skips "${message}", which may already have an answer`);

@@ -1,5 +1,5 @@
 // Fedify's MessageQueue on Holdfast. Each message is a job. This is the only file you need to copy.
-import { createHash, randomUUID } from 'node:crypto';
+import { createHash } from 'node:crypto';
 import { once } from 'node:events';
 import type {
   MessageQueue,
@@ -28,7 +28,7 @@ export class HoldfastQueue<Tx> implements MessageQueue {
     this.#db = db;
     this.#concurrency = concurrency;
     // There's no handler yet, so a process that never calls `listen` only enqueues.
-    this.#jobs = db.job<unknown>(name);
+    this.#jobs = db.defineJob<unknown>(name);
   }
 
   enqueue(message: unknown, options?: MessageQueueEnqueueOptions): Promise<void> {
@@ -44,7 +44,7 @@ export class HoldfastQueue<Tx> implements MessageQueue {
       orderingKey: orderingKey ? shorten(orderingKey) : undefined,
     };
     // Fedify reuses a message's ID when it retries, and Holdfast would drop that as a duplicate.
-    await this.#jobs.startMany(messages.map((message) => [randomUUID(), message, options]));
+    await this.#jobs.enqueueMany(messages.map((message) => ({ payload: message, ...options })));
   }
 
   async listen(
@@ -52,9 +52,9 @@ export class HoldfastQueue<Tx> implements MessageQueue {
     { signal = new AbortController().signal }: MessageQueueListenOptions = {},
   ): Promise<void> {
     if (signal.aborted) return;
-    const worker = this.#db.job(
+    const worker = this.#db.defineJob(
       this.#jobs.name,
-      async (_job, message: unknown) => {
+      async (message: unknown) => {
         await handler(message);
       },
       { concurrency: this.#concurrency },

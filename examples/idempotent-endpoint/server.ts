@@ -23,16 +23,19 @@ async function charge(cents: number, key: string, signal: AbortSignal): Promise<
 }
 
 // As a job, the payment is stored even if this process dies and the client never returns.
-const payments = db.job('payment', (job, cents: number) =>
-  job.effect(`payment/${job.id}`, {
-    input: cents,
-    call: ({ input, key, signal }) => charge(input, key, signal),
-    async store(tx, id, input) {
-      await tx.query('insert into payments values ($1, $2)', [id, input]);
-      return { id, cents: input };
+const payments = db.defineJob('payment', (cents: number, job) =>
+  job.effect(
+    `payment/${job.id}`,
+    ({ payload, idempotencyKey, signal }) => charge(payload, idempotencyKey, signal),
+    {
+      payload: cents,
+      async store(tx, id, payload) {
+        await tx.query('insert into payments values ($1, $2)', [id, payload]);
+        return { id, cents: payload };
+      },
+      idempotentFor: '23h', // the provider remembers a key for a day
     },
-    idempotentFor: '23h', // the provider remembers a key for a day
-  }),
+  ),
 );
 
 const app = new Hono().post('/payments/:cents{[0-9]{1,8}}', async (c) => {
@@ -41,10 +44,11 @@ const app = new Hono().post('/payments/:cents{[0-9]{1,8}}', async (c) => {
   if (!/^[\w-]{1,100}$/.test(key)) return c.text('Please send an Idempotency-Key.', 400);
   try {
     const cents = Number(c.req.param('cents'));
-    return c.json(await payments.run(`${user}/${key}`, cents, { wait: '10s' }), 201);
+    return c.json(await payments.enqueueAndWait(cents, { id: `${user}/${key}`, wait: '10s' }), 201);
   } catch (error) {
     if (!HoldfastError.is(error)) throw error;
-    if (error.code === 'input-differs') return c.text('This key belongs to another request.', 422);
+    if (error.code === 'idempotency-conflict')
+      return c.text('This key belongs to another request.', 422);
     return c.text('The payment is not confirmed. Ask again with the same key.', 503);
   }
 });

@@ -19,15 +19,18 @@ async function pay(customer: string, key: string, signal: AbortSignal): Promise<
   return await answer.text();
 }
 
-const invoices = db.job('invoice', (job, due: { month: string; customer: string }) =>
-  job.effect(`charge/${job.id}`, {
-    input: due,
-    call: ({ input, key, signal }) => pay(input.customer, key, signal),
-    async store(tx, payment, { month, customer }) {
-      await tx.query('insert into bills values ($1, $2, $3)', [month, customer, payment]);
+const invoices = db.defineJob('invoice', (due: { month: string; customer: string }, job) =>
+  job.effect(
+    `charge/${job.id}`,
+    ({ payload, idempotencyKey, signal }) => pay(payload.customer, idempotencyKey, signal),
+    {
+      payload: due,
+      async store(tx, payment, { month, customer }) {
+        await tx.query('insert into bills values ($1, $2, $3)', [month, customer, payment]);
+      },
+      idempotentFor: '23h', // the provider remembers a key for a day
     },
-    idempotentFor: '23h', // the provider remembers a key for a day
-  }),
+  ),
 );
 
 db.schedule('billing', '0 2 1 * *', async (tx, tick) => {
@@ -36,8 +39,8 @@ db.schedule('billing', '0 2 1 * *', async (tx, tick) => {
   const { rows } = await tx.query('select customer from bills where month = $1', [month]);
   const unbilled = CUSTOMERS.filter((name) => !rows.some((row) => row.customer === name));
   // The id names the month and not the tick, so a second tick in this month starts no second job.
-  await invoices.startMany(
-    unbilled.map((customer) => [`${month}/${customer}`, { month, customer }]),
+  await invoices.enqueueMany(
+    unbilled.map((customer) => ({ id: `${month}/${customer}`, payload: { month, customer } })),
     { tx },
   );
 });

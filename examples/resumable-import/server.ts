@@ -26,13 +26,17 @@ function insert(tx: pg.PoolClient, name: string): Promise<unknown> {
   return tx.query('insert into products values ($1)', [name]);
 }
 
-const imports = db.job('import', async (job, { file }: { file: string }) => {
-  for (let page = job.checkpoint ?? 0; page < PAGES; page++) {
-    const name = await download(file, page, job.signal);
-    console.log(`stores page ${page}`);
-    await job.commit(page + 1, (tx) => insert(tx, name));
-  }
-});
+const imports = db.defineJob(
+  'import',
+  async ({ file }: { file: string }, job) => {
+    for (let page = job.checkpoint; page < PAGES; page++) {
+      const name = await download(file, page, job.signal);
+      console.log(`stores page ${page}`);
+      await job.saveCheckpoint(page + 1, (tx) => insert(tx, name));
+    }
+  },
+  { initialCheckpoint: 0 },
+);
 
 const app = new Hono();
 
@@ -40,14 +44,14 @@ app.get('/', (c) => c.html('<form method="post" action="/imports"><button>Import
 
 app.post('/imports', async (c) => {
   const id = randomUUID();
-  await imports.start(id, { file: 'catalogue.csv' });
+  await imports.enqueue({ file: 'catalogue.csv' }, { id });
   return c.redirect(`/imports/${id}`, 303);
 });
 
 app.get('/imports/:id', async (c) => {
   const found = await imports.get(c.req.param('id'));
   if (!found) return c.notFound();
-  if (found.state !== 'done') c.header('refresh', '1'); // the browser asks again after a second
+  if (found.state !== 'completed') c.header('refresh', '1'); // the browser asks again after a second
   return c.text(`${found.state}: ${found.checkpoint ?? 0} of ${PAGES} pages`);
 });
 

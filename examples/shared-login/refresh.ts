@@ -16,8 +16,9 @@ const [{ version, token }] = (await pool.query('select version, token from login
 class TooManyRequests extends Error {}
 
 // All processes that have read this version share one call.
-await db.effect(`refresh/${version}`, {
-  async call() {
+await db.effect(
+  `refresh/${version}`,
+  async () => {
     // The request gets no signal, because even a late answer has the only valid token.
     const answer = await fetch(PROVIDER_URL, { method: 'POST', body: token });
     const next = await answer.text();
@@ -25,18 +26,21 @@ await db.effect(`refresh/${version}`, {
     if (!answer.ok) throw new Error('the provider has ended the login');
     return next;
   },
-  async store(tx, next) {
-    await tx.query('update login set token = $1, version = version + 1 where version = $2', [
-      next,
-      version,
-    ]);
+  {
+    payload: null,
+    async store(tx, next) {
+      await tx.query('update login set token = $1, version = version + 1 where version = $2', [
+        next,
+        version,
+      ]);
+    },
+    // After these errors, the provider has not used the token, so the next process may try again.
+    hadNoEffect: (error) =>
+      error instanceof TooManyRequests ||
+      ['ECONNREFUSED', 'ENOTFOUND', 'EAI_AGAIN'].includes(Object(error).cause?.code),
+    timeLimit: '3s',
   },
-  // After these errors, the provider has not used the token, so the next process may try again.
-  hadNoEffect: (error) =>
-    error instanceof TooManyRequests ||
-    ['ECONNREFUSED', 'ENOTFOUND', 'EAI_AGAIN'].includes(Object(error).cause?.code),
-  timeLimit: '3s',
-});
+);
 console.log('has refreshed the login');
 
 await db.close();

@@ -23,7 +23,7 @@ export class HoldfastScheduler implements SchedulerStrategy {
     if (all.runTasksInWorkerOnly && !this.injector.get(ProcessContext).isWorker) return;
     const { schedule, timeout = '60s', timezone = all.timezone } = task.options;
     const cron = typeof schedule === 'function' ? schedule(CronTime) : schedule;
-    const run = (job: Job<unknown>) =>
+    const run = (_: unknown, job: Job<unknown>) =>
       this.db
         .follow(job, () => task.execute(this.injector))
         .catch((error) => {
@@ -31,7 +31,12 @@ export class HoldfastScheduler implements SchedulerStrategy {
           throw error;
         });
     // Vendure's tasks do not expect that an interrupted run is repeated.
-    this.db.job(task.id, run, { cron, timeLimit: timeout, timeZone: timezone, atMostOnce: true });
+    this.db.defineJob(task.id, run, {
+      cron,
+      timeLimit: timeout,
+      timeZone: timezone,
+      atMostOnce: true,
+    });
   }
 
   // Holdfast keeps the time, so Vendure's own timer has nothing to do.
@@ -40,7 +45,7 @@ export class HoldfastScheduler implements SchedulerStrategy {
   async triggerTask({ id }: ScheduledTask) {
     const { last } = (await this.db.schedules.list()).find(({ name }) => name === id) ?? {};
     // With `atMostOnce`, running a failed task again takes a confirmation, which is what the dashboard's button means.
-    if (last?.state === 'failed') await this.db.jobs.retry(id, last.id, { again: true });
+    if (last?.state === 'failed') await this.db.jobs.retry(id, last.id, { force: true });
     else await this.db.schedules.trigger(id, { extra: true });
   }
 
@@ -54,7 +59,7 @@ export class HoldfastScheduler implements SchedulerStrategy {
   async getTasks() {
     const reports = (await this.db.schedules.list()).map(async ({ name: id, isPaused, last }) => {
       const { items } = await this.db.schedules.history(id);
-      const ended = items.find(({ state }) => state === 'done' || state === 'failed');
+      const ended = items.find(({ state }) => state === 'completed' || state === 'failed');
       const result = ended && (await this.db.jobs.get(id, ended.id))?.result;
       const lastExecutedAt = ended ? new Date(ended.updatedAtMs) : null;
       const lastResult = ended?.state === 'failed' ? { error: ended.error } : (result ?? null);

@@ -117,9 +117,15 @@ describe.skipIf(!hasPostgres || !installed('mariadbd')).each(DATABASES)('on $nam
       const kinds: ((work: () => Promise<void>) => Promise<unknown>)[] = [
         (work) => db.withLock('a', work),
         (work) => hf.lock('a').run((grant) => db.enter(grant, work)),
-        (work) => db.once(id(), work),
-        (work) => db.job(id(), (job) => job.commit(1, work), { retries: 0 }).run('one'),
-        (store) => db.effect(id(), { call: () => 1, store }),
+        (work) => db.withIdempotencyKey(id(), work),
+        (work) =>
+          db
+            .defineJob(id(), (_, job) => job.saveCheckpoint(1, work), {
+              retries: 0,
+              initialCheckpoint: 0,
+            })
+            .enqueueAndWait(undefined, { id: 'one' }),
+        (store) => db.effect(id(), () => 1, { payload: null, store }),
         (work) => db.schedule(id(), '0 0 1 1 *', work).run({ extra: true }),
       ];
       let failures = 0;
@@ -174,7 +180,7 @@ describe.skipIf(!hasPostgres || !installed('mariadbd')).each(DATABASES)('on $nam
           if (!orm.client.em) await db.withLock('c', () => sell('joined'), { tx });
           await sell('nested');
         });
-        await db.once(`${Math.random()}`, () => sell('once'));
+        await db.withIdempotencyKey(`${Math.random()}`, () => sell('once'));
         await sell('after').then(fail);
       });
       await expect(failing).rejects.toThrow(NO);
@@ -187,7 +193,7 @@ describe.skipIf(!hasPostgres || !installed('mariadbd')).each(DATABASES)('on $nam
       for (const call of [
         () => db.withLock('a', fail),
         () => db.enter(grant, fail),
-        () => db.once('c', fail),
+        () => db.withIdempotencyKey('c', fail),
       ])
         await expect(orm.transact(call)).rejects.toThrow('Take the lock first');
     });

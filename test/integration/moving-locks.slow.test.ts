@@ -42,8 +42,10 @@ describe.skipIf(!hasPostgres || !installed('redis-server'))(
       const old = await open();
       await old.withLock('schema', (tx) => tx.query('create table pages (number int)'));
       await old
-        .job('import', (job) => job.commit(1, (tx) => tx.query('table pages')))
-        .run('january');
+        .defineJob('import', (_, job) => job.saveCheckpoint(1, (tx) => tx.query('table pages')), {
+          initialCheckpoint: 0,
+        })
+        .enqueueAndWait(undefined, { id: 'january' });
       return { url, redisUrl: redis.url, pool, old, open };
     }
 

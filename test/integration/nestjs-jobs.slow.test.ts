@@ -67,19 +67,19 @@ describe
       const { ask, terminate } = await start(EXAMPLE.replace('0 3 * * *', '* * * * * *'), context);
       await eventually(async () => (await ask('select count(*) from carts')) === '0', 'a tick');
       await terminate();
-      expect(await ask(JOBS)).toBe('first|done|0\nlast-request|waiting|0');
+      expect(await ask(JOBS)).toBe('first|completed|0\nlast-request|waiting|0');
       expect(await ask('select id from payments')).toBe('paid');
       expect(await ask("select to_regnamespace('holdfast')")).toBe('');
     });
 
-    test('saves an answer that comes after the drain, and hands the job over', async (context) => {
+    test('saves a response that comes after the drain, and hands the job over', async (context) => {
       const { ask, terminate } = await start(
         EXAMPLE.replace('database:', 'drain: 0, database:'),
         context,
       );
       await terminate();
       expect(await ask(JOBS)).toBe('first|waiting|0\nlast-request|waiting|0');
-      expect(await ask('select state from holdfast_guard.effects')).toBe('answered');
+      expect(await ask('select state from holdfast_guard.effects')).toBe('responded');
     });
 
     test('control: without the drain, the payment is not stored', async (context) => {

@@ -116,7 +116,7 @@ describe.skipIf(!installed(...postgresCommands))('the guide (needs PostgreSQL)',
 
       await app.pool.query('update users set is_onboarded = true where id = 2');
       for (const id of ['signup/1', 'signup/2']) await app.db.jobs.retry('reminder', id);
-      await waitForJobs(app, 'done', 2);
+      await waitForJobs(app, 'completed', 2);
       expect(sendReminder.mock.calls).toEqual([['new@example.com', expect.any(String)]]);
     });
 
@@ -135,7 +135,7 @@ describe.skipIf(!installed(...postgresCommands))('the guide (needs PostgreSQL)',
     });
 
     test('control: without tx, it outlives a signup that was rolled back', async () => {
-      expect(await countRemindersAfterRollback(['{ tx, delay', '{ delay'])).toBe(1);
+      expect(await countRemindersAfterRollback([' tx, delay', ' delay'])).toBe(1);
     });
   });
 
@@ -152,10 +152,10 @@ describe.skipIf(!installed(...postgresCommands))('the guide (needs PostgreSQL)',
       await app.receiveWebhook({ id: '2', accountId: 'a', plan: 'pro' });
       await app.receiveWebhook({ id: '3', accountId: 'b', plan: 'pro' });
       // Another account doesn't have to wait. In the control, the second event doesn't either.
-      await waitForJobs(app, 'done', change ? 2 : 1);
+      await waitForJobs(app, 'completed', change ? 2 : 1);
       await app.pool.query('alter table accounts drop constraint outage');
       await app.receiveWebhook(first);
-      await waitForJobs(app, 'done', 3);
+      await waitForJobs(app, 'completed', 3);
       return (await app.pool.query("select plan from accounts where id = 'a'")).rows[0].plan;
     }
 
@@ -164,7 +164,7 @@ describe.skipIf(!installed(...postgresCommands))('the guide (needs PostgreSQL)',
     });
 
     test('control: without the ordering key, the older event overwrites the newer one', async () => {
-      expect(await findFinalPlan(['{ orderingKey: event.accountId }', '{}'])).toBe('trial');
+      expect(await findFinalPlan([', orderingKey: event.accountId', ''])).toBe('trial');
     });
   });
 
@@ -186,7 +186,7 @@ describe.skipIf(!installed(...postgresCommands))('the guide (needs PostgreSQL)',
       await running.promise;
       await transact(app, (tx) => app.saveDocument(tx, 'd', 'four'));
       edited.resolve();
-      const unfinished = "holdfast_guard.jobs where state not in ('done', 'skipped')";
+      const unfinished = "holdfast_guard.jobs where state not in ('completed', 'skipped')";
       await eventually(async () => (await count(app, unfinished)) === 0, 'all runs', PATIENCE_MS);
       return bodies;
     }
@@ -215,7 +215,7 @@ describe.skipIf(!installed(...postgresCommands))('the guide (needs PostgreSQL)',
       await transact(app, async (tx) => {
         for (const ms of [0, HOUR_MS, 2 * HOUR_MS]) await app.resetTimer(tx, 'c', inMs(ms));
       });
-      await waitForJobs(app, 'done', 1);
+      await waitForJobs(app, 'completed', 1);
       expect(await count(app, 'carts')).toBe(1);
       expect(await countJobs(app, 'delayed')).toBe(1);
 
@@ -236,7 +236,7 @@ describe.skipIf(!installed(...postgresCommands))('the guide (needs PostgreSQL)',
         await app.db.jobs.retry('expire-cart', rows[0].id);
         await waitForRowLock(app);
       });
-      await waitForJobs(app, 'done', 1);
+      await waitForJobs(app, 'completed', 1);
       return await count(app, 'carts');
     }
 
@@ -264,15 +264,17 @@ describe.skipIf(!installed(...postgresCommands))('the guide (needs PostgreSQL)',
   test('a payment snoozes on 429, fails on 402, and is in doubt after any other error', async () => {
     const charge = (status: string) => Promise.reject({ status: Number(status) });
     const app = await open(PAYMENT!, { charge });
-    for (const orderId of ['429', '402', '500']) await app.payments.start(orderId, { orderId });
-    for (const state of ['delayed', 'failed', 'parked'] as const) await waitForJobs(app, state, 1);
+    for (const orderId of ['429', '402', '500'])
+      await app.payments.enqueue({ orderId }, { id: orderId });
+    for (const state of ['delayed', 'failed', 'in-doubt'] as const)
+      await waitForJobs(app, state, 1);
     expect((await app.db.effects.list()).items).toMatchObject([{ id: 'charge/500' }]);
   });
 
   test('a download snoozes on 429, and fails on 404 without a retry', async () => {
     const fetch = async (url: string) => new Response('', { status: Number(url) });
     const app = await open(SNOOZE!, { fetch });
-    for (const url of ['429', '404']) await app.downloads.start(url, { url });
+    for (const url of ['429', '404']) await app.downloads.enqueue({ url }, { id: url });
     await Promise.all([waitForJobs(app, 'delayed', 1), waitForJobs(app, 'failed', 1)]);
     expect(await app.downloads.get('429')).toMatchObject({ state: 'delayed', error: undefined });
     expect(await app.downloads.get('404')).toMatchObject({ state: 'failed', attempts: 1 });

@@ -183,15 +183,19 @@ describe.skipIf(!installed(...postgresCommands))(
       await expect(slow).rejects.toMatchObject({ code: 'deadline-exceeded' });
       await unprotectTable(pool, 'notes');
 
-      expect(await db.once('refund', (tx) => tx.query('select').then(() => 'refunded'))).toBe(
-        'refunded',
+      expect(
+        await db.withIdempotencyKey('refund', (tx) => tx.query('select').then(() => 'refunded')),
+      ).toBe('refunded');
+      expect(await db.effect('email', () => 'sent')).toBe('sent');
+      const imports = db.defineJob(
+        'import',
+        async (_, job) => {
+          await job.saveCheckpoint(1, (tx) => tx.query('insert into notes values (3)'));
+          return 'imported';
+        },
+        { initialCheckpoint: 0 },
       );
-      expect(await db.effect('email', { call: () => 'sent' })).toBe('sent');
-      const imports = db.job('import', async (job) => {
-        await job.commit(1, (tx) => tx.query('insert into notes values (3)'));
-        return 'imported';
-      });
-      expect(await imports.run('january')).toBe('imported');
+      expect(await imports.enqueueAndWait(undefined, { id: 'january' })).toBe('imported');
 
       const page = db.console({
         path: '/ops',
@@ -265,9 +269,9 @@ describe.skipIf(!installed(...postgresCommands))(
       const db = await guardPostgres(pool);
       onTestFinished(() => db.close());
       await db.withLock('a', (tx) => tx.query('select'));
-      expect(await db.once('refund', (tx) => tx.query('select').then(() => 'refunded'))).toBe(
-        'refunded',
-      );
+      expect(
+        await db.withIdempotencyKey('refund', (tx) => tx.query('select').then(() => 'refunded')),
+      ).toBe('refunded');
       expect(holdfast('doctor', '--url', url)).toMatchObject({
         status: 0,
         output: expect.not.stringContaining('hijacked'),

@@ -50,8 +50,8 @@ function TimeLeft({ left }: { readonly left: Omit<LeaseTime, 'atMs'> | undefined
   );
 }
 
-const GOOD = ['done', 'running'];
-const BAD = ['late', 'failed', 'parked', 'stalled'];
+const GOOD = ['completed', 'running'];
+const BAD = ['late', 'failed', 'in-doubt', 'stalled'];
 
 /** The state of a schedule, a tick or a job. */
 export function State({ of }: { readonly of: string }): JSX.Element {

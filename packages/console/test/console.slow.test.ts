@@ -389,14 +389,18 @@ describe.skipIf(!installed('chromium'))('the console', () => {
     test('leads from a blocked ordering key to its holder, and confirms before freeing the key', async () => {
       const { db, page, click, facts } = await openJobs();
       const call = () => Promise.reject(new Error('timed out'));
-      const sync = db.job('sync', (job) => job.id === 'first' && job.effect('push', { call }), {
-        coalesce: true,
-      });
-      await sync.start('first', undefined, { orderingKey: 'account/7' });
+      const sync = db.defineJob(
+        'sync',
+        (_, job) => job.id === 'first' && job.effect('push', call),
+        {
+          coalesce: true,
+        },
+      );
+      await sync.enqueue(undefined, { id: 'first', orderingKey: 'account/7' });
       await page.getByText('is blocked by the in-doubt job "first"').waitFor();
       for (const id of ['second', 'third'])
-        await sync.start(id, undefined, { orderingKey: 'account/7' });
-      await sync.start('other', undefined, { orderingKey: 'account/8', delay: '1h' });
+        await sync.enqueue(undefined, { id, orderingKey: 'account/7' });
+      await sync.enqueue(undefined, { id: 'other', orderingKey: 'account/8', delay: '1h' });
       await page.getByText('with 2 jobs waiting').waitFor();
       await click('link', "List the key's jobs");
       await page.getByText('account/7 (holds it)').waitFor();
@@ -404,13 +408,13 @@ describe.skipIf(!installed('chromium'))('the console', () => {
       expect(await page.getByText('Retry all failed').count()).toBe(0);
 
       await click('link', /^third/);
-      await facts().toMatch(/key held byfirst \(parked\)waiting for key2 jobs/);
+      await facts().toMatch(/key held byfirst \(in-doubt\)waiting for key2 jobs/);
       const waiting = page.url();
       await click('link', 'first');
       await facts().toMatch(/key held bythis job/);
       await click('button', 'Cancel the job');
       await page.getByText("this job's effect is still in doubt").waitFor();
-      expect((await sync.get('first'))?.state).toBe('parked');
+      expect((await sync.get('first'))?.state).toBe('in-doubt');
       await click('button', 'Confirm');
 
       await page.goto(waiting);
@@ -420,8 +424,8 @@ describe.skipIf(!installed('chromium'))('the console', () => {
 
     test('shows when a delayed job is due, and runs it early only after a confirmation', async () => {
       const { db, page, click, facts } = await openJobs();
-      const reminders = db.job('remind', () => {});
-      await reminders.start('welcome/ada', undefined, { delay: '24h' });
+      const reminders = db.defineJob('remind', () => {});
+      await reminders.enqueue(undefined, { id: 'welcome/ada', delay: '24h' });
       await click('link', '1 jobs delayed');
       await page.getByText('due in 24 h').waitFor();
       await click('link', /^welcome/);

@@ -45,12 +45,16 @@ export type {
   EffectCall,
   EffectOptions,
   EffectRecovery,
+  EffectSettings,
+  EnqueueManyResult,
   EnqueueOptions,
+  EnqueueResult,
+  IdempotencyOptions,
   InTransaction,
   Job,
+  JobEntry,
   JobHandle,
   JobOptions,
-  OnceOptions,
 } from './jobs/calls.ts';
 export type { DatabaseScheduleOptions } from './jobs/ticks/options.ts';
 export type { Witnesses } from './model/certification.ts';

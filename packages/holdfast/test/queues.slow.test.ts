@@ -148,7 +148,7 @@ describe.skipIf(!isInstalled)('a job that was started twice (needs PostgreSQL an
     expect(await countEffects()).toEqual([1, 1]);
   });
 
-  test('control: without `once` they take effect twice', async () => {
+  test('control: without `withIdempotencyKey` they take effect twice', async () => {
     const unguarded = 'const once = (step, work) => work(pool);\n';
     const common = COMMON.replace(ONCE, unguarded);
     await runQueue(common + BULLMQ!);

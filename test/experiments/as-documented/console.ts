@@ -173,7 +173,7 @@ async function repairBilling(trial: Trial): Promise<void> {
   billing.addAddresses();
   await click(page, 'Schedules', /^billing/, 'Run now: resume the last tick');
   await eventually(
-    async () => (await db.jobs.list({ limit: 1 })).items[0]?.state === 'done',
+    async () => (await db.jobs.list({ limit: 1 })).items[0]?.state === 'completed',
     'the last invoice',
   );
   await page.getByRole('button', { name: 'Run now', exact: true }).dblclick();
@@ -191,9 +191,9 @@ async function repairBilling(trial: Trial): Promise<void> {
   const leaks = (await Promise.all(traffic)).filter(
     (text) => text.includes(RECEIPT) || text.includes('@example.com'),
   ).length;
-  check('URLs and responses with an input or the answer', leaks, leaks === 0);
+  check('URLs and responses with a payload or the response', leaks, leaks === 0);
   await page.goto(`${address}#/jobs/${encodeURIComponent(job.id)}?name=${job.name}`);
-  await click(page, /^Show input/);
+  await click(page, /^Show payload/);
   await page.getByText(RECEIPT).waitFor();
 }
 
@@ -214,7 +214,7 @@ async function inspectIncident(trial: Trial): Promise<void> {
     ['overview', [], 'Retry all'],
     ['effect', ['Open the effect'], 'It has happened'],
     ['effects', ['Effects'], /^id$/],
-    ['schedules', ['Schedules'], 'items: 5 failed, 1 parked'],
+    ['schedules', ['Schedules'], 'items: 5 failed, 1 in-doubt'],
     ['ticks', [/^billing/], /^items: 5 failed/],
     ['items', [/items: 5 failed/], 'waits for the effect'],
     ['jobs', ['Jobs', 'invoice', 'Next page', 'Cancel all failed'], 'First page'],
@@ -247,7 +247,7 @@ async function resolveInBrowser(page: Page, effects: Effects): Promise<void> {
   await page.getByLabel('It has happened').check();
   await page.getByLabel('as JSON').fill(JSON.stringify(RECEIPT));
   await click(page, 'Resolve');
-  await page.getByText('The answer is saved').waitFor();
+  await page.getByText('The response is saved').waitFor();
 }
 
 /** On a server, which has all views but those of jobs and effects. */
@@ -323,12 +323,12 @@ async function attackMounted(trial: Trial): Promise<void> {
   check('changes by a read-only console', Number(isChanged), !isChanged);
 
   // This console has no database, and says so only after it has parsed the body.
-  const { status } = await fetch(`${origin}/admin/control?api=resolve-effect&decision=answer`, {
+  const { status } = await fetch(`${origin}/admin/control?api=resolve-effect&decision=response`, {
     method: 'POST',
     headers: { [CONSOLE_HEADER]: '1', cookie: LOGIN },
     body: JSON.stringify(RECEIPT),
   });
-  check('the answer of an effect reaches the handler', Number(status === 404), status === 404);
+  check('the response of an effect reaches the handler', Number(status === 404), status === 404);
 
   await sendEverything(`${origin}/admin/control`, token);
   trial.control[`${part}: the lock is broken`] =

@@ -75,7 +75,7 @@ function billAlone(faults: readonly Fault[]): Phase {
 
 async function billWithOperator(shop: Shop, random: Random): Promise<Counts> {
   const operator = await clickDuringFaults(shop, random);
-  await shop.answerSlowly();
+  await shop.respondSlowly();
   const hasUsedAll = () => operator.listUnused().length === 0;
   await clickDuring(operator, until(hasUsedAll, 'the use of every action')).finally(() =>
     shop.scene.place.context.log(`${shop.mode}: ${JSON.stringify(operator.counts)}`),
@@ -92,7 +92,7 @@ async function billWithOperator(shop: Shop, random: Random): Promise<Counts> {
   await shop.fleet.replaceDeadUntil(repairs);
   const sent = shop.account(shop.newsletter.id).calls;
   assert(
-    sent <= 1 + operator.counts['retry with again']!,
+    sent <= 1 + operator.counts['retry with force']!,
     'a job with atMostOnce was repeated without a confirmation',
   );
   return { 'shown before the last repairs': shown, ...(await auditEnd(shop)) };
@@ -110,7 +110,9 @@ async function clickDuringFaults(shop: Shop, random: Random): Promise<Operator> 
   shop.disturbProvider();
   await shop.open(random);
   await shop.fleet.workers[0]!.call('defineReminders');
-  await shop.scene.place.db.job(shop.newsletter.name).start(shop.newsletter.id, undefined);
+  await shop.scene.place.db
+    .defineJob(shop.newsletter.name)
+    .enqueue(undefined, { id: shop.newsletter.id });
   await clickDuring(operator, strikeWorkers(shop, ALL_FAULTS, random));
   return operator;
 }

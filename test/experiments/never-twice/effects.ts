@@ -1,7 +1,7 @@
 /**
  * A process charges a customer at an HTTP provider, with default settings and no engine. It is killed and paused at each
  * step, while another process takes over. Fleets meet the faults of `jobs/charge-cases.ts`. No customer may be charged
- * twice. Only an answer that no living process or database has may be in doubt, and with a key or `recover` none may.
+ * twice. Only a response that no living process or database has may be in doubt, and with a key or `recover` none may.
  * The control is the same job without `job.effect`. Two further controls show the faults against which only a key helps.
  */
 import assert from 'node:assert/strict';
@@ -59,7 +59,7 @@ async function strikeAtSteps(stage: Stage, call: Form['call']): Promise<void> {
     );
   });
   const unsaved = listUnsaved(stage, steps);
-  const aroundCall = listFaults(stage, ['call: start', 'answer: start']).filter(
+  const aroundCall = listFaults(stage, ['call: start', 'response: start']).filter(
     ({ kind }) => kind === 'SIGKILL' || kind === 'SIGSTOP',
   );
   const proofs = (['no key', 'recover', 'key'] as const).flatMap((mode) =>
@@ -73,13 +73,13 @@ async function strikeAtSteps(stage: Stage, call: Form['call']): Promise<void> {
   await Promise.all(proofs);
 }
 
-/** The steps at which the intent has committed, and the answer has not. On a server, each is a single write. */
+/** The steps at which the intent has committed, and the response has not. On a server, each is a single write. */
 function listUnsaved({ store }: Stage, steps: readonly string[]): string[] {
   const commits = store === 'sqlite' ? 'commit' : '(insert|update)';
   const find = (phase: string) =>
     steps.findIndex((step) => new RegExp(`^${phase}: ${commits}`).test(step));
-  assert(find('intent') > 0 && find('answer') > 0, 'a write is not among the steps');
-  return steps.slice(find('intent') + 1, find('answer') + 1);
+  assert(find('intent') > 0 && find('response') > 0, 'a write is not among the steps');
+  return steps.slice(find('intent') + 1, find('response') + 1);
 }
 
 /** The process starts the job itself, so each kill is also the death of its starter. */
@@ -113,8 +113,8 @@ async function runCase(
     await successor.call('defineCharge', name);
     // On MongoDB, the request that stores the job is a step too. Before it, there is no job, and the client must ask again.
     if (plan.step === 'take: update' && kind !== 'lost answer')
-      assert(await place.db.job<Charge>(name).start(name, { mode }));
-    return await scene.waitForJob(name, 'done', 'parked');
+      assert((await place.db.defineJob<Charge>(name).enqueue({ mode }, { id: name })).created);
+    return await scene.waitForJob(name, 'completed', 'in-doubt');
   });
   // Without a key, the successor must leave a begun call its whole time limit.
   if (mode === 'key' || !isUnsaved) stage.addTakeover(takeoverMs, plan);
@@ -126,7 +126,7 @@ async function runCase(
   if (victim.isAlive) outcomes.push(await unlessStuck(first, 'the first caller'));
   if (mode === 'recover' && kind.endsWith('SIGSTOP') && plan.step === 'call: start')
     return await checkLateCall(scene);
-  await until(async () => (await ask()).code !== 'in-doubt', 'the late answer');
+  await until(async () => (await ask()).code !== 'in-doubt', 'the late response');
   if (victim.isAlive) await victim.terminate();
   const [receipt] = place.provider.account(name).receipts;
   for (const { value, code, error } of outcomes)
@@ -137,24 +137,27 @@ async function runCase(
 /** `recover` cannot see a call that a paused process is about to send. The second charge must then reach a person. */
 async function checkLateCall(scene: Scene): Promise<Counts> {
   const { name, place } = scene;
-  await until(async () => (await place.db.effects.get(name))!.needsPerson, 'the late answer');
-  const { answers } = (await place.db.effects.get(name))!;
+  await until(
+    async () => (await place.db.effects.get(name))!.needsIntervention,
+    'the late response',
+  );
+  const { responses } = (await place.db.effects.get(name))!;
   assert.deepEqual(
-    [...(await scene.readRows())(name), ...answers],
+    [...(await scene.readRows())(name), ...responses],
     place.provider.account(name).receipts,
   );
   return { 'control: with recover in place of a key, charged again and reported': 1 };
 }
 
 async function runControl(stage: Stage, scene: Scene): Promise<Counts> {
-  const fault = { kind: 'SIGKILL', step: 'answer: start' } as const;
+  const fault = { kind: 'SIGKILL', step: 'response: start' } as const;
   const successor = await stage.findSuccessor(scene);
   const victim = await startVictim(scene, fault);
   await Promise.all([
     begin(scene, victim, { call: 'job.effect', mode: 'no effect' }),
     strike(scene, { ...fault, victim }, () => successor.call('defineCharge', scene.name)),
   ]);
-  await scene.waitForJob(scene.name, 'done');
+  await scene.waitForJob(scene.name, 'completed');
   assert.equal(
     scene.place.provider.account(scene.name).receipts.length,
     2,

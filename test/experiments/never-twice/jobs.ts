@@ -1,7 +1,7 @@
 /**
  * Processes import pages as jobs, with default settings and no engine. A process is killed and paused at each step of
- * starting a job, taking it, storing a page and finishing, and the answer to each of its writes is lost. Fleets meet the
- * faults of `jobs/import-cases.ts`. Every page must be stored once. The control stores its pages outside `job.commit`.
+ * starting a job, taking it, storing a page and finishing, and the response to each of its writes is lost. Fleets meet the
+ * faults of `jobs/import-cases.ts`. Every page must be stored once. The control stores its pages outside `job.saveCheckpoint`.
  */
 import assert from 'node:assert/strict';
 import type { Experiment } from '../../../scripts/experiment.ts';
@@ -112,7 +112,7 @@ async function importUnder(
   const takeoverMs = await strike(scene, { ...fault, victim }, async () => {
     const before = victim.commits.get(name);
     await successor.call('defineImport', name);
-    if (isAtEnd) await scene.waitForJob(name, 'done');
+    if (isAtEnd) await scene.waitForJob(name, 'completed');
     else
       await until(
         () => successor.commits.has(name) || victim.commits.get(name) !== before,
@@ -125,7 +125,8 @@ async function importUnder(
   const results = await Promise.all(
     callers.map((one) => one.call('run', name, name, describeImport(scene, options))),
   );
-  for (const result of results) assert.equal(result, (await scene.waitForJob(name, 'done')).result);
+  for (const result of results)
+    assert.equal(result, (await scene.waitForJob(name, 'completed')).result);
 }
 
 async function runControl(stage: Stage, scene: Scene): Promise<Counts> {

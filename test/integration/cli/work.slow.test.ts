@@ -163,30 +163,34 @@ function reach(db: Guard, name: string, counts: JobCounts): Promise<void> {
   ).toEqual(counts);
 }
 
-/** Bills ada. The provider charges bob, but its answer is lost. The invoices of cy and di cannot be stored until `fix`. */
+/** Bills ada. The provider charges bob, but its response is lost. The invoices of cy and di cannot be stored until `fix`. */
 async function failBilling(db: Guard) {
   const charges: string[] = [];
   let isBroken = true;
-  const invoices = db.job(
+  const invoices = db.defineJob(
     'invoice',
-    async (job, input: string) => {
-      if (!job.checkpoint) await job.commit(CHECKPOINT);
-      return await job.effect(`charge/${job.id}`, {
-        input,
-        call: () => (charges.push(job.id) && job.id === 'bob' ? fail() : SECRET),
-        store(_, answer) {
-          if (isBroken && job.id >= 'cy') throw new Error(`no paper${HOSTILE}\nparams: ${answer}`);
-          return answer;
+    async (payload: string, job) => {
+      if (!job.checkpoint) await job.saveCheckpoint(CHECKPOINT);
+      return await job.effect(
+        `charge/${job.id}`,
+        () => (charges.push(job.id) && job.id === 'bob' ? fail() : SECRET),
+        {
+          payload,
+          store(_, response) {
+            if (isBroken && job.id >= 'cy')
+              throw new Error(`no paper${HOSTILE}\nparams: ${response}`);
+            return response;
+          },
         },
-      });
+      );
     },
-    NO_RETRIES,
+    { ...NO_RETRIES, initialCheckpoint: 0 },
   );
-  const dues = CUSTOMERS.map((id) => [id, SECRET] as const);
+  const dues = CUSTOMERS.map((id) => ({ id, payload: SECRET }));
   await db
-    .schedule('billing', RARELY, (tx) => invoices.startMany(dues, { tx }))
+    .schedule('billing', RARELY, (tx) => invoices.enqueueMany(dues, { tx }))
     .run({ extra: true });
-  await reach(db, 'invoice', { failed: 2, parked: 1 });
+  await reach(db, 'invoice', { failed: 2, 'in-doubt': 1 });
   const fix = (): void => {
     isBroken = false;
   };
@@ -211,10 +215,10 @@ test.for(Object.keys(STORES) as StoreName[])(
     const doctor = await expectFindings(db, ['effect-in-doubt', 'failed-job']);
     for (const [line, expected] of [
       ['doctor', /2 jobs of "invoice" have failed.*"billing".*no paper/],
-      ['jobs', /invoice +bob +parked .*waits for the effect "charge.bob"/],
+      ['jobs', /invoice +bob +in-doubt .*waits for the effect "charge.bob"/],
       ['effects', /charge.bob +in-doubt[\s\S]*ask the provider. It may never have got the key/],
-      ['cron ls', /billing .*2 failed, 1 parked/],
-      ['cron history billing', /done .*2 failed, 1 parked/],
+      ['cron ls', /billing .*2 failed, 1 in-doubt/],
+      ['cron history billing', /completed .*2 failed, 1 in-doubt/],
     ] as const) {
       const [{ out }, { out: json }] = [await run(line), await run(`${line} --json`)];
       expect(out).toMatch(expected);
@@ -223,7 +227,7 @@ test.for(Object.keys(STORES) as StoreName[])(
       expect(out + JSON.stringify(JSON.parse(json))).not.toMatch(DATA);
     }
     expect((await run('jobs show invoice cy')).out).toMatch(
-      new RegExp(`input +"${SECRET}"\ncheckpoint +${CHECKPOINT}.*params: `, 's'),
+      new RegExp(`payload +"${SECRET}"\ncheckpoint +${CHECKPOINT}.*params: `, 's'),
     );
     expect(
       (await follow((await run('cron history billing')).out, 'jobs --tick')).out.match(
@@ -240,18 +244,21 @@ test.for(Object.keys(STORES) as StoreName[])(
     const reopened = await follow(abandoned.out, 'reopen');
     await follow(cancelled.out, 'retry');
     await run('jobs retry invoice di');
-    await reach(db, 'invoice', { failed: 2, parked: 1 });
+    await reach(db, 'invoice', { failed: 2, 'in-doubt': 1 });
 
     fix();
     await follow(doctor, 'jobs retry invoice --failed');
-    await reach(db, 'invoice', { parked: 1 });
-    const notJson = await follow(reopened.out, 'answer', SECRET);
+    await reach(db, 'invoice', { 'in-doubt': 1 });
+    const notJson = await follow(reopened.out, 'response', SECRET);
     expect([notJson.code, notJson.said.includes(SECRET)]).toEqual([EXIT.usage, false]);
-    await follow(reopened.out, 'answer', '"found"');
+    await follow(reopened.out, 'response', '"found"');
     await reach(db, 'invoice', {});
     await expectFindings(db, []);
     expect(await run('cron run billing')).toEqual(failed(EXIT.unavailable, '--extra'));
-    expect(await db.jobs.get('invoice', 'bob')).toMatchObject({ state: 'done', result: 'found' });
+    expect(await db.jobs.get('invoice', 'bob')).toMatchObject({
+      state: 'completed',
+      result: 'found',
+    });
     expect(charges.sort()).toEqual(CUSTOMERS);
   },
 );
@@ -316,7 +323,7 @@ describe.skipIf(!installed(...postgresCommands))('on PostgreSQL', () => {
     await ask(admin, 'run&name=billing', POST);
     await reach(db, 'billing', {});
     await expectFindings(db, []);
-    expect((await run('cron history billing')).out).toMatch(/^\S+ +done .*3 attempts\n\n/);
+    expect((await run('cron history billing')).out).toMatch(/^\S+ +completed .*3 attempts\n\n/);
     expect(await scrape(db)).toContain(
       'last_success_timestamp_seconds{schedule="billing",store="database"}',
     );
@@ -344,34 +351,38 @@ describe.skipIf(!installed(...postgresCommands))('on PostgreSQL', () => {
     const { db, run } = await start();
     const work = vi.fn(fail);
     await expect(
-      db.job('mail', work, { cron: RARELY, atMostOnce: true }).run({ extra: true }),
+      db.defineJob('mail', work, { cron: RARELY, atMostOnce: true }).run({ extra: true }),
     ).rejects.toThrow();
     const { id } = (await db.jobs.list()).items[0]!;
     expect((await run('jobs retry mail --failed')).out).toMatch(/Made 0 .*atMostOnce/);
-    expect(await run('jobs retry mail --failed --again')).toEqual(failed(EXIT.usage, 'one job'));
+    expect(await run('jobs retry mail --failed --force')).toEqual(failed(EXIT.usage, 'one job'));
     expect(await run('cron run mail')).toEqual(
       failed(EXIT.unavailable, `retry the job "mail" "${id}"`),
     );
-    expect(await run(`jobs retry mail ${id}`)).toEqual(failed(EXIT.unavailable, '--again'));
+    expect(await run(`jobs retry mail ${id}`)).toEqual(failed(EXIT.unavailable, '--force'));
     expect(
       (
         await ask(
           db.console({ ...MOUNT, allowActions: true }),
-          `retry-job&name=mail&id=${id}&again=false`,
+          `retry-job&name=mail&id=${id}&force=false`,
           POST,
         )
       ).status,
     ).toBe(409);
-    await run(`jobs retry mail ${id} --again`);
+    await run(`jobs retry mail ${id} --force`);
     await poll(() => work.mock.calls.length).toBe(2);
   });
 
-  test('a decision is refused if an answer has come since its command was printed', async () => {
+  test('a decision is refused if a response has come since its command was printed', async () => {
     const { db, run, expectFindings } = await start();
-    const answer = deferred<string>();
+    const response = deferred<string>();
     for (const id of ['pay', 'mail'])
       await expect(
-        db.effect(id, { call: () => answer.promise, store: (_, saved) => saved, ...SOON_IN_DOUBT }),
+        db.effect(id, () => response.promise, {
+          payload: null,
+          store: (_, saved) => saved,
+          ...SOON_IN_DOUBT,
+        }),
       ).rejects.toThrow();
     await poll(async () => (await run('effects')).out).toContain('2 effects may or may not');
     const { out } = await run('effects');
@@ -381,31 +392,31 @@ describe.skipIf(!installed(...postgresCommands))('on PostgreSQL', () => {
     expect(out).not.toMatch(/resolve pay (reopen|acknowledge)/);
     expect(await run('effects resolve pay abandon')).toEqual(failed(EXIT.usage, '--version'));
     await follow(out, 'mail abandon');
-    answer.resolve(SECRET);
+    response.resolve(SECRET);
     await poll(async () => (await db.effects.list()).items.map(({ state }) => state)).toEqual([
-      'answered',
-      'late-answer',
+      'responded',
+      'late-response',
     ]);
     expect(await follow(out, 'pay abandon')).toEqual(failed(EXIT.unavailable, 'has changed'));
-    expect(await db.effect('pay', { call: fail })).toBe(SECRET);
-    await expectFindings(db, ['late-answer']);
+    expect(await db.effect('pay', fail, { payload: null })).toBe(SECRET);
+    await expectFindings(db, ['late-response']);
     await follow((await run('effects')).out, 'acknowledge');
     await expectFindings(db, []);
     expect((await run('effects show mail')).out).toContain(SECRET);
   });
 
-  test('a replica that awaits a job, and an equal late answer, need no person', async () => {
+  test('a replica that awaits a job, and an equal late response, need no person', async () => {
     const { db, openGuard, expectFindings } = await start();
     const [late, end] = [deferred<string>(), deferred<void>()];
     const call = vi.fn(async () => 'paid').mockReturnValueOnce(late.promise);
-    await poll(() => db.effect('pay', { call, idempotentFor: '1h', ...SOON_IN_DOUBT })).toBe(
+    await poll(() => db.effect('pay', call, { idempotentFor: '1h', ...SOON_IN_DOUBT })).toBe(
       'paid',
     );
     late.resolve('paid');
     const log = vi.fn();
     const standby = await openGuard({ log: (level) => level === 'warn' && log() });
     const runs = [db, standby].map((one) =>
-      one.job('import', () => end.promise).run('a', undefined),
+      one.defineJob('import', () => end.promise).enqueueAndWait(undefined, { id: 'a' }),
     );
     await reach(db, 'import', { running: 1 });
     // Without a lock, no wait can become a long one.
@@ -421,10 +432,10 @@ describe.skipIf(!installed(...postgresCommands))('on PostgreSQL', () => {
     await gone.schedule('billing', RARELY, () => {}).run({ extra: true });
     await gone.close();
     await run('cron run billing --extra');
-    await db.job('mail').start('a', undefined);
+    await db.defineJob('mail').enqueue(undefined, { id: 'a' });
     await db
-      .job('import', ({ attempt }) => attempt === 1 && deferred().promise)
-      .start('a', undefined);
+      .defineJob('import', (_, { attempt }) => attempt === 1 && deferred().promise)
+      .enqueue(undefined, { id: 'a' });
     await reach(db, 'import', { running: 1 });
     await query(
       url,
@@ -436,36 +447,40 @@ describe.skipIf(!installed(...postgresCommands))('on PostgreSQL', () => {
       'jobs restart',
     );
     await run('cron rm billing');
-    expect(await db.job('mail', () => 'sent').run('a', undefined)).toBe('sent');
+    expect(await db.defineJob('mail', () => 'sent').enqueueAndWait(undefined, { id: 'a' })).toBe(
+      'sent',
+    );
     await reach(db, 'import', {});
     await expectFindings(db, []);
   });
 
   test('doctor reports an ordering key that an in-doubt job blocks, and its commands unblock it', async () => {
     const { db, run, expectFindings } = await start();
-    const sync = db.job('sync', (job, input: string) =>
-      job.effect(job.id, { call: () => (job.id === 'a' ? fail() : input) }),
+    const sync = db.defineJob('sync', (payload: string, job) =>
+      job.effect(job.id, () => (job.id === 'a' ? fail() : payload)),
     );
-    await sync.startMany(['a', 'c', 'b'].map((id) => [id, SECRET, { orderingKey: '-7' }] as const));
-    await sync.start('other', SECRET, { orderingKey: '8', delay: '1h' });
-    await reach(db, 'sync', { parked: 1, waiting: 2, delayed: 1 });
+    await sync.enqueueMany(
+      ['a', 'c', 'b'].map((id) => ({ id, payload: SECRET, orderingKey: '-7' })),
+    );
+    await sync.enqueue(SECRET, { id: 'other', orderingKey: '8', delay: '1h' });
+    await reach(db, 'sync', { 'in-doubt': 1, waiting: 2, delayed: 1 });
     const doctor = await expectFindings(db, ['effect-in-doubt', 'blocked-key']);
     expect(doctor).toContain(
       'key "-7" of "sync" is blocked by the in-doubt job "a", with 2 jobs waiting',
     );
     expect((await ask(db.console(MOUNT), 'overview')).text).not.toMatch(DATA);
     expect((await follow(doctor, '--ordering-key')).out.match(/^sync .*/gm)).toEqual([
-      expect.stringMatching(/^sync +a +parked +-7 \(holds it\)/),
+      expect.stringMatching(/^sync +a +in-doubt +-7 \(holds it\)/),
       expect.stringMatching(/^sync +c +waiting +-7 .*waiting for its ordering key$/),
       expect.stringMatching(/^sync +b +waiting/),
     ]);
     expect((await run('jobs show sync b')).out).toMatch(
-      /ordering key +-7\n.*key held by +a \(parked\)\nwaiting for key +2 jobs\n/s,
+      /ordering key +-7\n.*key held by +a \(in-doubt\)\nwaiting for key +2 jobs\n/s,
     );
     expect((await run('jobs retry sync b')).out).toContain('as soon as it gets its ordering key');
     expect(await run('jobs --ordering-key 8')).toEqual(failed(EXIT.usage, 'name'));
 
-    await follow((await follow(doctor, 'effects show')).out, 'answer', '"found"');
+    await follow((await follow(doctor, 'effects show')).out, 'response', '"found"');
     await reach(db, 'sync', { delayed: 1 });
     await expectFindings(db, []);
   });
@@ -473,7 +488,8 @@ describe.skipIf(!installed(...postgresCommands))('on PostgreSQL', () => {
   test('a delayed job shows its due time, and only needs a worker once it is overdue', async () => {
     const { url, db, run, expectFindings } = await start();
     const runAt = new Date(Date.now() + 86_400_000);
-    for (const id of ['a', 'b', 'c']) await db.job('remind').start(id, undefined, { runAt });
+    for (const id of ['a', 'b', 'c'])
+      await db.defineJob('remind').enqueue(undefined, { id, runAt });
     await expectFindings(db, []);
     for (const line of ['jobs --state delayed', 'jobs show remind a'])
       expect((await run(line)).out).toMatch(new RegExp(`delayed\\s+(due +)?${runAt.toJSON()}`));
@@ -486,19 +502,19 @@ describe.skipIf(!installed(...postgresCommands))('on PostgreSQL', () => {
 
     expect((await run('jobs cancel remind b')).out).toContain('not at its original time');
     expect((await run('jobs retry remind c')).out).toContain('rest of its delay was skipped');
-    db.job('remind', () => {});
+    db.defineJob('remind', () => {});
     await reach(db, 'remind', {});
   });
 
   test('a snoozed run of a schedule shows when it resumes, and its delayed jobs leave nothing to resume', async () => {
     const { db, run, expectFindings } = await start();
-    const reminders = db.job('remind');
-    db.job(
+    const reminders = db.defineJob('remind');
+    db.defineJob(
       'billing',
-      (job) =>
+      (_, job) =>
         job.attempt === 1
           ? job.snooze('1h')
-          : job.finish((tx) => reminders.start('a', undefined, { tx, delay: '1h' })),
+          : job.complete((tx) => reminders.enqueue(undefined, { id: 'a', tx, delay: '1h' })),
       { cron: RARELY },
     );
     await poll(() => db.schedules.list()).toHaveLength(1);
@@ -510,32 +526,33 @@ describe.skipIf(!installed(...postgresCommands))('on PostgreSQL', () => {
 
     await run('cron run billing');
     await reach(db, 'billing', {});
-    expect((await run('cron ls')).out).toContain('done; items: 1 delayed');
+    expect((await run('cron ls')).out).toContain('completed; items: 1 delayed');
     expect(await run('cron run billing')).toEqual(failed(EXIT.unavailable, '--extra'));
   });
 
   test('a job that keeps snoozing briefly is reported as stalled and snoozing', async () => {
     const { url, db, expectFindings } = await start();
-    await db.job('poll', (job) => job.snooze('10m')).start('a', undefined);
+    await db.defineJob('poll', (_, job) => job.snooze('10m')).enqueue(undefined, { id: 'a' });
     await reach(db, 'poll', { delayed: 1 });
     await expectFindings(db, []);
     await query(url, `update holdfast_guard.jobs set stalls_at = ${LONG_AGO}`);
     expect(await expectFindings(db, ['stalled-job'])).toContain('has stalled, snoozing');
   });
 
-  test('jobs that wait for the same effect are one finding, and a parked job without one is reported', async () => {
+  test('jobs that wait for the same effect are one finding, and an in-doubt job without one is reported', async () => {
     const { url, db, expectFindings } = await start();
-    const orders = db.job('order', (job) => job.effect('pay', { call: fail }));
-    for (const id of ['a', 'b']) await expect(orders.run(id, undefined)).rejects.toThrow();
+    const orders = db.defineJob('order', (_, job) => job.effect('pay', fail));
+    for (const id of ['a', 'b'])
+      await expect(orders.enqueueAndWait(undefined, { id })).rejects.toThrow();
     await expectFindings(db, ['effect-in-doubt']);
     await orders.stop();
     await query(url, 'delete from holdfast_guard.effects');
-    await expectFindings(db, ['parked-job']);
+    await expectFindings(db, ['in-doubt-job']);
   });
 
   test('a doubt behind a page of abandoned effects is found, and another namespace is mentioned', async () => {
     const { url, db, run, expectFindings } = await start();
-    await expect(db.effect('pay', { call: fail })).rejects.toThrow();
+    await expect(db.effect('pay', fail)).rejects.toThrow();
     await copyRow(url, 'effects', `'state', 'abandoned', 'first_called_at', ${LONG_AGO}`)(1_500);
     await expectFindings(db, ['effect-in-doubt']);
     for (const line of ['doctor', 'jobs'])
@@ -546,7 +563,7 @@ describe.skipIf(!installed(...postgresCommands))('on PostgreSQL', () => {
 
   test('100,000 failed jobs are one finding, can be paged through, and are retried at once', async () => {
     const { url, db, run, expectFindings } = await start();
-    await db.job('mail').start('a', undefined);
+    await db.defineJob('mail').enqueue(undefined, { id: 'a' });
     await copyRow(url, 'jobs', `'state', 'failed', 'at_most_once', false`)(100_000);
     await db.jobs.cancel('mail', 'a');
     const doctor = await expectFindings(db, ['failed-job']);
@@ -601,7 +618,7 @@ describe.skipIf(!installed(...postgresCommands))('on PostgreSQL', () => {
   test('the error behind an in-doubt effect appears only where an operator asks for it', async () => {
     const { db, run } = await start();
     const call = () => Promise.reject(new Error(`socket hang up: ${SECRET}${HOSTILE}`));
-    await expect(db.effect('pay', { call })).rejects.toMatchObject({ code: 'in-doubt' });
+    await expect(db.effect('pay', call)).rejects.toMatchObject({ code: 'in-doubt' });
     const admin = db.console({ ...MOUNT, allowActions: true });
     const { out } = await run('effects show pay');
     expect(out).toContain(`Error: socket hang up: ${SECRET}`);
@@ -636,7 +653,7 @@ describe.skipIf(!installed(...postgresCommands))('on PostgreSQL', () => {
     const readAll = () => Promise.all([db.jobs.list(), db.effects.list()]);
     const before = await readAll();
     const post = { ...POST, body: `"${SECRET}"` };
-    const resolve = `resolve-effect&id=charge/bob&decision=answer&version=${(await db.effects.get('charge/bob'))!.version}`;
+    const resolve = `resolve-effect&id=charge/bob&decision=response&version=${(await db.effects.get('charge/bob'))!.version}`;
     const actions = [
       resolve,
       ...['retry-job', 'restart-job', 'retry-failed', 'cancel-failed', 'cancel-job'].map(
@@ -651,7 +668,7 @@ describe.skipIf(!installed(...postgresCommands))('on PostgreSQL', () => {
     expect((await ask(admin, `${resolve}0`, post)).status).toBe(409);
     expect((await ask(admin, 'cancel-failed', post)).status).toBe(400);
     for (const body of ['', SECRET, '1'.repeat(2 << 20)])
-      expect(await ask(admin, `${resolve}&answer=1`, { ...post, body })).toEqual({
+      expect(await ask(admin, `${resolve}&response=1`, { ...post, body })).toEqual({
         status: 400,
         text: expect.not.stringContaining(SECRET),
       });
@@ -663,8 +680,7 @@ describe.skipIf(!installed(...postgresCommands))('on PostgreSQL', () => {
   test('the metrics add up several guards, and count one that cannot be read', async () => {
     const { db, openGuard } = await start();
     const other = await openGuard({ namespace: 'shop/' });
-    for (const one of [db, other])
-      await expect(one.effect('pay', { call: fail })).rejects.toThrow();
+    for (const one of [db, other]) await expect(one.effect('pay', fail)).rejects.toThrow();
     await poll(() => scrape(db, other)).toMatch(/"unread"} 0.*"effect-in-doubt"} 2/s);
     await other.close();
     await poll(() => scrape(db, other)).toMatch(/"unread"} 1.*"effect-in-doubt"} 1/s);

@@ -127,8 +127,10 @@ describe.skipIf(!hasPostgres).each(['a directory', 'the same database'] as const
 
     test('a replaced holder fails as stale even if it swallows the error from starting a job', async () => {
       const { db } = await shop.open();
-      const jobs = db.job(shop.seat, () => {});
-      const late = shop.followReplaced(db, () => jobs.start('1').catch(() => {}));
+      const jobs = db.defineJob(shop.seat, () => {});
+      const late = shop.followReplaced(db, () =>
+        jobs.enqueue(undefined, { id: '1' }).catch(() => {}),
+      );
       await expect(late).rejects.toMatchObject(STALE);
       expect(await db.jobs.get(shop.seat, '1')).toBeUndefined();
     });
@@ -307,13 +309,15 @@ describe.skipIf(!hasPostgres).each(['a directory', 'the same database'] as const
         await wake.promise;
         written.resolve(await outcomeOf(first.sell('old')));
       };
-      await first.db.job(shop.seat, (job) => first.db.follow(job, hang)).start('1');
+      await first.db
+        .defineJob(shop.seat, (_, job) => first.db.follow(job, hang))
+        .enqueue(undefined, { id: '1' });
       await entered.promise;
       // While it drains, the first replica keeps its attempt but doesn't compete for the next one.
       const closed = first.db.close({ drain: '1m' });
       const { db, sell } = second;
-      db.job(shop.seat, (job) =>
-        db.follow(job, () => job.finish(async (tx) => void (await sell('new', tx)))),
+      db.defineJob(shop.seat, (_, job) =>
+        db.follow(job, () => job.complete(async (tx) => void (await sell('new', tx)))),
       );
       await db.jobs.restart(shop.seat, '1');
       await eventually(async () => (await shop.sales()).length > 0, 'the second attempt');
@@ -325,11 +329,11 @@ describe.skipIf(!hasPostgres).each(['a directory', 'the same database'] as const
     test('an attempt that was replaced before it got its lock does not begin', async () => {
       const { db, sell } = await shop.open();
       const outcome = deferred<string>();
-      const jobs = db.job(shop.seat, async (job) => {
+      const jobs = db.defineJob(shop.seat, async (_, job) => {
         await shop.other.jobs.cancel(shop.seat, '1');
         outcome.resolve(await outcomeOf(db.follow(job, () => sell('old'))));
       });
-      await jobs.start('1');
+      await jobs.enqueue(undefined, { id: '1' });
       expect([await outcome.promise, await shop.sales()]).toEqual(['cancelled', []]);
     });
   },
@@ -389,9 +393,11 @@ describe.skipIf(!hasPostgres)('follow', () => {
     const { db, sell } = await shop.open({ follow: followQueries({ strict: true }) });
     const seen: string[] = [];
     const bypass = async () => void seen.push(await outcomeOf(sell('ann')));
-    await db.once(shop.seat, bypass);
-    await db.effect(shop.seat, { call: () => 1, store: bypass });
-    await db.job(shop.seat, (job) => job.commit(1, bypass)).run('1');
+    await db.withIdempotencyKey(shop.seat, bypass);
+    await db.effect(shop.seat, () => 1, { payload: null, store: bypass });
+    await db
+      .defineJob(shop.seat, (_, job) => job.saveCheckpoint(1, bypass), { initialCheckpoint: 0 })
+      .enqueueAndWait(undefined, { id: '1' });
     expect(seen).toEqual(Array(3).fill('invalid-argument'));
   });
 
@@ -476,7 +482,7 @@ describe.skipIf(!hasPostgres)('follow, with default options in a new database', 
 
   test('the first withLock works inside once in strict mode', async () => {
     const { db } = await openInNewDatabase(followQueries({ strict: true }));
-    await db.once('outer', async () => {
+    await db.withIdempotencyKey('outer', async () => {
       await db.withLock('inner', (tx) => tx.query('select'));
     });
   });

@@ -62,7 +62,10 @@ describe.skipIf(!hasPostgres)('follow', () => {
       ['in a transaction', () => sellInTransaction('old')],
       ['through a select', () => orm.raw(orm.client, `select sell('${shop.seat}')`)],
       ['under another lock', () => db.withLock(`${shop.seat}/inner`, (tx) => sell('old', tx))],
-      ['in once', () => db.once(shop.seat, async (tx) => void (await sell('old', tx)))],
+      [
+        'in once',
+        () => db.withIdempotencyKey(shop.seat, async (tx) => void (await sell('old', tx))),
+      ],
     ])('a replaced holder cannot write %s', async (_, write) => {
       await expect(shop.followReplaced(db, write)).rejects.toMatchObject(STALE);
       expect(await shop.sales()).toEqual([]);
@@ -74,9 +77,11 @@ describe.skipIf(!hasPostgres)('follow', () => {
     });
 
     test('only the holder starts a job', async () => {
-      const jobs = db.job('mail', () => {}, { worker: false });
-      await db.follow(shop.seat, () => jobs.start(`${shop.seat}/new`));
-      const late = shop.followReplaced(db, () => jobs.start(`${shop.seat}/old`));
+      const jobs = db.defineJob('mail', () => {}, { worker: false });
+      await db.follow(shop.seat, () => jobs.enqueue(undefined, { id: `${shop.seat}/new` }));
+      const late = shop.followReplaced(db, () =>
+        jobs.enqueue(undefined, { id: `${shop.seat}/old` }),
+      );
       await expect(late).rejects.toMatchObject({ code: 'stale' });
       const select = 'select id from holdfast_guard.jobs where starts_with(id, $1)';
       expect((await shop.owner.query(select, [shop.seat])).rows).toEqual([

@@ -13,8 +13,8 @@ import { deferred } from '../../../packages/holdfast/src/base/deferred.ts';
 import {
   Cron,
   DatabaseCron,
+  DefineJob,
   HoldfastModule,
-  JobWorker,
 } from '../../../packages/holdfast/src/integrations/nestjs.ts';
 import { openPrisma } from '../../support/orms/libraries.ts';
 import { hasPostgres } from '../../support/postgres-engine.ts';
@@ -132,14 +132,14 @@ describe.skipIf(!hasPostgres)('follow', () => {
         const [forTick, forJob] = [await shop.open(), await shop.open()];
         const ended = deferred<void>();
         const leftovers: Promise<unknown>[] = [];
-        const method = async (_: unknown, input = 'tick') => {
-          await forTick.sell(input);
+        const method = async (payloadOrRun: unknown) => {
+          await forTick.sell(typeof payloadOrRun === 'string' ? payloadOrRun : 'tick');
           leftovers.push(ended.promise.then(() => forTick.sell('old')));
           throw FAILURE;
         };
         await makeOverdue(shop.hf, shop.seat);
         await start(forTick.db, Cron(YEARLY, { name: shop.seat, follow }), method);
-        await start(forJob.db, JobWorker(shop.seat, { retries: 0, follow }), method);
+        await start(forJob.db, DefineJob(shop.seat, { retries: 0, follow }), method);
         await eventually(
           async () =>
             (await listLockSchedules(shop.hf)).some(
@@ -147,7 +147,7 @@ describe.skipIf(!hasPostgres)('follow', () => {
             ) && !(await shop.hf.lock(shop.seat).inspect()).holder,
           'the scheduled run',
         );
-        await outcomeOf(forJob.db.job<string>(shop.seat).run('1', 'job'));
+        await outcomeOf(forJob.db.defineJob<string>(shop.seat).enqueueAndWait('job', { id: '1' }));
         ended.resolve();
         await Promise.allSettled(leftovers);
         expect(await shop.sales()).toEqual(
@@ -158,11 +158,11 @@ describe.skipIf(!hasPostgres)('follow', () => {
 
     test('a guard without the option fails the start, and @DatabaseCron names its alternative', async () => {
       const db = await shop.openWithoutFollow();
-      await expect(start(db, JobWorker('a', { follow: true }), () => {})).rejects.toThrow(
+      await expect(start(db, DefineJob('a', { follow: true }), () => {})).rejects.toThrow(
         '{ follow: followQueries() }',
       );
       expect(() => DatabaseCron('* * * * *', { name: 'a', follow: true } as never)).toThrow(
-        '@JobWorker',
+        '@DefineJob',
       );
     });
   });

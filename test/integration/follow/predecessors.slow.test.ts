@@ -97,24 +97,24 @@ describe.skipIf(!hasPostgres)('follow', () => {
     const { db, sell } = await shop.open();
     const [entered, wake] = [deferred<void>(), deferred<void>()];
     let runs = 0;
-    const jobs = db.job(shop.seat, (job) =>
+    const jobs = db.defineJob(shop.seat, (_, job) =>
       db.follow(job, async () => {
         if (++runs > 1) return void (await sell('new'));
         entered.resolve();
         await wake.promise;
       }),
     );
-    await jobs.start('1');
+    await jobs.enqueue(undefined, { id: '1' });
     await entered.promise;
     await db.jobs.restart(shop.seat, '1');
-    const failure = await jobs.run('1').catch((error) => error);
+    const failure = await jobs.enqueueAndWait(undefined, { id: '1' }).catch((error) => error);
     wake.resolve();
     expect(failure).toMatchObject({
       code: 'job-failed',
       message: expect.stringContaining('is still running'),
     });
     await db.jobs.retry(shop.seat, '1');
-    await jobs.run('1');
+    await jobs.enqueueAndWait(undefined, { id: '1' });
     expect([runs, await shop.sales()]).toEqual([2, ['new']]);
   });
 

@@ -36,7 +36,7 @@ async function setUp({ onTestFinished, skip }: TestContext, store: StoreName) {
     await once(child, 'message');
     return child;
   };
-  return { jobs: db.job('render'), notes, computed, logs, startReplica };
+  return { jobs: db.defineJob('render'), notes, computed, logs, startReplica };
 }
 
 describe.concurrent('jobs that block the event loop', LIMIT, () => {
@@ -65,8 +65,8 @@ describe.concurrent('jobs that block the event loop', LIMIT, () => {
       const ids = times(5, String);
       const pages = ids.flatMap((id) => times(3, (at) => `${id}/${at}`));
       await Promise.all(times(replicas, () => startReplica({ pages: 3, ...settings })));
-      await jobs.startMany(ids.map((id) => [id, undefined]));
-      await Promise.all(ids.map((id) => jobs.run(id)));
+      await jobs.enqueueMany(ids.map((id) => ({ id })));
+      await Promise.all(ids.map((id) => jobs.enqueueAndWait(undefined, { id })));
       expect(computed.sort(), logs.join('\n')).toEqual(pages);
       expect(Object.keys(await notes.readAll()).sort()).toEqual(pages);
       expect(logs).toEqual([]);
@@ -97,11 +97,11 @@ describe.concurrent('jobs that block the event loop', LIMIT, () => {
       const ids = times(5, String);
       const pages = ids.flatMap((id) => times(settings.pages, (at) => `${id}/${at}`));
       const standby = await startReplica({ ...settings, isStandby: true });
-      await jobs.startMany(ids.map((id) => [id, undefined]));
+      await jobs.enqueueMany(ids.map((id) => ({ id })));
       await startReplica(settings);
       await expect.poll(() => computed.length, { timeout: 30_000 }).toBeGreaterThan(0);
       standby.send('start');
-      await Promise.all(ids.map((id) => jobs.run(id)));
+      await Promise.all(ids.map((id) => jobs.enqueueAndWait(undefined, { id })));
       expect(computed.sort(), logs.join('\n')).toEqual(pages);
       expect(logs).toEqual([]);
     },
@@ -112,7 +112,7 @@ describe.concurrent('jobs that block the event loop', LIMIT, () => {
   test('a 15-second step commits when no other worker has taken the job', async (context) => {
     const { jobs, notes, computed, logs, startReplica } = await setUp(context, 'postgres');
     await startReplica(LONG_STEP);
-    await jobs.run('a');
+    await jobs.enqueueAndWait(undefined, { id: 'a' });
     context.expect([computed, logs]).toEqual([['a/0'], []]);
     context.expect(await notes.readAll()).toEqual({ 'a/0': 'stored' });
   });
@@ -122,7 +122,7 @@ describe.concurrent('jobs that block the event loop', LIMIT, () => {
     async (store, context) => {
       const { jobs, logs, startReplica } = await setUp(context, store);
       await startReplica({ ...LONG_STEP, shape: 'inside the commit' });
-      await jobs.start('a');
+      await jobs.enqueue(undefined, { id: 'a' });
       await context.expect
         .poll(() => logs.join('\n'), { timeout: 150_000 })
         .toMatch(/event loop was blocked .* steps shorter than 5 s/);
@@ -135,10 +135,10 @@ describe.concurrent('jobs that block the event loop', LIMIT, () => {
     const { expect } = context;
     const { jobs, computed, logs, startReplica } = await setUp(context, 'postgres');
     await startReplica({ ...LONG_STEP, stepMs: 25_000 });
-    await jobs.start('a');
+    await jobs.enqueue(undefined, { id: 'a' });
     await expect.poll(() => computed, { timeout: 30_000 }).toHaveLength(1);
     await startReplica({ ...LONG_STEP, stepMs: 0 });
-    await jobs.run('a');
+    await jobs.enqueueAndWait(undefined, { id: 'a' });
     await expect
       .poll(() => logs.join('\n'), { timeout: 40_000 })
       .toMatch(

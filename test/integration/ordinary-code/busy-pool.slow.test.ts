@@ -59,8 +59,10 @@ describe.skipIf(!hasServers).concurrent.each(['PostgreSQL', 'Redis'])('locks on 
       const lock = idle.db.client.lock('stock');
       const grant = await lock.acquire();
       let ran = 0;
-      // `once` takes a lease on every backend, so all of these queue for the lock.
-      const waiters = times(30, (at) => busy.db.once(`${at}`, () => ++ran, { lock: 'stock' }));
+      // `withIdempotencyKey` takes a lease on every backend, so all of these queue for the lock.
+      const waiters = times(30, (at) =>
+        busy.db.withIdempotencyKey(`${at}`, () => ++ran, { lock: 'stock' }),
+      );
       await expect.poll(async () => (await lock.inspect()).waiters).toHaveLength(30);
       const free = await exhaust(busy);
       try {
@@ -121,7 +123,9 @@ describe.skipIf(!hasServers).concurrent.each(['PostgreSQL', 'Redis'])('locks on 
       const lock = idle.db.client.lock('stock');
       const grant = await lock.acquire();
       const order = (at: number) =>
-        busy.db.withLock(`orders/${at}`, () => busy.db.once(`${at}`, () => at, { lock: 'stock' }));
+        busy.db.withLock(`orders/${at}`, () =>
+          busy.db.withIdempotencyKey(`${at}`, () => at, { lock: 'stock' }),
+        );
       const orders = Promise.all(times(12, order));
       await context.expect
         .poll(async () => (await lock.inspect()).waiters.length)

@@ -36,17 +36,21 @@ if (isStandby) {
   tell('ready');
   await once(process, 'message');
 }
-db.job('render', async (job) => {
-  if (shape === 'before returning') return await sleep(50).then(() => compute(`${job.id}/0`));
-  for (let at = job.checkpoint ?? 0; at < pages; at++) {
-    const page = `${job.id}/${at}`;
-    if (shape === 'while the pool is busy') void notes.transaction(() => sleep(100));
-    if (shape === 'after a download' || shape === 'while the pool is busy') await sleep(50);
-    if (shape !== 'inside the commit') compute(page);
-    await job.commit(at + 1, (tx) => {
-      if (shape === 'inside the commit') compute(page);
-      return notes.write(tx, page, 'stored');
-    });
-  }
-});
+db.defineJob(
+  'render',
+  async (_, job) => {
+    if (shape === 'before returning') return await sleep(50).then(() => compute(`${job.id}/0`));
+    for (let at = job.checkpoint; at < pages; at++) {
+      const page = `${job.id}/${at}`;
+      if (shape === 'while the pool is busy') void notes.transaction(() => sleep(100));
+      if (shape === 'after a download' || shape === 'while the pool is busy') await sleep(50);
+      if (shape !== 'inside the commit') compute(page);
+      await job.saveCheckpoint(at + 1, (tx) => {
+        if (shape === 'inside the commit') compute(page);
+        return notes.write(tx, page, 'stored');
+      });
+    }
+  },
+  { initialCheckpoint: 0 },
+);
 tell('ready');

@@ -31,8 +31,8 @@ describe.skipIf(!hasPostgres).concurrent.each(LIBRARIES)('behind %s', (library) 
     const calls = [
       db.withLock('a', () => wrap(() => db.withLock('a', () => {}))),
       db.client.lock('b').run(() => wrap(() => db.client.lock('b').run(() => {}))),
-      db.once('c', () => wrap(() => db.once('c', () => {}))),
-      db.withLock('d', () => wrap(() => db.once('d', () => {}, { lock: 'd' }))),
+      db.withIdempotencyKey('c', () => wrap(() => db.withIdempotencyKey('c', () => {}))),
+      db.withLock('d', () => wrap(() => db.withIdempotencyKey('d', () => {}, { lock: 'd' }))),
     ].map((call) =>
       call.catch(({ code }) => ({
         code,
@@ -45,18 +45,20 @@ describe.skipIf(!hasPostgres).concurrent.each(LIBRARIES)('behind %s', (library) 
     );
   });
 
-  test('an effect with `store` inside job.commit fails without calling the provider', async (context) => {
+  test('an effect with `store` inside job.saveCheckpoint fails without calling the provider', async (context) => {
     const app = await startApp(context);
     const { db } = await app.open();
     const wrap = app.wrapIn(library);
     let calls = 0;
-    const jobs = db.job(
+    const jobs = db.defineJob(
       'bill',
-      (job) =>
-        job.commit(1, () => wrap(() => job.effect('a', { call: () => ++calls, store() {} }))),
-      { retries: 0 },
+      (_, job) =>
+        job.saveCheckpoint(1, () =>
+          wrap(() => job.effect('a', () => ++calls, { payload: null, store() {} })),
+        ),
+      { retries: 0, initialCheckpoint: 0 },
     );
-    const run = jobs.run('a', undefined, { wait: '40s' });
+    const run = jobs.enqueueAndWait(undefined, { id: 'a', wait: '40s' });
     await context.expect(run).rejects.toMatchObject({ code: 'job-failed', cause: DEADLOCK });
     context.expect(calls).toBe(0);
   });
@@ -77,10 +79,13 @@ describe.skipIf(!hasPostgres).concurrent('a task that the callback only started'
   test('runs its job, and stores its effect, once the transaction has ended', async (context) => {
     const { db } = await (await startApp(context)).open();
     const events: string[] = [];
-    const jobs = db.job('email', () => events.push('job'));
+    const jobs = db.defineJob('email', () => events.push('job'));
     let tasks: Promise<unknown>[] = [];
     await db.withLock('a', async () => {
-      tasks = [jobs.run('a'), db.effect('a', { call: () => events.push('effect'), store() {} })];
+      tasks = [
+        jobs.enqueueAndWait(undefined, { id: 'a' }),
+        db.effect('a', () => events.push('effect'), { payload: null, store() {} }),
+      ];
       await sleep(500);
       events.push('callback');
     });

@@ -23,11 +23,11 @@ describe.skipIf(!hasPostgres).concurrent('a job', { timeout: 120_000 }, () => {
     { kind: 'a data error', state: '22P05', retries: 1 },
     { kind: 'an unknown error', state: 'P0001', retries: 0 },
   ])('fails if the database keeps rejecting its result with $kind', async (given, context) => {
-    const { db } = await rejectUpdates(context, `new.state = 'done'`, given.state);
+    const { db } = await rejectUpdates(context, `new.state = 'completed'`, given.state);
     let runs = 0;
-    const jobs = db.job('report', () => ++runs, { retries: given.retries });
+    const jobs = db.defineJob('report', () => ++runs, { retries: given.retries });
     await context
-      .expect(jobs.run('a', undefined, PATIENTLY))
+      .expect(jobs.enqueueAndWait(undefined, { id: 'a', ...PATIENTLY }))
       .rejects.toThrow("rejected the attempt's result");
     context.expect(runs).toBe(given.retries + 1);
   });
@@ -35,20 +35,27 @@ describe.skipIf(!hasPostgres).concurrent('a job', { timeout: 120_000 }, () => {
   test('fails if the database keeps rejecting the text of its error', async (context) => {
     const { db } = await rejectUpdates(context, `new.error like '%’%'`, '22P05');
     let runs = 0;
-    const jobs = db.job('report', () => Promise.reject(new Error(`can’t ${++runs}`)), {
+    const jobs = db.defineJob('report', () => Promise.reject(new Error(`can’t ${++runs}`)), {
       retries: 0,
     });
-    await context.expect(jobs.run('a', undefined, PATIENTLY)).rejects.toThrow('has failed');
+    await context
+      .expect(jobs.enqueueAndWait(undefined, { id: 'a', ...PATIENTLY }))
+      .rejects.toThrow('has failed');
     context.expect(runs).toBe(1);
   });
 
   test('fails if an unknown error keeps its commit from starting', async (context) => {
     const { db } = await rejectUpdates(context, 'new.commits > old.commits', 'P0001');
-    const jobs = db.job('import', (job) => job.commit(1, () => {}), { retries: 0 });
-    await context.expect(jobs.run('a', undefined, PATIENTLY)).rejects.toMatchObject({
-      code: 'job-failed',
-      cause: { message: context.expect.stringContaining('audit trigger') },
+    const jobs = db.defineJob('import', (_, job) => job.saveCheckpoint(1, () => {}), {
+      retries: 0,
+      initialCheckpoint: 0,
     });
+    await context
+      .expect(jobs.enqueueAndWait(undefined, { id: 'a', ...PATIENTLY }))
+      .rejects.toMatchObject({
+        code: 'job-failed',
+        cause: { message: context.expect.stringContaining('audit trigger') },
+      });
   });
 
   test('shows up in the diagnosis while it waits for yet another retry', async (context) => {
@@ -56,7 +63,9 @@ describe.skipIf(!hasPostgres).concurrent('a job', { timeout: 120_000 }, () => {
     const { db } = await (await startApp(context)).open();
     const fail = () => Promise.reject(new Error('still broken'));
     // The default is 15 minutes. The jobs suite covers it, by moving the row's time.
-    await db.job('sync', fail, { retries: Infinity, stalledAfter: '2s' }).start('a');
+    await db
+      .defineJob('sync', fail, { retries: Infinity, stalledAfter: '2s' })
+      .enqueue(undefined, { id: 'a' });
     await expect
       .poll(async () => (await diagnose(findStores(db))).findings, { timeout: 30_000 })
       .toMatchObject([{ kind: 'stalled-job', error: 'Error: still broken' }]);

@@ -21,12 +21,10 @@ class Mailer {
 
   sendAll(effects: Pick<Job<unknown>, 'effect'>, wrap: Wrap): Promise<unknown> {
     const send = (user: string) =>
-      effects.effect(user, {
-        call: async () => {
-          this.#isSending.resolve();
-          await this.#isDeploying.promise;
-          this.sent.push(user);
-        },
+      effects.effect(user, async () => {
+        this.#isSending.resolve();
+        await this.#isDeploying.promise;
+        this.sent.push(user);
       });
     const sendInTurn = async (user: string) => {
       await this.#first;
@@ -57,10 +55,10 @@ async function setUp(context: TestContext) {
 }
 
 describe.skipIf(!hasPostgres).each([...LIBRARIES, 'fastq'] as const)('behind %s', (library) => {
-  const ENDINGS: Record<string, (job: Job<unknown>) => unknown> = {
+  const ENDINGS: Record<string, (job: Job<unknown, number>) => unknown> = {
     returns() {},
-    'saves a checkpoint': (job) => job.commit(1),
-    finishes: (job) => job.finish(() => {}),
+    'saves a checkpoint': (job) => job.saveCheckpoint(1),
+    finishes: (job) => job.complete(() => {}),
   };
 
   test.for(Object.entries(ENDINGS))(
@@ -68,15 +66,19 @@ describe.skipIf(!hasPostgres).each([...LIBRARIES, 'fastq'] as const)('behind %s'
     async ([, end], context) => {
       const { app, old, next, mailer } = await setUp(context);
       const define = ({ db }: Replica) =>
-        db.job('newsletter', async (job) => {
-          if (job.checkpoint) return;
-          await mailer.sendAll(db, app.wrapIn(library, 1));
-          await end(job);
-        });
-      await define(old).start('a');
+        db.defineJob(
+          'newsletter',
+          async (_, job) => {
+            if (job.checkpoint) return;
+            await mailer.sendAll(db, app.wrapIn(library, 1));
+            await end(job);
+          },
+          { initialCheckpoint: 0 },
+        );
+      await define(old).enqueue(undefined, { id: 'a' });
       await mailer.deploy(old);
       context.expect(mailer.sent).toHaveLength(1);
-      await define(next).run('a');
+      await define(next).enqueueAndWait(undefined, { id: 'a' });
       context.expect(mailer.sent.sort()).toEqual(USERS);
     },
   );
@@ -84,7 +86,9 @@ describe.skipIf(!hasPostgres).each([...LIBRARIES, 'fastq'] as const)('behind %s'
   test('an atMostOnce job fails instead of being done or running again', async (context) => {
     const { app, old, next, mailer } = await setUp(context);
     const send = () => mailer.sendAll(old.db, app.wrapIn(library, 1)).then(() => {});
-    await old.db.job('newsletter', send, { atMostOnce: true }).start('a');
+    await old.db
+      .defineJob('newsletter', send, { atMostOnce: true })
+      .enqueue(undefined, { id: 'a' });
     await mailer.deploy(old);
     const job = await next.db.jobs.get('newsletter', 'a');
     context.expect(job).toMatchObject({
@@ -99,15 +103,17 @@ describe.skipIf(!hasPostgres).each([...LIBRARIES, 'fastq'] as const)('behind %s'
     const { db } = await app.open();
     const wrap = app.wrapIn(library, 2);
     const isCalling = deferred<void>();
-    const jobs = db.job('newsletter', async (job) => {
+    const jobs = db.defineJob('newsletter', async (_, job) => {
       for (const user of USERS)
         wrap(() => {
           isCalling.resolve();
-          return job.effect(user, { call() {} });
+          return job.effect(user, () => {});
         }).catch(() => {});
       await isCalling.promise;
     });
-    await context.expect(jobs.run('a')).rejects.toThrow('job.effect was still pending');
+    await context
+      .expect(jobs.enqueueAndWait(undefined, { id: 'a' }))
+      .rejects.toThrow('job.effect was still pending');
   });
 });
 
@@ -116,7 +122,7 @@ describe.skipIf(!hasPostgres)('a job that swallows errors', () => {
     const { app, old, next, mailer } = await setUp(context);
     const other = await app.open();
     const send = () => mailer.sendAll(other.db, app.wrapIn('p-limit', 1)).then(() => {});
-    await old.db.job('newsletter', send).start('a');
+    await old.db.defineJob('newsletter', send).enqueue(undefined, { id: 'a' });
     await mailer.deploy(old, other);
     context.expect(await next.db.jobs.get('newsletter', 'a')).toMatchObject({ state: 'waiting' });
   });
@@ -131,7 +137,7 @@ describe.skipIf(!hasPostgres)('a job that swallows errors', () => {
       areQueued.resolve();
       await sending;
     };
-    await old.db.job('newsletter', send).start('a');
+    await old.db.defineJob('newsletter', send).enqueue(undefined, { id: 'a' });
     await mailer.deploy(old);
     context.expect(await next.db.jobs.get('newsletter', 'a')).toMatchObject({ state: 'waiting' });
   });
@@ -149,15 +155,15 @@ describe.skipIf(!hasPostgres)('a job that swallows errors', () => {
       });
       await new Promise(() => {});
     };
-    await db.job('cancelled', blockQueue).start('a');
+    await db.defineJob('cancelled', blockQueue).enqueue(undefined, { id: 'a' });
     await isQueueBusy.promise;
     await db.jobs.cancel('cancelled', 'a');
     const send = async () => {
-      const sending = USERS.map((id) => queue(() => db.effect(id, { call: () => sent.push(id) })));
+      const sending = USERS.map((id) => queue(() => db.effect(id, () => sent.push(id))));
       areQueued.resolve();
       await Promise.allSettled(sending);
     };
-    await db.job('newsletter', send).run('a');
+    await db.defineJob('newsletter', send).enqueueAndWait(undefined, { id: 'a' });
     context.expect(sent).toEqual(USERS);
   });
 });

@@ -26,9 +26,11 @@ function openPool(connectionString: string, options: pg.PoolConfig = {}): pg.Poo
 async function expectToWork(db: DatabaseGuard<pg.PoolClient>): Promise<void> {
   const work = async (tx: pg.PoolClient) => (await tx.query('select 1 as one')).rows[0].one;
   expect(await db.withLock('a', work)).toBe(1);
-  expect(await db.once('a', work)).toBe(1);
-  expect(await db.effect('a', { call: async () => 1 })).toBe(1);
-  expect(await db.job('a', (job) => job.finish(work)).run('a', undefined)).toBe(1);
+  expect(await db.withIdempotencyKey('a', work)).toBe(1);
+  expect(await db.effect('a', async () => 1)).toBe(1);
+  expect(
+    await db.defineJob('a', (_, job) => job.complete(work)).enqueueAndWait(undefined, { id: 'a' }),
+  ).toBe(1);
   const old = await db.client.lock('a').run(String);
   await db.client.lock('a').run((grant) => db.enter(grant, work));
   await expect(db.enter(old, work, { lock: 'a' })).rejects.toMatchObject({ code: 'stale' });

@@ -78,7 +78,7 @@ test('what needs a running process or one machine is refused', async () => {
   );
   await expect(connect('./never-created')).rejects.toMatchObject(UNSUPPORTED);
   await using hf = await connect('memory:');
-  expect(() => hf.schedule('a', '0 2 * * *', () => {})).toThrow('use db.once');
+  expect(() => hf.schedule('a', '0 2 * * *', () => {})).toThrow('use db.withIdempotencyKey');
   expect(() => hf.spread('a', ['b'], () => {})).toThrow('serverless');
 });
 
@@ -218,8 +218,8 @@ describe.skipIf(!installed(...postgresCommands))('db in a function', () => {
     for (const call of [
       () => db.withLock('a', work),
       () => db.withLock('a', work, { ttl: '20s' }),
-      () => db.once('a', work),
-      () => db.effect('a', { call: async () => 1 }),
+      () => db.withIdempotencyKey('a', work),
+      () => db.effect('a', async () => 1),
     ]) {
       await call();
       expect([pool.idleCount, pool.waitingCount]).toEqual([pool.totalCount, 0]);
@@ -233,10 +233,10 @@ describe.skipIf(!installed(...postgresCommands))('db in a function', () => {
   ])('%s', async (_, serverless, expected) => {
     const { db, log } = await open({ serverless });
     const ids: string[] = [];
-    await db.job('a').start('other', undefined);
+    await db.defineJob('a').enqueue(undefined, { id: 'other' });
     // The job outlasts a poll.
-    const jobs = db.job('a', (job) => pause(1_500, ids.push(job.id)));
-    await jobs.run('own', undefined);
+    const jobs = db.defineJob('a', (_, job) => pause(1_500, ids.push(job.id)));
+    await jobs.enqueueAndWait(undefined, { id: 'own' });
     await expect.poll(() => ids.sort(), { timeout: NOTICE_MS_MAX }).toEqual(expected);
     expect(log.mock.calls.join().includes('{ worker: false }')).toBe(serverless !== false);
   });
@@ -251,13 +251,13 @@ describe.skipIf(!installed(...postgresCommands))('db in a function', () => {
         stop.abort();
         return pause(300, 7);
       };
-      const jobs = db.job('a', (job) => job.effect('pay', { call }));
+      const jobs = db.defineJob('a', (_, job) => job.effect('pay', call));
       const paying =
         where === 'alone'
-          ? db.effect('pay', { call, signal })
-          : jobs.run('a', undefined, { signal });
+          ? db.effect('pay', call, { signal })
+          : jobs.enqueueAndWait(undefined, { id: 'a', signal });
       await expect(paying).rejects.toMatchObject({ code: 'cancelled' });
-      expect(await db.effects.get('pay')).toMatchObject({ state: 'done' });
+      expect(await db.effects.get('pay')).toMatchObject({ state: 'completed' });
     },
   );
 
@@ -269,17 +269,23 @@ describe.skipIf(!installed(...postgresCommands))('db in a function', () => {
       return pause(300, 7);
     };
     // With retries, `run` would go on to the next attempt.
-    const jobs = db.job('a', (job) => Promise.all([job.effect('pay', { call }), failure.promise]), {
-      retries: 0,
+    const jobs = db.defineJob(
+      'a',
+      (_, job) => Promise.all([job.effect('pay', call), failure.promise]),
+      {
+        retries: 0,
+      },
+    );
+    await expect(jobs.enqueueAndWait(undefined, { id: 'a' })).rejects.toMatchObject({
+      code: 'job-failed',
     });
-    await expect(jobs.run('a', undefined)).rejects.toMatchObject({ code: 'job-failed' });
-    expect(await db.effects.get('pay')).toMatchObject({ state: 'done' });
+    expect(await db.effects.get('pay')).toMatchObject({ state: 'completed' });
   });
 
   test('awaits the whole of a job with atMostOnce', async () => {
     const { db } = await open();
     const stop = new AbortController();
-    const jobs = db.job(
+    const jobs = db.defineJob(
       'a',
       () =>
         pause(100)
@@ -287,33 +293,39 @@ describe.skipIf(!installed(...postgresCommands))('db in a function', () => {
           .then(() => pause(CLEANUP_MS_MAX + 300, 7)),
       { atMostOnce: true },
     );
-    await expect(jobs.run('a', undefined, { signal: stop.signal })).rejects.toThrow();
-    expect(await jobs.get('a')).toMatchObject({ state: 'done' });
+    await expect(
+      jobs.enqueueAndWait(undefined, { id: 'a', signal: stop.signal }),
+    ).rejects.toThrow();
+    expect(await jobs.get('a')).toMatchObject({ state: 'completed' });
   });
 
   test('refuses a worker and a schedule', async () => {
     const { db } = await open();
-    expect(() => db.job('a', () => {}, { worker: true })).toThrow('worker: false');
-    expect(() => db.schedule('b', '0 2 * * *', work)).toThrow('use db.once');
+    expect(() => db.defineJob('a', () => {}, { worker: true })).toThrow('worker: false');
+    expect(() => db.schedule('b', '0 2 * * *', work)).toThrow('use db.withIdempotencyKey');
   });
 
   test('hands its job over when the last caller has given up', async () => {
     const { db } = await open();
     const hasCommitted = deferred<AbortSignal>();
-    const jobs = db.job('a', async (job) => {
-      if (job.checkpoint) return job.checkpoint;
-      await job.commit(50, work);
-      hasCommitted.resolve(job.signal);
-      return await once(job.signal, 'abort');
-    });
+    const jobs = db.defineJob(
+      'a',
+      async (_, job) => {
+        if (job.checkpoint) return job.checkpoint;
+        await job.saveCheckpoint(50, work);
+        hasCommitted.resolve(job.signal);
+        return await once(job.signal, 'abort');
+      },
+      { initialCheckpoint: 0 },
+    );
     const stop = new AbortController();
-    const running = jobs.run('a', undefined, { signal: stop.signal });
+    const running = jobs.enqueueAndWait(undefined, { id: 'a', signal: stop.signal });
     const signal = await hasCommitted.promise;
-    await expect(jobs.run('a', undefined, { wait: 300 })).rejects.toThrow();
+    await expect(jobs.enqueueAndWait(undefined, { id: 'a', wait: 300 })).rejects.toThrow();
     expect(signal.aborted).toBe(false);
     stop.abort();
     await expect(running).rejects.toMatchObject({ code: 'cancelled' });
     expect(await jobs.get('a')).toMatchObject({ state: 'waiting', crashes: 0 });
-    expect(await jobs.run('a', undefined)).toBe(50);
+    expect(await jobs.enqueueAndWait(undefined, { id: 'a' })).toBe(50);
   });
 });

@@ -9,8 +9,8 @@ import { runCall } from '../../../packages/holdfast/src/database/postgres/job-st
 import type { Connection } from '../../../packages/holdfast/src/database/sqlite/connection.ts';
 import { runStatement } from '../../../packages/holdfast/src/database/sqlite/job-statements.ts';
 import type { EnqueueOptions } from '../../../packages/holdfast/src/jobs/calls.ts';
+import { prepareJobs } from '../../../packages/holdfast/src/jobs/enqueue.ts';
 import type { JobChange } from '../../../packages/holdfast/src/jobs/job-rows.ts';
-import { prepareJobs } from '../../../packages/holdfast/src/jobs/start.ts';
 import { insert, type Statement } from '../../../packages/holdfast/src/jobs/store/statements.ts';
 import { BATCH_ROWS, inBatches } from '../../../packages/holdfast/src/jobs/store/tables.ts';
 import { openPool } from '../../support/orms/database.ts';
@@ -41,8 +41,8 @@ describe.skipIf(!hasPostgres)('a long backlog on PostgreSQL', SLOW, () => {
   test('hides no other key, whether its jobs are older or newer', async () => {
     const scene = await openScene();
     const { db, own } = scene;
-    const jobs = db.job(JOB);
-    await jobs.startMany([
+    const jobs = db.defineJob(JOB);
+    await jobs.enqueueMany([
       ...keyed(['older'], { orderingKey: 'older' }),
       ...keyed(range(2 * BATCH_ROWS), BUSY),
       ...keyed(['newer'], { orderingKey: 'newer' }),
@@ -57,15 +57,18 @@ describe.skipIf(!hasPostgres)('a long backlog on PostgreSQL', SLOW, () => {
       return await send();
     };
     own.refuse(TAKE);
-    db.job(JOB, nothing);
+    db.defineJob(JOB, nothing);
     await untilDispatched(own);
     expect(holders).toEqual([true, true]);
   });
 
   test('is cancelled completely, even if that takes several pages', async () => {
-    const jobs = (await openScene()).db.job(JOB);
+    const jobs = (await openScene()).db.defineJob(JOB);
     const ids = range(BATCH_ROWS + 20);
-    await jobs.startMany([...keyed(ids.slice(260), BUSY), ...keyed(ids, { ...BUSY, delay: '1h' })]);
+    await jobs.enqueueMany([
+      ...keyed(ids.slice(260), BUSY),
+      ...keyed(ids, { ...BUSY, delay: '1h' }),
+    ]);
     expect(await jobs.cancel(BUSY)).toBe(ids.length);
   });
 
@@ -85,7 +88,7 @@ describe.skipIf(!hasPostgres)('a long backlog on PostgreSQL', SLOW, () => {
     };
     await pool.query('alter table holdfast_guard.jobs set (autovacuum_enabled = off)');
     await pool.query('truncate holdfast_guard.jobs');
-    await scene.db.job('other').start('a', undefined, BUSY);
+    await scene.db.defineJob('other').enqueue(undefined, { id: 'a', ...BUSY });
     await analyze();
     await addBacklog(scene, 20_000);
     await expectCheapRequests(scene, countBuffers, 150);
@@ -184,11 +187,11 @@ async function addBacklog({ own: { tables } }: Scene, count: number): Promise<vo
   const kinds: [string, EnqueueOptions, JobChange][] = [
     ['queued', BUSY, {}],
     ['delayed', LATER, { state: 'delayed', due_at: tables.now() + HOUR_MS }],
-    ['done', BUSY, { state: 'done', expires_at: tables.now() + HOUR_MS }],
+    ['completed', BUSY, { state: 'completed', expires_at: tables.now() + HOUR_MS }],
   ];
   for (const [kind, options, columns] of kinds) {
     const ids = Array.from({ length: count }, (_, at) => `${kind} ${at}`);
-    const jobs = prepareJobs(tables, { name: JOB }, keyed(ids, options));
+    const jobs = prepareJobs(tables, { name: JOB }, keyed(ids, options)).rows;
     const rows = jobs.map((job) => ({ ...job, ticket: 0, check_at: null, ...columns }));
     for (const batch of inBatches(rows, tables.host.requireStore().insertRowsMax))
       await tables.run([insert('jobs', batch)], {});
@@ -216,16 +219,17 @@ async function expectCheapRequests(scene: Scene, meter: Meter, readsMax: number)
   };
   const snoozed = deferred<string>();
   let busyRuns = 0;
-  const jobs = worker.db.job(JOB, (job) => {
+  const jobs = worker.db.defineJob(JOB, (_, job) => {
     if (job.orderingKey !== BUSY.orderingKey || ++busyRuns < 3) return;
     snoozed.resolve(job.id);
     throw job.snooze('1h');
   });
-  const run = (options: EnqueueOptions) => jobs.run(randomUUID(), undefined, options);
-  await jobs.start(randomUUID(), undefined, BUSY);
+  const run = (options: EnqueueOptions) =>
+    jobs.enqueueAndWait(undefined, { id: randomUUID(), ...options });
+  await jobs.enqueue(undefined, { id: randomUUID(), ...BUSY });
   for (const options of [{}, LATER, { ...LATER, delay: 1 }, { delay: 1 }, { orderingKey: 'new' }])
     await run(options);
-  await jobs.start(randomUUID(), undefined, { orderingKey: 'new', delay: '1h' });
+  await jobs.enqueue(undefined, { id: randomUUID(), orderingKey: 'new', delay: '1h' });
   expect(await jobs.cancel({ orderingKey: 'new' })).toBe(1);
   const snoozedId = await snoozed.promise;
   await worker.db.close();

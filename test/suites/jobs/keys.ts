@@ -15,11 +15,8 @@ export const CLAIM = /"set":\{"check_at":\d+,"check_id":"/;
 export const GRANT = /"set":\{"state":"waiting","has_key":true/;
 export const CLEAR = /"set":\{"check_at":null,"check_id":null\}/;
 
-export function keyed(
-  ids: Iterable<string>,
-  options: EnqueueOptions = KEY,
-): [string, undefined, EnqueueOptions][] {
-  return [...ids].map((id) => [id, undefined, options]);
+export function keyed(ids: Iterable<string>, options: EnqueueOptions = KEY): EnqueueOptions[] {
+  return [...ids].map((id) => ({ id, ...options }));
 }
 
 export async function readRow({ tables }: Replica, id: string): Promise<JobRow> {

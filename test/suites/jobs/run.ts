@@ -1,4 +1,4 @@
-/** Runs the cases for `once`, effects and jobs on one database. `../database/cases/jobs.ts` has those for each client. */
+/** Runs the cases for `withIdempotencyKey`, effects and jobs on one database. `../database/cases/jobs.ts` has those for each client. */
 import { rmSync } from 'node:fs';
 import { beforeAll, test } from 'vitest';
 import { freshDirectory } from '../../support/servers/daemon.ts';
@@ -6,15 +6,15 @@ import { type DatabaseName, LACKS, type Server } from '../database/pair.ts';
 import { COALESCING_CASES } from './cases/coalescing.ts';
 import { DELAY_CASES } from './cases/delays.ts';
 import { EFFECT_CASES } from './cases/effects.ts';
+import { ENQUEUE_CASES } from './cases/enqueue.ts';
 import { FENCE_CASES } from './cases/fence.ts';
-import { ONCE_CASES } from './cases/once.ts';
+import { IDEMPOTENCY_CASES } from './cases/idempotency-keys.ts';
 import { OPERATOR_KEY_CASES } from './cases/operator-keys.ts';
 import { ORDERING_CASES } from './cases/ordering.ts';
 import { ORDERING_REPAIR_CASES } from './cases/ordering-repairs.ts';
 import { REPAIR_CASES } from './cases/repairs.ts';
 import { SHUTDOWN_CASES } from './cases/shutdown.ts';
 import { STALL_CASES } from './cases/stalls.ts';
-import { START_CASES } from './cases/start.ts';
 import { THROWN_VALUE_CASES } from './cases/thrown-values.ts';
 import { WORKER_CASES } from './cases/worker.ts';
 import { interceptStatements } from './replica.ts';
@@ -27,9 +27,9 @@ const CASES = [
   ORDERING_REPAIR_CASES,
   ORDERING_CASES,
   FENCE_CASES,
-  ONCE_CASES,
+  IDEMPOTENCY_CASES,
   EFFECT_CASES,
-  START_CASES,
+  ENQUEUE_CASES,
   DELAY_CASES,
   COALESCING_CASES,
   STALL_CASES,

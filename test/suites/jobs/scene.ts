@@ -33,7 +33,7 @@ interface ReplicaOptions extends DatabaseGuardOptions {
 export const JOB = 'import';
 export const TAKE = /"increment":"attempts"/;
 export const INTENT = /"table":"effects".*"state":"called"/;
-export const ANSWER = /"set":\{"answer"/;
+export const RESPONSE = /"set":\{"response"/;
 const PATIENCE_MS = 40_000;
 
 let scenes = 0;
@@ -168,6 +168,6 @@ export function range(length: number): string[] {
   return Array.from({ length }, (_, at) => String(at).padStart(4, '0'));
 }
 
-export function jobsFor(ids: readonly string[]): [string, undefined][] {
-  return ids.map((id) => [id, undefined]);
+export function jobsFor(ids: readonly string[]): { id: string }[] {
+  return ids.map((id) => ({ id }));
 }

@@ -121,7 +121,7 @@ function testRows(): void {
   test('returns each value as it was written, and null for the others', async () => {
     const nulls = Object.fromEntries(Object.keys(COLUMNS.jobs).map((column) => [column, null]));
     const rows = [
-      job(ODD_TEXT, { input: ODD_TEXT.repeat(4_000), error: '', at_most_once: false }),
+      job(ODD_TEXT, { payload: ODD_TEXT.repeat(4_000), error: '', at_most_once: false }),
       job('語'.repeat(512), {
         commits: 2 ** 53 - 1,
         at_most_once: true,
@@ -202,12 +202,14 @@ function testRows(): void {
         key,
         namespace: '',
         id: 'a',
-        input_hash: null,
+        payload_hash: null,
         result,
         expires_at: scene.own.tables.now() + 3_600_000,
       };
-      await run(put('once', row));
-      expect(await run(select('once', { where: { key, namespace: '' } }))).toEqual([row]);
+      await run(put('idempotency_keys', row));
+      expect(await run(select('idempotency_keys', { where: { key, namespace: '' } }))).toEqual([
+        row,
+      ]);
     }
   });
 
@@ -226,15 +228,15 @@ function testRows(): void {
   });
 
   test('refuses to join what is no transaction', async () => {
-    const jobs = scene.db.job(JOB);
-    await expect(async () => jobs.start('a', undefined, { tx: {} })).rejects.toMatchObject({
+    const jobs = scene.db.defineJob(JOB);
+    await expect(async () => jobs.enqueue(undefined, { id: 'a', tx: {} })).rejects.toMatchObject({
       code: 'invalid-argument',
     });
     let ended: unknown;
     await commit(scene.own, [], (tx) => {
       ended = tx;
     });
-    await expect(async () => jobs.start('a', undefined, { tx: ended })).rejects.toThrow();
+    await expect(async () => jobs.enqueue(undefined, { id: 'a', tx: ended })).rejects.toThrow();
     expect(await listIds()).toEqual([]);
   });
 }
@@ -286,9 +288,9 @@ function testOrdering(): void {
   });
 
   test("updateReturning only counts rows that are too large to send before they're committed", async () => {
-    await run(insert('jobs', [job('a', { input: 'x'.repeat(100_000) })]));
+    await run(insert('jobs', [job('a', { payload: 'x'.repeat(100_000) })]));
     const change = { where: waiting(), limit: 1, set: { state: 'running' } } as const;
-    expect(await run(updateReturning('jobs', ['input'], change))).toBe(1);
+    expect(await run(updateReturning('jobs', ['payload'], change))).toBe(1);
   });
 }
 
@@ -305,7 +307,9 @@ function testLocks(database: string): void {
 
   test('a duplicate of an effect does not wait for the transaction that stores it', async () => {
     const { db, tables } = scene.own;
-    const leave = await stayInside((stay) => db.effect('a', { call: () => 1, store: stay }));
+    const leave = await stayInside((stay) =>
+      db.effect('a', () => 1, { payload: null, store: stay }),
+    );
     onTestFinished(async () => void (await leave()));
     const row = await tables.read('effects', tables.keyOf('a'), SOON);
     expect(await tables.send([insert('effects', [row!])])).toEqual([0]);
@@ -326,11 +330,11 @@ function testLocks(database: string): void {
   );
 
   test('an open start blocks no take and no other start', async () => {
-    const jobs = scene.db.job(JOB);
-    await jobs.start('known', undefined);
+    const jobs = scene.db.defineJob(JOB);
+    await jobs.enqueue(undefined, { id: 'known' });
     const leave = await stayInside((stay) =>
       scene.own.client.transact(async (tx) => {
-        for (const id of ['known', ...'abcdefghij']) await jobs.start(id, undefined, { tx });
+        for (const id of ['known', ...'abcdefghij']) await jobs.enqueue(undefined, { id, tx });
         await stay();
       }),
     );
@@ -342,14 +346,14 @@ function testLocks(database: string): void {
 
   test('a start finds a job that is newer than the snapshot of its transaction', async () => {
     const { client, db } = scene.own;
-    const jobs = db.job(JOB);
+    const jobs = db.defineJob(JOB);
     const starting = (id: string) => async (tx: unknown) => {
       await client.countSales(tx, 'a');
-      await jobs.start(id, undefined);
-      expect(await jobs.start(id, undefined, { tx })).toBe(false);
+      await jobs.enqueue(undefined, { id });
+      expect((await jobs.enqueue(undefined, { id, tx })).created).toBe(false);
     };
     await client.transact(starting('a'));
-    await db.once('b', starting('b'));
+    await db.withIdempotencyKey('b', starting('b'));
   });
 
   test.each(['awaits', 'runs a long statement'])(

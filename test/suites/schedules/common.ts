@@ -30,15 +30,15 @@ export function testCommonBehaviour(open: OpenScheduler<Scheduler>): void {
     async (scene) => {
       await scene.start({ cron: '2,4,7 * * * *' });
       await scene.reach(2, 3);
-      await scene.expectHistory('2 done');
+      await scene.expectHistory('2 completed');
       const newer = await scene.start({ cron: '3,5,8 * * * *' });
       await scene.reach(4, 5);
-      await scene.expectHistory('2 done', '5 done');
+      await scene.expectHistory('2 completed', '5 completed');
       await newer.close();
       await scene.reach(6);
       await scene.expectStatus({ cron: '2,4,7 * * * *' });
       await scene.reach(7, 8);
-      await scene.expectHistory('2 done', '5 done', '7 done');
+      await scene.expectHistory('2 completed', '5 completed', '7 completed');
     },
   );
 
@@ -56,10 +56,10 @@ export function testCommonBehaviour(open: OpenScheduler<Scheduler>): void {
           await first[interrupt]();
           await scene.start({ atMostOnce });
           await scene.pass(15_000);
-          const end = atMostOnce ? '1 failed' : '1 done';
+          const end = atMostOnce ? '1 failed' : '1 completed';
           await scene.expectHistory(end);
           await scene.reach(2);
-          await scene.expectHistory(end, '2 done');
+          await scene.expectHistory(end, '2 completed');
           expect(scene.begun).toEqual(atMostOnce ? [1, 2] : [1, 1, 2]);
         },
       );
@@ -71,7 +71,7 @@ export function testCommonBehaviour(open: OpenScheduler<Scheduler>): void {
     const history: string[] = [];
     for (const minute of [1, 2, 3]) {
       await scene.reach(minute);
-      history.push(`${minute} done`);
+      history.push(`${minute} completed`);
       await scene.expectHistory(...history);
     }
     expect(scene.begun).toEqual([1, 2, 3]);
@@ -81,14 +81,14 @@ export function testCommonBehaviour(open: OpenScheduler<Scheduler>): void {
     await (await scene.start({ cron: '1 * * * *' })).close();
     await scene.passUntil(2);
     await scene.start({ cron: '30 * * * *' });
-    await scene.expectHistory('1 done');
+    await scene.expectHistory('1 completed');
   });
 
   for (const [options, history] of [
     [{ missed: 'skip' }, ['1 skipped']],
-    [{}, ['1 skipped', '3 done']],
-    [{ missed: 'all' }, ['1 done', '2 done', '3 done']],
-    [{ missed: 'all', missedMax: 2 }, ['1 skipped', '2 done', '3 done']],
+    [{}, ['1 skipped', '3 completed']],
+    [{ missed: 'all' }, ['1 completed', '2 completed', '3 completed']],
+    [{ missed: 'all', missedMax: 2 }, ['1 skipped', '2 completed', '3 completed']],
   ] as const) {
     check(
       `three missed ticks with ${JSON.stringify(options)} end as ${history.join(', ')}`,
@@ -135,7 +135,7 @@ export function testCommonBehaviour(open: OpenScheduler<Scheduler>): void {
     await scene.reach(1);
     await scene.expectBegun(1);
     await scene.reach(2);
-    await scene.expectHistory('1 cancelled', '2 done');
+    await scene.expectHistory('1 cancelled', '2 completed');
     expect(signals[0]!.aborted).toBe(true);
   });
 
@@ -147,7 +147,7 @@ export function testCommonBehaviour(open: OpenScheduler<Scheduler>): void {
     await scene.reach(1);
     await scene.operator.controls.resume(NAME);
     await scene.reach(2);
-    await scene.expectHistory('1 skipped', '2 done');
+    await scene.expectHistory('1 skipped', '2 completed');
   });
 
   for (const options of [{}, { atMostOnce: true }]) {
@@ -158,7 +158,7 @@ export function testCommonBehaviour(open: OpenScheduler<Scheduler>): void {
         await scene.reach(1);
         await scene.expectHistory('1 failed');
         await scene.reach(2);
-        await scene.expectHistory('1 failed', '2 done');
+        await scene.expectHistory('1 failed', '2 completed');
       },
     );
   }
@@ -196,7 +196,7 @@ export function testCommonBehaviour(open: OpenScheduler<Scheduler>): void {
     const history: string[] = [];
     for (const minute of [1, 2, 3, 4]) {
       await scene.reach(minute);
-      history.push(`${minute} done`);
+      history.push(`${minute} completed`);
       await scene.expectHistory(...history.slice(-2));
     }
   });

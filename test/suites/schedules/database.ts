@@ -46,7 +46,7 @@ export function testDatabaseSchedules(name: StoreName): void {
       define(cron, work, options) {
         // A transaction of SQLite cannot await, so slow work is a job with a pattern there.
         if (name === 'sqlite')
-          db.job(NAME, (_, tick) => work(tick), { cron, retries: 0, ...options });
+          db.defineJob(NAME, (tick) => work(tick), { cron, retries: 0, ...options });
         else db.schedule(NAME, cron, (_, tick) => work(tick), options);
       },
       async readStatus(nowMs) {
@@ -81,7 +81,7 @@ export function testDatabaseSchedules(name: StoreName): void {
         await scene.passUntil(1);
         await frozen;
         await scene.start();
-        await scene.expectHistory('1 done');
+        await scene.expectHistory('1 completed');
         expect(scene.begun).toEqual([1]);
       },
     );
@@ -109,7 +109,7 @@ export function testDatabaseSchedules(name: StoreName): void {
     const frozen = freezeAt(replica, 'after the work has committed');
     await scene.reach(0, 1);
     await frozen;
-    await scene.expectHistory('1 done');
+    await scene.expectHistory('1 completed');
     expect(await scene.operator.notes.readAll()).toMatchObject({ committed: 'yes' });
   });
 
@@ -119,7 +119,7 @@ export function testDatabaseSchedules(name: StoreName): void {
     statements.length = 0;
     await scene.passUntil(1.5);
     await scene.start();
-    await scene.expectHistory('1 done');
+    await scene.expectHistory('1 completed');
     expect(statements).toEqual([]);
   });
 
@@ -144,24 +144,26 @@ export function testDatabaseSchedules(name: StoreName): void {
         const { jobs, schedules } = scene.operator.db;
         const { db } = await scene.connect();
         const billed: number[] = [];
-        db.job(
+        db.defineJob(
           NAME,
-          async (job) => {
-            for (let customer = job.checkpoint ?? 0; customer < 3; customer++) {
+          async (_, job) => {
+            for (let customer = job.checkpoint; customer < 3; customer++) {
               if (customer === 1 && job.attempt === 1) throw new Error('no address');
-              await job.commit(customer + 1);
+              await job.saveCheckpoint(customer + 1);
               billed.push(customer);
             }
           },
-          { cron: EACH_MINUTE, retries: 0 },
+          { cron: EACH_MINUTE, retries: 0, initialCheckpoint: 0 },
         );
         await scene.reach(0, 1);
-        await scene.expect(schedules.list, [{ last: { state: 'failed' }, lastDoneMs: undefined }]);
+        await scene.expect(schedules.list, [
+          { last: { state: 'failed' }, lastCompletedMs: undefined },
+        ]);
         if (repair === 'retry') await jobs.retry(NAME, FIRST_TICK);
         else await schedules.trigger(NAME, { extra: repair !== 'trigger' });
-        await scene.expectHistory('1 done');
+        await scene.expectHistory('1 completed');
         expect(await schedules.list()).toMatchObject([
-          { last: { state: 'done', error: undefined }, lastDoneMs: expect.any(Number) },
+          { last: { state: 'completed', error: undefined }, lastCompletedMs: expect.any(Number) },
         ]);
         expect(billed).toEqual([0, 1, 2]);
       },
@@ -172,22 +174,22 @@ export function testDatabaseSchedules(name: StoreName): void {
     const { schedules } = scene.operator.db;
     const { db } = await scene.connect();
     const billed: string[] = [];
-    const invoices = db.job(
+    const invoices = db.defineJob(
       'invoice',
-      ({ id, attempt }) => {
+      (_, { id, attempt }) => {
         if (id === 'ben' && attempt === 1) throw new Error('no address');
         billed.push(id);
       },
       { retries: 0 },
     );
     db.schedule(NAME, EACH_MINUTE, (tx) =>
-      invoices.startMany(
-        ['ada', 'ben'].map((id) => [id, undefined]),
+      invoices.enqueueMany(
+        ['ada', 'ben'].map((id) => ({ id })),
         { tx },
       ),
     );
     await scene.reach(0, 1);
-    await scene.expect(schedules.list, [{ last: { state: 'done', items: { failed: 1 } } }]);
+    await scene.expect(schedules.list, [{ last: { state: 'completed', items: { failed: 1 } } }]);
     expect(await schedules.trigger(NAME)).toEqual({ id: FIRST_TICK, isExtra: false });
     await scene.expect(() => billed.toSorted(), ['ada', 'ben']);
   });
@@ -198,11 +200,11 @@ export function testDatabaseSchedules(name: StoreName): void {
       const { schedules } = scene.operator.db;
       await scene.start();
       await scene.reach(1);
-      await scene.expectHistory('1 done');
+      await scene.expectHistory('1 completed');
       await schedules.pause(NAME);
       await expect(schedules.trigger(NAME)).rejects.toMatchObject({ code: 'conflict' });
       const { id } = await schedules.trigger(NAME, { extra: true });
-      await scene.expect(schedules.list, [{ last: { id, state: 'done' } }]);
+      await scene.expect(schedules.list, [{ last: { id, state: 'completed' } }]);
       expect(scene.begun).toHaveLength(2);
     },
   );
@@ -234,15 +236,18 @@ export function testDatabaseSchedules(name: StoreName): void {
     onTestFinished(() => void vi.useRealTimers());
     await using hf = await connect('memory:');
     const db = await notes.guard({ hf });
-    const reminders = db.job('remind', () => (Date.now() - BEGIN_MS) / 3_600_000);
-    await reminders.start('plain', undefined, { delay: '24h' });
-    await reminders.start('keyed', undefined, { delay: '24h', orderingKey: 'ada' });
-    await reminders.start('sooner', undefined, { delay: '1h', orderingKey: 'ada' });
+    const reminders = db.defineJob('remind', () => (Date.now() - BEGIN_MS) / 3_600_000);
+    await reminders.enqueue(undefined, { id: 'plain', delay: '24h' });
+    await reminders.enqueue(undefined, { id: 'keyed', delay: '24h', orderingKey: 'ada' });
+    await reminders.enqueue(undefined, { id: 'sooner', delay: '1h', orderingKey: 'ada' });
     await vi.advanceTimersByTimeAsync(3_600_000);
-    expect(await reminders.run('sooner')).toBe(1);
+    expect(await reminders.enqueueAndWait(undefined, { id: 'sooner' })).toBe(1);
     expect(await reminders.get('plain')).toMatchObject({ state: 'delayed' });
     await vi.advanceTimersByTimeAsync(23 * 3_600_000);
-    expect([await reminders.run('plain'), await reminders.run('keyed')]).toEqual([24, 24]);
+    expect([
+      await reminders.enqueueAndWait(undefined, { id: 'plain' }),
+      await reminders.enqueueAndWait(undefined, { id: 'keyed' }),
+    ]).toEqual([24, 24]);
     await db.close();
   });
 }

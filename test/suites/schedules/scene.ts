@@ -132,7 +132,7 @@ export class Scene<S extends Scheduler = Scheduler> {
     return this.expect(() => this.begun, minutes);
   }
 
-  /** Takes lines such as `2 done`, the oldest first. A skipped period has the minute of its first tick. */
+  /** Takes lines such as `2 completed`, the oldest first. A skipped period has the minute of its first tick. */
   expectHistory(...lines: string[]): Promise<void> {
     const read = async () =>
       (await this.operator.readHistory())

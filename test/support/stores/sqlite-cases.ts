@@ -104,19 +104,27 @@ const CASES: Cases<SqliteFixture> = {
     };
     await assert.rejects(db.enter(held(1, 'b'), work), { ...NOT_SYNCHRONOUS, outcome: 'rejected' });
     await assert.rejects(db.withLock('a', work), { ...NOT_SYNCHRONOUS, outcome: 'rejected' });
-    await assert.rejects(db.once('o', work), NOT_SYNCHRONOUS);
+    await assert.rejects(db.withIdempotencyKey('o', work), NOT_SYNCHRONOUS);
     await assert.rejects(
       db.schedule('s', YEARLY, work).run({ extra: true }),
       /must be synchronous/,
     );
     await assert.rejects(
-      db.job('j', (job) => job.commit(1, work), { retries: 0 }).run('a'),
+      db
+        .defineJob('j', (_, job) => job.saveCheckpoint(1, work), {
+          retries: 0,
+          initialCheckpoint: 0,
+        })
+        .enqueueAndWait(undefined, { id: 'a' }),
       /must be synchronous/,
     );
-    await assert.rejects(db.effect('e', { call: () => 'paid', store: work }), NOT_SYNCHRONOUS);
+    await assert.rejects(
+      db.effect('e', () => 'paid', { payload: null, store: work }),
+      NOT_SYNCHRONOUS,
+    );
     assert.equal((await Promise.all(rests)).length, 6);
     assert.deepEqual(await readAll(), {});
-    assert.equal(await db.effect('e', { call: () => 'paid again' }), 'paid');
+    assert.equal(await db.effect('e', () => 'paid again', { payload: null }), 'paid');
     other.close();
   },
   async 'a query that would start when it is awaited is refused, and never starts'({ db }) {
@@ -137,10 +145,13 @@ const CASES: Cases<SqliteFixture> = {
     db,
   }) {
     let calls = 0;
-    const effect = { call: () => ++calls, async store() {} };
-    await assert.rejects(db.effect('e', effect), NOT_SYNCHRONOUS);
+    const call = () => ++calls;
+    const options = { payload: null, async store() {} };
+    await assert.rejects(db.effect('e', call, options), NOT_SYNCHRONOUS);
     await assert.rejects(
-      db.job('j', (job) => job.effect('e', effect), { retries: 0 }).run('a'),
+      db
+        .defineJob('j', (_, job) => job.effect('e', call, options), { retries: 0 })
+        .enqueueAndWait(undefined, { id: 'a' }),
       /must be synchronous/,
     );
     assert.equal(calls, 0);
@@ -234,10 +245,12 @@ const CASES: Cases<SqliteFixture> = {
       );
       await db.fence(held(2, 'b'));
       await assert.rejects(db.enter(held(1, 'b'), work), { code: 'stale' });
-      await db.once('o', work, { lock: 'a' });
+      await db.withIdempotencyKey('o', work, { lock: 'a' });
       await db.schedule('s', YEARLY, work).run({ extra: true });
-      await db.job('j', (job) => job.commit(1, work)).run('a');
-      await db.effect('e', { call: () => pause(5), store: work });
+      await db
+        .defineJob('j', (_, job) => job.saveCheckpoint(1, work), { initialCheckpoint: 0 })
+        .enqueueAndWait(undefined, { id: 'a' });
+      await db.effect('e', () => pause(5), { payload: null, store: work });
       await db.jobs.list();
     });
   },
@@ -300,9 +313,9 @@ const CASES: Cases<SqliteFixture> = {
     connectOther,
   }) {
     await using db = await guardSqlite(connect);
-    const jobs = db.job('j');
+    const jobs = db.defineJob('j');
     const [own, foreign] = [connect('begin'), connectOther('begin')];
-    const start = (tx: Db) => assert.equal(jobs.start('a', undefined, { tx }), true);
+    const start = (tx: Db) => assert.equal(jobs.enqueue(undefined, { id: 'a', tx }).created, true);
     start(own);
     own.exec('rollback');
     own.transaction?.(start)(own);
@@ -311,11 +324,11 @@ const CASES: Cases<SqliteFixture> = {
       tx.close();
     }
   },
-  async 'a start without tx survives the rollback of the work that has called it'({ db }) {
-    const jobs = db.job('j');
+  async 'an enqueue without tx survives the rollback of the work that has called it'({ db }) {
+    const jobs = db.defineJob('j');
     let starting: Promise<boolean> | undefined;
     const work = () => {
-      starting = jobs.start('a', undefined);
+      starting = jobs.enqueue(undefined, { id: 'a' }).then(({ created }) => created);
       assert.fail('the work has failed');
     };
     await assert.rejects(db.withLock('a', work), /the work has failed/);
@@ -325,11 +338,11 @@ const CASES: Cases<SqliteFixture> = {
     connectOther,
   }) {
     await using db = await guardSqlite(connectOther);
-    const jobs = db.job('j');
+    const jobs = db.defineJob('j');
     const other = connectOther('begin exclusive');
-    await assert.rejects(jobs.start('late', undefined, { wait: '50ms' }));
+    await assert.rejects(jobs.enqueue(undefined, { id: 'late', wait: '50ms' }));
     await Promise.all([
-      jobs.start('a', undefined),
+      jobs.enqueue(undefined, { id: 'a' }),
       jobs.get('a'),
       pause(50).then(() => other.close()),
     ]);
@@ -366,7 +379,10 @@ const CASES: Cases<SqliteFixture> = {
     });
     await db.fence(held(2));
     await assert.rejects(odd.fence(held(1)), { code: 'stale' });
-    await assert.rejects(odd.effect('e', { call: () => assert.fail() }), { code: 'in-doubt' });
+    await assert.rejects(
+      odd.effect('e', () => assert.fail()),
+      { code: 'in-doubt' },
+    );
     assert.equal((await odd.effects.list()).items.length, 1);
   },
   async 'a save that changes no row fails the call'({ db, connect, readAll }) {

@@ -7,6 +7,6 @@ const connect = await loadSqlite('better-sqlite3');
 const db = await guardSqlite(() => connect(process.argv[2]!));
 const print = (step: string) => writeSync(1, `step ${step}`);
 print('begin');
-await db.effect('pay', { call: () => print('call'), store: () => print('store') });
+await db.effect('pay', () => print('call'), { payload: null, store: () => print('store') });
 print('done');
 await db.close();

@@ -13,10 +13,17 @@ import { Advice, Facts, HiddenData, jsonCell, PagedTable, ReadError, UPDATED } f
 const SUMMARY: readonly Column<EffectReport>[] = [
   {
     title: 'state',
-    cell: ({ state, needsPerson }) => <span class={needsPerson ? 'refused' : ''}>{state}</span>,
+    cell: ({ state, needsIntervention }) => (
+      <span class={needsIntervention ? 'refused' : ''}>{state}</span>
+    ),
     width: '6rem',
   },
-  { title: 'key', cell: ({ key }) => <code>{key}</code>, width: '20rem', isWide: true },
+  {
+    title: 'idempotency key',
+    cell: ({ idempotencyKey }) => <code>{idempotencyKey}</code>,
+    width: '20rem',
+    isWide: true,
+  },
   { title: 'calls', cell: ({ calls }) => calls, width: '2.5rem' },
   UPDATED,
   {
@@ -42,8 +49,8 @@ const FACTS: readonly Column<EffectReport>[] = [
   },
 ];
 const DATA: readonly Column<EffectDetails>[] = [
-  { title: 'input', cell: ({ input }) => jsonCell(input) },
-  { title: 'unstored answers', cell: ({ answers }) => jsonCell(answers) },
+  { title: 'payload', cell: ({ payload }) => jsonCell(payload) },
+  { title: 'unstored responses', cell: ({ responses }) => jsonCell(responses) },
   { title: 'result', cell: ({ result }) => jsonCell(result) },
   { title: 'error', cell: ({ errorDetail }) => errorDetail && <pre>{errorDetail}</pre> },
 ];
@@ -80,7 +87,7 @@ function EffectPage({ id }: { readonly id: string }): JSX.Element {
             <Resolution effect={effect} />
             <HiddenData
               key={effect.version}
-              label="input, answers, and error"
+              label="payload, responses, and error"
               read={() => read('effect-data', { id })}
               columns={DATA}
             />
@@ -99,9 +106,9 @@ function Resolution({ effect }: { readonly effect: EffectReport }): JSX.Element 
   const { id, version, actions } = effect;
   const seenVersion = useSignal(version);
   const [outcome, start] = useAction();
-  const decide = (decision: string, answer?: string): void =>
+  const decide = (decision: string, response?: string): void =>
     void start(() =>
-      repair('resolve-effect', { id, decision, version: seenVersion.value }, answer),
+      repair('resolve-effect', { id, decision, version: seenVersion.value }, response),
     );
   const moveOn = async (): Promise<string> => {
     seenVersion.value = version;
@@ -125,13 +132,13 @@ function Resolution({ effect }: { readonly effect: EffectReport }): JSX.Element 
   );
 }
 
-/** The field of the answer has no name, so that no browser can put it into a URL. */
+/** The field of the response has no name, so that no browser can put it into a URL. */
 function Decision({
   effect,
   onDecide,
 }: {
   readonly effect: EffectReport;
-  readonly onDecide: (decision: string, answer?: string) => void;
+  readonly onDecide: (decision: string, response?: string) => void;
 }): JSX.Element {
   const decision = useSignal('');
   const submit = (event: SubmitEvent): void => {
@@ -153,7 +160,7 @@ function Decision({
           {DECISIONS[action]}
         </label>
       ))}
-      {decision.value === 'answer' && (
+      {decision.value === 'response' && (
         <label>
           The result of the call, as JSON
           <textarea required rows={4} cols={60} autocomplete="off" spellcheck={false} />

@@ -85,7 +85,7 @@ const FACTS: readonly Column<WorkReads['job']>[] = [
   { title: 'items', cell: (job) => <a href={linkToItems(job)}>the jobs that it has started</a> },
 ];
 const DATA: readonly Column<JobDetails>[] = [
-  { title: 'input', cell: ({ input }) => jsonCell(input) },
+  { title: 'payload', cell: ({ payload }) => jsonCell(payload) },
   { title: 'checkpoint', cell: ({ checkpoint }) => jsonCell(checkpoint) },
   { title: 'result', cell: ({ result }) => jsonCell(result) },
   { title: 'error', cell: ({ errorDetail }) => errorDetail && <pre>{errorDetail}</pre> },
@@ -159,7 +159,7 @@ function JobList({ query }: { readonly query: Query }): JSX.Element {
         empty={
           name || state || parentName
             ? 'No job matches.'
-            : 'There is no job. Programs define them with db.job(…).'
+            : 'There is no job. Programs define them with db.defineJob(…).'
         }
       />
     </>
@@ -245,7 +245,7 @@ function JobPage({ name, id }: JobId): JSX.Element {
           <IfAllowed kind="job" name={name}>
             <Repair job={job} />
             <HiddenData
-              label="input, checkpoint and error"
+              label="payload, checkpoint and error"
               read={() => read('job-data', { name, id })}
               columns={DATA}
             />
@@ -259,7 +259,7 @@ function JobPage({ name, id }: JobId): JSX.Element {
 function Repair({ job }: { readonly job: JobReport }): JSX.Element {
   const { name, id, state, attempts } = job;
   const [outcome, start] = useAction();
-  const isOpen = state !== 'done' && state !== 'skipped';
+  const isOpen = state !== 'completed' && state !== 'skipped';
   const repeats = job.isAtMostOnce && attempts > 0 && state !== 'waiting' && state !== 'delayed';
   return (
     <div class="tools">
@@ -269,7 +269,7 @@ function Repair({ job }: { readonly job: JobReport }): JSX.Element {
           key={`${state} ${attempts}`}
           label={labelRetry(job)}
           action={state === 'running' ? 'restart-job' : 'retry-job'}
-          query={{ name, id, again: String(repeats) }}
+          query={{ name, id, force: String(repeats) }}
           warning={
             repeats
               ? 'This job has atMostOnce, and has begun. Its work may happen twice.'
@@ -309,7 +309,7 @@ function warnBeforeRetry(job: JobReport): string | undefined {
 
 /** A cancellation only needs a confirmation if a retry can't fully undo it. */
 function warnBeforeCancel({ state, orderingKey, holdsKey }: JobReport): string | undefined {
-  if (state === 'parked' && holdsKey)
+  if (state === 'in-doubt' && holdsKey)
     return "Later jobs with this ordering key will run, even though this job's effect is still in doubt.";
   const overtaking =
     orderingKey && state !== 'failed'

@@ -50,7 +50,7 @@ function JobTotals({ names, otherNamespaces }: JobsOverview): JSX.Element {
         </p>
       )}
       <section class="stats">
-        {(['delayed', 'waiting', 'running', 'parked', 'failed'] as const).map((state) => (
+        {(['delayed', 'waiting', 'running', 'in-doubt', 'failed'] as const).map((state) => (
           <Stat
             key={state}
             name={`jobs ${state}`}

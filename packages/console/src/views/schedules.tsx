@@ -92,7 +92,7 @@ const COLUMNS: readonly Column<ScheduleRow>[] = [
   },
   {
     title: 'last success',
-    cell: ({ lastDoneMs }) => <Moment ms={lastDoneMs} />,
+    cell: ({ lastCompletedMs }) => <Moment ms={lastCompletedMs} />,
     width: '7rem',
     isWide: true,
   },
@@ -134,7 +134,7 @@ const HISTORY: readonly Column<TickRow>[] = [
   {
     title: 'notes',
     cell: ({ notes, items }) =>
-      items.failed || items.parked ? <b class="refused">{notes}</b> : notes,
+      items.failed || items['in-doubt'] ? <b class="refused">{notes}</b> : notes,
     width: 'minmax(4rem, 2fr)',
   },
 ];
@@ -151,7 +151,7 @@ function SchedulePage({ row }: { readonly row: ScheduleRow }): JSX.Element {
     [actionCount.value],
   );
   const open = ({ id, state }: TickRow): string =>
-    (state === 'done' ? linkToItems : linkToJob)({ name, id });
+    (state === 'completed' ? linkToItems : linkToJob)({ name, id });
   return (
     <>
       <h1>
@@ -159,7 +159,7 @@ function SchedulePage({ row }: { readonly row: ScheduleRow }): JSX.Element {
       </h1>
       <p>
         <State of={row.state} />, next tick <NextTick of={row} />, last success{' '}
-        <Moment ms={row.lastDoneMs} />
+        <Moment ms={row.lastCompletedMs} />
       </p>
       <IfAllowed kind="schedule" name={name}>
         <Control row={row} />
@@ -186,7 +186,9 @@ function Control({
   const isPaused = state === 'paused';
   const toggle = async (): Promise<string> => {
     await act(isPaused ? 'resume' : 'pause', { name });
-    return isPaused ? 'It has resumed.' : 'It is paused. The jobs that its ticks have started go on.';
+    return isPaused
+      ? 'It has resumed.'
+      : 'It is paused. The jobs that its ticks have started go on.';
   };
   return (
     <section class="tools">

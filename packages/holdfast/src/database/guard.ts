@@ -64,7 +64,7 @@ export interface DatabaseGuard<Tx> extends JobCalls<Tx>, Fenceable, AsyncDisposa
    * effect keeps its `timeLimit`. Closes `client`, unless you have passed it as `hf`. Your pool or ORM stays open.
    */
   close(options?: CloseOptions): Promise<void>;
-  /** The first half of `close`. Afterwards locks, `once` and `start` still work, for the last requests of a server. @internal */
+  /** The first half of `close`. Afterwards locks, `withIdempotencyKey` and `enqueue` still work, for the last requests of a server. @internal */
   drain(drainMs: number): Promise<void>;
   /** Whether the guard was opened with the option `follow`. @internal */
   readonly canFollow: boolean;

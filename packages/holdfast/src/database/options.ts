@@ -13,8 +13,8 @@ import type { TransactionContext } from './context/contract.ts';
 export interface RepeatOption {
   /**
    * Whether the work may run again after a rollback. A conflict, such as a deadlock, is then repeated until `wait` ends,
-   * or for a minute. Default: false in `withLock` and `enter`, whose work may have other effects. It is true in `once`,
-   * `store` and `job.commit`, except with TypeORM, Sequelize, MikroORM, Mongoose and adapters of your own, which may
+   * or for a minute. Default: false in `withLock` and `enter`, whose work may have other effects. It is true in `withIdempotencyKey`,
+   * `store` and `job.saveCheckpoint`, except with TypeORM, Sequelize, MikroORM, Mongoose and adapters of your own, which may
    * take an object of the first run for saved.
    */
   readonly repeat?: boolean | undefined;
@@ -42,7 +42,7 @@ export interface DatabaseGuardOptions
    * something slow is not paused. Default: the TTL, and at least a second.
    */
   readonly idleTimeout?: Duration | undefined;
-  /** How long finished ticks, jobs, effects and results of `once` are kept. After that, their ids can run again. @default '30d' */
+  /** How long finished ticks, jobs, effects and results of `withIdempotencyKey` are kept. After that, their ids can run again. @default '30d' */
   readonly rememberFor?: Duration | undefined;
   /** Makes `tx` the current transaction of code that passes none. Sequelize, MikroORM and Mongoose need no option. */
   readonly context?: TransactionContext | undefined;

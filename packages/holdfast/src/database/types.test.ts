@@ -5,6 +5,7 @@ import type { Connection, Mongoose, mongo } from 'mongoose';
 import type pg from 'pg';
 import { expectTypeOf, test } from 'vitest';
 import { followQueries } from '../follow/index.ts';
+import type { EnqueueResult, JobHandle } from '../index.ts';
 import type { DatabaseGuard } from './guard.ts';
 import type { SessionOf } from './mongodb/index.ts';
 import { guardMysql, type MysqlClient } from './mysql/index.ts';
@@ -38,7 +39,7 @@ test('only a PostgreSQL guard with the option has a follow method', () => {
     // @ts-expect-error: only PostgreSQL has the option
     await guardMysql(mysql, { follow: followQueries() });
     const db = await guardPostgres(pool, { follow: followQueries({ strict: true }) });
-    db.job('a', (job) => db.follow(job, () => {}));
+    db.defineJob('a', (_, job) => db.follow(job, () => {}));
     return db.follow('a', () => db.withLock('b', (tx) => tx));
   };
   expectTypeOf(use).returns.resolves.toEqualTypeOf<pg.PoolClient>();
@@ -51,7 +52,7 @@ test('work on SQLite may return anything but a promise', () => {
     // @ts-expect-error: the work may return a promise
     void db.enter('grant', (tx) => tx.open || Promise.resolve());
     // @ts-expect-error: the work is asynchronous
-    void db.once('a', async () => 1);
+    void db.withIdempotencyKey('a', async () => 1);
     // @ts-expect-error: the work is asynchronous
     db.schedule('a', '* * * * *', async () => {});
     // @ts-expect-error: a call cannot join
@@ -62,18 +63,18 @@ test('work on SQLite may return anything but a promise', () => {
   expectTypeOf(use).returns.resolves.toEqualTypeOf<string | undefined>();
 });
 
-test('a job infers its input and result, and a result has only what JSON keeps', () => {
+test('a job infers its payload and result, and a result has only what JSON keeps', () => {
   const use = (
     db: DatabaseGuard<ClientSession>,
     rows: { at: Date; save(): void }[] & { count: number },
   ) => {
-    const imports = db.job('import', async (job, { file }: { file: string }) =>
-      job.finish((tx) => ({ file, rows, ended: tx.hasEnded })),
+    const imports = db.defineJob('import', async ({ file }: { file: string }, job) =>
+      job.complete((tx) => ({ file, rows, ended: tx.hasEnded })),
     );
-    // @ts-expect-error: the input lacks the file
-    void imports.start('a', {});
-    db.job('nightly', (_, tick) => tick.scheduledAt.getTime(), { cron: '0 2 * * *' });
-    return imports.run('a', { file: 'a.csv' });
+    // @ts-expect-error: the payload lacks the file
+    void imports.enqueue({}, { id: 'a' });
+    db.defineJob('nightly', (tick) => tick.scheduledAt.getTime(), { cron: '0 2 * * *' });
+    return imports.enqueueAndWait({ file: 'a.csv' }, { id: 'a' });
   };
   expectTypeOf(use).returns.resolves.toEqualTypeOf<{
     file: string;
@@ -82,47 +83,142 @@ test('a job infers its input and result, and a result has only what JSON keeps',
   }>();
 });
 
-test('on SQLite, a start within a transaction is synchronous', () => {
+test('a job only accepts its own payload, and known options', () => {
+  const use = (db: DatabaseGuard<ClientSession>) => {
+    const imports = db.defineJob('import', (payload: { file: string }) => payload.file);
+    void imports.enqueueMany([{ payload: { file: 'a' } }, { payload: { file: 'b' }, id: 'b' }]);
+    // @ts-expect-error: the payload has the wrong type
+    void imports.enqueue({ file: 7 });
+    // @ts-expect-error: the payload is missing
+    void imports.enqueueAndWait();
+    // @ts-expect-error: the payload is missing
+    void imports.enqueueMany([{ id: 'a' }]);
+    // @ts-expect-error: the option is misspelled
+    void imports.enqueue({ file: 'a' }, { orderKey: 'a' });
+    // @ts-expect-error: the option is misspelled
+    db.defineJob('a', () => {}, { retrys: 1 });
+    // @ts-expect-error: options need a handler
+    db.defineJob('a', undefined, { retries: 1 });
+    const plain = db.defineJob('plain', (_, job) => job.id);
+    void plain.enqueue();
+    void plain.enqueueMany([{ id: 'a' }]);
+    // @ts-expect-error: this job has no payload
+    void plain.enqueue({ id: 'a' });
+    return db.defineJob('producer');
+  };
+  expectTypeOf(use).returns.toEqualTypeOf<JobHandle<ClientSession>>();
+});
+
+test('a checkpoint has the widened type of initialCheckpoint', () => {
+  const use = (db: DatabaseGuard<ClientSession>) => {
+    db.defineJob('none', (_, job) => {
+      expectTypeOf(job.checkpoint).toEqualTypeOf<undefined>();
+      // @ts-expect-error: the job has no initialCheckpoint
+      void job.saveCheckpoint(1);
+      // @ts-expect-error: the job has no initialCheckpoint
+      void job.saveCheckpoint(undefined);
+    });
+    db.defineJob(
+      'nightly',
+      (run, job) => {
+        expectTypeOf(run.scheduledAt).toEqualTypeOf<Date>();
+        expectTypeOf(job.checkpoint).toEqualTypeOf<number>();
+        // @ts-expect-error: the checkpoint has the wrong type
+        void job.saveCheckpoint('1');
+      },
+      { cron: '0 2 * * *', initialCheckpoint: 0 },
+    );
+    db.defineJob('cursor', (_, job) => job.saveCheckpoint(job.checkpoint ?? 'next'), {
+      initialCheckpoint: null as string | null,
+    });
+    const imports = db.defineJob(
+      'import',
+      async (_: string, job) => {
+        expectTypeOf(job.checkpoint).toEqualTypeOf<{ page: number }>();
+        await job.saveCheckpoint({ page: 1 });
+        // @ts-expect-error: the checkpoint has the wrong type
+        await job.saveCheckpoint(1);
+      },
+      { initialCheckpoint: { page: 0 } },
+    );
+    return imports.get('a').then((job) => job?.checkpoint);
+  };
+  expectTypeOf(use).returns.resolves.toEqualTypeOf<{ page: number } | undefined>();
+});
+
+test('an effect infers its types, and requires a payload if it has store', () => {
+  const use = (db: DatabaseGuard<ClientSession>) => {
+    const call = async () => ({ at: new Date() });
+    expectTypeOf(db.effect('a', call)).resolves.toEqualTypeOf<{ at: string }>();
+    void db.effect('a', call, { payload: null, store: () => {}, lock: 'a' });
+    // @ts-expect-error: store requires a payload
+    void db.effect('a', call, { store: () => {} });
+    // @ts-expect-error: a lock only covers store
+    void db.effect('a', call, { payload: 5, lock: 'a' });
+    // @ts-expect-error: the option is misspelled
+    void db.effect('a', call, { idempotentfor: '23h' });
+    // @ts-expect-error: the function is the second argument
+    void db.effect('a', { call });
+    return db.effect('a', async ({ payload, idempotencyKey }) => payload.cents + idempotencyKey, {
+      payload: { cents: 5 },
+      store: (tx, response, payload) => ({ ended: tx.hasEnded, response, ...payload }),
+    });
+  };
+  expectTypeOf(use).returns.resolves.toEqualTypeOf<{
+    ended: boolean;
+    response: string;
+    cents: number;
+  }>();
+});
+
+test('on SQLite, an enqueue within a transaction is synchronous', () => {
   const use = (db: SqliteGuard<Database.Database>) =>
-    db.once('a', (tx) => db.job('import').start('a', undefined, { tx }));
-  expectTypeOf(use).returns.resolves.toEqualTypeOf<boolean>();
+    db.withIdempotencyKey('a', (tx) => db.defineJob('import').enqueue(undefined, { id: 'a', tx }));
+  expectTypeOf(use).returns.resolves.toEqualTypeOf<{
+    readonly id: string;
+    readonly created: boolean;
+  }>();
 });
 
 test('delays and ordering keys are accepted wherever a job is enqueued', () => {
   const use = (db: DatabaseGuard<ClientSession>, tx: ClientSession) => {
-    const reminders = db.job('remind', (job, _: number) => job.orderingKey ?? job.snooze('1m'), {
-      coalesce: true,
-    });
-    void reminders.start('a', 1, { tx, delay: '24h', orderingKey: 'ada' });
-    void reminders.startMany(
+    const reminders = db.defineJob(
+      'remind',
+      (_: number, job) => job.orderingKey ?? job.snooze('1m'),
+      {
+        coalesce: true,
+      },
+    );
+    void reminders.enqueue(1, { id: 'a', tx, delay: '24h', orderingKey: 'ada' });
+    void reminders.enqueueMany(
       [
-        ['a', 1, { runAt: new Date() }],
-        ['b', 2],
+        { id: 'a', payload: 1, runAt: new Date() },
+        { id: 'b', payload: 2 },
       ],
       { tx },
     );
     expectTypeOf(reminders.cancel({ orderingKey: 'ada' })).resolves.toEqualTypeOf<number>();
     // @ts-expect-error: runAt takes a Date
-    void reminders.start('a', 1, { runAt: '24h' });
+    void reminders.enqueue(1, { id: 'a', runAt: '24h' });
     // @ts-expect-error: delay takes a duration
-    void reminders.start('a', 1, { delay: new Date() });
+    void reminders.enqueue(1, { id: 'a', delay: new Date() });
     // @ts-expect-error: an ordering key is a string
-    void reminders.run('a', 1, { orderingKey: 7 });
+    void reminders.enqueueAndWait(1, { id: 'a', orderingKey: 7 });
     // @ts-expect-error: each entry has its own options
-    void reminders.startMany([['a', 1]], { delay: '24h' });
+    void reminders.enqueueMany([{ id: 'a', payload: 1 }], { delay: '24h' });
     // @ts-expect-error: cancel needs a key
     void reminders.cancel({});
     // @ts-expect-error: cancel can't join a transaction
     void reminders.cancel({ orderingKey: 'ada', tx });
     // @ts-expect-error: scheduled runs have no key to coalesce on
-    db.job('nightly', () => {}, { cron: '0 2 * * *', coalesce: true });
-    return reminders.run('a', 1, { delay: 500, wait: '1m' });
+    db.defineJob('nightly', () => {}, { cron: '0 2 * * *', coalesce: true });
+    return reminders.enqueueAndWait(1, { id: 'a', delay: 500, wait: '1m' });
   };
   expectTypeOf(use).returns.resolves.toEqualTypeOf<string>();
 });
 
-test('on SQLite, a delayed start within a transaction is synchronous too', () => {
+test('on SQLite, a delayed enqueue within a transaction is synchronous too', () => {
   const use = (db: SqliteGuard<Database.Database>, tx: Database.Database) =>
-    db.job('remind').start('a', undefined, { tx, delay: '24h', orderingKey: 'ada' });
-  expectTypeOf(use).returns.toEqualTypeOf<boolean>();
+    db.defineJob('remind').enqueue(undefined, { id: 'a', tx, delay: '24h', orderingKey: 'ada' });
+  expectTypeOf(use).returns.toEqualTypeOf<EnqueueResult>();
 });

@@ -10,7 +10,7 @@ import { findStores, type Stores } from '../operator/stores.ts';
 
 /** Well below the usual timeout of a scrape. */
 const WAIT_MS = 4_000;
-const UNFINISHED = ['delayed', 'waiting', 'running', 'parked', 'failed'] as const;
+const UNFINISHED = ['delayed', 'waiting', 'running', 'in-doubt', 'failed'] as const;
 const SCHEDULE_STATES = ['waiting', 'running', 'paused', 'late'] as const;
 
 interface Metric {
@@ -110,6 +110,6 @@ function listSchedules({ locks, work }: Diagnosis) {
   const inEngine = (locks?.schedules ?? []).map((one) => ({ ...one, store: 'engine' }));
   const inDatabase = (work?.schedules ?? [])
     .map(fromDatabaseSchedule)
-    .map((one) => ({ ...one, store: 'database', lastSuccessMs: one.lastDoneMs }));
+    .map((one) => ({ ...one, store: 'database', lastSuccessMs: one.lastCompletedMs }));
   return [...inEngine, ...inDatabase];
 }

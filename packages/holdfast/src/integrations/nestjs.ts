@@ -42,7 +42,7 @@ export interface CronOptions extends ScheduleOptions {
 export interface HoldfastModuleOptions
   extends Partial<Pick<FactoryProvider<Client>, 'inject' | 'useFactory'>>,
     Pick<ModuleMetadata, 'imports'> {
-  /** Opens the guard for `@JobWorker`, `@DatabaseCron` and `@InjectDatabase`. They need no client. */
+  /** Opens the guard for `@DefineJob`, `@DatabaseCron` and `@InjectDatabase`. They need no client. */
   readonly database?:
     | Pick<FactoryProvider<Pick<DatabaseGuard<unknown>, 'jobs' | 'close'>>, 'inject' | 'useFactory'>
     | undefined;
@@ -59,7 +59,7 @@ type Definition =
       readonly options: CronOptions;
     }
   | {
-      readonly decorator: 'JobWorker';
+      readonly decorator: 'DefineJob';
       readonly options: JobOptions & Pick<CronOptions, 'name' | 'disabled' | 'follow'>;
     };
 
@@ -79,7 +79,7 @@ const RESOURCES = Symbol('resources');
 /** The token of the guard, for `inject`, `app.get` and `overrideProvider`. */
 export const DATABASE_GUARD: symbol = Symbol('the option `database` of HoldfastModule');
 
-/** Injects the guard. Its `job(name)` returns the handle that starts and reads jobs. */
+/** Injects the guard. Its `defineJob(name)` returns a handle that enqueues and reads jobs. */
 export function InjectDatabase(): PropertyDecorator & ParameterDecorator {
   return Inject(DATABASE_GUARD);
 }
@@ -97,23 +97,26 @@ export function DatabaseCron(
   return decorate({ decorator: 'DatabaseCron', cron, options });
 }
 
-/** Like `db.job`: the method gets the `Job`, and its input or tick. */
-export function JobWorker(
+/**
+ * Makes a method the handler of a job type, like `db.defineJob`. The method receives the payload (or with `cron`, the scheduled
+ * run), and then the `Job`.
+ */
+export function DefineJob(
   name: string,
   options: (JobOptions | CronJobOptions) & Pick<CronOptions, 'disabled' | 'follow'> = {},
 ): MethodDecorator {
-  return decorate({ decorator: 'JobWorker', options: { ...options, name } });
+  return decorate({ decorator: 'DefineJob', options: { ...options, name } });
 }
 
 function decorate(definition: Definition): MethodDecorator {
   const { decorator, options } = definition;
   if (typeof options?.name !== 'string') {
-    const example = decorator === 'JobWorker' ? "'import'" : "'0 3 * * *', { name: 'report' }";
+    const example = decorator === 'DefineJob' ? "'import'" : "'0 3 * * *', { name: 'report' }";
     throw invalidArgument(`expected a name, the same in all instances: @${decorator}(${example})`);
   }
   if (decorator === 'DatabaseCron' && options.follow)
     throw invalidArgument(
-      '@DatabaseCron gives its method a tx. For code that passes none, use @JobWorker(name, { cron, follow: true })',
+      '@DatabaseCron gives its method a tx. For code that passes none, use @DefineJob(name, { cron, follow: true })',
     );
   return (prototype, method) => {
     METHODS.set(prototype, [...(METHODS.get(prototype) ?? []), { ...definition, method }]);
@@ -187,9 +190,10 @@ export class HoldfastModule {
       throw invalidArgument(
         `@${definition.decorator} "${name}" has the option follow: give HoldfastModule.forRootAsync a \`database\` that was opened with { follow: followQueries() }`,
       );
-    // The first argument is the scheduled run or the job.
+    // `follow` takes the scheduled run of `@Cron`, which comes first, or the `Job`, which comes second.
+    const followed = definition.decorator === 'DefineJob' ? 1 : 0;
     const work: Work = follow
-      ? (...args) => db!.follow(args[0] as ScheduledRun, () => method(...args))
+      ? (...args) => db!.follow(args[followed] as ScheduledRun, () => method(...args))
       : method;
     if (definition.decorator === 'Cron') {
       this.#schedules.push((client ?? db!.client).schedule(name, definition.cron, work, options));
@@ -199,7 +203,7 @@ export class HoldfastModule {
       throw invalidArgument(
         `@${definition.decorator} "${name}" needs a guard: give HoldfastModule.forRootAsync the option \`database\``,
       );
-    if (definition.decorator === 'JobWorker') db.job(name, work, options);
+    if (definition.decorator === 'DefineJob') db.defineJob(name, work, options);
     else db.schedule(name, definition.cron, work, options);
   }
 

@@ -27,72 +27,104 @@ export type AsJson<T> = T extends { toJSON(): infer J }
         }
       : T;
 
-export interface OnceOptions<Input = unknown> extends DatabaseWaitOptions {
-  /** What the request asks for, as JSON. Another input under the same id fails with `input-differs`. */
-  readonly input?: Input | undefined;
-  /** A lock to take for the transaction. Beside `grant`, the lock that the grant must be for. It never covers an effect's `call`. */
+/** The options of `withIdempotencyKey`, which `effect` accepts too. */
+export interface IdempotencyOptions<Payload = unknown> extends DatabaseWaitOptions {
+  /** What the request asks for, as JSON. Reusing its key or ID with a different payload fails with `idempotency-conflict`. */
+  readonly payload?: Payload | undefined;
+  /** A lock to hold during the transaction. With `fence`, it names the lock that the grant must be for. It never covers an effect's external call. */
   readonly lock?: string | readonly string[] | undefined;
-  /** A grant that this or another process holds. */
-  readonly grant?: PresentedGrant | undefined;
-  /** Whether the callback may run again after a rollback. Default: the guard's option of this name. */
+  /** A grant whose fencing token the transaction checks first. This process or another one may hold it. */
+  readonly fence?: PresentedGrant | undefined;
+  /** Whether the callback may run again after a rollback. Defaults to the guard's option of the same name. */
   readonly repeat?: boolean | undefined;
 }
 
-export interface EffectCall<Input = undefined> {
-  readonly input: Input;
-  /** The idempotency key for the provider. It depends only on the id and the namespace, and has the form of a UUID. */
-  readonly key: string;
+/** What an effect's function and its `recover` callback receive. */
+export interface EffectCall<Payload = undefined> {
+  readonly payload: Payload;
+  /** Pass this to the provider so that it can recognize a retry. It looks like a UUID, and depends only on the effect's ID and the namespace. */
+  readonly idempotencyKey: string;
   /** Aborts after `timeLimit`. */
   readonly signal: AbortSignal;
   readonly firstCalledAt: Date;
 }
 
-/** `undefined` leaves the effect in doubt. */
-export type EffectRecovery<Answer> = 'call-again' | { readonly answer: Answer } | undefined;
+/** What `recover` found out: the call didn't happen (`'call-again'`), or it did (`{ response }`). `undefined` leaves the effect in doubt. */
+export type EffectRecovery<Response> = 'call-again' | { readonly response: Response } | undefined;
 
-export interface EffectOptions<Tx, Answer, T = Answer, Input = undefined>
-  extends OnceOptions<Input> {
-  /** Calls the provider, in no transaction. */
-  readonly call: (call: EffectCall<Input>) => Answer | PromiseLike<Answer>;
-  /** Commits once. Its result replaces the answer, and every caller gets it. Default: the answer is the result. */
+/** All options of an effect. `EffectOptions` adds the rules for combining them. */
+export interface EffectSettings<Tx, Response, T = Response, Payload = undefined>
+  extends IdempotencyOptions<Payload> {
+  /**
+   * Records the response in your own tables, in a transaction that commits once. Every caller gets its result instead of the
+   * response. It requires `payload` (which may be `null`), because two requests that share an ID could otherwise charge one
+   * amount and record another.
+   */
   readonly store?:
-    | ((tx: Tx, answer: AsJson<Answer>, input: Input) => T | PromiseLike<T>)
+    | ((tx: Tx, response: AsJson<Response>, payload: Payload) => T | PromiseLike<T>)
     | undefined;
-  /** How long the provider remembers `key`. Within that time, a call without an answer is repeated promptly. */
+  /** How long the provider remembers `idempotencyKey`. Within that time, a call that got no response is retried promptly. */
   readonly idempotentFor?: Duration | undefined;
-  /** Asked when a call has no answer at its deadline, and `idempotentFor` does not apply. */
+  /** Asks the provider what happened. It runs when a call has no response by its deadline and `idempotentFor` doesn't apply. */
   readonly recover?:
     | ((
-        call: EffectCall<Input>,
-      ) => EffectRecovery<NoInfer<Answer>> | PromiseLike<EffectRecovery<NoInfer<Answer>>>)
+        call: EffectCall<Payload>,
+      ) => EffectRecovery<NoInfer<Response>> | PromiseLike<EffectRecovery<NoInfer<Response>>>)
     | undefined;
-  /** Whether an error of `call` proves that nothing has happened. The caller then gets that error, and may try again. */
+  /** Returns true if an error from the call proves that nothing happened. The caller then gets that error, and can try again. */
   readonly hadNoEffect?: ((error: unknown) => boolean) | undefined;
-  /** The time for one `call` or `recover`. @default '30s' */
+  /** How long one call or one `recover` may take. @default '30s' */
   readonly timeLimit?: Duration | undefined;
 }
 
-/** One attempt of a job. */
-export interface Job<Tx, Checkpoint = number> {
+/** The options of `effect`. `store` requires `payload`, and `lock` and `fence` require `store`. */
+export type EffectOptions<Tx, Response, T = Response, Payload = undefined> = EffectSettings<
+  Tx,
+  Response,
+  T,
+  Payload
+> &
+  (
+    | { readonly store?: undefined; readonly lock?: undefined; readonly fence?: undefined }
+    | { readonly store: unknown; readonly payload: NonNullable<unknown> | null }
+  );
+
+/** The second argument of a job's handler. It belongs to one attempt, and can't commit anything after that attempt is over. */
+export interface Job<Tx, Checkpoint = undefined> {
   readonly id: string;
   readonly orderingKey: string | undefined;
-  /** The last committed checkpoint, of this attempt or an earlier one. */
-  readonly checkpoint: AsJson<Checkpoint> | undefined;
+  /** Where to resume: the last checkpoint that any attempt saved, or `initialCheckpoint` if there isn't one yet. */
+  readonly checkpoint: AsJson<Checkpoint>;
   /** 1 for the first attempt. */
   readonly attempt: number;
-  /** Aborts when this attempt can commit nothing more. */
+  /** Aborts when this attempt can't commit anything more. */
   readonly signal: AbortSignal;
-  /** Commits the work and the checkpoint together. At a shutdown, it then ends the attempt, and rejects with `closed`. */
-  commit(checkpoint: Checkpoint, work?: (tx: Tx) => unknown): Promise<void>;
-  /** Commits the work and the end of the job together. The result of the work is that of the job. */
-  finish<T>(work: (tx: Tx) => T | PromiseLike<T>): Promise<AsJson<T>>;
   /**
-   * Calls an external API like `db.effect`, and ties the effect to this job. The job isn't done while the effect is pending,
-   * and it's parked if the handler lets an `in-doubt` error propagate. A cancelled or replaced attempt can't start the call or run `store`.
+   * Saves the job's progress, so that a later attempt resumes from here. Whatever `work` writes through `tx` commits together
+   * with the checkpoint. During a shutdown, it commits and then throws `closed`, and another worker takes over.
+   * It requires the `initialCheckpoint` option. If you only need the transactions, use `null` for both checkpoints.
+   * @example await job.saveCheckpoint(page + 1, (tx) => insertPage(tx, page));
    */
-  effect<Answer, T = Answer, Input = undefined>(
+  saveCheckpoint(
+    checkpoint: Exclude<Checkpoint, undefined>,
+    work?: (tx: Tx) => unknown,
+  ): Promise<void>;
+  /**
+   * Runs `work` in the transaction that marks the job as completed, so its writes commit exactly once. Its return value becomes
+   * the job's result. You can't save a checkpoint or start an effect afterward.
+   * @example return job.complete((tx) => markImported(tx));
+   */
+  complete<T>(work: (tx: Tx) => T | PromiseLike<T>): Promise<AsJson<T>>;
+  /**
+   * Calls an external API like `db.effect`, and ties the effect to this job. If the handler lets an `in-doubt` error propagate,
+   * the job stays `in-doubt` until the effect is resolved. The job can't complete while the effect is pending, and a cancelled or
+   * replaced attempt can't start the call or run `store`.
+   * @example await job.effect(`charge/${job.id}`, ({ idempotencyKey }) => charge(idempotencyKey));
+   */
+  effect<Response, T = Response, Payload = undefined>(
     id: string,
-    options: EffectOptions<Tx, Answer, T, Input>,
+    call: (call: EffectCall<Payload>) => Response | PromiseLike<Response>,
+    options?: EffectOptions<Tx, Response, T, Payload>,
   ): Promise<AsJson<T>>;
   /**
    * Ends this attempt and runs the job again after `delay`, from its last checkpoint. This doesn't use up a retry, and the job
@@ -102,8 +134,13 @@ export interface Job<Tx, Checkpoint = number> {
   snooze(delay: Duration): never;
 }
 
-/** When a job runs, and what it waits for. If the job's ID already exists, these options have no effect. */
+/** A job's ID, when it runs, and what it waits for. If the ID already exists, the other options have no effect. */
 export interface EnqueueOptions {
+  /**
+   * Deduplicates the job: enqueuing the same ID again does nothing, or throws if the payload is different. Defaults to a
+   * generated UUID, so if you retry an `enqueue` whose outcome is unknown without an ID, you may create a second job.
+   */
+  readonly id?: string | undefined;
   /** Runs the job no earlier than this long from now, by the database's clock. A number is in milliseconds. */
   readonly delay?: Duration | undefined;
   /** Runs the job no earlier than this time, by the database's clock. You can't combine it with `delay`. */
@@ -112,10 +149,32 @@ export interface EnqueueOptions {
   readonly orderingKey?: string | undefined;
 }
 
-export interface JobOptions {
+/** One job in the list that you pass to `enqueueMany`. */
+export type JobEntry<Payload> = EnqueueOptions &
+  (undefined extends Payload ? { readonly payload?: Payload } : { readonly payload: Payload });
+
+/** The result of `enqueue`. */
+export interface EnqueueResult {
+  readonly id: string;
+  /** False if a job with this ID already existed, in which case nothing changed. */
+  readonly created: boolean;
+}
+
+/** The result of `enqueueMany`. */
+export interface EnqueueManyResult {
+  /** The ID of each entry, in the order of the list. */
+  readonly ids: string[];
+  /** How many jobs were new. */
+  readonly created: number;
+}
+
+/** The options of `defineJob`. */
+export interface JobOptions<Checkpoint = unknown> {
+  /** What `job.checkpoint` is until the job saves one, as JSON. It enables `job.saveCheckpoint`, and gives checkpoints their type. */
+  readonly initialCheckpoint?: Checkpoint | undefined;
   /** How many of these jobs this process runs at once. @default 5 */
   readonly concurrency?: number | undefined;
-  /** How often the job is repeated after errors without progress between them. @default 3 */
+  /** How many times to retry when the handler throws. The count resets whenever the job makes progress. @default 3 */
   readonly retries?: number | undefined;
   /** The pause before the first retry. It doubles with each further one, up to an hour. @default '1s' */
   readonly backOff?: Duration | undefined;
@@ -130,12 +189,13 @@ export interface JobOptions {
    * ones that are next in line, even if they're delayed. Jobs without an ordering key aren't affected.
    */
   readonly coalesce?: boolean | undefined;
-  /** With `false`, this process only runs the jobs it passes to `run` (and any that are ahead of them on an ordering key), and it can exit on its own. Default: true, except in a serverless function. */
+  /** With `false`, this process only runs the jobs it passes to `enqueueAndWait` (and any that are ahead of them on an ordering key), and it can exit on its own. Default: true, except in a serverless function. */
   readonly worker?: boolean | undefined;
 }
 
-export interface CronJobOptions
-  extends Omit<JobOptions, 'worker' | 'coalesce'>,
+/** The options of `defineJob` for a job that runs on a schedule. */
+export interface CronJobOptions<Checkpoint = unknown>
+  extends Omit<JobOptions<Checkpoint>, 'worker' | 'coalesce'>,
     Omit<DatabaseScheduleOptions, keyof JobOptions> {
   readonly cron: Recurrence;
 }
@@ -143,32 +203,46 @@ export interface CronJobOptions
 /** The result of a call within `tx`. SQLite's transactions are synchronous, and so is such a call. */
 export type InTransaction<Tx, T> = Tx extends { prepare: unknown; exec: unknown } ? T : Promise<T>;
 
-/** The jobs of one name. */
-export interface JobHandle<Tx, Input = void, Result = unknown, Checkpoint = unknown> {
+/** Enqueues and reads the jobs of one type. `defineJob` returns it. */
+export interface JobHandle<Tx, Payload = void, Result = unknown, Checkpoint = undefined> {
   readonly name: string;
   /**
-   * Stores a job, which any worker finishes. With `tx`, it commits with that transaction. Returns `false` if the id is known,
-   * and then changes nothing. Errors: `invalid-argument`, `input-differs`.
+   * Enqueues a job as part of your transaction, so the job only exists if that transaction commits. On SQLite, this is synchronous.
+   * Errors: `invalid-argument`, `idempotency-conflict`.
+   * @example await imports.enqueue({ file }, { tx });
    */
-  start(
-    id: string,
-    input: Input,
+  enqueue(
+    payload: Payload,
     options: EnqueueOptions & { readonly tx: Tx },
-  ): InTransaction<Tx, boolean>;
-  start(id: string, input: Input, options?: EnqueueOptions & DatabaseWaitOptions): Promise<boolean>;
-  /** Like `start`. Jobs that share an ordering key run in the order of the list. Returns how many of the IDs were new. */
-  startMany(
-    jobs: Iterable<readonly [id: string, input: Input, options?: EnqueueOptions]>,
+  ): InTransaction<Tx, EnqueueResult>;
+  /**
+   * Stores a job for any worker to run, and resolves once it's stored. Pass an `id` to deduplicate it.
+   * Errors: `invalid-argument`, `idempotency-conflict`.
+   * @example const { id, created } = await imports.enqueue({ file }, { id: 'january', delay: '5m' });
+   */
+  enqueue(payload: Payload, options?: EnqueueOptions & DatabaseWaitOptions): Promise<EnqueueResult>;
+  /** Enqueues a list of jobs as part of your transaction. On SQLite, this is synchronous. */
+  enqueueMany(
+    jobs: Iterable<JobEntry<Payload>>,
     options: { readonly tx: Tx },
-  ): InTransaction<Tx, number>;
-  startMany(
-    jobs: Iterable<readonly [id: string, input: Input, options?: EnqueueOptions]>,
+  ): InTransaction<Tx, EnqueueManyResult>;
+  /**
+   * Enqueues a list of jobs in batches. Jobs that share an ordering key run in the order of the list. Without `tx`, a call
+   * that fails may have stored some of the jobs, so give them IDs if you're going to retry it. For a long list, the result is
+   * too large to store, so don't return it from `job.complete` or `withIdempotencyKey`.
+   * @example await imports.enqueueMany(files.map((file) => ({ payload: { file }, id: file })));
+   */
+  enqueueMany(
+    jobs: Iterable<JobEntry<Payload>>,
     options?: DatabaseWaitOptions,
-  ): Promise<number>;
-  /** Starts the job, and awaits its result. `wait` and `signal` end only the wait. Errors: `job-failed`, `cancelled`, `in-doubt`. */
-  run(
-    id: string,
-    input: Input,
+  ): Promise<EnqueueManyResult>;
+  /**
+   * Enqueues a job and waits for its result, whichever process runs it. `wait` and `signal` only stop the waiting, and don't
+   * cancel the job. Errors: `job-failed`, `cancelled`, `in-doubt`.
+   * @example const rowCount = await imports.enqueueAndWait({ file });
+   */
+  enqueueAndWait(
+    payload: Payload,
     options?: EnqueueOptions & DatabaseWaitOptions,
   ): Promise<AsJson<Result>>;
   /**
@@ -177,6 +251,7 @@ export interface JobHandle<Tx, Input = void, Result = unknown, Checkpoint = unkn
    * @example await timers.cancel({ orderingKey: `cart/${cartId}` });
    */
   cancel(options: { readonly orderingKey: string } & DatabaseWaitOptions): Promise<number>;
+  /** Reads a job's state, checkpoint, and result. Returns `undefined` if the job doesn't exist or has been pruned. */
   get(
     id: string,
     options?: DatabaseWaitOptions,
@@ -193,37 +268,72 @@ export interface DatabaseTick extends Pick<Job<unknown>, 'id' | 'attempt' | 'sig
 
 export interface DatabaseSchedule {
   readonly name: string;
-  /** Does `db.schedules.trigger`, and awaits the result of that tick. Errors: `conflict`, and those of a job's `run`. */
+  /** Does `db.schedules.trigger`, and awaits the result of that tick. Errors: `conflict`, and the same ones as `enqueueAndWait`. */
   run(options?: TriggerOptions): Promise<unknown>;
   /** This process runs the tick that is due or running, and no later one. A tick must not await its own `stop`. */
   stop(): Promise<void>;
 }
 
 export interface JobCalls<Tx> extends JobOperations {
-  /** Commits the work once for this id. Every caller gets the stored result. A failure stores nothing. */
-  once<T>(
-    id: string,
+  /**
+   * Runs `work` in a transaction that commits at most once for this key. Later and concurrent callers get the stored result
+   * instead. If `work` throws, nothing is stored, so you can try again. Keys are retained for `rememberFor`.
+   * Errors: `idempotency-conflict`.
+   * @example await db.withIdempotencyKey('order/42', (tx) => insertOrder(tx, order), { payload: order });
+   */
+  withIdempotencyKey<T>(
+    key: string,
     work: (tx: Tx) => T | PromiseLike<T>,
-    options?: OnceOptions,
+    options?: IdempotencyOptions,
   ): Promise<AsJson<T>>;
-  /** Calls a provider, and calls again only where that is known to be safe. Errors: `in-doubt`, `cancelled`, `input-differs`. */
-  effect<Answer, T = Answer, Input = undefined>(
+  /**
+   * Calls an external API and records its response, which every caller with this ID then gets. `call` runs outside any
+   * transaction, and only runs again if that's known to be safe. If its outcome can't be determined, the effect is in doubt until
+   * someone resolves it. Errors: `in-doubt`, `cancelled`, `idempotency-conflict`.
+   * @example
+   * await db.effect('charge/42', ({ payload, idempotencyKey }) => charge(payload, idempotencyKey), {
+   *   payload: { cents: 500 },
+   *   idempotentFor: '23h',
+   *   store: (tx, response, payload) => savePayment(tx, response, payload),
+   * });
+   */
+  effect<Response, T = Response, Payload = undefined>(
     id: string,
-    options: EffectOptions<Tx, Answer, T, Input>,
+    call: (call: EffectCall<Payload>) => Response | PromiseLike<Response>,
+    options?: EffectOptions<Tx, Response, T, Payload>,
   ): Promise<AsJson<T>>;
-  // This overload comes first, because the compiler takes the types of the work from the first one whose options fit.
-  /** Defines a job that a cron pattern starts. */
-  job<Checkpoint = number>(
+  /**
+   * Returns a handle that enqueues and reads jobs of this type, for a process that doesn't run them.
+   * @example const imports = db.defineJob<{ file: string }>('import');
+   */
+  defineJob<Payload = void, Result = unknown, Checkpoint = undefined>(
     name: string,
-    work: (job: Job<Tx, Checkpoint>, tick: DatabaseTick) => unknown,
-    options: CronJobOptions,
+  ): JobHandle<Tx, Payload, Result, Checkpoint>;
+  // This overload precedes the last one, because the compiler takes the handler's types from the first one whose options fit.
+  /**
+   * Defines a job that runs on a schedule. Use it instead of `schedule` if the task needs checkpoints or `job.effect`.
+   * @example db.defineJob('digest', (run, job) => job.effect(`digest/${run.id}`, send), { cron: '0 8 * * *' });
+   */
+  defineJob<Checkpoint = undefined>(
+    name: string,
+    handler: (run: DatabaseTick, job: Job<Tx, NoInfer<Checkpoint>>) => unknown,
+    options: CronJobOptions<Checkpoint>,
   ): DatabaseSchedule;
-  /** Defines the jobs of a name, and makes this process their worker. Without `work`, it only starts and reads them. */
-  job<Input = void, Result = unknown, Checkpoint = number>(
+  /**
+   * Defines a job type, and makes this process a worker for it. If a worker crashes, another one resumes the job from its last
+   * checkpoint. The payload's type comes from the handler's first parameter, the result's from its return value, and the
+   * checkpoint's from `initialCheckpoint`. All three are stored as JSON, up to 64 KiB each.
+   * @example
+   * const imports = db.defineJob('import', async (payload: { file: string }, job) => {
+   *   for (let page = job.checkpoint; page < 20; page++)
+   *     await job.saveCheckpoint(page + 1, (tx) => insertPage(tx, payload.file, page));
+   * }, { initialCheckpoint: 0 });
+   */
+  defineJob<Payload = void, Result = unknown, Checkpoint = undefined>(
     name: string,
-    work?: (job: Job<Tx, Checkpoint>, input: Input) => Result,
-    options?: JobOptions,
-  ): JobHandle<Tx, Input, Awaited<Result>, Checkpoint>;
+    handler: (payload: Payload, job: Job<Tx, NoInfer<Checkpoint>>) => Result,
+    options?: JobOptions<Checkpoint>,
+  ): JobHandle<Tx, Payload, Awaited<Result>, Checkpoint>;
   /** Defines a job that a cron pattern starts, and that has one commit. */
   schedule(
     name: string,

@@ -1,11 +1,13 @@
 /** Stores new jobs. The steps are a generator, because they must also run within the synchronous transactions of SQLite. */
 import { randomId } from '../base/node/system.ts';
 import { HoldfastError, invalidArgument, withOutcome } from '../model/errors.ts';
+import { checkOptions } from '../model/options.ts';
 import type { JobId } from '../model/work.ts';
-import type { EnqueueOptions } from './calls.ts';
+import type { JobEntry } from './calls.ts';
 import type { Limits } from './host.ts';
+import { generateJobId } from './job-ids.ts';
 import { newJob } from './job-rows.ts';
-import { parseEnqueueOptions } from './ordering/options.ts';
+import { ENQUEUE_OPTIONS, parseEnqueueOptions } from './ordering/options.ts';
 import type { JobRow } from './store/schema.ts';
 import {
   insert,
@@ -17,27 +19,31 @@ import {
   select,
 } from './store/statements.ts';
 import { BATCH_ROWS, inBatches, type Tables } from './store/tables.ts';
-import { encodeInput, ensureSameInput, type StoredInput } from './values.ts';
+import { encodePayload, ensureSamePayload, type StoredPayload } from './values.ts';
 
 /** Until the job is stored, `due_at` is only an estimate if it has `delayMs`, and `ticket` is missing. */
-export type NewJob = NewRow<JobRow> & StoredInput & { readonly delayMs?: number };
-export type JobList = Iterable<readonly [id: string, input: unknown, options?: EnqueueOptions]>;
+export type NewJob = NewRow<JobRow> & StoredPayload & { readonly delayMs?: number };
+export type JobList = Iterable<JobEntry<unknown>>;
 type Steps<T> = Generator<Statement, T, unknown>;
 
-const KNOWN = ['key', 'id', 'input_hash', 'start_id', 'expires_at', 'check_at'] as const;
+const KNOWN = ['key', 'id', 'payload_hash', 'enqueue_id', 'expires_at', 'check_at'] as const;
 type Known = Pick<JobRow, (typeof KNOWN)[number]>;
 
 /** A database limits the length of a statement. */
-const BATCH_INPUT_LENGTH = 500_000;
+const BATCH_PAYLOAD_LENGTH = 500_000;
 const ROUNDS_MAX = 3;
-const EXPECTED_LIST = 'startMany: expected a list of [id, input] or [id, input, options]';
+const EXPECTED_LIST = 'expected enqueueMany([{ payload, id }, …], options)';
+const ENTRY_OPTIONS = { ...ENQUEUE_OPTIONS, payload: true } as const;
 
-/** Checks all jobs before any is stored. Errors: `invalid-argument`, `input-differs`. */
+/**
+ * Checks all jobs before any is stored, and generates the missing IDs here so that every retry reuses them. `rows` leaves out
+ * duplicates, and `ids` doesn't. Errors: `invalid-argument`, `idempotency-conflict`.
+ */
 export function prepareJobs(
   tables: Tables,
   { name, parent }: { readonly name: string; readonly parent?: JobId | undefined },
   jobs: JobList,
-): NewJob[] {
+): { ids: string[]; rows: NewJob[] } {
   if (!(Symbol.iterator in Object(jobs))) throw invalidArgument(EXPECTED_LIST);
   const origin = parent
     ? {
@@ -46,22 +52,26 @@ export function prepareJobs(
         parent_id: parent.id,
       }
     : {};
-  const common = { start_id: randomId(), due_at: tables.calendarNow(), ...origin };
+  const common = { enqueue_id: randomId(), due_at: tables.calendarNow(), ...origin };
   const rows = new Map<string, NewJob>();
+  const ids: string[] = [];
   for (const job of jobs) {
-    if (!Array.isArray(job)) throw invalidArgument(EXPECTED_LIST);
-    const [id, input, options = {}] = job;
+    if (typeof job !== 'object' || job === null || Array.isArray(job))
+      throw invalidArgument(EXPECTED_LIST);
+    checkOptions(job, ENTRY_OPTIONS);
+    const { id = generateJobId(common.due_at), payload } = job;
+    ids.push(id);
     const row: NewJob = Object.assign(
       newJob(tables, { name, id }),
       common,
-      encodeInput(input, id),
-      parseEnqueueOptions(tables, name, options),
+      encodePayload(payload, id),
+      parseEnqueueOptions(tables, name, job),
     );
     const first = rows.get(id);
-    if (first) ensureSameInput(first, row);
+    if (first) ensureSamePayload(first, row);
     else rows.set(id, row);
   }
-  return [...rows.values()];
+  return { ids, rows: [...rows.values()] };
 }
 
 /** Returns how many jobs were new. */
@@ -70,7 +80,7 @@ export async function storeJobs(
   rows: readonly NewJob[],
   limits: Limits,
 ): Promise<number> {
-  // If one of several jobs is known with another input, the read finds that before any of them is stored.
+  // If one of several jobs is known with a different payload, the read finds that before any of them is stored.
   const steps = insertJobs(tables, sortForAutocommit(rows), { readsFirst: rows.length > 1 });
   let hasStored = false;
   try {
@@ -80,7 +90,7 @@ export async function storeJobs(
       return result;
     });
   } catch (error) {
-    const isRefused = rows.length === 1 && HoldfastError.is(error, 'input-differs');
+    const isRefused = rows.length === 1 && HoldfastError.is(error, 'idempotency-conflict');
     throw hasStored && !isRefused ? withOutcome(error, 'unknown') : error;
   }
 }
@@ -124,7 +134,7 @@ function* insertJobs(
 ): Steps<number> {
   const { insertRowsMax = BATCH_ROWS, insertsOneByOne } = tables.host.requireStore();
   let left = yield* stamp(tables, readsFirst ? (yield* compare(tables, rows)).missing : rows);
-  let started = 0;
+  let created = 0;
   for (let round = 0; left.length > 0; round++) {
     if (round === ROUNDS_MAX)
       throw new HoldfastError(
@@ -134,14 +144,14 @@ function* insertJobs(
     const unsure: NewJob[] = [];
     for (const batch of splitBySize(left, insertRowsMax)) {
       const count = yield insert('jobs', insertsOneByOne ? batch : sortByKey(batch));
-      if (count === batch.length) started += batch.length;
+      if (count === batch.length) created += batch.length;
       else unsure.push(...batch);
     }
     const { missing, own } = yield* compare(tables, unsure, { isNewest: true });
     left = missing;
-    started += own;
+    created += own;
   }
-  return started;
+  return created;
 }
 
 /** Adds the values that only the database can supply. Our estimate of its clock may be hours old, so a delay reads it again. */
@@ -174,9 +184,9 @@ function* compare(
     if (expired.length > 0) yield remove('jobs', { where: stillExpired });
     for (const row of batch) {
       const stored = known.get(row.key);
-      if (stored?.start_id === row.start_id) own++;
+      if (stored?.enqueue_id === row.enqueue_id) own++;
       else if (!stored || expired.includes(row.key)) missing.push(row);
-      else ensureSameInput(stored, row);
+      else ensureSamePayload(stored, row);
     }
   }
   return { missing, own };
@@ -187,8 +197,8 @@ function* splitBySize(rows: readonly NewJob[], rowsMax: number): Generator<NewJo
   let length = 0;
   for (const row of rows) {
     batch.push(row);
-    length += row.input?.length ?? 0;
-    if (batch.length < rowsMax && length < BATCH_INPUT_LENGTH) continue;
+    length += row.payload?.length ?? 0;
+    if (batch.length < rowsMax && length < BATCH_PAYLOAD_LENGTH) continue;
     yield batch;
     batch = [];
     length = 0;

@@ -1,48 +1,50 @@
-/** What `db.job` returns for the jobs of one name. */
+/** What `db.defineJob` returns for a job type. */
 import { invalidArgument } from '../model/errors.ts';
 import { checkOptions } from '../model/options.ts';
 import type { DatabaseWaitOptions } from '../model/work.ts';
-import type { EnqueueOptions, JobHandle } from './calls.ts';
+import type { EnqueueManyResult, EnqueueOptions, JobHandle } from './calls.ts';
+import { type JobList, prepareJobs, storeJobs, storeJobsWithin } from './enqueue.ts';
 import { parseLimits } from './limits.ts';
 import { cancelByKey } from './ordering/cancel.ts';
 import { ENQUEUE_OPTIONS, hashOrderingKey } from './ordering/options.ts';
-import { type JobList, prepareJobs, storeJobs, storeJobsWithin } from './start.ts';
+import { enqueueAndWait } from './worker/enqueue-and-wait.ts';
 import type { Queue } from './worker/queue.ts';
-import { runJob } from './worker/run.ts';
 import type { Worker } from './worker/worker.ts';
 
-type StartOptions = DatabaseWaitOptions & { readonly tx?: unknown };
+type CallOptions = DatabaseWaitOptions & { readonly tx?: unknown };
 
-/** `queue` is absent if this handle only starts and reads jobs. */
+/** `queue` is absent if this handle only enqueues and reads jobs. */
 export function createHandle(
   worker: Worker,
   name: string,
   queue: Queue | undefined,
-): JobHandle<unknown, unknown> {
+): JobHandle<unknown, unknown, unknown, unknown> {
   const { tables } = worker.services;
   const { host } = tables;
   const { isSynchronous } = host.requireStore();
 
-  function startWithin(
+  function enqueueWithin(
     jobs: JobList,
     options: { readonly tx?: unknown },
-  ): number | Promise<number> {
+  ): EnqueueManyResult | Promise<EnqueueManyResult> {
     checkOptions(options, { tx: true });
     if (!options.tx) throw invalidArgument('tx: expected an open transaction');
     const transaction = host.findTransaction(options.tx);
-    const rows = prepareJobs(tables, { name, parent: transaction?.job }, jobs);
+    const { ids, rows } = prepareJobs(tables, { name, parent: transaction?.job }, jobs);
     transaction?.onEnd(() => worker.offerNew(name, rows));
-    return storeJobsWithin(tables, rows, options.tx);
+    const count = storeJobsWithin(tables, rows, options.tx);
+    if (typeof count === 'number') return { ids, created: count };
+    return count.then((created) => ({ ids, created }));
   }
 
-  async function startAlone(jobs: JobList, options: StartOptions): Promise<number> {
+  async function enqueueAlone(jobs: JobList, options: CallOptions): Promise<EnqueueManyResult> {
     const limits = parseLimits(options, { tx: true });
     host.refuseImplicitTransaction();
     host.refuseOwnImplicitTransaction();
-    const rows = prepareJobs(tables, { name }, jobs);
+    const { ids, rows } = prepareJobs(tables, { name }, jobs);
     const endWork = host.beginWork();
     try {
-      return await storeJobs(tables, rows, limits);
+      return { ids, created: await storeJobs(tables, rows, limits) };
     } finally {
       worker.offerNew(name, rows);
       endWork();
@@ -50,29 +52,38 @@ export function createHandle(
   }
 
   /** `toArguments` may throw, which has to reject the promise if there is one. */
-  function start<T>(
-    options: StartOptions,
-    toArguments: () => [JobList, StartOptions],
-    toResult: (count: number) => T,
+  function enqueue<T>(
+    options: CallOptions,
+    toArguments: () => [JobList, CallOptions],
+    toResult: (stored: EnqueueManyResult) => T,
   ): Promise<T> {
     const isAlone = options?.tx === undefined;
-    // Within a transaction of SQLite, the result is no promise. The type `InTransaction` tells that to the user.
+    // Inside a SQLite transaction, the result isn't a promise. The type `InTransaction` tells the user so.
     if (!isAlone && isSynchronous)
-      return toResult(startWithin(...toArguments()) as number) as never;
+      return toResult(enqueueWithin(...toArguments()) as EnqueueManyResult) as never;
     const store = async () =>
-      toResult(await (isAlone ? startAlone : startWithin)(...toArguments()));
+      toResult(await (isAlone ? enqueueAlone : enqueueWithin)(...toArguments()));
     return store();
   }
 
   return {
     name,
-    start: (id, input, options: EnqueueOptions & StartOptions = {}) =>
-      start(options, () => toList(id, input, options), Boolean),
-    startMany: (jobs, options: StartOptions = {}) => start(options, () => [jobs, options], Number),
-    async run(id, input, options = {}) {
-      const [jobs, others] = toList(id, input, options);
-      const [job] = prepareJobs(tables, { name }, jobs);
-      return await runJob(worker, { is_awaited: true, ...job! }, parseLimits(others));
+    enqueue: (payload, options: EnqueueOptions & CallOptions = {}) =>
+      enqueue(
+        options,
+        () => toList(payload, options),
+        ({ ids, created }) => ({ id: ids[0]!, created: created === 1 }),
+      ),
+    enqueueMany: (jobs, options: CallOptions = {}) =>
+      enqueue(
+        options,
+        () => [jobs, options],
+        (stored) => stored,
+      ),
+    async enqueueAndWait(payload, options = {}) {
+      const [jobs, others] = toList(payload, options);
+      const [job] = prepareJobs(tables, { name }, jobs).rows;
+      return await enqueueAndWait(worker, { is_awaited: true, ...job! }, parseLimits(others));
     },
     async cancel(options) {
       const limits = parseLimits(options, { orderingKey: true });
@@ -93,13 +104,9 @@ export function createHandle(
   };
 }
 
-/** Turns the arguments of `start` into those of `startMany`. Errors: `invalid-argument`. */
-function toList(
-  id: string,
-  input: unknown,
-  options: EnqueueOptions & StartOptions,
-): [JobList, StartOptions] {
+/** Turns the arguments of `enqueue` into the arguments of `enqueueMany`. Errors: `invalid-argument`. */
+function toList(payload: unknown, options: EnqueueOptions & CallOptions): [JobList, CallOptions] {
   checkOptions(options, { ...ENQUEUE_OPTIONS, tx: true, wait: true, signal: true });
-  const { delay, runAt, orderingKey, ...others } = options;
-  return [[[id, input, { delay, runAt, orderingKey }]], others];
+  const { id, delay, runAt, orderingKey, ...others } = options;
+  return [[{ payload, id, delay, runAt, orderingKey }], others];
 }

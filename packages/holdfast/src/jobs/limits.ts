@@ -7,7 +7,7 @@ import type { Limits } from './host.ts';
 
 export const WAIT_MS = 60_000;
 export const FOR_EVER: Limits = { waitMs: Infinity };
-/** With `wait: 0`, the database still needs time to answer. */
+/** With `wait: 0`, the database still needs time to respond. */
 const TRY_MS = 1_000;
 
 /** `others` names the further options of the call. Errors: `invalid-argument`. */
@@ -25,7 +25,7 @@ export function parseLimits(
 }
 
 export function waitError(id: string): HoldfastError {
-  const text = `"${id}": the wait has ended, because the work still runs or waits, or the database does not answer`;
+  const text = `"${id}": the wait has ended, because the work still runs or waits, or the database does not respond`;
   return new HoldfastError('deadline-exceeded', text);
 }
 

@@ -48,7 +48,7 @@ export class Sweeper {
     const tables = this.#tables;
     const expired = { where: { expires_at: { atMost: tables.now() } }, limit: BATCH_ROWS };
     const counts = await tables.send([
-      ...(['once', 'workers'] as const).map((table) => remove(table, expired)),
+      ...(['idempotency_keys', 'workers'] as const).map((table) => remove(table, expired)),
       remove('jobs', { ...expired, where: { ...expired.where, check_at: null } }),
       ...(tables.host.test ? removeTestRows(tables.now() - TEST_ROWS_MS) : []),
     ]);
@@ -82,7 +82,7 @@ function removeTestRows(beforeMs: number): Statement<number>[] {
   const where = { namespace, updated_at: { atMost: beforeMs } };
   const limit = BATCH_ROWS;
   return [
-    remove('jobs', { where: { ...where, state: [...UNFINISHED, 'done', 'skipped'] }, limit }),
+    remove('jobs', { where: { ...where, state: [...UNFINISHED, 'completed', 'skipped'] }, limit }),
     remove('effects', { where: { ...where, expires_at: null }, limit }),
     remove('schedules', { where, limit }),
   ];

@@ -33,7 +33,8 @@ export const ERROR_CODES = {
   deadlock: 'Waiting here would close a cycle of holders and waiters.',
   'job-failed': 'A job has failed.',
   'in-doubt': 'An effect may or may not have happened. Ask its provider, and resolve it.',
-  'input-differs': 'The id of a job, an effect or a `once` is known with another input.',
+  'idempotency-conflict':
+    'A job ID, effect ID, or idempotency key was already used with a different payload.',
   conflict: 'The request conflicts with the change of another writer; the message says more.',
   taken: 'The name is already in use.',
   stale: 'The token is older than the mark; a newer holder has acted.',

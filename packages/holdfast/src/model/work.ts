@@ -1,6 +1,6 @@
 /**
- * What operators see of the jobs, effects and schedules in a database, and what they can do. Only `get` shows inputs,
- * answers, results and whole errors. No call needs an engine.
+ * What operators see of the jobs, effects and schedules in a database, and what they can do. Only `get` shows payloads,
+ * responses, results and whole errors. No call needs an engine.
  */
 import type { Duration } from './duration.ts';
 
@@ -33,17 +33,17 @@ export interface JobId {
 
 /**
  * A `waiting` job needs a free worker or its ordering key, or is backing off before a retry. A `delayed` job has a `delay` or
- * `runAt`, or was snoozed. A `parked` job waits for an effect that's in doubt. A `skipped` job was coalesced into another one, or
+ * `runAt`, or was snoozed. An `in-doubt` job waits for an effect that's in doubt. A `skipped` job was coalesced into another one, or
  * is a scheduled run that was left out.
  */
 export type JobState =
   | 'failed'
-  | 'parked'
+  | 'in-doubt'
   | 'running'
   | 'waiting'
   | 'delayed'
   | 'cancelled'
-  | 'done'
+  | 'completed'
   | 'skipped';
 export type JobCounts = Readonly<Partial<Record<JobState, number>>>;
 
@@ -62,7 +62,7 @@ export interface JobReport extends JobId {
   readonly error: string | undefined;
   /** The id of the effect whose doubt or abandonment has stopped the job. */
   readonly effect: string | undefined;
-  /** The job in whose transaction this one was started. */
+  /** The job in whose transaction this one was enqueued. */
   readonly parent: JobId | undefined;
   readonly orderingKey: string | undefined;
   /** True if the job holds its ordering key, so that later jobs with that key have to wait for it. */
@@ -77,8 +77,8 @@ export interface JobReport extends JobId {
 }
 
 export interface JobDetails<Result = unknown, Checkpoint = unknown> extends JobReport {
-  /** The input is removed when the job is done. */
-  readonly input: unknown;
+  /** The payload is removed when the job is completed. */
+  readonly payload: unknown;
   readonly checkpoint: Checkpoint | undefined;
   readonly result: Result | undefined;
   /** The whole message of the last error, with its causes. It may contain the values of a query. */
@@ -92,7 +92,7 @@ export interface JobDetails<Result = unknown, Checkpoint = unknown> extends JobR
   readonly waitingForKey: number | undefined;
 }
 
-/** Selects the jobs of a name, or those that a job or tick has started. */
+/** Selects the jobs of a name, or those that a job or tick enqueued. */
 export interface JobFilter {
   readonly name?: string | undefined;
   readonly parent?: JobId | undefined;
@@ -103,7 +103,7 @@ export interface JobSummary {
   readonly name: string;
   readonly counts: JobCounts;
   readonly stalled: number;
-  /** How many ordering keys are held by a parked job. Later jobs with those keys can't run until it's resolved or cancelled. */
+  /** How many ordering keys are held by an in-doubt job. Later jobs with those keys can't run until it's resolved or cancelled. */
   readonly blockedKeys: number;
   /** The live processes that poll for this name. */
   readonly workers: number;
@@ -124,7 +124,7 @@ export interface JobsOverview {
 
 export interface RetryOptions extends DatabaseWaitOptions {
   /** Confirms that a job with `atMostOnce` may begin a second time. */
-  readonly again?: boolean | undefined;
+  readonly force?: boolean | undefined;
 }
 
 /** A job always goes on from its checkpoint, and with the effects that it has had. Errors: `not-found`, `conflict`. */
@@ -144,7 +144,7 @@ export interface Jobs {
   ): Promise<ReportPage<JobReport>>;
   get(name: string, id: string, options?: DatabaseWaitOptions): Promise<JobDetails | undefined>;
   /**
-   * Makes a failed, parked, cancelled, waiting, or delayed job due now, with all its retries. A job with an ordering key still
+   * Makes a failed, in-doubt, cancelled, waiting, or delayed job due now, with all its retries. A job with an ordering key still
    * waits its turn, and a running job is left alone.
    */
   retry(name: string, id: string, options?: RetryOptions): Promise<void>;
@@ -153,7 +153,7 @@ export interface Jobs {
   /** The job commits nothing more, and begins no effect. `retry` undoes this. */
   cancel(name: string, id: string, options?: DatabaseWaitOptions): Promise<void>;
   /**
-   * Retries the failed and parked jobs, and returns how many there were. It leaves out jobs with `atMostOnce`, and jobs that a later
+   * Retries the failed and in-doubt jobs, and returns how many there were. It leaves out jobs with `atMostOnce`, and jobs that a later
    * one with the same ordering key has overtaken. You can retry those one at a time.
    */
   retryFailed(options: JobFilter & DatabaseWaitOptions): Promise<number>;
@@ -163,24 +163,24 @@ export interface Jobs {
 
 export interface EffectReport {
   readonly id: string;
-  /** The idempotency key that `call` has got. The provider knows it only if `call` has passed it on. */
-  readonly key: string;
+  /** The key that the effect's function received. The provider only knows it if that function passed it on. */
+  readonly idempotencyKey: string;
   /** `resolve` needs it, so that it decides only what the operator has seen. */
   readonly version: string;
-  /** `answered` and `call-again` wait for a caller. A `late-answer` has come after another answer, or after `abandon`. */
+  /** `responded` and `call-again` wait for a caller. A `late-response` has come after another response, or after `abandon`. */
   readonly state:
     | 'calling'
     | 'in-doubt'
     | 'call-again'
-    | 'answered'
-    | 'late-answer'
+    | 'responded'
+    | 'late-response'
     | 'abandoned'
-    | 'done'
+    | 'completed'
     | 'unused';
   /** No process is known to finish this effect by itself. */
-  readonly needsPerson: boolean;
+  readonly needsIntervention: boolean;
   /** The resolutions that apply in this state. */
-  readonly actions: readonly ('answer' | Extract<EffectResolution, string>)[];
+  readonly actions: readonly ('response' | Extract<EffectResolution, string>)[];
   /** The last call has not reported its end. If `holder` is only paused, it may still reach the provider. */
   readonly mayStillCall: boolean;
   /** Present while `idempotentFor` lasts. Until then, a retry of the job or the next caller settles a doubt without a person. */
@@ -195,29 +195,29 @@ export interface EffectReport {
 }
 
 export interface EffectDetails extends EffectReport {
-  /** The input is removed when the effect is done. */
-  readonly input: unknown;
-  /** The saved answers that were not stored. */
-  readonly answers: readonly unknown[];
+  /** The payload is removed when the effect is completed. */
+  readonly payload: unknown;
+  /** The saved responses that were not stored. */
+  readonly responses: readonly unknown[];
   readonly result: unknown;
-  /** The error that the last call threw, with its message and causes. It may contain secrets, and is erased when the effect is done. */
+  /** The error that the last call threw, with its message and causes. It may contain secrets, and is erased when the effect is completed. */
   readonly errorDetail: string | undefined;
 }
 
 /**
- * `{ answer }` and `call-again` decide a doubt; a further `{ answer }` corrects the first until `store` has committed it.
+ * `{ response }` and `call-again` decide a doubt; a further `{ response }` corrects the first until `store` has committed it.
  * After `abandon`, callers get `cancelled`, until `reopen` undoes it.
- * `acknowledge` says that a person has dealt with the late answers. No resolution erases an answer.
+ * `acknowledge` says that a person has dealt with the late responses. No resolution erases a response.
  */
 export type EffectResolution =
-  | { readonly answer: unknown }
+  | { readonly response: unknown }
   | 'call-again'
   | 'abandon'
   | 'reopen'
   | 'acknowledge';
 
 export interface Effects {
-  /** The effects that are unfinished, abandoned, or have a late answer; the oldest first. */
+  /** The effects that are unfinished, abandoned, or have a late response; the oldest first. */
   list(options?: PageOptions): Promise<ReportPage<EffectReport>>;
   get(id: string, options?: DatabaseWaitOptions): Promise<EffectDetails | undefined>;
   /** The effect's job goes on afterwards. Errors: `not-found`; `conflict` if the effect has changed, or the resolution does not apply. */
@@ -230,14 +230,15 @@ export interface Effects {
 
 /** A tick is a job with the name of its schedule. Its id is its moment in ISO form. */
 export interface TickJobReport extends JobReport {
-  /** The jobs that it has started and that are not done. */
+  /** The jobs that it has started and that are not completed. */
   readonly items: JobCounts;
 }
 
 /** Resuming a run doesn't touch its cancelled or delayed jobs, so they don't count as something to resume. */
 export function isResumable({ state, items }: TickJobReport): boolean {
   return (
-    state !== 'done' || Object.keys(items).some((one) => one !== 'cancelled' && one !== 'delayed')
+    state !== 'completed' ||
+    Object.keys(items).some((one) => one !== 'cancelled' && one !== 'delayed')
   );
 }
 
@@ -251,8 +252,8 @@ export interface DatabaseScheduleReport {
   readonly isLate: boolean;
   /** The newest tick that was not skipped. */
   readonly last: TickJobReport | undefined;
-  readonly lastDoneMs: number | undefined;
-  /** The failed and parked jobs that earlier ticks have started. */
+  readonly lastCompletedMs: number | undefined;
+  /** The failed and in-doubt jobs that earlier ticks have started. */
   readonly earlierItems: JobCounts;
 }
 
@@ -267,7 +268,7 @@ export interface DatabaseSchedules {
   /** The newest ticks first. */
   history(name: string, options?: PageOptions): Promise<ReportPage<TickJobReport>>;
   /**
-   * Resumes the last tick if it is not done, and retries its failed items. After a tick that has ended, `extra` adds another
+   * Resumes the last tick if it is not completed, and retries its failed items. After a tick that has ended, `extra` adds another
    * one instead. It works during a pause, too. Resolves as soon as the request is stored.
    * Errors: `conflict` if there is nothing to resume.
    */

@@ -12,41 +12,42 @@ export type Decision = EffectReport['actions'][number];
 
 export const JOB_STATES: readonly JobState[] = [
   'failed',
-  'parked',
+  'in-doubt',
   'running',
   'waiting',
   'delayed',
   'cancelled',
-  'done',
+  'completed',
   'skipped',
 ];
 
 export const DECISIONS: Readonly<Record<Decision, string>> = {
-  answer: 'It has happened: store its answer',
+  response: 'It has happened: store its response',
   'call-again': 'It has not happened: allow another call',
   abandon: 'Abandon it: call and store nothing, until it is reopened',
   reopen: 'Reopen it: go on where it was abandoned',
-  acknowledge: 'I have dealt with the late answer',
+  acknowledge: 'I have dealt with the late response',
 };
 
 /** The kind of finding for an effect that needs a person. */
 export function findEffectKind({
   state,
-}: EffectReport): 'effect-in-doubt' | 'late-answer' | 'unfinished-effect' {
+}: EffectReport): 'effect-in-doubt' | 'late-response' | 'unfinished-effect' {
   if (state === 'in-doubt') return 'effect-in-doubt';
-  return state === 'late-answer' ? state : 'unfinished-effect';
+  return state === 'late-response' ? state : 'unfinished-effect';
 }
 
 export function adviseOnEffect(effect: EffectReport): string | undefined {
-  const { state, key, holder, needsPerson, mayStillCall, repeatableUntilMs } = effect;
+  const { state, idempotencyKey, holder, needsIntervention, mayStillCall, repeatableUntilMs } =
+    effect;
   if (state === 'abandoned')
     return 'The call may have happened, and nothing is stored. To go on, reopen the effect.';
-  if (state !== 'in-doubt') return needsPerson ? ADVICE[findEffectKind(effect)] : undefined;
+  if (state !== 'in-doubt') return needsIntervention ? ADVICE[findEffectKind(effect)] : undefined;
   const sentences = [
-    !needsPerson && 'Its job is still active, and may settle this by itself.',
+    !needsIntervention && 'Its job is still active, and may settle this by itself.',
     repeatableUntilMs &&
       `Until ${new Date(repeatableUntilMs).toJSON()}, the provider recognizes a repeated call, so it is enough to retry the job or to repeat the request.`,
-    `To decide, ask the provider. It may never have got the key ${key}, so search by the input and the time too.`,
+    `To decide, ask the provider. It may never have got the key ${idempotencyKey}, so search by the payload and the time too.`,
     mayStillCall &&
       `The process ${holder} may only be paused, and can still make its call. Call again only once that process has ended, and the provider has no such call after that.`,
   ];
@@ -55,7 +56,7 @@ export function adviseOnEffect(effect: EffectReport): string | undefined {
 
 export function adviseOnJob(job: JobReport): string | undefined {
   const { state, effect, isStalled, isAtMostOnce, holdsKey } = job;
-  if (state === 'parked') {
+  if (state === 'in-doubt') {
     const blocked = holdsKey ? ' Until then, it blocks later jobs with the same ordering key.' : '';
     return `The effect "${effect}" tells whether a retry helps. Otherwise resolve it, and the job resumes automatically.${blocked}`;
   }

@@ -29,14 +29,14 @@ export interface Outcome {
 export type JobRepair = 'retry' | 'restart' | 'cancel';
 
 const GOES_ON =
-  'A parked job goes on by itself. Any other effect waits for a retry of its job, or for its next caller.';
+  'An in-doubt job goes on by itself. Any other effect waits for a retry of its job, or for its next caller.';
 const DECIDED: Readonly<Record<Decision, string>> = {
-  answer: `The answer is saved. ${GOES_ON}`,
+  response: `The response is saved. ${GOES_ON}`,
   'call-again': `Another call is allowed. ${GOES_ON}`,
   abandon:
     'The effect is abandoned, and a job that waits for it is cancelled. To undo that, reopen the effect.',
-  reopen: 'The effect is open again. If it has no answer, it needs another decision.',
-  acknowledge: 'The late answer is acknowledged. It is kept with the effect.',
+  reopen: 'The effect is open again. If it has no response, it needs another decision.',
+  acknowledge: 'The late response is acknowledged. It is kept with the effect.',
 };
 
 /** Errors: `not-found`. */
@@ -64,7 +64,7 @@ export async function requireEffect(
 export async function repairJob(
   database: JobOperations,
   repair: JobRepair,
-  { name, id, again, ...limits }: JobId & RetryOptions,
+  { name, id, force, ...limits }: JobId & RetryOptions,
 ): Promise<Outcome> {
   if (repair === 'cancel') {
     const job = await database.jobs.get(name, id, limits);
@@ -73,7 +73,7 @@ export async function repairJob(
     return { text: text + (job ? describeCancelCaveat(job) : '') };
   }
   const before = await requireJob(database, { name, id }, limits);
-  await database.jobs[repair](name, id, { ...limits, again });
+  await database.jobs[repair](name, id, { ...limits, force });
   if (repair === 'retry' && before.state === 'running')
     return { text: 'The job is running already. If it hangs, restart it.' };
   if (before.effect !== undefined)
@@ -109,7 +109,7 @@ export async function repairFailed(
   const count = await jobs.retryFailed(options);
   const [left] = (await jobs.list({ ...options, state: 'failed', limit: 1 })).items;
   const rest = left ? explainLeftOut(left) : '';
-  return { count, text: `Made ${countNoun(count, 'failed or parked job')} due again.${rest}` };
+  return { count, text: `Made ${countNoun(count, 'failed or in-doubt job')} due again.${rest}` };
 }
 
 function explainLeftOut({ isAtMostOnce, orderingKey }: JobReport): string {
@@ -125,21 +125,21 @@ export async function resolveEffect(
   { id, ...options }: DatabaseWaitOptions & { readonly id: string; readonly version: string },
 ): Promise<Outcome> {
   await effects.resolve(id, resolution, options);
-  return { text: DECIDED[typeof resolution === 'string' ? resolution : 'answer'] };
+  return { text: DECIDED[typeof resolution === 'string' ? resolution : 'response'] };
 }
 
-/** Errors: `invalid-argument`. No error quotes the input, because an answer can be a secret. */
+/** Errors: `invalid-argument`. No error quotes the input, because a response can be a secret. */
 export async function parseResolution(
   decision: string,
-  readAnswer: () => Promise<string>,
+  readResponse: () => Promise<string>,
 ): Promise<EffectResolution> {
   if (!Object.hasOwn(DECISIONS, decision))
     throw invalidArgument(`the decision is one of ${Object.keys(DECISIONS).join(', ')}`);
-  if (decision !== 'answer') return decision as EffectResolution;
-  const json = await readAnswer();
+  if (decision !== 'response') return decision as EffectResolution;
+  const json = await readResponse();
   try {
-    return { answer: JSON.parse(json) };
+    return { response: JSON.parse(json) };
   } catch {
-    throw invalidArgument('expected the answer as JSON, such as {"id":"a1"} or null');
+    throw invalidArgument('expected the response as JSON, such as {"id":"a1"} or null');
   }
 }

@@ -9,7 +9,7 @@ const NEW = {
   isPaused: false,
   isLate: false,
   last: undefined,
-  lastDoneMs: undefined,
+  lastCompletedMs: undefined,
   earlierItems: {},
 };
 

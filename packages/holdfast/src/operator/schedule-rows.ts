@@ -10,8 +10,8 @@ import { describeCause, describeCounts, describeState } from './advice.ts';
 export interface ScheduleRow extends Pick<DatabaseScheduleReport, 'name' | 'cron' | 'timeZone'> {
   readonly state: 'waiting' | 'running' | 'paused' | 'late';
   readonly nextMs: number | undefined;
-  readonly lastDoneMs: number | undefined;
-  /** What became of the latest work, such as `done; items: 5 failed`. */
+  readonly lastCompletedMs: number | undefined;
+  /** What became of the latest work, such as `completed; items: 5 failed`. */
   readonly latest: string;
   readonly hasFailures: boolean;
   /** Whether a run would resume the last tick. Otherwise it needs an extra one. */
@@ -25,7 +25,7 @@ export interface TickRow {
   readonly tookMs?: number | undefined;
   readonly holder?: string | undefined;
   readonly notes: string;
-  /** The jobs that a tick has started and that are not done. */
+  /** The jobs that a tick has started and that are not completed. */
   readonly items: JobCounts;
 }
 
@@ -48,7 +48,7 @@ export function fromDatabaseSchedule({
       earlier && `items of earlier ticks: ${earlier}`,
     ),
     isResumable: last !== undefined && isResumable(last),
-    hasFailures: (['failed', 'parked'] as const).some(
+    hasFailures: (['failed', 'in-doubt'] as const).some(
       (state) => last?.state === state || last?.items[state] || earlierItems[state],
     ),
   };
@@ -56,7 +56,7 @@ export function fromDatabaseSchedule({
 
 export function fromDatabaseTick(tick: TickJobReport): TickRow {
   const { id, state, startedAtMs, updatedAtMs, attempts, holder, items } = tick;
-  const hasEnded = startedAtMs !== undefined && (state === 'done' || state === 'failed');
+  const hasEnded = startedAtMs !== undefined && (state === 'completed' || state === 'failed');
   return {
     id,
     state: describeState(tick),

@@ -7,26 +7,27 @@ const pool = new pg.Pool({ connectionString });
 // The short TTL and time limit leave most of the allowed 10 s to the console. Retries would only delay the failures.
 const db = await guardPostgres(pool, { holder: 'worker-1', ttl: '3s', log: () => {} });
 
-const invoices = db.job(
+const invoices = db.defineJob(
   'invoice',
-  async (job, { customer }: { customer: string }) => {
+  async ({ customer }: { customer: string }, job) => {
     if (!(await fetch(`${provider}/address/${customer}`)).ok)
       throw new Error('the customer has no address');
-    return await job.effect(`charge/${job.id}`, {
-      call: async ({ signal }) =>
-        (await fetch(`${provider}/charge/${customer}`, { signal })).text(),
-      timeLimit: '4s',
-    });
+    return await job.effect(
+      `charge/${job.id}`,
+      async ({ signal }) => (await fetch(`${provider}/charge/${customer}`, { signal })).text(),
+      { timeLimit: '4s' },
+    );
   },
   { retries: 0, concurrency: 1 },
 );
 
 db.schedule('billing', '0 2 29 2 *', async (tx) => {
   const customers = (await (await fetch(`${provider}/customers`)).json()) as string[];
-  await invoices.startMany(
-    customers.map(
-      (customer) => [`2026-12/${customer}`, { customer, email: 'ada@example.com' }] as const,
-    ),
+  await invoices.enqueueMany(
+    customers.map((customer) => ({
+      id: `2026-12/${customer}`,
+      payload: { customer, email: 'ada@example.com' },
+    })),
     { tx },
   );
 });

@@ -36,7 +36,7 @@ export const story = defineStory({
     await red.paused();
     app.start('blue', 'service.ts');
     await until(
-      "select array_agg(state) = '{parked}' from holdfast_guard.jobs where state <> 'done'",
+      "select array_agg(state) = '{in-doubt}' from holdfast_guard.jobs where state <> 'completed'",
     );
     const before = await listBills();
     await red.resume();
@@ -46,7 +46,7 @@ export const story = defineStory({
     const repaired = await app.serve('provider', 'provider.ts');
     for (const flag of ['', ' --extra']) {
       await app.run('operator', `holdfast cron run billing${flag}`);
-      await until("select bool_and(state = 'done') from holdfast_guard.jobs");
+      await until("select bool_and(state = 'completed') from holdfast_guard.jobs");
     }
     const charges = (broken.output + repaired.output).match(/charges \w+/g)!;
     return {

@@ -15,8 +15,8 @@ export const story = defineStory({
       edits: [
         [
           'server.ts',
-          'job.commit(page + 1, (tx) => insert(tx, name))',
-          'insert(pool, name); await job.commit(page + 1)',
+          'job.saveCheckpoint(page + 1, (tx) => insert(tx, name))',
+          'insert(pool, name); await job.saveCheckpoint(page + 1)',
         ],
       ],
       harm: { 'pages stored twice': 1 },
@@ -46,7 +46,7 @@ export const story = defineStory({
 
     await app.serve('repaired', 'server.ts');
     await app.run('operator', `holdfast jobs retry import ${path.split('/').at(-1)}`);
-    await pollUntil('done: 20 of 20 pages');
+    await pollUntil('completed: 20 of 20 pages');
     const count = async (what: string) =>
       Number((await database.psql(`select count(${what}) from products`)).stdout);
     const pages = await count('distinct name');

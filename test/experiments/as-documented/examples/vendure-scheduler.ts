@@ -58,8 +58,8 @@ export const story = defineStory({
         );
       // The tasks have `atMostOnce`, so an operator has to confirm that an interrupted one runs again.
       await reach('failed');
-      await db.jobs.retry(task, id, { again: true });
-      await reach('done');
+      await db.jobs.retry(task, id, { force: true });
+      await reach('completed');
     }
     for (const { program } of frozen) {
       await program.resume();

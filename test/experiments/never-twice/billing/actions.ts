@@ -20,12 +20,12 @@ export interface Action {
 export function repairJob(
   verb: 'retry' | 'restart' | 'cancel',
   { name, id }: JobId,
-  again = false,
+  force = false,
 ): Action {
   return {
-    call: (db) => db.jobs[verb](name, id, again ? { again } : {}),
-    query: { api: `${verb}-job`, name, id, again: String(again) },
-    words: ['jobs', verb, name, id, ...(again ? ['--again'] : [])],
+    call: (db) => db.jobs[verb](name, id, force ? { force } : {}),
+    query: { api: `${verb}-job`, name, id, force: String(force) },
+    words: ['jobs', verb, name, id, ...(force ? ['--force'] : [])],
   };
 }
 
@@ -45,14 +45,14 @@ export function repairFailed(verb: 'retry' | 'cancel', { name, parent }: JobFilt
 export function resolveEffect(
   { id, version }: EffectReport,
   decision: Decision,
-  answer?: string,
+  response?: string,
 ): Action {
   return {
     call: (db) =>
-      db.effects.resolve(id, decision === 'answer' ? { answer } : decision, { version }),
+      db.effects.resolve(id, decision === 'response' ? { response } : decision, { version }),
     query: { api: 'resolve-effect', id, decision, version },
     words: ['effects', 'resolve', id, decision, `--version=${version}`],
-    ...(decision === 'answer' && { body: JSON.stringify(answer) }),
+    ...(decision === 'response' && { body: JSON.stringify(response) }),
   };
 }
 

@@ -17,17 +17,17 @@ export async function auditOpenCharges(shop: Shop): Promise<number> {
     for (const id of charged.filter((one) => rows(one).length === 0)) {
       const effect = effects.find((one) => one.id === id);
       assert(
-        effect?.needsPerson || effect?.state === 'abandoned',
+        effect?.needsIntervention || effect?.state === 'abandoned',
         `the ${tool} hides the charge of ${id}: ${JSON.stringify(effect)}`,
       );
       assert(shop.mode === 'key' || effect.state !== 'call-again', `${id} would be charged again`);
-      if (!shop.answered.has(id)) continue;
-      const { answers } = await tools.read<EffectDetails>(tool, { api: 'effect-data', id }, [
+      if (!shop.responded.has(id)) continue;
+      const { responses } = await tools.read<EffectDetails>(tool, { api: 'effect-data', id }, [
         'effects',
         'show',
         id,
       ]);
-      assert.deepEqual([...new Set(answers)], shop.account(id).receipts);
+      assert.deepEqual([...new Set(responses)], shop.account(id).receipts);
     }
   }
   const rows = await scene.readRows();
@@ -52,7 +52,7 @@ export async function auditEnd(shop: Shop): Promise<Counts> {
     );
     assert.deepEqual(
       shown.sort(),
-      customers.map((id) => `${id} ${declined.includes(id) ? 'failed' : 'done'}`).sort(),
+      customers.map((id) => `${id} ${declined.includes(id) ? 'failed' : 'completed'}`).sort(),
     );
     // A refusal of the provider says nothing about an earlier call whose worker has died, so that effect stays open.
     assert.deepEqual(

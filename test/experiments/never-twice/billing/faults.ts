@@ -9,7 +9,7 @@ import type { Shop } from './shop.ts';
 /** A long freeze outlasts the time limit of a call, and a short one only the lease. */
 export type Fault = 'kill' | 'short freeze' | 'long freeze' | 'deployment';
 
-const STEPS = ['intent: start', 'call: start', 'answer: start', 'answer: insert'];
+const STEPS = ['intent: start', 'call: start', 'response: start', 'response: insert'];
 const FREEZE_MS = { 'short freeze': 1.3 * TTL_MS, 'long freeze': 4 * TTL_MS };
 /** The last fault begins when so many customers have been charged. */
 const CHARGES = 350;

@@ -24,8 +24,21 @@ import {
 } from './actions.ts';
 import type { Shop } from './shop.ts';
 
-const STATES: readonly JobState[] = ['failed', 'parked', 'running', 'waiting', 'cancelled', 'done'];
-const DECISIONS: readonly Decision[] = ['answer', 'call-again', 'abandon', 'reopen', 'acknowledge'];
+const STATES: readonly JobState[] = [
+  'failed',
+  'in-doubt',
+  'running',
+  'waiting',
+  'cancelled',
+  'completed',
+];
+const DECISIONS: readonly Decision[] = [
+  'response',
+  'call-again',
+  'abandon',
+  'reopen',
+  'acknowledge',
+];
 /** Each command starts a process, so it is the rarest way. */
 const COMMAND_SHARE = 0.05;
 
@@ -45,7 +58,7 @@ export class Operator {
     'restart a running job': () => this.#withJob((job) => repairJob('restart', job), 'running'),
     'cancel a running job': () => this.#withJob((job) => repairJob('cancel', job), 'running'),
     'undo a cancel': () => this.#withJob((job) => repairJob('retry', job), 'cancelled'),
-    'retry with again': () => this.#do(repairJob('retry', this.#shop.newsletter, true)),
+    'retry with force': () => this.#do(repairJob('retry', this.#shop.newsletter, true)),
     'retry all failed': () => this.#repairFailed('retry'),
     'cancel all failed': () => this.#repairFailed('cancel'),
     'run now': () => this.#do(runNow(false)),
@@ -87,7 +100,7 @@ export class Operator {
     }
     const { items } = await this.#db.jobs.list({ name: scene.name, limit: 1_000 });
     const left = items.filter(
-      ({ id, state }) => state !== (declined.includes(id) ? 'failed' : 'done'),
+      ({ id, state }) => state !== (declined.includes(id) ? 'failed' : 'completed'),
     );
     // A job that an effect has stopped must go on by itself.
     for (const job of left)
@@ -117,13 +130,13 @@ export class Operator {
     const mayRepeat = !this.#findCaller(effect);
     const receipt = await this.#shop.askProvider(effect.id);
     const isTrue: Partial<Record<Decision, boolean>> = {
-      answer: Boolean(receipt),
+      response: Boolean(receipt),
       'call-again': mayRepeat && receipt === '',
     };
     const decision = choose(effect.actions.filter((one) => isTrue[one] ?? true));
     if (!decision || !(await this.#do(resolveEffect(effect, decision, receipt)))) return;
     this.#count(decision);
-    if (decision === 'answer') this.#shop.answered.add(effect.id);
+    if (decision === 'response') this.#shop.responded.add(effect.id);
   }
 
   /** The live process whose call could still make a second charge. */

@@ -24,8 +24,8 @@ export class Shop {
   /** The operator leaves the doubt about this customer until the last repairs, so that the tools have one to show. */
   readonly overlooked: string;
   readonly newsletter: JobId;
-  /** The customers whose answer is known to have been saved. */
-  readonly answered: Set<string> = new Set();
+  /** The customers whose response is known to have been saved. */
+  readonly responded: Set<string> = new Set();
   readonly #slow: readonly string[];
   /** The charges about which the provider can say nothing yet. */
   readonly #pending = new Set<string>();
@@ -63,7 +63,7 @@ export class Shop {
     return this.customers.filter((id) => this.account(id).receipts.length >= times);
   }
 
-  /** Loses requests and responses, so that there are doubts even with keys. A few cards fail until `answerSlowly`. */
+  /** Loses requests and responses, so that there are doubts even with keys. A few cards fail until `respondSlowly`. */
   disturbProvider(): void {
     const count = this.mode === 'key' ? MANY_LOSSES : 1;
     for (const id of this.#selectEvery(50, 3))
@@ -74,8 +74,8 @@ export class Shop {
     this.account(this.overlooked).losses = Array(100_000).fill('response');
   }
 
-  /** The answers for a few customers come only after the operator has abandoned their effects. */
-  async answerSlowly(): Promise<void> {
+  /** The responses for a few customers come only after the operator has abandoned their effects. */
+  async respondSlowly(): Promise<void> {
     const { db } = this.scene.place;
     for (const id of this.#slow) {
       const account = this.account(id);
@@ -110,18 +110,18 @@ export class Shop {
     return this.#pending.has(id) ? undefined : receipt;
   }
 
-  /** Fails if an effect lacks an answer that was saved before. A later repair would hide that loss. */
+  /** Fails if an effect lacks a response that was saved before. A later repair would hide that loss. */
   async listEffects(): Promise<readonly EffectReport[]> {
     const { replicas, place } = this.scene;
     const saved = new Set([
-      ...this.answered,
+      ...this.responded,
       ...replicas.flatMap(({ commits }) => [...commits.keys()]),
     ]);
     const { items } = await place.db.effects.list({ limit: 1_000 });
     for (const { id, state } of items) {
-      if (state === 'answered' || state === 'late-answer') this.answered.add(id);
+      if (state === 'responded' || state === 'late-response') this.responded.add(id);
       else if (state === 'abandoned') this.#pending.delete(id);
-      else assert(!saved.has(id), `${id} has lost its answer, and is ${state}`);
+      else assert(!saved.has(id), `${id} has lost its response, and is ${state}`);
     }
     return items;
   }

@@ -69,7 +69,7 @@ async function runOn(context: Context, name: StoreName): Promise<Part> {
 /** `ticks` has the newest first. A skipped period names its last tick in its reason. */
 function countLost(ticks: readonly TickJobReport[], bills: readonly string[]): number {
   const periods = ticks
-    .filter(({ id, state }) => state === 'skipped' || (state === 'done' && bills.includes(id)))
+    .filter(({ id, state }) => state === 'skipped' || (state === 'completed' && bills.includes(id)))
     .map(({ id, error }) => [Date.parse(id), Date.parse(error?.split('until ')[1] ?? id)] as const);
   let lost = 0;
   for (let atMs = Date.parse(ticks.at(-1)!.id); atMs <= Date.parse(ticks[0]!.id); atMs += 1_000)

@@ -5,6 +5,7 @@ import { type IncomingMessage, request } from 'node:http';
 import { text } from 'node:stream/consumers';
 import { setTimeout as pause } from 'node:timers/promises';
 import type {
+  EffectCall,
   EffectOptions,
   Job,
   JobOptions,
@@ -29,14 +30,14 @@ export interface Import {
   readonly killsWorker?: boolean;
   /** Its first transaction takes this long. */
   readonly transactionMs?: number;
-  /** It ends by returning its result, and not with `job.finish`. */
+  /** It ends by returning its result, and not with `job.complete`. */
   readonly returns?: boolean;
-  /** The control stores a page beside `job.commit`, in a transaction of its own. */
+  /** The control stores a page beside `job.saveCheckpoint`, in a transaction of its own. */
   readonly isUnfenced?: boolean;
 }
 
 export interface Charge {
-  /** With `no effect`, the control calls the provider directly, and stores the answer with `job.finish`. */
+  /** With `no effect`, the control calls the provider directly, and stores the response with `job.complete`. */
   readonly mode: 'key' | 'no key' | 'recover' | 'no effect';
   readonly killsWorkerIn?: 'call' | 'store';
 }
@@ -47,29 +48,36 @@ const DOWNLOAD_MS = 250;
 /** What a proof can ask of a process. */
 export function createCalls(app: Application) {
   const { db, notes, steps } = app;
-  const upload = (tx: unknown, name: string, input: Import) =>
-    andThen(db.job<Import>(name).start(name, input, { tx }), () =>
+  const upload = (tx: unknown, name: string, payload: Import) =>
+    andThen(db.defineJob<Import>(name).enqueue(payload, { id: name, tx }), () =>
       insert(app, tx, [`${name}/upload`, '']),
     );
   return {
     listSteps: () => steps.reached,
     stopAtNext: (step: string) => steps.stopAtNext(step),
-    defineBilling: (name: string, ids: readonly string[], input: Charge) =>
-      defineBilling(app, { name, ids, input }),
+    defineBilling: (name: string, ids: readonly string[], payload: Charge) =>
+      defineBilling(app, { name, ids, payload }),
     defineReminders: () => db.schedule('reminders', '0 3 1 1 *', () => {}).stop(),
-    defineImport: (name: string, options?: JobOptions) =>
-      void db.job(name, (job, input: Import) => importPages(app, job, input), options),
-    defineCharge: (name: string, options?: JobOptions) =>
-      void db.job(name, (job, input: Charge) => chargeInJob(app, job, input), options),
-    scheduleImport: (name: string, input: Import) =>
-      void db.job(name, (job) => importPages(app, job, input), { cron: { every: '2s' } }),
-    run: (name: string, id: string, input: Import | Charge) => db.job<unknown>(name).run(id, input),
-    upload: (name: string, input: Import) =>
-      steps.run('upload', () => db.once(name, (tx) => upload(tx, name, input))),
-    uploadInOwnTransaction: (name: string, input: Import) =>
-      steps.run('upload', () => notes.transaction(async (tx) => upload(tx, name, input))),
-    charge: (id: string, input: Charge) =>
-      steps.run('intent', () => db.effect(id, describeCharge(app, id, input))),
+    defineImport: (name: string, options?: JobOptions<undefined>) =>
+      void db.defineJob(name, (payload: Import, job) => importPages(app, job, payload), {
+        ...options,
+        initialCheckpoint: 0,
+      }),
+    defineCharge: (name: string, options?: JobOptions<undefined>) =>
+      void db.defineJob(name, (payload: Charge, job) => chargeInJob(app, job, payload), options),
+    scheduleImport: (name: string, payload: Import) =>
+      void db.defineJob(name, (_, job) => importPages(app, job, payload), {
+        cron: { every: '2s' },
+        initialCheckpoint: 0,
+      }),
+    run: (name: string, id: string, payload: Import | Charge) =>
+      db.defineJob<unknown>(name).enqueueAndWait(payload, { id }),
+    upload: (name: string, payload: Import) =>
+      steps.run('upload', () => db.withIdempotencyKey(name, (tx) => upload(tx, name, payload))),
+    uploadInOwnTransaction: (name: string, payload: Import) =>
+      steps.run('upload', () => notes.transaction(async (tx) => upload(tx, name, payload))),
+    charge: (id: string, payload: Charge) =>
+      steps.run('intent', () => db.effect(id, ...describeCharge(app, id, payload))),
   };
 }
 
@@ -79,26 +87,30 @@ function insert({ notes }: Application, tx: unknown, [id, value]: [string, strin
 }
 
 /** The result begins with the number of pages. Its rest differs in each attempt, so callers agree only on the stored one. */
-async function importPages(app: Application, job: Job<unknown>, input: Import): Promise<string> {
+async function importPages(
+  app: Application,
+  job: Job<unknown, number>,
+  payload: Import,
+): Promise<string> {
   const { steps, notes } = app;
-  if (input.killsWorker) die();
-  let page = job.checkpoint ?? 0;
-  for (; page < PAGES_MIN || !existsSync(input.until); page++) {
+  if (payload.killsWorker) die();
+  let page = job.checkpoint;
+  for (; page < PAGES_MIN || !existsSync(payload.until); page++) {
     const store = (tx: unknown) =>
       andThen(insert(app, tx, [job.id, String(page)]), () =>
-        page === 0 && input.transactionMs ? pause(input.transactionMs) : undefined,
+        page === 0 && payload.transactionMs ? pause(payload.transactionMs) : undefined,
       );
     await steps.run(`page ${page}`, async () => {
-      if (input.isUnfenced) await notes.transaction(async (tx) => store(tx));
-      await job.commit(page + 1, input.isUnfenced ? undefined : store);
+      if (payload.isUnfenced) await notes.transaction(async (tx) => store(tx));
+      await job.saveCheckpoint(page + 1, payload.isUnfenced ? undefined : store);
     });
     tell({ type: 'committed', id: job.id });
     await pause(DOWNLOAD_MS);
   }
   const result = `${page} ${randomUUID()}`;
-  if (input.returns) return await steps.run('return', async () => result);
+  if (payload.returns) return await steps.run('return', async () => result);
   await steps.run('finish', () =>
-    job.finish((tx) => insert(app, tx, [`${job.id}/result`, result])),
+    job.complete((tx) => insert(app, tx, [`${job.id}/result`, result])),
   );
   tell({ type: 'committed', id: job.id });
   return result;
@@ -107,58 +119,61 @@ async function importPages(app: Application, job: Job<unknown>, input: Import): 
 /** All ticks fall into one period of billing, so they name the same ids. The newsletter always fails after it was sent. */
 function defineBilling(
   app: Application,
-  { name, ids, input }: { name: string; ids: readonly string[]; input: Charge },
+  { name, ids, payload }: { name: string; ids: readonly string[]; payload: Charge },
 ): void {
   const { db } = app;
-  const invoices = db.job(name, (job, due: Charge) => chargeInJob(app, job, due));
+  const invoices = db.defineJob(name, (due: Charge, job) => chargeInJob(app, job, due));
   db.schedule('billing', { every: '15s' }, (tx) =>
-    invoices.startMany(
-      ids.map((id) => [id, input]),
+    invoices.enqueueMany(
+      ids.map((id) => ({ id, payload })),
       { tx },
     ),
   );
-  const sendNewsletter = async ({ id }: Job<unknown>) => {
+  const sendNewsletter = async (_: undefined, { id }: Job<unknown>) => {
     await callProvider(app, id, undefined);
     throw new Error('the mail server has not confirmed it');
   };
-  db.job('newsletter', sendNewsletter, { atMostOnce: true });
+  db.defineJob('newsletter', sendNewsletter, { atMostOnce: true });
 }
 
-function chargeInJob(app: Application, job: Job<unknown>, input: Charge): Promise<string> {
+function chargeInJob(app: Application, job: Job<unknown>, payload: Charge): Promise<string> {
   return app.steps.run('intent', async () => {
-    if (input.mode !== 'no effect')
-      return await job.effect(job.id, describeCharge(app, job.id, input));
+    if (payload.mode !== 'no effect')
+      return await job.effect(job.id, ...describeCharge(app, job.id, payload));
     const receipt = await callProvider(app, job.id, undefined);
-    return await job.finish((tx) => insert(app, tx, [job.id, receipt]));
+    return await job.complete((tx) => insert(app, tx, [job.id, receipt]));
   });
 }
 
 function describeCharge(
   app: Application,
   id: string,
-  input: Charge,
-): EffectOptions<unknown, string, string, Charge> {
-  const { mode, killsWorkerIn } = input;
+  payload: Charge,
+): [(call: EffectCall<Charge>) => Promise<string>, EffectOptions<unknown, string, string, Charge>] {
+  const { mode, killsWorkerIn } = payload;
   const recover = async () => {
-    const answer = await ask(`${app.provider}/${id}`, { method: 'GET' });
-    return answer ? { answer } : ('call-again' as const);
+    const response = await ask(`${app.provider}/${id}`, { method: 'GET' });
+    return response ? { response } : ('call-again' as const);
   };
-  return {
-    input,
-    async call({ key }) {
-      const receipt = await callProvider(app, id, mode === 'key' ? key : undefined);
-      if (killsWorkerIn === 'call') die();
-      return receipt;
-    },
-    store(tx, receipt) {
-      tell({ type: 'committed', id });
-      if (killsWorkerIn === 'store') die();
-      return insert(app, tx, [id, receipt]);
-    },
-    hadNoEffect: (error) => Object(error).status === 402,
-    ...(mode === 'key' && { idempotentFor: '23h' }),
-    ...(mode === 'recover' && { recover }),
+  const call = async ({ idempotencyKey }: EffectCall<Charge>) => {
+    const receipt = await callProvider(app, id, mode === 'key' ? idempotencyKey : undefined);
+    if (killsWorkerIn === 'call') die();
+    return receipt;
   };
+  return [
+    call,
+    {
+      payload,
+      store(tx, receipt) {
+        tell({ type: 'committed', id });
+        if (killsWorkerIn === 'store') die();
+        return insert(app, tx, [id, receipt]);
+      },
+      hadNoEffect: (error) => Object(error).status === 402,
+      ...(mode === 'key' && { idempotentFor: '23h' }),
+      ...(mode === 'recover' && { recover }),
+    },
+  ];
 }
 
 /** It ignores the signal, which is the worst case: a paused process still calls after its deadline. */
@@ -170,7 +185,7 @@ export async function callProvider(
   steps.begin('call');
   const headers = key ? { 'idempotency-key': key } : {};
   const receipt = await ask(`${provider}/${id}`, { method: 'POST', headers });
-  steps.begin('answer');
+  steps.begin('response');
   return receipt;
 }
 

@@ -2,7 +2,13 @@
 import assert from 'node:assert/strict';
 import { setTimeout as pause } from 'node:timers/promises';
 import type { Charge } from './application.ts';
-import { checkInDoubt, checkStored, startCharges, waitForCalls, waitUntilDone } from './charges.ts';
+import {
+  checkInDoubt,
+  checkStored,
+  startCharges,
+  waitForCalls,
+  waitUntilCompleted,
+} from './charges.ts';
 import { Fleet } from './fleet.ts';
 import { TTL_MS } from './messages.ts';
 import type { ReplicaOptions, Scene } from './scene.ts';
@@ -22,7 +28,7 @@ async function startBothKinds(scene: Scene, ids: readonly string[]): Promise<voi
   await startCharges(scene, ids.slice(ids.length / 2), { mode: 'no key' });
 }
 
-/** Each worker gets SIGTERM while all its slots await the provider. In one turn of three, the answers come only after the drain. */
+/** Each worker gets SIGTERM while all its slots await the provider. In one turn of three, the responses come only after the drain. */
 export async function deploy(scene: Scene): Promise<Counts> {
   const { provider } = scene.place;
   const fleet = await openFleet(scene);
@@ -35,17 +41,17 @@ export async function deploy(scene: Scene): Promise<Counts> {
       () => ids.filter((id) => provider.account(id).calls > 0).length >= 15,
       'busy workers',
     );
-    const answering = pause(turn % 3 === 0 ? SLOW_CALL_MS : 200).then(release);
-    await Promise.all([fleet.workers[turn % 3]!.terminate(), answering]);
+    const responding = pause(turn % 3 === 0 ? SLOW_CALL_MS : 200).then(release);
+    await Promise.all([fleet.workers[turn % 3]!.terminate(), responding]);
     await fleet.replaceDead();
-    await waitUntilDone(scene, ids);
+    await waitUntilCompleted(scene, ids);
     all.push(...ids);
   }
   for (const id of all) assert.equal(provider.account(id).calls, 1);
   return { ...(await checkStored(scene, all)), 'rolling deployments': 2 };
 }
 
-/** The answers arrive while the database is down, and their attempts and time limits end before it is back. */
+/** The responses arrive while the database is down, and their attempts and time limits end before it is back. */
 export async function stopDatabase(scene: Scene): Promise<Counts> {
   const { provider, database } = scene.place;
   const { workers } = await openFleet(scene);
@@ -63,7 +69,7 @@ export async function stopDatabase(scene: Scene): Promise<Counts> {
     outage(),
     ...direct.map((id, at) => workers[at]!.call('charge', id, { mode: 'no key' })),
   ]);
-  await waitUntilDone(scene, ids);
+  await waitUntilCompleted(scene, ids);
   return { ...(await checkStored(scene, [...ids, ...direct])), 'outages of three TTLs': 1 };
 }
 
@@ -88,19 +94,19 @@ export async function restore(scene: Scene): Promise<Counts> {
   };
   await openFleet(scene);
   await charge(pairs.doneBeforeBackup);
-  await waitUntilDone(scene, pairs.doneBeforeBackup);
+  await waitUntilCompleted(scene, pairs.doneBeforeBackup);
   await charge(pairs.callingAtBackup, database.backUp);
   await charge(pairs.doneAfterBackup);
-  await waitUntilDone(scene, [...pairs.callingAtBackup, ...pairs.doneAfterBackup]);
+  await waitUntilCompleted(scene, [...pairs.callingAtBackup, ...pairs.doneAfterBackup]);
   await charge(pairs.callingAtRestore, database.restore);
   for (const id of pairs.callingAtRestore)
-    await until(() => db.effects.get(id), 'an answer whose intent is lost');
+    await until(() => db.effects.get(id), 'a response whose intent is lost');
   for (const ids of Object.values(pairs)) await startBothKinds(scene, ids);
 
   const [doubtful, forgotten] = [pairs.callingAtBackup.pop()!, pairs.doneAfterBackup.pop()!];
   const safe = Object.values(pairs).flat();
-  await waitUntilDone(scene, [...safe, forgotten]);
-  await scene.waitForJob(doubtful, 'parked');
+  await waitUntilCompleted(scene, [...safe, forgotten]);
+  await scene.waitForJob(doubtful, 'in-doubt');
   assert.equal(provider.account(forgotten).receipts.length, 2, 'the restore has undone nothing');
   return {
     ...(await checkStored(scene, safe)),
@@ -110,22 +116,25 @@ export async function restore(scene: Scene): Promise<Counts> {
   };
 }
 
-/** The deadly job charges once, and keeps its answer if it has got so far. Its neighbours have keys, and need no person. */
-export async function poisonWorkers(scene: Scene, input: Charge): Promise<Counts> {
+/** The deadly job charges once, and keeps its response if it has got so far. Its neighbours have keys, and need no person. */
+export async function poisonWorkers(scene: Scene, payload: Charge): Promise<Counts> {
   const { provider, db } = scene.place;
   const [deadly, ids] = [`${scene.name}/deadly`, scene.listIds(14)];
   for (const id of ids) provider.account(id).delay = () => pause(500);
-  await startCharges(scene, [deadly], input);
+  await startCharges(scene, [deadly], payload);
   await startCharges(scene, ids, { mode: 'key' });
   const fleet = await openFleet(scene);
   await fleet.replaceDeadUntil(scene.waitForJob(deadly, 'failed'));
-  await waitUntilDone(scene, ids);
+  await waitUntilCompleted(scene, ids);
   const { receipts } = provider.account(deadly);
-  await until(async () => (await db.effects.get(deadly))!.needsPerson, 'a report for a person');
+  await until(
+    async () => (await db.effects.get(deadly))!.needsIntervention,
+    'a report for a person',
+  );
   assert.equal(receipts.length, 1);
   assert.deepEqual(
-    (await db.effects.get(deadly))!.answers,
-    input.killsWorkerIn === 'store' ? receipts : [],
+    (await db.effects.get(deadly))!.responses,
+    payload.killsWorkerIn === 'store' ? receipts : [],
   );
   return { ...(await checkStored(scene, ids)), 'workers killed by jobs': fleet.deaths };
 }
@@ -141,7 +150,7 @@ export async function usePoolOfTwo(scene: Scene): Promise<Counts> {
     );
     assert.deepEqual([...new Set(results)], scene.place.provider.account(id).receipts);
   };
-  await Promise.all([waitUntilDone(scene, ids), ...direct.map(askAll)]);
+  await Promise.all([waitUntilCompleted(scene, ids), ...direct.map(askAll)]);
   return {
     ...(await checkStored(scene, [...ids, ...direct])),
     'effects on pools of two': ids.length + direct.length,
@@ -158,7 +167,7 @@ export async function loseMessages(scene: Scene): Promise<Counts> {
     await startCharges(scene, ids, { mode });
     (mode === 'no key' ? doubtful : safe).push(...ids);
   }
-  await waitUntilDone(scene, safe);
-  for (const id of doubtful) await scene.waitForJob(id, 'parked');
+  await waitUntilCompleted(scene, safe);
+  for (const id of doubtful) await scene.waitForJob(id, 'in-doubt');
   return { ...(await checkStored(scene, safe)), ...(await checkInDoubt(scene, doubtful)) };
 }

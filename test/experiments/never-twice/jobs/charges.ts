@@ -8,17 +8,19 @@ import { until } from './waiting.ts';
 export async function startCharges(
   scene: Scene,
   ids: readonly string[],
-  input: Charge,
+  payload: Charge,
 ): Promise<void> {
-  await scene.place.db.job<Charge>(scene.name).startMany(ids.map((id) => [id, input]));
+  await scene.place.db
+    .defineJob<Charge>(scene.name)
+    .enqueueMany(ids.map((id) => ({ id, payload })));
 }
 
 export async function waitForCalls({ place }: Scene, ids: readonly string[]): Promise<void> {
   await until(() => ids.every((id) => place.provider.account(id).calls > 0), 'the calls');
 }
 
-export async function waitUntilDone(scene: Scene, ids: readonly string[]): Promise<void> {
-  for (const id of ids) await scene.waitForJob(id, 'done');
+export async function waitUntilCompleted(scene: Scene, ids: readonly string[]): Promise<void> {
+  for (const id of ids) await scene.waitForJob(id, 'completed');
 }
 
 export async function checkStored(scene: Scene, ids: readonly string[]): Promise<Counts> {
@@ -30,7 +32,7 @@ export async function checkStored(scene: Scene, ids: readonly string[]): Promise
     assert.equal(receipts.length, 1, `${id} was charged ${receipts.length} times`);
     assert.deepEqual(
       [id, rows(id), effect?.state, effect?.result],
-      [id, receipts, 'done', receipts[0]],
+      [id, receipts, 'completed', receipts[0]],
     );
   }
   return {
@@ -47,7 +49,7 @@ export async function checkInDoubt(scene: Scene, ids: readonly string[]): Promis
     const effect = items.find((one) => one.id === id);
     assert(provider.account(id).calls <= 1, `${id} was called twice`);
     assert.deepEqual(
-      [id, rows(id), effect?.state, effect?.needsPerson],
+      [id, rows(id), effect?.state, effect?.needsIntervention],
       [id, [], 'in-doubt', true],
     );
   }

@@ -146,7 +146,7 @@ export async function usePoolOfTwo(scene: Scene): Promise<Counts> {
   await startImports(scene, quick);
   await openFleet(scene, { poolSize: 2 });
   const counts = await checkImports(scene, ids);
-  for (const id of ids) assert.equal((await scene.waitForJob(id, 'done')).attempts, 1);
+  for (const id of ids) assert.equal((await scene.waitForJob(id, 'completed')).attempts, 1);
   return { ...counts, 'jobs on pools of two': ids.length };
 }
 

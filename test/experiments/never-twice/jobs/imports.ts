@@ -17,8 +17,8 @@ export async function startImports(
   options?: Partial<Import>,
 ): Promise<void> {
   await scene.place.db
-    .job<Import>(scene.name)
-    .startMany(ids.map((id) => [id, describeImport(scene, options)]));
+    .defineJob<Import>(scene.name)
+    .enqueueMany(ids.map((id) => ({ id, payload: describeImport(scene, options) })));
 }
 
 export function endImports(scene: Scene): void {
@@ -41,7 +41,7 @@ export async function waitForPages(
 export async function finishImports(scene: Scene, ids: readonly string[]): Promise<string[]> {
   endImports(scene);
   const results: string[] = [];
-  for (const id of ids) results.push((await scene.waitForJob(id, 'done')).result as string);
+  for (const id of ids) results.push((await scene.waitForJob(id, 'completed')).result as string);
   await Promise.all(scene.replicas.filter((one) => one.isAlive).map((one) => one.terminate()));
   return results;
 }

@@ -14,7 +14,7 @@ import type { Calls } from './worker.ts';
 export class Replica {
   /** The way to the database, if the process was started with one. */
   readonly proxy: TcpProxy | undefined;
-  /** The times of the commits that this process has had confirmed, by the id of their import or answer. */
+  /** The times of the commits that this process has had confirmed, by the id of their import or response. */
   readonly commits = new Map<string, number[]>();
   /** Resolves to the signal or the exit code. */
   readonly exited: Promise<string | number>;

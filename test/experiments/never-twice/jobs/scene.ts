@@ -43,7 +43,7 @@ export class Scene {
     this.place = place;
   }
 
-  /** Without a server, no answer can get lost, and nothing ends the transaction of a paused process. */
+  /** Without a server, no response can get lost, and nothing ends the transaction of a paused process. */
   get hasServer(): boolean {
     return this.place.store !== 'sqlite';
   }
@@ -88,7 +88,7 @@ export class Scene {
         const job = await this.place.db.jobs.get(this.name, id);
         if (!job || states.includes(job.state)) return job;
         assert(
-          job.state !== 'failed' && job.state !== 'done',
+          job.state !== 'failed' && job.state !== 'completed',
           `${id} is ${job.state}: ${job.errorDetail ?? job.error}`,
         );
         return undefined;

@@ -109,7 +109,7 @@ export class Steps {
 /** A group commit runs outside its callers' async contexts, so only its content tells which phase of an effect it belongs to. */
 function findGroupPhase(text: string): string | undefined {
   if (!/"action":"\w+ effects"/.test(text)) return undefined;
-  return text.includes('"state":"called"') ? 'intent' : 'answer';
+  return text.includes('"state":"called"') ? 'intent' : 'response';
 }
 
 function turnClocksBack(ms: number): void {

@@ -22,7 +22,7 @@ export type Calls = typeof calls;
 
 if (settings.breakpoint) {
   // The first call of a process starts a sweep, whose requests must not pass for steps.
-  await db.once(randomUUID(), () => {});
+  await db.withIdempotencyKey(randomUUID(), () => {});
   await steps.waitForSilence();
 }
 

@@ -86,7 +86,7 @@
 
 /*
  * A job's state. UNCOMMITTED is an insert in an open transaction, which nobody else can see.
- * PARKED means in doubt. STOPPED is failed or cancelled, so it can be retried. FINISHED is done or
+ * IN_DOUBT means in doubt. STOPPED is failed or cancelled, so it can be retried. FINISHED is done or
  * skipped, and also stands for a row that doesn't exist.
  */
 #define FINISHED 0
@@ -95,7 +95,7 @@
 #define QUEUED 3
 #define WAITING 4
 #define RUNNING 5
-#define PARKED 6
+#define IN_DOUBT 6
 #define STOPPED 7
 
 /* A job's flag (`check_at` and `check_id`). A claimed flag has its dispatcher's number instead. */
@@ -157,9 +157,9 @@ hidden byte i, k, found;
 #define isQueued(j) (jobs[j].state == QUEUED)
 #define isWaiting(j) (jobs[j].state == WAITING)
 #define isRunning(j) (jobs[j].state == RUNNING)
-#define isParked(j) (jobs[j].state == PARKED)
+#define isInDoubt(j) (jobs[j].state == IN_DOUBT)
 #define isStopped(j) (jobs[j].state == STOPPED)
-#define isUnfinished(j) (jobs[j].state >= DELAYED && jobs[j].state <= PARKED)
+#define isUnfinished(j) (jobs[j].state >= DELAYED && jobs[j].state <= IN_DOUBT)
 
 #define isHolder(j) (jobs[j].hasKey)
 #define isActiveHolder(j) (isHolder(j) && isUnfinished(j) && !isQueued(j))
@@ -476,7 +476,7 @@ inline commitAttempt() {
       faultsLeft--;
       setState(job, DELAYED)
     :: spendFault() ->
-      setState(job, PARKED);
+      setState(job, IN_DOUBT);
       when(BUG == DOUBT_RELEASES_KEY, flagJob(job))
     fi
   :: else ->
@@ -592,7 +592,7 @@ end:
       job = 0
     }
   :: atomic { /* The effect that was in doubt is resolved. */
-      pick(job, jobsWhere(isParked));
+      pick(job, jobsWhere(isInDoubt));
       cover(jobsWhere(isQueued), "a job in doubt resumes ahead of a queued job");
       if
       :: BUG == DOUBT_RELEASES_KEY -> queueJob(job)

@@ -63,9 +63,9 @@ export function createOrderingCalls(app: Application) {
   let endTransaction = (_: 'commit' | 'rollback'): Promise<void> => Promise.resolve();
   return {
     defineCounter(name: string, { isFenced = true, coalesce = false } = {}): void {
-      const handler = (job: Job<unknown>, payload: Payload) =>
+      const handler = (payload: Payload, job: Job<unknown, number>) =>
         increment(app, job, { name, payload, isFenced });
-      app.db.job(name, handler, { coalesce });
+      app.db.defineJob(name, handler, { coalesce, initialCheckpoint: 0 });
     },
     enqueue: (jobs: readonly NewJob[]) => enqueue(app, jobs),
     /** Resolves when the jobs are inserted, and leaves the transaction open until `endTransaction`. */
@@ -79,7 +79,7 @@ export function createOrderingCalls(app: Application) {
 /** The read and the write are separate transactions, so no isolation level can stand in for the ordering key or the fence. */
 async function increment(
   app: Application,
-  job: Job<unknown>,
+  job: Job<unknown, number>,
   { name, payload, isFenced }: { name: string; payload: Payload; isFenced: boolean },
 ): Promise<void> {
   const { notes, steps } = app;
@@ -101,16 +101,19 @@ async function increment(
     andThen(notes.write(tx, `${resource}/counter`, String(counter + 1)), () =>
       insertEntry(app, tx, { ...run, kind: 'add' }),
     );
-  await job.commit(job.attempt, await route(read));
+  await job.saveCheckpoint(job.attempt, await route(read));
   await pause(WORK_MS);
   await followPlan(app, job, payload);
-  await steps.run('add', async () => await job.finish(await route(add)));
+  await steps.run('add', async () => await job.complete(await route(add)));
   tell({ type: 'committed', id: job.id });
 }
 
-async function followPlan(app: Application, job: Job<unknown>, { plan }: Payload): Promise<void> {
-  if (plan === 'pay')
-    await job.effect(job.id, { call: () => callProvider(app, job.id, undefined) });
+async function followPlan(
+  app: Application,
+  job: Job<unknown, number>,
+  { plan }: Payload,
+): Promise<void> {
+  if (plan === 'pay') await job.effect(job.id, () => callProvider(app, job.id, undefined));
   if (job.attempt > 1) return;
   if (plan === 'throw') throw new Error('a planned error');
   if (plan === 'fail') throw new NonRetryableError('a planned failure');
@@ -153,16 +156,18 @@ function readNumbers(
 async function enqueue({ db }: Application, jobs: readonly NewJob[], tx?: unknown): Promise<void> {
   const within = tx === undefined ? {} : { tx };
   for (const name of new Set(jobs.map((job) => job.name))) {
-    const handle = db.job<Payload>(name);
+    const handle = db.defineJob<Payload>(name);
     const list = jobs
       .filter((job) => job.name === name)
-      .map(
-        ({ id, payload, options: { runAt, ...options } }) =>
-          [id, payload, { ...options, runAt: runAt ? new Date(runAt) : undefined }] as const,
-      );
-    const [id, payload, options] = list[0]!;
-    if (list.length === 1) await handle.start(id, payload, { ...options, ...within });
-    else await handle.startMany(list, within as object);
+      .map(({ id, payload, options: { runAt, ...options } }) => ({
+        id,
+        payload,
+        ...options,
+        runAt: runAt ? new Date(runAt) : undefined,
+      }));
+    const { payload, ...options } = list[0]!;
+    if (list.length === 1) await handle.enqueue(payload, { ...options, ...within });
+    else await handle.enqueueMany(list, within as object);
   }
 }
 

@@ -49,12 +49,17 @@ function checkOutcomes(evidence: Evidence): Counts {
   for (const job of history.jobs.values()) {
     const state = reports.get(job.id)?.state;
     const entries = findEntries(evidence, job);
-    const expected = job.options.delay === LONG_DELAY_MS ? ['delayed'] : ['done', 'skipped'];
+    const expected = job.options.delay === LONG_DELAY_MS ? ['delayed'] : ['completed', 'skipped'];
     if (history.cancels.some((cancel) => mayCancel(cancel, job))) expected.push('cancelled');
     const isExpected = job.isCommitted ? expected.includes(state!) : !state && !entries.length;
     ensure(isExpected, `a job is ${state ?? 'missing'}`, job);
     const adds = entries.filter(({ kind }) => kind === 'add');
-    ensure(adds.length === Number(state === 'done'), `a ${state} job added wrongly`, job, adds);
+    ensure(
+      adds.length === Number(state === 'completed'),
+      `a ${state} job added wrongly`,
+      job,
+      adds,
+    );
     if (job.payload.plan === 'throw' && entries[0]?.attempt === 1 && adds.length > 0) errors++;
   }
   for (const { id, hadFailed } of history.retries) {

@@ -41,7 +41,7 @@ async function measureHandoff(
   let isBetweenJobs = false;
   const tookMs = await strike(scene, { kind, step: 'dispatch', victim }, async () => {
     const [before, after] = [await jobs.get(name, first.id), await jobs.get(name, second.id)];
-    isBetweenJobs = before?.state === 'done' && !after?.holdsKey;
+    isBetweenJobs = before?.state === 'completed' && !after?.holdsKey;
     await successor.call('defineCounter', name);
     await until(() => successor.commits.has(second.id), 'the second job');
   });

@@ -71,14 +71,14 @@ async function cancelByKey(
 ): Promise<number> {
   let count = 0;
   const call = await timeCall(async () => {
-    count = await scene.place.db.job(name).cancel({ orderingKey });
+    count = await scene.place.db.defineJob(name).cancel({ orderingKey });
   });
   history.cancels.push({ ...call, id: undefined, resource: toResource(name, orderingKey) });
   return count;
 }
 
 /**
- * Parks a payment and lines up a retried job, a delayed job, and a plain job behind it. Once the payment is resolved, they
+ * Leaves a payment in doubt and lines up a retried job, a delayed job, and a plain job behind it. Once the payment is resolved, they
  * have to run in the order they were enqueued.
  */
 export async function resolveDoubt(workload: Workload, producer: Replica): Promise<void> {
@@ -89,7 +89,7 @@ export async function resolveDoubt(workload: Workload, producer: Replica): Promi
   const [delayed, plain] = [newJob(key, {}, { delay: 1_000 }), newJob(key)];
   provider.account(payment.id).losses = ['response'];
   await enqueue(workload, producer, [payment, retried]);
-  await scene.waitForJob(payment.id, 'parked');
+  await scene.waitForJob(payment.id, 'in-doubt');
   assert.equal(await cancelByKey(workload, key), 1, 'a cancel by key must skip a job in doubt');
   for (const job of [delayed, plain]) await enqueue(workload, producer, [job]);
   await retry(workload, retried, { hadFailed: false });
@@ -98,13 +98,15 @@ export async function resolveDoubt(workload: Workload, producer: Replica): Promi
   const { version } = (await db.effects.get(payment.id))!;
   const ids = [payment, retried, delayed, plain].map(({ id }) => id);
   history.doubt = { ids, resolvedAtMs: Date.now() };
-  await db.effects.resolve(payment.id, { answer: 'paid' }, { version });
+  await db.effects.resolve(payment.id, { response: 'paid' }, { version });
 }
 
-/** Keys belong to a job type, so the parked payment mustn't block the same key of another type. */
+/** Keys belong to a job type, so the in-doubt payment mustn't block the same key of another type. */
 async function runOnOtherType(workload: Workload, producer: Replica, job: NewJob): Promise<void> {
   await enqueue(workload, producer, [job]);
-  await workload.scene.place.db.job<unknown>(job.name).run(job.id, job.payload, { wait: '2m' });
+  await workload.scene.place.db
+    .defineJob<unknown>(job.name)
+    .enqueueAndWait(job.payload, { id: job.id, wait: '2m' });
 }
 
 /** Cancels the running job, its whole key, or a job that's waiting behind it. Some of them are retried right away. */
@@ -125,7 +127,7 @@ async function cancelAround(
   const after = await scene.place.db.jobs.get(target.name, target.id);
   if (after?.state !== 'cancelled') return;
   // A job with a plan may have ended its attempt by itself just before the cancel.
-  if (target === running && !Object(after.input).plan)
+  if (target === running && !Object(after.payload).plan)
     history.count(`running jobs cancelled by ${isByKey ? 'key' : 'ID'}`);
   if (random.chance(0.5)) await retry(workload, target, { hadFailed: false });
 }

@@ -144,7 +144,7 @@ async function waitForTakeover(
 /** Fails if any job is stuck. Only the one with the long delay may be left. */
 async function drain(workload: Workload): Promise<void> {
   const isSettled = ({ id, state }: JobReport) =>
-    ['done', 'cancelled', 'skipped'].includes(state) ||
+    ['completed', 'cancelled', 'skipped'].includes(state) ||
     workload.history.jobs.get(id)?.options.delay === LONG_DELAY_MS;
   await until(async () => {
     const jobs = await listRecentJobs(workload);

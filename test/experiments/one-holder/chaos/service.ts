@@ -53,7 +53,7 @@ export const db = isGuarded ? await bank.guard({ hf, ...guardOptions }) : undefi
 // The faults are those of the engine, which `db.schedule` does not use.
 hf.schedule('each-second', '* * * * * *', (run) => {
   const record = (tx: unknown) => recordRun(tx, run);
-  return db ? db.once(run.id, record, { grant: run }) : bank.transaction(record);
+  return db ? db.withIdempotencyKey(run.id, record, { fence: run }) : bank.transaction(record);
 });
 
 /** Repeats transfers, and each of `otherTasks` beside them, until SIGTERM. */

@@ -41,12 +41,12 @@ async function startHoldfast(): Promise<() => Promise<void>> {
   const db = await guardPostgres(pool, { hf });
   // The faults are those of Redis, which `db.schedule` does not use.
   hf.schedule('ticks', '* * * * * *', (run) =>
-    db.once(
+    db.withIdempotencyKey(
       run.id,
       async (tx) => {
         await tx.query(TICK, [side, run.scheduledAt.getTime() / 1_000]);
       },
-      { grant: run },
+      { fence: run },
     ),
   );
   const work = async (grant: Grant): Promise<void> => {

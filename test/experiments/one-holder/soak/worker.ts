@@ -25,24 +25,28 @@ const guardOfEngine = pool && (await guardPostgres(pool, { hf, ...settings.guard
 
 if (globalThis.gc) setInterval(reportHeap, HEAP_EVERY_MS).unref();
 
-guard.job(
+guard.defineJob(
   'reports',
-  async (job, { scheduledAt }) => {
-    for (let page = job.checkpoint ?? 0; page < PAGES; page++) {
+  async ({ scheduledAt }, job) => {
+    for (let page = job.checkpoint; page < PAGES; page++) {
       const entry = `${scheduledAt.toISOString()}, page ${page}`;
-      await job.commit(page + 1, (tx) => append(tx, 'reports', entry));
+      await job.saveCheckpoint(page + 1, (tx) => append(tx, 'reports', entry));
       confirm('reports', entry);
     }
   },
-  { cron: '*/5 * * * * *' },
+  { cron: '*/5 * * * * *', initialCheckpoint: 0 },
 );
 
-const imports = guard.job('import', async (job, number: number) => {
-  for (let page = job.checkpoint ?? 0; page < PAGES; page++) {
-    await pause(100);
-    await job.commit(page + 1, (tx) => append(tx, 'imports', number * PAGES + page));
-  }
-});
+const imports = guard.defineJob(
+  'import',
+  async (number: number, job) => {
+    for (let page = job.checkpoint; page < PAGES; page++) {
+      await pause(100);
+      await job.saveCheckpoint(page + 1, (tx) => append(tx, 'imports', number * PAGES + page));
+    }
+  },
+  { initialCheckpoint: 0 },
+);
 
 await serve(
   settings.forgetsToRelease ? takeAndForget : fulfilOrder,
@@ -94,7 +98,7 @@ async function leadRelay(): Promise<void> {
 
 async function runImport(): Promise<void> {
   const number = (await readNumber('last imported')) + 1;
-  await imports.run(`${number}`, number, { signal: stopSignal });
+  await imports.enqueueAndWait(number, { id: `${number}`, signal: stopSignal });
   // A job that is done has all its pages, whichever processes have worked on it.
   for (let page = 0; page < PAGES; page++) confirm('imports', number * PAGES + page);
   await bank.transaction(async (tx) => bank.write(tx, 'last imported', `${number}`));

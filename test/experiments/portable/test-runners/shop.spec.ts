@@ -59,7 +59,7 @@ describe.each(['before', 'after'])('%s the application has used the database', (
     });
 
     test('a job runs, although another test has used its id', async () => {
-      await shop.db.job<string>('sale').run('first', '7');
+      await shop.db.defineJob<string>('sale').enqueueAndWait('7', { id: 'first' });
       expect(await shop.book('7')).toBe('taken');
     });
 

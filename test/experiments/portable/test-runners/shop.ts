@@ -4,7 +4,7 @@ import { TypeOrmModule } from '@nestjs/typeorm';
 import type { DatabaseSchedule, Job } from 'holdfast';
 import { Client, connect } from 'holdfast';
 import { type DatabaseGuard, guardPostgres } from 'holdfast/guard/postgres';
-import { Cron, HoldfastModule, InjectDatabase, JobWorker } from 'holdfast/nestjs';
+import { Cron, DefineJob, HoldfastModule, InjectDatabase } from 'holdfast/nestjs';
 import { Column, DataSource, Entity, type EntityManager, PrimaryGeneratedColumn } from 'typeorm';
 
 @Entity()
@@ -38,9 +38,9 @@ export class Shop {
     });
   }
 
-  @JobWorker('sale')
-  async sell(job: Job<EntityManager>, seat: string) {
-    await job.commit(1, (tx) => tx.insert(Sale, { seat }));
+  @DefineJob('sale', { initialCheckpoint: 0 })
+  async sell(seat: string, job: Job<EntityManager, number>) {
+    await job.saveCheckpoint(1, (tx) => tx.insert(Sale, { seat }));
   }
 
   @Cron('0 3 * * *', { name: 'report' })

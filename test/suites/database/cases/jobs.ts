@@ -19,25 +19,31 @@ export const JOB_CASES: Case[] = [
       expectSales,
     }) {
       const db = await open({ hf });
-      const input = { text: `😀 '"?$1:name\\` };
-      const jobs = db.job(a, async (job, given: typeof input) => {
-        await job.commit(1, selling('page'));
-        await job.effect(a, { call: () => 1, store: quietly(selling('paid')) });
-        return await job.finish(() => given);
-      });
+      const payload = { text: `😀 '"?$1:name\\` };
+      const jobs = db.defineJob(
+        a,
+        async (given: typeof payload, job) => {
+          await job.saveCheckpoint(1, selling('page'));
+          await job.effect(a, () => 1, { payload: null, store: quietly(selling('paid')) });
+          return await job.complete(() => given);
+        },
+        { initialCheckpoint: 0 },
+      );
       assert.equal(
-        await db.schedule(b, YEARLY, (tx) => jobs.start('one', input, { tx })).run({ extra: true }),
+        await db
+          .schedule(b, YEARLY, (tx) => jobs.enqueue(payload, { id: 'one', tx }))
+          .run({ extra: true }),
         true,
       );
-      assert.deepEqual(await jobs.run('one', input, SOON), input);
+      assert.deepEqual(await jobs.enqueueAndWait(payload, { id: 'one', ...SOON }), payload);
       assert.equal((await jobs.get('one'))!.parent!.name, b);
       await expectSales('page', 'paid');
     },
     async "a job is started with the application's transaction, or not at all"({ db, client, a }) {
-      const jobs = db.job(a);
+      const jobs = db.defineJob(a);
       const start = (id: string) =>
         client.transact(async (tx) => {
-          assert.equal(await jobs.start(id, undefined, { tx }), true);
+          assert.equal((await jobs.enqueue(undefined, { id, tx })).created, true);
           if (id === 'undone') throw FAILURE;
         });
       await assert.rejects(start('undone'), FAILURE);
@@ -50,11 +56,9 @@ export const JOB_CASES: Case[] = [
   }),
   ...cases(['jobs', 'work that awaits'], {
     async 'an effect within work is remembered after its rollback'({ db, a }) {
-      const call = db.withLock(a, () =>
-        db.effect(a, { call: () => 1 }).then(() => Promise.reject(FAILURE)),
-      );
+      const call = db.withLock(a, () => db.effect(a, () => 1).then(() => Promise.reject(FAILURE)));
       await assert.rejects(call, FAILURE);
-      assert.equal(await db.effect(a, { call: () => 2 }), 1);
+      assert.equal(await db.effect(a, () => 2), 1);
     },
     async 'a lost commit of a job is repeated, but in a new attempt if the client tracks changes'({
       open,
@@ -70,12 +74,12 @@ export const JOB_CASES: Case[] = [
         await sell(tx, `run ${++runs}`);
         if (runs === 1) await client.cut(tx, a);
       };
-      const jobs = (await open({ hf })).job(
+      const jobs = (await open({ hf })).defineJob(
         a,
-        (job) => job.commit(1, work).then(() => job.attempt),
-        { retries: 0 },
+        (_, job) => job.saveCheckpoint(1, work).then(() => job.attempt),
+        { retries: 0, initialCheckpoint: 0 },
       );
-      assert.equal(await jobs.run('one'), tracksChanges ? 2 : 1);
+      assert.equal(await jobs.enqueueAndWait(undefined, { id: 'one' }), tracksChanges ? 2 : 1);
       await expectSales('run 2');
     },
   }),

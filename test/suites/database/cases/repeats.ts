@@ -53,18 +53,20 @@ export const REPEAT_CASES: Case[] = [
     async 'a conflict uses up no retry of a job'(scene) {
       const db = await scene.open({ hf: scene.hf });
       const { codes } = await collide(scene, (name, work) =>
-        db.job(name, (job) => job.finish(work), { retries: 0 }).run('one'),
+        db
+          .defineJob(name, (_, job) => job.complete(work), { retries: 0 })
+          .enqueueAndWait(undefined, { id: 'one' }),
       );
       assert.deepEqual(codes, ['done', 'done']);
     },
-    async 'once repeats a conflict, unless the client tracks changes'(scene) {
-      const { codes, runs } = await collide(scene, scene.db.once);
+    async 'withIdempotencyKey repeats a conflict, unless the client tracks changes'(scene) {
+      const { codes, runs } = await collide(scene, scene.db.withIdempotencyKey);
       if (scene.tracksChanges) assert.deepEqual([codes[0], runs], ['conflict', 2]);
       else assert.deepEqual(codes, ['done', 'done']);
     },
   }),
   ...cases(['jobs', 'work that awaits'], {
-    async 'once repeats a lost transaction, unless the client tracks changes'({
+    async 'withIdempotencyKey repeats a lost transaction, unless the client tracks changes'({
       db,
       client,
       tracksChanges,
@@ -73,7 +75,7 @@ export const REPEAT_CASES: Case[] = [
       expectSales,
     }) {
       let runs = 0;
-      const call = db.once(a, async (tx) => {
+      const call = db.withIdempotencyKey(a, async (tx) => {
         await sell(tx, `run ${++runs}`);
         if (runs === 1) await client.cut(tx, a);
       });

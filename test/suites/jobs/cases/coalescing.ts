@@ -9,10 +9,10 @@ import type { Replica } from '../replica.ts';
 import { type Case, cases, fail, JOB, range, Stop } from '../scene.ts';
 
 const COALESCE = { coalesce: true } as const;
-const READ_NEXT = /"position","input_hash"\]/;
+const READ_NEXT = /"position","payload_hash"\]/;
 const ABSORB = /"set":\{"state":"skipped"/;
 
-const returnId = (job: Job<unknown>) => job.id;
+const returnId = (_: undefined, job: Job<unknown>) => job.id;
 
 /** Coalescing skips rows that a dispatcher has locked, and those jobs then run on their own. This rules that race out. */
 function coalesceAfterDispatch(replica: Replica): void {
@@ -25,27 +25,35 @@ export const COALESCING_CASES: Case[] = [
     async 'a job absorbs the identical jobs behind it, even delayed ones'({ db, own }) {
       coalesceAfterDispatch(own);
       await db
-        .job(JOB)
-        .startMany([
+        .defineJob(JOB)
+        .enqueueMany([
           ...keyed('ab'),
           ...keyed('c', { ...KEY, delay: '1h' }),
           ...keyed('d'),
           ...keyed('k', { orderingKey: 'another key' }),
           ...keyed('xy', {}),
         ]);
-      const jobs = db.job(JOB, returnId, COALESCE);
-      const results = await Promise.all([...'abcdkxy'].map((id) => jobs.run(id)));
+      const jobs = db.defineJob(JOB, returnId, COALESCE);
+      const results = await Promise.all(
+        [...'abcdkxy'].map((id) => jobs.enqueueAndWait(undefined, { id })),
+      );
       assert.deepEqual(results, [...'aaaakxy']);
       const { state, coalescedInto, attempts } = (await jobs.get('c'))!;
       assert.deepEqual([state, coalescedInto, attempts], ['skipped', 'a', 0]);
-      assert.equal(await jobs.start('c', undefined, KEY), false);
+      assert.equal((await jobs.enqueue(undefined, { id: 'c', ...KEY })).created, false);
     },
     async 'coalescing stops at a different payload, so the last change always wins'({ db, own }) {
       coalesceAfterDispatch(own);
       const ran: string[] = [];
-      await db.job<string>(JOB).startMany([...'xxyxx'].map((input, at) => [`${at}`, input, KEY]));
-      const jobs = db.job(JOB, (job, input: string) => ran.push(job.id + input), COALESCE);
-      await jobs.run('4', 'x');
+      await db
+        .defineJob<string>(JOB)
+        .enqueueMany([...'xxyxx'].map((payload, at) => ({ id: `${at}`, payload, ...KEY })));
+      const jobs = db.defineJob(
+        JOB,
+        (payload: string, job) => ran.push(job.id + payload),
+        COALESCE,
+      );
+      await jobs.enqueueAndWait('x', { id: '4' });
       assert.deepEqual(ran, ['0x', '2y', '3x']);
     },
     async 'run in another process gets the outcome of the job that absorbed its own'({
@@ -55,65 +63,86 @@ export const COALESCING_CASES: Case[] = [
       untilJob,
     }) {
       coalesceAfterDispatch(own);
-      const web = (await open()).db.job(JOB);
+      const web = (await open()).db.defineJob(JOB);
       const failing = { orderingKey: 'failing' };
-      await web.startMany([...keyed('a'), ...keyed('x', failing)]);
+      await web.enqueueMany([...keyed('a'), ...keyed('x', failing)]);
       const outcomes = Promise.all([
-        web.run('b', undefined, KEY),
-        fails(web.run('y', undefined, failing), 'job-failed', 'unknown'),
+        web.enqueueAndWait(undefined, { id: 'b', ...KEY }),
+        fails(web.enqueueAndWait(undefined, { id: 'y', ...failing }), 'job-failed', 'unknown'),
       ]);
       for (const id of 'by') await untilJob(id, 'waiting');
-      db.job(JOB, (job) => (job.id === 'x' ? fail() : job.id), { ...COALESCE, retries: 0 });
+      db.defineJob(JOB, (_, job) => (job.id === 'x' ? fail() : job.id), {
+        ...COALESCE,
+        retries: 0,
+      });
       assert.equal((await outcomes)[0], 'a');
       assert.equal((await web.get('y'))!.coalescedInto, 'x');
     },
     async 'a job absorbs more than one page of jobs'({ db, own }) {
       coalesceAfterDispatch(own);
       const ids = range(BATCH_ROWS + 10);
-      await db.job(JOB).startMany([...keyed('a'), ...keyed(ids, { ...KEY, delay: '1h' })]);
-      const jobs = db.job(JOB, returnId, COALESCE);
-      assert.equal(await jobs.run(ids.at(-1)!, undefined, { wait: '50s' }), 'a');
+      await db.defineJob(JOB).enqueueMany([...keyed('a'), ...keyed(ids, { ...KEY, delay: '1h' })]);
+      const jobs = db.defineJob(JOB, returnId, COALESCE);
+      assert.equal(await jobs.enqueueAndWait(undefined, { id: ids.at(-1)!, wait: '50s' }), 'a');
     },
     async 'jobs that are enqueued after the handler has started get one more run'({ db, own }) {
       coalesceAfterDispatch(own);
       const stop = new Stop();
-      const jobs = db.job(JOB, (job) => stop.wait().then(() => job.id), COALESCE);
-      await jobs.start('a', undefined, KEY);
+      const jobs = db.defineJob(JOB, (_, job) => stop.wait().then(() => job.id), COALESCE);
+      await jobs.enqueue(undefined, { id: 'a', ...KEY });
       await stop.reached;
-      await jobs.startMany(keyed('bc'));
+      await jobs.enqueueMany(keyed('bc'));
       stop.release();
-      assert.deepEqual(await Promise.all([...'abc'].map((id) => jobs.run(id))), [...'abb']);
+      assert.deepEqual(
+        await Promise.all([...'abc'].map((id) => jobs.enqueueAndWait(undefined, { id }))),
+        [...'abb'],
+      );
     },
     async 'a job starts even though identical jobs keep arriving'({ db, own, open }) {
-      const producer = (await open()).db.job(JOB);
+      const producer = (await open()).db.defineJob(JOB);
       let added = 0;
       own.intercept = async (text, send) => {
-        if (READ_NEXT.test(text) && added < 10) await producer.start(`${added++}`, undefined, KEY);
+        if (READ_NEXT.test(text) && added < 10)
+          await producer.enqueue(undefined, { id: `${added++}`, ...KEY });
         return await send();
       };
-      assert.equal(await db.job(JOB, () => added, COALESCE).run('a', undefined, KEY), 1);
+      assert.equal(
+        await db
+          .defineJob(JOB, () => added, COALESCE)
+          .enqueueAndWait(undefined, { id: 'a', ...KEY }),
+        1,
+      );
     },
     async "a retry doesn't absorb jobs, because it resumes from its checkpoint"({ db }) {
-      const jobs = db.job(
+      const jobs = db.defineJob(
         JOB,
-        async (job): Promise<string> => {
+        async (_, job): Promise<string> => {
           if (job.id === 'b' || job.checkpoint) return job.id;
-          await job.commit(1);
-          await jobs.start('b', undefined, KEY);
+          await job.saveCheckpoint(1);
+          await jobs.enqueue(undefined, { id: 'b', ...KEY });
           return fail();
         },
-        { ...COALESCE, backOff: 0 },
+        { ...COALESCE, backOff: 0, initialCheckpoint: 0 },
       );
-      assert.deepEqual([await jobs.run('a', undefined, KEY), await jobs.run('b')], [...'ab']);
+      assert.deepEqual(
+        [
+          await jobs.enqueueAndWait(undefined, { id: 'a', ...KEY }),
+          await jobs.enqueueAndWait(undefined, { id: 'b' }),
+        ],
+        [...'ab'],
+      );
     },
     async "a job that has already run isn't absorbed after a manual retry"({ db, untilJob }) {
-      await db.job(JOB).startMany(keyed('ab'));
+      await db.defineJob(JOB).enqueueMany(keyed('ab'));
       await db.jobs.cancel(JOB, 'a');
-      const failing = db.job(JOB, fail, { retries: 0 });
+      const failing = db.defineJob(JOB, fail, { retries: 0 });
       await untilJob('b', 'failed');
       await failing.stop();
       for (const id of 'ab') await db.jobs.retry(JOB, id);
-      assert.equal(await db.job(JOB, returnId, COALESCE).run('b'), 'b');
+      assert.equal(
+        await db.defineJob(JOB, returnId, COALESCE).enqueueAndWait(undefined, { id: 'b' }),
+        'b',
+      );
     },
     async "a replaced worker doesn't absorb a job that its successor started too early to see"({
       db,
@@ -123,7 +152,7 @@ export const COALESCING_CASES: Case[] = [
       // The worker freezes either before it reads the next jobs, or before it skips them.
       for (const [id, pattern] of Object.entries({ read: READ_NEXT, absorb: ABSORB })) {
         const [old, stop] = [await open(), new Stop()];
-        await db.job(JOB).startMany(keyed([id, `${id} duplicate`]));
+        await db.defineJob(JOB).enqueueMany(keyed([id, `${id} duplicate`]));
         let absorbing: Promise<unknown> | undefined;
         old.intercept = (text, send) => {
           const sent = send();
@@ -131,14 +160,14 @@ export const COALESCING_CASES: Case[] = [
           return sent;
         };
         const frozen = holdNext(old, pattern);
-        old.db.job(JOB, returnId, { ...COALESCE, concurrency: 1 });
+        old.db.defineJob(JOB, returnId, { ...COALESCE, concurrency: 1 });
         await frozen.reached;
         await untilDispatched(own);
         old.freeze();
         await db.jobs.restart(JOB, id);
-        const jobs = db.job(JOB, (job) => stop.wait().then(() => job.id));
+        const jobs = db.defineJob(JOB, (_, job) => stop.wait().then(() => job.id));
         await stop.reached;
-        await jobs.start(`${id} late`, undefined, KEY);
+        await jobs.enqueue(undefined, { id: `${id} late`, ...KEY });
         await untilDispatched(own);
         await frozen.resume();
         // Once it thaws, the worker finds out that it was replaced, so any write has to finish first.
@@ -146,15 +175,21 @@ export const COALESCING_CASES: Case[] = [
         old.thaw();
         await old.db.close();
         stop.release();
-        assert.equal(await jobs.run(`${id} late`), `${id} late`);
+        assert.equal(await jobs.enqueueAndWait(undefined, { id: `${id} late` }), `${id} late`);
         await jobs.stop();
       }
     },
     async 'jobs run separately if coalescing fails'({ db, own }) {
-      await db.job(JOB).startMany(keyed('ab'));
+      await db.defineJob(JOB).enqueueMany(keyed('ab'));
       own.intercept = async (text, send) => (ABSORB.test(text) ? fail() : await send());
-      const jobs = db.job(JOB, returnId, { ...COALESCE, retries: 0 });
-      assert.deepEqual([await jobs.run('a'), await jobs.run('b')], [...'ab']);
+      const jobs = db.defineJob(JOB, returnId, { ...COALESCE, retries: 0 });
+      assert.deepEqual(
+        [
+          await jobs.enqueueAndWait(undefined, { id: 'a' }),
+          await jobs.enqueueAndWait(undefined, { id: 'b' }),
+        ],
+        [...'ab'],
+      );
     },
   }),
   ...cases(['work that awaits'], {
@@ -163,18 +198,18 @@ export const COALESCING_CASES: Case[] = [
       open,
     }) {
       const [web, stop] = [await open(), new Stop()];
-      const jobs = db.job(JOB, (job) => stop.wait().then(() => job.id), COALESCE);
+      const jobs = db.defineJob(JOB, (_, job) => stop.wait().then(() => job.id), COALESCE);
       const commit = await stayInside((stay) =>
         web.client.transact(async (tx) => {
-          await web.db.job(JOB).start('older', undefined, { tx, ...KEY });
+          await web.db.defineJob(JOB).enqueue(undefined, { id: 'older', tx, ...KEY });
           await stay();
         }),
       );
-      await jobs.start('newer', undefined, KEY);
+      await jobs.enqueue(undefined, { id: 'newer', ...KEY });
       await stop.reached;
       await commit();
       stop.release();
-      assert.equal(await jobs.run('older'), 'older');
+      assert.equal(await jobs.enqueueAndWait(undefined, { id: 'older' }), 'older');
     },
   }),
 ];

@@ -39,23 +39,23 @@ async function readTime({ tables }: Replica): Promise<number> {
 
 export const DELAY_CASES: Case[] = cases([], {
   async 'a delayed job runs once it is due, with or without an ordering key'({ db, own }) {
-    const jobs = db.job(JOB, () => readTime(own));
-    await jobs.start('tomorrow', undefined, { delay: '24h' });
+    const jobs = db.defineJob(JOB, () => readTime(own));
+    await jobs.enqueue(undefined, { id: 'tomorrow', delay: '24h' });
     const dueMs = (await readTime(own)) + 300;
     const startedMs = await Promise.all([
-      jobs.run('delay', undefined, { delay: '300ms' }),
-      jobs.run('runAt', undefined, { runAt: new Date(dueMs) }),
-      jobs.run('key', undefined, { delay: 300, ...KEY }),
+      jobs.enqueueAndWait(undefined, { id: 'delay', delay: '300ms' }),
+      jobs.enqueueAndWait(undefined, { id: 'runAt', runAt: new Date(dueMs) }),
+      jobs.enqueueAndWait(undefined, { id: 'key', delay: 300, ...KEY }),
     ]);
     assert.ok(Math.min(...startedMs) >= dueMs, `${startedMs} should be at least ${dueMs}`);
     assert.equal((await jobs.get('tomorrow'))!.state, 'delayed');
   },
   async 'a job with no delay left runs right away'({ db }) {
-    const jobs = db.job(JOB, (job) => job.id);
+    const jobs = db.defineJob(JOB, (_, job) => job.id);
     const results = await Promise.all([
-      jobs.run('zero', undefined, { delay: 0 }),
-      jobs.run('past', undefined, { runAt: new Date(Date.now() - HOUR_MS) }),
-      jobs.run('ancient', undefined, { runAt: new Date(-8e15), ...KEY }),
+      jobs.enqueueAndWait(undefined, { id: 'zero', delay: 0 }),
+      jobs.enqueueAndWait(undefined, { id: 'past', runAt: new Date(Date.now() - HOUR_MS) }),
+      jobs.enqueueAndWait(undefined, { id: 'ancient', runAt: new Date(-8e15), ...KEY }),
     ]);
     assert.deepEqual(results, ['zero', 'past', 'ancient']);
   },
@@ -66,12 +66,12 @@ export const DELAY_CASES: Case[] = cases([], {
     for (const skewMs of [-HOUR_MS, HOUR_MS]) {
       const web = await open({ skewMs });
       await skewEstimate(web, skewMs);
-      const [jobs, delay] = [web.db.job(JOB), 2 * HOUR_MS];
+      const [jobs, delay] = [web.db.defineJob(JOB), 2 * HOUR_MS];
       const earliestMs = (await readTime(own)) + delay;
       await web.client.transact(async (tx) => {
-        await jobs.start(`inside ${skewMs}`, undefined, { tx, delay });
+        await jobs.enqueue(undefined, { id: `inside ${skewMs}`, tx, delay });
       });
-      await jobs.start(`outside ${skewMs}`, undefined, { delay });
+      await jobs.enqueue(undefined, { id: `outside ${skewMs}`, delay });
       const latestMs = (await readTime(own)) + delay + 1;
       for (const id of [`inside ${skewMs}`, `outside ${skewMs}`]) {
         const { dueAtMs } = (await jobs.get(id))!;
@@ -81,39 +81,41 @@ export const DELAY_CASES: Case[] = cases([], {
   },
   async "a worker whose clock is ahead doesn't start a delayed job early"({ db, own, untilJob }) {
     await skewEstimate(own, 2 * HOUR_MS);
-    const jobs = db.job(JOB, nothing);
-    await jobs.startMany([
-      ['plain', undefined, { delay: '1h' }],
-      ['keyed', undefined, { delay: '1h', ...KEY }],
-      ['due', undefined, { delay: 1 }],
+    const jobs = db.defineJob(JOB, nothing);
+    await jobs.enqueueMany([
+      { id: 'plain', delay: '1h' },
+      { id: 'keyed', delay: '1h', ...KEY },
+      { id: 'due', delay: 1 },
     ]);
-    await untilJob('due', 'done');
+    await untilJob('due', 'completed');
     for (const _ of range(2)) await own.once(READ_DELAYED, (send) => send());
     for (const id of ['plain', 'keyed']) assert.equal((await jobs.get(id))!.state, 'delayed');
   },
   async 'a delayed job commits or rolls back with its transaction'({ db, changeRow, untilJob }) {
-    const jobs = db.job(JOB, nothing);
+    const jobs = db.defineJob(JOB, nothing);
     const options = { delay: '1h', ...KEY };
     // On SQLite, these callbacks are synchronous, and so is `start`.
     const startAndFail = (tx: unknown) => {
-      const started: unknown = jobs.start('rolled back', undefined, { tx, ...options });
+      const started: unknown = jobs.enqueue(undefined, { id: 'rolled back', tx, ...options });
       return started instanceof Promise ? started.then(fail) : fail();
     };
-    await assert.rejects(db.once('first', startAndFail), /bad line/);
-    assert.equal(
-      await db.once('second', (tx) => jobs.start('a', undefined, { tx, ...options })),
-      true,
+    await assert.rejects(db.withIdempotencyKey('first', startAndFail), /bad line/);
+    assert.deepEqual(
+      await db.withIdempotencyKey('second', (tx) =>
+        jobs.enqueue(undefined, { id: 'a', tx, ...options }),
+      ),
+      { id: 'a', created: true },
     );
     assert.equal(await jobs.get('rolled back'), undefined);
     assert.equal((await jobs.get('a'))!.state, 'delayed');
     await changeRow('a', { due_at: 0 });
-    await untilJob('a', 'done');
+    await untilJob('a', 'completed');
   },
   async "enqueuing a duplicate ID doesn't change its delay or its key"({ db, own }) {
-    const jobs = db.job(JOB);
-    await jobs.start('a', undefined, { delay: '1h' });
+    const jobs = db.defineJob(JOB);
+    await jobs.enqueue(undefined, { id: 'a', delay: '1h' });
     const before = await readRow(own, 'a');
-    assert.equal(await jobs.start('a', undefined, KEY), false);
+    assert.equal((await jobs.enqueue(undefined, { id: 'a', ...KEY })).created, false);
     assert.deepEqual(await readRow(own, 'a'), before);
   },
   async 'a snoozed job keeps its key and its checkpoint, and uses no retry'({
@@ -123,25 +125,25 @@ export const DELAY_CASES: Case[] = cases([], {
     untilJob,
   }) {
     const ran: string[] = [];
-    const jobs = db.job(
+    const jobs = db.defineJob(
       JOB,
-      async (job) => {
+      async (_, job) => {
         ran.push(`${job.id} ${job.checkpoint}`);
         if (job.id === 'b' || job.attempt > 3) return;
-        if (job.attempt === 1) await job.commit(7);
+        if (job.attempt === 1) await job.saveCheckpoint(7);
         throw job.snooze(job.attempt === 1 ? '1h' : 0);
       },
-      { retries: 0 },
+      { retries: 0, initialCheckpoint: 0 },
     );
     const earliestMs = Date.now() + HOUR_MS / 2;
-    await jobs.startMany(keyed('ab'));
+    await jobs.enqueueMany(keyed('ab'));
     const { holdsKey, dueAtMs, error } = await untilJob('a', 'delayed');
     assert.deepEqual([holdsKey, dueAtMs! > earliestMs, error], [true, true, undefined]);
-    await jobs.start('c', undefined, { ...KEY, delay: '2h' });
+    await jobs.enqueue(undefined, { id: 'c', ...KEY, delay: '2h' });
     assert.ok(await isBlocked(own, 'b'));
     await changeRow('a', { due_at: 0 });
-    await untilJob('b', 'done');
-    assert.deepEqual(ran, ['a undefined', 'a 7', 'a 7', 'a 7', 'b undefined']);
+    await untilJob('b', 'completed');
+    assert.deepEqual(ran, ['a 0', 'a 7', 'a 7', 'a 7', 'b 0']);
     assert.deepEqual(
       own.logs.filter((text) => text.includes('snooze')),
       [],
@@ -154,25 +156,25 @@ export const DELAY_CASES: Case[] = cases([], {
     untilJob,
   }) {
     const outcomes: unknown[] = [];
-    const jobs = db.job(JOB, async (job) => {
+    const jobs = db.defineJob(JOB, async (_, job) => {
       if (job.id === 'not thrown') job.snooze('1h');
       assert.throws(() => job.snooze('1h'));
       if (job.id === 'commits')
-        await job.finish(writing('too late')).catch(({ code }) => outcomes.push(code));
+        await job.complete(writing('too late')).catch(({ code }) => outcomes.push(code));
       if (job.id === 'throws') throw new NonRetryableError('too late');
       return 'too late';
     });
     const ids = ['not thrown', 'returns', 'commits', 'throws'];
-    await jobs.startMany(keyed(ids, {}));
+    await jobs.enqueueMany(keyed(ids, {}));
     for (const id of ids) assert.equal((await untilJob(id, 'delayed')).attempts, 1);
     assert.deepEqual(outcomes, ['cancelled']);
     await expectRows();
   },
   async 'a snooze inside a commit rolls that commit back'({ db, writing, expectRows }) {
-    const jobs = db.job(
+    const jobs = db.defineJob(
       JOB,
-      async (job) => {
-        if (job.attempt > 1) return [job.attempt, job.checkpoint ?? 'no checkpoint'];
+      async (_, job) => {
+        if (job.attempt > 1) return [job.attempt, job.checkpoint];
         const snooze = () => {
           if (job.id.endsWith('swallowed')) assert.throws(() => job.snooze(0));
           else job.snooze(0);
@@ -181,27 +183,35 @@ export const DELAY_CASES: Case[] = cases([], {
           const written = writing(job.id)(tx);
           return written instanceof Promise ? written.then(snooze) : snooze();
         };
-        return await (job.id.startsWith('commit') ? job.commit(1, work) : job.finish(work));
+        return await (job.id.startsWith('commit')
+          ? job.saveCheckpoint(1, work)
+          : job.complete(work));
       },
-      { retries: 0 },
+      { retries: 0, initialCheckpoint: 0 },
     );
     for (const id of ['commit', 'finish', 'commit, swallowed', 'finish, swallowed'])
-      assert.deepEqual([id, await jobs.run(id, undefined, KEY)], [id, [2, 'no checkpoint']]);
+      assert.deepEqual([id, await jobs.enqueueAndWait(undefined, { id, ...KEY })], [id, [2, 0]]);
     await expectRows();
   },
   async 'a snooze fails the job if it has atMostOnce or the delay is invalid'({ db }) {
-    const once = db.job('once', (job) => job.snooze('1s'), { atMostOnce: true });
-    await assert.rejects(once.run('a'), { code: 'job-failed', message: /atMostOnce can't snooze/ });
-    const jobs = db.job(JOB, (job) => job.snooze(-1));
-    await assert.rejects(jobs.run('a'), { code: 'job-failed', message: /can't be negative/ });
+    const once = db.defineJob('once', (_, job) => job.snooze('1s'), { atMostOnce: true });
+    await assert.rejects(once.enqueueAndWait(undefined, { id: 'a' }), {
+      code: 'job-failed',
+      message: /atMostOnce can't snooze/,
+    });
+    const jobs = db.defineJob(JOB, (_, job) => job.snooze(-1));
+    await assert.rejects(jobs.enqueueAndWait(undefined, { id: 'a' }), {
+      code: 'job-failed',
+      message: /can't be negative/,
+    });
     assert.equal((await jobs.get('a'))!.attempts, 1);
   },
   async "short snoozes add up to a stall, but a long one doesn't"({ db, changeRow, untilJob }) {
-    const jobs = db.job(JOB, async (job) => {
+    const jobs = db.defineJob(JOB, async (_, job) => {
       await changeRow(job.id, { stalls_at: 0 });
       throw job.snooze(job.id);
     });
-    await jobs.startMany(keyed(['10m', '1h'], {}));
+    await jobs.enqueueMany(keyed(['10m', '1h'], {}));
     assert.equal((await untilJob('10m', 'delayed')).isStalled, true);
     assert.equal((await untilJob('1h', 'delayed')).isStalled, false);
   },
@@ -209,41 +219,41 @@ export const DELAY_CASES: Case[] = cases([], {
     class MissingUserError extends NonRetryableError {
       override name = 'MissingUserError';
     }
-    const jobs = db.job(JOB, (job) => {
-      if (job.attempt > 1 || job.id === 'next') return 'done';
+    const jobs = db.defineJob(JOB, (_, job) => {
+      if (job.attempt > 1 || job.id === 'next') return 'completed';
       throw new (job.id === 'plain' ? NonRetryableError : MissingUserError)('no such user');
     });
-    await jobs.startMany(keyed(['plain', 'subclass']));
-    assert.equal(await jobs.run('next', undefined, KEY), 'done');
+    await jobs.enqueueMany(keyed(['plain', 'subclass']));
+    assert.equal(await jobs.enqueueAndWait(undefined, { id: 'next', ...KEY }), 'completed');
     const { items } = await db.jobs.list({ state: 'failed' });
     assert.deepEqual(items.map(({ error, attempts }) => [error, attempts]).sort(), [
       ['MissingUserError: no such user', 1],
       ['NonRetryableError: no such user', 1],
     ]);
     await db.jobs.retry(JOB, 'plain');
-    assert.equal(await jobs.run('plain'), 'done');
+    assert.equal(await jobs.enqueueAndWait(undefined, { id: 'plain' }), 'completed');
   },
   async 'invalid options are rejected before anything is stored'({ db, own }) {
-    const jobs = db.job(JOB);
+    const jobs = db.defineJob(JOB);
     for (const options of INVALID_OPTIONS) {
-      await fails(jobs.start('a', undefined, options), 'invalid-argument');
-      await fails(jobs.run('a', undefined, options), 'invalid-argument');
-      await fails(jobs.startMany([...keyed('a'), ...keyed('b', options)]), 'invalid-argument');
+      await fails(jobs.enqueue(undefined, { id: 'a', ...options }), 'invalid-argument');
+      await fails(jobs.enqueueAndWait(undefined, { id: 'a', ...options }), 'invalid-argument');
+      await fails(jobs.enqueueMany([...keyed('a'), ...keyed('b', options)]), 'invalid-argument');
     }
     await own.client.transact(async (tx) => {
       for (const options of INVALID_OPTIONS)
         await fails(
-          (async () => jobs.start('a', undefined, { ...options, tx }))(),
+          (async () => jobs.enqueue(undefined, { id: 'a', ...options, tx }))(),
           'invalid-argument',
         );
     });
     for (const options of [KEY, { delay: '1s' }])
-      await fails(jobs.startMany(keyed('a'), options as never), 'invalid-argument');
-    for (const options of [null, 'key', { tx: {} }])
-      await fails(jobs.startMany(keyed('a', options as never)), 'invalid-argument');
+      await fails(jobs.enqueueMany(keyed('a'), options as never), 'invalid-argument');
+    for (const entry of [null, 'key', ['a', undefined], { id: 'a', tx: {} }, { id: 7 }, { id: '' }])
+      await fails(jobs.enqueueMany([entry as never]), 'invalid-argument');
     for (const options of [undefined, 'key', {}, { orderingKey: '' }, { ...KEY, tx: {} }])
       await fails(jobs.cancel(options as never), 'invalid-argument');
-    assert.throws(() => db.job(JOB, nothing, { coalesce: 'yes' as never }), {
+    assert.throws(() => db.defineJob(JOB, nothing, { coalesce: 'yes' as never }), {
       code: 'invalid-argument',
     });
     assert.deepEqual((await db.jobs.list()).items, []);

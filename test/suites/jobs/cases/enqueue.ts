@@ -1,33 +1,119 @@
-/** Starting jobs, and awaiting them. */
+/** Enqueuing jobs, and awaiting them. */
 import assert from 'node:assert/strict';
 import { AsyncLocalStorage } from 'node:async_hooks';
 import type { JobOptions } from '../../../../packages/holdfast/src/index.ts';
 import { fails, nothing } from '../../database/scene.ts';
-import { type Case, cases, fail, JOB, jobsFor, Stop } from '../scene.ts';
+import { type Case, cases, fail, JOB, jobsFor, range, Stop, until } from '../scene.ts';
 
-export const START_CASES: Case[] = [
+export const ENQUEUE_CASES: Case[] = [
   ...cases([], {
-    async 'a worker finishes a job whose starter is gone'({ db, open, untilJob }) {
+    async 'a worker finishes a job whose producer is gone'({ db, open, untilJob }) {
       const web = await open();
-      const imports = web.db.job<{ file: string }>(JOB);
+      const imports = web.db.defineJob<{ file: string }>(JOB);
       assert.deepEqual(
-        [await imports.start('a', { file: 'x' }), await imports.start('a', { file: 'x' })],
+        [
+          (await imports.enqueue({ file: 'x' }, { id: 'a' })).created,
+          (await imports.enqueue({ file: 'x' }, { id: 'a' })).created,
+        ],
         [true, false],
       );
-      assert.deepEqual((await imports.get('a'))!.input, { file: 'x' });
+      assert.deepEqual((await imports.get('a'))!.payload, { file: 'x' });
       await web.db.close();
-      db.job(JOB, (job, { file }: { file: string }) => job.commit(7).then(() => file));
-      const { checkpoint, result } = await untilJob('a', 'done');
+      db.defineJob(
+        JOB,
+        ({ file }: { file: string }, job) => job.saveCheckpoint(7).then(() => file),
+        { initialCheckpoint: 0 },
+      );
+      const { checkpoint, result } = await untilJob('a', 'completed');
       assert.deepEqual([checkpoint, result], [7, 'x']);
     },
-    async 'start knows its own job after a lost answer'({ db, own }) {
+    async 'enqueue recognizes its own job after a lost response'({ db, own }) {
       const lost = own.loseAnswer(/"insert"/);
-      assert.equal(await db.job(JOB).start('a'), true);
+      assert.equal((await db.defineJob(JOB).enqueue(undefined, { id: 'a' })).created, true);
       await lost;
     },
+    async 'a job without an ID gets its own, and a lost response does not duplicate it'({
+      db,
+      own,
+    }) {
+      const jobs = db.defineJob<string>(JOB);
+      const lost = own.loseAnswer(/"insert"/);
+      const first = await jobs.enqueue('same');
+      await lost;
+      const second = await jobs.enqueue('same');
+      assert.deepEqual([first.created, second.created], [true, true]);
+      const { items } = await db.jobs.list({ name: JOB });
+      assert.deepEqual(items.map(({ id }) => id).sort(), [first.id, second.id]);
+      assert.deepEqual(await jobs.enqueue('same', { id: first.id }), { ...first, created: false });
+    },
+    async 'enqueueMany returns the ID of each entry, and counts only the new jobs'({ db }) {
+      const jobs = db.defineJob<number>(JOB);
+      await jobs.enqueue(1, { id: 'known' });
+      const twice = { id: 'twice', payload: 2 };
+      const list = [twice, { payload: 3 }, { id: 'known', payload: 1 }, twice];
+      const { ids, created } = await jobs.enqueueMany(list);
+      assert.deepEqual([ids, created], [['twice', ids[1], 'known', 'twice'], 2]);
+      assert.equal((await jobs.get(ids[1]!))!.payload, 3);
+    },
+    async 'jobs without IDs are listed and run in the order they were enqueued'({ db }) {
+      const payloads = range(20);
+      const { ids } = await db
+        .defineJob<string>(JOB)
+        .enqueueMany(payloads.map((payload) => ({ payload })));
+      const first = await db.jobs.list({ name: JOB, limit: 10 });
+      const second = await db.jobs.list({ name: JOB, after: first.next });
+      assert.deepEqual(
+        [...first.items, ...second.items].map(({ id }) => id),
+        ids,
+      );
+      const ran: string[] = [];
+      db.defineJob(JOB, (payload: string) => void ran.push(payload), { concurrency: 1 });
+      await until('the last job', () => ran.length === payloads.length);
+      assert.deepEqual(ran, payloads);
+    },
+    async 'the checkpoint is initialCheckpoint until one is saved, and each job gets its own copy'({
+      db,
+    }) {
+      const seen: unknown[] = [];
+      const jobs = db.defineJob(
+        JOB,
+        async (_, job) => {
+          seen.push(job.checkpoint);
+          job.checkpoint.page = 99;
+          if (job.attempt === 2) await job.saveCheckpoint({ page: 1 });
+          if (job.attempt < 3) fail();
+        },
+        { initialCheckpoint: { page: 0 }, backOff: '1ms' },
+      );
+      await jobs.enqueueAndWait();
+      await jobs.enqueueAndWait();
+      assert.deepEqual(
+        seen,
+        [0, 0, 1, 0, 0, 1].map((page) => ({ page })),
+      );
+    },
+    async 'saveCheckpoint requires initialCheckpoint, which may be null'({
+      db,
+      writing,
+      expectRows,
+    }) {
+      // @ts-expect-error: the job has no initialCheckpoint
+      const lacking = db.defineJob('lacking', (_, job) => job.saveCheckpoint(1, writing('no')));
+      await assert.rejects(lacking.enqueueAndWait(), { message: /initialCheckpoint: 0/ });
+      const jobs = db.defineJob(
+        JOB,
+        async (_, job) => {
+          for (const text of 'ab') await job.saveCheckpoint(null, writing(text));
+          await fails(job.saveCheckpoint(undefined as never), 'invalid-argument');
+        },
+        { initialCheckpoint: null, retries: 0 },
+      );
+      await jobs.enqueueAndWait();
+      await expectRows('a', 'b');
+    },
     async 'a job whose name no worker defines is kept, and reported'({ db, changeRow, untilJob }) {
-      db.job('other', nothing);
-      await db.job(JOB).start('a');
+      db.defineJob('other', nothing);
+      await db.defineJob(JOB).enqueue(undefined, { id: 'a' });
       await changeRow('a', { due_at: Date.now() - 120_000 });
       const [summary] = (await db.jobs.overview()).names;
       assert.deepEqual(summary, {
@@ -38,14 +124,21 @@ export const START_CASES: Case[] = [
         workers: 0,
         lacksWorker: true,
       });
-      db.job(JOB, nothing);
-      await untilJob('a', 'done');
+      db.defineJob(JOB, nothing);
+      await untilJob('a', 'completed');
     },
     async 'a process that is no worker runs its own ids, and no others'({ db }) {
       const ran: string[] = [];
-      const jobs = db.job(JOB, (job) => void ran.push(job.id), { worker: false, concurrency: 1 });
-      await jobs.startMany(jobsFor(['a', 'known']));
-      await Promise.all([jobs.run('known'), jobs.run('x'), jobs.run('y')]);
+      const jobs = db.defineJob(JOB, (_, job) => void ran.push(job.id), {
+        worker: false,
+        concurrency: 1,
+      });
+      await jobs.enqueueMany(jobsFor(['a', 'known']));
+      await Promise.all([
+        jobs.enqueueAndWait(undefined, { id: 'known' }),
+        jobs.enqueueAndWait(undefined, { id: 'x' }),
+        jobs.enqueueAndWait(undefined, { id: 'y' }),
+      ]);
       assert.deepEqual(ran.sort(), ['known', 'x', 'y']);
     },
     async 'all callers of a job get its result, in any process, also when it is long done'({
@@ -53,10 +146,12 @@ export const START_CASES: Case[] = [
       open,
     }) {
       let runs = 0;
-      const [worker, web] = [db.job(JOB, () => ++runs), (await open()).db.job(JOB)];
-      for (const _ of ['new', 'done'])
+      const [worker, web] = [db.defineJob(JOB, () => ++runs), (await open()).db.defineJob(JOB)];
+      for (const _ of ['new', 'completed'])
         assert.deepEqual(
-          await Promise.all([web, worker, web, worker].map((jobs) => jobs.run('a'))),
+          await Promise.all(
+            [web, worker, web, worker].map((jobs) => jobs.enqueueAndWait(undefined, { id: 'a' })),
+          ),
           [1, 1, 1, 1],
         );
       assert.equal((await web.get('a'))!.attempts, 1);
@@ -64,7 +159,7 @@ export const START_CASES: Case[] = [
     async 'a signal ends the wait for a job, which goes on'({ db, untilJob }) {
       const [stop, abort] = [new Stop(), new AbortController()];
       const run = fails(
-        db.job(JOB, stop.wait).run('a', undefined, { signal: abort.signal }),
+        db.defineJob(JOB, stop.wait).enqueueAndWait(undefined, { id: 'a', signal: abort.signal }),
         'cancelled',
         'unknown',
       );
@@ -72,7 +167,7 @@ export const START_CASES: Case[] = [
       abort.abort();
       await run;
       stop.release();
-      await untilJob('a', 'done');
+      await untilJob('a', 'completed');
     },
     async 'a job that has begun never ends as rejected'({ db }) {
       const endings = {
@@ -80,33 +175,41 @@ export const START_CASES: Case[] = [
         unstorable: () => 1n,
         cancelled: () => db.jobs.cancel(JOB, 'cancelled'),
       };
-      const jobs = db.job(JOB, (job) => job.commit(1).then<unknown>(endings[job.id as 'throws']), {
-        retries: 0,
-      });
-      await fails(jobs.run('throws'), 'job-failed', 'unknown');
-      await fails(jobs.run('unstorable'), 'job-failed', 'unknown');
-      await fails(jobs.run('cancelled'), 'cancelled', 'unknown');
+      const jobs = db.defineJob(
+        JOB,
+        (_, job) => job.saveCheckpoint(1).then<unknown>(endings[job.id as 'throws']),
+        { retries: 0, initialCheckpoint: 0 },
+      );
+      await fails(jobs.enqueueAndWait(undefined, { id: 'throws' }), 'job-failed', 'unknown');
+      await fails(jobs.enqueueAndWait(undefined, { id: 'unstorable' }), 'job-failed', 'unknown');
+      await fails(jobs.enqueueAndWait(undefined, { id: 'cancelled' }), 'cancelled', 'unknown');
     },
     async 'a job that awaits itself, or a job for which it leaves no slot, fails'({ db }) {
-      const runInner = async (_: unknown, inner: string): Promise<unknown> => {
+      const runInner = async (inner: string): Promise<unknown> => {
         try {
-          return inner && (await jobs.run(inner, inner === 'self' ? inner : ''));
+          return inner && (await jobs.enqueueAndWait(inner === 'self' ? inner : '', { id: inner }));
         } catch (error) {
           return Object(error).code;
         }
       };
-      const jobs = db.job(JOB, runInner, { concurrency: 1 });
+      const jobs = db.defineJob(JOB, runInner, { concurrency: 1 });
       assert.deepEqual(
-        [await jobs.run('self', 'self'), await jobs.run('outer', 'inner')],
+        [
+          await jobs.enqueueAndWait('self', { id: 'self' }),
+          await jobs.enqueueAndWait('inner', { id: 'outer' }),
+        ],
         ['deadlock', 'deadlock'],
       );
     },
-    async 'a job does not inherit the async context of its starter'({ db }) {
+    async 'a job does not inherit the async context of its producer'({ db }) {
       const request = new AsyncLocalStorage();
-      const jobs = db.job(JOB, () => request.getStore() ?? 'none');
-      await request.run('secret', () => jobs.start('a'));
+      const jobs = db.defineJob(JOB, () => request.getStore() ?? 'none');
+      await request.run('secret', () => jobs.enqueue(undefined, { id: 'a' }));
       assert.deepEqual(
-        [await jobs.run('a'), await request.run('secret', () => jobs.run('b'))],
+        [
+          await jobs.enqueueAndWait(undefined, { id: 'a' }),
+          await request.run('secret', () => jobs.enqueueAndWait(undefined, { id: 'b' })),
+        ],
         ['none', 'none'],
       );
       request.disable();
@@ -118,46 +221,60 @@ export const START_CASES: Case[] = [
         { timeLimit: 0 },
         { atMostOnce: true, retries: 1 },
         { ttl: 1 },
+        { initialCheckpoint: new Map() },
       ])
-        assert.throws(() => db.job(JOB, nothing, options as JobOptions), {
+        assert.throws(() => db.defineJob(JOB, nothing, options as JobOptions), {
           code: 'invalid-argument',
         });
-      const first = db.job(JOB, nothing);
+      const first = db.defineJob(JOB, nothing);
       for (const name of [JOB, '', 'x'.repeat(256)])
-        assert.throws(() => db.job(name, nothing), { code: 'invalid-argument' });
+        assert.throws(() => db.defineJob(name, nothing), { code: 'invalid-argument' });
       await first.stop();
-      assert.equal(await db.job(JOB, () => 2).run('a'), 2);
+      assert.equal(await db.defineJob(JOB, () => 2).enqueueAndWait(undefined, { id: 'a' }), 2);
     },
   }),
   ...cases(['work that awaits'], {
-    async 'run is refused within a transaction'({ db }) {
-      const jobs = db.job(JOB, nothing);
+    async 'enqueueAndWait is rejected within a transaction'({ db }) {
+      const jobs = db.defineJob(JOB, nothing);
       await fails(
-        db.once('a', async () => await jobs.run('a')),
+        db.withIdempotencyKey('a', async () => await jobs.enqueueAndWait(undefined, { id: 'a' })),
         'deadlock',
       );
     },
-    async 'an open commit and an open start hold up neither a repeated start nor other jobs'({
+    async 'an open commit and an open enqueue hold up neither a repeated enqueue nor other jobs'({
       db,
       open,
       untilJob,
     }) {
       const [commit, start, web] = [new Stop(), new Stop(), await open()];
-      const jobs = db.job(JOB, (job) => job.id === 'slow' && job.commit(1, commit.wait));
-      await jobs.start('slow');
+      const jobs = db.defineJob(
+        JOB,
+        (_, job) => job.id === 'slow' && job.saveCheckpoint(1, commit.wait),
+        { initialCheckpoint: 0 },
+      );
+      await jobs.enqueue(undefined, { id: 'slow' });
       await commit.reached;
       const starting = web.client.transact(async (tx) => {
-        assert.equal(await web.db.job(JOB).startMany(jobsFor(['slow', 'later']), { tx }), 1);
+        assert.equal(
+          (await web.db.defineJob(JOB).enqueueMany(jobsFor(['slow', 'later']), { tx })).created,
+          1,
+        );
         await start.wait();
       });
       await start.reached;
-      assert.deepEqual([await jobs.start('slow'), await jobs.start('quick')], [false, true]);
-      await untilJob('quick', 'done');
+      assert.deepEqual(
+        [
+          (await jobs.enqueue(undefined, { id: 'slow' })).created,
+          (await jobs.enqueue(undefined, { id: 'quick' })).created,
+        ],
+        [false, true],
+      );
+      await untilJob('quick', 'completed');
       commit.release();
-      await untilJob('slow', 'done');
+      await untilJob('slow', 'completed');
       start.release();
       await starting;
-      await untilJob('later', 'done');
+      await untilJob('later', 'completed');
     },
   }),
 ];

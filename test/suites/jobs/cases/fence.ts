@@ -18,20 +18,26 @@ export const FENCE_CASES: Case[] = [
     }) {
       const [frozen, stale, next] = [await open(), new Stop(), new Stop()];
       const refusal = deferred<unknown>();
-      const work = (job: Job<unknown>) =>
+      const work = (_: undefined, job: Job<unknown, number>) =>
         stale
           .wait()
-          .then(() => job.commit(1, writing('stale', frozen)))
+          .then(() => job.saveCheckpoint(1, writing('stale', frozen)))
           .then(refusal.resolve, refusal.reject)
           .then(hang);
       // With a free slot, a poll that is under way could take the restored job, and with it the number of the attempt.
-      await frozen.db.job(JOB, work, { concurrency: 1 }).start('a');
+      await frozen.db
+        .defineJob(JOB, work, { concurrency: 1, initialCheckpoint: 0 })
+        .enqueue(undefined, { id: 'a' });
       await stale.reached;
       frozen.freeze();
       await changeRow('a', { state: 'waiting', attempts: 0, attempt_id: null });
       const run = db
-        .job(JOB, (job) => next.wait().then(() => job.commit(1, writing('next'))))
-        .run('a');
+        .defineJob(
+          JOB,
+          (_, job) => next.wait().then(() => job.saveCheckpoint(1, writing('next'))),
+          { initialCheckpoint: 0 },
+        )
+        .enqueueAndWait(undefined, { id: 'a' });
       await next.reached;
       stale.release();
       await fails(refusal.promise, 'cancelled', 'unknown');
@@ -41,19 +47,19 @@ export const FENCE_CASES: Case[] = [
     },
     async 'a job repeats a page whose commit the database has lost'({ db, changeRow }) {
       const pages: string[] = [];
-      const jobs = db.job(
+      const jobs = db.defineJob(
         JOB,
-        async (job) => {
-          for (let page = job.checkpoint ?? 0; page < 3; page++) {
-            await job.commit(page + 1, () => pages.push(`${job.id}${page}`));
+        async (_, job) => {
+          for (let page = job.checkpoint; page < 3; page++) {
+            await job.saveCheckpoint(page + 1, () => pages.push(`${job.id}${page}`));
             const isLost = job.attempt === 1 && page === (job.id === 'middle' ? 1 : 2);
             if (isLost) await changeRow(job.id, { commits: page, checkpoint: String(page) });
           }
         },
-        { retries: 0 },
+        { retries: 0, initialCheckpoint: 0 },
       );
-      await jobs.run('middle');
-      await jobs.run('last');
+      await jobs.enqueueAndWait(undefined, { id: 'middle' });
+      await jobs.enqueueAndWait(undefined, { id: 'last' });
       assert.equal(pages.join(' '), 'middle0 middle1 middle1 middle2 last0 last1 last2 last2');
     },
     async 'a commit does not take another one of its attempt for its own'({
@@ -62,23 +68,31 @@ export const FENCE_CASES: Case[] = [
       writing,
       expectRows,
     }) {
-      const jobs = db.job(JOB, async (job) => {
-        if (job.attempt === 1) await changeRow('a', { commits: 1 });
-        await job.commit(1, writing('page'));
-      });
-      await jobs.run('a');
+      const jobs = db.defineJob(
+        JOB,
+        async (_, job) => {
+          if (job.attempt === 1) await changeRow('a', { commits: 1 });
+          await job.saveCheckpoint(1, writing('page'));
+        },
+        { initialCheckpoint: 0 },
+      );
+      await jobs.enqueueAndWait(undefined, { id: 'a' });
       await expectRows('page');
     },
     async 'finish ends the job in its commit'({ db, writing, expectRows, untilJob }) {
-      await db.job(JOB, (job) => job.finish(writing('billed')).then(hang)).start('a');
-      assert.equal((await untilJob('a', 'done')).result, 'billed');
+      await db
+        .defineJob(JOB, (_, job) => job.complete(writing('billed')).then(hang))
+        .enqueue(undefined, { id: 'a' });
+      assert.equal((await untilJob('a', 'completed')).result, 'billed');
       await expectRows('billed');
     },
     async 'a commit that is not awaited fails its job'({ db }) {
-      const jobs = db.job(JOB, (job) => void job.commit(1).catch(nothing));
-      await assert.rejects(jobs.run('a'), /still running/);
+      const jobs = db.defineJob(JOB, (_, job) => void job.saveCheckpoint(1).catch(nothing), {
+        initialCheckpoint: 0,
+      });
+      await assert.rejects(jobs.enqueueAndWait(undefined, { id: 'a' }), /still running/);
     },
-    async 'a cancelled job saves the answer of its call, and stores it only after a retry'({
+    async 'a cancelled job saves the response of its call, and stores it only after a retry'({
       db,
       writing,
       expectRows,
@@ -86,37 +100,49 @@ export const FENCE_CASES: Case[] = [
     }) {
       let calls = 0;
       const call = () => db.jobs.cancel(JOB, 'a').then(() => ++calls);
-      const jobs = db.job(JOB, (job) => job.effect('charge', { call, store: writing('shipped') }));
-      await fails(jobs.run('a'), 'cancelled', 'unknown');
-      assert.equal((await untilEffect('charge', 'answered')).needsPerson, true);
+      const jobs = db.defineJob(JOB, (_, job) =>
+        job.effect('charge', call, { payload: null, store: writing('shipped') }),
+      );
+      await fails(jobs.enqueueAndWait(undefined, { id: 'a' }), 'cancelled', 'unknown');
+      assert.equal((await untilEffect('charge', 'responded')).needsIntervention, true);
       await expectRows();
       await db.jobs.retry(JOB, 'a');
-      assert.deepEqual([await jobs.run('a'), calls], ['shipped', 1]);
+      assert.deepEqual([await jobs.enqueueAndWait(undefined, { id: 'a' }), calls], ['shipped', 1]);
     },
     async 'a cancelled job begins no call, and leaves no doubt'({ db }) {
       let calls = 0;
-      const jobs = db.job(JOB, (job) =>
-        db.jobs.cancel(JOB, 'a').then(() => job.effect('charge', { call: () => ++calls })),
+      const jobs = db.defineJob(JOB, (_, job) =>
+        db.jobs.cancel(JOB, 'a').then(() => job.effect('charge', () => ++calls)),
       );
-      await fails(jobs.run('a'), 'cancelled', 'unknown');
-      assert.deepEqual([await db.effect('charge', { call: () => 'first' }), calls], ['first', 0]);
+      await fails(jobs.enqueueAndWait(undefined, { id: 'a' }), 'cancelled', 'unknown');
+      assert.deepEqual([await db.effect('charge', () => 'first'), calls], ['first', 0]);
     },
     async 'the effects of one job run side by side'({ db, writing }) {
-      const jobs = db.job(JOB, (job) =>
-        Promise.all(range(6).map((id) => job.effect(id, { call: nothing, store: writing(id) }))),
+      const jobs = db.defineJob(JOB, (_, job) =>
+        Promise.all(
+          range(6).map((id) => job.effect(id, nothing, { payload: null, store: writing(id) })),
+        ),
       );
-      assert.deepEqual([await jobs.run('a'), (await jobs.get('a'))!.attempts], [range(6), 1]);
+      assert.deepEqual(
+        [await jobs.enqueueAndWait(undefined, { id: 'a' }), (await jobs.get('a'))!.attempts],
+        [range(6), 1],
+      );
     },
     async 'a restart and a time limit free the slot of an attempt that hangs'({ db, untilJob }) {
       const signals: AbortSignal[] = [];
-      const work = (job: Job<unknown>) => job.attempt === 1 && signals.push(job.signal) && hang();
-      await db.job('limited', work, { concurrency: 1, timeLimit: '200ms' }).run('a');
-      await db.job(JOB, work, { concurrency: 1, stalledAfter: 0 }).start('a');
+      const work = (_: undefined, job: Job<unknown>) =>
+        job.attempt === 1 && signals.push(job.signal) && hang();
+      await db
+        .defineJob('limited', work, { concurrency: 1, timeLimit: '200ms' })
+        .enqueueAndWait(undefined, { id: 'a' });
+      await db
+        .defineJob(JOB, work, { concurrency: 1, stalledAfter: 0 })
+        .enqueue(undefined, { id: 'a' });
       await until('the attempt', () => signals.length === 2);
       await db.jobs.retry(JOB, 'a');
       assert.equal((await untilJob('a', 'running')).isStalled, true);
       await db.jobs.restart(JOB, 'a');
-      await untilJob('a', 'done');
+      await untilJob('a', 'completed');
       assert.deepEqual(
         signals.map(({ reason }) => reason.code),
         ['deadline-exceeded', 'cancelled'],
@@ -134,25 +160,34 @@ export const FENCE_CASES: Case[] = [
       // Without this long idle limit, the database would end the transaction by itself.
       const [frozen, stop] = [await open({ idleTimeout: '10m' }), new Stop()];
       await frozen.db
-        .job(JOB, async (job) => {
-          await job.commit(1, writing('first', frozen));
-          await job.commit(2, (tx) =>
-            Promise.resolve(writing('stale', frozen)(tx)).then(stop.wait),
-          );
-        })
-        .start('a');
+        .defineJob(
+          JOB,
+          async (_, job) => {
+            await job.saveCheckpoint(1, writing('first', frozen));
+            await job.saveCheckpoint(2, (tx) =>
+              Promise.resolve(writing('stale', frozen)(tx)).then(stop.wait),
+            );
+          },
+          { initialCheckpoint: 0 },
+        )
+        .enqueue(undefined, { id: 'a' });
       await stop.reached;
       await loseWorker(frozen, 'a');
       await db
-        .job(JOB, (job) => job.commit(2, writing(`after ${job.checkpoint}`)), { worker: false })
-        .run('a', undefined, { wait: '40s' });
+        .defineJob(JOB, (_, job) => job.saveCheckpoint(2, writing(`after ${job.checkpoint}`)), {
+          worker: false,
+          initialCheckpoint: 0,
+        })
+        .enqueueAndWait(undefined, { id: 'a', wait: '40s' });
       await expectRows('first', 'after 1');
     },
     async 'cancel ends the hung commit of a live worker'({ db, open, writing, expectRows }) {
       const [worker, stop] = [await open(), new Stop()];
       const work = (tx: unknown) => Promise.resolve(writing('hung', worker)(tx)).then(stop.wait);
       const run = fails(
-        worker.db.job(JOB, (job) => job.commit(1, work)).run('a'),
+        worker.db
+          .defineJob(JOB, (_, job) => job.saveCheckpoint(1, work), { initialCheckpoint: 0 })
+          .enqueueAndWait(undefined, { id: 'a' }),
         'cancelled',
         'unknown',
       );
@@ -162,7 +197,7 @@ export const FENCE_CASES: Case[] = [
       await run;
       await expectRows();
     },
-    async 'a signal ends the wait for a commit that gets no answer'({ openBehindProxy }) {
+    async 'a signal ends the wait for a commit that gets no response'({ openBehindProxy }) {
       const { replica, proxy } = await openBehindProxy();
       const abort = new AbortController();
       const work = (): void => {
@@ -170,12 +205,12 @@ export const FENCE_CASES: Case[] = [
         setTimeout(() => abort.abort(), 500);
       };
       await fails(
-        replica.db.once('a', work, { signal: abort.signal }),
+        replica.db.withIdempotencyKey('a', work, { signal: abort.signal }),
         'cancelled',
         'unknown',
       ).finally(() => proxy.cut());
     },
-    async 'a commit whose answer is lost is neither repeated nor reported as failed'({
+    async 'a commit whose response is lost is neither repeated nor reported as failed'({
       openBehindProxy,
       writing,
       expectRows,
@@ -186,14 +221,22 @@ export const FENCE_CASES: Case[] = [
         proxy.loseAnswers(COMMIT, 1);
         return text;
       };
-      assert.equal(await replica.db.once('a', losing('once')), 'once');
-      const jobs = replica.db.job(JOB, async (job) => {
-        await job.commit(1, losing('page'));
-        await job.effect('a', { call: nothing, store: losing('store') });
-        return await job.finish(losing('end'));
-      });
+      assert.equal(await replica.db.withIdempotencyKey('a', losing('once')), 'once');
+      const jobs = replica.db.defineJob(
+        JOB,
+        async (_, job) => {
+          await job.saveCheckpoint(1, losing('page'));
+          await job.effect('a', nothing, { payload: null, store: losing('store') });
+          return await job.complete(losing('end'));
+        },
+        { initialCheckpoint: 0 },
+      );
       assert.deepEqual(
-        [await jobs.run('a'), (await jobs.get('a'))!.attempts, proxy.lostAnswers],
+        [
+          await jobs.enqueueAndWait(undefined, { id: 'a' }),
+          (await jobs.get('a'))!.attempts,
+          proxy.lostAnswers,
+        ],
         ['end', 1, 4],
       );
       await expectRows('once', 'page', 'store', 'end');
@@ -205,7 +248,7 @@ export const FENCE_CASES: Case[] = [
     }) {
       const { replica, proxy } = await openBehindProxy();
       const abort = new AbortController();
-      void replica.once(/"kind":"select".*"table":"once"/, (send) => {
+      void replica.once(/"kind":"select".*"table":"idempotency_keys"/, (send) => {
         abort.abort();
         return send();
       });
@@ -214,7 +257,11 @@ export const FENCE_CASES: Case[] = [
         // The driver for MongoDB repeats a commit once by itself.
         proxy.loseAnswers(COMMIT, 2);
       };
-      await fails(replica.db.once('a', work, { signal: abort.signal }), 'cancelled', 'unknown');
+      await fails(
+        replica.db.withIdempotencyKey('a', work, { signal: abort.signal }),
+        'cancelled',
+        'unknown',
+      );
       await expectRows('once');
     },
   }),

@@ -5,8 +5,8 @@ import { type Case, cases, fail, JOB, range, type Scene, Stop } from '../scene.t
 
 const KEY = { orderingKey: 'account/7' };
 
-function jobsWithKey(ids: readonly string[]): [string, undefined, typeof KEY][] {
-  return ids.map((id) => [id, undefined, KEY]);
+function jobsWithKey(ids: readonly string[]) {
+  return ids.map((id) => ({ id, ...KEY }));
 }
 
 async function readKey({ db }: Scene, id: string): Promise<unknown[]> {
@@ -21,31 +21,31 @@ async function readSummary({ db }: Scene) {
 export const OPERATOR_KEY_CASES: Case[] = cases([], {
   async 'get tells which job holds the ordering key and how many are waiting for it'(scene) {
     const stop = new Stop();
-    const jobs = scene.db.job(JOB, stop.wait);
-    await jobs.startMany(jobsWithKey(['a', 'b', 'c']));
-    await jobs.start('later', undefined, { ...KEY, delay: '1h' });
-    await jobs.start('other', undefined, { orderingKey: 'account/8', delay: '1h' });
+    const jobs = scene.db.defineJob(JOB, stop.wait);
+    await jobs.enqueueMany(jobsWithKey(['a', 'b', 'c']));
+    await jobs.enqueue(undefined, { id: 'later', ...KEY, delay: '1h' });
+    await jobs.enqueue(undefined, { id: 'other', orderingKey: 'account/8', delay: '1h' });
     await stop.reached;
     for (const id of ['a', 'c', 'later'])
       assert.deepEqual(await readKey(scene, id), [{ id: 'a', state: 'running' }, 2]);
     assert.deepEqual(await readKey(scene, 'other'), [undefined, 0]);
     stop.release();
-    await scene.untilJob('c', 'done');
+    await scene.untilJob('c', 'completed');
     assert.deepEqual(await readKey(scene, 'a'), [undefined, 0]);
   },
   async 'a retried job that has not lost its ordering key yet counts once, as waiting'(scene) {
-    await scene.db.job(JOB).start('a', undefined, KEY);
+    await scene.db.defineJob(JOB).enqueue(undefined, { id: 'a', ...KEY });
     await scene.changeRow('a', { state: 'failed', has_key: true });
     assert.deepEqual(await readKey(scene, 'a'), [undefined, 0]);
     await scene.db.jobs.retry(JOB, 'a');
     assert.deepEqual(await readKey(scene, 'a'), [undefined, 1]);
   },
   async 'get stops counting the jobs that wait for an ordering key at 1,000'(scene) {
-    await scene.db.job(JOB).startMany(jobsWithKey(range(1_010)));
+    await scene.db.defineJob(JOB).enqueueMany(jobsWithKey(range(1_010)));
     assert.deepEqual(await readKey(scene, '1005'), [undefined, 1_000]);
   },
   async 'get takes one round trip for a job without an ordering key'(scene) {
-    await scene.db.job(JOB).start('a');
+    await scene.db.defineJob(JOB).enqueue(undefined, { id: 'a' });
     let reads = 0;
     scene.own.intercept = (text, send) => {
       if (/"kind":"(select|union|count)","table":"jobs"/.test(text)) reads++;
@@ -58,15 +58,15 @@ export const OPERATOR_KEY_CASES: Case[] = cases([], {
     db,
     changeRow,
   }) {
-    const jobs = db.job(JOB);
-    await jobs.start('later', undefined, { ...KEY, delay: '1h' });
-    await jobs.startMany(jobsWithKey(['old', 'new', 'z', 'y', 'x']));
-    await jobs.start('w', undefined, KEY);
-    await jobs.start('other key', undefined, { orderingKey: 'account/8' });
-    await jobs.start('no key');
-    await db.job('export').start('other type', undefined, KEY);
-    for (const id of ['old', 'new']) await changeRow(id, { state: 'done' });
-    await changeRow('z', { state: 'parked', has_key: true });
+    const jobs = db.defineJob(JOB);
+    await jobs.enqueue(undefined, { id: 'later', ...KEY, delay: '1h' });
+    await jobs.enqueueMany(jobsWithKey(['old', 'new', 'z', 'y', 'x']));
+    await jobs.enqueue(undefined, { id: 'w', ...KEY });
+    await jobs.enqueue(undefined, { id: 'other key', orderingKey: 'account/8' });
+    await jobs.enqueue(undefined, { id: 'no key' });
+    await db.defineJob('export').enqueue(undefined, { id: 'other type', ...KEY });
+    for (const id of ['old', 'new']) await changeRow(id, { state: 'completed' });
+    await changeRow('z', { state: 'in-doubt', has_key: true });
     for (const limit of [1, 2, 100]) {
       const ids: string[] = [];
       let after: string | undefined;
@@ -86,25 +86,25 @@ export const OPERATOR_KEY_CASES: Case[] = cases([], {
   async 'list rejects an ordering key that is empty, has no job name, or has a foreign cursor'({
     db,
   }) {
-    await db.job(JOB).startMany(jobsWithKey(['a', 'b']));
+    await db.defineJob(JOB).enqueueMany(jobsWithKey(['a', 'b']));
     const { next: after } = await db.jobs.list({ limit: 1 });
     for (const options of [KEY, { name: JOB, orderingKey: '' }, { name: JOB, ...KEY, after }])
       await fails(db.jobs.list(options), 'invalid-argument');
   },
   async 'the overview counts an ordering key as blocked until its in-doubt job is resolved'(scene) {
-    const jobs = scene.db.job(JOB, (job) =>
-      job.effect(job.id, { call: job.id === 'b' ? nothing : fail }),
+    const jobs = scene.db.defineJob(JOB, (_, job) =>
+      job.effect(job.id, job.id === 'b' ? nothing : fail),
     );
-    await jobs.startMany([...jobsWithKey(['a', 'b']), ['no key', undefined]]);
-    for (const id of ['a', 'no key']) await scene.untilJob(id, 'parked');
+    await jobs.enqueueMany([...jobsWithKey(['a', 'b']), { id: 'no key' }]);
+    for (const id of ['a', 'no key']) await scene.untilJob(id, 'in-doubt');
     assert.equal((await readSummary(scene)).blockedKeys, 1);
-    assert.deepEqual(await readKey(scene, 'b'), [{ id: 'a', state: 'parked' }, 1]);
-    await scene.decide('a', { answer: null });
-    await scene.untilJob('b', 'done');
+    assert.deepEqual(await readKey(scene, 'b'), [{ id: 'a', state: 'in-doubt' }, 1]);
+    await scene.decide('a', { response: null });
+    await scene.untilJob('b', 'completed');
     assert.equal((await readSummary(scene)).blockedKeys, 0);
   },
   async 'a delayed job only lacks a worker once it has been due for a minute'(scene) {
-    await scene.db.job(JOB).start('a', undefined, { delay: '1h' });
+    await scene.db.defineJob(JOB).enqueue(undefined, { id: 'a', delay: '1h' });
     const nowMs = scene.own.tables.now();
     for (const [dueInMs, lacksWorker] of [
       [3_600_000, false],

@@ -10,7 +10,7 @@ const CANCEL = /"set":\{"state":"cancelled"/;
 
 /** Returns a handler that does nothing for any job but the first. */
 function first(handler: (job: Job<unknown>) => unknown) {
-  return (job: Job<unknown>) => job.id === 'a' && handler(job);
+  return (_: undefined, job: Job<unknown>) => job.id === 'a' && handler(job);
 }
 
 const DOUBT_CASES = cases([], {
@@ -20,18 +20,18 @@ const DOUBT_CASES = cases([], {
     untilJob,
   }) {
     const call = new Stop();
-    const jobs = db.job(
+    const jobs = db.defineJob(
       JOB,
-      first((job) => job.effect('charge', { call: call.wait })),
+      first((job) => job.effect('charge', call.wait)),
       { retries: 0, timeLimit: '3s' },
     );
-    await jobs.startMany(keyed('ab'));
+    await jobs.enqueueMany(keyed('ab'));
     await call.reached;
-    await untilJob('a', 'parked');
+    await untilJob('a', 'in-doubt');
     assert.ok(await isBlocked(own, 'b'));
     call.release();
-    await untilJob('b', 'done');
-    assert.equal((await jobs.get('a'))!.state, 'done');
+    await untilJob('b', 'completed');
+    assert.equal((await jobs.get('a'))!.state, 'completed');
   },
   async 'a job keeps its key even if its handler replaces the in-doubt error'({
     db,
@@ -39,12 +39,12 @@ const DOUBT_CASES = cases([], {
     decide,
     untilJob,
   }) {
-    const charge = first((job) => job.effect('charge', { call: fail }).catch(fail));
-    await db.job(JOB, charge, { retries: 0 }).startMany(keyed('ab'));
-    assert.equal((await untilJob('a', 'parked')).effect, 'charge');
+    const charge = first((job) => job.effect('charge', fail).catch(fail));
+    await db.defineJob(JOB, charge, { retries: 0 }).enqueueMany(keyed('ab'));
+    assert.equal((await untilJob('a', 'in-doubt')).effect, 'charge');
     assert.ok(await isBlocked(own, 'b'));
-    await decide('charge', { answer: 'paid' });
-    await untilJob('b', 'done');
+    await decide('charge', { response: 'paid' });
+    await untilJob('b', 'completed');
   },
   async 'a job keeps its key if its last crash happens in the middle of a call'({
     db,
@@ -56,13 +56,13 @@ const DOUBT_CASES = cases([], {
   }) {
     const [worker, call] = [await open(), new Stop()];
     await worker.db
-      .job(JOB, (job) => job.effect('charge', { call: call.wait }))
-      .startMany(keyed('ab'));
+      .defineJob(JOB, (_, job) => job.effect('charge', call.wait))
+      .enqueueMany(keyed('ab'));
     await call.reached;
     await changeRow('a', { crashes: 4 });
     await loseWorker(worker, 'a');
-    db.job(JOB, nothing);
-    await untilJob('a', 'parked');
+    db.defineJob(JOB, nothing);
+    await untilJob('a', 'in-doubt');
     assert.ok(await isBlocked(own, 'b'));
     call.release();
   },
@@ -70,12 +70,12 @@ const DOUBT_CASES = cases([], {
     db,
     untilJob,
   }) {
-    const jobs = db.job(JOB, (job) =>
-      job.effect('charge', { call: fail }).catch(() => job.snooze('1h')),
+    const jobs = db.defineJob(JOB, (_, job) =>
+      job.effect('charge', fail).catch(() => job.snooze('1h')),
     );
-    await jobs.startMany(keyed('ab'));
+    await jobs.enqueueMany(keyed('ab'));
     await untilJob('a', 'delayed');
-    assert.equal((await db.effects.get('charge'))!.needsPerson, true);
+    assert.equal((await db.effects.get('charge'))!.needsIntervention, true);
     assert.equal(await jobs.cancel(KEY), 1);
     assert.equal((await jobs.get('a'))!.holdsKey, true);
   },
@@ -85,8 +85,10 @@ const DOUBT_CASES = cases([], {
   }) {
     let calls = 0;
     const call = () => Promise.reject(new NonRetryableError(`declined ${++calls}`));
-    await db.job(JOB, (job) => job.effect('charge', { call, idempotentFor: '1h' })).start('a');
-    await untilJob('a', 'parked');
+    await db
+      .defineJob(JOB, (_, job) => job.effect('charge', call, { idempotentFor: '1h' }))
+      .enqueue(undefined, { id: 'a' });
+    await untilJob('a', 'in-doubt');
     assert.equal(calls, 1);
   },
 });
@@ -96,16 +98,16 @@ const REPAIR_CASES = cases([], {
     db,
     untilJob,
   }) {
-    const work = (job: Job<unknown>) =>
-      job.id === 'running' ? hang() : job.id !== 'done' && job.attempt === 1 && fail();
-    const jobs = db.job(JOB, work, { retries: 0 });
-    await jobs.startMany([
-      ...keyed(['a', 'done', 'b']),
+    const work = (_: undefined, job: Job<unknown>) =>
+      job.id === 'running' ? hang() : job.id !== 'completed' && job.attempt === 1 && fail();
+    const jobs = db.defineJob(JOB, work, { retries: 0 });
+    await jobs.enqueueMany([
+      ...keyed(['a', 'completed', 'b']),
       ...keyed(['c', 'running'], { orderingKey: 'other' }),
     ]);
     await Promise.all([untilJob('b', 'failed'), untilJob('running', 'running')]);
     assert.equal(await db.jobs.retryFailed({ name: JOB }), 1);
-    await untilJob('b', 'done');
+    await untilJob('b', 'completed');
     for (const id of 'ac') assert.equal((await jobs.get(id))!.state, 'failed');
   },
   async "a cancel by key also cancels the successor from the holder's last commit"({
@@ -115,61 +117,63 @@ const REPAIR_CASES = cases([], {
     untilJob,
   }) {
     const stop = new Stop();
-    const work = async (job: Job<unknown>): Promise<void> => {
+    const work = async (_: undefined, job: Job<unknown>): Promise<void> => {
       await stop.wait();
-      await job.finish((tx) => timers.start('next', undefined, { tx, ...KEY, delay: '1h' }));
+      await job.complete((tx) =>
+        timers.enqueue(undefined, { id: 'next', tx, ...KEY, delay: '1h' }),
+      );
     };
-    const timers = (await open()).db.job(JOB, work);
-    await timers.start('a', undefined, KEY);
+    const timers = (await open()).db.defineJob(JOB, work);
+    await timers.enqueue(undefined, { id: 'a', ...KEY });
     await stop.reached;
     const write = holdNext(own, CANCEL);
-    const cancelling = db.job(JOB).cancel(KEY);
+    const cancelling = db.defineJob(JOB).cancel(KEY);
     await write.reached;
     stop.release();
-    await untilJob('a', 'done');
+    await untilJob('a', 'completed');
     await write.resume();
     assert.equal(await cancelling, 1);
     assert.equal((await timers.get('next'))!.state, 'cancelled');
   },
   async "a cancel by key that's aborted halfway has an unknown outcome"({ db, own }) {
     const abort = new AbortController();
-    await db.job(JOB).startMany(keyed('ab'));
+    await db.defineJob(JOB).enqueueMany(keyed('ab'));
     void own.once(CANCEL, (send) => send().finally(() => abort.abort()));
-    await fails(db.job(JOB).cancel({ ...KEY, signal: abort.signal }), 'cancelled', 'unknown');
+    await fails(db.defineJob(JOB).cancel({ ...KEY, signal: abort.signal }), 'cancelled', 'unknown');
   },
   async "run fails with a deadlock if the job ahead on its key needs the caller's slot"({ db }) {
     const parent = async (): Promise<unknown> => {
-      await jobs.start('b', undefined, KEY);
-      return await jobs.run('c', undefined, KEY).catch(({ code }) => code);
+      await jobs.enqueue(undefined, { id: 'b', ...KEY });
+      return await jobs.enqueueAndWait(undefined, { id: 'c', ...KEY }).catch(({ code }) => code);
     };
-    const jobs = db.job(JOB, first(parent), { concurrency: 1 });
-    assert.equal(await jobs.run('a'), 'deadlock');
+    const jobs = db.defineJob(JOB, first(parent), { concurrency: 1 });
+    assert.equal(await jobs.enqueueAndWait(undefined, { id: 'a' }), 'deadlock');
   },
   async "with worker: false, run uses a known job's stored key to run the jobs ahead of it"({
     db,
   }) {
-    const jobs = db.job(JOB, (job) => job.id, { worker: false });
-    await jobs.startMany(keyed('ab'));
-    assert.equal(await jobs.run('b'), 'b');
+    const jobs = db.defineJob(JOB, (_, job) => job.id, { worker: false });
+    await jobs.enqueueMany(keyed('ab'));
+    assert.equal(await jobs.enqueueAndWait(undefined, { id: 'b' }), 'b');
   },
   async 'a serverless run that gives up also hands back the job ahead of it'({ db, open }) {
     const [stop, abort] = [new Stop(), new AbortController()];
-    const jobs = (await open({ serverless: true })).db.job(JOB, stop.wait, { worker: false });
-    await jobs.start('a', undefined, KEY);
-    const running = jobs.run('b', undefined, { ...KEY, signal: abort.signal });
+    const jobs = (await open({ serverless: true })).db.defineJob(JOB, stop.wait, { worker: false });
+    await jobs.enqueue(undefined, { id: 'a', ...KEY });
+    const running = jobs.enqueueAndWait(undefined, { id: 'b', ...KEY, signal: abort.signal });
     await stop.reached;
     abort.abort();
     await fails(running, 'cancelled', 'unknown');
     assert.equal((await db.jobs.get(JOB, 'a'))!.state, 'waiting');
   },
   async 'a serverless run leaves no flag claimed when it returns'({ own, open }) {
-    const jobs = (await open({ serverless: true })).db.job(JOB, nothing, { worker: false });
-    await jobs.run('a', undefined, KEY);
+    const jobs = (await open({ serverless: true })).db.defineJob(JOB, nothing, { worker: false });
+    await jobs.enqueueAndWait(undefined, { id: 'a', ...KEY });
     const { check_at, has_key } = await readRow(own, 'a');
     assert.deepEqual([check_at, has_key], [null, null]);
   },
   async 'a scheduled run is reported as stalled during a long snooze'({ db }) {
-    db.job(JOB, (job) => job.snooze('1h'), { cron: '* * * * * *', stalledAfter: '1s' });
+    db.defineJob(JOB, (_, job) => job.snooze('1h'), { cron: '* * * * * *', stalledAfter: '1s' });
     await until(
       'the stall',
       async () =>

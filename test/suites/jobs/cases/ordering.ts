@@ -29,7 +29,7 @@ const CANCEL = /"set":\{"state":"cancelled"/;
 
 /** Returns a handler that records the ID of each job it starts, and then calls `work`. */
 function recording(ran: string[], work: (job: Job<unknown>) => unknown = nothing) {
-  return (job: Job<unknown>) => {
+  return (_: undefined, job: Job<unknown>) => {
     ran.push(job.id);
     return work(job);
   };
@@ -40,16 +40,20 @@ const ORDER_CASES = cases([], {
     const events: string[] = [];
     const workers = [await open(), await open()];
     // The order of the calls counts, not the order of the IDs or the producers' clocks.
-    await db.job(JOB).startMany(keyed('zy'));
+    await db.defineJob(JOB).enqueueMany(keyed('zy'));
     await skewEstimate(own, -HOUR_MS);
-    await db.job(JOB).startMany(keyed('ba'));
+    await db.defineJob(JOB).enqueueMany(keyed('ba'));
     for (const worker of workers)
-      worker.db.job(JOB, async (job) => {
-        events.push(`start ${job.id}`);
-        await job.commit(1);
-        events.push(`end ${job.id}`);
-      });
-    await db.job(JOB).run('m', undefined, KEY);
+      worker.db.defineJob(
+        JOB,
+        async (_, job) => {
+          events.push(`start ${job.id}`);
+          await job.saveCheckpoint(1);
+          events.push(`end ${job.id}`);
+        },
+        { initialCheckpoint: 0 },
+      );
+    await db.defineJob(JOB).enqueueAndWait(undefined, { id: 'm', ...KEY });
     assert.deepEqual(
       events,
       [...'zybam'].flatMap((id) => [`start ${id}`, `end ${id}`]),
@@ -58,16 +62,19 @@ const ORDER_CASES = cases([], {
   async 'a key only blocks jobs of the same type that have the same key'({ db, own }) {
     const stop = new Stop();
     const orderingKey = `${'語'.repeat(511)}a`;
-    const jobs = db.job(JOB, (job) => (job.id === 'a' ? stop.wait() : job.orderingKey));
-    await jobs.startMany(keyed('ab', { orderingKey }));
+    const jobs = db.defineJob(JOB, (_, job) => (job.id === 'a' ? stop.wait() : job.orderingKey));
+    await jobs.enqueueMany(keyed('ab', { orderingKey }));
     await stop.reached;
     const similar = orderingKey.toUpperCase();
-    assert.equal(await jobs.run('other key', undefined, { orderingKey: similar }), similar);
-    assert.equal(await jobs.run('no key'), undefined);
-    await db.job('other type', nothing).run('a', undefined, { orderingKey });
+    assert.equal(
+      await jobs.enqueueAndWait(undefined, { id: 'other key', orderingKey: similar }),
+      similar,
+    );
+    assert.equal(await jobs.enqueueAndWait(undefined, { id: 'no key' }), undefined);
+    await db.defineJob('other type', nothing).enqueueAndWait(undefined, { id: 'a', orderingKey });
     assert.ok(await isBlocked(own, 'b'));
     stop.release();
-    assert.equal(await jobs.run('b'), orderingKey);
+    assert.equal(await jobs.enqueueAndWait(undefined, { id: 'b' }), orderingKey);
   },
   async 'a long list is stored in order, because its first jobs may run before the rest arrive'({
     db,
@@ -82,7 +89,7 @@ const ORDER_CASES = cases([], {
       if (kind === 'insert') batches.push(rows.map(({ id }: { id: string }) => id));
       return send();
     };
-    await db.job(JOB).startMany(keyed(ids));
+    await db.defineJob(JOB).enqueueMany(keyed(ids));
     // A batch becomes visible all at once, except on MongoDB.
     const first = insertsOneByOne ? batches[0] : batches[0]!.sort().reverse();
     assert.deepEqual(first, ids.slice(0, insertRowsMax));
@@ -99,14 +106,14 @@ const ORDER_CASES = cases([], {
     changeRow,
   }) {
     const ran: string[] = [];
-    await db.job(JOB).start('first', undefined, KEY);
+    await db.defineJob(JOB).enqueue(undefined, { id: 'first', ...KEY });
     // Each process counts positions on its own.
     await changeRow('first', { position: 2 ** 40 });
     await own.client.transact(async (tx) => {
-      await db.job(JOB).startMany(keyed('dbeca'), { tx });
-      await db.job(JOB).start('last', undefined, { tx, ...KEY });
+      await db.defineJob(JOB).enqueueMany(keyed('dbeca'), { tx });
+      await db.defineJob(JOB).enqueue(undefined, { id: 'last', tx, ...KEY });
     });
-    await db.job(JOB, recording(ran)).run('last');
+    await db.defineJob(JOB, recording(ran)).enqueueAndWait(undefined, { id: 'last' });
     assert.deepEqual(ran, ['first', ...'dbeca', 'last']);
   },
   async "a delayed job doesn't block its key until it's due, and then takes its original place"({
@@ -114,12 +121,12 @@ const ORDER_CASES = cases([], {
     changeRow,
   }) {
     const ran: string[] = [];
-    const jobs = db.job(
+    const jobs = db.defineJob(
       JOB,
       recording(ran, (job) => job.id === 'b' && changeRow('a', { due_at: 0 })),
     );
-    await jobs.startMany([...keyed('a', LATER), ...keyed('bc')]);
-    await jobs.run('c');
+    await jobs.enqueueMany([...keyed('a', LATER), ...keyed('bc')]);
+    await jobs.enqueueAndWait(undefined, { id: 'c' });
     assert.deepEqual(ran, [...'bac']);
   },
   async 'jobs with equal delays run in order, even if the later one is released first'({
@@ -129,14 +136,14 @@ const ORDER_CASES = cases([], {
     untilJob,
   }) {
     const ran: string[] = [];
-    const jobs = db.job(JOB, recording(ran));
+    const jobs = db.defineJob(JOB, recording(ran));
     // A worker that's behind doesn't even know that the first job is due.
     for (const [ids, skewMs] of [
       ['ab', 0],
       ['cd', -HOUR_MS],
     ] as const) {
       const [first, second] = [...ids] as [string, string];
-      await jobs.startMany(keyed(ids, LATER));
+      await jobs.enqueueMany(keyed(ids, LATER));
       await skewEstimate(own, skewMs);
       const allowReleases = own.refuse(RELEASE);
       const dueMs = own.tables.now() - 1_000;
@@ -145,15 +152,15 @@ const ORDER_CASES = cases([], {
       assert.ok(await isBlocked(own, second));
       allowReleases();
       await skewEstimate(own, 0);
-      await untilJob(second, 'done');
+      await untilJob(second, 'completed');
     }
     assert.deepEqual(ran, [...'abcd']);
   },
   async 'more than 100 keys are handed out in one round'({ db, own }) {
     const ids = range(110);
-    await db.job(JOB).startMany(ids.map((id) => [id, undefined, { orderingKey: id }]));
+    await db.defineJob(JOB).enqueueMany(ids.map((id) => ({ id, orderingKey: id })));
     own.refuse(TAKE);
-    db.job(JOB, nothing);
+    db.defineJob(JOB, nothing);
     await untilDispatched(own);
     const { items } = await db.jobs.list({ limit: ids.length });
     assert.equal(items.filter(({ holdsKey }) => holdsKey).length, ids.length);
@@ -164,13 +171,13 @@ const HOLDER_CASES = cases([], {
   async 'a job keeps its key while it waits for a retry'({ db, own, changeRow }) {
     const ran: string[] = [];
     const work = recording(ran, (job) => job.id === 'a' && job.attempt === 1 && fail());
-    const jobs = db.job(JOB, work, { backOff: '1h' });
-    await jobs.startMany(keyed('ab'));
+    const jobs = db.defineJob(JOB, work, { backOff: '1h' });
+    await jobs.enqueueMany(keyed('ab'));
     await until('the failure', async () => (await jobs.get('a'))!.error !== undefined);
-    await jobs.start('c', undefined, KEY);
+    await jobs.enqueue(undefined, { id: 'c', ...KEY });
     assert.ok(await isBlocked(own, 'b'));
     await changeRow('a', { due_at: 0 });
-    await jobs.run('c');
+    await jobs.enqueueAndWait(undefined, { id: 'c' });
     assert.deepEqual(ran, [...'aabc']);
   },
   async "a job keeps its key through a takeover, and the replaced worker can't commit"({
@@ -183,18 +190,18 @@ const HOLDER_CASES = cases([], {
   }) {
     const [old, stop] = [await open(), new Stop()];
     let staleWrite: Promise<unknown> | undefined;
-    const work = (job: Job<unknown>) => {
-      staleWrite ??= stop.wait().then(() => job.finish(writing('stale', old)));
+    const work = (_: undefined, job: Job<unknown>) => {
+      staleWrite ??= stop.wait().then(() => job.complete(writing('stale', old)));
       return staleWrite;
     };
-    await old.db.job(JOB, work, { concurrency: 1 }).startMany(keyed('ab'));
+    await old.db.defineJob(JOB, work, { concurrency: 1 }).enqueueMany(keyed('ab'));
     await stop.reached;
     await untilDispatched(old);
     await untilJob('a', 'running');
     await loseWorker(old, 'a');
     old.refuse(CLAIM);
-    db.job(JOB, (job) => job.finish(writing(job.id)));
-    await untilJob('b', 'done');
+    db.defineJob(JOB, (_, job) => job.complete(writing(job.id)));
+    await untilJob('b', 'completed');
     stop.release();
     old.thaw();
     await assert.rejects(staleWrite!);
@@ -207,16 +214,16 @@ const HOLDER_CASES = cases([], {
     untilJob,
   }) {
     const ran: string[] = [];
-    const work = recording(ran, (job) => job.id === 'a' && job.effect('charge', { call: fail }));
-    const jobs = db.job(JOB, work, { retries: 0 });
-    await jobs.startMany(keyed('ab'));
-    assert.equal((await untilJob('a', 'parked')).holdsKey, true);
+    const work = recording(ran, (job) => job.id === 'a' && job.effect('charge', fail));
+    const jobs = db.defineJob(JOB, work, { retries: 0 });
+    await jobs.enqueueMany(keyed('ab'));
+    assert.equal((await untilJob('a', 'in-doubt')).holdsKey, true);
     assert.ok(await isBlocked(own, 'b'));
     assert.equal(await jobs.cancel(KEY), 1);
-    await jobs.start('c', undefined, KEY);
+    await jobs.enqueue(undefined, { id: 'c', ...KEY });
     assert.ok(await isBlocked(own, 'c'));
-    await decide('charge', { answer: 'paid' });
-    await untilJob('c', 'done');
+    await decide('charge', { response: 'paid' });
+    await untilJob('c', 'completed');
     assert.deepEqual(ran, [...'aac']);
   },
   async 'retried jobs wait for the current holder, and then take their original places'({
@@ -228,17 +235,17 @@ const HOLDER_CASES = cases([], {
     const stop = new Stop();
     const work = (job: Job<unknown>) =>
       job.attempt === 1 ? job.id !== 'last' && fail() : job.id === 'holder' && stop.wait();
-    const jobs = db.job(JOB, recording(ran, work), { retries: 0 });
-    await jobs.startMany(keyed(['holder', ...'cba']));
+    const jobs = db.defineJob(JOB, recording(ran, work), { retries: 0 });
+    await jobs.enqueueMany(keyed(['holder', ...'cba']));
     await untilJob('a', 'failed');
     await db.jobs.retry(JOB, 'holder');
     await stop.reached;
-    await jobs.start('last', undefined, KEY);
+    await jobs.enqueue(undefined, { id: 'last', ...KEY });
     await db.jobs.retry(JOB, 'b');
     assert.equal(await db.jobs.retryFailed({ name: JOB }), 2);
     for (const id of 'cba') assert.ok(await isBlocked(own, id));
     stop.release();
-    await jobs.run('last');
+    await jobs.enqueueAndWait(undefined, { id: 'last' });
     assert.deepEqual(ran, ['holder', ...'cba', 'holder', ...'cba', 'last']);
   },
   async 'a job whose abandoned effect is reopened waits for the current holder'({
@@ -249,18 +256,17 @@ const HOLDER_CASES = cases([], {
   }) {
     const ran: string[] = [];
     const stop = new Stop();
-    const work = (job: Job<unknown>) =>
-      job.id === 'a' ? job.effect('charge', { call: fail }) : stop.wait();
-    const jobs = db.job(JOB, recording(ran, work), { retries: 0 });
-    await jobs.startMany(keyed('abc'));
-    await untilJob('a', 'parked');
+    const work = (job: Job<unknown>) => (job.id === 'a' ? job.effect('charge', fail) : stop.wait());
+    const jobs = db.defineJob(JOB, recording(ran, work), { retries: 0 });
+    await jobs.enqueueMany(keyed('abc'));
+    await untilJob('a', 'in-doubt');
     await decide('charge', 'abandon');
     await stop.reached;
     await decide('charge', 'reopen');
-    await decide('charge', { answer: 'paid' });
+    await decide('charge', { response: 'paid' });
     assert.ok(await isBlocked(own, 'a'));
     stop.release();
-    await jobs.run('c');
+    await jobs.enqueueAndWait(undefined, { id: 'c' });
     assert.deepEqual(ran, [...'aabac']);
   },
   async "a late release doesn't take the key away from a job that has snoozed since"({
@@ -270,11 +276,11 @@ const HOLDER_CASES = cases([], {
     untilJob,
   }) {
     const ran: string[] = [];
-    await db.job(JOB).startMany([...keyed(['earlier']), ...keyed('a', LATER)]);
+    await db.defineJob(JOB).enqueueMany([...keyed(['earlier']), ...keyed('a', LATER)]);
     await db.jobs.cancel(JOB, 'earlier');
     await changeRow('a', { due_at: 0 });
     const release = holdNext(own, RELEASE);
-    db.job(
+    db.defineJob(
       JOB,
       recording(ran, (job) => job.id === 'a' && job.attempt === 1 && job.snooze('1h')),
     );
@@ -285,23 +291,23 @@ const HOLDER_CASES = cases([], {
     await db.jobs.retry(JOB, 'earlier');
     await changeRow('a', { due_at: 0 });
     await release.resume();
-    await untilJob('earlier', 'done');
+    await untilJob('earlier', 'completed');
     assert.deepEqual(ran, ['a', 'a', 'earlier']);
   },
   async "a late grant can't give the key to a second job"({ db, own, open, untilJob }) {
     const [slow, stop] = [await open(), new Stop()];
-    await db.job(JOB).startMany(keyed('ab'));
+    await db.defineJob(JOB).enqueueMany(keyed('ab'));
     await db.jobs.cancel(JOB, 'a');
     const grant = holdNext(slow, GRANT);
-    slow.db.job(JOB, stop.wait);
+    slow.db.defineJob(JOB, stop.wait);
     await grant.reached;
     await db.jobs.retry(JOB, 'a');
-    db.job(JOB, stop.wait);
+    db.defineJob(JOB, stop.wait);
     await untilJob('a', 'running');
     await grant.resume();
     assert.ok(await isBlocked(own, 'b'));
     stop.release();
-    await untilJob('b', 'done');
+    await untilJob('b', 'completed');
     assert.deepEqual(slow.logs, []);
   },
 });
@@ -312,10 +318,10 @@ const PROGRESS_CASES = cases([], {
     own,
     untilJob,
   }) {
-    await db.job(JOB).startMany(keyed('abc'));
+    await db.defineJob(JOB).enqueueMany(keyed('abc'));
     const allowTakes = own.refuse(TAKE);
     const grant = holdNext(own, GRANT);
-    db.job(JOB, nothing);
+    db.defineJob(JOB, nothing);
     await grant.reached;
     await db.jobs.cancel(JOB, 'a');
     await grant.resume();
@@ -323,33 +329,35 @@ const PROGRESS_CASES = cases([], {
     assert.equal((await db.jobs.get(JOB, 'b'))!.holdsKey, true);
     await db.jobs.cancel(JOB, 'b');
     allowTakes();
-    await untilJob('c', 'done');
+    await untilJob('c', 'completed');
   },
   async 'cancelling a due job that the key was kept free for lets the next one run'({
     db,
     own,
     untilJob,
   }) {
-    await db.job(JOB).startMany([...keyed('a', { ...KEY, runAt: new Date(0) }), ...keyed('b')]);
+    await db
+      .defineJob(JOB)
+      .enqueueMany([...keyed('a', { ...KEY, runAt: new Date(0) }), ...keyed('b')]);
     own.refuse(RELEASE);
-    db.job(JOB, nothing);
+    db.defineJob(JOB, nothing);
     assert.ok(await isBlocked(own, 'b'));
     await db.jobs.cancel(JOB, 'a');
-    await untilJob('b', 'done');
+    await untilJob('b', 'completed');
   },
   async 'a job that is retried while the dispatcher finishes a round still gets its key'({
     db,
     own,
     untilJob,
   }) {
-    await db.job(JOB).start('a', undefined, KEY);
+    await db.defineJob(JOB).enqueue(undefined, { id: 'a', ...KEY });
     await db.jobs.cancel(JOB, 'a');
     const clear = holdNext(own, CLEAR);
-    db.job(JOB, nothing);
+    db.defineJob(JOB, nothing);
     await clear.reached;
     await db.jobs.retry(JOB, 'a');
     await clear.resume();
-    await untilJob('a', 'done');
+    await untilJob('a', 'completed');
   },
   async "a key moves on after a claim's response is lost, and that claim is never resent"({
     db,
@@ -357,7 +365,7 @@ const PROGRESS_CASES = cases([], {
     untilJob,
   }) {
     const claimIds: string[] = [];
-    await db.job(JOB).start('a', undefined, KEY);
+    await db.defineJob(JOB).enqueue(undefined, { id: 'a', ...KEY });
     own.intercept = async (text, send) => {
       const isFirstClaim =
         CLAIM.test(text) && claimIds.push(JSON.parse(text)[0].set.check_id) === 1;
@@ -365,8 +373,8 @@ const PROGRESS_CASES = cases([], {
       if (isFirstClaim) throw new HoldfastError('unavailable', 'the connection was lost');
       return results;
     };
-    db.job(JOB, nothing);
-    await untilJob('a', 'done');
+    db.defineJob(JOB, nothing);
+    await untilJob('a', 'completed');
     assert.deepEqual(claimIds, [...new Set(claimIds)]);
   },
   async 'another worker hands out the key if a dispatcher freezes after its claim'({
@@ -376,14 +384,14 @@ const PROGRESS_CASES = cases([], {
   }) {
     const frozen = await open();
     const grant = holdNext(frozen, GRANT);
-    await frozen.db.job(JOB, nothing).startMany(keyed('ab'));
+    await frozen.db.defineJob(JOB, nothing).enqueueMany(keyed('ab'));
     await grant.reached;
     frozen.freeze();
     frozen.refuse(TAKE);
-    db.job(JOB, nothing);
-    await untilJob('b', 'done');
+    db.defineJob(JOB, nothing);
+    await untilJob('b', 'completed');
     await grant.resume();
-    assert.equal((await untilJob('a', 'done')).attempts, 1);
+    assert.equal((await untilJob('a', 'completed')).attempts, 1);
   },
   async 'a worker whose clock is behind runs a delayed job that another worker released'({
     db,
@@ -392,13 +400,13 @@ const PROGRESS_CASES = cases([], {
     untilJob,
   }) {
     own.refuse(CLAIM);
-    const jobs = db.job(JOB, nothing);
-    await jobs.start('a', undefined, { ...KEY, delay: 1 });
+    const jobs = db.defineJob(JOB, nothing);
+    await jobs.enqueue(undefined, { id: 'a', ...KEY, delay: 1 });
     await untilJob('a', 'waiting');
     const behind = await open();
     await skewEstimate(behind, -HOUR_MS);
-    behind.db.job(JOB, nothing);
-    await untilJob('a', 'done');
+    behind.db.defineJob(JOB, nothing);
+    await untilJob('a', 'completed');
   },
   async "with rememberFor: 0, a finished job isn't pruned until it has passed its key on"({
     open,
@@ -407,8 +415,8 @@ const PROGRESS_CASES = cases([], {
     const worker = await open({ rememberFor: 0 });
     const ran: string[] = [];
     const stop = new Stop();
-    const jobs = worker.db.job(JOB, recording(ran, stop.wait));
-    await jobs.startMany(keyed('ab'));
+    const jobs = worker.db.defineJob(JOB, recording(ran, stop.wait));
+    await jobs.enqueueMany(keyed('ab'));
     await stop.reached;
     await untilDispatched(worker);
     const allowClaims = worker.refuse(CLAIM);
@@ -417,8 +425,8 @@ const PROGRESS_CASES = cases([], {
     await worker.once(SWEEP, (send) => send());
     // A claim that was already in flight may have passed the key on.
     if (!(await readRow(worker, 'b'))?.has_key && ran.length === 1) {
-      await untilJob('a', 'done');
-      assert.equal(await jobs.start('a'), false);
+      await untilJob('a', 'completed');
+      assert.equal((await jobs.enqueue(undefined, { id: 'a' })).created, false);
     }
     allowClaims();
     await until('the next job', () => ran.length === 2);
@@ -430,35 +438,35 @@ const PROGRESS_CASES = cases([], {
 const RUN_CASES = cases([], {
   async "run waits for its turn, even if there's a free slot"({ db, own, open, untilJob }) {
     const stop = new Stop();
-    const jobs = db.job(JOB, (job) => job.id === 'a' && stop.wait());
-    await jobs.start('a', undefined, KEY);
+    const jobs = db.defineJob(JOB, (_, job) => job.id === 'a' && stop.wait());
+    await jobs.enqueue(undefined, { id: 'a', ...KEY });
     await stop.reached;
-    const idle = (await open()).db.job(JOB, nothing, { worker: false });
-    const result = idle.run('b', undefined, KEY);
+    const idle = (await open()).db.defineJob(JOB, nothing, { worker: false });
+    const result = idle.enqueueAndWait(undefined, { id: 'b', ...KEY });
     await until('the job to be stored', async () => (await jobs.get('b')) !== undefined);
     assert.ok(await isBlocked(own, 'b'));
     stop.release();
-    await Promise.all([result, untilJob('b', 'done')]);
+    await Promise.all([result, untilJob('b', 'completed')]);
   },
   async "run fails with a deadlock if it needs the calling job's own key"({ db, untilJob }) {
-    const jobs = db.job(JOB, async (job): Promise<void> => {
+    const jobs = db.defineJob(JOB, async (_, job): Promise<void> => {
       if (job.id !== 'outer') return;
-      await jobs.run('other key', undefined, OTHER_KEY);
-      await assert.rejects(jobs.run('same key', undefined, KEY), {
+      await jobs.enqueueAndWait(undefined, { id: 'other key', ...OTHER_KEY });
+      await assert.rejects(jobs.enqueueAndWait(undefined, { id: 'same key', ...KEY }), {
         code: 'deadlock',
         message: /same ordering key/,
       });
     });
-    await jobs.start('outer', undefined, KEY);
-    assert.equal((await untilJob('outer', 'done')).attempts, 1);
-    await untilJob('same key', 'done');
+    await jobs.enqueue(undefined, { id: 'outer', ...KEY });
+    assert.equal((await untilJob('outer', 'completed')).attempts, 1);
+    await untilJob('same key', 'completed');
   },
   async 'with worker: false, run also runs the jobs ahead of it on its key, but no others'({ db }) {
     const ran: string[] = [];
-    const jobs = db.job(JOB, recording(ran), { worker: false });
-    await jobs.startMany([...keyed('ab'), ...keyed('x', OTHER_KEY), ...keyed('y', {})]);
-    await jobs.run('c', undefined, { ...KEY, wait: '40s' });
-    await jobs.run('d', undefined, { ...KEY, delay: 1, wait: '40s' });
+    const jobs = db.defineJob(JOB, recording(ran), { worker: false });
+    await jobs.enqueueMany([...keyed('ab'), ...keyed('x', OTHER_KEY), ...keyed('y', {})]);
+    await jobs.enqueueAndWait(undefined, { id: 'c', ...KEY, wait: '40s' });
+    await jobs.enqueueAndWait(undefined, { id: 'd', ...KEY, delay: 1, wait: '40s' });
     assert.deepEqual(ran, [...'abcd']);
   },
   async 'with worker: false, run takes over a job that another process abandoned with the key'({
@@ -468,13 +476,15 @@ const RUN_CASES = cases([], {
   }) {
     const ran: string[] = [];
     const [old, stop] = [await open(), new Stop()];
-    await old.db.job(JOB, stop.wait, { concurrency: 1 }).start('a', undefined, KEY);
+    await old.db
+      .defineJob(JOB, stop.wait, { concurrency: 1 })
+      .enqueue(undefined, { id: 'a', ...KEY });
     await stop.reached;
     await db.jobs.get(JOB, 'a');
     await loseWorker(old, 'a');
     old.refuse();
-    const jobs = db.job(JOB, recording(ran), { worker: false });
-    await jobs.run('b', undefined, { ...KEY, wait: '40s' });
+    const jobs = db.defineJob(JOB, recording(ran), { worker: false });
+    await jobs.enqueueAndWait(undefined, { id: 'b', ...KEY, wait: '40s' });
     stop.release();
     assert.deepEqual(ran, [...'ab']);
   },
@@ -490,10 +500,10 @@ const CANCEL_CASES = cases([], {
     const stop = new Stop();
     const work = async (job: Job<unknown>) => {
       if (job.id === 'a') await stop.wait();
-      await job.finish(writing(job.id));
+      await job.complete(writing(job.id));
     };
-    const jobs = db.job(JOB, recording(ran, work));
-    await jobs.startMany([
+    const jobs = db.defineJob(JOB, recording(ran, work));
+    await jobs.enqueueMany([
       ...keyed('abc'),
       ...keyed('d', LATER),
       ...keyed('x', { ...OTHER_KEY, delay: '1h' }),
@@ -501,26 +511,27 @@ const CANCEL_CASES = cases([], {
     await stop.reached;
     assert.deepEqual([await jobs.cancel(KEY), await jobs.cancel(KEY)], [4, 0]);
     stop.release();
-    await jobs.run('e', undefined, KEY);
-    for (const id of 'abcd') await fails(jobs.run(id), 'cancelled', 'unknown');
+    await jobs.enqueueAndWait(undefined, { id: 'e', ...KEY });
+    for (const id of 'abcd')
+      await fails(jobs.enqueueAndWait(undefined, { id }), 'cancelled', 'unknown');
     assert.deepEqual([ran, (await jobs.get('x'))!.state], [[...'ae'], 'delayed']);
     await expectRows('e');
   },
   async 'cancel stops a snoozed job, which frees its key'({ db, untilJob }) {
-    const jobs = db.job(JOB, (job) => job.id === 'a' && job.snooze('1h'));
-    await jobs.startMany(keyed('ab'));
+    const jobs = db.defineJob(JOB, (_, job) => job.id === 'a' && job.snooze('1h'));
+    await jobs.enqueueMany(keyed('ab'));
     await untilJob('a', 'delayed');
     assert.equal(await jobs.cancel(KEY), 2);
-    await jobs.run('c', undefined, KEY);
+    await jobs.enqueueAndWait(undefined, { id: 'c', ...KEY });
   },
   async 'cancel finds a job that gets the key during the call'({ db, own, open, untilJob }) {
     const stop = new Stop();
-    const jobs = db.job(JOB);
-    await jobs.startMany(keyed('ab'));
+    const jobs = db.defineJob(JOB);
+    await jobs.enqueueMany(keyed('ab'));
     const cancel = holdNext(own, CANCEL);
     const count = jobs.cancel(KEY);
     await cancel.reached;
-    (await open()).db.job(JOB, stop.wait);
+    (await open()).db.defineJob(JOB, stop.wait);
     await stop.reached;
     await cancel.resume();
     assert.equal(await count, 2);
@@ -532,15 +543,16 @@ const CANCEL_CASES = cases([], {
     own,
     open,
   }) {
-    const producer = (await open()).db.job(JOB);
+    const producer = (await open()).db.defineJob(JOB);
     const ids = range(3);
-    await producer.startMany(keyed(ids));
+    await producer.enqueueMany(keyed(ids));
     let added = 0;
     own.intercept = async (text, send) => {
-      if (CANCEL.test(text) && added < 5) await producer.start(`new ${added++}`, undefined, KEY);
+      if (CANCEL.test(text) && added < 5)
+        await producer.enqueue(undefined, { id: `new ${added++}`, ...KEY });
       return await send();
     };
-    assert.equal(await db.job(JOB).cancel(KEY), ids.length);
+    assert.equal(await db.defineJob(JOB).cancel(KEY), ids.length);
     assert.equal((await db.jobs.list({ state: 'waiting' })).items.length, added);
   },
 });
@@ -549,35 +561,35 @@ const OPEN_TRANSACTION_CASES = cases(['work that awaits'], {
   async "an open transaction that has enqueued a job doesn't block that job's key"({ db, open }) {
     const ran: string[] = [];
     const web = await open();
-    const jobs = db.job(JOB, recording(ran));
+    const jobs = db.defineJob(JOB, recording(ran));
     const commit = await stayInside((stay) =>
       web.client.transact(async (tx) => {
-        await web.db.job(JOB).startMany([...keyed('z'), ...keyed('y', LATER)], { tx });
+        await web.db.defineJob(JOB).enqueueMany([...keyed('z'), ...keyed('y', LATER)], { tx });
         await stay();
       }),
     );
     try {
-      for (const id of 'ab') await jobs.run(id, undefined, { ...KEY, wait: '20s' });
+      for (const id of 'ab') await jobs.enqueueAndWait(undefined, { id, ...KEY, wait: '20s' });
       assert.equal(await jobs.cancel(KEY), 0);
     } finally {
       await commit();
     }
-    await jobs.run('z');
+    await jobs.enqueueAndWait(undefined, { id: 'z' });
     assert.deepEqual(ran, [...'abz']);
   },
   async "a job's open final commit blocks its own key, but no others"({ db, own }) {
     const stop = new Stop();
-    const jobs = db.job(JOB, (job) => job.id === 'a' && job.finish(stop.wait));
-    await jobs.startMany(keyed('ab'));
+    const jobs = db.defineJob(JOB, (_, job) => job.id === 'a' && job.complete(stop.wait));
+    await jobs.enqueueMany(keyed('ab'));
     await stop.reached;
     try {
-      await jobs.start('x', undefined, OTHER_KEY);
-      await jobs.run('y', undefined, { ...OTHER_KEY, wait: '20s' });
+      await jobs.enqueue(undefined, { id: 'x', ...OTHER_KEY });
+      await jobs.enqueueAndWait(undefined, { id: 'y', ...OTHER_KEY, wait: '20s' });
       assert.equal((await readRow(own, 'b')).state, 'queued');
     } finally {
       stop.release();
     }
-    await jobs.run('b');
+    await jobs.enqueueAndWait(undefined, { id: 'b' });
   },
 });
 

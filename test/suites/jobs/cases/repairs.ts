@@ -21,30 +21,33 @@ async function readDaysLeft(
 }
 
 export const REPAIR_CASES: Case[] = cases([], {
-  async 'a doubt parks its job alone, and each permission allows one more call'({
+  async 'a doubt holds up only its own job, and each permission allows one more call'({
     db,
     decide,
     untilJob,
     untilEffect,
   }) {
     let calls = 0;
-    const jobs = db.job(
+    const jobs = db.defineJob(
       JOB,
-      (job) => job.effect(job.id, { call: () => job.id === 'good' || (++calls && fail()) }),
+      (_, job) => job.effect(job.id, () => job.id === 'good' || (++calls && fail())),
       { concurrency: 1 },
     );
-    await Promise.all([fails(jobs.run('bad'), 'in-doubt', 'unknown'), jobs.run('good')]);
+    await Promise.all([
+      fails(jobs.enqueueAndWait(undefined, { id: 'bad' }), 'in-doubt', 'unknown'),
+      jobs.enqueueAndWait(undefined, { id: 'good' }),
+    ]);
     await db.jobs.retry(JOB, 'bad');
-    assert.deepEqual([(await untilJob('bad', 'parked')).effect, calls], ['bad', 1]);
-    const { version, needsPerson, mayStillCall } = await untilEffect('bad', 'in-doubt');
-    assert.deepEqual([needsPerson, mayStillCall], [true, false]);
+    assert.deepEqual([(await untilJob('bad', 'in-doubt')).effect, calls], ['bad', 1]);
+    const { version, needsIntervention, mayStillCall } = await untilEffect('bad', 'in-doubt');
+    assert.deepEqual([needsIntervention, mayStillCall], [true, false]);
     await db.effects.resolve('bad', 'call-again', { version });
-    await untilJob('bad', 'parked');
+    await untilJob('bad', 'in-doubt');
     await fails(db.effects.resolve('bad', 'call-again', { version }), 'conflict');
-    await decide('bad', { answer: 'found' });
-    assert.deepEqual([await jobs.run('bad'), calls], ['found', 2]);
+    await decide('bad', { response: 'found' });
+    assert.deepEqual([await jobs.enqueueAndWait(undefined, { id: 'bad' }), calls], ['found', 2]);
   },
-  async 'a late answer makes its parked job go on'({
+  async 'a late response makes its in-doubt job go on'({
     db,
     changeRow,
     writing,
@@ -54,76 +57,84 @@ export const REPAIR_CASES: Case[] = cases([], {
   }) {
     const stop = new Stop();
     await db
-      .job(JOB, (job) =>
-        job.effect('a', { call: stop.wait, store: writing('paid'), timeLimit: '2s' }),
+      .defineJob(JOB, (_, job) =>
+        job.effect('a', stop.wait, { payload: null, store: writing('paid'), timeLimit: '2s' }),
       )
-      .start('a');
-    await untilJob('a', 'parked');
+      .enqueue(undefined, { id: 'a' });
+    await untilJob('a', 'in-doubt');
     assert.equal((await untilEffect('a', 'in-doubt')).mayStillCall, true);
-    // The periodic check of parked jobs would resume it too, but only after half a minute.
+    // The periodic check of in-doubt jobs would resume it too, but only after half a minute.
     await changeRow('a', { due_at: Date.now() + 3_600_000 });
     stop.release();
-    await untilJob('a', 'done');
+    await untilJob('a', 'completed');
     await expectRows('paid');
   },
-  async 'a parked job goes on although the process that has decided its effect died at once'({
+  async 'an in-doubt job goes on although the process that has decided its effect died at once'({
     own,
     open,
     decide,
     changeRow,
     untilJob,
   }) {
-    await (await open()).db.job(JOB, (job) => job.effect('a', { call: fail })).start('a');
-    await untilJob('a', 'parked');
+    await (await open()).db
+      .defineJob(JOB, (_, job) => job.effect('a', fail))
+      .enqueue(undefined, { id: 'a' });
+    await untilJob('a', 'in-doubt');
     own.refuse(/"effect_id":"a"/);
-    await decide('a', { answer: 1 });
+    await decide('a', { response: 1 });
     await changeRow('a', { due_at: 0 });
-    await untilJob('a', 'done');
+    await untilJob('a', 'completed');
   },
-  async 'a mistyped answer can be corrected until it is stored, and is kept'({
+  async 'a mistyped response can be corrected until it is stored, and is kept'({
     db,
     decide,
     untilJob,
   }) {
-    const store = (_: unknown, answer: unknown) => Object(answer).id ?? fail();
-    const jobs = db.job(JOB, (job) => job.effect('a', { call: fail, store }), { retries: 0 });
-    await fails(jobs.run('a'), 'in-doubt', 'unknown');
-    await decide('a', { answer: 'ch_1' });
+    const store = (_: unknown, response: unknown) => Object(response).id ?? fail();
+    const jobs = db.defineJob(JOB, (_, job) => job.effect('a', fail, { payload: null, store }), {
+      retries: 0,
+    });
+    await fails(jobs.enqueueAndWait(undefined, { id: 'a' }), 'in-doubt', 'unknown');
+    await decide('a', { response: 'ch_1' });
     await untilJob('a', 'failed');
-    await decide('a', { answer: { id: 'ch_1' } });
+    await decide('a', { response: { id: 'ch_1' } });
     await db.jobs.retry(JOB, 'a');
     assert.deepEqual(
-      [await jobs.run('a'), (await db.effects.get('a'))!.answers],
+      [await jobs.enqueueAndWait(undefined, { id: 'a' }), (await db.effects.get('a'))!.responses],
       ['ch_1', ['ch_1']],
     );
-    await fails(decide('a', { answer: { id: 'ch_2' } }), 'conflict');
+    await fails(decide('a', { response: { id: 'ch_2' } }), 'conflict');
   },
-  async "an answer finishes an effect without store, and replaces no provider's answer"({
+  async "a response finishes an effect without store, and replaces no provider's response"({
     db,
     decide,
   }) {
-    await fails(db.effect('a', { call: fail }), 'in-doubt', 'unknown');
-    await decide('a', { answer: 'mistyped' });
+    await fails(db.effect('a', fail), 'in-doubt', 'unknown');
+    await decide('a', { response: 'mistyped' });
     assert.deepEqual((await db.effects.list()).items, []);
-    await decide('a', { answer: 'sent' });
-    assert.equal(await db.effect('a', { call: fail }), 'sent');
-    await db.effect('done', { call: () => 1 });
-    await assert.rejects(db.effect('unstored', { call: () => 1, store: fail }), /bad line/);
-    for (const id of ['done', 'unstored']) await fails(decide(id, { answer: 2 }), 'conflict');
+    await decide('a', { response: 'sent' });
+    assert.equal(await db.effect('a', fail), 'sent');
+    await db.effect('completed', () => 1);
+    await assert.rejects(
+      db.effect('unstored', () => 1, { payload: null, store: fail }),
+      /bad line/,
+    );
+    for (const id of ['completed', 'unstored'])
+      await fails(decide(id, { response: 2 }), 'conflict');
   },
   async 'a resolved tick goes on while its schedule is paused'({ db, decide, untilJob }) {
-    const schedule = db.job(JOB, (job) => job.effect('a', { call: fail }), { cron: '0 0 1 1 *' });
+    const schedule = db.defineJob(JOB, (_, job) => job.effect('a', fail), { cron: '0 0 1 1 *' });
     await fails(schedule.run({ extra: true }), 'in-doubt', 'unknown');
     const { job } = (await db.effects.get('a'))!;
     await sleep(10);
     await db.schedules.pause(JOB);
-    await decide('a', { answer: 1 });
-    await untilJob(job!.id, 'done');
+    await decide('a', { response: 1 });
+    await untilJob(job!.id, 'completed');
   },
   async 'a later tick does not hide the failed items of an earlier one'({ db, untilJob }) {
-    const jobs = db.job(JOB, fail, { retries: 0 });
+    const jobs = db.defineJob(JOB, fail, { retries: 0 });
     const schedule = db.schedule('billing', '0 0 1 1 *', (tx) =>
-      jobs.start('a', undefined, { tx }),
+      jobs.enqueue(undefined, { id: 'a', tx }),
     );
     const readEarlier = async () => (await db.schedules.list())[0]!.earlierItems;
     await schedule.run({ extra: true });
@@ -132,38 +143,40 @@ export const REPAIR_CASES: Case[] = cases([], {
     await schedule.run({ extra: true });
     assert.deepEqual(await readEarlier(), { failed: 1 });
   },
-  async 'with idempotentFor, a job uses its retries before it is parked'({ db }) {
-    const jobs = db.job(JOB, (job) =>
-      job.effect('a', { call: () => job.attempt > 1 || fail(), idempotentFor: '23h' }),
+  async 'with idempotentFor, a job uses its retries before it is in doubt'({ db }) {
+    const jobs = db.defineJob(JOB, (_, job) =>
+      job.effect('a', () => job.attempt > 1 || fail(), { idempotentFor: '23h' }),
     );
-    assert.equal(await jobs.run('a'), true);
+    assert.equal(await jobs.enqueueAndWait(undefined, { id: 'a' }), true);
   },
-  async 'a late error does not wake a parked job, which could then go round for ever'({
+  async 'a late error does not wake an in-doubt job, which could then go round for ever'({
     db,
     untilJob,
   }) {
     const stop = new Stop();
     await db
-      .job(JOB, (job) => job.effect('a', { call: () => stop.wait().then(fail), timeLimit: '2s' }))
-      .start('a');
-    await untilJob('a', 'parked');
+      .defineJob(JOB, (_, job) =>
+        job.effect('a', () => stop.wait().then(fail), { timeLimit: '2s' }),
+      )
+      .enqueue(undefined, { id: 'a' });
+    await untilJob('a', 'in-doubt');
     stop.release();
     await until('the error', async () => !(await db.effects.get('a'))!.mayStillCall);
     await sleep(1_500);
-    assert.equal((await untilJob('a', 'parked')).attempts, 1);
+    assert.equal((await untilJob('a', 'in-doubt')).attempts, 1);
   },
   async 'abandon cancels the job, and can be undone'({ db, decide, untilJob }) {
     await db
-      .job(JOB, (job) => job.effect('a', { call: () => job.attempt > 1 || fail() }))
-      .start('a');
-    await untilJob('a', 'parked');
+      .defineJob(JOB, (_, job) => job.effect('a', () => job.attempt > 1 || fail()))
+      .enqueue(undefined, { id: 'a' });
+    await untilJob('a', 'in-doubt');
     await decide('a', 'abandon');
     await untilJob('a', 'cancelled');
     await fails(decide('a', 'call-again'), 'conflict');
     await decide('a', 'reopen');
-    await untilJob('a', 'parked');
+    await untilJob('a', 'in-doubt');
     await decide('a', 'call-again');
-    await untilJob('a', 'done');
+    await untilJob('a', 'completed');
   },
   async 'a job goes on if its effect is reopened just before the job is cancelled'({
     db,
@@ -173,32 +186,34 @@ export const REPAIR_CASES: Case[] = cases([], {
     const reopen = async (error: unknown) => {
       if (Object(error).code === 'cancelled') {
         await decide('a', 'reopen');
-        await decide('a', { answer: 1 });
+        await decide('a', { response: 1 });
       }
       throw error;
     };
-    await db.job(JOB, (job) => job.effect('a', { call: fail }).catch(reopen)).start('a');
-    await untilJob('a', 'parked');
+    await db
+      .defineJob(JOB, (_, job) => job.effect('a', fail).catch(reopen))
+      .enqueue(undefined, { id: 'a' });
+    await untilJob('a', 'in-doubt');
     await decide('a', 'abandon');
-    await untilJob('a', 'done');
+    await untilJob('a', 'completed');
   },
-  async 'an answer resumes all jobs that share an abandoned effect'({ db, decide, untilJob }) {
-    const untilBoth = (state: 'parked' | 'cancelled' | 'done') =>
+  async 'a response resumes all jobs that share an abandoned effect'({ db, decide, untilJob }) {
+    const untilBoth = (state: 'in-doubt' | 'cancelled' | 'completed') =>
       Promise.all([untilJob('a', state), untilJob('b', state)]);
-    await db.job(JOB, (job) => job.effect('login', { call: fail })).startMany(jobsFor(['a', 'b']));
-    await untilBoth('parked');
+    await db.defineJob(JOB, (_, job) => job.effect('login', fail)).enqueueMany(jobsFor(['a', 'b']));
+    await untilBoth('in-doubt');
     await decide('login', 'abandon');
     await untilBoth('cancelled');
     await decide('login', 'reopen');
-    await decide('login', { answer: 1 });
-    await untilBoth('done');
+    await decide('login', { response: 1 });
+    await untilBoth('completed');
   },
   async 'a late copy of cancel or pause does not undo a later decision'({ db, own }) {
     const copies: (() => Promise<unknown>)[] = [];
     const copy = (pattern: RegExp) =>
       own.once(pattern, (send) => send().finally(() => copies.push(send)));
     await db.schedule('yearly', '0 0 1 1 *', nothing).stop();
-    await db.job(JOB).start('a');
+    await db.defineJob(JOB).enqueue(undefined, { id: 'a' });
     await Promise.all([copy(/"set":\{"paused_at"/), db.schedules.pause('yearly')]);
     await Promise.all([copy(/"set":\{"state":"cancelled"/), db.jobs.cancel(JOB, 'a')]);
     await Promise.all([db.schedules.resume('yearly'), db.jobs.retry(JOB, 'a')]);
@@ -208,29 +223,29 @@ export const REPAIR_CASES: Case[] = cases([], {
       [false, 'waiting'],
     );
   },
-  async 'abandon erases no answer, whether that comes before or after it'({
+  async 'abandon erases no response, whether that comes before or after it'({
     db,
     decide,
     untilEffect,
   }) {
     const stop = new Stop();
     const pay = (id: string) =>
-      db.effect(id, {
-        call: () => stop.wait().then(() => 'paid'),
-        store: (_, answer) => answer,
+      db.effect(id, () => stop.wait().then(() => 'paid'), {
+        payload: null,
+        store: (_, response) => response,
         timeLimit: '2s',
       });
     await Promise.all(['before', 'after'].map((id) => fails(pay(id), 'in-doubt', 'unknown')));
     const { version } = await untilEffect('before', 'in-doubt');
     await decide('after', 'abandon');
     stop.release();
-    assert.equal((await untilEffect('after', 'late-answer')).needsPerson, true);
-    await untilEffect('before', 'answered');
+    assert.equal((await untilEffect('after', 'late-response')).needsIntervention, true);
+    await untilEffect('before', 'responded');
     await fails(db.effects.resolve('before', 'abandon', { version }), 'conflict');
     await decide('before', 'abandon');
     for (const id of ['before', 'after']) {
       await fails(pay(id), 'cancelled', 'unknown');
-      assert.deepEqual((await db.effects.get(id))!.answers, ['paid']);
+      assert.deepEqual((await db.effects.get(id))!.responses, ['paid']);
       await decide(id, 'reopen');
       assert.equal(await pay(id), 'paid');
     }
@@ -238,81 +253,89 @@ export const REPAIR_CASES: Case[] = cases([], {
   async 'finished rows are swept, but not a failed job or the effects that it has used'({ open }) {
     const { db, tables } = await open({ rememberFor: '1s' });
     let calls = 0;
-    const work = (job: Job<unknown>) =>
+    const work = (_: undefined, job: Job<unknown>) =>
       job
-        .effect(job.id, { call: () => ++calls })
-        .then(() => job.id === 'done' || job.attempt > 1 || fail());
-    const jobs = db.job(JOB, work, { retries: 0 });
-    await fails(jobs.run('failed'), 'job-failed', 'unknown');
-    await Promise.all([jobs.run('done'), db.once('done', nothing)]);
+        .effect(job.id, () => ++calls)
+        .then(() => job.id === 'completed' || job.attempt > 1 || fail());
+    const jobs = db.defineJob(JOB, work, { retries: 0 });
+    await fails(jobs.enqueueAndWait(undefined, { id: 'failed' }), 'job-failed', 'unknown');
+    await Promise.all([
+      jobs.enqueueAndWait(undefined, { id: 'completed' }),
+      db.withIdempotencyKey('completed', nothing),
+    ]);
     const rows = [
-      ['jobs', tables.keyOfJob(JOB, 'done')],
-      ['effects', tables.keyOf('done')],
-      ['once', tables.keyOf('done')],
+      ['jobs', tables.keyOfJob(JOB, 'completed')],
+      ['effects', tables.keyOf('completed')],
+      ['idempotency_keys', tables.keyOf('completed')],
     ] as const;
     for (const [table, key] of rows)
       await until(`the sweep of ${table}`, async () => !(await tables.read(table, key, {})));
     await db.jobs.retry(JOB, 'failed');
-    await jobs.run('failed');
+    await jobs.enqueueAndWait(undefined, { id: 'failed' });
     assert.equal(calls, 2);
   },
   async 'an effect keeps its retention, whichever process resolves, finishes, or reuses it'(scene) {
     const { db, open, decide, untilEffect } = scene;
     const app = (await open({ rememberFor: '400d' })).db;
-    for (const id of ['answered', 'reopened'])
-      await fails(app.effect(id, { call: fail }), 'in-doubt', 'unknown');
-    await decide('answered', { answer: 1 });
+    for (const id of ['responded', 'reopened'])
+      await fails(app.effect(id, fail), 'in-doubt', 'unknown');
+    await decide('responded', { response: 1 });
     await decide('reopened', 'abandon');
     await decide('reopened', 'reopen');
     await decide('reopened', 'call-again');
-    await db.effect('reopened', { call: () => 1 });
+    await db.effect('reopened', () => 1);
 
     const late = new Stop();
     const call = () => late.wait().then(() => 'late');
     // The default timeout would only make the test longer.
-    await fails(app.effect('acknowledged', { call, timeLimit: '2s' }), 'in-doubt', 'unknown');
-    await decide('acknowledged', { answer: 'found' });
+    await fails(app.effect('acknowledged', call, { timeLimit: '2s' }), 'in-doubt', 'unknown');
+    await decide('acknowledged', { response: 'found' });
     late.release();
-    await untilEffect('acknowledged', 'late-answer');
+    await untilEffect('acknowledged', 'late-response');
     await decide('acknowledged', 'acknowledge');
 
-    await assert.rejects(app.effect('stored', { call: () => 1, store: fail }), /bad line/);
-    await db.effect('stored', { call: fail, store: nothing });
-    await app.effect('reused', { call: () => 1 });
-    await db.job(JOB, (job) => job.effect('reused', { call: fail })).run('a');
+    await assert.rejects(
+      app.effect('stored', () => 1, { payload: null, store: fail }),
+      /bad line/,
+    );
+    await db.effect('stored', fail, { payload: null, store: nothing });
+    await app.effect('reused', () => 1);
+    await db
+      .defineJob(JOB, (_, job) => job.effect('reused', fail))
+      .enqueueAndWait(undefined, { id: 'a' });
 
-    for (const id of ['answered', 'reopened', 'acknowledged', 'stored', 'reused'])
+    for (const id of ['responded', 'reopened', 'acknowledged', 'stored', 'reused'])
       assert.deepEqual([id, await readDaysLeft(scene, 'effects', id)], [id, 400]);
   },
   async 'a job keeps its retention, whichever process cancels or finishes it'(scene) {
     const { db, open, changeRow, untilJob } = scene;
     const [long, short] = [await open({ rememberFor: '400d' }), await open({ rememberFor: '2d' })];
-    await long.db.job(JOB).startMany(jobsFor(['cancelled', 'failed', 'done']));
-    await short.db.job(JOB).start('failed and brief');
+    await long.db.defineJob(JOB).enqueueMany(jobsFor(['cancelled', 'failed', 'completed']));
+    await short.db.defineJob(JOB).enqueue(undefined, { id: 'failed and brief' });
     await db.jobs.cancel(JOB, 'cancelled');
     for (const id of ['failed', 'failed and brief']) await changeRow(id, { state: 'failed' });
     assert.equal(await db.jobs.cancelFailed({ name: JOB }), 2);
-    db.job(JOB, nothing);
+    db.defineJob(JOB, nothing);
     // A worker with a longer retention than the process that enqueued the job applies its own.
-    await short.db.job(JOB).start('done and brief');
-    for (const id of ['done', 'done and brief']) await untilJob(id, 'done');
+    await short.db.defineJob(JOB).enqueue(undefined, { id: 'completed and brief' });
+    for (const id of ['completed', 'completed and brief']) await untilJob(id, 'completed');
     const days = {
       cancelled: 400,
       failed: 400,
-      done: 400,
+      completed: 400,
       'failed and brief': 2,
-      'done and brief': 30,
+      'completed and brief': 30,
     };
     for (const [id, expected] of Object.entries(days))
       assert.deepEqual([id, await readDaysLeft(scene, 'jobs', id)], [id, expected]);
   },
   async 'a page lists each job exactly once while the jobs change state'({ db, changeRow }) {
     const ids = range(4);
-    await db.job(JOB).startMany(jobsFor(ids));
+    await db.defineJob(JOB).enqueueMany(jobsFor(ids));
     let isListing = true;
     const changing = ids.map(async (id) => {
       while (isListing)
-        for (const state of ['failed', 'done', 'waiting', 'cancelled'] as const)
+        for (const state of ['failed', 'completed', 'waiting', 'cancelled'] as const)
           await changeRow(id, { state }).then(() => sleep(1));
     });
     try {
@@ -333,32 +356,34 @@ export const REPAIR_CASES: Case[] = cases([], {
     };
     const detail = 'Error: secret hang up\ncaused by Error: connection reset';
     const readDetail = async () => (await db.effects.get('a'))!.errorDetail;
-    const doubt = await db.effect('a', { call }).catch(String);
+    const doubt = await db.effect('a', call).catch(String);
     assert.equal(await readDetail(), detail);
     const shown = JSON.stringify([doubt, await db.effects.list(), own.logs]);
     assert.equal(shown.includes('secret'), false);
     await decide('a', 'call-again');
-    await assert.rejects(db.effect('a', { call: fail, hadNoEffect: () => true }), /bad line/);
+    await assert.rejects(db.effect('a', fail, { hadNoEffect: () => true }), /bad line/);
     assert.equal(await readDetail(), detail);
-    await decide('a', { answer: 1 });
+    await decide('a', { response: 1 });
     assert.equal(await readDetail(), undefined);
   },
   async 'an error that arrives after its effect is done is not stored in full'({ db, open }) {
     const [slow, stop] = [await open(), new Stop()];
     const call = (): Promise<string> => stop.wait().then(fail);
     // The default timeout would only make the test longer.
-    await slow.db.effect('a', { call, timeLimit: '2s', recover: () => ({ answer: 'paid' }) });
+    await slow.db.effect('a', call, { timeLimit: '2s', recover: () => ({ response: 'paid' }) });
     stop.release();
     await until('the late error', async () => (await db.effects.get('a'))!.error === 'Error');
     assert.equal((await db.effects.get('a'))!.errorDetail, undefined);
   },
   async 'the failed jobs of a parent or a name are retried or cancelled at once'({ db, untilJob }) {
-    const jobs = db.job(JOB, (job) => job.attempt > 1 || fail(), { retries: 0 });
+    const jobs = db.defineJob(JOB, (_, job) => job.attempt > 1 || fail(), { retries: 0 });
     const parent = { name: 'billing', id: 'may' };
     await db
-      .job(parent.name, (job) => job.finish((tx) => jobs.startMany(jobsFor(['a', 'b']), { tx })))
-      .run(parent.id);
-    await jobs.start('c');
+      .defineJob(parent.name, (_, job) =>
+        job.complete((tx) => jobs.enqueueMany(jobsFor(['a', 'b']), { tx })),
+      )
+      .enqueueAndWait(undefined, { id: parent.id });
+    await jobs.enqueue(undefined, { id: 'c' });
     for (const id of ['a', 'b', 'c']) await untilJob(id, 'failed');
     assert.deepEqual(
       (await db.jobs.list({ parent })).items.map((job) => job.parent),
@@ -367,16 +392,16 @@ export const REPAIR_CASES: Case[] = cases([], {
     assert.equal(await db.jobs.retryFailed({ parent }), 2);
     assert.equal(await db.jobs.cancelFailed({ name: JOB }), 1);
     await db.jobs.retry(JOB, 'c');
-    for (const id of ['a', 'b', 'c']) await untilJob(id, 'done');
+    for (const id of ['a', 'b', 'c']) await untilJob(id, 'completed');
     for (const action of [db.jobs.retry, db.jobs.restart, db.jobs.cancel]) {
       await fails(action(JOB, 'a'), 'conflict');
       await fails(action(JOB, 'unknown'), 'not-found');
     }
   },
   async 'pages list each job once, those that need a person first'({ db, changeRow }) {
-    await db.job(JOB).startMany(jobsFor(range(1_100)));
+    await db.defineJob(JOB).enqueueMany(jobsFor(range(1_100)));
     await changeRow('1099', { state: 'failed' });
-    await changeRow('0000', { state: 'done' });
+    await changeRow('0000', { state: 'completed' });
     const ids: string[] = [];
     let after: string | undefined;
     do {
@@ -389,13 +414,13 @@ export const REPAIR_CASES: Case[] = cases([], {
   },
   async 'pages continue in order within every state'({ db, changeRow }) {
     const ids = ['a', 'á', 'ｚ', '😀'];
-    const states = ['failed', 'parked', 'done'] as const;
+    const states = ['failed', 'in-doubt', 'completed'] as const;
     for (const state of states) {
-      await db.job(JOB).startMany(jobsFor(ids.map((id) => `${state} ${id}`)));
+      await db.defineJob(JOB).enqueueMany(jobsFor(ids.map((id) => `${state} ${id}`)));
       for (const id of ids) await changeRow(`${state} ${id}`, { state });
     }
     await changeRow('failed 😀', { due_at: 9 });
-    await changeRow('parked 😀', { due_at: 9 });
+    await changeRow('in-doubt 😀', { due_at: 9 });
     const listed: string[] = [];
     let after: string | undefined;
     do {
@@ -405,11 +430,11 @@ export const REPAIR_CASES: Case[] = cases([], {
     } while (after);
     assert.deepEqual(listed, [
       ...['😀', 'a', 'á', 'ｚ'].map((id) => `failed ${id}`),
-      ...ids.map((id) => `parked ${id}`),
-      ...ids.toReversed().map((id) => `done ${id}`),
+      ...ids.map((id) => `in-doubt ${id}`),
+      ...ids.toReversed().map((id) => `completed ${id}`),
     ]);
   },
-  async 'lists and logs show no inputs, answers or parameters of queries'({ db, own }) {
+  async 'lists and logs show no payloads, responses or parameters of queries'({ db, own }) {
     const error = Object.assign(new Error("insert into users values ('secret')"), {
       sql: '…',
       code: '23505',
@@ -417,12 +442,12 @@ export const REPAIR_CASES: Case[] = cases([], {
     const store = (): never => {
       throw error;
     };
-    const jobs = db.job(
+    const jobs = db.defineJob(
       JOB,
-      (job, input: string) => job.effect('a', { input, call: () => 'secret', store }),
+      (payload: string, job) => job.effect('a', () => 'secret', { payload, store }),
       { retries: 0 },
     );
-    await fails(jobs.run('a', 'secret'), 'job-failed', 'unknown');
+    await fails(jobs.enqueueAndWait('secret', { id: 'a' }), 'job-failed', 'unknown');
     const shown = JSON.stringify([
       await db.jobs.list(),
       await db.effects.list(),

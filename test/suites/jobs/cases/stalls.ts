@@ -18,12 +18,16 @@ export const STALL_CASES: Case[] = [
       const [second, third] = [new Stop(), new Stop()];
       const isStalled = async () => (await db.jobs.get(JOB, 'a'))!.isStalled;
       const stall = () => changeRow('a', { stalls_at: own.tables.now() - 1 });
-      const jobs = db.job(JOB, async (job) => {
-        if (job.attempt === 1) await stall().then(fail);
-        if (job.attempt === 2) await second.wait().then(() => job.commit(1).then(hang));
-        await third.wait();
-      });
-      await jobs.start('a');
+      const jobs = db.defineJob(
+        JOB,
+        async (_, job) => {
+          if (job.attempt === 1) await stall().then(fail);
+          if (job.attempt === 2) await second.wait().then(() => job.saveCheckpoint(1).then(hang));
+          await third.wait();
+        },
+        { initialCheckpoint: 0 },
+      );
+      await jobs.enqueue(undefined, { id: 'a' });
       await second.reached;
       assert.equal(await isStalled(), true);
       second.release();
@@ -33,17 +37,22 @@ export const STALL_CASES: Case[] = [
       await third.reached;
       assert.equal(await isStalled(), false);
       third.release();
-      await untilJob('a', 'done');
+      await untilJob('a', 'completed');
     },
     async "a job isn't done while one of its effects is pending"({ db }) {
       const calls: string[] = [];
-      const jobs = db.job(JOB, async (job) => {
-        void job.effect(job.id, { call: () => calls.push(job.id) }).catch(nothing);
-        if (job.id === 'finishes') await job.finish(nothing);
-        if (job.id === 'commits') await job.commit(1).then(hang);
-      });
+      const jobs = db.defineJob(
+        JOB,
+        async (_, job) => {
+          void job.effect(job.id, () => calls.push(job.id)).catch(nothing);
+          if (job.id === 'finishes') await job.complete(nothing);
+          if (job.id === 'commits') await job.saveCheckpoint(1).then(hang);
+        },
+        { initialCheckpoint: 0 },
+      );
       const ids = ['returns', 'finishes', 'commits'];
-      for (const id of ids) await assert.rejects(jobs.run(id), /still pending/);
+      for (const id of ids)
+        await assert.rejects(jobs.enqueueAndWait(undefined, { id }), /still pending/);
       assert.deepEqual(calls, ids);
     },
     async "a waiting job is stalled during its backoff, but not while it's only waiting for a worker"({
@@ -51,7 +60,7 @@ export const STALL_CASES: Case[] = [
       own,
       changeRow,
     }) {
-      await db.job(JOB).startMany(jobsFor(['backing off', 'queued']));
+      await db.defineJob(JOB).enqueueMany(jobsFor(['backing off', 'queued']));
       const nowMs = own.tables.now();
       await changeRow('backing off', { stalls_at: nowMs - 1, due_at: nowMs + 3_600_000 });
       await changeRow('queued', { stalls_at: nowMs - 1, due_at: nowMs - 1_000 });
@@ -68,21 +77,21 @@ export const STALL_CASES: Case[] = [
       const old = await open();
       const closed = deferred<unknown>();
       let runs = 0;
-      await db.job(JOB).startMany(jobsFor(range(3)));
-      old.db.job(JOB, () => ++runs && closed.resolve(old.db.close()), { atMostOnce: true });
+      await db.defineJob(JOB).enqueueMany(jobsFor(range(3)));
+      old.db.defineJob(JOB, () => ++runs && closed.resolve(old.db.close()), { atMostOnce: true });
       await closed.promise;
       const { items } = await db.jobs.list({ state: 'waiting' });
       assert.deepEqual([runs, items.map(({ attempts }) => attempts)], [1, [0, 0]]);
     },
-    async 'a plain effect in a handler warns once, and its errors neither park nor cancel the job'({
+    async "a plain effect in a handler warns once, and its errors don't leave the job in doubt or cancelled"({
       db,
       own,
       decide,
     }) {
-      const jobs = db.job(JOB, () => db.effect('charge', { call: fail }), { retries: 0 });
-      await fails(jobs.run('in doubt'), 'job-failed', 'unknown');
+      const jobs = db.defineJob(JOB, () => db.effect('charge', fail), { retries: 0 });
+      await fails(jobs.enqueueAndWait(undefined, { id: 'in doubt' }), 'job-failed', 'unknown');
       await decide('charge', 'abandon');
-      await fails(jobs.run('abandoned'), 'job-failed', 'unknown');
+      await fails(jobs.enqueueAndWait(undefined, { id: 'abandoned' }), 'job-failed', 'unknown');
       assert.equal(own.logs.filter((text) => text.includes('Use job.effect')).length, 1);
     },
   }),
@@ -114,8 +123,11 @@ export const STALL_CASES: Case[] = [
         rivals.push(sleep(300).then(resume).catch(nothing));
         await client.raise(tx, theirs[0]!);
       };
-      const jobs = db.job(JOB, (job) => job.commit(1, loseConflict), { retries: 0 });
-      await jobs.start('a');
+      const jobs = db.defineJob(JOB, (_, job) => job.saveCheckpoint(1, loseConflict), {
+        retries: 0,
+        initialCheckpoint: 0,
+      });
+      await jobs.enqueue(undefined, { id: 'a' });
       await until('several conflicts', async () => (await jobs.get('a'))!.attempts > 3);
       await changeRow('a', { stalls_at: own.tables.now() + STALLED_AFTER_MS - 60_000 });
       assert.match((await untilJob('a', 'failed')).errorDetail!, /rolled back/);

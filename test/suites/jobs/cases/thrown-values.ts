@@ -14,14 +14,18 @@ function throwHostile(id: string): never {
 
 export const THROWN_VALUE_CASES: Case[] = cases([], {
   async 'a job fails normally, whatever its handler or its transaction throws'({ db, untilJob }) {
-    const jobs = db.job(
+    const jobs = db.defineJob(
       JOB,
-      (job, id: string) => (job.id === id ? throwHostile(id) : job.finish(() => throwHostile(id))),
+      (id: string, job) =>
+        job.id === id ? throwHostile(id) : job.complete(() => throwHostile(id)),
       NO_RETRIES,
     );
-    const dues = IDS.flatMap((id) => [[id, id] as const, [`${id} in a transaction`, id] as const]);
-    await jobs.startMany(dues);
-    for (const [id] of dues) assert.equal((await untilJob(id, 'failed')).attempts, 1);
+    const dues = IDS.flatMap((id) => [
+      { id, payload: id },
+      { id: `${id} in a transaction`, payload: id },
+    ]);
+    await jobs.enqueueMany(dues);
+    for (const { id } of dues) assert.equal((await untilJob(id, 'failed')).attempts, 1);
   },
   async 'a scheduled run fails normally, whatever it throws'({ db }) {
     let current = '';
@@ -30,14 +34,18 @@ export const THROWN_VALUE_CASES: Case[] = cases([], {
   },
   async 'an effect is in doubt, whatever its call throws'({ db, untilEffect }) {
     for (const id of IDS) {
-      await fails(db.effect(id, { call: () => throwHostile(id) }), 'in-doubt', 'unknown');
+      await fails(
+        db.effect(id, () => throwHostile(id)),
+        'in-doubt',
+        'unknown',
+      );
       assert.equal((await untilEffect(id, 'in-doubt')).mayStillCall, false);
     }
   },
   async 'an effect is in doubt if hadNoEffect throws or rejects'({ db, own, untilEffect }) {
     const checks = { throws: fail, rejects: (async () => fail()) as never };
     for (const [id, hadNoEffect] of Object.entries(checks)) {
-      await fails(db.effect(id, { call: fail, hadNoEffect }), 'in-doubt', 'unknown');
+      await fails(db.effect(id, fail, { hadNoEffect }), 'in-doubt', 'unknown');
       assert.equal((await untilEffect(id, 'in-doubt')).mayStillCall, false);
     }
     assert.equal(own.logs.filter((line) => line.includes('hadNoEffect')).length, 2);
@@ -49,7 +57,7 @@ export const THROWN_VALUE_CASES: Case[] = cases([], {
       const work = (): never => {
         throw value;
       };
-      for (const call of [() => db.withLock(id, work), () => db.once(id, work)])
+      for (const call of [() => db.withLock(id, work), () => db.withIdempotencyKey(id, work)])
         assert.ok(await call().catch((thrown) => thrown === value), id);
     }
   },

@@ -3,7 +3,7 @@ import assert from 'node:assert/strict';
 import { setTimeout as sleep } from 'node:timers/promises';
 import { TTL_MS_DEFAULT } from '../../../../packages/holdfast/src/client/session/sessions.ts';
 import type { Job } from '../../../../packages/holdfast/src/index.ts';
-import { prepareJobs } from '../../../../packages/holdfast/src/jobs/start.ts';
+import { prepareJobs } from '../../../../packages/holdfast/src/jobs/enqueue.ts';
 import type { ScheduleRow } from '../../../../packages/holdfast/src/jobs/store/schema.ts';
 import { insert } from '../../../../packages/holdfast/src/jobs/store/statements.ts';
 import { fails, nothing } from '../../database/scene.ts';
@@ -17,10 +17,11 @@ export const WORKER_CASES: Case[] = [
     async 'an outage ends the attempts, and counts against no job'({ open, untilJob }) {
       const [first, second] = [await open(), await open()];
       const signals: AbortSignal[] = [];
-      const work = (job: Job<unknown>) => job.attempt === 1 && signals.push(job.signal) && hang();
-      await first.db.job(JOB, work, { retries: 0 }).start('a');
+      const work = (_: undefined, job: Job<unknown>) =>
+        job.attempt === 1 && signals.push(job.signal) && hang();
+      await first.db.defineJob(JOB, work, { retries: 0 }).enqueue(undefined, { id: 'a' });
       await until('the attempt', () => signals.length === 1);
-      second.db.job(JOB, work, { retries: 0 });
+      second.db.defineJob(JOB, work, { retries: 0 });
       const [healFirst, healSecond] = [first.refuse(), second.refuse()];
       await sleep(TTL_MS_DEFAULT * 1.25);
       assert.equal(signals[0]!.reason?.code, 'session-lost');
@@ -28,7 +29,7 @@ export const WORKER_CASES: Case[] = [
       healSecond();
       for (const _ of range(2)) await second.once(/"groupBy":\["worker"\]/, (send) => send());
       healFirst();
-      assert.equal((await untilJob('a', 'done')).crashes, 0);
+      assert.equal((await untilJob('a', 'completed')).crashes, 0);
     },
     async 'a job that kills its workers fails alone, and keeps its last error'({
       db,
@@ -36,13 +37,13 @@ export const WORKER_CASES: Case[] = [
       loseWorker,
       untilJob,
     }) {
-      await db.job(JOB).startMany(jobsFor(['a', 'poison', 'z']));
+      await db.defineJob(JOB).enqueueMany(jobsFor(['a', 'poison', 'z']));
       for (let crashes = 0; crashes < 5; crashes++) {
         const [replica, stop] = [await open({ poolSize: 2 }), new Stop()];
         let isDead = false;
-        replica.db.job(
+        replica.db.defineJob(
           JOB,
-          async (job) => {
+          async (_, job) => {
             if (job.id !== 'poison')
               return await (crashes < 2 ? hang() : sleep(300).then(() => isDead && hang()));
             if (job.attempt === 1) fail();
@@ -54,10 +55,10 @@ export const WORKER_CASES: Case[] = [
         await stop.reached;
         await loseWorker(replica, 'poison');
       }
-      db.job(JOB, nothing);
+      db.defineJob(JOB, nothing);
       const { error, crashes } = await untilJob('poison', 'failed');
       assert.deepEqual([error, crashes], ['Error: bad line', 5]);
-      for (const id of ['a', 'z']) await untilJob(id, 'done');
+      for (const id of ['a', 'z']) await untilJob(id, 'completed');
     },
     async 'a job that awaits another one finishes, although both have crashed twice'({
       own,
@@ -66,18 +67,21 @@ export const WORKER_CASES: Case[] = [
     }) {
       const { db } = await open(SHORT);
       const stop = new Stop();
-      await db.job(JOB).start('parent');
+      await db.defineJob(JOB).enqueue(undefined, { id: 'parent' });
       await changeRow('parent', { state: 'suspect', crashes: 2 });
-      const jobs = db.job(JOB, async (job): Promise<string> => {
-        if (job.id === 'child') return 'done';
+      const jobs = db.defineJob(JOB, async (_, job): Promise<string> => {
+        if (job.id === 'child') return 'completed';
         await stop.wait();
-        return await jobs.run('child');
+        return await jobs.enqueueAndWait(undefined, { id: 'child' });
       });
       await stop.reached;
-      const [child] = prepareJobs(own.tables, { name: JOB }, [['child', undefined]]);
+      const [child] = prepareJobs(own.tables, { name: JOB }, [{ id: 'child' }]).rows;
       await own.tables.run([insert('jobs', [{ ...child!, state: 'suspect', crashes: 2 }])], {});
       stop.release();
-      assert.equal(await jobs.run('parent', undefined, { wait: '40s' }), 'done');
+      assert.equal(
+        await jobs.enqueueAndWait(undefined, { id: 'parent', wait: '40s' }),
+        'completed',
+      );
     },
     async 'a crash uses up no retry, but atMostOnce forbids a second attempt'({
       db,
@@ -91,51 +95,52 @@ export const WORKER_CASES: Case[] = [
       })) {
         const [replica, stop] = [await open(), new Stop()];
         replica.db
-          .job(JOB, stop.wait, { ...options, concurrency: 1, worker: false })
-          .run(id)
+          .defineJob(JOB, stop.wait, { ...options, concurrency: 1, worker: false })
+          .enqueueAndWait(undefined, { id })
           .catch(nothing);
         await stop.reached;
         await loseWorker(replica, id);
       }
-      db.job(JOB, nothing, { retries: 0 });
-      await untilJob('plain', 'done');
+      db.defineJob(JOB, nothing, { retries: 0 });
+      await untilJob('plain', 'completed');
       await untilJob('once', 'failed');
       assert.equal(await db.jobs.retryFailed({ name: JOB }), 0);
       await fails(db.jobs.retry(JOB, 'once'), 'conflict');
-      await db.jobs.retry(JOB, 'once', { again: true });
-      await untilJob('once', 'done');
+      await db.jobs.retry(JOB, 'once', { force: true });
+      await untilJob('once', 'completed');
     },
     async 'each failed attempt is logged, and progress renews the retries'({ db, own }) {
-      const jobs = db.job(JOB, (job) => job.commit(Math.min(job.attempt, 3)).then(fail), {
-        retries: 1,
-        backOff: '10ms',
-      });
-      await fails(jobs.run('a'), 'job-failed', 'unknown');
+      const jobs = db.defineJob(
+        JOB,
+        (_, job) => job.saveCheckpoint(Math.min(job.attempt, 3)).then(fail),
+        { retries: 1, backOff: '10ms', initialCheckpoint: 0 },
+      );
+      await fails(jobs.enqueueAndWait(undefined, { id: 'a' }), 'job-failed', 'unknown');
       const logged = own.logs
         .filter((text) => text.includes('bad line'))
         .map((text) => text.split(' ')[1]);
       assert.deepEqual(logged, ['1', '2', '3', '4']);
     },
     async 'a worker runs the jobs whose taking was not confirmed'({ db, own, untilJob }) {
-      await db.job(JOB).start('a');
+      await db.defineJob(JOB).enqueue(undefined, { id: 'a' });
       const lost = own.loseAnswer(TAKE);
-      db.job(JOB, nothing, { atMostOnce: true });
-      await Promise.all([lost, untilJob('a', 'done')]);
+      db.defineJob(JOB, nothing, { atMostOnce: true });
+      await Promise.all([lost, untilJob('a', 'completed')]);
     },
     async 'a live worker gives up a row for which it has no attempt'({ db, changeRow, untilJob }) {
-      await db.job(JOB, nothing).run('a');
+      await db.defineJob(JOB, nothing).enqueueAndWait(undefined, { id: 'a' });
       await changeRow('a', { state: 'running' });
-      assert.equal((await untilJob('a', 'done')).attempts, 2);
+      assert.equal((await untilJob('a', 'completed')).attempts, 2);
     },
     async 'three workers run each job once, and keep to their concurrency'({ db, open }) {
       const ran: string[] = [];
       let most = 0;
-      await db.job(JOB).startMany(jobsFor(range(90)));
+      await db.defineJob(JOB).enqueueMany(jobsFor(range(90)));
       for (const { db } of [await open(), await open(), await open()]) {
         let running = 0;
-        db.job(
+        db.defineJob(
           JOB,
-          async (job) => {
+          async (_, job) => {
             most = Math.max(most, ++running);
             await until('a worker without a free slot', () => most >= 3);
             await sleep(20);
@@ -168,26 +173,26 @@ export const WORKER_CASES: Case[] = [
       assert.equal((await untilRedefined(row)).cron, '0 0 2 1 *');
     },
     async 'a long backlog of one name hides no other'({ db, open, untilJob }) {
-      await db.job('a backlog').startMany(jobsFor(range(200)));
-      await db.job(JOB).start('a');
+      await db.defineJob('a backlog').enqueueMany(jobsFor(range(200)));
+      await db.defineJob(JOB).enqueue(undefined, { id: 'a' });
       const worker = await open();
-      worker.db.job('a backlog', hang);
-      worker.db.job(JOB, nothing);
-      await untilJob('a', 'done');
+      worker.db.defineJob('a backlog', hang);
+      worker.db.defineJob(JOB, nothing);
+      await untilJob('a', 'completed');
     },
     async 'a process whose clock is wrong uses that of the database'({ db, open, untilJob }) {
       const [ahead, behind] = [
         await open({ skewMs: 3_600_000 }),
         await open({ skewMs: -3_600_000 }),
       ];
-      await ahead.db.job(JOB).start('a');
-      behind.db.job(JOB, (job) =>
-        job.effect('a', { call: async () => (await db.effects.get('a'))!.state }),
+      await ahead.db.defineJob(JOB).enqueue(undefined, { id: 'a' });
+      behind.db.defineJob(JOB, (_, job) =>
+        job.effect('a', async () => (await db.effects.get('a'))!.state),
       );
-      assert.equal((await untilJob('a', 'done')).result, 'calling');
+      assert.equal((await untilJob('a', 'completed')).result, 'calling');
     },
     async 'an idle guard without jobs sends nothing'({ db, own }) {
-      await db.job(JOB, nothing, { worker: false }).run('a');
+      await db.defineJob(JOB, nothing, { worker: false }).enqueueAndWait(undefined, { id: 'a' });
       const sent: string[] = [];
       own.intercept = (text, send) => {
         sent.push(text);
@@ -209,18 +214,21 @@ export const WORKER_CASES: Case[] = [
     }) {
       let runs = 0;
       const work = async (tx: unknown) => ++runs === 1 && (await own.client.cut(tx, namespace));
-      const jobs = db.job(JOB, (job) => job.commit(1, work), { atMostOnce: true });
-      await fails(jobs.run('a'), 'job-failed', 'unknown');
+      const jobs = db.defineJob(JOB, (_, job) => job.saveCheckpoint(1, work), {
+        atMostOnce: true,
+        initialCheckpoint: 0,
+      });
+      await fails(jobs.enqueueAndWait(undefined, { id: 'a' }), 'job-failed', 'unknown');
       assert.equal(runs, 1);
     },
     async "a worker keeps its jobs while the application's transactions fill the pool"({ open }) {
       const { db, client } = await open({ ...SHORT, poolSize: 2 });
       const occupy = () => client.transact(() => sleep(SHORT.ttl * 1.5));
-      const jobs = db.job(
+      const jobs = db.defineJob(
         JOB,
-        (job) => job.attempt === 1 && Promise.all([occupy(), occupy()]).then(() => 'kept'),
+        (_, job) => job.attempt === 1 && Promise.all([occupy(), occupy()]).then(() => 'kept'),
       );
-      assert.equal(await jobs.run('a'), 'kept');
+      assert.equal(await jobs.enqueueAndWait(undefined, { id: 'a' }), 'kept');
     },
   }),
 ];

@@ -212,7 +212,7 @@ const BY_ERROR: Readonly<Record<ErrorCode, StatusName | number>> = {
   stale: FAILED_PRECONDITION,
   'too-old': FAILED_PRECONDITION,
   'in-doubt': FAILED_PRECONDITION,
-  'input-differs': FAILED_PRECONDITION,
+  'idempotency-conflict': FAILED_PRECONDITION,
   'wrong-lock': FAILED_PRECONDITION,
   'token-invalid': INVALID_ARGUMENT,
   'token-unsealed': INVALID_ARGUMENT,

@@ -144,7 +144,7 @@ function printing<V extends ReturnType<typeof verb>['values']>(
 
 /** The commands for the newest tick that has failed items. */
 function explainItems(name: string, ticks: readonly TickRow[], stores: CommandStores): string[] {
-  const tick = ticks.find(({ items }) => items.failed || items.parked);
+  const tick = ticks.find(({ items }) => items.failed || items['in-doubt']);
   if (!tick) return [];
   const flags = ['--tick', `${name}/${tick.id}`];
   const commands = [

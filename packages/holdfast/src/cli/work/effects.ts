@@ -23,7 +23,7 @@ const EXPLAINED_MAX = 3;
 const COLUMNS: Columns<EffectReport> = {
   ID: (effect) => effect.id,
   STATE: (effect) => effect.state,
-  KEY: (effect) => effect.key,
+  'IDEMPOTENCY KEY': (effect) => effect.idempotencyKey,
   CALLS: (effect) => effect.calls,
   'FIRST CALL': (effect) => new Date(effect.firstCalledAtMs).toJSON(),
   HOLDER: ({ holder, mayStillCall }) => (mayStillCall ? `${holder}, may still call` : holder),
@@ -33,8 +33,9 @@ const DETAILS: Columns<EffectDetails> = {
   ...COLUMNS,
   VERSION: (effect) => effect.version,
   JOB: ({ job }) => job && `${job.name} ${job.id} (${job.state})`,
-  INPUT: (effect) => JSON.stringify(effect.input),
-  'UNSTORED ANSWERS': ({ answers }) => (answers.length > 0 ? JSON.stringify(answers) : undefined),
+  PAYLOAD: (effect) => JSON.stringify(effect.payload),
+  'UNSTORED RESPONSES': ({ responses }) =>
+    responses.length > 0 ? JSON.stringify(responses) : undefined,
   RESULT: (effect) => JSON.stringify(effect.result),
 };
 
@@ -45,7 +46,7 @@ export const command = addStoreOptions(
   holdfast effects --database postgres://app@db/shop
   holdfast effects show pay/42
 
-Both print the commands that resolve an effect. Inputs, answers, and error messages can contain secrets, so only "show" prints them.`)
+Both print the commands that resolve an effect. Payloads, responses, and error messages can contain secrets, so only "show" prints them.`)
     .option(...LIMIT_OPTION)
     .option(...AFTER_OPTION),
 ).handle(({ limit, after, ...values }) =>
@@ -53,7 +54,9 @@ Both print the commands that resolve an effect. Inputs, answers, and error messa
     const page = await effects.list({ ...LIMITS, limit, after });
     if (values.json) return print(JSON.stringify(page));
     printPage(page, COLUMNS, 'open effects');
-    const explained = page.items.filter(({ needsPerson }) => needsPerson).slice(0, EXPLAINED_MAX);
+    const explained = page.items
+      .filter(({ needsIntervention }) => needsIntervention)
+      .slice(0, EXPLAINED_MAX);
     for (const effect of explained) print(explain(effect, stores));
     if (page.items.length > explained.length)
       print([
@@ -68,7 +71,7 @@ addStoreOptions(
   command
     .verb(
       'show',
-      'show an effect with its input, answers, and full error, and the commands that resolve it',
+      'show an effect with its payload, responses, and full error, and the commands that resolve it',
     )
     .argument('<id>'),
 ).handle(({ id, ...values }) =>
@@ -95,14 +98,14 @@ addStoreOptions(
     .argument('<id>')
     .argument(
       '<decision>',
-      `${Object.keys(DECISIONS).join(', ')}; an answer is read as JSON from standard input`,
+      `${Object.keys(DECISIONS).join(', ')}; a response is read as JSON from standard input`,
     )
     .requiredOption(
       '--version <version>',
       'the version that you saw before you asked the provider; "show" prints it',
     ),
 ).handle(async ({ id, decision, version, ...values }) => {
-  const resolution = await parseResolution(decision, readAnswer);
+  const resolution = await parseResolution(decision, readResponse);
   return await withDatabase(values, async (database, stores) => {
     const outcome = await resolveEffect(database, resolution, { ...LIMITS, id, version });
     printResult(values.json, outcome.text, outcome);
@@ -125,7 +128,7 @@ function explain(effect: EffectReport, stores: CommandStores): string[] {
   return ['', `${id}: ${state}`, ...indent([adviseOnEffect(effect), ...choices])];
 }
 
-function readAnswer(): Promise<string> {
-  if (process.stdin.isTTY) printMessage('holdfast: type the answer as JSON, and then Ctrl-D');
+function readResponse(): Promise<string> {
+  if (process.stdin.isTTY) printMessage('holdfast: type the response as JSON, and then Ctrl-D');
   return text(process.stdin);
 }

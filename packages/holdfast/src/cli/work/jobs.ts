@@ -27,11 +27,11 @@ import { addStoreOptions, LIMITS, type StoreValues, withDatabase } from './store
 
 const TICK_OPTION = [
   '--tick <schedule/moment>',
-  'only the jobs that this tick has started',
+  'only the jobs that this tick enqueued',
   parseTick,
 ] as const;
-const AGAIN_OPTION = [
-  '--again',
+const FORCE_OPTION = [
+  '--force',
   'confirm that a job with atMostOnce may do its work a second time',
 ] as const;
 
@@ -59,7 +59,7 @@ const DETAILS: Columns<JobDetails> = {
   'WAITING FOR KEY': ({ waitingForKey }) =>
     waitingForKey === undefined ? undefined : describeWaiting(waitingForKey),
   'STARTED BY': ({ parent }) => parent && `${parent.name}/${parent.id}`,
-  INPUT: (job) => JSON.stringify(job.input),
+  PAYLOAD: (job) => JSON.stringify(job.payload),
   CHECKPOINT: (job) => JSON.stringify(job.checkpoint),
   RESULT: (job) => JSON.stringify(job.result),
 };
@@ -101,7 +101,7 @@ A job always goes on from its checkpoint, and keeps the effects that it has had.
 );
 
 addStoreOptions(
-  verbForOne('show', 'show a job with its input, checkpoint, result and whole error'),
+  verbForOne('show', 'show a job with its payload, checkpoint, result and whole error'),
 ).handle((values) =>
   withDatabase(values, async (database, stores) => {
     const job = await requireJob(database, values, LIMITS);
@@ -124,14 +124,14 @@ addStoreOptions(
 addStoreOptions(
   verbForMany(
     'retry',
-    'make a failed, parked, cancelled, waiting, or delayed job due now',
-    'all failed and parked jobs',
-  ).option(...AGAIN_OPTION),
+    'make a failed, in-doubt, cancelled, waiting, or delayed job due now',
+    'all failed and in-doubt jobs',
+  ).option(...FORCE_OPTION),
 ).handle((values) => repairSelected('retry', values));
 
 addStoreOptions(
   verbForOne('restart', 'end the attempt of a job that hangs, and begin another').option(
-    ...AGAIN_OPTION,
+    ...FORCE_OPTION,
   ),
 ).handle((values) => repairOne('restart', values));
 
@@ -171,7 +171,7 @@ function verbForMany(name: string, about: string, many: string) {
 
 interface RepairValues extends StoreValues {
   readonly json: boolean | undefined;
-  readonly again?: boolean | undefined;
+  readonly force?: boolean | undefined;
 }
 
 interface Selection {
@@ -188,7 +188,7 @@ async function repairSelected(
   if (name && id && !failed && !tick) return await repairOne(repair, { ...values, name, id });
   if (!failed || id !== undefined || !(name ?? tick))
     throw invalidArgument('give the name and the id of a job, or --failed with a name or --tick');
-  if (values.again) throw invalidArgument('--again confirms one job: give its name and its id');
+  if (values.force) throw invalidArgument('--force confirms one job: give its name and its id');
   return await withDatabase(values, async (database) => {
     const outcome = await repairFailed(database, repair, { ...LIMITS, name, parent: tick });
     printResult(values.json, outcome.text, outcome);
@@ -197,10 +197,10 @@ async function repairSelected(
 
 function repairOne(
   repair: JobRepair,
-  { name, id, again, ...values }: RepairValues & JobId,
+  { name, id, force, ...values }: RepairValues & JobId,
 ): Promise<number> {
   return withDatabase(values, async (database, stores) => {
-    const outcome = await repairJob(database, repair, { ...LIMITS, name, id, again });
+    const outcome = await repairJob(database, repair, { ...LIMITS, name, id, force });
     const undo =
       repair === 'cancel' ? [formatCommand(stores, 'jobs retry', { words: [name, id] })] : [];
     printResult(values.json, [outcome.text, ...indent(undo)], outcome);

@@ -49,7 +49,7 @@ export async function withStores(
   } catch (cause) {
     const { code, message, outcome } = HoldfastError.from(cause);
     // The library names options as a program writes them.
-    const text = message.replace(/`(again|extra|store|namespace)`$/, '--$1');
+    const text = message.replace(/`(force|extra|store|namespace)`$/, '--$1');
     const read = code === 'not-found' && stores.describe();
     throw new HoldfastError(code, read ? `${text} (${read})` : text, { outcome, cause });
   }

@@ -1,6 +1,6 @@
 /**
  * The contract for a database with transactions. An adapter stores texts under keys of up to 64 ASCII characters, in a
- * table beside the data. The library decides what the texts mean. Jobs, effects and `once` need a built-in database.
+ * table beside the data. The library decides what the texts mean. Jobs, effects and `withIdempotencyKey` need a built-in database.
  */
 
 /** @beta */

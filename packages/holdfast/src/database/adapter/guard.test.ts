@@ -115,12 +115,12 @@ describe.skipIf(!installed(...postgresCommands))('a database adapter', () => {
     await fails(db.enter(held(1), nothing, { wait: '300ms' }), 'deadline-exceeded');
   });
 
-  test('once, effects, jobs and schedules are refused, with the databases that have them', async () => {
+  test('withIdempotencyKey, effects, jobs and schedules are refused, with the databases that have them', async () => {
     const { db } = await start();
     for (const call of [
-      () => db.once('a', never),
-      () => db.effect('a', { call: never }),
-      () => db.job('a', never),
+      () => db.withIdempotencyKey('a', never),
+      () => db.effect('a', never),
+      () => db.defineJob('a', never),
       () => db.schedule('a', '0 0 1 1 *', never),
       () => db.jobs.list(),
     ])

@@ -34,7 +34,7 @@ interface SessionRecord extends TransactionId {
     readonly token: LockGrant['token'];
     readonly authority: string;
   }[];
-  /** The tags of the jobs, effects and `once` calls whose rows it locks. */
+  /** The tags of the jobs, effects and `withIdempotencyKey` calls whose rows it locks. */
   readonly tags: readonly string[];
   readonly user: string;
   readonly recordedAt: Date;

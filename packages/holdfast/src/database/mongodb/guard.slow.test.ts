@@ -282,17 +282,17 @@ describe.skipIf(!installed('mongod'))(
         await open({ clock: new ManualClock(), idleTimeout: '1s' }),
         await open(),
       ];
-      await frozen.stall((work) => frozen.db.once('a', work));
-      await next.db.once('a', next.add, SOON);
-      await frozen.stall((work) => frozen.db.once('b', work));
+      await frozen.stall((work) => frozen.db.withIdempotencyKey('a', work));
+      await next.db.withIdempotencyKey('a', next.add, SOON);
+      await frozen.stall((work) => frozen.db.withIdempotencyKey('b', work));
       await next.db.withLock('c', next.add, { ...SOON, repeat: true });
       expect(await readCount()).toBe(2);
     });
 
     test('slow work of a healthy process outlasts its idle limit', async () => {
       const [slow, next] = [await open({ idleTimeout: '2s' }), await open()];
-      const resume = await slow.stall((work) => slow.db.once('a', work));
-      await expect(next.db.once('a', next.add, { wait: '4s' })).rejects.toThrow();
+      const resume = await slow.stall((work) => slow.db.withIdempotencyKey('a', work));
+      await expect(next.db.withIdempotencyKey('a', next.add, { wait: '4s' })).rejects.toThrow();
       expect([await resume(), await readCount()]).toEqual(['committed', 100]);
     });
 
@@ -318,7 +318,9 @@ describe.skipIf(!installed('mongod'))(
       const { db, add } = await open();
       const store = (session: ClientSession) => add(session).then(() => pause(20));
       const results = await Promise.allSettled(
-        Array.from({ length: 30 }, (_, index) => db.effect(`${index}`, { call: nothing, store })),
+        Array.from({ length: 30 }, (_, index) =>
+          db.effect(`${index}`, nothing, { payload: null, store }),
+        ),
       );
       expect(results.filter(({ status }) => status === 'rejected').length).toBe(0);
       expect(await readCount()).toBe(30);
@@ -350,13 +352,13 @@ describe.skipIf(!installed('mongod'))(
       onTestFinished(() => void unsubscribe('net.client.socket', collect));
       const { db, add } = await open();
       let runs = 0;
-      const job = db.job('a', ({ finish }) =>
-        finish((session) => {
+      const job = db.defineJob('a', (_, { complete }) =>
+        complete((session) => {
           if (++runs === 1) for (const socket of sockets) socket.destroy();
           return add(session);
         }),
       );
-      await job.run('a', undefined, { wait: '20s' });
+      await job.enqueueAndWait(undefined, { id: 'a', wait: '20s' });
       expect([runs, await readCount()]).toEqual([2, 1]);
     });
 
@@ -398,29 +400,31 @@ describe.skipIf(!installed('mongod'))(
         if (autocommit === false || !/jobs|effects/.test(command[commandName])) return;
         concerns.add(JSON.stringify(writeConcern ? { ...writeConcern, maxTimeMS } : readConcern));
       });
-      const jobs = db.job('a', (job) => job.effect('a', { call: nothing, store: add }));
-      await jobs.start('a', undefined);
-      await jobs.run('a');
+      const jobs = db.defineJob('a', (_, job) =>
+        job.effect('a', nothing, { payload: null, store: add }),
+      );
+      await jobs.enqueue(undefined, { id: 'a' });
+      await jobs.enqueueAndWait(undefined, { id: 'a' });
       expect([...concerns].sort()).toEqual([
         '{"level":"majority"}',
         // The worker's poll. A snapshot only contains writes that a majority has, too.
         '{"level":"snapshot"}',
         '{"w":"majority","j":true,"maxTimeMS":1000}',
       ]);
-      await jobs.run('b', undefined, { orderingKey: 'k', delay: 1 });
+      await jobs.enqueueAndWait(undefined, { id: 'b', orderingKey: 'k', delay: 1 });
       expect(await root.db().collection('holdfast_jobs').findOne()).toMatchObject({
-        state: 'done',
+        state: 'completed',
         due_at: expect.any(Date),
       });
       expect(await readCount()).toBe(1);
     });
 
-    test.each(['counters', 'holdfast_once'])(
-      'once is repeated if its transaction expires during a write to %s',
+    test.each(['counters', 'holdfast_idempotency_keys'])(
+      'withIdempotencyKey is repeated if its transaction expires during a write to %s',
       async (name) => {
         const { db, add } = await open();
         await failNext('update', { errorCode: 290, namespace: `test.${name}` });
-        await db.once('a', add, SOON);
+        await db.withIdempotencyKey('a', add, SOON);
         expect(await readCount()).toBe(1);
       },
     );
@@ -441,7 +445,9 @@ describe.skipIf(!installed('mongod'))(
         await root.db().command(JSON.parse(command));
       const [web, worker] = [await openWeb(), await open()];
       const resume = await worker.stall((work) =>
-        worker.db.job('a', (job) => job.finish(work)).run('a'),
+        worker.db
+          .defineJob('a', (_, job) => job.complete(work))
+          .enqueueAndWait(undefined, { id: 'a' }),
       );
       await expect(web.db.jobs.cancel('a', 'a', { wait: '5s' })).rejects.toThrow('may not end it');
       await resume();

@@ -175,7 +175,7 @@ describe.skipIf(!installed('mongod'))('Mongoose', { timeout: 30_000 }, () => {
         await allSaved.promise;
         await Order.updateOne({ _id: counter._id }, { $inc: { count: 1 } });
       };
-      await db.effect(id, { call: () => ++charges, store });
+      await db.effect(id, () => ++charges, { payload: null, store });
     };
     const outcomes = await Promise.all(
       orders.map((order) =>
@@ -202,13 +202,13 @@ describe.skipIf(!installed('mongod'))('Mongoose', { timeout: 30_000 }, () => {
       await db.outside(raise);
       await raise();
     };
-    await expect(db.effect('pay', { call: () => 1, store })).rejects.toMatchObject({
+    await expect(db.effect('pay', () => 1, { payload: null, store })).rejects.toMatchObject({
       code: 'conflict',
       message: expect.stringContaining('Reload your documents before you try again'),
     });
     const reloaded = await Order.findById(order._id).orFail();
-    await db.effect('pay', {
-      call: fail,
+    await db.effect('pay', fail, {
+      payload: null,
       store: async () => void (await reloaded.set(PAID).save()),
     });
     expect(await countPaid()).toBe(1);

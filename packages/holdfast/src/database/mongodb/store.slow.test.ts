@@ -33,7 +33,7 @@ test.skipIf(!installed('mongod'))(
     const timer = setInterval(() => traffic.insertOne({}).catch(() => {}), 50);
     onTestFinished(() => clearInterval(timer));
 
-    expect(await db.effect('a', { call: () => 'paid' })).toBe('paid');
+    expect(await db.effect('a', () => 'paid')).toBe('paid');
   },
 );
 
@@ -54,8 +54,8 @@ test.skipIf(!installed('mongod'))(
       throw new MongoServerError({ code: CODES.maxTimeExpired, message: 'exceeded time limit' });
     });
 
-    const jobs = Array.from({ length: 250 }, (_, at) => [`${at}`, at] as const);
-    expect(await db.job<number>('import').startMany(jobs)).toBe(250);
+    const jobs = Array.from({ length: 250 }, (_, at) => ({ id: `${at}`, payload: at }));
+    expect((await db.defineJob<number>('import').enqueueMany(jobs)).created).toBe(250);
     expect(spy).toHaveBeenCalled();
   },
 );

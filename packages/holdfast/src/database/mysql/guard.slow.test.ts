@@ -148,7 +148,7 @@ describe.skipIf(lacking).each(clients)('a transaction of %s', (name) => {
     await single.raw(single.client, 'set wait_timeout = 777');
     await single.raw(single.client, settings);
     const own = await guardMysql(single.client, { hf, poolSize: 1 });
-    await own.job('settings').start(name, undefined);
+    await own.defineJob('settings').enqueue(undefined, { id: name });
     await own.withLock('a', (tx) => single.raw(tx, settings));
     await expect(own.withLock('a', () => Promise.reject(new Error('no')))).rejects.toThrow(/^no$/);
     await single.raw(single.client, settings);
@@ -221,7 +221,7 @@ describe.skipIf(lacking)('the guard', () => {
     expect(code).toBe('permission-denied');
     await owner.query(message.split('"')[1]);
     await using db = await guardMysql(app);
-    expect(await db.job('a', () => 1).run('a')).toBe(1);
+    expect(await db.defineJob('a', () => 1).enqueueAndWait(undefined, { id: 'a' })).toBe(1);
   });
 
   it('forgets unused marks, and still refuses their tokens', async () => {

@@ -35,13 +35,13 @@ it.skipIf(lacking)(
 describe.skipIf(lacking)('other locks and ids are not blocked', () => {
   /** In an empty table, a gap covers many keys. */
   async function openEmpty() {
-    await admin.query('drop table if exists holdfast_marks, holdfast_once');
+    await admin.query('drop table if exists holdfast_marks, holdfast_idempotency_keys');
     const { db, pool } = await guardPool();
     await db.withLock('a', () => {});
     async function useOthers(): Promise<void> {
       for (const name of newNames(32)) {
         await hf.lock(name).run((grant) => db.fence(grant, { wait: '5s' }));
-        await db.once(name, () => {}, { wait: '5s' });
+        await db.withIdempotencyKey(name, () => {}, { wait: '5s' });
       }
     }
     return { db, pool, useOthers };
@@ -85,8 +85,8 @@ describe.skipIf(lacking)('other locks and ids are not blocked', () => {
     const { db, useOthers } = await openEmpty();
     const racer = await guardPool();
     let racing: Promise<unknown> | undefined;
-    const failing = db.once('raced', async () => {
-      racing = racer.db.once('raced', useOthers);
+    const failing = db.withIdempotencyKey('raced', async () => {
+      racing = racer.db.withIdempotencyKey('raced', useOthers);
       const waits = () =>
         select("select 1 from information_schema.processlist where state = 'User lock'");
       await expect.poll(waits, { timeout: 10_000 }).toHaveLength(1);
@@ -128,9 +128,9 @@ describe.skipIf(lacking).each<[string, PoolOptions, string?]>([
       hf,
     });
     const id = `🎫 ${randomUUID()}`;
-    await db.once(id, (tx) => sell(tx).then(() => 'é 🎫'));
-    expect(await db.once(id, () => 'again')).toBe('é 🎫');
-    expect(await kysely.once(id, () => 'again')).toBe('é 🎫');
+    await db.withIdempotencyKey(id, (tx) => sell(tx).then(() => 'é 🎫'));
+    expect(await db.withIdempotencyKey(id, () => 'again')).toBe('é 🎫');
+    expect(await kysely.withIdempotencyKey(id, () => 'again')).toBe('é 🎫');
     for (let round = 0; round < 2; round++) await db.withLock([id, 'a'], () => {});
     expect(await customers()).toEqual(['ann']);
   });
@@ -141,20 +141,26 @@ describe.skipIf(lacking).each<[string, PoolOptions, string?]>([
       (await pool.query('select connection_id(), @@autocommit, @@sql_safe_updates limit 1'))[0];
     const before = await readSettings();
     const id = `🎫 ${randomUUID()}`;
-    const jobs = db.job(id, (job, text: string) =>
-      job.effect(id, { call: () => text, store: (tx, answer) => sell(tx).then(() => answer) }),
+    const jobs = db.defineJob(id, (text: string, job) =>
+      job.effect(id, () => text, {
+        payload: null,
+        store: (tx, answer) => sell(tx).then(() => answer),
+      }),
     );
     const tx = await pool.getConnection();
     await tx.query('start transaction');
-    expect(await jobs.start(id, 'é 🎫', { tx })).toBe(true);
+    expect((await jobs.enqueue('é 🎫', { id, tx })).created).toBe(true);
     await tx.commit().then(() => tx.release());
-    expect([await jobs.run(id, 'é 🎫'), await jobs.start(id, 'é 🎫')]).toEqual(['é 🎫', false]);
+    expect([
+      await jobs.enqueueAndWait('é 🎫', { id }),
+      (await jobs.enqueue('é 🎫', { id })).created,
+    ]).toEqual(['é 🎫', false]);
     expect(await customers()).toEqual(['ann']);
     expect(
       await select(
         `select state, timestampdiff(hour, updated_at, utc_timestamp()) as hours from holdfast_jobs where id = '${id}'`,
       ),
-    ).toEqual([{ state: 'done', hours: 0 }]);
+    ).toEqual([{ state: 'completed', hours: 0 }]);
     expect(await readSettings()).toEqual(before);
   });
 
@@ -196,7 +202,9 @@ describe.skipIf(lacking)('the guard', () => {
     const { db, pool } = await guardPool({ connectionLimit: 1, rowsAsArray: true });
     await pool.query("do get_lock('own', 0)");
     await db.withLock(newNames(1), sell);
-    await expect(db.once('failing', () => Promise.reject(new Error('no')))).rejects.toThrow();
+    await expect(
+      db.withIdempotencyKey('failing', () => Promise.reject(new Error('no'))),
+    ).rejects.toThrow();
     expect((await pool.query('select release_all_locks()'))[0]).toEqual([[1]]);
   });
 

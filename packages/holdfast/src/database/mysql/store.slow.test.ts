@@ -69,21 +69,25 @@ describe.skipIf(lacking).each(clients)('the store of %s', (name) => {
     const error = await run(renew('')).catch((thrown) => thrown);
     await admin.query('set global read_only = 0');
     expect(error).toMatchObject({ code: 'unavailable' });
-    expect(await db.effect(name, { call: () => 1 })).toBe(1);
+    expect(await db.effect(name, () => 1)).toBe(1);
   });
 
   it('counts simultaneous starts, also in a nested transaction', async () => {
     const { orm, db } = await open();
-    const jobs = db.job(name);
-    await jobs.start('known', undefined);
+    const jobs = db.defineJob(name);
+    await jobs.enqueue(undefined, { id: 'known' });
     const startAll = async (tx: unknown) => {
       const starts = [randomUUID(), 'known', randomUUID()].map((id) =>
-        jobs.start(id, undefined, { tx }),
+        jobs.enqueue(undefined, { id, tx }),
       );
-      expect(await Promise.all(starts)).toEqual([true, false, true]);
+      expect((await Promise.all(starts)).map(({ created }) => created)).toEqual([
+        true,
+        false,
+        true,
+      ]);
     };
     await orm.transact(startAll);
-    await db.once(
+    await db.withIdempotencyKey(
       name,
       async (tx) => void (await (orm.nest ? orm.nest(tx, startAll) : startAll(tx))),
     );
@@ -96,7 +100,7 @@ describe.skipIf(lacking)('the store', () => {
       const { db, pool } = await guardPool({ connectionLimit: 1 });
       await pool.query(begin);
       await pool.query("insert into sales (customer) values ('left')");
-      await db.job('left').start(begin, undefined);
+      await db.defineJob('left').enqueue(undefined, { id: begin });
       expect(await select(`select 1 from holdfast_jobs where id = '${begin}'`)).toHaveLength(1);
       expect(await customers()).toEqual([]);
     }
@@ -105,7 +109,7 @@ describe.skipIf(lacking)('the store', () => {
   it('refuses a connection that is in no transaction', async () => {
     const { db, pool } = await guardPool();
     await expect(
-      db.job('a').start('a', undefined, { tx: await pool.getConnection() }),
+      db.defineJob('a').enqueue(undefined, { id: 'a', tx: await pool.getConnection() }),
     ).rejects.toMatchObject({ code: 'invalid-argument' });
   });
 });
@@ -125,35 +129,44 @@ describe.skipIf(lacking)('ordering keys', () => {
 
   it("a duplicate start in an open transaction doesn't block other keys", async () => {
     const { db, tx, name } = await open();
-    const producer = db.job(name);
+    const producer = db.defineJob(name);
     await tx.query('select * from sales');
     // The transaction's snapshot doesn't have this job, so its insert runs into the row and locks it.
-    await producer.start('known', undefined, { orderingKey: 'known' });
-    expect(await producer.start('known', undefined, { tx, orderingKey: 'known' })).toBe(false);
-    await producer.start('open', undefined, { tx, orderingKey: '0' });
-    const jobs = db.job(name, () => {});
+    await producer.enqueue(undefined, { id: 'known', orderingKey: 'known' });
+    expect(
+      (await producer.enqueue(undefined, { id: 'known', tx, orderingKey: 'known' })).created,
+    ).toBe(false);
+    await producer.enqueue(undefined, { id: 'open', tx, orderingKey: '0' });
+    const jobs = db.defineJob(name, () => {});
     const ids = Array.from({ length: 12 }, (_, at) => at);
     await Promise.all(
-      ids.map((at) => jobs.run(`${at}`, undefined, { ...SOON, orderingKey: `${at % 6}` })),
+      ids.map((at) =>
+        jobs.enqueueAndWait(undefined, { id: `${at}`, ...SOON, orderingKey: `${at % 6}` }),
+      ),
     );
     await tx.query('commit');
-    await Promise.all([jobs.run('known'), jobs.run('open')]);
+    await Promise.all([
+      jobs.enqueueAndWait(undefined, { id: 'known' }),
+      jobs.enqueueAndWait(undefined, { id: 'open' }),
+    ]);
   });
 
   it("a start that's waiting for an open duplicate doesn't block unrelated starts", async () => {
     const { db, tx, name } = await open();
-    const jobs = db.job(name);
-    await jobs.start('a', undefined, { tx, orderingKey: 'a' });
-    const duplicate = db.once(name, (own) =>
-      jobs.start('a', undefined, { tx: own, orderingKey: 'a' }),
+    const jobs = db.defineJob(name);
+    await jobs.enqueue(undefined, { id: 'a', tx, orderingKey: 'a' });
+    const duplicate = db.withIdempotencyKey(name, (own) =>
+      jobs.enqueue(undefined, { id: 'a', tx: own, orderingKey: 'a' }),
     );
     const isWaiting = async () =>
       Number((await select("show global status like 'Innodb_row_lock_current_waits'"))[0]!.Value) >
       0;
     await eventually(isWaiting, 'the duplicate to wait');
-    expect(await jobs.start('b', undefined, { ...SOON, orderingKey: 'b' })).toBe(true);
+    expect((await jobs.enqueue(undefined, { id: 'b', ...SOON, orderingKey: 'b' })).created).toBe(
+      true,
+    );
     await tx.query('commit');
-    expect(await duplicate).toBe(false);
+    expect((await duplicate).created).toBe(false);
   });
 
   it("a job's open final commit doesn't block a neighboring key", async () => {
@@ -165,15 +178,15 @@ describe.skipIf(lacking)('ordering keys', () => {
       entered.resolve();
       return resume.promise;
     };
-    const jobs = db.job(name, (job) => job.id === 'slow' && job.finish(stay));
+    const jobs = db.defineJob(name, (_, job) => job.id === 'slow' && job.complete(stay));
     const runOn = (orderingKey: string) =>
-      jobs.run(randomUUID(), undefined, { ...SOON, orderingKey });
+      jobs.enqueueAndWait(undefined, { id: randomUUID(), ...SOON, orderingKey });
     await Promise.all([runOn('a'), runOn('b')]);
     const keys = await select(
       `select ordering_key from holdfast_jobs where name = '${name}' order by ordering_hash`,
     );
     const [lower, higher] = keys.map((row) => String(row.ordering_key));
-    await jobs.start('slow', undefined, { orderingKey: higher });
+    await jobs.enqueue(undefined, { id: 'slow', orderingKey: higher });
     await entered.promise;
     await runOn(lower!).finally(resume.resolve);
   });

@@ -208,12 +208,14 @@ describe.skipIf(!hasPostgres)('the work', () => {
     let hooks = 0;
     const store = (tx: { afterCommit(hook: () => void): void }) =>
       void tx.afterCommit(() => hooks++);
-    const jobs = db.job('j', (job) => job.commit(1, store));
+    const jobs = db.defineJob('j', (_, job) => job.saveCheckpoint(1, store), {
+      initialCheckpoint: 0,
+    });
     onTestFinished(() => jobs.stop());
     for (let round = 0; round < 2; round++) {
-      await db.once('o', store);
-      await jobs.run('a');
-      await db.effect('e', { call: () => 1, store });
+      await db.withIdempotencyKey('o', store);
+      await jobs.enqueueAndWait(undefined, { id: 'a' });
+      await db.effect('e', () => 1, { payload: null, store });
     }
     expect(hooks).toBe(3);
   });

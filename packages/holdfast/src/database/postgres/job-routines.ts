@@ -19,15 +19,15 @@ const UPDATABLE: Partial<Record<Table, Record<'where' | 'set' | 'clear', readonl
       ...['state', 'commits', 'commit_id', 'failures', 'crashes', 'checkpoint', 'result'],
       ...['updated_at', 'stalls_at', 'expires_at', 'check_at'],
     ],
-    clear: ['input', 'checkpoint', 'result', 'error', 'error_detail', 'expires_at', 'check_id'],
+    clear: ['payload', 'checkpoint', 'result', 'error', 'error_detail', 'expires_at', 'check_id'],
   },
   effects: {
     where: ['key', 'version'],
     set: [
-      ...['state', 'version', 'answer', 'answered_by', 'answer_hash', 'result'],
+      ...['state', 'version', 'response', 'responded_by', 'response_hash', 'result'],
       ...['updated_at', 'expires_at'],
     ],
-    clear: ['input', 'answer', 'result', 'error_detail', 'expires_at'],
+    clear: ['payload', 'response', 'result', 'error_detail', 'expires_at'],
   },
 };
 /** The only statement that `take_jobs` can run. The column names are sorted. */
@@ -90,14 +90,18 @@ export function takeJobsJson(statement: Statement, bytesMax: number): string | u
   });
 }
 
-/** Returns one typed call for the statements that start a job's transaction or a `once`, and `undefined` for any others. */
+/** Returns one typed call for the statements that start a job's transaction or a `withIdempotencyKey`, and `undefined` for any others. */
 export function openingSql(opening: readonly Statement[], idleMs: number): string | undefined {
   const [first, write, ...others] = opening;
   if (first?.kind !== 'hold' || others.length > 0) return undefined;
   const hold = [literal(first.tag), idleMs];
-  if (write?.kind === 'insert' && write.table === 'once' && write.rows.length === 1) {
-    const row = toArguments('once', write.rows[0]!, Object.keys(COLUMNS.once));
-    return `holdfast_guard.insert_once(${hold},${row})`;
+  if (write?.kind === 'insert' && write.table === 'idempotency_keys' && write.rows.length === 1) {
+    const row = toArguments(
+      'idempotency_keys',
+      write.rows[0]!,
+      Object.keys(COLUMNS.idempotency_keys),
+    );
+    return `holdfast_guard.insert_idempotency_key(${hold},${row})`;
   }
   if (write?.kind !== 'update' || write.table !== 'jobs' || !isRowWrite(write)) return undefined;
   const { where, set } = UPDATABLE.jobs!;

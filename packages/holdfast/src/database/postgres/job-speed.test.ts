@@ -15,6 +15,7 @@ import { eventually } from '../../../../../test/support/waiting.ts';
 import type { Clock } from '../../base/clock.ts';
 import { deferred } from '../../base/deferred.ts';
 import { systemClock } from '../../base/node/system.ts';
+import type { EffectCall } from '../../jobs/calls.ts';
 import { hold, insert, type Statement, update } from '../../jobs/store/statements.ts';
 import { TAKEN_COLUMNS } from '../../jobs/worker/endings.ts';
 import { guardPostgres, type PostgresGuardOptions } from './index.ts';
@@ -98,26 +99,26 @@ describe.skipIf(!installed(...postgresCommands))('jobs on PostgreSQL', () => {
 
   describe('group commit', () => {
     it('commits concurrent enqueues together, and tells each caller whether its ID was new', async () => {
-      const jobs = (await open()).db.job('shared');
-      await jobs.start('b');
-      const areNew = await Promise.all(['a', 'b', 'c', 'a'].map((id) => jobs.start(id)));
-      expect(areNew).toEqual([true, false, true, false]);
+      const jobs = (await open()).db.defineJob('shared');
+      await jobs.enqueue(undefined, { id: 'b' });
+      const results = await Promise.all(
+        ['a', 'b', 'c', 'a'].map((id) => jobs.enqueue(undefined, { id })),
+      );
+      expect(results.map(({ created }) => created)).toEqual([true, false, true, false]);
       expect(await countJobs(`name = 'shared' and id <> 'b'`, 'distinct xmin::text')).toBe(1);
     });
 
     it('makes one call for an effect that two callers in the same group request', async () => {
       const { db } = await open();
       const seen: unknown[] = [];
-      const call = async ({ key }: { key: string }) => {
+      const call = async ({ idempotencyKey }: EffectCall) => {
         const { rows } = await owner.query(
           'select state from holdfast_guard.effects where key = $1',
-          [key],
+          [idempotencyKey],
         );
         seen.push(rows);
       };
-      await Promise.all(
-        [...ids('twice', 3), ...ids('twice', 3)].map((id) => db.effect(id, { call })),
-      );
+      await Promise.all([...ids('twice', 3), ...ids('twice', 3)].map((id) => db.effect(id, call)));
       expect(seen).toEqual(Array(3).fill([{ state: 'called' }]));
     });
 
@@ -128,30 +129,34 @@ describe.skipIf(!installed(...postgresCommands))('jobs on PostgreSQL', () => {
       onTestFinished(
         async () => void (await owner.query('alter table holdfast_guard.jobs drop constraint bad')),
       );
-      const jobs = (await open()).db.job('rejected');
-      const [bad, ...others] = await Promise.allSettled(ids('bad').map((id) => jobs.start(id)));
+      const jobs = (await open()).db.defineJob('rejected');
+      const [bad, ...others] = await Promise.allSettled(
+        ids('bad').map((id) => jobs.enqueue(undefined, { id })),
+      );
       expect(bad).toMatchObject({ reason: { code: 'invalid-argument' } });
-      expect(others).toEqual(Array(6).fill({ status: 'fulfilled', value: true }));
+      expect(others).toMatchObject(
+        Array(6).fill({ status: 'fulfilled', value: { created: true } }),
+      );
     });
 
     it('holds up only the caller whose row is locked', async () => {
       const { db, pool } = await open();
-      const jobs = db.job('locked');
+      const jobs = db.defineJob('locked');
       const tx = await pool.connect();
       await tx.query('begin');
-      await jobs.start('locked0', undefined, { tx });
-      const [blocked, ...others] = ids('locked').map((id) => jobs.start(id));
-      expect(await Promise.all(others)).toEqual(Array(6).fill(true));
+      await jobs.enqueue(undefined, { id: 'locked0', tx });
+      const [blocked, ...others] = ids('locked').map((id) => jobs.enqueue(undefined, { id }));
+      expect(await Promise.all(others)).toMatchObject(Array(6).fill({ created: true }));
       await tx.query('commit').finally(() => tx.release());
-      expect(await blocked).toBe(false);
+      expect((await blocked)!.created).toBe(false);
     });
 
     it('writes nothing for a caller that aborts before its group is sent', async () => {
-      const jobs = (await open()).db.job('aborted');
+      const jobs = (await open()).db.defineJob('aborted');
       const abort = new AbortController();
       const [aborted, other] = [
-        jobs.start('a', undefined, { signal: abort.signal }),
-        jobs.start('b'),
+        jobs.enqueue(undefined, { id: 'a', signal: abort.signal }),
+        jobs.enqueue(undefined, { id: 'b' }),
       ];
       abort.abort();
       await expect(aborted).rejects.toMatchObject({ code: 'cancelled', outcome: 'rejected' });
@@ -161,10 +166,12 @@ describe.skipIf(!installed(...postgresCommands))('jobs on PostgreSQL', () => {
 
     it("honors a short wait, although the others in the caller's group would wait longer", async () => {
       const { db, pool } = await open();
-      const jobs = db.job('impatient');
+      const jobs = db.defineJob('impatient');
       const thaw = freezeAfter(pool, /impatient/);
-      const patient = jobs.start('a');
-      const settled = jobs.start('b', undefined, { wait: '200ms' }).catch(({ outcome }) => outcome);
+      const patient = jobs.enqueue(undefined, { id: 'a' });
+      const settled = jobs
+        .enqueue(undefined, { id: 'b', wait: '200ms' })
+        .catch(({ outcome }) => outcome);
       const timeout = new Promise((resolve) => setTimeout(resolve, 8_000, 'still waiting').unref());
       expect(await Promise.race([settled, timeout])).toMatch(/unknown|rejected/);
       thaw();
@@ -174,7 +181,7 @@ describe.skipIf(!installed(...postgresCommands))('jobs on PostgreSQL', () => {
     it('commits a group even if its process freezes right after sending it', async () => {
       const { db, pool } = await open();
       const thaw = freezeAfter(pool, /frozen group/);
-      const starts = ids('').map((id) => db.job('frozen group').start(id));
+      const starts = ids('').map((id) => db.defineJob('frozen group').enqueue(undefined, { id }));
       await eventually(async () => (await countJobs(`name = 'frozen group'`)) === 7, 'the commit');
       thaw();
       await Promise.all(starts);
@@ -189,16 +196,20 @@ describe.skipIf(!installed(...postgresCommands))('jobs on PostgreSQL', () => {
         const payloads = [odd, `${odd}\0`, 'x'.repeat(60_000)];
         const forEach = <T>(call: (id: string, payload: string) => Promise<T>) =>
           Promise.all(payloads.map((payload, at) => call(`${way}${odd}${at}`, payload)));
-        expect(await forEach((id, payload) => db.effect(id, { call: () => payload }))).toEqual(
+        expect(await forEach((id, payload) => db.effect(id, () => payload))).toEqual(payloads);
+        expect(await forEach((id) => db.effect(id, () => ''))).toEqual(payloads);
+        await forEach((id, payload) => db.defineJob<string>(way).enqueue(payload, { id }));
+        const jobs = db.defineJob<string, unknown, string>(
+          way,
+          async (payload: string, job) => {
+            await job.saveCheckpoint(payload);
+            return await job.complete(() => payload);
+          },
+          { initialCheckpoint: '' },
+        );
+        expect(await forEach((id, payload) => jobs.enqueueAndWait(payload, { id }))).toEqual(
           payloads,
         );
-        expect(await forEach((id) => db.effect(id, { call: () => '' }))).toEqual(payloads);
-        await forEach((id, payload) => db.job<string>(way).start(id, payload));
-        const jobs = db.job<string, unknown, string>(way, async (job, payload) => {
-          await job.commit(payload);
-          return await job.finish(() => payload);
-        });
-        expect(await forEach(jobs.run)).toEqual(payloads);
         expect(await forEach(async (id) => (await jobs.get(id))!.checkpoint)).toEqual(payloads);
       },
     );
@@ -207,15 +218,17 @@ describe.skipIf(!installed(...postgresCommands))('jobs on PostgreSQL', () => {
   it('a worker that freezes while it takes jobs with large payloads leaves no row locked', async () => {
     const { db, pool } = await open();
     // Together, these are larger than the socket buffers on both sides.
-    const jobs = ids('', 300).map((id) => [id, 'x'.repeat(60_000)] as const);
-    await db.job<string>('large').startMany(jobs);
+    const jobs = ids('', 300).map((id) => ({ id, payload: 'x'.repeat(60_000) }));
+    await db.defineJob<string>('large').enqueueMany(jobs);
     const thaw = freezeAfter(pool, /take jobs/);
     const lengths = new Set<number>();
-    db.job('large', (_, payload: string) => void lengths.add(payload.length), { concurrency: 300 });
+    db.defineJob('large', (payload: string) => void lengths.add(payload.length), {
+      concurrency: 300,
+    });
     const countIn = (state: string) => countJobs(`name = 'large' and state = '${state}'`);
     await eventually(async () => (await countIn('running')) === 300, 'the commit');
     thaw();
-    await eventually(async () => (await countIn('done')) === 300, 'the jobs');
+    await eventually(async () => (await countIn('completed')) === 300, 'the jobs');
     expect([...lengths]).toEqual([60_000]);
   });
 
@@ -226,9 +239,9 @@ describe.skipIf(!installed(...postgresCommands))('jobs on PostgreSQL', () => {
     watchQueries(pool, (text) => {
       if (text.includes('take jobs')) take = text.slice(text.indexOf('select'));
     });
-    await db.job('taken').start('first');
-    const worker = db.job('taken', () => {});
-    await eventually(async () => (await countJobs(`state = 'done'`)) === 1, 'the job');
+    await db.defineJob('taken').enqueue(undefined, { id: 'first' });
+    const worker = db.defineJob('taken', () => {});
+    await eventually(async () => (await countJobs(`state = 'completed'`)) === 1, 'the job');
     await worker.stop();
     expect(take).not.toBe('');
     const client = await owner.connect();
@@ -256,7 +269,7 @@ describe.skipIf(!installed(...postgresCommands))('jobs on PostgreSQL', () => {
       } as const;
       const [added, ended] = [
         insert('jobs', [where as never]),
-        update('jobs', { where, set: { state: 'done' } }),
+        update('jobs', { where, set: { state: 'completed' } }),
       ];
       const fence = [hold(where.key), update('jobs', { where, set: { commits: 0 } })];
       const run = (statement: Statement) => runCall([statement], { role: 'none' }).sql;
@@ -281,9 +294,14 @@ describe.skipIf(!installed(...postgresCommands))('jobs on PostgreSQL', () => {
       concurrency = 5,
     ) {
       const { db } = await open({ clock: withoutPolls });
-      await db.job(name).start('first');
-      const jobs = db.job(name, (job) => job.id === 'first' || handler(job), { concurrency });
-      await eventually(async () => (await jobs.get('first'))?.state === 'done', 'the first poll');
+      await db.defineJob(name).enqueue(undefined, { id: 'first' });
+      const jobs = db.defineJob(name, (_, job) => job.id === 'first' || handler(job), {
+        concurrency,
+      });
+      await eventually(
+        async () => (await jobs.get('first'))?.state === 'completed',
+        'the first poll',
+      );
       return jobs;
     }
 
@@ -305,20 +323,23 @@ describe.skipIf(!installed(...postgresCommands))('jobs on PostgreSQL', () => {
       'wake a worker for %s, and the caller of run for its result',
       async ([name, options]) => {
         await openIdleWorker(name, ({ id }) => id);
-        const jobs = (await open({ clock: withoutPolls })).db.job(name);
-        for (const id of ids('', 3)) expect(await jobs.run(id, undefined, options)).toBe(id);
+        const jobs = (await open({ clock: withoutPolls })).db.defineJob(name);
+        for (const id of ids('', 3))
+          expect(await jobs.enqueueAndWait(undefined, { id, ...options })).toBe(id);
       },
     );
 
     it('wake another worker when the enqueuing process has no free slot', async () => {
       const [busy, ran] = [deferred<void>(), deferred<void>()];
       const local = await openIdleWorker('overflow', () => busy.promise, 1);
-      await local.start('slow');
+      await local.enqueue(undefined, { id: 'slow' });
       await eventually(async () => (await local.get('slow'))?.state === 'running', 'the slow job');
       const { db } = await open({ clock: withoutPolls });
-      await db.job('overflow').start('probe');
-      await db.job('overflow', ({ id }) => id === 'next' && ran.resolve()).run('probe');
-      await local.start('next');
+      await db.defineJob('overflow').enqueue(undefined, { id: 'probe' });
+      await db
+        .defineJob('overflow', (_, { id }) => id === 'next' && ran.resolve())
+        .enqueueAndWait(undefined, { id: 'probe' });
+      await local.enqueue(undefined, { id: 'next' });
       await ran.promise.finally(busy.resolve);
     });
 
@@ -327,23 +348,25 @@ describe.skipIf(!installed(...postgresCommands))('jobs on PostgreSQL', () => {
       await openIdleWorker('in a transaction', () => ran.resolve());
       const { db, pool } = await open();
       const messages = await listen();
-      const jobs = db.job('in a transaction');
+      const jobs = db.defineJob('in a transaction');
       const tx = await pool.connect();
       await tx.query('begin');
-      await jobs.start('own', undefined, { tx });
+      await jobs.enqueue(undefined, { id: 'own', tx });
       await tx.query(`commit; notify holdfast_jobs, 'end'`).finally(() => tx.release());
       await eventually(() => messages.length > 0, 'the marker');
       expect(messages).toEqual(['end']);
       // Holdfast knows when its own transactions end.
-      await db.once('in a transaction', (tx) => jobs.start('ours', undefined, { tx }));
+      await db.withIdempotencyKey('in a transaction', (tx) =>
+        jobs.enqueue(undefined, { id: 'ours', tx }),
+      );
       await ran.promise;
     });
 
     it('are coalesced, and are still sent if the process closes right away', async () => {
       const messages = await listen();
       const { db } = await open();
-      await Promise.all(ids('', 60).map((id) => db.job('burst').start(id)));
-      await db.job('last').start('a');
+      await Promise.all(ids('', 60).map((id) => db.defineJob('burst').enqueue(undefined, { id })));
+      await db.defineJob('last').enqueue(undefined, { id: 'a' });
       await db.close();
       await eventually(() => messages.some((one) => one.includes('last')), 'the last notification');
       expect(messages.length).toBeLessThan(10);
@@ -359,7 +382,11 @@ describe.skipIf(!installed(...postgresCommands))('jobs on PostgreSQL', () => {
         '["", "malformed", "__proto__"]',
       ])
         await owner.query(`select pg_notify('holdfast_jobs', $1)`, [message]);
-      expect(await (await open({ clock: withoutPolls })).db.job('malformed').run('a')).toBe('a');
+      expect(
+        await (await open({ clock: withoutPolls })).db
+          .defineJob('malformed')
+          .enqueueAndWait(undefined, { id: 'a' }),
+      ).toBe('a');
     });
 
     it('resume after the listening connection is lost', async () => {
@@ -373,7 +400,7 @@ describe.skipIf(!installed(...postgresCommands))('jobs on PostgreSQL', () => {
         return query.call(this, text, ...rest);
       };
       onTestFinished(() => void Object.assign(Object(pool).Client.prototype, { query }));
-      db.job('reconnected', () => {});
+      db.defineJob('reconnected', () => {});
       await eventually(() => listens === 1, 'the first connection');
       await server.psql(
         `select pg_terminate_backend(pid) from pg_stat_activity where application_name = 'listener'`,
@@ -386,8 +413,9 @@ describe.skipIf(!installed(...postgresCommands))('jobs on PostgreSQL', () => {
       async () => {
         const url = await openBouncer();
         const [worker, web] = [await open({ url }), await open({ url })];
-        worker.db.job('pooled', ({ id }) => id);
-        for (const id of ids('', 2)) expect(await web.db.job('pooled').run(id)).toBe(id);
+        worker.db.defineJob('pooled', (_, { id }) => id);
+        for (const id of ids('', 2))
+          expect(await web.db.defineJob('pooled').enqueueAndWait(undefined, { id })).toBe(id);
         const channels = ids('', 8).map(() =>
           web.pool.query('select pg_listening_channels() from pg_sleep(0.2)'),
         );

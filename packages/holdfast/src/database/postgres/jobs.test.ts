@@ -52,8 +52,12 @@ describe.skipIf(!installed(...postgresCommands))('jobs on PostgreSQL', () => {
     const { db } = await open(url ? { url } : {});
     const entered = deferred<void>();
     await db
-      .job(name, (job) => job.commit(1, () => new Promise(() => entered.resolve())))
-      .start('a');
+      .defineJob(
+        name,
+        (_, job) => job.saveCheckpoint(1, () => new Promise(() => entered.resolve())),
+        { initialCheckpoint: 0 },
+      )
+      .enqueue(undefined, { id: 'a' });
     await entered.promise;
     return db;
   }
@@ -67,11 +71,11 @@ describe.skipIf(!installed(...postgresCommands))('jobs on PostgreSQL', () => {
 
   it('a worker keeps to its concurrency, although the planner expects one row', async () => {
     const { db } = await open();
-    await db.job('planned').start('first');
+    await db.defineJob('planned').enqueue(undefined, { id: 'first' });
     await owner.query('analyze holdfast_guard.jobs');
-    await db.job('planned').startMany(IDS.map((id) => [id, undefined]));
+    await db.defineJob('planned').enqueueMany(IDS.map((id) => ({ id })));
     let begun = 0;
-    db.job('planned', () => new Promise(() => begun++), { concurrency: 2 });
+    db.defineJob('planned', () => new Promise(() => begun++), { concurrency: 2 });
     await eventually(() => begun >= 2, 'the attempts');
     // Handlers start one at a time, so only the rows show how many jobs the worker took.
     expect((await db.jobs.list({ name: 'planned', state: 'running' })).items).toHaveLength(2);
@@ -80,29 +84,36 @@ describe.skipIf(!installed(...postgresCommands))('jobs on PostgreSQL', () => {
   it('a worker keeps its jobs while starts that wait for a row occupy the spare connection', async () => {
     // The default TTL would only make the test longer.
     const { db, pool } = await open({ ttl: '4s', settings: { max: 1 } });
-    const mails = db.job('mail');
+    const mails = db.defineJob('mail');
     const startOften = async () => {
       const tx = await pool.connect();
       await tx.query('begin');
-      await mails.start('a', undefined, { tx });
-      const duplicates = IDS.map(() => mails.start('a'));
+      await mails.enqueue(undefined, { id: 'a', tx });
+      const duplicates = IDS.map(() => mails.enqueue(undefined, { id: 'a' }));
       await tx.query('select pg_sleep(6); commit').finally(() => tx.release());
       await Promise.all(duplicates);
     };
-    const jobs = db.job('crowded', (job) => job.attempt === 1 && startOften().then(() => 'kept'));
-    expect(await jobs.run('a')).toBe('kept');
+    const jobs = db.defineJob(
+      'crowded',
+      (_, job) => job.attempt === 1 && startOften().then(() => 'kept'),
+    );
+    expect(await jobs.enqueueAndWait(undefined, { id: 'a' })).toBe('kept');
   });
 
   it('work may set a role without rights, and keeps it after starting a job', async () => {
     const { db } = await open();
     const work = async (tx: pg.PoolClient) => {
       await tx.query('set local role tenant');
-      await db.job('of a tenant').start('a', undefined, { tx });
+      await db.defineJob('of a tenant').enqueue(undefined, { id: 'a', tx });
       return (await tx.query('select current_user')).rows[0].current_user;
     };
-    expect(await db.once('role', work)).toBe('tenant');
-    expect(await db.effect('role', { call() {}, store: work })).toBe('tenant');
-    expect(await db.job('role', (job) => job.finish(work)).run('a')).toBe('tenant');
+    expect(await db.withIdempotencyKey('role', work)).toBe('tenant');
+    expect(await db.effect('role', () => {}, { payload: null, store: work })).toBe('tenant');
+    expect(
+      await db
+        .defineJob('role', (_, job) => job.complete(work))
+        .enqueueAndWait(undefined, { id: 'a' }),
+    ).toBe('tenant');
   });
 
   it.each(['repeatable\\ read', 'serializable'])(
@@ -117,29 +128,33 @@ describe.skipIf(!installed(...postgresCommands))('jobs on PostgreSQL', () => {
         tx
           .query(`insert into sales (seat, customer) select $1, '' from pg_sleep(0.2)`, [level])
           .then(() => 1);
-      expect(await Promise.all(guards.map(({ db }) => db.once(level, sell)))).toEqual([1, 1, 1]);
+      expect(await Promise.all(guards.map(({ db }) => db.withIdempotencyKey(level, sell)))).toEqual(
+        [1, 1, 1],
+      );
       const add = (tx: pg.PoolClient) =>
         tx
           .query(`update sales set customer = customer || 'x' where seat = $1`, [level])
           .then(() => 1);
-      const jobs = guards[0]!.db.job(level, (job) => job.finish(add), { retries: 0 });
-      await Promise.all(IDS.map((id) => jobs.run(id)));
+      const jobs = guards[0]!.db.defineJob(level, (_, job) => job.complete(add), { retries: 0 });
+      await Promise.all(IDS.map((id) => jobs.enqueueAndWait(undefined, { id })));
       expect(
         (await owner.query('select length(customer) from sales where seat = $1', [level])).rows,
       ).toEqual([{ length: IDS.length }]);
     },
   );
 
-  it('an answer and its store outlast a database that is read-only for a moment', async () => {
+  it('a response and its store outlast a database that is read-only for a moment', async () => {
     const { db, pool } = await open({ settings: { max: 1 } });
     const call = () => pool.query('set default_transaction_read_only = on').then(() => 'paid');
-    expect(await db.effect('read-only', { call, store: (_, answer) => answer })).toBe('paid');
+    expect(
+      await db.effect('read-only', call, { payload: null, store: (_, response) => response }),
+    ).toBe('paid');
   });
 
   it('a start outlasts a database that is read-only for a moment', async () => {
     const { db, pool } = await open({ settings: { max: 1 } });
     await pool.query('set default_transaction_read_only = on');
-    expect(await db.job('read-only').start('a')).toBe(true);
+    expect((await db.defineJob('read-only').enqueue(undefined, { id: 'a' })).created).toBe(true);
   });
 
   it('commits are durable, although the connection has turned that off', async () => {
@@ -149,7 +164,7 @@ describe.skipIf(!installed(...postgresCommands))('jobs on PostgreSQL', () => {
     );
     const store = async (tx: pg.PoolClient) =>
       (await tx.query('show synchronous_commit')).rows[0].synchronous_commit;
-    expect(await db.effect('durable', { call() {}, store, wait: '10s' })).toBe('on');
+    expect(await db.effect('durable', () => {}, { payload: null, store, wait: '10s' })).toBe('on');
   });
 
   it.skipIf(!installed('pgbouncer'))('cancel ends a hung commit behind PgBouncer', async () => {
@@ -175,7 +190,7 @@ describe.skipIf(!installed(...postgresCommands))('jobs on PostgreSQL', () => {
       url: asRole(server.url, 'migrator'),
       log: (_, text) => logs.push(text),
     });
-    db.job('lost', () => {});
+    db.defineJob('lost', () => {});
     const expireAndReadLogs = async () => {
       await owner.query('delete from holdfast_guard.workers');
       return logs.join();
@@ -192,20 +207,24 @@ describe.skipIf(!installed(...postgresCommands))('jobs on PostgreSQL', () => {
       tx.afterCommit(() => Promise.reject(new Error('the cache is down')));
       return ++runs;
     };
-    const jobs = db.job('hooks', async (job) => {
-      for (const page of [1, 2]) await job.commit(page, work).catch(() => {});
-      return await job.finish(work);
-    });
-    expect(await jobs.run('a')).toBe(3);
+    const jobs = db.defineJob(
+      'hooks',
+      async (_, job) => {
+        for (const page of [1, 2]) await job.saveCheckpoint(page, work).catch(() => {});
+        return await job.complete(work);
+      },
+      { initialCheckpoint: 0 },
+    );
+    expect(await jobs.enqueueAndWait(undefined, { id: 'a' })).toBe(3);
     expect(await jobs.get('a')).toMatchObject({ attempts: 1, commits: 3 });
   });
 
   it('a run that has stopped waiting leaves nothing in memory', async () => {
     const { db } = await open();
-    const jobs = db.job('unworked');
+    const jobs = db.defineJob('unworked');
     const giveUp = async (): Promise<WeakRef<object>> => {
       const abort = new AbortController();
-      const run = jobs.run('a', undefined, { signal: abort.signal }).catch(() => {});
+      const run = jobs.enqueueAndWait(undefined, { id: 'a', signal: abort.signal }).catch(() => {});
       await eventually(async () => (await jobs.get('a')) !== undefined, 'the start');
       abort.abort(new Error('the client has hung up'));
       await run;
@@ -218,7 +237,8 @@ describe.skipIf(!installed(...postgresCommands))('jobs on PostgreSQL', () => {
   it('a transaction that has ended leaves nothing in memory, and no listener on its connection', async () => {
     const { db, pool } = await open({ settings: { max: 1 } });
     const used: WeakRef<object>[] = [];
-    for (const id of IDS) await db.once(`memory/${id}`, (tx) => void used.push(new WeakRef(tx)));
+    for (const id of IDS)
+      await db.withIdempotencyKey(`memory/${id}`, (tx) => void used.push(new WeakRef(tx)));
     const client = await pool.connect();
     const listeners = client.listenerCount('error') + client.listenerCount('notice');
     client.release();
@@ -233,15 +253,15 @@ describe.skipIf(!installed(...postgresCommands))('jobs on PostgreSQL', () => {
 
   it('start refuses the pool in place of a transaction', async () => {
     const { db, pool } = await open();
-    await expect(db.job('pool').start('a', undefined, { tx: pool as never })).rejects.toMatchObject(
-      { code: 'invalid-argument' },
-    );
+    await expect(
+      db.defineJob('pool').enqueue(undefined, { id: 'a', tx: pool as never }),
+    ).rejects.toMatchObject({ code: 'invalid-argument' });
   });
 
   it('a script that runs its own job ends by itself, and installs no engine', async () => {
     const script = `import pg from 'pg'; import { guardPostgres } from 'holdfast/guard/postgres';
       const db = await guardPostgres(new pg.Pool({ connectionString: '${server.url}', allowExitOnIdle: true }));
-      console.log(await db.job('script', (job) => job.finish(() => 'done'), { worker: false }).run('a'));`;
+      console.log(await db.defineJob('script', (_, job) => job.complete(() => 'done'), { worker: false }).enqueueAndWait());`;
     const args = [...SOURCE_FLAGS, '--input-type=module', '--eval', script];
     expect((await promisify(execFile)(process.execPath, args, { timeout: 40_000 })).stdout).toBe(
       'done\n',

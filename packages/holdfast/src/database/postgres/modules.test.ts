@@ -22,8 +22,8 @@ describe.skipIf(!hasPostgres)('a program that uses locks, jobs, and schedules on
       const db = await guardPostgres(pool);
       await db.withLock('a', (tx) => tx.query('select'));
       await db.client.lock('a').run(() => {});
-      await db.effect(String(process.pid), { call: () => 'sent' });
-      await db.job('import', (job) => job.commit(1)).run(String(process.pid));
+      await db.effect(String(process.pid), () => 'sent');
+      await db.defineJob('import', (_, job) => job.saveCheckpoint(1), { initialCheckpoint: 0 }).enqueueAndWait();
       db.schedule('billing', '0 2 1 1 *', () => {});
       const serveConsole = db.console({ path: '/console', authorize: () => true });
       ${extraCode}

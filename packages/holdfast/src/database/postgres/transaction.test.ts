@@ -84,7 +84,7 @@ afterAll(async () => {
 });
 
 beforeEach(async () => {
-  await owner.query(`delete from sales; delete from holdfast_guard.mark; delete from holdfast_guard.once;
+  await owner.query(`delete from sales; delete from holdfast_guard.mark; delete from holdfast_guard.idempotency_keys;
     delete from holdfast_guard.effects; delete from holdfast_guard.authority; drop table if exists seat;
     create table seat (id text primary key, owner text); grant select, insert, delete on seat to app`);
 });
@@ -246,18 +246,18 @@ describe.skipIf(lacking).each(Object.entries(ORMS))('a transaction of %s', (_, o
     expect(await customers()).toEqual(['bob']);
   });
 
-  it('repeats work with `once` whose backend was ended between two statements', async () => {
+  it('repeats work with `withIdempotencyKey` whose backend was ended between two statements', async () => {
     let runs = 0;
     const end = `select pg_terminate_backend(pid) from pg_locks where relation = 'sales'::regclass and mode = 'RowExclusiveLock'`;
     const work = async (tx: unknown): Promise<void> => {
       await sell(tx);
       if (++runs === 1) await pool.query(end).then(() => pause(100));
     };
-    await db.once('a', work, { grant, repeat: true });
+    await db.withIdempotencyKey('a', work, { fence: grant, repeat: true });
     expect([runs, await customers()]).toEqual([2, ['ann']]);
   });
 
-  it('has an unknown outcome after a lost commit, and one effect with `once`', async () => {
+  it('has an unknown outcome after a lost commit, and one effect with `withIdempotencyKey`', async () => {
     const cutter = await startCutter();
     const cut = await openAt(cutter.url, { repeat: true });
     cutter.when = 'after';
@@ -266,8 +266,8 @@ describe.skipIf(lacking).each(Object.entries(ORMS))('a transaction of %s', (_, o
     for (const when of ['before', 'after']) {
       cutter.when = when;
       const work = (tx: unknown) => sell(tx, when).then(() => 'sold');
-      expect(await cut.once(when, work)).toBe('sold');
-      expect(await cut.once(when, work)).toBe('sold');
+      expect(await cut.withIdempotencyKey(when, work)).toBe('sold');
+      expect(await cut.withIdempotencyKey(when, work)).toBe('sold');
     }
     expect(await customers()).toEqual(['ann', 'before', 'after']);
   });
@@ -281,7 +281,10 @@ describe.skipIf(lacking).each(Object.entries(ORMS))('a transaction of %s', (_, o
       return `call ${++calls}`;
     };
     cutter.when = 'after';
-    await cut.effect('e', { call, store: async (tx, answer) => void (await sell(tx, answer)) });
+    await cut.effect('e', call, {
+      payload: null,
+      store: async (tx, answer) => void (await sell(tx, answer)),
+    });
     expect([calls, await customers(), (await cut.effects.list()).items]).toEqual([
       1,
       ['call 1'],
@@ -320,23 +323,23 @@ describe.skipIf(lacking)('work that takes effect once', () => {
   it('runs once for each id, and again after it has failed', async () => {
     const failure = new HoldfastError('unavailable', 'another service');
     let runs = 0;
-    const failing = guard.once('a', () => Promise.reject(++runs && failure));
+    const failing = guard.withIdempotencyKey('a', () => Promise.reject(++runs && failure));
     await expect(failing).rejects.toBe(failure);
     expect(runs).toBe(1);
-    await Promise.all([...'rrrs'].map((id) => guard.once(id, sell)));
+    await Promise.all([...'rrrs'].map((id) => guard.withIdempotencyKey(id, sell)));
     expect(await customers()).toHaveLength(2);
   });
 
   it('keeps ids for `rememberFor`', async () => {
     const brief = await guardPostgres(pool, { rememberFor: '1ms' });
-    await guard.once('kept', sell);
-    await brief.once('expired', () => pause(3));
+    await guard.withIdempotencyKey('kept', sell);
+    await brief.withIdempotencyKey('expired', () => pause(3));
     await brief.close();
     await pause(3);
     const sweeper = await guardPostgres(pool);
-    await sweeper.once('kept', sell);
+    await sweeper.withIdempotencyKey('kept', sell);
     await sweeper.close();
-    const { rows } = await owner.query('select id from holdfast_guard.once');
+    const { rows } = await owner.query('select id from holdfast_guard.idempotency_keys');
     expect(rows).toEqual([{ id: 'kept' }]);
   });
 
@@ -350,12 +353,15 @@ describe.skipIf(lacking)('work that takes effect once', () => {
       await using b = await guardPostgres(pool, { hf, isolation });
       const store = async (tx: pg.PoolClient) => void (await sell(tx));
       const calls = [a, b].flatMap((db) => [
-        db.once('o', store),
-        db.job('j', (job) => job.finish(store)).run('one'),
-        db.effect('e', { call: () => 1, store }),
+        db.withIdempotencyKey('o', store),
+        db.defineJob('j', (_, job) => job.complete(store)).enqueueAndWait(undefined, { id: 'one' }),
+        db.effect('e', () => 1, { payload: null, store }),
       ]);
       await Promise.all(calls);
-      const nested = a.once('outer', async () => await a.effect('inner', { call: () => 1, store }));
+      const nested = a.withIdempotencyKey(
+        'outer',
+        async () => await a.effect('inner', () => 1, { payload: null, store }),
+      );
       await expect(nested).rejects.toThrow("wasn't called");
       expect(await customers()).toHaveLength(3);
     },
@@ -364,7 +370,7 @@ describe.skipIf(lacking)('work that takes effect once', () => {
   it('is not repeated after `idleTimeout`', async () => {
     const hasty = await guardPostgres(pool, { idleTimeout: '250ms' });
     let runs = 0;
-    const slow = hasty.once('a', () => ++runs && block(600));
+    const slow = hasty.withIdempotencyKey('a', () => ++runs && block(600));
     await expect(slow).rejects.toMatchObject({ code: 'deadline-exceeded' });
     expect(runs).toBe(1);
   });
@@ -375,12 +381,12 @@ describe.skipIf(lacking)('work that takes effect once', () => {
     await using db = await guardPostgres(orm.client);
     const sale: Foreign = await orm.sell(orm.client, { seat: '1', customer: 'unpaid' });
     let runs = 0;
-    const paying = db.once('pay', async (transaction) => {
+    const paying = db.withIdempotencyKey('pay', async (transaction) => {
       await sale.set({ customer: 'paid' }).save({ transaction });
       if (++runs === 1) await orm.raw(transaction, 'select pg_terminate_backend(pg_backend_pid())');
     });
     await expect(paying).rejects.toMatchObject({ code: 'unavailable', outcome: 'rejected' });
-    expect(await db.once('pay', () => 'not done before')).toBe('not done before');
+    expect(await db.withIdempotencyKey('pay', () => 'not done before')).toBe('not done before');
   });
 
   it.each([
@@ -398,9 +404,9 @@ describe.skipIf(lacking)('work that takes effect once', () => {
       });
       return 'first';
     };
-    db.once('a', read, { repeat: false }).catch(() => {});
+    db.withIdempotencyKey('a', read, { repeat: false }).catch(() => {});
     await reading.promise;
-    expect(await guard.once('a', () => 'second', { wait: '20s' })).toBe(winner);
+    expect(await guard.withIdempotencyKey('a', () => 'second', { wait: '20s' })).toBe(winner);
   });
 
   it('stores an answer for the second caller if the first is paused within a statement', async () => {
@@ -410,11 +416,13 @@ describe.skipIf(lacking)('work that takes effect once', () => {
     const reading = deferred<void>();
     const read = async (tx: postgres.TransactionSql) =>
       await tx`select generate_series(1, 3)`.cursor(() => new Promise(() => reading.resolve()));
-    db.effect('paused', { call: () => 'paid', store: read, repeat: false }).catch(() => {});
+    db.effect('paused', () => 'paid', { payload: null, store: read, repeat: false }).catch(
+      () => {},
+    );
     await reading.promise;
     expect(
-      await guard.effect('paused', {
-        call: () => 'again',
+      await guard.effect('paused', () => 'again', {
+        payload: null,
         store: (_, saved) => saved,
         wait: '20s',
       }),
@@ -428,7 +436,7 @@ describe.skipIf(lacking)('work that takes effect once', () => {
       if (steps.push('begin') === 1) await pause(300, cut(tx));
       steps.push('end');
     };
-    await guard.once('a', work);
+    await guard.withIdempotencyKey('a', work);
     expect(steps).toEqual(['begin', 'end', 'begin', 'end']);
   });
 
@@ -436,7 +444,7 @@ describe.skipIf(lacking)('work that takes effect once', () => {
     await using strict = await guardPostgres(pool, { isolation: 'serializable' });
     let runs = 0;
     const enter = (lock: string) =>
-      strict.once(lock, () => pause(300, ++runs), { grant: held(lock, 5) });
+      strict.withIdempotencyKey(lock, () => pause(300, ++runs), { fence: held(lock, 5) });
     await Promise.all([...'abcd'].map(enter));
     expect(runs).toBe(4);
   });
@@ -461,7 +469,7 @@ describe.skipIf(lacking)('work that takes effect once', () => {
 
   it('is given up if it ends its connection each time', async () => {
     const end = (tx: pg.PoolClient) => tx.query('select pg_terminate_backend(pg_backend_pid())');
-    const failing = guard.once('a', end);
+    const failing = guard.withIdempotencyKey('a', end);
     await expect(failing).rejects.toMatchObject({ code: 'unavailable', outcome: 'rejected' });
   });
 
@@ -482,7 +490,7 @@ describe.skipIf(lacking)('work that takes effect once', () => {
     // PostgreSQL reads the rows of such a cursor during the commit.
     const late = start('late', 'declare c cursor with hold for select pg_sleep(0.6)::text');
     await late;
-    expect((await db.schedules.history('late')).items).toMatchObject([{ state: 'done' }]);
+    expect((await db.schedules.history('late')).items).toMatchObject([{ state: 'completed' }]);
     expect(await customers()).toEqual(['ann']);
   });
 });

@@ -426,9 +426,9 @@ describe.skipIf(!hasPostgres)('the settings of a transaction', () => {
     const { db } = await openProcess();
     const setRole = (tx: pg.PoolClient) => tx.query('set local role pg_monitor');
     const readRole = (tx: pg.PoolClient) => show(tx, 'role');
-    expect(await db.once('tenant', (tx) => setRole(tx).then(() => readRole(tx)))).toBe(
-      'pg_monitor',
-    );
+    expect(
+      await db.withIdempotencyKey('tenant', (tx) => setRole(tx).then(() => readRole(tx))),
+    ).toBe('pg_monitor');
     for (const way of Object.values(WAYS)) {
       const work = (tx: pg.PoolClient) =>
         setRole(tx).then(() => db.withLock('b', readRole, { tx, ...way }));

@@ -40,25 +40,25 @@ describe.skipIf(!installed('g++', 'make'))('SQLite (needs g++ and make)', () => 
     const path = join(temporaryDirectory(), 'shop.db');
     await using db = await guardSqlite(() => connect(path));
     const expiries = new Set<string>();
-    const jobs = db.job(
+    const jobs = db.defineJob(
       'import',
-      async (job) => {
+      async (_, job) => {
         while (job.attempt === 1 && expiries.size < 2)
-          await job.commit(1, (tx) =>
+          await job.saveCheckpoint(1, (tx) =>
             expiries.add(JSON.stringify(tx.prepare('select * from holdfast_workers').get())),
           );
         return job.attempt;
       },
-      { worker: false },
+      { worker: false, initialCheckpoint: 0 },
     );
-    expect(await jobs.run('a')).toBe(1);
+    expect(await jobs.enqueueAndWait(undefined, { id: 'a' })).toBe(1);
   });
 
   test('an async store is refused before the call of its effect, and an async tick at its definition', async () => {
     await using db = await guardSqlite(() => connect(':memory:'));
     const work = (async () => {}) as never;
     let calls = 0;
-    await expect(db.effect('a', { call: () => ++calls, store: work })).rejects.toThrow(
+    await expect(db.effect('a', () => ++calls, { payload: null, store: work })).rejects.toThrow(
       'synchronous',
     );
     expect(calls).toBe(0);
@@ -77,6 +77,9 @@ describe.skipIf(!installed('g++', 'make'))('SQLite (needs g++ and make)', () => 
 
   test('a database in memory needs no journal on the disk', async () => {
     await using db = await guardSqlite(() => connect(':memory:'));
-    expect([await db.once('a', () => 1), await db.once('a', () => 2)]).toEqual([1, 1]);
+    expect([
+      await db.withIdempotencyKey('a', () => 1),
+      await db.withIdempotencyKey('a', () => 2),
+    ]).toEqual([1, 1]);
   });
 });

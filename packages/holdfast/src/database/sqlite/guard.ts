@@ -1,7 +1,12 @@
 /** Opens the guard for SQLite. */
 import type { Recurrence } from '../../client/schedule/expression.ts';
 import type { PresentedGrant } from '../../guard/grants/presented-grant.ts';
-import type { AsJson, DatabaseSchedule, DatabaseTick, OnceOptions } from '../../jobs/calls.ts';
+import type {
+  AsJson,
+  DatabaseSchedule,
+  DatabaseTick,
+  IdempotencyOptions,
+} from '../../jobs/calls.ts';
 import type { DatabaseScheduleOptions } from '../../jobs/ticks/options.ts';
 import { HoldfastError, invalidArgument } from '../../model/errors.ts';
 import { checkPeer } from '../../peer.ts';
@@ -18,9 +23,9 @@ import { SCHEMA, SqliteAdapter } from './adapter.ts';
 import { isDatabase, type SqliteDatabase } from './connection.ts';
 import type { Synchronous } from './synchronous.ts';
 
-/** A database guard whose work is synchronous. For `job.commit` and `store`, that is checked only at run time. */
+/** A database guard whose work is synchronous. For `job.saveCheckpoint` and `store`, that is checked only at run time. */
 export interface SqliteGuard<D>
-  extends Omit<DatabaseGuard<D>, 'withLock' | 'enter' | 'once' | 'schedule'> {
+  extends Omit<DatabaseGuard<D>, 'withLock' | 'enter' | 'withIdempotencyKey' | 'schedule'> {
   withLock<T>(
     names: string | readonly string[],
     work: (tx: D, context: WorkContext) => Synchronous<T>,
@@ -31,7 +36,11 @@ export interface SqliteGuard<D>
     work: (tx: D, context: WorkContext) => Synchronous<T>,
     options?: DatabaseEnterOptions,
   ): Promise<T>;
-  once<T>(id: string, work: (tx: D) => Synchronous<T>, options?: OnceOptions): Promise<AsJson<T>>;
+  withIdempotencyKey<T>(
+    key: string,
+    work: (tx: D) => Synchronous<T>,
+    options?: IdempotencyOptions,
+  ): Promise<AsJson<T>>;
   schedule<T>(
     name: string,
     when: Recurrence,

@@ -12,9 +12,16 @@ import { WAIT_MS, waitError } from '../limits.ts';
 import type { EffectRow } from '../store/schema.ts';
 import type { Tables } from '../store/tables.ts';
 import { decodeValue, encodeValue } from '../values.ts';
-import { unsavedAnswerError } from './errors.ts';
+import { unsavedResponseError } from './errors.ts';
 import type { EffectRequest, EffectServices } from './request.ts';
-import { type Answer, addAnswer, type EffectChange, hasAnswer, toDone, withdraw } from './rules.ts';
+import {
+  addResponse,
+  type EffectChange,
+  type EffectResponse,
+  hasResponse,
+  toCompleted,
+  withdraw,
+} from './rules.ts';
 import { insertEffect, resumeJobs, updateEffect, type Write, write } from './table.ts';
 
 /** The row that this caller has written before its call, and the row that it has replaced. */
@@ -28,13 +35,13 @@ type Outcome<T = unknown> = { readonly value: T } | { readonly error: unknown };
 const LATE_INTENTS_MAX = 6;
 const LIMIT_PART_MIN = 0.9;
 const SAVE_AGAIN_AFTER_MS = 1_000;
-const NO_ANSWER = {
+const NO_RESPONSE = {
   has_happened: null,
-  answer: null,
-  answered_by: null,
-  answer_hash: null,
-  late_answers: null,
-  has_unseen_answer: null,
+  response: null,
+  responded_by: null,
+  response_hash: null,
+  late_responses: null,
+  has_unseen_response: null,
   result: null,
 } as const;
 
@@ -51,7 +58,7 @@ export class Caller {
   #lateIntents = 0;
   /** The latest save, which goes on after an abort. */
   #saving: Promise<EffectRow> | undefined;
-  #answered: { readonly row: EffectRow; readonly answer: Answer } | undefined;
+  #responded: { readonly row: EffectRow; readonly response: EffectResponse } | undefined;
 
   constructor(services: EffectServices, request: EffectRequest) {
     this.#services = services;
@@ -71,7 +78,7 @@ export class Caller {
       if (this.#isTooLate(leftMs) || limits.signal?.aborted || draining.aborted)
         return await this.#awaitSave(this.#withdraw(intent));
       this.calls++;
-      const { outcome, isInTime } = this.#start(this.#request.options.call, row, leftMs);
+      const { outcome, isInTime } = this.#start(this.#request.call, row, leftMs);
       const saving = outcome.then((known) => this.#saveOutcome(intent, known));
       saving.catch(() => {});
       if (await shutdown.calls.run(() => isInTime)) return await this.#awaitSave(saving);
@@ -81,12 +88,12 @@ export class Caller {
     const row = abortable(calling, limits.signal);
     const { isServerless, clock } = this.#tables.host;
     if (!isServerless) return row;
-    // After an abort, the call goes on to save its answer. A frozen function could not, and would leave a doubt.
+    // After an abort, the call goes on to save its response. A frozen function could not, and would leave a doubt.
     const saved = calling.catch(() => this.#saving).catch(() => {});
     return row.finally(() => waitAtMost(clock, this.#request.limitMs + CLEANUP_MS_MAX, saved));
   }
 
-  /** Asks `recover`. If it has found an answer, that is saved, and the newest row is returned. */
+  /** Asks `recover`. If it has found a response, that is saved, and the newest row is returned. */
   async recover(row: EffectRow): Promise<EffectRow | 'call-again' | 'unknown' | 'failed'> {
     const { options, limitMs, limits } = this.#request;
     const { outcome, isInTime } = this.#start(options.recover!, row, limitMs);
@@ -97,17 +104,17 @@ export class Caller {
       return 'failed';
     }
     if (known.value === 'call-again') return known.value;
-    if (!('answer' in Object(known.value))) return 'unknown';
-    return await this.#awaitSave(this.#encodeAndSave(row, known.value!.answer, null));
+    if (!('response' in Object(known.value))) return 'unknown';
+    return await this.#awaitSave(this.#encodeAndSave(row, known.value!.response, null));
   }
 
-  /** Whether the database has gone back in time, and lacks an answer that this caller has got. */
-  hasLostAnswer(row: EffectRow | undefined): boolean {
-    return this.#answered !== undefined && !(row && hasAnswer(row));
+  /** Whether the database has gone back in time, and lacks a response that this caller has got. */
+  hasLostResponse(row: EffectRow | undefined): boolean {
+    return this.#responded !== undefined && !(row && hasResponse(row));
   }
 
   saveAgain(): Promise<EffectRow> {
-    return this.#awaitSave(this.#saveAnswer(this.#answered!.row, this.#answered!.answer));
+    return this.#awaitSave(this.#saveResponse(this.#responded!.row, this.#responded!.response));
   }
 
   /**
@@ -169,11 +176,11 @@ export class Caller {
 
   #prepareIntent(before: EffectRow | undefined): Write {
     const tables = this.#tables;
-    const { key, id, input, limitMs, idempotentMs, options, attempt } = this.#request;
+    const { key, id, payload, limitMs, idempotentMs, options, attempt } = this.#request;
     const nowMs = tables.now();
     const first_called_at = before?.calls ? before.first_called_at : nowMs;
     const intent = {
-      ...input,
+      ...payload,
       state: 'called',
       call_id: randomId(),
       calls: (before?.calls ?? 0) + 1,
@@ -197,7 +204,7 @@ export class Caller {
       id,
       ...intent,
       ...job,
-      ...NO_ANSWER,
+      ...NO_RESPONSE,
     });
   }
 
@@ -218,8 +225,8 @@ export class Caller {
     };
     const cancelTimer = setResponseTimeout(clock, { atMs: clock.now() + ms, extensions: 1 }, abort);
     const call = {
-      input: decodeValue(row.input),
-      key: row.key,
+      payload: decodeValue(row.payload),
+      idempotencyKey: row.key,
       firstCalledAt: new Date(row.first_called_at),
       get signal() {
         return deadline.signal;
@@ -251,7 +258,7 @@ export class Caller {
     return await this.#save(intent.row, (row) => {
       if (row.call_id !== call_id || row.error !== null) return undefined;
       // The effect may have finished before the call failed, and then nothing would erase the message.
-      return row.state === 'done' ? { error } : { error, error_detail };
+      return row.state === 'completed' ? { error } : { error, error_detail };
     });
   }
 
@@ -272,9 +279,9 @@ export class Caller {
   async #encodeAndSave(seen: EffectRow, value: unknown, callId: string | null): Promise<EffectRow> {
     let text: string | null;
     try {
-      text = encodeValue(value, `the answer of "${seen.id}"`);
+      text = encodeValue(value, `the response of "${seen.id}"`);
     } catch (problem) {
-      const error = 'the call has succeeded, but its answer is not JSON or too large';
+      const error = 'the call has succeeded, but its response is not JSON or too large';
       const doubt = {
         state: 'called',
         has_happened: true,
@@ -284,23 +291,25 @@ export class Caller {
         expires_at: null,
       } as const;
       const saved = await this.#save(seen, (row) =>
-        hasAnswer(row) || row.has_happened ? undefined : doubt,
+        hasResponse(row) || row.has_happened ? undefined : doubt,
       );
-      throw unsavedAnswerError(saved, errorMessage(problem), value);
+      throw unsavedResponseError(saved, errorMessage(problem), value);
     }
-    return await this.#saveAnswer(seen, {
+    return await this.#saveResponse(seen, {
       text,
       callId,
       isIdempotent: this.#request.idempotentMs > 0,
     });
   }
 
-  #saveAnswer(seen: EffectRow, answer: Answer): Promise<EffectRow> {
-    this.#answered = { row: seen, answer };
+  #saveResponse(seen: EffectRow, response: EffectResponse): Promise<EffectRow> {
+    this.#responded = { row: seen, response };
     return this.#save(seen, (row) => {
-      const change = addAnswer(row, answer);
-      const isDone = change?.state === 'answered' && !this.#request.options.store;
-      return isDone ? { ...change, ...toDone(row, answer.text, this.#tables.now()) } : change;
+      const change = addResponse(row, response);
+      const isCompleted = change?.state === 'responded' && !this.#request.options.store;
+      return isCompleted
+        ? { ...change, ...toCompleted(row, response.text, this.#tables.now()) }
+        : change;
     });
   }
 
@@ -322,9 +331,9 @@ export class Caller {
           : insertEffect(tables, { ...seen, ...change });
         row = await this.#writeUntilClosed(next);
         if (row?.version !== next.row.version) continue;
-        // This or another attempt may have found the doubt meanwhile, and parked the job.
-        const mayBeParked = !this.#request.attempt || !this.isAwaited;
-        if (mayBeParked && row.state !== 'called') await resumeJobs(tables, row);
+        // This or another attempt may have found the doubt meanwhile, and marked the job as in doubt.
+        const mayBeInDoubt = !this.#request.attempt || !this.isAwaited;
+        if (mayBeInDoubt && row.state !== 'called') await resumeJobs(tables, row);
         return row;
       }
     });

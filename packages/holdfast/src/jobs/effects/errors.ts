@@ -31,7 +31,7 @@ export function doubtError(obstacle: Obstacle, cause: unknown): HoldfastError {
   const remedy = obstacle.mayRetry
     ? 'It is safe to try again'
     : 'Ask its provider, and resolve it in the console or with `holdfast effects`';
-  const text = `the effect "${id}" is in doubt (${error ?? 'no answer came in time'}). ${remedy}`;
+  const text = `the effect "${id}" is in doubt (${error ?? 'no response came in time'}). ${remedy}`;
   return remember(new HoldfastError('in-doubt', text, { outcome: 'unknown', cause }), obstacle);
 }
 
@@ -43,15 +43,15 @@ export function abandonedError(effect: EffectRow): HoldfastError {
   });
 }
 
-export function unsavedAnswerError(
+export function unsavedResponseError(
   effect: EffectRow,
   problem: string,
-  answer: unknown,
+  response: unknown,
 ): HoldfastError {
-  const text = `${problem}. The effect has happened: resolve it with the data in error.answer`;
+  const text = `${problem}. The effect has happened: resolve it with the data in error.response`;
   const error = new HoldfastError('invalid-argument', text, { outcome: 'unknown' });
   // The property is not enumerable, so that loggers do not print a secret.
-  return remember(Object.defineProperty(error, 'answer', { value: answer }), {
+  return remember(Object.defineProperty(error, 'response', { value: response }), {
     effect,
     mayRetry: false,
   });

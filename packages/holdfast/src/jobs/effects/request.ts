@@ -3,20 +3,20 @@ import type { ConcurrencyLimit } from '../../model/concurrency-limit.ts';
 import { parseDurationStrict } from '../../model/duration.ts';
 import { invalidArgument } from '../../model/errors.ts';
 import type { JobId } from '../../model/work.ts';
-import type { EffectOptions } from '../calls.ts';
+import type { EffectCall, EffectSettings } from '../calls.ts';
 import type { Host, Limits } from '../host.ts';
+import { IDEMPOTENCY_OPTIONS } from '../idempotency-keys.ts';
 import { parseLimits } from '../limits.ts';
-import { ONCE_OPTIONS } from '../once.ts';
 import type { Shutdown } from '../shutdown.ts';
 import type { Statement } from '../store/statements.ts';
 import type { Tables } from '../store/tables.ts';
-import { encodeInput, type StoredInput } from '../values.ts';
+import { encodePayload, type StoredPayload } from '../values.ts';
 
 /** What the effects of one guard share. */
 export interface EffectServices {
   readonly tables: Tables;
   readonly shutdown: Shutdown;
-  /** Intents wait here and not in the pool, where answers would queue behind them. Those with `store` cannot use the spare connection. */
+  /** Intents wait here and not in the pool, where responses would queue behind them. Those with `store` cannot use the spare connection. */
   readonly intents: Readonly<Record<'withStore' | 'others', ConcurrencyLimit>>;
 }
 
@@ -32,8 +32,9 @@ export interface FencedAttempt extends Pick<Host, 'commit'> {
 export interface EffectRequest {
   readonly id: string;
   readonly key: string;
-  readonly input: StoredInput;
-  readonly options: EffectOptions<never, unknown, unknown, unknown>;
+  readonly payload: StoredPayload;
+  readonly call: (call: EffectCall<unknown>) => unknown;
+  readonly options: EffectSettings<never, unknown, unknown, unknown>;
   readonly limits: Limits;
   readonly limitMs: number;
   readonly idempotentMs: number;
@@ -42,9 +43,15 @@ export interface EffectRequest {
   readonly attempt?: FencedAttempt;
 }
 
+/** The unchecked arguments of `effect`. */
+export interface EffectArguments {
+  readonly id: string;
+  readonly call: unknown;
+  readonly options: object;
+}
+
 const OPTIONS = {
-  ...ONCE_OPTIONS,
-  call: 'function',
+  ...IDEMPOTENCY_OPTIONS,
   store: 'function',
   recover: 'function',
   hadNoEffect: 'function',
@@ -55,21 +62,35 @@ const OPTIONS = {
 /** Errors: `invalid-argument`, `closed`. */
 export function parseEffect(
   { tables, shutdown }: EffectServices,
-  id: string,
-  given: object,
+  given: EffectArguments,
 ): EffectRequest {
-  const options = given as EffectRequest['options'];
+  const { id, call, options } = given as Pick<EffectRequest, keyof EffectArguments>;
   const key = tables.keyOf(id);
+  if (typeof call !== 'function')
+    throw invalidArgument('expected effect(id, ({ idempotencyKey }) => …, options)');
   const limits = parseLimits(options, OPTIONS);
-  if (!options.call) throw invalidArgument('expected effect(id, { call })');
-  if (!options.store && (options.lock ?? options.grant) !== undefined)
-    throw invalidArgument('`lock` and `grant` cover only `store`, which this effect lacks');
+  if (options.store && options.payload === undefined)
+    throw invalidArgument(
+      `the effect "${id}" has \`store\` but no \`payload\`, so two requests that share its ID could send one thing and record another. Pass what the request asks for, as in effect(id, fn, { payload: { cents }, store }), or pass payload: null if the ID already determines that`,
+    );
+  if (!options.store && (options.lock ?? options.fence) !== undefined)
+    throw invalidArgument('`lock` and `fence` cover only `store`, which this effect lacks');
   tables.host.checkWork(options.store);
   const limitMs = Math.ceil(parseDurationStrict(options.timeLimit ?? '30s', 'timeLimit'));
   if (limitMs === 0) throw invalidArgument('timeLimit: expected more than 0');
   const idempotentMs = Math.floor(parseDurationStrict(options.idempotentFor ?? 0, 'idempotentFor'));
   if (idempotentMs > 0 && idempotentMs <= limitMs)
     throw invalidArgument('idempotentFor: expected more than the timeLimit of one call');
-  const input = encodeInput(options.input, id);
-  return { id, key, input, options, limits, limitMs, idempotentMs, draining: shutdown.draining };
+  const payload = encodePayload(options.payload, id);
+  return {
+    id,
+    key,
+    call,
+    payload,
+    options,
+    limits,
+    limitMs,
+    idempotentMs,
+    draining: shutdown.draining,
+  };
 }

@@ -3,10 +3,10 @@ import { HoldfastError, invalidArgument } from '../../model/errors.ts';
 import type { EffectReport, Effects } from '../../model/work.ts';
 import {
   findState,
-  hasAnswer,
+  hasResponse,
   isRepeatable,
   listActions,
-  listLateAnswers,
+  listLateResponses,
   resolve,
 } from '../effects/rules.ts';
 import { findJobs, type LinkedJob, resumeJobs, updateEffect } from '../effects/table.ts';
@@ -21,7 +21,7 @@ import { reportState } from './reports.ts';
 
 /** By then, `store` has failed or its caller has died, and no other caller may come. */
 const UNATTENDED_AFTER_MS = 60_000;
-const VALUES = ['input', 'answer', 'late_answers', 'result', 'error_detail'];
+const VALUES = ['payload', 'response', 'late_responses', 'result', 'error_detail'];
 const REPORT_COLUMNS = Object.keys(COLUMNS.effects).filter(
   (name) => !VALUES.includes(name),
 ) as (keyof EffectRow)[];
@@ -51,11 +51,11 @@ export function operateEffects(tables: Tables): Effects {
       const row = await tables.read('effects', tables.keyOf(id), limits);
       if (!row) return undefined;
       const [job] = await findJobs(tables, [row], limits);
-      const unstored = hasAnswer(row) && row.state !== 'done' ? [row.answer] : [];
+      const unstored = hasResponse(row) && row.state !== 'completed' ? [row.response] : [];
       return {
         ...reportEffect(row, job, tables.now()),
-        input: decodeValue(row.input),
-        answers: [...unstored, ...Object.values(listLateAnswers(row))].map(decodeValue),
+        payload: decodeValue(row.payload),
+        responses: [...unstored, ...Object.values(listLateResponses(row))].map(decodeValue),
         result: decodeValue(row.result),
         errorDetail: row.error_detail ?? undefined,
       };
@@ -65,15 +65,15 @@ export function operateEffects(tables: Tables): Effects {
       if (!options?.version)
         throw invalidArgument('version: expected that of the report on which the decision rests');
       const limits = parseLimits(options, { version: 'string' });
-      if (!WORDS.includes(resolution) && !('answer' in Object(resolution)))
+      if (!WORDS.includes(resolution) && !('response' in Object(resolution)))
         throw invalidArgument(
-          `expected { answer }, or one of ${WORDS.join(', ')}, as the resolution`,
+          `expected { response }, or one of ${WORDS.join(', ')}, as the resolution`,
         );
       const row = await tables.read('effects', tables.keyOf(id), limits);
       if (!row) throw new HoldfastError('not-found', `there is no effect "${id}"`);
       const changed = `the effect "${id}" has changed since that version: look at it again`;
       if (row.version !== options.version) throw new HoldfastError('conflict', changed);
-      const action = typeof resolution === 'string' ? resolution : 'answer';
+      const action = typeof resolution === 'string' ? resolution : 'response';
       if (!listActions(row, tables.now()).includes(action))
         throw new HoldfastError(
           'conflict',
@@ -96,12 +96,12 @@ function reportEffect(row: EffectRow, job: LinkedJob | undefined, nowMs: number)
   const { id, key, version, calls, holder } = row;
   return {
     id,
-    key,
+    idempotencyKey: key,
     version,
     state: findState(row, nowMs),
-    needsPerson: needsPerson(row, job, nowMs),
+    needsIntervention: needsIntervention(row, job, nowMs),
     actions: listActions(row, nowMs),
-    mayStillCall: row.error === null && row.state !== 'unused' && !hasAnswer(row),
+    mayStillCall: row.error === null && row.state !== 'unused' && !hasResponse(row),
     repeatableUntilMs:
       row.state === 'called' && isRepeatable(row, nowMs) ? row.repeatable_until! : undefined,
     calls,
@@ -113,13 +113,13 @@ function reportEffect(row: EffectRow, job: LinkedJob | undefined, nowMs: number)
   };
 }
 
-function needsPerson(row: EffectRow, job: LinkedJob | undefined, nowMs: number): boolean {
+function needsIntervention(row: EffectRow, job: LinkedJob | undefined, nowMs: number): boolean {
   const state = findState(row, nowMs);
-  if (state === 'late-answer') return true;
+  if (state === 'late-response') return true;
   // A snoozed job won't retry its call any time soon.
   const isSnoozedOnDoubt = state === 'in-doubt' && job?.state === 'delayed';
   if (job && ACTIVE.includes(job.state) && !isSnoozedOnDoubt) return false;
-  if (state !== 'answered' && state !== 'call-again') return state === 'in-doubt';
+  if (state !== 'responded' && state !== 'call-again') return state === 'in-doubt';
   return (
     job?.state === 'failed' ||
     job?.state === 'cancelled' ||

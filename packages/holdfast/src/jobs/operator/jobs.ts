@@ -78,7 +78,7 @@ export async function getJob(
   return {
     ...reportJob(row, tables.now()),
     ...(await readKeyStatus(tables, row, limits)),
-    input: decodeValue(row.input),
+    payload: decodeValue(row.payload),
     checkpoint: decodeValue(row.checkpoint),
     result: decodeValue(row.result),
     errorDetail: row.error_detail ?? undefined,
@@ -90,10 +90,10 @@ export async function resumeJob(
   job: JobId & { readonly endsAttempt?: boolean },
   options: RetryOptions,
 ): Promise<void> {
-  const limits = parseLimits(options, { again: 'boolean' });
+  const limits = parseLimits(options, { force: 'boolean' });
   let attemptId: string | null | undefined;
   const decide = (row: JobRow): JobChange | undefined => {
-    // A later attempt has begun, perhaps because of this very call, whose answer was lost.
+    // A later attempt has begun, perhaps because of this very call, whose response was lost.
     if (attemptId !== undefined && attemptId !== row.attempt_id) return undefined;
     attemptId = row.attempt_id;
     if (row.state === 'running' && !job.endsAttempt) return undefined;
@@ -101,11 +101,11 @@ export async function resumeJob(
       row.at_most_once &&
       row.attempts > 0 &&
       (row.state === 'running' || !ACTIVE.includes(row.state)) &&
-      !options.again
+      !options.force
     )
       throw refusal(
         job,
-        'has atMostOnce, and its work has begun. If that work may happen twice, confirm it with `again`',
+        'has atMostOnce, and its work has begun. If that work may happen twice, confirm it with `force`',
       );
     return toRetried(tables, row);
   };
@@ -121,7 +121,7 @@ export async function retryFailed(
   const set = toResumed(tables);
   const failed = { ...repeatable, state: 'failed' } as const;
   return (
-    (await changeAll(tables, { where: { ...repeatable, state: 'parked' }, set }, limits)) +
+    (await changeAll(tables, { where: { ...repeatable, state: 'in-doubt' }, set }, limits)) +
     (await changeAll(tables, { where: { ...failed, ordering_hash: null }, set }, limits)) +
     (await requeueInOrder(tables, failed, limits))
   );
@@ -206,9 +206,9 @@ function findOrder(
   { columns }: Sorting,
 ): { readonly orderBy: readonly SortColumn[]; readonly isDescending: boolean } {
   return {
-    // Workers keep moving the time at which a parked job is checked.
-    orderBy: columns.filter((column) => state !== 'parked' || column !== 'due_at'),
-    isDescending: state === 'done' || state === 'skipped',
+    // Workers keep moving the time at which an in-doubt job is checked.
+    orderBy: columns.filter((column) => state !== 'in-doubt' || column !== 'due_at'),
+    isDescending: state === 'completed' || state === 'skipped',
   };
 }
 
@@ -234,7 +234,7 @@ async function decideJob(
     const row = await tables.read('jobs', tables.keyOfJob(job.name, job.id), limits);
     if (!row || tables.hasExpired(row))
       throw new HoldfastError('not-found', `there is no job "${job.name}" "${job.id}"`);
-    if (row.state === 'done' || row.state === 'skipped')
+    if (row.state === 'completed' || row.state === 'skipped')
       throw refusal(job, `is ${row.state}, and cannot be changed`);
     const change = job.decide(row);
     if (!change || (await changeJob(tables, { row, change }, limits))) return;

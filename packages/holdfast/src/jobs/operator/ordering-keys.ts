@@ -47,7 +47,7 @@ export async function requeueInOrder(
     const hashes = [...new Set(batch.map((job) => job.ordering_hash!))];
     const parts = [
       { where: { ...whereHolder(hashes), check_at: null, attempts: { atLeast: 1 } } },
-      ...hashes.map((hash) => ({ ...firstInLine(hash, 'done', 1), isDescending: true })),
+      ...hashes.map((hash) => ({ ...firstInLine(hash, 'completed', 1), isDescending: true })),
     ];
     const [latest] = await tables.run([union('jobs', PLACE, parts)], limits);
     const isOvertaken = (job: (typeof batch)[number]) =>

@@ -12,12 +12,14 @@ export async function readOverview(tables: Tables, limits: Limits): Promise<Jobs
   const [groups, effects, workers, store, blocked, ...stalled] = await tables.run(
     [
       count('jobs', { state: UNFINISHED }, ['state', 'namespace', 'name']),
-      count('effects', { expires_at: null, state: ['call-again', 'called', 'answered', 'done'] }, [
-        'namespace',
-      ]),
+      count(
+        'effects',
+        { expires_at: null, state: ['call-again', 'called', 'responded', 'completed'] },
+        ['namespace'],
+      ),
       selectLiveWorkers(tables),
       READ_NAME,
-      count('jobs', { has_key: true, state: 'parked', namespace }, ['name']),
+      count('jobs', { has_key: true, state: 'in-doubt', namespace }, ['name']),
       // A queued job never has a stall time, so there's no need to scan a key's backlog.
       ...ACTIVE.filter((state) => state !== 'queued').map((state) =>
         count('jobs', { ...whereStalled(state, tables.now()), namespace }, ['name']),

@@ -31,14 +31,14 @@ export type ReportedRow = Pick<JobRow, (typeof REPORT_COLUMNS)[number]>;
 /** Those that need a person come first. */
 export const ALL_STATES: readonly JobRow['state'][] = [
   'failed',
-  'parked',
+  'in-doubt',
   'running',
   'suspect',
   'waiting',
   'queued',
   'delayed',
   'cancelled',
-  'done',
+  'completed',
   'skipped',
 ];
 

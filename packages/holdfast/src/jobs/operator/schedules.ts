@@ -80,10 +80,10 @@ export async function trigger(
   const [tick] = await reportTicks(tables, rows, limits);
   if (tick && (extra ? UNFINISHED.includes(tick.state) : isResumable(tick))) {
     if (tick.isAtMostOnce && tick.attempts > 0 && ['failed', 'cancelled'].includes(tick.state)) {
-      const text = `the last tick has atMostOnce, and has begun. If its work may happen twice, retry the job "${name}" "${tick.id}" with \`again\``;
+      const text = `the last tick has atMostOnce, and has begun. If its work may happen twice, retry the job "${name}" "${tick.id}" with \`force\``;
       throw new HoldfastError('conflict', text);
     }
-    if (tick.state !== 'done') await resumeJob(tables, tick, waits);
+    if (tick.state !== 'completed') await resumeJob(tables, tick, waits);
     await retryFailed(tables, { ...waits, parent: { name, id: tick.id } });
     return { id: tick.id, isExtra: false };
   }
@@ -113,9 +113,9 @@ async function listSchedules(tables: Tables, limits: Limits): Promise<DatabaseSc
     return (await tables.run(statements, limits)).flat();
   };
   const last = await reportTicks(tables, await readNewest(NOT_SKIPPED), limits);
-  const done = await readNewest(['done']);
+  const completed = await readNewest(['completed']);
   const stopped = {
-    state: ['failed', 'parked'],
+    state: ['failed', 'in-doubt'],
     namespace: tables.namespace,
     parent_name: schedules.map(({ name }) => name),
   } as const;
@@ -134,7 +134,7 @@ async function listSchedules(tables: Tables, limits: Limits): Promise<DatabaseSc
     isPaused: paused_at !== null,
     isLate: paused_at === null && next_at !== null && next_at < tables.calendarNow() - LATE_MS_MAX,
     last: last.find((tick) => tick.name === name),
-    lastDoneMs: done.find((tick) => tick.name === name)?.updated_at,
+    lastCompletedMs: completed.find((tick) => tick.name === name)?.updated_at,
     earlierItems: sumByState(earlier.filter(({ parent_name }) => parent_name === name)),
   }));
 }

@@ -43,7 +43,7 @@ export async function cancelByKey(tables: Tables, hash: string, limits: Limits):
       }
       const holder = jobs.find(holdsKey);
       // Only an operator may decide that later jobs can overtake an effect that's in doubt.
-      if (!holder || holder.state === 'parked' || (await hasDoubt(tables, holder, limits)))
+      if (!holder || holder.state === 'in-doubt' || (await hasDoubt(tables, holder, limits)))
         return total;
       const change = toCancelled(tables, holder);
       if (await changeJob(tables, { row: holder, change }, limits)) return total + 1;

@@ -10,10 +10,10 @@ import { endQueuedJobs, QUEUED_COLUMNS } from './cancel.ts';
 import { comparePlaces, firstInLine } from './lookups.ts';
 
 interface Holder extends Pick<FencedAttempt, 'selectIfCurrent'> {
-  readonly row: Pick<JobRow, 'id' | 'attempts' | 'ordering_hash' | 'input_hash'>;
+  readonly row: Pick<JobRow, 'id' | 'attempts' | 'ordering_hash' | 'payload_hash'>;
 }
 
-const COLUMNS = [...QUEUED_COLUMNS, 'ticket', 'position', 'input_hash'] as const;
+const COLUMNS = [...QUEUED_COLUMNS, 'ticket', 'position', 'payload_hash'] as const;
 
 /** Never throws. If something fails, the remaining jobs just run on their own. */
 export async function coalesce(tables: Tables, holder: Holder, signal: AbortSignal): Promise<void> {
@@ -27,7 +27,7 @@ export async function coalesce(tables: Tables, holder: Holder, signal: AbortSign
 }
 
 async function absorbBatch(tables: Tables, holder: Holder, signal: AbortSignal): Promise<number> {
-  const { id, ordering_hash, input_hash } = holder.row;
+  const { id, ordering_hash, payload_hash } = holder.row;
   const parts = (['queued', 'delayed'] as const).map((state) =>
     firstInLine(ordering_hash!, state, BATCH_ROWS),
   );
@@ -38,11 +38,11 @@ async function absorbBatch(tables: Tables, holder: Holder, signal: AbortSignal):
   );
   if (current.length === 0) return 0;
   const next = found.sort(comparePlaces).slice(0, BATCH_ROWS);
-  const firstOther = next.findIndex((job) => job.attempts > 0 || job.input_hash !== input_hash);
+  const firstOther = next.findIndex((job) => job.attempts > 0 || job.payload_hash !== payload_hash);
   return await endQueuedJobs(tables, firstOther < 0 ? next : next.slice(0, firstOther), {
     where: { attempts: 0 },
     limit: BATCH_ROWS,
-    set: { state: 'skipped', coalesced_into: id, input: null },
+    set: { state: 'skipped', coalesced_into: id, payload: null },
     limits: { signal },
   });
 }

@@ -12,13 +12,13 @@ import type { Tables } from '../store/tables.ts';
 type Job = Pick<JobRow, 'name' | 'id'>;
 type OpenCall = Pick<EffectRow, (typeof COLUMNS)[number]>;
 
-const COLUMNS = ['id', 'state', 'calls', 'error', 'deadline_at', 'has_unseen_answer'] as const;
+const COLUMNS = ['id', 'state', 'calls', 'error', 'deadline_at', 'has_unseen_response'] as const;
 
 /**
- * Parks a job that's about to fail, if it has an ordering key and a call without a response. A job with `atMostOnce` still
+ * Marks a job that's about to fail as in doubt instead, if it has an ordering key and a call without a response. A job with `atMostOnce` still
  * fails, because resuming it would run its handler again.
  */
-export async function parkIfInDoubt(
+export async function holdIfInDoubt(
   tables: Tables,
   { row, change }: { row: Job & Pick<JobRow, 'ordering_hash' | 'at_most_once'>; change: JobChange },
   limits: Limits,
@@ -26,7 +26,7 @@ export async function parkIfInDoubt(
   if (change.state !== 'failed' || row.ordering_hash === null || row.at_most_once) return change;
   const [call] = await findOpenCalls(tables, row, limits);
   if (!call) return change;
-  return { ...change, state: 'parked', effect_id: call.id, due_at: tables.calendarNow() };
+  return { ...change, state: 'in-doubt', effect_id: call.id, due_at: tables.calendarNow() };
 }
 
 /** A first call that's still within its time limit doesn't count. */

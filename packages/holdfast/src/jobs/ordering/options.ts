@@ -3,13 +3,14 @@ import { isDate } from 'node:util/types';
 import { type Duration, parseDuration } from '../../model/duration.ts';
 import { invalidArgument } from '../../model/errors.ts';
 import { checkText } from '../../model/names.ts';
-import { checkOptions, type OptionNames } from '../../model/options.ts';
+import type { OptionNames } from '../../model/options.ts';
 import type { EnqueueOptions } from '../calls.ts';
 import type { JobChange } from '../job-rows.ts';
 import { toKey } from '../store/schema.ts';
 import type { Tables } from '../store/tables.ts';
 
 export const ENQUEUE_OPTIONS: OptionNames<EnqueueOptions> = {
+  id: 'string',
   delay: true,
   runAt: true,
   orderingKey: 'string',
@@ -24,13 +25,12 @@ const BACKDATE_MS = 1_000;
 /** Orders the jobs that got the same ticket. It's shared by all guards, since they may use the same database. */
 let nextPosition = 0;
 
-/** Returns the columns that differ from a plain job. `start.ts` adds the ticket and the exact due time. Errors: `invalid-argument`. */
+/** Returns the columns that differ from a plain job. `enqueue.ts` adds the ticket and the exact due time. Errors: `invalid-argument`. */
 export function parseEnqueueOptions(
   tables: Tables,
   name: string,
   options: EnqueueOptions,
 ): JobChange & { readonly delayMs?: number } {
-  checkOptions(options, ENQUEUE_OPTIONS);
   const { orderingKey } = options;
   const delayed = parseDueTime(tables, options);
   if (orderingKey === undefined) return delayed ?? {};

@@ -11,8 +11,8 @@ import { Loop } from '../loop.ts';
 import { select } from '../store/statements.ts';
 import type { Tables } from '../store/tables.ts';
 import { type Definition, parseDefinition } from '../worker/definition.ts';
+import { waitForResult } from '../worker/enqueue-and-wait.ts';
 import type { Queue } from '../worker/queue.ts';
-import { startAndAwait } from '../worker/run.ts';
 import type { Worker } from '../worker/worker.ts';
 import { type DatabaseScheduleOptions, parseRules } from './options.ts';
 import { OPEN_MAX } from './rules.ts';
@@ -46,21 +46,26 @@ export class Scheduler {
       throw invalidArgument('expected schedule(name, when, work, options)');
     this.#tables.host.checkWork(work);
     const { retries = 0, backOff = '10s' } = options;
-    const commit = (job: Job<never, unknown>, tick: DatabaseTick) =>
-      job.finish((tx) => work(tx, tick));
-    return this.addCronJob(name, commit, { ...options, cron: when, retries, backOff });
+    const handler = (tick: DatabaseTick, job: Job<never, unknown>) =>
+      job.complete((tx) => work(tx, tick));
+    return this.addCronJob(name, handler, { ...options, cron: when, retries, backOff });
   }
 
   /** Errors: `invalid-argument`, `closed`. */
-  addCronJob(name: string, work: Definition['work'], options: CronJobOptions): DatabaseSchedule {
+  addCronJob(
+    name: string,
+    handler: Definition['handler'],
+    options: CronJobOptions,
+  ): DatabaseSchedule {
     const { host } = this.#tables;
     if (host.isServerless) throw serverlessScheduleError(name);
-    const { cron, concurrency = OPEN_MAX, stalledAfter, ...rest } = options;
+    const { cron, concurrency = OPEN_MAX, stalledAfter, initialCheckpoint, ...rest } = options;
     const { retries, backOff, timeLimit, atMostOnce } = rest;
     const rules = parseRules(rest);
     const timing = { name, when: cron, timeZone: rest.timeZone };
     const settings = { ...rules, ...checkExpression(timing, this.#tables.calendarNow(), host.log) };
-    const definition = parseDefinition(name, work, {
+    const definition = parseDefinition(name, handler, {
+      initialCheckpoint,
       concurrency,
       stalledAfter,
       atMostOnce,
@@ -73,7 +78,7 @@ export class Scheduler {
       {
         ...definition,
         ...(timetable.isExclusive && { concurrency: 1 }),
-        work: (job) => work(job, toTick(job) as never),
+        handler: (_, job) => handler(toTick(job) as never, job),
       },
       timetable,
     );
@@ -93,7 +98,7 @@ export class Scheduler {
     return {
       name,
       run: async (options = {}) =>
-        await startAndAwait(
+        await waitForResult(
           this.#worker,
           { ...parseLimits(options, { extra: 'boolean' }), name },
           async () => {

@@ -19,7 +19,7 @@ export function ticksOf(
 
 /** Keeps the newest ticks, and the last success. Failed ticks are counted apart, so that later successes do not hide them. */
 export async function trimHistory(tables: Tables, name: string, historyMax: number): Promise<void> {
-  const others = ['done', 'cancelled', 'skipped'] as const;
+  const others = ['completed', 'cancelled', 'skipped'] as const;
   const histories = [
     // Open ticks count already, because nothing trims the history when they end.
     { counted: [...others, ...ACTIVE], removable: others },
@@ -30,8 +30,8 @@ export async function trimHistory(tables: Tables, name: string, historyMax: numb
     const [ticks] = await tables.send([
       select('jobs', { columns: ['key', 'state'], where, orderBy: ['id'], isDescending: true }),
     ]);
-    const lastDone = ticks.find((tick) => tick.state === 'done');
-    const old = ticks.slice(historyMax).filter((tick) => tick !== lastDone);
+    const lastCompleted = ticks.find((tick) => tick.state === 'completed');
+    const old = ticks.slice(historyMax).filter((tick) => tick !== lastCompleted);
     for (const key of inBatches(old.map((tick) => tick.key)))
       await tables.send([remove('jobs', { where: { key, state: removable } })]);
   }

@@ -1,12 +1,15 @@
-/** The checked arguments of `db.job`. */
+/** The checked arguments of `db.defineJob`. */
 import { type Duration, parseDurationStrict } from '../../model/duration.ts';
 import { invalidArgument } from '../../model/errors.ts';
 import { checkOptions, type OptionNames } from '../../model/options.ts';
 import type { Job, JobOptions } from '../calls.ts';
+import { encodeValue } from '../values.ts';
 
 export interface Definition {
   readonly name: string;
-  readonly work: (job: Job<never, unknown>, input: never) => unknown;
+  readonly handler: (payload: never, job: Job<never, unknown>) => unknown;
+  /** As JSON, or null if the job doesn't use checkpoints. */
+  readonly initialCheckpoint: string | null;
   readonly concurrency: number;
   readonly retries: number;
   readonly backOffMs: number;
@@ -18,6 +21,7 @@ export interface Definition {
 }
 
 const OPTIONS: OptionNames<JobOptions> = {
+  initialCheckpoint: true,
   concurrency: 'number',
   retries: 'number',
   backOff: true,
@@ -31,10 +35,11 @@ const OPTIONS: OptionNames<JobOptions> = {
 /** Errors: `invalid-argument`. */
 export function parseDefinition(
   name: string,
-  work: Definition['work'],
+  handler: Definition['handler'],
   options: JobOptions,
 ): Definition {
-  if (typeof work !== 'function') throw invalidArgument('expected job(name, work, options)');
+  if (typeof handler !== 'function')
+    throw invalidArgument('expected defineJob(name, (payload, job) => …, options)');
   checkOptions(options, OPTIONS);
   const { concurrency = 5, atMostOnce = false, retries = atMostOnce ? 0 : 3, timeLimit } = options;
   if (!Number.isInteger(concurrency) || concurrency < 1)
@@ -47,7 +52,8 @@ export function parseDefinition(
     throw invalidArgument('timeLimit: expected more than 0');
   return {
     name,
-    work,
+    handler,
+    initialCheckpoint: encodeValue(options.initialCheckpoint, 'initialCheckpoint'),
     concurrency,
     retries,
     timeLimit,

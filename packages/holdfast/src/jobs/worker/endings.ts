@@ -15,7 +15,7 @@ export const TAKEN_COLUMNS = [
   'name',
   'id',
   'state',
-  'input',
+  'payload',
   'checkpoint',
   'error',
   'attempt_id',
@@ -30,7 +30,7 @@ export const TAKEN_COLUMNS = [
   'stalls_at',
   'retention_ms',
   'is_awaited',
-  'input_hash',
+  'payload_hash',
   'ordering_key',
   'ordering_hash',
 ] as const;
@@ -47,7 +47,7 @@ export interface Interruption {
 
 export type Ending =
   | Interruption
-  | { readonly kind: 'done'; readonly result: string | null }
+  | { readonly kind: 'completed'; readonly result: string | null }
   | { readonly kind: 'snooze'; readonly delayMs: number };
 
 export interface Subject {
@@ -73,15 +73,15 @@ export function escalateConflict({ tables, definition, row }: Subject, ending: E
 export function toJobChange(subject: Subject, ending: Ending): JobChange {
   const { tables, row } = subject;
   switch (ending.kind) {
-    case 'done': {
+    case 'completed': {
       // A process that only enqueues jobs may not have the worker's `rememberFor`, so the longer one applies.
       const retentionMs = Math.max(row.retention_ms, tables.host.rememberMs);
       // The option `historyMax` limits the ticks of a schedule.
       const expires_at = row.scheduled_at === null ? tables.now() + retentionMs : null;
       return {
-        state: 'done',
+        state: 'completed',
         result: ending.result,
-        input: null,
+        payload: null,
         error: null,
         error_detail: null,
         expires_at,
@@ -125,7 +125,7 @@ function toSnoozed({ tables, definition, row }: Subject, delayMs: number): JobCh
 
 function afterError({ tables, definition, row }: Subject, error: unknown): JobChange {
   const obstacle = findObstacle(error);
-  const isMistake = (['invalid-argument', 'input-differs'] as const).some((code) =>
+  const isMistake = (['invalid-argument', 'idempotency-conflict'] as const).some((code) =>
     HoldfastError.is(error, code),
   );
   const canRetryHelp = obstacle ? obstacle.mayRetry : !isMistake;
@@ -135,17 +135,17 @@ function afterError({ tables, definition, row }: Subject, error: unknown): JobCh
   }
   if (!obstacle || row.at_most_once) return { state: 'failed' };
   const { id, state } = obstacle.effect;
-  // A parked job is due at once, because the effect may have been decided since the attempt has read it.
+  // An in-doubt job is due at once, because the effect may have been decided since the attempt has read it.
   const stopped: JobChange =
     state === 'abandoned'
       ? toCancelled(tables, row)
-      : { state: 'parked', due_at: tables.calendarNow() };
+      : { state: 'in-doubt', due_at: tables.calendarNow() };
   return { ...stopped, effect_id: id };
 }
 
 /** The database may have rejected a character in the result or the error, so this message is plain ASCII. */
 export function unrecordedError({ kind }: Ending, cause: unknown): Error {
-  const what = kind === 'done' ? 'result' : 'outcome';
+  const what = kind === 'completed' ? 'result' : 'outcome';
   const text = `the database rejected the attempt's ${what}: ${describeFailure(cause).error}`;
   return new Error(text.replace(/[^ -~]/g, '?'));
 }
@@ -163,7 +163,7 @@ export function logEnding(
 }
 
 export function logLapse({ host }: Tables, { name, id, attempts }: TakenJob, ms: number): void {
-  const text = `the job "${name}" "${id}" lost attempt ${attempts}, because the event loop was blocked (or the process was paused) for ${(ms / 1_000).toFixed(1)} s and the worker's lease expired. Split CPU-heavy code into steps shorter than ${host.ttlMs / 2_000} s with job.commit between them, lower \`concurrency\`, use a worker thread, or raise \`ttl\``;
+  const text = `the job "${name}" "${id}" lost attempt ${attempts}, because the event loop was blocked (or the process was paused) for ${(ms / 1_000).toFixed(1)} s and the worker's lease expired. Split CPU-heavy code into steps shorter than ${host.ttlMs / 2_000} s with job.saveCheckpoint between them, lower \`concurrency\`, use a worker thread, or raise \`ttl\``;
   host.log('error', text, { job: name, id, attempt: attempts, worker: host.holder });
 }
 

@@ -1,11 +1,11 @@
-/** Starts a job and awaits its result, whichever process runs it. */
+/** Enqueues a job and awaits its result, whichever process runs it. */
 import { abortable } from '../../base/abort.ts';
 import { abortAfter } from '../../base/clock.ts';
 import { watchForDeadlock } from '../../client/nesting.ts';
 import { abortError, HoldfastError, withOutcome } from '../../model/errors.ts';
+import { type NewJob, storeJobs } from '../enqueue.ts';
 import type { Limits } from '../host.ts';
 import { waitError } from '../limits.ts';
-import { type NewJob, storeJobs } from '../start.ts';
 import { findEnclosingJob } from './attempt.ts';
 import { jobKey } from './queue.ts';
 import { type AwaitedJob, type JobOutcome, readResult } from './results.ts';
@@ -13,15 +13,15 @@ import type { Worker } from './worker.ts';
 
 const TIMEOUT = Symbol('timeout');
 const IN_TRANSACTION =
-  'Inside a transaction, call start(id, input, { tx }), and call `run` after the commit';
+  'Inside a transaction, call enqueue(payload, { id, tx }), and call `enqueueAndWait` with the same ID after the commit';
 const NEEDS_SLOT =
-  "A job can't wait for itself, or for a job that needs its slot, so use `start` or raise `concurrency`";
+  "A job can't wait for itself, or for a job that needs its slot, so use `enqueue` or raise `concurrency`";
 const NEEDS_KEY =
-  "A job can't wait for another job with the same ordering key, so use `start` or a different key";
+  "A job can't wait for another job with the same ordering key, so use `enqueue` or a different key";
 
-export function runJob<T>(worker: Worker, job: NewJob, limits: Limits): Promise<T> {
-  return startAndAwait(worker, { ...limits, name: job.name }, async () => {
-    const here = (await worker.find(job.name)?.startHere(job, limits)) ?? 'not stored';
+export function enqueueAndWait<T>(worker: Worker, job: NewJob, limits: Limits): Promise<T> {
+  return waitForResult(worker, { ...limits, name: job.name }, async () => {
+    const here = (await worker.find(job.name)?.enqueueHere(job, limits)) ?? 'not stored';
     if (here !== 'not stored') return { isNew: here === 'new', ...job };
     const count = await storeJobs(worker.services.tables, [job], limits);
     if (count === 1) worker.offerNew(job.name, [job]);
@@ -29,11 +29,11 @@ export function runJob<T>(worker: Worker, job: NewJob, limits: Limits): Promise<
   });
 }
 
-/** Calls `start` again if the database has lost the job. */
-export async function startAndAwait<T>(
+/** Calls `enqueue` again if the database has lost the job. */
+export async function waitForResult<T>(
   worker: Worker,
   { name, ...limits }: Limits & { readonly name: string },
-  start: () => Promise<AwaitedJob>,
+  enqueue: () => Promise<AwaitedJob>,
 ): Promise<T> {
   const { tables, shutdown } = worker.services;
   const { host } = tables;
@@ -50,13 +50,13 @@ export async function startAndAwait<T>(
     await host.waitForEnclosingTransactions({ ...limits, name, advice: IN_TRANSACTION });
     shutdown.closing.throwIfAborted();
     for (;;) {
-      job = await abortable(start(), signal);
+      job = await abortable(enqueue(), signal);
       const outcome = await awaitFinalOutcome(worker, job, { waitMs: limits.waitMs, signal });
       if (outcome) return readResult(job, outcome);
     }
   } catch (error) {
     if (HoldfastError.is(error, 'closed')) shutdown.noteRejectedCall();
-    if (error === TIMEOUT) throw withOutcome(waitError(job?.id ?? 'run'), 'unknown');
+    if (error === TIMEOUT) throw withOutcome(waitError(job?.id ?? name), 'unknown');
     if (signal.aborted && error === signal.reason) throw abortError(signal, 'unknown');
     throw job ? withOutcome(error, 'unknown') : error;
   } finally {
@@ -125,7 +125,7 @@ async function awaitOutcome(
     if (error !== shutdown.draining.reason) throw error;
     // A handler can't wait for the handoff, because its own attempt is part of it.
     if (findEnclosingJob()) throw error;
-    // An uncaught error would end the process before its attempts have handed over, and its calls have saved their answers.
+    // An uncaught error would end the process before its attempts have handed over, and its calls have saved their responses.
     const handOver = shutdown.attempts.ended().then(() => shutdown.effects.ended());
     await abortable(handOver, signal);
     // If the job has ended during the hand-over, its outcome wins this race.

@@ -1,4 +1,4 @@
-/** Makes jobs due again that cannot go on by themselves: those of dead workers, and parked ones whose effect is no longer in doubt. */
+/** Makes jobs due again that cannot go on by themselves: those of dead workers, and in-doubt ones whose effect is no longer in doubt. */
 import { resumeJobs } from '../effects/table.ts';
 import {
   afterCrash,
@@ -8,12 +8,12 @@ import {
   toResumed,
   updateJob,
 } from '../job-rows.ts';
-import { parkIfInDoubt } from '../ordering/doubts.ts';
+import { holdIfInDoubt } from '../ordering/doubts.ts';
 import { evict, select, update } from '../store/statements.ts';
 import { BATCH_ROWS, type Tables } from '../store/tables.ts';
 import { logEnding, TAKEN_COLUMNS } from './endings.ts';
 
-const LOST_COLUMNS = TAKEN_COLUMNS.filter((name) => name !== 'input' && name !== 'checkpoint');
+const LOST_COLUMNS = TAKEN_COLUMNS.filter((name) => name !== 'payload' && name !== 'checkpoint');
 const CHECK_PARKED_EVERY_MS = 30_000;
 
 /**
@@ -36,7 +36,7 @@ export async function takeOver(
         job: row.name,
         worker: host.holder,
       });
-    const change = await parkIfInDoubt(tables, { row, change: afterCrash(row) }, {});
+    const change = await holdIfInDoubt(tables, { row, change: afterCrash(row) }, {});
     const [count] = await tables.send([updateJob(tables, row, change)]);
     const error = `${row.holder} stopped renewing its lease. It crashed, was paused, had its event loop blocked, or can't reach the database`;
     if (count === 1) logEnding(tables, { ...row, ...change }, { kind: 'crash', error });
@@ -44,10 +44,10 @@ export async function takeOver(
   await Promise.allSettled(rows.map(release));
 }
 
-/** Resumes the parked jobs whose doubt has ended. The process that ends a doubt does so too, but may die before. */
-export async function checkParked(tables: Tables, name: string): Promise<void> {
+/** Resumes the in-doubt jobs whose doubt has ended. The process that ends a doubt does so too, but may die before. */
+export async function checkInDoubt(tables: Tables, name: string): Promise<void> {
   const due = {
-    state: 'parked',
+    state: 'in-doubt',
     namespace: tables.namespace,
     name,
     due_at: { atMost: tables.calendarNow() },

@@ -1,4 +1,4 @@
-/** Tells the callers of `run` when their jobs have stopped. One poll serves all of them. */
+/** Tells the callers of `enqueueAndWait` when their jobs have stopped. One poll serves all of them. */
 import { onAbort } from '../../base/abort.ts';
 import { type Deferred, deferred } from '../../base/deferred.ts';
 import { refProcess, unrefProcess } from '../../base/node/system.ts';
@@ -203,13 +203,13 @@ export function readResult<T>(
   { name, id }: JobId,
   { state, result = null, error, cause }: JobOutcome,
 ): T {
-  if (state === 'done') return decodeValue(result);
+  if (state === 'completed') return decodeValue(result);
   const options = { outcome: 'unknown', cause } as const;
   const job = `the job "${name}" "${id}"`;
   const remedy =
     'To go on from its checkpoint, call db.jobs.retry(name, id), or run `holdfast jobs retry`';
-  if (state === 'parked')
-    throw new HoldfastError('in-doubt', `${job} is parked: ${error}`, options);
+  if (state === 'in-doubt')
+    throw new HoldfastError('in-doubt', `${job} is in doubt: ${error}`, options);
   if (state === 'failed')
     throw new HoldfastError('job-failed', `${job} has failed: ${error}. ${remedy}`, options);
   throw new HoldfastError('cancelled', `${job} was ${state}. ${remedy}`, options);

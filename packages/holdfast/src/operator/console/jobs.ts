@@ -21,7 +21,7 @@ import { readWithin } from '../stores.ts';
 import { type Call, type ReadRoutes, type Route, requirePermission, WAIT_MS } from './call.ts';
 import type { WorkAction, WorkReads } from './protocol.ts';
 
-/** Limits the memory of a request. The guard has its own limit for an answer. */
+/** Limits the memory of a request. The guard has its own limit for a response. */
 const BODY_BYTES_MAX = 1 << 20;
 
 interface WorkCall extends Call {
@@ -45,12 +45,12 @@ export const WORK_READS: ReadRoutes<WorkReads> = {
     });
   }),
   async job(call) {
-    const { input, checkpoint, result, errorDetail, ...report } = await readJob(call);
+    const { payload, checkpoint, result, errorDetail, ...report } = await readJob(call);
     return report;
   },
   effects: withDatabase((call) => call.database.effects.list(parsePage(call))),
   async effect(call) {
-    const { input, answers, result, errorDetail, ...report } = await readEffect(call);
+    const { payload, responses, result, errorDetail, ...report } = await readEffect(call);
     return report;
   },
   // The data may be personal or secret, so a read-only console never shows it.
@@ -67,7 +67,7 @@ export const WORK_ACTIONS: Readonly<Record<WorkAction, Route>> = {
   async 'resolve-effect'(call) {
     const version = call.query.get('version') ?? '';
     const decision = call.query.get('decision') ?? '';
-    const resolution = await parseResolution(decision, () => readAnswer(call));
+    const resolution = await parseResolution(decision, () => readResponse(call));
     return await withDatabase(({ database, id, limits }) =>
       resolveEffect(database, resolution, { ...limits, id, version }),
     )(call);
@@ -94,7 +94,7 @@ function withDatabase<T>(route: (call: WorkCall) => Promise<T>): (call: Call) =>
 
 function repairOne(repair: JobRepair): Route {
   return withDatabase(({ database, name, id, query, limits }) =>
-    repairJob(database, repair, { ...limits, name, id, again: query.get('again') === 'true' }),
+    repairJob(database, repair, { ...limits, name, id, force: query.get('force') === 'true' }),
   );
 }
 
@@ -114,8 +114,8 @@ function parsePage({ query, limits }: WorkCall): PageOptions {
   return { ...limits, limit, after: query.get('after') || undefined };
 }
 
-/** The answer of an effect is the body of the request, because servers and proxies log URLs. */
-async function readAnswer({ stores, request }: Call): Promise<string> {
+/** The response of an effect is the body of the request, because servers and proxies log URLs. */
+async function readResponse({ stores, request }: Call): Promise<string> {
   const body = await readWithin(stores, WAIT_MS, ({ signal }) =>
     readBody(request, signal!, BODY_BYTES_MAX),
   );
@@ -126,6 +126,6 @@ async function readAnswer({ stores, request }: Call): Promise<string> {
     );
   if (body.length > 0) return new TextDecoder().decode(body);
   throw invalidArgument(
-    'the answer has not arrived: the route of the console must pass on the body of a request',
+    'the response has not arrived: the route of the console must pass on the body of a request',
   );
 }

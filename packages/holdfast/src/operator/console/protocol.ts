@@ -1,4 +1,4 @@
-/** What the console's page and its handler agree on. Responses are JSON. Arguments are in the query, except for the answer of an effect. */
+/** What the console's page and its handler agree on. Responses are JSON. Arguments are in the query, except for the response of an effect. */
 
 import type { Queue } from '../../engine/contract.ts';
 import type {
@@ -69,7 +69,7 @@ export interface WorkReads {
   readonly job: JobReport & Pick<JobDetails, 'keyHolder' | 'waitingForKey'>;
   readonly effects: ReportPage<EffectReport>;
   readonly effect: EffectReport;
-  /** Only users that may act get inputs, answers, results, checkpoints and whole errors. */
+  /** Only users that may act get payloads, responses, results, checkpoints and whole errors. */
   readonly 'job-data': JobDetails;
   readonly 'effect-data': EffectDetails;
 }
@@ -87,7 +87,7 @@ export interface Reads extends WorkReads {
 }
 
 /**
- * Each answers with an `Outcome`. A retry or restart takes `again=true`. The actions on all failed jobs take `name`, or
+ * Each answers with an `Outcome`. A retry or restart takes `force=true`. The actions on all failed jobs take `name`, or
  * `parentName` with `parentId`. `resolve-effect` takes `id`, `decision` and `version`.
  */
 export type WorkAction =

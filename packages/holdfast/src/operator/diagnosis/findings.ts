@@ -16,13 +16,13 @@ export const ADVICE = {
     'Ask the provider whether each call has happened, and resolve its effect. Its job then goes on by itself. A retry is safe, but helps only with idempotentFor or recover.',
   'blocked-key':
     "A job that's in doubt keeps its ordering key, so that later jobs can't overtake it. Resolve its effect to unblock the key. Canceling the job also frees the key, but later jobs then run while the effect is still in doubt.",
-  'late-answer':
-    'The call may have happened twice, or after it was abandoned. Check that at the provider. Then acknowledge the answer, or reopen an abandoned effect to store it.',
+  'late-response':
+    'The call may have happened twice, or after it was abandoned. Check that at the provider. Then acknowledge the response, or reopen an abandoned effect to store it.',
   'unfinished-effect':
-    'The effect has an answer to store, or may be called again. Retry its job if that is unfinished, or repeat the request that has made it. If nothing will call it again, finish its work by hand, and abandon it.',
+    'The effect has a response to store, or may be called again. Retry its job if that is unfinished, or repeat the request that has made it. If nothing will call it again, finish its work by hand, and abandon it.',
   'failed-job':
     'Remove the cause of the error, and retry. A job goes on from its checkpoint, and repeats no finished effect. Cancel a job that is no longer needed.',
-  'parked-job':
+  'in-doubt-job':
     'The effect that has stopped the job needs no decision now. Check that a worker runs, and retry the job.',
   'stalled-job':
     "If the job keeps failing, fix its error. If it keeps snoozing, check what it's waiting for. If it hangs, restart it, and it resumes from its checkpoint.",

@@ -17,15 +17,15 @@ export interface Work extends JobsOverview {
   readonly schedules: readonly DatabaseScheduleReport[];
   /** The effects that need a person. */
   readonly effects: readonly EffectReport[];
-  /** For each name, at most one failed, one parked and one stalled job. No effect explains their trouble. */
+  /** For each name, at most one failed, one in-doubt and one stalled job. No effect explains their trouble. */
   readonly examples: readonly JobReport[];
-  /** For each name, at most one parked job that holds an ordering key. */
+  /** For each name, at most one in-doubt job that holds an ordering key. */
   readonly blockers: readonly Blocker[];
 }
 
 const EFFECT_TEXTS = {
   'effect-in-doubt': 'may or may not have happened',
-  'late-answer': 'got a late answer',
+  'late-response': 'got a late response',
   'unfinished-effect': 'will not finish without a caller',
 };
 
@@ -83,7 +83,7 @@ function describeEffects(group: readonly EffectReport[]): Finding {
     group.length > 1 ? { action: 'list-effects' } : { action: 'show-effect', id },
   ];
   // After an outage of the provider, `idempotentFor` or `recover` settles all these doubts at once.
-  if (isDoubt && group.some((one) => one.job?.state === 'parked'))
+  if (isDoubt && group.some((one) => one.job?.state === 'in-doubt'))
     remedies.push({ action: 'retry-failed', name: job!.name });
   return {
     kind,
@@ -115,7 +115,7 @@ function describeJobs(example: JobReport, work: Work): Finding[] {
   const schedule = work.schedules.find((one) => one.name === name);
   const noun = schedule ? 'tick' : 'job';
   // Only a person knows whether an old tick may still run after a newer one.
-  const isOvertaken = state === 'failed' && (schedule?.lastDoneMs ?? 0) > example.updatedAtMs;
+  const isOvertaken = state === 'failed' && (schedule?.lastCompletedMs ?? 0) > example.updatedAtMs;
   const describe = (count: number, what: string): string =>
     (count > 1
       ? `${count} ${noun}s of "${name}" have ${what}, such as "${id}"`
@@ -145,7 +145,7 @@ function describeJobs(example: JobReport, work: Work): Finding[] {
   const remedies = remediesWith({ action: 'retry-failed', name });
   return state === 'failed'
     ? [{ kind: 'failed-job', name, text: describe(count, 'failed'), error, remedies }]
-    : [{ kind: 'parked-job', name, text: describe(count, 'been parked'), remedies }];
+    : [{ kind: 'in-doubt-job', name, text: describe(count, 'been in doubt'), remedies }];
 }
 
 function describeOrphans({ name, counts: { waiting = 0, running = 0 } }: JobSummary): Finding {

@@ -18,12 +18,12 @@ export async function readWork(
   database: JobOperations,
   limits: DatabaseWaitOptions,
 ): Promise<Work> {
-  // An effect is in doubt before its job is parked, so this order finds the effect of each parked job.
+  // An effect is in doubt before its job is in doubt, so this order finds the effect of each in-doubt job.
   const overview = await database.jobs.overview(limits);
   const schedules = await database.schedules.list(limits);
   const effects: EffectReport[] = [];
   for await (const effect of readAll((page) => database.effects.list({ ...page, ...limits })))
-    if (effect.needsPerson && effects.push(effect) === EFFECTS_MAX) break;
+    if (effect.needsIntervention && effects.push(effect) === EFFECTS_MAX) break;
   const examples: JobReport[] = [];
   const blockers: Blocker[] = [];
   for (const summary of overview.names) {
@@ -34,24 +34,24 @@ export async function readWork(
   return { ...overview, schedules, effects, examples, blockers };
 }
 
-/** Finds one parked job that holds an ordering key. Its payload is left out, because read-only users see the findings. */
+/** Finds one in-doubt job that holds an ordering key. Its payload is left out, because read-only users see the findings. */
 async function findBlocker(
   { jobs }: JobOperations,
   name: string,
   limits: DatabaseWaitOptions,
 ): Promise<Blocker[]> {
   for await (const { id, holdsKey } of readAll((page) =>
-    jobs.list({ name, state: 'parked', ...page, ...limits }),
+    jobs.list({ name, state: 'in-doubt', ...page, ...limits }),
   )) {
     const job = holdsKey ? await jobs.get(name, id, limits) : undefined;
-    if (job?.state !== 'parked') continue;
+    if (job?.state !== 'in-doubt') continue;
     const { effect, orderingKey, waitingForKey } = job;
     return [{ name, id, effect, orderingKey, waitingForKey }];
   }
   return [];
 }
 
-/** Finds a failed, a parked and a stalled job of a name whose trouble none of the `effects` explains. */
+/** Finds a failed, an in-doubt and a stalled job of a name whose trouble none of the `effects` explains. */
 async function findExamples(
   { jobs }: JobOperations,
   { name, counts, stalled }: JobSummary,
@@ -67,8 +67,8 @@ async function findExamples(
   const hasAllEffects = effects.length < EFFECTS_MAX;
   return [
     ...(counts.failed ? await find('failed', ({ id }) => !doubted.has(id)) : []),
-    ...((counts.parked ?? 0) > listDoubtedJobs(effects, name, 'parked').size && hasAllEffects
-      ? await find('parked', ({ effect }) => !effectIds.has(effect))
+    ...((counts['in-doubt'] ?? 0) > listDoubtedJobs(effects, name, 'in-doubt').size && hasAllEffects
+      ? await find('in-doubt', ({ effect }) => !effectIds.has(effect))
       : []),
     ...(stalled ? (await jobs.list({ name, stalled: true, limit: 1, ...limits })).items : []),
   ];

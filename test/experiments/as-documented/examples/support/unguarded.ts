@@ -45,9 +45,9 @@ export async function guardFiles(folder: string, options: Options): Promise<obje
 }
 
 export function guardSqlite(_open: unknown, options: Options): object {
-  async function effect(id: string, { call }: Effect): Promise<void> {
+  async function effect(id: string, call: Call): Promise<void> {
     if (existsSync(id)) return;
-    await call({ key: id });
+    await call({ idempotencyKey: id });
     await writeFile(id, '');
   }
   return { ...lockOnly(options, (work) => work({})), effect };
@@ -77,19 +77,20 @@ export async function guardPostgres(
       hf.schedule(name, when, ({ scheduledAt }) => run(scheduledAt));
       return { run: () => hf.lock(name).run(() => run(new Date())) };
     },
-    async effect(id: string, { call, store }: Effect) {
+    async effect(id: string, call: Call, { store }: Effect) {
       await using _ = await hf.lock(id).acquire();
-      const answer = await call({ key: randomUUID() });
-      await transact((tx) => store(tx, answer));
+      const response = await call({ idempotencyKey: randomUUID() });
+      await transact((tx) => store(tx, response));
     },
     console: (mount: ConsoleOptions) => consoleHandler(hf, mount),
     close: hf.close.bind(hf),
   };
 }
 
+type Call = (attempt: { idempotencyKey: string }) => Promise<unknown>;
+
 interface Effect {
-  call(attempt: { key: string }): Promise<unknown>;
-  store(tx: unknown, answer: unknown): Promise<unknown>;
+  store(tx: unknown, response: unknown): Promise<unknown>;
 }
 
 export function guardRedis(client: Redis, options: Options): object {

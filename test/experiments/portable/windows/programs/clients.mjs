@@ -18,7 +18,10 @@ async function count() {
   for (let i = 0; i < 20; i++) await db.withLock('counter', add);
   await hf.lock('counter').run((grant) => db.enter(grant, add));
   await assert.rejects(db.enter(old, add, { lock: 'counter' }), { code: 'stale' });
-  assert.equal(await db.job('answer', async () => 42).run('one'), 42);
+  assert.equal(
+    await db.defineJob('answer', async () => 42).enqueueAndWait(undefined, { id: 'one' }),
+    42,
+  );
   await db.close();
   await hf.close();
 }

@@ -25,9 +25,10 @@ it("the work gets the client's own type of transaction", () => {
   expectTypeOf<pg.Client>().not.toExtend<PostgresClient>();
 });
 
-it('the result of `once` has the type of its JSON', () => {
+it('the result of `withIdempotencyKey` has the type of its JSON', () => {
   const always = (db: DatabaseGuard<unknown>) => db.withLock('a', async () => 1, { wait: '1s' });
-  const once = (db: DatabaseGuard<unknown>) => db.once('a', async () => ({ at: new Date() }));
+  const once = (db: DatabaseGuard<unknown>) =>
+    db.withIdempotencyKey('a', async () => ({ at: new Date() }));
   expectTypeOf(always).returns.toEqualTypeOf<Promise<number>>();
   expectTypeOf(once).returns.toEqualTypeOf<Promise<{ at: string }>>();
 });

@@ -1,4 +1,4 @@
--- The tables for jobs, ticks, effects and once. `jobs/store/schema.ts` explains their columns.
+-- The tables for jobs, ticks, effects, and idempotency keys. `jobs/store/schema.ts` explains their columns.
 
 create table holdfast_guard.jobs (
   key uuid primary key,
@@ -7,13 +7,13 @@ create table holdfast_guard.jobs (
   id text collate "C",
   state text collate "C",
   due_at timestamptz,
-  input text,
-  input_hash uuid,
+  payload text,
+  payload_hash uuid,
   checkpoint text,
   result text,
   error text,
   error_detail text,
-  start_id uuid,
+  enqueue_id uuid,
   attempt_id uuid,
   commits bigint,
   commit_id uuid,
@@ -81,8 +81,8 @@ create table holdfast_guard.effects (
   id text collate "C",
   state text collate "C",
   version uuid,
-  input text,
-  input_hash uuid,
+  payload text,
+  payload_hash uuid,
   call_id uuid,
   calls bigint,
   holder text,
@@ -91,11 +91,11 @@ create table holdfast_guard.effects (
   error text,
   error_detail text,
   has_happened boolean,
-  answer text,
-  answered_by uuid,
-  answer_hash uuid,
-  late_answers text,
-  has_unseen_answer boolean,
+  response text,
+  responded_by uuid,
+  response_hash uuid,
+  late_responses text,
+  has_unseen_response boolean,
   result text,
   job_name text collate "C",
   job_id text collate "C",
@@ -108,15 +108,15 @@ create table holdfast_guard.effects (
 );
 create index on holdfast_guard.effects (expires_at);
 
-create table holdfast_guard.once (
+create table holdfast_guard.idempotency_keys (
   key uuid primary key,
   namespace text collate "C",
   id text collate "C",
-  input_hash uuid,
+  payload_hash uuid,
   result text,
   expires_at timestamptz
 );
-create index on holdfast_guard.once (expires_at);
+create index on holdfast_guard.idempotency_keys (expires_at);
 
 -- Begins a transaction that shows no grant.
 create function holdfast_guard.begin_work(idle_ms integer) returns text
@@ -143,7 +143,7 @@ language sql set search_path = pg_catalog, pg_temp as $body$
   where held.objsubid = 1 and (held.classid::bigint << 32 | held.objid::bigint) = key
 $body$;
 
--- Waits for the transaction that has this tag. A row of once or of an effect has no newer holder who would end a paused one, so this function
+-- Waits for the transaction that has this tag. The row of an idempotency key or an effect has no newer holder who would end a paused one, so this function
 -- does, after the holder has stalled for its whole idle limit. It runs with the rights of its caller, like make_way.
 create function holdfast_guard.hold_tag(tag text, idle_ms integer) returns boolean
 language plpgsql set search_path = pg_catalog, pg_temp set lock_timeout = '1s' as $body$
@@ -196,14 +196,14 @@ begin
   when 'update jobs' then
     with changed as (
       update holdfast_guard.jobs t set (state, commits, commit_id, failures, crashes, updated_at, stalls_at, check_at,
-        checkpoint, result, expires_at, input, error, error_detail, check_id) = (
+        checkpoint, result, expires_at, payload, error, error_detail, check_id) = (
         select coalesce(n.state, t.state), coalesce(n.commits, t.commits), coalesce(n.commit_id, t.commit_id),
           coalesce(n.failures, t.failures), coalesce(n.crashes, t.crashes), coalesce(n.updated_at, t.updated_at),
           coalesce(n.stalls_at, t.stalls_at), coalesce(n.check_at, t.check_at),
           case when 'checkpoint' <> all (cleared) then coalesce(n.checkpoint, t.checkpoint) end,
           case when 'result' <> all (cleared) then coalesce(n.result, t.result) end,
           case when 'expires_at' <> all (cleared) then coalesce(n.expires_at, t.expires_at) end,
-          case when 'input' <> all (cleared) then t.input end,
+          case when 'payload' <> all (cleared) then t.payload end,
           case when 'error' <> all (cleared) then t.error end,
           case when 'error_detail' <> all (cleared) then t.error_detail end,
           case when 'check_id' <> all (cleared) then t.check_id end
@@ -216,17 +216,17 @@ begin
     select json_agg(key) into written from changed;
   when 'update effects' then
     with changed as (
-      update holdfast_guard.effects t set (state, version, answered_by, answer_hash, updated_at,
-        answer, result, expires_at, input, error_detail) = (
-        select coalesce(n.state, t.state), coalesce(n.version, t.version), coalesce(n.answered_by, t.answered_by),
-          coalesce(n.answer_hash, t.answer_hash), coalesce(n.updated_at, t.updated_at),
-          case when 'answer' <> all (cleared) then coalesce(n.answer, t.answer) end,
+      update holdfast_guard.effects t set (state, version, responded_by, response_hash, updated_at,
+        response, result, expires_at, payload, error_detail) = (
+        select coalesce(n.state, t.state), coalesce(n.version, t.version), coalesce(n.responded_by, t.responded_by),
+          coalesce(n.response_hash, t.response_hash), coalesce(n.updated_at, t.updated_at),
+          case when 'response' <> all (cleared) then coalesce(n.response, t.response) end,
           case when 'result' <> all (cleared) then coalesce(n.result, t.result) end,
           case when 'expires_at' <> all (cleared) then coalesce(n.expires_at, t.expires_at) end,
-          case when 'input' <> all (cleared) then t.input end,
+          case when 'payload' <> all (cleared) then t.payload end,
           case when 'error_detail' <> all (cleared) then t.error_detail end
-        from jsonb_to_record(given -> t.key::text) n (state text, version uuid, answered_by uuid, answer_hash uuid,
-          updated_at timestamptz, answer text, result text, expires_at timestamptz, cleared text[]))
+        from jsonb_to_record(given -> t.key::text) n (state text, version uuid, responded_by uuid, response_hash uuid,
+          updated_at timestamptz, response text, result text, expires_at timestamptz, cleared text[]))
       where key = any (keys) and given -> key::text -> 'expected' <@ jsonb_build_object('version', version)
       returning key)
     select json_agg(key) into written from changed;
@@ -266,8 +266,8 @@ begin
       where state = wanted ->> 'state' and namespace = wanted ->> 'namespace' and name = wanted ->> 'name'
         and due_at <= (wanted ->> 'due_at')::timestamptz
       order by due_at, id limit (request -> 'limit')::integer for update skip locked))
-    returning key, name, id, state, input, checkpoint, error, attempt_id, commits, attempts, failures, crashes, holder,
-      at_most_once, scheduled_at, started_at, stalls_at, retention_ms, is_awaited, input_hash, ordering_key, ordering_hash, due_at)
+    returning key, name, id, state, payload, checkpoint, error, attempt_id, commits, attempts, failures, crashes, holder,
+      at_most_once, scheduled_at, started_at, stalls_at, retention_ms, is_awaited, payload_hash, ordering_key, ordering_hash, due_at)
   select count(*), json_agg(taken order by due_at, id) into counted, found_rows from taken;
   return case when octet_length(found_rows) <= (request -> 'bytesMax')::integer then found_rows else counted::text end;
 end
@@ -291,7 +291,7 @@ begin
     checkpoint = case when 'checkpoint' <> all (cleared) then coalesce(to_checkpoint, checkpoint) end,
     result = case when 'result' <> all (cleared) then coalesce(to_result, result) end,
     expires_at = case when 'expires_at' <> all (cleared) then coalesce(to_expires_at, expires_at) end,
-    input = case when 'input' <> all (cleared) then input end,
+    payload = case when 'payload' <> all (cleared) then payload end,
     error = case when 'error' <> all (cleared) then error end,
     error_detail = case when 'error_detail' <> all (cleared) then error_detail end,
     check_id = case when 'check_id' <> all (cleared) then check_id end
@@ -301,16 +301,16 @@ begin
 end
 $body$;
 
--- Like fence_job, for the transaction of a `once`.
-create function holdfast_guard.insert_once(tag text, idle_ms integer, new_key uuid, new_namespace text, new_id text,
-  new_input_hash uuid, new_result text, new_expires_at timestamptz)
+-- Like fence_job, for the transaction of `withIdempotencyKey`.
+create function holdfast_guard.insert_idempotency_key(tag text, idle_ms integer, new_key uuid, new_namespace text, new_id text,
+  new_payload_hash uuid, new_result text, new_expires_at timestamptz)
 returns text language plpgsql set search_path = pg_catalog, pg_temp set lock_timeout = '1s' as $body$
 declare
   is_held boolean := holdfast_guard.hold_tag(tag, idle_ms);
 begin
   if current_setting('synchronous_commit') = 'off' then perform set_config('synchronous_commit', 'on', true); end if;
-  insert into holdfast_guard.once (key, namespace, id, input_hash, result, expires_at)
-  values (new_key, new_namespace, new_id, new_input_hash, new_result, new_expires_at) on conflict do nothing;
+  insert into holdfast_guard.idempotency_keys (key, namespace, id, payload_hash, result, expires_at)
+  values (new_key, new_namespace, new_id, new_payload_hash, new_result, new_expires_at) on conflict do nothing;
   return '[' || is_held || ',' || found::integer || ']';
 end
 $body$;
