@@ -44,6 +44,8 @@ async function until(condition) {
 }
 
 async function runTask(id) {
+  // A worker stores its schedules in the background, so they may not be listed right after it starts.
+  await until(() => readTask(id));
   const before = (await readTask(id)).lastExecutedAt;
   assert.deepEqual(await scheduler.runTask(id), { success: true });
   await until(async () => (await readTask(id)).lastExecutedAt > before);
