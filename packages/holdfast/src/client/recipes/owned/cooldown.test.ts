@@ -67,7 +67,7 @@ it('a pending cooldown call fails when the client closes', async () => {
   });
 });
 
-it('a lock is free after a failed cooldown, even if the outage outlasts the session', async () => {
+it('a lock is free after a failed cooldown, even if the outage lasts longer than the session', async () => {
   const { hf, other, link, pass, finish } = await setUp();
   const outage = link.inject(cutAtMove(dropAnswer()));
   await expect(finish(hf.lock('a').cooldown('1h'))).rejects.toMatchObject({ outcome: 'unknown' });
