@@ -37,7 +37,7 @@ export const experiment: Experiment = {
 async function measure(context: Context, url: string, engine: string): Promise<Report> {
   const results: Record<string, number | string> = { engine };
   const note = noteIn(results, context);
-  const hf = await openClient(context, url, { ttl: '1m' });
+  const locks = await openClient(context, url, { ttl: '1m' });
   const address = await startConsole(context, url);
   /** A round must be long enough for a summary and a survey. */
   const compare = async (name: string, roundMs: number, work: Work = {}): Promise<boolean> => {
@@ -55,7 +55,7 @@ async function measure(context: Context, url: string, engine: string): Promise<R
     await compare('4×1', 3_000),
     await compare('one lock', 3_000, { isContended: true, holdMs: 1 }),
   ];
-  await Promise.all(Array.from({ length: LOCKS }, (_, at) => hf.lock(`seats/${at}`).acquire()));
+  await Promise.all(Array.from({ length: LOCKS }, (_, at) => locks.acquire(`seats/${at}`)));
   met.push(await compare('4×1 beside 10,000 locks', 11_000));
   met.push(
     note(`first screen, ms (≤ ${SCREEN_MS_MAX})`, await timeFirstScreen(context, url)) <=

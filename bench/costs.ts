@@ -59,8 +59,8 @@ async function measureIdleQueries(connectionString: string): Promise<number> {
   const pool = new pg.Pool({ connectionString }).on('connect', (client) => {
     client.on('drain', () => queries++);
   });
-  await using hf = await connect(pool);
-  await hf.lock('idle').run(() => {});
+  await using locks = await connect(pool);
+  await locks.withLock('idle', () => {});
   await pause(TTL_MS_DEFAULT);
   if (queries === 0) throw new Error('the queries of the lock were not counted');
   queries = 0;
@@ -69,9 +69,9 @@ async function measureIdleQueries(connectionString: string): Promise<number> {
 }
 
 async function measureScheduleDelay(url: string): Promise<number> {
-  await using hf = await connect(url);
+  await using locks = await connect(url);
   const delaysMs: number[] = [];
-  hf.schedule('due', { every: '1s' }, ({ scheduledAt }) =>
+  locks.schedule('due', { every: '1s' }, ({ scheduledAt }) =>
     delaysMs.push(Date.now() - scheduledAt.getTime()),
   );
   while (delaysMs.length < RUNS) await pause(200);

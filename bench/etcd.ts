@@ -93,9 +93,8 @@ async function measureHandOver(url: string, length: number): Promise<number> {
   await using first = await connect(url);
   await using others = await connect(url);
   const name = `queue-${length}`;
-  const lock = others.lock(name);
-  let grant = await first.lock(name).acquire();
-  const join = () => lock.acquire().catch(() => undefined);
+  let grant = await first.acquire(name);
+  const join = () => others.acquire(name).catch(() => undefined);
   const waiters = Array.from({ length }, join);
   const timesMs: number[] = [];
   while (timesMs.length < HAND_OVERS) {

@@ -188,15 +188,15 @@ async function checkpoints(context: Context): Promise<Pair[]> {
 async function pairCheckpoint(context: Context, name: StoreName): Promise<Pair> {
   const notes = await openNotes(context, name);
   context.cleanup(() => notes.close());
-  const hf = await connect(`${context.scratch}/locks-${name}`);
-  context.cleanup(() => hf.close());
-  const guard = await notes.guard({ hf });
+  const locks = await connect(`${context.scratch}/locks-${name}`);
+  context.cleanup(() => locks.close());
+  const guard = await notes.guard({ locks });
   context.cleanup(() => guard.close());
   let count = 0;
   const sides: Record<'enter' | 'commit', () => Promise<unknown>>[] = [];
   for (let i = 0; i < Math.max(...AT_ONCE); i++) {
     const update = (tx: unknown) => notes.write(tx, `r${i}`, `${++count}`);
-    const grant = await hf.lock(`r${i}`).acquire();
+    const grant = await locks.acquire(`r${i}`);
     const [began, measured] = [deferred<void>(), deferred<void>()];
     const done = guard
       .defineJob(

@@ -39,12 +39,12 @@ export const experiment: Experiment = {
     const ms = context.options.quick === true ? 2_000 : 8_000;
     const engine = await DirectoryEngine.open(join(context.scratch, 'store'));
     context.cleanup(() => engine.close());
-    const hf = new Client(engine, { ttl: TTL_MS });
-    context.cleanup(() => hf.close());
+    const locks = new Client(engine, { ttl: TTL_MS });
+    context.cleanup(() => locks.close());
     const served = await connectServed(context);
     const redlock = await startRedlock(context);
     const contenders = [
-      (name: string) => cycle(hf, name),
+      (name: string) => cycle(locks, name),
       (name: string) => cycle(served, name),
       (name: string) => redlockCycle(redlock, name),
     ];
@@ -114,8 +114,8 @@ function verdict(
   };
 }
 
-async function cycle(hf: Client, name: string): Promise<void> {
-  const grant = await hf.lock(name).acquire();
+async function cycle(locks: Client, name: string): Promise<void> {
+  const grant = await locks.acquire(name);
   await grant.release();
 }
 
@@ -212,13 +212,12 @@ async function handover(engine: Engine, length: number): Promise<number[]> {
     const controller = new AbortController();
     controllers.add(controller);
     const grant = client
-      .lock('queue')
-      .acquire({ signal: controller.signal })
+      .acquire('queue', { signal: controller.signal })
       .then(({ release }): Turn => ({ client, release, atMs: performance.now() }))
       .catch(() => undefined)
       .finally(() => controllers.delete(controller));
     // A session's requests keep their order, so this answer shows that it has joined.
-    await client.lock('queue').tryAcquire();
+    await client.tryAcquire('queue');
     return { grant };
   };
   const queue: Promise<Turn | undefined>[] = [];

@@ -39,14 +39,14 @@ export const experiment: Experiment = {
 /** The engine is a directory. The first third of the samples is the warm-up. */
 async function measureAdmission({ options, scratch }: Context, isThreshold: boolean) {
   await using group = await startWitnesses({ isThreshold });
-  await using hf = await connect(`${scratch}/locks`);
-  const lock = hf.lock('orders', { witnesses: group.open('alice') });
+  await using locks = await connect(`${scratch}/locks`);
+  const witnesses = group.open('alice');
   const verifier = new RequestVerifier(group.open(), { origin: ORIGIN }, systemClock);
   const [grants, firstChecks, checks]: [number[], number[], number[]] = [[], [], []];
   const untilMs = systemClock.now() + (options.quick ? 1_500 : 5_000);
   while (systemClock.now() < untilMs) {
     const askedAtMs = systemClock.now();
-    await using grant = await lock.acquire();
+    await using grant = await locks.acquire('orders', { witnesses });
     grants.push(systemClock.now() - askedAtMs);
     firstChecks.push(await timeCheck(verifier, grant.certification!));
     for (let i = 0; i < 10; i++) checks.push(await timeCheck(verifier, grant.certification!));

@@ -80,7 +80,7 @@ function writeProject(folder, entries) {
     `register('./no-packages.mjs', import.meta.url);`,
     `const { connect } = await import('holdfast');`,
     `const [owner, guest] = [await connect('./few'), await connect('./few')];`,
-    `for (const hf of [guest, owner]) await hf.lock('a').run(() => {}).then(() => hf.close());`,
+    `for (const locks of [guest, owner]) await locks.withLock('a', () => {}).then(() => locks.close());`,
     `const [required] = Object.keys(createRequire(import.meta.url).cache);`,
     `if (required) throw new Error('a lock in a directory loads ' + required);`,
   );
@@ -117,14 +117,14 @@ function writeProject(folder, entries) {
     `export const imports = db.defineJob('import', (_, job) => job.id);`,
     `export const billing = db.schedule('billing', '0 2 1 * *', () => {});`,
     `export const reports = [imports.get('a'), db.jobs.list(), db.effects.get('a')] as const;`,
-    `export const lock = db.client.lock('a');`,
-    `export const grants = [lock.acquire(), lock.inspect(), db.client.election('a').campaign()] as const;`,
+    `export const lock = db.locks.acquire('a');`,
+    `export const grants = [lock.acquire(), lock.inspect(), db.locks.election('a').campaign()] as const;`,
   );
   file(
     'use.ts',
     ...names.map(([n, e]) => `import * as ${n} from '${e}';`),
     `import { HoldfastError } from 'holdfast';`,
-    `const outcome: 'rejected' | 'unknown' = new HoldfastError('stale', 'x').outcome;`,
+    `const outcome: 'rejected' | 'unknown' = new HoldfastError('stale-token', 'x').outcome;`,
     `// @ts-expect-error: the codes are closed, so the types have really been read`,
     `new HoldfastError('no-such-code', 'x');`,
     `export const all: unknown[] = [outcome, ${names.map(([n]) => n).join(', ')}];`,

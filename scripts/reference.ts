@@ -139,14 +139,14 @@ may change.
 // report.ts
 import { connect, HoldfastError } from 'holdfast';
 
-const hf = await connect('./locks');
+const locks = await connect('./locks');
 try {
-  await hf.lock('report').run(() => console.log('working'), { wait: '5s' });
+  await locks.withLock('report', () => console.log('working'), { wait: '5s' });
 } catch (error) {
   if (!HoldfastError.is(error, 'not-acquired')) throw error;
   console.log('another process is still at work');
 } finally {
-  await hf.close();
+  await locks.close();
 }
 \`\`\`
 

@@ -214,7 +214,7 @@ function advisoryLocks(toNames: (name: string) => string[]): Side['open'] {
 }
 
 async function withLockOnMysql(setting: Setting): Promise<Run> {
-  const db = await guardMysql(openMysql(setting), { hf: await openClient(setting, 'Redis') });
+  const db = await guardMysql(openMysql(setting), { locks: await openClient(setting, 'Redis') });
   setting.cleanup(() => db.close());
   return (name) => db.withLock(name, (tx) => countOnMysql(tx, name));
 }
@@ -237,8 +237,8 @@ function getLock(setting: Setting): Run {
 
 function lease(server: ServerName, options?: ClientOptions): Side['open'] {
   return async (setting) => {
-    const hf = await openClient(setting, server, options);
-    return (name) => hf.lock(name).run(async () => {});
+    const locks = await openClient(setting, server, options);
+    return (name) => locks.withLock(name, async () => {});
   };
 }
 
@@ -293,7 +293,7 @@ async function openClient(
   server: ServerName,
   options?: ClientOptions,
 ): Promise<Client> {
-  const hf = await connect(urlOf(server), { log: () => {}, ...options });
-  cleanup(() => hf.close());
-  return hf;
+  const locks = await connect(urlOf(server), { log: () => {}, ...options });
+  cleanup(() => locks.close());
+  return locks;
 }

@@ -31,7 +31,7 @@ export async function measureRate(cycle: Cycle, atOnce: number, ms: number): Pro
 /** The lock recipe as users call it. Each worker has its own lock. */
 export function lockCycle(client: Client): Cycle {
   return async (worker) => {
-    const grant = await client.lock(`bench/${worker}`).acquire();
+    const grant = await client.acquire(`bench/${worker}`);
     await grant.release();
   };
 }

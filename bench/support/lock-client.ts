@@ -44,7 +44,7 @@ export async function holdfast(url: string): Promise<Locks> {
 
 export function locksOf(client: Client): Locks {
   return {
-    run: (name, hold) => client.lock(name).run(hold),
+    run: (name, hold) => client.withLock(name, hold),
     close: () => client.close(),
   };
 }

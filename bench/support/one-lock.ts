@@ -16,9 +16,9 @@ export function measureOneLock(scratch: string, runs: number): OneLock {
   const programs = [
     '',
     `const { connect } = await import('holdfast');
-     const hf = await connect(${JSON.stringify(path)});
-     await hf.lock('job').run(() => {});
-     await hf.close();`,
+     const locks = await connect(${JSON.stringify(path)});
+     await locks.withLock('job', () => {});
+     await locks.close();`,
     `const { lock } = await import('proper-lockfile');
      await (await lock(${JSON.stringify(path)}))();`,
   ];

@@ -47,18 +47,18 @@ async function openTree(
   group: WitnessProcesses,
   { key, leaves }: ReturnType<typeof makeTree>,
 ) {
-  const hf = await connect(`${scratch}/${key.name}`, { ttl: '60s' });
-  cleanup(() => hf.close());
+  const locks = await connect(`${scratch}/${key.name}`, { ttl: '60s' });
+  cleanup(() => locks.close());
   const witnesses = group.open('alice');
-  const keeper = new LogKeeper(hf, witnesses, key);
-  const { history } = await hf.engine.status();
+  const keeper = new LogKeeper(locks, witnesses, key);
+  const { history } = await locks.engine.status();
   for (let at = 0; at < leaves.length; at += LIMITS.items) {
     const changes = leaves.slice(at, at + LIMITS.items).map((leaf) => keeper.toChange(leaf));
-    await applyPlan(hf, { expect: [], changes }, history);
+    await applyPlan(locks, { expect: [], changes }, history);
   }
   const startMs = await time(() => keeper.load());
   // The first commit waits until the keeper has sent the leaves to the witnesses.
-  const guard = await guardMetadata(keeper, { hf, witnesses, log: key.name });
+  const guard = await guardMetadata(keeper, { locks, witnesses, log: key.name });
   await guard.withLock('orders/first', () => {}, { wait: '5m' });
   return {
     startMs,

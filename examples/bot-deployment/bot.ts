@@ -5,11 +5,11 @@ import Database from 'better-sqlite3';
 import { connect, HoldfastError } from 'holdfast';
 import { guardSqlite } from 'holdfast/guard/sqlite';
 
-await using hf = await connect('./locks', { ttl: '3s' });
+await using locks = await connect('./locks', { ttl: '3s' });
 // A record must last as long as its message, and this inbox is never emptied.
-await using db = await guardSqlite(() => new Database('bot.db'), { hf, rememberFor: '36500d' });
+await using db = await guardSqlite(() => new Database('bot.db'), { locks, rememberFor: '36500d' });
 
-await hf.election('bot').lead(async ({ signal }) => {
+await locks.election('bot').lead(async ({ signal }) => {
   for (let line = 0; !signal.aborted; ) {
     const message = (await readFile('inbox.txt', 'utf8')).trim().split('\n')[line];
     if (message === undefined) {

@@ -3,8 +3,8 @@ import { connect, HoldfastError } from 'holdfast';
 import { guardFiles } from 'holdfast/guard/file';
 
 const amount = Number(process.argv[2] ?? 30);
-const hf = await connect('./locks', { ttl: '2s' });
-const account = await guardFiles('./account', { hf, lock: 'account' });
+const locks = await connect('./locks', { ttl: '2s' });
+const account = await guardFiles('./account', { locks, lock: 'account' });
 
 const deposit = () =>
   account.withLock('account', async (files, { token }) => {
@@ -17,11 +17,11 @@ const deposit = () =>
 try {
   await deposit();
 } catch (error) {
-  if (!HoldfastError.is(error, 'stale')) throw error;
+  if (!HoldfastError.is(error, 'stale-token')) throw error;
   // The only write was refused, so it is safe to begin again.
   console.log(`is refused: ${error.message}`);
   await deposit();
 } finally {
   await account.close();
-  await hf.close();
+  await locks.close();
 }

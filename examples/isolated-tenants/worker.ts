@@ -8,8 +8,8 @@ const url = new URL(process.env.HOLDFAST_URL ?? 'etcd://127.0.0.1:2379');
 url.username = `${tenant}/admin`;
 url.password = readFileSync(`${tenant}.password`, 'utf8').trim();
 
-await using hf = await connect(url.href);
-await using grant = await hf.lock('import').tryAcquire();
+await using locks = await connect(url.href);
+await using grant = await locks.tryAcquire('import');
 if (grant) {
   console.log(`holds "import" for ${tenant}; Ctrl-D releases it`);
   await once(process.stdin.resume(), 'end');

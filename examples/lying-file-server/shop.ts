@@ -7,9 +7,9 @@ import { connect } from 'holdfast';
 const { HOLDFAST_URL = './locks', KEEPER_URL = 'http://127.0.0.1:8430' } = process.env;
 const [id = '42', state = 'paid'] = process.argv.slice(2);
 
-await using hf = await connect(HOLDFAST_URL);
+await using locks = await connect(HOLDFAST_URL);
 const witnesses = await openWitnesses('trial/witnesses.policy', { key: 'trial/alice.key' });
-await using metadata = await guardMetadata(KEEPER_URL, { hf, witnesses });
+await using metadata = await guardMetadata(KEEPER_URL, { locks, witnesses });
 
 await mkdir('orders', { recursive: true });
 await metadata.withLock(`orders/${id}`, async (files, { token }) => {

@@ -28,18 +28,18 @@ class HoldfastLocking implements ILockingProvider {
   async acquire(keys: Keys, { ownerId, expire, awaitQueue }: Args = {}) {
     const terms = { owner: ownerId ?? '*', ttl: expire ? `${expire}s` : null };
     const wait = awaitQueue ? undefined : 0;
-    await db.client.ownedLocks.acquire(keys, { ...terms, wait, reentrant: Boolean(ownerId) });
+    await db.locks.ownedLocks.acquire(keys, { ...terms, wait, reentrant: Boolean(ownerId) });
   }
 
   async release(keys: Keys, { ownerId }: Args = {}) {
-    const releaseAs = (owner: string) => db.client.ownedLocks.release(keys, { owner });
+    const releaseAs = (owner: string) => db.locks.ownedLocks.release(keys, { owner });
     // Medusa lets any owner release a lock that has none.
     return (await releaseAs(ownerId ?? '*')) || (Boolean(ownerId) && releaseAs('*'));
   }
 
   async releaseAll({ ownerId }: Args = {}) {
-    for (const { name, owner } of await db.client.ownedLocks.list())
-      if (!ownerId || owner === ownerId) await db.client.ownedLocks.release(name, { owner });
+    for (const { name, owner } of await db.locks.ownedLocks.list())
+      if (!ownerId || owner === ownerId) await db.locks.ownedLocks.release(name, { owner });
   }
 }
 

@@ -7,8 +7,8 @@ import { connect } from 'holdfast';
 
 const { HOLDFAST_URL = './locks', PORT = 10810 } = process.env;
 
-await using hf = await connect(HOLDFAST_URL, { ttl: '3s' });
-await using grant = await hf.lock('disk').acquire();
+await using locks = await connect(HOLDFAST_URL, { ttl: '3s' });
+await using grant = await locks.acquire('disk');
 const disk = await attach();
 console.log(`has the disk with token ${grant.token}`);
 

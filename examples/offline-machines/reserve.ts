@@ -2,8 +2,8 @@
 import { writeFileSync } from 'node:fs';
 import { connect } from 'holdfast';
 
-await using hf = await connect(process.env.HOLDFAST_URL ?? './locks');
-const seats = hf.stock('seats');
+await using locks = await connect(process.env.HOLDFAST_URL ?? './locks');
+const seats = locks.stock('seats');
 await seats.add(10);
 
 for (const machine of ['berlin', 'rome']) {

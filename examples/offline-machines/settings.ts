@@ -7,8 +7,8 @@ import { GrowOnlySet, ObservedRemoveSet } from 'holdfast/offline';
 const [machine = 'berlin', command, value = ''] = process.argv.slice(2);
 
 // This lock needs no network: it only orders the commands of one machine.
-await using hf = await connect(`./${machine}-locks`);
-await using disk = await guardFiles(`./${machine}`, { hf, lock: 'settings' });
+await using locks = await connect(`./${machine}-locks`);
+await using disk = await guardFiles(`./${machine}`, { locks, lock: 'settings' });
 
 await disk.withLock('settings', async (files) => {
   const own = parse((await files.read('settings.json'))?.toString());

@@ -7,8 +7,8 @@ const { PURGE_PORT = 6090, CACHE_URL = 'http://127.0.0.1:6081' } = process.env;
 const regions = [{ name: 'east', url: `http://127.0.0.1:${PURGE_PORT}`, caches: [CACHE_URL] }];
 const text = process.argv[2] ?? 'first edition';
 
-await using hf = await connect(process.env.HOLDFAST_URL ?? './locks');
-await using pages = await guardFiles('./pages', { hf, lock: 'pages/{name}' });
+await using locks = await connect(process.env.HOLDFAST_URL ?? './locks');
+await using pages = await guardFiles('./pages', { locks, lock: 'pages/{name}' });
 await using outbox = await openPurgeOutbox('./outbox', regions);
 // A region that was cut off gets the purges that it has missed.
 await outbox.repeat();

@@ -6,9 +6,9 @@ import { connect } from 'holdfast';
 const { HOLDFAST_URL = './locks', PAD_HOST = '127.0.0.1', PAD_PORT = 4000 } = process.env;
 const name = process.argv[2] ?? 'robot-1';
 
-await using hf = await connect(HOLDFAST_URL, { ttl: '5s', holder: name });
+await using locks = await connect(HOLDFAST_URL, { ttl: '5s', holder: name });
 const onWait = () => console.log('waits for the pad');
-await using grant = await hf.lock('pad').acquire({ wait: '1h', onWait });
+await using grant = await locks.acquire('pad', { wait: '1h', onWait });
 console.log(`has the pad with token ${grant.token}`);
 
 const pad = createConnection(Number(PAD_PORT), PAD_HOST);

@@ -11,10 +11,10 @@ const unit = process.argv[2] === 'euros' ? 'euros' : 'cents';
 const { ORDERS_URL, BILLING_URL } = process.env;
 if (!ORDERS_URL || !BILLING_URL) throw new Error('set ORDERS_URL and BILLING_URL to two databases');
 
-await using hf = await connect(ORDERS_URL, { ttl: '3s' });
+await using locks = await connect(ORDERS_URL, { ttl: '3s' });
 const services = { orders: await open(ORDERS_URL), billing: await open(BILLING_URL) };
 
-await hf.election('migration').run(
+await locks.election('migration').run(
   async (leadership) => {
     for (const [service, db] of Object.entries(services)) {
       await db.enter(leadership, async (tx) => {

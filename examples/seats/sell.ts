@@ -6,10 +6,10 @@ import pg from 'pg';
 const seat = Number(process.argv[2] ?? 7);
 const customer = process.argv[3] ?? 'ada';
 
-await using hf = await connect(process.env.DATABASE_URL, { ttl: '3s' });
+await using locks = await connect(process.env.DATABASE_URL, { ttl: '3s' });
 const pool = new pg.Pool({ connectionString: process.env.DATABASE_URL, allowExitOnIdle: true });
 pool.on('error', console.error);
-const db = await guardPostgres(pool, { hf });
+const db = await guardPostgres(pool, { locks });
 await db.withLock('schema', (tx) =>
   tx.query('create table if not exists sales (seat int, customer text)'),
 );

@@ -5,8 +5,8 @@ import { connect } from 'holdfast';
 
 const { HOLDFAST_URL = './locks', PORT = 9101 } = process.env;
 
-await using hf = await connect(HOLDFAST_URL, { ttl: '3s' });
-await using grant = await hf.lock('printer').acquire();
+await using locks = await connect(HOLDFAST_URL, { ttl: '3s' });
+await using grant = await locks.acquire('printer');
 console.log(`prints with token ${grant.token}`);
 
 const printer = createConnection(Number(PORT), '127.0.0.1');

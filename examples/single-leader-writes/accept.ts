@@ -11,9 +11,9 @@ const store = {
   secretAccessKey: env.AWS_SECRET_ACCESS_KEY,
 };
 
-await using hf = await connect(env.HOLDFAST_URL ?? './locks', { ttl: '3s' });
+await using locks = await connect(env.HOLDFAST_URL ?? './locks', { ttl: '3s' });
 await using bucket = await guardObjects(store, { lock: 'orders' });
-await using leadership = await hf.election('orders').campaign();
+await using leadership = await locks.election('orders').campaign();
 console.log(`leads with token ${leadership.token}`);
 
 for (const order of process.argv.slice(2)) {

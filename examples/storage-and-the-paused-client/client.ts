@@ -5,8 +5,8 @@ import { guardedService } from 'holdfast/guard/http';
 const { HOLDFAST_URL = './locks', STORAGE_URL = 'http://127.0.0.1:8080' } = process.env;
 const item = process.argv[2] ?? 'milk';
 
-await using hf = await connect(HOLDFAST_URL, { ttl: '3s' });
-const storage = await guardedService(STORAGE_URL, { hf });
+await using locks = await connect(HOLDFAST_URL, { ttl: '3s' });
+const storage = await guardedService(STORAGE_URL, { locks });
 
 await storage.withLock('list', async (fetch, { token }) => {
   console.log(`has token ${token}`);

@@ -5,8 +5,8 @@ import { guardedService } from 'holdfast/guard/http';
 const { HOLDFAST_URL = './locks', OFFICE_URL = 'http://127.0.0.1:8080' } = process.env;
 const ticket = `tickets/${process.argv[2] ?? 42}`;
 
-await using hf = await connect(HOLDFAST_URL, { ttl: '3s' });
-const office = await guardedService(OFFICE_URL, { hf });
+await using locks = await connect(HOLDFAST_URL, { ttl: '3s' });
+const office = await guardedService(OFFICE_URL, { locks });
 
 const isAdmitted = await office.withLock(ticket, async (fetch) => {
   if ((await (await fetch(ticket)).text()) !== 'valid') return false;

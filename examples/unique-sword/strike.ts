@@ -6,10 +6,10 @@ import { Redis } from 'ioredis';
 const { REDIS_URL = 'redis://127.0.0.1:6379' } = process.env;
 const player = process.argv[2] ?? 'alice';
 
-await using hf = await connect(REDIS_URL, { ttl: '3s' });
+await using locks = await connect(REDIS_URL, { ttl: '3s' });
 const client = new Redis(REDIS_URL);
 try {
-  const world = await guardRedis(client, { hf });
+  const world = await guardRedis(client, { locks });
   await world.withLock('cave', async (redis) => {
     const [dragon] = await redis.run([['get', '{cave}:dragon']]);
     if (dragon === 'dead') return console.log('finds the dragon dead');

@@ -4,15 +4,15 @@ import { connect, HoldfastError } from 'holdfast';
 import { Hono } from 'hono';
 
 const port = Number(process.env.PORT ?? 8080);
-const hf = await connect(process.env.HOLDFAST_URL ?? './locks');
+const locks = await connect(process.env.HOLDFAST_URL ?? './locks');
 
 const app = new Hono().put('/accounts/:account/name/:name{[a-z]+}', async (c) => {
   const { account, name } = c.req.param();
   try {
-    await hf.unique(`users/${name}`).claim(account, { wait: '3s' });
+    await locks.unique(`users/${name}`).claim(account, { wait: '3s' });
     return c.text('is yours');
   } catch (error) {
-    if (HoldfastError.is(error, 'taken')) return c.text('is taken', 409);
+    if (HoldfastError.is(error, 'already-exists')) return c.text('is taken', 409);
     // The claim may have arrived. The same account can safely ask again.
     if (HoldfastError.is(error, 'unavailable')) return c.text('has to wait', 503);
     throw error;

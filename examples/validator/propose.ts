@@ -7,9 +7,9 @@ import { guardedService } from 'holdfast/guard/http';
 const { HOLDFAST_URL = './locks', SIGNER_URL = 'http://127.0.0.1:8080' } = process.env;
 const hash = process.argv[2] ?? 'c0ffee';
 
-await using hf = await connect(HOLDFAST_URL, { ttl: '5s' });
+await using locks = await connect(HOLDFAST_URL, { ttl: '5s' });
 const witnesses = await openWitnesses('trial/witnesses.policy', { key: 'trial/alice.key' });
-const signer = await guardedService(SIGNER_URL, { hf, witnesses });
+const signer = await guardedService(SIGNER_URL, { locks, witnesses });
 
 await signer.withLock('validator', async (fetch, { token }) => {
   const height = Number(await (await fetch('/last')).json()) + 1;

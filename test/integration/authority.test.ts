@@ -32,9 +32,9 @@ afterEach(async () => {
 });
 
 async function client(target: Parameters<typeof connect>[0]): Promise<Client> {
-  const hf = await connect(target);
-  closing.push(() => hf.close());
-  return hf;
+  const locks = await connect(target);
+  closing.push(() => locks.close());
+  return locks;
 }
 
 const store = (): string => `file:${join(root, 'locks')}`;
@@ -49,8 +49,8 @@ describe('locks that were deleted while the guarded data stayed', () => {
     closing.push(() => directory.close());
     const previous = await client(store());
     // The old store has issued higher tokens than the new one will.
-    for (let i = 0; i < 5; i++) await (await previous.lock('orders').acquire()).release();
-    old = await previous.lock('orders').acquire();
+    for (let i = 0; i < 5; i++) await (await previous.acquire('orders')).release();
+    old = await previous.acquire('orders');
     oldText = String(old);
     await directory.enter(old, (dir) => dir.write('a.txt', 'old'));
     await previous.close();
@@ -58,13 +58,13 @@ describe('locks that were deleted while the guarded data stayed', () => {
   });
 
   it('grants of a new store are refused with instructions, whatever their token', async () => {
-    const grant = await (await client(store())).lock('orders').acquire();
+    const grant = await (await client(store())).acquire('orders');
     const { lock, authorityName } = grant;
     for (const shown of [grant, { lock, authorityName, token: old.token + 100 }]) {
       await expect(
         directory.enter(shown, (dir) => dir.write('a.txt', 'new')),
       ).rejects.toMatchObject({
-        code: 'wrong-lock',
+        code: 'backend-mismatch',
         message: expect.stringMatching(
           `holdfast store copy OLD NEW.*holdfast store adopt STORE ${old.authorityName}`,
         ),
@@ -78,11 +78,11 @@ describe('locks that were deleted while the guarded data stayed', () => {
     const operator = await client(store());
     await beginHistory(store(), { authority: old.authorityName, above: 0 });
     await operator.close();
-    const grant = await (await client(store())).lock('orders').acquire();
+    const grant = await (await client(store())).acquire('orders');
     expect(grant.token).toBeGreaterThan(old.token);
     await directory.enter(grant, (dir) => dir.write('a.txt', 'new'));
     const late = directory.enter(oldText, (dir) => dir.write('a.txt', 'late'));
-    await expect(late).rejects.toMatchObject({ code: 'stale' });
+    await expect(late).rejects.toMatchObject({ code: 'stale-token' });
   });
 });
 
@@ -90,11 +90,11 @@ it('a copy of the store is the same authority, with higher tokens', async () => 
   const [source, target] = [openMemoryEngine(), openMemoryEngine()];
   closing.push(() => Promise.all([source.close(), target.close()]));
   await using guard = await guardFiles(join(root, 'data'), { lock: 'x' });
-  const hf = await connect(source);
-  await guard.enter(await hf.lock('x').acquire(), (dir) => dir.write('a.txt', 'old'));
-  await hf.close();
+  const locks = await connect(source);
+  await guard.enter(await locks.acquire('x'), (dir) => dir.write('a.txt', 'old'));
+  await locks.close();
   await copy(source, target);
-  const grant = await (await client(target)).lock('x').acquire();
+  const grant = await (await client(target)).acquire('x');
   expect(String(await guard.enter(grant, (dir) => dir.read('a.txt')))).toBe('old');
 });
 
@@ -111,8 +111,8 @@ describe('a server with users', () => {
     await root.unary(AuthService.UserAdd, { name: 'acme/ann', password: PASSWORDS.ann });
     const nameFor = async (user: string, password: string): Promise<string | undefined> => {
       const login = `${encodeURIComponent(user)}:${password}`;
-      const hf = await client(`etcd://${login}@127.0.0.1:${fixture.server.port}`);
-      return (await hf.engine.status()).authority;
+      const locks = await client(`etcd://${login}@127.0.0.1:${fixture.server.port}`);
+      return (await locks.engine.status()).authority;
     };
     const own = await nameFor('root', PASSWORDS.root);
     expect(own).toMatch(/^[0-9a-f]{16}$/);

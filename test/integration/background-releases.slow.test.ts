@@ -14,7 +14,7 @@ import { startRedis } from '../support/servers/redis.ts';
 
 const SERVERS = { postgres: startPostgres, 'redis-server': startRedis, etcd: startEtcd };
 /** The client repeats a lost request only after a quarter of its TTL. */
-const LOSE_A_REQUEST = 'hf.engine.apply = () => new Promise(() => delete hf.engine.apply)';
+const LOSE_A_REQUEST = 'locks.engine.apply = () => new Promise(() => delete locks.engine.apply)';
 
 for (const [command, start] of Object.entries(SERVERS)) {
   describe.skipIf(!installed(command))(command, () => {
@@ -29,29 +29,29 @@ for (const [command, start] of Object.entries(SERVERS)) {
     test.concurrent.each([
       ['a natural exit delivers all releases', '', 0],
       ['a natural exit repeats a lost release', LOSE_A_REQUEST, 0],
-      ['close delivers all releases', 'await hf.close(); process.exit()', 0],
+      ['close delivers all releases', 'await locks.close(); process.exit()', 0],
       ['control: process.exit leaves the locks to their TTL', 'process.exit()', 2],
     ])('%s', async (_, ending, taken) => {
       const names = [randomUUID(), randomUUID()];
       const program = `import { connect } from 'holdfast';
-        const hf = await connect('${url}', { releaseInBackground: true });
-        await hf.lock('${names[0]}').run(() => hf.lock('${names[1]}').run(() => {}));
+        const locks = await connect('${url}', { releaseInBackground: true });
+        await locks.withLock('${names[0]}', () => locks.withLock('${names[1]}', () => {}));
         ${ending}`;
-      await using hf = await connect(url);
+      await using locks = await connect(url);
       await promisify(execFile)(process.execPath, [
         ...SOURCE_FLAGS,
         '--input-type=module',
         '-e',
         program,
       ]);
-      expect((await hf.engine.queues({ exactly: names })).items).toHaveLength(taken);
+      expect((await locks.engine.queues({ exactly: names })).items).toHaveLength(taken);
     });
 
     test('a client never finds its own released lock taken', async () => {
-      await using hf = await connect(url, { releaseInBackground: true });
+      await using locks = await connect(url, { releaseInBackground: true });
       for (let round = 0; round < 30; round++) {
-        const lock = hf.lock('own', round % 3 === 0 ? { ttl: '1m' } : {});
-        expect((await lock.tryRun(() => {})).ran).toBe(true);
+        const options = round % 3 === 0 ? { ttl: '1m' } : {};
+        expect((await locks.tryWithLock('own', () => {}, options)).ran).toBe(true);
       }
     });
   });
@@ -66,7 +66,7 @@ test.skipIf(!installed('postgres'))(
     const work = (tx: pg.PoolClient) => tx.query('select 1');
     await db.withLock('a', work);
     await db.withLock('a', work, { ttl: '10s' });
-    const { engine } = db.client;
+    const { engine } = db.locks;
     const { apply } = engine;
     const slow = vi.spyOn(engine, 'apply').mockImplementation(async (...args) => {
       await pool.query('select pg_sleep(0.3)');

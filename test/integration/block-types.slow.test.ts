@@ -7,15 +7,15 @@ import { checkBlockTypes } from '../support/block-types.ts';
 const PLANTED = `~~~ts
 // program.ts
 import { connect } from 'holdfast';
-const hf = await connect('./locks', { tll: '5s' });
+const locks = await connect('./locks', { tll: '5s' });
 ~~~
 <!-- declare const id: number; -->
 ~~~ts
 import { connect, openMemory } from 'holdfast';
-const lock = hf.lock(id);
+const lock = await locks.acquire(id);
 ~~~
 ~~~ts
-await lock.acquire();
+await lock.release();
 ~~~`.replaceAll('~', '`');
 
 let errors: string[];

@@ -11,9 +11,9 @@ import { freshDirectory } from '../support/servers/daemon.ts';
 
 const PROGRAM = `
   import { connect } from ${JSON.stringify(new URL('../../packages/holdfast/src/index.ts', import.meta.url).pathname)};
-  connect('./locks').then(async (hf) => {
-    await hf.lock('a').run(async ({ token }) => console.log('held', String(token)));
-    await hf.close();
+  connect('./locks').then(async (locks) => {
+    await locks.withLock('a', async ({ token }) => console.log('held', String(token)));
+    await locks.close();
   });`;
 
 const FORMATS = ['esm', 'cjs'] as const;

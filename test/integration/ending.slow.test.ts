@@ -19,13 +19,13 @@ import { postgresCommands, startPostgres } from '../support/servers/postgres.ts'
 
 const CLIENT = JSON.stringify(bundled('packages/holdfast/src/client/client.ts'));
 
-/** Runs a program with a client `hf`. Returns its exit code, or `null` if it had to be killed. */
+/** Runs a program with a client `locks`. Returns its exit code, or `null` if it had to be killed. */
 async function run(url: string, work: string): Promise<number | null> {
   const program = `
     const { once } = await import('node:events');
     const { connect } = await import(${CLIENT});
     const options = { ttl: '5m' };
-    const hf = await connect(${JSON.stringify(url)}, options);
+    const locks = await connect(${JSON.stringify(url)}, options);
     ${work}
   `;
   const args = ['--input-type=module', '--eval', program];
@@ -37,8 +37,8 @@ async function run(url: string, work: string): Promise<number | null> {
 }
 
 const HANDOVER = `
-  const grant = await hf.lock('a').acquire();
-  const waiting = hf.lock('a').acquire();
+  const grant = await locks.acquire('a');
+  const waiting = locks.acquire('a');
   await new Promise((resolve) => setTimeout(resolve, 300));
   await grant.release();
   await waiting;
@@ -61,12 +61,12 @@ it('a program on a file engine exits without close, and its locks are free at on
   inDirectory(async (url) => {
     expect(await run(url, HANDOVER)).toBe(0);
     await using next = await connect(url);
-    await next.lock('a').acquire({ wait: '10s' });
+    await next.acquire('a', { wait: '10s' });
   }));
 
 it('programs that share a directory exit without close', () =>
   inDirectory(async (url) => {
-    const work = `await hf.lock('a').run(() => {});`;
+    const work = `await locks.withLock('a', () => {});`;
     expect(await Promise.all([run(url, work), run(url, work)])).toEqual([0, 0]);
   }));
 
@@ -74,15 +74,15 @@ it('a program with two clients on one directory exits without close', () =>
   inDirectory(async (url) => {
     const work = `
       const other = await connect(${JSON.stringify(url)});
-      await other.lock('a').run(() => hf.lock('b').run(() => {}));
+      await other.withLock('a', () => locks.withLock('b', () => {}));
     `;
     expect(await run(url, work)).toBe(0);
   }));
 
 const WAITS = [
-  ['call', `await hf.barrier('a').hold(); await hf.barrier('a').wait();`],
-  ['reader', `for await (const leader of hf.election('a').observe());`],
-  ['leader', `await hf.election('b').lead(({ signal }) => once(signal, 'abort'));`],
+  ['call', `await locks.barrier('a').hold(); await locks.barrier('a').wait();`],
+  ['reader', `for await (const leader of locks.election('a').observe());`],
+  ['leader', `await locks.election('b').lead(({ signal }) => once(signal, 'abort'));`],
 ] as const;
 /** This timer runs only if something else keeps the program running. */
 const EXIT_LATER = 'setTimeout(() => process.exit(7), 500).unref();';
@@ -94,7 +94,7 @@ it.each(WAITS)('a waiting %s keeps a program running', async (_what, wait) => {
 it.each([`{ wait: 'soon' }`, `{ signal: new AbortController() }`])(
   'a call with the invalid option %s does not keep a program running',
   async (options) => {
-    const call = `await hf.lock('a').acquire(${options}).catch(() => {});`;
+    const call = `await locks.acquire('a', ${options}).catch(() => {});`;
     expect(await run('memory:', EXIT_LATER + call)).toBe(0);
   },
 );
@@ -127,7 +127,7 @@ describe.each([
   it.skipIf(!installed(...commands))('only waiting keeps a program running', async () => {
     const server = await start();
     try {
-      const ends = run(server.url, `hf.view('settings/'); ${HANDOVER}`);
+      const ends = run(server.url, `locks.view('settings/'); ${HANDOVER}`);
       const waits = WAITS.map(([, wait]) => run(server.url, EXIT_LATER + wait));
       expect(await Promise.all([ends, ...waits])).toEqual([0, 7, 7, 7]);
     } finally {

@@ -56,12 +56,12 @@ async function serveOn(kv: Kv): Promise<string> {
 
 /** One token of each recipe that computes its own. */
 async function tokensOf(engine: Engine): Promise<Token[]> {
-  await using hf = await connect(engine);
+  await using locks = await connect(engine);
   const grants = [
-    await hf.unique('once').claim('me'),
-    ...(await hf.ownedLocks.acquire('lock', { owner: 'me', ttl: '1m' })),
-    await hf.semaphore('semaphore', 1).acquire(),
-    await hf.group('group').join({ value: 'me' }),
+    await locks.unique('once').claim('me'),
+    ...(await locks.ownedLocks.acquire('lock', { owner: 'me', ttl: '1m' })),
+    await locks.semaphore('semaphore', 1).acquire(),
+    await locks.group('group').join({ value: 'me' }),
   ];
   return grants.map((grant) => grant.token);
 }
@@ -119,8 +119,8 @@ describe.skipIf(!installed('etcd', ...postgresCommands))('with real servers', ()
       expect((await post('authority/seal', { key })).token).toBe(String(expected));
       expect(await runCommand(token, ['py/1', '--url', url])).toEqual(printed(`${expected}\n`));
       expect((await runCommand(ls, ['--url', url])).out).toContain(` ${expected} `);
-      await using hf = await connect(url);
-      expect((await hf.lock('py/1').inspect()).holder?.token).toBe(expected);
+      await using locks = await connect(url);
+      expect((await locks.inspect('py/1')).holder?.token).toBe(expected);
     },
   );
 });

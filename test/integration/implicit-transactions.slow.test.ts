@@ -59,17 +59,17 @@ type Open<L> = (url: string, poolSize: number) => L | Promise<L>;
 describe.skipIf(!hasPostgres || !installed('mariadbd')).each(DATABASES)('on $name', (database) => {
   let server: Awaited<ReturnType<typeof database.start>>;
   let admin: Library;
-  let hf: Client;
+  let locks: Client;
   const log = vi.fn();
 
   beforeAll(async () => {
     server = await database.start();
     admin = openKnex(server.url, 1);
     await admin.raw(admin.client, database.table);
-    hf = await connect('memory:', { log });
+    locks = await connect('memory:', { log });
   });
   afterAll(async () => {
-    await Promise.all([hf?.close(), admin?.close()]);
+    await Promise.all([locks?.close(), admin?.close()]);
     await server?.stop();
   });
 
@@ -84,7 +84,7 @@ describe.skipIf(!hasPostgres || !installed('mariadbd')).each(DATABASES)('on $nam
   }
 
   async function openGuard<L extends Opened>(orm: L, options = orm.options) {
-    const db = await database.guard<L['client']>(orm.client, { hf, ...options });
+    const db = await database.guard<L['client']>(orm.client, { locks, ...options });
     onTestFinished(() => db.close());
     return db;
   }
@@ -116,7 +116,7 @@ describe.skipIf(!hasPostgres || !installed('mariadbd')).each(DATABASES)('on $nam
       const id = () => `${Math.random()}`;
       const kinds: ((work: () => Promise<void>) => Promise<unknown>)[] = [
         (work) => db.withLock('a', work),
-        (work) => hf.lock('a').run((grant) => db.enter(grant, work)),
+        (work) => locks.withLock('a', (grant) => db.enter(grant, work)),
         (work) => db.withIdempotencyKey(id(), work),
         (work) =>
           db
@@ -139,7 +139,7 @@ describe.skipIf(!hasPostgres || !installed('mariadbd')).each(DATABASES)('on $nam
 
     it('refuses the writes of a holder that has lost its lock', async () => {
       const { orm, db, sell } = await setUp(open);
-      const grant = await hf.lock('a').acquire();
+      const grant = await locks.acquire('a');
       const [begun, replaced] = [deferred<void>(), deferred<void>()];
       const stale = db.enter(grant, async () => {
         begun.resolve();
@@ -189,7 +189,7 @@ describe.skipIf(!hasPostgres || !installed('mariadbd')).each(DATABASES)('on $nam
 
     it("refuses a call within the application's transaction, which would wait for the pool", async () => {
       const { orm, db } = await setUp(open, 1);
-      await using grant = await hf.lock('b').acquire();
+      await using grant = await locks.acquire('b');
       for (const call of [
         () => db.withLock('a', fail),
         () => db.enter(grant, fail),

@@ -82,20 +82,20 @@ describe.skipIf(!hasPostgres || !installed('redis-server'))(
           await run(['store', 'advance', '--url', url, '--above', String(2 ** 47)]),
         ).toMatchObject({ code: 0 });
         const forgotten = await open();
-        const held = await forgotten.client.lock('held').acquire();
+        const held = await forgotten.locks.acquire('held');
         const [text, { token }] = [String(held), held];
         expect(token).toBeGreaterThan(2 ** 47);
         await old.close();
 
         const error = await open({ locks }).catch((caught) => caught);
-        expect(error).toMatchObject({ code: 'wrong-lock' });
+        expect(error).toMatchObject({ code: 'backend-mismatch' });
         const moved = await run(findCommand(error, url, locks));
         expect(moved.code, moved.output).toBe(0);
 
         const db = await open({ locks });
         await db.withLock('schema', (tx) => tx.query('insert into pages values (1)'));
-        expect(await db.client.lock('free').run((grant) => grant.token)).toBeGreaterThan(token);
-        const isFencedOff = { code: expect.stringMatching(/^(stale|wrong-lock)$/) };
+        expect(await db.locks.withLock('free', (grant) => grant.token)).toBeGreaterThan(token);
+        const isFencedOff = { code: expect.stringMatching(/^(stale-token|backend-mismatch)$/) };
         for (const stale of [text, { lock: 'held', token }])
           await expect(db.enter(stale, nothing, { lock: 'held' })).rejects.toMatchObject(
             isFencedOff,
@@ -103,25 +103,25 @@ describe.skipIf(!hasPostgres || !installed('redis-server'))(
         await expect(forgotten.withLock('schema', nothing, { wait: '30s' })).rejects.toThrow();
         const isRetired = { code: 'unsupported', message: expect.stringContaining('were moved') };
         await expect((await open()).withLock('schema', nothing)).rejects.toMatchObject(isRetired);
-        await expect(forgotten.client.lock('free').acquire()).rejects.toMatchObject(isRetired);
+        await expect(forgotten.locks.acquire('free')).rejects.toMatchObject(isRetired);
         await db.withLock('schema', nothing);
       },
     );
 
     test('running it again leaves newer values and held locks alone', async () => {
       const { url, redisUrl, old, open } = await setUp();
-      await old.client.cell('mode').update(() => 'old');
+      await old.locks.cell('mode').update(() => 'old');
       await old.close();
       expect(await run(moveArguments(url, redisUrl))).toMatchObject({ code: 0 });
       const db = await open({ locks: redisUrl, engine: { acceptLoss: true } });
-      expect(await db.client.cell('mode').get()).toMatchObject({ value: 'old' });
-      await db.client.cell('mode').update(() => 'new');
-      await using grant = await db.client.lock('a').acquire();
+      expect(await db.locks.cell('mode').get()).toMatchObject({ value: 'old' });
+      await db.locks.cell('mode').update(() => 'new');
+      await using grant = await db.locks.acquire('a');
 
       const again = await runCommand(copyCommand, ['--move', url, redisUrl]);
       expect(again).toMatchObject({ code: 0, out: expect.stringContaining('already') });
-      expect(await db.client.cell('mode').get()).toMatchObject({ value: 'new' });
-      await db.client.engine.renew(grant.sessionId);
+      expect(await db.locks.cell('mode').get()).toMatchObject({ value: 'new' });
+      await db.locks.engine.renew(grant.sessionId);
       await db.enter(grant, nothing);
       await using otherRedis = await startRedis();
       for (const other of [temporaryDirectory(), otherRedis.url])
@@ -130,8 +130,8 @@ describe.skipIf(!hasPostgres || !installed('redis-server'))(
 
     test('it waits for a running transaction, and can be killed there and run again', async () => {
       const { url, redisUrl, pool, old, open } = await setUp();
-      await old.client.cell('mode').update(() => 'old');
-      await old.client.ownedLocks.acquire('cart', { owner: 'ann', ttl: '10m' });
+      await old.locks.cell('mode').update(() => 'old');
+      await old.locks.ownedLocks.acquire('cart', { owner: 'ann', ttl: '10m' });
       const leave = await stayInside((stay) => old.withLock('a', stay));
       const interrupted = start(moveArguments(url, redisUrl));
       const waiting = `select from pg_locks where relation = 'holdfast_guard.engine'::regclass and not granted`;
@@ -140,15 +140,15 @@ describe.skipIf(!hasPostgres || !installed('redis-server'))(
       await interrupted.ended;
       await leave();
 
-      await expect(open({ locks: redisUrl })).rejects.toMatchObject({ code: 'wrong-lock' });
+      await expect(open({ locks: redisUrl })).rejects.toMatchObject({ code: 'backend-mismatch' });
       await old.withLock('a', nothing);
-      await old.client.cell('mode').update(() => 'newer');
+      await old.locks.cell('mode').update(() => 'newer');
       await old.close();
       const moved = await run(moveArguments(url, redisUrl));
       expect(moved.code, moved.output).toBe(0);
       const db = await open({ locks: redisUrl, engine: { acceptLoss: true } });
       await db.withLock('a', nothing);
-      expect(await db.client.cell('mode').get()).toMatchObject({ value: 'newer' });
+      expect(await db.locks.cell('mode').get()).toMatchObject({ value: 'newer' });
       await expect(db.withLock('cart', nothing, { wait: 0 })).rejects.toMatchObject({
         code: 'not-acquired',
       });
@@ -160,7 +160,7 @@ describe.skipIf(!hasPostgres || !installed('redis-server'))(
       const moving = start(moveArguments(url, redisUrl));
       const waiting = `select from pg_locks where relation = 'holdfast_guard.engine'::regclass and not granted`;
       await eventually(async () => (await pool.query(waiting)).rowCount === 1, 'the last step');
-      await using grant = await old.client.lock('late').acquire();
+      await using grant = await old.locks.acquire('late');
       await leave();
       expect(await moving.ended).not.toBe(0);
       expect(moving.stderr()).toContain('still taking locks');
@@ -170,7 +170,7 @@ describe.skipIf(!hasPostgres || !installed('redis-server'))(
     test('it finishes a move that began with a plain copy', async () => {
       const { url, old, open } = await setUp();
       const locks = temporaryDirectory();
-      await old.client.cell('mode').update(() => 'old');
+      await old.locks.cell('mode').update(() => 'old');
       await old.close();
       expect(await run(['store', 'copy', url, locks])).toMatchObject({ code: 0 });
       const error = await open({ locks }).catch((caught) => caught);

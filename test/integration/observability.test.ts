@@ -101,7 +101,7 @@ function expressionsOfAlerts(): string[] {
 
 let server: RunningServer;
 let client: GrpcClient;
-let hf: Client;
+let locks: Client;
 let serverSeries: Rendered;
 let clientSeries: Rendered;
 
@@ -120,14 +120,14 @@ beforeAll(async () => {
   serverSeries = rendered(await (await fetch(`${server.url}/metrics`)).text());
   const registry = new Registry();
   const metrics = holdfastMetrics(registry);
-  hf = await connect(etcdEngine(kv), { observer: metrics.observer });
-  findingMetrics(registry, hf);
-  await runOnce(hf, 'billing');
+  locks = await connect(etcdEngine(kv), { observer: metrics.observer });
+  findingMetrics(registry, locks);
+  await runOnce(locks, 'billing');
   clientSeries = rendered(await registry.metrics());
 });
 
 afterAll(async () => {
-  await hf.close();
+  await locks.close();
   client.destroy();
   await server.close();
 });

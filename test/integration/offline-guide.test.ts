@@ -42,9 +42,9 @@ it('the programs print what the page says', async () => {
   const printed: string[] = [];
   const console = { log: (...values: unknown[]) => printed.push(values.join(' ')) };
   const connect = async () => {
-    const hf = await holdfast.connect('memory:');
-    onTestFinished(() => hf.close());
-    return hf;
+    const locks = await holdfast.connect('memory:');
+    onTestFinished(() => locks.close());
+    return locks;
   };
   await run(`${sets}${sale}`, { console, connect });
   expect(printed).toEqual(['ben', 'true true false']);
@@ -55,9 +55,9 @@ const lacking = !installed(...postgresCommands);
 it.skipIf(lacking)('the database refuses a share that was taken back', async () => {
   const database = await startPostgres();
   const pool = new pg.Pool({ connectionString: database.url, max: 2 });
-  const hf = await holdfast.connect('memory:');
+  const locks = await holdfast.connect('memory:');
   onTestFinished(async () => {
-    await hf.close();
+    await locks.close();
     await pool.end();
     await database.stop();
   });
@@ -80,9 +80,9 @@ ${protection}
     result.free = (await seats.inspect()).free;
     result.late = await record(lost).catch((error) => error.code);`;
   const result: Record<string, unknown> = {};
-  await run(steps, { connect: () => hf, console: { log: () => {} }, pool, db, result });
+  await run(steps, { connect: () => locks, console: { log: () => {} }, pool, db, result });
   // Two seats were sold by the first program, two by the journal, and two were recorded in the database.
-  expect(result).toEqual({ free: 494, late: 'stale' });
+  expect(result).toEqual({ free: 494, late: 'stale-token' });
   const other = pool.query("insert into sales (share) values ('other')");
   await expect(other).rejects.toThrow('seats/other');
 });

@@ -69,9 +69,9 @@ test('with the etcd package, a program and its bundle reach a server, unless the
   const server = await serving(['--store', 'memory:']);
   onTestFinished(() => void server.child.kill('SIGKILL'));
   const contents = `import { connect } from 'holdfast';
-    const hf = await connect('etcd://127.0.0.1:${server.port}');
-    await hf.lock('a').run(() => console.log('held'));
-    await hf.close();`;
+    const locks = await connect('etcd://127.0.0.1:${server.port}');
+    await locks.withLock('a', () => console.log('held'));
+    await locks.close();`;
   const held = { stdout: 'held\n', stderr: '', status: 0 };
   expect(node(project, '--input-type=module', '-e', contents)).toMatchObject(held);
 
@@ -116,10 +116,10 @@ describe('with the byzantine package', () => {
     onTestFinished(() => void witnesses.kill('SIGKILL'));
     const contents = `import { openWitnesses } from '@holdfast/byzantine';
       import { connect } from 'holdfast';
-      const hf = await connect('./locks', { log: () => {} });
+      const locks = await connect('./locks', { log: () => {} });
       const witnesses = await openWitnesses('t/witnesses.policy', { key: 't/alice.key' });
-      await hf.lock('a', { witnesses }).run((grant) => console.log(grant.toJSON().authorityName));
-      await hf.close();`;
+      await locks.withLock('a', (grant) => console.log(grant.toJSON().authorityName), { witnesses });
+      await locks.close();`;
     const program = ['--input-type=module', '-e', contents];
     expect(node(project, ...program)).toMatchObject({
       stdout: expect.stringMatching(/^witnesses-trial-/),

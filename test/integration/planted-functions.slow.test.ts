@@ -141,16 +141,16 @@ describe.skipIf(!installed(...postgresCommands))(
 
     test('locks, guards, jobs, and the console never call them', async () => {
       const { url, admin, pool, listCalls } = await createPlantedDatabase();
-      await using hf = await connect(url, { log: () => {} });
-      const db = await guardPostgres(pool, { hf, follow: followQueries(), idleTimeout: '2s' });
+      await using locks = await connect(url, { log: () => {} });
+      const db = await guardPostgres(pool, { locks, follow: followQueries(), idleTimeout: '2s' });
       onTestFinished(() => db.close());
       await protectTable(pool, 'seats', { lock: 'seats/{id}' });
       await protectTable(pool, 'notes', { lock: 'notes' });
 
       // A handoff uses the short path, notifications, and the general path.
-      const first = await hf.lock('seats/1').acquire();
+      const first = await locks.acquire('seats/1');
       await db.enter(first, (tx) => tx.query('insert into seats values (1)'));
-      const waiting = hf.lock('seats/1').acquire();
+      const waiting = locks.acquire('seats/1');
       await expect
         .poll(async () => (await pool.query('table holdfast.waiters')).rowCount, {
           timeout: 30_000,
@@ -160,9 +160,9 @@ describe.skipIf(!installed(...postgresCommands))(
       const second = await waiting;
       await db.fence(second);
       await expect(db.fence({ lock: 'seats/1', token: first.token })).rejects.toMatchObject({
-        code: 'stale',
+        code: 'stale-token',
       });
-      await hf.counter('sold').add();
+      await locks.counter('sold').add();
       await pool.query('table holdfast.holders; table holdfast.schedules');
 
       await db.withLock('seats/2', async (tx) => {

@@ -56,9 +56,9 @@ async function holder(url: string, options: HolderOptions = {}): Promise<ChildPr
   const { ttl = '5m', before = '', command = [] } = options;
   const program = `
     const { connect } = await import(${JSON.stringify(bundled('packages/holdfast/src/client/client.ts'))});
-    const hf = await connect(${JSON.stringify(url)}, { ttl: '${ttl}' });
+    const locks = await connect(${JSON.stringify(url)}, { ttl: '${ttl}' });
     ${before}
-    await hf.lock('a').acquire();
+    await locks.acquire('a');
     console.log('holds');
     setInterval(() => {}, 1_000);`;
   const node = [process.execPath, '--input-type=module', '--eval', program];
@@ -105,25 +105,29 @@ async function startServer(clock?: Clock): Promise<Served> {
 describe('an outage that is shorter than the TTL', () => {
   it('costs a holder nothing, and waiters keep their places', async () => {
     const { url, restart } = await startServer();
-    const [hf, second, third] = [await connected(url), await connected(url), await connected(url)];
-    const grant = await hf.lock('a').acquire();
+    const [locks, second, third] = [
+      await connected(url),
+      await connected(url),
+      await connected(url),
+    ];
+    const grant = await locks.acquire('a');
     const order: string[] = [];
     const wait = async (client: Client, name: string): Promise<void> => {
-      const next = await client.lock('a').acquire();
+      const next = await client.acquire('a');
       order.push(name);
       await next.release();
     };
     const waiting = wait(second, 'second');
     await expect
-      .poll(async () => (await hf.lock('a').inspect()).waiters.length, { timeout: 20_000 })
+      .poll(async () => (await locks.inspect('a')).waiters.length, { timeout: 20_000 })
       .toBe(1);
     await restart();
     const late = wait(third, 'third');
     await expect
-      .poll(async () => (await hf.lock('a').inspect()).waiters.length, { timeout: 20_000 })
+      .poll(async () => (await locks.inspect('a')).waiters.length, { timeout: 20_000 })
       .toBe(2);
     grant.ensureHeld();
-    await hf.transact((at) => at.require(grant));
+    await locks.transact((at) => at.require(grant));
     expect(order).toEqual([]);
     await grant.release();
     await Promise.all([waiting, late]);
@@ -144,7 +148,7 @@ test('a process that starts before its server connects when the server is there'
   const connecting = connected(url, { engine, wait: '1m' });
   await Promise.race([connecting, new Promise((resolve) => setTimeout(resolve, 500))]);
   proxy.target = server.port;
-  await (await connecting).lock('a').acquire();
+  await (await connecting).acquire('a');
 });
 
 test('a program without a log is warned when another store answers', async () => {
@@ -158,13 +162,11 @@ test('a program without a log is warned when another store answers', async () =>
   };
   const proxy = await startProxy((await start()).port);
   onTestFinished(() => proxy.close());
-  const hf = await connected(`etcd://127.0.0.1:${proxy.port}`, { ttl: '3s' });
-  hf.schedule('s', '* * * * * *', () => {});
+  const locks = await connected(`etcd://127.0.0.1:${proxy.port}`, { ttl: '3s' });
+  locks.schedule('s', '* * * * * *', () => {});
   // Of all long waits, only the first causes a warning.
-  await hf.lock('a').acquire();
-  hf.lock('a')
-    .acquire()
-    .catch(() => {});
+  await locks.acquire('a');
+  locks.acquire('a').catch(() => {});
   await expect.poll(warnings, { timeout: 20_000 }).toContain('shows all such waits');
   proxy.target = (await start()).port;
   proxy.cut();
@@ -189,8 +191,8 @@ test.each(['refusing', 'silent'] as const)(
     ): Promise<boolean> => {
       const random = seededRandom(startMs);
       const engine = faultyEngine(openMemoryEngine({ clock, random }), { clock });
-      const hf = await connect(engine, { clock, random, drift: isCommand ? 0.1 : undefined });
-      const grant = await hf.lock('a').acquire();
+      const locks = await connect(engine, { clock, random, drift: isCommand ? 0.1 : undefined });
+      const grant = await locks.acquire('a');
       if (isCommand) grant.session.renewOften();
       let leastMs = Number.POSITIVE_INFINITY;
       grant.session.onRenewal(({ leftMs }) => (leastMs = Math.min(leastMs, leftMs)));
@@ -202,7 +204,7 @@ test.each(['refusing', 'silent'] as const)(
       fault.uninstall();
       await advance(10_000);
       const { held } = grant;
-      await hf.close();
+      await locks.close();
       await engine.close();
       return held && (!isCommand || leastMs > 2_000);
     };
@@ -227,7 +229,7 @@ describe('a process that gets a signal', () => {
       // npm forwards the signal that the terminal has sent already.
       const again = `process.once('${signal}', () => process.kill(process.pid, '${signal}'));`;
       const child = await holder(url, { before: handler + again });
-      const next = (await connected(url)).lock('a').acquire({ wait: '20s' });
+      const next = (await connected(url)).acquire('a', { wait: '20s' });
       child.kill(signal);
       await (await next).release();
       expect(await ended(child)).toBe(signal === 'SIGINT' ? 130 : 143);
@@ -238,13 +240,13 @@ describe('a process that gets a signal', () => {
     const clock = new ManualClock();
     const { url } = await startServer(clock);
     const child = await holder(url, { ttl: '4s' });
-    const lock = (await connected(url)).lock('a');
+    const client = await connected(url);
     child.kill('SIGTERM');
     await ended(child);
     clock.advance(3_900);
-    expect(await lock.tryAcquire()).toBeUndefined();
+    expect(await client.tryAcquire('a')).toBeUndefined();
     clock.advance(100);
-    await (await lock.acquire({ wait: '30s' })).release();
+    await (await client.acquire('a', { wait: '30s' })).release();
   });
 });
 
@@ -260,25 +262,25 @@ describe.skipIf(!mayUnshare)('containers that have a directory in common (needs 
     const url = `file:${join(directory, 'data')}`;
     const command = ['unshare', '--pid', '--net', '--fork', '--kill-child', '--mount-proc'];
     const child = await holder(url, { ttl: '4s', command });
-    const lock = (await connected(url)).lock('a');
-    expect(await lock.tryAcquire()).toBeUndefined();
+    const client = await connected(url);
+    expect(await client.tryAcquire('a')).toBeUndefined();
     child.kill('SIGKILL');
-    await (await lock.acquire({ wait: '30s' })).release();
+    await (await client.acquire('a', { wait: '30s' })).release();
   });
 });
 
 describe('a guard', () => {
   it('decides while the authority is away', async () => {
-    const hf = await connected('memory:');
-    const older = await hf.lock('a').acquire();
+    const locks = await connected('memory:');
+    const older = await locks.acquire('a');
     const texts = [String(older)];
     await older.release();
-    texts.push(String(await hf.lock('a').acquire()));
-    await hf.close();
+    texts.push(String(await locks.acquire('a')));
+    await locks.close();
     await using guarded = await guardFiles(directory, { lock: 'a' });
     await guarded.enter(texts[1]!, (dir) => dir.write('f', 'new'));
     await expect(guarded.enter(texts[0]!, (dir) => dir.write('f', 'late'))).rejects.toMatchObject({
-      code: 'stale',
+      code: 'stale-token',
     });
   });
 
@@ -293,7 +295,7 @@ describe('a guard', () => {
     const used = await open();
     await used.enter(newer!, (dir) => dir.write('f', 'new'));
     await expect(used.enter(older!, (dir) => dir.write('f', 'late'))).rejects.toMatchObject({
-      code: 'stale',
+      code: 'stale-token',
     });
     await used.close();
     rmSync(data, { recursive: true });
@@ -302,7 +304,7 @@ describe('a guard', () => {
     await restored.enter(older!, (dir) => dir.write('f', 'late'));
     await restored.fence(newer!);
     await expect(restored.enter(older!, (dir) => dir.write('f', 'late'))).rejects.toMatchObject({
-      code: 'stale',
+      code: 'stale-token',
     });
   });
 });
@@ -310,22 +312,19 @@ describe('a guard', () => {
 const BLOCK = 'x'.repeat(50_000);
 
 test('sizes and counts have the limits that the page names', async () => {
-  const hf = await connect(directory);
-  onTestFinished(() => hf.close());
-  const long = await hf.lock('x'.repeat(512)).acquire();
+  const locks = await connect(directory);
+  onTestFinished(() => locks.close());
+  const long = await locks.acquire('x'.repeat(512));
   expect(long.session.ttlMs).toBe(10_000);
   const names = (count: number) => Array.from({ length: count }, (_, i) => `${i}`);
-  await hf.locks(names(32)).run(() => {});
+  await locks.withLock(names(32), () => {});
   await using guarded = await guardFiles(join(directory, 'g'), { lock: long.name });
   await guarded.enter(long, (dir) => dir.write('f', ''));
   const refused = {
-    'invalid-argument': [
-      () => hf.lock('x'.repeat(513)).acquire(),
-      () => hf.locks(names(33)).acquire(),
-    ],
+    'invalid-argument': [() => locks.acquire('x'.repeat(513)), () => locks.acquire(names(33))],
     'request-too-large': [
-      () => hf.transact((at) => at.put('a', 'x'.repeat(2 ** 20))),
-      () => hf.transact((at) => names(101).forEach((name) => void at.put(name, ''))),
+      () => locks.transact((at) => at.put('a', 'x'.repeat(2 ** 20))),
+      () => locks.transact((at) => names(101).forEach((name) => void at.put(name, ''))),
     ],
   };
   for (const [code, calls] of Object.entries(refused)) {
@@ -352,7 +351,7 @@ test.skipIf(!installed(...postgresCommands))(
     const observer = new pg.Client({ connectionString: server.url });
     await observer.connect();
     onTestFinished(() => observer.end());
-    const hf = await connected(server.url);
+    const lockClient = await connected(server.url);
     let most = 0;
     const count = async (): Promise<void> => {
       const { rows } = await observer.query(
@@ -361,7 +360,7 @@ test.skipIf(!installed(...postgresCommands))(
       );
       most = Math.max(most, Number(rows[0].count));
     };
-    const locks = Array.from({ length: 40 }, (_, i) => hf.lock(`${i % 20}`).run(count));
+    const locks = Array.from({ length: 40 }, (_, i) => lockClient.withLock(`${i % 20}`, count));
     await Promise.all(locks);
     expect(most).toBeGreaterThan(0);
     expect(most).toBeLessThanOrEqual(2);
@@ -370,20 +369,20 @@ test.skipIf(!installed(...postgresCommands))(
 
 test('a full store grants no lock, and takes none from its holder', async () => {
   const clock = new ManualClock();
-  const hf = await connect(directory, { clock, ttl: '1s', engine: { quotaBytes: 2_000_000 } });
-  onTestFinished(() => hf.close());
-  const grant = await hf.lock('a').acquire();
+  const locks = await connect(directory, { clock, ttl: '1s', engine: { quotaBytes: 2_000_000 } });
+  onTestFinished(() => locks.close());
+  const grant = await locks.acquire('a');
   const fill = async (): Promise<void> => {
-    for (let i = 0; ; i++) await hf.transact((at) => at.put(`${i}`, BLOCK));
+    for (let i = 0; ; i++) await locks.transact((at) => at.put(`${i}`, BLOCK));
   };
   await expect(fill()).rejects.toMatchObject({ code: 'no-space' });
-  await expect(hf.lock('b').acquire()).rejects.toMatchObject({ code: 'no-space' });
+  await expect(locks.acquire('b')).rejects.toMatchObject({ code: 'no-space' });
   // Three times the TTL, with time for a renewal after each step.
   for (let ms = 0; ms < 3_000; ms += 50) {
     clock.advance(50);
-    await hf.lock('a').inspect();
+    await locks.inspect('a');
   }
   grant.ensureHeld();
   await grant.release();
-  expect((await hf.lock('a').inspect()).holders).toEqual([]);
+  expect((await locks.inspect('a')).holders).toEqual([]);
 });

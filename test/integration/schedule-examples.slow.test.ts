@@ -50,8 +50,8 @@ async function runOverdue(
   line: string,
   ...schedule: [name: string, cron: string, timeZone?: string]
 ): Promise<void> {
-  await using hf = await connect(env.HOLDFAST_URL);
-  await makeOverdue(hf, ...schedule);
+  await using locks = await connect(env.HOLDFAST_URL);
+  await makeOverdue(locks, ...schedule);
   const program = spawn('sh', ['-c', `exec ${line}`], { cwd: home, env });
   const ended = once(program, 'exit');
   try {

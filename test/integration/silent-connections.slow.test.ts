@@ -58,18 +58,18 @@ async function startRouter(target: string, word: string) {
 describe.skipIf(!hasPostgres || !installed('mariadbd')).each(DATABASES)('on $name', (database) => {
   const cleanUps: (() => unknown)[] = [];
   let server: Awaited<ReturnType<typeof database.start>>;
-  let hf: Client;
+  let locks: Client;
 
   beforeAll(async () => {
     server = await database.start();
-    hf = await connect('memory:', { log() {} });
+    locks = await connect('memory:', { log() {} });
     // Loading a library blocks the event loop. On a busy machine, another case's transaction would reach its idle limit meanwhile.
     for (const openOrm of Object.values(database.clients))
       await (await openOrm(server.url, 1)).close();
   });
   afterAll(async () => {
     await Promise.all(cleanUps.map((cleanUp) => cleanUp()));
-    await hf.close();
+    await locks.close();
     await server.stop();
   });
 
@@ -80,7 +80,7 @@ describe.skipIf(!hasPostgres || !installed('mariadbd')).each(DATABASES)('on $nam
     const orm = await database.clients[client]!(router.url, poolSize);
     cleanUps.push(router.close, () => orm.close().catch(() => {}));
     // The default limit would only make each case take longer.
-    return { orm, db: await database.guard(orm.client, { hf, idleTimeout: '3s' }) };
+    return { orm, db: await database.guard(orm.client, { locks, idleTimeout: '3s' }) };
   }
 
   describe.concurrent.each(Object.keys(database.clients))('with %s', (client) => {
@@ -91,7 +91,7 @@ describe.skipIf(!hasPostgres || !installed('mariadbd')).each(DATABASES)('on $nam
       const send = (text: string) => db.withLock(client, async (tx) => await orm.raw(tx, text));
       await send(database.sleep);
       await expect(send("select 'swallowed'")).rejects.toMatchObject({ code: 'unavailable' });
-      await hf.lock(client).run(() => {}, { wait: 0 });
+      await locks.withLock(client, () => {}, { wait: 0 });
     });
   });
 

@@ -37,7 +37,7 @@ test('code that uses a provisional entry point or method is in a page or section
   });
   const entries = provisional.map(({ name }) => name);
   const use = new RegExp(
-    `from '(${entries.join('|')})'|(hf|db|client|grant)\\.(${methods.join('|')})\\b`,
+    `from '(${entries.join('|')})'|(locks|db|client|grant)\\.(${methods.join('|')})\\b`,
   );
   const isMarked = (text: string): boolean => text.includes('> **Provisional:**');
   const unmarked = listFiles('docs')

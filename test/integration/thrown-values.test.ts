@@ -78,20 +78,20 @@ test.each(['not JSON', 'null'])(
   'a fake PostgreSQL error with the detail "%s" is accepted',
   (detail) => {
     const cause = { severity: 'ERROR', code: 'HF001', detail };
-    expect(postgres.databaseError(new Error('rejected', { cause })).code).toBe('stale');
+    expect(postgres.databaseError(new Error('rejected', { cause })).code).toBe('stale-token');
   },
 );
 
 test.each(Object.entries(HOSTILE_VALUES))(
   'a leader that throws %s after losing its lock campaigns again, and can still be stopped',
   async (_, create) => {
-    await using hf = await connect('memory:', { log: () => {} });
+    await using locks = await connect('memory:', { log: () => {} });
     const stop = new AbortController();
     let terms = 0;
-    await hf.election('poller').lead(
+    await locks.election('poller').lead(
       async ({ signal }) => {
         const aborted = new Promise((resolve) => signal.addEventListener('abort', resolve));
-        if (++terms === 1) await hf.lock('poller').forceRelease({ reason: 'test' });
+        if (++terms === 1) await locks.forceRelease('poller', { reason: 'test' });
         else stop.abort();
         await aborted;
         throw create();

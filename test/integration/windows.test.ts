@@ -33,14 +33,14 @@ function node(cwd: string, ...args: string[]) {
   });
 }
 
-/** Runs statements that have `hf`, and `open` for a guard of the folder `data`. */
+/** Runs statements that have `locks`, and `open` for a guard of the folder `data`. */
 function runWithGuard(folder: string, statements: string): void {
   const program = `
     import assert from 'node:assert';
     import { connect } from '${bundled('packages/holdfast/src/index.ts')}';
     import { guardFiles } from '${bundled('packages/holdfast/src/guard/file/index.ts')}';
-    const hf = await connect('memory:');
-    const open = () => guardFiles('data', { hf, lock: 'data' });
+    const locks = await connect('memory:');
+    const open = () => guardFiles('data', { locks, lock: 'data' });
     ${statements}`;
   expect(node(folder, '--input-type=module', '--eval', program)).toMatchObject({
     stderr: '',
@@ -57,7 +57,7 @@ test('two guards share a folder without symbolic links, and replace the marks th
     // The file stays open, so that no later one gets its inode.
     const before = fstatSync(openSync('data/.holdfast/marks/marks')).ino;
     const append = async (dir) => { for (let i = 0; i < 100; i++) await dir.append('l'.repeat(250), 'x'); };
-    await hf.lock('data').run((grant) => Promise.all(guards.map((one) => one.enter(grant, append))));
+    await locks.withLock('data', (grant) => Promise.all(guards.map((one) => one.enter(grant, append))));
     assert.notEqual(statSync('data/.holdfast/marks/marks').ino, before);`,
   );
   expect(readFileSync(join(folder, 'data', 'l'.repeat(250)))).toHaveLength(200);

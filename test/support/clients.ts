@@ -18,22 +18,22 @@ export const TTL_MS = 10_000;
 export const NEVER_ARRIVES = delay(1e9);
 export const NEVER_ANSWERED = delayAnswer(1e9);
 
-type Take = (hf: Client, options?: AcquireOptions) => Promise<Grant>;
+type Take = (locks: Client, options?: AcquireOptions) => Promise<Grant>;
 
 /** Each takes the name `a`, so that a second call waits. */
 export const LOCKS: [string, Take][] = [
-  ['a lock', (hf, options) => hf.lock('a').acquire(options)],
-  ['several locks', (hf, options) => hf.locks(['a', 'b']).acquire(options)],
-  ['a read-write lock', (hf, options) => hf.readWriteLock('a').acquire('write', options)],
-  ['a permit', (hf, options) => hf.semaphore('a', 1).acquire(options)],
+  ['a lock', (locks, options) => locks.acquire('a', options)],
+  ['several locks', (locks, options) => locks.acquire(['a', 'b'], options)],
+  ['a read-write lock', (locks, options) => locks.readWriteLock('a').acquire('write', options)],
+  ['a permit', (locks, options) => locks.semaphore('a', 1).acquire(options)],
 ];
 export const EXCLUSIVE: [string, Take][] = [
   ...LOCKS,
-  ['a leadership', (hf, options) => hf.election('a').campaign(options)],
+  ['a leadership', (locks, options) => locks.election('a').campaign(options)],
 ];
 export const GRANTS: [string, Take][] = [
   ...EXCLUSIVE,
-  ['a membership', (hf, options) => hf.group('a').join(options)],
+  ['a membership', (locks, options) => locks.group('a').join(options)],
 ];
 
 interface Options extends ClientOptions {
@@ -41,7 +41,7 @@ interface Options extends ClientOptions {
   readonly isEngineTimeStopped?: boolean;
 }
 
-/** `hf` reaches the engine through `link`, and has an open session. `other` reaches it directly. */
+/** `locks` reaches the engine through `link`, and has an open session. `other` reaches it directly. */
 export async function setUp({ isEngineTimeStopped, ...options }: Options = {}) {
   const clock = new ManualClock();
   const random = seededRandom(1);
@@ -53,7 +53,7 @@ export async function setUp({ isEngineTimeStopped, ...options }: Options = {}) {
   const link = faultyEngine(engine, { clock });
   const logged: string[] = [];
   const log = (_level: string, message: string): unknown => logged.push(message);
-  const hf = new Client(link, { clock, random, log, holder: 'hf', ...options });
+  const locks = new Client(link, { clock, random, log, holder: 'locks', ...options });
   const other = new Client(engine, { clock, random, log: () => {}, holder: 'other' });
   const settle = async (): Promise<void> => {
     for (let turns = 0; turns < 3; turns++) await nextTurn();
@@ -70,9 +70,11 @@ export async function setUp({ isEngineTimeStopped, ...options }: Options = {}) {
     return await work;
   };
   const queues = async () => (await engine.queues({ prefix: '', limit: 1_000 })).items;
-  onTestFinished(() => finish(Promise.all([hf.close(), other.close()])).then(() => engine.close()));
-  await hf.transact((transaction) => transaction.delete('none'));
-  return { clock, engine, tables, link, hf, other, logged, pass, finish, queues };
+  onTestFinished(() =>
+    finish(Promise.all([locks.close(), other.close()])).then(() => engine.close()),
+  );
+  await locks.transact((transaction) => transaction.delete('none'));
+  return { clock, engine, tables, link, locks, other, logged, pass, finish, queues };
 }
 
 export async function beginHistory(engine: Engine): Promise<void> {

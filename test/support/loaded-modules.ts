@@ -12,8 +12,8 @@ export function listLoadedModules(target: string): Promise<string[]> {
   return listModulesOf(`
     const { connect } = await import('${SOURCES}index.ts');
     const clients = [await connect('${target}'), await connect('${target}')];
-    for (const hf of clients) await hf.lock('a').run(() => {});
-    for (const hf of clients) await hf.close();`);
+    for (const locks of clients) await locks.withLock('a', () => {});
+    for (const locks of clients) await locks.close();`);
 }
 
 /** Runs a program in a new process, and returns the modules that it loaded. Ours are relative to `src/`. */

@@ -11,7 +11,7 @@ export async function markOf(
     await show({ lock: 'r', token: 1, ...more });
     return 0;
   } catch (error) {
-    if (HoldfastError.is(error, 'stale')) return error.details.mark!;
+    if (HoldfastError.is(error, 'stale-token')) return error.details.mark!;
     throw error;
   }
 }

@@ -7,7 +7,7 @@ export interface RuleStep {
   readonly access: Access;
   readonly token: number;
   readonly session?: string;
-  readonly expected: 'admitted' | 'stale' | 'too-old';
+  readonly expected: 'admitted' | 'stale-token' | 'token-too-old';
 }
 
 /** Steps on one lock that has no mark at first. */
@@ -38,8 +38,8 @@ const [write, useOnce, fence, read] = [
   step('fence'),
   step('read'),
 ];
-const stale = (refused: RuleStep): RuleStep => ({ ...refused, expected: 'stale' });
-const tooOld = (refused: RuleStep): RuleStep => ({ ...refused, expected: 'too-old' });
+const stale = (refused: RuleStep): RuleStep => ({ ...refused, expected: 'stale-token' });
+const tooOld = (refused: RuleStep): RuleStep => ({ ...refused, expected: 'token-too-old' });
 const [a, b] = [{ session: 'a' }, { session: 'b' }];
 
 export const RULE_CASES: readonly RuleCase[] = [

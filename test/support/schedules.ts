@@ -1,4 +1,4 @@
-/** `hf.schedule` has no manual runs, so tests make a run overdue and let the schedule catch up on it. */
+/** `locks.schedule` has no manual runs, so tests make a run overdue and let the schedule catch up on it. */
 import { transact } from '../../packages/holdfast/src/client/recipes/transact.ts';
 import { scheduleKey } from '../../packages/holdfast/src/client/schedule/record.ts';
 import type {
@@ -18,13 +18,13 @@ const PATIENCE_MS = 120_000;
 
 /** Call this before you define the schedule, because a sleeping replica doesn't read the record. */
 export async function makeOverdue(
-  hf: Client,
+  locks: Client,
   name: string,
   cron = YEARLY,
   timeZone = 'UTC',
 ): Promise<void> {
   const record = JSON.stringify({ cron, timeZone, nextMs: 1_000 });
-  await transact(hf.context, (tx) => tx.put(scheduleKey('', name), record));
+  await transact(locks.context, (tx) => tx.put(scheduleKey('', name), record));
 }
 
 export async function waitForResult(schedule: Schedule): Promise<LastRun> {
@@ -35,22 +35,22 @@ export async function waitForResult(schedule: Schedule): Promise<LastRun> {
 
 /** Defines a yearly schedule, lets it run once, and stops it. */
 export async function runOnce(
-  hf: Client,
+  locks: Client,
   name: string,
   callback: (run: ScheduledRun) => unknown = () => {},
   options?: ScheduleOptions,
 ): Promise<LastRun> {
-  await makeOverdue(hf, name, YEARLY, options?.timeZone);
-  const schedule = hf.schedule(name, YEARLY, callback, options);
+  await makeOverdue(locks, name, YEARLY, options?.timeZone);
+  const schedule = locks.schedule(name, YEARLY, callback, options);
   return await waitForResult(schedule).finally(schedule.stop);
 }
 
-export async function listLockSchedules(hf: Client): Promise<readonly LockSchedule[]> {
-  return (await listSchedules(findStores(hf))).lockSchedules;
+export async function listLockSchedules(locks: Client): Promise<readonly LockSchedule[]> {
+  return (await listSchedules(findStores(locks))).lockSchedules;
 }
 
 /** Waits until a schedule that was just defined has stored its record. */
-export function waitUntilStored(hf: Client, name: string): Promise<void> {
-  const isStored = async () => (await listLockSchedules(hf)).some((one) => one.name === name);
+export function waitUntilStored(locks: Client, name: string): Promise<void> {
+  const isStored = async () => (await listLockSchedules(locks)).some((one) => one.name === name);
   return eventually(isStored, `the schedule ${name}`, PATIENCE_MS);
 }

@@ -20,7 +20,10 @@ import { isQuorum, type KnownWitness, type Policy } from './policy.ts';
 const TIMEOUT_MS = 5_000;
 /** Slow witnesses get this long after the decision. Otherwise they would miss every vote and every release. */
 const LINGER_MS = 500;
-const REFUSALS: Readonly<Record<number, ErrorCode>> = { 403: 'permission-denied', 409: 'stale' };
+const REFUSALS: Readonly<Record<number, ErrorCode>> = {
+  403: 'permission-denied',
+  409: 'stale-token',
+};
 const ANSWER_LENGTH_MAX = 65_536;
 const REASON_LENGTH_MAX = 200;
 
@@ -28,7 +31,7 @@ export interface AskOptions {
   /** How long to wait for the witnesses. @default 5,000 */
   readonly timeout?: Duration | undefined;
   /**
-   * While the result is open, a witness that has said `stale` is asked again after this pause. Witnesses see a lease end at
+   * While the result is open, a witness that has said `stale-token` is asked again after this pause. Witnesses see a lease end at
    * different moments, and a request in between would otherwise wait for the silent ones.
    */
   readonly retryMs?: number | undefined;
@@ -37,12 +40,12 @@ export interface AskOptions {
   readonly signal?: AbortSignal | undefined;
 }
 
-/** Sends a request to one witness, and returns the text of the answer. Errors: `stale` for 409, `permission-denied` for 403, `unavailable`. */
+/** Sends a request to one witness, and returns the text of the answer. Errors: `stale-token` for 409, `permission-denied` for 403, `unavailable`. */
 export type Post = (path: string, body: string) => Promise<string>;
 
 /**
  * Returns the answers of a quorum. `ask` verifies the answer of one witness, and throws if it is wrong. Errors:
- * `unavailable`; `stale` or `permission-denied` if so many witnesses have said so that one of them is honest.
+ * `unavailable`; `stale-token` or `permission-denied` if so many witnesses have said so that one of them is honest.
  */
 export async function askWitnesses<T>(
   { witnesses, quorum }: Pick<Policy, 'witnesses' | 'quorum'>,
@@ -85,7 +88,7 @@ export async function askWitnesses<T>(
     while (isOpen) {
       await askOne(witness);
       decide();
-      if (!options.retryMs || failures.get(witness)?.code !== 'stale') return;
+      if (!options.retryMs || failures.get(witness)?.code !== 'stale-token') return;
       await sleep(inBackground(clock), options.retryMs);
     }
   });

@@ -17,10 +17,10 @@ beforeEach(async () => {
 afterEach(() => group[Symbol.asyncDispose]());
 
 async function join(name?: 'alice' | 'bob', policy?: string) {
-  const hf = await connect('memory:', { clock, log() {} });
-  onTestFinished(() => pass(2_000, hf.close()));
+  const locks = await connect('memory:', { clock, log() {} });
+  onTestFinished(() => pass(2_000, locks.close()));
   const witnesses = group.open(name, policy);
-  return { hf, witnesses, lock: hf.lock('a', { witnesses }) };
+  return { locks, witnesses, lock: locks.createLock('a', { witnesses }) };
 }
 
 async function pass<T>(ms: number, work?: Promise<T>): Promise<T | undefined> {
@@ -45,18 +45,17 @@ test('holders exclude each other beyond one lease, although their engines do not
     code: 'not-acquired',
     message: expect.stringContaining('alice has the lock'),
   });
-  expect((await bob.hf.lock('a').tryRun(() => {})).ran).toBe(true);
+  expect((await bob.locks.tryWithLock('a', () => {})).ran).toBe(true);
   expect(grant.toJSON()).toMatchObject({ held: true, authorityName: 'witnesses-all' });
-  await expect(alice.lock.cooldown('1h')).rejects.toMatchObject({ code: 'unsupported' });
   await grant.release();
   expect(() => grant.certification!.sign(utf8('late'))).toThrow('released');
   expect((await bob.lock.acquire()).token).toBeGreaterThan(grant.token);
 });
 
 test('a leader outlasts one silent witness after another, and stops first if two are silent', async () => {
-  const { hf, witnesses } = await join('alice');
+  const { locks, witnesses } = await join('alice');
   silence('a');
-  const leadership = await hf.election('a', { witnesses }).campaign();
+  const leadership = await locks.election('a', { witnesses }).campaign();
   for (const name of 'abc') {
     silence(name);
     await pass(20_000);
@@ -78,7 +77,7 @@ test('a pause ends the grant before any timer has fired', async () => {
 test.each(['held', 'not answered yet'])(
   'closing the client waits for the release of a lease that is %s',
   async (state) => {
-    const { hf, lock } = await join('alice');
+    const { locks, lock } = await join('alice');
     if (state !== 'held')
       group.network = (sent) => group.deliver(sent).then(() => new Promise(() => {}));
     lock.acquire().catch(() => {});
@@ -88,7 +87,7 @@ test.each(['held', 'not answered yet'])(
     expect(
       await pass(
         1_000,
-        hf.close().then(() => clock.now() - sinceMs),
+        locks.close().then(() => clock.now() - sinceMs),
       ),
     ).toBeGreaterThanOrEqual(200);
     group.network = group.deliver;
@@ -150,17 +149,19 @@ test('a signature counts once, and only for a holder that the policy lists for t
   await expect(group.open(undefined, narrow).verify(certificate)).rejects.toThrow(
     'no line "holder"',
   );
-  const { hf, lock, witnesses } = await join('alice', narrow);
+  const { locks, lock, witnesses } = await join('alice', narrow);
   await expect(lock.acquire()).rejects.toMatchObject({ code: 'permission-denied' });
-  for (const name of ['ab', 'a/1']) await hf.lock(name, { witnesses }).acquire();
+  for (const name of ['ab', 'a/1']) await locks.acquire(name, { witnesses });
 });
 
 test('mistakes in the setup are named', async () => {
   expect(() => group.open('bob', group.policy.replace('all 3', 'all 2'))).toThrow('ask for 3');
   expect(() => group.open('bob', group.policy.replace(' c d', ' c'))).toThrow('one group of all');
-  const { hf, lock } = await join();
+  const { locks, lock } = await join();
   await expect(lock.acquire()).rejects.toThrow('with the key of a holder');
-  expect(() => hf.lock('a', { witnesses: { authority: '' } as never })).toThrow('openWitnesses');
+  await expect(locks.acquire('a', { witnesses: { authority: '' } as never })).rejects.toThrow(
+    'openWitnesses',
+  );
   const key = generateSecretKey('alice');
   expect(parseSecretKey(key).name).toBe('alice');
   expect(() => parseSecretKey(key.replace('alice', 'bob'))).toThrow('not a secret key');

@@ -113,7 +113,7 @@ export class WitnessGroup implements Witnesses {
         void lease.release();
         const error = HoldfastError.from(thrown);
         if (signal.aborted || error.code === 'permission-denied') throw thrown;
-        if (!wait && error.code === 'stale' && clock.now() >= tryUntilMs) return undefined;
+        if (!wait && error.code === 'stale-token' && clock.now() >= tryUntilMs) return undefined;
         onRetry?.(error);
       }
       await backOff({ clock, random: systemRandom }, attempt, RETRY_MS_MAX, signal);

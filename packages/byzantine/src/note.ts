@@ -169,7 +169,7 @@ export function signNote(text: string, signer: SignerKey, atSeconds = 0): string
 
 /**
  * Returns the valid signatures of known keys, one for each key. Signatures of unknown keys are ignored. Errors:
- * `proof-invalid` if the signature of a known key is wrong.
+ * `invalid-proof` if the signature of a known key is wrong.
  */
 export function verifyNote({ text, signatures }: Note, keys: readonly VerifierKey[]): Signed[] {
   const valid = new Map<VerifierKey, Signed>();
@@ -180,7 +180,7 @@ export function verifyNote({ text, signatures }: Note, keys: readonly VerifierKe
     const atSeconds = isWitness && bytes.length > TIME_BYTES ? Number(getInt64(bytes, 0)) : 0;
     const signature = bytes.subarray(isWitness ? TIME_BYTES : 0);
     if (!verify(null, signedBytes(text, by.type, atSeconds), by.key, signature)) {
-      throw new HoldfastError('proof-invalid', `the signature of ${name} does not hold`);
+      throw new HoldfastError('invalid-proof', `the signature of ${name} does not hold`);
     }
     valid.set(by, isWitness ? { by, line, atSeconds } : { by, line });
   }

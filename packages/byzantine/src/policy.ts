@@ -269,13 +269,13 @@ export function isQuorum({ needed, members }: Group, signers: ReadonlySet<Verifi
   return members.filter(hasSigned).length >= needed;
 }
 
-/** Returns the signature of the log, and then those of at least a quorum of witnesses. Errors: `proof-invalid`. */
+/** Returns the signature of the log, and then those of at least a quorum of witnesses. Errors: `invalid-proof`. */
 export function verifyCheckpoint({ note }: Checkpoint, log: VerifierKey, policy: Policy): Signed[] {
   const [own] = verifyNote(note, [log]);
-  if (!own) throw new HoldfastError('proof-invalid', `the log ${log.name} has not signed this`);
+  if (!own) throw new HoldfastError('invalid-proof', `the log ${log.name} has not signed this`);
   const keys = policy.witnesses.map(({ key }) => key);
   const signed = verifyNote(note, keys);
   if (isQuorum(policy.quorum, new Set(signed.map(({ by }) => by)))) return [own, ...signed];
   const text = `only ${signed.length} of ${keys.length} witnesses have signed, which is no quorum`;
-  throw new HoldfastError('proof-invalid', text);
+  throw new HoldfastError('invalid-proof', text);
 }

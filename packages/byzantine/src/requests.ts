@@ -35,10 +35,10 @@ class Refusal extends Error {
 const STATUS: Readonly<Partial<Record<HoldfastError['code'], number>>> = {
   'invalid-argument': 400,
   'permission-denied': 403,
-  'proof-invalid': 403,
+  'invalid-proof': 403,
   'wrong-lock': 403,
   unsupported: 404,
-  stale: 409,
+  'stale-token': 409,
 };
 
 const POSTS: Readonly<Record<string, (witness: Witness, body: string) => Promise<string>>> = {

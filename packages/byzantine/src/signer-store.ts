@@ -35,11 +35,11 @@ interface StoredKey {
 
 export class SignerStore {
   readonly key: SignerKey;
-  readonly #hf: Client;
+  readonly #locks: Client;
   readonly #history: string;
 
-  private constructor(hf: Client, key: SignerKey, history: string) {
-    this.#hf = hf;
+  private constructor(locks: Client, key: SignerKey, history: string) {
+    this.#locks = locks;
     this.key = key;
     this.#history = history;
   }
@@ -49,10 +49,10 @@ export class SignerStore {
    * was copied or restored; `invalid-argument` if it has another name.
    */
   static async open(engine: Engine, type: KeyType, name?: string): Promise<SignerStore> {
-    const hf = await connect(engine, { log: () => {} });
+    const locks = await connect(engine, { log: () => {} });
     try {
-      await createKeyIfEmpty(hf, type, name);
-      const { items, history } = await readRecords(hf, { exactly: [SIGNER_KEY] });
+      await createKeyIfEmpty(locks, type, name);
+      const { items, history } = await readRecords(locks, { exactly: [SIGNER_KEY] });
       const known = items[0] && (JSON.parse(items[0].value) as StoredKey);
       if (known?.history !== history) throw retired();
       if (name !== undefined && name !== known.name) {
@@ -60,15 +60,15 @@ export class SignerStore {
           `the name in this store is ${known.name}: use an empty directory for another`,
         );
       }
-      return new SignerStore(hf, signerKey(known.name, type, known.pair), history);
+      return new SignerStore(locks, signerKey(known.name, type, known.pair), history);
     } catch (error) {
-      await hf.close();
+      await locks.close();
       throw error;
     }
   }
 
   async read(query: Query): Promise<Page<StoredRecord>> {
-    const page = await readRecords(this.#hf, query);
+    const page = await readRecords(this.#locks, query);
     if (page.history !== this.#history) throw retired();
     return page;
   }
@@ -81,23 +81,23 @@ export class SignerStore {
   async change<P extends Plan>(plan: () => Promise<P | undefined>): Promise<P | undefined> {
     for (let attempt = 0; attempt < ATTEMPTS_MAX; attempt++) {
       const planned = await plan();
-      if (!planned || (await applyPlan(this.#hf, planned, this.#history))) return planned;
+      if (!planned || (await applyPlan(this.#locks, planned, this.#history))) return planned;
     }
     throw new HoldfastError('conflict', 'too many requests for this at once: try again');
   }
 
   /** Leaves the engine open. */
   close(): Promise<void> {
-    return this.#hf.close();
+    return this.#locks.close();
   }
 }
 
 async function createKeyIfEmpty(
-  hf: Client,
+  locks: Client,
   type: KeyType,
   name: string | undefined,
 ): Promise<void> {
-  const { items, history } = await readRecords(hf, { prefix: '', limit: 1 });
+  const { items, history } = await readRecords(locks, { prefix: '', limit: 1 });
   if (items.length > 0) return;
   if (name === undefined)
     throw invalidArgument('a new key needs a name, such as witness.example/one');
@@ -105,17 +105,17 @@ async function createKeyIfEmpty(
   // Refuses an unsuitable name before it is stored.
   signerKey(name, type, stored.pair);
   const changes = [put(SIGNER_KEY, JSON.stringify(stored))];
-  await applyPlan(hf, { expect: [unchanged(SIGNER_KEY, undefined)], changes }, history);
+  await applyPlan(locks, { expect: [unchanged(SIGNER_KEY, undefined)], changes }, history);
 }
 
-export function readRecords(hf: Client, query: Query): Promise<Page<StoredRecord>> {
-  const { context } = hf;
+export function readRecords(locks: Client, query: Query): Promise<Page<StoredRecord>> {
+  const { context } = locks;
   return withLimits(context, LIMIT, (signal) => context.reader.records(query, signal));
 }
 
 /** Returns false after a conflict. */
-export async function applyPlan(hf: Client, plan: Plan, history: string): Promise<boolean> {
-  const { context } = hf;
+export async function applyPlan(locks: Client, plan: Plan, history: string): Promise<boolean> {
+  const { context } = locks;
   const { type } = await withLimits(context, LIMIT, (signal) =>
     write(context, { ...plan, history }, signal),
   );

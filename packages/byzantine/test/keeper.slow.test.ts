@@ -67,10 +67,10 @@ test('a log survives a keeper that is killed in a commit, and the replacement of
     closing.push(() => daemon.kill());
     return daemon;
   };
-  await using hf = await connect('memory:');
+  await using locks = await connect('memory:');
   const open = async () =>
     guardMetadata(`http://127.0.0.1:${port}`, {
-      hf,
+      locks,
       witnesses: await openWitnesses(at('witnesses.policy'), { key: at('alice.key') }),
     });
 

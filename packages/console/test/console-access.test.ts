@@ -23,30 +23,30 @@ async function send(url: string, method = 'GET', headers: Record<string, string>
   return { status: response.statusCode, body: await text(response) };
 }
 
-async function stateOf(hf: Client, lock = 'secret'): Promise<string> {
-  return (await hf.lock(lock).inspect()).holder ? 'held' : 'free';
+async function stateOf(locks: Client, lock = 'secret'): Promise<string> {
+  return (await locks.inspect(lock)).holder ? 'held' : 'free';
 }
 
 /** The query of an action that breaks this lock. */
-async function breakOf(hf: Client, lock = 'secret'): Promise<string> {
-  const { token } = (await hf.lock(lock).inspect()).holder!;
-  const { namespace } = hf.context;
+async function breakOf(locks: Client, lock = 'secret'): Promise<string> {
+  const { token } = (await locks.inspect(lock)).holder!;
+  const { namespace } = locks.context;
   return `break&namespace=${namespace}&name=${namespace}${lock}&token=${token}&generation=0&reason=r`;
 }
 
 async function startApp(url: string, lock: string, namespace = ''): Promise<Client> {
-  const hf = await connect(url, { namespace, log: () => {} });
-  onTestFinished(() => hf.close());
-  hf.schedule('s', '0 0 1 1 *', () => {});
-  await Promise.all([hf.lock(lock).acquire(), waitUntilStored(hf, 's')]);
-  return hf;
+  const locks = await connect(url, { namespace, log: () => {} });
+  onTestFinished(() => locks.close());
+  locks.schedule('s', '0 0 1 1 *', () => {});
+  await Promise.all([locks.acquire(lock), waitUntilStored(locks, 's')]);
+  return locks;
 }
 
 async function standalone(allowActions: ConsoleOptions['allowActions'], namespace = '') {
-  const hf = await startApp('memory:', 'secret', namespace);
-  const server = loopbackServer(consoleHandler(hf, { ...MOUNT, allowActions }));
+  const locks = await startApp('memory:', 'secret', namespace);
+  const server = loopbackServer(consoleHandler(locks, { ...MOUNT, allowActions }));
   onTestFinished(() => server.close().closeAllConnections());
-  return { hf, api: `http://${await listenAt(server)}/ops?api` };
+  return { locks, api: `http://${await listenAt(server)}/ops?api` };
 }
 
 test.each([
@@ -58,54 +58,57 @@ test.each([
     { ...OWN, host: 'localhost.evil.example', origin: 'http://localhost.evil.example' },
   ],
 ])('%s neither reads nor acts', async (_, headers) => {
-  const { hf, api } = await standalone(true);
+  const { locks, api } = await standalone(true);
   expect((await send(`${api}=overview`, 'GET', headers)).status).toBe(403);
-  expect((await send(`${api}=${await breakOf(hf)}`, 'POST', headers)).status).toBe(403);
-  expect(await stateOf(hf)).toBe('held');
+  expect((await send(`${api}=${await breakOf(locks)}`, 'POST', headers)).status).toBe(403);
+  expect(await stateOf(locks)).toBe('held');
   // Control: the console's own page does both.
   expect((await send(`${api}=overview`)).body).toContain('secret');
-  await send(`${api}=${await breakOf(hf)}`, 'POST');
-  expect(await stateOf(hf)).toBe('free');
+  await send(`${api}=${await breakOf(locks)}`, 'POST');
+  expect(await stateOf(locks)).toBe('free');
 });
 
 /** The two places, besides the `holdfast console` command, that serve the console. */
 const HOSTS = {
   async 'an application'() {
-    const hf = await startApp('memory:', 'secret');
-    const handler = consoleHandler(hf, { ...MOUNT, allowActions: true });
+    const locks = await startApp('memory:', 'secret');
+    const handler = consoleHandler(locks, { ...MOUNT, allowActions: true });
     const server = createServer(toNodeHandler(handler));
     onTestFinished(() => server.close().closeAllConnections());
-    return { hf, api: `http://${await listenAt(server)}/ops?api` };
+    return { locks, api: `http://${await listenAt(server)}/ops?api` };
   },
   async 'a server'() {
     const fixture = await ServerFixture.open();
     onTestFinished(() => fixture[Symbol.asyncDispose]());
     const { port, url } = fixture.server;
-    return { hf: await startApp(`etcd://127.0.0.1:${port}`, 'secret'), api: `${url}/console/?api` };
+    return {
+      locks: await startApp(`etcd://127.0.0.1:${port}`, 'secret'),
+      api: `${url}/console/?api`,
+    };
   },
 };
 
 test('over plain HTTP, where browsers omit Sec-Fetch-Site, other origins neither read nor act', async () => {
-  const { hf, api } = await HOSTS['an application']();
+  const { locks, api } = await HOSTS['an application']();
   const from = (origin: string) => ({ ...OWN, host: 'app.test', origin });
   for (const origin of ['http://app.test:8080', 'http://evil.test', 'null']) {
     expect((await send(`${api}=overview`, 'GET', from(origin))).status).toBe(403);
-    expect((await send(`${api}=${await breakOf(hf)}`, 'POST', from(origin))).status).toBe(403);
+    expect((await send(`${api}=${await breakOf(locks)}`, 'POST', from(origin))).status).toBe(403);
   }
-  expect(await stateOf(hf)).toBe('held');
-  await send(`${api}=${await breakOf(hf)}`, 'POST', from('http://app.test'));
-  expect(await stateOf(hf)).toBe('free');
+  expect(await stateOf(locks)).toBe('held');
+  await send(`${api}=${await breakOf(locks)}`, 'POST', from('http://app.test'));
+  expect(await stateOf(locks)).toBe('free');
   // A proxy may rewrite the host, which doesn't matter when the browser vouches for the page.
   const proxied = { ...from('https://shop.example'), 'sec-fetch-site': 'same-origin' };
   expect((await send(`${api}=overview`, 'GET', proxied)).status).toBe(200);
 });
 
 test.each(Object.entries(HOSTS))('the console of %s shortens long values', async (_, start) => {
-  const { hf, api } = await start();
+  const { locks, api } = await start();
   // JSON needs six characters for each of these.
   const value = '\u0001'.repeat(20_000);
-  await hf.election('poller').campaign({ value });
-  const { name } = (await hf.engine.queues({ prefix: '', limit: 100 })).items.find(
+  await locks.election('poller').campaign({ value });
+  const { name } = (await locks.engine.queues({ prefix: '', limit: 100 })).items.find(
     ({ holders }) => holders[0]?.value === value,
   )!;
   const reads = ['overview&queues', `queue&name=${name}`];
@@ -122,8 +125,8 @@ test.each(Object.entries(HOSTS))('the console of %s shortens long values', async
 });
 
 test('a console without actions changes nothing, and survives bad requests', async () => {
-  const { hf, api } = await standalone(false);
-  const open = vi.spyOn(hf.engine, 'open');
+  const { locks, api } = await standalone(false);
+  const open = vi.spyOn(locks.engine, 'open');
   for (const action of ['run', 'pause', 'resume', 'retry-job', 'break']) {
     expect((await send(`${api}=${action}&name=s`, 'POST')).status).toBe(403);
     expect((await send(`${api}=${action}&name=s`)).status).toBe(404);
@@ -143,15 +146,15 @@ test('only an answer of true allows an action', async () => {
     ['no', 403],
     [true, 200],
   ]) {
-    const { hf, api } = await standalone(async () => answer as boolean);
-    expect((await send(`${api}=${await breakOf(hf)}`, 'POST')).status).toBe(status);
+    const { locks, api } = await standalone(async () => answer as boolean);
+    expect((await send(`${api}=${await breakOf(locks)}`, 'POST')).status).toBe(status);
   }
 });
 
 test('a console neither shows nor breaks a lock outside of its namespace', async () => {
-  const { hf, api } = await standalone(true, 'shop/');
-  await using other = await connect(hf.engine);
-  const { token } = await other.lock('bank/vault').acquire();
+  const { locks, api } = await standalone(true, 'shop/');
+  await using other = await connect(locks.engine);
+  const { token } = await other.acquire('bank/vault');
   const query = `namespace=bank/&name=bank/vault&token=${token}&generation=0&reason=r&queues`;
   expect((await send(`${api}=overview&${query}`)).body).not.toContain('vault');
   for (const [route, method] of [['queue'], ['holders'], ['break', 'POST']])
@@ -159,19 +162,19 @@ test('a console neither shows nor breaks a lock outside of its namespace', async
 });
 
 test('viewers share a survey', async () => {
-  const { hf, api } = await standalone(false);
-  const queues = vi.spyOn(hf.engine, 'queues');
+  const { locks, api } = await standalone(false);
+  const queues = vi.spyOn(locks.engine, 'queues');
   await Promise.all(
     [1, 2, 3].map(() =>
-      consoleHandler(hf, MOUNT)(new Request(`${api}=overview`, { headers: OWN })),
+      consoleHandler(locks, MOUNT)(new Request(`${api}=overview`, { headers: OWN })),
     ),
   );
   expect(queues).toHaveBeenCalledOnce();
 });
 
 test('the engine stops following holders when the browser leaves', async () => {
-  const { hf, api } = await standalone(false);
-  const follow = vi.spyOn(hf.engine, 'followHolders');
+  const { locks, api } = await standalone(false);
+  const follow = vi.spyOn(locks.engine, 'followHolders');
   const { body } = await fetch(`${api}=holders&name=secret`, { headers: OWN });
   await body!.cancel();
   await expect.poll(() => follow.mock.lastCall?.[1].aborted).toBe(true);
@@ -214,7 +217,7 @@ test('on a server, each user and tenant sees and changes only its own', async ()
   expect(await states()).toEqual(['held', 'held']);
   await send(`${url}/console/?api=${await breakOf(theirs, 'theirs')}`, 'POST', tenant);
   expect(await states()).toEqual(['held', 'free']);
-  const { token } = await ours.lock('x').acquire();
+  const { token } = await ours.acquire('x');
   const breakAs = (user: typeof ann) =>
     send(
       `${url}/console/?api=break&namespace=a/&name=a/x&token=${token}&generation=0&reason=r`,

@@ -48,7 +48,7 @@ const OVERFLOW = `Math.max(...['html', 'header', 'main', '.rows']
 describe.skipIf(!installed('chromium'))('the console', () => {
   let browser: Browser;
   let fixture: ServerFixture;
-  let hf: Client;
+  let locks: Client;
   /** The errors that the browser logged. */
   let errors: string[];
   /** Those that a test expects. Some are only logged while the page closes. */
@@ -65,13 +65,13 @@ describe.skipIf(!installed('chromium'))('the console', () => {
   beforeEach(async () => {
     // A slow machine may need more than the time limit of a survey to list 20,000 locks.
     fixture = await ServerFixture.open({ clock: clockWithoutTimeouts });
-    hf = await connect(etcdEngine(fixture.kv), { holder: 'api-7' });
+    locks = await connect(etcdEngine(fixture.kv), { holder: 'api-7' });
     errors = [];
     expectedErrors = undefined;
   });
   afterEach(async () => {
     await Promise.all(browser.contexts().map((context) => context.close()));
-    await hf.close();
+    await locks.close();
     await fixture[Symbol.asyncDispose]();
     expect(errors.filter((line) => !expectedErrors?.test(line))).toEqual([]);
   });
@@ -97,7 +97,7 @@ describe.skipIf(!installed('chromium'))('the console', () => {
     await page
       .getByText(`holdfast run --url etcd://127.0.0.1:${fixture.server.port} orders/42`)
       .waitFor();
-    const grant = await hf.lock('orders/42').acquire();
+    const grant = await locks.acquire('orders/42');
     await page.getByRole('link', { name: '1 held' }).click();
     const row = page.locator('a.row', { hasText: 'orders/42' });
     await row.getByText('api-7').waitFor();
@@ -111,14 +111,14 @@ describe.skipIf(!installed('chromium'))('the console', () => {
     const other = await connect(etcdEngine(fixture.kv), { holder: 'api-8' });
     onTestFinished(() => other.close());
     const page = await open('#/spreads');
-    await page.getByText('No process runs hf.spread').waitFor();
+    await page.getByText('No process runs locks.spread').waitFor();
     const cells = (holder: string) =>
       expect.poll(
         () => page.locator('.row', { hasText: holder }).locator('> span').allTextContents(),
         { timeout: WAIT_MS },
       );
     const hang = () => new Promise(() => {});
-    const first = hf.spread('eu/pollers', ['acme/1', 'globex'], hang);
+    const first = locks.spread('eu/pollers', ['acme/1', 'globex'], hang);
     const second = other.spread('eu/pollers', [], hang);
     await cells('api-7').toEqual(['eu/pollers', expect.any(String), '2', 'acme/1, globex', '–']);
     await cells('api-8').toEqual(['eu/pollers', expect.any(String), '0', '–', '–']);
@@ -132,15 +132,15 @@ describe.skipIf(!installed('chromium'))('the console', () => {
   });
 
   test('a late write of a former holder shows on the bar of its lock, and in the list', async () => {
-    const late = await hf.lock('printer').acquire();
+    const late = await locks.acquire('printer');
     const page = await open('#/queue/printer');
     await page.locator('.tenure.held').waitFor();
     await late.release();
-    const next = await hf.lock('printer').acquire();
+    const next = await locks.acquire('printer');
     await page.locator('.tenure.past').waitFor();
     expect(await page.locator('.refusal').count()).toBe(0);
     const refused = { guard: 'file', resource: 'pages', holder: 'api-7' };
-    hf.reportRefusal({ ...refused, token: late.token, mark: next.token });
+    locks.reportRefusal({ ...refused, token: late.token, mark: next.token });
     const title = page.locator('.refusal title');
     await title.waitFor({ state: 'attached' });
     const told = `refused: token ${late.token} < ${next.token}, .* after its end, by api-7, at file pages`;
@@ -157,7 +157,7 @@ describe.skipIf(!installed('chromium'))('the console', () => {
       const url = server?.url ?? mkdtempSync(join(tmpdir(), 'holdfast-console-'));
       onTestFinished(() => (server ? server.stop() : rmSync(url, { recursive: true })));
       await using app = await connect(url, { holder: 'api-9', namespace: 'shop/' });
-      const late = await app.lock('printer').acquire();
+      const late = await app.acquire('printer');
       await runOnce(app, 'billing');
       const run = holdfast([
         'console',
@@ -177,7 +177,7 @@ describe.skipIf(!installed('chromium'))('the console', () => {
       await row.click();
       await page.locator('.tenure.held').waitFor();
       await late.release();
-      const next = await app.lock('printer').acquire();
+      const next = await app.acquire('printer');
       await page.locator('.tenure.past').waitFor();
       app.reportRefusal({ guard: 'file', resource: 'pages', token: late.token, mark: next.token });
       await page.locator('.refusal title').waitFor({ state: 'attached' });
@@ -190,7 +190,7 @@ describe.skipIf(!installed('chromium'))('the console', () => {
   );
 
   test('breaks the hold that the user saw, with a reason, and never its successor', async () => {
-    const first = await hf.lock('printer').acquire();
+    const first = await locks.acquire('printer');
     const page = await open('#/queue/printer');
     const confirm = async (outcome: string): Promise<void> => {
       await page.getByLabel('Reason').fill('paper jam');
@@ -199,7 +199,7 @@ describe.skipIf(!installed('chromium'))('the console', () => {
     };
     await page.getByRole('button', { name: 'Break the lock' }).click();
     await first.release();
-    const { token, signal } = await hf.lock('printer').acquire();
+    const { token, signal } = await locks.acquire('printer');
     await page.locator('.claim', { hasText: `token ${token}` }).waitFor();
     await confirm('had already ended');
     await page.getByRole('button', { name: 'Break the lock' }).click();
@@ -209,7 +209,7 @@ describe.skipIf(!installed('chromium'))('the console', () => {
 
   test('names with HTML are shown as text', async () => {
     const name = '<img src=x onerror=alert(1)>"\'&';
-    await hf.lock(name).acquire();
+    await locks.acquire(name);
     const page = await open('#/locks');
     await page.locator('a.row', { hasText: name }).click();
     await page.getByRole('heading', { name }).waitFor();
@@ -247,42 +247,42 @@ describe.skipIf(!installed('chromium'))('the console', () => {
       }));
       await fixture.kv.txn({ success });
     }
-    await hf.lock('z').acquire();
+    await locks.acquire('z');
     const other = await connect(etcdEngine(fixture.kv), { holder: 'api-8' });
     const page = await open();
     await page.getByText(/only the first \d+ locks/).waitFor();
     await page.getByText('The state is not fully known').waitFor();
     await page.goto(`${page.url()}#/queue/z`);
-    const waiting = other.lock('z').acquire();
+    const waiting = other.acquire('z');
     await page.locator('.tenure.held').waitFor();
     await page.locator('.claim.holds', { hasText: 'api-7' }).waitFor();
     await page.locator('.claim.waits', { hasText: 'api-8' }).waitFor();
-    await hf.close();
+    await locks.close();
     await waiting;
     await other.close();
   });
 
   test('a holder whose claim is older than the compacted history is still shown', async () => {
-    await hf.lock('printer').acquire();
+    await locks.acquire('printer');
     const { revision } = await fixture.kv.status().then(({ header }) => header);
-    await hf.cell('x').compareAndSet(0, 'x');
+    await locks.cell('x').compareAndSet(0, 'x');
     await fixture.kv.compact(revision + 1);
     const other = await connect(etcdEngine(fixture.kv), { holder: 'api-8' });
     const page = await open('#/queue/printer');
     await page.locator('.tenure.held').waitFor();
-    const waiting = other.lock('printer').acquire();
+    const waiting = other.acquire('printer');
     await page.locator('.claim.waits', { hasText: 'api-8' }).waitFor();
     expect(await page.locator('.tenure title').allTextContents()).toEqual([
       expect.stringContaining('api-7'),
     ]);
-    await hf.close();
+    await locks.close();
     await page.locator('.tenure.held title', { hasText: 'api-8' }).waitFor({ state: 'attached' });
     await waiting;
     await other.close();
   });
 
   test('shows the history of a key, new changes, metrics and leases', async () => {
-    const cell = hf.cell('orders/42');
+    const cell = locks.cell('orders/42');
     await cell.update(() => '{"state":"new"}');
     await cell.update(() => '{"state":"paid"}');
     const page = await open('#/keys/orders%2F42');
@@ -299,8 +299,8 @@ describe.skipIf(!installed('chromium'))('the console', () => {
   });
 
   test('a signed-in user sees the keys that this user may read, and no others', async () => {
-    await hf.lock('a/1').acquire();
-    await hf.lock('z/1').acquire();
+    await locks.acquire('a/1');
+    await locks.acquire('z/1');
     await fixture.withAccessControl();
     const page = await open('#/locks');
     const signIn = async (name: string, password: string): Promise<void> => {
@@ -339,7 +339,7 @@ describe.skipIf(!installed('chromium'))('the console', () => {
   test("shows a schedule's last result, without any controls", async () => {
     const page = await open('#/schedules');
     await page.getByText('There is no schedule').waitFor();
-    await runOnce(hf, 'billing', () => Promise.reject(new Error('no paper')));
+    await runOnce(locks, 'billing', () => Promise.reject(new Error('no paper')));
     const row = page.locator('.row', { hasText: 'billing' });
     await row.getByText(/failed on api-7 .* no paper/).waitFor();
     await row.getByText('waiting').waitFor();
@@ -439,8 +439,8 @@ describe.skipIf(!installed('chromium'))('the console', () => {
   });
 
   test('fits on a phone, also in dark mode', async () => {
-    await runOnce(hf, 'billing', () => {}, { timeZone: 'Europe/Berlin' });
-    await hf.lock('orders/42').acquire();
+    await runOnce(locks, 'billing', () => {}, { timeZone: 'Europe/Berlin' });
+    await locks.acquire('orders/42');
     const phone = { viewport: { width: 375, height: 700 }, colorScheme: 'dark' } as const;
     const page = await open('#/schedules', phone);
     const row = page.locator('.row', { hasText: 'billing' });
@@ -600,7 +600,7 @@ describe.skipIf(!installed('chromium'))('the console', () => {
     const other = await connect(etcdEngine(fixture.kv), { holder: 'api-8' });
     const page = await open('', { ignoreHTTPSErrors: true });
     await page.getByText('No lock is held now').waitFor();
-    await other.lock('orders/42').acquire();
+    await other.acquire('orders/42');
     await page.locator('a.ranked', { hasText: 'api-8' }).waitFor();
     const protocol = "performance.getEntriesByType('navigation')[0].nextHopProtocol";
     expect(await page.evaluate(protocol)).toBe('http/1.1');
@@ -618,19 +618,19 @@ describe.skipIf(!installed('chromium'))('the console', () => {
 
   test('shows a lost connection and reconnects by itself', async () => {
     const { port } = fixture.server;
-    await hf.lock('printer').acquire();
+    await locks.acquire('printer');
     const page = await open('#/queue/printer');
     await page.locator('.connection.live').waitFor();
     await fixture.server.close();
     await page.locator('.connection.failed').waitFor();
     await page.locator('.claim', { hasText: 'api-7' }).waitFor();
-    await hf.close();
+    await locks.close();
     await fixture.kv.close();
     fixture = await ServerFixture.open({ listen: { port } });
     await page.locator('.connection.live').waitFor();
     await page.locator('.claim').waitFor({ state: 'detached' });
     const other = await connect(etcdEngine(fixture.kv), { holder: 'api-8' });
-    await other.lock('printer').acquire();
+    await other.acquire('printer');
     await page.locator('.tenure.held title', { hasText: 'api-8' }).waitFor({ state: 'attached' });
     await other.close();
     // The error of a request depends on how far it had come when the server closed.

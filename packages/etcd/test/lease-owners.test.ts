@@ -133,9 +133,9 @@ describe.each(['the same server', 'another server'])('on %s', (where) => {
   it('a user with permission for all session keys can release locks by force', async () => {
     await using holder = await connect(etcdEngine(await as('owner')));
     await using releaser = await connect(etcdEngine(await as('releaser', server())));
-    const { signal } = await holder.lock('orders/42').acquire();
+    const { signal } = await holder.acquire('orders/42');
     const ended = new Promise((resolve) => signal.addEventListener('abort', resolve));
-    expect(await releaser.lock('orders/42').forceRelease({ reason: 'stuck' })).toBe(true);
+    expect(await releaser.forceRelease('orders/42', { reason: 'stuck' })).toBe(true);
     await ended;
     expect(String(signal.reason)).toContain('stuck');
   });

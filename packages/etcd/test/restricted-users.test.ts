@@ -13,11 +13,11 @@ import { PASSWORDS, ServerFixture } from './security/server-fixture.ts';
 
 const NAME = 'orders/42';
 const RECIPES: Readonly<Record<string, (client: Client) => Promise<unknown>>> = {
-  lock: (client) => client.lock(NAME).run(() => {}),
-  'several locks': (client) => client.locks([NAME]).run(() => {}),
+  lock: (client) => client.withLock(NAME, () => {}),
+  'several locks': (client) => client.withLock([NAME], () => {}),
   'read-write lock': async (client) => {
-    await client.readWriteLock(NAME).read(() => {});
-    await client.readWriteLock(NAME).write(() => {});
+    await client.readWriteLock(NAME).withReadLock(() => {});
+    await client.readWriteLock(NAME).withWriteLock(() => {});
   },
   semaphore: (client) => client.semaphore(NAME, 2).run(() => {}),
   election: (client) => client.election(NAME).lead(() => {}),
@@ -93,17 +93,17 @@ it('an error names the prefixes of the recipe that was refused', async () => {
 it('a holder learns the reason of a forced release, and can acquire the lock again', async () => {
   await using holder = await connectAs('lock');
   await using operator = await connectAs('root', PASSWORDS.root);
-  const { signal } = await holder.lock(NAME).acquire();
+  const { signal } = await holder.acquire(NAME);
   const ended = once(signal, 'abort');
-  expect(await operator.lock(NAME).forceRelease({ reason: 'stuck since noon' })).toBe(true);
+  expect(await operator.forceRelease(NAME, { reason: 'stuck since noon' })).toBe(true);
   await ended;
   expect(String(signal.reason)).toContain('stuck since noon');
-  await holder.lock(NAME).run(() => {});
+  await holder.withLock(NAME, () => {});
 });
 
 it('a holder notices that its key was deleted, also if it may not read another key of its lease', async () => {
   await using holder = await connectAs('lock');
-  const grant = await holder.lock(NAME).acquire();
+  const grant = await holder.acquire(NAME);
   const { signal } = grant;
   const { key, lease } = await storedClaim(fixture.kv, grant);
   const ended = once(signal, 'abort');

@@ -20,7 +20,7 @@ beforeEach(async () => {
   root = mkdtempSync(join(tmpdir(), 'holdfast-grant-'));
   client = await connect('memory:');
   // `markOf` cannot tell the first token from no mark.
-  await client.lock('first').run(() => {});
+  await client.withLock('first', () => {});
 });
 afterEach(async () => {
   await client.close();
@@ -32,17 +32,17 @@ const orders = (): Promise<FileGuard> => guardFiles(root, { lock: 'orders/{name}
 describe('a grant at a guard', () => {
   it('is refused after a write under a later grant, also in its text form', async () => {
     await using directory = await orders();
-    const first = await client.lock('orders/42').acquire();
+    const first = await client.acquire('orders/42');
     const texts = [String(first), JSON.stringify(first)];
     for (const text of texts) await directory.enter(text, (dir) => dir.write('42.json', 'one'));
     await first.release();
-    const second = await client.lock('orders/42').acquire();
+    const second = await client.acquire('orders/42');
     await directory.enter(second, (dir) => dir.write('42.json', 'two'));
     for (const text of texts) {
       await expect(
         directory.enter(text, (dir) => dir.write('42.json', 'late')),
       ).rejects.toMatchObject({
-        code: 'stale',
+        code: 'stale-token',
         details: { token: first.token, mark: second.token },
       });
     }
@@ -63,8 +63,8 @@ describe('a grant at a guard', () => {
   it('of one lock does not affect the holder of another, whichever was granted first', async () => {
     await using single = await guardFiles(join(root, 'single'), { lock: 'all' });
     await using directory = await orders();
-    const older = await client.lock('orders/42').acquire();
-    const newer = await client.lock('orders/43').acquire();
+    const older = await client.acquire('orders/42');
+    const newer = await client.acquire('orders/43');
     await directory.enter(newer, (dir) => dir.write('43.json', 'new'));
     await directory.enter(older, (dir) => dir.write('42.json', 'old'));
     expect(await markOf(directory.fence, { lock: 'orders/42' })).toBe(older.token);
@@ -73,12 +73,12 @@ describe('a grant at a guard', () => {
     const stale = single.enter({ lock: 'all', token: older.token }, (dir) =>
       dir.write('42.json', 'old'),
     );
-    await expect(stale).rejects.toMatchObject({ code: 'stale' });
+    await expect(stale).rejects.toMatchObject({ code: 'stale-token' });
   });
 
   it('of another lock is refused with the name of the required lock', async () => {
     await using directory = await orders();
-    const grant = await client.lock('orders/43').acquire();
+    const grant = await client.acquire('orders/43');
     await expect(directory.enter(grant, (dir) => dir.write('42.json', 'x'))).rejects.toMatchObject({
       code: 'wrong-lock',
       message: expect.stringContaining('"orders/42"'),
@@ -94,16 +94,16 @@ describe('a grant at a guard', () => {
   it('is refused after its release, for example after a forgotten await', async () => {
     await using directory = await orders();
     let late: Promise<void> | undefined;
-    await client.lock('orders/42').run((grant) => {
+    await client.withLock('orders/42', (grant) => {
       late = directory.enter(grant, (dir) => dir.write('42.json', 'late'));
       late.catch(() => {});
     });
-    await expect(late).rejects.toMatchObject({ code: 'grant-lost' });
-    const grant = await client.lock('orders/42').acquire();
+    await expect(late).rejects.toMatchObject({ code: 'lock-lost' });
+    const grant = await client.acquire('orders/42');
     await grant.release();
     for (const text of [String(grant), JSON.stringify({ grant })]) {
       const written = directory.enter(text, (dir) => dir.write('42.json', 'late'));
-      await expect(written).rejects.toMatchObject({ code: 'grant-lost' });
+      await expect(written).rejects.toMatchObject({ code: 'lock-lost' });
     }
     expect(existsSync(join(root, '42.json'))).toBe(false);
   });
@@ -111,14 +111,14 @@ describe('a grant at a guard', () => {
   it('names its lock with the namespace of its client', async () => {
     await using shop = await connect(client.engine, { namespace: 'shop/' });
     await using directory = await guardFiles(root, { lock: 'shop/örders/{name}' });
-    const grant = await shop.lock('örders/ä').acquire();
+    const grant = await shop.acquire('örders/ä');
     expect(String(grant)).toMatch(/^[ -~]+$/);
     await directory.enter(String(grant), (dir) => dir.write('ä.json', 'x'));
   });
 
   it('of several locks can write the files of all of them in one commit', async () => {
     await using directory = await orders();
-    const both = await client.locks(['orders/1', 'orders/2']).acquire();
+    const both = await client.acquire(['orders/1', 'orders/2']);
     const changes = (['1.json', '2.json'] as const).map(
       (path) => ({ type: 'write', path, data: 'x' }) as const,
     );
@@ -147,7 +147,7 @@ describe('a grant at a guard', () => {
       const unclear = directory.enter({ lock: 'report', kind, mode, token }, (dir) =>
         dir.write('f', 'y'),
       );
-      await expect(unclear).rejects.toMatchObject({ code: 'token-invalid' });
+      await expect(unclear).rejects.toMatchObject({ code: 'invalid-token' });
     }
     const http = new HttpGuard(new MemoryMarks(), options);
     const request = { headers: { 'holdfast-token': String(token) } };
@@ -155,7 +155,7 @@ describe('a grant at a guard', () => {
       'needs its mode',
     );
     await expect(directory.enter(late, (dir) => dir.write('f', 'y'))).rejects.toMatchObject({
-      code: 'stale',
+      code: 'stale-token',
     });
   });
 
@@ -170,7 +170,7 @@ describe('a grant at a guard', () => {
     const next = await seats.acquire();
     await directory.enter(next, (dir) => dir.write(`${next.slot}`, 'y'));
     await expect(directory.enter(late, (dir) => dir.write('0', 'z'))).rejects.toMatchObject({
-      code: 'stale',
+      code: 'stale-token',
     });
   });
 
@@ -181,7 +181,7 @@ describe('a grant at a guard', () => {
     await expect(
       directory.enter(show('b'), (dir) => dir.write('42.json', 'y')),
     ).rejects.toMatchObject({
-      code: 'wrong-lock',
+      code: 'backend-mismatch',
     });
   });
 
@@ -195,22 +195,22 @@ describe('a grant at a guard', () => {
     await directory.enter({ lock: 'file', token: 900_000 }, (dir) =>
       dir.write('f', 'before the restore'),
     );
-    const grant = await client.lock('file').acquire();
+    const grant = await client.acquire('file');
     await expect(directory.enter(grant, (dir) => dir.write('f', 'x'))).rejects.toMatchObject({
-      code: 'stale',
+      code: 'stale-token',
     });
     expect(marks).toEqual([900_000]);
     const { history } = await client.engine.status();
     await client.engine.beginHistory({ after: history, above: marks[0]! });
     await grant.release();
-    const next = await client.lock('file').acquire();
+    const next = await client.acquire('file');
     await directory.enter(next, (dir) => dir.write('f', 'after'));
     expect(readFileSync(join(root, 'f'), 'utf8')).toBe('after');
   });
 });
 
 describe('withLock', () => {
-  const open = (more = {}) => guardFiles(root, { hf: client, lock: '{name}', ...more });
+  const open = (more = {}) => guardFiles(root, { locks: client, lock: '{name}', ...more });
 
   it('gives a handle that fails after the work has ended', async () => {
     await using files = await open();
@@ -229,14 +229,14 @@ describe('withLock', () => {
       await files.fence({ lock: 'a', token: 2 });
       await dir.write('a', 'late');
     });
-    await expect(late).rejects.toMatchObject({ code: 'stale', outcome });
+    await expect(late).rejects.toMatchObject({ code: 'stale-token', outcome });
   });
 
   it('reports a refusal before the work as rejected', async () => {
     await using files = await open();
     await files.fence({ lock: 'a', token: 2 ** 52 });
     await expect(files.withLock('a', () => {})).rejects.toMatchObject({
-      code: 'stale',
+      code: 'stale-token',
       outcome: 'rejected',
     });
   });
@@ -253,20 +253,20 @@ describe('withLock', () => {
       await files.fence(grant).catch(() => {});
       return grant.token;
     });
-    const codes = ['wrong-lock', 'wrong-lock', 'grant-lost', 'grant-lost'];
+    const codes = ['wrong-lock', 'backend-mismatch', 'lock-lost', 'lock-lost'];
     expect(events).toMatchObject(codes.map((code) => ({ token, error: { code } })));
     expect(reported.mock.calls.flat()).toEqual(events);
   });
 
   it('has an unknown outcome when it is refused after a write through another guard', async () => {
-    await using files = await guardFiles(join(root, 'state'), { hf: client, lock: 'a' });
+    await using files = await guardFiles(join(root, 'state'), { locks: client, lock: 'a' });
     await using ledger = await guardFiles(join(root, 'ledger'), { lock: 'a' });
     const work = files.withLock('a', async (dir, grant) => {
       await ledger.enter(grant, (other) => other.append('log', 'paid'));
       await files.enter({ lock: 'a', token: grant.token + 1 }, () => {});
       await dir.write('state', 'paid');
     });
-    await expect(work).rejects.toMatchObject({ code: 'stale', outcome: 'unknown' });
+    await expect(work).rejects.toMatchObject({ code: 'stale-token', outcome: 'unknown' });
   });
 
   it.each(['read-write-lock', 'semaphore'] as const)('advises `enter` for a %s', async (kind) => {
@@ -282,7 +282,7 @@ describe('withLock', () => {
       forgetAfter: '1s',
       onRefuse: ({ error }: RefusalEvent) => codes.push(error.code),
     });
-    const holder = await client.lock('a').acquire();
+    const holder = await client.acquire('a');
     const waiter = files.withLock('a', (_, { token }) => token);
     await files.withLock('b', () => {});
     const forgotten = await files.withLock('b', (_, { token }) => token);
@@ -290,7 +290,7 @@ describe('withLock', () => {
     await files.withLock('c', () => {});
     await holder.release();
     expect(await waiter).toBeGreaterThan(forgotten);
-    expect(codes).toEqual(['too-old']);
+    expect(codes).toEqual(['token-too-old']);
   });
 });
 
@@ -308,9 +308,9 @@ test('`forgetAfter` of one guard spares the leader at another, also for new reso
   await put(forgetful, 10, 'orders/1');
   clock.advance(2_000);
   await put(forgetful, 11, 'orders/2');
-  expect(await put(forgetful, 9, 'orders/1')).toBe('too-old');
+  expect(await put(forgetful, 9, 'orders/1')).toBe('token-too-old');
   for (const resource of ['old', 'new']) {
-    expect(await put(config, 4, resource)).toBe('stale');
+    expect(await put(config, 4, resource)).toBe('stale-token');
     expect(await put(config, 5, resource)).toBe('ok');
   }
 });
@@ -340,7 +340,7 @@ describe('a guard that is opened with another lock than before', () => {
 
 test('an HTTP guard accepts the text form of a grant, and refuses a grant of another lock', async () => {
   const guard = new HttpGuard(new MemoryMarks());
-  const grant = await client.lock('orders/42').acquire();
+  const grant = await client.acquire('orders/42');
   const request = { headers: { 'holdfast-token': String(grant) } };
   const work = async (): Promise<string> => 'done';
   expect(await guard.enter(request, work, { resource: 'orders/42' })).toBe('done');

@@ -57,23 +57,23 @@ describe.skipIf(!installed('kube-apiserver'))('Leases (needs kube-apiserver)', (
   const read = (name: string) => cluster.call('GET', `${LEASES}/${toObjectName(name)}`);
 
   test('a try replaces a crashed holder, and does not believe its clock', async () => {
-    const lock = (await open()).lock('crashed');
+    const client = await open();
     const spec = {
       holderIdentity: 'go',
       leaseDurationSeconds: 1,
       renewTime: '2001-01-01T00:00:00.000000Z',
     };
     await cluster.call('POST', LEASES, { metadata: { name: 'crashed' }, spec });
-    expect(await lock.tryAcquire()).toBeUndefined();
+    expect(await client.tryAcquire('crashed')).toBeUndefined();
     await pause(6_100);
-    expect(await lock.tryRun(() => {})).toMatchObject({ ran: true });
+    expect(await client.tryWithLock('crashed', () => {})).toMatchObject({ ran: true });
     expect((await read('crashed')).spec.holderIdentity).toBe('');
   });
 
   test('a deletion ends only its own grant, and a candidate waits for that', async () => {
-    const hf = await open();
-    const other = await hf.lock('kept').acquire();
-    const first = await hf.election('deleted').campaign();
+    const locks = await open();
+    const other = await locks.acquire('kept');
+    const first = await locks.election('deleted').campaign();
     const next = (await open()).election('deleted').campaign();
     await eventually(
       async () => Number((await read('deleted')).metadata.resourceVersion) > first.token,
@@ -106,8 +106,8 @@ describe.skipIf(!installed('kube-apiserver'))('Leases (needs kube-apiserver)', (
   test('contenders take turns with rising tokens, and leave no Lease', async () => {
     const [a, b] = [await open(), await open()];
     const tokens: number[] = [];
-    const contend = (hf: KubernetesClient) =>
-      hf.lock('orders/42').run(async ({ token }) => {
+    const contend = (locks: KubernetesClient) =>
+      locks.withLock('orders/42', async ({ token }) => {
         tokens.push(token);
         await pause(100);
         expect(tokens.at(-1)).toBe(token);
@@ -119,17 +119,17 @@ describe.skipIf(!installed('kube-apiserver'))('Leases (needs kube-apiserver)', (
 
   test('different names have different Leases, which close releases', async () => {
     // After 1.5 s, `close` leaves the remaining Leases to their TTL. A busy API server needs longer for so many.
-    const hf = await open({ clock: clockWithoutTimeouts, ttl: '1m' });
+    const locks = await open({ clock: clockWithoutTimeouts, ttl: '1m' });
     const names = ['a/b', 'a-b', 'A/b', 'ü', '-', 'a..b', 'x'.repeat(300), ...'0123456789'];
-    await Promise.all(names.map((name) => hf.lock(name).acquire()));
-    await hf.close();
+    await Promise.all(names.map((name) => locks.acquire(name)));
+    await locks.close();
     await expect(read('ü')).rejects.toThrow(/^404/);
   });
 
   test('close releases a Lease with the default settings', async () => {
-    const hf = await connectKubernetes({ kubeConfig: cluster.loadConfig() });
-    await hf.lock('closed').acquire();
-    await hf.close();
+    const locks = await connectKubernetes({ kubeConfig: cluster.loadConfig() });
+    await locks.acquire('closed');
+    await locks.close();
     await expect(read('closed')).rejects.toThrow(/^404/);
   });
 
@@ -154,22 +154,22 @@ describe.skipIf(!installed('kube-apiserver'))('Leases (needs kube-apiserver)', (
   test('a guard takes locks, and refuses a holder whose release then changes nothing', async ({
     onTestFinished,
   }) => {
-    const hf = await open({ ttl: '1m' });
+    const locks = await open({ ttl: '1m' });
     const directory = freshDirectory('leases');
     onTestFinished(() => rmSync(directory, { recursive: true }));
-    await using files = await guardFiles(directory, { hf, lock: 'data' });
-    const old = await hf.lock('data').acquire();
+    await using files = await guardFiles(directory, { locks, lock: 'data' });
+    const old = await locks.acquire('data');
     await cluster.call('DELETE', `${LEASES}/data`);
     await files.withLock('data', (dir) => dir.write('a', 'new'));
     await expect(files.enter(old, (dir) => dir.write('a', 'old'))).rejects.toMatchObject({
-      code: 'stale',
+      code: 'stale-token',
     });
-    const grant = await hf.lock('data').acquire();
+    const grant = await locks.acquire('data');
     await old.release();
     expect((await read('data')).metadata.resourceVersion).toBe(String(grant.token));
     await expect(files.withLock(['a', 'b'], () => {})).rejects.toMatchObject(UNSUPPORTED);
-    // @ts-expect-error The types leave it out, but JavaScript can still call it.
-    await expect(hf.lock('once').cooldown('1h')).rejects.toMatchObject(UNSUPPORTED);
+    // @ts-expect-error The types only allow one name, but JavaScript can still pass a list.
+    await expect(locks.acquire(['a', 'b'])).rejects.toMatchObject(UNSUPPORTED);
   });
 
   test('a candidate goes on after lost answers', async () => {
@@ -211,17 +211,17 @@ describe.skipIf(!installed('kube-apiserver'))('Leases (needs kube-apiserver)', (
     await expect(openAs('reader', ', update, delete', '')).rejects.toThrow(
       'may not update, delete leases.coordination.k8s.io in the namespace "shop"',
     );
-    const hf = await openAs('narrow', '[leases]', '[leases]\n    resourceNames: [allowed]');
-    await expect(hf.lock('other').acquire()).rejects.toMatchObject({
+    const locks = await openAs('narrow', '[leases]', '[leases]\n    resourceNames: [allowed]');
+    await expect(locks.acquire('other')).rejects.toMatchObject({
       code: 'permission-denied',
       message: expect.stringContaining('may not get leases'),
     });
   });
 
   test('a version that is too large is no token, and leaves no Lease', async () => {
-    const hf = await open({ tokenOffset: Number.MAX_SAFE_INTEGER });
-    await expect(hf.lock('large').acquire()).rejects.toMatchObject(UNSUPPORTED);
-    await hf.close();
+    const locks = await open({ tokenOffset: Number.MAX_SAFE_INTEGER });
+    await expect(locks.acquire('large')).rejects.toMatchObject(UNSUPPORTED);
+    await locks.close();
     await expect(read('large')).rejects.toThrow(/^404/);
   });
 });

@@ -13,17 +13,17 @@ import type { Grant } from '../src/client/grant.ts';
 import { guardFiles } from '../src/guard/file/index.ts';
 import { faultyEngine } from '../src/testing/index.ts';
 
-const LOST = { code: 'grant-lost' };
+const LOST = { code: 'lock-lost' };
 const DEADLOCK = { code: 'deadlock' };
 let clock: ManualClock;
-let hf: Client;
+let locks: Client;
 let other: Client;
 
 beforeEach(async () => {
   clock = new ManualClock();
   other = await connect('memory:', { log: () => {} });
-  hf = await connect(faultyEngine(other.engine), { clock, log: () => {} });
-  onTestFinished(() => hf.close().then(() => other.close()));
+  locks = await connect(faultyEngine(other.engine), { clock, log: () => {} });
+  onTestFinished(() => locks.close().then(() => other.close()));
 });
 
 test.each([
@@ -32,67 +32,71 @@ test.each([
 ])(
   'a paused holder that locks again to write leaves $balance (within: $isWithin)',
   async ({ isWithin, balance }) => {
-    await using files = await guardFiles(freshDirectory('nested'), { hf: other, lock: 'account' });
+    await using files = await guardFiles(freshDirectory('nested'), {
+      locks: other,
+      lock: 'account',
+    });
     const save = (client: Client, value: number, options = {}) =>
-      client
-        .lock('account')
-        .run((grant) => files.enter(grant, (dir) => dir.write('balance', `${value}`)), options);
+      client.withLock(
+        'account',
+        (grant) => files.enter(grant, (dir) => dir.write('balance', `${value}`)),
+        options,
+      );
     await save(other, 100);
-    const deposit = hf.lock('account').run(async (within) => {
+    const deposit = locks.withLock('account', async (within) => {
       const read = Number(await files.enter(within, (dir) => dir.read('balance')));
       clock.skip(60_000);
       await other.engine.end(within.session.id);
       await save(other, 150);
-      await save(hf, read + 1, isWithin ? { within } : {});
+      await save(locks, read + 1, isWithin ? { within } : {});
     });
     await expect(deposit).rejects.toMatchObject(LOST);
     expect(String(await files.withLock('account', (dir) => dir.read('balance')))).toBe(balance);
   },
 );
 
-test('there is no re-entrant lock', () => {
-  expect(() => hf.lock('a', { reentrant: true } as never)).toThrow('reentrant');
+test('there is no re-entrant lock', async () => {
+  await expect(locks.acquire('a', { reentrant: true } as never)).rejects.toThrow('reentrant');
 });
 
 test.each<[string, (within?: Grant) => Promise<Grant>]>([
-  ['lock', (within) => hf.lock('x').acquire({ within })],
-  ['lock of two clients', (within) => (within ? other : hf).lock('x').acquire({ within })],
-  ['multi-lock', (within) => hf.locks([within ? 'v' : 'w', 'x']).acquire({ within })],
+  ['lock', (within) => locks.acquire('x', { within })],
+  ['lock of two clients', (within) => (within ? other : locks).acquire('x', { within })],
+  ['multi-lock', (within) => locks.acquire([within ? 'v' : 'w', 'x'], { within })],
   [
     'read-write lock',
-    (within) => hf.readWriteLock('x').acquire(within ? 'write' : 'read', { within }),
+    (within) => locks.readWriteLock('x').acquire(within ? 'write' : 'read', { within }),
   ],
-  ['semaphore', (within) => hf.semaphore('x', 1).acquire({ within })],
-  ['election', (within) => hf.election('x').campaign({ within })],
+  ['semaphore', (within) => locks.semaphore('x', 1).acquire({ within })],
+  ['election', (within) => locks.election('x').campaign({ within })],
 ])('a %s does not wait for itself, also through a chain', async (_, acquire) => {
   const within = await acquire();
   await expect(acquire(within)).rejects.toMatchObject(DEADLOCK);
-  await expect(hf.lock('between').run(acquire, { within })).rejects.toMatchObject(DEADLOCK);
+  await expect(locks.withLock('between', acquire, { within })).rejects.toMatchObject(DEADLOCK);
 });
 
 test.each([
   ['its session is lost', () => clock.advance(60_000)],
-  ['it is released by force', () => other.lock('outer').forceRelease({ reason: 'a test' })],
+  ['it is released by force', () => other.forceRelease('outer', { reason: 'a test' })],
 ])('the wait within a grant ends when %s', async (_, lose) => {
-  await other.lock('inner').acquire();
-  const within = await hf.lock('outer').acquire();
+  await other.acquire('inner');
+  const within = await locks.acquire('outer');
   const work = vi.fn();
-  await expect(hf.lock('inner').run(work, { within, onWait: lose })).rejects.toMatchObject(LOST);
-  await expect(hf.election('e').lead(work, { within })).rejects.toMatchObject(LOST);
+  await expect(locks.withLock('inner', work, { within, onWait: lose })).rejects.toMatchObject(LOST);
+  await expect(locks.election('e').lead(work, { within })).rejects.toMatchObject(LOST);
   expect(work).not.toHaveBeenCalled();
 });
 
 test('the inner grant ends at the deadline of the outer one, and its lock is free after the work', async () => {
-  const within = await hf.lock('outer').acquire();
-  const lock = other.lock('inner');
+  const within = await locks.acquire('outer');
   let seen: unknown;
   const work = async (inner: Grant): Promise<void> => {
     clock.skip(60_000);
-    seen = [inner.lossReason, inner.signal.aborted, await lock.tryAcquire()];
+    seen = [inner.lossReason, inner.signal.aborted, await other.tryAcquire('inner')];
   };
-  await expect(lock.run(work, { within })).rejects.toMatchObject(LOST);
+  await expect(other.withLock('inner', work, { within })).rejects.toMatchObject(LOST);
   expect(seen).toEqual(['outer-ended', true, undefined]);
-  expect(await lock.tryAcquire()).toBeDefined();
+  expect(await other.tryAcquire('inner')).toBeDefined();
 });
 
 test.skipIf(!installed(...postgresCommands))(
@@ -102,10 +106,9 @@ test.skipIf(!installed(...postgresCommands))(
     const pool = new pg.Pool({ connectionString: database.url, max: 1 });
     onTestFinished(() => pool.end().then(() => database.stop()));
     const [connected, waiting] = [deferred<void>(), deferred<void>()];
-    const lock = other.lock('a');
     const app = express();
     app.get('/first', async (_request, response) => {
-      await lock.run(async () => {
+      await other.withLock('a', async () => {
         // The pool opens its connection here, under the lock.
         await pool.query('select 1');
         connected.resolve();
@@ -116,7 +119,7 @@ test.skipIf(!installed(...postgresCommands))(
     app.use((_request, _response, next) => pool.query('select 1', () => next()));
     app.get('/second', async (_request, response) => {
       response.send(
-        await lock.run(() => 'done', { onWait: () => waiting.resolve() }).catch(String),
+        await other.withLock('a', () => 'done', { onWait: () => waiting.resolve() }).catch(String),
       );
       waiting.resolve();
     });
@@ -131,9 +134,9 @@ test.skipIf(!installed(...postgresCommands))(
 );
 
 test('several locks do not wait for one of them if the enclosing grant holds another', async () => {
-  const within = await hf.lock('b').acquire();
-  await other.lock('a').acquire();
-  await expect(hf.locks(['a', 'b']).acquire({ within })).rejects.toMatchObject(DEADLOCK);
+  const within = await locks.acquire('b');
+  await other.acquire('a');
+  await expect(locks.acquire(['a', 'b'], { within })).rejects.toMatchObject(DEADLOCK);
 });
 
 test('the signal of the enclosing work aborts the inner work', async () => {
@@ -142,16 +145,16 @@ test('the signal of the enclosing work aborts the inner work', async () => {
     caller.abort('stop');
     return signal.reason;
   };
-  const outer = (within: Grant) => hf.lock('inner').run(inner, { within });
-  expect(await hf.lock('outer').run(outer, { signal: caller.signal })).toBe('stop');
+  const outer = (within: Grant) => locks.withLock('inner', inner, { within });
+  expect(await locks.withLock('outer', outer, { signal: caller.signal })).toBe('stop');
 });
 
 test('an inner lock keeps its session from being closed as idle until it is released', async () => {
-  const within = await hf.lock('outer').acquire();
-  const inner = await hf.lock('inner').acquire({ within, ttl: '1m' });
+  const within = await locks.acquire('outer');
+  const inner = await locks.acquire('inner', { within, ttl: '1m' });
   await within.release();
-  for (let i = 2; i < 12; i++) await hf.lock('x').run(() => {}, { ttl: `${i}m` });
-  expect(await other.lock('inner').tryAcquire()).toBeUndefined();
+  for (let i = 2; i < 12; i++) await locks.withLock('x', () => {}, { ttl: `${i}m` });
+  expect(await other.tryAcquire('inner')).toBeUndefined();
   await inner.release();
-  expect(hf.stats().grants).toBe(0);
+  expect(locks.stats().grants).toBe(0);
 });

@@ -50,7 +50,7 @@ async function run(code: string, scope: Readonly<Record<string, unknown>>): Prom
   async function end() {
     if (typeof worker !== 'undefined') await Promise.all([worker.close(true), queue.close()]);
     if (typeof boss !== 'undefined') await boss.stop({ graceful: false });
-    await hf.close();
+    await locks.close();
     await pool.end();
   }`;
   const program = new AsyncFunction(...Object.keys(scope), `${body}\n${end}`);
@@ -118,7 +118,7 @@ describe.skipIf(!isInstalled)('a job that was started twice (needs PostgreSQL an
     const [paused, resumed] = [deferred<void>(), deferred<void>()];
     const pause = async (step: string): Promise<void> => {
       const other = await connect(postgres.url);
-      await other.lock(step).forceRelease({ reason: 'paused' });
+      await other.forceRelease(step, { reason: 'paused' });
       await other.close();
       paused.resolve();
       await resumed.promise;
@@ -156,7 +156,7 @@ describe.skipIf(!isInstalled)('a job that was started twice (needs PostgreSQL an
   });
 
   test('a worker that was paused within a step has no second effect', async () => {
-    const paused = COMMON.replace('{ hf }', "{ hf, idleTimeout: '1s' }").replace(
+    const paused = COMMON.replace('{ locks }', "{ locks, idleTimeout: '1s' }").replace(
       '(step, work,',
       '(step, (tx) => pause(step).then(() => work(tx)),',
     );
@@ -166,7 +166,7 @@ describe.skipIf(!isInstalled)('a job that was started twice (needs PostgreSQL an
 
   test('control: with the lock alone, its late write has an effect', async () => {
     const locked = `const once = (step, work) =>
-      hf.lock(step).run(async () => {
+      locks.withLock(step, async () => {
         await pause(step);
         await work(pool);
       });\n`;

@@ -11,11 +11,11 @@ test.skipIf(!installed('redis-server'))(
   async () => {
     let server = await startRedis();
     onTestFinished(() => server.stop());
-    await using hf = await connect(server.url, { ttl: '1s', log: () => {} });
-    await makeOverdue(hf, 's', '@every 8s');
+    await using locks = await connect(server.url, { ttl: '1s', log: () => {} });
+    await makeOverdue(locks, 's', '@every 8s');
     await server.command('SAVE');
     const ids: string[] = [];
-    await waitForResult(hf.schedule('s', { every: '8s' }, ({ id }) => void ids.push(id)));
+    await waitForResult(locks.schedule('s', { every: '8s' }, ({ id }) => void ids.push(id)));
     server = await server.kill().then(server.restart);
     await expect.poll(() => ids.length, { timeout: 40_000 }).toBeGreaterThan(1);
     expect(new Set(ids).size).toBe(ids.length);

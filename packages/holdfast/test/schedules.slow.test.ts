@@ -51,8 +51,8 @@ async function cron(...args: string[]): Promise<string> {
 }
 
 async function seed(...schedule: [name: string, cron?: string, timeZone?: string]): Promise<void> {
-  await using hf = await connect(join(directory, 'locks'));
-  await makeOverdue(hf, ...schedule);
+  await using locks = await connect(join(directory, 'locks'));
+  await makeOverdue(locks, ...schedule);
 }
 
 /** Repeats the command until its output matches. It fails while there is nothing to show. */

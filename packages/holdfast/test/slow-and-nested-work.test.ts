@@ -9,26 +9,26 @@ import { guardFiles } from '../src/guard/file/index.ts';
 
 const DEADLOCK = { code: 'deadlock' };
 const TIMED_OUT = { code: 'deadline-exceeded', outcome: 'unknown' };
-let hf: Client;
+let locks: Client;
 let logs: string[];
 
 beforeEach(async () => {
-  hf = await connect('memory:', { log: () => {} });
-  onTestFinished(() => hf.close());
+  locks = await connect('memory:', { log: () => {} });
+  onTestFinished(() => locks.close());
 });
 
 /** Replaces the client with one whose clock runs up to a hundred times faster, so that ten seconds pass quickly. */
 async function speedUpTime(): Promise<ManualClock> {
   const clock = new ManualClock();
-  await hf.close();
+  await locks.close();
   logs = [];
-  hf = await connect('memory:', { clock, log: (_, text) => logs.push(text) });
+  locks = await connect('memory:', { clock, log: (_, text) => logs.push(text) });
   const timer = setInterval(() => clock.advance(100), 1);
-  onTestFinished(() => hf.close().finally(() => clearInterval(timer)));
+  onTestFinished(() => locks.close().finally(() => clearInterval(timer)));
   return clock;
 }
 
-const inner = () => hf.lock('a').run(() => 'ran');
+const inner = () => locks.withLock('a', () => 'ran');
 const deep = async (depth: number): Promise<string> =>
   depth ? await deep(depth - 1) : await inner();
 
@@ -42,12 +42,12 @@ test.each<[string, () => Promise<unknown>]>([
     'through a callback',
     () => new Promise((resolve, reject) => setTimeout(() => inner().then(resolve, reject))),
   ],
-  ['below another lock', () => hf.lock('b').run(inner)],
-  ['of several names', () => hf.locks(['a', 'b']).acquire()],
+  ['below another lock', () => locks.withLock('b', inner)],
+  ['of several names', () => locks.acquire(['a', 'b'])],
   [
     'of another client',
     async () =>
-      await (await connect(hf.engine, { clock: hf.context.clock, log() {} })).lock('a').acquire(),
+      await (await connect(locks.engine, { clock: locks.context.clock, log() {} })).acquire('a'),
   ],
   [
     'awaited later',
@@ -59,16 +59,16 @@ test.each<[string, () => Promise<unknown>]>([
   ],
 ])('a nested call fails with `deadlock` if it is %s', async (_, work) => {
   await speedUpTime();
-  await expect(hf.lock('a').run(work)).rejects.toMatchObject(DEADLOCK);
+  await expect(locks.withLock('a', work)).rejects.toMatchObject(DEADLOCK);
   expect(await inner()).toBe('ran');
 });
 
 test('a nested call warns after a second and fails after ten, and both name its place', async () => {
   const clock = await speedUpTime();
   const line = Number(/:(\d+):\d+\)?$/m.exec(new Error().stack!)![1]);
-  const credit = async () => void (await hf.lock('a').run(() => {}));
+  const credit = async () => void (await locks.withLock('a', () => {}));
   let sinceMs = 0;
-  const transfer = hf.lock('a').run(async () => {
+  const transfer = locks.withLock('a', async () => {
     sinceMs = clock.now();
     clock.wakeAt(sinceMs + 900, () => logs.push('0.9 s'));
     clock.wakeAt(sinceMs + 1_500, () => logs.push('1.5 s'));
@@ -82,41 +82,40 @@ test('a nested call warns after a second and fails after ten, and both name its 
 
 test('a nested call that sets `wait` fails at that timeout instead', async () => {
   await speedUpTime();
-  const nested = () => hf.lock('a').run(() => {}, { wait: '30s' });
-  await expect(hf.lock('a').run(nested)).rejects.toMatchObject({ code: 'not-acquired' });
+  const nested = () => locks.withLock('a', () => {}, { wait: '30s' });
+  await expect(locks.withLock('a', nested)).rejects.toMatchObject({ code: 'not-acquired' });
 });
 
 test('a leader that campaigns for its own election fails with `deadlock`', async () => {
   await speedUpTime();
-  const election = hf.election('a');
+  const election = locks.election('a');
   await expect(election.run(() => election.run(() => {}))).rejects.toMatchObject(DEADLOCK);
 });
 
 test('a task that the holder has only started waits, and so does a call for another engine', async () => {
   await using other = await connect('memory:');
   let started: Promise<string> | undefined;
-  void other.lock('a').run(() => pause(50));
-  await hf.lock('a').run(async () => {
+  void other.withLock('a', () => pause(50));
+  await locks.withLock('a', async () => {
     started = inner();
-    await other.lock('a').run(() => pause(100));
+    await other.withLock('a', () => pause(100));
   });
   expect(await started).toBe('ran');
 });
 
 test('work that has released its lock may wait for it', async () => {
-  await hf
-    .lock('a')
-    .run(async (grant) => {
-      void hf.lock('a').run(() => pause(50));
+  await locks
+    .withLock('a', async (grant) => {
+      void locks.withLock('a', () => pause(50));
       await grant.release();
       expect(await inner()).toBe('ran');
     })
-    .catch((error) => expect(error.code).toBe('grant-lost'));
+    .catch((error) => expect(error.code).toBe('lock-lost'));
   expect.assertions(2);
 });
 
 test('a nested call waits for a permit, unless the callers hold all', async () => {
-  const permit = <T>(work: () => T) => hf.semaphore('s', 2).run(work);
+  const permit = <T>(work: () => T) => locks.semaphore('s', 2).run(work);
   void permit(() => pause(100));
   expect(await permit(() => permit(() => 'ran'))).toBe('ran');
   await speedUpTime();
@@ -126,7 +125,7 @@ test('a nested call waits for a permit, unless the callers hold all', async () =
 test('one of three tasks that wait for each other fails', async () => {
   await speedUpTime();
   const both = (first: string, second: string) =>
-    hf.lock(first).run(() => pause(20).then(() => hf.lock(second).run(() => {})));
+    locks.withLock(first, () => pause(20).then(() => locks.withLock(second, () => {})));
   const outcomes = await Promise.allSettled([both('a', 'b'), both('b', 'c'), both('c', 'a')]);
   const cycle = expect.arrayContaining(['a', 'b', 'c']);
   expect(outcomes.filter(({ status }) => status === 'rejected')).toMatchObject([
@@ -137,19 +136,23 @@ test('one of three tasks that wait for each other fails', async () => {
 test('the time limit ends work that hangs, and counts from its beginning', async () => {
   let signal: AbortSignal | undefined;
   const hang = (grant: Grant) => new Promise<void>(() => (signal = grant.signal));
-  await expect(hf.lock('a').run(hang, { timeLimit: '50ms' })).rejects.toMatchObject(TIMED_OUT);
+  await expect(locks.withLock('a', hang, { timeLimit: '50ms' })).rejects.toMatchObject(TIMED_OUT);
   expect(signal?.reason).toMatchObject(TIMED_OUT);
-  await expect(hf.lock('a').tryRun(hang, { timeLimit: '50ms' })).rejects.toMatchObject(TIMED_OUT);
-  await expect(hf.election('a').run(hang, { timeLimit: '50ms' })).rejects.toMatchObject(TIMED_OUT);
-  void hf.lock('a').run(() => pause(300));
-  expect(await hf.lock('a').run(() => 'ran', { timeLimit: '200ms' })).toBe('ran');
-  await expect(hf.lock('a').run(hang, { timeLimit: 0 })).rejects.toMatchObject({
+  await expect(locks.tryWithLock('a', hang, { timeLimit: '50ms' })).rejects.toMatchObject(
+    TIMED_OUT,
+  );
+  await expect(locks.election('a').run(hang, { timeLimit: '50ms' })).rejects.toMatchObject(
+    TIMED_OUT,
+  );
+  void locks.withLock('a', () => pause(300));
+  expect(await locks.withLock('a', () => 'ran', { timeLimit: '200ms' })).toBe('ran');
+  await expect(locks.withLock('a', hang, { timeLimit: 0 })).rejects.toMatchObject({
     code: 'invalid-argument',
   });
 });
 
 test('the handle of a guard writes nothing after the time limit, and its nested call fails', async () => {
-  await using files = await guardFiles(freshDirectory('slow'), { hf, lock: 'a' });
+  await using files = await guardFiles(freshDirectory('slow'), { locks, lock: 'a' });
   let late: Promise<unknown> | undefined;
   const slow = files.withLock(
     'a',
@@ -157,7 +160,7 @@ test('the handle of a guard writes nothing after the time limit, and its nested 
     { timeLimit: '50ms' },
   );
   await expect(slow).rejects.toMatchObject(TIMED_OUT);
-  await expect(late).rejects.toMatchObject({ code: 'grant-lost' });
+  await expect(late).rejects.toMatchObject({ code: 'lock-lost' });
   await expect(files.withLock('a', () => files.withLock('a', () => {}))).rejects.toMatchObject(
     DEADLOCK,
   );

@@ -10,11 +10,11 @@ import {
   PausableClock,
 } from '../src/testing/index.ts';
 
-type Charge = (hf: Client, order: string) => Promise<void>;
+type Charge = (locks: Client, order: string) => Promise<void>;
 
 function charging({ remembers }: { readonly remembers: boolean }): Charge {
-  return (hf, order) =>
-    hf.transact(
+  return (locks, order) =>
+    locks.transact(
       async (transaction) => {
         if (remembers && (await transaction.get(`charged/${order}`))) return;
         transaction.put(`charged/${order}`, '');
@@ -26,12 +26,12 @@ function charging({ remembers }: { readonly remembers: boolean }): Charge {
 
 async function totalAfterRetry(charge: Charge): Promise<string | undefined> {
   await using engine = faultyEngine(openMemoryEngine());
-  await using hf = await connect(engine);
+  await using locks = await connect(engine);
   const fault = engine.inject(onMethod('apply', dropAnswer()));
-  await expect(charge(hf, '42')).rejects.toMatchObject({ outcome: 'unknown' });
+  await expect(charge(locks, '42')).rejects.toMatchObject({ outcome: 'unknown' });
   fault.uninstall();
-  await charge(hf, '42');
-  return (await hf.cell('total').get())?.value;
+  await charge(locks, '42');
+  return (await locks.cell('total').get())?.value;
 }
 
 it('a charge counts once, even if it is repeated after an unknown outcome', async () => {
@@ -44,8 +44,8 @@ it('control: the test detects a charge that counts twice', async () => {
 
 it('work learns that its session has expired', async () => {
   await using engine = faultyEngine(openMemoryEngine());
-  await using hf = await connect(engine, { log: () => {} });
-  const grant = await hf.lock('report').acquire();
+  await using locks = await connect(engine, { log: () => {} });
+  const grant = await locks.acquire('report');
   await engine.expireSessions();
   await expect.poll(() => grant.signal.aborted).toBe(true);
 });
@@ -59,10 +59,10 @@ it('a paused holder believes in a lock that another client has', async () => {
     log: () => {},
   });
   await using other = await connect(engine, { clock });
-  const stale = await paused.lock('report').acquire();
+  const stale = await paused.acquire('report');
   holder.pause();
   clock.advance(60_000);
-  const fresh = await other.lock('report').acquire();
+  const fresh = await other.acquire('report');
   expect([stale.held, fresh.held]).toEqual([true, true]);
   holder.resume();
   expect(stale.held).toBe(false);

@@ -13,25 +13,25 @@ const PROGRAM = `
   const block = (ms) => { const end = Date.now() + ms; while (Date.now() < end); };
 
   const plain = await connect('memory:', { ttl: '500ms' });
-  const unwatched = await plain.lock('a').acquire();
+  const unwatched = await plain.acquire('a');
   block(1_500);
   try { unwatched.ensureHeld(); } catch (error) { console.log('without:', error.details.reason); }
   await plain.close();
 
-  const hf = await connect('memory:', { ttl: '500ms', watchdog: true });
-  await (await hf.lock('a').acquire()).release();
+  const locks = await connect('memory:', { ttl: '500ms', watchdog: true });
+  await (await locks.acquire('a')).release();
   block(1_500);
   console.log('survived without a grant');
 
   // The timers of a session do not keep the process alive.
   setInterval(() => {}, 1_000);
-  const lost = await hf.lock('a').acquire();
-  await hf.engine.end(lost.session.id);
+  const lost = await locks.acquire('a');
+  await locks.engine.end(lost.session.id);
   await new Promise((resolve) => lost.signal.addEventListener('abort', resolve));
   await new Promise((resolve) => setTimeout(resolve, 1_000));
   console.log('survived a lost grant');
 
-  await hf.lock('a').acquire();
+  await locks.acquire('a');
   block(20_000);
   console.log('survived with a grant');
   process.exit(0);
@@ -76,8 +76,8 @@ async function holdWithClocks(ms: number, change: string): Promise<Result> {
     if (!require('node:worker_threads').isMainThread) { ${change} }`;
   const program = `
     const { connect } = await import(${JSON.stringify(bundled('packages/holdfast/src/client/client.ts'))});
-    const hf = await connect('memory:', { ttl: 60_000, watchdog: true });
-    await hf.lock('a').acquire();
+    const locks = await connect('memory:', { ttl: 60_000, watchdog: true });
+    await locks.acquire('a');
     await new Promise((resolve) => setTimeout(resolve, ${ms}));
     console.log('survived');
     process.exit(0);`;
@@ -112,19 +112,19 @@ describe('the watchdog', () => {
       const { connect } = await import(${JSON.stringify(bundled('packages/holdfast/src/client/client.ts'))});
       const block = (ms) => { const end = Date.now() + ms; while (Date.now() < end); };
       const pause = (ms) => new Promise((resolve) => setTimeout(resolve, ms));
-      const hf = await connect('memory:', { watchdog: true, ...${options} });
+      const locks = await connect('memory:', { watchdog: true, ...${options} });
       ${steps}
       process.exit(0);`);
 
   test('leaves a process alone that only has a schedule', async () => {
-    const steps = `hf.schedule('nightly', '0 2 1 1 *', () => {});
-      while (!(await hf.transact((tx) => tx.get('.holdfast/schedule/nightly')))) await pause(10);
+    const steps = `locks.schedule('nightly', '0 2 1 1 *', () => {});
+      while (!(await locks.transact((tx) => tx.get('.holdfast/schedule/nightly')))) await pause(10);
       await pause(50); block(1_500); console.log('survived');`;
     expect((await runWithClient(`{ ttl: '500ms' }`, steps)).output).toContain('survived');
   });
 
   test('leaves a busy process most of the drift margin to end its session', async () => {
-    const steps = `const { session } = await hf.lock('a').acquire();
+    const steps = `const { session } = await locks.acquire('a');
       block(session.remainingMs + 200); await pause(1_000); console.log('survived');`;
     expect((await runWithClient('{ ttl: 2_000, drift: 0.4 }', steps)).output).toContain('survived');
   });
@@ -132,8 +132,8 @@ describe('the watchdog', () => {
   test('has one thread for all sessions, which watches the earliest deadline', async () => {
     const steps = `let threads = 0;
       process.on('worker', () => threads++);
-      for (const ttl of [60_000, 1_000, 70_000]) await hf.lock('a' + ttl).acquire({ ttl });
-      await (await hf.lock('b').acquire()).release();
+      for (const ttl of [60_000, 1_000, 70_000]) await locks.acquire('a' + ttl, { ttl });
+      await (await locks.acquire('b')).release();
       console.log('threads:', threads); await pause(10); block(20_000);`;
     const { signal, output } = await runWithClient('{}', steps);
     expect([signal, output]).toEqual(['SIGKILL', expect.stringContaining('threads: 1')]);

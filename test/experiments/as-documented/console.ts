@@ -302,24 +302,24 @@ async function findFaults(page: Page): Promise<string[]> {
 
 async function attackMounted(trial: Trial): Promise<void> {
   const { page, url, part, check } = trial;
-  const hf = await openClient(trial, url, { ttl: '10m' });
-  const { token } = await hf.lock('billing').acquire();
-  hf.schedule('billing', '0 0 29 2 *', () => {});
+  const locks = await openClient(trial, url, { ttl: '10m' });
+  const { token } = await locks.acquire('billing');
+  locks.schedule('billing', '0 0 29 2 *', () => {});
   const origin = await FRAMEWORKS[part]!(trial, url);
-  await waitUntilStored(hf, 'billing');
+  await waitUntilStored(locks, 'billing');
   const stranger = await fetch(`${origin}/admin/locks?api=overview`, {
     headers: { [CONSOLE_HEADER]: '1' },
   });
   check('status without a login', stranger.status, stranger.status === 401);
 
-  const before = await readState(hf);
+  const before = await readState(locks);
   await page.context().addCookies([{ name: 'user', value: 'ann', url: origin }]);
   await page.goto(`${origin}/admin/locks`);
   await page.getByRole('link', { name: 'billing' }).click();
   await page.getByText('You may not change this lock').waitFor();
   await page.locator('.tenure.held').waitFor();
   await sendEverything(`${origin}/admin/locks`, token);
-  const isChanged = (await readState(hf)) !== before;
+  const isChanged = (await readState(locks)) !== before;
   check('changes by a read-only console', Number(isChanged), !isChanged);
 
   // This console has no database, and says so only after it has parsed the body.
@@ -332,7 +332,7 @@ async function attackMounted(trial: Trial): Promise<void> {
 
   await sendEverything(`${origin}/admin/control`, token);
   trial.control[`${part}: the lock is broken`] =
-    !(await hf.lock('billing').inspect()).holder && (await readState(hf)) !== before;
+    !(await locks.inspect('billing')).holder && (await readState(locks)) !== before;
 }
 
 async function readState({ engine }: Client): Promise<string> {

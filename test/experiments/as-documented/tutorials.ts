@@ -24,9 +24,9 @@ export const CONTROLS = {
   },
   'start/postgres': {
     from: 'await guardPostgres(orm)',
-    to: `await (await import('holdfast')).connect(pool).then((hf) => ({
-      withLock: async (name, work) => { await hf.lock(name).acquire(); return work(orm); },
-      close: () => hf.close(),
+    to: `await (await import('holdfast')).connect(pool).then((locks) => ({
+      withLock: async (name, work) => { await locks.acquire(name); return work(orm); },
+      close: () => locks.close(),
     }))`,
     harm: /^seat 8: booked\nseat 8: booked$/,
   },

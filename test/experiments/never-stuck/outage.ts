@@ -95,8 +95,8 @@ async function simulate(
     outage.connect(name),
   );
   await finish(Promise.all([keepSession(warm!), keepSession(closing!)]));
-  const holder = await finish(outage.connect('holder', '1h').lock('queue').acquire());
-  const waiter = warm!.lock('queue').acquire();
+  const holder = await finish(outage.connect('holder', '1h').acquire('queue'));
+  const waiter = warm!.acquire('queue');
   await finish(sleep(clock, 1_000));
   const fault = interruptible.inject(() => VERDICTS[mode]);
   if (mode === 'refuses') interruptible.cutStreams();
@@ -106,7 +106,7 @@ async function simulate(
   const lateMs = await finish(measureLimits(outage, [warm!, cold!]));
   const closeMs = await finish(measureClose(outage, [closing!, opening!]));
   // A call without a limit lasts as long as the outage.
-  const patient = cold!.lock('free').acquire();
+  const patient = cold!.acquire('free');
   await finish(sleep(clock, begunMs + OUTAGE_MS - clock.now()));
   const pending = unanswered;
   fault.uninstall();

@@ -21,7 +21,7 @@ import type { Outcome } from './upgrade/worker.ts';
 const pathOf = (relative: string): string => fileURLToPath(new URL(relative, import.meta.url));
 const FLAGS = [...SOURCE_FLAGS, '--import', pathOf('../../support/later-release.ts')];
 /** A grant is lost with this advice when its renewal is refused. */
-const ADVICE = /^(unsupported|grant-lost): .*upgrade the package holdfast/;
+const ADVICE = /^(unsupported|lock-lost): .*upgrade the package holdfast/;
 const LOOPS = ['lease', 'withLock', 'held'] as const;
 const PATIENCE_MS = 40_000;
 

@@ -130,9 +130,9 @@ async function sequence(
   seen: Record<string, string>,
 ): Promise<void> {
   const tokens = new Tokens();
-  const first = await a.lock('lock').acquire();
+  const first = await a.acquire('lock');
   seen['lock, first'] = tokens.describe(first.token);
-  const waiting = b.lock('lock').acquire();
+  const waiting = b.acquire('lock');
   await sleep(clock, WAIT_MS);
   await first.release();
   const second = await waiting;
@@ -160,7 +160,7 @@ async function sequence(
     });
   }
   seen.account = await a.transact(async (transaction) => (await transaction.get('account'))!.value);
-  const many = await b.locks(['x', 'y']).acquire();
+  const many = await b.acquire(['x', 'y']);
   seen['multi-lock'] = tokens.describe(many.token);
   await many.release();
   const reader = await a.readWriteLock('rw').acquire('read');
@@ -175,7 +175,7 @@ async function sequence(
   seen.unique = tokens.describe((await a.unique('name').claim('ada')).token);
   const cell = a.cell('cell');
   seen.cell = (await cell.compareAndSet(0, 'x')) === undefined ? 'conflict' : 'set';
-  const last = await a.lock('lock').acquire();
+  const last = await a.acquire('lock');
   seen['lock, last'] = tokens.describe(last.token);
   await last.release();
   // Releases continue in the background if the engine does not answer.

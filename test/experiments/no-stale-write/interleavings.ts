@@ -14,7 +14,7 @@ import { type Details, openAuthority, type TaskRun, Worker } from './interleavin
 const BLOCKED_MS = 250;
 
 interface Stage {
-  readonly hf: Client;
+  readonly locks: Client;
   readonly old: Worker;
   readonly successor: Worker;
   readonly canBlock: boolean;
@@ -51,7 +51,7 @@ export const experiment: Experiment = {
     );
     if (forms.length === 0) throw new Error(`--guard is one of ${Object.keys(FORMS).join(', ')}`);
     const authority = await openAuthority(context);
-    await using hf = await connect(authority);
+    await using locks = await connect(authority);
     const program = new URL('./interleavings/holder.ts', import.meta.url).href;
     const workers = await Worker.startAll(context, program, authority, 'old', 'successor');
     const addresses = forms.map(([, form]) => form.start(context));
@@ -62,7 +62,7 @@ export const experiment: Experiment = {
         const address = await addresses[i]!;
         await Promise.all(Object.values(workers).map((one) => one.run('open', { form, address })));
         const { ok, results, control } = await proveForm(context, form, {
-          hf,
+          locks,
           ...workers,
           canBlock,
         });
@@ -86,9 +86,9 @@ async function proveForm(context: Context, form: string, stage: Stage) {
   const count = (test: (result: Result) => unknown): number => results.filter(test).length;
   const lost = count((one) => one.lost);
   const applied = count((one) => one.appliedRejections);
-  const stale = count(({ old }) => old.code === 'stale');
+  const stale = count(({ old }) => old.code === 'stale-token');
   const served = count(({ successor }) => successor.outcome === 'acknowledged');
-  const noticed = count(({ old }) => old.code === 'grant-lost');
+  const noticed = count(({ old }) => old.code === 'lock-lost');
   const lostInControl = control.filter((one) => one.lost).length;
   const isServed = stage.canBlock ? served > results.length / 2 : served === results.length;
   return {
@@ -132,7 +132,7 @@ async function runAll(stage: Stage, steps: number, readsFirst: boolean): Promise
 }
 
 async function interleave(
-  { hf, old, successor, canBlock }: Stage,
+  { locks, old, successor, canBlock }: Stage,
   { stopAt, resumeAt, readsFirst }: Interleaving,
 ): Promise<Result> {
   const words = ['old', 'new'].map((name) => [name, stopAt, resumeAt, readsFirst].join('-'));
@@ -140,7 +140,7 @@ async function interleave(
   if (!(await reachesStop(first)))
     throw new Error(`the old holder ended before step ${stopAt}: ${(await first.done).message}`);
   old.suspend();
-  await hf.lock(LOCK).forceRelease({ reason: 'its holder is stopped' });
+  await locks.forceRelease(LOCK, { reason: 'its holder is stopped' });
   const second = successor.start('add', { word: words[1]!, stopAt: resumeAt, readsFirst });
   const hasTimedOut = resumeAt !== 'waiting' && !(await reachesStop(second));
   if (resumeAt === 'waiting') await Promise.race([second.done, pause(BLOCKED_MS)]);
@@ -149,8 +149,8 @@ async function interleave(
   successor.resume();
   const ends = await Promise.all([first.done, second.done]);
   const stored = String((await successor.run('peek', {})).text).split(' ');
-  // The work has only one write, so `stale` must mean that it was not applied.
-  const outcomes = ends.map(({ code, outcome }) => (code === 'stale' ? 'rejected' : outcome));
+  // The work has only one write, so `stale-token` must mean that it was not applied.
+  const outcomes = ends.map(({ code, outcome }) => (code === 'stale-token' ? 'rejected' : outcome));
   const count = (outcome: string, isStored: boolean): number =>
     outcomes.filter((one, i) => one === outcome && stored.includes(words[i]!) === isStored).length;
   return {

@@ -125,7 +125,7 @@ async function crashAt(
     .then(
       () => true,
       (error) => {
-        if (HoldfastError.is(error, 'stale')) return false;
+        if (HoldfastError.is(error, 'stale-token')) return false;
         throw error;
       },
     );

@@ -90,8 +90,7 @@ async function runCase(
   const url = `postgres://migrator@127.0.0.1:${server.port}/${name}`;
   const pool = new pg.Pool({ connectionString: url });
   context.cleanup(() => pool.end());
-  await using hf = await connect(url);
-  const lock = hf.lock(`migrations/${name}`);
+  await using locks = await connect(url);
   const project = join(context.scratch, name);
   mkdirSync(project);
   symlinkSync(MODULES, join(project, 'node_modules'));
@@ -110,7 +109,10 @@ async function runCase(
   );
   const outputs = (): string => replicas.map(({ output }) => output()).join('\n');
   const atGate = `select from pg_stat_activity where datname = '${name}' and wait_event_type = 'Lock' and query ~ 'lock_shared|concurrently'`;
-  while (!(await pool.query(atGate)).rowCount || (await lock.inspect()).waiters.length < 2) {
+  while (
+    !(await pool.query(atGate)).rowCount ||
+    (await locks.inspect(`migrations/${name}`)).waiters.length < 2
+  ) {
     if (replicas.some(({ hasEnded }) => hasEnded())) return `a replica ended early: ${outputs()}`;
     await sleep(100);
   }
@@ -122,7 +124,7 @@ async function runCase(
   if (pause !== 'index') await gate.query('commit');
   if (!one.expires) {
     await old.cutFromEngine();
-    await lock.forceRelease({ reason: 'paused' });
+    await locks.forceRelease(`migrations/${name}`, { reason: 'paused' });
   }
   let codes = await Promise.all(others.map(({ ended }) => ended));
   if (pause === 'index') {

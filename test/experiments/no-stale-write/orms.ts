@@ -39,7 +39,7 @@ interface Database {
 
 interface World extends Database {
   readonly context: Context;
-  readonly hf: Client;
+  readonly locks: Client;
   readonly clients: readonly string[];
   readonly shops: readonly Shop[];
   /** Fails if a pool does not end, because a broken transaction has kept its connection. */
@@ -78,7 +78,7 @@ const MYSQL_PARTS: typeof PARTS = {
   'stale holder': PARTS['stale holder, after a lease']!,
   'paused holder': {
     run: pauseHolder,
-    expected: ['grant-lost, unknown; then taken: new', 'sold: new,old'],
+    expected: ['lock-lost, unknown; then taken: new', 'sold: new,old'],
   },
   'scheduled transaction': PARTS['scheduled transaction']!,
 };
@@ -188,15 +188,15 @@ async function openWorld(context: Context, database: Database): Promise<World> {
   if (clients.length === 0)
     throw new Error('--clients: name one that serves both PostgreSQL and MySQL');
   // The lease outlasts the restart. Otherwise the schedule itself would run the tick again.
-  const hf = await connect(locks, { ttl: '60s', log: () => {} });
-  const shops = await openShops(hf, clients, urls);
+  const lockClient = await connect(locks, { ttl: '60s', log: () => {} });
+  const shops = await openShops(lockClient, clients, urls);
   const open = [...shops];
   const close = async (): Promise<void> => {
-    await within(hf.close(), 'the client to close');
+    await within(lockClient.close(), 'the client to close');
     for (const { name, orm } of open.splice(0)) await within(orm.close(), `${name} to close`);
   };
   context.cleanup(close);
-  return { ...database, context, hf, clients, shops, close };
+  return { ...database, context, locks: lockClient, clients, shops, close };
 }
 
 async function openMysql(context: Context, product: 'MariaDB' | 'MySQL'): Promise<Database> {
@@ -261,7 +261,7 @@ function compare(world: World, part: string, action: Action): Promise<Seen[]> {
 /** Three requests want one seat. The first keeps its lock while it awaits for longer than `idleTimeout`. The control has no lock. */
 function bookTogether(world: World): Promise<Seen[]> {
   return compare(world, 'booking', async ({ orm }, seat, isGuarded) => {
-    const db = await openGuard(world.adminUrl, orm, { hf: world.hf, idleTimeout: IDLE_MS });
+    const db = await openGuard(world.adminUrl, orm, { locks: world.locks, idleTimeout: IDLE_MS });
     const booking = { seat, customer: 'ann', meanwhile: () => pause(1.25 * IDLE_MS) };
     const work = (tx: unknown) => book(orm, tx, booking);
     // Plain statements that postgres.js 4 sends at the same moment through PgBouncer can hang.
@@ -274,10 +274,10 @@ function bookTogether(world: World): Promise<Seen[]> {
 /** The old holder shows its grant as text, so that only the database can refuse it. */
 function writeLate(world: World, successor: 'lease' | 'transaction'): Promise<Seen[]> {
   return compare(world, `stale after a ${successor}`, async ({ orm, db }, seat, isGuarded) => {
-    const lock = world.hf.lock(seat);
-    const old = await lock.run(String);
+    const old = await world.locks.withLock(seat, String);
     const bookFirst = (tx: unknown) => book(orm, tx, { seat, customer: 'new' });
-    if (successor === 'lease') await lock.run((grant) => db.enter(grant, bookFirst));
+    if (successor === 'lease')
+      await world.locks.withLock(seat, (grant) => db.enter(grant, bookFirst));
     else await db.withLock(seat, bookFirst);
     const work = (tx: unknown) => orm.sell(tx, { seat, customer: 'old' });
     try {
@@ -309,13 +309,13 @@ async function pauseHolder(world: World): Promise<Seen[]> {
   });
 }
 
-/** The database is killed while each job is in its transaction. The control has a fenced transaction in `hf.schedule`. */
+/** The database is killed while each job is in its transaction. The control has a fenced transaction in `locks.schedule`. */
 async function restartDuringTick(world: World): Promise<Seen[]> {
-  const { hf, shops } = world;
+  const { locks, shops } = world;
   const restarted = deferred<void>();
   const working = new Set<string>();
   const seen = compare(world, 'tick', async ({ orm }, seat, isGuarded) => {
-    await using db = await openGuard(world.adminUrl, orm, { hf });
+    await using db = await openGuard(world.adminUrl, orm, { locks });
     const job = async (tx: unknown): Promise<void> => {
       await orm.sell(tx, { seat, customer: 'ann' });
       working.add(seat);
@@ -329,7 +329,7 @@ async function restartDuringTick(world: World): Promise<Seen[]> {
         .catch(() => {});
       return (await db.schedules.history(name)).items.map(({ state }) => state);
     }
-    return [(await runOnce(hf, name, (run) => db.enter(run, job))).state];
+    return [(await runOnce(locks, name, (run) => db.enter(run, job))).state];
   });
   await eventually(() => working.size === 2 * shops.length, 'all jobs', 30_000);
   await world.restart();

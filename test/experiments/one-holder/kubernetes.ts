@@ -182,12 +182,12 @@ async function summarize({ name, events, lateWritesRefused }: Group, pool: pg.Po
 
 /** Each side waits for longer than the duration of the other, which is 4 s. */
 async function shareWithClientGo(cluster: Cluster): Promise<Results> {
-  await using hf = await connectKubernetes({
+  await using locks = await connectKubernetes({
     kubeConfig: cluster.loadConfig(),
     ttl: '3s',
     log: () => {},
   });
-  const election = hf.election('shared');
+  const election = locks.election('shared');
   const first = await election.campaign();
   await using manager = await cluster.startControllerManager('shared');
   const hasLed = () => /successfully acquired lease/i.test(manager.output());
@@ -209,14 +209,14 @@ async function shareWithClientGo(cluster: Cluster): Promise<Results> {
 /** The new cluster runs on etcd, which counts from 1. The revisions of `holdfast server run` would go on from the clock. */
 async function rebuild(context: Context, cluster: Cluster, pool: pg.Pool): Promise<Results> {
   const enter = async (tokenOffset: number): Promise<number> => {
-    await using hf = await connectKubernetes({ kubeConfig: cluster.loadConfig(), tokenOffset });
-    await using db = await guardPostgres(pool, { hf });
-    return await hf.lock('rebuilt').run((grant) => db.enter(grant, () => grant.token));
+    await using locks = await connectKubernetes({ kubeConfig: cluster.loadConfig(), tokenOffset });
+    await using db = await guardPostgres(pool, { locks });
+    return await locks.withLock('rebuilt', (grant) => db.enter(grant, () => grant.token));
   };
   const before = await enter(0);
   const etcd = await startEtcd();
   context.cleanup(() => cluster.stop().then(() => etcd.stop()));
   await cluster.build(etcd.port);
-  await assert.rejects(enter(0), { code: 'stale' });
+  await assert.rejects(enter(0), { code: 'stale-token' });
   return { 'token before the rebuild': before, 'token with the offset': await enter(1e14) };
 }

@@ -116,11 +116,11 @@ async function begin(context: Context, name: string, url: string, start: Start):
 /** Returns whether the command is alive when the next holder gets the lock. */
 async function survives({ directory, url, holder }: Round, fault: Fault): Promise<boolean> {
   holder.kill(fault);
-  const hf = await connect(url, { wait: '1h', log: () => {} });
-  const next = await hf.lock(lockOf(directory)).acquire();
+  const locks = await connect(url, { wait: '1h', log: () => {} });
+  const next = await locks.acquire(lockOf(directory));
   const isAlive = isRunning(directory);
   await next.release();
-  await hf.close();
+  await locks.close();
   return isAlive;
 }
 

@@ -67,8 +67,8 @@ export const experiment: Experiment = {
 };
 
 async function takesPerSecond(): Promise<number> {
-  await using hf = await connect('memory:');
-  const stock = hf.stock('seats');
+  await using locks = await connect('memory:');
+  const stock = locks.stock('seats');
   await stock.add(TAKES);
   const share = await stock.share(TAKES);
   const startMs = performance.now();

@@ -76,7 +76,9 @@ async function run({ scratch, options, cleanup, log }: Context): Promise<Report>
     }
   }
   const tried = 2 * chosen.length;
-  const refused = outcomes.filter(({ late, guarded }) => late === 'stale' && guarded === 'second');
+  const refused = outcomes.filter(
+    ({ late, guarded }) => late === 'stale-token' && guarded === 'second',
+  );
   const lost = outcomes.filter(({ control }) => control === 'late');
   const broke = lost.length === tried;
   return {

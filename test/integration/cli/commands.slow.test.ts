@@ -138,7 +138,7 @@ test.skipIf(process.platform !== 'linux')(
     const limited = ['-c', 'ulimit -n 200; exec "$0" "$@"', process.execPath, ...command];
     const server = follow(spawn('sh', limited, { stdio: ['ignore', 'pipe', 'pipe'] }));
     const [, port] = await server.said(/"url":"http:\/\/127\.0\.0\.1:(\d+)"/);
-    const hf = await connectTo(`etcd://127.0.0.1:${port}`);
+    const locks = await connectTo(`etcd://127.0.0.1:${port}`);
     const idle = Array.from({ length: 250 }, () => connect(Number(port), '127.0.0.1'));
     await Promise.all(idle.map((socket) => once(socket, 'connect')));
     for (const socket of idle) socket.on('error', () => {}).resume();
@@ -147,12 +147,12 @@ test.skipIf(process.platform !== 'linux')(
       () => idle.filter((socket) => socket.destroyed).length >= 50,
       'closed connections',
     );
-    await hf.lock('x').run(() => {});
+    await locks.withLock('x', () => {});
     const open = readdirSync(`/proc/${server.child.pid}/fd`).length;
     expect(open).toBeGreaterThan(100);
     expect(open).toBeLessThan(190);
     for (const socket of idle) socket.destroy();
-    await hf.close();
+    await locks.close();
   },
 );
 

@@ -13,10 +13,10 @@ const CONTROLS = /[^\P{Cc}\n\t]|[\p{Bidi_Control}\p{Zl}\p{Zp}]|^forged/mu;
 
 async function start() {
   const server = await serveMemory();
-  const hf = await server.connectAs(NAME);
-  await hf.lock(NAME).acquire();
-  await hf.cell(NAME).update(() => NAME);
-  await runOnce(hf, `${NAME}-schedule`, () => Promise.reject(new Error(NAME)));
+  const locks = await server.connectAs(NAME);
+  await locks.acquire(NAME);
+  await locks.cell(NAME).update(() => NAME);
+  await runOnce(locks, `${NAME}-schedule`, () => Promise.reject(new Error(NAME)));
   const env = { ...process.env, HOLDFAST_URL: server.url };
   return (...args: string[]) =>
     new Promise<string>((resolve) => {

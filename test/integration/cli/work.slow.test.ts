@@ -297,7 +297,7 @@ describe.skipIf(!installed(...postgresCommands))('on PostgreSQL', () => {
     expect(await holdfast('lock who seats')).toEqual(failed(EXIT.unavailable, 'keeps no locks'));
     expect(await query(url, `select from pg_namespace where nspname = 'holdfast'`)).toEqual([]);
 
-    await db.client.lock('seats').acquire();
+    await db.locks.acquire('seats');
     expect((await holdfast('lock who seats')).out).toContain('holds');
     expect(await holdfast('lock who other')).toEqual(failed(EXIT.free, 'is free in postgres'));
     await poll(async () => (await ask(db.console(MOUNT), 'overview')).text).toContain('"held":1');
@@ -595,7 +595,7 @@ describe.skipIf(!installed(...postgresCommands))('on PostgreSQL', () => {
   test('the schedules of both stores are shown, and removing a name in both needs a choice', async () => {
     const { db, run } = await start();
     await db.schedule('billing', RARELY, () => {}).run({ extra: true });
-    await runOnce(db.client, 'billing');
+    await runOnce(db.locks, 'billing');
     expect(await run('cron rm billing')).toEqual(failed(EXIT.usage, '--store'));
     await run('cron pause billing');
     expect((await run('cron ls')).out).toMatch(/waiting .* engine .*\nbilling +paused .* database/);
@@ -609,7 +609,7 @@ describe.skipIf(!installed(...postgresCommands))('on PostgreSQL', () => {
       lockSchedules: [{ lastRun: { state: 'completed' } }],
     });
     await run('cron rm billing --store engine');
-    expect([await listLockSchedules(db.client), (await db.schedules.list()).length]).toEqual([
+    expect([await listLockSchedules(db.locks), (await db.schedules.list()).length]).toEqual([
       [],
       1,
     ]);

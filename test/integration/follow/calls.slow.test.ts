@@ -84,17 +84,17 @@ describe.skipIf(!hasPostgres).each(['a directory', 'the same database'] as const
 
     test('an owned lock fails as stale after a swallowed commit, while its successor is still working', async () => {
       const { db, pool, sell } = await shop.open();
-      const { seat: lock, hf, other } = shop;
-      const [grant] = await hf.ownedLocks.acquire(lock, { owner: 'checkout', ttl: '2m' });
+      const { seat: lock, locks, other } = shop;
+      const [grant] = await locks.ownedLocks.acquire(lock, { owner: 'checkout', ttl: '2m' });
       let leave!: () => Promise<unknown>;
       const replace = async (): Promise<void> => {
-        await hf.ownedLocks.release(lock, { owner: 'checkout' });
+        await locks.ownedLocks.release(lock, { owner: 'checkout' });
         leave = await other.outside(() => stayInside((stay) => other.withLock(lock, stay)));
       };
       const work = () => transact(pool, (tx) => sell('old', tx).then(replace)).catch(() => {});
       const outcome = await outcomeOf(db.follow(grant!, work, { lock }));
       await leave();
-      expect([outcome, await shop.sales()]).toEqual(['stale', []]);
+      expect([outcome, await shop.sales()]).toEqual(['stale-token', []]);
     });
 
     test('a connection that is lost during the commit fails the call even if nobody has taken over', async () => {
@@ -144,11 +144,11 @@ describe.skipIf(!hasPostgres).each(['a directory', 'the same database'] as const
           return stay();
         }),
       );
-      const { token } = (await shop.hf.lock(shop.seat).inspect()).holders[0]!;
+      const { token } = (await shop.locks.inspect(shop.seat)).holders[0]!;
       const hold = { name: shop.seat, token, generation: 0, reason: 'a test' };
-      await breakHold(shop.hf.context, hold, new AbortController().signal);
-      expect(await written.promise).toBe('stale');
-      await expect(leave()).rejects.toMatchObject({ code: 'grant-lost', outcome: 'unknown' });
+      await breakHold(shop.locks.context, hold, new AbortController().signal);
+      expect(await written.promise).toBe('stale-token');
+      await expect(leave()).rejects.toMatchObject({ code: 'lock-lost', outcome: 'unknown' });
     });
 
     test("the caller's signal asks the work to end, and lets it tidy up", async () => {
@@ -172,7 +172,7 @@ describe.skipIf(!hasPostgres).each(['a directory', 'the same database'] as const
         once(signal, 'abort').then(() => outcomeOf(sell('old')).then(written.resolve));
       const call = db.follow(shop.seat, work, { timeLimit: '50ms' });
       await expect(call).rejects.toMatchObject({ code: 'deadline-exceeded', outcome: 'unknown' });
-      expect(await written.promise).toBe('stale');
+      expect(await written.promise).toBe('stale-token');
       await db.follow(shop.seat, () => {}, { wait: '10s' });
     });
 
@@ -184,7 +184,7 @@ describe.skipIf(!hasPostgres).each(['a directory', 'the same database'] as const
         throw FAILURE;
       });
       await expect(failed).rejects.toBe(FAILURE);
-      await expect(commit()).rejects.toMatchObject({ code: 'stale' });
+      await expect(commit()).rejects.toMatchObject({ code: 'stale-token' });
       expect(await shop.sales()).toEqual([]);
       expect(shop.warnings).toMatchObject([{ message: expect.stringContaining('db.outside') }]);
     });
@@ -228,15 +228,17 @@ describe.skipIf(!hasPostgres).each(['a directory', 'the same database'] as const
 
     test('the holder uses its grant again while a transaction of its work is open', async () => {
       const { db, pool, sell } = await shop.open();
-      const old = await shop.hf.lock(shop.seat).run(String);
-      await using grant = await shop.hf.lock(shop.seat).acquire();
+      const old = await shop.locks.withLock(shop.seat, String);
+      await using grant = await shop.locks.acquire(shop.seat);
       await db.follow(grant, () =>
         transact(pool, async (tx) => {
           await sell('own', tx);
           await db.enter(grant, (entered) => sell('enter', entered));
           await db.follow(grant, () => sell('follow'));
           // An older holder neither waits for this transaction, nor ends it.
-          await expect(db.outside(() => db.fence(old))).rejects.toMatchObject({ code: 'stale' });
+          await expect(db.outside(() => db.fence(old))).rejects.toMatchObject({
+            code: 'stale-token',
+          });
         }),
       );
       expect(await shop.sales()).toEqual(['own', 'enter', 'follow']);
@@ -255,14 +257,14 @@ describe.skipIf(!hasPostgres).each(['a directory', 'the same database'] as const
     test('a client that connects within refused work takes locks', async () => {
       const { db } = await shop.open({ follow: followQueries({ strict: true }) });
       const lock = async () =>
-        (await startClient(shop.url)).lock(`${shop.seat}/inner`).run(() => {}, { wait: '10s' });
+        (await startClient(shop.url)).withLock(`${shop.seat}/inner`, () => {}, { wait: '10s' });
       await db.withLock(shop.seat, lock);
       await shop.followReplaced(db, lock);
     });
 
     test('a reader replaces a writer, and cannot follow', async () => {
       const { db, sell } = await shop.open({ kind: 'read-write-lock' });
-      const lock = shop.hf.readWriteLock(shop.seat);
+      const lock = shop.locks.readWriteLock(shop.seat);
       const writer = await lock.acquire('write');
       const leave = await stayInside((stay) =>
         db.follow({ grant: String(writer) }, () => stay().then(() => sell('old')), {
@@ -278,14 +280,14 @@ describe.skipIf(!hasPostgres).each(['a directory', 'the same database'] as const
 
     test('it follows the lock of an owner across renewals, as does enter, until the next holder', async () => {
       const { db, sell } = await shop.open();
-      const { seat: lock, hf } = shop;
+      const { seat: lock, locks } = shop;
       const terms = { owner: 'checkout', ttl: '2m' };
-      const [grant] = await hf.ownedLocks.acquire(lock, terms);
+      const [grant] = await locks.ownedLocks.acquire(lock, terms);
       await db.enter(grant!, (tx) => sell('enter', tx), { lock });
       const work = async (): Promise<void> => {
-        await hf.ownedLocks.renew(lock, terms);
+        await locks.ownedLocks.renew(lock, terms);
         await sell('renewed');
-        await hf.ownedLocks.release(lock, { owner: terms.owner });
+        await locks.ownedLocks.release(lock, { owner: terms.owner });
         await db.outside(() => db.withLock(lock, (tx) => sell('new', tx)));
         await sell('old');
       };
@@ -295,7 +297,7 @@ describe.skipIf(!hasPostgres).each(['a directory', 'the same database'] as const
 
     test('it follows a scheduled run', async () => {
       const { db, sell } = await shop.open();
-      await runOnce(shop.hf, shop.seat, (run) =>
+      await runOnce(shop.locks, shop.seat, (run) =>
         db.follow(run, async () => void (await sell('run'))),
       );
       expect(await shop.sales()).toEqual(['run']);
@@ -322,7 +324,7 @@ describe.skipIf(!hasPostgres).each(['a directory', 'the same database'] as const
       await db.jobs.restart(shop.seat, '1');
       await eventually(async () => (await shop.sales()).length > 0, 'the second attempt');
       wake.resolve();
-      expect([await written.promise, await shop.sales()]).toEqual(['stale', ['new']]);
+      expect([await written.promise, await shop.sales()]).toEqual(['stale-token', ['new']]);
       await closed;
     });
 
@@ -416,7 +418,7 @@ describe.skipIf(!hasPostgres)('follow', () => {
 
   test('bad input says what to do', async () => {
     const { db } = await shop.open();
-    const text = await shop.hf.lock(shop.seat).run(String);
+    const text = await shop.locks.withLock(shop.seat, String);
     // @ts-expect-error: this guard was opened without the option
     await expect(shop.other.follow('a', () => {})).rejects.toThrow('{ follow: followQueries() }');
     for (const follow of [true, false, null, 'strict', { strict: true }, followQueries])
@@ -428,7 +430,7 @@ describe.skipIf(!hasPostgres)('follow', () => {
     await expect(db.follow('a', () => {}, { signal: 1 as never })).rejects.toThrow('AbortSignal');
     await expect(db.follow('a', undefined as never)).rejects.toThrow('follow(name, work');
     await expect(db.follow(undefined as never, () => {})).rejects.toMatchObject({
-      code: 'token-invalid',
+      code: 'invalid-token',
     });
     await expect(db.follow({ grant: text }, () => {})).rejects.toThrow('say which one');
     await expect(db.follow(text, () => {}, { lock: shop.seat })).rejects.toMatchObject({
@@ -438,7 +440,7 @@ describe.skipIf(!hasPostgres)('follow', () => {
 
   test('the engine of a test has followers of its own', async () => {
     const { db, sell } = await shop.open();
-    const inTest = await shop.open({ hf: await startClient('memory:') });
+    const inTest = await shop.open({ locks: await startClient('memory:') });
     await db.follow(shop.seat, () => inTest.db.follow(shop.seat, () => sell('ann')));
     expect(await shop.sales()).toEqual(['ann']);
   });

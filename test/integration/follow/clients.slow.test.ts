@@ -32,7 +32,7 @@ describe.skipIf(!hasPostgres)('follow', () => {
     const open = (follow = followQueries()) =>
       guardPostgres(orm.client, {
         ...orm.options,
-        hf: shop.hf,
+        locks: shop.locks,
         poolSize: POOL_SIZE,
         follow,
       }) as Promise<Guard & CanFollow>;
@@ -82,7 +82,7 @@ describe.skipIf(!hasPostgres)('follow', () => {
       const late = shop.followReplaced(db, () =>
         jobs.enqueue(undefined, { id: `${shop.seat}/old` }),
       );
-      await expect(late).rejects.toMatchObject({ code: 'stale' });
+      await expect(late).rejects.toMatchObject({ code: 'stale-token' });
       const select = 'select id from holdfast_guard.jobs where starts_with(id, $1)';
       expect((await shop.owner.query(select, [shop.seat])).rows).toEqual([
         { id: `${shop.seat}/new` },
@@ -114,7 +114,7 @@ describe.skipIf(!hasPostgres)('follow', () => {
     });
 
     test('a refused commit does not pass an ended backend on to a waiting request', async () => {
-      const grant = await shop.hf.lock(shop.seat).acquire();
+      const grant = await shop.locks.acquire(shop.seat);
       const leaves = await times(POOL_SIZE - 1, () => stayInside((stay) => orm.transact(stay)));
       const isFull = deferred<void>();
       const innocent = outcomeOf(isFull.promise.then(() => sell('innocent')));
@@ -129,7 +129,7 @@ describe.skipIf(!hasPostgres)('follow', () => {
           execFileSync(locate('psql')!, ['-d', shop.server.url, '-c', evict]);
         }),
       );
-      await expect(late).rejects.toMatchObject({ code: 'grant-lost' });
+      await expect(late).rejects.toMatchObject({ code: 'lock-lost' });
       await innocent;
       await Promise.allSettled(leaves.map((leave) => leave()));
       expect([await innocent, await shop.sales()]).toEqual(['ok', ['innocent']]);
@@ -208,7 +208,7 @@ describe.skipIf(!hasPostgres)('follow', () => {
   async function openWith(name: string) {
     const orm: Library<Foreign> = await ORMS[name]!(shop.url, POOL_SIZE);
     onTestFinished(async () => void (await orm.close()));
-    const db = await guardPostgres(orm.client, { hf: shop.hf, follow: followQueries() });
+    const db = await guardPostgres(orm.client, { locks: shop.locks, follow: followQueries() });
     return { db, client: orm.client };
   }
 

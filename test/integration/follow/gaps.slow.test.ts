@@ -54,7 +54,7 @@ describe.skipIf(!hasPostgres)('follow', () => {
       async 'an entity that MikroORM flushes after the work'() {
         const { client, sales, close } = await openMikroOrm(shop.url, 4);
         onTestFinished(async () => void (await close()));
-        const db = await guardPostgres(client, { hf: shop.hf, follow: followQueries() });
+        const db = await guardPostgres(client, { locks: shop.locks, follow: followQueries() });
         const em = client.em.fork();
         await db.follow(shop.seat, () => em.create(sales, { seat: shop.seat, customer: 'old' }));
         await em.flush();
@@ -128,7 +128,7 @@ describe.skipIf(!hasPostgres)('follow', () => {
   );
 
   test("a protected table accepts the follower of a test's engine", async () => {
-    const { db, sell } = await shop.open({ hf: await startClient('memory:') });
+    const { db, sell } = await shop.open({ locks: await startClient('memory:') });
     await protect();
     await db.follow(shop.seat, () => sell('ann'));
   });
@@ -144,7 +144,7 @@ describe.skipIf(!hasPostgres)('follow', () => {
   test('a client whose copy of pg cannot be found is refused at the opening', async () => {
     const kysely = new Kysely({ dialect: new PostgresDialect({ pool: openPoolOfCopy() }) });
     await expect(
-      guardPostgres(kysely, { hf: shop.hf, follow: followQueries() }),
+      guardPostgres(kysely, { locks: shop.locks, follow: followQueries() }),
     ).rejects.toMatchObject({
       code: 'unsupported',
     });

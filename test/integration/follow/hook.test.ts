@@ -88,7 +88,7 @@ describe.skipIf(!hasPostgres)('follow', () => {
     const copy = await import('../../../packages/holdfast/src/database/postgres/index.ts');
     const plugin = await import('../../../packages/holdfast/src/follow/index.ts');
     await using second = await copy.guardPostgres(pool, {
-      hf: shop.hf,
+      locks: shop.locks,
       follow: plugin.followQueries(),
     });
     await shop.followReplaced(db, () => second.outside(() => sell('outside')));
@@ -137,14 +137,14 @@ describe.skipIf(!hasPostgres)('follow', () => {
           leftovers.push(ended.promise.then(() => forTick.sell('old')));
           throw FAILURE;
         };
-        await makeOverdue(shop.hf, shop.seat);
+        await makeOverdue(shop.locks, shop.seat);
         await start(forTick.db, Cron(YEARLY, { name: shop.seat, follow }), method);
         await start(forJob.db, DefineJob(shop.seat, { retries: 0, follow }), method);
         await eventually(
           async () =>
-            (await listLockSchedules(shop.hf)).some(
+            (await listLockSchedules(shop.locks)).some(
               ({ name, lastRun }) => name === shop.seat && lastRun?.endedAtMs,
-            ) && !(await shop.hf.lock(shop.seat).inspect()).holder,
+            ) && !(await shop.locks.inspect(shop.seat)).holder,
           'the scheduled run',
         );
         await outcomeOf(forJob.db.defineJob<string>(shop.seat).enqueueAndWait('job', { id: '1' }));

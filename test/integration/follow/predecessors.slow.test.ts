@@ -38,7 +38,7 @@ describe.skipIf(!hasPostgres)('follow', () => {
       await queue.push('new');
       await late.promise;
     });
-    expect([await late.promise, await shop.sales()]).toEqual(['stale', ['new']]);
+    expect([await late.promise, await shop.sales()]).toEqual(['stale-token', ['new']]);
   });
 
   test('a shared queue cannot pass a stale write through a protected table, however slow the old callback is', async () => {
@@ -61,7 +61,7 @@ describe.skipIf(!hasPostgres)('follow', () => {
     wake.resolve();
     expect([successor, await late.promise, await shop.sales()]).toEqual([
       'not-acquired',
-      'stale',
+      'stale-token',
       [],
     ]);
   });
@@ -86,7 +86,7 @@ describe.skipIf(!hasPostgres)('follow', () => {
     await abandon(db, () => ended.promise);
     const call = db.follow(shop.seat, () => sell('ann'), { signal: AbortSignal.timeout(300) });
     await expect(call).rejects.toMatchObject({ code: 'deadline-exceeded', outcome: 'rejected' });
-    await using grant = await shop.hf.lock(shop.seat).acquire();
+    await using grant = await shop.locks.acquire(shop.seat);
     // A call that waited would see the callback return, and would succeed.
     setTimeout(ended.resolve, 2_500);
     await expect(db.follow(grant, () => sell('bob'), { wait: 0 })).rejects.toMatchObject(REJECTED);
@@ -120,7 +120,7 @@ describe.skipIf(!hasPostgres)('follow', () => {
 
   test('work does not wait for other work of its own grant', async () => {
     const { db } = await shop.open();
-    await using grant = await shop.hf.lock(shop.seat).acquire();
+    await using grant = await shop.locks.acquire(shop.seat);
     await db.follow(grant, () => db.follow(grant, () => {}));
     expect(countWarnings()).toBe(0);
   });

@@ -19,14 +19,14 @@ import { type Postgres, startPostgres } from '../../support/servers/postgres.ts'
 
 export type Guard = DatabaseGuard<unknown>;
 export const FAILURE = new Error('the work has failed');
-export const STALE = { code: 'stale', outcome: 'unknown' };
+export const STALE = { code: 'stale-token', outcome: 'unknown' };
 export const INSERT = 'insert into sales (seat, customer) values ($1, $2)';
 
 export class Shop {
   server!: Postgres;
   owner!: pg.Pool;
   url!: string;
-  hf!: Client;
+  locks!: Client;
   /** The guard of another process, without the option. */
   other!: Guard;
   /** The name of the lock, and of the seat. Each test has its own. */
@@ -49,7 +49,7 @@ export class Shop {
     { follow = followQueries(), ...options }: PostgresGuardOptions = {},
     pool = this.openPool(),
   ) {
-    const db = await guardPostgres(pool, { hf: this.hf, ...options, follow });
+    const db = await guardPostgres(pool, { locks: this.locks, ...options, follow });
     onTestFinished(() => db.close());
     const sell = (customer: string, through: pg.Pool | pg.ClientBase = pool) =>
       through.query(INSERT, [this.seat, customer]);
@@ -57,7 +57,7 @@ export class Shop {
   }
 
   async openWithoutFollow(pool = this.openPool()) {
-    const db = await guardPostgres(pool, { hf: this.hf });
+    const db = await guardPostgres(pool, { locks: this.locks });
     onTestFinished(() => db.close());
     return db;
   }
@@ -72,7 +72,7 @@ export class Shop {
     work: (replace: () => Promise<void>) => PromiseLike<T>,
   ): Promise<T> {
     const { seat: lock, other } = this;
-    const grant = await this.hf.lock(lock).acquire();
+    const grant = await this.locks.acquire(lock);
     const replace = async (): Promise<void> => {
       await grant.release();
       await other.outside(() => other.withLock(lock, (tx) => (tx as pg.Client).query('select')));
@@ -102,7 +102,7 @@ export function useShop(locks: 'a directory' | 'the same database' = 'a director
     await shop.owner.query(`
       create function sell(seat text) returns int language sql as $$ insert into sales (seat, customer) values (seat, 'function') returning 1 $$;
       create procedure sell_after_commit(seat text) language plpgsql as $$ begin commit; perform sell(seat); end $$`);
-    shop.hf = await connect(
+    shop.locks = await connect(
       locks === 'a directory' ? join(shop.server.directory, 'locks') : shop.url,
       {
         log: (level, message, { stack }) =>
@@ -110,7 +110,7 @@ export function useShop(locks: 'a directory' | 'the same database' = 'a director
       },
     );
     otherPool = openPool(shop.url);
-    shop.other = (await guardPostgres(otherPool, { hf: shop.hf })) as Guard;
+    shop.other = (await guardPostgres(otherPool, { locks: shop.locks })) as Guard;
   });
   beforeEach(() => {
     shop.seat = randomUUID();
@@ -118,7 +118,7 @@ export function useShop(locks: 'a directory' | 'the same database' = 'a director
   });
   afterAll(async () => {
     await shop.other?.close();
-    await shop.hf?.close();
+    await shop.locks?.close();
     await Promise.all([otherPool?.end(), shop.owner?.end()]);
     await shop.server?.stop();
   });

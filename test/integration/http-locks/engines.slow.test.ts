@@ -70,13 +70,13 @@ const ENGINES = [
 for (const [title, programs, start] of ENGINES) {
   describe.skipIf(!installed(...programs)).concurrent(`on ${title}`, () => {
     let url: string;
-    let hf: Client;
+    let locks: Client;
     let a: Caller;
     let b: Caller;
     beforeAll(async () => {
       const [engine, first, second] = await start();
       url = engine!;
-      hf = own(await connect(url, { holder: 'node' }));
+      locks = own(await connect(url, { holder: 'node' }));
       [a, b] = [new Caller(first!), new Caller(second!)];
     });
     const untilWaiters = (name: string, count: number) =>
@@ -89,7 +89,7 @@ for (const [title, programs, start] of ENGINES) {
       expect(await b.inspect(name)).toMatchObject({
         holders: [{ holder: 'ada', token: held.grant.token }],
       });
-      const waiting = hf.lock(name).acquire();
+      const waiting = locks.acquire(name);
       await untilWaiters(name, 1);
       expect(await b.renew(held)).toEqual({ status: 200, validForMs: 9_500 });
       await b.release(held);
@@ -119,7 +119,7 @@ for (const [title, programs, start] of ENGINES) {
 
     test('copies that wait for longer than their TTL get one grant', async () => {
       const [name, key] = ['copies', randomUUID()];
-      const grant = await hf.lock(name).acquire();
+      const grant = await locks.acquire(name);
       const copies = Promise.all([a, b].map((one) => one.acquire({ name, waitMs: 60_000 }, key)));
       await untilWaiters(name, 1);
       await sleep(TTL_MS + 200);
@@ -135,7 +135,7 @@ for (const [title, programs, start] of ENGINES) {
       async (waitMs) => {
         const [name, key] = [`killed/${waitMs}`, randomUUID()];
         const body = { name, ttlMs: 600_000, holder: 'ada' };
-        const grant = await hf.lock(name).acquire();
+        const grant = await locks.acquire(name);
         await killWhileWaiting(url, { body, key, observer: a });
         await grant.release();
         const strangers = await Promise.all([
@@ -156,7 +156,7 @@ for (const [title, programs, start] of ENGINES) {
     test('a repeat that gives up leaves no waiting claim of a killed replica', async () => {
       const [name, key] = ['killed/waiting', randomUUID()];
       const body = { name, ttlMs: 600_000 };
-      const grant = await hf.lock(name).acquire();
+      const grant = await locks.acquire(name);
       await killWhileWaiting(url, { body, key, observer: a });
       expect(await b.acquire(body, key)).toMatchObject({ status: 409 });
       await grant.release();
@@ -167,9 +167,9 @@ for (const [title, programs, start] of ENGINES) {
       const [name, key] = ['expiry', randomUUID()];
       const sentAtMs = performance.now();
       const old = await a.acquire({ name }, key);
-      await hf
-        .lock(name)
-        .run(() => expect(performance.now() - sentAtMs).toBeGreaterThan(TTL_MS - 100));
+      await locks.withLock(name, () =>
+        expect(performance.now() - sentAtMs).toBeGreaterThan(TTL_MS - 100),
+      );
       const next = await b.acquire({ name }, key);
       expect(await b.renew(old)).toMatchObject({ status: 410 });
       await b.release(old);
@@ -178,7 +178,7 @@ for (const [title, programs, start] of ENGINES) {
 
     test('a disconnect ends the wait', async () => {
       const name = 'disconnect';
-      await using _grant = await hf.lock(name).acquire();
+      await using _grant = await locks.acquire(name);
       const left = new AbortController();
       const waiting = a.acquire({ name, ttlMs: 60_000, waitMs: 60_000 }, undefined, left.signal);
       await untilWaiters(name, 1);
@@ -190,8 +190,8 @@ for (const [title, programs, start] of ENGINES) {
     test('a broken lock is neither renewed nor given to a repeat', async () => {
       const [name, key] = ['broken', randomUUID()];
       const held = await a.acquire({ name }, key);
-      await hf.lock(name).forceRelease({ reason: 'test' });
-      expect(await b.renew(held)).toMatchObject({ status: 410, code: 'grant-lost' });
+      await locks.forceRelease(name, { reason: 'test' });
+      expect(await b.renew(held)).toMatchObject({ status: 410, code: 'lock-lost' });
       expect(await b.acquire({ name }, key)).toMatchObject({ status: 410 });
     });
 

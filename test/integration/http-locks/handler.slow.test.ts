@@ -35,16 +35,18 @@ afterEach(async () => {
 });
 
 async function start(options?: Partial<LockApiOptions>, beside?: Client) {
-  const hf = await connect(beside?.engine ?? 'memory:', { namespace: 'shop/' });
-  closing.push(() => hf.close());
+  const locks = await connect(beside?.engine ?? 'memory:', { namespace: 'shop/' });
+  closing.push(() => locks.close());
   const app = express()
     .use(express.json())
     .use(
       '/internal',
-      toNodeHandler(lockApiHandler(hf, { path: '/internal', authorize: () => true, ...options })),
+      toNodeHandler(
+        lockApiHandler(locks, { path: '/internal', authorize: () => true, ...options }),
+      ),
     );
   const url = `${await listening(createServer(app), closing)}/internal`;
-  return { hf, url, api: new Caller(url) };
+  return { locks, url, api: new Caller(url) };
 }
 
 function untilWaiter(api: Caller): Promise<void> {
@@ -69,10 +71,13 @@ function intercept(
 }
 
 /** Holds back the first such operation. Resolves when it has been sent, with the function that lets it arrive. */
-function delayFirst(hf: Client, matches: (operation: Operation) => boolean): Promise<() => void> {
+function delayFirst(
+  locks: Client,
+  matches: (operation: Operation) => boolean,
+): Promise<() => void> {
   const [sent, arrival] = [deferred<() => void>(), deferred<void>()];
   let isFirst = true;
-  intercept(hf, matches, async (apply) => {
+  intercept(locks, matches, async (apply) => {
     if (!isFirst) return await apply();
     isFirst = false;
     sent.resolve(() => arrival.resolve());
@@ -93,7 +98,7 @@ test('the OpenAPI file is valid; control: a wrong file and a wrong answer are re
 
 test('only a program with the secret gets a lock', async () => {
   const secret = randomUUID();
-  const { hf, url } = await start({ secret });
+  const { locks, url } = await start({ secret });
   const authorization = `Bearer ${secret}`;
   const acquire = (headers: Record<string, string>) => new Caller(url, headers).acquire({ name });
   expect(await acquire({})).toMatchObject({ status: 401 });
@@ -104,7 +109,7 @@ test('only a program with the secret gets a lock', async () => {
   });
   expect(await acquire({ authorization })).toMatchObject({ grant: { lock: `shop/${name}` } });
   for (const bad of [undefined, '', 'short'])
-    expect(() => lockApiHandler(hf, { path: '/', secret: bad })).toThrow('16 or more');
+    expect(() => lockApiHandler(locks, { path: '/', secret: bad })).toThrow('16 or more');
 });
 
 test('the command needs a secret beyond loopback', async () => {
@@ -114,23 +119,23 @@ test('the command needs a secret beyond loopback', async () => {
 });
 
 test('the record reveals no handle, and is not copied', async () => {
-  const { hf, api } = await start();
+  const { locks, api } = await start();
   const held = await api.acquire({ name });
-  const { items } = await hf.engine.records({ prefix: '', limit: 9 });
+  const { items } = await locks.engine.records({ prefix: '', limit: 9 });
   expect(JSON.stringify(items)).not.toContain(held.handle.slice(-43));
   await api.release({ handle: held.handle.slice(0, -43) + items[0]!.key.slice(-43) });
   await using target = await connect('memory:');
-  expect(await copy(hf.engine, target.engine)).toEqual({ records: 0, holders: 1 });
+  expect(await copy(locks.engine, target.engine)).toEqual({ records: 0, holders: 1 });
 });
 
 test('waits are limited, and a replica that closes ends them but no grant', async () => {
   const other = await start();
-  const { hf, api } = await start({ waitsMax: 1 }, other.hf);
+  const { locks, api } = await start({ waitsMax: 1 }, other.locks);
   const held = await api.acquire(LONG_WAIT);
   const waiting = api.acquire(LONG_WAIT);
   await untilWaiter(api);
   expect(await api.acquire(LONG_WAIT)).toMatchObject({ status: 429 });
-  await hf.close();
+  await locks.close();
   expect(await waiting).toMatchObject({ status: 503 });
   expect((await other.api.inspect(name)).waiters).toEqual([]);
   expect(await other.api.renew(held)).toMatchObject({ status: 200 });
@@ -138,27 +143,27 @@ test('waits are limited, and a replica that closes ends them but no grant', asyn
 
 test('a repeat gets the grant of a copy whose caller has left and whose commit gets no answer', async () => {
   const other = await start();
-  const { hf, api } = await start({}, other.hf);
+  const { locks, api } = await start({}, other.locks);
   const [key, left] = [randomUUID(), new AbortController()];
-  intercept(hf, isCommit, async (apply) => {
+  intercept(locks, isCommit, async (apply) => {
     await apply();
     left.abort();
     return deferred<never>().promise;
   });
   await expect(api.acquire({ name }, key, left.signal)).rejects.toThrow('aborted');
   const held = await other.api.acquire({ name }, key);
-  await hf.close();
+  await locks.close();
   await sleep(150);
   expect(await other.api.renew(held)).toMatchObject({ status: 200 });
 });
 
 test('a slow copy whose claim is being ended cannot commit, and answers with the same grant', async () => {
-  const [{ hf, api }, key] = [await start(), randomUUID()];
-  const commit = delayFirst(hf, isCommit);
+  const [{ locks, api }, key] = [await start(), randomUUID()];
+  const commit = delayFirst(locks, isCommit);
   const slow = api.acquire({ name }, key);
   const letCommitArrive = await commit;
-  const end = hf.engine.end.bind(hf.engine);
-  vi.spyOn(hf.engine, 'end').mockImplementationOnce(async (...args) => {
+  const end = locks.engine.end.bind(locks.engine);
+  vi.spyOn(locks.engine, 'end').mockImplementationOnce(async (...args) => {
     letCommitArrive();
     await sleep(300);
     await end(...args);
@@ -170,11 +175,11 @@ test('a slow copy whose claim is being ended cannot commit, and answers with the
 });
 
 test('a late repeat leaves a claim alone whose grant the caller has', async () => {
-  const [{ hf, api }, key] = [await start(), randomUUID()];
-  const commit = delayFirst(hf, isCommit);
+  const [{ locks, api }, key] = [await start(), randomUUID()];
+  const commit = delayFirst(locks, isCommit);
   const slow = api.acquire({ name }, key);
   const letCommitArrive = await commit;
-  const ticket = delayFirst(hf, isWrite);
+  const ticket = delayFirst(locks, isWrite);
   const repeat = api.acquire({ name }, key);
   const letTicketArrive = await ticket;
   letCommitArrive();
@@ -196,9 +201,9 @@ test('a copy waits again when the copy that has ended its claim gives up', async
 });
 
 test('simultaneous copies settle on one claim, and get one grant', async () => {
-  const [{ hf, api }, key] = [await start(), randomUUID()];
+  const [{ locks, api }, key] = [await start(), randomUUID()];
   const first = await api.acquire(LONG_WAIT);
-  const open = vi.spyOn(hf.engine, 'open');
+  const open = vi.spyOn(locks.engine, 'open');
   const copies = Promise.all(Array.from({ length: 8 }, () => api.acquire(LONG_WAIT, key)));
   await eventually(() => open.mock.calls.length >= 8, 'the copies');
   await sleep(700);
@@ -211,23 +216,23 @@ test('simultaneous copies settle on one claim, and get one grant', async () => {
 });
 
 test('waiters do not read the queue, neither while they wait nor when they give up', async () => {
-  const { hf, api } = await start();
+  const { locks, api } = await start();
   await api.acquire(LONG_WAIT);
-  const queues = vi.spyOn(hf.engine, 'queues');
+  const queues = vi.spyOn(locks.engine, 'queues');
   const waits = Array.from({ length: 20 }, () => api.acquire({ name, waitMs: 500 }));
   expect(await Promise.all(waits)).toMatchObject(Array(20).fill({ status: 409 }));
   expect(queues.mock.calls.filter(([query]) => Object(query).needsWaiters !== false)).toEqual([]);
 });
 
 test('a forged ticket does not make a repeat end the claim of another caller', async () => {
-  const [{ hf, api }, key] = [await start(), randomUUID()];
+  const [{ locks, api }, key] = [await start(), randomUUID()];
   const held = await api.acquire(LONG_WAIT);
   const waiting = api.acquire(LONG_WAIT, key);
   await untilWaiter(api);
-  const { items } = await hf.engine.records({ prefix: 'shop/.holdfast/http/', limit: 9 });
+  const { items } = await locks.engine.records({ prefix: 'shop/.holdfast/http/', limit: 9 });
   const ticket = items.find((one) => one.key.includes('-ticket-'))!;
   const value = ticket.value.replace(/ .*/, ` ${held.grant.sessionId}`);
-  await write(hf.context, { changes: [{ key: `${ticket.key}x`, value }] }, hf.context.closed);
+  await write(locks.context, { changes: [{ key: `${ticket.key}x`, value }] }, locks.context.closed);
   expect(await api.acquire({ ...LONG_WAIT, waitMs: 0 }, key)).toMatchObject({ status: 409 });
   expect(await api.renew(held)).toMatchObject({ status: 200 });
   await api.release(held);
@@ -235,9 +240,9 @@ test('a forged ticket does not make a repeat end the claim of another caller', a
 });
 
 test('if records are refused, a release works and an acquire leaves the lock free', async () => {
-  const { hf, api } = await start();
+  const { locks, api } = await start();
   const held = await api.acquire({ name });
-  intercept(hf, isWrite, async () => [{ type: 'refused', code: 'no-space', message: 'full' }]);
+  intercept(locks, isWrite, async () => [{ type: 'refused', code: 'no-space', message: 'full' }]);
   expect(await api.release(held)).toEqual({ status: 200 });
   expect(await api.acquire({ name })).toMatchObject({ status: 507 });
   expect((await api.inspect(name)).holders).toEqual([]);
@@ -369,9 +374,9 @@ test('on a server, a user ends the claim that a killed replica has left', async 
 });
 
 test('a forged record does not make its caller end another lock', async () => {
-  const { hf, api } = await start();
+  const { locks, api } = await start();
   const held = await api.acquire({ name });
-  const [record] = (await hf.engine.records({ prefix: 'shop/.holdfast/http/', limit: 1 })).items;
+  const [record] = (await locks.engine.records({ prefix: 'shop/.holdfast/http/', limit: 1 })).items;
   const payroll = await api.acquire({ name: 'payroll' });
   const value = record!.value.replace(
     /"sessionId":"[^"]*"/,
@@ -379,9 +384,9 @@ test('a forged record does not make its caller end another lock', async () => {
   );
   expect(value).not.toBe(record!.value);
   await write(
-    hf.context,
+    locks.context,
     { expect: [], changes: [{ key: record!.key, value }] },
-    hf.context.closed,
+    locks.context.closed,
   );
   await api.release(held);
   expect(await api.renew(payroll)).toMatchObject({ status: 200 });

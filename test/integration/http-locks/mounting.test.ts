@@ -22,9 +22,9 @@ const OPEN = { path: '/holdfast', authorize: () => true };
 const secret = randomUUID();
 
 async function openClient() {
-  const hf = await connect('memory:', { log: () => {} });
-  onTestFinished(() => hf.close());
-  return hf;
+  const locks = await connect('memory:', { log: () => {} });
+  onTestFinished(() => locks.close());
+  return locks;
 }
 
 /** Unlike `fetch`, the result sends any path and any host unchanged. */
@@ -125,7 +125,7 @@ for (const [name, mount, target] of [
   ['the console', consoleHandler, '/holdfast?api=overview'],
 ] as const) {
   test(`${name} needs a path, and a decision about access`, async () => {
-    const hf = await openClient();
+    const locks = await openClient();
     for (const [options, remedy] of [
       [undefined, 'pass secret or authorize'],
       [{ path: '/holdfast' }, 'pass secret or authorize'],
@@ -134,7 +134,7 @@ for (const [name, mount, target] of [
       [{ secret }, 'such as "/admin/locks"'],
       [{ secret, path: 'holdfast' }, 'such as "/admin/locks"'],
     ] as const)
-      expect(() => mount(hf, options as never)).toThrow(
+      expect(() => mount(locks, options as never)).toThrow(
         expect.objectContaining({
           code: 'invalid-argument',
           message: expect.stringContaining(remedy),
@@ -152,14 +152,14 @@ for (const [name, mount, target] of [
   });
 
   test(`${name} admits a request only if authorize answers true`, async () => {
-    const hf = await openClient();
+    const locks = await openClient();
     for (const [authorize, status] of [
       [async () => false, 403],
       [() => 'no' as never, 403],
       [() => Promise.reject(new Error('no database')), 500],
       [async () => true, 200],
     ] as const) {
-      const send = await listen(toNodeHandler(mount(hf, { ...OPEN, authorize })));
+      const send = await listen(toNodeHandler(mount(locks, { ...OPEN, authorize })));
       expect(await send(target)).toBe(status);
     }
   });

@@ -26,7 +26,7 @@ describe
   .concurrent('the page (needs PostgreSQL, psycopg, curl and jq)', () => {
     let postgres: Postgres;
     let pool: pg.Pool;
-    let hf: Client;
+    let locks: Client;
     let url: string;
     let appendInNode: (line: string) => Promise<unknown>;
     const children: ChildProcess[] = [];
@@ -35,8 +35,8 @@ describe
       postgres = await startPostgres();
       pool = new pg.Pool({ connectionString: postgres.url }).on('error', () => {});
       await pool.query('create table journal (line text, writer text, id serial)');
-      hf = await connect(postgres.url);
-      const db = await guardPostgres(pool, { hf });
+      locks = await connect(postgres.url);
+      const db = await guardPostgres(pool, { locks });
       appendInNode = (line) =>
         db.withLock(line, (tx) => tx.query(`insert into journal values ($1, 'node')`, [line]));
       const api = holdfast(['api', postgres.url, '--listen', '127.0.0.1:0']);
@@ -46,7 +46,7 @@ describe
 
     afterAll(async () => {
       for (const child of children) child.kill('SIGKILL');
-      await Promise.allSettled([hf?.close(), pool?.end()]);
+      await Promise.allSettled([locks?.close(), pool?.end()]);
       await postgres[Symbol.asyncDispose]();
     });
 
@@ -96,13 +96,12 @@ describe
     }
 
     test('Python waits for Node, and Node waits while Python renews beyond its TTL', async () => {
-      const lock = hf.lock('turns');
-      const grant = await lock.acquire();
+      const grant = await locks.acquire('turns');
       // Each line takes half a second, and the TTL is ten seconds.
       const times = 22;
       const { errors } = appendInPython('turns', { times });
       await eventually(
-        async () => (await lock.inspect()).waiters.length === 1,
+        async () => (await locks.inspect('turns')).waiters.length === 1,
         'the wait of Python',
       );
       expect(await writersOf('turns')).toEqual([]);
@@ -118,7 +117,7 @@ describe
       const program = programIn('python').replace('time.sleep(0.5)', pause);
       const { child, errors } = appendInPython('deadline', { program });
       await once(child.stdout!, 'data');
-      await hf.lock('deadline').run(() => child.kill('SIGCONT'));
+      await locks.withLock('deadline', () => child.kill('SIGCONT'));
       expect(await errors).toBe('the deadline has passed\n');
       expect(await writersOf('deadline')).toEqual([]);
     });
@@ -141,7 +140,7 @@ describe
       expect(stdout).toMatch(
         /^{"lock":"report","token":\d+.*\n.*"holders":\[{"holder":"ada".*{"validForMs":57000}{}$/,
       );
-      expect((await hf.lock('report').inspect()).holders).toEqual([]);
+      expect((await locks.inspect('report')).holders).toEqual([]);
     });
 
     test('without a secret, the command refuses other host names', async () => {

@@ -33,17 +33,17 @@ const ENGINES = [
 for (const [title, programs, start] of ENGINES) {
   describe.skipIf(!installed(...programs))(`on ${title}`, () => {
     const closing: (() => unknown)[] = [];
-    let hf: Client;
+    let lockClient: Client;
     let child: ChildProcess;
 
     beforeAll(async () => {
       const server = await start();
       closing.push(() => server.stop());
       const url = server.url.replace('http:', 'etcd:');
-      hf = await connect(url, { holder: 'test' });
+      lockClient = await connect(url, { holder: 'test' });
       child = fork(join(import.meta.dirname, 'peer.ts'), [url], { execArgv: SOURCE_FLAGS });
       closing.push(
-        () => hf.close(),
+        () => lockClient.close(),
         () => child.kill('SIGKILL'),
       );
       await once(child, 'message');
@@ -65,7 +65,7 @@ for (const [title, programs, start] of ENGINES) {
     test.each(['exclusive', 'shared'] as const)(
       'a holder is notified of a waiter in %s mode before it would read again',
       async (mode) => {
-        const grant = await hf.lock(`wanted-${mode}`).acquire();
+        const grant = await lockClient.acquire(`wanted-${mode}`);
         const wanted = grant.wanted();
         expect(await Promise.race([wanted, sleep(200, 'silent')])).toBe('silent');
         const next = peer('hold', grant.name, mode);
@@ -75,7 +75,7 @@ for (const [title, programs, start] of ENGINES) {
     );
 
     test('Web Locks: readers of two processes share a lock, and a writer waits until it is cancelled', async () => {
-      const [locks, name, cancel] = [webLocks(hf), '/read\0', new AbortController()];
+      const [locks, name, cancel] = [webLocks(lockClient), '/read\0', new AbortController()];
       await peer('hold', name, 'shared');
       expect(await locks.request(name, { mode: 'shared' }, (lock) => lock.name)).toBe(name);
       expect(await locks.request(name, { ifAvailable: true }, (lock) => lock)).toBeNull();
@@ -88,7 +88,7 @@ for (const [title, programs, start] of ENGINES) {
     });
 
     test('Web Locks: `steal` overtakes the waiters, and tokens still rise', async () => {
-      const locks = webLocks(hf);
+      const locks = webLocks(lockClient);
       await peer('hold', 'line', 'exclusive');
       const ran: number[] = [];
       const run = (steal: boolean) =>
@@ -102,14 +102,14 @@ for (const [title, programs, start] of ENGINES) {
     });
 
     test.each([
-      ['a guard refuses the process whose lock was stolen', true, ['stale', 'thief']],
+      ['a guard refuses the process whose lock was stolen', true, ['stale-token', 'thief']],
       ['control: if the thief bypasses the guard, its write is lost', false, ['written', 'peer']],
     ])('Web Locks: %s', async (_, isGuarded, expected) => {
       const folder = temporaryDirectory();
       const file = join(folder, 'file');
       await using files = await guardFiles(folder, { lock: 'file', kind: 'read-write-lock' });
       const old = await peer('hold', 'file', 'exclusive');
-      await webLocks(hf).request('file', { steal: true }, ({ grant }) =>
+      await webLocks(lockClient).request('file', { steal: true }, ({ grant }) =>
         isGuarded
           ? files.enter(grant, (dir) => dir.write('file', 'thief'))
           : writeFileSync(file, 'thief'),
@@ -122,15 +122,18 @@ for (const [title, programs, start] of ENGINES) {
     });
 
     test('a guard accepts the grant of an owner across renewals, until the next owner has come', async () => {
-      await using files = await guardFiles(temporaryDirectory(), { hf, lock: 'cart' });
+      await using files = await guardFiles(temporaryDirectory(), {
+        locks: lockClient,
+        lock: 'cart',
+      });
       const write = ([grant]: GrantRecord[]) => files.enter(grant!, (dir) => dir.write('cart', ''));
       const terms = { owner: 'first', ttl: null };
-      const first = await hf.ownedLocks.acquire('cart', terms);
-      await write(await hf.ownedLocks.renew('cart', terms));
+      const first = await lockClient.ownedLocks.acquire('cart', terms);
+      await write(await lockClient.ownedLocks.renew('cart', terms));
       await write(first);
-      await hf.ownedLocks.release('cart', { owner: 'first' });
-      await write(await hf.ownedLocks.acquire('cart', { ...terms, owner: 'second' }));
-      await expect(write(first)).rejects.toMatchObject({ code: 'stale' });
+      await lockClient.ownedLocks.release('cart', { owner: 'first' });
+      await write(await lockClient.ownedLocks.acquire('cart', { ...terms, owner: 'second' }));
+      await expect(write(first)).rejects.toMatchObject({ code: 'stale-token' });
     });
   });
 }

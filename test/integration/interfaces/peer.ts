@@ -3,13 +3,13 @@ import { guardFiles } from '../../../packages/holdfast/src/guard/file/index.ts';
 import { connect } from '../../../packages/holdfast/src/index.ts';
 import { webLocks } from '../../../packages/holdfast/src/integrations/web-locks/index.ts';
 
-const hf = await connect(process.argv[2], { holder: 'peer' });
+const locks = await connect(process.argv[2], { holder: 'peer' });
 
 const ACTIONS = {
   /** Holds a Web Lock for ever, and returns its grant. */
   hold: (name: string, mode: 'shared' | 'exclusive') =>
     new Promise<string>((resolve, reject) => {
-      webLocks(hf)
+      webLocks(locks)
         .request(name, { mode }, ({ grant }) => new Promise(() => resolve(String(grant))))
         .catch(reject);
     }),

@@ -56,14 +56,15 @@ describe.skipIf(!hasServers).concurrent.each(['PostgreSQL', 'Redis'])('locks on 
     async ([, exhaust], context) => {
       const { expect } = context;
       const { busy, idle } = await openTwo(context, backend);
-      const lock = idle.db.client.lock('stock');
-      const grant = await lock.acquire();
+      const grant = await idle.db.locks.acquire('stock');
       let ran = 0;
       // `withIdempotencyKey` takes a lease on every backend, so all of these queue for the lock.
       const waiters = times(30, (at) =>
         busy.db.withIdempotencyKey(`${at}`, () => ++ran, { lock: 'stock' }),
       );
-      await expect.poll(async () => (await lock.inspect()).waiters).toHaveLength(30);
+      await expect
+        .poll(async () => (await idle.db.locks.inspect('stock')).waiters)
+        .toHaveLength(30);
       const free = await exhaust(busy);
       try {
         await grant.release();
@@ -81,11 +82,10 @@ describe.skipIf(!hasServers).concurrent.each(['PostgreSQL', 'Redis'])('locks on 
     async ([, exhaust], context) => {
       const { expect } = context;
       const { busy, idle } = await openTwo(context, backend);
-      const lock = idle.db.client.lock('stock');
-      const grant = await lock.acquire();
+      const grant = await idle.db.locks.acquire('stock');
       const order: string[] = [];
       const waiter = busy.db.withLock('stock', () => order.push('busy'));
-      await expect.poll(async () => (await lock.inspect()).waiters).toHaveLength(1);
+      await expect.poll(async () => (await idle.db.locks.inspect('stock')).waiters).toHaveLength(1);
       const free = await exhaust(busy);
       try {
         await grant.release();
@@ -120,15 +120,14 @@ describe.skipIf(!hasServers).concurrent.each(['PostgreSQL', 'Redis'])('locks on 
     'nested calls finish after another replica held their lock for %i ms, while more callers are queued',
     async (heldMs, context) => {
       const { busy, idle } = await openTwo(context, backend);
-      const lock = idle.db.client.lock('stock');
-      const grant = await lock.acquire();
+      const grant = await idle.db.locks.acquire('stock');
       const order = (at: number) =>
         busy.db.withLock(`orders/${at}`, () =>
           busy.db.withIdempotencyKey(`${at}`, () => at, { lock: 'stock' }),
         );
       const orders = Promise.all(times(12, order));
       await context.expect
-        .poll(async () => (await lock.inspect()).waiters.length)
+        .poll(async () => (await idle.db.locks.inspect('stock')).waiters.length)
         .toBeGreaterThanOrEqual(9);
       await sleep(heldMs);
       await grant.release();
@@ -144,7 +143,7 @@ describe.skipIf(!hasServers).concurrent.each(['PostgreSQL', 'Redis'])('locks on 
     };
     const traffic = [
       ...times(18, (at) => repeat(() => busy.db.withLock(`slow/${at}`, () => sleep(5_000)))),
-      ...times(3, () => repeat(() => idle.db.client.lock('hot').run(() => sleep(300)))),
+      ...times(3, () => repeat(() => idle.db.locks.withLock('hot', () => sleep(300)))),
     ];
     await sleep(3_000);
     const call = busy.db

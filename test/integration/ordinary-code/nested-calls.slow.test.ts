@@ -30,7 +30,7 @@ describe.skipIf(!hasPostgres).concurrent.each(LIBRARIES)('behind %s', (library) 
     const startedAtMs = performance.now();
     const calls = [
       db.withLock('a', () => wrap(() => db.withLock('a', () => {}))),
-      db.client.lock('b').run(() => wrap(() => db.client.lock('b').run(() => {}))),
+      db.locks.withLock('b', () => wrap(() => db.locks.withLock('b', () => {}))),
       db.withIdempotencyKey('c', () => wrap(() => db.withIdempotencyKey('c', () => {}))),
       db.withLock('d', () => wrap(() => db.withIdempotencyKey('d', () => {}, { lock: 'd' }))),
     ].map((call) =>

@@ -31,9 +31,9 @@ async function expectToWork(db: DatabaseGuard<pg.PoolClient>): Promise<void> {
   expect(
     await db.defineJob('a', (_, job) => job.complete(work)).enqueueAndWait(undefined, { id: 'a' }),
   ).toBe(1);
-  const old = await db.client.lock('a').run(String);
-  await db.client.lock('a').run((grant) => db.enter(grant, work));
-  await expect(db.enter(old, work, { lock: 'a' })).rejects.toMatchObject({ code: 'stale' });
+  const old = await db.locks.withLock('a', String);
+  await db.locks.withLock('a', (grant) => db.enter(grant, work));
+  await expect(db.enter(old, work, { lock: 'a' })).rejects.toMatchObject({ code: 'stale-token' });
 }
 
 function expectRefusal(opening: Promise<unknown>, message: RegExp): Promise<void> {
@@ -88,7 +88,7 @@ describe.skipIf(!installed(...postgresCommands, 'pgbouncer'))('managed PostgreSQ
     const readHistory = async () => {
       await using db = await guardPostgres(openPool(neon.url));
       await db.withLock('a', (tx) => tx.query('select 1'));
-      return (await db.client.engine.status()).history;
+      return (await db.locks.engine.status()).history;
     };
     const before = await readHistory();
     await neon.server.psql(`alter database postgres set neon.timeline_id = '${timeline}'`);

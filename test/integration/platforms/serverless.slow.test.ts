@@ -77,46 +77,48 @@ test('what needs a running process or one machine is refused', async () => {
     UNSUPPORTED,
   );
   await expect(connect('./never-created')).rejects.toMatchObject(UNSUPPORTED);
-  await using hf = await connect('memory:');
-  expect(() => hf.schedule('a', '0 2 * * *', () => {})).toThrow('use db.withIdempotencyKey');
-  expect(() => hf.spread('a', ['b'], () => {})).toThrow('serverless');
+  await using locks = await connect('memory:');
+  expect(() => locks.schedule('a', '0 2 * * *', () => {})).toThrow('use db.withIdempotencyKey');
+  expect(() => locks.spread('a', ['b'], () => {})).toThrow('serverless');
 });
 
 test.each(['wait', 'work'])(
   'a call that is cancelled in its %s awaits a slow release',
   async (phase) => {
     await using engine = faultyEngine(openMemoryEngine());
-    await using hf = await connect(engine);
-    const others = phase === 'wait' ? [(await hf.lock('a').acquire()).token] : [];
+    await using locks = await connect(engine);
+    const others = phase === 'wait' ? [(await locks.acquire('a')).token] : [];
     const stop = new AbortController();
     const cancel = (): void => {
       engine.inject(onMethod('apply', delay(300)));
       stop.abort();
     };
-    await Promise.allSettled([hf.lock('a').run(cancel, { signal: stop.signal, onWait: cancel })]);
+    await Promise.allSettled([
+      locks.withLock('a', cancel, { signal: stop.signal, onWait: cancel }),
+    ]);
     const { items } = await engine.queues({ exactly: ['a'] });
     const claims = items.flatMap(({ holders, waiters }) => [...holders, ...waiters]);
     expect(claims.map(({ token }) => token)).toEqual(others);
   },
 );
 
-const CALLS: Readonly<Record<string, (hf: Client) => Promise<unknown>>> = {
+const CALLS: Readonly<Record<string, (locks: Client) => Promise<unknown>>> = {
   connect: async () => {},
-  run: (hf) => hf.lock('a').run(() => {}),
-  'a run that listens for notices': (hf) => hf.lock('a').run(() => pause(300)),
-  'a run that fails': (hf) =>
-    expect(hf.lock('a').run(() => Promise.reject(new Error('own')))).rejects.toThrow('own'),
-  'runs that wait for each other': (hf) =>
-    Promise.all(['9s', '10s', '10s'].map((ttl) => hf.lock('a', { ttl }).run(() => pause(60)))),
-  release: async (hf) => (await hf.lock('a').acquire()).release(),
-  'an owned lock': async (hf) => {
-    await hf.ownedLocks.acquire('a', { owner: 'me', ttl: '1m' });
-    await hf.ownedLocks.release('a', { owner: 'me' });
+  run: (locks) => locks.withLock('a', () => {}),
+  'a run that listens for notices': (locks) => locks.withLock('a', () => pause(300)),
+  'a run that fails': (locks) =>
+    expect(locks.withLock('a', () => Promise.reject(new Error('own')))).rejects.toThrow('own'),
+  'runs that wait for each other': (locks) =>
+    Promise.all(['9s', '10s', '10s'].map((ttl) => locks.withLock('a', () => pause(60), { ttl }))),
+  release: async (locks) => (await locks.acquire('a')).release(),
+  'an owned lock': async (locks) => {
+    await locks.ownedLocks.acquire('a', { owner: 'me', ttl: '1m' });
+    await locks.ownedLocks.release('a', { owner: 'me' });
   },
-  cooldown: (hf) => hf.lock('once').cooldown('1m'),
-  inspect: (hf) => hf.lock('a').inspect(),
-  'a stream': async (hf) => {
-    for await (const _ of hf.election('e').observe({ signal: AbortSignal.timeout(200) }));
+  cooldown: (locks) => locks.cooldown('once', '1m'),
+  inspect: (locks) => locks.inspect('a'),
+  'a stream': async (locks) => {
+    for await (const _ of locks.election('e').observe({ signal: AbortSignal.timeout(200) }));
   },
 };
 
@@ -154,26 +156,26 @@ for (const [name, { commands, start, countConnections }] of Object.entries(SERVE
     test.each(Object.entries(CALLS))(
       'keeps no lock and no connection after %s',
       async (_, call) => {
-        await using hf = await connect(server.url);
-        await call(hf);
+        await using locks = await connect(server.url);
+        await call(locks);
         expectWhileFrozen(count, 0);
         await pause(150);
         expectWhileFrozen(count, 0);
-        expect((await hf.lock('a').tryRun(() => {})).ran).toBe(true);
+        expect((await locks.tryWithLock('a', () => {})).ran).toBe(true);
       },
     );
 
     test('keeps its connection while another request holds a lock', async () => {
-      await using hf = await connect(server.url);
-      await using grant = await hf.lock('b').acquire();
-      await CALLS.run!(hf);
+      await using locks = await connect(server.url);
+      await using grant = await locks.acquire('b');
+      await CALLS.run!(locks);
       expect(count()).toBeGreaterThan(0);
       expect(grant.held).toBe(true);
     });
 
     test('control: a server keeps its connection', async () => {
-      await using hf = await connect(server.url, { serverless: false });
-      await CALLS.run!(hf);
+      await using locks = await connect(server.url, { serverless: false });
+      await CALLS.run!(locks);
       expect(count()).toBeGreaterThan(0);
     });
   });

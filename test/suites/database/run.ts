@@ -38,15 +38,15 @@ const CASES = [
 ].flat();
 
 interface Process {
-  readonly hf: Client;
+  readonly locks: Client;
   readonly client: DatabaseClient;
   readonly db: Guard;
 }
 
 interface World {
   readonly server: Server;
-  readonly locks: string;
-  readonly hf: Client;
+  readonly locksUrl: string;
+  readonly locks: Client;
   readonly other: Process;
 }
 
@@ -64,15 +64,15 @@ export function runSuite(
     const directory = freshDirectory('locks');
     const server = await start();
     cleanUps.push(() => rmSync(directory, { recursive: true }), server.stop);
-    const locks = server.locks ?? directory;
-    const [hf, second] = [
-      await connect(locks, { log: nothing }),
-      await connect(locks, { log: nothing }),
+    const locksUrl = server.locks ?? directory;
+    const [locks, second] = [
+      await connect(locksUrl, { log: nothing }),
+      await connect(locksUrl, { log: nothing }),
     ];
     const client = await server.openDriver(server.url, 10);
-    const other = { hf: second, client, db: await client.guard({ hf: second }) };
-    cleanUps.push(...[hf, second, client, other.db].map((part) => () => part.close()));
-    world = { server, locks, hf, other };
+    const other = { locks: second, client, db: await client.guard({ locks: second }) };
+    cleanUps.push(...[locks, second, client, other.db].map((part) => () => part.close()));
+    world = { server, locksUrl, locks, other };
   }, 600_000);
   afterAll(async () => {
     for (const cleanUp of cleanUps.reverse()) await cleanUp();
@@ -85,9 +85,9 @@ export function runSuite(
     const traits = { tracksChanges, canJoin: !lacks('joining a lock') };
     let own: Process;
     beforeAll(async () => {
-      const { hf, server } = world;
+      const { locks, server } = world;
       const client = await open(server.url, POOL_SIZE);
-      own = { hf, client, db: await client.guard({ hf }) };
+      own = { locks, client, db: await client.guard({ locks }) };
       return () => own.db.close().then(client.close);
     });
     for (const one of CASES.filter(({ needs }) => !needs.some(lacks)))
@@ -97,7 +97,7 @@ export function runSuite(
 
 async function runCase(
   { run }: Case,
-  { server, locks, other }: World,
+  { server, locksUrl, other }: World,
   own: Process & Pick<Scene, 'tracksChanges' | 'canJoin'>,
 ): Promise<void> {
   const id = ++scenes;
@@ -112,7 +112,7 @@ async function runCase(
     await run({
       ...own,
       server,
-      locks,
+      locksUrl,
       a: seat,
       b: `${id}/b`,
       c: `${id}/c`,

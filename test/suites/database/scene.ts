@@ -14,13 +14,13 @@ export type Guard = DatabaseGuard<unknown>;
 export interface Scene {
   /** A guard with default options, on a pool of `POOL_SIZE`. */
   readonly db: Guard;
-  readonly hf: Client;
+  readonly locks: Client;
   readonly client: DatabaseClient;
   readonly tracksChanges: boolean;
   readonly canJoin: boolean;
   readonly server: Server;
   /** The URL of the engine. */
-  readonly locks: string;
+  readonly locksUrl: string;
   /** Names of locks, in sorted order. `a` is also the name of the seat. */
   readonly a: string;
   readonly b: string;
@@ -30,7 +30,7 @@ export interface Scene {
   sell(tx: unknown, customer: string): unknown;
   expectSales(...customers: string[]): Promise<void>;
   /** Another process: it shares neither pool nor client with `db`. */
-  readonly other: Pick<Scene, 'db' | 'hf' | 'selling'>;
+  readonly other: Pick<Scene, 'db' | 'locks' | 'selling'>;
   /** Opens a further guard on the same client, until the case ends. */
   open(options: DatabaseGuardOptions): Promise<Guard>;
 }
@@ -58,12 +58,12 @@ export function fails(call: Promise<unknown>, code: string, outcome = 'rejected'
   return assert.rejects(call, { code, outcome });
 }
 
-export async function isFree(hf: Client, name: string): Promise<boolean> {
-  return (await hf.lock(name).inspect()).holders.length === 0;
+export async function isFree(locks: Client, name: string): Promise<boolean> {
+  return (await locks.inspect(name)).holders.length === 0;
 }
 
-export async function waitForQueue(hf: Client, name: string, length: number): Promise<void> {
-  const isLongEnough = async () => (await hf.lock(name).inspect()).waiters.length >= length;
+export async function waitForQueue(locks: Client, name: string, length: number): Promise<void> {
+  const isLongEnough = async () => (await locks.inspect(name)).waiters.length >= length;
   await eventually(isLongEnough, `${length} waiters`);
 }
 

@@ -53,7 +53,7 @@ export class Replica implements Clock {
   }
 
   async open(options: DatabaseGuardOptions): Promise<void> {
-    const log = options.hf ? undefined : (_: string, text: string) => this.logs.push(text);
+    const log = options.locks ? undefined : (_: string, text: string) => this.logs.push(text);
     this.db = await this.client.guard({ ...options, log, clock: this });
   }
 

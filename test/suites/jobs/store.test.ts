@@ -76,7 +76,7 @@ async function listIds(where: Where<JobRow> = {}, page: Partial<Selection<JobRow
 }
 
 function commit({ tables }: Replica, opening: Statement[], work: (tx: unknown) => unknown) {
-  return tables.host.commit({
+  const committing = tables.host.commit({
     ...SOON,
     name: 'test',
     tag: randomUUID(),
@@ -84,6 +84,7 @@ function commit({ tables }: Replica, opening: Statement[], work: (tx: unknown) =
     work,
     repeat: false,
   });
+  return committing.then((result) => result === 'committed');
 }
 
 beforeAll(interceptStatements);

@@ -82,11 +82,11 @@ const ELECTIONS = [
     name: 'a former leader cannot proclaim',
     run: async (world: World) => {
       const leader = await world.client('a').election('e').campaign();
-      await world.client('operator').lock('e').forceRelease({ reason: 'a test' });
-      await expectError(leader.proclaim('x'), 'grant-lost');
+      await world.client('operator').forceRelease('e', { reason: 'a test' });
+      await expectError(leader.proclaim('x'), 'lock-lost');
       const other = await world.client('b').election('e').campaign();
       await other.resign();
-      await expectError(other.proclaim('x'), 'grant-lost');
+      await expectError(other.proclaim('x'), 'lock-lost');
     },
   },
   {
@@ -131,6 +131,6 @@ const ELECTIONS = [
 ];
 
 async function sessionOfSecond(world: World): Promise<string> {
-  const { waiters } = await world.client('looker').lock('e').inspect();
+  const { waiters } = await world.client('looker').inspect('e');
   return waiters[0]!.session;
 }

@@ -160,7 +160,7 @@ const DATA = [
       const unique = world.client('a').unique('user/ada');
       const { token } = await unique.claim('ada-1');
       expectEqual((await world.client('b').unique('user/ada').claim('ada-1')).token, token);
-      await expectError(world.client('b').unique('user/ada').claim('ada-2'), 'taken');
+      await expectError(world.client('b').unique('user/ada').claim('ada-2'), 'already-exists');
       expectEqual(await unique.release('ada-2'), false);
       expectEqual((await unique.owner())?.by, 'ada-1');
       expectEqual(await unique.release('ada-1'), true);
@@ -227,16 +227,16 @@ const DATA = [
   {
     name: 'a transaction that requires a grant fails after the grant has ended',
     run: async (world: World) => {
-      const hf = world.client();
-      const grant = await hf.lock('a').acquire();
+      const locks = world.client();
+      const grant = await locks.acquire('a');
       const write = () =>
-        hf.transact((transaction) => {
+        locks.transact((transaction) => {
           transaction.require(grant);
           transaction.put('row', 'x');
         });
       await write();
       await grant.release();
-      await expectError(write(), 'grant-lost');
+      await expectError(write(), 'lock-lost');
     },
   },
   {
@@ -257,12 +257,12 @@ const HISTORIES = [
   {
     name: 'in a history that begins above a mark, the next token exceeds that mark',
     run: async (world: World) => {
-      const hf = world.client();
-      const grant = await hf.lock('a').acquire();
+      const locks = world.client();
+      const grant = await locks.acquire('a');
       const mark = grant.token + 2 ** 32;
       await beginHistory(world, mark);
       await grant.release();
-      const next = await world.finish(hf.lock('a').acquire(), 'the older session to end');
+      const next = await world.finish(locks.acquire('a'), 'the older session to end');
       expectTrue(next.token > mark, 'above the mark');
     },
   },
@@ -291,16 +291,16 @@ const HISTORIES = [
   {
     name: 'a grant ends with its history, and the next one has a higher token',
     run: async (world: World) => {
-      const hf = world.client();
-      const first = await hf.group('g').join({ value: 'a' });
-      const lock = await hf.lock('a').acquire();
+      const locks = world.client();
+      const first = await locks.group('g').join({ value: 'a' });
+      const lock = await locks.acquire('a');
       await beginHistory(world);
       await world.until(() => !first.held && !lock.held, 'the end of the session');
       // Holders get the rest of their TTL to stop.
       await world.advance(world.ttlMs);
-      const again = await hf.group('g').join({ value: 'a' });
+      const again = await locks.group('g').join({ value: 'a' });
       expectTrue(again.token > first.token, 'above the token of the former history');
-      expectTrue((await hf.lock('a').acquire()).token > lock.token, 'the lock as well');
+      expectTrue((await locks.acquire('a')).token > lock.token, 'the lock as well');
       const members = await world.client('b').group('g').members();
       expectEqual(members.at(-1)?.token, again.token);
     },
@@ -311,7 +311,7 @@ const REFUSALS = [
   {
     name: 'repeated refusals of one stale holder create one record, which expires',
     run: async (world: World) => {
-      const { client: hf, connection } = world.connect('guard');
+      const { client: locks, connection } = world.connect('guard');
       const sessions = new Set<string>();
       connection.inject((call) => {
         if (call.method === 'open') expectEqual(call.request.ttlMs, 86_400_000, 'it is kept a day');
@@ -319,8 +319,8 @@ const REFUSALS = [
         return undefined;
       });
       const refusal = { guard: 'file', resource: 'orders', token: 33, mark: 34 };
-      for (let i = 0; i < 50; i++) hf.reportRefusal(refusal);
-      await world.finish(hf.close(), 'the client to close');
+      for (let i = 0; i < 50; i++) locks.reportRefusal(refusal);
+      await world.finish(locks.close(), 'the client to close');
       const { engine } = world.client('other');
       const query = { prefix: `${world.fixture.namespace}.holdfast/refused/33/`, limit: 10 };
       const { items } = await engine.records(query);

@@ -13,8 +13,8 @@ const SECOND = { owner: 'second', ttl: null };
 const locksOf = (world: World) => world.client().ownedLocks;
 
 async function waitForWaiters(world: World, name: string, count: number): Promise<void> {
-  const lock = world.client('probe').lock(name);
-  while ((await lock.inspect()).waiters.length < count) await world.advance(world.ttlMs / 20);
+  const client = world.client('probe');
+  while ((await client.inspect(name)).waiters.length < count) await world.advance(world.ttlMs / 20);
 }
 
 const CASES = [
@@ -30,7 +30,7 @@ const CASES = [
         locks.acquire('a', { ...SECOND, wait: 0, reentrant: true }),
         'not-acquired',
       );
-      await expectError(locks.renew('a', SECOND), 'grant-lost');
+      await expectError(locks.renew('a', SECOND), 'lock-lost');
       expectEqual(await locks.release('a', { owner: 'second' }), false);
       expectEqual(await locks.renew('a', FIRST), grants);
       expectEqual(await locks.release('a', { owner: 'first' }), true);
@@ -45,7 +45,7 @@ const CASES = [
       await locks.renew('a', { ...FIRST, ttl: world.ttlMs });
       const [second] = await world.finish(locksOf(world).acquire('a', SECOND), 'the expiry');
       expectTrue(second!.token > first!.token, 'the token rose');
-      await expectError(locks.renew('a', FIRST), 'grant-lost');
+      await expectError(locks.renew('a', FIRST), 'lock-lost');
     },
   },
   {
@@ -53,14 +53,14 @@ const CASES = [
     run: async (world: World) => {
       const time = `${3 * world.ttlMs}ms`;
       const first = world.client('first');
-      expectEqual(await first.lock('a').cooldown(time), true);
+      expectEqual(await first.cooldown('a', time), true);
       await first.close();
-      const lock = world.client('other').lock('a');
-      expectEqual(await lock.cooldown(time), false);
+      const client = world.client('other');
+      expectEqual(await client.cooldown('a', time), false);
       await world.advance(2 * world.ttlMs);
-      expectEqual(await lock.cooldown(time), false);
+      expectEqual(await client.cooldown('a', time), false);
       await world.advance(2 * world.ttlMs);
-      expectEqual(await lock.cooldown(time), true);
+      expectEqual(await client.cooldown('a', time), true);
     },
   },
   {
@@ -72,7 +72,7 @@ const CASES = [
       await expectError(locks.acquire('a', { ...FIRST, wait: 0 }), 'not-acquired');
       const again = { ...FIRST, wait: 0, reentrant: true };
       await expectError(locks.acquire(['a', 'b', 'c'], again), 'not-acquired');
-      await world.client().lock('b').acquire();
+      await world.client().acquire('b');
       expectEqual(await locks.list(), [
         { name: 'a', owner: 'first' },
         { name: 'c', owner: 'second' },
@@ -83,7 +83,7 @@ const CASES = [
   {
     name: 'two reentrant waiters of one owner do not wait for each other',
     run: async (world: World) => {
-      const grant = await world.client().lock('a').acquire();
+      const grant = await world.client().acquire('a');
       const acquire = () => locksOf(world).acquire('a', { ...FIRST, reentrant: true });
       const both = Promise.all([acquire(), acquire()]);
       await waitForWaiters(world, 'a', 2);

@@ -11,10 +11,10 @@ const SESSIONS = [
   {
     name: 'a session outlives its TTL while it renews its lease',
     run: async (world: World) => {
-      const grant = await world.client().lock('a').acquire();
+      const grant = await world.client().acquire('a');
       await world.advance(world.ttlMs * 4);
       grant.ensureHeld();
-      const rival = await world.client('rival').lock('a').tryAcquire();
+      const rival = await world.client('rival').tryAcquire('a');
       expectEqual(rival, undefined, 'a rival');
     },
   },
@@ -22,9 +22,9 @@ const SESSIONS = [
     name: 'a partitioned holder loses its grant before the authority grants the lock again',
     run: async (world: World) => {
       const { client, connection } = world.connect('first');
-      const grant = await client.lock('a').acquire();
+      const grant = await client.acquire('a');
       const { signal } = grant;
-      const next = world.client('next').lock('a').acquire();
+      const next = world.client('next').acquire('a');
       let overlap = false;
       void next.then(() => {
         overlap = !signal.aborted || grant.held;
@@ -34,14 +34,14 @@ const SESSIONS = [
       expectTrue(!overlap, 'the first holder still believed when the second had the lock');
       expectEqual(grant.lossReason, 'unreachable');
       expectTrue(second.token > grant.token, 'the token rose');
-      expectTrue(HoldfastError.is(signal.reason, 'grant-lost'), 'the signal carries the loss');
+      expectTrue(HoldfastError.is(signal.reason, 'lock-lost'), 'the signal carries the loss');
     },
   },
   {
     name: 'a lost renewal answer does not lose the lease',
     run: async (world: World) => {
       const { client, connection } = world.connect('first');
-      const grant = await client.lock('a').acquire();
+      const grant = await client.acquire('a');
       for (let i = 0; i < 6; i++) {
         connection.loseAnswers = 1;
         await world.advance(world.ttlMs / 2);
@@ -53,7 +53,7 @@ const SESSIONS = [
     name: 'a revoked lease ends the session with its reason at the next renewal',
     run: async (world: World) => {
       const client = world.client();
-      const grant = await client.lock('a').acquire();
+      const grant = await client.acquire('a');
       await world.fixture.engine.end(grant.sessionId);
       await world.until(() => !grant.held, 'the loss');
       expectEqual(grant.lossReason, 'revoked');
@@ -64,10 +64,10 @@ const SESSIONS = [
     name: 'after a loss the client continues with a new session and a higher token',
     run: async (world: World) => {
       const client = world.client();
-      const grant = await client.lock('a').acquire();
+      const grant = await client.acquire('a');
       await world.fixture.engine.end(grant.sessionId);
       await world.until(() => !grant.held, 'the loss');
-      const again = await client.lock('a').acquire();
+      const again = await client.acquire('a');
       expectTrue(again.token > grant.token, 'the token rose');
       expectTrue(again.sessionId !== grant.sessionId, 'the session is another');
     },
@@ -77,7 +77,7 @@ const SESSIONS = [
     run: async (world: World) => {
       let healthy = true;
       const client = world.client('sick', { health: { healthy: () => healthy } });
-      const grant = await client.lock('a').acquire();
+      const grant = await client.acquire('a');
       await world.advance(world.ttlMs * 2);
       grant.ensureHeld();
       healthy = false;
@@ -89,8 +89,8 @@ const SESSIONS = [
     name: 'the sessions of one client end independently',
     run: async (world: World) => {
       const client = world.client();
-      const one = await client.lock('a').acquire();
-      const other = await client.lock('b').acquire({ ttl: world.ttlMs * 2 });
+      const one = await client.acquire('a');
+      const other = await client.acquire('b', { ttl: world.ttlMs * 2 });
       expectTrue(one.sessionId !== other.sessionId, 'the sessions differ');
       await world.fixture.engine.end(one.sessionId);
       await world.until(() => !one.held, 'the loss');
@@ -102,7 +102,7 @@ const SESSIONS = [
     name: 'a client that holds nothing sends nothing after one TTL',
     run: async (world: World) => {
       const { client, connection } = world.connect('idle');
-      await client.lock('a').run(() => {});
+      await client.withLock('a', () => {});
       await world.advance(world.ttlMs);
       const calls = connection.calls();
       await world.advance(world.ttlMs);
@@ -113,12 +113,12 @@ const SESSIONS = [
     name: 'closing a client releases its locks immediately',
     run: async (world: World) => {
       const first = world.client('first');
-      const grant = await first.lock('a').acquire();
+      const grant = await first.acquire('a');
       await first.close();
       expectEqual(grant.held, false);
-      const second = await world.client('second').lock('a').tryAcquire();
+      const second = await world.client('second').tryAcquire('a');
       expectTrue(second !== undefined, 'the lock is free');
-      await expectError(first.lock('a').acquire(), 'closed');
+      await expectError(first.acquire('a'), 'closed');
     },
   },
 ];

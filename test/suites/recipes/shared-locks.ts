@@ -17,8 +17,8 @@ type TryAcquire = (client: Client, name: string) => Promise<Grant | undefined>;
 
 /** Guards see the full name, including the namespace. So each full name must have one holder across namespaces. */
 const NAMESPACES = Object.entries<TryAcquire>({
-  lock: (client, name) => client.lock(name).tryAcquire(),
-  'multi-lock': (client, name) => client.locks([name]).tryAcquire(),
+  lock: (client, name) => client.tryAcquire(name),
+  'multi-lock': (client, name) => client.tryAcquire([name]),
   'read-write lock': (client, name) => client.readWriteLock(name).tryAcquire('write'),
   semaphore: (client, name) => client.semaphore(name, 1).tryAcquire(),
   leadership: (client, name) =>
@@ -202,11 +202,11 @@ const MULTI_LOCK = [
   {
     name: 'a multi-lock acquires all locks or none, and queues with single locks',
     run: async (world: World) => {
-      const single = await world.client('single').lock('b').acquire();
+      const single = await world.client('single').acquire('b');
       const many = world.client('many');
-      expectEqual(await many.locks(['a', 'b', 'c']).tryAcquire(), undefined);
-      expectTrue((await world.client('x').lock('a').tryAcquire()) !== undefined, 'nothing taken');
-      const waiting = trackSettlement(many.locks(['c', 'b']).acquire());
+      expectEqual(await many.tryAcquire(['a', 'b', 'c']), undefined);
+      expectTrue((await world.client('x').tryAcquire('a')) !== undefined, 'nothing taken');
+      const waiting = trackSettlement(many.acquire(['c', 'b']));
       await world.advance(world.ttlMs / 10);
       expectEqual(waiting.settled, false);
       await single.release();
@@ -222,14 +222,11 @@ const MULTI_LOCK = [
       const rounds = [names, [...names].reverse(), ['b', 'c'], ['a', 'c'], names];
       let inside = 0;
       const works = rounds.map((wanted, i) =>
-        world
-          .client(`p${i}`)
-          .locks(wanted)
-          .run(async () => {
-            expectEqual(++inside, 1, 'holders');
-            await world.fixture.engine.status();
-            inside--;
-          }),
+        world.client(`p${i}`).withLock(wanted, async () => {
+          expectEqual(++inside, 1, 'holders');
+          await world.fixture.engine.status();
+          inside--;
+        }),
       );
       await world.finish(Promise.all(works), 'all multi-locks', world.ttlMs * 20);
     },

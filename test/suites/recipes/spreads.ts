@@ -144,7 +144,7 @@ const SPREADS: readonly Omit<RecipeCase, 'group'>[] = [
     name: 'stop hands over, although the session goes on',
     async run(world) {
       const [first, second] = await startPair(world);
-      await first.client.lock('other').acquire();
+      await first.client.acquire('other');
       await world.finish(first.spread.stop(), 'the stop');
       await untilEachHolds(world, [second], 6);
     },

@@ -163,7 +163,7 @@ export class World {
 
 /** Makes the client open its session, and keep it while the returned grant is held. */
 export function keepSession(client: Client): Promise<Grant> {
-  return client.lock(`kept by ${client.identity.holder}`).acquire();
+  return client.acquire(`kept by ${client.identity.holder}`);
 }
 
 /** Records whether and how a promise settles, without waiting for it. */

@@ -37,10 +37,10 @@ const hooks = new WeakMap<Clock, (step: Step) => unknown>();
 export function testDatabaseSchedules(name: StoreName): void {
   const openNotes = useStore(name);
   useHooks();
-  const open: OpenScheduler<DatabaseScheduler> = async (hf, clock) => {
+  const open: OpenScheduler<DatabaseScheduler> = async (locks, clock) => {
     const statements: string[] = [];
     const notes = await openNotes((text) => statements.push(text));
-    const db = await notes.guard({ hf, clock });
+    const db = await notes.guard({ locks, clock });
     return {
       ...{ db, notes, clock, statements, controls: db.schedules },
       define(cron, work, options) {
@@ -216,8 +216,8 @@ export function testDatabaseSchedules(name: StoreName): void {
     onTestFinished(async () => void (await notes.close()));
     vi.useFakeTimers({ now: BEGIN_MS });
     onTestFinished(() => void vi.useRealTimers());
-    await using hf = await connect('memory:');
-    const db = await notes.guard({ hf });
+    await using locks = await connect('memory:');
+    const db = await notes.guard({ locks });
     const schedule = db.schedule(NAME, EACH_MINUTE, (tx, tick) =>
       notes.write(tx, 'faked', tick.id),
     );
@@ -234,8 +234,8 @@ export function testDatabaseSchedules(name: StoreName): void {
     onTestFinished(async () => void (await notes.close()));
     vi.useFakeTimers({ now: BEGIN_MS });
     onTestFinished(() => void vi.useRealTimers());
-    await using hf = await connect('memory:');
-    const db = await notes.guard({ hf });
+    await using locks = await connect('memory:');
+    const db = await notes.guard({ locks });
     const reminders = db.defineJob('remind', () => (Date.now() - BEGIN_MS) / 3_600_000);
     await reminders.enqueue(undefined, { id: 'plain', delay: '24h' });
     await reminders.enqueue(undefined, { id: 'keyed', delay: '24h', orderingKey: 'ada' });

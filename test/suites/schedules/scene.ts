@@ -33,7 +33,7 @@ export interface Scheduler {
 }
 
 /** `clock` is the real time of the replica, which stands still while that is frozen. */
-export type OpenScheduler<S> = (hf: Client, clock: PausableClock) => Promise<S>;
+export type OpenScheduler<S> = (locks: Client, clock: PausableClock) => Promise<S>;
 
 /** After `freeze`, no timer of the replica fires. The others cannot tell that from a crash. */
 export type Replica<S> = S & { freeze(): void };
@@ -69,8 +69,8 @@ export class Scene<S extends Scheduler = Scheduler> {
   async connect(): Promise<Replica<S>> {
     const [manual, real] = [new PausableClock(this.#clock), new PausableClock(realClock)];
     const holder = `replica-${this.#replicas.length}`;
-    const hf = await connect(this.#engine, { clock: manual, holder, log: () => {} });
-    const scheduler = await this.#open(hf, real);
+    const locks = await connect(this.#engine, { clock: manual, holder, log: () => {} });
+    const scheduler = await this.#open(locks, real);
     let closing: Promise<unknown> | undefined;
     const replica = {
       ...scheduler,
@@ -79,7 +79,7 @@ export class Scene<S extends Scheduler = Scheduler> {
       },
       close() {
         for (const clock of [manual, real]) clock.resume();
-        closing ??= scheduler.close().then(() => hf.close());
+        closing ??= scheduler.close().then(() => locks.close());
         return closing;
       },
     };

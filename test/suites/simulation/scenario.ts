@@ -263,13 +263,13 @@ class Scenario {
     try {
       if (kind === 'count') await this.#count(process);
       else if (kind === 'try') {
-        const grant = await client.lock('lock').tryAcquire();
+        const grant = await client.tryAcquire('lock');
         if (grant) await this.#hold('lock', process, grant, random);
       } else {
         const wait = random.chance(0.3) ? { wait: this.#ttlMs * random.next() * 4 } : {};
         const grant =
           kind === 'lock'
-            ? await client.lock('lock').acquire(wait)
+            ? await client.acquire('lock', wait)
             : await client.election('election').campaign({
                 ...wait,
                 value: process.name,

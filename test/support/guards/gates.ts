@@ -74,7 +74,7 @@ function serviceSubject(protect: Protect): GuardSubject<typeof fetch> {
             await protect(handler, { ...options, marks }, closing),
             closing,
           );
-          const service = await guardedService(url, { hf: options.hf });
+          const service = await guardedService(url, { locks: options.locks });
           return { ...service, close: () => closeAll([...closing, service.close]) };
         },
         read: async (send, name) => (await (await send(name)).text()) || undefined,
@@ -215,9 +215,11 @@ export const cacheSubject: GuardSubject<(name: string) => Promise<void>> = {
 
 /** Streams refuse with a line of text, which has no code. */
 function parseRefusal(line: string): Error {
-  if (/stale: /.test(line)) return new HoldfastError('stale', line);
+  if (/stale: /.test(line)) return new HoldfastError('stale-token', line);
+  if (/the grant is of the authority/.test(line))
+    return new HoldfastError('backend-mismatch', line);
   if (/the grant is of the/.test(line)) return new HoldfastError('wrong-lock', line);
-  if (/is not a grant/.test(line)) return new HoldfastError('token-invalid', line);
+  if (/is not a grant/.test(line)) return new HoldfastError('invalid-token', line);
   return new Error(line);
 }
 

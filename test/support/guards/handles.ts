@@ -79,12 +79,12 @@ export const metadataSubject: GuardSubject<CertifiedFiles> = {
     const values: (string | undefined)[] = [undefined];
     let keeper: LogKeeper | undefined;
     return {
-      open({ hf }) {
-        keeper ??= new LogKeeper(hf, witnesses, key);
-        return guardMetadata(keeper, { hf, witnesses });
+      open({ locks }) {
+        keeper ??= new LogKeeper(locks, witnesses, key);
+        return guardMetadata(keeper, { locks, witnesses });
       },
-      async acquire(hf, lock) {
-        const grant = await hf.lock(lock, { witnesses }).acquire();
+      async acquire(locks, lock) {
+        const grant = await locks.acquire(lock, { witnesses });
         await grant.release();
         // The holder goes on signing, so that the log must refuse it.
         Object.defineProperty(grant.certification, 'isLive', { value: true });

@@ -15,7 +15,7 @@ export const clients = product ? Object.keys(MYSQL_ORMS) : ['mysql2', 'Kysely', 
 export const lacking = !installed('mariadbd');
 export let server: Mysql;
 export let admin: Pool;
-export let hf: Client;
+export let locks: Client;
 
 export function useShop(): void {
   if (lacking) return;
@@ -23,10 +23,10 @@ export function useShop(): void {
     server = await startMysql(product);
     admin = createPool({ uri: server.url, multipleStatements: true });
     await admin.query(CREATE_SALES);
-    hf = await connect(openMemoryEngine());
+    locks = await connect(openMemoryEngine());
   }, 120_000);
   afterAll(async () => {
-    await Promise.all([hf?.close(), admin?.end()]);
+    await Promise.all([locks?.close(), admin?.end()]);
     await server?.stop();
   });
   beforeEach(async () => void (await admin.query('delete from sales')));
@@ -47,7 +47,7 @@ export async function customers(): Promise<string[]> {
 /** Three successive grants of a new lock. As texts, they never end, like the grant of a frozen process. */
 export async function takeGrants() {
   const lock: string = randomUUID();
-  const take = () => hf.lock(lock).run(String);
+  const take = () => locks.withLock(lock, String);
   return { lock, old: await take(), next: await take(), last: await take() };
 }
 
@@ -64,7 +64,7 @@ export async function guardPool(options: PoolOptions = {}, intercept?: (text: st
     });
   });
   onTestFinished(() => pool.end().catch(() => {}));
-  const db = await guardMysql(pool, { hf });
+  const db = await guardMysql(pool, { locks });
   onTestFinished(() => db.close({ drain: 0 }));
   return { pool, db };
 }

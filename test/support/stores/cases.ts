@@ -17,7 +17,7 @@ export interface Fixture<Tx> extends Notes<Tx> {
 }
 
 type Scene<F extends Fixture<unknown>> = F & {
-  readonly hf: Client;
+  readonly locks: Client;
   readonly db: Awaited<ReturnType<F['guard']>>;
 };
 
@@ -36,13 +36,13 @@ export function held(
 const nothing = (): void => {};
 
 const COMMON: Cases<Fixture<unknown>> = {
-  async 'nothing commits if a joined lock is lost'({ db, hf, write, readAll }) {
+  async 'nothing commits if a joined lock is lost'({ db, locks, write, readAll }) {
     const work = async (tx: unknown) => {
       await db.withLock('b', () => write(tx, 'b', 'credit'), { tx });
-      await hf.lock('b').forceRelease({ reason: 'a test' });
+      await locks.forceRelease('b', { reason: 'a test' });
       await pause(50);
     };
-    await assert.rejects(db.withLock('a', work), { code: 'grant-lost' });
+    await assert.rejects(db.withLock('a', work), { code: 'lock-lost' });
     assert.deepEqual(await readAll(), {});
   },
   async 'a fenced transaction of the application keeps newer holders out, and refuses older ones'({
@@ -62,7 +62,7 @@ const COMMON: Cases<Fixture<unknown>> = {
     assert.equal(await newer, 'own');
     await assert.rejects(
       transaction((outer) => db.fence(held(2), { tx: outer })),
-      { code: 'stale' },
+      { code: 'stale-token' },
     );
     for (const outer of [ended, {}, null])
       await assert.rejects(db.fence(held(4), { tx: outer }), { code: 'invalid-argument' });
@@ -74,11 +74,11 @@ const COMMON: Cases<Fixture<unknown>> = {
     const inSession = (sessionId: string) => ({ ...held(5), sessionId });
     await db.enter(inSession('1'), nothing);
     await db.enter(held(5), nothing);
-    await assert.rejects(db.enter(held(1), nothing), { code: 'stale' });
+    await assert.rejects(db.enter(held(1), nothing), { code: 'stale-token' });
     await transaction((outer) =>
-      assert.rejects(db.fence(held(1), { tx: outer }), { code: 'stale' }),
+      assert.rejects(db.fence(held(1), { tx: outer }), { code: 'stale-token' }),
     );
-    await assert.rejects(db.enter(inSession('2'), nothing), { code: 'stale' });
+    await assert.rejects(db.enter(inSession('2'), nothing), { code: 'stale-token' });
   },
   async 'unused marks are forgotten, and their tokens stay refused'({ db, guard, listKeys }) {
     const clock = new ManualClock();
@@ -86,8 +86,8 @@ const COMMON: Cases<Fixture<unknown>> = {
     await clock.advance(7_200_000);
     await (await guard({ clock, forgetAfter: '1h' })).fence(held(3, 'used'));
     await eventually(async () => (await listKeys()).includes('floor'), 'the sweep');
-    await assert.rejects(db.fence(held(6)), { code: 'too-old' });
-    await assert.rejects(db.enter(held(6), nothing), { code: 'too-old' });
+    await assert.rejects(db.fence(held(6)), { code: 'token-too-old' });
+    await assert.rejects(db.enter(held(6), nothing), { code: 'token-too-old' });
     await db.fence(held(3, 'used'));
   },
 };
@@ -112,15 +112,15 @@ export async function withScene<F extends Fixture<unknown>, T>(
   run: (scene: Scene<F>) => Promise<T>,
 ): Promise<T> {
   const engine = openMemoryEngine();
-  const hf = await connect(engine, { log: nothing });
-  const parts: { close(): Promise<unknown> }[] = [hf, engine];
+  const locks = await connect(engine, { log: nothing });
+  const parts: { close(): Promise<unknown> }[] = [locks, engine];
   const guard: Notes['guard'] = async (options) => {
     const opened = await fixture.guard(options);
     parts.push(opened);
     return opened;
   };
   try {
-    return await run({ ...fixture, hf, guard, db: await guard({ hf }) } as Scene<F>);
+    return await run({ ...fixture, locks, guard, db: await guard({ locks }) } as Scene<F>);
   } finally {
     for (const part of [...parts, fixture]) await part.close();
   }

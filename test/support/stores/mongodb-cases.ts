@@ -172,11 +172,11 @@ export const MONGOOSE_CASES: Cases<MongooseFixture> = {
   },
   async 'models find the session by themselves only with transactionAsyncLocalStorage'({
     mongoose,
-    hf,
+    locks,
     Note,
     readAll,
   }) {
-    await using db = await guardMongo(mongoose.connection, { hf });
+    await using db = await guardMongo(mongoose.connection, { locks });
     for (const isOn of [true, false]) {
       mongoose.set('transactionAsyncLocalStorage', isOn);
       const work = () =>

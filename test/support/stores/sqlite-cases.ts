@@ -219,11 +219,11 @@ const CASES: Cases<SqliteFixture> = {
   async 'a call that the work starts runs after its commit, also through another guard'({
     db,
     guard,
-    hf,
+    locks,
     read,
     write,
   }) {
-    for (const [value, inner] of Object.entries({ same: db, other: await guard({ hf }) })) {
+    for (const [value, inner] of Object.entries({ same: db, other: await guard({ locks }) })) {
       const { later } = await db.withLock('a', (tx) => {
         const later = inner.withLock('b', (next) => read(next, 'a'));
         write(tx, 'a', value);
@@ -244,7 +244,7 @@ const CASES: Cases<SqliteFixture> = {
         NOT_SYNCHRONOUS,
       );
       await db.fence(held(2, 'b'));
-      await assert.rejects(db.enter(held(1, 'b'), work), { code: 'stale' });
+      await assert.rejects(db.enter(held(1, 'b'), work), { code: 'stale-token' });
       await db.withIdempotencyKey('o', work, { lock: 'a' });
       await db.schedule('s', YEARLY, work).run({ extra: true });
       await db
@@ -300,9 +300,9 @@ const CASES: Cases<SqliteFixture> = {
   }) {
     const [own, foreign] = [connect('begin'), connectOther('begin')];
     await db.fence(held(2), { tx: own });
-    await assert.rejects(db.fence(held(1), { tx: own }), { code: 'stale' });
+    await assert.rejects(db.fence(held(1), { tx: own }), { code: 'stale-token' });
     own.exec('commit');
-    await assert.rejects(db.fence(held(1)), { code: 'stale' });
+    await assert.rejects(db.fence(held(1)), { code: 'stale-token' });
     for (const tx of [own, foreign]) {
       await assert.rejects(db.fence(held(3), { tx }), /a connection to the guarded file/);
       tx.close();
@@ -378,7 +378,7 @@ const CASES: Cases<SqliteFixture> = {
       return database;
     });
     await db.fence(held(2));
-    await assert.rejects(odd.fence(held(1)), { code: 'stale' });
+    await assert.rejects(odd.fence(held(1)), { code: 'stale-token' });
     await assert.rejects(
       odd.effect('e', () => assert.fail()),
       { code: 'in-doubt' },

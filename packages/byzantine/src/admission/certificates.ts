@@ -66,7 +66,7 @@ export async function getCertificate(
       async ({ key }, post) => {
         const bytes = fromBase64url(await post(path, request));
         if (bytes && (await isValid(bytes, key))) return { place: key.id, bytes };
-        throw new HoldfastError('proof-invalid', 'its signature does not hold');
+        throw new HoldfastError('invalid-proof', 'its signature does not hold');
       },
       options,
     );
@@ -99,7 +99,7 @@ export class CertificateVerifier {
     this.#policy = policy;
   }
 
-  /** Does not check the expiry. Errors: `proof-invalid`, `permission-denied`. */
+  /** Does not check the expiry. Errors: `invalid-proof`, `permission-denied`. */
   verify(certificate: string): Promise<VerifiedCertificate> {
     return this.#valid.get(certificate, () => this.#verify(certificate));
   }
@@ -107,9 +107,9 @@ export class CertificateVerifier {
   async #verify(certificate: string): Promise<VerifiedCertificate> {
     const [version, encoded = '', signature = '', more] = `${certificate}`.split('.', 4);
     const claims = version === VERSION && more === undefined && parseClaims(encoded);
-    if (!claims) throw new HoldfastError('proof-invalid', 'this is not a certificate of witnesses');
+    if (!claims) throw new HoldfastError('invalid-proof', 'this is not a certificate of witnesses');
     if (!(await isSignedByQuorum(this.#policy, claims, fromBase64url(signature) ?? EMPTY))) {
-      throw new HoldfastError('proof-invalid', 'too few witnesses have signed this certificate');
+      throw new HoldfastError('invalid-proof', 'too few witnesses have signed this certificate');
     }
     const key = grantKeyOf(claims);
     return { ...claims, isSigned: (message, bytes) => verify(null, message, key, bytes) };

@@ -30,11 +30,11 @@ async function start(aheadMs = 0) {
     return await work;
   };
   const join = async (name: 'alice' | 'bob', policy?: string) => {
-    const hf = await connect('memory:', { clock, ttl: '10s', log() {} });
+    const locks = await connect('memory:', { clock, ttl: '10s', log() {} });
     const witnesses = group.open(name, policy);
-    const guard = await guardFiles(directory, { hf, lock: '{name}', witnesses, clock });
-    onTestFinished(() => guard.close().then(() => pass(2_000, hf.close())));
-    const lock = (resource: string) => hf.lock(resource, { witnesses });
+    const guard = await guardFiles(directory, { locks, lock: '{name}', witnesses, clock });
+    onTestFinished(() => guard.close().then(() => pass(2_000, locks.close())));
+    const lock = (resource: string) => locks.createLock(resource, { witnesses });
     const write = (resource: string) =>
       guard.withLock(resource, (files, { token }) => files.write(resource, name).then(() => token));
     const refusal = (resource: string) =>

@@ -157,6 +157,6 @@ export class WitnessedLease implements Certification {
   #end(why: string): void {
     this.#cancelDeadline();
     if (!this.ended.aborted)
-      this.#ended.abort(new HoldfastError('grant-lost', why, { token: this.token }));
+      this.#ended.abort(new HoldfastError('lock-lost', why, { token: this.token }));
   }
 }

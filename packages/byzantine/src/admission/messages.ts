@@ -61,7 +61,7 @@ export function writeRequest(
   return withSignature(`${LEASE}\n${writeClaims(claims)}\n${certificate}`, holderSecret);
 }
 
-/** Errors: `invalid-argument`, `permission-denied`, `proof-invalid`. */
+/** Errors: `invalid-argument`, `permission-denied`, `invalid-proof`. */
 export function readRequest(text: string, policy: Policy): LeaseRequest {
   const [version, encoded = '', certificate = '', ...rest] = text.split('\n');
   const claims = version === LEASE && rest.length === 1 && parseClaims(encoded);
@@ -91,5 +91,5 @@ function checkSignature(text: string, key: KeyObject, whose: string): void {
   const end = text.lastIndexOf('\n');
   if (verify(null, utf8(text.slice(0, end)), key, fromBase64url(text.slice(end + 1)) ?? EMPTY))
     return;
-  throw new HoldfastError('proof-invalid', `the key of the ${whose} has not signed this`);
+  throw new HoldfastError('invalid-proof', `the key of the ${whose} has not signed this`);
 }

@@ -73,7 +73,7 @@ export function isSameGrant(
   return one?.token === other.token && one.key === other.key && one.holder === other.holder;
 }
 
-/** Returns what to store before signing. Errors: `stale` if another grant is in the way; `invalid-argument` for wrong times. */
+/** Returns what to store before signing. Errors: `stale-token` if another grant is in the way; `invalid-argument` for wrong times. */
 export function admit(state: LockState, claims: LeaseClaims, situation: Situation): LockState {
   checkNotAhead(claims, situation.nowMs);
   if (claims.expiresAtMs <= situation.nowMs) throw clockError('the lease has expired');
@@ -145,7 +145,7 @@ function checkNotAhead({ token, expiresAtMs }: LeaseClaims, nowMs: number): void
 }
 
 function staleError(why: string): HoldfastError {
-  return new HoldfastError('stale', why);
+  return new HoldfastError('stale-token', why);
 }
 
 function clockError(why: string): HoldfastError {

@@ -77,7 +77,7 @@ test('only the key of the grant releases it, and then its token is used up', asy
   const first = newGrant('alice');
   await first.ask();
   await expect(first.release(group.keys.alice.secret)).rejects.toMatchObject({
-    code: 'proof-invalid',
+    code: 'invalid-proof',
   });
   await newGrant('alice', { token: first.token }).release();
   await expect(newGrant('bob').ask()).rejects.toThrow('has the lock');

@@ -67,8 +67,8 @@ metadata, so put a proxy with TLS and a login in front if that is secret.`,
   .option('--listen <host:port>', 'its address', '127.0.0.1:8430')
   .handle(async ({ store, policy, key, listen }) => {
     const witnesses = await openWitnesses(policy);
-    await using hf = await connect(store);
-    const server = keeperServer(await openKeeper(hf, { witnesses, key }));
+    await using locks = await connect(store);
+    const server = keeperServer(await openKeeper(locks, { witnesses, key }));
     const stopped = waitForStopSignal();
     print(`the keeper listens on ${await listenAt(server, listen)}`);
     await stopped;

@@ -37,10 +37,10 @@ export async function runWitnesses(options: RunOptions): Promise<number> {
         throw invalidArgument(
           `found no witness in ${directory}: make one with holdfast witness create`,
         );
-      const hf = await connect(resolve(directory));
-      closing.push(() => hf.close());
+      const locks = await connect(resolve(directory));
+      closing.push(() => locks.close());
       const share = options.share && `${readFile(options.share[i]!)}`;
-      const witness = await Witness.open(hf.engine, { policy, share, clock: systemClock });
+      const witness = await Witness.open(locks.engine, { policy, share, clock: systemClock });
       closing.push(() => witness[Symbol.asyncDispose]());
       const server = witnessServer(witness, tls);
       const address = await listenAt(

@@ -45,8 +45,8 @@ export async function createStore(
   if (!/^https?:\/\/\S+$/.test(url) || !URL.canParse(url))
     throw invalidArgument(`--url takes https://HOST:PORT or http://HOST:PORT, not ${url}`);
   await makeEmptyDirectory(directory);
-  await using hf = await connect(resolve(directory));
-  const { text } = await createWitness(hf.engine, { name, isFounder });
+  await using locks = await connect(resolve(directory));
+  const { text } = await createWitness(locks.engine, { name, isFounder });
   return `witness ${name} ${text} ${url}`;
 }
 

@@ -42,7 +42,7 @@ export async function readFresh(call: Call, keys?: readonly string[]): Promise<S
   const { number } = state.head;
   if (number < atLeast) {
     throw new HoldfastError(
-      'proof-invalid',
+      'invalid-proof',
       `the keeper shows commit ${number}, but the witnesses know commit ${atLeast}`,
     );
   }
@@ -83,7 +83,7 @@ export async function commitChanges(
       if (mark.previous === previous) isInDoubt = false;
       if (isInDoubt)
         throw new HoldfastError(
-          'stale',
+          'stale-token',
           `a later commit under "${holder.lock}" hides whether this one was applied`,
         );
     }
@@ -99,8 +99,8 @@ function askForHeads(call: Call, offered?: Head): Promise<Head[]> {
   const options = { clock: group.clock, fetch: group.fetch, signal };
   return retry(call, 'the witnesses', () =>
     exchangeHeads(log, options, { offered }).catch((error) => {
-      if (!HoldfastError.is(error, 'stale')) throw error;
-      throw new HoldfastError('proof-invalid', `${log.origin} is not current: ${error.message}`);
+      if (!HoldfastError.is(error, 'stale-token')) throw error;
+      throw new HoldfastError('invalid-proof', `${log.origin} is not current: ${error.message}`);
     }),
   );
 }
@@ -113,7 +113,7 @@ async function askKeeper({ log, send, signal }: Call, request: KeeperRequest): P
     return log.readState(answer);
   } catch (error) {
     throw new HoldfastError(
-      'proof-invalid',
+      'invalid-proof',
       `the answer of the keeper is wrong: ${errorMessage(error)}`,
     );
   }
@@ -126,7 +126,7 @@ async function retry<T>({ group, signal }: Call, party: string, ask: () => Promi
     try {
       return await ask();
     } catch (error) {
-      if (HoldfastError.is(error, 'proof-invalid')) throw error;
+      if (HoldfastError.is(error, 'invalid-proof')) throw error;
       if (!signal.aborted) why = errorMessage(error);
     }
     await backOff(

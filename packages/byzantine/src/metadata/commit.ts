@@ -76,7 +76,7 @@ function signedBytes(commit: Omit<Commit, 'signature'>): Bytes {
 
 /**
  * Ignores the expiry of the certificate, or a half-signed commit could never be completed. The fence of the next holder
- * stops a late commit. Errors: `invalid-argument`, `proof-invalid`, `permission-denied`.
+ * stops a late commit. Errors: `invalid-argument`, `invalid-proof`, `permission-denied`.
  */
 export async function readCommit(
   given: unknown,
@@ -93,7 +93,7 @@ export async function readCommit(
   const writer = await certificates.verify(certificate);
   if (writer.isSigned(signedBytes(commit), fromBase64url(signature) ?? EMPTY))
     return { commit, writer };
-  throw new HoldfastError('proof-invalid', 'the key of the grant has not signed this commit');
+  throw new HoldfastError('invalid-proof', 'the key of the grant has not signed this commit');
 }
 
 function isChange(change: unknown): boolean {
@@ -104,7 +104,7 @@ function isChange(change: unknown): boolean {
   );
 }
 
-/** Returns the updates of the trie. Errors: `stale`, and those of `checkPaths`. */
+/** Returns the updates of the trie. Errors: `stale-token`, and those of `checkPaths`. */
 export function admitCommit(
   log: MetadataLog,
   { trie }: State,
@@ -113,7 +113,7 @@ export function admitCommit(
   const { origin, previous, changes } = commit;
   if (origin !== log.origin || previous !== readMark(trie, writer).digest) {
     throw new HoldfastError(
-      'stale',
+      'stale-token',
       `this does not follow the last commit under "${writer.lock}" in ${log.origin}`,
     );
   }
@@ -151,12 +151,12 @@ export function checkPaths(
   );
 }
 
-/** Errors: `stale`. */
+/** Errors: `stale-token`. */
 export function checkMark(trie: Trie, writer: Writer): void {
   const { lock, token } = writer;
   const { token: mark, key } = readMark(trie, writer);
   if (token > mark || (token === mark && key === writer.key)) return;
-  throw new HoldfastError('stale', `"${lock}" has a newer holder, with token ${mark}`, {
+  throw new HoldfastError('stale-token', `"${lock}" has a newer holder, with token ${mark}`, {
     token,
     mark,
   });
@@ -192,7 +192,7 @@ export function hashContent(data: Uint8Array | string): string {
   return `${Buffer.byteLength(data)} ${createHash('sha256').update(data).digest('hex')}`;
 }
 
-/** `undefined` claims that there is no such file. Errors: `proof-invalid`. */
+/** `undefined` claims that there is no such file. Errors: `invalid-proof`. */
 export function checkContent(
   { head, trie }: State,
   path: string,
@@ -202,7 +202,7 @@ export function checkContent(
   if (certified === (data === undefined ? undefined : hashContent(data))) return;
   const present = data === undefined ? 'exists' : 'has another content';
   throw new HoldfastError(
-    'proof-invalid',
+    'invalid-proof',
     `${path} ${certified ? present : 'does not exist'} at commit ${head.number}`,
   );
 }

@@ -20,21 +20,21 @@ const down = async (): Promise<Response> => new Response('', { status: 503 });
 async function start() {
   const group = await startLocalGroup({ lines: (own) => [filesLine(key, own)] });
   const engine = openMemoryEngine();
-  const hf = await connect(engine);
+  const locks = await connect(engine);
   onTestFinished(async () => {
-    for (const part of [hf, engine, group]) await part[Symbol.asyncDispose]();
+    for (const part of [locks, engine, group]) await part[Symbol.asyncDispose]();
   });
   const witnesses = group.open('alice');
-  const keeper = new LogKeeper(hf, witnesses, key);
+  const keeper = new LogKeeper(locks, witnesses, key);
   const open = (answer = (request: string) => keeper.answer(request)) =>
-    guardMetadata({ answer }, { hf, witnesses });
+    guardMetadata({ answer }, { locks, witnesses });
   const orders = await open();
   const record = (data: string, guard = orders, signal?: AbortSignal) =>
     guard.withLock('orders/42', (files) => files.record('42.json', data), { signal });
   const stored = async () => (await engine.records({ prefix: 'keeper/', limit: 100 })).items;
   return {
     group,
-    hf,
+    locks,
     witnesses,
     keeper,
     open,
@@ -68,7 +68,7 @@ test('readers see commits and deletions with one witness down, and no garbage st
 });
 
 test('wrong paths, locks and grants are rejected', async () => {
-  const { hf, orders } = await start();
+  const { locks, orders } = await start();
   const rejected = (call: Promise<unknown>, code: string) =>
     expect(call).rejects.toMatchObject({ code, outcome: 'rejected' });
   await orders.withLock('orders/42', async (files) => {
@@ -85,20 +85,20 @@ test('wrong paths, locks and grants are rejected', async () => {
     orders.withLock('billing', () => {}),
     'wrong-lock',
   );
-  await hf.lock('orders/42').run((grant) =>
+  await locks.withLock('orders/42', (grant) =>
     rejected(
       orders.enter(grant, () => {}),
-      'token-invalid',
+      'invalid-token',
     ),
   );
   expect(await orders.list()).toEqual([]);
 });
 
 test('holders of different locks commit at once through keepers that share a store', async () => {
-  const { hf, witnesses, orders } = await start();
+  const { locks, witnesses, orders } = await start();
   await Promise.all(
     [...'1234'].map(async (name) => {
-      const own = await guardMetadata(new LogKeeper(hf, witnesses, key), { hf, witnesses });
+      const own = await guardMetadata(new LogKeeper(locks, witnesses, key), { locks, witnesses });
       await own.withLock(`orders/${name}`, (files) => files.record(name, name));
     }),
   );
@@ -142,8 +142,8 @@ test.each([
 });
 
 test('the answers to an earlier commit do not acknowledge an equal one', async () => {
-  const { hf, witnesses, keeper, open } = await start();
-  await using grant = await hf.lock('orders/42', { witnesses, ttl: '1m' }).acquire();
+  const { locks, witnesses, keeper, open } = await start();
+  await using grant = await locks.acquire('orders/42', { witnesses, ttl: '1m' });
   const answers: string[] = [];
   const recording = await open(
     async (request) => answers[answers.push(await keeper.answer(request)) - 1]!,
@@ -153,7 +153,7 @@ test('the answers to an earlier commit do not acknowledge an equal one', async (
     await recording.enter(grant, (files) => files.record('42.json', data));
   await expect(
     replaying.enter(grant, (files) => files.record('42.json', 'busy')),
-  ).rejects.toMatchObject({ code: 'proof-invalid' });
+  ).rejects.toMatchObject({ code: 'invalid-proof' });
 });
 
 test('commits under different locks do not make each other sign again', async () => {
@@ -172,8 +172,8 @@ test('commits under different locks do not make each other sign again', async ()
 });
 
 test('parallel work under one grant takes turns', async () => {
-  const { hf, witnesses, keeper, open } = await start();
-  await using grant = await hf.lock('orders/42', { witnesses }).acquire();
+  const { locks, witnesses, keeper, open } = await start();
+  await using grant = await locks.acquire('orders/42', { witnesses });
   let commits = 0;
   const guard = await open((request) => {
     if (JSON.parse(request).commit) commits++;
@@ -186,8 +186,8 @@ test('parallel work under one grant takes turns', async () => {
 });
 
 test('a holder goes on with a keeper that has stood by', async () => {
-  const { hf, witnesses, keeper, open } = await start();
-  const keepers = [keeper, new LogKeeper(hf, witnesses, key)];
+  const { locks, witnesses, keeper, open } = await start();
+  const keepers = [keeper, new LogKeeper(locks, witnesses, key)];
   await keepers[1]!.load();
   const guard = await open((request) => keepers[0]!.answer(request));
   await guard.withLock('orders/42', async (files) => {
@@ -198,8 +198,8 @@ test('a holder goes on with a keeper that has stood by', async () => {
 });
 
 test('a commit that a later one hides is not signed again, and ends its handle', async () => {
-  const { hf, witnesses, keeper, open, orders } = await start();
-  await using grant = await hf.lock('orders/42', { witnesses }).acquire();
+  const { locks, witnesses, keeper, open, orders } = await start();
+  await using grant = await locks.acquire('orders/42', { witnesses });
   const guard = await open(async (request) => {
     await keeper.answer(request);
     if (isWrite(request)) await orders.enter(grant, (files) => files.record('42.json', 'second'));
@@ -231,8 +231,8 @@ test('an old state is refused, also with the old answers of the witnesses', asyn
 });
 
 test('a witness signs one valid commit for each number, and a refusal changes nothing', async () => {
-  const { group, hf, witnesses, keeper, log } = await start();
-  await using grant = await hf.lock('orders/42', { witnesses }).acquire();
+  const { group, locks, witnesses, keeper, log } = await start();
+  await using grant = await locks.acquire('orders/42', { witnesses });
   const writer = await witnesses.verify(grant.certification!.certificate);
   const state = log.readState(await keeper.answer(EVERYTHING));
   const sign = (...paths: string[]) =>
@@ -269,7 +269,7 @@ test('a witness signs one valid commit for each number, and a refusal changes no
 });
 
 test('a successor log includes a commit that was certified but not stored, and shuts out the old keeper', async () => {
-  const { group, hf, witnesses, keeper, open, record, log } = await start();
+  const { group, locks, witnesses, keeper, open, record, log } = await start();
   const giveUp = new AbortController();
   const guard = await open(async (request) => {
     if (!isWrite(request)) return await keeper.answer(request);
@@ -283,7 +283,7 @@ test('a successor log includes a commit that was certified but not stored, and s
   const line = writeFilesLine(log.draftSuccessor(head!), log.policy);
   const next = group.open(undefined, group.policy.replace(/^files .*/m, line));
   await group.restart(group.policy.replace(/^files .*/m, line));
-  await (await guardMetadata(new LogKeeper(hf, next, key), { witnesses: next })).verify(
+  await (await guardMetadata(new LogKeeper(locks, next, key), { witnesses: next })).verify(
     '42.json',
     'paid',
   );
@@ -291,19 +291,19 @@ test('a successor log includes a commit that was certified but not stored, and s
 });
 
 test('a log is refused with other witnesses, and a store without one of its leaves until witnesses send it', async () => {
-  const { group, hf, witnesses, record, stored } = await start();
+  const { group, locks, witnesses, record, stored } = await start();
   await using others = await startLocalGroup();
   const replaced = group.policy.replace(group.members[0]!.key.text, others.members[0]!.key.text);
   expect(() => MetadataLog.find(parsePolicy(replaced))).toThrow('keeper continue');
   await record('paid');
   const [leaf] = await stored();
-  await hf.transact((at) => at.delete(leaf!.key));
+  await locks.transact((at) => at.delete(leaf!.key));
   group.network = down;
-  await expect(new LogKeeper(hf, witnesses, key).load()).rejects.toMatchObject({
+  await expect(new LogKeeper(locks, witnesses, key).load()).rejects.toMatchObject({
     code: 'unavailable',
   });
   group.network = group.deliver;
-  await new LogKeeper(hf, witnesses, key).load();
+  await new LogKeeper(locks, witnesses, key).load();
   expect(await stored()).toContainEqual(
     expect.objectContaining({ key: leaf!.key, value: leaf!.value }),
   );

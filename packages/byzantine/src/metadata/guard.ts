@@ -36,7 +36,7 @@ const WAIT_MS = 30_000;
 const ANSWER_BYTES_MAX = 2 ** 27;
 
 /** @beta */
-export interface MetadataOptions extends Pick<GuardOptions, 'hf'> {
+export interface MetadataOptions extends Pick<GuardOptions, 'locks'> {
   readonly witnesses: Witnesses;
   /** The name of the log, if the policy has several. */
   readonly log?: string | undefined;
@@ -45,7 +45,7 @@ export interface MetadataOptions extends Pick<GuardOptions, 'hf'> {
 /** The files that a grant protects. After an error with an unknown outcome, all further calls fail with that error. @beta */
 export interface CertifiedFiles {
   stat(path: string): Promise<FileMetadata | undefined>;
-  /** Throws `proof-invalid` unless this is the content. `undefined` stands for a file that does not exist. */
+  /** Throws `invalid-proof` unless this is the content. `undefined` stands for a file that does not exist. */
   verify(path: string, data: Uint8Array | string | undefined): Promise<void>;
   /** Certifies the size and the hash. It does not store the content. */
   record(path: string, data: Uint8Array | string): Promise<void>;
@@ -58,7 +58,7 @@ export interface CertifiedFiles {
 
 /**
  * Reads need no lock, and see every acknowledged commit. Each read or commit waits for 30 s, unless `wait` is given.
- * Errors: `proof-invalid` for a lie, `unavailable`.
+ * Errors: `invalid-proof` for a lie, `unavailable`.
  * @beta
  */
 export interface MetadataGuard extends Guard<CertifiedFiles> {
@@ -83,7 +83,7 @@ export async function guardMetadata(
   keeper: string | URL | Keeper,
   options: MetadataOptions,
 ): Promise<MetadataGuard> {
-  checkOptions(options, { hf: true, witnesses: true, log: 'string' });
+  checkOptions(options, { locks: true, witnesses: true, log: 'string' });
   const group = requireGroup(options.witnesses);
   const log = MetadataLog.find(group.policy, options.log);
   const send = connectKeeper(keeper, group.fetch);
@@ -148,7 +148,7 @@ async function verifyHolder(
   const certification = grant?.certification;
   if (!certification)
     throw new HoldfastError(
-      'token-invalid',
+      'invalid-token',
       'expected a grant that this process holds with the option `witnesses`',
     );
   const { lock, token, key } = await witnesses.verify(certification.certificate);

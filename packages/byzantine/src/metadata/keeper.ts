@@ -59,14 +59,14 @@ interface Stored {
   readonly progress: Progress | undefined;
 }
 
-/** Keeps a log in the engine of `hf`, until that closes. Errors: `invalid-argument`, `unsupported`, and those of `load`. */
-export async function openKeeper(hf: Client, options: KeeperOptions): Promise<Keeper> {
+/** Keeps a log in the engine of `locks`, until that closes. Errors: `invalid-argument`, `unsupported`, and those of `load`. */
+export async function openKeeper(locks: Client, options: KeeperOptions): Promise<Keeper> {
   checkOptions(options, { witnesses: true, key: true });
-  if (!hf?.context) throw invalidArgument('hf: expected the result of `await connect(…)`');
-  if (!hf.engine.properties.allowsPermanentRecords)
+  if (!locks?.context) throw invalidArgument('locks: expected the result of `await connect(…)`');
+  if (!locks.engine.properties.allowsPermanentRecords)
     throw new HoldfastError('unsupported', 'a keeper needs an engine that loses no writes');
   const keeper = new LogKeeper(
-    hf,
+    locks,
     requireGroup(options.witnesses),
     parseSecretKey(await readText(options.key, 'key')),
   );
@@ -77,7 +77,7 @@ export async function openKeeper(hf: Client, options: KeeperOptions): Promise<Ke
 }
 
 export class LogKeeper implements Keeper {
-  readonly #hf: Client;
+  readonly #locks: Client;
   readonly #group: WitnessGroup;
   readonly #key: SignerKey;
   readonly #log: MetadataLog;
@@ -87,12 +87,12 @@ export class LogKeeper implements Keeper {
   #waiting = 0;
   #state: State | undefined;
 
-  constructor(hf: Client, group: WitnessGroup, key: SignerKey) {
-    this.#hf = hf;
+  constructor(locks: Client, group: WitnessGroup, key: SignerKey) {
+    this.#locks = locks;
     this.#group = group;
     this.#key = key;
     this.#log = MetadataLog.find(group.policy, key.name);
-    this.#prefix = `${hf.context.namespace}keeper/${hashJson(key.name)}/`;
+    this.#prefix = `${locks.context.namespace}keeper/${hashJson(key.name)}/`;
     this.#supplier = new LeafSupplier(this.#link, () => this.#state!);
     if (this.#log.line.key.text !== key.text)
       throw invalidArgument(`the policy has another key for ${key.name}`);
@@ -100,7 +100,7 @@ export class LogKeeper implements Keeper {
 
   get #link(): Link {
     const { clock, fetch } = this.#group;
-    return { log: this.#log, key: this.#key, clock, fetch, signal: this.#hf.context.closed };
+    return { log: this.#log, key: this.#key, clock, fetch, signal: this.#locks.context.closed };
   }
 
   async answer(request: string): Promise<string> {
@@ -173,9 +173,9 @@ export class LogKeeper implements Keeper {
         this.#supplier.supply(this.#log.policy.witnesses);
         // A proposal that the log has passed is void, whatever the reason for its refusal is.
         if (await this.#followWitnesses(stored)) continue;
-        if (!HoldfastError.is(error, 'stale')) throw error;
+        if (!HoldfastError.is(error, 'stale-token')) throw error;
         throw new HoldfastError(
-          'stale',
+          'stale-token',
           `witnesses have voted for a commit that this store has lost, see holdfast witness keeper continue: ${error.message}`,
         );
       }
@@ -204,7 +204,7 @@ export class LogKeeper implements Keeper {
 
   /**
    * Reads the leaves again only if another keeper has changed them. Gets those that are missing from the witnesses.
-   * Errors: `unavailable`; `stale` if the witnesses refuse this log.
+   * Errors: `unavailable`; `stale-token` if the witnesses refuse this log.
    */
   async load(): Promise<Stored> {
     for (;;) {
@@ -227,7 +227,7 @@ export class LogKeeper implements Keeper {
     const trie = await fetchLeaves(this.#link, head.root, known);
     const expect = [unchanged(`${this.#prefix}progress`, stored.record)];
     for (const changes of splitWrites(listChanges(known, trie).map((one) => this.toChange(one)))) {
-      if (!(await applyPlan(this.#hf, { expect, changes }, stored.history))) return;
+      if (!(await applyPlan(this.#locks, { expect, changes }, stored.history))) return;
     }
     // A stored proposal for this head may have votes already.
     if (stored.progress?.head !== head.text) await this.#save(stored, { head: head.text });
@@ -244,14 +244,14 @@ export class LogKeeper implements Keeper {
   }
 
   async #readProgress(): Promise<Stored> {
-    const { items, history } = await readRecords(this.#hf, {
+    const { items, history } = await readRecords(this.#locks, {
       exactly: [`${this.#prefix}progress`],
     });
     return { record: items[0], history, progress: items[0] && JSON.parse(items[0].value) };
   }
 
   #readLeaves(): Promise<Trie> {
-    return readLeaves((query) => readRecords(this.#hf, query), this.#prefix);
+    return readLeaves((query) => readRecords(this.#locks, query), this.#prefix);
   }
 
   /** Returns false if another keeper was faster. */
@@ -270,7 +270,7 @@ export class LogKeeper implements Keeper {
       put(key, JSON.stringify(progress)),
       ...updates.map((one) => this.toChange(one)),
     ];
-    return applyPlan(this.#hf, { expect: [unchanged(key, record)], changes }, history);
+    return applyPlan(this.#locks, { expect: [unchanged(key, record)], changes }, history);
   }
 
   toChange(one: Update): Change {

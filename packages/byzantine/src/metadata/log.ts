@@ -75,20 +75,20 @@ export class MetadataLog {
     );
   }
 
-  /** Errors: `proof-invalid`, `invalid-argument`. */
+  /** Errors: `invalid-proof`, `invalid-argument`. */
   readHead(given: unknown): Head {
     if (typeof given !== 'string')
-      throw new HoldfastError('proof-invalid', 'this is not a proof of file metadata');
+      throw new HoldfastError('invalid-proof', 'this is not a proof of file metadata');
     if (given === '') return { number: 0, root: this.line.root, text: '', cosignatures: [] };
     if (given === this.#lastRead?.text) return this.#lastRead;
     const { extra = EMPTY, index, hashes, checkpoint } = parseProofFile(given);
     const { origin, size, note } = checkpoint;
     if (origin !== this.origin)
-      throw new HoldfastError('proof-invalid', `this checkpoint is not of the log ${this.origin}`);
+      throw new HoldfastError('invalid-proof', `this checkpoint is not of the log ${this.origin}`);
     const signed = verifyCheckpoint(checkpoint, this.line.key, this.policy);
     const last = { leaf: hashLeaf(extra), index, hashes };
     if (index !== size - 1 || !isIncluded(last.leaf, index, checkpoint, hashes)) {
-      throw new HoldfastError('proof-invalid', `this is not the root of commit ${size}`);
+      throw new HoldfastError('invalid-proof', `this is not the root of commit ${size}`);
     }
     const root = text(extra);
     // Unknown signatures are dropped, or a stranger could make a head too long to pass on.

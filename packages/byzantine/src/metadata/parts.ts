@@ -133,7 +133,7 @@ function findNode(trie: Trie, path: unknown): Trie {
   return node;
 }
 
-/** Errors: `proof-invalid`. */
+/** Errors: `invalid-proof`. */
 export function readParts(given: unknown): Node[] {
   return Array.isArray(given) ? given.map((part) => readNode(part)) : [];
 }

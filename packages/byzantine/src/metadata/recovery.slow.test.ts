@@ -25,12 +25,12 @@ const listPaths = async (guard: MetadataGuard) => (await guard.list()).map(({ pa
 
 async function newStore(from?: Client): Promise<Client> {
   // Calls within one process never yield to the timers that renew a session.
-  const hf = await connect('memory:', { ttl: '5m' });
-  onTestFinished(() => hf.close());
+  const locks = await connect('memory:', { ttl: '5m' });
+  onTestFinished(() => locks.close());
   const { items = [] } = (await from?.engine.records({ prefix: 'keeper/', limit: 100 })) ?? {};
   const changes = items.map(({ key, value }) => ({ key, value }));
-  if (from) await applyPlan(hf, { expect: [], changes }, (await hf.engine.status()).history);
-  return hf;
+  if (from) await applyPlan(locks, { expect: [], changes }, (await locks.engine.status()).history);
+  return locks;
 }
 
 async function start() {
@@ -38,9 +38,9 @@ async function start() {
   onTestFinished(() => group[Symbol.asyncDispose]());
   const key = join(temporaryDirectory(), 'orders.key');
   writeFileSync(key, secret);
-  const open = async (hf: Client, policy?: string, holder: 'alice' | 'bob' = 'alice') => {
+  const open = async (locks: Client, policy?: string, holder: 'alice' | 'bob' = 'alice') => {
     const witnesses = group.open(holder, policy);
-    return await guardMetadata(await openKeeper(hf, { witnesses, key }), { hf, witnesses });
+    return await guardMetadata(await openKeeper(locks, { witnesses, key }), { locks, witnesses });
   };
   /** Does what `holdfast witness keeper continue` does. Returns the new policy. */
   const continueLog = async (): Promise<string> => {
@@ -261,7 +261,7 @@ test('an ended log does not pass as current, also if witnesses get the old polic
   await orders.verify('42', 'unpaid');
   await group.restart(policy);
   await record(await open(await newStore(store), policy), '42', 'paid');
-  const ended = { code: 'proof-invalid', message: expect.stringContaining('has ended') };
+  const ended = { code: 'invalid-proof', message: expect.stringContaining('has ended') };
   await expect(orders.verify('42', 'unpaid')).rejects.toMatchObject(ended);
   expect(await continueLog()).toBe(policy);
   await group.restart();

@@ -43,7 +43,7 @@ export function headKey(origin: string): string {
 
 function endedError(): HoldfastError {
   return new HoldfastError(
-    'stale',
+    'stale-token',
     'this log has ended or has not begun: restart witnesses, keeper, holders and readers with the newest policy',
   );
 }
@@ -72,13 +72,13 @@ export class Replica {
     this.#lastCommitKey = `witness/last-commit/${hashJson(log.line.key.name)}`;
   }
 
-  /** Errors: `stale` unless the policy has this log, and those of `MetadataLog.find`. */
+  /** Errors: `stale-token` unless the policy has this log, and those of `MetadataLog.find`. */
   static create(store: SignerStore, policy: Policy, origin: unknown): Replica {
     if (!policy.files.some(({ key, id }) => origin === `${key.name}/${id}`)) throw endedError();
     return new Replica(store, MetadataLog.find(policy, `${origin}`));
   }
 
-  /** Refuses a log that has ended, or that would undo a commit of its predecessor. Errors: `stale`. */
+  /** Refuses a log that has ended, or that would undo a commit of its predecessor. Errors: `stale-token`. */
   async ensureCurrent(): Promise<void> {
     await this.#ensureNotEnded();
     await this.#ensureNoCommitIsSkipped();
@@ -97,7 +97,7 @@ export class Replica {
     const { generation } = this.log.line;
     if (last.generation < generation && generation < nextGeneration(last.generation, last.number))
       throw new HoldfastError(
-        'stale',
+        'stale-token',
         `this log leaves out commit ${last.number} of the previous log: repeat holdfast witness keeper continue with the old policy`,
       );
   }
@@ -114,7 +114,7 @@ export class Replica {
 
   /**
    * Votes for the updates that turn `state` into `trie`. `sign` must store the changes that it gets with its decision.
-   * Errors: `stale`; `unavailable` while leaves are missing.
+   * Errors: `stale-token`; `unavailable` while leaves are missing.
    */
   vote<T>(
     {
@@ -131,7 +131,7 @@ export class Replica {
       // A keeper may repeat a commit that another keeper has completed.
       if (newest.number > state.head.number && newest.root !== hashTrie(trie))
         throw new HoldfastError(
-          'stale',
+          'stale-token',
           `it has seen another commit, with the number ${newest.number}`,
         );
       if (hashTrie(copy.trie) !== newest.root)
@@ -143,7 +143,7 @@ export class Replica {
       const vote: Vote = { origin, generation: line.generation, updates };
       const signed = await sign([put(`${this.#prefix}vote`, JSON.stringify(vote))]).catch(
         (error) => {
-          if (!HoldfastError.is(error, 'stale')) this.#copy = undefined;
+          if (!HoldfastError.is(error, 'stale-token')) this.#copy = undefined;
           throw error;
         },
       );

@@ -91,7 +91,7 @@ export async function fetchLeaves(link: Link, root: string, known: Trie): Promis
       const [asked] = gaps;
       gaps = listGaps(trie);
       if (gaps[0] === asked)
-        throw new HoldfastError('proof-invalid', 'its files are not the certified ones');
+        throw new HoldfastError('invalid-proof', 'its files are not the certified ones');
     }
     return trie;
   };

@@ -11,7 +11,7 @@ import {
   writeProof,
 } from './trie.ts';
 
-const INVALID = expect.objectContaining({ code: 'proof-invalid' });
+const INVALID = expect.objectContaining({ code: 'invalid-proof' });
 const change = fc.tuple(fc.nat(24).map(String), fc.option(fc.string(), { freq: 2 }));
 const batch = fc.uniqueArray(change, { selector: ([key]) => key });
 

@@ -22,7 +22,7 @@ interface Branch {
   hash?: string;
 }
 
-/** A string is the hash of a part that a proof leaves out. Functions that need such a part throw `proof-invalid`. */
+/** A string is the hash of a part that a proof leaves out. Functions that need such a part throw `invalid-proof`. */
 export type Node = Leaf | Branch | string;
 export type Trie = Node | null;
 /** `null` deletes. */
@@ -105,14 +105,14 @@ export function writeProof(trie: Trie, keys?: readonly string[]): Proof {
   return trie === null ? null : write(trie, keys?.map(placeOf));
 }
 
-/** Errors: `proof-invalid`. */
+/** Errors: `invalid-proof`. */
 export function readProof(proof: unknown, root: string): Trie {
   const trie = proof === null ? null : readNode(proof);
   if (hashTrie(trie) === root) return trie;
-  throw new HoldfastError('proof-invalid', 'the proof does not lead to the certified root');
+  throw new HoldfastError('invalid-proof', 'the proof does not lead to the certified root');
 }
 
-/** Checks the form only. Errors: `proof-invalid`. */
+/** Checks the form only. Errors: `invalid-proof`. */
 export function readNode(proof: unknown, parentBit = -1): Node {
   if (typeof proof === 'string') return proof;
   const [first, second, third] = Array.isArray(proof) ? proof : [];
@@ -121,7 +121,7 @@ export function readNode(proof: unknown, parentBit = -1): Node {
   if (Number.isInteger(first) && first > parentBit && first < BITS) {
     return { bit: first, children: [readNode(second, first), readNode(third, first)] };
   }
-  throw new HoldfastError('proof-invalid', 'the proof is damaged');
+  throw new HoldfastError('invalid-proof', 'the proof is damaged');
 }
 
 function findLeaf(trie: Node, place: Buffer): Leaf {
@@ -131,7 +131,7 @@ function findLeaf(trie: Node, place: Buffer): Leaf {
 
 function expand(node: Node): Leaf | Branch {
   if (typeof node !== 'string') return node;
-  throw new HoldfastError('proof-invalid', 'the proof leaves out what was asked for');
+  throw new HoldfastError('invalid-proof', 'the proof leaves out what was asked for');
 }
 
 function placeOf(key: string): Buffer {

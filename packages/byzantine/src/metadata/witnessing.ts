@@ -61,7 +61,10 @@ export async function answerSignCommit(witness: Witness, request: string): Promi
   const ensureFollows = (stored: string | undefined): void => {
     const last = stored && parseCheckpoint(stored);
     if (!last || last.size < next.size || last.note.text === draft.checkpoint) return;
-    throw new HoldfastError('stale', `it has signed another commit, with the number ${last.size}`);
+    throw new HoldfastError(
+      'stale-token',
+      `it has signed another commit, with the number ${last.size}`,
+    );
   };
   return await replica.vote({ state, updates, trie }, (changes) =>
     witness.signCheckpoint(next, line, { ensureFollows, changes }),
@@ -72,7 +75,7 @@ function checkSignature({ checkpoint }: DraftHead, line: unknown, key: VerifierK
   // Further lines could change the text of the note.
   const isLine = typeof line === 'string' && /^.+$/.test(line);
   if (isLine && verifyNote(parseNote(`${checkpoint}\n${line}\n`), [key]).length > 0) return line;
-  throw new HoldfastError('proof-invalid', `${key.name} has not signed this commit`);
+  throw new HoldfastError('invalid-proof', `${key.name} has not signed this commit`);
 }
 
 interface HeadOptions {
@@ -83,7 +86,7 @@ interface HeadOptions {
 
 /**
  * Returns the heads of a quorum, the newest first. None is older than `offered`. Errors: those of `askWitnesses`, where
- * `stale` means that the log has ended, or leaves out a commit of its predecessor.
+ * `stale-token` means that the log has ended, or leaves out a commit of its predecessor.
  */
 export async function exchangeHeads(
   log: MetadataLog,
@@ -104,7 +107,7 @@ export async function exchangeHeads(
       verify(null, signedBytes(request, answer?.head), key.key, signature) &&
       log.readHead(answer?.head);
     if (head && head.number >= (offered?.number ?? 0)) return head;
-    throw new HoldfastError('proof-invalid', 'its answer is old or not signed');
+    throw new HoldfastError('invalid-proof', 'its answer is old or not signed');
   };
   return (await askWitnesses(log.policy, ask, options)).toSorted((a, b) => b.number - a.number);
 }

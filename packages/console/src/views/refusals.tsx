@@ -39,7 +39,7 @@ export function Refusals(): JSX.Element {
         id={(refusal) => JSON.stringify(refusal)}
         empty={
           survey.value
-            ? 'No refusal is known. Guards report them when they are opened with { hf }.'
+            ? 'No refusal is known. Guards report them when they are opened with { locks }.'
             : 'Reading …'
         }
       />

@@ -51,7 +51,7 @@ function LockSchedules({ rows }: { readonly rows: readonly LockSchedule[] }): JS
   return (
     <>
       <p class="faint">
-        Schedules from <code>hf.schedule</code> and <code>holdfast cron</code> only record their
+        Schedules from <code>locks.schedule</code> and <code>holdfast cron</code> only record their
         last run.
       </p>
       <Table wraps columns={LOCK_COLUMNS} rows={rows} id={({ name }) => name} empty="" />
@@ -64,7 +64,7 @@ function NoSchedules({ name }: { readonly name: string }): JSX.Element {
   return (
     <>
       There is no schedule {name} in this namespace. Programs make them with{' '}
-      <code>db.schedule(…)</code> or <code>hf.schedule(…)</code>.
+      <code>db.schedule(…)</code> or <code>locks.schedule(…)</code>.
     </>
   );
 }

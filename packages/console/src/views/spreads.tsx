@@ -1,4 +1,4 @@
-/** The spreads page: the replicas of each `hf.spread`, and the names that they hold or wait for. */
+/** The spreads page: the replicas of each `locks.spread`, and the names that they hold or wait for. */
 import { useSignal } from '@preact/signals';
 import type { JSX } from 'preact';
 import { type Column, Search, Table } from '../parts.tsx';
@@ -28,7 +28,9 @@ export function Spreads(): JSX.Element {
       isWide: true,
     },
   ];
-  const nothing = sought.value ? 'No replica holds such a name now.' : 'No process runs hf.spread.';
+  const nothing = sought.value
+    ? 'No replica holds such a name now.'
+    : 'No process runs locks.spread.';
   return (
     <>
       <section class="tools">

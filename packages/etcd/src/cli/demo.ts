@@ -126,11 +126,11 @@ async function pauseHolder(
 
 /** Two transfers lock the same accounts in opposite orders. With `run`, one process would notice that and refuse it. */
 async function causeDeadlock(one: Client, other: Client): Promise<string> {
-  const transfer = async (hf: Client, from: string, to: string): Promise<void> => {
-    await using grant = await hf.lock(from).acquire({ wait: '1s' });
+  const transfer = async (locks: Client, from: string, to: string): Promise<void> => {
+    await using grant = await locks.acquire(from, { wait: '1s' });
     const { signal } = grant;
     await sleep(clock, WORK_MS.min, signal);
-    await hf.lock(to).run(() => {}, { signal });
+    await locks.withLock(to, () => {}, { signal });
   };
   void Promise.allSettled([
     transfer(one, 'accounts/1', 'accounts/2'),
@@ -140,9 +140,9 @@ async function causeDeadlock(one: Client, other: Client): Promise<string> {
 }
 
 /** Starts a healthy schedule, and returns the button that makes it fail for a while. */
-function failSchedule(hf: Client): () => Promise<string> {
+function failSchedule(locks: Client): () => Promise<string> {
   let failsUntilMs = 0;
-  hf.schedule('invoices', '*/2 * * * * *', () => {
+  locks.schedule('invoices', '*/2 * * * * *', () => {
     if (clock.now() < failsUntilMs) throw new Error('the mail server refuses the connection');
   });
   return async () => {
@@ -153,11 +153,11 @@ function failSchedule(hf: Client): () => Promise<string> {
 
 async function makeLockHot(...clients: Client[]): Promise<string> {
   const untilMs = clock.now() + TROUBLE_MS;
-  const sell = async (hf: Client): Promise<void> => {
+  const sell = async (locks: Client): Promise<void> => {
     while (clock.now() < untilMs)
-      await hf.lock('inventory').run(({ signal }) => sleep(clock, HOT.holdMs, signal));
+      await locks.withLock('inventory', ({ signal }) => sleep(clock, HOT.holdMs, signal));
   };
-  const callers = clients.flatMap((hf) => Array<Client>(HOT.callersPerClient).fill(hf));
+  const callers = clients.flatMap((locks) => Array<Client>(HOT.callersPerClient).fill(locks));
   void Promise.allSettled(callers.map(sell));
   return `${callers.length} callers compete for "inventory" for ${TROUBLE_MS / 1_000} s. The overview shows it in a few seconds.`;
 }
@@ -172,18 +172,18 @@ async function runWorker(
     process.exit(0);
   });
   // Without a log, each worker would warn of its waits.
-  const hf = await connect(server, { holder, ttl: TTL, log: () => {} });
-  const pages = await guardFiles(printer, { hf, lock: 'printer' });
+  const locks = await connect(server, { holder, ttl: TTL, log: () => {} });
+  const pages = await guardFiles(printer, { locks, lock: 'printer' });
   const printPage = (): Promise<void> =>
     pages.withLock('printer', async (dir) => {
       await sleep(clock, random.integer(WORK_MS.min, WORK_MS.max));
       await dir.write('page.txt', `printed by ${holder}\n`);
     });
   const lead = (): Promise<void> =>
-    hf
+    locks
       .election('chief')
       .run(({ signal }) => sleep(clock, random.integer(9_000, 20_000), signal), { value: holder });
-  hf.schedule('report', '*/10 * * * * *', () => sleep(clock, WORK_MS.min));
+  locks.schedule('report', '*/10 * * * * *', () => sleep(clock, WORK_MS.min));
   await Promise.all([printPage, lead].map(repeat));
   return 0;
 }
@@ -198,5 +198,5 @@ async function repeat(action: () => Promise<void>): Promise<void> {
 
 function logRefusal(error: unknown): void {
   const { code, message } = HoldfastError.from(error);
-  if (code === 'stale') printMessage(`  … resumes and prints: ${message}`);
+  if (code === 'stale-token') printMessage(`  … resumes and prints: ${message}`);
 }

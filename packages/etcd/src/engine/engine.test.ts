@@ -188,11 +188,11 @@ test.each([8, 200])(
   async (length) => {
     const { engine, sent } = await setUp();
     // With a running clock, the log of a long wait would read the queue.
-    await using hf = new Client(engine, { clock: new ManualClock() });
-    let grant = await hf.lock('a').acquire();
-    const waiters = Array.from({ length }, () => hf.lock('a').acquire());
+    await using locks = new Client(engine, { clock: new ManualClock() });
+    let grant = await locks.acquire('a');
+    const waiters = Array.from({ length }, () => locks.acquire('a'));
     await expect
-      .poll(async () => (await hf.lock('a').inspect()).waiters.length, { timeout: 10_000 })
+      .poll(async () => (await locks.inspect('a')).waiters.length, { timeout: 10_000 })
       .toBe(length);
     await turn();
     sent.length = 0;
@@ -227,9 +227,9 @@ describe('a crowd of waiters in one session', () => {
     await using other = new Client(etcdEngine({ ...store, close: async () => {} }), {});
     const waiters = [];
     for (const client of [...ids.map(() => own), other, own, own]) {
-      waiters.push(client.lock('a').acquire());
+      waiters.push(client.acquire('a'));
       // Operations keep their order, so the waiter has joined after this one.
-      if (waiters.length >= CROWD) await client.lock('b').run(() => {});
+      if (waiters.length >= CROWD) await client.withLock('b', () => {});
     }
     let holders = 0;
     for (const waiter of waiters) void waiter.then(() => holders++);

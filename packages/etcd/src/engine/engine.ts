@@ -183,7 +183,7 @@ class EtcdEngine implements Engine {
     const request = key && { key, token, lease: parseSessionId(id).lease };
     const sealed =
       request && (await sealer.seal(request, { signal }).catch(ignore('lease-not-found')));
-    if (!sealed) throw new HoldfastError('grant-lost', `"${name}" is not held with token ${token}`);
+    if (!sealed) throw new HoldfastError('lock-lost', `"${name}" is not held with token ${token}`);
     return sealed;
   }
 

@@ -71,7 +71,7 @@ describe.skipIf(!installed('etcd'))('with a real etcd', () => {
       );
       const client = new Client(etcdEngine(kv), { ttl: 10_000, random: systemRandom });
       for (let turn = 0; turn < TURNS; turn++) {
-        await client.lock('bad-network').run(async ({ token }) => {
+        await client.withLock('bad-network', async ({ token }) => {
           most = Math.max(most, ++inside);
           tokens.push(token);
           await client.counter('bad-network').add(1);

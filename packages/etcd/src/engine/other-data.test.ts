@@ -58,25 +58,24 @@ it('data with a lease is no claim, and no force releases it', async () => {
   const { id: lease } = await kv.grantLease({ ttlMs: 60_000 });
   const key = 'services/api-1';
   await kv.txn({ success: [{ type: 'put', key: utf8(key), lease }] });
-  const lock = other.lock('services');
-  expect((await lock.inspect()).holder).toBeUndefined();
+  expect((await other.inspect('services')).holder).toBeUndefined();
   expect(await other.election('services').leader()).toBeUndefined();
-  expect(await lock.forceRelease({ reason: 'test' })).toBe(false);
-  await lock.run(() => {}, { wait: 0 });
+  expect(await other.forceRelease('services', { reason: 'test' })).toBe(false);
+  await other.withLock('services', () => {}, { wait: 0 });
   expect((await kv.range({ key: utf8(key) })).count).toBe(1);
 });
 
 it('a holder can store data with its lease below the name of its lock', async () => {
   const { kv, connect } = await setUp();
-  const [hf, other] = [connect('a'), connect('b')];
-  await hf.lock('orders/42').run(async ({ session }) => {
+  const [locks, other] = [connect('a'), connect('b')];
+  await locks.withLock('orders/42', async ({ session }) => {
     await kv.txn({
       success: [
         { type: 'put', key: utf8('orders/42/status'), lease: parseSessionId(session.id).lease },
       ],
     });
   });
-  await other.lock('orders/42').run(() => {}, { wait: 0 });
+  await other.withLock('orders/42', () => {}, { wait: 0 });
 });
 
 it('the values of other data are not read', async () => {
@@ -87,11 +86,11 @@ it('the values of other data are not read', async () => {
       ({ type: 'put', key: utf8(`orders/${i}x${j}`), value }) as const;
     await kv.txn({ success: Array.from({ length: 100 }, put) });
   }
-  const [hf, other] = [connect('a'), connect('b')];
+  const [locks, other] = [connect('a'), connect('b')];
   kv.bytes = 0;
-  const grant = await hf.lock('orders').acquire();
-  const waiting = other.lock('orders').acquire();
-  await expect.poll(async () => (await hf.lock('orders').inspect()).waiters.length).toBe(1);
+  const grant = await locks.acquire('orders');
+  const waiting = other.acquire('orders');
+  await expect.poll(async () => (await locks.inspect('orders')).waiters.length).toBe(1);
   await grant.release();
   await (await waiting).release();
   expect(kv.bytes).toBeLessThan(1_000_000);
@@ -100,11 +99,11 @@ it('the values of other data are not read', async () => {
 it('a long queue is found on an engine that shows no leases with keysOnly', async () => {
   const { kv, connect } = await setUp();
   kv.hidesLeasesOfKeys = true;
-  const [hf, other] = [connect('a'), connect('b')];
-  const { token } = await hf.lock('orders').acquire();
-  for (let i = 0; i < 70; i++) await hf.lock(`orders/${i}`).acquire();
-  expect(await other.lock('orders').tryAcquire()).toBeUndefined();
-  expect((await other.lock('orders').inspect()).holder).toMatchObject({ token });
+  const [locks, other] = [connect('a'), connect('b')];
+  const { token } = await locks.acquire('orders');
+  for (let i = 0; i < 70; i++) await locks.acquire(`orders/${i}`);
+  expect(await other.tryAcquire('orders')).toBeUndefined();
+  expect((await other.inspect('orders')).holder).toMatchObject({ token });
 });
 
 it('the values of data whose keys look like claims are not read', async () => {
@@ -114,7 +113,7 @@ it('the values of data whose keys look like claims are not read', async () => {
     await kv.txn({ success: [{ type: 'put', key: utf8(`orders/${i}`), value }] });
   }
   kv.bytes = 0;
-  expect((await connect('a').lock('orders').inspect()).holder).toBeUndefined();
+  expect((await connect('a').inspect('orders')).holder).toBeUndefined();
   expect(kv.bytes).toBeLessThan(200_000);
 });
 
@@ -126,6 +125,6 @@ it('a try succeeds above more keys than a comparison may visit', async () => {
       ({ type: 'put', key: utf8(`orders/${i}x${j}`) }) as const;
     await kv.txn({ success: Array.from({ length: 100 }, put) });
   }
-  expect(await connect('a').lock('orders').tryAcquire()).toBeDefined();
-  expect(await connect('b').lock('orders').tryAcquire()).toBeUndefined();
+  expect(await connect('a').tryAcquire('orders')).toBeDefined();
+  expect(await connect('b').tryAcquire('orders')).toBeUndefined();
 });

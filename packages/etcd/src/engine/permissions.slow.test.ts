@@ -27,15 +27,10 @@ test.skipIf(!installed('etcd'))(
       });
     }
     await root.unary(AuthService.AuthEnable, {});
-    await using hf = await connect(`etcd://ann:pw@127.0.0.1:${etcd.port}`);
+    await using locks = await connect(`etcd://ann:pw@127.0.0.1:${etcd.port}`);
     const names = Array.from({ length: 100 }, (_, at) => (at === 5 ? 'secret' : `orders/${at}`));
     const results = await Promise.all(
-      names.map((name) =>
-        hf
-          .lock(name)
-          .run(({ token }) => token)
-          .catch(({ code }) => code),
-      ),
+      names.map((name) => locks.withLock(name, ({ token }) => token).catch(({ code }) => code)),
     );
     expect(results).toEqual(
       names.map((name) => (name === 'secret' ? 'permission-denied' : expect.any(Number))),

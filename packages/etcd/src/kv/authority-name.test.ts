@@ -13,9 +13,9 @@ it('a client that may not read the name gets grants without it, and a warning', 
     authorityName: () => Promise.reject(new HoldfastError('permission-denied', 'refused')),
   });
   const warnings: string[] = [];
-  await using hf = await connect(etcdEngine(refusing), {
+  await using locks = await connect(etcdEngine(refusing), {
     log: (_, text) => void warnings.push(text),
   });
-  expect((await hf.lock('x').acquire()).authorityName).toBeUndefined();
+  expect((await locks.acquire('x')).authorityName).toBeUndefined();
   expect(warnings).toEqual([expect.stringContaining('no authority name')]);
 });

@@ -178,12 +178,11 @@ describe('copy', () => {
       clients.push(client);
       return client;
     };
-    const first = await (await queue(memory, 'first')).lock('chair').acquire();
+    const first = await (await queue(memory, 'first')).acquire('chair');
     for (const holder of ['second', 'third']) {
       const client = await queue(memory, holder);
-      const lock = client.lock('chair');
-      lock.acquire().catch(() => {});
-      const isLast = async () => (await lock.inspect()).waiters.at(-1)?.holder === holder;
+      client.acquire('chair').catch(() => {});
+      const isLast = async () => (await client.inspect('chair')).waiters.at(-1)?.holder === holder;
       await eventually(isLast, 'the waiter');
     }
     const line = await contents(memory);
@@ -194,10 +193,10 @@ describe('copy', () => {
       moves.push(await copy(from, to));
       expect(await contents(to)).toEqual(line);
       const newcomer = await queue(to, `newcomer-${i}`);
-      expect(await newcomer.lock('chair').tryAcquire()).toBeUndefined();
+      expect(await newcomer.tryAcquire('chair')).toBeUndefined();
       const { kvs } = await to.range({ ...prefixRange(utf8('chair/')), sortTarget: 'create' });
       tokens.push(kvs[0]!.createRevision);
-      const other = await newcomer.lock(`other-${i}`).acquire();
+      const other = await newcomer.acquire(`other-${i}`);
       tokens.push(other.token);
       await other.release();
       await newcomer.close();

@@ -48,11 +48,11 @@ test('each act of an operator has a line with the user, and reads have none', as
 
 test('a forced release is logged with its reason, and a pretended one is not', async () => {
   const url = `etcd://root:${PASSWORDS.root}@127.0.0.1:${fixture.server.port}`;
-  await using hf = await connect(url, { holder: 'the operator' });
-  await hf.lock('orders/42').acquire();
-  await hf.lock('orders/42').forceRelease({ reason: 'stuck since noon' });
+  await using locks = await connect(url, { holder: 'the operator' });
+  await locks.acquire('orders/42');
+  await locks.forceRelease('orders/42', { reason: 'stuck since noon' });
   // `forceRelease` would shorten this note.
-  const { session, claim } = await hf.lock('orders/42').acquire();
+  const { session, claim } = await locks.acquire('orders/42');
   await session.send({ type: 'break', hold: claim.holds[0]!, note: 'x'.repeat(100_000) });
   const success = [
     { requestDeleteRange: { key: utf8('nothing') } },

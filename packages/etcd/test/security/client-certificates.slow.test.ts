@@ -74,8 +74,8 @@ describe.skipIf(!installed('openssl') || !installed('etcd'))('client certificate
     const gateway = await serving(['--store', urlOf(etcd)]);
     onTestFinished(() => void gateway.child.kill('SIGKILL'));
     await succeeds('kv', 'get', 'theme', '--url', `etcd://127.0.0.1:${gateway.port}`);
-    await using hf = await connect(urlOf(etcd));
-    expect(await hf.lock('a').run(() => 'held')).toBe('held');
+    await using locks = await connect(urlOf(etcd));
+    expect(await locks.withLock('a', () => 'held')).toBe('held');
   });
 
   test('a command under a lock finds the files in HOLDFAST_URL, in any directory', async () => {

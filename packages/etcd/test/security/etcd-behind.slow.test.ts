@@ -291,13 +291,13 @@ test.skipIf(!installed('etcd'))(
     await root.unary(Auth.UserAdd, { name: 'shop/sam', password: 'secret' });
     await root.unary(Auth.UserGrantRole, { user: 'shop/sam', role: 'root' });
     const kv = untilEnd(await openKv(`etcd://shop%2Fsam:secret@127.0.0.1:${fixture.server.port}`));
-    const hf = untilEnd(await connect(etcdEngine(kv)));
-    const grant = await hf.lock('job').acquire();
+    const locks = untilEnd(await connect(etcdEngine(kv)));
+    const grant = await locks.acquire('job');
     const fill = async (): Promise<never> => {
       for (;;) await kv.txn({ success: [{ type: 'put', key }] });
     };
     await expect(fill()).rejects.toThrow('--tenant-revision-bytes');
     await grant.release();
-    expect((await hf.lock('job').inspect()).holder).toBeUndefined();
+    expect((await locks.inspect('job')).holder).toBeUndefined();
   },
 );

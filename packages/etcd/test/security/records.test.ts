@@ -45,13 +45,15 @@ describe('records', () => {
     '"sinceMs":1e999,"tokenOffset":-1e999,"era":0.5,"generation":1e999',
   ])('a claim with %s is reported as an ordinary holder', async (fields) => {
     const { url, kv, connectAs } = await serveMemory();
-    const { token } = await (await connectAs('holder')).lock('seat').acquire();
+    const { token } = await (await connectAs('holder')).acquire('seat');
     const { key, lease } = (await kv.range({ key: utf8('seat/'), end: utf8('seat0') })).kvs[0]!;
     const value = utf8(`{"holdfast":"exclusive",${fields}}`);
     await kv.txn({ success: [{ type: 'put', key, lease, value }] });
-    const lock = (await connectAs('waiter')).lock('seat');
-    await expect(lock.acquire({ wait: 0 })).rejects.toMatchObject({ code: 'not-acquired' });
-    expect((await lock.inspect()).holder).toMatchObject({ token, generation: 0 });
+    const client = await connectAs('waiter');
+    await expect(client.acquire('seat', { wait: 0 })).rejects.toMatchObject({
+      code: 'not-acquired',
+    });
+    expect((await client.inspect('seat')).holder).toMatchObject({ token, generation: 0 });
     const response = await fetch(`${url.replace('etcd', 'http')}/v1/locks/acquire`, {
       method: 'POST',
       headers: { 'content-type': 'application/json', 'idempotency-key': crypto.randomUUID() },

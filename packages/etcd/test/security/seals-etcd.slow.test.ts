@@ -32,8 +32,8 @@ describe.skipIf(!installed('etcd'))('before an etcd', () => {
   test('two servers seal as one authority, also after one of them rotates the keys', async () => {
     const [a, b] = servers as [RunningServer, RunningServer];
     const keys = await fetchSealKeys(b.url);
-    const hf = await connect(`etcd://127.0.0.1:${a.port}`);
-    const grant = await hf.lock('orders/42').acquire();
+    const locks = await connect(`etcd://127.0.0.1:${a.port}`);
+    const grant = await locks.acquire('orders/42');
     const before = await grant.sealedToken();
     const other = await openKv(`etcd://127.0.0.1:${b.port}`);
     const { keyId } = await other.sealer!.rotate();
@@ -43,20 +43,20 @@ describe.skipIf(!installed('etcd'))('before an etcd', () => {
       const claims = verifySeal(keys, seal, { resource: 'orders/42', token }, Date.now());
       expect(claims.token).toBe(grant.token);
     }
-    await hf.close();
+    await locks.close();
     await other.close();
   });
 
   test('a server seals the claim of a client that is connected to etcd directly', async () => {
     const plain = await connect(`etcd://127.0.0.1:${etcd.port}`);
-    const grant = await plain.lock('orders/43').acquire();
-    const hf = await connect(`etcd://127.0.0.1:${servers[0]!.port}`);
+    const grant = await plain.acquire('orders/43');
+    const locks = await connect(`etcd://127.0.0.1:${servers[0]!.port}`);
     const { claim, token, session } = grant;
-    const sealed = await hf.engine.seal!(session.id, claim.holds[0]!);
+    const sealed = await locks.engine.seal!(session.id, claim.holds[0]!);
     expect(sealed).toMatchObject({ token, resource: 'orders/43' });
     // etcd itself cannot seal tokens.
     await expect(grant.sealedToken()).rejects.toMatchObject({ code: 'unsupported' });
     await plain.close();
-    await hf.close();
+    await locks.close();
   });
 });

@@ -113,7 +113,7 @@ async function code(run: Promise<unknown>): Promise<string> {
 
 describe('a guard that requires seals', () => {
   test('admits the holder of a lock and refuses every number that was only invented', async () => {
-    const grant = await (await client()).lock(RESOURCE).acquire();
+    const grant = await (await client()).acquire(RESOURCE);
     const service = await guarded({ keys: await authorityKeys(), required: true }, clockAt());
     const forger = sealKeySet([
       generateSealKey((await authorityKeys()).verifiers.keys().next().value!),
@@ -134,7 +134,7 @@ describe('a guard that requires seals', () => {
   });
 
   test('control: without the requirement an invented number passes and locks the holder out', async () => {
-    const grant = await (await client()).lock(RESOURCE).acquire();
+    const grant = await (await client()).acquire(RESOURCE);
     const service = await guarded(undefined);
     expect(await service.send(2 ** 52, 'invented')).toBe(200);
     expect(await service.send(grant.token, 'real')).toBe(409);
@@ -142,27 +142,27 @@ describe('a guard that requires seals', () => {
   });
 
   test('refuses a seal of another resource, and with a name of its own admits it', async () => {
-    const hf = await client();
-    const other = await hf.lock('a/invoices').acquire();
+    const locks = await client();
+    const other = await locks.acquire('a/invoices');
     const service = await guarded({ keys: await authorityKeys(), required: true }, clockAt());
     expect(await service.send(await sealOf(other), 'other')).toBe(403);
-    expect(await service.send(await sealOf(await hf.lock(RESOURCE).acquire()), 'own')).toBe(200);
+    expect(await service.send(await sealOf(await locks.acquire(RESOURCE)), 'own')).toBe(200);
   });
 
   test('refuses as stale the sealed token of a holder before, and of an older history', async () => {
-    const hf = await client();
+    const locks = await client();
     const clock = clockAt();
     const service = await guarded({ keys: await authorityKeys(clock), required: true }, clock);
-    const first = await hf.lock(RESOURCE).acquire();
+    const first = await locks.acquire(RESOURCE);
     const firstSeal = await sealOf(first);
     await first.release();
-    const second = await hf.lock(RESOURCE).acquire();
+    const second = await locks.acquire(RESOURCE);
     const secondSeal = await sealOf(second);
     expect(await service.send(secondSeal, 'second')).toBe(200);
     expect(await service.send(firstSeal, 'first, late')).toBe(409);
     await second.release();
     await fixture.kv.raiseHistory(1);
-    const third = await hf.lock(RESOURCE).acquire();
+    const third = await locks.acquire(RESOURCE);
     expect(third.token).toBeGreaterThan(second.token);
     // The new history has new keys, and the guard may fetch them again.
     clock.advance(5_000);
@@ -173,13 +173,13 @@ describe('a guard that requires seals', () => {
 
   test('admits a sealed token that has travelled as JSON', async () => {
     const service = await guarded({ keys: await authorityKeys(), required: true }, clockAt());
-    const grant = await (await client()).lock(RESOURCE).acquire();
+    const grant = await (await client()).acquire(RESOURCE);
     expect(await service.send(JSON.stringify(await grant.sealedToken()), 'x')).toBe(200);
   });
 
   test('refuses a seal that has expired, by its own clock and with the allowance it was given', async () => {
     const keys = await authorityKeys();
-    const grant = await (await client()).lock(RESOURCE).acquire();
+    const grant = await (await client()).acquire(RESOURCE);
     const { seal, validMs } = await grant.sealedToken();
     expect(validMs).toBeGreaterThan(10_000);
     expect(validMs).toBeLessThanOrEqual(20_000);
@@ -191,7 +191,7 @@ describe('a guard that requires seals', () => {
 
   test('refuses everything when its clock is so far behind that it could not tell what has expired', async () => {
     const keys = await authorityKeys();
-    const grant = await (await client()).lock(RESOURCE).acquire();
+    const grant = await (await client()).acquire(RESOURCE);
     const seal = await sealOf(grant);
     const behind = await guarded({ keys, required: true }, clockAt(-3_600_000));
     expect(await behind.send(seal, 'x')).toBe(403);
@@ -200,10 +200,10 @@ describe('a guard that requires seals', () => {
   });
 
   test('admits what the key before signed and what the new one signs, after a rotation', async () => {
-    const hf = await client();
+    const locks = await client();
     const keys = await authorityKeys();
     const service = await guarded({ keys, required: true }, clockAt());
-    const grant = await hf.lock(RESOURCE).acquire();
+    const grant = await locks.acquire(RESOURCE);
     const before = await sealOf(grant);
     const root = fixture.client();
     const known = [...keys.verifiers.keys()];
@@ -219,11 +219,11 @@ describe('a guard that requires seals', () => {
   });
 
   test('fetches a key it does not know, and trusts none that was thrown away', async () => {
-    const hf = await client();
+    const locks = await client();
     const clock = clockAt();
     const keys = await authorityKeys(clock);
     const service = await guarded({ keys, required: true }, clock);
-    const grant = await hf.lock(RESOURCE).acquire();
+    const grant = await locks.acquire(RESOURCE);
     const stolen = await sealOf(grant);
     await fixture.client().unary(AuthorityService.RotateSealKeys, { discard: true });
     const { seal } = await grant.sealedToken({ refresh: true });
@@ -239,9 +239,9 @@ describe('a guard that requires seals', () => {
     const clock = clockAt();
     const keys = await authorityKeys(clock);
     const service = await guarded({ keys, required: true }, clock);
-    const hf = await client();
-    const seal = await sealOf(await hf.lock(RESOURCE).acquire());
-    await hf.close();
+    const locks = await client();
+    const seal = await sealOf(await locks.acquire(RESOURCE));
+    await locks.close();
     await fixture.server.close();
     clock.advance(10_000);
     expect(await service.send(seal, 'offline')).toBe(200);
@@ -263,10 +263,10 @@ async function sealerAs(user: keyof typeof PASSWORDS) {
 
 describe('the server seals only what is true', () => {
   test('not the token of a waiter, which is above the holder’s', async () => {
-    const hf = await client();
-    const holder = await hf.lock(RESOURCE).acquire();
+    const locks = await client();
+    const holder = await locks.acquire(RESOURCE);
     const other = await client();
-    const waiting = other.lock(RESOURCE).acquire();
+    const waiting = other.acquire(RESOURCE);
     const root = fixture.client();
     const line = { key: utf8(`${RESOURCE}/`), rangeEnd: utf8(`${RESOURCE}0`) };
     let waiter: { key: Uint8Array; lease: bigint } | undefined;
@@ -285,74 +285,74 @@ describe('the server seals only what is true', () => {
   });
 
   test('not a claim that is gone, of another lease, under another token, or no claim at all', async () => {
-    const hf = await client();
-    const grant = await hf.lock(RESOURCE).acquire();
+    const locks = await client();
+    const grant = await locks.acquire(RESOURCE);
     const { key, token, lease } = await storedClaim(fixture.kv, grant);
     const { sealer } = await kvAs();
     const ask = (request: object): Promise<string> =>
       code(sealer!.seal({ key, lease, token, ...request }));
     expect(await ask({})).toBe('no error');
-    expect(await ask({ token: token + 1 })).toBe('grant-lost');
-    expect(await ask({ token: 1 })).toBe('grant-lost');
-    expect(await ask({ token: 2 ** 48 + token })).toBe('grant-lost');
-    expect(await ask({ lease: lease + 1n })).toBe('grant-lost');
+    expect(await ask({ token: token + 1 })).toBe('lock-lost');
+    expect(await ask({ token: 1 })).toBe('lock-lost');
+    expect(await ask({ token: 2 ** 48 + token })).toBe('lock-lost');
+    expect(await ask({ lease: lease + 1n })).toBe('lock-lost');
     for (const odd of ['', 'x', '/', 'a/', '/7a3f', 'a/orders', 'a/xyz', 'a/0', 'a/7a3f/']) {
       expect([odd, await ask({ key: utf8(odd) })]).toEqual([odd, 'invalid-argument']);
     }
     const unheld = utf8('a/plain/7a3f');
     await fixture.client().unary(KVService.Put, { key: unheld });
-    expect(await ask({ key: unheld, lease: 0x7a3fn, token: 0 })).toBe('grant-lost');
+    expect(await ask({ key: unheld, lease: 0x7a3fn, token: 0 })).toBe('lock-lost');
     // The key names another lease than the one it is attached to.
     const posing = utf8('a/posing/7a3f');
     await fixture.client().unary(KVService.Put, { key: posing, lease });
-    expect(await ask({ key: posing, lease: 0n, token: 0 })).toBe('grant-lost');
+    expect(await ask({ key: posing, lease: 0n, token: 0 })).toBe('lock-lost');
     await grant.release();
-    expect(await ask({})).toBe('grant-lost');
-    await hf.engine.end(grant.session.id);
-    expect(await code(grant.sealedToken())).toBe('grant-lost');
+    expect(await ask({})).toBe('lock-lost');
+    await locks.engine.end(grant.session.id);
+    expect(await code(grant.sealedToken())).toBe('lock-lost');
   });
 
   test('not permits and read-write locks, which can have several holders', async () => {
-    const hf = await client();
-    const reader = await hf.readWriteLock('a/book').acquire('read');
+    const locks = await client();
+    const reader = await locks.readWriteLock('a/book').acquire('read');
     for (let slot = 0; slot < 2; slot++) {
-      const permit = await hf.semaphore('a/pool', 2).acquire();
+      const permit = await locks.semaphore('a/pool', 2).acquire();
       expect(await code(permit.sealedToken())).toBe('invalid-argument');
     }
     expect(await code(reader.sealedToken())).toBe('invalid-argument');
   });
 
   test('a lock below another one’s name does not stand in its line', async () => {
-    const hf = await client();
-    for (let at = 0; at < 20; at++) await hf.lock(`a/${at}`).acquire();
-    const grant = await hf.lock('a').acquire();
+    const locks = await client();
+    for (let at = 0; at < 20; at++) await locks.acquire(`a/${at}`);
+    const grant = await locks.acquire('a');
     expect((await grant.sealedToken()).resource).toBe('a');
     const second = fixture.client().unary(AuthorityService.SealToken, { key: utf8('a/7a3f') });
     await expect(second).rejects.toThrow('no claim');
   });
 
   test('a leader, each lock of several, and a lock with a delay have their seals too', async () => {
-    const hf = await client();
-    const leadership = await hf.election('a/chair').campaign();
+    const locks = await client();
+    const leadership = await locks.election('a/chair').campaign();
     expect(await leadership.sealedToken()).toMatchObject({
       token: leadership.token,
       resource: 'a/chair',
       tenant: '',
       holder: `lease ${leadership.session.id}`,
     });
-    const several = await hf.locks(['a/2', 'a/1']).acquire();
+    const several = await locks.acquire(['a/2', 'a/1']);
     const sealed = await several.sealedTokens();
     expect([...sealed].map(([name, { resource }]) => [name, resource])).toEqual([
       ['a/1', 'a/1'],
       ['a/2', 'a/2'],
     ]);
     await several.release();
-    const seal = vi.spyOn(hf.engine, 'seal');
+    const seal = vi.spyOn(locks.engine, 'seal');
     await expect(several.sealedTokens({ refresh: true })).rejects.toMatchObject({
-      code: 'grant-lost',
+      code: 'lock-lost',
     });
     expect(seal).not.toHaveBeenCalled();
-    const delayed = await hf.lock('a/delayed', { lockDelay: '5s' }).acquire();
+    const delayed = await locks.acquire('a/delayed', { lockDelay: '5s' });
     expect((await delayed.sealedToken()).token).toBe(delayed.token);
   });
 
@@ -369,7 +369,7 @@ describe('the server seals only what is true', () => {
   });
 
   test('a present seal is used until half of its time is over', async () => {
-    const grant = await (await client()).lock(RESOURCE).acquire();
+    const grant = await (await client()).acquire(RESOURCE);
     const [one, two] = await Promise.all([grant.sealedToken(), grant.sealedToken()]);
     expect(two).toBe(one);
     expect(await grant.sealedToken()).toBe(one);
@@ -386,7 +386,7 @@ describe('with access control', () => {
   };
 
   test('a seal needs write permission on the claim and read permission on its queue, and names the user', async () => {
-    const grant = await (await as('ann')).lock(RESOURCE).acquire();
+    const grant = await (await as('ann')).acquire(RESOURCE);
     const { holder } = await grant.sealedToken();
     expect(holder).toBe(`ann, lease ${grant.session.id}`);
     const { key, token, lease } = await storedClaim(fixture.kv, grant);
@@ -402,12 +402,12 @@ describe('with access control', () => {
 
   test('a guard that requires seals refuses a user who may write the lock, but does not hold it', async () => {
     await asRoot(AuthService.UserGrantRole, { user: 'eve', role: 'ab' });
-    const grant = await (await as('ann')).lock(RESOURCE).acquire();
+    const grant = await (await as('ann')).acquire(RESOURCE);
     const { key, token, lease: own } = await storedClaim(fixture.kv, grant);
     for (const name of ['eve', 'root'] as const) {
       const other = await sealerAs(name);
       for (const lease of [0n, own]) {
-        expect(await code(other.seal({ key, lease, token }))).toBe('grant-lost');
+        expect(await code(other.seal({ key, lease, token }))).toBe('lock-lost');
       }
     }
     const service = await guarded({ keys: await authorityKeys(), required: true }, clockAt());
@@ -426,9 +426,9 @@ describe('with access control', () => {
       await asRoot(AuthService.UserAdd, { name, password: 'secret' });
       await asRoot(AuthService.UserGrantRole, { user: name, role: 'root' });
     }
-    const shop = await (await client('shop/ann', 'secret')).lock(RESOURCE).acquire();
-    const bank = await (await client('bank/bob', 'secret')).lock(RESOURCE).acquire();
-    const own = await (await as('root')).lock(RESOURCE).acquire();
+    const shop = await (await client('shop/ann', 'secret')).acquire(RESOURCE);
+    const bank = await (await client('bank/bob', 'secret')).acquire(RESOURCE);
+    const own = await (await as('root')).acquire(RESOURCE);
     expect((await shop.sealedToken()).tenant).toBe('shop');
     const keys = await authorityKeys();
     const seals = [await sealOf(shop), await sealOf(bank), await sealOf(own)];
@@ -444,7 +444,7 @@ describe('with access control', () => {
     // A claim of one tenant does not exist for another.
     const claim = await storedClaim(await kvAs('shop/ann', 'secret'), shop);
     const bob = (await kvAs('bank/bob', 'secret')).sealer!;
-    expect(await code(bob.seal(claim))).toBe('grant-lost');
+    expect(await code(bob.seal(claim))).toBe('lock-lost');
   });
 });
 
@@ -502,13 +502,13 @@ describe('the public keys', () => {
 describe('an authority that cannot seal', () => {
   test('fails with the code unsupported', async () => {
     const kv = await openMemoryKv();
-    const hf = await connect(etcdEngine(kv));
-    const grant = await hf.lock(RESOURCE).acquire();
+    const locks = await connect(etcdEngine(kv));
+    const grant = await locks.acquire(RESOURCE);
     await expect(grant.sealedToken()).rejects.toMatchObject({
       code: 'unsupported',
       message: expect.stringContaining('use a Holdfast server'),
     });
-    await hf.close();
+    await locks.close();
     await kv.close();
   });
 });

@@ -303,8 +303,8 @@ describe.skipIf(!locate('openssl'))('TLS (openssl makes the certificates)', () =
       await using fixture = await ServerFixture.open({ tls: before });
       const { port } = fixture.server;
       const tls = { ca: authority.ca, ...ann };
-      await using hf = await connectClient(`etcds://127.0.0.1:${port}`, { engine: { tls } });
-      const grant = await hf.lock('a').acquire();
+      await using locks = await connectClient(`etcds://127.0.0.1:${port}`, { engine: { tls } });
+      const grant = await locks.acquire('a');
       const sockets = await Promise.all(
         ['', HTTP1_GREETING, HTTP2_GREETING].map(async (greeting) => {
           const socket = connectTls({ port, ...trusting(lost) }).on('error', () => {});
@@ -322,7 +322,7 @@ describe.skipIf(!locate('openssl'))('TLS (openssl makes the certificates)', () =
       fixture.server.reload({ ...before, ...change });
       await expect.poll(closed, { timeout: 5_000 }).toEqual([true, true, true]);
       expect(await health(port, trusting(lost))).toBe(false);
-      expect(await hf.lock('a').tryAcquire()).toBeFalsy();
+      expect(await locks.tryAcquire('a')).toBeFalsy();
       grant.ensureHeld();
     },
   );

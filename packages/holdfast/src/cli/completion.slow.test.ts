@@ -21,7 +21,7 @@ let owner: Client;
 beforeAll(async () => {
   home = mkdtempSync(join(tmpdir(), 'holdfast-completion-'));
   owner = await connect(join(home, 'locks'));
-  for (const name of ['orders/1', 'orders/two words', 'deploy']) await owner.lock(name).acquire();
+  for (const name of ['orders/1', 'orders/two words', 'deploy']) await owner.acquire(name);
   writeFileSync(join(home, 'holdfast'), `#!/bin/sh\nexec '${process.execPath}' '${MAIN}' "$@"\n`);
   chmodSync(join(home, 'holdfast'), 0o755);
 });

@@ -77,8 +77,8 @@ async function candidates(at: Commander, before: string[], last: string): Promis
 async function liveLocks(url: string | undefined, prefix: string): Promise<string[]> {
   const signal = AbortSignal.timeout(MS_MAX);
   const values = { url, wait: `${MS_MAX}ms` };
-  await using hf = await openToRead(values, { engine: { signal }, log: () => {} });
-  const queues = await readLocks(hf, prefix);
+  await using locks = await openToRead(values, { engine: { signal }, log: () => {} });
+  const queues = await readLocks(locks, prefix);
   return queues.map(({ name }) => displayName(name));
 }
 

@@ -16,13 +16,13 @@ export const EXIT = {
 
 const BY_ERROR: { readonly [code: string]: number | undefined } = {
   'invalid-argument': EXIT.usage,
-  'token-invalid': EXIT.usage,
+  'invalid-token': EXIT.usage,
   'not-acquired': EXIT.timedOut,
   'permission-denied': EXIT.denied,
   unauthenticated: EXIT.denied,
   deadlock: EXIT.deadlock,
-  stale: EXIT.lost,
-  'grant-lost': EXIT.lost,
+  'stale-token': EXIT.lost,
+  'lock-lost': EXIT.lost,
   'session-lost': EXIT.lost,
 };
 

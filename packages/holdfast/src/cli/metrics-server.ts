@@ -19,7 +19,7 @@ interface Metrics {
   readonly hooks: HoldfastMetrics;
   readonly page: Server;
   /** Adds what `findingMetrics` reports about this client's namespace, such as late schedules. */
-  addFindings(hf: Client): void;
+  addFindings(locks: Client): void;
 }
 
 /** The hooks that count, and the server that shows their counts. Errors: `unsupported` without prom-client. */
@@ -30,6 +30,6 @@ export async function openMetrics(): Promise<Metrics> {
   return {
     hooks: holdfastMetrics(registry),
     page: metricsServer(registry),
-    addFindings: (hf) => findingMetrics(registry, hf),
+    addFindings: (locks) => findingMetrics(registry, locks),
   };
 }

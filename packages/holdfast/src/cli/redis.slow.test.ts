@@ -83,13 +83,11 @@ describe.skipIf(!installed('redis-server'))('on Redis', () => {
 
   test('after a loss, a queue without a holder is shown', async () => {
     const [, address] = await waitForOutput(start('console', '--port', '0'), /console: (\S+)/);
-    await using hf = await connect(url, { ttl: '1m', log: () => {} });
-    await hf.lock('a').run(() => {});
+    await using locks = await connect(url, { ttl: '1m', log: () => {} });
+    await locks.withLock('a', () => {});
     await server.command('FLUSHALL');
     const onWait = vi.fn();
-    hf.lock('a')
-      .acquire({ onWait })
-      .catch(() => {});
+    locks.acquire('a', { onWait }).catch(() => {});
     await vi.waitFor(
       () => expect(onWait).toHaveBeenCalledWith({ holder: undefined, ahead: 0 }),
       10_000,

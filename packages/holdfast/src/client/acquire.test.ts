@@ -16,12 +16,12 @@ import { delay, delayAnswer, failWith, onMethod } from '../testing/verdicts.ts';
 
 describe.each(GRANTS)('a call for %s', (_, take) => {
   it('leaves no claim behind, at whichever step it is aborted', async () => {
-    const { hf, link, pass, finish, queues } = await setUp();
+    const { locks, link, pass, finish, queues } = await setUp();
     link.inject(onMethod('apply', delay(2, delayAnswer(2))));
     const ends = new Set<string>();
     for (let ms = -1; ms < 7; ms++) {
       const caller = new AbortController();
-      const call = take(hf, { signal: caller.signal }).then(
+      const call = take(locks, { signal: caller.signal }).then(
         (grant) => grant.release().then(() => 'held'),
         ({ outcome }) => outcome,
       );
@@ -34,11 +34,11 @@ describe.each(GRANTS)('a call for %s', (_, take) => {
   });
 
   it('has an unknown outcome if it is aborted in an outage; the claim then goes, and the session stays', async () => {
-    const { hf, link, pass, finish, queues } = await setUp();
-    const kept = await hf.lock('kept').acquire();
+    const { locks, link, pass, finish, queues } = await setUp();
+    const kept = await locks.acquire('kept');
     const outage = link.inject(onMethod('apply', NEVER_ANSWERED));
     const caller = new AbortController();
-    const call = take(hf, { signal: caller.signal });
+    const call = take(locks, { signal: caller.signal });
     await pass();
     caller.abort();
     await expect(finish(call, 75)).rejects.toMatchObject({ code: 'cancelled', outcome: 'unknown' });
@@ -48,20 +48,20 @@ describe.each(GRANTS)('a call for %s', (_, take) => {
   });
 
   it('gets no grant from an answer that arrives after the deadline', async () => {
-    const { hf, engine, link, clock, finish } = await setUp();
+    const { locks, engine, link, clock, finish } = await setUp();
     link.inject(onMethod('open', NEVER_ARRIVES));
     link.apply = (batch) => engine.apply(batch).finally(() => clock.skip(0.97 * TTL_MS));
-    await expect(finish(take(hf, { wait: '30s' }))).rejects.toMatchObject({
+    await expect(finish(take(locks, { wait: '30s' }))).rejects.toMatchObject({
       code: 'unavailable',
       outcome: 'unknown',
     });
   });
 
   it('leaves nothing behind if it was applied, but answered with a lasting error', async () => {
-    const { hf, engine, link, pass, finish, queues } = await setUp();
+    const { locks, engine, link, pass, finish, queues } = await setUp();
     const reset = new HoldfastError('internal', 'the stream was reset', { outcome: 'unknown' });
     link.apply = (batch) => engine.apply(batch).then(() => Promise.reject(reset));
-    await expect(finish(take(hf))).rejects.toBe(reset);
+    await expect(finish(take(locks))).rejects.toBe(reset);
     await pass();
     expect(await queues()).toEqual([]);
   });
@@ -69,37 +69,37 @@ describe.each(GRANTS)('a call for %s', (_, take) => {
 
 describe.each(EXCLUSIVE)('on a slow connection, %s', (_, take) => {
   it('that is taken is not reported as an outage', async () => {
-    const { hf, other, link, finish } = await setUp();
+    const { locks, other, link, finish } = await setUp();
     await take(other);
     link.inject(() => delayAnswer(100));
-    await expect(finish(take(hf, { wait: 600 }), 675)).rejects.toMatchObject({
+    await expect(finish(take(locks, { wait: 600 }), 675)).rejects.toMatchObject({
       code: 'not-acquired',
     });
   });
 
   it('that is free is not reported as taken', async () => {
-    const { hf, link, finish } = await setUp();
+    const { locks, link, finish } = await setUp();
     link.inject(() => delayAnswer(30));
-    await expect(finish(take(hf, { wait: 1 }))).rejects.toMatchObject({ code: 'unavailable' });
+    await expect(finish(take(locks, { wait: 1 }))).rejects.toMatchObject({ code: 'unavailable' });
   });
 
   it('is acquired with `wait: 0` only if it is free', async () => {
-    const { hf, link, finish } = await setUp();
+    const { locks, link, finish } = await setUp();
     link.inject(() => delayAnswer(30));
-    expect((await finish(take(hf, { wait: 0 }))).held).toBe(true);
-    await expect(finish(take(hf, { wait: 0 }), 100)).rejects.toMatchObject({
+    expect((await finish(take(locks, { wait: 0 }))).held).toBe(true);
+    await expect(finish(take(locks, { wait: 0 }), 100)).rejects.toMatchObject({
       code: 'not-acquired',
-      details: { holder: 'hf' },
+      details: { holder: 'locks' },
     });
   });
 });
 
 it.each(LOCKS)('a timeout of the signal ends the wait for %s like `wait`', async (_, take) => {
-  const { hf, other } = await setUp();
+  const { locks, other } = await setUp();
   await take(other);
   const caller = new AbortController();
   const onWait = (): void => caller.abort(new DOMException('late', 'TimeoutError'));
-  await expect(take(hf, { signal: caller.signal, onWait })).rejects.toMatchObject({
+  await expect(take(locks, { signal: caller.signal, onWait })).rejects.toMatchObject({
     code: 'not-acquired',
     outcome: 'rejected',
     details: { holder: 'other' },
@@ -107,20 +107,20 @@ it.each(LOCKS)('a timeout of the signal ends the wait for %s like `wait`', async
 });
 
 it('a try without an answer returns undefined only if the lock is taken', async () => {
-  const { hf, other, link, finish } = await setUp();
-  await other.lock('taken').acquire();
+  const { locks, other, link, finish } = await setUp();
+  await other.acquire('taken');
   link.inject(onMethod('apply', NEVER_ARRIVES));
-  expect(await finish(hf.lock('taken').tryAcquire(), 2_075)).toBeUndefined();
-  await expect(finish(hf.lock('free').tryAcquire(), 2_075)).rejects.toMatchObject({
+  expect(await finish(locks.tryAcquire('taken'), 2_075)).toBeUndefined();
+  await expect(finish(locks.tryAcquire('free'), 2_075)).rejects.toMatchObject({
     code: 'unavailable',
   });
 });
 
 it('a waiter leaves the queue with the error if its notices are refused', async () => {
-  const { hf, other, link, pass, finish, queues } = await setUp();
-  await other.lock('a').acquire();
+  const { locks, other, link, pass, finish, queues } = await setUp();
+  await other.acquire('a');
   link.inject(onMethod('notices', failWith('permission-denied')));
-  await expect(finish(hf.lock('a').acquire())).rejects.toMatchObject({ code: 'permission-denied' });
+  await expect(finish(locks.acquire('a'))).rejects.toMatchObject({ code: 'permission-denied' });
   await pass();
   expect(await queues()).toMatchObject([{ waiters: [] }]);
 });
@@ -128,10 +128,10 @@ it('a waiter leaves the queue with the error if its notices are refused', async 
 it.each(['unavailable', 'history-regressed'] as const)(
   'after %s, a waiter pauses, and then learns of its grant',
   async (code) => {
-    const { hf, other, link, pass, finish } = await setUp();
-    const held = await other.lock('a').acquire();
+    const { locks, other, link, pass, finish } = await setUp();
+    const held = await other.acquire('a');
     const outage = link.inject(onMethod('notices', failWith(code)));
-    const waiting = hf.lock('a').acquire();
+    const waiting = locks.acquire('a');
     await pass();
     await held.release();
     expect(outage.hits).toBe(1);
@@ -143,10 +143,10 @@ it.each(['unavailable', 'history-regressed'] as const)(
 it.each(['its session has ended', 'a new history has begun'])(
   'a waiter joins again after %s',
   async (what) => {
-    const { hf, other, engine, pass, finish, queues } = await setUp();
-    const held = await other.lock('a').acquire();
+    const { locks, other, engine, pass, finish, queues } = await setUp();
+    const held = await other.acquire('a');
     const losses: unknown[] = [];
-    const waiting = hf.lock('a').acquire({ onWait: ({ lost }) => lost && losses.push(lost) });
+    const waiting = locks.acquire('a', { onWait: ({ lost }) => lost && losses.push(lost) });
     await pass();
     const first = (await queues())[0]!.waiters[0]!;
     await (what === 'its session has ended' ? engine.end(first.session) : beginHistory(engine));
@@ -157,39 +157,39 @@ it.each(['its session has ended', 'a new history has begun'])(
 );
 
 it('a claim on several locks fails at once when one is released by force while it waits', async () => {
-  const { hf, other, pass, queues } = await setUp();
-  await other.lock('y').acquire();
-  const waiting = trackSettlement(hf.locks(['x', 'y']).acquire());
+  const { locks, other, pass, queues } = await setUp();
+  await other.acquire('y');
+  const waiting = trackSettlement(locks.acquire(['x', 'y']));
   await pass();
-  await other.lock('x').forceRelease({ reason: 'a test' });
+  await other.forceRelease('x', { reason: 'a test' });
   await pass();
   expect(waiting.error).toMatchObject({
-    code: 'grant-lost',
+    code: 'lock-lost',
     message: '"x", "y": forced release by other: a test',
   });
   expect(await queues()).toMatchObject([{ name: 'y', waiters: [] }]);
 });
 
 it('a claim that was released by force before its answer came gives no grant', async () => {
-  const { hf, other, link, pass, finish } = await setUp();
-  const kept = await hf.lock('kept').acquire();
+  const { locks, other, link, pass, finish } = await setUp();
+  const kept = await locks.acquire('kept');
   link.inject(onMethod('apply', delayAnswer(50)));
-  const acquiring = hf.lock('a').acquire();
+  const acquiring = locks.acquire('a');
   await pass();
-  await other.lock('a').forceRelease({ reason: 'a test' });
+  await other.forceRelease('a', { reason: 'a test' });
   await expect(finish(acquiring)).rejects.toMatchObject({
-    code: 'grant-lost',
+    code: 'lock-lost',
     details: { reason: 'broken' },
   });
   expect(kept.held).toBe(true);
 });
 
 it('a nested lock waits behind a claim on both locks until that claim gives up', async () => {
-  const { hf, other, pass } = await setUp();
-  await hf.lock('a').acquire();
-  const both = trackSettlement(other.locks(['a', 'b']).acquire({ wait: '1s' }));
+  const { locks, other, pass } = await setUp();
+  await locks.acquire('a');
+  const both = trackSettlement(other.acquire(['a', 'b'], { wait: '1s' }));
   await pass();
-  const inner = trackSettlement(hf.lock('b').acquire());
+  const inner = trackSettlement(locks.acquire('b'));
   await pass(999);
   expect(inner.settled).toBe(false);
   await pass(1);
@@ -197,8 +197,8 @@ it('a nested lock waits behind a claim on both locks until that claim gives up',
 });
 
 it('a call that holds a permit may wait for another one, unless it holds all', async () => {
-  const { hf, pass } = await setUp();
-  const semaphore = hf.semaphore('x', 2);
+  const { locks, pass } = await setUp();
+  const semaphore = locks.semaphore('x', 2);
   const [first, within] = [await semaphore.acquire(), await semaphore.acquire()];
   const second = semaphore.acquire({ within });
   await pass();

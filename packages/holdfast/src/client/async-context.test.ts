@@ -22,27 +22,28 @@ async function observe() {
   await pass(TTL_MS);
   link.inject(({ method }) => void calls.add(`${method} in ${storage.getStore()}`));
   const options = { clock: { ...inBackground(clock), wakeAt }, log: () => {} };
-  const hf = await storage.run('connect', () => connect(link, options));
-  onTestFinished(() => finish(hf.close()).finally(() => storage.disable()));
-  return { hf, storage, calls, timers, pass, finish };
+  const locks = await storage.run('connect', () => connect(link, options));
+  onTestFinished(() => finish(locks.close()).finally(() => storage.disable()));
+  return { locks, storage, calls, timers, pass, finish };
 }
 
-const REQUESTS: Record<string, (hf: Client) => unknown> = {
-  'takes a lock': (hf) => hf.lock('a').acquire(),
-  'waits for a lock': async (hf) => {
-    await hf.lock('a').cooldown('1s');
-    await hf.lock('a').run(() => {});
+const REQUESTS: Record<string, (locks: Client) => unknown> = {
+  'takes a lock': (locks) => locks.acquire('a'),
+  'waits for a lock': async (locks) => {
+    await locks.cooldown('a', '1s');
+    await locks.withLock('a', () => {});
   },
-  'is refused by a guard': (hf) => hf.reportRefusal({ guard: 'file', resource: 'a', token: 1 }),
-  'opens a view': (hf) => hf.view('a/').ready(),
-  'defines a schedule': (hf) => hf.schedule('s', '0 0 1 1 *', () => {}),
+  'is refused by a guard': (locks) =>
+    locks.reportRefusal({ guard: 'file', resource: 'a', token: 1 }),
+  'opens a view': (locks) => locks.view('a/').ready(),
+  'defines a schedule': (locks) => locks.schedule('s', '0 0 1 1 *', () => {}),
 };
 
 test.each(Object.entries(REQUESTS))(
   'no timer and no call to the engine keeps the context of a request that %s',
   async (_, request) => {
-    const { hf, storage, calls, timers, pass, finish } = await observe();
-    await finish(storage.run('request', async () => await request(hf)));
+    const { locks, storage, calls, timers, pass, finish } = await observe();
+    await finish(storage.run('request', async () => await request(locks)));
     expect([...timers].filter(({ context }) => context !== 'connect')).toEqual([]);
     await pass(2 * TTL_MS);
     expect(calls.size).toBeGreaterThan(0);
@@ -51,10 +52,10 @@ test.each(Object.entries(REQUESTS))(
 );
 
 test('work runs in the context of its caller, also after a wait and in a shared batch', async () => {
-  const { hf, storage, finish } = await observe();
+  const { locks, storage, finish } = await observe();
   const callers = ['first', 'second', 'third'];
   const runs = callers.map((caller) =>
-    storage.run(caller, () => hf.lock('a').run(() => storage.getStore())),
+    storage.run(caller, () => locks.withLock('a', () => storage.getStore())),
   );
   expect(await finish(Promise.all(runs))).toEqual(callers);
 });

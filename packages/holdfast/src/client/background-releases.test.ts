@@ -17,13 +17,13 @@ async function setUp(releaseInBackground = true) {
     if (batches.at(-1)!.includes('release')) await delivery.promise;
     return await apply(batch, signal);
   };
-  const [hf, other] = [await connect(engine, { releaseInBackground }), await connect(engine)];
+  const [locks, other] = [await connect(engine, { releaseInBackground }), await connect(engine)];
   onTestFinished(async () => {
     delivery.resolve();
-    await Promise.all([hf.close(), other.close()]);
+    await Promise.all([locks.close(), other.close()]);
     await engine.close();
   });
-  return { hf, other, batches, deliver: delivery.resolve };
+  return { locks, other, batches, deliver: delivery.resolve };
 }
 
 async function hasSettled(call: Promise<unknown>): Promise<boolean> {
@@ -34,33 +34,33 @@ async function hasSettled(call: Promise<unknown>): Promise<boolean> {
 }
 
 test.each([true, false])('run returns before its release is answered: %s', async (option) => {
-  const { hf } = await setUp(option);
-  expect(await hasSettled(hf.lock('a').run(nothing))).toBe(option);
+  const { locks } = await setUp(option);
+  expect(await hasSettled(locks.withLock('a', nothing))).toBe(option);
 });
 
 test('a release travels with the next claim, or alone at once', async () => {
-  const { hf, batches, deliver } = await setUp();
+  const { locks, batches, deliver } = await setUp();
   deliver();
-  await hf.lock('a').run(nothing);
-  await hf.lock('a').run(nothing);
+  await locks.withLock('a', nothing);
+  await locks.withLock('a', nothing);
   await nextTurn();
   expect(batches).toEqual(['claim', 'release,claim', 'release']);
 });
 
-const FINDS_FREE: Record<string, (hf: Client) => Promise<unknown>> = {
-  'the same TTL': (hf) => hf.lock('a').tryAcquire(),
-  'another TTL': (hf) => hf.lock('a', { ttl: '1m' }).tryAcquire(),
-  'several names': (hf) => hf.locks(['b', 'a'], { ttl: '1m' }).tryAcquire(),
-  inspect: async (hf) => !(await hf.lock('a').inspect()).holder,
+const FINDS_FREE: Record<string, (locks: Client) => Promise<unknown>> = {
+  'the same TTL': (locks) => locks.tryAcquire('a'),
+  'another TTL': (locks) => locks.tryAcquire('a', { ttl: '1m' }),
+  'several names': (locks) => locks.tryAcquire(['b', 'a'], { ttl: '1m' }),
+  inspect: async (locks) => !(await locks.inspect('a')).holder,
 };
 
 test.each(Object.entries(FINDS_FREE))(
   'only another client finds the lock taken: %s',
   async (_, findsFree) => {
-    const { hf, other, deliver } = await setUp();
-    await hf.lock('a').run(nothing);
+    const { locks, other, deliver } = await setUp();
+    await locks.withLock('a', nothing);
     expect(await findsFree(other)).toBeFalsy();
-    const own = findsFree(hf);
+    const own = findsFree(locks);
     expect(await hasSettled(own)).toBe(false);
     deliver();
     expect(await own).toBeTruthy();
@@ -68,32 +68,32 @@ test.each(Object.entries(FINDS_FREE))(
 );
 
 test('a release holds up no other name, and no call beyond its wait', async () => {
-  const { hf } = await setUp();
-  await hf.lock('a').run(nothing);
-  expect(await hasSettled(hf.lock('b', { ttl: '1m' }).acquire())).toBe(true);
-  const limited = hf.lock('a', { ttl: '1m' }).acquire({ wait: 20 });
+  const { locks } = await setUp();
+  await locks.withLock('a', nothing);
+  expect(await hasSettled(locks.acquire('b', { ttl: '1m' }))).toBe(true);
+  const limited = locks.acquire('a', { ttl: '1m', wait: 20 });
   await expect(limited).rejects.toMatchObject({ outcome: 'rejected' });
 });
 
 test('of two sessions that release one name, the second awaits its answer', async () => {
-  const { hf } = await setUp();
-  const inner = () => hf.semaphore('a', 2).run(nothing);
-  expect(await hasSettled(hf.semaphore('a', 2, { ttl: '1m' }).run(inner))).toBe(false);
+  const { locks } = await setUp();
+  const inner = () => locks.semaphore('a', 2).run(nothing);
+  expect(await hasSettled(locks.semaphore('a', 2, { ttl: '1m' }).run(inner))).toBe(false);
 });
 
 test('release() and a run that had to wait still await the answer', async () => {
-  const { hf, other } = await setUp();
-  await other.lock('a').acquire();
+  const { locks, other } = await setUp();
+  await other.acquire('a');
   const worked = deferred<void>();
-  const running = hf.lock('a').run(() => worked.resolve(), { onWait: () => other.close() });
+  const running = locks.withLock('a', () => worked.resolve(), { onWait: () => other.close() });
   await worked.promise;
   expect(await hasSettled(running)).toBe(false);
-  expect(await hasSettled((await hf.lock('b', { ttl: '1m' }).acquire()).release())).toBe(false);
+  expect(await hasSettled((await locks.acquire('b', { ttl: '1m' })).release())).toBe(false);
 });
 
 test('close frees a lock whose release has not arrived', async () => {
-  const { hf, other } = await setUp();
-  await hf.lock('a').run(nothing);
-  await hf.close();
-  expect(await other.lock('a').tryAcquire()).toBeDefined();
+  const { locks, other } = await setUp();
+  await locks.withLock('a', nothing);
+  await locks.close();
+  expect(await other.tryAcquire('a')).toBeDefined();
 });

@@ -59,10 +59,10 @@ it('a path and its URL name the same store', async () => {
   const url = pathToFileURL(path);
   try {
     await using holder = await connect(path);
-    await holder.lock('a').acquire();
+    await holder.acquire('a');
     for (const target of [url, url.href]) {
       await using other = await connect(target);
-      expect(await other.lock('a').tryAcquire()).toBeUndefined();
+      expect(await other.tryAcquire('a')).toBeUndefined();
     }
   } finally {
     rmSync(path, { recursive: true, force: true });
@@ -71,12 +71,12 @@ it('a path and its URL name the same store', async () => {
 
 it('connects to a server on a socket', async () => {
   const directory = mkdtempSync(join(tmpdir(), 'holdfast-socket-'));
-  const path = join(directory, 'hf.sock');
+  const path = join(directory, 'locks.sock');
   await using kv = await openMemoryKv();
   const server = await serve({ kv, listen: { path } });
   try {
-    await using hf = await connect(`etcd+unix:${path}`);
-    expect(await hf.lock('a').run(({ held }) => held)).toBe(true);
+    await using locks = await connect(`etcd+unix:${path}`);
+    expect(await locks.withLock('a', ({ held }) => held)).toBe(true);
     await expect(connect(`unix:${path}`)).rejects.toThrow(`write etcd+unix:${path}`);
   } finally {
     await server.close();
@@ -87,29 +87,29 @@ it('connects to a server on a socket', async () => {
 it('refuses times that are probably meant in seconds', async () => {
   const text = "600 means 600 ms; write '600s'";
   await expect(connect('memory:', { ttl: 600 })).rejects.toThrow(text);
-  await using hf = await connect('memory:', { ttl: '600ms' });
-  await expect(hf.lock('a').acquire({ ttl: 600 })).rejects.toThrow(text);
-  expect(() => hf.lock('a', { lockDelay: 600 })).toThrow(text);
-  await expect(hf.ownedLocks.acquire('a', { owner: 'me', ttl: 600 })).rejects.toThrow(text);
-  expect(() => hf.schedule('a', '0 0 1 1 *', () => {}, { timeout: 600 })).toThrow(text);
+  await using locks = await connect('memory:', { ttl: '600ms' });
+  await expect(locks.acquire('a', { ttl: 600 })).rejects.toThrow(text);
+  await expect(locks.acquire('a', { lockDelay: 600 })).rejects.toThrow(text);
+  await expect(locks.ownedLocks.acquire('a', { owner: 'me', ttl: 600 })).rejects.toThrow(text);
+  expect(() => locks.schedule('a', '0 0 1 1 *', () => {}, { timeout: 600 })).toThrow(text);
   const hour = 3600 as unknown as string;
-  await expect(hf.lock('b').cooldown(hour)).rejects.toThrow("write '3600s'");
+  await expect(locks.cooldown('b', hour)).rejects.toThrow("write '3600s'");
 });
 
 it('asks for the unit of a time', async () => {
-  await using hf = await connect('memory:');
-  await expect(hf.lock('a').acquire({ wait: '5' })).rejects.toThrow('with its unit');
+  await using locks = await connect('memory:');
+  await expect(locks.acquire('a', { wait: '5' })).rejects.toThrow('with its unit');
 });
 
 it('takes a time in days', async () => {
-  await using hf = await connect('memory:');
-  await hf.lock('a').cooldown('2d');
-  expect((await hf.lock('a').inspect()).holder!.ttlLeftMs! / 3_600_000).toBeCloseTo(48);
+  await using locks = await connect('memory:');
+  await locks.cooldown('a', '2d');
+  expect((await locks.inspect('a')).holder!.ttlLeftMs! / 3_600_000).toBeCloseTo(48);
 });
 
 it('a grant that is used after its release says that its work must be awaited', async () => {
-  await using hf = await connect('memory:');
-  const grant = await hf.lock('a').acquire();
+  await using locks = await connect('memory:');
+  const grant = await locks.acquire('a');
   await grant.release();
   expect(grant.ensureHeld).toThrow('await all work that uses it before');
 });
@@ -118,24 +118,23 @@ it.each([
   ['election', ['e']],
   ['readWriteLock', ['r']],
   ['semaphore', ['s', 2]],
-  ['locks', [['a', 'b']]],
   ['barrier', ['b']],
   ['group', ['g']],
 ] as const)('%s refuses options that it would ignore', async (recipe, given) => {
-  await using hf = await connect('memory:');
+  await using locks = await connect('memory:');
   const make = (...extra: unknown[]): unknown =>
-    Reflect.apply(hf[recipe], hf, [...given, ...extra]);
+    Reflect.apply(locks[recipe], locks, [...given, ...extra]);
   expect(make(undefined)).toBeDefined();
   expect(() => make({ wait: '3s' })).toThrow('no option');
 });
 
 it('the methods of a leadership and the stop of a schedule work without their object', async () => {
-  await using hf = await connect('memory:');
-  const { proclaim, resign } = await hf.election('e').campaign();
+  await using locks = await connect('memory:');
+  const { proclaim, resign } = await locks.election('e').campaign();
   await proclaim('new');
-  expect((await hf.election('e').leader())?.value).toBe('new');
+  expect((await locks.election('e').leader())?.value).toBe('new');
   await resign();
-  const { stop } = hf.schedule('s', '0 0 1 1 *', () => {});
+  const { stop } = locks.schedule('s', '0 0 1 1 *', () => {});
   await stop();
 });
 
@@ -153,14 +152,14 @@ it('close closes the engine only if connect has opened it', async () => {
 });
 
 it('a call that close interrupts fails only after the code that awaits the close', async () => {
-  const hf = await connect('memory:');
-  await hf.barrier('a').hold();
+  const locks = await connect('memory:');
+  await locks.barrier('a').hold();
   const order: string[] = [];
-  const waiting = hf
+  const waiting = locks
     .barrier('a')
     .wait()
     .catch(() => order.push('failed'));
-  await hf.close();
+  await locks.close();
   order.push('closed');
   await waiting;
   expect(order).toEqual(['closed', 'failed']);

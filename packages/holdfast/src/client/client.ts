@@ -26,8 +26,9 @@ import {
 } from '../engine/open.ts';
 import { type Duration, parseDuration, parseDurationStrict } from '../model/duration.ts';
 import { HoldfastError, invalidArgument } from '../model/errors.ts';
-import { checkText } from '../model/names.ts';
+import { checkName, checkText } from '../model/names.ts';
 import { checkOptions, type OptionNames, refuseOptions } from '../model/options.ts';
+import type { AcquireOptions, TryOptions } from './acquire.ts';
 import { BackgroundReleases } from './background-releases.ts';
 import type { ClientContext } from './context.ts';
 import { Drain } from './drain.ts';
@@ -41,9 +42,27 @@ import { Counter } from './recipes/counter.ts';
 import { ensureDurable } from './recipes/durability.ts';
 import { Election } from './recipes/election.ts';
 import { Group } from './recipes/group.ts';
-import { Lock, type LockOptions } from './recipes/lock.ts';
-import type { ExclusiveOptions, TtlOptions } from './recipes/lockable.ts';
-import { MultiLock } from './recipes/multi-lock.ts';
+import {
+  cooldown,
+  createLock,
+  type ForceReleaseOptions,
+  forceRelease,
+  type GrantFor,
+  inspect,
+  type LockNames,
+  type LockOptions,
+  type OptionsFor,
+  type QueueReport,
+  splitLockOptions,
+} from './recipes/lock.ts';
+import type {
+  ExclusiveOptions,
+  Lockable,
+  RunOptions,
+  TryResult,
+  TryRunOptions,
+  TtlOptions,
+} from './recipes/lockable.ts';
 import { OwnedLocks } from './recipes/owned/owned-locks.ts';
 import { ReadWriteLock } from './recipes/read-write-lock.ts';
 import { Semaphore } from './recipes/semaphore.ts';
@@ -88,7 +107,7 @@ export interface ClientOptions extends SessionOptions {
    */
   readonly log?: Log | LevelLogger | undefined;
   /**
-   * For long-lived servers: `run` and `withLock` return before the engine has confirmed their release, which saves a
+   * For long-lived servers: `withLock` returns before the engine has confirmed the release, which saves a
    * round trip. Another client may then find the lock taken for a moment, and `process.exit()` without `close` leaves it
    * to its TTL. Default false.
    */
@@ -308,32 +327,133 @@ export class Client implements AsyncDisposable {
     return this.#context;
   }
 
-  /** A fair lock: first come, first served. */
-  lock(name: string, options: LockOptions = {}): Lock {
-    return new Lock(name, this.#context, options);
+  /**
+   * Runs `callback` while holding a lock, and releases the lock afterward. The lock is renewed in the background, and waiters
+   * get it in FIFO order. Pass `grant.token` or the whole grant to a guard, so that a stale holder can't write.
+   *
+   * Throws `lock-lost` if the lock was lost before the callback finished, because another holder may have run at the same
+   * time. Locks aren't reentrant, so a nested call for the same lock fails with `deadlock` after 10 seconds.
+   *
+   * @example await locks.withLock('report', ({ token, signal }) => render(token, signal), { wait: '5s' });
+   */
+  async withLock<T, Names extends LockNames = LockNames>(
+    names: Names,
+    callback: (grant: GrantFor<Names>) => T | Promise<T>,
+    options?: OptionsFor<Names, RunOptions>,
+  ): Promise<T> {
+    const [lockOptions, callOptions] = splitLockOptions<RunOptions>(options);
+    return await this.createLock(names, lockOptions).run(callback, callOptions);
   }
 
-  /** Elects one leader among the processes that campaign under this name. */
+  /**
+   * Like `withLock`, but skips the callback instead of waiting if the lock is taken.
+   *
+   * @example const { ran } = await locks.tryWithLock('cleanup', () => deleteOldRows());
+   */
+  async tryWithLock<T, Names extends LockNames = LockNames>(
+    names: Names,
+    callback: (grant: GrantFor<Names>) => T | Promise<T>,
+    options?: OptionsFor<Names, TryRunOptions>,
+  ): Promise<TryResult<T>> {
+    const [lockOptions, callOptions] = splitLockOptions<TryRunOptions>(options);
+    return await this.createLock(names, lockOptions).tryRun(callback, callOptions);
+  }
+
+  /**
+   * Waits for a lock and returns its grant. The lock is renewed in the background until you release it, so prefer `withLock`,
+   * which can't forget to. Throws `not-acquired` if `wait` runs out.
+   *
+   * @example
+   * const lock = await locks.acquire('report');
+   * try {
+   *   await render(lock.token, lock.signal);
+   * } finally {
+   *   await lock.release();
+   * }
+   */
+  async acquire<Names extends LockNames>(
+    names: Names,
+    options?: OptionsFor<Names, AcquireOptions>,
+  ): Promise<GrantFor<Names>> {
+    const [lockOptions, callOptions] = splitLockOptions<AcquireOptions>(options);
+    return await this.createLock(names, lockOptions).acquire(callOptions);
+  }
+
+  /**
+   * Like `acquire`, but returns `undefined` instead of waiting if the lock is taken.
+   *
+   * @example const lock = await locks.tryAcquire('report');
+   */
+  async tryAcquire<Names extends LockNames>(
+    names: Names,
+    options?: OptionsFor<Names, TryOptions>,
+  ): Promise<GrantFor<Names> | undefined> {
+    const [lockOptions, callOptions] = splitLockOptions<TryOptions>(options);
+    return await this.createLock(names, lockOptions).tryAcquire(callOptions);
+  }
+
+  /**
+   * Shows who holds a lock and who's waiting for it. The result may be outdated by the time you read it.
+   *
+   * @example const { holder, waiters } = await locks.inspect('report');
+   */
+  inspect(name: string, options?: WaitOptions): Promise<QueueReport> {
+    return inspect(this.#context, name, options);
+  }
+
+  /**
+   * Takes a lock away from its holders, whose signals abort with the reason `broken`. Returns false if nobody holds it.
+   *
+   * @example await locks.forceRelease('report', { reason: 'stuck since noon' });
+   */
+  forceRelease(name: string, options: ForceReleaseOptions): Promise<boolean> {
+    return forceRelease(this.#context, name, options);
+  }
+
+  /**
+   * Limits something to at most once per `time`, such as `'1h'`. Returns true if the lock was free, and keeps it held for
+   * that long, even if the process exits. The lock then belongs to the owner `cooldown` in `ownedLocks`. If the call throws,
+   * the lock is released.
+   * @beta
+   */
+  async cooldown(name: string, time: string, options: TryOptions = {}): Promise<boolean> {
+    return await cooldown(this.createLock(checkName(name, this.#context.namespace)), time, options);
+  }
+
+  /** Guards use this to take locks, because they can't import the client's code. @internal */
+  createLock<Names extends LockNames>(
+    names: Names,
+    options?: LockOptions,
+  ): Lockable<GrantFor<Names>> {
+    return createLock(this.#context, names, options) as Lockable<GrantFor<Names>>;
+  }
+
+  /**
+   * Elects one leader among the processes that use this name. If the leader crashes or freezes, another process takes over.
+   *
+   * @example await locks.election('poller').lead(({ signal }) => pollUntilAborted(signal));
+   */
   election(name: string, options: ExclusiveOptions = {}): Election {
     return new Election(name, this.#context, options);
   }
 
-  /** Many readers or one writer. */
+  /**
+   * Returns a lock that's held by many readers or by one writer.
+   *
+   * @example await locks.readWriteLock('catalog').withReadLock(() => exportCatalog());
+   */
   readWriteLock(name: string, options: TtlOptions = {}): ReadWriteLock {
     return new ReadWriteLock(name, this.#context, checkTtl(options));
   }
 
   /**
-   * At most `permits` holders at a time. Before you lower this number, end all processes that may hold a permit: guards
-   * cannot refuse stale holders of a removed permit.
+   * Limits how many callbacks run at once across all processes. Before you lower `permits`, stop every process that may hold
+   * one, because guards can't reject the stale holder of a permit that no longer exists.
+   *
+   * @example await locks.semaphore('encoders', 2).run(() => encode(video));
    */
   semaphore(name: string, permits: number, options: TtlOptions = {}): Semaphore {
     return new Semaphore(name, permits, this.#context, checkTtl(options));
-  }
-
-  /** Acquires several locks at once, all or nothing. */
-  locks(names: readonly string[], options: TtlOptions = {}): MultiLock {
-    return new MultiLock(names, this.#context, checkTtl(options));
   }
 
   /** A barrier that one process closes and opens for all others. @beta */
@@ -390,7 +510,7 @@ export class Client implements AsyncDisposable {
    * Runs `callback` on a cron expression or an interval, on one replica at a time. If that replica crashes, another replica takes
    * the run over with a higher fencing token. For retries, history, and manual runs, use `db.schedule`.
    *
-   * @example hf.schedule('report', '0 3 * * *', (run) => sendReport(run.scheduledAt), { timeZone: 'Europe/Berlin' });
+   * @example locks.schedule('report', '0 3 * * *', (run) => sendReport(run.scheduledAt), { timeZone: 'Europe/Berlin' });
    */
   schedule(
     name: string,

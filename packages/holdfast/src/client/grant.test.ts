@@ -5,30 +5,30 @@ import { GRANTS, NEVER_ARRIVES, setUp } from '../../../../test/support/clients.t
 import { onMethod } from '../testing/verdicts.ts';
 
 it('a listener that throws does not keep the other grants of a lost session from ending', async () => {
-  const { hf, engine, pass, logged } = await setUp();
-  const [first, { signal }] = [await hf.lock('a').acquire(), await hf.lock('b').acquire()];
+  const { locks, engine, pass, logged } = await setUp();
+  const [first, { signal }] = [await locks.acquire('a'), await locks.acquire('b')];
   first.onEnd(() => {
     throw new Error('broken');
   });
   await engine.end(first.sessionId);
   await pass();
-  expect(signal.reason).toMatchObject({ code: 'grant-lost', details: { reason: 'revoked' } });
+  expect(signal.reason).toMatchObject({ code: 'lock-lost', details: { reason: 'revoked' } });
   expect(logged).toContain('a listener of the grant threw: Error: broken');
 });
 
 it('after a forced release the holder learns the reason, and gives up its other names', async () => {
-  const { hf, other, pass, queues } = await setUp();
-  const grant = await hf.locks(['a', 'b']).acquire();
-  await other.lock('a').forceRelease({ reason: 'a jam' });
+  const { locks, other, pass, queues } = await setUp();
+  const grant = await locks.acquire(['a', 'b']);
+  await other.forceRelease('a', { reason: 'a jam' });
   await pass();
   expect(grant.ensureHeld).toThrow('a jam');
   expect([await queues(), grant.session.isIdle]).toEqual([[], true]);
 });
 
 it('a run that is paused past its deadline names the causes, and does not say that nothing happened', async () => {
-  const { hf, clock } = await setUp();
-  await expect(hf.lock('a').run(() => clock.skip(15_000))).rejects.toMatchObject({
-    code: 'grant-lost',
+  const { locks, clock } = await setUp();
+  await expect(locks.withLock('a', () => clock.skip(15_000))).rejects.toMatchObject({
+    code: 'lock-lost',
     outcome: 'unknown',
     message: expect.stringContaining(
       'event loop was blocked, or the process or machine was suspended',
@@ -40,8 +40,8 @@ it('a run that is paused past its deadline names the causes, and does not say th
 it.each(GRANTS)(
   'a release of %s without an answer ends after 2 s, and the session continues with it',
   async (_, take) => {
-    const { hf, link, pass, queues } = await setUp({ ttl: '1m' });
-    const grant = await take(hf);
+    const { locks, link, pass, queues } = await setUp({ ttl: '1m' });
+    const grant = await take(locks);
     const outage = link.inject(onMethod('apply', NEVER_ARRIVES));
     const releasing = trackSettlement(grant.release());
     await pass(1_999);
@@ -55,8 +55,8 @@ it.each(GRANTS)(
 );
 
 it.each(GRANTS)('%s whose release is refused ends with its session', async (_, take) => {
-  const { hf, link, pass, queues } = await setUp();
-  const grant = await take(hf);
+  const { locks, link, pass, queues } = await setUp();
+  const grant = await take(locks);
   link.apply = async () => [
     { type: 'refused', code: 'permission-denied', message: 'no longer yours' },
   ];
@@ -69,17 +69,14 @@ it('a grant that is acquired while the client closes is lost', async () => {
   let grants = 0;
   // Each run closes the client one microtask later, to cover every step of `acquire`.
   for (let microtasks = 0; microtasks < 40; microtasks++) {
-    const { hf, engine, link } = await setUp();
+    const { locks, engine, link } = await setUp();
     const closeSoon = async (): Promise<void> => {
       for (let i = 0; i < microtasks; i++) await Promise.resolve();
-      void hf.close();
+      void locks.close();
     };
     link.apply = (batch) => engine.apply(batch).finally(() => void closeSoon());
-    const grant = await hf
-      .lock('x')
-      .acquire()
-      .catch(() => undefined);
-    await hf.close();
+    const grant = await locks.acquire('x').catch(() => undefined);
+    await locks.close();
     if (!grant) continue;
     grants++;
     expect([grant.held, grant.signal.aborted]).toEqual([false, true]);
@@ -88,17 +85,17 @@ it('a grant that is acquired while the client closes is lost', async () => {
 });
 
 it('a holder learns of a waiter for any of its names, and reads nothing while none comes', async () => {
-  const { hf, other, link, pass, finish } = await setUp();
+  const { locks, other, link, pass, finish } = await setUp();
   const [follow, read] = [vi.spyOn(link, 'followHolders'), vi.spyOn(link, 'queues')];
-  const grant = await hf.locks(['a', 'b']).acquire();
+  const grant = await locks.acquire(['a', 'b']);
   await pass(60_000);
   expect(follow).not.toHaveBeenCalled();
   const wanted = grant.wanted();
   const call = trackSettlement(wanted);
-  await other.lock('b').tryAcquire();
+  await other.tryAcquire('b');
   await pass(60_000);
   expect([call.settled, read.mock.calls.length]).toEqual([false, 2]);
-  const next = other.lock('b').run(() => {});
+  const next = other.withLock('b', () => {});
   expect(await finish(wanted, 0)).toBe(true);
   expect(await finish(grant.wanted(), 0), 'a waiter that came before the call').toBe(true);
   expect(follow.mock.calls.filter(([, signal]) => !signal.aborted)).toEqual([]);
@@ -106,18 +103,18 @@ it('a holder learns of a waiter for any of its names, and reads nothing while no
 });
 
 it('`wanted` resolves with false when the grant ends or the client closes', async () => {
-  const { hf, finish } = await setUp();
-  const [a, b] = [await hf.lock('a').acquire(), await hf.lock('b').acquire()];
+  const { locks, finish } = await setUp();
+  const [a, b] = [await locks.acquire('a'), await locks.acquire('b')];
   const [released, closed] = [a.wanted(), b.wanted()];
   await a.release();
   expect([await released, await a.wanted()]).toEqual([false, false]);
-  await finish(hf.close());
+  await finish(locks.close());
   expect(await closed).toBe(false);
 });
 
 it('a listener that is added after the end is called at once', async () => {
-  const { hf } = await setUp();
-  const grant = await hf.lock('a').acquire();
+  const { locks } = await setUp();
+  const grant = await locks.acquire('a');
   await grant.release();
   const listener = vi.fn();
   grant.onEnd(listener);

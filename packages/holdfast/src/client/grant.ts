@@ -94,7 +94,7 @@ export class Grant implements AsyncDisposable {
     return this.#endSignal;
   }
 
-  /** Aborts when the grant ends, with a `grant-lost` error that contains the reason. */
+  /** Aborts when the grant ends, with a `lock-lost` error that contains the reason. */
   get signal(): AbortSignal {
     if (!this.#controller) {
       this.#controller = new AbortController();
@@ -199,7 +199,7 @@ export class Grant implements AsyncDisposable {
     return this.held ? undefined : this.#ended?.reason;
   }
 
-  /** Throws `grant-lost` if the grant is no longer held. Synchronous; reads the clock. */
+  /** Throws `lock-lost` if the grant is no longer held. Synchronous; reads the clock. */
   readonly ensureHeld = (): void => {
     if (!this.held) throw this.#loss();
   };
@@ -232,7 +232,7 @@ export class Grant implements AsyncDisposable {
   /**
    * Returns the token with a signature of the authority, for guards that require it. Only for locks and
    * elections. Call it before each use, because seals are short-lived; a valid one is cached. Errors:
-   * `unsupported` if the authority is not a Holdfast server, `grant-lost`.
+   * `unsupported` if the authority is not a Holdfast server, `lock-lost`.
    * @beta
    */
   readonly sealedToken = (options?: SealOptions): Promise<SealedToken> => this.sealAt(0, options);
@@ -267,7 +267,7 @@ export class Grant implements AsyncDisposable {
       { until: session.signal },
     );
     if (type !== 'done')
-      throw new HoldfastError('grant-lost', `"${this.name}": the grant is no longer held`);
+      throw new HoldfastError('lock-lost', `"${this.name}": the grant is no longer held`);
   }
 
   /**
@@ -363,13 +363,13 @@ export class Grant implements AsyncDisposable {
   }
 
   /**
-   * Returns the `grant-lost` error. It is created on demand, because each release ends a grant, and errors are
+   * Returns the `lock-lost` error. It is created on demand, because each release ends a grant, and errors are
    * expensive.
    */
   #loss(): HoldfastError {
     const { reason, message } = this.#ended!;
     this.#error ??= new HoldfastError(
-      'grant-lost',
+      'lock-lost',
       `"${this.name}", token ${this.token}: ${message}`,
       { reason, token: this.token },
     );

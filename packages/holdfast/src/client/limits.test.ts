@@ -8,76 +8,79 @@ import { delay, dropRequest, onMethod } from '../testing/verdicts.ts';
 import type { Client } from './client.ts';
 import type { WaitOptions } from './limits.ts';
 
-const CALLS: [string, (hf: Client, options: WaitOptions) => Promise<unknown>][] = [
+const CALLS: [string, (locks: Client, options: WaitOptions) => Promise<unknown>][] = [
   ...GRANTS,
-  ['a lock on a new session', (hf, options) => hf.lock('a', { ttl: '1m' }).acquire(options)],
-  ['a cell', (hf, options) => hf.cell('x').compareAndSet(0, 'a', options)],
-  ['a transaction', (hf, options) => hf.transact((one) => one.put('x', 'a'), options)],
-  ['a counter', (hf, options) => hf.counter('x').add(1, options)],
-  ['a barrier', (hf, options) => hf.barrier('x').wait(options)],
-  ['the leader', (hf, options) => hf.election('x').leader(options)],
-  ['a view', (hf, options) => hf.view('x').refresh(options)],
+  ['a lock on a new session', (locks, options) => locks.acquire('a', { ttl: '1m', ...options })],
+  ['a cell', (locks, options) => locks.cell('x').compareAndSet(0, 'a', options)],
+  ['a transaction', (locks, options) => locks.transact((one) => one.put('x', 'a'), options)],
+  ['a counter', (locks, options) => locks.counter('x').add(1, options)],
+  ['a barrier', (locks, options) => locks.barrier('x').wait(options)],
+  ['the leader', (locks, options) => locks.election('x').leader(options)],
+  ['a view', (locks, options) => locks.view('x').refresh(options)],
 ];
 
 describe.each(CALLS)('while the engine is silent, a call for %s', (_, call) => {
   it.each([100, 2 * TTL_MS])('ends after a `wait` of %d ms', async (wait) => {
-    const { hf, link, finish } = await setUp();
+    const { locks, link, finish } = await setUp();
     link.inject(() => NEVER_ARRIVES);
-    await expect(finish(call(hf, { wait }), wait + 75)).rejects.toMatchObject({
+    await expect(finish(call(locks, { wait }), wait + 75)).rejects.toMatchObject({
       code: 'unavailable',
     });
   });
 
   it('ends with its signal, and with its client', async () => {
-    const { hf, link, pass, finish } = await setUp();
+    const { locks, link, pass, finish } = await setUp();
     link.inject(() => NEVER_ARRIVES);
     const caller = new AbortController();
-    const [aborted, pending] = [call(hf, { signal: caller.signal }), trackSettlement(call(hf, {}))];
+    const [aborted, pending] = [
+      call(locks, { signal: caller.signal }),
+      trackSettlement(call(locks, {})),
+    ];
     await pass();
     caller.abort();
     await expect(finish(aborted, 75)).rejects.toMatchObject({ code: 'cancelled' });
-    await finish(hf.close(), 2_000);
+    await finish(locks.close(), 2_000);
     await pass();
     expect(pending.error).toMatchObject({ code: 'closed' });
   });
 });
 
 it('`close` frees what the client holds, and resolves, before the calls end', async () => {
-  const { hf, link, pass, finish, queues } = await setUp();
+  const { locks, link, pass, finish, queues } = await setUp();
   link.inject(onMethod('end', delay(50)));
-  await hf.lock('held').acquire();
-  await hf.barrier('held').hold();
+  await locks.acquire('held');
+  await locks.barrier('held').hold();
   const calls = [
-    hf.lock('run').run(({ signal }) => once(signal, 'abort')),
-    hf.lock('held').acquire(),
-    hf.lock('held').acquire({ wait: '5m' }),
-    hf.barrier('held').wait(),
+    locks.withLock('run', ({ signal }) => once(signal, 'abort')),
+    locks.acquire('held'),
+    locks.acquire('held', { wait: '5m' }),
+    locks.barrier('held').wait(),
   ];
   await pass();
-  const closing = trackSettlement(Promise.all([hf.close()]));
-  calls.push(hf.lock('late').acquire());
+  const closing = trackSettlement(Promise.all([locks.close()]));
+  calls.push(locks.acquire('late'));
   const ends = calls.map((call) => call.catch(async () => [closing.settled, await queues()]));
   expect(await finish(Promise.all(ends))).toEqual(calls.map(() => [true, []]));
 });
 
-it.each<[string, (hf: Client) => AsyncGenerator<unknown>]>([
-  ['observers of an election', (hf) => hf.election('a').observe()],
-  ['events of a group', (hf) => hf.group('a').events()],
-  ['changes of a view', (hf) => hf.view('a').changes()],
+it.each<[string, (locks: Client) => AsyncGenerator<unknown>]>([
+  ['observers of an election', (locks) => locks.election('a').observe()],
+  ['events of a group', (locks) => locks.group('a').events()],
+  ['changes of a view', (locks) => locks.view('a').changes()],
 ])('%s end without an error when the client closes', async (_, read) => {
-  const { hf, other } = await setUp();
+  const { locks, other } = await setUp();
   await other.group('a').join();
-  const [waiting, busy] = [read(hf), read(hf)];
+  const [waiting, busy] = [read(locks), read(locks)];
   await Promise.all([waiting.next(), busy.next()]);
   const next = waiting.next();
-  await hf.close();
+  await locks.close();
   expect([await next, await busy.next()]).toMatchObject([{ done: true }, { done: true }]);
 });
 
 it('a call that was not awaited before `close` names its lock', async () => {
-  const { hf, pass } = await setUp();
-  const running = trackSettlement(hf.lock('orders/42').run(() => {}));
-  await hf.close();
+  const { locks, pass } = await setUp();
+  const running = trackSettlement(locks.withLock('orders/42', () => {}));
+  await locks.close();
   await pass();
   expect(running.error).toMatchObject({
     code: 'closed',
@@ -86,19 +89,20 @@ it('a call that was not awaited before `close` names its lock', async () => {
 });
 
 it('many calls can share one signal without a warning about leaks', async () => {
-  const { hf } = await setUp();
+  const { locks } = await setUp();
   using warn = vi.spyOn(process, 'emitWarning');
   const { signal } = new AbortController();
   await Promise.all(
-    Array.from({ length: 30 }, (_, i) => hf.lock(`l${i % 3}`).run(() => {}, { signal })),
+    Array.from({ length: 30 }, (_, i) => locks.withLock(`l${i % 3}`, () => {}, { signal })),
   );
   expect(warn).not.toHaveBeenCalled();
 });
 
 it('`run` passes its signal on to the work, and ends with it even if the engine is silent', async () => {
-  const { hf, link, finish } = await setUp();
+  const { locks, link, finish } = await setUp();
   const caller = new AbortController();
-  const running = hf.lock('a').run(
+  const running = locks.withLock(
+    'a',
     ({ signal }) => {
       link.inject(() => NEVER_ARRIVES);
       caller.abort(new Error('enough'));
@@ -110,14 +114,14 @@ it('`run` passes its signal on to the work, and ends with it even if the engine 
 });
 
 it('a proclamation ends with its limit, and when the client closes', async () => {
-  const { hf, link, finish } = await setUp();
-  const leader = await hf.election('e').campaign();
+  const { locks, link, finish } = await setUp();
+  const leader = await locks.election('e').campaign();
   link.inject(onMethod('apply', dropRequest()));
   const [limited, pending] = [leader.proclaim('x', { wait: 50 }), leader.proclaim('y')];
   await expect(finish(limited, 125)).rejects.toMatchObject({
     code: 'unavailable',
     outcome: 'unknown',
   });
-  void hf.close();
+  void locks.close();
   await expect(finish(pending, 2_000)).rejects.toMatchObject({ outcome: 'unknown' });
 });

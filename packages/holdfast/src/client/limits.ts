@@ -104,7 +104,7 @@ function startLimit(
 
 /** Whether `wait` or an `AbortSignal.timeout` has ended the call. */
 export function hasTimedOut({ reason }: AbortSignal): boolean {
-  return HoldfastError.is(reason, 'unavailable') || HoldfastError.is(reason, 'deadline-exceeded');
+  return HoldfastError.is(reason, 'unavailable', 'deadline-exceeded');
 }
 
 /** Whether the call may wait for other processes. */

@@ -7,15 +7,15 @@ import type { Client } from './client.ts';
 
 /** The next batch is applied, but no answer arrives until the session has expired. */
 async function loseAnswerAndSession<T>(
-  call: (hf: Client) => Promise<T>,
+  call: (locks: Client) => Promise<T>,
   meanwhile?: (other: Client) => Promise<unknown>,
 ) {
-  const { hf, other, link, pass } = await setUp();
-  await hf.barrier('gate').hold();
+  const { locks, other, link, pass } = await setUp();
+  await locks.barrier('gate').hold();
   const outage = link.inject(({ method }) =>
     method === 'records' ? undefined : method === 'apply' ? dropAnswer() : dropRequest(),
   );
-  const seen = trackSettlement(call(hf));
+  const seen = trackSettlement(call(locks));
   await pass();
   await meanwhile?.(other);
   await pass(2 * TTL_MS);
@@ -28,22 +28,22 @@ const UNKNOWN = { code: 'session-lost', outcome: 'unknown' };
 
 describe('if the answer is lost with the session,', () => {
   it('an addition is unknown, and counts once', async () => {
-    const { error, other } = await loseAnswerAndSession((hf) => hf.counter('c').add(1));
+    const { error, other } = await loseAnswerAndSession((locks) => locks.counter('c').add(1));
     expect([error, await other.counter('c').get()]).toMatchObject([UNKNOWN, 1n]);
   });
 
   it('a transaction is not repeated, even if its keys are as before', async () => {
     const { error, other } = await loseAnswerAndSession(
-      (hf) => hf.cell('job').update(() => 'todo'),
-      (hf) => hf.transact((one) => one.delete('job')),
+      (locks) => locks.cell('job').update(() => 'todo'),
+      (locks) => locks.transact((one) => one.delete('job')),
     );
     expect([error, await other.cell('job').get()]).toMatchObject([UNKNOWN, undefined]);
   });
 
   it('a barrier that was closed again stays closed', async () => {
     const { error, other } = await loseAnswerAndSession(
-      (hf) => hf.barrier('gate').release(),
-      (hf) => hf.barrier('gate').hold(),
+      (locks) => locks.barrier('gate').release(),
+      (locks) => locks.barrier('gate').hold(),
     );
     expect(error).toMatchObject(UNKNOWN);
     await expect(other.barrier('gate').wait({ wait: 0 })).rejects.toMatchObject({
@@ -52,35 +52,37 @@ describe('if the answer is lost with the session,', () => {
   });
 
   it('a unique claim belongs to its claimant', async () => {
-    const { value, other } = await loseAnswerAndSession((hf) => hf.unique('name').claim('ann'));
+    const { value, other } = await loseAnswerAndSession((locks) =>
+      locks.unique('name').claim('ann'),
+    );
     expect(value).toEqual({ ...(await other.unique('name').owner()), by: 'ann' });
   });
 
   it('a transaction that only reads goes on', async () => {
-    const seen = await loseAnswerAndSession((hf) => hf.transact((one) => one.get('x')));
+    const seen = await loseAnswerAndSession((locks) => locks.transact((one) => one.get('x')));
     expect(seen).toMatchObject({ settled: true, error: undefined });
   });
 });
 
 it('a write that was certainly not applied goes on after an outage of any length', async () => {
-  const { hf, link, pass, finish } = await setUp();
+  const { locks, link, pass, finish } = await setUp();
   const outage = link.inject(() => failWith('unavailable', 'rejected'));
-  const writing = hf.cell('x').compareAndSet(0, 'a');
+  const writing = locks.cell('x').compareAndSet(0, 'a');
   await pass(3 * TTL_MS);
   outage.uninstall();
   expect(await finish(writing)).toBeGreaterThan(0);
 });
 
 it('an applied write is not reported as rejected when its retry is refused, or when it is aborted', async () => {
-  const { hf, link, pass, finish } = await setUp();
+  const { locks, link, pass, finish } = await setUp();
   const verdicts = [dropAnswer(), failWith('unauthenticated', 'rejected'), delayAnswer(50)];
   link.inject(({ method }) => (method === 'apply' ? verdicts.shift() : undefined));
-  await expect(finish(hf.counter('c').add(1))).rejects.toMatchObject({
+  await expect(finish(locks.counter('c').add(1))).rejects.toMatchObject({
     code: 'unauthenticated',
     outcome: 'unknown',
   });
   const caller = new AbortController();
-  const adding = hf.counter('c').add(1, { signal: caller.signal });
+  const adding = locks.counter('c').add(1, { signal: caller.signal });
   await pass();
   caller.abort();
   expect(await finish(adding)).toBe(2n);
@@ -91,23 +93,23 @@ it.each([
   ['is lost', 0.7 * TTL_MS],
 ])('a write that timed out cannot follow a later one, if the session %s', async (_, outageMs) => {
   // With this drift, the client gives up its session long before the engine does.
-  const { hf, engine, link, pass, finish } = await setUp({ drift: 0.4 });
+  const { locks, engine, link, pass, finish } = await setUp({ drift: 0.4 });
   const apply = vi.spyOn(link, 'apply');
   const outage = link.inject(() => dropRequest());
-  await expect(finish(hf.barrier('gate').hold({ wait: 100 }))).rejects.toMatchObject({
+  await expect(finish(locks.barrier('gate').hold({ wait: 100 }))).rejects.toMatchObject({
     outcome: 'unknown',
   });
   await pass(outageMs);
   outage.uninstall();
-  await finish(hf.barrier('gate').release());
+  await finish(locks.barrier('gate').release());
   await engine.apply(apply.mock.calls[0]![0]).catch(() => {});
-  await hf.barrier('gate').wait({ wait: 0 });
+  await locks.barrier('gate').wait({ wait: 0 });
 });
 
 it('a unique name whose first attempt is refused reports that nothing has changed', async () => {
-  const { hf, tables } = await setUp();
+  const { locks, tables } = await setUp();
   tables.isFull = true;
-  await expect(hf.unique('ada').claim('1')).rejects.toMatchObject({
+  await expect(locks.unique('ada').claim('1')).rejects.toMatchObject({
     code: 'no-space',
     outcome: 'rejected',
   });

@@ -5,6 +5,7 @@ import type { Client, CloseOptions } from '../client/client.ts';
 import { asActivity } from '../client/session/activity.ts';
 import { notFencedInTime } from '../guard/contract.ts';
 import { checkRule } from '../guard/fence.ts';
+import { isLockProvider } from '../guard/grants/guard-options.ts';
 import type { PresentedGrant } from '../guard/grants/presented-grant.ts';
 import { type ConsoleOptions, checkConsoleOptions } from '../http/console-options.ts';
 import type { Handler } from '../http/node-handler.ts';
@@ -33,35 +34,58 @@ import { unwrap, WAIT_MS, type WorkContext } from './transaction.ts';
 import { limitWait } from './turns.ts';
 import { withLock } from './with-lock.ts';
 
-/** The work gets a transaction, which is committed when the work returns, and rolled back when it throws. */
-export interface DatabaseGuard<Tx> extends JobCalls<Tx>, Fenceable, AsyncDisposable {
-  /** The client that takes the locks. It also has elections, semaphores, and schedules that don't use the database. */
-  readonly client: Client;
+/** Locks, elections, jobs, and schedules on top of your database. Callbacks that get a `tx` run in a fenced transaction. */
+export interface DatabaseGuard<Tx>
+  extends JobCalls<Tx>,
+    Pick<Client, 'election' | 'semaphore'>,
+    Fenceable,
+    AsyncDisposable {
+  /** The lock client, for locks that aren't tied to one transaction. */
+  readonly locks: Client;
   /**
-   * Takes up to 1,000 locks in sorted order, runs the work, and releases them. The call settles after the work, and
-   * keeps its locks until then, unless it has a `timeLimit`. If a lock is lost after the work has begun, the outcome is
-   * unknown. There may be no token; if you need one, take the lock with `client`, and call `enter`.
+   * Runs the callback in a transaction while holding a lock. Commits if the callback returns, and rolls back if it throws. Only
+   * queries made through `tx` are protected.
+   *
+   * You can pass up to 1,000 names. If the lock is lost after the callback has started, the call throws `lock-lost` with an
+   * unknown outcome, because the callback may have had other side effects. There may be no fencing token, so if you need one,
+   * use `locks.withLock` and `enter`.
+   *
+   * @example await db.withLock('seats/7', (tx) => book(tx, 7));
    */
   withLock<T>(
     names: string | readonly string[],
     work: (tx: Tx, context: WorkContext) => T | PromiseLike<T>,
     options?: DatabaseLockOptions<Tx>,
   ): Promise<T>;
-  /** Runs the work under a grant that this or another process holds. Errors: `stale`, `too-old`, `wrong-lock`, `token-invalid`. */
+  /**
+   * Runs the callback in a transaction that only commits if the grant's fencing token is still the newest one. Use it when you
+   * already hold a lock or a leadership, or when another process has sent you its grant. Throws `stale-token` if a newer holder has
+   * written, and `wrong-lock` if the grant is for a different lock than `options.lock`.
+   *
+   * @example await db.enter(leadership, (tx) => saveEvents(tx, events));
+   */
   enter<T>(
     grant: PresentedGrant,
     work: (tx: Tx, context: WorkContext) => T | PromiseLike<T>,
     options?: DatabaseEnterOptions,
   ): Promise<T>;
-  /** Raises the mark, in a transaction of its own or in yours. */
+  /**
+   * Checks a grant's fencing token and fences off all earlier holders. Pass `tx` to do that in a transaction that you started
+   * yourself, before it reads anything.
+   *
+   * @example await db.fence(lock, { tx });
+   */
   fence(grant: PresentedGrant, options?: DatabaseFenceOptions<Tx>): Promise<void>;
-  /** Runs `work` outside the enclosing `follow` or implicit transaction: nothing fences it, and no rollback undoes it. */
+  /** Runs the callback outside the enclosing `follow` or implicit transaction, so it isn't fenced and a rollback won't undo it. */
   outside<T>(work: () => T): T;
   /** Returns a handler that serves the console for the locks, schedules, jobs and effects of this guard. @beta */
   console(options: ConsoleOptions): Handler;
   /**
-   * Begins no more jobs and effects, waits up to `drain` for running work, and rolls back the rest. A running `call` of an
-   * effect keeps its `timeLimit`. Closes `client`, unless you have passed it as `hf`. Your pool or ORM stays open.
+   * Shuts down gracefully. Stops starting jobs and effects, waits up to `drain` for running callbacks, and rolls back the rest.
+   * An effect's call that's already running gets its full `timeLimit`. Your pool or ORM stays open, and so does a lock client
+   * that you passed in.
+   *
+   * @example await db.close({ drain: '15s' });
    */
   close(options?: CloseOptions): Promise<void>;
   /** The first half of `close`. Afterwards locks, `withIdempotencyKey` and `enqueue` still work, for the last requests of a server. @internal */
@@ -81,7 +105,7 @@ export async function openGuard<Tx>(
   following?: Following,
 ): Promise<DatabaseGuard<Tx>> {
   let own: Client | undefined;
-  if (!options.hf) {
+  if (!isLockProvider(options.locks)) {
     const { openOwnClient } = await import('./own-client.ts');
     own = await openOwnClient(source, options);
   }
@@ -91,7 +115,7 @@ export async function openGuard<Tx>(
     await probeTx(database, source.sql);
     const follow = await following?.open(database, source.sql!);
     // A guard that has named no engine may be meant only for the grants of others.
-    if (options.hf ?? options.locks) await checkEngine(database);
+    if (options.locks) await checkEngine(database);
     const jobs = createJobService<Tx>(database);
     if (database.dialect.store) await jobs.open();
     return Object.assign(createGuard(database, own, jobs), follow && { follow, canFollow: true });
@@ -101,9 +125,9 @@ export async function openGuard<Tx>(
   }
 }
 
-async function checkEngine({ hf, dialect, context }: Database): Promise<void> {
+async function checkEngine({ locks, dialect, context }: Database): Promise<void> {
   const check = async (): Promise<void> => {
-    const authority = (await hf?.engine?.status())?.authority;
+    const authority = (await locks?.engine?.status())?.authority;
     if (authority && !isTestAuthority(authority)) await dialect.checkEngine(authority);
   };
   await asActivity(context?.requests.activity, check);
@@ -118,9 +142,12 @@ export function createGuard<Tx>(
   const { verifier, dialect } = database;
   const stores = toStores(database, jobs.calls);
   const guard: DatabaseGuard<Tx> & CanFollow = {
-    get client() {
+    get locks() {
       return database.requireClient();
     },
+    election: (name, options) => database.requireLocks().election(name, options),
+    semaphore: (name, permits, options) =>
+      database.requireClient().semaphore(name, permits, options),
     withLock: (names, work, options) => withLock(database, { names, work }, options),
     async enter(presented, work, options = {}) {
       checkOptions(options, { ...ENTER_OPTIONS, rule: true, repeat: 'boolean' });
@@ -148,7 +175,7 @@ export function createGuard<Tx>(
     [Symbol.asyncDispose]: () => guard.close(),
   };
   // The getter throws if the guard has no engine, and frameworks read all properties of the objects that they inject.
-  return Object.defineProperty(guard, 'client', { enumerable: false });
+  return Object.defineProperty(guard, 'locks', { enumerable: false });
 }
 
 /** The types hide `follow` unless the option was passed, so only JavaScript callers get here. */
@@ -173,7 +200,7 @@ function createConsole(stores: Stores, options: ConsoleOptions): Handler {
 function toStores(database: Database, operations: JobOperations): Stores {
   const { clock, namespace, context, dialect, options } = database;
   // An engine that the user has not named is installed at its first use, which a diagnosis must not be.
-  let hasEngine = Boolean(options.hf ?? options.locks);
+  let hasEngine = Boolean(options.locks);
   return {
     clock,
     namespace,

@@ -3,11 +3,16 @@ import type { ClientOptions } from '../client/client.ts';
 import type { RunOptions } from '../client/recipes/lockable.ts';
 import type { EngineTarget } from '../engine/open.ts';
 import type { TokenRule } from '../guard/fence.ts';
-import { checkGuardOptions, type GuardOptions } from '../guard/grants/guard-options.ts';
+import {
+  checkGuardOptions,
+  type GuardOptions,
+  isLockProvider,
+  type LockProvider,
+} from '../guard/grants/guard-options.ts';
 import type { EnterOptions } from '../guard/guard.ts';
 import { type Duration, parseDurationStrict } from '../model/duration.ts';
 import { HoldfastError, invalidArgument } from '../model/errors.ts';
-import type { OptionNames } from '../model/options.ts';
+import { checkOptions, type OptionNames } from '../model/options.ts';
 import type { TransactionContext } from './context/contract.ts';
 
 export interface RepeatOption {
@@ -20,9 +25,9 @@ export interface RepeatOption {
   readonly repeat?: boolean | undefined;
 }
 
-/** The options of a client are for the one that the guard opens. With `hf`, pass them to `connect`. */
+/** Options such as `namespace` and `ttl` configure the lock client that Holdfast opens. If you pass your own, give them to `connect`. */
 export interface DatabaseGuardOptions
-  extends GuardOptions,
+  extends Omit<GuardOptions, 'locks'>,
     RepeatOption,
     Pick<
       ClientOptions,
@@ -35,8 +40,11 @@ export interface DatabaseGuardOptions
       | 'releaseInBackground'
       | 'serverless'
     > {
-  /** Where the locks are kept, as for `connect`: `redis://…`. Default on PostgreSQL: in the guarded database. */
-  readonly locks?: EngineTarget | undefined;
+  /**
+   * Where to keep the locks: a URL such as `redis://localhost`, or a client from `connect`, which stays yours to close. On
+   * PostgreSQL, the default is the database itself.
+   */
+  readonly locks?: EngineTarget | LockProvider | undefined;
   /**
    * How long a process may be paused within a transaction, before the database rolls that back. Work that only awaits
    * something slow is not paused. Default: the TTL, and at least a second.
@@ -82,7 +90,6 @@ const CLIENT_OPTIONS = {
 
 const OPTIONS: OptionNames<Omit<DatabaseGuardOptions, keyof GuardOptions>> = {
   ...CLIENT_OPTIONS,
-  locks: true,
   idleTimeout: true,
   rememberFor: true,
   context: true,
@@ -106,18 +113,18 @@ export function checkDatabaseOptions<T extends DatabaseGuardOptions>(
       'unsupported',
       'The follow option only works on PostgreSQL. On other databases, use withLock and pass its tx to your queries',
     );
-  checkGuardOptions<DatabaseGuardOptions>(options, { ...OPTIONS, ...own });
-  const { hf, idleTimeout, locks } = options;
+  if (typeof options !== 'object' || options === null) checkOptions<object>(options, {});
+  const { locks, ...others } = options;
+  checkGuardOptions<Omit<DatabaseGuardOptions, 'locks'>>(others, { ...OPTIONS, ...own });
+  const { idleTimeout } = options;
   if (idleTimeout !== undefined && parseDurationStrict(idleTimeout, 'idleTimeout') === 0)
     throw invalidArgument('idleTimeout: expected more than 0');
   // A pattern of names would be taken for a directory, and each machine would have its own locks.
   if (typeof locks === 'string' && locks.includes('{name}'))
     throw invalidArgument('locks: expected a URL; the option for a pattern of names is `lock`');
-  const ignored = ['locks', ...Object.keys(CLIENT_OPTIONS)].find(
-    (name) => Object(options)[name] !== undefined,
-  );
-  if (hf && ignored)
+  const ignored = Object.keys(CLIENT_OPTIONS).find((name) => Object(options)[name] !== undefined);
+  if (isLockProvider(locks) && ignored)
     throw invalidArgument(
-      `${ignored} has no effect beside hf: pass it to connect(), or replace hf with { locks: url }`,
+      `${ignored} has no effect when \`locks\` is a client. Pass it to connect(), or set \`locks\` to a URL`,
     );
 }

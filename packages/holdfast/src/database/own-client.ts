@@ -1,7 +1,7 @@
-/** The client of a guard that was opened without `hf`. */
+/** The client of a guard that was opened without one. */
 import { Client, checkClientOptions, connect } from '../client/client.ts';
 import { OnDemandEngine } from '../engine/on-demand.ts';
-import { openEngine } from '../engine/open.ts';
+import { type EngineTarget, openEngine } from '../engine/open.ts';
 import { toPool } from '../postgres/driver.ts';
 import type { DialectSource } from './database.ts';
 import { type DatabaseGuardOptions, pickClientOptions } from './options.ts';
@@ -13,7 +13,7 @@ export async function openOwnClient(
 ): Promise<Client | undefined> {
   const { locks, clock, tracer, engine } = given;
   const options = { ...pickClientOptions(given), clock, tracer };
-  if (locks !== undefined) return await connect(locks, options);
+  if (locks !== undefined) return await connect(locks as EngineTarget, options);
   checkClientOptions(options);
   if (!reveal) return undefined;
   // The engine only copies how the pool connects.

@@ -64,7 +64,7 @@ describe('any transaction', () => {
   });
 
   test('takes its leases again twice when their tokens are too old', () => {
-    const old = failWith('too-old');
+    const old = failWith('token-too-old');
     expect(actionsOf(decide(PLAIN, old, old, old))).toEqual(['start-over', 'start-over', 'fail']);
     expect(actionsOf(decide({ ...PLAIN, leaseCount: 0 }, old))).toEqual(['fail']);
   });
@@ -104,7 +104,7 @@ describe('a transaction with a row', () => {
   });
 
   test("takes a lost lock again, but can't replace a grant that it was given", () => {
-    const attempt = { ...failWith('grant-lost'), stage: 'callback' } as const;
+    const attempt = { ...failWith('lock-lost'), stage: 'callback' } as const;
     expect(actionsOf(decide(WITH_ROW, attempt))).toEqual(['start-over']);
     expect(actionsOf(decide({ ...WITH_ROW, leaseCount: 0 }, attempt))).toEqual(['fail']);
   });

@@ -73,7 +73,7 @@ const BACKOFF_MS_MAX = 500;
 const REACQUISITIONS_MAX = 2;
 /** The callback itself may be what kills its transaction each time. */
 const LOSSES_MAX = 5;
-const LOST_LOCK: readonly string[] = ['grant-lost', 'session-lost', 'stale'];
+const LOST_LOCK: readonly string[] = ['lock-lost', 'session-lost', 'stale-token'];
 
 export function initialRetryState({ recovery }: RetryPolicy, nowMs: number): RetryState {
   return {
@@ -118,8 +118,8 @@ export function decideRetry(
   }
 
   // The first of several leases can be lost while the call is waiting for a later one.
-  const isPartlyLost = error.code === 'grant-lost' && policy.leaseCount > 1;
-  const needsNewTokens = isPartlyLost || (error.code === 'too-old' && policy.leaseCount > 0);
+  const isPartlyLost = error.code === 'lock-lost' && policy.leaseCount > 1;
+  const needsNewTokens = isPartlyLost || (error.code === 'token-too-old' && policy.leaseCount > 0);
   if (needsNewTokens && stage !== 'callback' && state.reacquisitions < REACQUISITIONS_MAX) {
     const next = { ...state, reacquisitions: state.reacquisitions + 1 };
     return { action: 'start-over', backoffMsMax: 0, state: next };
@@ -184,6 +184,7 @@ function mayGoAway({ leaseCount }: RetryPolicy, error: HoldfastError, hasRun: bo
   // A conflict in the callback has already been retried as often as it may be.
   if (error.code === 'conflict') return !hasRun;
   // If a brand-new token is stale, the next one would be too.
-  if (LOST_LOCK.includes(error.code)) return leaseCount > 0 && (hasRun || error.code !== 'stale');
+  if (LOST_LOCK.includes(error.code))
+    return leaseCount > 0 && (hasRun || error.code !== 'stale-token');
   return error.code === 'not-acquired' || isTemporary(error);
 }

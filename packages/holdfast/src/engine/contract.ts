@@ -99,7 +99,7 @@ export interface Engine extends AsyncDisposable {
    */
   beginHistory(request: HistoryRequest, signal?: AbortSignal): Promise<Status>;
 
-  /** Signs the token of an exclusive holder. Only on Holdfast servers. Errors: `grant-lost`, `unsupported`. @beta */
+  /** Signs the token of an exclusive holder. Only on Holdfast servers. Errors: `lock-lost`, `unsupported`. @beta */
   seal?(session: SessionId, hold: Hold, signal?: AbortSignal): Promise<SealedToken>;
 
   /**

@@ -5,9 +5,9 @@ import { type Client, type ClientOptions, connect } from '../client/client.ts';
 import { copy } from './copy.ts';
 
 async function open(options?: ClientOptions): Promise<Client> {
-  const hf = await connect('memory:', { log: () => {}, ...options });
-  onTestFinished(() => hf.close());
-  return hf;
+  const locks = await connect('memory:', { log: () => {}, ...options });
+  onTestFinished(() => locks.close());
+  return locks;
 }
 
 async function keysOf({ engine }: Client): Promise<string[]> {
@@ -26,14 +26,14 @@ test('all records are copied, also more than one write can take', async () => {
 test('a lock stays taken for the rest of its time, and the next token is higher', async () => {
   const clock = new ManualClock();
   const [from, to] = [await open({ clock }), await open({ clock })];
-  await from.lock('a').cooldown('1h');
+  await from.cooldown('a', '1h');
   clock.advance(1_800_000);
   const { lastToken, authority } = await from.engine.status();
   await copy(from.engine, to.engine);
   clock.advance(1_799_000);
-  expect(await to.lock('a').tryAcquire()).toBeUndefined();
+  expect(await to.tryAcquire('a')).toBeUndefined();
   clock.advance(2_000);
-  const grant = await to.lock('a').acquire();
+  const grant = await to.acquire('a');
   expect([grant.token > lastToken, grant.authorityName]).toEqual([true, authority]);
 });
 
@@ -47,10 +47,10 @@ test('records that end with a session are left out', async () => {
   expect(await keysOf(to)).toEqual(['.holdfast/schedule/a%2Fb']);
 });
 
-test.each<[string, (hf: Client) => Promise<unknown>]>([
-  ['a lock is granted', (hf) => hf.lock('a').run(() => {})],
-  ['a record is written', (hf) => hf.cell('k').update(() => 'new')],
-  ['a record is deleted', (hf) => hf.transact((at) => at.delete('k'))],
+test.each<[string, (locks: Client) => Promise<unknown>]>([
+  ['a lock is granted', (locks) => locks.withLock('a', () => {})],
+  ['a record is written', (locks) => locks.cell('k').update(() => 'new')],
+  ['a record is deleted', (locks) => locks.transact((at) => at.delete('k'))],
 ])('the copy fails if %s meanwhile', async (_, change) => {
   const [from, to] = [await open(), await open()];
   await from.cell('k').update(() => 'old');

@@ -118,7 +118,7 @@ export class Follower {
     const text = `stale: token ${token} no longer holds "${lockName}"`;
     return mark > token
       ? this.#verifier.reportRefused(grant, { token: mark })
-      : this.#verifier.reportError(grant, new HoldfastError('stale', text, { token }));
+      : this.#verifier.reportError(grant, new HoldfastError('stale-token', text, { token }));
   }
 
   createRefusal(): HoldfastError {
@@ -130,6 +130,6 @@ export class Follower {
       this.#hasWarned = true;
       this.#log('warn', text, { isAboutUsage: true });
     }
-    return new HoldfastError('stale', text);
+    return new HoldfastError('stale-token', text);
   }
 }

@@ -11,8 +11,8 @@ export interface Guard<Handle> extends AsyncDisposable {
   /**
    * Takes the lock, raises its mark, runs the work, and releases the lock. Only what the work does through its handle
    * is protected. The resource decides the outcome: what it has accepted counts, even if the lock is lost afterwards.
-   * The call settles after the work, and keeps the lock until then, unless it has a `timeLimit`. `stale` and
-   * `grant-lost` have an unknown outcome once the work has begun. Needs the option `hf`.
+   * The call settles after the work, and keeps the lock until then, unless it has a `timeLimit`. `stale-token` and
+   * `lock-lost` have an unknown outcome once the work has begun. Needs the option `locks`.
    */
   withLock<T>(
     name: string | readonly string[],
@@ -21,14 +21,14 @@ export interface Guard<Handle> extends AsyncDisposable {
   ): Promise<T>;
   /**
    * Raises the mark with a grant that this or another process holds, and runs the work. The handle fails once the work
-   * has ended. Errors: `stale`, `too-old`, `wrong-lock`, `token-invalid`.
+   * has ended. Errors: `stale-token`, `token-too-old`, `wrong-lock`, `invalid-token`.
    */
   enter<T>(
     grant: PresentedGrant,
     work: (handle: Handle) => T | PromiseLike<T>,
     options?: EnterOptions,
   ): Promise<T>;
-  /** Closes the guard, but neither `hf` nor the client of the resource. */
+  /** Closes the guard, but neither `locks` nor the client of the resource. */
   close(): Promise<void>;
 }
 
@@ -41,7 +41,7 @@ export interface EnterOptions {
   readonly signal?: AbortSignal | undefined;
 }
 
-type LockSource = Pick<GuardOptions, 'hf' | 'kind'> & WitnessOption;
+type LockSource = Pick<GuardOptions, 'locks' | 'kind'> & WitnessOption;
 
 /** Makes the `withLock` of a guard from its `enter`. */
 export function withLockOf<Handle>(
@@ -65,7 +65,7 @@ export function withLockOf<Handle>(
 
 /** The lock that `withLock` takes. Errors: `invalid-argument`, `unsupported`. */
 function chooseLock(
-  { hf, kind = 'lock', witnesses }: LockSource,
+  { locks, kind = 'lock', witnesses }: LockSource,
   name: string | readonly string[],
 ): Lockable<Grant> {
   if (kind !== 'lock') {
@@ -73,15 +73,14 @@ function chooseLock(
       `withLock takes a plain lock: acquire the ${kind} yourself, and call enter(grant, work)`,
     );
   }
-  if (!hf) throw invalidArgument('withLock takes the lock itself: open the guard with { hf }');
+  if (!locks)
+    throw invalidArgument('withLock takes the lock itself: open the guard with { locks }');
   if (typeof name !== 'string' && !Array.isArray(name)) {
     throw invalidArgument(`withLock: expected the name of a lock, or a list of names, got ${name}`);
   }
   if (witnesses && typeof name !== 'string')
     throw new HoldfastError('unsupported', 'with witnesses, withLock takes one name');
-  const lock = typeof name === 'string' ? hf.lock(name, { witnesses }) : hf.locks?.(name);
-  if (lock) return lock as Lockable<Grant>;
-  throw new HoldfastError('unsupported', 'on Kubernetes Leases, withLock takes one name');
+  return locks.createLock(name, { witnesses });
 }
 
 /** Errors: `invalid-argument`. */

@@ -2,7 +2,7 @@
 import type { Client } from '../client/client.ts';
 import { invalidArgument } from '../model/errors.ts';
 
-export function checkClient(hf: Client): void {
-  if (!hf?.context)
+export function checkClient(locks: Client): void {
+  if (!locks?.context)
     throw invalidArgument('expected a client: pass the result of `await connect(url)`');
 }

@@ -71,7 +71,7 @@ export function findingMetrics(
 ): void {
   if (typeof registry?.registerMetric !== 'function' || sources.length === 0)
     throw invalidArgument(
-      'expected findingMetrics(registry, hf) or findingMetrics(registry, db), with a registry of prom-client',
+      'expected findingMetrics(registry, locks) or findingMetrics(registry, db), with a registry of prom-client',
     );
   const stores = sources.map(findStores);
   // A registry collects its gauges at the same time, so they share one reading.
@@ -94,10 +94,10 @@ export function findingMetrics(
 /** Reads a client only once, even if several guards share it. */
 function diagnoseAll(all: readonly Stores[]): Promise<Diagnosis[]> {
   const clients = new Set<Client | undefined>();
-  const ifNew = (hf: Client | undefined): Client | undefined => {
-    if (clients.has(hf)) return undefined;
-    clients.add(hf);
-    return hf;
+  const ifNew = (locks: Client | undefined): Client | undefined => {
+    if (clients.has(locks)) return undefined;
+    clients.add(locks);
+    return locks;
   };
   return Promise.all(
     all.map((stores) =>

@@ -22,17 +22,17 @@ const held = (token: number) => ({ lock: 'r', token });
 let engine: Engine;
 let metrics: HoldfastMetrics;
 let registry: Registry;
-let hf: Client;
+let locks: Client;
 
 beforeEach(async () => {
   engine = openMemoryEngine();
   registry = new Registry();
   metrics = holdfastMetrics(registry);
-  hf = await connect(engine, { observer: metrics.observer });
+  locks = await connect(engine, { observer: metrics.observer });
 });
 
 afterEach(async () => {
-  await hf.close();
+  await locks.close();
   await engine.close();
 });
 
@@ -43,9 +43,9 @@ async function value(series: string): Promise<number> {
 }
 
 test('a client counts acquires, waiters and holds, without the names of locks', async () => {
-  const grant = await hf.lock('like-no-other').acquire();
-  expect(await hf.lock('like-no-other').tryAcquire()).toBeUndefined();
-  const waiting = hf.lock('like-no-other').acquire();
+  const grant = await locks.acquire('like-no-other');
+  expect(await locks.tryAcquire('like-no-other')).toBeUndefined();
+  const waiting = locks.acquire('like-no-other');
   expect(await value('holdfast_waiters')).toBe(1);
   expect(await value('holdfast_hold_seconds_count')).toBe(0);
   await pause(40);
@@ -62,7 +62,7 @@ test('a client counts acquires, waiters and holds, without the names of locks', 
 });
 
 test('a lost grant is counted', async () => {
-  const { session } = await hf.lock('a').acquire();
+  const { session } = await locks.acquire('a');
   await engine.end(session.id);
   await eventually(async () => (await value('holdfast_lost_total')) === 1, 'the loss to be seen');
   expect(await value('holdfast_hold_seconds_count')).toBe(1);
@@ -71,9 +71,9 @@ test('a lost grant is counted', async () => {
 test('scheduled runs are counted by result', async () => {
   const runs = (result: string) =>
     value(`holdfast_schedule_runs_total{schedule="billing",result="${result}"}`);
-  await runOnce(hf, 'billing');
+  await runOnce(locks, 'billing');
   expect([await runs('completed'), await runs('failed')]).toEqual([1, 0]);
-  await runOnce(hf, 'billing', () => Promise.reject(new Error('no paper')));
+  await runOnce(locks, 'billing', () => Promise.reject(new Error('no paper')));
   expect([await runs('completed'), await runs('failed')]).toEqual([1, 1]);
   expect(await value('holdfast_schedule_late_seconds_count')).toBe(2);
 });
@@ -84,9 +84,9 @@ test('interrupted runs and takeovers are counted', async () => {
       value('holdfast_schedule_runs_total{schedule="billing",result="interrupted"}'),
       value('holdfast_schedule_takeovers_total{schedule="billing"}'),
     ]);
-  await runOnce(hf, 'billing');
+  await runOnce(locks, 'billing');
   expect(await counts()).toEqual([0, 0]);
-  await runOnce(hf, 'billing', ({ attempt, grant }) => attempt === 1 && grant.release());
+  await runOnce(locks, 'billing', ({ attempt, grant }) => attempt === 1 && grant.release());
   expect(await counts()).toEqual([1, 1]);
 });
 
@@ -113,7 +113,7 @@ test('an observer receives each acquire and each hold, and its errors are ignore
       onHoldEnd: (event) => events.push(event),
     },
   });
-  const token = await own.lock('a').run((grant) => grant.token);
+  const token = await own.withLock('a', (grant) => grant.token);
   expect(events).toMatchObject([
     { recipe: 'lock', name: 'a', result: 'acquired', token },
     { recipe: 'lock', name: 'a', reason: 'released', token },
@@ -122,15 +122,15 @@ test('an observer receives each acquire and each hold, and its errors are ignore
 });
 
 test('stats count the live sessions and the grants held on them', async () => {
-  expect(hf.stats()).toEqual({ sessions: 0, grants: 0 });
-  const grant = await hf.lock('a').acquire();
-  const both = await hf.locks(['b', 'c']).acquire();
-  expect(hf.stats()).toEqual({ sessions: 1, grants: 2 });
+  expect(locks.stats()).toEqual({ sessions: 0, grants: 0 });
+  const grant = await locks.acquire('a');
+  const both = await locks.acquire(['b', 'c']);
+  expect(locks.stats()).toEqual({ sessions: 1, grants: 2 });
   await grant.release();
   await both.release();
-  expect(hf.stats()).toEqual({ sessions: 1, grants: 0 });
-  await hf.close();
-  expect(hf.stats()).toEqual({ sessions: 0, grants: 0 });
+  expect(locks.stats()).toEqual({ sessions: 1, grants: 0 });
+  await locks.close();
+  expect(locks.stats()).toEqual({ sessions: 0, grants: 0 });
 });
 
 test('a renewal counts as late if less than a third of the TTL was left', async () => {
@@ -139,7 +139,7 @@ test('a renewal counts as late if less than a third of the TTL was left', async 
   await using inner = openMemoryEngine({ clock });
   const faulty = faultyEngine(inner, { clock });
   await using client = await connect(faulty, { clock, ttl: '30s', observer: metrics.observer });
-  const grant = await client.lock('x').acquire();
+  const grant = await client.acquire('x');
   await advance(10_000);
   expect(await value('holdfast_renew_late_total')).toBe(0);
   const outage = faulty.inject(onMethod('renew', failWith('unavailable')));

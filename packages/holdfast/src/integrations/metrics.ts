@@ -2,7 +2,7 @@
  * Metrics of clients and guards in a registry of prom-client.
  *
  *   const metrics = holdfastMetrics(register);
- *   const hf = await connect('file:./locks', { observer: metrics.observer });
+ *   const locks = await connect('file:./locks', { observer: metrics.observer });
  *   const orders = await guardFiles('./orders', { lock: 'orders/{name}', ...metrics.guard });
  *
  * A program with another library for metrics implements the hooks `Observer` and `GuardHooks` instead.

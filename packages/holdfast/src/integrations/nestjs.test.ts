@@ -69,7 +69,7 @@ test('a method runs once per tick for all instances, and ends with its applicati
   expect(sent[0]).toMatch(/^report\/\d{4}-.*Z$/);
   const client = first.get(Client);
   await first.close();
-  await expect(client.lock('a').acquire()).rejects.toMatchObject({ code: 'closed' });
+  await expect(client.acquire('a')).rejects.toMatchObject({ code: 'closed' });
   const before = sent.length;
   await eventually(() => sent.length > before, 'a tick of the other instance', 20_000);
 });
@@ -87,8 +87,8 @@ test('a shutdown by a signal waits for all work of the client, but not beyond `d
     };
   client.schedule('own', { every: '1s' }, work('tick'));
   await eventually(() => begun.has('tick'), 'a tick');
-  const locked = client.lock('a').run(work('lock'));
-  const forgotten = await client.lock('b').acquire();
+  const locked = client.withLock('a', work('lock'));
+  const forgotten = await client.acquire('b');
   await (app.close as (signal: string) => Promise<void>)('SIGTERM');
   await locked;
   expect([...finished].sort()).toEqual(['lock', 'tick']);

@@ -84,7 +84,7 @@ export function InjectDatabase(): PropertyDecorator & ParameterDecorator {
   return Inject(DATABASE_GUARD);
 }
 
-/** Like `hf.schedule`: the method gets the `ScheduledRun`. */
+/** Like `locks.schedule`: the method gets the `ScheduledRun`. */
 export function Cron(cron: Recurrence, options: CronOptions): MethodDecorator {
   return decorate({ decorator: 'Cron', cron, options });
 }
@@ -196,7 +196,7 @@ export class HoldfastModule {
       ? (...args) => db!.follow(args[followed] as ScheduledRun, () => method(...args))
       : method;
     if (definition.decorator === 'Cron') {
-      this.#schedules.push((client ?? db!.client).schedule(name, definition.cron, work, options));
+      this.#schedules.push((client ?? db!.locks).schedule(name, definition.cron, work, options));
       return;
     }
     if (!db)

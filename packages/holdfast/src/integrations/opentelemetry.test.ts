@@ -66,8 +66,8 @@ const traceOf = (span: ReadableSpan): string => span.spanContext().traceId;
 
 describe('a lock', () => {
   test('that is run is an acquire and a hold, and the work is part of the hold', async () => {
-    const hf = await clientOn(engine);
-    const token = await hf.lock('orders/42').run(async (grant) => {
+    const locks = await clientOn(engine);
+    const token = await locks.withLock('orders/42', async (grant) => {
       await pause(5);
       trace.getTracer('user').startSpan('work').end();
       return grant.token;
@@ -94,9 +94,9 @@ describe('a lock', () => {
   });
 
   test('is part of what its caller does', async () => {
-    const hf = await clientOn(engine);
+    const locks = await clientOn(engine);
     const outer = tracer.start('outer');
-    await tracer.within(outer, () => hf.lock('a').run(() => undefined));
+    await tracer.within(outer, () => locks.withLock('a', () => undefined));
     outer.end();
     const parent = idOf(only('outer'));
     expect(only('holdfast.acquire').parentSpanContext?.spanId).toBe(parent);
@@ -104,11 +104,11 @@ describe('a lock', () => {
   });
 
   test('that is busy or not free in time says so', async () => {
-    const hf = await clientOn(engine);
+    const locks = await clientOn(engine);
     const holder = await connect(engine);
-    await holder.lock('a').acquire();
-    expect(await hf.lock('a').tryAcquire()).toBeUndefined();
-    await expect(hf.lock('a').acquire({ wait: 30 })).rejects.toThrow('not free');
+    await holder.acquire('a');
+    expect(await locks.tryAcquire('a')).toBeUndefined();
+    await expect(locks.acquire('a', { wait: 30 })).rejects.toThrow('not free');
     const [tried, waited] = spans.named('holdfast.acquire');
     expect(tried?.attributes['holdfast.result']).toBe('busy');
     expect(tried?.status.code).toBe(SpanStatusCode.UNSET);
@@ -121,8 +121,8 @@ describe('a lock', () => {
 
   test('tells renewals as events, and a loss as an error', async () => {
     const clock = new ManualClock();
-    const hf = await clientOn(engine, { clock });
-    const grant = await hf.lock('a').acquire();
+    const locks = await clientOn(engine, { clock });
+    const grant = await locks.acquire('a');
     for (let second = 0; second < 20; second++) {
       clock.advance(1_000);
       await turn();
@@ -146,28 +146,28 @@ describe('a lock', () => {
         throw new Error('a broken span processor');
       });
       closing.push(async () => broken.mockRestore());
-      const hf = await clientOn(engine);
-      expect(await hf.lock('a').run(() => 'ran')).toBe('ran');
+      const locks = await clientOn(engine);
+      expect(await locks.withLock('a', () => 'ran')).toBe('ran');
       expect(broken).toHaveBeenCalled();
-      expect(await hf.lock('a').tryAcquire()).toBeDefined();
+      expect(await locks.tryAcquire('a')).toBeDefined();
     },
   );
 
   test('is not spoken of by a client without a tracer', async () => {
-    const hf = await connect(engine);
-    await hf.lock('a').run(() => undefined);
-    await hf.close();
+    const locks = await connect(engine);
+    await locks.withLock('a', () => undefined);
+    await locks.close();
     expect(spans.all()).toEqual([]);
   });
 });
 
 test('every recipe that grants something makes both spans', async () => {
-  const hf = await clientOn(engine);
-  await hf.readWriteLock('rw').read(() => undefined);
-  await hf.readWriteLock('rw').write(() => undefined);
-  await hf.semaphore('s', 2).run(() => undefined);
-  await hf.locks(['m', 'n']).run(() => undefined);
-  await hf.election('e').run(() => undefined);
+  const locks = await clientOn(engine);
+  await locks.readWriteLock('rw').withReadLock(() => undefined);
+  await locks.readWriteLock('rw').withWriteLock(() => undefined);
+  await locks.semaphore('s', 2).run(() => undefined);
+  await locks.withLock(['m', 'n'], () => undefined);
+  await locks.election('e').run(() => undefined);
   const kinds = (name: string): unknown[] =>
     spans.named(name).map((span) => span.attributes['holdfast.recipe']);
   const expected = ['read-write-lock', 'read-write-lock', 'semaphore', 'multi-lock', 'election'];
@@ -178,10 +178,10 @@ test('every recipe that grants something makes both spans', async () => {
 describe('a server', () => {
   test('goes on from the context in the metadata of our engine', async () => {
     const server = await serving(true);
-    const hf = await clientOn(`etcd://127.0.0.1:${server.port}`);
-    await hf.lock('opens the session').run(() => {});
+    const locks = await clientOn(`etcd://127.0.0.1:${server.port}`);
+    await locks.withLock('opens the session', () => {});
     spans.clear();
-    const grant = await hf.lock('a').acquire();
+    const grant = await locks.acquire('a');
     const acquire = only('holdfast.acquire');
     const txn = only('etcdserverpb.KV/Txn');
     expect(traceOf(txn)).toBe(traceOf(acquire));
@@ -204,12 +204,12 @@ describe('a server', () => {
     expect(spans.all()).toEqual([]);
     client.destroy();
     const server = await serving(true);
-    const hf = await connect(`etcd://127.0.0.1:${server.port}`);
+    const locks = await connect(`etcd://127.0.0.1:${server.port}`);
     const outer = tracer.start('outer');
-    await tracer.within(outer, () => hf.cell('a').get());
+    await tracer.within(outer, () => locks.cell('a').get());
     expect(spans.named('etcdserverpb.KV/Txn').at(-1)!.parentSpanContext).toBeUndefined();
     outer.end();
-    await hf.close();
+    await locks.close();
   });
 
   test('goes on from traceparent of the JSON gateway', async () => {
@@ -263,7 +263,7 @@ test('a guard makes a span of each check, with the mark that refused', async () 
     const error = await guard
       .enter(held(33), (dir) => dir.write('a', 'old'))
       .catch((caught: unknown) => caught);
-    expect(HoldfastError.is(error, 'stale')).toBe(true);
+    expect(HoldfastError.is(error, 'stale-token')).toBe(true);
     await guard.enter('nonsense', (dir) => dir.write('a', 'x')).catch(() => {});
     const [admitted, refused, invalid] = spans.named('holdfast.guard.check');
     expect(admitted?.attributes).toMatchObject({
@@ -274,10 +274,10 @@ test('a guard makes a span of each check, with the mark that refused', async () 
     expect(refused?.attributes).toMatchObject({
       'holdfast.token': 33,
       'holdfast.mark': 34,
-      'holdfast.result': 'stale',
+      'holdfast.result': 'stale-token',
     });
     expect(refused?.status.code).toBe(SpanStatusCode.ERROR);
-    expect(invalid?.attributes['holdfast.result']).toBe('token-invalid');
+    expect(invalid?.attributes['holdfast.result']).toBe('invalid-token');
   } finally {
     await guard.close();
     rmSync(path, { recursive: true, force: true });
@@ -292,6 +292,6 @@ test('a guard that finds the lock in the grant makes a span for each lock', asyn
   const found = spans.named('holdfast.guard.check').map(({ attributes }) => attributes);
   expect(found).toMatchObject([
     { 'holdfast.resource': 'a', 'holdfast.result': 'admitted' },
-    { 'holdfast.resource': 'b', 'holdfast.result': 'stale' },
+    { 'holdfast.resource': 'b', 'holdfast.result': 'stale-token' },
   ]);
 });

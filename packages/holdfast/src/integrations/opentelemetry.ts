@@ -1,7 +1,7 @@
 /**
  * A tracer for OpenTelemetry. It needs the package `@opentelemetry/api` of the program.
  *
- *   const hf = await connect('etcd://a:2379', { tracer: openTelemetry() });
+ *   const locks = await connect('etcd://a:2379', { tracer: openTelemetry() });
  *
  * The program registers the SDK, the propagator and the exporter with that API.
  */

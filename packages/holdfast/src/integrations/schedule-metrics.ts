@@ -1,4 +1,4 @@
-/** Metrics for the runs of `hf.schedule` in this process. The schedule's name is a label, because alerts have to name it. */
+/** Metrics for the runs of `locks.schedule` in this process. The schedule's name is a label, because alerts have to name it. */
 
 import { Counter, Histogram, type Registry } from 'prom-client';
 import { SECONDS_BUCKETS } from '../base/node/collectors.ts';

@@ -58,8 +58,7 @@ function summarize(chain: readonly unknown[]): string {
   const [error] = chain;
   const message = readPart(error, 'message');
   // These two explain what to do, and never quote a query.
-  const isSafe =
-    HoldfastError.is(error, 'in-doubt') || HoldfastError.is(error, 'deadline-exceeded');
+  const isSafe = HoldfastError.is(error, 'in-doubt', 'deadline-exceeded');
   if (message && isSafe) return message;
   const isFromDatabase = chain.some((one) => DATABASE_PROPERTIES.some((name) => has(one, name)));
   const hasMessage = message !== undefined || typeof error === 'string';

@@ -15,7 +15,7 @@ export interface Witnesses {
   certify(request: CertifyRequest, signal: AbortSignal): Promise<Certification | undefined>;
   /**
    * Checks the signatures and the holder. The caller checks the expiry, which is converted from the group's time to that of
-   * the wall clock. Errors: `proof-invalid`, `permission-denied`. @internal
+   * the wall clock. Errors: `invalid-proof`, `permission-denied`. @internal
    */
   verify(certificate: string): Promise<VerifiedCertificate>;
 }
@@ -55,7 +55,7 @@ export interface Certification extends Pick<LeaseClaims, 'token' | 'key'> {
   readonly isLive: boolean;
   /** Aborts at the deadline, and at the release. */
   readonly ended: AbortSignal;
-  /** Signs a use. Each kind of message must begin in its own way. Errors: `grant-lost`. */
+  /** Signs a use. Each kind of message must begin in its own way. Errors: `lock-lost`. */
   sign(message: Bytes): Bytes;
   /** Idempotent, limited in time, and never rejects. */
   release(): Promise<void>;

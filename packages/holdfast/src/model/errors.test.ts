@@ -3,31 +3,33 @@ import { abortError, HoldfastError } from './errors.ts';
 
 describe('an error', () => {
   test('says rejected unless the outcome is unknown', () => {
-    expect(new HoldfastError('stale', 'x').outcome).toBe('rejected');
+    expect(new HoldfastError('stale-token', 'x').outcome).toBe('rejected');
     expect(new HoldfastError('unavailable', 'x', { outcome: 'unknown' }).outcome).toBe('unknown');
   });
 
   test('keeps its details and its cause apart', () => {
     const cause = new Error('below');
-    const error = new HoldfastError('stale', 'x', { token: 33, mark: 34, cause });
+    const error = new HoldfastError('stale-token', 'x', { token: 33, mark: 34, cause });
     expect(error.details).toEqual({ token: 33, mark: 34 });
     expect(error.cause).toBe(cause);
-    expect('cause' in new HoldfastError('stale', 'x')).toBe(false);
+    expect('cause' in new HoldfastError('stale-token', 'x')).toBe(false);
   });
 
   test('is known across two copies of the package, and by its code', () => {
-    const foreign = Object.assign(new Error('x'), { name: 'HoldfastError', code: 'stale' });
+    const foreign = Object.assign(new Error('x'), { name: 'HoldfastError', code: 'stale-token' });
     expect(HoldfastError.is(foreign)).toBe(true);
-    expect(HoldfastError.is(foreign, 'stale')).toBe(true);
+    expect(HoldfastError.is(foreign, 'stale-token')).toBe(true);
     expect(HoldfastError.is(foreign, 'closed')).toBe(false);
   });
 
-  test.each([[new Error('x')], [{ name: 'HoldfastError', code: 'stale' }], [undefined], ['x']])(
-    'is not seen in %s',
-    (other) => {
-      expect(HoldfastError.is(other)).toBe(false);
-    },
-  );
+  test.each([
+    [new Error('x')],
+    [{ name: 'HoldfastError', code: 'stale-token' }],
+    [undefined],
+    ['x'],
+  ])('is not seen in %s', (other) => {
+    expect(HoldfastError.is(other)).toBe(false);
+  });
 
   test('is made of anything thrown, with the outcome unknown', () => {
     const own = new HoldfastError('closed', 'x');
@@ -38,7 +40,7 @@ describe('an error', () => {
   });
 
   test('with a token can be serialized', () => {
-    const error = new HoldfastError('stale', 'x', { token: 33, mark: 34 });
+    const error = new HoldfastError('stale-token', 'x', { token: 33, mark: 34 });
     expect(JSON.parse(JSON.stringify(error))).toMatchObject({
       token: 33,
       mark: 34,

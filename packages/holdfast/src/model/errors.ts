@@ -29,21 +29,23 @@ export const ERROR_CODES = {
   'not-acquired':
     'The lock, permit or leadership did not become free in time, or the stock has fewer free units than requested.',
   'session-lost': 'The session ended; what it held is gone.',
-  'grant-lost': 'The grant is no longer held.',
+  'lock-lost': 'The grant is no longer held.',
   deadlock: 'Waiting here would close a cycle of holders and waiters.',
   'job-failed': 'A job has failed.',
   'in-doubt': 'An effect may or may not have happened. Ask its provider, and resolve it.',
   'idempotency-conflict':
     'A job ID, effect ID, or idempotency key was already used with a different payload.',
   conflict: 'The request conflicts with the change of another writer; the message says more.',
-  taken: 'The name is already in use.',
-  stale: 'The token is older than the mark; a newer holder has acted.',
-  'too-old':
+  'already-exists': 'The name is already in use.',
+  'stale-token': 'The token is older than the mark; a newer holder has acted.',
+  'token-too-old':
     'The guard has forgotten the marks of tokens as old as this one. Acquire the lock again.',
-  'token-invalid': 'The value is not a valid token or grant.',
+  'invalid-token': 'The value is not a valid token or grant.',
   'wrong-lock': 'The grant is for another lock than the one that protects this resource.',
+  'backend-mismatch':
+    "The token is from a different lock backend than the tokens this resource has seen, so they can't be compared.",
   'token-unsealed': 'This guard requires a sealed token, and the seal is missing or invalid.',
-  'proof-invalid': 'A signature, certificate or log proof failed verification.',
+  'invalid-proof': 'A signature, certificate or log proof failed verification.',
   internal: 'A fault in the software; please report it.',
 } as const;
 
@@ -56,7 +58,7 @@ export type ErrorCode = keyof typeof ERROR_CODES | keyof PrivateErrorCodes;
 export type Outcome = 'rejected' | 'unknown';
 
 export interface ErrorDetails {
-  /** With `stale`: the refused token and the mark that refused it. */
+  /** With `stale-token`: the refused token and the mark that refused it. */
   readonly token?: number;
   readonly mark?: number;
   /** With `unavailable` from a purge: the URLs of all caches that have not confirmed it. @beta */
@@ -65,7 +67,7 @@ export interface ErrorDetails {
   readonly reason?: LossReason;
   /** With `deadlock`: the names in the cycle, in order. */
   readonly cycle?: readonly string[];
-  /** With `not-acquired`: the current holder, and since when it has held the grant, in milliseconds since 1970. With `stale`: the holder that has raised the mark. */
+  /** With `not-acquired`: the current holder, and since when it has held the grant, in milliseconds since 1970. With `stale-token`: the holder that has raised the mark. */
   readonly holder?: string | undefined;
   readonly sinceMs?: number | undefined;
   /** With `internal`: the fault has stopped the embedded store, which must be opened again. @internal */
@@ -127,9 +129,14 @@ export class HoldfastError extends Error {
     return { name, code, outcome, message, ...this.details, cause: why };
   }
 
-  /** Also recognizes errors from another copy of the package, unlike `instanceof`. */
-  static is(error: unknown, code?: ErrorCode): error is HoldfastError {
-    return isHoldfastError(error, code);
+  /**
+   * Checks whether `error` is a `HoldfastError` with one of these codes, or with any code if you pass none. Unlike `instanceof`,
+   * it also recognizes errors from another copy of the package.
+   *
+   * @example if (HoldfastError.is(error, 'stale-token', 'lock-lost')) return stepDown();
+   */
+  static is(error: unknown, ...codes: readonly ErrorCode[]): error is HoldfastError {
+    return isHoldfastError(error) && (codes.length === 0 || codes.includes(error.code));
   }
 
   /**
@@ -145,12 +152,10 @@ export class HoldfastError extends Error {
 // Keep these functions outside the class. Bundlers rename a class whose body uses its own name, and stack traces
 // would then show `_HoldfastError`.
 
-function isHoldfastError(error: unknown, code?: ErrorCode): error is HoldfastError {
+function isHoldfastError(error: unknown): error is HoldfastError {
   if (!isInstance(error, Error) || readProperty(error, 'name') !== 'HoldfastError') return false;
-  const found = readProperty(error, 'code');
   return (
-    typeof found === 'string' &&
-    (code === undefined || found === code) &&
+    typeof readProperty(error, 'code') === 'string' &&
     typeof readProperty(error, 'message') === 'string'
   );
 }

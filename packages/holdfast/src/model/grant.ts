@@ -74,7 +74,7 @@ interface HeldGrant extends GrantData {
 
 /** A guard that can refuse all earlier holders of a lock at once. `run` and `lead` take it in their option `guards`. */
 export interface Fenceable {
-  /** Raises the mark of the grant's lock durably. A single-use token stays unused. Errors: `stale`, `too-old`. */
+  /** Raises the mark of the grant's lock durably. A single-use token stays unused. Errors: `stale-token`, `token-too-old`. */
   fence(grant: HeldGrant, options?: { readonly signal?: AbortSignal | undefined }): Promise<void>;
 }
 
@@ -102,7 +102,7 @@ export function formatGrant(grant: object): string {
   return JSON.stringify(grant).replace(/[\u007f-\uffff]/g, escaped);
 }
 
-/** Errors: `token-invalid`. */
+/** Errors: `invalid-token`. */
 export function parseGrant(text: string): GrantData {
   try {
     const parsed: unknown = JSON.parse(text);
@@ -113,7 +113,7 @@ export function parseGrant(text: string): GrantData {
   throw invalid(text);
 }
 
-/** Validates a presented grant. `more` overrides its fields. Errors: `token-invalid`. */
+/** Validates a presented grant. `more` overrides its fields. Errors: `invalid-token`. */
 export function validateGrant(
   grant: GrantLike,
   more: Pick<GrantData, 'holder'> = {},
@@ -161,23 +161,23 @@ export function validateGrant(
 function refuseEnded(): never {
   const text =
     'the grant had ended before it was shown: acquire the lock again, and await all work under it';
-  throw new HoldfastError('grant-lost', text);
+  throw new HoldfastError('lock-lost', text);
 }
 
 /** Without the mode, a reader could write. */
 function withoutMode(): HoldfastError {
   const text =
     'a grant of a read-write lock needs its mode: show the grant itself, its text, or { lock, kind, mode, token }';
-  return new HoldfastError('token-invalid', text);
+  return new HoldfastError('invalid-token', text);
 }
 
 function invalid(shown: unknown): HoldfastError {
   if (shown instanceof Promise)
-    return new HoldfastError('token-invalid', 'this is a promise, not a grant: await `acquire`');
+    return new HoldfastError('invalid-token', 'this is a promise, not a grant: await `acquire`');
   // `String` throws for an object whose `toString` is no function, as a client may send it.
   const isNumber = typeof shown !== 'object' && /^\d+$/.test(String(shown));
   return new HoldfastError(
-    'token-invalid',
+    'invalid-token',
     isNumber
       ? `the number ${shown} does not say which lock it is of: show the grant itself, its text, or { lock, token }`
       : 'this is not a grant: show what `acquire` answered, its text, or { lock, token }',

@@ -66,7 +66,7 @@ function invalidOptions(
 /** Refuses options for a recipe that takes none. In plain JavaScript, an option such as `ttl` would be ignored. */
 export function refuseOptions(recipe: string, extra: readonly unknown[]): void {
   if (extra.every((argument) => argument === undefined)) return;
-  const text = `hf.${recipe}() takes no options: pass them to its calls, or to connect()`;
+  const text = `locks.${recipe}() takes no options: pass them to its calls, or to connect()`;
   throw invalidArgument(text);
 }
 

@@ -42,6 +42,6 @@ describe('a token', () => {
     {},
     ['1'],
   ])('is not read from %s', (input) => {
-    expect(() => parseToken(input)).toThrow(expect.objectContaining({ code: 'token-invalid' }));
+    expect(() => parseToken(input)).toThrow(expect.objectContaining({ code: 'invalid-token' }));
   });
 });

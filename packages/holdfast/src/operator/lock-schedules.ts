@@ -1,4 +1,4 @@
-/** What operators see of the schedules that `hf.schedule` and `holdfast cron` keep in the lock backend. It also runs in browsers. */
+/** What operators see of the schedules that `locks.schedule` and `holdfast cron` keep in the lock backend. It also runs in browsers. */
 import { decodeComponent } from '../base/url.ts';
 import { LATE_MS_MAX } from '../client/schedule/expression.ts';
 import { parseRecord, type ScheduleRecord, scheduleKey } from '../client/schedule/record.ts';

@@ -48,7 +48,7 @@ export async function listSchedules(stores: Stores): Promise<ScheduleList> {
     });
   const [locks, database] = await Promise.all([
     read('engine', (limits) =>
-      stores.findClient().then((hf) => hf && listLockSchedules(hf, limits)),
+      stores.findClient().then((locks) => locks && listLockSchedules(locks, limits)),
     ),
     read('database', async (limits) => (await stores.findDatabase())?.schedules.list(limits)),
   ]);
@@ -75,15 +75,15 @@ function listLockSchedules({ context }: Client, limits: DatabaseWaitOptions) {
 
 /** Deletes the record of a schedule in the lock backend. Errors: `not-found`, or `conflict` during a run. */
 export async function removeLockSchedule(stores: Stores, name: string): Promise<void> {
-  const hf = await readWithin(stores, WAIT_MS, () => stores.findClient());
+  const locks = await readWithin(stores, WAIT_MS, () => stores.findClient());
   const missing = `there is no schedule "${name}" in this namespace: name that of its program with \`namespace\``;
-  if (!hf) throw new HoldfastError('not-found', missing);
+  if (!locks) throw new HoldfastError('not-found', missing);
   const key = scheduleKey('', name);
   const remove = async (tx: Transaction) => {
     const record = await tx.get(key);
     if (!record) throw new HoldfastError('not-found', missing);
     // Without its record, a run in progress couldn't be taken over, and might start a second time.
-    const { holder } = await hf.lock(name).inspect(LIMITS);
+    const { holder } = await locks.inspect(name, LIMITS);
     if (holder && readProperty(parseObject(record.value)?.lastRun, 'state') === 'running')
       throw new HoldfastError(
         'conflict',
@@ -91,7 +91,7 @@ export async function removeLockSchedule(stores: Stores, name: string): Promise<
       );
     tx.delete(key);
   };
-  await transact(hf.context, remove, LIMITS);
+  await transact(locks.context, remove, LIMITS);
 }
 
 /** Finds a schedule in the database. Errors: `not-found`. */
@@ -103,7 +103,7 @@ export async function findSchedule(stores: Stores, name: string): Promise<Schedu
   if (schedules) return toControl(schedules, name);
   throw new HoldfastError(
     'not-found',
-    `there is no schedule "${name}" in a database. Schedules from hf.schedule and holdfast cron only record their last run, which holdfast cron ls shows. For a db.schedule, check the database and the \`namespace\``,
+    `there is no schedule "${name}" in a database. Schedules from locks.schedule and holdfast cron only record their last run, which holdfast cron ls shows. For a db.schedule, check the database and the \`namespace\``,
   );
 }
 

@@ -22,17 +22,17 @@ export function findStores(source: Client | JobOperations): Stores {
   // A database guard supplies its own, because only it knows whether its lock backend is installed.
   const known: Stores | undefined = Object(source).stores ?? storesOfClients.get(source);
   if (known) return known;
-  const hf = source as Client;
-  if (!hf?.context)
+  const locks = source as Client;
+  if (!locks?.context)
     throw invalidArgument('expected the client of `await connect(…)`, or a database guard');
   const stores: Stores = {
-    clock: hf.context.clock,
-    namespace: hf.context.namespace,
-    engineName: hf.engine.properties.name,
-    findClient: async () => hf,
+    clock: locks.context.clock,
+    namespace: locks.context.namespace,
+    engineName: locks.engine.properties.name,
+    findClient: async () => locks,
     findDatabase: async () => undefined,
   };
-  storesOfClients.set(hf, stores);
+  storesOfClients.set(locks, stores);
   return stores;
 }
 

@@ -125,10 +125,10 @@ describe.skipIf(!hasPostgres)('upgrading a PostgreSQL schema', () => {
   }
 
   async function useLock(url: string, pool: pg.Pool): Promise<number> {
-    const hf = await startClient(url);
-    const db = await guardPostgres(pool, { hf });
-    const token = await hf.lock('a').run((grant) => db.enter(grant, () => grant.token));
-    await hf.close();
+    const locks = await startClient(url);
+    const db = await guardPostgres(pool, { locks });
+    const token = await locks.withLock('a', (grant) => db.enter(grant, () => grant.token));
+    await locks.close();
     return token;
   }
 

@@ -94,7 +94,7 @@ describe('advice that an engineer can follow', () => {
   test('4 members with 2 liars get 7 witnesses', () => {
     const { title, code, notes } = ask({ members: 4, liars: 2 });
     expect(title).toContain('7 witnesses');
-    expect(code).toContain('{ hf, witnesses }');
+    expect(code).toContain('{ locks, witnesses }');
     expect(notes).toContain('no member lies in the runs');
   });
 

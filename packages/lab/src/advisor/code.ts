@@ -52,27 +52,27 @@ export function writeCode(
   { engine, ttlS, lockDelayS }: Terms,
 ): string {
   const imports = [['connect', 'holdfast']];
-  const lines = [`const hf = await connect('${URLS[engine]}', { ttl: '${ttlS}s' });`];
+  const lines = [`const locks = await connect('${URLS[engine]}', { ttl: '${ttlS}s' });`];
   if (liars > 0) {
     imports.push(['openWitnesses', '@holdfast/byzantine']);
     lines.push("const witnesses = await openWitnesses('witnesses.policy', { key: 'holder.key' });");
   }
   if (lockDelayS > 0) {
     imports.push(['setTimeout as sleep', 'node:timers/promises']);
-    lines.push(`await hf.lock('orders/42', { lockDelay: '${lockDelayS}s' }).run(async ({ signal }) => {
+    lines.push(`await locks.withLock('orders/42', async ({ signal }) => {
   try {
     await work(signal);
   } catch (error) {
     await sleep(${lockDelayS}_000); // a write that has timed out may still arrive
     throw error;
   }
-});`);
+}, { lockDelay: '${lockDelayS}s' });`);
   } else {
     const { open, module, target, handle } =
       GUARDS[liars > 0 || resource === 'rows' ? 'service' : resource];
     imports.push([open, `holdfast/guard/${module}`]);
     lines.push(
-      `const orders = await ${open}(${target}, { hf${liars > 0 ? ', witnesses' : ''} });`,
+      `const orders = await ${open}(${target}, { locks${liars > 0 ? ', witnesses' : ''} });`,
       `await orders.withLock('orders/42', (${handle}) => work(${handle}));`,
     );
   }

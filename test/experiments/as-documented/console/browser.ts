@@ -32,9 +32,9 @@ export async function openClient(
   url: string,
   options: ClientOptions = {},
 ): Promise<Client> {
-  const hf = await connect(url, { log: () => {}, ...options });
-  cleanup(() => hf.close());
-  return hf;
+  const locks = await connect(url, { log: () => {}, ...options });
+  cleanup(() => locks.close());
+  return locks;
 }
 
 export const MOUNT = { path: '/', authorize: () => true };

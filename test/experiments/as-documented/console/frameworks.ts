@@ -64,10 +64,10 @@ export const FRAMEWORKS: Readonly<
 };
 
 async function makeHandlers(context: Context, url: string) {
-  const hf = await openClient(context, url);
+  const locks = await openClient(context, url);
   return Object.entries(MOUNTS).map(
     ([path, allowActions]) =>
-      [path, consoleHandler(hf, { path, allowActions, authorize: () => true })] as const,
+      [path, consoleHandler(locks, { path, allowActions, authorize: () => true })] as const,
   );
 }
 
@@ -82,11 +82,11 @@ const nextRoute = (
   allowActions: boolean,
 ): string => `import { connect } from 'holdfast';
   import { consoleHandler } from 'holdfast/http';
-  let hf;
+  let locks;
   async function handle(request) {
     if (request.headers.get('cookie') !== '${LOGIN}') return new Response('', { status: 401 });
-    hf ??= await connect(process.env.HOLDFAST_URL);
-    return consoleHandler(hf, { path: '${path}', allowActions: ${allowActions}, authorize: () => true })(request);
+    locks ??= await connect(process.env.HOLDFAST_URL);
+    return consoleHandler(locks, { path: '${path}', allowActions: ${allowActions}, authorize: () => true })(request);
   }
   export { handle as GET, handle as POST };`;
 

@@ -35,25 +35,25 @@ export async function startWorkload(context: Context, url: string) {
   const two = await openClient(context, url, { holder: 'api-2' });
   const write = await openGuard(context, url, one);
   let cycles = 0;
-  const repeat = async (hf: Client, name: string): Promise<void> => {
-    for (; ; cycles++) await hf.lock(name).run(() => pause(30));
+  const repeat = async (locks: Client, name: string): Promise<void> => {
+    for (; ; cycles++) await locks.withLock(name, () => pause(30));
   };
   // Each leads one election and waits for the other, which is no deadlock.
   await Promise.all([one.election('mailer').campaign(), two.election('indexer').campaign()]);
   leave(one.election('indexer').campaign());
   leave(two.election('mailer').campaign());
-  for (const [at, hf] of [one, two].entries()) {
-    for (const name of [`orders/${at}`, 'orders/shared']) leave(repeat(hf, name));
-    hf.schedule('cleanup', '* * * * * *', () => {});
-    hf.spread('pollers', TENANTS, (_, { signal }) => once(signal, 'abort'));
+  for (const [at, locks] of [one, two].entries()) {
+    for (const name of [`orders/${at}`, 'orders/shared']) leave(repeat(locks, name));
+    locks.schedule('cleanup', '* * * * * *', () => {});
+    locks.spread('pollers', TENANTS, (_, { signal }) => once(signal, 'abort'));
   }
   return {
     countCycles: () => cycles,
     async causeTroubles(): Promise<void> {
-      await Promise.all([one.lock(EU).acquire(), two.lock(US).acquire()]);
-      leave(one.lock(US).acquire());
-      leave(two.lock(EU).acquire());
-      for (const hf of [one, two, one, two, one, two]) leave(repeat(hf, 'inventory'));
+      await Promise.all([one.acquire(EU), two.acquire(US)]);
+      leave(one.acquire(US));
+      leave(two.acquire(EU));
+      for (const locks of [one, two, one, two, one, two]) leave(repeat(locks, 'inventory'));
       one.schedule('billing', '* * * * * *', () => Promise.reject(new Error('no paper')));
       await writeLate(one, two, write);
     },
@@ -63,39 +63,43 @@ export async function startWorkload(context: Context, url: string) {
 /** The first late write passes its grant as text, and the others pass the object. */
 async function writeLate(late: Client, newer: Client, write: Write): Promise<void> {
   for (const name of ['seat-1', 'seat-2', 'seat-3']) {
-    const grant = await late.lock(name).acquire();
+    const grant = await late.acquire(name);
     const presented = name === 'seat-1' ? String(grant) : grant;
     await breakHold(
       newer.context,
       { name, token: grant.token, generation: 0, reason: 'it hangs' },
       newer.context.closed,
     );
-    await write(await newer.lock(name).acquire(), name);
+    await write(await newer.acquire(name), name);
     const cause = await write(presented, name).catch((error) => error);
     if (!HoldfastError.is(cause))
       throw new Error('the guard has not refused a late write', { cause });
   }
 }
 
-async function openGuard({ cleanup, scratch }: Context, url: string, hf: Client): Promise<Write> {
+async function openGuard(
+  { cleanup, scratch }: Context,
+  url: string,
+  locks: Client,
+): Promise<Write> {
   if (url.startsWith('postgres')) {
     const pool = new pg.Pool({ connectionString: url }).on('error', () => {});
     cleanup(() => pool.end());
     await pool.query('create table seat (name text)');
-    const guard = await guardPostgres(pool, { hf });
+    const guard = await guardPostgres(pool, { locks });
     return (grant, lock) =>
       guard.enter(grant, (tx) => tx.query('insert into seat values ($1)', [lock]), { lock });
   }
   if (url.startsWith('redis')) {
     const client = new Redis(url);
     cleanup(() => client.disconnect());
-    const guard = await guardRedis(client, { hf });
+    const guard = await guardRedis(client, { locks });
     return (grant, lock) =>
       guard.enter(grant, (redis) => redis.run([['INCR', `{${lock}}:sold`]]), { lock });
   }
   const folder = await mkdtemp(join(scratch, 'seats-'));
   return async (grant, lock) => {
-    await using guard = await guardFiles(join(folder, lock), { hf, lock });
+    await using guard = await guardFiles(join(folder, lock), { locks, lock });
     await guard.enter(grant, (dir) => dir.write('owner', 'sold'), { lock });
   };
 }

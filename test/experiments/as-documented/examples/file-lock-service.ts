@@ -23,12 +23,11 @@ export const story = defineStory({
     const engine = `etcd://127.0.0.1:${etcd.port}`;
     const [first, second] = [await startServer(app, engine), await startServer(app, engine)];
     app.env.HOLDFAST_URL = `etcd://127.0.0.1:${first.port},127.0.0.1:${second.port}`;
-    await using hf = await connect(`etcd://127.0.0.1:${second.port}`);
-    const lock = hf.lock('files/report');
-    const earlier = await lock.acquire();
+    await using locks = await connect(`etcd://127.0.0.1:${second.port}`);
+    const earlier = await locks.acquire('files/report');
 
     const anna = app.start('anna', 'sign.ts anna', { pauseAt: { line: 'files.write' } });
-    const findClaim = async () => (await lock.inspect()).waiters[0];
+    const findClaim = async () => (await locks.inspect('files/report')).waiters[0];
     await eventually(async () => Boolean(await findClaim()), "anna's claim", PATIENCE_MS);
     const { token } = (await findClaim())!;
     first.program.child.kill('SIGKILL');

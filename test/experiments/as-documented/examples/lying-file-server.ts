@@ -78,7 +78,7 @@ export const story = defineStory({
       if (content) writeFileSync(app.path(file), content);
       const auditor = app.start('auditor', 'audit.ts', { env });
       await auditor.ended();
-      const [word] = await auditor.printed(/^believes|lies about 42|code: 'proof-invalid'/m);
+      const [word] = await auditor.printed(/^believes|lies about 42|code: 'invalid-proof'/m);
       return word === 'believes' ? 'believed' : 'caught';
     };
     return {

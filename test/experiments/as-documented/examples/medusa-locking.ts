@@ -12,7 +12,7 @@ export const story = defineStory({
   controls: [
     {
       change: 'provider.ts takes the same lock without follow',
-      edits: [['provider.ts', '.follow(keys, ', '.client.lock(keys).run(']],
+      edits: [['provider.ts', '.follow(keys, ', '.client.withLock(keys, ']],
       harm: { 'lamps reserved, of 1': 2 },
     },
   ],

@@ -20,7 +20,7 @@ export const story = defineStory({
     {
       change: 'holder and guard trust the engine, without the option `witnesses`',
       edits: [
-        ['propose.ts', '{ hf, witnesses }', '{ hf }'],
+        ['propose.ts', '{ locks, witnesses }', '{ locks }'],
         ['signer.ts', '{ witnesses, origin }', '{}'],
       ],
       harm: { 'signed heights': '1 1 2' },

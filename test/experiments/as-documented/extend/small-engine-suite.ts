@@ -27,9 +27,9 @@ const suite = engineSuite({
 for (const { name, run } of suite) test(name, run);
 
 test('a client takes turns at a lock of the engine', async (context) => {
-  const hf = await connect(new SmallEngine(new ManualClock()));
-  context.after(() => hf.close());
-  const take = () => hf.lock('report').run(async ({ token }) => token);
+  const locks = await connect(new SmallEngine(new ManualClock()));
+  context.after(() => locks.close());
+  const take = () => locks.withLock('report', async ({ token }) => token);
   const [first, second] = await Promise.all([take(), take()]);
   assert(first < second);
 });

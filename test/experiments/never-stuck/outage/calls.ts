@@ -8,39 +8,40 @@ const release = async (grant: Promise<{ release(): Promise<void> } | undefined>)
   (await grant)?.release();
 
 export const CALLS: Readonly<Record<string, Call>> = {
-  'lock.acquire': (hf, limits) => release(hf.lock('a').acquire(limits)),
-  'lock.run': (hf, limits) => hf.lock('a').run(() => {}, limits),
-  'locks.acquire': (hf, limits) => release(hf.locks(['a', 'b']).acquire(limits)),
-  'readWriteLock.read': (hf, limits) => hf.readWriteLock('a').read(() => {}, limits),
-  'readWriteLock.write': (hf, limits) => hf.readWriteLock('a').write(() => {}, limits),
-  'semaphore.acquire': (hf, limits) => release(hf.semaphore('a', 2).acquire(limits)),
-  'election.campaign': (hf, limits) => release(hf.election('e').campaign(limits)),
-  'election.leader': (hf, limits) => hf.election('e').leader(limits),
-  'group.join': (hf, limits) => release(hf.group('g').join(limits)),
-  'group.members': (hf, limits) => hf.group('g').members(limits),
-  'counter.add': (hf, limits) => hf.counter('c').add(1, limits),
-  'counter.get': (hf, limits) => hf.counter('c').get(limits),
-  'stock.share': async (hf, limits) => {
-    const stock = hf.stock('s');
+  'lock.acquire': (locks, limits) => release(locks.acquire('a', limits)),
+  'lock.run': (locks, limits) => locks.withLock('a', () => {}, limits),
+  'locks.acquire': (locks, limits) => release(locks.acquire(['a', 'b'], limits)),
+  'readWriteLock.read': (locks, limits) => locks.readWriteLock('a').withReadLock(() => {}, limits),
+  'readWriteLock.write': (locks, limits) =>
+    locks.readWriteLock('a').withWriteLock(() => {}, limits),
+  'semaphore.acquire': (locks, limits) => release(locks.semaphore('a', 2).acquire(limits)),
+  'election.campaign': (locks, limits) => release(locks.election('e').campaign(limits)),
+  'election.leader': (locks, limits) => locks.election('e').leader(limits),
+  'group.join': (locks, limits) => release(locks.group('g').join(limits)),
+  'group.members': (locks, limits) => locks.group('g').members(limits),
+  'counter.add': (locks, limits) => locks.counter('c').add(1, limits),
+  'counter.get': (locks, limits) => locks.counter('c').get(limits),
+  'stock.share': async (locks, limits) => {
+    const stock = locks.stock('s');
     await stock.release(await stock.share(0, limits));
   },
-  'stock.inspect': (hf, limits) => hf.stock('s').inspect(limits),
-  'unique.claim': (hf, limits) =>
-    hf
+  'stock.inspect': (locks, limits) => locks.stock('s').inspect(limits),
+  'unique.claim': (locks, limits) =>
+    locks
       .unique('o')
-      .claim(hf.identity.holder, limits)
-      .then(() => hf.unique('o').release(hf.identity.holder, limits)),
-  'unique.owner': (hf, limits) => hf.unique('o').owner(limits),
-  'cell.update': (hf, limits) => hf.cell('x').update(() => 'x', limits),
-  transact: (hf, limits) => hf.transact((transaction) => transaction.put('y', 'y'), limits),
-  'barrier.hold': (hf, limits) => hf.barrier('b').hold(limits),
-  'barrier.release': (hf, limits) => hf.barrier('b').release(limits),
-  'barrier.wait': (hf, limits) => hf.barrier('open').wait(limits),
+      .claim(locks.identity.holder, limits)
+      .then(() => locks.unique('o').release(locks.identity.holder, limits)),
+  'unique.owner': (locks, limits) => locks.unique('o').owner(limits),
+  'cell.update': (locks, limits) => locks.cell('x').update(() => 'x', limits),
+  transact: (locks, limits) => locks.transact((transaction) => transaction.put('y', 'y'), limits),
+  'barrier.hold': (locks, limits) => locks.barrier('b').hold(limits),
+  'barrier.release': (locks, limits) => locks.barrier('b').release(limits),
+  'barrier.wait': (locks, limits) => locks.barrier('open').wait(limits),
 };
 
 /** Calls without limits of their own. They end after 2 s at the latest. */
 export const TRIES: Readonly<Record<string, Call>> = {
-  'lock.tryAcquire': (hf) => release(hf.lock('a').tryAcquire()),
-  'locks.tryAcquire': (hf) => release(hf.locks(['a', 'b']).tryAcquire()),
-  'semaphore.tryAcquire': (hf) => release(hf.semaphore('a', 2).tryAcquire()),
+  'lock.tryAcquire': (locks) => release(locks.tryAcquire('a')),
+  'locks.tryAcquire': (locks) => release(locks.tryAcquire(['a', 'b'])),
+  'semaphore.tryAcquire': (locks) => release(locks.semaphore('a', 2).tryAcquire()),
 };

@@ -63,12 +63,7 @@ export async function measureLimits(outage: Outage, clients: readonly Client[]):
  */
 export async function measureClose(outage: Outage, clients: readonly Client[]): Promise<number> {
   const { clock, violate } = outage;
-  const pending = clients.map((client) =>
-    client
-      .lock('a')
-      .acquire()
-      .catch(() => {}),
-  );
+  const pending = clients.map((client) => client.acquire('a').catch(() => {}));
   await sleep(clock, 100);
   const sinceMs = clock.now();
   await Promise.all(clients.map((client) => client.close()));

@@ -72,14 +72,14 @@ export async function isStuckWithoutNotices(scene: Scene): Promise<boolean> {
   const release = await scene.hold();
   await scene.enqueue(waiter);
   await release();
-  const next = (await scene.connect()).lock(scene.name).acquire({ wait: BOUND_MS });
+  const next = (await scene.connect()).acquire(scene.name, { wait: BOUND_MS });
   return HoldfastError.is(await next.catch((error) => error), 'not-acquired');
 }
 
 async function denySecondConnection(scene: Scene): Promise<number> {
   const { proxy, url } = await scene.startProxy();
   const waiter = await scene.connect(url);
-  await waiter.lock(`${scene.name}-kept`).acquire();
+  await waiter.acquire(`${scene.name}-kept`);
   await eventually(() => proxy.connections === 2, 'both connections');
   await pause(300);
   proxy.target = undefined;
@@ -196,16 +196,16 @@ async function restart(scene: Scene): Promise<number> {
     scene.kind === 'directory' &&
     (await scene.startWorker('killed', url, `${TTL_MS}`, 'after release'));
   const client = await scene.connect();
-  await client.lock(scene.name).run(() => {});
+  await client.withLock(scene.name, () => {});
   await eventually(() => client.stats().sessions === 0, 'the end of the idle session');
   if (owner) await killProcess(owner);
   else await (faults['engine restart'] ?? faults['restart without persistence'])!();
-  return await measure(client.lock(scene.name).run(() => {}));
+  return await measure(client.withLock(scene.name, () => {}));
 }
 
 async function crowd(scene: Scene): Promise<string> {
   const holder = await scene.connect();
-  const grant = await holder.lock(scene.name).acquire({ ttl: DEFAULT_TTL_MS });
+  const grant = await holder.acquire(scene.name, { ttl: DEFAULT_TTL_MS });
   const { url } = scene.engine;
   const child = await scene.startWorker('crowd', url, `${DEFAULT_TTL_MS}`, `${WAITERS}`);
   assert(grant.held, 'the holder has lost its lock');

@@ -41,7 +41,7 @@ const SLOW_STATEMENTS = {
 const notes = await (await STORES[store]()).open(url);
 const log = (): void => {};
 const db = isGuarded ? await notes.guard({ locks, log }) : undefined;
-const hf = isGuarded ? undefined : await connect(locks ?? url, { log });
+const lockClient = isGuarded ? undefined : await connect(locks ?? url, { log });
 process.send!('ready');
 await once(process, 'message');
 const woken = once(process, 'message');
@@ -55,7 +55,8 @@ async function work(tx: unknown): Promise<void> {
   await woken;
 }
 
-const call = db?.withLock(name, work, options) ?? hf!.lock(name).run(() => notes.transaction(work));
+const call =
+  db?.withLock(name, work, options) ?? lockClient!.withLock(name, () => notes.transaction(work));
 process.send!(
   await call.then(
     () => 'committed',

@@ -60,7 +60,7 @@ export class Scene implements AsyncDisposable {
   /** Takes the lock with `run` on a new client. The result ends the work, and resolves when `run` has. */
   async hold(): Promise<() => Promise<void>> {
     const [begun, ended] = [deferred<void>(), deferred<void>()];
-    const running = (await this.connect()).lock(this.name).run(() => {
+    const running = (await this.connect()).withLock(this.name, () => {
       begun.resolve();
       return ended.promise;
     });
@@ -77,7 +77,7 @@ export class Scene implements AsyncDisposable {
     const join = (): void => {
       hasJoined = true;
     };
-    const work = client.lock(this.name).run(join, { onWait: join });
+    const work = client.withLock(this.name, join, { onWait: join });
     work.catch(join);
     await eventually(() => hasJoined, 'the place in the queue');
     return { work };

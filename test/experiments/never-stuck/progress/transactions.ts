@@ -88,13 +88,13 @@ export async function prepareCase(
 /** The result runs the control. It returns whether the successor was stuck until the holder woke and committed. */
 export async function prepareControl(setup: Setup): Promise<() => Promise<boolean>> {
   const notes = await openNotes(setup);
-  const hf = await connect(setup.locks ?? setup.database.url, { log });
-  setup.context.cleanup(() => hf.close());
+  const locks = await connect(setup.locks ?? setup.database.url, { log });
+  setup.context.cleanup(() => locks.close());
   const { name, child } = await startHolder(setup, { options: {}, seconds: 0, isGuarded: false });
   return async () => {
     await begin(child);
     child.kill('SIGSTOP');
-    await hf.lock(name).acquire({ wait: 2 * BOUND_MS });
+    await locks.acquire(name, { wait: 2 * BOUND_MS });
     const writing = notes.transaction(async (tx) => await notes.write(tx, name, 'successor'));
     const isStuck = await Promise.race([writing.then(() => false), pause(BOUND_MS / 2, true)]);
     await wake(child);

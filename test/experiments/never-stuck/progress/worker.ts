@@ -14,11 +14,11 @@ const ROLES: Readonly<Record<string, (...args: string[]) => Promise<unknown>>> =
   /** One client holds the lock, and one is idle. After the thaw, each tries a free lock once. */
   async frozen(ttl) {
     const clients = [await open(ttl), await open(ttl)] as const;
-    const grant = await clients[0].lock(name).acquire();
-    await clients[1].lock(`${name}-idle`).run(() => pause(300));
+    const grant = await clients[0].acquire(name);
+    await clients[1].withLock(`${name}-idle`, () => pause(300));
     send('ready');
     await once(process, 'message');
-    const tries = clients.map((client, at) => client.lock(`${name}-${at}`).tryRun(() => {}));
+    const tries = clients.map((client, at) => client.tryWithLock(`${name}-${at}`, () => {}));
     const ran = await Promise.all(tries.map((one) => one.then(({ ran }) => ran, String)));
     send(`${grant.held ? 'held' : 'lost'} ${ran.join(' ')}`);
   },
@@ -40,19 +40,18 @@ const ROLES: Readonly<Record<string, (...args: string[]) => Promise<unknown>>> =
       };
       Object.assign(client.engine, { [method]: stopping });
     }
-    await client.lock(name).run(() => pause(step.endsWith('renew') ? Number(ttl) : 0));
+    await client.withLock(name, () => pause(step.endsWith('renew') ? Number(ttl) : 0));
   },
 
   /** Queues many calls, and holds another lock meanwhile. */
   async crowd(ttl, count) {
     const client = await open(ttl);
-    const other = await client.lock(`${name}-other`).acquire();
-    const lock = client.lock(name);
+    const other = await client.acquire(`${name}-other`);
     const calls: Promise<unknown>[] = [];
     while (calls.length < Number(count)) {
-      for (let i = 0; i < 1_000; i++) calls.push(lock.acquire());
+      for (let i = 0; i < 1_000; i++) calls.push(client.acquire(name));
       // Operations keep their order, so all earlier calls are in the queue after this one.
-      await client.lock(`${name}-last`).run(() => {});
+      await client.withLock(`${name}-last`, () => {});
     }
     // The last waiters report their long wait.
     await pause(2_500);

@@ -6,11 +6,11 @@ import { connect, HoldfastError } from '../../../../packages/holdfast/src/index.
 import { NAMES, WRITE_EVERY_MS, type Write } from './writes.ts';
 
 const [engineUrl, resourceUrl] = process.argv.slice(2);
-const hf = await connect(engineUrl, { log: () => {} });
+const locks = await connect(engineUrl, { log: () => {} });
 const redis = new Redis(resourceUrl!);
 const guard = await guardRedis(redis);
 
-hf.spread(
+locks.spread(
   'pollers',
   NAMES,
   async (name, grant) => {
@@ -26,7 +26,7 @@ hf.spread(
           lock: `pollers/${name}`,
         });
       } catch (error) {
-        if (!HoldfastError.is(error, 'stale')) throw error;
+        if (!HoldfastError.is(error, 'stale-token')) throw error;
         await redis.incr('refused');
       }
     }

@@ -46,11 +46,11 @@ const log = (level: string, message: string, fields: Record<string, unknown>): v
   if (fields.isAboutSetup) return;
   if (level === 'warn' || level === 'error') report({ task: 'log', error: message });
 };
-const hf = await attempt('open', () => connect(url, { log }));
-const db = await attempt('open', () => guardPostgres(pool, { hf }));
-if (hf && db) {
+const locks = await attempt('open', () => connect(url, { log }));
+const db = await attempt('open', () => guardPostgres(pool, { locks }));
+if (locks && db) {
   const own = `own/${process.pid}`;
-  const kept = await hf.lock(own).acquire();
+  const kept = await locks.acquire(own);
   db.schedule('ticks', { every: '1s' }, async (tx, tick) => {
     await tx.query('insert into tick values ($1)', [tick.scheduledAt]);
     report({ task: 'tick' });
@@ -59,7 +59,7 @@ if (hf && db) {
     repeat('held', () => db.enter(kept, (tx) => add(tx, own))),
     repeat('withLock', () => db.withLock('short', (tx) => add(tx, 'short'))),
     repeat('lease', () =>
-      hf.lock('lease').run(async (grant) => {
+      locks.withLock('lease', async (grant) => {
         // Outside the guard, which would hide a token that has fallen.
         await pool.query('insert into seen (token) values ($1)', [grant.token]);
         await db.enter(grant, (tx) => add(tx, 'lease'));

@@ -51,10 +51,10 @@ async function runOn(context: Context, { name: engine, folder, url }: Place): Pr
     workers.set(name, child);
   };
   await Promise.all(Array.from({ length: PROCESSES }, (_, i) => start(`p${i}`)));
-  const hf = await connect(url, { wait: '5m', log: () => {} });
+  const locks = await connect(url, { wait: '5m', log: () => {} });
   for (let round = 0; round < (long ? 20 : 4); round++) {
     await pause(1_000 + random.next() * 2_000);
-    const runner = await findRunner(hf, workers);
+    const runner = await findRunner(locks, workers);
     const worker = workers.get(runner)!;
     const isKill = round % 2 === 1;
     log(`${isKill ? 'kill' : 'stop'} ${runner}`);
@@ -78,7 +78,7 @@ async function runOn(context: Context, { name: engine, folder, url }: Place): Pr
   const countUnfinished = () => begun.filter((path) => !existsSync(join(folder, path))).length;
   await eventually(() => countUnfinished() === 0, 'the last runs', RECOVERY_MS_MAX).catch(() => {});
   const [unfinished, takeovers] = [countUnfinished(), countTwice(join(folder, 'begun'))];
-  await hf.close();
+  await locks.close();
   for (const worker of workers.values()) worker.removeAllListeners('exit').kill('SIGKILL');
   const twice = countTwice(join(folder, 'guarded'));
   return {
@@ -94,9 +94,12 @@ async function runOn(context: Context, { name: engine, folder, url }: Place): Pr
 }
 
 /** Returns a live process that's in the middle of a run. */
-async function findRunner(hf: Client, workers: ReadonlyMap<string, ChildProcess>): Promise<string> {
+async function findRunner(
+  locks: Client,
+  workers: ReadonlyMap<string, ChildProcess>,
+): Promise<string> {
   for (;;) {
-    for (const { lastRun } of await listLockSchedules(hf))
+    for (const { lastRun } of await listLockSchedules(locks))
       if (lastRun?.state === 'running' && workers.has(lastRun.holder)) return lastRun.holder;
     await pause(50);
   }

@@ -15,20 +15,20 @@ const DELAYS = 15;
 const DELAY_MS_MAX = 50;
 
 export async function measureSpeed({ scratch }: Context): Promise<Part> {
-  const hf = await connect(join(scratch, 'idle'), { log: () => {} });
+  const locks = await connect(join(scratch, 'idle'), { log: () => {} });
   const delays: number[] = [];
-  const due = hf.schedule('due', '* * * * * *', ({ scheduledAt }) => {
+  const due = locks.schedule('due', '* * * * * *', ({ scheduledAt }) => {
     delays.push(Date.now() - scheduledAt.getTime());
   });
   while (delays.length < DELAYS) await pause(200);
   await due.stop();
   const alonePercent = await measureIdle();
-  for (let i = 0; i < IDLE_SCHEDULES; i++) hf.schedule(`idle/${i}`, '0 0 1 1 *', () => {});
-  const listRecords = () => hf.context.reader.list(scheduleKey('', ''), hf.context.closed);
+  for (let i = 0; i < IDLE_SCHEDULES; i++) locks.schedule(`idle/${i}`, '0 0 1 1 *', () => {});
+  const listRecords = () => locks.context.reader.list(scheduleKey('', ''), locks.context.closed);
   while ((await listRecords()).length <= IDLE_SCHEDULES) await pause(1_000);
   await pause(5_000);
   const idlePercent = (await measureIdle()) - alonePercent;
-  await hf.close();
+  await locks.close();
   const delayMs = quantile(delays, 0.5);
   return {
     ok: true,

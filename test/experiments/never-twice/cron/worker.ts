@@ -10,7 +10,7 @@ import { guardFiles } from '../../../../packages/holdfast/src/guard/file/index.t
 
 const [folder = '', url = '', name = '', ...schedules] = process.argv.slice(2);
 
-const hf = await connect(url, {
+const locks = await connect(url, {
   ttl: '3s',
   wait: '5m',
   holder: name,
@@ -18,7 +18,7 @@ const hf = await connect(url, {
 });
 for (const lock of schedules) {
   const guard = await guardFiles(join(folder, `jobs-${lock}`), { lock });
-  hf.schedule(lock, '* * * * * *', (run) => {
+  locks.schedule(lock, '* * * * * *', (run) => {
     const record = `${run.scheduledAt.getTime()}`;
     appendFileSync(join(folder, 'begun'), `jobs-${lock}/${record}\n`);
     return guard.enter(run, async (records) => {

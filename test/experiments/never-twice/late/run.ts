@@ -170,27 +170,29 @@ class Run {
     const hold = (name: string, max: number, asking: Promise<Held | undefined>) =>
       this.#hold(name, max, asking, random);
     const calls: (() => Promise<unknown>)[] = [
-      () => hold('lock', 1, client.lock('lock').acquire(limits)),
+      () => hold('lock', 1, client.acquire('lock', limits)),
       // Claims of one turn share a batch.
       () =>
         Promise.all([
-          client.lock(id).run(() => {}),
-          hold('lock', 1, client.lock('lock').acquire(limits)),
+          client.withLock(id, () => {}),
+          hold('lock', 1, client.acquire('lock', limits)),
         ]),
-      () => hold('lock', 1, client.lock('lock').tryAcquire()),
+      () => hold('lock', 1, client.tryAcquire('lock')),
       // A release in the background shares its batch with the next claim.
       async () => {
         for (let turn = 0; turn < 2; turn++)
-          await client
-            .lock('lock')
-            .run((grant) => this.#keep({ name: 'lock', max: 1, grant }, random), limits);
+          await client.withLock(
+            'lock',
+            (grant) => this.#keep({ name: 'lock', max: 1, grant }, random),
+            limits,
+          );
       },
       async () => {
-        await client.lock(id).run(() => {});
-        if (!(await client.lock(id).tryRun(() => {})).ran)
+        await client.withLock(id, () => {});
+        if (!(await client.tryWithLock(id, () => {})).ran)
           this.violate(`"${id}" was taken after its release`);
       },
-      () => hold('lock', 1, client.locks(['lock', 'other']).acquire(limits)),
+      () => hold('lock', 1, client.acquire(['lock', 'other'], limits)),
       () => hold('write', 1, client.readWriteLock('rw').acquire('write', limits)),
       () => hold('permit', PERMITS, client.semaphore('s', PERMITS).acquire(limits)),
       () => hold('permit', PERMITS, client.semaphore('s', PERMITS).tryAcquire()),

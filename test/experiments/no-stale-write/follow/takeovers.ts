@@ -138,15 +138,13 @@ async function takeOver(
     isUnaware,
   }: Record<'isAtomic' | 'sleepsThrough' | 'isUnaware', boolean>,
 ): Promise<number> {
-  const grant = await old.db.client.lock(seat).acquire();
+  const grant = await old.db.locks.acquire(seat);
   const hasRead = deferred<void>();
   const succession = hasRead.promise.then(async () => {
     const hold = { name: seat, token: grant.token, generation: 0, reason: 'a takeover' };
-    assert(await breakHold(next.db.client.context, hold, AbortSignal.timeout(60_000)));
+    assert(await breakHold(next.db.locks.context, hold, AbortSignal.timeout(60_000)));
     const work = () => repeatConflicts(() => raise(next.orm, seat, { isAtomic }));
-    await (next.following
-      ? next.following.follow(seat, work)
-      : next.db.client.lock(seat).run(work));
+    await (next.following ? next.following.follow(seat, work) : next.db.locks.withLock(seat, work));
   });
   let isInside = false;
   let acknowledged = 1;

@@ -38,7 +38,8 @@ export const naive: LocalGuard = {
     const marks = FileMarks.open(`${directory}/marks`);
     try {
       const { token: mark } = await marks.mark('r');
-      if (token < mark) throw new HoldfastError('stale', `stale: token ${token} < mark ${mark}`);
+      if (token < mark)
+        throw new HoldfastError('stale-token', `stale: token ${token} < mark ${mark}`);
       step('compared');
       effect(directory, token);
       step('effect');
@@ -136,7 +137,7 @@ export const LOCAL: Readonly<Record<string, LocalGuard>> = {
           received += chunk;
           if (received.includes('done')) break;
         }
-        if (received.startsWith('stale')) throw new HoldfastError('stale', received);
+        if (received.startsWith('stale')) throw new HoldfastError('stale-token', received);
         step('answered');
       } finally {
         await guard.close();

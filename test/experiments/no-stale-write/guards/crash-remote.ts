@@ -135,7 +135,7 @@ async function passes(write: () => Promise<unknown>): Promise<boolean> {
     await write();
     return true;
   } catch (error) {
-    if (HoldfastError.is(error, 'stale')) return false;
+    if (HoldfastError.is(error, 'stale-token')) return false;
     throw error;
   }
 }
@@ -161,7 +161,8 @@ async function writeRow(
   else {
     // The control: mark and effect in two transactions, the effect first.
     const { mark } = await rowState(pool);
-    if (token < mark) throw new HoldfastError('stale', `stale: token ${token} < mark ${mark}`);
+    if (token < mark)
+      throw new HoldfastError('stale-token', `stale: token ${token} < mark ${mark}`);
     await update(pool);
     await guard.fence(held(token));
   }
@@ -185,7 +186,7 @@ async function writeKey(
     return;
   }
   const mark = Number(await client.hget('holdfast:mark:{r}', 'token'));
-  if (token < mark) throw new HoldfastError('stale', `stale: token ${token} < mark ${mark}`);
+  if (token < mark) throw new HoldfastError('stale-token', `stale: token ${token} < mark ${mark}`);
   await client.set('{r}', String(token));
   await client.hset('holdfast:mark:{r}', 'token', String(token));
 }
@@ -228,7 +229,7 @@ async function writeObject(
   }
   const marked = await through(new Request(`${url}/mark`));
   const mark = marked.ok ? Number(await marked.text()) : 0;
-  if (token < mark) throw new HoldfastError('stale', `stale: token ${token} < mark ${mark}`);
+  if (token < mark) throw new HoldfastError('stale-token', `stale: token ${token} < mark ${mark}`);
   await through(new Request(`${url}/data`, { method: 'PUT', body: String(token) }));
   await through(new Request(`${url}/mark`, { method: 'PUT', body: String(token) }));
 }

@@ -37,7 +37,7 @@ export interface ResourceAddress {
 
 export interface ResourceClient {
   read(): Promise<Entry>;
-  /** Rejects with `stale` when the guard refuses. */
+  /** Rejects with `stale-token` when the guard refuses. */
   write(entry: Entry): Promise<void>;
   close(): Promise<unknown>;
 }
@@ -253,6 +253,6 @@ async function connectDevice(
 
 function toError(answer: string): Error {
   return answer.startsWith('stale:')
-    ? new HoldfastError('stale', answer)
+    ? new HoldfastError('stale-token', answer)
     : new HoldfastError('unavailable', answer, { outcome: 'unknown' });
 }

@@ -50,7 +50,7 @@ for (let i = 0; running; i++) {
   try {
     await holdAndWrite(i);
   } catch (error) {
-    if (HoldfastError.is(error, 'stale')) report({ type: 'refused' });
+    if (HoldfastError.is(error, 'stale-token')) report({ type: 'refused' });
     else if (running) report({ type: 'failed', message: String(error) });
     await pause(20);
   }
@@ -60,7 +60,7 @@ await client.close();
 process.exit();
 
 async function holdAndWrite(i: number): Promise<void> {
-  const grant = await client.lock(task.address.guard).acquire({ signal: stopping.signal });
+  const grant = await client.acquire(task.address.guard, { signal: stopping.signal });
   try {
     const token = String(grant.token);
     for (let k = 0; k < OPERATIONS_PER_GRANT && running; k++) {

@@ -35,7 +35,7 @@ export interface Form {
   /** Starts the resource, and returns its address. */
   start(context: Context): Promise<string>;
   /** Calls `step` before each request to the resource, or between the steps of a commit. */
-  open(address: string, hf: Client, step: (name: string) => void): Promise<Text>;
+  open(address: string, locks: Client, step: (name: string) => void): Promise<Text>;
 }
 
 export const FORMS: Readonly<Record<string, Form>> = {
@@ -46,14 +46,14 @@ export const FORMS: Readonly<Record<string, Form>> = {
       context.cleanup(() => server.stop());
       return server.url;
     },
-    async open(url, hf, step) {
+    async open(url, locks, step) {
       const client = new Redis(url).on('error', () => {});
       const guard = await guardRedis(
         ([command, ...words]) => {
           step(String(words.find((word) => word === 'GET' || word === 'SET') ?? 'fence'));
           return client.call(String(command), words);
         },
-        { hf },
+        { locks },
       );
       return {
         update: (change) =>
@@ -69,8 +69,8 @@ export const FORMS: Readonly<Record<string, Form>> = {
   file: {
     canBlock: true,
     start: async ({ scratch }) => join(scratch, 'files'),
-    async open(path, hf, step) {
-      const guard = await guardFiles(path, { hf, lock: LOCK, onStep: step });
+    async open(path, locks, step) {
+      const guard = await guardFiles(path, { locks, lock: LOCK, onStep: step });
       return {
         update: (change) =>
           guard.withLock(
@@ -95,7 +95,7 @@ export const FORMS: Readonly<Record<string, Form>> = {
       await pool.query(`create table page as select ''::text as text`).finally(() => pool.end());
       return server.url;
     },
-    async open(connectionString, hf, step) {
+    async open(connectionString, locks, step) {
       const pool = new pg.Pool({ connectionString }).on('error', () => {});
       pool.on('connect', (client) => {
         client.query = new Proxy(client.query, {
@@ -107,12 +107,12 @@ export const FORMS: Readonly<Record<string, Form>> = {
           },
         });
       });
-      const guard = await guardPostgres(pool, { hf });
+      const guard = await guardPostgres(pool, { locks });
       const read = async (from: Pick<pg.Pool, 'query'>): Promise<string> =>
         (await from.query('select text from page')).rows[0].text;
       return {
         update: (change) =>
-          withLockOf({ hf }, guard.enter)(LOCK, async (tx) =>
+          withLockOf({ locks }, guard.enter)(LOCK, async (tx) =>
             tx.query('update page set text = $1', [change(await read(tx))]),
           ),
         peek: () => read(pool),
@@ -135,12 +135,15 @@ export const FORMS: Readonly<Record<string, Form>> = {
       await guardObjects(store, { lock: LOCK });
       return JSON.stringify(store);
     },
-    async open(store, hf, step) {
+    async open(store, locks, step) {
       const send = (request: Request): Promise<Response> => {
         step(`${request.method} ${request.url.endsWith('/text') ? 'pointer' : 'content'}`);
         return fetch(request);
       };
-      const guard = await guardObjects({ ...JSON.parse(store), fetch: send }, { hf, lock: LOCK });
+      const guard = await guardObjects(
+        { ...JSON.parse(store), fetch: send },
+        { locks, lock: LOCK },
+      );
       return {
         update: (change) =>
           guard.withLock(LOCK, async (objects) =>
@@ -156,7 +159,7 @@ function databaseForm(name: StoreName, wait: string): Form {
   return {
     canBlock: true,
     start: async (context) => (await (await STORES[name]()).start(context)).address,
-    async open(address, hf, step) {
+    async open(address, locks, step) {
       const sent = new Set<string>();
       const notes = await (await STORES[name]()).open(address, (text) => {
         // A holder that waits repeats its statements. Those, and keep-alives, come at no fixed step.
@@ -169,7 +172,7 @@ function databaseForm(name: StoreName, wait: string): Form {
             .join(' '),
         );
       });
-      const guard = await notes.guard({ hf });
+      const guard = await notes.guard({ locks });
       return {
         update(change) {
           sent.clear();
@@ -177,7 +180,7 @@ function databaseForm(name: StoreName, wait: string): Form {
             andThen(notes.read(tx, 'text'), (text) =>
               notes.write(tx, 'text', change(String(text))),
             );
-          return withLockOf({ hf }, guard.enter)(LOCK, work, { wait });
+          return withLockOf({ locks }, guard.enter)(LOCK, work, { wait });
         },
         peek: async () => String((await notes.readAll()).text),
       };

@@ -7,7 +7,7 @@ import { runWorker } from './worker.ts';
 /** Keeps the text short. A check looks only for the words of the last two updates. */
 const WORDS_KEPT = 5;
 
-const hf = await connect(process.env.AUTHORITY!, { ttl: '5m', log: () => {} });
+const locks = await connect(process.env.AUTHORITY!, { ttl: '5m', log: () => {} });
 let text: Text;
 let step = (_name: string): void => {};
 /** That of the guard's `enter`. `withLock` calls a loss `unknown`, because work may have other effects. This has none. */
@@ -19,7 +19,7 @@ const unaware = {
   reportRefusal() {},
   lock: () => ({
     use: (work: (grant: object, begin: () => void) => Promise<unknown>) =>
-      hf.lock(LOCK).use(async (grant, begin) => {
+      locks.createLock(LOCK).use(async (grant, begin) => {
         const held = { ...grant.toJSON(), ensureHeld() {}, signal: new AbortController().signal };
         await beforeFence();
         step('acquired');

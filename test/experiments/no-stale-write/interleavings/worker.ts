@@ -21,7 +21,7 @@ export type Details = Readonly<Record<string, string | number | boolean>>;
 
 /** What a task can use. */
 interface TaskContext {
-  readonly hf: Client;
+  readonly locks: Client;
   readonly name: string;
   /** Blocks the whole process until `Worker.resume` is called. */
   pause(details?: Details): void;
@@ -154,7 +154,7 @@ export async function runWorker(tasks: Readonly<Record<string, Task>>): Promise<
   const { NAME: name = '', AUTHORITY: authority = '', RESUME_FILE: resumeFile = '' } = process.env;
   const send = (message: Message): void => void process.send?.(message);
   // Without a log, it would warn of its waits.
-  const hf = await connect(authority, { ttl: TTL_MS, holder: name, log: () => {} });
+  const locks = await connect(authority, { ttl: TTL_MS, holder: name, log: () => {} });
   const parent = process.ppid;
   process.on('message', (request: Request) => {
     const { id, task, details } = request;
@@ -167,7 +167,7 @@ export async function runWorker(tasks: Readonly<Record<string, Task>>): Promise<
         Atomics.wait(clock, 0, 0, 5);
       }
     };
-    Promise.resolve({ hf, name, pause })
+    Promise.resolve({ locks, name, pause })
       .then((context) => tasks[task]!(context, details))
       .then(
         (answer) => send({ id, type: 'done', details: answer }),

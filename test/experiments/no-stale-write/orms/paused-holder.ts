@@ -5,8 +5,8 @@ import { book, describeFailure, openShops } from './shop.ts';
 
 const [clients = '', locks = '', ...urls] = process.argv.slice(2);
 process.on('disconnect', () => process.exit());
-const hf = await connect(locks, { ttl: '5s', log: () => {} });
-const shops = await openShops(hf, clients.split(','), urls);
+const lockClient = await connect(locks, { ttl: '5s', log: () => {} });
+const shops = await openShops(lockClient, clients.split(','), urls);
 const resumed = deferred<void>();
 let readers = 0;
 
@@ -25,9 +25,8 @@ const outcomes = shops.map(async ({ name, orm, db }) => {
   const late = { customer: 'old', meanwhile };
   const [outcome] = await Promise.all([
     db.withLock(seat, (tx) => book(orm, tx, { ...late, seat })).catch(describeFailure),
-    hf
-      .lock(plain)
-      .run(() => book(orm, orm.client, { ...late, seat: plain }))
+    lockClient
+      .withLock(plain, () => book(orm, orm.client, { ...late, seat: plain }))
       .catch(() => {}),
   ]);
   // The client must still work.

@@ -33,7 +33,7 @@ export function openGuard(
 
 /** A second URL is that of PgBouncer. */
 export async function openShops(
-  hf: Client,
+  locks: Client,
   clients: readonly string[],
   urls: readonly string[],
 ): Promise<Shop[]> {
@@ -41,7 +41,7 @@ export async function openShops(
   for (const client of clients) {
     for (const url of urls) {
       const orm = await clientsOf(url)[client]!(url, 3);
-      const db = await openGuard(url, orm, { hf });
+      const db = await openGuard(url, orm, { locks });
       shops.push({ name: url === urls[0] ? client : `${client}, PgBouncer`, orm, db });
     }
   }

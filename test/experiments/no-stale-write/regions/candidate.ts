@@ -77,7 +77,7 @@ subscribe('http.client.request.start', count);
 async function run(options: CandidateOptions): Promise<void> {
   const { region: holder, ttlMs, authority, globalAuthority } = options;
   const own = { holder, wait: '1m', log: () => {} } as const;
-  const hf = await connect(authority, { ...own, ttl: ttlMs });
+  const locks = await connect(authority, { ...own, ttl: ttlMs });
   const outbox = await openPurgeOutbox(options.purges, options.regions);
   let global: Promise<Client> | undefined;
   process.on('message', async (order: Order) => {
@@ -92,7 +92,7 @@ async function run(options: CandidateOptions): Promise<void> {
   });
   process.once('disconnect', () => process.exit());
   tell({ type: 'ready' });
-  await hf.election('purges').lead(async (leadership) => {
+  await locks.election('purges').lead(async (leadership) => {
     // The former leader may have failed before its purges were confirmed.
     void outbox.repeat();
     await runAgent(leadership, options);
@@ -100,16 +100,16 @@ async function run(options: CandidateOptions): Promise<void> {
 }
 
 /** Begins again if the lock is lost, as in a long failover of the global authority. */
-async function change(hf: Client, origin: string, page: string): Promise<Message> {
+async function change(locks: Client, origin: string, page: string): Promise<Message> {
   for (;;) {
     try {
-      return await hf.lock(`edit${page}`).run(async (grant) => {
+      return await locks.withLock(`edit${page}`, async (grant) => {
         const headers = { 'holdfast-token': String(grant.token) };
         await (await fetch(origin + page, { method: 'PUT', headers })).text();
         return { type: 'changed', token: grant.token, grant: String(grant) };
       });
     } catch (error) {
-      if (!HoldfastError.is(error, 'grant-lost')) throw error;
+      if (!HoldfastError.is(error, 'lock-lost')) throw error;
     }
   }
 }

@@ -30,7 +30,7 @@ function request(question: FromWorker): Promise<ToWorker> {
 
 async function lockAndWrite(client: Client): Promise<void> {
   const askedAtMs = nowMs();
-  const grant = await client.lock('register').acquire({ wait: 5_000 });
+  const grant = await client.acquire('register', { wait: 5_000 });
   const token = String(grant.token);
   const values = await request({ type: 'read', token, askedAtMs });
   if (values.type === 'values') {

@@ -24,8 +24,8 @@ import {
 
 /** What a holder must expect after a pause or an outage. */
 const EXPECTED_CODES: readonly string[] = [
-  'stale',
-  'grant-lost',
+  'stale-token',
+  'lock-lost',
   'deadline-exceeded',
   'unavailable',
 ];
@@ -42,16 +42,16 @@ process.on('SIGTERM', () => stopping.abort());
 process.on('disconnect', () => process.exit());
 
 export const bank = await (await STORES[store]()).open(bankUrl);
-export const hf = await connect(engineUrl, {
+export const locks = await connect(engineUrl, {
   namespace,
   ttl: TTL_MS,
   wait: '1m',
   releaseInBackground: settings.releaseInBackground,
   log: (_level, message) => report({ type: 'log', message }),
 });
-export const db = isGuarded ? await bank.guard({ hf, ...guardOptions }) : undefined;
+export const db = isGuarded ? await bank.guard({ locks, ...guardOptions }) : undefined;
 // The faults are those of the engine, which `db.schedule` does not use.
-hf.schedule('each-second', '* * * * * *', (run) => {
+locks.schedule('each-second', '* * * * * *', (run) => {
   const record = (tx: unknown) => recordRun(tx, run);
   return db ? db.withIdempotencyKey(run.id, record, { fence: run }) : bank.transaction(record);
 });
@@ -59,7 +59,7 @@ hf.schedule('each-second', '* * * * * *', (run) => {
 /** Repeats transfers, and each of `otherTasks` beside them, until SIGTERM. */
 export async function serve(...otherTasks: (() => Promise<unknown>)[]): Promise<void> {
   await Promise.all([transfer, ...otherTasks].map(repeat));
-  await hf.close({ drain: '10s' });
+  await locks.close({ drain: '10s' });
   await db?.close();
   await bank.close();
 }
@@ -104,9 +104,9 @@ async function transfer(): Promise<void> {
     else await bank.transaction(write);
     report({ type: 'transfer', id });
   };
-  await hf
-    .locks([`accounts/${source}`, `accounts/${target}`])
-    .run(work, { guards: db ? [db] : [] });
+  await locks.withLock([`accounts/${source}`, `accounts/${target}`], work, {
+    guards: db ? [db] : [],
+  });
 }
 
 async function recordRun(tx: unknown, { scheduledAt }: ScheduledRun): Promise<void> {
@@ -129,7 +129,9 @@ function pauseIfAsked(work: Work): void {
 function reportFailure(error: unknown): void {
   if (stopSignal.aborted && HoldfastError.is(error, 'cancelled')) return;
   if (!HoldfastError.is(error) || !EXPECTED_CODES.includes(error.code)) throw error;
-  report(error.code === 'stale' ? { type: 'refused' } : { type: 'log', message: error.message });
+  report(
+    error.code === 'stale-token' ? { type: 'refused' } : { type: 'log', message: error.message },
+  );
 }
 
 export function report(event: Event): void {

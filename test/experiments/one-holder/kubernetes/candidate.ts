@@ -17,7 +17,7 @@ export interface CandidateEvent {
 
 const [name, configPath, connectionString] = process.argv.slice(2) as [string, string, string];
 process.env.KUBECONFIG = configPath;
-const hf = await connectKubernetes({ ttl: '3s', log: () => {} });
+const locks = await connectKubernetes({ ttl: '3s', log: () => {} });
 const pool = new pg.Pool({ connectionString });
 const db = name === 'guarded' ? await guardPostgres(pool) : undefined;
 let isStalling = false;
@@ -28,7 +28,7 @@ process.on('disconnect', () => process.exit());
 process.send!('ready');
 await once(process, 'message');
 
-await hf.election(name).lead(async (leadership) => {
+await locks.election(name).lead(async (leadership) => {
   report('elected', leadership);
   leadership.signal.addEventListener('abort', () => report('lost', leadership));
   for (; leadership.held; await pause(100)) await increment(leadership);
@@ -52,7 +52,7 @@ async function increment(grant: Grant): Promise<void> {
     );
     report('written', grant);
   } catch (error) {
-    if (!HoldfastError.is(error, 'stale')) throw error;
+    if (!HoldfastError.is(error, 'stale-token')) throw error;
     report('refused', grant);
   }
 }

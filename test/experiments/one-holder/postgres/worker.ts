@@ -37,7 +37,7 @@ async function work(url: string, ttlMs: number): Promise<void> {
 
 async function lockAndWrite(client: Client): Promise<void> {
   try {
-    const grant = await client.lock('register').acquire({ wait: 5_000 });
+    const grant = await client.acquire('register', { wait: 5_000 });
     const token = String(grant.token);
     const { guarded, open: unguarded } = await request({ type: 'read', token }, 'values');
     await request({ type: 'write', token, guarded: guarded + 1, open: unguarded + 1 }, 'written');

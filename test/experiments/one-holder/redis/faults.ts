@@ -95,7 +95,7 @@ export function splitBrain(
 
 async function readLastRunMs({ url }: Redis): Promise<number> {
   // With more rights than the workers, this client would notice the failover for them.
-  await using hf = await connect(url.replace('//', `//${LOGIN.username}:${LOGIN.password}@`));
-  const [schedule] = await listLockSchedules(hf);
+  await using locks = await connect(url.replace('//', `//${LOGIN.username}:${LOGIN.password}@`));
+  const [schedule] = await listLockSchedules(locks);
   return schedule?.lastRun?.scheduledAtMs ?? 0;
 }

@@ -15,7 +15,7 @@ import { type Command, type Event, LOGIN, type Settings, TTL_MS } from './messag
 
 const WRITE = 'update counters set value = $2, writes = writes + 1 where side = $1';
 const TICK = 'insert into ticks values ($1, $2)';
-const EXPECTED_CODES: readonly string[] = ['stale', 'grant-lost', 'unavailable', 'no-space'];
+const EXPECTED_CODES: readonly string[] = ['stale-token', 'lock-lost', 'unavailable', 'no-space'];
 
 const { side, redis, databaseUrl, hasInfo }: Settings = JSON.parse(process.argv[2]!);
 const pool = new pg.Pool({ connectionString: databaseUrl });
@@ -36,11 +36,11 @@ for (;;) {
 }
 
 async function startHoldfast(): Promise<() => Promise<void>> {
-  const hf = await connect(client, { ttl: TTL_MS, log: () => {} });
-  assert.equal(hf.engine.properties.warning === undefined, hasInfo);
-  const db = await guardPostgres(pool, { hf });
+  const locks = await connect(client, { ttl: TTL_MS, log: () => {} });
+  assert.equal(locks.engine.properties.warning === undefined, hasInfo);
+  const db = await guardPostgres(pool, { locks });
   // The faults are those of Redis, which `db.schedule` does not use.
-  hf.schedule('ticks', '* * * * * *', (run) =>
+  locks.schedule('ticks', '* * * * * *', (run) =>
     db.withIdempotencyKey(
       run.id,
       async (tx) => {
@@ -58,7 +58,7 @@ async function startHoldfast(): Promise<() => Promise<void>> {
       db.enter(text, (tx) => tx.query(WRITE, values), { lock: 'counter' }),
     );
   };
-  return () => hf.lock('counter').run(work);
+  return () => locks.withLock('counter', work);
 }
 
 function startRedlock(): () => Promise<void> {
@@ -92,7 +92,7 @@ async function increment(
     await write([side, rows[0].value + 1]);
     report({ type: 'written' });
   } catch (error) {
-    if (!HoldfastError.is(error, 'stale')) throw error;
+    if (!HoldfastError.is(error, 'stale-token')) throw error;
     report({ type: 'refused' });
   }
 }

@@ -4,7 +4,7 @@ import { once } from 'node:events';
 import { connect } from '../../../../packages/holdfast/src/client/client.ts';
 
 const [url = '', lock = '', script = ''] = process.argv.slice(2);
-const hf = await connect(url);
-await hf.lock(lock).run(async () => {
+const locks = await connect(url);
+await locks.withLock(lock, async () => {
   await once(spawn('sh', ['-c', script], { stdio: 'ignore' }), 'exit');
 });

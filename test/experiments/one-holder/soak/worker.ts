@@ -8,7 +8,7 @@ import pg from 'pg';
 import { guardPostgres } from '../../../../packages/holdfast/src/database/postgres/index.ts';
 import type { Grant } from '../../../../packages/holdfast/src/index.ts';
 import type { Entry } from '../chaos/messages.ts';
-import { append, bank, db, hf, report, serve, settings, stopSignal } from '../chaos/service.ts';
+import { append, bank, db, locks, report, serve, settings, stopSignal } from '../chaos/service.ts';
 
 /** All processes find the same order within this time, and compete for it. */
 const ORDER_EVERY_MS = 100;
@@ -21,7 +21,7 @@ const guard = db!;
 const pool = settings.engineUrl.startsWith('postgres:')
   ? new pg.Pool({ connectionString: settings.engineUrl }).on('error', () => {})
   : undefined;
-const guardOfEngine = pool && (await guardPostgres(pool, { hf, ...settings.guardOptions }));
+const guardOfEngine = pool && (await guardPostgres(pool, { locks, ...settings.guardOptions }));
 
 if (globalThis.gc) setInterval(reportHeap, HEAP_EVERY_MS).unref();
 
@@ -70,7 +70,7 @@ async function fulfilOrder(): Promise<void> {
 
 async function takeAndForget(): Promise<void> {
   // With the usual TTL, a busy moment could free all these locks.
-  const take = () => hf.lock(`orders/${randomUUID()}`, { ttl: '1m' }).acquire();
+  const take = () => locks.acquire(`orders/${randomUUID()}`, { ttl: '1m' });
   await Promise.all(Array.from({ length: 100 }, take));
 }
 
@@ -93,7 +93,7 @@ async function leadRelay(): Promise<void> {
       leadership.ensureHeld();
     }
   };
-  await hf.election('relay').lead(lead, { guards: [guard], signal: stopSignal });
+  await locks.election('relay').lead(lead, { guards: [guard], signal: stopSignal });
 }
 
 async function runImport(): Promise<void> {

@@ -108,7 +108,7 @@ class BoxOffice {
 
   count(fence: Share): number {
     const recorded = this.#admit(fence);
-    if (!recorded) throw new HoldfastError('stale', 'another operator was faster');
+    if (!recorded) throw new HoldfastError('stale-token', 'another operator was faster');
     return [...recorded.sales.values()].reduce((sum, amount) => sum + amount, 0);
   }
 
@@ -257,7 +257,7 @@ class Kiosk {
 
 const EXPECTED: readonly ErrorCode[] = [
   ...(['unavailable', 'deadline-exceeded', 'session-lost'] as const),
-  ...(['grant-lost', 'stale', 'not-acquired'] as const),
+  ...(['lock-lost', 'stale-token', 'not-acquired'] as const),
   // The time limit of a call has ended in the pause after a conflict.
   'conflict',
 ];

@@ -19,8 +19,8 @@ export const WAYS = [
 
 /** What a job must expect after a pause, or while the database is down. */
 const EXPECTED_CODES: readonly string[] = [
-  'stale',
-  'grant-lost',
+  'stale-token',
+  'lock-lost',
   'deadline-exceeded',
   'unavailable',
   'killed',

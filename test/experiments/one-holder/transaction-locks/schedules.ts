@@ -116,13 +116,13 @@ async function writeAfterTransaction(world: World, cases: readonly Case[]): Prom
   );
   const paused = new Set(cases.map(({ leaseHolder }) => leaseHolder.child));
   for (const { pid } of paused) await stopProcess(pid!);
-  await using hf = await connect(server.url, { wait: '30s', log: () => {} });
+  await using locks = await connect(server.url, { wait: '30s', log: () => {} });
   // This waits for the expiry without entering the guard. A `withLock` would wait with a lease, and raise the mark.
-  await Promise.all(cases.map(({ lease }) => hf.lock(lease.names[0]).run(() => {})));
+  await Promise.all(cases.map(({ lease }) => locks.withLock(lease.names[0], () => {})));
   const transactions = await Promise.all(cases.map((one) => holdInTransaction(world, one)));
   await Promise.all(transactions.map((run) => finishAs(world, run, 'acknowledged')));
   for (const child of paused) child.kill('SIGCONT');
-  await Promise.all(leases.map((run) => finishAs(world, run, 'acknowledged', 'stale')));
+  await Promise.all(leases.map((run) => finishAs(world, run, 'acknowledged', 'stale-token')));
 }
 
 async function holdInTransaction(

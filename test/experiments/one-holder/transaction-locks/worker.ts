@@ -30,11 +30,11 @@ const APPEND = 'insert into entry values ($1, $2, $3)';
 const [engineUrl = '', connectionString = ''] = process.argv.slice(2);
 process.on('disconnect', () => process.exit());
 const pool = new pg.Pool({ connectionString }).on('error', () => {});
-const hf = await connect(engineUrl, { ttl: TTL_MS, wait: '1m', log: () => {} });
+const locks = await connect(engineUrl, { ttl: TTL_MS, wait: '1m', log: () => {} });
 const guards = new Map<string, DatabaseGuard<Tx>>();
 const readerGuards = new Map<string, DatabaseGuard<Tx>>();
 for (const isolation of ISOLATIONS) {
-  const options = { hf, isolation };
+  const options = { locks, isolation };
   guards.set(isolation, await guardPostgres(pool, options));
   readerGuards.set(isolation, await guardPostgres(pool, { ...options, kind: 'read-write-lock' }));
 }
@@ -69,7 +69,7 @@ async function runWithLock(id: number, job: Job): Promise<Result> {
 async function runUnderLease(id: number, job: Job): Promise<Result> {
   const [[name], isReader] = [job.names, job.kind === 'reader'];
   const db = (isReader ? readerGuards : guards).get(job.isolation)!;
-  const grant = await (isReader ? hf.readWriteLock(name).acquire('read') : hf.lock(name).acquire());
+  const grant = await (isReader ? locks.readWriteLock(name).acquire('read') : locks.acquire(name));
   const fromMs = nowMs();
   const shown = job.showsText ? String(grant) : grant;
   const enter = <T>(work: (tx: Tx) => Promise<T>) => db.enter(shown, work, { lock: name });

@@ -11,9 +11,9 @@ export async function tryGuards() {
 }
 
 async function tryFiles(folder) {
-  const hf = await connect(`${folder}/locks`);
-  const guard = await guardFiles(`${folder}/data`, { hf, lock: 'seat' });
-  return await writeLate(hf, guard, {
+  const locks = await connect(`${folder}/locks`);
+  const guard = await guardFiles(`${folder}/data`, { locks, lock: 'seat' });
+  return await writeLate(locks, guard, {
     write: (dir, owner) => dir.write('seat', owner),
     read: () => readFile(`${folder}/data/seat`, 'utf8'),
     unguarded: { write: (name, owner) => writeFile(`${folder}/data/${name}`, owner) },
@@ -21,10 +21,10 @@ async function tryFiles(folder) {
 }
 
 async function tryPostgres(url) {
-  const hf = await connect(url);
+  const locks = await connect(url);
   const sql = postgres(url, { onnotice: () => {} });
   await sql`create table seat as select '' as owner`;
-  return await writeLate(hf, await guardPostgres(sql, { hf }), {
+  return await writeLate(locks, await guardPostgres(sql, { locks }), {
     write: (tx, owner) => tx`update seat set owner = ${owner}`,
     read: async () => (await sql`select owner from seat`)[0].owner,
     unguarded: sql,
@@ -32,9 +32,9 @@ async function tryPostgres(url) {
 }
 
 /** Two holders write in turn. Then the first one writes again: through the guard, and as the control without it. */
-async function writeLate(hf, guard, { write, read, unguarded }) {
+async function writeLate(locks, guard, { write, read, unguarded }) {
   // As text, the grant does not learn of its end, so only the resource can refuse it.
-  const stale = await hf.lock('seat').run(async (grant) => {
+  const stale = await locks.withLock('seat', async (grant) => {
     await guard.enter(grant, (handle) => write(handle, 'first'));
     return String(grant);
   });
@@ -49,6 +49,6 @@ async function writeLate(hf, guard, { write, read, unguarded }) {
   await write(unguarded, 'late');
   const control = await read();
   await guard.close();
-  await hf.close();
+  await locks.close();
   return { late, guarded, control };
 }

@@ -7,17 +7,17 @@ afterEach(() => {
 
 test('a schedule runs, and more locks than one turn of the engine takes', async () => {
   jest.useFakeTimers({ now: new Date('2030-01-01T01:59:00Z') });
-  const hf = await require('holdfast').connect('memory:');
+  const locks = await require('holdfast').connect('memory:');
   const job = jest.fn();
-  hf.schedule('nightly', '0 2 * * *', job);
-  for (let i = 0; i < 300; i++) await hf.lock('a').run(() => {});
+  locks.schedule('nightly', '0 2 * * *', job);
+  for (let i = 0; i < 300; i++) await locks.withLock('a', () => {});
   await jest.advanceTimersByTimeAsync(120_000);
   expect(job).toHaveBeenCalledTimes(1);
-  await hf.close();
+  await locks.close();
 });
 
 test('a directory grants a lock', async () => {
-  const hf = await require('holdfast').connect(mkdtempSync('./locks-'));
-  expect(await hf.lock('a').run(() => 'held')).toBe('held');
-  await hf.close();
+  const locks = await require('holdfast').connect(mkdtempSync('./locks-'));
+  expect(await locks.withLock('a', () => 'held')).toBe('held');
+  await locks.close();
 });

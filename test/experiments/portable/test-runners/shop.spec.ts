@@ -33,12 +33,12 @@ describe.each(['before', 'after'])('%s the application has used the database', (
     });
 
     test('a stale holder cannot book', async () => {
-      const stale = await shop.hf.lock('seats/7').run(String);
+      const stale = await shop.locks.withLock('seats/7', String);
       await shop.book('7');
       const late = shop.db.enter(stale, (tx) => tx.insert(Sale, { seat: '7' }), {
         lock: 'seats/7',
       });
-      await expect(late).rejects.toMatchObject({ code: 'stale' });
+      await expect(late).rejects.toMatchObject({ code: 'stale-token' });
     });
 
     test('a nested booking is a deadlock', async () => {
@@ -49,11 +49,8 @@ describe.each(['before', 'after'])('%s the application has used the database', (
     });
 
     test('a wait ends', async () => {
-      await shop.hf.lock('a').acquire();
-      const waiting = shop.hf
-        .lock('a')
-        .acquire({ wait: '5m' })
-        .catch(({ code }) => code);
+      await shop.locks.acquire('a');
+      const waiting = shop.locks.acquire('a', { wait: '5m' }).catch(({ code }) => code);
       await jest.advanceTimersByTimeAsync(6 * 60_000);
       expect(await waiting).toBe('not-acquired');
     });
@@ -74,7 +71,7 @@ describe.each(['before', 'after'])('%s the application has used the database', (
   test('the application itself books', async () => {
     await start(process.env.DATABASE_URL);
     expect(await shop.book('7')).toBe('sold');
-    await shop.hf.lock('seats/7').run(() => {}, { guards: [shop.db] });
+    await shop.locks.withLock('seats/7', () => {}, { guards: [shop.db] });
   });
 });
 

@@ -20,7 +20,7 @@ export class Shop {
   reports = 0;
 
   constructor(
-    readonly hf: Client,
+    readonly locks: Client,
     readonly dataSource: DataSource,
   ) {}
 
@@ -61,7 +61,7 @@ export class Shop {
       useFactory: () => connect(process.env.DATABASE_URL),
       database: {
         inject: [DataSource, Client],
-        useFactory: (dataSource: DataSource, hf: Client) => guardPostgres(dataSource, { hf }),
+        useFactory: (dataSource: DataSource, locks: Client) => guardPostgres(dataSource, { locks }),
       },
     }),
   ],

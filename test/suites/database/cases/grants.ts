@@ -4,42 +4,49 @@ import { type Case, cases, fails, nothing, SOON, stayInside } from '../scene.ts'
 
 export const GRANT_CASES: Case[] = [
   ...cases([], {
-    async 'a single-use token commits once'({ db, hf, a, selling, expectSales }) {
-      await using grant = await hf.lock(a).acquire();
+    async 'a single-use token commits once'({ db, locks, a, selling, expectSales }) {
+      await using grant = await locks.acquire(a);
       await db.enter(grant, selling('first'), { rule: 'single-use' });
-      await fails(db.enter(grant, selling('second'), { rule: 'single-use' }), 'stale');
+      await fails(db.enter(grant, selling('second'), { rule: 'single-use' }), 'stale-token');
       await expectSales('first');
     },
   }),
   ...cases(['fencing your own transaction'], {
-    async 'a transaction of the application is fenced'({ db, hf, client, a, sell, expectSales }) {
+    async 'a transaction of the application is fenced'({
+      db,
+      locks,
+      client,
+      a,
+      sell,
+      expectSales,
+    }) {
       const sellWith = (grant: string, customer: string) =>
         client.transact(async (tx) => {
           await db.fence(grant, { tx, lock: a });
           await sell(tx, customer);
         });
-      const stale = await hf.lock(a).run(String);
-      await hf.lock(a).run((grant) => sellWith(String(grant), 'new'));
-      await fails(sellWith(stale, 'old'), 'stale');
+      const stale = await locks.withLock(a, String);
+      await locks.withLock(a, (grant) => sellWith(String(grant), 'new'));
+      await fails(sellWith(stale, 'old'), 'stale-token');
       await expectSales('new');
     },
   }),
   ...cases(['readers'], {
     async 'a reader cannot write, and keeps older writers out'({
       open,
-      hf,
+      locks,
       a,
       selling,
       expectSales,
     }) {
-      const db = await open({ hf, kind: 'read-write-lock' });
-      const writer = await hf.readWriteLock(a).acquire('write');
+      const db = await open({ locks, kind: 'read-write-lock' });
+      const writer = await locks.readWriteLock(a).acquire('write');
       const older = String(writer);
       await writer.release();
-      await using reader = await hf.readWriteLock(a).acquire('read');
+      await using reader = await locks.readWriteLock(a).acquire('read');
       await db.enter(reader, nothing);
       await assert.rejects(db.enter(reader, selling('reader')));
-      await fails(db.enter(older, selling('older'), { lock: a }), 'stale');
+      await fails(db.enter(older, selling('older'), { lock: a }), 'stale-token');
       await expectSales();
     },
   }),
@@ -47,15 +54,15 @@ export const GRANT_CASES: Case[] = [
     async 'a successor ends the transaction of an older holder'({
       db,
       open,
-      hf,
+      locks,
       a,
       sell,
       selling,
       expectSales,
     }) {
       // Only the successor, and no idle limit, can end this transaction in time.
-      const patient = await open({ hf, idleTimeout: '5m' });
-      const grant = await hf.lock(a).acquire();
+      const patient = await open({ locks, idleTimeout: '5m' });
+      const grant = await locks.acquire(a);
       const goOn = await stayInside((stay) =>
         patient.enter(String(grant), (tx) => Promise.resolve(sell(tx, 'old')).then(stay), {
           lock: a,
@@ -70,14 +77,14 @@ export const GRANT_CASES: Case[] = [
   ...cases(['work that awaits'], {
     async 'neither an older grant nor its own ends the transaction of the holder'({
       db,
-      hf,
+      locks,
       other,
       a,
       sell,
       expectSales,
     }) {
-      const older = await hf.lock(a).run(String);
-      await using grant = await hf.lock(a).acquire();
+      const older = await locks.withLock(a, String);
+      await using grant = await locks.acquire(a);
       const goOn = await stayInside((stay) =>
         db.enter(grant, (tx) => stay().then(() => sell(tx, 'holder'))),
       );

@@ -18,39 +18,45 @@ export const HANDLE_CASES: Case[] = [
   ...cases([], {
     async 'a guard opens its client with the options, serves the console, and closes both'({
       open,
+      locksUrl,
       locks,
-      hf,
       a,
       selling,
     }) {
       const held: string[] = [];
       const observer = { onHoldEnd: ({ name }: { name: string }) => held.push(name) };
-      const db = await open({ locks, namespace: `${a}/`, ttl: '20s', observer, log: nothing });
+      const db = await open({
+        locks: locksUrl,
+        namespace: `${a}/`,
+        ttl: '20s',
+        observer,
+        log: nothing,
+      });
       await db.withLock('one', selling('ann'));
       assert.deepEqual(held, ['one']);
-      const grant = await db.client.lock('two').acquire();
-      assert.deepEqual([grant.session.ttlMs, await isFree(hf, `${a}/two`)], [20_000, false]);
+      const grant = await db.locks.acquire('two');
+      assert.deepEqual([grant.session.ttlMs, await isFree(locks, `${a}/two`)], [20_000, false]);
       const handler = db.console({ path: '/locks', authorize: () => false });
       assert.equal((await handler(new Request('http://shop/locks'))).status, 403);
       await db.close();
       assert.equal(grant.held, false);
       await fails(db.withLock('one', selling('late')), 'closed');
     },
-    async "the application's storage holds tx, except in `outside`"({ open, hf, a }) {
+    async "the application's storage holds tx, except in `outside`"({ open, locks, a }) {
       const context = new AsyncLocalStorage();
-      const db = await open({ hf, context });
+      const db = await open({ locks, context });
       await db.withLock(a, (tx) => {
         assert.ok(context.getStore() === tx);
         assert.ok(db.outside(() => context.getStore() === undefined));
       });
       context.disable();
     },
-    async 'options that would have no effect are refused'({ open, hf, locks }) {
-      for (const options of [{ locks }, { ttl: '5s' }, { namespace: 'a/' }, { idleTimeout: 0 }])
-        await fails(open({ hf, ...options }), 'invalid-argument');
+    async 'options that would have no effect are refused'({ open, locks }) {
+      for (const options of [{ ttl: '5s' }, { namespace: 'a/' }, { idleTimeout: 0 }])
+        await fails(open({ locks, ...options }), 'invalid-argument');
     },
-    async 'each call refuses a mistyped option, and work that is no function'({ db, hf, a, b }) {
-      await using grant = await hf.lock(a).acquire();
+    async 'each call refuses a mistyped option, and work that is no function'({ db, locks, a, b }) {
+      await using grant = await locks.acquire(a);
       const wrong = { timeout: '5s' } as never;
       for (const call of [
         () => db.withLock(b, nothing, wrong),
@@ -66,12 +72,12 @@ export const HANDLE_CASES: Case[] = [
     async 'a guard with another engine than before does not open'({ db, open, a, selling }) {
       await db.withLock(a, selling('ann'));
       await using engine = openMemoryEngine();
-      await using hf = await connect(engine);
-      await fails(open({ hf }), 'wrong-lock');
+      await using locks = await connect(engine);
+      await fails(open({ locks }), 'backend-mismatch');
     },
     async 'work that never uses its transaction is named in the log, once'({
       open,
-      locks,
+      locksUrl,
       a,
       b,
       c,
@@ -79,7 +85,7 @@ export const HANDLE_CASES: Case[] = [
     }) {
       const warnings: unknown[] = [];
       const db = await open({
-        locks,
+        locks: locksUrl,
         log: (_, text, { name }) => /not used/.test(text) && warnings.push(name),
       });
       await db.withLock(a, selling('ann'));
@@ -88,34 +94,34 @@ export const HANDLE_CASES: Case[] = [
     },
     async 'close ends waits, and leaves a client that was passed in open'({
       open,
-      hf,
+      locks,
       other,
       a,
       b,
       selling,
       expectSales,
     }) {
-      const db = await open({ hf });
+      const db = await open({ locks });
       await db.withLock(b, selling('first'));
-      await using _ = await other.hf.lock(a).acquire();
+      await using _ = await other.locks.acquire(a);
       const waiting = assert.rejects(db.withLock(a, selling('late')), { code: 'closed' });
-      await waitForQueue(hf, a, 1);
+      await waitForQueue(locks, a, 1);
       await Promise.all([db.close(), waiting]);
-      await (await open({ hf })).withLock(b, selling('second'));
+      await (await open({ locks })).withLock(b, selling('second'));
       await expectSales('first', 'second');
     },
   }),
   ...cases(['work that awaits'], {
     async 'a drain waits for running work, and for its nested calls'({
       open,
-      hf,
       locks,
+      locksUrl,
       a,
       b,
       selling,
       expectSales,
     }) {
-      for (const options of [{ hf }, { locks, log: nothing }]) {
+      for (const options of [{ locks }, { locks: locksUrl, log: nothing }]) {
         const db = await open(options);
         const goOn = await stayInside((stay) =>
           db.withLock(a, () => stay().then(() => db.withLock(b, selling('ann')))),
@@ -124,9 +130,17 @@ export const HANDLE_CASES: Case[] = [
       }
       await expectSales('ann', 'ann');
     },
-    async 'close rolls back running work at once'({ db, open, hf, a, sell, selling, expectSales }) {
-      const closing = await open({ hf });
-      await using grant = await hf.lock(a).acquire();
+    async 'close rolls back running work at once'({
+      db,
+      open,
+      locks,
+      a,
+      sell,
+      selling,
+      expectSales,
+    }) {
+      const closing = await open({ locks });
+      await using grant = await locks.acquire(a);
       const goOn = await stayInside((stay) =>
         closing.enter(grant, (tx) => Promise.resolve(sell(tx, 'half')).then(stay)),
       );

@@ -12,13 +12,13 @@ export const JOB_CASES: Case[] = [
   ...cases(['jobs'], {
     async 'a tick starts a job, which commits, calls and stores'({
       open,
-      hf,
+      locks,
       a,
       b,
       selling,
       expectSales,
     }) {
-      const db = await open({ hf });
+      const db = await open({ locks });
       const payload = { text: `😀 '"?$1:name\\` };
       const jobs = db.defineJob(
         a,
@@ -62,7 +62,7 @@ export const JOB_CASES: Case[] = [
     },
     async 'a lost commit of a job is repeated, but in a new attempt if the client tracks changes'({
       open,
-      hf,
+      locks,
       client,
       tracksChanges,
       a,
@@ -74,7 +74,7 @@ export const JOB_CASES: Case[] = [
         await sell(tx, `run ${++runs}`);
         if (runs === 1) await client.cut(tx, a);
       };
-      const jobs = (await open({ hf })).defineJob(
+      const jobs = (await open({ locks })).defineJob(
         a,
         (_, job) => job.saveCheckpoint(1, work).then(() => job.attempt),
         { retries: 0, initialCheckpoint: 0 },

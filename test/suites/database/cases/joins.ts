@@ -18,22 +18,22 @@ export const JOIN_CASES: Case[] = [
   ...cases(['work that awaits', 'joining a lock'], {
     async 'a joined lock commits with its caller, and is held until then'({
       db,
-      hf,
+      locks,
       a,
       b,
       sell,
       selling,
       expectSales,
     }) {
-      const older = await hf.lock(b).run(String);
+      const older = await locks.withLock(b, String);
       await db.withLock(a, async (tx) => {
         await sell(tx, 'debit');
         await db.withLock([a, b], selling('credit'), { tx });
         await expectSales();
-        assert.ok(!(await isFree(hf, b)));
+        assert.ok(!(await isFree(locks, b)));
       });
-      assert.ok(await isFree(hf, b));
-      await fails(db.enter(older, selling('stale'), { lock: b }), 'stale');
+      assert.ok(await isFree(locks, b));
+      await fails(db.enter(older, selling('stale'), { lock: b }), 'stale-token');
       await expectSales('debit', 'credit');
     },
     async 'nothing commits if joined work fails or is not awaited'({
@@ -62,7 +62,7 @@ export const JOIN_CASES: Case[] = [
     },
     async 'a transaction commits although a lock that it wanted to join was not free'({
       db,
-      hf,
+      locks,
       other,
       a,
       b,
@@ -71,10 +71,10 @@ export const JOIN_CASES: Case[] = [
       selling,
       expectSales,
     }) {
-      await using _ = await other.hf.lock(c).acquire();
+      await using _ = await other.locks.acquire(c);
       await db.withLock(a, async (tx) => {
         await fails(db.withLock([b, c], selling('joined'), { tx, wait: 0 }), 'not-acquired');
-        assert.ok(await isFree(hf, b));
+        assert.ok(await isFree(locks, b));
         await sell(tx, 'outer');
       });
       await expectSales('outer');
@@ -90,19 +90,19 @@ export const JOIN_CASES: Case[] = [
       const call = db.withLock(a, async (tx, { signal }) => {
         // With `ttl`, the lock is a lease on PostgreSQL, too.
         await db.withLock(b, selling('joined'), { tx, ttl: '1m' });
-        await other.hf.lock(b).forceRelease({ reason: 'a test' });
+        await other.locks.forceRelease(b, { reason: 'a test' });
         if (!signal.aborted) await once(signal, 'abort');
       });
-      await fails(call, 'grant-lost', 'unknown');
+      await fails(call, 'lock-lost', 'unknown');
       await expectSales();
     },
     async 'joined work sees what the holder before it has written'({ db, client, other, a, b }) {
-      const grant = await other.hf.lock(b).acquire();
+      const grant = await other.locks.acquire(b);
       const join = (tx: unknown) =>
         db.withLock(b, (same) => client.countSales(same, a), { tx, ...SOON });
       // MongoDB reads from a snapshot, so the transaction has to begin again.
       const seen = db.withLock(a, join, { repeat: true });
-      await waitForQueue(other.hf, b, 1);
+      await waitForQueue(other.locks, b, 1);
       await other.db.enter(grant, other.selling('before')).finally(grant.release);
       assert.equal(await seen, 1);
     },
@@ -128,21 +128,21 @@ export const JOIN_CASES: Case[] = [
       a,
       b,
     }) {
-      const grant = await other.hf.lock(b).acquire();
+      const grant = await other.locks.acquire(b);
       const plain = db.withLock(b, nothing);
-      await waitForQueue(other.hf, b, 1);
+      await waitForQueue(other.locks, b, 1);
       const join = (tx: unknown) => db.withLock(b, nothing, { tx, ...SOON });
       const joiners = Array.from({ length: POOL_SIZE - 1 }, (_, at) =>
         db.withLock(`${a}/${at}`, join, { repeat: true }),
       );
-      await waitForQueue(other.hf, b, POOL_SIZE);
+      await waitForQueue(other.locks, b, POOL_SIZE);
       await Promise.all([grant.release(), plain, ...joiners]);
     },
-    async 'tx takes only a transaction, and within only a grant'({ db, hf, a, b }) {
+    async 'tx takes only a transaction, and within only a grant'({ db, locks, a, b }) {
       await db.withLock(a, (tx) =>
         assert.rejects(db.withLock(b, nothing, { within: tx as never }), /pass \{ tx \}/),
       );
-      await hf.lock(a).run(async (grant) => {
+      await locks.withLock(a, async (grant) => {
         await fails(db.withLock(b, nothing, { tx: grant }), 'invalid-argument');
         await fails(db.withLock(a, nothing, { within: grant }), 'deadlock');
       });

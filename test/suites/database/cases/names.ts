@@ -17,21 +17,21 @@ const listNames = (prefix: string, length: number) =>
 
 export const NAME_CASES: Case[] = [
   ...cases([], {
-    async 'a call takes from 0 to 1,000 names'({ db, hf, a, selling, expectSales }) {
+    async 'a call takes from 0 to 1,000 names'({ db, locks, a, selling, expectSales }) {
       const last = `${a}/999`;
-      const older = await hf.lock(last).run(String);
+      const older = await locks.withLock(last, String);
       await db.withLock([], selling('none'));
       await db.withLock([last, ...listNames(a, 1_000)], selling('all'));
       await fails(db.withLock(listNames(a, 1_001), selling('more')), 'resource-exhausted');
-      await fails(db.enter(older, selling('stale'), { lock: last }), 'stale');
+      await fails(db.enter(older, selling('stale'), { lock: last }), 'stale-token');
       await expectSales('none', 'all');
     },
-    async 'the refusal of several names tells which one is stale'({ db, open, hf, a, b }) {
+    async 'the refusal of several names tells which one is stale'({ db, open, locks, a, b }) {
       const refusals: RefusalEvent[] = [];
-      const guard = await open({ hf, onRefuse: (refusal) => void refusals.push(refusal) });
-      const older = await hf.locks([a, b]).run(String);
+      const guard = await open({ locks, onRefuse: (refusal) => void refusals.push(refusal) });
+      const older = await locks.withLock([a, b], String);
       await db.withLock(b, nothing);
-      await fails(guard.enter(older, nothing, { lock: a }), 'stale');
+      await fails(guard.enter(older, nothing, { lock: a }), 'stale-token');
       assert.equal(refusals.length, 1);
       const { resource, mark } = refusals[0]!;
       // Only `b` has a newer mark. An engine in the same database needs no mark to know that `a` was released.
@@ -45,19 +45,19 @@ export const NAME_CASES: Case[] = [
       selling,
       expectSales,
     }) {
-      const grant = await other.hf.lock(a).acquire();
+      const grant = await other.locks.acquire(a);
       const both = db.withLock([b, a], selling('both'));
-      await waitForQueue(other.hf, a, 1);
-      assert.ok(await isFree(other.hf, b));
+      await waitForQueue(other.locks, a, 1);
+      assert.ok(await isFree(other.locks, b));
       // `both` waits until this call has ended, so it would block this call for ever if it held `b`.
       await db.withLock(b, selling('second')).finally(grant.release);
       await both;
       await expectSales('second', 'both');
     },
-    async 'a call that does not get one of many names keeps none'({ db, hf, other, a, b }) {
-      await using _ = await other.hf.lock(b).acquire();
+    async 'a call that does not get one of many names keeps none'({ db, locks, other, a, b }) {
+      await using _ = await other.locks.acquire(b);
       await fails(db.withLock([...listNames(a, 40), b], nothing, { wait: 0 }), 'not-acquired');
-      assert.ok((await isFree(hf, `${a}/0`)) && (await isFree(hf, `${a}/9`)));
+      assert.ok((await isFree(locks, `${a}/0`)) && (await isFree(locks, `${a}/9`)));
     },
     async 'a name that is lost during the wait for a later one is taken again'({
       db,
@@ -67,21 +67,21 @@ export const NAME_CASES: Case[] = [
       selling,
       expectSales,
     }) {
-      const grant = await other.hf.lock(b).acquire();
+      const grant = await other.locks.acquire(b);
       const both = db.withLock([a, b], selling('both'));
-      await waitForQueue(other.hf, b, 1);
-      await other.hf.lock(a).forceRelease({ reason: 'a test' });
+      await waitForQueue(other.locks, b, 1);
+      await other.locks.forceRelease(a, { reason: 'a test' });
       await other.db.withLock(a, other.selling('first')).finally(grant.release);
       await both;
       await expectSales('first', 'both');
     },
     async 'calls with a ttl keep their order across processes'(scene) {
       const { other, a, expectSales } = scene;
-      const grant = await other.hf.lock(a).acquire();
+      const grant = await other.locks.acquire(a);
       const calls = [];
       for (const [at, { db, selling }] of [scene, scene, other].entries()) {
         calls.push(db.withLock(a, selling(`${at}`), { ttl: '10s' }));
-        await waitForQueue(other.hf, a, at + 1);
+        await waitForQueue(other.locks, a, at + 1);
       }
       await Promise.all([grant.release(), ...calls]);
       await expectSales('0', '1', '2');
@@ -105,14 +105,14 @@ export const NAME_CASES: Case[] = [
           }),
         );
         const both = other.db.withLock([a, b], other.selling('list'));
-        await waitForQueue(other.hf, a, 1);
+        await waitForQueue(other.locks, a, 1);
         await Promise.all([goOn(), both]);
       }
       await expectSales('nested', 'list', 'nested', 'list');
     },
     async 'the loss of the last of many leases stops the work'({
       db,
-      hf,
+      locks,
       a,
       b,
       sell,
@@ -121,11 +121,11 @@ export const NAME_CASES: Case[] = [
       const work = async (tx: unknown, { signal }: { signal: AbortSignal }) => {
         await sell(tx, 'half');
         const aborted = new Promise((resolve) => signal.addEventListener('abort', resolve));
-        await Promise.all([hf.lock(b).forceRelease({ reason: 'a test' }), aborted]);
+        await Promise.all([locks.forceRelease(b, { reason: 'a test' }), aborted]);
       };
       await fails(
         db.withLock([...listNames(a, 40), b], work, { ttl: '10s' }),
-        'grant-lost',
+        'lock-lost',
         'unknown',
       );
       await expectSales();

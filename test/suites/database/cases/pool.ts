@@ -14,9 +14,9 @@ export const POOL_CASES: Case[] = cases(
       selling,
       expectSales,
     }) {
-      const grant = await other.hf.lock(a).acquire();
+      const grant = await other.locks.acquire(a);
       const waiting = db.withLock(a, selling('busy'));
-      await waitForQueue(other.hf, a, 1);
+      await waitForQueue(other.locks, a, 1);
       const holders = await Promise.all(
         Array.from({ length: POOL_SIZE }, () => stayInside(client.transact)),
       );

@@ -51,7 +51,7 @@ export const REPEAT_CASES: Case[] = [
       assert.deepEqual([codes, runs > 2], [['done', 'done'], true]);
     },
     async 'a conflict uses up no retry of a job'(scene) {
-      const db = await scene.open({ hf: scene.hf });
+      const db = await scene.open({ locks: scene.locks });
       const { codes } = await collide(scene, (name, work) =>
         db
           .defineJob(name, (_, job) => job.complete(work), { retries: 0 })

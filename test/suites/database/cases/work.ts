@@ -9,7 +9,7 @@ export const WORK_CASES: Case[] = [
   ...cases([], {
     async 'work gets a transaction and a signal, under a lock and under a grant'({
       db,
-      hf,
+      locks,
       a,
       sell,
       expectSales,
@@ -19,22 +19,22 @@ export const WORK_CASES: Case[] = [
         return sell(tx, 'ann');
       };
       await db.withLock(a, work);
-      await hf.lock(a).run((grant) => db.enter(grant, work));
+      await locks.withLock(a, (grant) => db.enter(grant, work));
       await expectSales('ann', 'ann');
     },
-    async 'an error of the work reaches the caller, and frees the lock'({ db, hf, a }) {
+    async 'an error of the work reaches the caller, and frees the lock'({ db, locks, a }) {
       const fail = (): never => {
         throw FAILURE;
       };
       await assert.rejects(db.withLock(a, fail), (error) => error === FAILURE);
-      assert.ok(await isFree(hf, a));
+      assert.ok(await isFree(locks, a));
     },
     async 'a call that does not wait takes a free lock'({ db, a, selling, expectSales }) {
       await againIfLate(TRY_TIMEOUT_MS, () => db.withLock(a, selling('tried'), { wait: 0 }));
       await expectSales('tried');
     },
     async 'wait and signal end the wait for a lock'({ db, other, a, selling, expectSales }) {
-      await using _ = await other.hf.lock(a).acquire();
+      await using _ = await other.locks.acquire(a);
       await fails(db.withLock(a, selling('late'), { wait: 0 }), 'not-acquired');
       const controller = new AbortController();
       const options = { signal: controller.signal, onWait: () => controller.abort() };
@@ -54,7 +54,7 @@ export const WORK_CASES: Case[] = [
     }) {
       const buy = async (tx: unknown) =>
         (await client.countSales(tx, a)) === 0 && (await sell(tx, 'ann'));
-      const second = await open({ hf: other.hf });
+      const second = await open({ locks: other.locks });
       await Promise.all([db, second, db, second].map((one) => one.withLock(a, buy)));
       await expectSales('ann');
     },
@@ -76,13 +76,13 @@ export const WORK_CASES: Case[] = [
     },
     async 'work that awaits a slow service outlasts idleTimeout and wait, and keeps its lock'({
       open,
-      hf,
+      locks,
       other,
       a,
       sell,
       expectSales,
     }) {
-      const db = await open({ hf, idleTimeout: '3s' });
+      const db = await open({ locks, idleTimeout: '3s' });
       const goOn = await stayInside((stay) =>
         db.withLock(a, (tx) => stay().then(() => sell(tx, 'slow')), { wait: '3s' }),
       );
@@ -94,7 +94,7 @@ export const WORK_CASES: Case[] = [
     async 'aborted work writes nothing more, and keeps its locks until it settles'({
       canJoin,
       db,
-      hf,
+      locks,
       a,
       b,
       sell,
@@ -107,7 +107,7 @@ export const WORK_CASES: Case[] = [
         await (canJoin ? db.withLock(b, selling('half'), { tx }) : sell(tx, 'half'));
         controller.abort();
         const [late] = await Promise.allSettled([pause(200).then(() => sell(tx, 'late'))]);
-        seen = [signal.aborted, late.status, await isFree(hf, a), await isFree(hf, b)];
+        seen = [signal.aborted, late.status, await isFree(locks, a), await isFree(locks, b)];
       };
       const names = canJoin ? a : [a, b];
       await fails(db.withLock(names, work, { signal: controller.signal }), 'cancelled', 'unknown');
@@ -148,7 +148,7 @@ export const WORK_CASES: Case[] = [
     },
     async 'work whose lock was broken writes nothing, and does not hold up the next holder'({
       db,
-      hf,
+      locks,
       other,
       a,
       sell,
@@ -161,7 +161,7 @@ export const WORK_CASES: Case[] = [
           await sell(tx, 'late');
         }),
       );
-      await hf.lock(a).forceRelease({ reason: 'a test' });
+      await locks.forceRelease(a, { reason: 'a test' });
       await other.db.withLock(a, other.selling('next'), SOON);
       await assert.rejects(goOn(), { outcome: 'unknown' });
       await expectSales('next');

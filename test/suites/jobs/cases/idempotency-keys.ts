@@ -132,13 +132,13 @@ export const IDEMPOTENCY_CASES: Case[] = [
       expectRows,
     }) {
       const [holder, receiver] = [await open({ locks }), await open()];
-      const grant = await holder.db.client.lock('seat').acquire();
+      const grant = await holder.db.client.acquire('seat');
       const shown = { fence: String(grant), lock: `${namespace}seat` };
       await receiver.db.withIdempotencyKey('a', writing('sent', receiver), shown);
       await grant.release();
       await holder.db.withIdempotencyKey('b', writing('locked', holder), { lock: 'seat' });
-      await fails(receiver.db.withIdempotencyKey('c', fail, shown), 'stale');
-      await fails(receiver.db.effect('c', fail, { payload: null, ...shown, store: fail }), 'stale');
+      await fails(receiver.db.withIdempotencyKey('c', fail, shown), 'stale-token');
+      await fails(receiver.db.effect('c', fail, { payload: null, ...shown, store: fail }), 'stale-token');
       await expectRows('sent', 'locked');
     },
   }),

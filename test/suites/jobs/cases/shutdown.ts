@@ -41,14 +41,14 @@ export const SHUTDOWN_CASES: Case[] = cases([], {
     locks,
     namespace,
   }) {
-    await using hf = await connect(locks, { namespace });
+    await using lockClient = await connect(locks, { namespace });
     const ways = {
       close: (old: Guard) => old.close(),
       drain: (old: Guard) => old.close({ drain: '1h' }),
-      client: () => hf.close({ drain: '1h' }),
+      client: () => lockClient.close({ drain: '1h' }),
     };
     for (const [way, close] of Object.entries(ways)) {
-      const [old, stop] = [await open(way === 'client' ? { hf } : {}), new Stop()];
+      const [old, stop] = [await open(way === 'client' ? { locks: lockClient } : {}), new Stop()];
       const calls: string[] = [];
       // The work swallows errors, as a loop over customers may.
       const work = async (_: undefined, job: Job<unknown>) => {

@@ -47,8 +47,8 @@ async function churn(names: number, stepMs: number) {
   // With one witness down, the leader needs each of the others.
   group.network = async (sent) =>
     sent.to === 'd' ? new Response('', { status: 503 }) : group.deliver(sent);
-  await using hf = await connect('memory:', { clock });
-  const leadership = await hf.election('leader', { witnesses: group.open('alice') }).campaign();
+  await using locks = await connect('memory:', { clock });
+  const leadership = await locks.election('leader', { witnesses: group.open('alice') }).campaign();
   const { votes } = group.members[0]!;
   const { text: holder, secret } = group.keys.alice;
   const { publicKey, privateKey } = generateKeyPairSync('ed25519');

@@ -128,11 +128,7 @@ export function* inChunks<T>(items: readonly T[], size: number = KEYS_PER_TXN): 
 
 /** Whether the same request may succeed later. An operator ends `history-regressed`, and a server that stops cancels calls. */
 export function mayPass(error: unknown): boolean {
-  return (
-    isTransient(error) ||
-    HoldfastError.is(error, 'history-regressed') ||
-    HoldfastError.is(error, 'cancelled')
-  );
+  return isTransient(error) || HoldfastError.is(error, 'history-regressed', 'cancelled');
 }
 
 export function isOutdated(error: unknown): boolean {

@@ -184,8 +184,7 @@ async function breakHold(session: Session, hold: Hold, note: string): Promise<Re
     try {
       if (await change(session, holder, writes)) return DONE;
     } catch (error) {
-      const isNoteRefused =
-        HoldfastError.is(error, 'no-space') || HoldfastError.is(error, 'lease-not-found');
+      const isNoteRefused = HoldfastError.is(error, 'no-space', 'lease-not-found');
       if (!hasNote || !isNoteRefused) throw error;
       hasNote = false;
     }

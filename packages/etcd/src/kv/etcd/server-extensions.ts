@@ -41,7 +41,7 @@ export function createSealer(channel: Channel): Sealer {
 function toGrantLost(error: unknown): never {
   if (attachedStatus(error)?.code !== FAILED_PRECONDITION) throw error;
   const { message } = HoldfastError.from(error);
-  throw new HoldfastError('grant-lost', message, { cause: error });
+  throw new HoldfastError('lock-lost', message, { cause: error });
 }
 
 /** Whether this is a Holdfast server. It has a service that etcd does not have. */

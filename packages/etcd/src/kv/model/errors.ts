@@ -19,7 +19,7 @@ export const KV_ERROR_CODES = {
   'lease-not-found': 'session-lost',
   'lease-exists': 'conflict',
   'lease-ttl-too-large': 'invalid-argument',
-  'not-leader': 'grant-lost',
+  'not-leader': 'lock-lost',
   'no-leader': 'not-found',
 } as const;
 

@@ -19,7 +19,7 @@ interface SealRequest {
 
 /** An authority that can sign tokens. */
 export interface Sealer {
-  /** Errors: `grant-lost` if the key is not held with this token; `lease-not-found`. */
+  /** Errors: `lock-lost` if the key is not held with this token; `lease-not-found`. */
   seal(
     request: SealRequest,
     options?: { readonly signal?: AbortSignal | undefined },

@@ -42,18 +42,18 @@ export async function serveConsole(
   if (!METHODS.includes(exchange.method))
     return respond(exchange, page(405, 'text/plain', 'Method Not Allowed\n'));
   await using engine = etcdEngine(kv, { clock });
-  let hf: Client | undefined;
+  let locks: Client | undefined;
   const handle = consoleSite(PATH, {
     storesFor(namespace) {
       // The session of an action ends before its first renewal.
-      hf = new Client(engine, { namespace, clock, holder: 'console', ttl: '1m', log: () => {} });
-      return findStores(hf);
+      locks = new Client(engine, { namespace, clock, holder: 'console', ttl: '1m', log: () => {} });
+      return findStores(locks);
     },
     about: { isServer: true, label: exchange.header('host') ?? 'server' },
     demoButtons,
     mayChange: (key) => mayWrite(kv, key),
   });
-  const response = await handle(toRequest(exchange)).finally(() => hf?.close());
+  const response = await handle(toRequest(exchange)).finally(() => locks?.close());
   const body = await response.text();
   respond(exchange, {
     status: response.status,

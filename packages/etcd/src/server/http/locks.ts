@@ -40,12 +40,12 @@ async function answer(exchange: Exchange, gateway: Gateway, backend: Backend): P
   const wait = backend.availability.link(exchange.signal);
   try {
     await using engine = etcdEngine(callerKv(caller, backend.kv.capabilities), { clock });
-    await using hf = await connect(engine, {
+    await using locks = await connect(engine, {
       clock,
       log: (level, message) => level === 'error' && log?.(level, message, {}),
     });
     // The server authorizes each call of this client for its user.
-    const handle = lockApiHandler(hf, { path: '/', authorize: () => true });
+    const handle = lockApiHandler(locks, { path: '/', authorize: () => true });
     return await handle(toRequest(exchange, wait.signal));
   } finally {
     wait.unlink();

@@ -106,9 +106,9 @@ describe('locks', () => {
     await kv.grantLease({ id: 7n, ttlMs: 60_000 });
     await client.unary(LockService.Lock, { name, lease: 7n });
     await client.unary(KVService.Put, { key: utf8('a-key-like-no-other') });
-    const hf = await connect(`etcd://127.0.0.1:${server.port}`);
-    await hf.lock('a-name-like-no-other-either').run(() => undefined);
-    await hf.close();
+    const locks = await connect(`etcd://127.0.0.1:${server.port}`);
+    await locks.withLock('a-name-like-no-other-either', () => undefined);
+    await locks.close();
     expect(await read(server)).not.toContain('like-no-other');
   });
 });

@@ -42,7 +42,7 @@ const SLASH = 0x2f;
 
 /**
  * Checks the caller's permission and reads the claim linearizably. Throws `invalid-argument` if the
- * key is not a claim, and `grant-lost` if the client does not hold it.
+ * key is not a claim, and `lock-lost` if the client does not hold it.
  */
 export async function heldClaim(
   backend: Backend,
@@ -115,5 +115,5 @@ function resourceOf(name: Bytes): string {
 }
 
 function notHeld(why: string): HoldfastError {
-  return new HoldfastError('grant-lost', `not held: ${why}`);
+  return new HoldfastError('lock-lost', `not held: ${why}`);
 }

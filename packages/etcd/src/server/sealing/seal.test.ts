@@ -111,7 +111,7 @@ describe('a seal', () => {
     clock.advance(6_000);
     // The expired lease deletes the claim, perhaps a moment later.
     await expect(sealed(short)).rejects.toMatchObject({
-      code: expect.stringMatching(/^(lease-not-found|grant-lost)$/),
+      code: expect.stringMatching(/^(lease-not-found|lock-lost)$/),
     });
   });
 
@@ -120,7 +120,7 @@ describe('a seal', () => {
     const holder = await claim('a');
     const waiter = await claim('a');
     expect((await sealed(holder)).claims.resource).toBe('a');
-    await expect(sealed(waiter)).rejects.toMatchObject({ code: 'grant-lost' });
+    await expect(sealed(waiter)).rejects.toMatchObject({ code: 'lock-lost' });
     await kv.revokeLease(holder.lease);
     expect((await sealed(waiter)).claims.resource).toBe('a');
   });
@@ -132,7 +132,7 @@ describe('a seal', () => {
     }
     const [holder, waiter] = [await claim('a'), await claim('a')];
     expect((await sealed(holder)).claims.resource).toBe('a');
-    await expect(sealed(waiter)).rejects.toMatchObject({ code: 'grant-lost' });
+    await expect(sealed(waiter)).rejects.toMatchObject({ code: 'lock-lost' });
     expect(kv.mostKeys).toBe(4_096);
   });
 

@@ -104,7 +104,7 @@ class Contest {
   }
 
   ourLock(client: Client): Increment {
-    return async () => await client.lock('interop/lock').run(() => this.#increment('ours'));
+    return async () => await client.withLock('interop/lock', () => this.#increment('ours'));
   }
 
   /**

@@ -47,17 +47,17 @@ const find = (findings: readonly Finding[], check: string): Finding | undefined 
 
 test('the doctor and the metrics name a failing schedule in a namespace', async () => {
   const url = join(home, 'locks');
-  await using hf = await connect(url, { namespace: 'shop/', log: () => {} });
+  await using locks = await connect(url, { namespace: 'shop/', log: () => {} });
   const registry = new Registry();
-  findingMetrics(registry, hf);
+  findingMetrics(registry, locks);
   const counts = async (n: number) =>
     (await registry.metrics()).includes(`holdfast_findings{kind="failing-schedule"} ${n}`);
   expect(await counts(0)).toBe(true);
-  await runOnce(hf, 'billing', () => Promise.reject(new Error('no paper')));
+  await runOnce(locks, 'billing', () => Promise.reject(new Error('no paper')));
   await eventually(() => counts(1), 'the finding');
   const { findings } = await doctor('--url', url, '--namespace', 'shop/');
   expect(find(findings, 'failing-schedule')?.text).toContain('billing');
-  await hf.close();
+  await locks.close();
   expect(await registry.metrics()).toContain('holdfast_findings{kind="unread"} 1');
 });
 

@@ -64,8 +64,8 @@ function listSteps(findings: readonly Finding[]): string[] {
 
 async function examine(stores: CommandStores): Promise<Finding[]> {
   const version = ok('version', `holdfast ${VERSION}, Node.js ${process.versions.node}`);
-  const { hf, findings } = await checkEngine(stores);
-  const troubles = await checkTrouble(stores, hf);
+  const { locks, findings } = await checkEngine(stores);
+  const troubles = await checkTrouble(stores, locks);
   if (findings.length > 0) return [version, ...findings, ...troubles];
   if (troubles.length === 0)
     return [version, fault('locks', stores.explainAbsence().message, ABSENCE_ADVICE)];
@@ -74,25 +74,27 @@ async function examine(stores: CommandStores): Promise<Finding[]> {
 }
 
 /** Has no findings if there is no engine. Returns the client if the engine works. */
-async function checkEngine(stores: CommandStores): Promise<{ hf?: Client; findings: Finding[] }> {
+async function checkEngine(
+  stores: CommandStores,
+): Promise<{ locks?: Client; findings: Finding[] }> {
   const { engineUrl: url } = stores;
   const findings: Finding[] = [];
   if (url === undefined) return { findings };
   // Checks the disk and the file system first, because they may explain why the store cannot be opened.
   if (isDirectory(url) && existsSync(pathOf(url))) findings.push(...checkDirectory(pathOf(url)));
   try {
-    const hf = await stores.findClient();
-    if (!hf) return { findings };
+    const locks = await stores.findClient();
+    if (!locks) return { findings };
     findings.push(ok('locks', `read from ${stores.engineName}`));
     if (/^etcd\S*:/i.test(url))
       findings.push(...(await (await import('./server.ts')).checkServer(url)));
     // Before the first lock, because a full Redis grants none.
-    if (isRedis(url)) findings.push(...(await checkRedis(url, hf.engine.properties.warning)));
-    const { latency, grant } = await measure(hf);
+    if (isRedis(url)) findings.push(...(await checkRedis(url, locks.engine.properties.warning)));
+    const { latency, grant } = await measure(locks);
     findings.push(latency);
     if (isDirectory(url)) findings.push(checkClock(undefined));
     else if (/^postgres/i.test(url)) findings.push(...(await checkPostgres(url, grant)));
-    return { hf, findings };
+    return { locks, findings };
   } catch (error) {
     const serverAdvice = HoldfastError.is(error, 'unsupported') ? error.message : SERVER_ADVICE;
     const advice = isDirectory(url) ? DIRECTORY_ADVICE : serverAdvice;
@@ -102,13 +104,12 @@ async function checkEngine(stores: CommandStores): Promise<{ hf?: Client; findin
 }
 
 /** Acquires and releases a lock of its own. */
-async function measure(hf: Client): Promise<{ latency: Finding; grant: FreshGrant }> {
-  const lock = hf.lock(`holdfast-doctor/${process.pid}`);
+async function measure(locks: Client): Promise<{ latency: Finding; grant: FreshGrant }> {
   const times: number[] = [];
   let grant: FreshGrant;
   do {
     const beganMs = performance.now();
-    const held = await lock.acquire();
+    const held = await locks.acquire(`holdfast-doctor/${process.pid}`);
     grant = { token: held.token, authorityName: held.authorityName };
     await held.release();
     times.push(performance.now() - beganMs);

@@ -12,12 +12,12 @@ const SHOWN_PER_KIND = 10;
 const WAIT_MS = 15_000;
 const NAME_NAMESPACE = 'name the namespace of your application with --namespace';
 
-/** Without `hf`, it checks only the database. */
+/** Without `locks`, it checks only the database. */
 export async function checkTrouble(
   stores: CommandStores,
-  hf: Client | undefined,
+  locks: Client | undefined,
 ): Promise<Finding[]> {
-  const seen = await diagnose(stores.withClient(hf), WAIT_MS);
+  const seen = await diagnose(stores.withClient(locks), WAIT_MS);
   const troubles = [...describeTroubles(seen, stores), ...seen.gaps.map(describeGap)];
   const others = seen.work?.otherNamespaces ?? [];
   return [

@@ -36,8 +36,8 @@ This command is for your own migrations. For Holdfast's own schema, see holdfast
     const signal = runner.stopping;
     try {
       const locks = url ?? process.env.HOLDFAST_URL ?? database.url;
-      await using hf = await openClient({ url: locks, wait, ttl }, { engine: { signal } });
-      return await migrate(database, await hf.lock(name).acquire({ wait, signal }), runner);
+      await using lockClient = await openClient({ url: locks, wait, ttl }, { engine: { signal } });
+      return await migrate(database, await lockClient.acquire(name, { wait, signal }), runner);
     } catch (error) {
       if (signal.aborted && runner.exitCode) return runner.exitCode;
       throw error;

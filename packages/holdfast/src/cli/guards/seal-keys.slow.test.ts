@@ -12,8 +12,8 @@ async function startServer(directory: string): Promise<Serving> {
 }
 
 async function readSigningKeyId(port: number): Promise<string> {
-  await using hf = await connect(`etcd://127.0.0.1:${port}`);
-  const { seal } = await hf.lock('orders/42').run((grant) => grant.sealedToken());
+  await using locks = await connect(`etcd://127.0.0.1:${port}`);
+  const { seal } = await locks.withLock('orders/42', (grant) => grant.sealedToken());
   return seal.split('.')[1]!;
 }
 

@@ -16,13 +16,13 @@ export const command = keyCommand('del')
 More than 100 keys are deleted in several steps.
 The exit code is ${EXIT.free} if there is no such key. To end a lock, use "holdfast lock break" instead.`)
   .handle(async ({ key, prefix, ...values }) => {
-    await using hf = await openToRead(values);
+    await using locks = await openToRead(values);
     let deleted = 0;
-    for await (const page of readRecords(hf, key, prefix)) {
-      // `hf.transact` would refuse an engine that is not durable.
-      await withLimits(hf.context, LIMIT, (signal) =>
+    for await (const page of readRecords(locks, key, prefix)) {
+      // `locks.transact` would refuse an engine that is not durable.
+      await withLimits(locks.context, LIMIT, (signal) =>
         commit(
-          hf.context,
+          locks.context,
           (transaction) => {
             for (const record of page) transaction.delete(record.key);
           },

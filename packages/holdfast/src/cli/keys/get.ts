@@ -12,9 +12,9 @@ export const command = keyCommand('get')
 With --prefix each line has a key, a tab and its value. Control characters are escaped, except in a single value
 that goes to a pipe or a file. The exit code is ${EXIT.free} if there is no such key.`)
   .handle(async ({ key, prefix, json, ...values }) => {
-    await using hf = await openToRead(values);
+    await using locks = await openToRead(values);
     let count = 0;
-    for await (const page of readRecords(hf, key, prefix)) {
+    for await (const page of readRecords(locks, key, prefix)) {
       count += page.length;
       for (const record of page) {
         if (json) print(JSON.stringify(record));

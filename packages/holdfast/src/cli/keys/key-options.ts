@@ -15,11 +15,11 @@ export function keyCommand(name: string) {
 
 /** Yields the record of a key, or all with a prefix. A page is small enough to be deleted in one write. */
 export async function* readRecords(
-  hf: Client,
+  locks: Client,
   key: string,
   isPrefix = false,
 ): AsyncGenerator<readonly StoredRecord[]> {
-  const read = (query: Query) => request(hf, (signal) => hf.engine.records(query, signal));
+  const read = (query: Query) => request(locks, (signal) => locks.engine.records(query, signal));
   if (isPrefix) yield* readPages(read, key, LIMITS.items);
   else yield (await read({ exactly: [key] })).items;
 }

@@ -61,7 +61,7 @@ test.skipIf(!existsSync('/dev/full')).each([
     closeSync(full);
     const [[code], message] = await Promise.all([once(child, 'close'), text(child.stderr!)]);
     expect([code, message]).toEqual([69, expect.stringContaining('cannot write the output')]);
-    expect((await owner.lock('full').inspect()).holder).toBeUndefined();
+    expect((await owner.inspect('full')).holder).toBeUndefined();
   },
 );
 

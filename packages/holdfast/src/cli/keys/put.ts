@@ -24,9 +24,9 @@ Without a value, it is read from standard input. Values are text.`)
   .option(...URL_OPTION)
   .handle(async ({ key, value, ...values }) => {
     const text = value ?? (await readInput());
-    await using hf = await openClient(values);
-    const { version } = await withLimits(hf.context, LIMIT, (signal) =>
-      commit(hf.context, (transaction) => transaction.put(key, text), signal),
+    await using locks = await openClient(values);
+    const { version } = await withLimits(locks.context, LIMIT, (signal) =>
+      commit(locks.context, (transaction) => transaction.put(key, text), signal),
     );
     if (values.json) print(JSON.stringify({ version }));
     return 0;

@@ -14,11 +14,11 @@ export const command = keyCommand('watch')
 Each line has "put", a key and its value, or "delete" and a key, with tabs between them. Control characters
 in keys and values are escaped; use --json for scripts. A value that is soon replaced may be skipped.`)
   .handle(async ({ key, prefix, json, ...values }) => {
-    await using hf = await openToRead(values);
+    await using locks = await openToRead(values);
     const stopping = new AbortController();
     void waitForStopSignal().then(() => stopping.abort());
-    const updates = whileOpen(hf.context, { signal: stopping.signal }, (signal) =>
-      hf.context.reader.followRecords(key, signal),
+    const updates = whileOpen(locks.context, { signal: stopping.signal }, (signal) =>
+      locks.context.reader.followRecords(key, signal),
     );
     for await (const change of toChanges(updates)) {
       if (!prefix && change.key !== key) continue;

@@ -32,25 +32,25 @@ type LockValues = Partial<ReturnType<typeof lockCommand>['values']>;
 
 /** Acquires the kind of lock that the flags ask for. See `acquireWith`. */
 export async function acquire(
-  hf: Client,
+  locks: Client,
   name: string,
   values: LockValues,
   signal: AbortSignal,
 ): Promise<Grant | undefined> {
-  const acquireKind = chooseKind(hf, name, values);
-  return await acquireWith(hf, name, values, (wait) => acquireKind({ wait, signal }));
+  const acquireKind = chooseKind(locks, name, values);
+  return await acquireWith(locks, name, values, (wait) => acquireKind({ wait, signal }));
 }
 
 /** Calls `take` with the timeout from `--try` or `--wait`. If `--try` finds the lock held, prints the holder and returns `undefined`. */
 export async function acquireWith<T>(
-  hf: Client,
+  locks: Client,
   name: string,
   values: LockValues,
   take: (wait: Duration | undefined) => Promise<T>,
 ): Promise<T | undefined> {
   if (values.try && values.wait !== undefined)
     throw invalidArgument('use only one of --try and --wait');
-  await refuseOwnLock(hf, name, values);
+  await refuseOwnLock(locks, name, values);
   try {
     return await take(values.try ? 0 : values.wait);
   } catch (error) {
@@ -65,7 +65,7 @@ export async function acquireWith<T>(
  * `deadlock`.
  */
 export async function refuseOwnLock(
-  hf: Client,
+  locks: Client,
   name: string,
   { try: isTry, shared, permits }: LockValues = {},
 ): Promise<void> {
@@ -76,24 +76,24 @@ export async function refuseOwnLock(
     .filter(({ kind }) => !(kind === 'semaphore' && Number(permits) > 1));
   if (own.length === 0) return;
   // The environment variables may have outlived the lock, or belong to another engine.
-  const holders = (await readLocksNamed(hf, name)).flatMap((queue) => queue.holders);
+  const holders = (await readLocksNamed(locks, name)).flatMap((queue) => queue.holders);
   if (!holders.some((claim) => own.some(({ holder }) => holder === claim.holder))) return;
   const text = `"${name}" would wait for itself: this command already runs under it. Leave out the inner lock, or use another name`;
   throw new HoldfastError('deadlock', text, { cycle: [name] });
 }
 
 function chooseKind(
-  hf: Client,
+  locks: Client,
   name: string,
   { shared, exclusive, permits }: LockValues,
 ): (options: AcquireOptions) => Promise<Grant> {
   if ([shared, exclusive, permits].filter(Boolean).length > 1)
     throw invalidArgument('use only one of --shared, --exclusive and --permits');
   if (permits !== undefined) {
-    const semaphore = hf.semaphore(name, permits);
+    const semaphore = locks.semaphore(name, permits);
     return (options) => semaphore.acquire(options);
   }
-  if (!shared && !exclusive) return (options) => hf.lock(name).acquire(options);
-  const lock = hf.readWriteLock(name);
+  if (!shared && !exclusive) return (options) => locks.acquire(name, options);
+  const lock = locks.readWriteLock(name);
   return (options) => lock.acquire(shared ? 'read' : 'write', options);
 }

@@ -32,11 +32,11 @@ and every user of this machine can take locks. It has no TLS: use a private netw
       throw invalidArgument(
         `other machines could take every lock at ${listen}: set HOLDFAST_API_SECRET`,
       );
-    await using hf = await openClient({ url }, { namespace });
+    await using locks = await openClient({ url }, { namespace });
     const server =
       secret === undefined
-        ? loopbackServer(lockApiHandler(hf, { path: '/', waitsMax, authorize: () => true }))
-        : createServer(toNodeHandler(lockApiHandler(hf, { path: '/', waitsMax, secret })));
+        ? loopbackServer(lockApiHandler(locks, { path: '/', waitsMax, authorize: () => true }))
+        : createServer(toNodeHandler(lockApiHandler(locks, { path: '/', waitsMax, secret })));
     const address = await listenAt(server, listen);
     const stopped = waitForStopSignal();
     printMessage(`locks: http://${address}/v1/locks`);

@@ -25,14 +25,14 @@ code is ${EXIT.free}.`)
   .option(...URL_OPTION)
   .handle(async ({ lock: name, reason, token, ...values }) => {
     if (!reason) throw invalidArgument('give the reason with --reason TEXT');
-    await using hf = await openToRead(values);
+    await using locks = await openToRead(values);
     const broken: Claim[] = [];
-    for (const queue of await readLocksNamed(hf, name)) {
+    for (const queue of await readLocksNamed(locks, name)) {
       for (const claim of queue.holders) {
         if (token !== undefined && String(claim.token) !== token) continue;
         const hold = { ...claim, name: queue.name, reason };
-        const isBroken = await withLimits(hf.context, LIMIT, (signal) =>
-          breakHold(hf.context, hold, signal),
+        const isBroken = await withLimits(locks.context, LIMIT, (signal) =>
+          breakHold(locks.context, hold, signal),
         );
         if (isBroken) broken.push(claim);
       }

@@ -49,11 +49,8 @@ async function taken(...args: string[]): Promise<string> {
 
 test('ls and who show the holder and the waiters of a lock', async () => {
   const [ann, bob] = [await server.connectAs('ann'), await server.connectAs('bob')];
-  const held = String((await ann.lock('deploy').acquire()).token);
-  bob
-    .lock('deploy')
-    .acquire()
-    .catch(() => {});
+  const held = String((await ann.acquire('deploy')).token);
+  bob.acquire('deploy').catch(() => {});
   const isWaiting = async (): Promise<boolean> =>
     (await readLocksNamed(ann, 'deploy'))[0]?.waiters.length === 1;
   await eventually(isWaiting, 'the waiter', 50_000);
@@ -83,7 +80,7 @@ test('who shows the value of a leader', async () => {
 
 test('ls selects by prefix and sorts by name, and who needs the whole name', async () => {
   const ann = await server.connectAs('ann');
-  for (const name of ['orders/2', 'other', 'orders/1']) await ann.lock(name).acquire();
+  for (const name of ['orders/2', 'other', 'orders/1']) await ann.acquire(name);
   await ann.group('workers').join();
   expect(await json(ls, 'work')).toMatchObject([{ name: 'workers', kind: 'group' }]);
   expect(await json(ls, 'orders/')).toMatchObject([{ name: 'orders/1' }, { name: 'orders/2' }]);
@@ -99,7 +96,7 @@ test('ls finds a lock behind a thousand other keys', async () => {
     const keys = Array.from({ length: 100 }, (_, i) => utf8(`a${batch}-${i}`));
     await server.kv.txn({ success: keys.map((key) => ({ type: 'put', key, value: key })) });
   }
-  await (await server.connectAs('ann')).lock('z').acquire();
+  await (await server.connectAs('ann')).acquire('z');
   expect(await json(ls)).toMatchObject([{ name: 'z' }]);
 });
 
@@ -149,7 +146,7 @@ test('a lock that was taken by hand is renewed, and released once', async () => 
 
 test('take holds for ten minutes by default, and --try names the holder', async () => {
   await taken('deploy');
-  const { holder } = await (await server.connectAs('ann')).lock('deploy').inspect();
+  const { holder } = await (await server.connectAs('ann')).inspect('deploy');
   expect(Math.round(holder!.ttlLeftMs! / 60_000)).toBe(10);
   const refused = failed(EXIT.notAcquired, `@${hostname()}`);
   expect(await server.run(take, 'deploy', '--try')).toEqual(refused);
@@ -181,7 +178,7 @@ test('a command is refused only if it would wait for the lock that it runs under
   for (const values of [{ shared: true }, { try: true }]) {
     await expect(refuseOwnLock(ann, 'a', values)).resolves.toBeUndefined();
   }
-  await ann.lock('b').acquire();
+  await ann.acquire('b');
   await expect(refuseOwnLock(ann, 'b')).resolves.toBeUndefined();
   await grant.release();
   await (await server.connectAs('bob')).readWriteLock('a').acquire('write');

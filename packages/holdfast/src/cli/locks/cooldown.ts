@@ -16,8 +16,8 @@ at once, use holdfast lock break.`)
   .option('--json', 'print {"first":true}, or false if the time is not over')
   .option(...URL_OPTION)
   .handle(async ({ lock: name, time, ...values }) => {
-    await using hf = await openClient(values);
-    const first = await hf.lock(name).cooldown(time);
+    await using locks = await openClient(values);
+    const first = await locks.cooldown(name, time);
     if (values.json) print(JSON.stringify({ first }));
     else if (!first) printMessage(`holdfast: "${name}" may not happen again yet`);
     return first ? 0 : EXIT.notAcquired;

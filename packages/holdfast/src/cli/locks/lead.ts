@@ -53,11 +53,11 @@ started again in the next term. When the command ends by itself, holdfast ends w
     };
     const signal = runner.stopping;
     try {
-      await using hf = await openToLock(values, { engine: { signal }, wait: WAIT_FOREVER });
+      await using locks = await openToLock(values, { engine: { signal }, wait: WAIT_FOREVER });
       exportUrlToChildren(values);
       warnIfLocal(values);
-      await refuseOwnLock(hf, name);
-      while (!hasEnded && !signal.aborted) await hf.election(name).lead(work, { value, signal });
+      await refuseOwnLock(locks, name);
+      while (!hasEnded && !signal.aborted) await locks.election(name).lead(work, { value, signal });
     } catch (error) {
       if (runner.exitCode === undefined) throw error;
     }

@@ -9,10 +9,10 @@ import { reservedKey } from '../../model/names.ts';
 import { request } from '../requests.ts';
 
 /** All locks, elections, semaphores and groups whose names begin with `prefix`, sorted by name. */
-export async function readLocks(hf: Client, prefix: string): Promise<Queue[]> {
+export async function readLocks(locks: Client, prefix: string): Promise<Queue[]> {
   const found = await readWithGroups(prefix, async (start) => {
     const queues: Queue[] = [];
-    for await (const page of readPages((query) => readQueues(hf, query), start))
+    for await (const page of readPages((query) => readQueues(locks, query), start))
       queues.push(...page);
     return queues;
   });
@@ -20,8 +20,8 @@ export async function readLocks(hf: Client, prefix: string): Promise<Queue[]> {
 }
 
 /** A group may have the same name as a lock. */
-export function readLocksNamed(hf: Client, name: string): Promise<Queue[]> {
-  return readWithGroups(name, async (one) => (await readQueues(hf, { exactly: [one] })).items);
+export function readLocksNamed(locks: Client, name: string): Promise<Queue[]> {
+  return readWithGroups(name, async (one) => (await readQueues(locks, { exactly: [one] })).items);
 }
 
 /** Groups have reserved names. `shop/a` may be the group `shop/a`, or the group `a` in the namespace `shop/`. */
@@ -39,8 +39,8 @@ async function readWithGroups(
   return (await Promise.all([read(name), ...groups])).flat();
 }
 
-function readQueues(hf: Client, query: Query): Promise<Page<Queue>> {
-  return request(hf, (signal) => hf.engine.queues(query, signal));
+function readQueues(locks: Client, query: Query): Promise<Page<Queue>> {
+  return request(locks, (signal) => locks.engine.queues(query, signal));
 }
 
 /** The form for `--json`. */

@@ -19,7 +19,7 @@ export const command = new Command('ls')
   .option('--json', 'print an array: [{"name":"a","kind":"lock","holders":[…],"waiters":[]}]')
   .option(...URL_OPTION)
   .handle(async ({ prefix = '', ...values }) => {
-    const { queues, place } = await searchLocks(values, (hf) => readLocks(hf, prefix));
+    const { queues, place } = await searchLocks(values, (locks) => readLocks(locks, prefix));
     if (values.json) print(JSON.stringify(queues.map(toJson)));
     else if (queues.length > 0) {
       const rows = queues.map((queue) => [

@@ -20,10 +20,10 @@ The exit code is ${EXIT.lost} if the owner no longer holds the lock. To release 
   .option(...URL_OPTION)
   .handle(async ({ lock, ...values }) => {
     const { name, owner } = parseOwnedLock(lock, values.owner);
-    await using hf = await openClient(values);
-    if (!(await hf.ownedLocks.release(name, { owner }))) {
+    await using locks = await openClient(values);
+    if (!(await locks.ownedLocks.release(name, { owner }))) {
       const text = `"${owner}" doesn't hold the lock "${name}". It may have expired or already been released.`;
-      throw new HoldfastError('grant-lost', text);
+      throw new HoldfastError('lock-lost', text);
     }
     if (values.json) print(JSON.stringify({ lock: name, owner }));
     return 0;

@@ -20,8 +20,8 @@ The exit code is ${EXIT.lost} if the owner no longer holds the lock.`)
   .option(...URL_OPTION)
   .handle(async ({ lock, ttl, ...values }) => {
     const { name, owner } = parseOwnedLock(lock, values.owner);
-    await using hf = await openClient(values);
-    const [grant] = await hf.ownedLocks.renew(name, { owner, ttl });
+    await using locks = await openClient(values);
+    const [grant] = await locks.ownedLocks.renew(name, { owner, ttl });
     if (values.json) print(JSON.stringify({ lock: name, owner, token: grant!.token }));
     return 0;
   });

@@ -331,11 +331,11 @@ test.concurrent('holdfast lead ends on a signal between two terms', async (conte
   const { start, path, untilExists } = workplace(context);
   const { child, ran } = start('lead', 'e', '--', 'sh', '-c', 'touch begun; sleep 600');
   await untilExists('begun');
-  await using hf = await connect(path('locks'));
-  const next = hf.election('e').campaign();
-  const isNext = async (): Promise<boolean> => (await hf.lock('e').inspect()).waiters.length > 0;
+  await using locks = await connect(path('locks'));
+  const next = locks.election('e').campaign();
+  const isNext = async (): Promise<boolean> => (await locks.inspect('e')).waiters.length > 0;
   await eventually(isNext, 'the next candidate');
-  await hf.lock('e').forceRelease({ reason: 'a test' });
+  await locks.forceRelease('e', { reason: 'a test' });
   await next;
   await eventually(isNext, 'the next campaign', 120_000);
   child.kill('SIGTERM');
@@ -346,8 +346,8 @@ test.concurrent('the shell and a program share a lock through its owner', async 
   const { holdfast, path } = workplace(context);
   const { out: grant } = await holdfast('lock', 'take', 'a', '--owner', 'build-81');
   const { token } = JSON.parse(grant);
-  await using hf = await connect(path('locks'));
-  const renewed = await hf.ownedLocks.renew('a', { owner: 'build-81', ttl: '1m' });
+  await using locks = await connect(path('locks'));
+  const renewed = await locks.ownedLocks.renew('a', { owner: 'build-81', ttl: '1m' });
   expect(renewed).toEqual([JSON.parse(grant)]);
   const { out } = await holdfast(
     'lock',
@@ -360,11 +360,11 @@ test.concurrent('the shell and a program share a lock through its owner', async 
     '--json',
   );
   expect(JSON.parse(out)).toEqual({ lock: 'a', owner: 'build-81', token });
-  expect((await hf.lock('a').inspect()).holder?.ttlLeftMs).toBeGreaterThan(3_000_000);
+  expect((await locks.inspect('a')).holder?.ttlLeftMs).toBeGreaterThan(3_000_000);
   const ownerless = await holdfast('lock', 'release', 'a');
   expect(ownerless).toMatchObject({ code: EXIT.usage, said: expect.stringContaining('--owner') });
   expect((await holdfast('lock', 'release', 'a', '--owner', 'build-81')).code).toBe(0);
-  expect(await hf.lock('a').tryAcquire()).toBeDefined();
+  expect(await locks.tryAcquire('a')).toBeDefined();
 });
 
 test.concurrent("an old grant can't renew or release the same user's next lock", async (context) => {
@@ -380,10 +380,10 @@ test.concurrent("an old grant can't renew or release the same user's next lock",
 
 test.concurrent('Ctrl-C ends a waiting holdfast lock take by the signal, so that its script stops', async (context) => {
   const { path } = workplace(context);
-  await using hf = await connect(path('locks'));
-  await hf.lock('a').acquire();
+  await using locks = await connect(path('locks'));
+  await locks.acquire('a');
   const taking = spawn(process.execPath, [MAIN, 'lock', 'take', 'a', '--url', path('locks')]);
-  const waiters = async (): Promise<number> => (await hf.lock('a').inspect()).waiters.length;
+  const waiters = async (): Promise<number> => (await locks.inspect('a')).waiters.length;
   await expect.poll(waiters, { timeout: 20_000 }).toBe(1);
   taking.kill('SIGINT');
   expect(await once(taking, 'exit')).toEqual([null, 'SIGINT']);

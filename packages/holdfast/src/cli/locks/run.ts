@@ -29,11 +29,11 @@ With --url kubernetes://NAMESPACE, the lock is a Lease.`)
     }
     using runner = new CommandRunner(program);
     try {
-      await using hf = await openToLock(values, { engine: { signal: runner.stopping } });
+      await using locks = await openToLock(values, { engine: { signal: runner.stopping } });
       exportUrlToChildren(values);
       // On a very busy machine, the lock may be lost before the command has started.
       while (runner.exitCode === undefined) {
-        const grant = await acquire(hf, name, values, runner.stopping);
+        const grant = await acquire(locks, name, values, runner.stopping);
         if (!grant) return EXIT.notAcquired;
         const hasEnded = await runner.run(grant);
         if (!hasEnded && runner.exitCode === EXIT.lost) reportLoss(grant);

@@ -6,7 +6,7 @@ import { HoldfastError } from '../../model/errors.ts';
 import { type ClientValues, openExisting, urlOf } from '../client-options.ts';
 import { describeStore, findDatabaseUrl, isPostgres } from '../stores.ts';
 
-type Read = (hf: Client) => Promise<readonly Queue[]>;
+type Read = (locks: Client) => Promise<readonly Queue[]>;
 
 interface Found {
   readonly queues: readonly Queue[];
@@ -43,6 +43,6 @@ export async function searchLocks(
 }
 
 async function readFrom(url: string, read: Read): Promise<Found> {
-  await using hf = await openExisting({ url });
-  return { queues: await read(hf), place: describeStore(url) };
+  await using locks = await openExisting({ url });
+  return { queues: await read(locks), place: describeStore(url) };
 }

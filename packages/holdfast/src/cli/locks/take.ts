@@ -21,7 +21,7 @@ export const command = new Command('take')
   holdfast lock release deploy --owner build-81
 
 Prints the grant, which guards accept. Anyone who knows the owner can renew or release the lock, with these commands
-or with hf.ownedLocks.`)
+or with locks.ownedLocks.`)
   .argument('<lock>')
   .option('--owner <id>', 'who owns the lock, such as a build ID (default: a new unique ID)')
   .option('--ttl <duration>', 'how long until the lock expires, unless you renew it', '10m')
@@ -29,18 +29,18 @@ or with hf.ownedLocks.`)
   .option(...WAIT_OPTION)
   .option(...URL_OPTION)
   .handle(async ({ lock: name, ttl, owner = uniqueOwner(), ...values }) => {
-    await using hf = await openClient(values, { holder: userName() });
+    await using locks = await openClient(values, { holder: userName() });
     // A signal aborts the wait. If the process just exited, the claim would stay in the queue until its session ends.
     const stopping = new AbortController();
     const ending = waitForStopSignal().finally(() => stopping.abort());
     try {
-      const grants = await acquireWith(hf, name, values, (wait) =>
-        hf.ownedLocks.acquire(name, { owner, ttl, wait, signal: stopping.signal }),
+      const grants = await acquireWith(locks, name, values, (wait) =>
+        locks.ownedLocks.acquire(name, { owner, ttl, wait, signal: stopping.signal }),
       );
       if (!grants) return EXIT.notAcquired;
       if (await tryPrint(formatGrant(grants[0]!))) return 0;
       // The script didn't get the grant, so it won't release the lock.
-      await hf.ownedLocks.release(name, { owner });
+      await locks.ownedLocks.release(name, { owner });
       return EXIT.unavailable;
     } catch (error) {
       if (!stopping.signal.aborted) throw error;

@@ -32,7 +32,7 @@ function tokenIn(grant: string): Token {
 }
 
 async function tokensOf(name: string, url: string | undefined): Promise<Token[]> {
-  await using hf = await openToRead({ url });
-  const queues = await readLocksNamed(hf, name);
+  await using locks = await openToRead({ url });
+  const queues = await readLocksNamed(locks, name);
   return queues.flatMap(({ holders }) => holders.map((claim) => claim.token));
 }

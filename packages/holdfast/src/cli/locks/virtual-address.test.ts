@@ -97,8 +97,8 @@ describe.skipIf(spawnSync('perl', ['-e1']).status !== 0 || !existsSync('/proc/up
       const reported = vi.spyOn(console, 'error').mockImplementation(() => {});
       const clock = new ManualClock();
       const options = { clock, ttl: 60_000 };
-      await using hf = new Client(openMemoryEngine(), options, { ownsEngine: true });
-      const grant = await hf.election('gateway').campaign();
+      await using locks = new Client(openMemoryEngine(), options, { ownsEngine: true });
+      const grant = await locks.election('gateway').campaign();
       let atEnd = '';
       const untilEnd = (): Promise<void> => {
         writeFileSync(path('broken'), '');
@@ -123,8 +123,8 @@ describe.skipIf(spawnSync('perl', ['-e1']).status !== 0 || !existsSync('/proc/up
       vi.stubEnv('PATH', `${directory}${delimiter}${process.env.PATH}`);
       const reported = vi.spyOn(console, 'error').mockImplementation(() => {});
       const options = { clock: new ManualClock(), ttl: 60_000 };
-      await using hf = new Client(openMemoryEngine(), options, { ownsEngine: true });
-      const grant = await hf.election('gateway').campaign();
+      await using locks = new Client(openMemoryEngine(), options, { ownsEngine: true });
+      const grant = await locks.election('gateway').campaign();
       const addresses = [1, 2].map((host) => parseVirtualAddress(`10.0.0.${host}/24 dev eth0`));
       const untilReport = () => eventually(() => reported.mock.calls.length > 0, 'the report');
       await runWithAddresses(grant, addresses, untilReport);

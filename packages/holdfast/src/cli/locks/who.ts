@@ -19,7 +19,7 @@ The exit code is ${EXIT.free} if the lock is free.`)
   .option('--json', 'print an array of the locks of this name, with "holders" and "waiters"')
   .option(...URL_OPTION)
   .handle(async ({ lock: name, ...values }) => {
-    const { queues, place } = await searchLocks(values, (hf) => readLocksNamed(hf, name));
+    const { queues, place } = await searchLocks(values, (locks) => readLocksNamed(locks, name));
     if (values.json) print(JSON.stringify(queues.map(toJson)));
     else if (queues.length === 0) printMessage(`holdfast: "${name}" is free in ${place}`);
     else {

@@ -12,13 +12,13 @@ import { runScheduledCommand } from './scheduled-command.ts';
 vi.setConfig({ testTimeout: 300_000 });
 
 let directory = '';
-let hf: Client;
+let locks: Client;
 beforeAll(async () => {
   directory = mkdtempSync(join(tmpdir(), 'holdfast-cron-'));
-  hf = await connect(join(directory, 'locks'), { ttl: '60s', log: () => {} });
+  locks = await connect(join(directory, 'locks'), { ttl: '60s', log: () => {} });
 });
 afterAll(async () => {
-  await hf.close();
+  await locks.close();
   rmSync(directory, { recursive: true, force: true });
 });
 
@@ -29,8 +29,8 @@ const shell =
 
 test('a command gets its run ID and token, and its exit code decides the result', async () => {
   const [{ id, token, state }, bad] = await Promise.all([
-    runOnce(hf, 'good', shell('echo "$HOLDFAST_RUN_ID $HOLDFAST_TOKEN" > run')),
-    runOnce(hf, 'bad', shell('exit 3')),
+    runOnce(locks, 'good', shell('echo "$HOLDFAST_RUN_ID $HOLDFAST_TOKEN" > run')),
+    runOnce(locks, 'bad', shell('exit 3')),
   ]);
   expect([state, bad.state]).toEqual(['completed', 'failed']);
   expect(bad.error).toContain('ended with the exit code 3');
@@ -40,8 +40,8 @@ test('a command gets its run ID and token, and its exit code decides the result'
 test('a command that ignores SIGTERM is dead before the next run starts', async () => {
   const script = `[ -e pid ] && { grep "^State:.[^ZX]" /proc/$(cat pid)/status > alive; exit 0; }
     trap '' TERM; echo $$ > pid; while :; do sleep 0.1; done`;
-  expect((await runOnce(hf, 'slow', shell(script), { timeout: '3s' })).state).toBe('failed');
-  await runOnce(hf, 'slow', shell(script));
+  expect((await runOnce(locks, 'slow', shell(script), { timeout: '3s' })).state).toBe('failed');
+  await runOnce(locks, 'slow', shell(script));
   expect(readFileSync(join(directory, 'alive'), 'utf8')).toBe('');
 });
 
@@ -52,7 +52,7 @@ test('a command that was ended because a renewal was late runs again', async () 
     const remainingMs = vi.spyOn(run.grant.session, 'remainingMs', 'get').mockReturnValue(11_000);
     return shell('sleep 600')(run).finally(() => remainingMs.mockRestore());
   };
-  const last = await runOnce(hf, 'late', job);
+  const last = await runOnce(locks, 'late', job);
   expect(last).toMatchObject({ state: 'completed', attempt: 2 });
 });
 
@@ -60,14 +60,14 @@ test('the supervisor does not get the options of Node.js, and the command does',
   vi.stubEnv('NODE_OPTIONS', '--require ./exporter-of-the-application.cjs');
   vi.stubEnv('WATCH_REPORT_DEPENDENCIES', '1');
   onTestFinished(() => void vi.unstubAllEnvs());
-  expect((await runOnce(hf, 'flags', shell('test -n "$NODE_OPTIONS"'))).state).toBe('completed');
+  expect((await runOnce(locks, 'flags', shell('test -n "$NODE_OPTIONS"'))).state).toBe('completed');
 });
 
 test('a supervisor that crashes is reported as such', async () => {
   const program = join(directory, 'crash.cjs');
   writeFileSync(program, 'process.exit(7)');
   const job = (run: ScheduledRun): Promise<void> => runScheduledCommand(run, ['true'], program);
-  expect((await runOnce(hf, 'crash', job)).error).toContain(
+  expect((await runOnce(locks, 'crash', job)).error).toContain(
     'its supervisor ended with the exit code 7',
   );
 });
@@ -79,7 +79,7 @@ test('a supervisor that gets SIGTERM while it starts counts as told to end', asy
   const job = async (run: ScheduledRun): Promise<void> => {
     failure = await runScheduledCommand(run, ['true'], program).catch((error) => error);
   };
-  await runOnce(hf, 'terminated', job);
+  await runOnce(locks, 'terminated', job);
   expect(String(failure)).toContain('was ended by SIGTERM');
 });
 

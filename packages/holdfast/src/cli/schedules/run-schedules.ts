@@ -41,7 +41,7 @@ type Values = typeof cronCommand.values;
  */
 const STOP_WAIT_MS = 8_500;
 
-/** An entry of the file: the options of `hf.schedule`, the expression and the command. */
+/** An entry of the file: the options of `locks.schedule`, the expression and the command. */
 interface Entry extends ScheduleOptions {
   readonly cron: string;
   readonly command: readonly string[];
@@ -70,15 +70,15 @@ export async function runSchedules(values: Values): Promise<number> {
   const observer = metrics?.hooks.observer;
   const engine = { signal: stopping.signal };
   const opening = openClient(values, { namespace, observer, engine, wait: WAIT_FOREVER });
-  await using hf = await opening.catch((error) =>
+  await using locks = await opening.catch((error) =>
     stopping.signal.aborted ? undefined : Promise.reject(error),
   );
-  if (!hf) return 0;
+  if (!locks) return 0;
   exportUrlToChildren(values);
   warnIfLocal(values);
-  metrics?.addFindings(hf);
+  metrics?.addFindings(locks);
   const schedules = Object.entries(entries).map(([name, { cron, command, ...options }]) =>
-    hf.schedule(name, cron, createCallback(command, stopping.signal), options),
+    locks.schedule(name, cron, createCallback(command, stopping.signal), options),
   );
   const next = new Date(nextMs).toISOString();
   printMessage(

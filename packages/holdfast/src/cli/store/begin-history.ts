@@ -15,10 +15,10 @@ export async function beginHistory(
 ): Promise<Token> {
   checkRaise(0, wanted.above);
   await using engine = await openStore(url);
-  await using hf = await connect(engine);
+  await using locks = await connect(engine);
   const above = Math.max(wanted.above, revisionByClock(systemClock.wall()));
-  const { history: after } = await request(hf, (signal) => engine.status(signal));
-  const { lastToken, authority } = await request(hf, (signal) =>
+  const { history: after } = await request(locks, (signal) => engine.status(signal));
+  const { lastToken, authority } = await request(locks, (signal) =>
     engine.beginHistory({ ...wanted, after, above }, signal),
   );
   if (lastToken >= above && authority === (wanted.authority ?? authority)) return lastToken;

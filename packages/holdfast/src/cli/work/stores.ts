@@ -95,9 +95,9 @@ export class CommandStores implements Stores, AsyncDisposable {
         { url, wait: this.values.wait },
         { namespace, engine: { signal: this.#closing.signal } },
       );
-      const hf = await this.#client;
+      const locks = await this.#client;
       this.#opened.add(describeStore(url));
-      return hf;
+      return locks;
     } catch (error) {
       this.#client = undefined;
       // A PostgreSQL may have only jobs.
@@ -128,13 +128,13 @@ export class CommandStores implements Stores, AsyncDisposable {
   }
 
   /** The same database, with a client that is open already, or without an engine. */
-  withClient(hf: Client | undefined): Stores {
+  withClient(locks: Client | undefined): Stores {
     const { clock, namespace, engineName } = this;
     return {
       clock,
       namespace,
       engineName,
-      findClient: async () => hf,
+      findClient: async () => locks,
       findDatabase: () => this.findDatabase(),
     };
   }
@@ -160,7 +160,7 @@ export class CommandStores implements Stores, AsyncDisposable {
     this.#closing.abort();
     await Promise.all([
       this.#client?.then(
-        (hf) => hf.close(),
+        (locks) => locks.close(),
         () => {},
       ),
       this.#database?.close(),

@@ -1,6 +1,6 @@
 /**
  * A share of a stock: the right to take a number of units without asking the authority, without a time limit and even
- * offline. `hf.stock(name).share(size)` hands it out.
+ * offline. `locks.stock(name).share(size)` hands it out.
  *
  * Guards treat each share as a separate lock, such as `seats/9f86d081884c7d65`. If the authority reclaims the share of
  * a lost process, a newer token of this lock makes guards refuse everything that the process has not recorded by then.
@@ -45,7 +45,7 @@ export class Share {
 
   /**
    * Continues with a share after a restart, also offline. `text` is what `String(share)` returned, and `used` the number of
-   * units that this machine has recorded under it. Errors: `token-invalid`, `grant-lost` if the share was released before
+   * units that this machine has recorded under it. Errors: `invalid-token`, `lock-lost` if the share was released before
    * the text was made.
    */
   static resume(text: string, { used }: { readonly used: number }): Share {
@@ -55,7 +55,7 @@ export class Share {
     const { size } = data as { readonly size?: unknown };
     const [lock] = locks ?? [];
     if (!lock || !token || !isAmount(size)) {
-      throw new HoldfastError('token-invalid', 'this is not the text of a share');
+      throw new HoldfastError('invalid-token', 'this is not the text of a share');
     }
     if (!Number.isSafeInteger(used)) {
       throw invalidArgument(`used: expected a whole number, got ${used}`);
@@ -86,14 +86,14 @@ export class Share {
     return this.#held;
   }
 
-  /** Throws `grant-lost` if the share was released, or taken back by the authority as far as this process knows. */
+  /** Throws `lock-lost` if the share was released, or taken back by the authority as far as this process knows. */
   readonly ensureHeld = (): void => {
     if (this.#held) return;
     const text = `"${this.lock}": this share has been released or taken back`;
-    throw new HoldfastError('grant-lost', text, { token: this.token });
+    throw new HoldfastError('lock-lost', text, { token: this.token });
   };
 
-  /** Takes units, or returns false if fewer are left. Errors: `grant-lost`. */
+  /** Takes units, or returns false if fewer are left. Errors: `lock-lost`. */
   take(amount = 1): boolean {
     this.ensureHeld();
     if (checkAmount(amount) > this.left) return false;
@@ -101,7 +101,7 @@ export class Share {
     return true;
   }
 
-  /** Adds units that were taken and then not used, or that a customer has brought back. Errors: `grant-lost`. */
+  /** Adds units that were taken and then not used, or that a customer has brought back. Errors: `lock-lost`. */
   add(amount = 1): void {
     this.ensureHeld();
     this.#used -= checkAmount(amount);

@@ -6,42 +6,43 @@ import { parsePresented } from '../../guard/grants/presented-grant.ts';
 import { reservedKey } from '../../model/names.ts';
 import { Client, type ClientOptions, connect } from '../client.ts';
 
-let hf: Client;
+let locks: Client;
 beforeEach(async () => {
-  hf = new Client(openMemoryEngine(), {}, { ownsEngine: true });
+  locks = new Client(openMemoryEngine(), {}, { ownsEngine: true });
 });
-afterEach(() => hf.close());
+afterEach(() => locks.close());
 
 const missing = undefined as never;
 
 async function acquireWith(options: ClientOptions): Promise<void> {
   await using client = await connect('memory:', options);
-  await client.lock('x').acquire();
+  await client.acquire('x');
 }
 
 const CALLS: Readonly<Record<string, () => Promise<unknown>>> = {
-  'a lock without a name': async () => hf.lock(missing).acquire(),
-  'a claim without a claimant': () => hf.unique('user/ada').claim(missing),
-  'a cell without a value': () => hf.cell('config').compareAndSet(0, missing),
-  'a transaction without a value': () => hf.transact((one) => one.put('config', missing)),
-  'a transaction that requires nothing': () => hf.transact((one) => one.require(missing)),
-  'a candidate with a number as value': () => hf.election('leader').campaign({ value: 5 as never }),
-  'a call with a mistyped option': () => hf.lock('x').acquire({ timeout: 100 } as never),
-  'a call with a number as options': () => hf.lock('x').acquire(100 as never),
-  'a leadership without work': () => hf.election('x').lead(missing),
-  'a run of an election without work': () => hf.election('x').run(missing),
-  'an election with a mistyped option': async () => hf.election('x', { tll: '5s' } as never),
+  'a lock without a name': async () => locks.acquire(missing),
+  'a claim without a claimant': () => locks.unique('user/ada').claim(missing),
+  'a cell without a value': () => locks.cell('config').compareAndSet(0, missing),
+  'a transaction without a value': () => locks.transact((one) => one.put('config', missing)),
+  'a transaction that requires nothing': () => locks.transact((one) => one.require(missing)),
+  'a candidate with a number as value': () =>
+    locks.election('leader').campaign({ value: 5 as never }),
+  'a call with a mistyped option': () => locks.acquire('x', { timeout: 100 } as never),
+  'a call with a number as options': () => locks.acquire('x', 100 as never),
+  'a leadership without work': () => locks.election('x').lead(missing),
+  'a run of an election without work': () => locks.election('x').run(missing),
+  'an election with a mistyped option': async () => locks.election('x', { tll: '5s' } as never),
   'a run of an election with a mistyped option': () =>
-    hf.election('x').run(() => {}, { valeu: 'a' } as never),
+    locks.election('x').run(() => {}, { valeu: 'a' } as never),
   'a leadership with a mistyped option': () =>
-    hf.election('x').lead(() => {}, { valeu: 'a' } as never),
-  'a close with a mistyped option': async () => hf.close({ drian: '5s' } as never),
-  'a lock that would contain other recipes': async () => hf.lock('x.holdfast').tryAcquire(),
-  'a try that should wait': () => hf.lock('x').tryAcquire({ wait: '5s' } as never),
-  'a candidate with a mistyped option': () => hf.election('x').campaign({ valeu: 'a' } as never),
-  'a read with a mistyped option': () => hf.cell('x').get({ timeout: 100 } as never),
-  'a lock with a mistyped option': async () => hf.lock('x', { lockDealy: '1s' } as never),
-  'a signal that is none': () => hf.lock('x').acquire({ signal: new AbortController() as never }),
+    locks.election('x').lead(() => {}, { valeu: 'a' } as never),
+  'a close with a mistyped option': async () => locks.close({ drian: '5s' } as never),
+  'a lock that would contain other recipes': async () => locks.tryAcquire('x.holdfast'),
+  'a try that should wait': () => locks.tryAcquire('x', { wait: '5s' } as never),
+  'a candidate with a mistyped option': () => locks.election('x').campaign({ valeu: 'a' } as never),
+  'a read with a mistyped option': () => locks.cell('x').get({ timeout: 100 } as never),
+  'a lock with a mistyped option': () => locks.acquire('x', { lockDealy: '1s' } as never),
+  'a signal that is none': () => locks.acquire('x', { signal: new AbortController() as never }),
   'a client with an empty URL': () => connect(''),
   'a client with a mistyped option': () => connect('memory:', { tll: '5s' } as never),
   'a client with a wrong watchdog': () =>
@@ -58,49 +59,49 @@ const CALLS: Readonly<Record<string, () => Promise<unknown>>> = {
     connect('memory:', { health: { helthy: () => true } as never }),
   'a health check with a wrong time': () => connect('memory:', { health: { loopLag: 'short' } }),
   'a client with a wrong time': () => connect('memory:', { ttl: '5 seconds' }),
-  'a forced release without a reason': () => hf.lock('x').forceRelease(missing),
-  'a version as bigint': () => hf.cell('x').compareAndSet(7n as never, 'a'),
-  'a version that is missing': () => hf.cell('x').compareAndSet(missing, 'a'),
-  'a transaction without work': () => hf.transact(missing),
-  'an update without a function': () => hf.cell('x').update('a' as never),
-  'a cell without a name': async () => hf.cell(missing).get(),
-  'a release without a claimant': () => hf.unique('user/ada').release(missing),
-  'a member with a number as value': () => hf.group('x').join({ value: 5 as never }),
+  'a forced release without a reason': () => locks.forceRelease('x', missing),
+  'a version as bigint': () => locks.cell('x').compareAndSet(7n as never, 'a'),
+  'a version that is missing': () => locks.cell('x').compareAndSet(missing, 'a'),
+  'a transaction without work': () => locks.transact(missing),
+  'an update without a function': () => locks.cell('x').update('a' as never),
+  'a cell without a name': async () => locks.cell(missing).get(),
+  'a release without a claimant': () => locks.unique('user/ada').release(missing),
+  'a member with a number as value': () => locks.group('x').join({ value: 5 as never }),
   'a reader of events with a mistyped option': () =>
-    hf
+    locks
       .group('x')
       .events({ singal: 5 } as never)
       .next(),
   'a reader of changes whose signal is none': () =>
-    hf
+    locks
       .election('x')
       .observe({ signal: new AbortController() as never })
       .next(),
-  'a lock within a token': () => hf.lock('x').acquire({ within: 5n as never }),
-  'a listener that is no function': () => hf.lock('x').acquire({ onWait: 5 as never }),
+  'a lock within a token': () => locks.acquire('x', { within: 5n as never }),
+  'a listener that is no function': () => locks.acquire('x', { onWait: 5 as never }),
   'a client with a wrong log': () => connect('memory:', { log: {} as never }),
   'a client with a logger like that of winston': () =>
     connect('memory:', { log: { warn() {}, transports: [] } as never }),
-  'a value with NUL': () => hf.cell('x').compareAndSet(0, 'a\0'),
+  'a value with NUL': () => locks.cell('x').compareAndSet(0, 'a\0'),
   'a file engine with a quota as text': () =>
     connect('/nowhere/at/all', { engine: { quotaBytes: '100MB' as never } }),
   'an etcd engine with a negative time': () =>
     connect('etcd://127.0.0.1:1', { engine: { callTimeout: -1 } }),
-  'a counter that adds a fraction': () => hf.counter('x').add(0.5),
-  'a counter that is set to text': () => hf.counter('x').set('1' as never),
-  'a semaphore without permits': async () => hf.semaphore('x', 0).acquire(),
-  'several locks without a list': async () => hf.locks('x' as never).acquire(),
-  'a claim with an empty claimant': () => hf.unique('user/ada').claim(''),
+  'a counter that adds a fraction': () => locks.counter('x').add(0.5),
+  'a counter that is set to text': () => locks.counter('x').set('1' as never),
+  'a semaphore without permits': async () => locks.semaphore('x', 0).acquire(),
+  'an empty list of locks': () => locks.acquire([]),
+  'a claim with an empty claimant': () => locks.unique('user/ada').claim(''),
   'a client with a negative drift': () => acquireWith({ drift: -0.01 }),
   'a client with a drift of one half': () => acquireWith({ drift: 0.5 }),
   'a client whose leases would end at once': () => acquireWith({ ttl: 0 }),
-  'a wait that is not a duration': () => hf.lock('x').acquire({ wait: 'soon' as never }),
+  'a wait that is not a duration': () => locks.acquire('x', { wait: 'soon' as never }),
 };
 
 it.each(Object.entries(CALLS))('%s is refused and changes nothing', async (_, call) => {
   await expect(call()).rejects.toMatchObject({ code: 'invalid-argument', outcome: 'rejected' });
   const all = { prefix: '', limit: 1 };
-  expect([await hf.engine.records(all), await hf.engine.queues(all)]).toMatchObject([
+  expect([await locks.engine.records(all), await locks.engine.queues(all)]).toMatchObject([
     { items: [] },
     { items: [] },
   ]);
@@ -108,14 +109,14 @@ it.each(Object.entries(CALLS))('%s is refused and changes nothing', async (_, ca
 
 it('takes at most 32 locks at once', async () => {
   const names = Array.from({ length: 32 }, (_, i) => `name-${i}`);
-  await (await hf.locks(names).acquire()).release();
-  expect(() => hf.locks([...names, 'one more'])).toThrow('expected 1 to 32 names');
+  await (await locks.acquire(names)).release();
+  await expect(locks.acquire([...names, 'one more'])).rejects.toThrow('expected 1 to 32 names');
 });
 
 it('a member keeps its value if the new one is no text', async () => {
-  const member = await hf.group('x').join({ value: 'a' });
+  const member = await locks.group('x').join({ value: 'a' });
   await expect(member.update(5 as never)).rejects.toMatchObject({ code: 'invalid-argument' });
-  expect((await hf.group('x').members()).map(({ value }) => value)).toEqual(['a']);
+  expect((await locks.group('x').members()).map(({ value }) => value)).toEqual(['a']);
 });
 
 it('says which type an option has', async () => {
@@ -124,7 +125,7 @@ it('says which type an option has', async () => {
 });
 
 it('names the options that exist', async () => {
-  const call = hf.lock('x').acquire({ timeout: 100 } as never);
+  const call = locks.acquire('x', { timeout: 100 } as never);
   await expect(call).rejects.toThrow('there is no option "timeout"; the options are: wait, signal');
 });
 
@@ -146,11 +147,11 @@ it('refuses the name that SQLite has for memory, instead of creating a directory
 });
 
 it('shows a claimant that is a number without quotation marks', async () => {
-  await expect(hf.unique('x').claim(17 as never)).rejects.toThrow('as text, got 17');
+  await expect(locks.unique('x').claim(17 as never)).rejects.toThrow('as text, got 17');
 });
 
 it('shows a grant in one line', async () => {
-  const grant = await hf.lock('x').acquire();
+  const grant = await locks.acquire('x');
   expect(inspect(grant, { breakLength: Infinity })).toBe(
     inspect(grant.toJSON(), { breakLength: Infinity }),
   );
@@ -163,11 +164,11 @@ it('a guard without a grant says what it expects', () => {
 it.each([0, 0.49])('accepts a drift of %d', (drift) => acquireWith({ drift }));
 
 it.each([
-  ['counter', '1.5', () => hf.counter('x').add()],
-  ['stock', '-1', () => hf.stock('x').add(1)],
-  ['stock', 'many', () => hf.stock('x').inspect()],
+  ['counter', '1.5', () => locks.counter('x').add()],
+  ['stock', '-1', () => locks.stock('x').add(1)],
+  ['stock', 'many', () => locks.stock('x').inspect()],
 ] as const)('a %s whose key holds %s reports that and leaves it', async (kind, stored, call) => {
-  const cell = hf.cell(reservedKey(kind, 'x', kind === 'stock' ? 'free' : undefined));
+  const cell = locks.cell(reservedKey(kind, 'x', kind === 'stock' ? 'free' : undefined));
   await cell.compareAndSet(0, stored);
   await expect(call()).rejects.toMatchObject({ code: 'corrupt' });
   expect((await cell.get())?.value).toBe(stored);

@@ -7,10 +7,10 @@ import { delayAnswer, onMethod } from '../../testing/verdicts.ts';
 it.each([true, false])(
   'a waiter that has missed updates continues only if the barrier was open: %s',
   async (wasOpen) => {
-    const { hf, other, link, pass } = await setUp();
+    const { locks, other, link, pass } = await setUp();
     await other.barrier('x').hold();
     link.inject(onMethod('followRecords', delayAnswer(100)));
-    const waiting = trackSettlement(hf.barrier('x').wait());
+    const waiting = trackSettlement(locks.barrier('x').wait());
     // The stream is open, and its first update is on its way.
     await pass(150);
     if (wasOpen) await other.barrier('x').release();
@@ -21,32 +21,32 @@ it.each([true, false])(
 );
 
 it('a stream that never begins is opened again', async () => {
-  const { hf, link, pass, finish } = await setUp();
-  await hf.barrier('x').hold();
+  const { locks, link, pass, finish } = await setUp();
+  await locks.barrier('x').hold();
   const loss = link.inject(onMethod('followRecords', NEVER_ARRIVES, 1));
-  const waiting = hf.barrier('x').wait();
+  const waiting = locks.barrier('x').wait();
   await pass();
-  await hf.barrier('x').release();
+  await locks.barrier('x').release();
   await finish(waiting, TTL_MS);
   expect(loss.hits).toBe(1);
 });
 
 it.each([0, 600])('a closed barrier is not reported as an outage after %d ms', async (wait) => {
-  const { hf, finish } = await setUp();
-  await hf.barrier('x').hold();
-  await expect(finish(hf.barrier('x').wait({ wait }), wait)).rejects.toMatchObject({
+  const { locks, finish } = await setUp();
+  await locks.barrier('x').hold();
+  await expect(finish(locks.barrier('x').wait({ wait }), wait)).rejects.toMatchObject({
     code: 'deadline-exceeded',
   });
 });
 
 it('waiters share one stream, which outlasts the first of them', async () => {
-  const { hf, link, pass, finish } = await setUp();
-  await hf.barrier('x').hold();
+  const { locks, link, pass, finish } = await setUp();
+  await locks.barrier('x').hold();
   const streams = vi.spyOn(link, 'followRecords');
-  trackSettlement(hf.barrier('x').wait({ wait: 100 }));
-  const waits = Array.from({ length: 50 }, () => hf.barrier('x').wait());
+  trackSettlement(locks.barrier('x').wait({ wait: 100 }));
+  const waits = Array.from({ length: 50 }, () => locks.barrier('x').wait());
   await pass(200);
-  await hf.barrier('x').release();
+  await locks.barrier('x').release();
   await finish(Promise.all(waits));
   expect(streams).toHaveBeenCalledOnce();
 });

@@ -45,7 +45,7 @@ export async function acquireCertified(
 
 function notCertifiedError(name: string, cause: HoldfastError | undefined): HoldfastError {
   const text = `"${name}" was not certified in time: ${cause?.message ?? 'the witnesses have not answered'}`;
-  return new HoldfastError(cause?.code === 'stale' ? 'not-acquired' : 'unavailable', text, {
+  return new HoldfastError(cause?.code === 'stale-token' ? 'not-acquired' : 'unavailable', text, {
     cause,
   });
 }

@@ -13,6 +13,6 @@ const HARMS = {
 /** Errors: `unsupported`. */
 export function ensureDurable({ properties }: Engine, recipe: keyof typeof HARMS): void {
   if (properties.allowsPermanentRecords) return;
-  const text = `hf.${recipe}(): ${properties.name} can forget acknowledged writes, so ${HARMS[recipe]}. Keep this data in your database, or connect with { engine: { acceptLoss: true } }`;
+  const text = `locks.${recipe}(): ${properties.name} can forget acknowledged writes, so ${HARMS[recipe]}. Keep this data in your database, or connect with { engine: { acceptLoss: true } }`;
   throw new HoldfastError('unsupported', text);
 }

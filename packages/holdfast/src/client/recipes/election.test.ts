@@ -25,7 +25,7 @@ function connect(holder: string, on: Engine = engine): Client {
 
 describe('an election', () => {
   it('`lead` campaigns again after each loss, until the signal aborts', async () => {
-    const hf = connect('a');
+    const locks = connect('a');
     const terms: number[] = [];
     const controller = new AbortController();
     const work = async ({ token, signal }: Leadership) => {
@@ -33,11 +33,11 @@ describe('an election', () => {
       if (terms.length === 3) controller.abort();
       if (!signal.aborted) {
         const ended = new Promise((resolve) => signal.addEventListener('abort', resolve));
-        await connect('operator').lock('e').forceRelease({ reason: 'a test' });
+        await connect('operator').forceRelease('e', { reason: 'a test' });
         await ended;
       }
     };
-    await hf.election('e').lead(work, { signal: controller.signal });
+    await locks.election('e').lead(work, { signal: controller.signal });
     expect(terms.length).toBe(3);
     expect([...terms].sort((a, b) => (a < b ? -1 : 1))).toEqual(terms);
   });
@@ -50,13 +50,13 @@ describe('an election', () => {
 
   it.each<[string, (leadership: Leadership) => Promise<unknown>]>([
     ['ended its session', ({ session }) => engine.end(session.id)],
-    ['removed its claim', () => connect('b').lock('e').forceRelease({ reason: 'a test' })],
+    ['removed its claim', () => connect('b').forceRelease('e', { reason: 'a test' })],
   ])('campaigns again if the work fails first after an operator has %s', async (_, takeAway) => {
     const unnoticing = faultyEngine(engine, { clock: new ManualClock() });
     unnoticing.inject(({ method }) => (method === 'notices' ? NEVER_ARRIVES : undefined));
-    await using hf = new Client(unnoticing, { log: () => {} });
+    await using locks = new Client(unnoticing, { log: () => {} });
     let terms = 0;
-    await hf.election('e').lead(async (leadership) => {
+    await locks.election('e').lead(async (leadership) => {
       if (++terms > 1) return;
       await takeAway(leadership);
       expect(leadership.held).toBe(true);
@@ -68,12 +68,12 @@ describe('an election', () => {
   it('warns if the work of `lead` goes on after a loss', async () => {
     const clock = new ManualClock();
     const log = vi.fn();
-    await using hf = new Client(engine, { clock, log, ttl: '10m' });
+    await using locks = new Client(engine, { clock, log, ttl: '10m' });
     let terms = 0;
-    await hf.election('e').lead(async ({ signal }) => {
+    await locks.election('e').lead(async ({ signal }) => {
       if (++terms > 1) return;
       const lost = once(signal, 'abort');
-      await connect('operator').lock('e').forceRelease({ reason: 'a test' });
+      await connect('operator').forceRelease('e', { reason: 'a test' });
       await lost;
       clock.advance(10_000);
     });
@@ -85,15 +85,15 @@ describe('an election', () => {
   });
 
   it('ends `lead` with the error of the work, also if that concerns another grant or client', async () => {
-    const [hf, closed] = [connect('a'), connect('b')];
+    const [locks, closed] = [connect('a'), connect('b')];
     await closed.close();
-    const printer = await hf.lock('printer').acquire();
+    const printer = await locks.acquire('printer');
     await printer.release();
-    const failures = [() => printer.ensureHeld(), () => closed.lock('x').acquire()];
+    const failures = [() => printer.ensureHeld(), () => closed.acquire('x')];
     for (const [i, fail] of failures.entries()) {
       const work = vi.fn(fail);
-      const leading = hf.election('e').lead(work, { signal: AbortSignal.timeout(5_000) });
-      await expect(leading).rejects.toMatchObject({ code: ['grant-lost', 'closed'][i] });
+      const leading = locks.election('e').lead(work, { signal: AbortSignal.timeout(5_000) });
+      await expect(leading).rejects.toMatchObject({ code: ['lock-lost', 'closed'][i] });
       expect(work).toHaveBeenCalledTimes(1);
     }
   });
@@ -106,22 +106,22 @@ describe('an election', () => {
     async (error, logged) => {
       const lines: string[] = [];
       const log = (level: string, line: string): unknown => level === 'error' && lines.push(line);
-      await using hf = new Client(engine, { log });
+      await using locks = new Client(engine, { log });
       const stop = new AbortController();
       const work = (): never => {
         stop.abort();
         throw error;
       };
-      await hf.election('e').lead(work, { signal: stop.signal });
+      await locks.election('e').lead(work, { signal: stop.signal });
       expect(lines).toEqual(logged);
     },
   );
 
   it('logs an error of the work of `lead` after the client was closed', async () => {
     const log = vi.fn();
-    const hf = new Client(engine, { log });
-    await hf.election('e').lead(async ({ signal }) => {
-      void hf.close();
+    const locks = new Client(engine, { log });
+    await locks.election('e').lead(async ({ signal }) => {
+      void locks.close();
       await once(signal, 'abort');
       throw new Error('flush failed');
     });
@@ -133,10 +133,10 @@ describe('an election', () => {
   });
 
   it('ends `lead` when the work has resigned, also with its error', async () => {
-    const hf = connect('a');
+    const locks = connect('a');
     const work = vi.fn((leadership: Leadership) => leadership.resign());
-    await hf.election('e').lead(work, { signal: AbortSignal.timeout(5_000) });
-    const failing = hf.election('e').lead(async (leadership) => {
+    await locks.election('e').lead(work, { signal: AbortSignal.timeout(5_000) });
+    const failing = locks.election('e').lead(async (leadership) => {
       await work(leadership);
       throw new Error('no paper');
     });
@@ -155,13 +155,13 @@ describe('an election', () => {
   });
 
   it('returns leaders, holders and unique claims that can be serialized', async () => {
-    const hf = connect('a');
-    const { token } = await hf.election('e').campaign();
-    await hf.lock('l').acquire();
+    const locks = connect('a');
+    const { token } = await locks.election('e').campaign();
+    await locks.acquire('l');
     const found = await Promise.all([
-      hf.election('e').leader(),
-      hf.lock('l').inspect(),
-      hf.unique('name').claim('ada'),
+      locks.election('e').leader(),
+      locks.inspect('l'),
+      locks.unique('name').claim('ada'),
     ]);
     const [leader, line, claim] = JSON.parse(JSON.stringify(found));
     expect(leader.token).toBe(token);
@@ -169,18 +169,18 @@ describe('an election', () => {
   });
 
   it('shows the tokens of leaders and holders even in a new history', async () => {
-    const hf = connect('a');
-    const leader = await hf.election('e').campaign({ value: 'here' });
-    const lock = await hf.lock('l').acquire();
+    const locks = connect('a');
+    const leader = await locks.election('e').campaign({ value: 'here' });
+    const lock = await locks.acquire('l');
     await beginHistory(engine);
     const seen = await connect('b').election('e').leader();
     expect([seen?.token, seen?.value]).toEqual([leader.token, 'here']);
-    expect((await connect('b').lock('l').inspect()).holder?.token).toBe(lock.token);
-    const next = await hf.lock('m').acquire();
-    expect((await connect('b').lock('m').inspect()).holder?.token).toBe(next.token);
+    expect((await connect('b').inspect('l')).holder?.token).toBe(lock.token);
+    const next = await locks.acquire('m');
+    expect((await connect('b').inspect('m')).holder?.token).toBe(next.token);
     expect(next.session.history).not.toBe(lock.session.history);
-    const many = await connect('c').locks(['x', 'y']).acquire();
-    expect((await connect('b').lock('y').inspect()).holder?.token).toBe(many.token);
+    const many = await connect('c').acquire(['x', 'y']);
+    expect((await connect('b').inspect('y')).holder?.token).toBe(many.token);
   });
 });
 

@@ -53,7 +53,7 @@ export interface Leader {
   readonly token: Token;
 }
 
-const PASSING_FENCE_CODES: readonly string[] = ['unavailable', 'deadline-exceeded', 'stale'];
+const PASSING_FENCE_CODES: readonly string[] = ['unavailable', 'deadline-exceeded', 'stale-token'];
 const FENCE_RETRY_MS = 1_000;
 
 export class Election {
@@ -77,7 +77,7 @@ export class Election {
     return (await takeLock(this.#context, this.#toTerms(value), { options: rest }))!;
   }
 
-  /** Leads while `work` runs; see `Lock.run`. */
+  /** Leads while `work` runs; see `withLock`. */
   async run<T>(
     work: (leadership: Leadership) => T | Promise<T>,
     options: LeadOptions & TimeLimitOption = {},
@@ -170,7 +170,7 @@ export class Election {
         if (!failure && HoldfastError.is(error, 'closed')) return;
         if (hasFenceFailed && (await this.#pauseAfterFence(error, options))) continue;
         // An error after the leadership was lost is a consequence of the loss.
-        const isLost = failure?.wasLost ?? HoldfastError.is(error, 'grant-lost');
+        const isLost = failure?.wasLost ?? HoldfastError.is(error, 'lock-lost');
         if (!isLost) throw error;
         if (this.#context.closing()) return this.#logUnlessAbort(error);
         if (options.within?.held === false) throw error;

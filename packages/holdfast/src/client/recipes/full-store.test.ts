@@ -3,25 +3,28 @@ import { expect, it } from 'vitest';
 import { GRANTS, setUp } from '../../../../../test/support/clients.ts';
 
 it.each(GRANTS)('%s can be released, but not taken', async (_, take) => {
-  const { hf, tables, queues } = await setUp();
-  const grant = await take(hf);
+  const { locks, tables, queues } = await setUp();
+  const grant = await take(locks);
   tables.isFull = true;
-  const refused = expect(take(hf)).rejects.toMatchObject({ code: 'no-space', outcome: 'rejected' });
+  const refused = expect(take(locks)).rejects.toMatchObject({
+    code: 'no-space',
+    outcome: 'rejected',
+  });
   await Promise.all([refused, grant.release()]);
   expect([await queues(), grant.session.alive]).toEqual([[], true]);
 });
 
 it('a client without a session can free locks and delete records', async () => {
-  const { hf, other, engine, tables, queues } = await setUp();
-  await hf.ownedLocks.acquire('owned', { owner: 'ann', ttl: '1h' });
+  const { locks, other, engine, tables, queues } = await setUp();
+  await locks.ownedLocks.acquire('owned', { owner: 'ann', ttl: '1h' });
   await Promise.all([
-    hf.lock('held').acquire(),
-    hf.unique('name').claim('ann'),
-    hf.barrier('gate').hold(),
+    locks.acquire('held'),
+    locks.unique('name').claim('ann'),
+    locks.barrier('gate').hold(),
   ]);
   tables.isFull = true;
   await other.ownedLocks.release('owned', { owner: 'ann' });
-  await other.lock('held').forceRelease({ reason: 'a test' });
+  await other.forceRelease('held', { reason: 'a test' });
   await other.unique('name').release('ann');
   await other.barrier('gate').release();
   expect([await queues(), (await engine.records({ prefix: '', limit: 9 })).items]).toEqual([

@@ -5,50 +5,61 @@ import { HoldfastError } from '../../model/errors.ts';
 import type { Fenceable } from '../../model/grant.ts';
 import { type Client, connect } from '../client.ts';
 import type { Grant } from '../grant.ts';
-import type { Lockable, TtlOptions } from './lockable.ts';
+import type { TryResult } from './lockable.ts';
 
 const QUIET = { log: () => {} };
-const KINDS: [string, (hf: Client, options?: TtlOptions) => Lockable<Grant>][] = [
-  ['lock', (hf, options) => hf.lock('a', options)],
-  ['locks', (hf, options) => hf.locks(['a', 'b'], options)],
-  ['semaphore', (hf, options) => hf.semaphore('a', 1, options)],
+const KINDS: [string, (locks: Client, callback: () => unknown) => Promise<TryResult<unknown>>][] = [
+  ['lock', (locks, callback) => locks.tryWithLock('a', callback)],
+  ['list of locks', (locks, callback) => locks.tryWithLock(['a', 'b'], callback)],
+  ['semaphore', (locks, callback) => locks.semaphore('a', 1).tryRun(callback)],
 ];
 
 const fenceMock = () => vi.fn<Fenceable['fence']>().mockResolvedValue();
 
-test.each(KINDS)('tryRun runs the work only if the %s is free', async (_, lockOf) => {
-  await using hf = await connect('memory:');
+test.each(KINDS)('a try runs the callback only if the %s is free', async (_, tryRun) => {
+  await using locks = await connect('memory:');
   const inner = vi.fn();
-  const outer = await lockOf(hf).tryRun(() => lockOf(hf).tryRun(inner));
+  const outer = await tryRun(locks, () => tryRun(locks, inner));
   expect(outer).toEqual({ ran: true, value: { ran: false } });
   expect(inner).not.toHaveBeenCalled();
-  expect(await lockOf(hf).tryRun(inner)).toMatchObject({ ran: true });
+  expect(await tryRun(locks, inner)).toMatchObject({ ran: true });
 });
 
-test.each(KINDS)('a %s has its own ttl, unless the call names one', async (_, lockOf) => {
-  await using hf = await connect('memory:');
-  const lock = lockOf(hf, { ttl: '30s' });
+test('a semaphore has its own ttl, unless the call names one', async () => {
+  await using locks = await connect('memory:');
+  const lock = locks.semaphore('a', 1, { ttl: '30s' });
   expect(await lock.run(({ session }) => session.ttlMs)).toBe(30_000);
   expect(await lock.run(({ session }) => session.ttlMs, { ttl: '20s' })).toBe(20_000);
 });
 
+test('a lock takes its ttl from the call, and only a single name can have a lockDelay', async () => {
+  await using locks = await connect('memory:');
+  for (const names of ['a', ['a', 'b']])
+    expect(await locks.withLock(names, ({ session }) => session.ttlMs, { ttl: '20s' })).toBe(
+      20_000,
+    );
+  // @ts-expect-error A list of names can't have a lockDelay.
+  const delayed = locks.acquire(['a', 'b'], { lockDelay: '1s' });
+  await expect(delayed).rejects.toMatchObject({ code: 'invalid-argument' });
+});
+
 test('elections, groups and read-write locks have their own ttl', async () => {
-  await using hf = await connect('memory:');
+  await using locks = await connect('memory:');
   const options = { ttl: '30s' };
   const grants = [
-    await hf.election('e', options).campaign(),
-    await hf.group('g', options).join(),
-    await hf.readWriteLock('r', options).acquire('read'),
+    await locks.election('e', options).campaign(),
+    await locks.group('g', options).join(),
+    await locks.readWriteLock('r', options).acquire('read'),
   ];
   expect(grants.map(({ session }) => session.ttlMs)).toEqual([30_000, 30_000, 30_000]);
 });
 
 test('the work starts when all guards have raised their marks', async () => {
-  await using hf = await connect('memory:');
+  await using locks = await connect('memory:');
   const raised = deferred<void>();
   const guards = [{ fence: fenceMock() }, { fence: fenceMock().mockReturnValue(raised.promise) }];
   const work = vi.fn((grant: Grant) => grant);
-  const running = hf.lock('a').run(work, { guards });
+  const running = locks.withLock('a', work, { guards });
   await expect.poll(() => guards[1]!.fence).toHaveBeenCalled();
   expect(work).not.toHaveBeenCalled();
   raised.resolve();
@@ -56,41 +67,41 @@ test('the work starts when all guards have raised their marks', async () => {
 });
 
 test('if a guard fails, the work does not run, and the lock is free', async () => {
-  await using hf = await connect('memory:');
+  await using locks = await connect('memory:');
   const error = new HoldfastError('unavailable', 'down', { outcome: 'unknown' });
   const work = vi.fn();
-  const running = hf.lock('a').run(work, { guards: [{ fence: () => Promise.reject(error) }] });
+  const running = locks.withLock('a', work, { guards: [{ fence: () => Promise.reject(error) }] });
   await expect(running).rejects.toMatchObject({ code: 'unavailable', outcome: 'rejected' });
   expect(work).not.toHaveBeenCalled();
-  expect(await hf.lock('a').tryAcquire()).toBeDefined();
+  expect(await locks.tryAcquire('a')).toBeDefined();
 });
 
 test.each([
   ['signal', () => ({ signal: AbortSignal.timeout(200) })],
   ['wait', () => ({ wait: 200 })],
 ])('%s ends the wait for a guard that does not answer', async (_, limit) => {
-  await using hf = await connect('memory:');
+  await using locks = await connect('memory:');
   const guards = [{ fence: () => new Promise<void>(() => {}) }];
-  const running = hf.lock('a').run(() => {}, { guards, ...limit() });
+  const running = locks.withLock('a', () => {}, { guards, ...limit() });
   await expect(running).rejects.toMatchObject({ code: 'deadline-exceeded', outcome: 'rejected' });
-  expect(await hf.lock('a').tryAcquire()).toBeDefined();
+  expect(await locks.tryAcquire('a')).toBeDefined();
 });
 
 test('a token that is too old is replaced, but not for ever', async () => {
-  await using hf = await connect('memory:');
-  const tooOld = new HoldfastError('too-old', 'forgotten');
+  await using locks = await connect('memory:');
+  const tooOld = new HoldfastError('token-too-old', 'forgotten');
   const fence = fenceMock().mockRejectedValueOnce(tooOld);
-  const run = () => hf.lock('a').run(({ token }) => token, { guards: [{ fence }] });
+  const run = () => locks.withLock('a', ({ token }) => token, { guards: [{ fence }] });
   expect(await run()).toBeGreaterThan(Number(fence.mock.calls[0]![0].token));
   fence.mockRejectedValue(tooOld);
   await expect(run()).rejects.toBe(tooOld);
 });
 
 test('a candidate campaigns again while a guard is down, but not if it is the wrong one', async () => {
-  await using hf = await connect('memory:', QUIET);
+  await using locks = await connect('memory:', QUIET);
   const fence = fenceMock().mockRejectedValueOnce(new HoldfastError('unavailable', 'down'));
   const work = vi.fn();
-  const lead = () => hf.election('e').lead(work, { guards: [{ fence }] });
+  const lead = () => locks.election('e').lead(work, { guards: [{ fence }] });
   await lead();
   expect(fence).toHaveBeenCalledTimes(2);
   fence.mockRejectedValue(new HoldfastError('wrong-lock', 'another'));
@@ -99,19 +110,17 @@ test('a candidate campaigns again while a guard is down, but not if it is the wr
 });
 
 test('a guard that was not awaited is refused', async () => {
-  await using hf = await connect('memory:');
+  await using locks = await connect('memory:');
   const guards = [Promise.resolve({ fence: fenceMock() }) as never];
-  await expect(hf.lock('a').run(() => {}, { guards })).rejects.toThrow('a list of open guards');
+  await expect(locks.withLock('a', () => {}, { guards })).rejects.toThrow('a list of open guards');
 });
 
 test('`tryRun` gives up on a guard that does not answer, and releases the lock', async () => {
-  const { hf, pass } = await setUp();
+  const { locks, pass } = await setUp();
   const guards = [{ fence: () => new Promise<void>(() => {}) }];
   const failed = vi.fn();
-  hf.lock('a')
-    .tryRun(() => {}, { guards })
-    .catch(failed);
+  locks.tryWithLock('a', () => {}, { guards }).catch(failed);
   await pass(11_000);
   expect(failed.mock.calls).toMatchObject([[{ code: 'deadline-exceeded' }]]);
-  expect(hf.stats().grants).toBe(0);
+  expect(locks.stats().grants).toBe(0);
 });

@@ -7,8 +7,9 @@ import type { Token } from '../../model/token.ts';
 import type { ClientContext } from '../context.ts';
 import { Grant, type GrantInit } from '../grant.ts';
 import type { SealOptions } from '../seals.ts';
-import { Lockable, type TtlOptions } from './lockable.ts';
+import { Lockable } from './lockable.ts';
 
+/** The grant for several locks that were acquired together. */
 export class MultiGrant extends Grant {
   /** The token of each lock, by name. They are equal. */
   readonly tokens: ReadonlyMap<string, Token>;
@@ -32,23 +33,17 @@ export class MultiGrant extends Grant {
   }
 }
 
-export class MultiLock extends Lockable<MultiGrant> {
-  readonly names: readonly string[];
-
-  /** @internal */
-  constructor(given: readonly string[], context: ClientContext, { ttl }: TtlOptions) {
-    if (!Array.isArray(given))
-      throw invalidArgument("locks(names) takes a list: locks(['a', 'b'])");
-    const names = [...new Set(given.map((name) => checkName(name, context.namespace)))].sort();
-    if (names.length === 0 || names.length > LIMITS.names)
-      throw invalidArgument(`expected 1 to ${LIMITS.names} names`);
-    super(context, {
-      kind: 'multi-lock',
-      names,
-      mode: 'exclusive',
-      ttl,
-      toGrant: (init) => new MultiGrant(init, names),
-    });
-    this.names = names;
-  }
+export function createMultiLock(
+  context: ClientContext,
+  given: readonly string[],
+): Lockable<MultiGrant> {
+  const names = [...new Set(given.map((name) => checkName(name, context.namespace)))].sort();
+  if (names.length === 0 || names.length > LIMITS.names)
+    throw invalidArgument(`expected 1 to ${LIMITS.names} names`);
+  return new Lockable(context, {
+    kind: 'multi-lock',
+    names,
+    mode: 'exclusive',
+    toGrant: (init) => new MultiGrant(init, names),
+  });
 }

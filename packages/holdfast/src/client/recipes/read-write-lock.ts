@@ -25,20 +25,23 @@ export class ReadWriteLock {
     this.#options = options;
   }
 
+  /** Waits for the lock in this mode, and returns a grant that you must release. */
   async acquire(mode: ReadWriteMode, options?: AcquireOptions): Promise<Grant> {
     return await this.#in(mode).acquire(options);
   }
 
-  /** Returns `undefined` if the lock is not free in this mode. */
+  /** Like `acquire`, but returns `undefined` instead of waiting. */
   async tryAcquire(mode: ReadWriteMode, options?: TryOptions): Promise<Grant | undefined> {
     return await this.#in(mode).tryAcquire(options);
   }
 
-  read<T>(work: (grant: Grant) => T | Promise<T>, options?: RunOptions): Promise<T> {
+  /** Runs the callback while holding the lock for reading. Other readers can hold it at the same time. */
+  withReadLock<T>(work: (grant: Grant) => T | Promise<T>, options?: RunOptions): Promise<T> {
     return this.#in('read').run(work, options);
   }
 
-  write<T>(work: (grant: Grant) => T | Promise<T>, options?: RunOptions): Promise<T> {
+  /** Runs the callback while holding the lock for writing, which excludes all readers and other writers. */
+  withWriteLock<T>(work: (grant: Grant) => T | Promise<T>, options?: RunOptions): Promise<T> {
     return this.#in('write').run(work, options);
   }
 

@@ -22,19 +22,19 @@ import { Share } from '../offline/share.ts';
 import type { Stock } from './stock.ts';
 
 let engine: Engine;
-let hf: Client;
+let locks: Client;
 beforeEach(async () => {
   engine = openMemoryEngine();
-  hf = new Client(engine, { namespace: 'hall/', holder: 'office' });
+  locks = new Client(engine, { namespace: 'hall/', holder: 'office' });
   return async () => {
-    await hf.close();
+    await locks.close();
     await engine.close();
   };
 });
 
 describe('a share', () => {
   it('has as many units as were handed out, and no more', async () => {
-    const seats = hf.stock('seats');
+    const seats = locks.stock('seats');
     expect(await seats.add(10)).toBe(10);
     const [a, b] = [await seats.share(6), await seats.share(6)];
     expect([a.left, b.left]).toEqual([6, 4]);
@@ -51,7 +51,7 @@ describe('a share', () => {
   });
 
   it('continues after a restart without the engine', async () => {
-    const seats = hf.stock('seats');
+    const seats = locks.stock('seats');
     await seats.add(10);
     const first = await seats.share(4);
     const text = String(first);
@@ -70,9 +70,11 @@ describe('a share', () => {
   });
 
   it('belongs to one stock', async () => {
-    const share = await hf.stock('seats').share(0);
-    await expect(hf.stock('other').release(share)).rejects.toThrow('expected a share of "other"');
-    await expect(hf.stock('seats').refill(share, -1)).rejects.toMatchObject({
+    const share = await locks.stock('seats').share(0);
+    await expect(locks.stock('other').release(share)).rejects.toThrow(
+      'expected a share of "other"',
+    );
+    await expect(locks.stock('seats').refill(share, -1)).rejects.toMatchObject({
       code: 'invalid-argument',
     });
     expect(() => share.take(0.5)).toThrow('whole number');
@@ -80,7 +82,7 @@ describe('a share', () => {
 });
 
 it('a stock cannot be reduced below what is free', async () => {
-  const seats = hf.stock('seats');
+  const seats = locks.stock('seats');
   await seats.add(10);
   await seats.share(7);
   await expect(seats.add(-4)).rejects.toMatchObject({ code: 'not-acquired', outcome: 'rejected' });
@@ -89,13 +91,14 @@ it('a stock cannot be reduced below what is free', async () => {
 });
 
 it('a share that is released to a restored authority takes its lost refill from the free units', async () => {
-  const seats = hf.stock('seats');
+  const seats = locks.stock('seats');
   await seats.add(10);
   const share = await seats.share(4);
   const backup = (await engine.records({ prefix: 'hall/', limit: 9 })).items;
   await seats.refill(share, 3);
   share.take(6);
-  for (const { key, value } of backup) await hf.cell(key.slice('hall/'.length)).update(() => value);
+  for (const { key, value } of backup)
+    await locks.cell(key.slice('hall/'.length)).update(() => value);
   await seats.release(share);
   expect(await seats.inspect()).toEqual({ free: 4, shares: [] });
 });
@@ -208,7 +211,7 @@ describe('a share that is taken back', () => {
 
   it('is refused where its units are recorded, and only unrecorded ones come back', async () => {
     const sales = await openSales();
-    const seats = hf.stock('seats');
+    const seats = locks.stock('seats');
     await seats.add(10);
     const lost = await seats.share(8);
     await sales.enter(lost, (dir) => dir.append(lost.id, 'xxx'));
@@ -220,13 +223,13 @@ describe('a share that is taken back', () => {
     expect(lost.take()).toBe(true);
     await expect(
       sales.enter(String(lost), (dir) => dir.append(lost.id, 'x')),
-    ).rejects.toMatchObject({ code: 'stale' });
-    await expect(seats.refill(lost, 1)).rejects.toMatchObject({ code: 'grant-lost' });
+    ).rejects.toMatchObject({ code: 'stale-token' });
+    await expect(seats.refill(lost, 1)).rejects.toMatchObject({ code: 'lock-lost' });
     expect(await seats.reclaim(lost.id, () => 0)).toBe(0);
   });
 
   it('comes back once, also after a failed attempt and from two processes', async () => {
-    const seats = hf.stock('seats');
+    const seats = locks.stock('seats');
     await seats.add(10);
     const lost = await seats.share(8);
     const fail = (): never => {
@@ -236,7 +239,7 @@ describe('a share that is taken back', () => {
     const refusal = { code: 'invalid-argument', outcome: 'unknown' };
     await expect(seats.reclaim(lost.id, () => -7)).rejects.toMatchObject(refusal);
     // Its size may not change any more.
-    await expect(seats.refill(lost, 1)).rejects.toMatchObject({ code: 'grant-lost' });
+    await expect(seats.refill(lost, 1)).rejects.toMatchObject({ code: 'lock-lost' });
     await seats.release(lost);
     expect((await seats.inspect()).shares).toMatchObject([{ id: lost.id, reclaimed: true }]);
 
@@ -246,22 +249,22 @@ describe('a share that is taken back', () => {
       await seats.reclaim(lost.id, ({ token }) => tokens.push(token));
       return 2;
     });
-    await expect(slow).rejects.toMatchObject({ code: 'grant-lost' });
+    await expect(slow).rejects.toMatchObject({ code: 'lock-lost' });
     expect(tokens[0]! > lost.token && tokens[1]! > tokens[0]!).toBe(true);
     expect((await seats.inspect()).free).toBe(8);
   });
 
   it('cannot have used more than its size', async () => {
-    const seats = hf.stock('seats');
+    const seats = locks.stock('seats');
     await seats.add(10);
     const lost = await seats.share(8);
     await expect(seats.reclaim(lost.id, () => 9)).rejects.toThrow('share of 8, got 9');
   });
 
   it('is not waited for longer than the limit of the call', async () => {
-    const share = await hf.stock('seats').share(0);
+    const share = await locks.stock('seats').share(0);
     const endless = (): Promise<number> => new Promise(() => {});
-    const reclaiming = hf.stock('seats').reclaim(share.id, endless, { wait: 50 });
+    const reclaiming = locks.stock('seats').reclaim(share.id, endless, { wait: 50 });
     await expect(reclaiming).rejects.toMatchObject({ code: 'deadline-exceeded' });
   });
 });

@@ -89,7 +89,7 @@ export class Stock {
   }
 
   /**
-   * Adds up to `amount` free units to a share, and returns how many units are left in it. Errors: `grant-lost` if the share
+   * Adds up to `amount` free units to a share, and returns how many units are left in it. Errors: `lock-lost` if the share
    * was released or reclaimed.
    */
   async refill(share: Share, amount: number, options: WaitOptions = {}): Promise<number> {
@@ -114,7 +114,7 @@ export class Stock {
    *
    * `countUsed` must present the grant `fence` to the guard of the resource that records used units, and return how
    * many are recorded under this share. From then on the guard refuses the lost process. If the call fails, call it
-   * again. Errors: `grant-lost` if another process reclaims the same share; any error of `countUsed`.
+   * again. Errors: `lock-lost` if another process reclaims the same share; any error of `countUsed`.
    */
   async reclaim(
     id: string,
@@ -136,7 +136,7 @@ export class Stock {
         const stored = await transaction.get(this.#key(id));
         if (stored?.version === fence.token) return await this.#end(transaction, id, used);
         const text = `another process takes back the share ${id}, or has done so`;
-        throw new HoldfastError('grant-lost', text);
+        throw new HoldfastError('lock-lost', text);
       };
       const { result } = await commit(this.#context, end, signal).catch((error) => {
         throw withOutcome(error, 'unknown');

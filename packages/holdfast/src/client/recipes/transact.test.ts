@@ -7,7 +7,7 @@ import { Client } from '../client.ts';
 import type { Transaction } from './transact.ts';
 
 it('the work never sees a state that did not exist, even if it catches errors', async () => {
-  const { hf, other, finish } = await setUp();
+  const { locks, other, finish } = await setUp();
   const write = (x: string, y: string) =>
     other.transact((transaction) => [transaction.put('x', x), transaction.put('y', y)]);
   await write('100', '0');
@@ -22,13 +22,13 @@ it('the work never sees a state that did not exist, even if it catches errors', 
       ),
     );
   };
-  await finish(hf.transact(work));
+  await finish(locks.transact(work));
   expect(seen).toEqual(['conflict', ['0', '100']]);
 });
 
 it('a transaction runs again in a new history, where a version may stand for another value', async () => {
-  const { hf, engine, tables, finish } = await setUp();
-  await hf.cell('x').compareAndSet(0, 'lost');
+  const { locks, engine, tables, finish } = await setUp();
+  await locks.cell('x').compareAndSet(0, 'lost');
   const work = async (transaction: Transaction): Promise<void> => {
     const read = (await transaction.get('x'))!;
     if (read.value === 'lost') {
@@ -37,34 +37,34 @@ it('a transaction runs again in a new history, where a version may stand for ano
     }
     transaction.put('x', `${read.value}+`);
   };
-  await finish(hf.transact(work));
-  expect((await hf.cell('x').get())?.value).toBe('restored+');
+  await finish(locks.transact(work));
+  expect((await locks.cell('x').get())?.value).toBe('restored+');
 });
 
 it('a transaction that requires several locks needs all of them, also before the client knows of a loss', async () => {
-  const { hf, other, link } = await setUp();
+  const { locks, other, link } = await setUp();
   link.inject(({ method }) => (method === 'notices' ? NEVER_ARRIVES : undefined));
-  const grant = await hf.locks(['a', 'b']).acquire();
+  const grant = await locks.acquire(['a', 'b']);
   const transfer = () =>
-    hf.transact((transaction) => [transaction.require(grant), transaction.put('balance', '1')]);
+    locks.transact((transaction) => [transaction.require(grant), transaction.put('balance', '1')]);
   await transfer();
-  await other.lock('b').forceRelease({ reason: 'a test' });
-  await expect(transfer()).rejects.toMatchObject({ code: 'grant-lost' });
+  await other.forceRelease('b', { reason: 'a test' });
+  await expect(transfer()).rejects.toMatchObject({ code: 'lock-lost' });
   expect(grant.held).toBe(true);
 });
 
 it('a transaction has at most 100 reads and writes', async () => {
-  const { hf } = await setUp();
+  const { locks } = await setUp();
   const put = (length: number) =>
-    hf.transact((transaction) => Array.from({ length }, (_, i) => transaction.put(`k${i}`, '')));
+    locks.transact((transaction) => Array.from({ length }, (_, i) => transaction.put(`k${i}`, '')));
   await put(100);
   await expect(put(101)).rejects.toMatchObject({ code: 'request-too-large', outcome: 'rejected' });
 });
 
 it('a transaction with a forgotten `await` changes nothing', async () => {
-  await using hf = new Client(openMemoryEngine(), {}, { ownsEngine: true });
+  await using locks = new Client(openMemoryEngine(), {}, { ownsEngine: true });
   const late: Promise<unknown>[] = [];
-  const transfer = hf.transact((transaction) => {
+  const transfer = locks.transact((transaction) => {
     const add = async (id: string, reads: number): Promise<void> => {
       for (let i = 0; i < reads; i++) await transaction.get(id);
       transaction.put(id, '1');
@@ -74,30 +74,33 @@ it('a transaction with a forgotten `await` changes nothing', async () => {
   const ended = { code: 'closed', message: expect.stringContaining('await each of its calls') };
   await expect(transfer).rejects.toMatchObject(ended);
   for (const one of late) await expect(one).rejects.toMatchObject(ended);
-  expect([await hf.cell('a').get(), await hf.cell('b').get()]).toEqual([undefined, undefined]);
+  expect([await locks.cell('a').get(), await locks.cell('b').get()]).toEqual([
+    undefined,
+    undefined,
+  ]);
 });
 
 it.each([
   ['wait', { wait: 20 }, { code: 'deadline-exceeded', outcome: 'rejected' }],
   ['signal', { signal: AbortSignal.timeout(20) }, { outcome: 'rejected' }],
 ] as const)('`%s` also ends a transaction whose work does not settle', async (_, limit, error) => {
-  await using hf = new Client(openMemoryEngine(), {}, { ownsEngine: true });
+  await using locks = new Client(openMemoryEngine(), {}, { ownsEngine: true });
   const work = async (transaction: Transaction): Promise<void> => {
     transaction.put('a', '1');
     await new Promise(() => {});
   };
-  await expect(hf.transact(work, limit)).rejects.toMatchObject(error);
-  expect(await hf.cell('a').get()).toBeUndefined();
+  await expect(locks.transact(work, limit)).rejects.toMatchObject(error);
+  expect(await locks.cell('a').get()).toBeUndefined();
 });
 
 it('reports a conflict, and no outage, if the time ends in the pause after one', async () => {
-  const { hf, other, finish } = await setUp();
+  const { locks, other, finish } = await setUp();
   const work = vi.fn(async (transaction: Transaction) => {
     await transaction.get('x');
     await other.cell('x').update(() => 'won');
     transaction.put('x', 'lost');
   });
-  await expect(finish(hf.transact(work, { wait: 1 }))).rejects.toMatchObject({
+  await expect(finish(locks.transact(work, { wait: 1 }))).rejects.toMatchObject({
     code: 'conflict',
     outcome: 'rejected',
   });
@@ -105,10 +108,10 @@ it('reports a conflict, and no outage, if the time ends in the pause after one',
 });
 
 it('a change of a counter that has not been sent when its time ends is rejected', async () => {
-  const { hf, link, finish } = await setUp();
+  const { locks, link, finish } = await setUp();
   link.inject(() => NEVER_ARRIVES);
   const add = (wait: number) =>
-    hf
+    locks
       .counter('c')
       .add(1, { wait })
       .catch((error) => error.outcome);
@@ -116,11 +119,11 @@ it('a change of a counter that has not been sent when its time ends is rejected'
 });
 
 it('changes of one client to a counter do not conflict, also if each starts while others wait', async () => {
-  const { hf, link, finish } = await setUp();
+  const { locks, link, finish } = await setUp();
   const reads = vi.spyOn(link, 'records');
   const addTenTimes = async (): Promise<void> => {
-    for (let i = 0; i < 10; i++) await hf.counter('c').add(1);
+    for (let i = 0; i < 10; i++) await locks.counter('c').add(1);
   };
   await finish(Promise.all([addTenTimes(), addTenTimes(), addTenTimes()]));
-  expect([reads.mock.calls.length, await hf.counter('c').get()]).toEqual([30, 30n]);
+  expect([reads.mock.calls.length, await locks.counter('c').get()]).toEqual([30, 30n]);
 });

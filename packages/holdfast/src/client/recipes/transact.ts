@@ -21,7 +21,7 @@ export interface Transaction {
   get(key: string): Promise<StoredRecord | undefined>;
   put(key: string, value: string): void;
   delete(key: string): void;
-  /** The transaction fails with `grant-lost` unless the grant is held at its end. */
+  /** The transaction fails with `lock-lost` unless the grant is held at its end. */
   require(grant: Grant): void;
   /** The history of the reads. @internal */
   readonly history: string | undefined;
@@ -168,7 +168,7 @@ class Run implements Transaction {
     const answer = await write(this.#context, request, this.#signal);
     if (answer.type === 'not-held')
       throw new HoldfastError(
-        'grant-lost',
+        'lock-lost',
         'a grant that the transaction requires is no longer held',
       );
     return answer.type === 'written' ? answer.version : undefined;

@@ -31,13 +31,13 @@ export class Unique {
     this.#key = reservedKey('unique', name);
   }
 
-  /** Claims the name for `by`, or returns the same token again. Throws `taken` if it belongs to another claimant. */
+  /** Claims the name for `by`, or returns the same token again. Throws `already-exists` if it belongs to another claimant. */
   async claim(by: string, options: WaitOptions = {}): Promise<UniqueClaim> {
     checkClaimant(by);
     const work = async (transaction: Transaction): Promise<Token | undefined> => {
       const present = await transaction.get(this.#key);
       if (present && ownerOf(present) !== by)
-        throw new HoldfastError('taken', `"${this.name}" belongs to ${ownerOf(present)}`);
+        throw new HoldfastError('already-exists', `"${this.name}" belongs to ${ownerOf(present)}`);
       const value = JSON.stringify({ by, history: transaction.history });
       if (present?.value === value) return present.version;
       transaction.put(this.#key, value);
@@ -51,7 +51,7 @@ export class Unique {
           return { by, token: result ?? version };
         } catch (error) {
           if (!signal.aborted && HoldfastError.is(error, 'session-lost')) continue;
-          throw isRepeated && !HoldfastError.is(error, 'taken')
+          throw isRepeated && !HoldfastError.is(error, 'already-exists')
             ? withOutcome(error, 'unknown')
             : error;
         }

@@ -4,18 +4,18 @@ import { beginHistory, NEVER_ARRIVES, setUp } from '../../../../../test/support/
 import { failWith } from '../../testing/verdicts.ts';
 
 it('a view has the keys of its namespace in byte order, whatever the order of their writes', async () => {
-  const { hf, other } = await setUp({ namespace: 'app/' });
-  const [own, all] = [hf.view('k/'), other.view('')];
-  for (const key of ['k/\u{1f600}', 'k/\ufffd', 'k/a']) await hf.cell(key).compareAndSet(0, '');
+  const { locks, other } = await setUp({ namespace: 'app/' });
+  const [own, all] = [locks.view('k/'), other.view('')];
+  for (const key of ['k/\u{1f600}', 'k/\ufffd', 'k/a']) await locks.cell(key).compareAndSet(0, '');
   await Promise.all([own.refresh(), own.refresh(), all.refresh()]);
   expect(own.entries().map(({ key }) => key)).toEqual(['k/a', 'k/\ufffd', 'k/\u{1f600}']);
   expect(all.get('app/k/a')).toBeDefined();
 });
 
 it('a view reads the records again in a new history', async () => {
-  const { hf, engine, tables, finish } = await setUp();
-  await hf.cell('a').compareAndSet(0, 'lost');
-  const changes = hf.view('').changes();
+  const { locks, engine, tables, finish } = await setUp();
+  await locks.cell('a').compareAndSet(0, 'lost');
+  const changes = locks.view('').changes();
   expect((await changes.next()).value!.size).toBe(1);
   tables.deleteRecord('a');
   await beginHistory(engine);
@@ -23,9 +23,9 @@ it('a view reads the records again in a new history', async () => {
 });
 
 it('closing a view ends a waiting call with an error, and a loop over its changes without one', async () => {
-  const { hf, link } = await setUp();
+  const { locks, link } = await setUp();
   link.inject(() => NEVER_ARRIVES);
-  const view = hf.view('k/');
+  const view = locks.view('k/');
   const [waiting, next] = [view.ready(), view.changes().next()];
   await view.close();
   await expect(waiting).rejects.toMatchObject({ code: 'closed' });
@@ -33,8 +33,8 @@ it('closing a view ends a waiting call with an error, and a loop over its change
 });
 
 it('a view whose updates have ended with an error gives no old data', async () => {
-  const { hf, link } = await setUp();
-  const view = hf.view('k/');
+  const { locks, link } = await setUp();
+  const view = locks.view('k/');
   const stop = new AbortController();
   const [stopped, failed] = [view.changes({ signal: stop.signal }), view.changes()];
   await Promise.all([stopped.next(), failed.next()]);

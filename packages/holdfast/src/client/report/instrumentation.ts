@@ -67,7 +67,7 @@ export interface Observer {
   onHoldEnd?(event: HoldEnd): void;
   /** The session of a held grant was renewed. Called for each grant. @beta */
   onRenewal?(event: RecipeEvent & Renewal): void;
-  /** `hf.schedule` was called. @beta */
+  /** `locks.schedule` was called. @beta */
   onSchedule?(event: ScheduleEvent): void;
   /** This replica is starting a scheduled run, or taking one over. @beta */
   onScheduledRunStart?(event: ScheduledRunStart): void;

@@ -7,7 +7,7 @@ const HOUR_MS = 3_600_000;
 async function setUpReports() {
   const world = await setUp();
   const refuse = (token: number): void =>
-    world.hf.reportRefusal({ guard: 'http', resource: 'orders', token, mark: 2 ** 40 });
+    world.locks.reportRefusal({ guard: 'http', resource: 'orders', token, mark: 2 ** 40 });
   const recordsAfter = async (ms: number): Promise<number> => {
     await world.pass(ms);
     return (await world.engine.records({ prefix: '.holdfast/refused/', limit: 1_000 })).items
@@ -40,7 +40,7 @@ it('after its session was ended, the reporter uses a new one', async () => {
 });
 
 it('a refusal without a token leaves no record', async () => {
-  const { hf, recordsAfter } = await setUpReports();
-  hf.reportRefusal({ guard: 'http', resource: 'orders' });
+  const { locks, recordsAfter } = await setUpReports();
+  locks.reportRefusal({ guard: 'http', resource: 'orders' });
   expect(await recordsAfter(5_000)).toBe(0);
 });

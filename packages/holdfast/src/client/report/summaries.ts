@@ -80,8 +80,7 @@ export class SummaryReporter {
       const changes = [{ key: this.#key, value: JSON.stringify(summary), isEphemeral: true }];
       await session.send({ type: 'write', expect: [], holds: [], changes }, signal);
     } catch (error) {
-      this.#isRefused =
-        HoldfastError.is(error, 'permission-denied') || HoldfastError.is(error, 'unsupported');
+      this.#isRefused = HoldfastError.is(error, 'permission-denied', 'unsupported');
     }
   }
 }

@@ -18,9 +18,9 @@ test.each([
   await using engine = openMemoryEngine({ clock });
   const logged: string[] = [];
   const log = (level: string, line: string): unknown => level === 'error' && logged.push(line);
-  await using hf = new Client(engine, { clock, log });
+  await using locks = new Client(engine, { clock, log });
   const timer = setInterval(() => clock.advance(50), 1);
-  const last = await runOnce(hf, 's', (run) => {
+  const last = await runOnce(locks, 's', (run) => {
     if (run.attempt === 1) clock.skip(16_000);
     return callback(run);
   }).finally(() => clearInterval(timer));

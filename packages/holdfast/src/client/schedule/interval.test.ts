@@ -13,8 +13,8 @@ test('two clients start each run of an interval once', async () => {
   await using first = await connect('memory:', { holder: 'first' });
   await using second = await connect(first.engine, { holder: 'second' });
   const runs: number[] = [];
-  for (const hf of [first, second]) {
-    hf.schedule('s', { every: 1_000 }, ({ scheduledAt }) => runs.push(+scheduledAt));
+  for (const locks of [first, second]) {
+    locks.schedule('s', { every: 1_000 }, ({ scheduledAt }) => runs.push(+scheduledAt));
   }
   await expect.poll(() => runs.length, { timeout: 20_000 }).toBeGreaterThanOrEqual(2);
   expect([runs[0]! % 1_000, runs[1]! % 1_000, runs[1]! > runs[0]!]).toEqual([0, 0, true]);
@@ -26,6 +26,6 @@ test.each([
   [{ every: 'often' }, {}, 'with its unit'],
   [{ every: '1d' }, { timeZone: 'Europe/Berlin' }, 'use a cron expression'],
 ])('%o with %o is refused', async (when, options, advice) => {
-  await using hf = await connect('memory:');
-  expect(() => hf.schedule('s', when, () => {}, options)).toThrow(advice);
+  await using locks = await connect('memory:');
+  expect(() => locks.schedule('s', when, () => {}, options)).toThrow(advice);
 });

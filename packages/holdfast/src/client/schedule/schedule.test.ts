@@ -53,9 +53,9 @@ interface Setup extends ScheduleOptions {
   readonly callback?: (run: ScheduledRun) => unknown;
 }
 
-function start(hf: Client, { cron = EACH_MINUTE, callback, ...options }: Setup = {}): Schedule {
+function start(locks: Client, { cron = EACH_MINUTE, callback, ...options }: Setup = {}): Schedule {
   const note = (run: ScheduledRun) => runs.push(run) && callback?.(run);
-  return hf.schedule('s', cron, note, options);
+  return locks.schedule('s', cron, note, options);
 }
 
 const started = (): number[] => runs.map(({ scheduledAt }) => (+scheduledAt - firstMs) / 1_000);
@@ -64,12 +64,12 @@ const takes =
   (seconds: number) =>
   ({ signal }: ScheduledRun) =>
     sleep(world.clock, seconds * 1_000, signal);
-const processOf = (hf: Client) => world.processes.find(({ client }) => client === hf)!;
+const processOf = (locks: Client) => world.processes.find(({ client }) => client === locks)!;
 
 /** Collects the errors that a client logs. */
-function errorsOf(hf: Client): string[] {
+function errorsOf(locks: Client): string[] {
   const errors: string[] = [];
-  vi.spyOn(hf.context, 'log').mockImplementation((level, message) => {
+  vi.spyOn(locks.context, 'log').mockImplementation((level, message) => {
     if (level === 'error') errors.push(message);
   });
   return errors;
@@ -90,7 +90,7 @@ test('each run starts on one replica, with a higher token than the one before', 
 });
 
 test('replicas send nothing between runs', async () => {
-  for (const hf of [a, b]) start(hf, { cron: '0 * * * *' });
+  for (const locks of [a, b]) start(locks, { cron: '0 * * * *' });
   await until(60);
   const methods = ['open', 'renew', 'apply', 'records', 'queues', 'followHolders'] as const;
   const spies = [a, b].flatMap(({ engine }) => methods.map((name) => vi.spyOn(engine, name)));
@@ -103,7 +103,7 @@ test('replicas send nothing between runs', async () => {
 });
 
 test('runs that come due during a run are skipped', async () => {
-  for (const hf of [a, b]) start(hf, { callback: takes(130) });
+  for (const locks of [a, b]) start(locks, { callback: takes(130) });
   await until(200);
   expect(started()).toEqual([0, 180]);
 });
@@ -179,7 +179,7 @@ describe('an interrupted run', () => {
   test("doesn't count as completed if the callback returned because of its signal", async () => {
     start(a, { callback: (run) => run.attempt > 1 || takes(50)(run).catch(() => {}) });
     await until(1);
-    await finish(b.lock('s').forceRelease({ reason: 'a test' }));
+    await finish(b.forceRelease('s', { reason: 'a test' }));
     await until(10);
     expect(started()).toEqual([0, 0]);
   });
@@ -203,7 +203,7 @@ test.each([
     'TypeError: fetch failed (Error: reset)',
   ],
   [{ status: 500 }, '{"status":500}'],
-  [new HoldfastError('grant-lost', 'another lock'), expect.stringContaining('another lock')],
+  [new HoldfastError('lock-lost', 'another lock'), expect.stringContaining('another lock')],
 ])("a run that throws %o fails, is logged, and isn't retried", async (thrown, error) => {
   const errors = errorsOf(a);
   const schedule = start(a, { callback: () => Promise.reject(thrown) });
@@ -331,7 +331,7 @@ test("a schedule can't be removed during a run", async () => {
 
 test('another lock with the same name is reported once, and only delays the run', async () => {
   const errors = errorsOf(a);
-  const grant = await finish(b.lock('s').acquire());
+  const grant = await finish(b.acquire('s'));
   start(a);
   await until(40);
   expect(errors).toEqual([expect.stringContaining('another lock or election')]);

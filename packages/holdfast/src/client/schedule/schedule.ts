@@ -1,5 +1,5 @@
 /**
- * `hf.schedule`: a lock, plus a record of the last run.
+ * `locks.schedule`: a lock, plus a record of the last run.
  *
  * Every replica sleeps until a run is due, and then tries the lock. The winner records the run as `running`, calls the
  * callback, and records the result. The others wait for the lock to be free, and read the record again. If it still says
@@ -16,7 +16,8 @@ import type { ClientContext } from '../context.ts';
 import type { Grant } from '../grant.ts';
 import { type WaitOptions, withLimits } from '../limits.ts';
 import type { LogLevel } from '../log.ts';
-import { Lock } from '../recipes/lock.ts';
+import { createLock } from '../recipes/lock.ts';
+import type { Lockable } from '../recipes/lockable.ts';
 import { type Transaction, transact } from '../recipes/transact.ts';
 import type { ScheduledRunEnd } from '../report/instrumentation.ts';
 import { checkExpression } from './check.ts';
@@ -86,7 +87,7 @@ export class Schedule {
   /** @internal */
   readonly ended: Promise<void>;
   readonly #context: ClientContext;
-  readonly #lock: Lock;
+  readonly #lock: Lockable<Grant>;
   readonly #expression: Expression;
   readonly #callback: Definition['callback'];
   readonly #timeoutMs: number | undefined;
@@ -105,7 +106,7 @@ export class Schedule {
       throw invalidArgument('expected schedule(name, when, callback, options)');
     this.name = name;
     this.#context = context;
-    this.#lock = new Lock(name, context);
+    this.#lock = createLock(context, name);
     this.#timeoutMs = checkScheduleOptions(options).timeoutMs;
     this.#createdMs = clock.wall();
     this.#expression = checkExpression(
@@ -151,7 +152,7 @@ export class Schedule {
         this.#lastProblem = undefined;
       } catch (error) {
         if (this.isStopped) return;
-        if (!HoldfastError.is(error, 'grant-lost')) this.#reportRetry("can't start a run", error);
+        if (!HoldfastError.is(error, 'lock-lost')) this.#reportRetry("can't start a run", error);
         await sleep(this.#context.clock, RETRY_MS, this.#stopping.signal).catch(() => {});
       }
     }

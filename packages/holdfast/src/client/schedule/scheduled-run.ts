@@ -1,4 +1,4 @@
-/** What the callback of `hf.schedule` gets. */
+/** What the callback of `locks.schedule` gets. */
 
 import type { GrantRecord } from '../../model/grant.ts';
 import type { Token } from '../../model/token.ts';
@@ -20,7 +20,7 @@ export class ScheduledRun {
   readonly token: Token;
   /** Aborts when the lock is lost or the run times out. */
   readonly signal: AbortSignal;
-  /** Throws `grant-lost` if the lock is no longer held. */
+  /** Throws `lock-lost` if the lock is no longer held. */
   readonly ensureHeld: () => void;
 
   /** @internal */

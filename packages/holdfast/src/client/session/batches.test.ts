@@ -5,57 +5,57 @@ import { LIMITS } from '../../engine/contract.ts';
 import { delay, onMethod } from '../../testing/verdicts.ts';
 
 it('concurrent calls share batches, within the limits of the contract', async () => {
-  const { hf, link } = await setUp();
+  const { locks, link } = await setUp();
   const apply = vi.spyOn(link, 'apply');
-  await Promise.all(Array.from({ length: 300 }, (_, i) => hf.lock(`l${i}`).acquire()));
+  await Promise.all(Array.from({ length: 300 }, (_, i) => locks.acquire(`l${i}`)));
   const half = 'x'.repeat(LIMITS.batchBytes / 2);
-  await Promise.all(['a', 'b'].map((key) => hf.cell(key).compareAndSet(0, half)));
-  await expect(hf.cell('c').compareAndSet(0, half + half)).rejects.toMatchObject({
+  await Promise.all(['a', 'b'].map((key) => locks.cell(key).compareAndSet(0, half)));
+  await expect(locks.cell('c').compareAndSet(0, half + half)).rejects.toMatchObject({
     code: 'request-too-large',
   });
   expect(apply.mock.calls.map(([{ operations }]) => operations.length)).toEqual([256, 44, 1, 1]);
 });
 
 it('an operation that is cancelled before it was sent is rejected, and never sent', async () => {
-  const { hf, link, pass, finish } = await setUp();
+  const { locks, link, pass, finish } = await setUp();
   link.inject(onMethod('apply', delay(500)));
-  const first = hf.cell('first').compareAndSet(0, 'x');
+  const first = locks.cell('first').compareAndSet(0, 'x');
   await pass();
   await expect(
-    finish(hf.cell('second').compareAndSet(0, 'x', { wait: 100 }), 100),
+    finish(locks.cell('second').compareAndSet(0, 'x', { wait: 100 }), 100),
   ).rejects.toMatchObject({ outcome: 'rejected' });
   await finish(first);
   await pass(1_000);
-  expect(await hf.cell('second').get()).toBeUndefined();
+  expect(await locks.cell('second').get()).toBeUndefined();
 });
 
 it('a session whose batch is never answered ends although its renewals succeed', async () => {
-  const { hf, other, link, finish } = await setUp();
-  const [released, kept] = [await hf.lock('a').acquire(), await hf.lock('b').acquire()];
+  const { locks, other, link, finish } = await setUp();
+  const [released, kept] = [await locks.acquire('a'), await locks.acquire('b')];
   link.inject(onMethod('apply', NEVER_ARRIVES));
   void released.release();
-  await finish(other.locks(['a', 'b']).acquire(), 3 * TTL_MS);
+  await finish(other.acquire(['a', 'b']), 3 * TTL_MS);
   expect(kept.lossReason).toBe('unreachable');
 });
 
 it.each(['goes on', 'has ended'])(
   'no batch of any recipe has an effect when it arrives again, if its session %s',
   async (what) => {
-    const { hf, other, engine, link, queues } = await setUp();
+    const { locks, other, engine, link, queues } = await setUp();
     const apply = vi.spyOn(link, 'apply');
-    const held = await other.lock('held').acquire();
+    const held = await other.acquire('held');
     await other.cell('x').compareAndSet(0, 'theirs');
-    expect(await hf.locks(['held', 'free']).tryAcquire()).toBeUndefined();
-    for (const [, take] of GRANTS) await (await take(hf)).release();
-    await hf.unique('name').claim('me');
-    await hf.unique('name').release('me');
-    await hf.barrier('gate').hold();
-    await hf.barrier('gate').release();
-    await hf.counter('c').add(1);
-    expect(await hf.cell('x').compareAndSet(0, 'ours')).toBeUndefined();
+    expect(await locks.tryAcquire(['held', 'free'])).toBeUndefined();
+    for (const [, take] of GRANTS) await (await take(locks)).release();
+    await locks.unique('name').claim('me');
+    await locks.unique('name').release('me');
+    await locks.barrier('gate').hold();
+    await locks.barrier('gate').release();
+    await locks.counter('c').add(1);
+    expect(await locks.cell('x').compareAndSet(0, 'ours')).toBeUndefined();
     await held.release();
     await other.transact((transaction) => transaction.delete('x'));
-    if (what === 'has ended') await hf.close();
+    if (what === 'has ended') await locks.close();
     const readAll = () => Promise.all([queues(), engine.records({ prefix: '', limit: 100 })]);
     const before = await readAll();
     expect(apply.mock.calls.length).toBeGreaterThan(15);

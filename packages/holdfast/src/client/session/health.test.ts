@@ -16,8 +16,8 @@ it.each([
   ['rejects', async () => fail(), 'unhealthy'],
   ['hangs', () => new Promise<boolean>(() => {}), 'unhealthy'],
 ])('a health check that %s', async (_, healthy, reason) => {
-  const { hf, pass } = await setUp({ health: { healthy } });
-  const grant = await hf.lock('x').acquire();
+  const { locks, pass } = await setUp({ health: { healthy } });
+  const grant = await locks.acquire('x');
   await pass(2 * TTL_MS);
   expect(grant.lossReason).toBe(reason);
 });
@@ -27,32 +27,32 @@ it.each([
   [1_001, false],
 ])('a health check may take a sixth of the TTL: %d ms of 6 s', async (ms, isHeld) => {
   const healthy = (): Promise<boolean> => sleep(clock, ms).then(() => true);
-  const { hf, clock, pass } = await setUp({ ttl: '6s', health: { healthy } });
-  const grant = await hf.lock('x').acquire();
+  const { locks, clock, pass } = await setUp({ ttl: '6s', health: { healthy } });
+  const grant = await locks.acquire('x');
   await pass(12_000);
   expect(grant.held).toBe(isHeld);
 });
 
 it('a check that hangs once is repeated in time', async () => {
   const healthy = vi.fn(async () => true).mockReturnValueOnce(new Promise(() => {}));
-  const { hf, pass } = await setUp({ health: { healthy } });
-  expect(await hf.lock('x').run((grant) => pass(2 * TTL_MS).then(() => grant.held))).toBe(true);
+  const { locks, pass } = await setUp({ health: { healthy } });
+  expect(await locks.withLock('x', (grant) => pass(2 * TTL_MS).then(() => grant.held))).toBe(true);
 });
 
 it('a process that has lost its lock as unhealthy can write, but takes no lock until it is healthy', async () => {
   let isHealthy = false;
-  const { hf, pass, finish } = await setUp({ health: { healthy: () => isHealthy } });
-  await hf.lock('x').acquire();
+  const { locks, pass, finish } = await setUp({ health: { healthy: () => isHealthy } });
+  await locks.acquire('x');
   await pass(TTL_MS);
-  await expect(finish(hf.lock('x').acquire({ wait: '30s' }))).rejects.toThrow('health check');
-  expect(await hf.counter('c').add(1)).toBe(1n);
+  await expect(finish(locks.acquire('x', { wait: '30s' }))).rejects.toThrow('health check');
+  expect(await locks.counter('c').add(1)).toBe(1n);
   isHealthy = true;
-  await finish(hf.lock('x').acquire(), TTL_MS / 10);
+  await finish(locks.acquire('x'), TTL_MS / 10);
 });
 
 it('a late timer counts as lag of the event loop, and a slow answer does not', async () => {
-  const { hf, link, clock, pass } = await setUp({ health: { loopLag: '200ms' } });
-  const { session } = await hf.lock('x').acquire();
+  const { locks, link, clock, pass } = await setUp({ health: { loopLag: '200ms' } });
+  const { session } = await locks.acquire('x');
   const renewals = link.inject(onMethod('renew', delayAnswer(1_500)));
   clock.skip(4_000);
   await pass();

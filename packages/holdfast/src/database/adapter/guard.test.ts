@@ -66,10 +66,10 @@ describe.skipIf(!installed(...postgresCommands))('a database adapter', () => {
   async function start(poolSize?: number) {
     const pool = await openEmptyDatabase(server.url, poolSize);
     const engine = openMemoryEngine();
-    const hf = await connect(engine);
+    const locks = await connect(engine);
     const guards: DatabaseGuard<Sql>[] = [];
     onTestFinished(async () => {
-      for (const part of [...guards, hf, engine]) await part.close();
+      for (const part of [...guards, locks, engine]) await part.close();
       await pool.end();
     });
     const good = pgAdapter(pool);
@@ -77,30 +77,30 @@ describe.skipIf(!installed(...postgresCommands))('a database adapter', () => {
       options: DatabaseGuardOptions = {},
       changes: Partial<DatabaseAdapter<Sql>> = {},
     ) => {
-      guards.push(guardWithoutProbe({ ...good, ...changes }, { hf, ...options }));
+      guards.push(guardWithoutProbe({ ...good, ...changes }, { locks, ...options }));
       return guards.at(-1)!;
     };
     const countRows = async () => (await pool.query('select from marks')).rowCount;
-    return { pool, hf, good, open, db: open(), value: () => readNote(pool, 'a'), countRows };
+    return { pool, locks, good, open, db: open(), value: () => readNote(pool, 'a'), countRows };
   }
 
   test('tests on `memory:` and the application use one database in turn, each with its fence', async () => {
-    const { hf, db, open } = await start();
-    const takeTurn = async (client: typeof hf) => {
-      const guard = open({ hf: client, lock: 'a' });
-      const stale = await client.lock('a').run(String);
+    const { locks, db, open } = await start();
+    const takeTurn = async (client: typeof locks) => {
+      const guard = open({ locks: client, lock: 'a' });
+      const stale = await client.withLock('a', String);
       await guard.withLock('a', write('new'));
-      await fails(guard.enter(stale, write('old')), 'stale');
+      await fails(guard.enter(stale, write('old')), 'stale-token');
       return stale;
     };
     await using first = await connect('memory:');
     await using second = await connect('memory:');
     await takeTurn(first);
     await takeTurn(first);
-    await takeTurn(hf);
-    const stale = await takeTurn(hf);
+    await takeTurn(locks);
+    const stale = await takeTurn(locks);
     await takeTurn(second);
-    await fails(db.enter(stale, write('old'), { lock: 'a' }), 'stale');
+    await fails(db.enter(stale, write('old'), { lock: 'a' }), 'stale-token');
   });
 
   test('a wait that ends during the rollback of a conflict reports its own end', async () => {
@@ -146,9 +146,9 @@ describe.skipIf(!installed(...postgresCommands))('a database adapter', () => {
   });
 
   test('hung work under a received grant keeps its row and its connection only for the idle limit', async () => {
-    const { hf, open, value } = await start(1);
+    const { locks, open, value } = await start(1);
     const db = open({ idleTimeout: '500ms', lock: 'a' });
-    const wake = await stayInside(db, await hf.lock('a').run(String));
+    const wake = await stayInside(db, await locks.withLock('a', String));
     await db.withLock('a', write('new'), { wait: '5s' });
     await fails(wake(), 'unavailable');
     expect(await value()).toBe('new');
@@ -194,8 +194,8 @@ describe.skipIf(!installed(...postgresCommands))('a database adapter', () => {
     const { open, value } = await start();
     // This clock stands still, because a busy machine may miss the two seconds that such a call has.
     const clock = new ManualClock();
-    await using hf = await connect(openMemoryEngine(), { clock });
-    await open({ hf, clock }).withLock('a', write('tried'), { wait: 0 });
+    await using locks = await connect(openMemoryEngine(), { clock });
+    await open({ locks, clock }).withLock('a', write('tried'), { wait: 0 });
     expect(await value()).toBe('tried');
   });
 
@@ -242,8 +242,8 @@ describe.skipIf(!installed(...postgresCommands))('a database adapter', () => {
   });
 
   test('a commit counts although the grant ends while it is on its way', async () => {
-    const { good, hf, open, value } = await start();
-    const grant = await hf.lock('a').acquire();
+    const { good, locks, open, value } = await start();
+    const grant = await locks.acquire('a');
     let beforeCommit = async () => {};
     const db = open(
       {},
@@ -288,7 +288,7 @@ describe.skipIf(!installed(...postgresCommands))('a database adapter', () => {
   test('a refusal at one of several names raises no mark', async () => {
     const { db } = await start();
     await db.fence(held(9, 'b'));
-    await fails(db.enter(held(5, ['a', 'b', 'c']), nothing), 'stale');
+    await fails(db.enter(held(5, ['a', 'b', 'c']), nothing), 'stale-token');
     await db.enter(held(1, ['c', 'a']), nothing);
   });
 
@@ -298,9 +298,9 @@ describe.skipIf(!installed(...postgresCommands))('a database adapter', () => {
     const wake = await stayInside(db, of('first', 'a'));
     const codes: string[] = [];
     const other = open({ onRefuse: ({ error }) => codes.push(error.code) });
-    await fails(other.enter(of('second', 'b'), nothing, { wait: '5s' }), 'wrong-lock');
+    await fails(other.enter(of('second', 'b'), nothing, { wait: '5s' }), 'backend-mismatch');
     await other.enter(of('first', 'b'), nothing, { wait: '5s' });
-    expect(codes).toEqual(['wrong-lock']);
+    expect(codes).toEqual(['backend-mismatch']);
     await wake();
   });
 
@@ -308,7 +308,7 @@ describe.skipIf(!installed(...postgresCommands))('a database adapter', () => {
     const { db, open } = await start();
     const reader = { ...held(2), kind: 'read-write-lock', mode: 'read' } as const;
     await db.enter(reader, (tx) => readNote(tx, 'a'));
-    await fails(db.enter({ ...reader, token: 1, mode: 'write' }, nothing), 'stale');
+    await fails(db.enter({ ...reader, token: 1, mode: 'write' }, nothing), 'stale-token');
     await expect(db.enter(reader, write('x'))).rejects.toThrow('read-only');
     await fails(
       open({}, { refuseWrites: undefined as never }).enter(reader, nothing),
@@ -329,7 +329,7 @@ describe.skipIf(!installed(...postgresCommands))('a database adapter', () => {
     await clock.advance(7_200_000);
     await open({ clock, forgetAfter: '1h' }).fence(held(3, 'used'));
     await eventually(async () => (await countRows()) === 2, 'only the used mark and the floor');
-    await fails(db.fence(held(6, '0')), 'too-old');
+    await fails(db.fence(held(6, '0')), 'token-too-old');
     await db.fence(held(8, '0'));
     await db.fence(held(3, 'used'));
   });
@@ -343,7 +343,7 @@ describe.skipIf(!installed(...postgresCommands))('a database adapter', () => {
       good.listMarks!(...args).finally(() => open({ clock }).fence(held(9)));
     await open({ clock, forgetAfter: '1h' }, { listMarks }).fence(held(2, 'd'));
     await eventually(async () => (await countRows())! < 4, 'the sweep');
-    await fails(db.fence(held(8)), 'stale');
+    await fails(db.fence(held(8)), 'stale-token');
   });
 
   test('opening refuses an adapter that does not commit, or does not roll back', async () => {

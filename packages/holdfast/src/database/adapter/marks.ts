@@ -42,7 +42,7 @@ export class Marks<Tx> {
 
   /**
    * Raises the marks at the beginning of a transaction of the guard. That is rolled back after a refusal, so the usual
-   * mark can be stored before it is compared. Errors: `stale`, `too-old`, `wrong-lock`, `grant-lost`, `corrupt`.
+   * mark can be stored before it is compared. Errors: `stale-token`, `token-too-old`, `wrong-lock`, `lock-lost`, `corrupt`.
    */
   raiseFirst(tx: Tx, admission: Admission, access: Access): Promise<void> {
     const isUsual = access === 'reusable' && !isTestAuthority(admission.grants[0]!.authority);

@@ -31,13 +31,13 @@ const nothing = (): void => {};
 
 let server: Mongo;
 let root: MongoClient;
-let hf: Client;
+let locks: Client;
 
 /** Opens a guard with a client of its own, as a process does. */
 async function open(options: object = {}, settings: MongoClientOptions = {}) {
   const client = new MongoClient(server.url, { monitorCommands: true, ...settings });
   onTestFinished(() => client.close());
-  const db = await guardMongo(client.db(), { hf, ...options });
+  const db = await guardMongo(client.db(), { locks, ...options });
   onTestFinished(() => db.close());
   const commands: string[] = [];
   client.on('commandStarted', ({ commandName }) => commands.push(commandName));
@@ -117,8 +117,8 @@ describe.skipIf(!installed('mongod'))(
       await root.db('admin').command({ killAllSessions: [{ user: 'app', db: 'test' }] });
       for (const collection of await root.db().collections()) await collection.deleteMany();
       await root.db().collection('counters').insertOne({ count: 0 });
-      hf = await connect(openMemoryEngine());
-      onTestFinished(() => hf.close());
+      locks = await connect(openMemoryEngine());
+      onTestFinished(() => locks.close());
     });
     afterEach(() => void vi.restoreAllMocks());
 
@@ -220,8 +220,8 @@ describe.skipIf(!installed('mongod'))(
       const resume = await holder.stall((work) => holder.db.withLock('a', work));
       // Only the engine of a test gets past the pinned authority.
       await using foreign = await connect(openTestEngine());
-      const other = await open({ hf: foreign });
-      for (let count = 0; count < 5; count++) await foreign.lock('a').run(nothing);
+      const other = await open({ locks: foreign });
+      for (let count = 0; count < 5; count++) await foreign.withLock('a', nothing);
       await expect(other.db.withLock('a', nothing, BEYOND_GRACE)).rejects.toThrow();
       expect(await resume()).toBe('committed');
     });
@@ -385,7 +385,7 @@ describe.skipIf(!installed('mongod'))(
       const { db } = await open();
       await failNext(command, fault);
       await db.fence(held(2));
-      await expect(db.enter(held(1), nothing)).rejects.toMatchObject({ code: 'stale' });
+      await expect(db.enter(held(1), nothing)).rejects.toMatchObject({ code: 'stale-token' });
     });
 
     test.each<[string, MongoClientOptions]>([

@@ -28,9 +28,9 @@ async function open({ hasStorage = true } = {}) {
   for (const collection of await connection.db!.collections()) await collection.deleteMany();
   const order = await Order.create({ isPaid: false });
   const second = await mongoose.startSession();
-  const hf = await connect(openMemoryEngine());
-  onTestFinished(() => hf.close());
-  const db = await guardMongo(mongoose, { hf });
+  const locks = await connect(openMemoryEngine());
+  onTestFinished(() => locks.close());
+  const db = await guardMongo(mongoose, { locks });
   onTestFinished(() => db.close());
   return {
     mongoose,
@@ -38,7 +38,7 @@ async function open({ hasStorage = true } = {}) {
     Order,
     order,
     second,
-    hf,
+    locks,
     db,
     countPaid: () => Order.countDocuments(PAID),
   };
@@ -231,8 +231,8 @@ describe.skipIf(!installed('mongod'))('Mongoose', { timeout: 30_000 }, () => {
       (mongoose) => Reflect.deleteProperty(mongoose, 'transactionAsyncLocalStorage'),
     ],
   ])('a Mongoose that %s is refused', async (_, change) => {
-    const { mongoose, hf } = await open();
+    const { mongoose, locks } = await open();
     change(mongoose);
-    await expect(guardMongo(mongoose, { hf })).rejects.toMatchObject({ code: 'unsupported' });
+    await expect(guardMongo(mongoose, { locks })).rejects.toMatchObject({ code: 'unsupported' });
   });
 });

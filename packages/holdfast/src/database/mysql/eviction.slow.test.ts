@@ -8,8 +8,8 @@ import {
   crashServer,
   customers,
   guardPool,
-  hf,
   lacking,
+  locks,
   product,
   select,
   server,
@@ -32,7 +32,7 @@ const KILL = /\bkill\b|^call /;
 async function open(name = 'mysql2', poolSize = 1, url = server.userUrl) {
   const orm = await MYSQL_ORMS[name]!(url, poolSize);
   onTestFinished(async () => void (await orm.close().catch(() => {})));
-  const db = await guardMysql(orm.client, { hf, poolSize });
+  const db = await guardMysql(orm.client, { locks, poolSize });
   const sell = (customer: string) => async (tx: unknown) =>
     void (await orm.sell(tx, { seat: '1', customer }));
 
@@ -134,8 +134,8 @@ describe.skipIf(lacking)('a successor', () => {
       })
       .catch((error) => error);
     await pause.reached;
-    await hf.lock('joined').forceRelease({ reason: 'frozen' });
-    const next = await hf.lock('joined').run(String);
+    await locks.forceRelease('joined', { reason: 'frozen' });
+    const next = await locks.withLock('joined', String);
     await successor.enter(next, 'joined', successor.sell('next')).finally(pause.resume);
     expect(await joining).toBeInstanceOf(Error);
     expect(await customers()).toEqual(['next']);
@@ -162,8 +162,8 @@ describe.skipIf(lacking)('a successor', () => {
     const guest = await open('mysql2', 1, server.userUrl.replace('shop', 'guest'));
     const { lock, old, next, last } = await takeGrants();
     await using other = await connect(openMemoryEngine());
-    const token = await hf.lock(lock).run((grant) => grant.token);
-    while ((await other.lock(lock).run((grant) => grant.token)) < token);
+    const token = await locks.withLock(lock, (grant) => grant.token);
+    while ((await other.withLock(lock, (grant) => grant.token)) < token);
     const finish = await holder.hold((work) => holder.enter(next, lock, work));
     await rival.db.withLock('a', () => {});
     // The rival remembers the pin. Without it in the table, the other authority gets as far as the mark too.
@@ -172,12 +172,12 @@ describe.skipIf(lacking)('a successor', () => {
     onTestFinished(async () => void (await unpin()));
     const { pool } = await guardPool();
     await unpin();
-    const foreign = await guardMysql(pool, { hf: other });
+    const foreign = await guardMysql(pool, { locks: other });
     const options = { lock, wait: BEYOND_GRACE } as const;
     const calls = [
       rival.db.fence(old, options),
       rival.db.fence(next, options),
-      foreign.fence(await other.lock(lock).run(String), options),
+      foreign.fence(await other.withLock(lock, String), options),
     ];
     const codes = await Promise.all(calls.map((call) => call.catch((error) => error.code)));
     expect(codes).toEqual(calls.map(() => 'deadline-exceeded'));
@@ -194,7 +194,7 @@ describe.skipIf(lacking)('a successor', () => {
     await db.fence(last, { lock });
     const tx = await pool.getConnection();
     await tx.query('begin');
-    await expect(db.fence(old, { tx, lock })).rejects.toMatchObject({ code: 'stale' });
+    await expect(db.fence(old, { tx, lock })).rejects.toMatchObject({ code: 'stale-token' });
     await expect(db.fence(next, { lock, wait: BEYOND_GRACE })).rejects.toThrow();
     await tx.query('rollback');
   });

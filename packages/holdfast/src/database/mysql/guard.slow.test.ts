@@ -9,8 +9,8 @@ import {
   clients,
   crashServer,
   customers,
-  hf,
   lacking,
+  locks,
   select,
   server,
   useShop,
@@ -32,7 +32,7 @@ describe.skipIf(lacking).each(clients)('a transaction of %s', (name) => {
   const sell = async (tx: unknown, customer = 'ann') => await orm.sell(tx, { seat: '1', customer });
   const record = (value: string) => `insert into sales (customer) values (${value})`;
   const reopen = (options: MysqlGuardOptions) =>
-    guardMysql(orm.client, { hf, poolSize: 3, ...options });
+    guardMysql(orm.client, { locks, poolSize: 3, ...options });
 
   beforeAll(async () => {
     orm = await MYSQL_ORMS[name]!(server.userUrl, 3);
@@ -120,7 +120,7 @@ describe.skipIf(lacking).each(clients)('a transaction of %s', (name) => {
       timeLimit: '300ms',
     });
     await expect(hung).rejects.toMatchObject({ code: 'deadline-exceeded' });
-    await hf.lock('a').run((grant) => db.enter(grant, (tx) => sell(tx, 'bob'), { wait: '3s' }));
+    await locks.withLock('a', (grant) => db.enter(grant, (tx) => sell(tx, 'bob'), { wait: '3s' }));
     expect(await customers()).toEqual(['bob']);
   });
 
@@ -147,7 +147,7 @@ describe.skipIf(lacking).each(clients)('a transaction of %s', (name) => {
     );
     await single.raw(single.client, 'set wait_timeout = 777');
     await single.raw(single.client, settings);
-    const own = await guardMysql(single.client, { hf, poolSize: 1 });
+    const own = await guardMysql(single.client, { locks, poolSize: 1 });
     await own.defineJob('settings').enqueue(undefined, { id: name });
     await own.withLock('a', (tx) => single.raw(tx, settings));
     await expect(own.withLock('a', () => Promise.reject(new Error('no')))).rejects.toThrow(/^no$/);
@@ -178,7 +178,7 @@ describe.skipIf(lacking).each(clients)('a transaction of %s', (name) => {
 
   it('fences a transaction of the application, unless its snapshot misses a commit', async () => {
     const lock = `own/${name}`;
-    const [old, next] = [await hf.lock(lock).run(String), await hf.lock(lock).run(String)];
+    const [old, next] = [await locks.withLock(lock, String), await locks.withLock(lock, String)];
     const sellWith = (grant: string, before?: (tx: unknown) => PromiseLike<unknown>) =>
       orm.transact(async (tx) => {
         await before?.(tx);
@@ -190,7 +190,7 @@ describe.skipIf(lacking).each(clients)('a transaction of %s', (name) => {
       orm.find(tx, '1').then(() => db.outside(() => db.enter(old, (tx) => sell(tx), { lock })));
     await expect(sellWith(next, readEarly)).rejects.toMatchObject({ code: 'conflict' });
     await sellWith(next);
-    await expect(sellWith(old)).rejects.toMatchObject({ code: 'stale' });
+    await expect(sellWith(old)).rejects.toMatchObject({ code: 'stale-token' });
     await expect(db.fence(next, { tx: orm.client, lock })).rejects.toMatchObject({
       code: 'invalid-argument',
     });
@@ -225,21 +225,21 @@ describe.skipIf(lacking)('the guard', () => {
   });
 
   it('forgets unused marks, and still refuses their tokens', async () => {
-    const db = await guardMysql(admin, { hf, forgetAfter: '200ms' });
+    const db = await guardMysql(admin, { locks, forgetAfter: '200ms' });
     onTestFinished(() => db.close());
-    const old = await hf.lock('unused').run(String);
+    const old = await locks.withLock('unused', String);
     await db.withLock('unused', () => {});
     const find = () => select("select 1 from holdfast_marks where mark like '%unused%'");
     expect(await find()).toHaveLength(1);
     await expect.poll(() => db.withLock('a', find), { timeout: 10_000 }).toEqual([]);
     await expect(db.enter(old, () => {}, { lock: 'unused' })).rejects.toMatchObject({
-      code: 'too-old',
+      code: 'token-too-old',
     });
   });
 
   it('sends the values that a query had when it was called', async () => {
     const row = { customer: '' };
-    await (await guardMysql(admin, { hf })).withLock('a', (tx) =>
+    await (await guardMysql(admin, { locks })).withLock('a', (tx) =>
       Promise.all(
         ['ann', 'bob'].flatMap((customer) => {
           row.customer = customer;
@@ -252,7 +252,7 @@ describe.skipIf(lacking)('the guard', () => {
   });
 
   it('keeps the connection from the work', async () => {
-    await (await guardMysql(admin, { hf })).withLock('a', async (tx) => {
+    await (await guardMysql(admin, { locks })).withLock('a', async (tx) => {
       for (const method of [
         'commit',
         'rollback',
@@ -274,7 +274,7 @@ describe.skipIf(lacking)('the guard', () => {
   ])('refuses a stream of %s, which would block the transaction', async (name, stream) => {
     const orm = await MYSQL_ORMS[name]!(server.userUrl, 1);
     onTestFinished(async () => void (await orm.close()));
-    const db = await guardMysql(orm.client, { hf });
+    const db = await guardMysql(orm.client, { locks });
     const streaming = db.withLock('a', async (tx) => {
       for await (const _ of await stream(tx)) await orm.raw(tx, 'do 1');
     });
@@ -285,15 +285,15 @@ describe.skipIf(lacking)('the guard', () => {
   it('runs `afterCommit` without the connection and the lock, and passes its error on', async () => {
     const orm = await MYSQL_ORMS.Sequelize!(server.userUrl, 1);
     onTestFinished(async () => void (await orm.close()));
-    const db = await guardMysql(orm.client, { hf });
+    const db = await guardMysql(orm.client, { locks });
     const hook = () => db.withLock('a', () => Promise.reject(new Error('no')), { wait: '1s' });
     const work = (tx: Foreign) => tx.afterCommit(hook);
     await expect(db.withLock('a', work)).rejects.toThrow(/^no$/);
-    await expect(hf.lock('b').run((grant) => db.enter(grant, work))).rejects.toThrow(/^no$/);
+    await expect(locks.withLock('b', (grant) => db.enter(grant, work))).rejects.toThrow(/^no$/);
   });
 
   it('commits a tick once, although the server crashes during it', async () => {
-    const db = await guardMysql(admin, { hf });
+    const db = await guardMysql(admin, { locks });
     onTestFinished(() => db.close());
     let runs = 0;
     const schedule = db.schedule('billing', '0 0 1 1 *', async (tx) => {

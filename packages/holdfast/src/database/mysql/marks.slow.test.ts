@@ -7,8 +7,8 @@ import {
   admin,
   customers,
   guardPool,
-  hf,
   lacking,
+  locks,
   product,
   select,
   takeGrants,
@@ -40,7 +40,7 @@ describe.skipIf(lacking)('other locks and ids are not blocked', () => {
     await db.withLock('a', () => {});
     async function useOthers(): Promise<void> {
       for (const name of newNames(32)) {
-        await hf.lock(name).run((grant) => db.fence(grant, { wait: '5s' }));
+        await locks.withLock(name, (grant) => db.fence(grant, { wait: '5s' }));
         await db.withIdempotencyKey(name, () => {}, { wait: '5s' });
       }
     }
@@ -78,7 +78,7 @@ describe.skipIf(lacking)('other locks and ids are not blocked', () => {
     };
     await expect(db.enter(next, fail, { lock })).rejects.toThrow(/^no$/);
     await racing;
-    await expect(db.fence(old, { lock })).rejects.toMatchObject({ code: 'stale' });
+    await expect(db.fence(old, { lock })).rejects.toMatchObject({ code: 'stale-token' });
   });
 
   it('by a caller of once that has waited for another, which was rolled back', async () => {
@@ -125,7 +125,7 @@ describe.skipIf(lacking).each<[string, PoolOptions, string?]>([
     const { db, pool } = await open();
     const dialect = new MysqlDialect({ pool: pool.pool as never });
     const kysely = await guardMysql(new Kysely({ dialect, plugins: [new CamelCasePlugin()] }), {
-      hf,
+      locks,
     });
     const id = `🎫 ${randomUUID()}`;
     await db.withIdempotencyKey(id, (tx) => sell(tx).then(() => 'é 🎫'));
@@ -168,11 +168,11 @@ describe.skipIf(lacking).each<[string, PoolOptions, string?]>([
     const { db, pool } = await open();
     const { lock, old, next, last } = await takeGrants();
     await db.fence(next, { lock });
-    await expect(db.enter(old, sell, { lock })).rejects.toMatchObject({ code: 'stale' });
+    await expect(db.enter(old, sell, { lock })).rejects.toMatchObject({ code: 'stale-token' });
     const tx = await pool.getConnection();
     await tx.query('start transaction');
     await db.fence(last, { tx, lock });
-    await expect(db.fence(next, { tx, lock })).rejects.toMatchObject({ code: 'stale' });
+    await expect(db.fence(next, { tx, lock })).rejects.toMatchObject({ code: 'stale-token' });
   });
 });
 

@@ -90,10 +90,10 @@ class PostgresDialect implements Dialect, Server {
     if (!other) return;
     if (!(await this.#keepsLocksOf(other))) throw otherAuthorityError(authority, other);
     throw new HoldfastError(
-      'wrong-lock',
+      'backend-mismatch',
       `This database has been keeping its own locks (backend ID ${other}), so it can't accept fencing tokens from ${authority} yet. ` +
         'To move the locks, stop the processes that use this database and run `holdfast store copy --move POSTGRES_URL LOCKS_URL`. ' +
-        'To keep them in PostgreSQL, remove the `locks` or `hf` option',
+        'To keep them in PostgreSQL, remove the `locks` option',
     );
   }
 

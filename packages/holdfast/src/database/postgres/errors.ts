@@ -4,6 +4,7 @@ import { parseObject } from '../../base/text.ts';
 import { readProperty, readText } from '../../base/thrown.ts';
 import { type ErrorCode, type ErrorDetails, HoldfastError } from '../../model/errors.ts';
 import { describeCause, listWrapped, lostCommitError } from '../errors.ts';
+import type { Plan } from '../transaction.ts';
 
 export interface ServerError {
   /** The SQLSTATE. */
@@ -42,13 +43,14 @@ export const STATES = {
 
 /** Our error codes, by SQLSTATE or by its first two characters. */
 const CODES: Readonly<Record<string, ErrorCode>> = {
-  HF001: 'stale',
+  HF001: 'stale-token',
   [STATES.writeWithoutLock]: 'wrong-lock',
-  HF003: 'token-invalid',
+  HF003: 'invalid-token',
   HF004: 'invalid-argument',
-  [STATES.otherEngine]: 'wrong-lock',
+  [STATES.otherEngine]: 'backend-mismatch',
+  HF006: 'wrong-lock',
   HF007: 'unsupported',
-  [STATES.tooOld]: 'too-old',
+  [STATES.tooOld]: 'token-too-old',
   // A value cannot be stored, such as a text with a zero byte.
   '22': 'invalid-argument',
   // A duplicate in a unique index.
@@ -74,7 +76,8 @@ export function databaseError(cause: unknown): HoldfastError {
   if (HoldfastError.is(cause)) return cause;
   const { state = '', message = describeCause(cause), detail } = findServerError(cause) ?? {};
   // Prisma keeps only the code and the message of a refusal by `db.follow`.
-  if (readText(cause, 'code') === 'stale') return new HoldfastError('stale', message, { cause });
+  if (readText(cause, 'code') === 'stale-token')
+    return new HoldfastError('stale-token', message, { cause });
   if (state === STATES.outOfMemory) {
     const text = `PostgreSQL: ${message}. If calls take hundreds of names, run fewer of them at once, or raise max_locks_per_transaction`;
     return new HoldfastError('resource-exhausted', text, { cause });
@@ -85,7 +88,7 @@ export function databaseError(cause: unknown): HoldfastError {
   const code = isLogin ? 'unauthenticated' : (CODES[state] ?? CODES[state.slice(0, 2)]);
   if (!code) return new HoldfastError('unavailable', `PostgreSQL: ${message}`, { cause });
   const { token, mark, holder }: ErrorDetails =
-    (code === 'stale' && parseObject(detail ?? '')) || {};
+    (code === 'stale-token' && parseObject(detail ?? '')) || {};
   const details = { ...(token && { token, mark }), ...(holder && { holder }) };
   return new HoldfastError(code, message, { cause, ...details });
 }
@@ -128,8 +131,11 @@ export function lostConnectionError(cause: unknown): HoldfastError {
   return new HoldfastError('unavailable', text, { cause });
 }
 
-export function idleError(cause: unknown): HoldfastError {
+/** If the transaction itself was the lock, then that lock is gone too. */
+export function idleError(cause: unknown, { hold }: Pick<Plan, 'hold'>): HoldfastError {
   const text =
     'the process was paused, or its event loop was blocked, for longer than `idleTimeout`, so the database rolled the transaction back. Do CPU-heavy steps outside the transaction or in a worker thread, or raise `idleTimeout`';
-  return new HoldfastError('deadline-exceeded', text, { cause });
+  if (!hold) return new HoldfastError('deadline-exceeded', text, { cause });
+  const loss = `the lock "${hold.names[0]}" was lost: ${text}`;
+  return new HoldfastError('lock-lost', loss, { cause, reason: 'suspended' });
 }

@@ -180,18 +180,20 @@ export class StatementGate implements TransactionDriver {
 
   explain(error: unknown): unknown {
     if (HoldfastError.is(error)) return error;
-    const { phase, isAborted, keepAlive } = this.transaction;
+    const { phase, isAborted, keepAlive, plan } = this.transaction;
     const state = findServerError(error)?.state ?? '';
     // These are the refusals of the guard's SQL, and conflicts.
     if (phase === 'opening' || /^(HF|40001|40P01)/.test(state)) return databaseError(error);
-    if (state === STATES.idleTimeout) return idleError(error);
+    if (state === STATES.idleTimeout) return idleError(error, plan);
     if (phase === 'committing') return commitError(error);
     const isEndedByServer = state.startsWith('57P');
     // The last message of a backend can arrive long before the end of its connection. The rollback then has no answer.
     const hasBackendEnded = isAborted && isEndedByServer;
     if (!this.#isLost && !hasBackendEnded) return error;
     // PgBouncer and some clients drop the reason for which the database has closed the connection.
-    return keepAlive.wasPaused && !isEndedByServer ? idleError(error) : lostConnectionError(error);
+    return keepAlive.wasPaused && !isEndedByServer
+      ? idleError(error, plan)
+      : lostConnectionError(error);
   }
 }
 

@@ -196,7 +196,7 @@ describe.skipIf(lacking)('the PostgreSQL guard on a real server', () => {
     await expect(unaware).rejects.toMatchObject({ code: 'conflict' });
     const { rows } = await pool.query('select resource from holdfast_guard.mark order by 1');
     expect(rows.map(({ resource }) => resource)).toEqual(['invented', 'read', 'used']);
-    await expect(guard.fence(held('unused', 7))).rejects.toMatchObject({ code: 'too-old' });
+    await expect(guard.fence(held('unused', 7))).rejects.toMatchObject({ code: 'token-too-old' });
     await guard.fence(held('used', 2));
     await guard.fence(held('unused', 9));
   });
@@ -231,7 +231,7 @@ describe.skipIf(lacking)('the PostgreSQL guard on a real server', () => {
 
   it('refuses a number above the highest token', async () => {
     const call = transaction((tx) => admit(tx, held('r', 2 ** 53)));
-    await expect(call).rejects.toMatchObject({ code: 'token-invalid' });
+    await expect(call).rejects.toMatchObject({ code: 'invalid-token' });
   });
 
   it('reports an unreachable database, and that nothing has changed', async () => {
@@ -615,11 +615,11 @@ describe.skipIf(lacking)('the PostgreSQL guard on a real server', () => {
     const show = (authorityName: string): Promise<unknown> =>
       guard.enter({ ...held('r', 5), authorityName }, async () => {});
     await show('a');
-    await expect(show('b')).rejects.toMatchObject({ code: 'wrong-lock' });
+    await expect(show('b')).rejects.toMatchObject({ code: 'backend-mismatch' });
     const read = (authorityName: string): Promise<unknown> =>
       transaction((tx) => admitRead(tx, { ...held('other', 6), authorityName }));
     await read('a');
-    await expect(read('b')).rejects.toMatchObject({ code: 'wrong-lock' });
+    await expect(read('b')).rejects.toMatchObject({ code: 'backend-mismatch' });
   });
 
   it('protects each row with its own mark, and a change of the key needs both grants', async () => {
@@ -787,7 +787,7 @@ describe.skipIf(lacking)('the PostgreSQL guard on a real server', () => {
       older = transaction((late) => admit(late, held('r', 15))).catch((error) => error);
       await new Promise((resolve) => setTimeout(resolve, 100));
     });
-    expect(await older).toMatchObject({ code: 'stale', details: { token: 15, mark: 20 } });
+    expect(await older).toMatchObject({ code: 'stale-token', details: { token: 15, mark: 20 } });
   });
 
   it('admits serializable writers of different locks at the same time', async () => {

@@ -1,5 +1,6 @@
 /** Opens the guard for PostgreSQL. */
 import { schemeOf } from '../../engine/open.ts';
+import { isLockProvider } from '../../guard/grants/guard-options.ts';
 import { invalidArgument } from '../../model/errors.ts';
 import type { CanFollow, FollowPlugin } from '../follow-hook.ts';
 import { type DatabaseGuard, openGuard } from '../guard.ts';
@@ -31,7 +32,7 @@ export function guardPostgres<C extends PostgresClient>(
 ): Promise<DatabaseGuard<TransactionOf<C>> & CanFollow>;
 /**
  * Guards the database of a client: Prisma, TypeORM, Sequelize, MikroORM, Drizzle, Kysely, Knex, a pool of `pg`, or
- * postgres.js. Installs the guard's schema if it is missing. Without `locks` or `hf`, the locks are kept in the same
+ * postgres.js. Installs the guard's schema if it is missing. Without `locks`, the locks are kept in the same
  * database. Errors: `permission-denied`, `unsupported`, `unavailable`, `wrong-lock`.
  */
 export function guardPostgres<C extends PostgresClient>(
@@ -61,7 +62,9 @@ export async function guardPostgres<C extends PostgresClient>(
   const { allowUnsafe, locks } = options;
   // The one option also covers the PostgreSQL that keeps the locks.
   const isForEngine =
-    allowUnsafe && (locks === undefined || schemeOf(locks).startsWith('postgres'));
+    allowUnsafe &&
+    !isLockProvider(locks) &&
+    (locks === undefined || schemeOf(locks).startsWith('postgres'));
   const engine = isForEngine ? { allowUnsafe, ...options.engine } : options.engine;
   const sql = await describeClient(client);
   return await openGuard({ ...source, sql }, { ...options, engine }, following);

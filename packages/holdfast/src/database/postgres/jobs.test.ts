@@ -248,7 +248,7 @@ describe.skipIf(!installed(...postgresCommands))('jobs on PostgreSQL', () => {
 
   it('the client of a guard without `locks` accepts recipes that keep data', async () => {
     const { db } = await open();
-    expect(() => db.client.counter('a')).not.toThrow();
+    expect(() => db.locks.counter('a')).not.toThrow();
   });
 
   it('start refuses the pool in place of a transaction', async () => {

@@ -21,7 +21,7 @@ describe.skipIf(!hasPostgres)('a program that uses locks, jobs, and schedules on
       const pool = new pg.Pool({ connectionString: '${servers.direct.url}' });
       const db = await guardPostgres(pool);
       await db.withLock('a', (tx) => tx.query('select'));
-      await db.client.lock('a').run(() => {});
+      await db.locks.withLock('a', () => {});
       await db.effect(String(process.pid), () => 'sent');
       await db.defineJob('import', (_, job) => job.saveCheckpoint(1), { initialCheckpoint: 0 }).enqueueAndWait();
       db.schedule('billing', '0 2 1 1 *', () => {});

@@ -77,8 +77,8 @@ describe.skipIf(lacking)('roles and the PostgreSQL guard', () => {
       onTestFinished(async () => void (await Promise.all([close(), application.end()])));
       await raw(client, migration);
       await raw(client, migration);
-      await using hf = await connect(asRole(url, 'app'));
-      const db = await guardPostgres(application, { hf });
+      await using locks = await connect(asRole(url, 'app'));
+      const db = await guardPostgres(application, { locks });
       const { rows } = await db.withLock('a', (tx) =>
         tx.query('select authority from holdfast.meta'),
       );

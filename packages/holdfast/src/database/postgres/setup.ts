@@ -64,10 +64,9 @@ async function changeProtection(client: PostgresClient, change: string): Promise
   await runStatements(driver, systemClock, (query) => query(`select ${change}::text`));
 }
 
-/** The options of the guard that decide which servers it accepts. Without `hf` and `locks`, the server keeps the locks. */
+/** The options of the guard that decide which servers it accepts. Without `locks`, the server keeps the locks. */
 export interface ServerUse {
   readonly allowUnsafe?: boolean | undefined;
-  readonly hf?: unknown;
   readonly locks?: unknown;
 }
 
@@ -75,13 +74,13 @@ export interface ServerUse {
 export async function checkServer(
   driver: Driver,
   clock: Clock,
-  { allowUnsafe, hf, locks }: ServerUse,
+  { allowUnsafe, locks }: ServerUse,
 ): Promise<void> {
   // Other products may not know the settings with which `runStatements` begins.
   const opening = [`select ${PRODUCT} as answer`];
   await runScript(driver, { clock, opening }, async ({ answer, query }) => {
     refuseLookalike(answer ?? '');
-    if (!hf && !locks) refusePglite(answer ?? '');
+    if (!locks) refusePglite(answer ?? '');
     await query(PIN_SEARCH_PATH);
     requireUtf8((await query(`select ${ENCODING} as answer`))!);
     if (!allowUnsafe && (await query(`select ${IS_DURABLE}::text as answer`)) === 'false')

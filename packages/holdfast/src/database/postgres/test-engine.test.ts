@@ -14,16 +14,16 @@ describe.skipIf(!hasPostgres)('an engine in memory', () => {
 
   async function open(url: string) {
     const pool = openPool(asRole(servers.direct.url, 'app'));
-    const hf = await startClient(url);
-    const db = await guardPostgres(pool, { hf });
+    const locks = await startClient(url);
+    const db = await guardPostgres(pool, { locks });
     onTestFinished(() => db.close().then(() => pool.end()));
-    return { hf, db };
+    return { locks, db };
   }
 
   it("passes the application's floor and protected tables, and leaves its fence intact", async () => {
     await (await prepareShop(servers.direct)).end();
     const [app, test] = [await open(temporaryDirectory()), await open('memory:')];
-    const stale = await app.hf.lock('a').run(String);
+    const stale = await app.locks.withLock('a', String);
     await app.db.withLock('a', () => {});
     await sql(
       `update holdfast_guard.floor set token = 1000; select holdfast_guard.protect('sales', 'a')`,
@@ -35,11 +35,11 @@ describe.skipIf(!hasPostgres)('an engine in memory', () => {
       await expect(meanwhile).rejects.toMatchObject({ code: 'deadline-exceeded' });
     });
     await expect(app.db.enter(stale, () => {}, { lock: 'a' })).rejects.toMatchObject({
-      code: 'stale',
+      code: 'stale-token',
     });
 
     for (const name of ['NODE_ENV', 'VITEST']) vi.stubEnv(name, undefined);
     onTestFinished(() => void vi.unstubAllEnvs());
-    await expect(open('memory:')).rejects.toMatchObject({ code: 'wrong-lock' });
+    await expect(open('memory:')).rejects.toMatchObject({ code: 'backend-mismatch' });
   });
 });

@@ -17,8 +17,8 @@ import { copy } from '../../engine/copy.ts';
 import { grantsSql } from '../../engine/postgres/schema.ts';
 import { guardPostgres, type PostgresGuardOptions } from './index.ts';
 
-const STALE = { code: 'stale', outcome: 'rejected' };
-const WRONG_LOCK = { code: 'wrong-lock' };
+const STALE = { code: 'stale-token', outcome: 'rejected' };
+const BACKEND_MISMATCH = { code: 'backend-mismatch' };
 const nothing = () => {};
 
 describe.skipIf(!hasPostgres)('transaction locks', () => {
@@ -42,13 +42,13 @@ describe.skipIf(!hasPostgres)('transaction locks', () => {
     client?: ClientOptions,
     options?: PostgresGuardOptions,
   ) {
-    const hf = await startClient(url, client);
-    return { hf, ...(await open(url, { hf, ...options })) };
+    const locks = await startClient(url, client);
+    return { locks, ...(await open(url, { locks, ...options })) };
   }
 
   it('refuse the lease holder whom they have replaced, although they raise no mark', async () => {
-    const { hf, db, pool } = await openWithEngine(await createDatabase());
-    const stale = await hf.lock('a').run(String, { guards: [db] });
+    const { locks, db, pool } = await openWithEngine(await createDatabase());
+    const stale = await locks.withLock('a', String, { guards: [db] });
     await db.withLock('a', nothing);
     await expect(db.enter(stale, nothing, { lock: 'a' })).rejects.toMatchObject(STALE);
     const plainSql = `begin; select holdfast_guard.admit('a', ${JSON.parse(stale).token}); commit`;
@@ -57,7 +57,7 @@ describe.skipIf(!hasPostgres)('transaction locks', () => {
 
   it('reject a released grant with default options, before any withLock has run', async () => {
     const { db, pool } = await open(await createDatabase());
-    const released = await db.client.lock('a').run(async (grant) => {
+    const released = await db.locks.withLock('a', async (grant) => {
       await db.enter(grant, nothing);
       return String(grant);
     });
@@ -71,16 +71,16 @@ describe.skipIf(!hasPostgres)('transaction locks', () => {
   it('accept grants from elsewhere even if the database has an unused copy of their backend', async () => {
     const url = await createDatabase();
     const [unused, moved] = [await startClient(url), await startClient(temporaryDirectory())];
-    await unused.lock('a').run(nothing);
+    await unused.withLock('a', nothing);
     await copy(unused.engine, moved.engine);
     const { db } = await open(url);
-    await moved.lock('a').run((grant) => db.enter(grant, nothing));
+    await moved.withLock('a', (grant) => db.enter(grant, nothing));
   });
 
   it('refuse an older grant after a newer holder has rolled back', async () => {
-    const { hf, db } = await openWithEngine(await createDatabase());
-    const older = await hf.lock('a').run(String);
-    await hf.lock('a').run(async (grant) => {
+    const { locks, db } = await openWithEngine(await createDatabase());
+    const older = await locks.withLock('a', String);
+    await locks.withLock('a', async (grant) => {
       await expect(db.enter(grant, () => Promise.reject(new Error('not found')))).rejects.toThrow();
       await expect(db.enter(older, nothing, { lock: 'a' })).rejects.toMatchObject(STALE);
     });
@@ -89,8 +89,8 @@ describe.skipIf(!hasPostgres)('transaction locks', () => {
   it.each(['repeatable read', 'serializable'])(
     'refuse a claim that only the snapshot of %s still has',
     async (level) => {
-      const { hf, db, pool } = await openWithEngine(await createDatabase());
-      const grant = await hf.lock('a').acquire();
+      const { locks, db, pool } = await openWithEngine(await createDatabase());
+      const grant = await locks.acquire('a');
       const text = String(grant);
       const tx = await pool.connect();
       onTestFinished(() => tx.release(true));
@@ -102,23 +102,23 @@ describe.skipIf(!hasPostgres)('transaction locks', () => {
   );
 
   it('let a lease be released during its transaction at `repeatable read`', async () => {
-    const { hf, db } = await openWithEngine(
+    const { locks, db } = await openWithEngine(
       await createDatabase(),
       {},
       { isolation: 'repeatable read' },
     );
-    const grant = await hf.lock('a').acquire();
+    const grant = await locks.acquire('a');
     await db.enter(
       String(grant),
-      () => grant.release().then(() => hf.lock('a').run(nothing, { wait: '1s' })),
+      () => grant.release().then(() => locks.withLock('a', nothing, { wait: '1s' })),
       { lock: 'a' },
     );
   });
 
   it('refuse a snapshot that is older than the pin of their engine', async () => {
     const url = await createDatabase();
-    const [hf, { db, pool }] = [await startClient(url), await open(url)];
-    const stale = await hf.lock('a').run(String, { guards: [db] });
+    const [locks, { db, pool }] = [await startClient(url), await open(url)];
+    const stale = await locks.withLock('a', String, { guards: [db] });
     const tx = await pool.connect();
     onTestFinished(() => tx.release(true));
     await tx.query('begin isolation level repeatable read; select 1');
@@ -129,10 +129,10 @@ describe.skipIf(!hasPostgres)('transaction locks', () => {
   });
 
   it('wait for the transactions of readers and of permits', async () => {
-    const { hf, db } = await openWithEngine(await createDatabase());
+    const { locks, db } = await openWithEngine(await createDatabase());
     for (const acquire of [
-      () => hf.readWriteLock('a').acquire('read'),
-      () => hf.semaphore('a', 2).acquire(),
+      () => locks.readWriteLock('a').acquire('read'),
+      () => locks.semaphore('a', 2).acquire(),
     ]) {
       const grant = await acquire();
       const { db: typed } = await open(servers.direct.url.replace(/postgres$/, `d${count}`), {
@@ -142,9 +142,9 @@ describe.skipIf(!hasPostgres)('transaction locks', () => {
       const work = async (): Promise<void> => {
         // A transaction lock must not begin beside this transaction. A lease may: it has another mark.
         await grant.release();
-        const { lastToken } = await hf.engine.status();
+        const { lastToken } = await locks.engine.status();
         await db.withLock('a', nothing);
-        isRunning = (await hf.engine.status()).lastToken > lastToken;
+        isRunning = (await locks.engine.status()).lastToken > lastToken;
       };
       await typed.enter(String(grant), work, { lock: 'a' });
       expect(isRunning).toBe(true);
@@ -152,9 +152,9 @@ describe.skipIf(!hasPostgres)('transaction locks', () => {
   });
 
   it('admit the token of a share, which has no claim, and fence it like a lease', async () => {
-    const { hf, db } = await openWithEngine(await createDatabase());
-    await hf.stock('seats').add(5);
-    const share = await hf.stock('seats').share(2);
+    const { locks, db } = await openWithEngine(await createDatabase());
+    await locks.stock('seats').add(5);
+    const share = await locks.stock('seats').share(2);
     await db.enter(String(share), nothing, { lock: share.lock });
     await db.withLock(share.lock, nothing);
     await expect(db.enter(share, nothing)).rejects.toMatchObject(STALE);
@@ -165,11 +165,11 @@ describe.skipIf(!hasPostgres)('transaction locks', () => {
       const url = await createDatabase();
       const [local, foreign] = [
         await open(url),
-        await open(url, { hf: await startClient(temporaryDirectory()) }),
+        await open(url, { locks: await startClient(temporaryDirectory()) }),
       ];
       const [first, second] = isFirst ? [local, foreign] : [foreign, local];
       await first.db.withLock('a', nothing);
-      await expect(second.db.withLock('b', nothing)).rejects.toMatchObject(WRONG_LOCK);
+      await expect(second.db.withLock('b', nothing)).rejects.toMatchObject(BACKEND_MISMATCH);
     }
   });
 
@@ -178,11 +178,11 @@ describe.skipIf(!hasPostgres)('transaction locks', () => {
     const { db, pool } = await openWithEngine(url);
     await db.withLock('a', nothing);
     await pool.query('delete from holdfast_guard.authority');
-    await (await open(url, { hf: await startClient(temporaryDirectory()) })).db.withLock(
+    await (await open(url, { locks: await startClient(temporaryDirectory()) })).db.withLock(
       'a',
       nothing,
     );
-    await expect(db.withLock('a', nothing)).rejects.toMatchObject(WRONG_LOCK);
+    await expect(db.withLock('a', nothing)).rejects.toMatchObject(BACKEND_MISMATCH);
   });
 
   it('hold the name with its namespace', async () => {
@@ -192,8 +192,8 @@ describe.skipIf(!hasPostgres)('transaction locks', () => {
       await startClient(url),
     ];
     await db.withLock('a', async () => {
-      expect((await plain.lock('a').tryRun(nothing)).ran).toBe(true);
-      expect((await plain.lock('shop/a').tryRun(nothing)).ran).toBe(false);
+      expect((await plain.tryWithLock('a', nothing)).ran).toBe(true);
+      expect((await plain.tryWithLock('shop/a', nothing)).ran).toBe(false);
     });
   });
 
@@ -205,30 +205,30 @@ describe.skipIf(!hasPostgres)('transaction locks', () => {
       engine: { schema: 'crm_locks' },
     });
     const elsewhere = await startClient(temporaryDirectory(), { namespace: 'mail/' });
-    const third = { hf: elsewhere, ...(await open(url, { hf: elsewhere })) };
-    for (const { hf, db } of [first, second, third, first]) {
+    const third = { locks: elsewhere, ...(await open(url, { locks: elsewhere })) };
+    for (const { locks, db } of [first, second, third, first]) {
       await db.withLock('orders/1', nothing);
-      await hf.lock('orders/1').run(nothing, { guards: [db] });
+      await locks.withLock('orders/1', nothing, { guards: [db] });
     }
-    await expect(first.db.withLock('crm/a', nothing)).rejects.toMatchObject(WRONG_LOCK);
+    await expect(first.db.withLock('crm/a', nothing)).rejects.toMatchObject(BACKEND_MISMATCH);
     const intruder = open(url, {
-      hf: await startClient(temporaryDirectory(), { namespace: 'orders/' }),
+      locks: await startClient(temporaryDirectory(), { namespace: 'orders/' }),
     });
-    await expect(intruder).rejects.toMatchObject(WRONG_LOCK);
+    await expect(intruder).rejects.toMatchObject(BACKEND_MISMATCH);
   });
 
   it('are not taken in a copy of the database of the engine', async () => {
     const [url, copy] = [await createDatabase(), await createDatabase()];
-    const { hf } = await openWithEngine(url);
+    const { locks } = await openWithEngine(url);
     execFileSync(locate('psql')!, ['-q', copy], { input: execFileSync(locate('pg_dump')!, [url]) });
-    const refusal = await open(copy, { hf }).catch((error) => error);
+    const refusal = await open(copy, { locks }).catch((error) => error);
     expect(refusal).toMatchObject({
       code: 'unsupported',
       message: expect.stringContaining('a copy'),
     });
     execFileSync(locate('psql')!, [copy, '-c', refusal.message.split('and run: ')[1]]);
-    const { db } = await open(copy, { hf });
-    await using _ = await hf.lock('a').acquire();
+    const { db } = await open(copy, { locks });
+    await using _ = await locks.acquire('a');
     await expect(db.withLock('a', nothing, { wait: 0 })).rejects.toMatchObject({
       code: 'not-acquired',
     });
@@ -237,26 +237,26 @@ describe.skipIf(!hasPostgres)('transaction locks', () => {
 
   it('still refuse the holder whom they have replaced after the locks have moved', async () => {
     const url = await createDatabase();
-    const { hf, db, pool } = await openWithEngine(url);
-    const stale = await hf.lock('a').run(String, { guards: [db] });
+    const { locks, db, pool } = await openWithEngine(url);
+    const stale = await locks.withLock('a', String, { guards: [db] });
     await db.withLock('a', nothing);
     const moved = await startClient(temporaryDirectory());
-    await copy(hf.engine, moved.engine);
-    const refusal = await open(url, { hf: moved }).catch((error) => error);
+    await copy(locks.engine, moved.engine);
+    const refusal = await open(url, { locks: moved }).catch((error) => error);
     await pool.query('alter schema holdfast rename to gone');
     await expect(db.enter(stale, nothing, { lock: 'a' })).rejects.toThrow('is gone');
     await pool.query('alter schema gone rename to holdfast');
     await pool.query(`${refusal.message.split('and run: ')[1]}; drop schema holdfast cascade`);
     await expect(db.enter(stale, nothing, { lock: 'a' })).rejects.toMatchObject(STALE);
-    await (await open(url, { hf: moved })).db.withLock('a', nothing);
+    await (await open(url, { locks: moved })).db.withLock('a', nothing);
   });
 
   it('are not taken above `read committed`, where the search for claims would be too old', async () => {
     const url = await createDatabase();
     await sql(`alter database d${count} set default_transaction_isolation = 'repeatable read'`);
-    const { hf, db } = await openWithEngine(url);
+    const { locks, db } = await openWithEngine(url);
     await db.withLock('a', async () =>
-      expect((await hf.lock('a').inspect()).holder?.token).toBeGreaterThan(0),
+      expect((await locks.inspect('a')).holder?.token).toBeGreaterThan(0),
     );
   });
 
@@ -264,10 +264,10 @@ describe.skipIf(!hasPostgres)('transaction locks', () => {
     const url = await createDatabase();
     const { pool } = await openWithEngine(url);
     await pool.query(`create role locks login; ${grantsSql('holdfast', 'locks')}`);
-    const hf = await startClient(url.replace('postgres@', 'locks@'));
-    const { db } = await open(url, { hf });
+    const locks = await startClient(url.replace('postgres@', 'locks@'));
+    const { db } = await open(url, { locks });
     await db.withLock('a', async () =>
-      expect((await hf.lock('a').inspect()).holder?.token).toBeGreaterThan(0),
+      expect((await locks.inspect('a')).holder?.token).toBeGreaterThan(0),
     );
   });
 
@@ -292,11 +292,11 @@ describe.skipIf(!hasPostgres)('transaction locks', () => {
       onAcquireEnd: events.push.bind(events),
       onHoldEnd: events.push.bind(events),
     };
-    const { hf, db } = await openWithEngine(await createDatabase(), { observer });
+    const { locks, db } = await openWithEngine(await createDatabase(), { observer });
     const running = db.withLock('a', (tx: pg.PoolClient) =>
       pause(200).then(() => tx.query('select 1')),
     );
-    await Promise.all([running, hf.close({ drain: '5s' })]);
+    await Promise.all([running, locks.close({ drain: '5s' })]);
     expect(events).toMatchObject([{ name: 'a', result: 'acquired' }, { reason: 'released' }]);
     await expect(db.withLock('a', nothing)).rejects.toMatchObject({ code: 'closed' });
   });

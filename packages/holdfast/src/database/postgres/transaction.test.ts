@@ -148,11 +148,11 @@ describe.skipIf(lacking).each(Object.entries(ORMS))('a transaction of %s', (_, o
   it('commits, and reports the refusals of the mark and of a protected table', async () => {
     await protectTable(owner, 'seat', { lock: 'seats' });
     await db.enter(grant, (tx) => sell(tx));
-    const stale = { code: 'stale', outcome: 'rejected', details: { token: 4, mark: 5 } };
+    const stale = { code: 'stale-token', outcome: 'rejected', details: { token: 4, mark: 5 } };
     await expect(db.enter(held('r', 4), (tx) => sell(tx))).rejects.toMatchObject(stale);
     const wrong = db.enter(grant, (tx) => orm.raw(tx, 'delete from seat'));
     await expect(wrong).rejects.toMatchObject({ code: 'wrong-lock', outcome: 'rejected' });
-    expect(refusals).toEqual(['stale', 'wrong-lock']);
+    expect(refusals).toEqual(['stale-token', 'wrong-lock']);
     expect(await customers()).toEqual(['ann']);
   });
 
@@ -346,11 +346,11 @@ describe.skipIf(lacking)('work that takes effect once', () => {
   it.skipIf(!hasPooler).each(['read committed', 'repeatable read', 'serializable'] as const)(
     'is shared by two guards, of which one has a single connection through PgBouncer, at %s',
     async (isolation) => {
-      await using hf = await connect('memory:', { log: () => {} });
+      await using locks = await connect('memory:', { log: () => {} });
       const single = new pg.Pool({ connectionString: pooler.url, max: 1 });
       await using _ = { [Symbol.asyncDispose]: () => single.end() };
-      await using a = await guardPostgres(single, { hf, isolation });
-      await using b = await guardPostgres(pool, { hf, isolation });
+      await using a = await guardPostgres(single, { locks, isolation });
+      await using b = await guardPostgres(pool, { locks, isolation });
       const store = async (tx: pg.PoolClient) => void (await sell(tx));
       const calls = [a, b].flatMap((db) => [
         db.withIdempotencyKey('o', store),
@@ -450,8 +450,8 @@ describe.skipIf(lacking)('work that takes effect once', () => {
   });
 
   it('loses no tick to a serialization failure', async () => {
-    await using hf = await connect('memory:', { log: () => {} });
-    await using strict = await guardPostgres(pool, { hf, isolation: 'serializable' });
+    await using locks = await connect('memory:', { log: () => {} });
+    await using strict = await guardPostgres(pool, { locks, isolation: 'serializable' });
     const haveRead = deferred<void>();
     let runs = 0;
     const job = async (tx: pg.PoolClient) => {
@@ -474,8 +474,8 @@ describe.skipIf(lacking)('work that takes effect once', () => {
   });
 
   it('is rolled back at the time limit of its tick, and done if the limit ends during the commit', async () => {
-    await using hf = await connect('memory:', { log: () => {} });
-    const db = await guardPostgres(pool, { hf });
+    await using locks = await connect('memory:', { log: () => {} });
+    const db = await guardPostgres(pool, { locks });
     const start = (name: string, statement: string) => {
       const job = (tx: pg.PoolClient) =>
         sell(tx)
@@ -600,7 +600,7 @@ describe.skipIf(lacking)('the particular cases of each client', () => {
         return rowCount ?? 0;
       });
     expect(await sit(5, 'a')).toBe(1);
-    await expect(sit(4, 'b')).rejects.toMatchObject({ code: 'stale' });
+    await expect(sit(4, 'b')).rejects.toMatchObject({ code: 'stale-token' });
     const failing = sit(6, 'c', async () => {
       throw new Error('no');
     });
@@ -679,13 +679,13 @@ describe.skipIf(lacking)('the particular cases of each client', () => {
   it('rolls back if the grant is released before the end, for example by a forgotten await', async () => {
     let isHeld = true;
     const ensureHeld = (): void => {
-      if (!isHeld) throw new HoldfastError('grant-lost', 'it was released');
+      if (!isHeld) throw new HoldfastError('lock-lost', 'it was released');
     };
     const late = guard.enter({ ...held('seats', 5), ensureHeld }, async (tx) => {
       await tx.query(`insert into seat values ('late')`);
       isHeld = false;
     });
-    await expect(late).rejects.toMatchObject({ code: 'grant-lost' });
+    await expect(late).rejects.toMatchObject({ code: 'lock-lost' });
     expect((await pool.query('select id from seat')).rows).toEqual([]);
   });
 
@@ -919,7 +919,7 @@ describe.skipIf(lacking)('the particular cases of each client', () => {
       tx.query(`select holdfast_guard.admit('r', 2)`),
     );
     await expect(admitOlder).rejects.toMatchObject({
-      code: 'stale',
+      code: 'stale-token',
       details: { token: 2, mark: 6 },
     });
   });

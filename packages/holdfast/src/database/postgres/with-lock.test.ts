@@ -20,18 +20,18 @@ import {
 const DEADLOCK = { code: 'deadlock' };
 let server: Postgres;
 let admin: pg.Pool;
-let hf: Client;
+let locks: Client;
 
 beforeAll(async () => {
   if (!hasPostgres) return;
   server = await startPostgres();
   admin = openPool(server.url);
-  hf = await connect(server.url, { log: () => {} });
+  locks = await connect(server.url, { log: () => {} });
   await admin.query('create table sales (id serial primary key, seat text, customer text)');
 });
 
 afterAll(async () => {
-  await hf?.close();
+  await locks?.close();
   await admin?.end();
   await server?.stop();
 });
@@ -54,7 +54,7 @@ async function openProcess({ max = 10, ...options }: PostgresGuardOptions & { ma
   const pool = openPool(server.url, { max });
   onTestFinished(() => pool.end());
   const own = await startClient(server.url);
-  return { pool, hf: own, db: await openGuard(pool, { hf: own, ...options }) };
+  return { pool, locks: own, db: await openGuard(pool, { locks: own, ...options }) };
 }
 
 async function countStatements(text: string): Promise<number> {
@@ -72,23 +72,23 @@ describe.skipIf(!hasPostgres).each(Object.entries(ORMS))('withLock with %s', (na
 
   beforeAll(async () => {
     orm = await open(server.url, 3);
-    db = await guardPostgres(orm.client, { hf, poolSize: 3 });
+    db = await guardPostgres(orm.client, { locks, poolSize: 3 });
   });
   afterAll(() => orm.close());
 
   it('holds free names with the transaction alone, also for an observer', async () => {
-    const { lastToken } = await hf.engine.status();
+    const { lastToken } = await locks.engine.status();
     await db.withLock('free', (tx) => sell(tx), { onWait() {} });
     await db.withLock(['from', 'to'], (tx) => sell(tx, 'bob'));
     expect(await customers()).toEqual(['ann', 'bob']);
-    expect((await hf.engine.status()).lastToken).toBe(lastToken);
+    expect((await locks.engine.status()).lastToken).toBe(lastToken);
   });
 
   if (name !== 'Kysely')
     it('cancels a statement although the pool has no free connection', async () => {
       const single = await open(server.url, 1);
       onTestFinished(async () => void (await single.close()));
-      const guard = await openGuard(single.client, { hf });
+      const guard = await openGuard(single.client, { locks });
       const [controller, sleep] = [new AbortController(), 'select pg_sleep(600)::text'];
       const call = guard.withLock('slow', (tx) => single.raw(tx, sleep), {
         signal: controller.signal,
@@ -99,14 +99,14 @@ describe.skipIf(!hasPostgres).each(Object.entries(ORMS))('withLock with %s', (na
     });
 
   it(
-    name === 'Kysely' ? 'asks for `hf`' : 'needs no `hf`, also for a name that a lease holds',
+    name === 'Kysely' ? 'asks for `locks`' : 'needs no `locks`, also for a name that a lease holds',
     async () => {
       const alone = await openGuard(orm.client);
       if (name === 'Kysely')
-        return await expect(alone.withLock('alone', (tx) => sell(tx))).rejects.toThrow('{ hf }');
-      const grant = await hf.lock('alone').acquire();
+        return await expect(alone.withLock('alone', (tx) => sell(tx))).rejects.toThrow('the `locks` option');
+      const grant = await locks.acquire('alone');
       const waiting = alone.withLock('alone', (tx) => sell(tx));
-      await expect.poll(async () => (await hf.lock('alone').inspect()).waiters).toHaveLength(1);
+      await expect.poll(async () => (await locks.inspect('alone')).waiters).toHaveLength(1);
       await insert(admin, 'lease').then(grant.release);
       await waiting;
       await alone
@@ -128,7 +128,7 @@ describe.skipIf(!hasPostgres).each(Object.entries(WAYS))('work under %s', (_, wa
         controller.abort();
         expect(signal.aborted).toBe(true);
         await pause(300);
-        expect(await hf.lock('a').tryAcquire()).toBeUndefined();
+        expect(await locks.tryAcquire('a')).toBeUndefined();
       },
       { ...way, signal: controller.signal },
     );
@@ -179,7 +179,7 @@ describe.skipIf(!hasPostgres).each(Object.entries(WAYS))('work under %s', (_, wa
       outcome: 'unknown',
     });
     await hasBegun.promise;
-    expect(await hf.lock('a').forceRelease({ reason: 'test' })).toBe(true);
+    expect(await locks.forceRelease('a', { reason: 'test' })).toBe(true);
     await next.withLock('a', insertAnn, { wait: '5s' });
     await broken;
   });
@@ -297,20 +297,20 @@ describe.skipIf(!hasPostgres).each(Object.entries(WAYS))('work under %s', (_, wa
 describe.skipIf(!hasPostgres)('a second lock within a transaction', () => {
   it('waits for a lease, and keeps its own until the transaction has ended', async () => {
     const { db } = await openProcess();
-    const grant = await hf.lock('b').acquire();
+    const grant = await locks.acquire('b');
     void pause(300).then(grant.release);
     await db.withLock('a', async (outer) => {
       await db.withLock('b', insertAnn, { tx: outer });
       await db.withLock('b', insertAnn, { tx: outer });
-      expect((await hf.lock('b').inspect()).holder?.token).toBeGreaterThan(grant.token);
+      expect((await locks.inspect('b')).holder?.token).toBeGreaterThan(grant.token);
     });
-    expect((await hf.lock('b').inspect()).holders).toEqual([]);
+    expect((await locks.inspect('b')).holders).toEqual([]);
     expect(await customers()).toHaveLength(2);
   });
 
   it('is kept after an error of its work', async () => {
     const { db } = await openProcess();
-    const isFree = async () => (await hf.lock('b').tryRun(() => {})).ran;
+    const isFree = async () => (await locks.tryWithLock('b', () => {})).ran;
     let wasFree: boolean | undefined;
     const failing = db.withLock('a', async (outer) => {
       const fail = async (): Promise<void> => {
@@ -353,14 +353,14 @@ describe.skipIf(!hasPostgres)('a second lock within a transaction', () => {
   });
 
   it('commits no half of a call that the work of `enter` has not awaited', async () => {
-    const { db, hf: own } = await openProcess();
+    const { db, locks: own } = await openProcess();
     const transfer = (tx: pg.PoolClient) =>
       insert(tx, 'debit')
         .then(() => pause(300))
         .then(() => insert(tx, 'credit'));
     const forgetful = (outer: pg.PoolClient) =>
       pause(150, void db.withLock('b', transfer, { tx: outer }).catch(() => {}));
-    await expect(own.lock('a').run((grant) => db.enter(grant, forgetful))).rejects.toThrow(
+    await expect(own.withLock('a', (grant) => db.enter(grant, forgetful))).rejects.toThrow(
       'await it',
     );
     expect(await customers()).toEqual([]);
@@ -443,7 +443,7 @@ describe.skipIf(!hasPostgres)('honest mistakes', () => {
     const tx = await pool.connect();
     onTestFinished(() => tx.release(true));
     await tx.query('begin');
-    await hf.lock('a').run(async (grant) => {
+    await locks.withLock('a', async (grant) => {
       await expect(db.fence(grant, { tx: (sql) => ({ sql }) })).rejects.toThrow('must run');
       await db.fence(grant, { tx: (sql) => tx.query(sql) });
     });
@@ -454,9 +454,9 @@ describe.skipIf(!hasPostgres)('honest mistakes', () => {
     async (name) => {
       const { db } = await openProcess();
       const orm = await ORMS[name]!(server.url, 1);
-      const fencing = hf
-        .lock('a')
-        .run((grant) => orm.transact((tx) => db.fence(grant, { tx: tx as never })));
+      const fencing = locks.withLock('a', (grant) =>
+        orm.transact((tx) => db.fence(grant, { tx: tx as never })),
+      );
       await expect(fencing.finally(orm.close)).rejects.toThrow('Call enter(grant, work)');
     },
   );
@@ -466,7 +466,7 @@ describe.skipIf(!hasPostgres)('honest mistakes', () => {
     onTestFinished(() => pool.end());
     const controller = new AbortController();
     const own = await startClient(server.url, { log: (_, message) => controller.abort(message) });
-    const db = await openGuard(pool, { hf: own, idleTimeout: '1s' });
+    const db = await openGuard(pool, { locks: own, idleTimeout: '1s' });
     await db.withLock('a', () => once(controller.signal, 'abort'));
     expect(controller.signal.reason).toContain('in place of tx');
   });
@@ -477,7 +477,7 @@ describe.skipIf(!hasPostgres)('the next holder', () => {
     const [{ db }, { db: next }] = await Promise.all([openProcess(), openProcess()]);
     const sleep = 'select pg_sleep(52)';
     // A grant in text form never notices its loss, like that of a paused process.
-    const grant = await hf.lock('a').acquire();
+    const grant = await locks.acquire('a');
     const stale = db
       .enter(String(grant), (tx) => tx.query(sleep), { lock: 'a' })
       .catch((error) => error);
@@ -492,7 +492,7 @@ describe.skipIf(!hasPostgres)('the next holder', () => {
     const paused = await pool.connect();
     onTestFinished(() => paused.release(true));
     await paused.query('begin');
-    await hf.lock('a').run(async (grant) => {
+    await locks.withLock('a', async (grant) => {
       await db.fence(grant, { tx: paused });
       const foreign = { lock: 'a', token: grant.token + 1, authorityName: 'other' };
       await expect(next.fence(foreign, { wait: '300ms' })).rejects.toThrow();
@@ -504,8 +504,8 @@ describe.skipIf(!hasPostgres)('the next holder', () => {
   it('gets a connection for its lease while all other transactions wait for locks', async () => {
     const [one, other] = await Promise.all([openProcess({ max: 3 }), openProcess({ max: 3 })]);
     // In separate processes, neither could see who holds the lock that it waits for.
-    const run = async ({ db, hf: own }: typeof one, mine: string, theirs: string) => {
-      const grant = await own.lock(mine).acquire();
+    const run = async ({ db, locks: own }: typeof one, mine: string, theirs: string) => {
+      const grant = await own.acquire(mine);
       await pause(200);
       const outers = [1, 2].map((at) =>
         db.withLock(`${mine}/${at}`, () => db.withLock(theirs, insertAnn)),
@@ -535,7 +535,7 @@ describe.skipIf(!hasPostgres)('the next holder', () => {
       openProcess({ idleTimeout: '1s' }),
       openProcess(),
     ]);
-    await hf.lock('a').run(async (grant) => {
+    await locks.withLock('a', async (grant) => {
       const slow = db.enter(grant, (tx) => pause(1_600).then(() => insert(tx)));
       await pause(100);
       await Promise.all([slow, db.enter(grant, insertAnn), other.enter(grant, insertAnn)]);

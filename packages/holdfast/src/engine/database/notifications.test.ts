@@ -26,8 +26,8 @@ describe.skipIf(!hasPostgres)('on PostgreSQL', () => {
         await startClient(servers.direct.url),
         await startClient(pool, { clock: clockWithoutTimeouts }),
       ];
-      const grant = await holder.lock('a').acquire({ ttl: '1m' });
-      const waiting = waiter.lock('a').run(() => {});
+      const grant = await holder.acquire('a', { ttl: '1m' });
+      const waiting = waiter.withLock('a', () => {});
       await eventually(() => hits() > 0, 'the attempt to listen');
       await pause(50);
       await grant.release();
@@ -42,9 +42,9 @@ describe.skipIf(!hasPostgres)('on PostgreSQL', () => {
     // The clock of the engine stands still, so it never polls.
     await using engine = await open(pool, { clock: new ManualClock() });
     await using waiter = new Client(engine, { clock, ttl: '1m' });
-    const grant = await holder.lock('c').acquire({ ttl: '1m' });
+    const grant = await holder.acquire('c', { ttl: '1m' });
     const queued = deferred<unknown>();
-    const waiting = waiter.lock('c').run(() => {}, { wait: 600, onWait: queued.resolve });
+    const waiting = waiter.withLock('c', () => {}, { wait: 600, onWait: queued.resolve });
     await within(queued.promise, 'the place in the queue');
     await grant.release();
     clock.advance(599);
@@ -57,12 +57,12 @@ describe.skipIf(!hasPostgres)('on PostgreSQL', () => {
       await startClient(servers.direct.url),
       await startClient(pool, { clock: clockWithoutTimeouts }),
     ];
-    const grant = await client.lock('b').acquire({ ttl: '1500ms' });
+    const grant = await client.acquire('b', { ttl: '1500ms' });
     const view = client.view('config/');
     await within(view.ready(), 'the first read');
     await other.cell('config/a').compareAndSet(0, 'x');
     await eventually(() => view.size === 1, 'the change');
-    await other.lock('b').forceRelease({ reason: 'a test' });
+    await other.forceRelease('b', { reason: 'a test' });
     await eventually(() => grant.lossReason === 'broken', 'the loss');
     expect(hits()).toBeLessThanOrEqual(3);
   });

@@ -117,12 +117,11 @@ describe('two engines on one directory', () => {
 
   test('waiters keep their order when the owner leaves', async () => {
     const owner = await member();
-    await using hf = await connect(directory);
-    const lock = hf.lock('a');
-    const grant = await lock.acquire();
+    await using locks = await connect(directory);
+    const grant = await locks.acquire('a');
     const order: number[] = [];
-    const runs = [1, 2, 3].map((number) => lock.run(() => order.push(number)));
-    await expect.poll(async () => (await lock.inspect()).waiters).toHaveLength(3);
+    const runs = [1, 2, 3].map((number) => locks.withLock('a', () => order.push(number)));
+    await expect.poll(async () => (await locks.inspect('a')).waiters).toHaveLength(3);
     await owner.close();
     await grant.release();
     await Promise.all(runs);
@@ -235,14 +234,14 @@ describe('an owner in another process', () => {
   test('that is killed while a lock is held here leaves the lock held, under the same token', async () => {
     const child = await ownerElsewhere();
     await using client = await connect(`file:${directory}`, { ttl: 5_000 });
-    const grant = await client.lock('thing').acquire();
+    const grant = await client.acquire('thing');
     child.kill('SIGKILL');
     await once(child, 'exit');
-    expect(await client.lock('thing').tryAcquire()).toBeUndefined();
+    expect(await client.tryAcquire('thing')).toBeUndefined();
     grant.ensureHeld();
-    expect((await client.lock('thing').inspect()).holder?.token).toBe(grant.token);
+    expect((await client.inspect('thing')).holder?.token).toBe(grant.token);
     await grant.release();
-    const next = await client.lock('thing').acquire();
+    const next = await client.acquire('thing');
     expect(next.token).toBeGreaterThan(grant.token);
   });
 });

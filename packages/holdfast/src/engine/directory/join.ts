@@ -44,8 +44,7 @@ export async function joinDirectory(path: string, options: JoinOptions): Promise
       return { member, storeId };
     } catch (error) {
       await member?.close();
-      const mayPass =
-        HoldfastError.is(error, 'store-in-use') || HoldfastError.is(error, 'unavailable');
+      const mayPass = HoldfastError.is(error, 'store-in-use', 'unavailable');
       if (!mayPass) throw openingFailed(path, error);
       // On a busy machine, it can take until after the deadline to find that an owner does not answer.
       const silent = member?.unresponsiveSocket;

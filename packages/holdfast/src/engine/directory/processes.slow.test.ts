@@ -37,9 +37,9 @@ async function holder(
   const program = `
     const { connect } = await import(${CLIENT});
     const { spawn } = await import('node:child_process');
-    const hf = await connect(${JSON.stringify(`file:${path}`)}, { ttl: '${ttl}' });
+    const locks = await connect(${JSON.stringify(`file:${path}`)}, { ttl: '${ttl}' });
     ${before}
-    await hf.lock('a').acquire();
+    await locks.acquire('a');
     ${more}
     console.log('holds');
   `;
@@ -64,10 +64,10 @@ it('is free at once for the next process, and for one that waits', async () => {
   const first = await holder(path);
   await kill(first.child);
   const next = await open(path);
-  const grant = await next.lock('a').acquire({ wait: '10s' });
+  const grant = await next.acquire('a', { wait: '10s' });
   await grant.release();
   const second = await holder(path);
-  const waiting = next.lock('a').acquire({ wait: '20s' });
+  const waiting = next.acquire('a', { wait: '20s' });
   await kill(second.child);
   await (await waiting).release();
 });
@@ -76,7 +76,7 @@ it('is free at once if the holder ends in the same turn in which it gets the loc
   const path = await directory();
   const { child } = await holder(path, { more: 'process.kill(process.pid, "SIGKILL");' });
   expect(child.signalCode ?? (await once(child, 'exit'))[1]).toBe('SIGKILL');
-  const grant = await (await open(path)).lock('a').acquire({ wait: '10s' });
+  const grant = await (await open(path)).acquire('a', { wait: '10s' });
   await grant.release();
 });
 
@@ -104,11 +104,11 @@ it.runIf(process.platform === 'linux').for([
   const pid = childOf(said);
   await kill(child);
   const next = await open(path);
-  await expect(next.lock('a').acquire({ wait: 1_500 })).rejects.toMatchObject({
+  await expect(next.acquire('a', { wait: 1_500 })).rejects.toMatchObject({
     code: 'not-acquired',
   });
   process.kill(pid, 'SIGKILL');
-  const grant = await next.lock('a').acquire({ wait: '10s' });
+  const grant = await next.acquire('a', { wait: '10s' });
   await grant.release();
 });
 
@@ -117,7 +117,7 @@ it('is free after the TTL, also if a child of it still works', async () => {
   const { child, said } = await holder(path, { more: START, ttl: '2s' });
   const pid = childOf(said);
   await kill(child);
-  const grant = await (await open(path)).lock('a').acquire({ wait: '30s' });
+  const grant = await (await open(path)).acquire('a', { wait: '30s' });
   // Fails if the child has ended.
   process.kill(pid, 0);
   await grant.release();
@@ -125,7 +125,7 @@ it('is free after the TTL, also if a child of it still works', async () => {
 
 it('a socket that a dead process left without a session is removed', async () => {
   const path = await directory();
-  await (await open(path)).lock('a').acquire();
+  await (await open(path)).acquire('a');
   const left = join(path, 'process-00');
   // A plain file refuses connections, like the socket of a process that has ended.
   await writeFile(left, '');
@@ -184,15 +184,15 @@ it('an owned lock is free after its TTL, also if no process has used the store s
   await first.close();
   await sleep(systemClock, 1_050);
   await using second = await connect(path);
-  expect(await second.lock('short').tryAcquire()).toBeDefined();
-  expect(await second.lock('long').tryAcquire()).toBeUndefined();
+  expect(await second.tryAcquire('short')).toBeDefined();
+  expect(await second.tryAcquire('long')).toBeUndefined();
 });
 
 it('a cooldown passes while the store is closed', async () => {
   const path = await directory();
   const begins = async (): Promise<boolean> => {
-    await using hf = await connect(path);
-    return await hf.lock('a').cooldown('1s');
+    await using locks = await connect(path);
+    return await locks.cooldown('a', '1s');
   };
   expect(await begins()).toBe(true);
   await sleep(systemClock, 1_500);

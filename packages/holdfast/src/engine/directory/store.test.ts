@@ -128,9 +128,9 @@ test('a full store refuses puts, allows deletes, and bounds its empty sessions',
 test('jobs that take one lock and exit never leave more than 2 MB, and no rows', async () => {
   const path = temporaryDirectory();
   for (let job = 0; job < 20; job++) {
-    const hf = await connect(path);
-    await hf.lock(`job/${job}`).run(() => {});
-    await hf.close();
+    const locks = await connect(path);
+    await locks.withLock(`job/${job}`, () => {});
+    await locks.close();
     const sizes = readdirSync(path).map((name) => lstatSync(join(path, name)).size);
     expect(sizes.reduce((sum, size) => sum + size)).toBeLessThan(2e6);
   }
@@ -177,10 +177,10 @@ test.each(['restore', 'copy'])(
     await control.ownedLocks.renew('owned', terms);
     await using after = await connect(await member(target, { clock }));
     await expect(after.ownedLocks.renew('owned', terms)).rejects.toMatchObject({
-      code: 'grant-lost',
+      code: 'lock-lost',
     });
     await expect(after.engine.renew(session)).rejects.toMatchObject({ code: 'session-lost' });
-    expect(await after.lock('owned').tryAcquire()).toBeUndefined();
+    expect(await after.tryAcquire('owned')).toBeUndefined();
     const page = await after.engine.queues({ exactly: ['held'] });
     expect(page.items[0]?.holders[0]?.ttlLeftMs).toBe(SESSION.ttlMs);
     expect(page.history).not.toBe(history);

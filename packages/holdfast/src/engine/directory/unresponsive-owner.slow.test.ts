@@ -106,7 +106,7 @@ const CLIENT = `
 import { createInterface } from 'node:readline';
 const { connect } = await import(${JSON.stringify(bundled('packages/holdfast/src/client/client.ts'))});
 const client = await connect('file:' + process.env.DIRECTORY, { ttl: 60_000 });
-const grant = await client.lock('thing').acquire();
+const grant = await client.acquire('thing');
 const put = async (name) => {
   try {
     const { id: session } = await client.engine.open(${JSON.stringify(SESSION)});
@@ -138,7 +138,7 @@ const commands = {
   held: async () => {
     try {
       grant.ensureHeld();
-      const { holder } = await client.lock('thing').inspect();
+      const { holder } = await client.inspect('thing');
       return holder?.token === grant.token ? 'held ' + grant.token : 'gone';
     } catch (error) {
       return 'lost ' + error.code;
@@ -261,7 +261,7 @@ describe('an owner with a blocked event loop', () => {
   const connected = async (ownerTimeout: number): Promise<{ client: Client; grant: Grant }> => {
     const client = await connect(`file:${directory}`, { ttl: 60_000, engine: { ownerTimeout } });
     clients.push(client);
-    return { client, grant: await client.lock('other').acquire() };
+    return { client, grant: await client.acquire('other') };
   };
 
   test(
@@ -272,7 +272,7 @@ describe('an owner with a blocked event loop', () => {
       expect(await owner.ask(`block ${TEST_MS_MAX}`)).toBe('blocked');
       await timedPut(client.engine, 'taken');
       expect(grant.held).toBe(true);
-      expect((await client.lock('other').inspect()).holder?.token).toBe(grant.token);
+      expect((await client.inspect('other')).holder?.token).toBe(grant.token);
     },
     TEST_MS_MAX,
   );
@@ -283,7 +283,7 @@ describe('an owner with a blocked event loop', () => {
       const owner = await peer(CLIENT);
       const guest = await member({ ownerTimeout: TEST_MS_MAX });
       await using client = await connect(guest, { ttl });
-      const grant = await client.lock('other', options).acquire();
+      const grant = await client.acquire('other', options);
       expect(await owner.ask(`block ${TEST_MS_MAX}`)).toBe('blocked');
       await pause(ttl);
       expect([grant.held, guest.role]).toEqual([true, 'owner']);
@@ -297,7 +297,7 @@ describe('an owner with a blocked event loop', () => {
       const owner = await peer(CLIENT);
       await using client = await connect(directory);
       expect(await owner.ask(`block ${TEST_MS_MAX}`)).toBe('blocked');
-      expect(await client.lock('free').tryAcquire()).toBeDefined();
+      expect(await client.tryAcquire('free')).toBeDefined();
     },
     TEST_MS_MAX,
   );

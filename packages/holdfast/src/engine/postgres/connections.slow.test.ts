@@ -30,9 +30,9 @@ describe.skipIf(!hasPostgres)('the connections of the PostgreSQL engine', () => 
 
   test('a client that gets only one connection works with it, and takes a second when it can', async () => {
     const client = await startClient(await createRole('scarce', 1), { ttl: '1500ms' });
-    const kept = await client.lock('scarce/kept').acquire({ wait: '2s' });
-    const other = await (await startClient(servers.direct.url)).lock('scarce/awaited').acquire();
-    const waiting = client.lock('scarce/awaited').acquire();
+    const kept = await client.acquire('scarce/kept', { wait: '2s' });
+    const other = await (await startClient(servers.direct.url)).acquire('scarce/awaited');
+    const waiting = client.acquire('scarce/awaited');
     await sleep(systemClock, 2_000);
     await other.release();
     await within(waiting, 'the hand-over', 2_000);
@@ -82,14 +82,14 @@ describe.skipIf(!hasPostgres)('the connections of the PostgreSQL engine', () => 
     'a client that cannot get its %s connection back works with the other',
     async (role, order) => {
       const client = await startClient(await createRole(role), { ttl: '1500ms' });
-      const kept = await client.lock(`${role}/kept`).acquire();
+      const kept = await client.acquire(`${role}/kept`);
       await sql(`alter role ${role} connection limit 1`);
       await sql(`select pg_terminate_backend(pid) from (select pid ${backendsOf(role)}
       order by backend_start ${order} limit 1) one`);
       await expectConnections(role, 1);
 
-      const other = await (await startClient(servers.direct.url)).lock(`${role}/awaited`).acquire();
-      const waiting = client.lock(`${role}/awaited`).acquire();
+      const other = await (await startClient(servers.direct.url)).acquire(`${role}/awaited`);
+      const waiting = client.acquire(`${role}/awaited`);
       await sleep(systemClock, 2_000);
       await other.release();
       await within(waiting, 'the hand-over', 2_000);
@@ -103,7 +103,7 @@ describe.skipIf(!hasPostgres)('the connections of the PostgreSQL engine', () => 
       await using pooler = await startPgBouncer(servers.direct, { poolSize: 2 });
       const urls = [servers.direct.url, pooler.url.replace(/postgres$/, 'locks'), pooler.url];
       const clients = await Promise.all(urls.map((url) => startClient(url, { ttl: '1500ms' })));
-      const grants = await Promise.all(clients.map((one, at) => one.lock(`full/${at}`).acquire()));
+      const grants = await Promise.all(clients.map((one, at) => one.acquire(`full/${at}`)));
       const application = [await connectPg(pooler.url), await connectPg(pooler.url)];
       await Promise.all(application.map((client) => client.query('select pg_sleep(2.5)')));
       expect(grants.map(({ held }) => held)).toEqual([true, true, false]);
@@ -118,16 +118,16 @@ describe.skipIf(!hasPostgres)('the connections of the PostgreSQL engine', () => 
     const lines: string[] = [];
     for (const route of ['direct', 'pooled'] as const) {
       const log = (level: string, text: string) => void lines.push(`${route} ${level} ${text}`);
-      await (await startClient(servers[route].url, { log })).lock('warned').run(() => {});
+      await (await startClient(servers[route].url, { log })).withLock('warned', () => {});
     }
     expect(lines).toEqual([expect.stringMatching(/^pooled warn .*direct URL/)]);
   });
 
   test('a role that can only read cannot grant or end a lock with a notification', async () => {
     const { pool, queries } = countingPool(servers.direct.url);
-    const held = await (await startClient(servers.direct.url)).lock('forged').acquire();
+    const held = await (await startClient(servers.direct.url)).acquire('forged');
     let isGranted = false;
-    const waiting = (await startClient(pool)).lock('forged').acquire();
+    const waiting = (await startClient(pool)).acquire('forged');
     void waiting.then(() => (isGranted = true));
     await eventually(() => queries.includes('notices'), 'the wait');
     await sql('create role reader login in role pg_read_all_data');

@@ -18,20 +18,21 @@ describe.skipIf(!hasPostgres)('the costs on PostgreSQL', () => {
   describe.each(ROUTES)('%s', (route) => {
     test('a free cycle is two messages', async () => {
       const { pool, queries } = countingPool(servers[route].url);
-      const lock = (await startClient(pool, { ttl: '10m' })).lock('free');
-      await lock.run(() =>
+      const client = await startClient(pool, { ttl: '10m' });
+      await client.withLock('free', () =>
         eventually(() => queries.includes('notices'), 'the start of the session'),
       );
       queries.length = 0;
-      for (let cycle = 0; cycle < 20; cycle++) await lock.run(() => sleep(systemClock, 15));
+      for (let cycle = 0; cycle < 20; cycle++)
+        await client.withLock('free', () => sleep(systemClock, 15));
       expect(queries).toEqual(Array(40).fill('serve_plain'));
     });
 
     test('a client that holds nothing only sends its contention summary after one TTL', async () => {
       const { pool, queries } = countingPool(servers[route].url);
-      const lock = (await startClient(pool, { ttl: 1_500 })).lock('idle');
+      const client = await startClient(pool, { ttl: 1_500 });
       // Only a wait of at least 100 ms is reported, so a shorter one would depend on the machine's speed.
-      const hold = () => lock.run(() => sleep(systemClock, 400));
+      const hold = () => client.withLock('idle', () => sleep(systemClock, 400));
       await Promise.all([hold(), hold()]);
       await sleep(systemClock, 1_500);
       expect(queries.splice(0)).toContain('end');
@@ -47,8 +48,8 @@ describe.skipIf(!hasPostgres)('the costs on PostgreSQL', () => {
         await startClient(servers[route].url, options),
         await startClient(pool, { ...options, clock: clockWithoutTimeouts }),
       ];
-      const grant = await holder.lock('taken').acquire();
-      const waiting = waiter.lock('taken').acquire();
+      const grant = await holder.acquire('taken');
+      const waiting = waiter.acquire('taken');
       const view = waiter.view('config/');
       await view.ready();
       await eventually(() => queries.includes('notices'), 'the wait');
@@ -69,7 +70,7 @@ describe.skipIf(!hasPostgres)('the costs on PostgreSQL', () => {
     const count = () =>
       sql(`select count(*) from pg_stat_activity where application_name = 'counted'`);
     const work = (at: number) =>
-      client.lock(`lock/${at % 5}`).run(() => client.view(`${at}/`).ready());
+      client.withLock(`lock/${at % 5}`, () => client.view(`${at}/`).ready());
     await Promise.all(Array.from({ length: 30 }, (_, at) => work(at)));
     expect(await count()).toBe('2');
     await client.close();
@@ -78,7 +79,7 @@ describe.skipIf(!hasPostgres)('the costs on PostgreSQL', () => {
 
   test.skipIf(!hasPooler)('nothing stays on a connection of a pooler', async () => {
     const client = await startClient(servers.pooled.url);
-    await client.lock('a').run(() => client.view('a').ready());
+    await client.withLock('a', () => client.view('a').ready());
     const { pool } = countingPool(servers.pooled.url);
     const connection = await pool.connect();
     // The isolation level is listed once it was set, although each transaction resets it.
@@ -102,7 +103,7 @@ describe.skipIf(!hasPostgres)('the costs on PostgreSQL', () => {
       const countRowsAfter = async (total: number): Promise<number> => {
         while (names < total)
           await Promise.all(
-            Array.from({ length: 250 }, () => client.lock(`name/${names++}`).run(() => {})),
+            Array.from({ length: 250 }, () => client.withLock(`name/${names++}`, () => {})),
           );
         return Number(await sql(countSql));
       };

@@ -36,9 +36,10 @@ describe.skipIf(!hasPostgres)('PostgreSQL after a loss of data', () => {
   /** A grant of a process that has no earlier state. */
   async function grantOnce(url = servers.direct.url) {
     await using client = await connect(url);
-    return await client
-      .lock('printer')
-      .run(({ token, session }) => ({ token, history: session.history }));
+    return await client.withLock('printer', ({ token, session }) => ({
+      token,
+      history: session.history,
+    }));
   }
 
   function expectNewHistories(grants: readonly { token: number; history: string }[]): void {
@@ -53,7 +54,7 @@ describe.skipIf(!hasPostgres)('PostgreSQL after a loss of data', () => {
     await using proxy = await startProxy(primary.port);
     const url = `postgres://postgres@127.0.0.1:${proxy.port}/postgres`;
     await using client = await connect(url, { ttl: '10m', log: () => {} });
-    const held = await client.lock('kept').acquire();
+    const held = await client.acquire('kept');
     const standbys = [await startStandby(primary), await startStandby(primary)];
     for (const standby of standbys) onTestFinished(() => standby.stop());
     await Promise.all(standbys.map(stopReplication));
@@ -71,7 +72,7 @@ describe.skipIf(!hasPostgres)('PostgreSQL after a loss of data', () => {
     }
     expectNewHistories(grants);
     await eventually(() => view.size === 0 && !held.held, 'the client to notice');
-    expect(await client.lock('kept').tryAcquire()).toBeFalsy();
+    expect(await client.tryAcquire('kept')).toBeFalsy();
   });
 
   test('tokens rise, whichever dump is restored how often', async () => {
@@ -88,9 +89,9 @@ describe.skipIf(!hasPostgres)('PostgreSQL after a loss of data', () => {
   test('a waiting call and a view go on after a restore', async () => {
     const start = () => startClient(servers.direct.url, { ttl: '3s' });
     const [holder, other] = [await start(), await start()];
-    const held = await holder.lock('a').acquire();
+    const held = await holder.acquire('a');
     const view = other.view('config/');
-    const waiting = other.lock('a').acquire();
+    const waiting = other.acquire('a');
     await eventually(
       async () => (await sql('select name from holdfast.waiters')) === 'a',
       'the claim',
@@ -103,10 +104,11 @@ describe.skipIf(!hasPostgres)('PostgreSQL after a loss of data', () => {
   });
 
   test('a client goes on after a restore has replaced the procedure that it had prepared', async () => {
-    const lock = (await startClient(servers.direct.url)).lock('prepared');
-    await lock.run(() => {});
+    const client = await startClient(servers.direct.url);
+    await client.withLock('prepared', () => {});
     restore(dump());
-    for (let cycle = 0; cycle < 2; cycle++) await lock.run(() => {}, { wait: '2s' });
+    for (let cycle = 0; cycle < 2; cycle++)
+      await client.withLock('prepared', () => {}, { wait: '2s' });
   });
 
   test('it is only unavailable while a dump is restored piece by piece', async () => {
@@ -145,12 +147,12 @@ describe.skipIf(!hasPostgres)('PostgreSQL after a loss of data', () => {
   });
 
   test('a lock whose renewals were lost stays taken for a TTL', async () => {
-    await (await startClient(servers.direct.url, { ttl: '10m' })).lock('renewed').acquire();
+    await (await startClient(servers.direct.url, { ttl: '10m' })).acquire('renewed');
     await sql(
       `update holdfast.deadline set expires = now(); update holdfast.meta set incarnation = ''`,
     );
     const other = await startClient(servers.direct.url);
-    expect(await other.lock('renewed').tryAcquire()).toBeUndefined();
+    expect(await other.tryAcquire('renewed')).toBeUndefined();
   });
 
   test('a restart is no loss: history and sessions continue', async () => {

@@ -110,12 +110,12 @@ describe.skipIf(!hasPostgres)('the PostgreSQL engine', () => {
   test('a clock that was set back gives no session more than one TTL, and lowers no token', async () => {
     const options = { engine: { schema: 'clock' } };
     const holder = await startClient(servers.direct.url, options);
-    const { token } = await holder.lock('a').acquire({ ttl: '10m' });
+    const { token } = await holder.acquire('a', { ttl: '10m' });
     await sql(`update clock.deadline set ttl = '100 ms', renewed = now() + '1 day', expires = now() + '1 day';
       create or replace function clock.clock_token() returns bigint language sql as 'select 1::bigint'`);
-    const next = await (await startClient(servers.direct.url, options))
-      .lock('a')
-      .acquire({ wait: '10s' });
+    const next = await (await startClient(servers.direct.url, options)).acquire('a', {
+      wait: '10s',
+    });
     expect(next.token).toBeGreaterThan(token);
   });
 
@@ -174,7 +174,7 @@ describe.skipIf(!hasPostgres)('the PostgreSQL engine', () => {
     const client = await startClient(server.url, { ttl: '1s' });
     await client.engine.status();
     await loseStandby(server);
-    await expect(client.lock('a').acquire({ wait: '3s' })).rejects.toMatchObject({
+    await expect(client.acquire('a', { wait: '3s' })).rejects.toMatchObject({
       code: 'unavailable',
     });
     const stuck = await server.psql(
@@ -245,11 +245,8 @@ describe.skipIf(!hasPostgres)('the PostgreSQL engine', () => {
       holder: 'me',
       engine: { schema: 'shown' },
     });
-    const { token } = await client.lock('a').acquire();
-    client
-      .lock('a')
-      .acquire()
-      .catch(() => {});
+    const { token } = await client.acquire('a');
+    client.acquire('a').catch(() => {});
     client.schedule('bills/new', '0 2 1 1 *', () => {});
     const shown = (query: string) => expect.poll(() => sql(query), { timeout: 10_000 });
     await shown(`select token, mode, holder from shown.holders where name = 'a'`).toBe(

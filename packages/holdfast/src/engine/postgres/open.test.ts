@@ -26,7 +26,7 @@ describe.skipIf(!hasPostgres)('opening PostgreSQL', () => {
   const { servers, sql, urlFor } = usePostgres();
   const use = async (url: string, schema: string): Promise<void> => {
     const client = await startClient(url, { engine: { schema } });
-    await client.lock('a').run(() => client.counter('n').add());
+    await client.withLock('a', () => client.counter('n').add());
   };
 
   test('processes that start together make one schema', async () => {
@@ -61,7 +61,7 @@ describe.skipIf(!hasPostgres)('opening PostgreSQL', () => {
     const pool = new pg.Pool({ connectionString: servers.direct.url, max: 1 });
     const taken = await pool.connect();
     const client = await startClient(pool);
-    await client.lock('a').run(({ session }) => client.engine.renew(session.id));
+    await client.withLock('a', ({ session }) => client.engine.renew(session.id));
     await client.close();
     taken.release();
     await pool.query('select');

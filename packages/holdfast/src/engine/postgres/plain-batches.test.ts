@@ -63,10 +63,10 @@ describe.skipIf(!hasPostgres)('plain batches on PostgreSQL', () => {
     const { pool } = countingPool(servers.direct.url);
     const connections: { query(sql: string): Promise<unknown> }[] = [];
     pool.on('connect', (client) => connections.push(client));
-    const lock = (await startClient(pool)).lock('prepared');
-    await lock.run(() => {});
+    const locker = await startClient(pool);
+    await locker.withLock('prepared', () => {});
     await connections[0]!.query('deallocate all');
-    await lock.run(() => {}, { wait: '2s' });
+    await locker.withLock('prepared', () => {}, { wait: '2s' });
   });
 
   test('tokens follow the clock, also after a loss of data that is not detected', async () => {
@@ -184,10 +184,10 @@ describe.skipIf(!hasPostgres)('plain batches on PostgreSQL', () => {
     const client = await startClient(server.url, { ttl: '10m' });
     const names = (at: number) => Array.from({ length: LIMITS.names }, (_, one) => `${at}/${one}`);
     await Promise.all(
-      Array.from({ length: 940 }, (_, at) => client.locks(names(at)).acquire({ wait: '60s' })),
+      Array.from({ length: 940 }, (_, at) => client.acquire(names(at), { wait: '60s' })),
     );
     await server.psql('update holdfast.deadline set expires = now()');
-    await (await startClient(server.url)).lock('0/0').acquire({ wait: '30s' });
+    await (await startClient(server.url)).acquire('0/0', { wait: '30s' });
     expect((await server.psql('select count(*) from holdfast.claim')).stdout).toBe('1');
   });
 
@@ -201,11 +201,8 @@ describe.skipIf(!hasPostgres)('plain batches on PostgreSQL', () => {
       seen.push(...page.items.map(({ holders, waiters }) => [holders.length, waiters.length]));
       return page;
     };
-    await client.lock('logged').acquire();
-    client
-      .lock('logged')
-      .acquire()
-      .catch(() => {});
+    await client.acquire('logged');
+    client.acquire('logged').catch(() => {});
     await eventually(() => seen.length > 0, 'the read');
     expect(seen).toEqual([[1, 0]]);
   });

@@ -115,7 +115,7 @@ describe.skipIf(!hasPostgres)('a transaction that holds a name', () => {
       const ahead = await openSession(engine);
       const { name, tx } = await hold();
       await ahead.apply(claim(1, name, how === 'leaves' ? {} : { mode: 'shared' }));
-      const waiting = (await startWaiter()).lock(name).acquire();
+      const waiting = (await startWaiter()).acquire(name);
       await expect.poll(() => statesOf(name)).toBe('waiting waiting');
       if (how === 'expires')
         await sql(`update holdfast.deadline set expires = now() where session = '${ahead.id}'`);
@@ -155,10 +155,7 @@ describe.skipIf(!hasPostgres)('a transaction that holds a name', () => {
       const { name, tx } = await hold();
       PAUSES[pause]!(tx);
       const beganMs = systemClock.now();
-      await client
-        .lock(name)
-        .acquire({ wait: '5s' })
-        .finally(() => wireOf(tx).stream.resume());
+      await client.acquire(name, { wait: '5s' }).finally(() => wireOf(tx).stream.resume());
       expect(systemClock.now() - beganMs).toBeGreaterThan(IDLE_MS);
     });
 
@@ -166,7 +163,7 @@ describe.skipIf(!hasPostgres)('a transaction that holds a name', () => {
       const client = await startClient(servers.direct.url);
       const { name, tx } = await hold();
       PAUSES['before its last message']!(tx);
-      const lock = kind === 'lock' ? client.lock(name) : client.semaphore(name, 2);
+      const lock = kind === 'lock' ? client.createLock(name) : client.semaphore(name, 2);
       expect(await lock.tryAcquire()).toBeUndefined();
       await sleep(systemClock, IDLE_MS);
       await eventually(async () => (await lock.tryAcquire()) !== undefined, 'the grant');
@@ -177,11 +174,11 @@ describe.skipIf(!hasPostgres)('a transaction that holds a name', () => {
         grant all on all tables in schema holdfast to weak`);
       const { name, tx } = await hold();
       PAUSES['before its last message']!(tx);
-      const lock = (await startClient(urlFor('weak'))).lock(name);
-      await expect(lock.acquire({ wait: 3 * IDLE_MS })).rejects.toMatchObject({
+      const client = await startClient(urlFor('weak'));
+      await expect(client.acquire(name, { wait: 3 * IDLE_MS })).rejects.toMatchObject({
         code: 'not-acquired',
       });
-      await expect(lock.forceRelease({ reason: 'hangs' })).rejects.toMatchObject({
+      await expect(client.forceRelease(name, { reason: 'hangs' })).rejects.toMatchObject({
         code: 'permission-denied',
       });
     });
@@ -216,7 +213,7 @@ describe.skipIf(!hasPostgres)('a transaction that holds a name', () => {
 
   test.each(Object.keys(WORKS))('and %s is not ended', async (work) => {
     const { name, tx } = await hold();
-    const waiting = (await startWaiter()).lock(name).acquire();
+    const waiting = (await startWaiter()).acquire(name);
     await WORKS[work]!(tx, 3 * IDLE_MS);
     expect(await statesOf(name)).toBe('waiting');
     await tx.query('commit');
@@ -225,18 +222,18 @@ describe.skipIf(!hasPostgres)('a transaction that holds a name', () => {
 
   test('is shown by inspect and in errors, and forceRelease ends it', async () => {
     const { name, tx } = await hold(undefined, `${servers.direct.url}?application_name=billing`);
-    const lock = (await startClient(servers.direct.url)).lock(name);
+    const client = await startClient(servers.direct.url);
     const holder = expect.stringMatching(/a transaction \(backend \d+, billing, 127.0.0.1\)/);
-    expect((await lock.inspect()).holders).toMatchObject([
+    expect((await client.inspect(name)).holders).toMatchObject([
       { token: 0, holder, heldSinceMs: expect.any(Number) },
     ]);
     for (const wait of [0, 300])
-      await expect(lock.acquire({ wait })).rejects.toMatchObject({
+      await expect(client.acquire(name, { wait })).rejects.toMatchObject({
         code: 'not-acquired',
         message: holder,
       });
-    expect(await lock.forceRelease({ reason: 'hangs' })).toBe(true);
-    await lock.acquire({ wait: '2s' });
+    expect(await client.forceRelease(name, { reason: 'hangs' })).toBe(true);
+    await client.acquire(name, { wait: '2s' });
     await expect(tx.query('commit')).rejects.toThrow();
   });
 
@@ -245,7 +242,7 @@ describe.skipIf(!hasPostgres)('a transaction that holds a name', () => {
       await runCommand(await loadProgram(args), [...args, '--url', servers.pooled.url]);
     const { name } = await hold('shown/a');
     expect((await run('lock', 'who', name)).out).toMatch(/holds +- +\S+ +a transaction/);
-    const waiting = (await startWaiter()).lock(name).acquire();
+    const waiting = (await startWaiter()).acquire(name);
     await expect.poll(() => statesOf(name)).toBe('waiting');
     expect((await run('ls', 'shown/')).out).toMatch(/shown\/a +lock +- +a transaction .* 1\n/);
     expect(await run('lock', 'break', name, '--reason', 'hangs')).toMatchObject({ code: 0 });
@@ -256,7 +253,7 @@ describe.skipIf(!hasPostgres)('a transaction that holds a name', () => {
     const client = await startClient(servers.direct.url);
     const handle = consoleHandler(client, { path: '/', authorize: () => true, allowActions: true });
     const { name, tx, take } = await hold();
-    const find = async () => (await client.lock(name).inspect()).holder!.generation;
+    const find = async () => (await client.inspect(name)).holder!.generation;
     const press = async (generation: number) => {
       const url = `http://localhost/?api=break&name=${name}&token=0&generation=${generation}&reason=hangs`;
       return (
@@ -268,6 +265,6 @@ describe.skipIf(!hasPostgres)('a transaction that holds a name', () => {
     await take();
     expect(await press(earlier)).toContain('false');
     expect(await press(await find())).toContain('true');
-    await client.lock(name).acquire({ wait: '2s' });
+    await client.acquire(name, { wait: '2s' });
   });
 });

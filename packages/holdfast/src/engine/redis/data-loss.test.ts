@@ -17,13 +17,13 @@ async function setUp({ onTestFinished }: TestContext) {
   const proxy = await startProxy(server.port);
   onTestFinished(() => proxy.close());
   const join = async (options: ClientOptions = {}, query = '') => {
-    const hf = await connect(`redis://127.0.0.1:${proxy.port}${query}`, {
+    const locks = await connect(`redis://127.0.0.1:${proxy.port}${query}`, {
       ttl: TTL_MS,
       log() {},
       ...options,
     });
-    onTestFinished(() => hf.close());
-    return hf;
+    onTestFinished(() => locks.close());
+    return locks;
   };
   return { server, proxy, keep, join };
 }
@@ -71,14 +71,14 @@ describe.skipIf(!installed('redis-server')).concurrent('a Redis that loses data'
     async (loss, context) => {
       const world = await setUp(context);
       const [first, second] = [await world.join(), await world.join()];
-      await first.lock('other').run(() => {});
+      await first.withLock('other', () => {});
       const lose = await LOSSES[loss]!(world);
-      const old = await first.lock('a').acquire();
-      expect(await second.lock('a').tryAcquire()).toBeUndefined();
+      const old = await first.acquire('a');
+      expect(await second.tryAcquire('a')).toBeUndefined();
       await lose();
       const lostAtMs = performance.now();
-      await expect(second.lock('a').tryAcquire()).rejects.toThrow('nothing is granted');
-      const next = await second.lock('a').acquire({ wait: 2 * TTL_MS });
+      await expect(second.tryAcquire('a')).rejects.toThrow('nothing is granted');
+      const next = await second.acquire('a', { wait: 2 * TTL_MS });
       expect(performance.now() - lostAtMs).toBeGreaterThan(TTL_MS * 0.75);
       expect(old.held).toBe(false);
       expect(next.token).toBeGreaterThan(old.token);
@@ -92,14 +92,11 @@ describe.skipIf(!installed('redis-server')).concurrent('a Redis that loses data'
       const world = await setUp(context);
       const first = await world.join();
       const lose = await LOSSES[loss]!(world);
-      const token = await first.lock('a').run((grant) => grant.token);
+      const token = await first.withLock('a', (grant) => grant.token);
       await first.close();
       await lose();
       const second = await world.join();
-      const outcome = await second
-        .lock('a')
-        .tryAcquire()
-        .then(Boolean, ({ code }) => code);
+      const outcome = await second.tryAcquire('a').then(Boolean, ({ code }) => code);
       expect(outcome).toBe(loss === 'a flush' || 'unavailable');
       expect((await second.engine.status()).lastToken).toBeGreaterThan(token);
     },
@@ -112,20 +109,20 @@ describe.skipIf(!installed('redis-server')).concurrent('a Redis that loses data'
   ])('%s finds no pause long after a restart from %s', async ([process, source], context) => {
     const { server, keep, join } = await setUp(context);
     const idle = await join({ ttl: '1s' });
-    const token = await idle.lock('a').run((grant) => grant.token);
+    const token = await idle.withLock('a', (grant) => grant.token);
     await pause(1_500);
     if (source === 'a snapshot') await server.command('SAVE');
     keep(await server.kill().then(server.restart));
     await pause(2_100);
-    const hf = process === 'a new process' ? await join() : idle;
-    expect((await hf.lock('a').tryAcquire())?.token).toBeGreaterThan(token);
+    const locks = process === 'a new process' ? await join() : idle;
+    expect((await locks.tryAcquire('a'))?.token).toBeGreaterThan(token);
   });
 
   test.for(['a flush', 'a failover to a lagging replica', 'a switch to an empty server'])(
     'the pause after %s does not count from the start of the server',
     async (loss, context) => {
       const world = await setUp(context);
-      const hf = await world.join();
+      const locks = await world.join();
       const switchServer = (other: Redis) => async () => {
         world.proxy.target = other.port;
         world.proxy.cut();
@@ -133,9 +130,9 @@ describe.skipIf(!installed('redis-server')).concurrent('a Redis that loses data'
       const lose = await (LOSSES[loss]?.(world) ??
         startRedis().then(world.keep).then(switchServer));
       await pause(TTL_MS + 1_100);
-      await hf.lock('a').run(() => {});
+      await locks.withLock('a', () => {});
       await lose();
-      await expect(hf.lock('a').tryAcquire()).rejects.toThrow('nothing is granted');
+      await expect(locks.tryAcquire('a')).rejects.toThrow('nothing is granted');
     },
   );
 
@@ -162,10 +159,10 @@ describe.skipIf(!installed('redis-server')).concurrent('a Redis that loses data'
 
   test('the pause is the TTL of the forgotten holder, not that of the next one', async (context) => {
     const { server, join } = await setUp(context);
-    await (await join({ ttl: '30s' })).lock('a').acquire();
+    await (await join({ ttl: '30s' })).acquire('a');
     const brief = await join();
     await server.command('FLUSHALL');
-    await expect(brief.lock('a').acquire({ wait: TTL_MS * 1.5 })).rejects.toMatchObject({
+    await expect(brief.acquire('a', { wait: TTL_MS * 1.5 })).rejects.toMatchObject({
       code: 'not-acquired',
     });
   });
@@ -183,32 +180,32 @@ describe.skipIf(!installed('redis-server')).concurrent('a Redis that loses data'
 
   test('the first replica and a flush of the scripts end no lock', async (context) => {
     const { server, keep, join } = await setUp(context);
-    const hf = await join({ ttl: '30s' });
-    const { sessionId } = await hf.lock('a').acquire();
+    const locks = await join({ ttl: '30s' });
+    const { sessionId } = await locks.acquire('a');
     keep(await startReplica(server));
     await server.command('SCRIPT', 'FLUSH');
-    await hf.engine.renew(sessionId);
+    await locks.engine.renew(sessionId);
   });
 
   test('with `replicas`, a primary that is cut off loses its holders and grants nothing', async (context) => {
     const { server, keep, join } = await setUp(context);
     const replica = keep(await startReplica(server));
     const [careful, control] = [await join({}, '?replicas=1'), await join()];
-    const grants = [await careful.lock('a').acquire(), await control.lock('b').acquire()];
+    const grants = [await careful.acquire('a'), await control.acquire('b')];
     replica.lag();
-    await expect(careful.lock('c').tryAcquire()).rejects.toMatchObject({ code: 'unavailable' });
+    await expect(careful.tryAcquire('c')).rejects.toMatchObject({ code: 'unavailable' });
     await pause(100);
     expect(grants.map(({ held }) => held)).toEqual([false, true]);
     await replica.catchUp();
-    await careful.lock('a').acquire({ wait: '10s' });
+    await careful.acquire('a', { wait: '10s' });
   });
 
   test('recipes that need durability are refused unless the user accepts loss', async (context) => {
     const { join } = await setUp(context);
-    const hf = await join();
+    const locks = await join();
     for (const recipe of ['unique', 'counter', 'stock', 'cell'] as const)
-      expect(() => hf[recipe]('a')).toThrow('acceptLoss');
-    await expect(hf.transact(() => {})).rejects.toMatchObject({ code: 'unsupported' });
+      expect(() => locks[recipe]('a')).toThrow('acceptLoss');
+    await expect(locks.transact(() => {})).rejects.toMatchObject({ code: 'unsupported' });
     expect(await (await join({}, '?acceptLoss=true')).cell('a').update(() => 'b')).toBe('b');
   });
 });

@@ -10,14 +10,14 @@ const times = <T>(count: number, make: (i: number) => Promise<T>): Promise<T[]> 
 
 describe.skipIf(!installed('redis-server'))('the engine on Redis', () => {
   let server: Redis;
-  let hf: Client;
+  let locks: Client;
   const join = (url = server.url, ttl = '60s') =>
     connect(url, { ttl, log() {}, engine: { acceptLoss: true } });
   beforeEach(async () => {
     server = await startRedis();
-    hf = await join();
+    locks = await join();
   });
-  afterEach(() => hf.close().then(server.stop));
+  afterEach(() => locks.close().then(server.stop));
 
   async function count(command: string, work: () => Promise<unknown>): Promise<number> {
     await server.command('CONFIG', 'RESETSTAT');
@@ -33,60 +33,60 @@ describe.skipIf(!installed('redis-server'))('the engine on Redis', () => {
     ]);
 
   test('a long queue makes neither polls nor reports more expensive', async () => {
-    await hf.lock('a').acquire();
+    await locks.acquire('a');
     const other = await join();
-    await other.lock('b').run(() => pause(500));
-    times(2_000, () => other.lock('a').acquire()).catch(() => {});
-    await other.lock('b').run(() => {});
+    await other.withLock('b', () => pause(500));
+    times(2_000, () => other.acquire('a')).catch(() => {});
+    await other.withLock('b', () => {});
     expect(await count('hget', () => pause(3_000))).toBeLessThan(500);
     await other.close();
   });
 
   test('a free cycle is two calls, and a release notifies only the next waiter', async () => {
-    const grant = await hf.lock('a').acquire();
+    const grant = await locks.acquire('a');
     await pause(500);
-    expect(await count('evalsha', () => hf.lock('b').run(() => {}))).toBe(2);
+    expect(await count('evalsha', () => locks.withLock('b', () => {}))).toBe(2);
     const others = await times(4, () => join());
-    const next = Promise.any(others.map((other) => other.lock('a').acquire()));
-    await expect.poll(async () => (await hf.lock('a').inspect()).waiters.length).toBe(4);
+    const next = Promise.any(others.map((other) => other.acquire('a')));
+    await expect.poll(async () => (await locks.inspect('a')).waiters.length).toBe(4);
     expect(await count('publish', () => grant.release().then(() => next))).toBe(1);
     await Promise.all(others.map((other) => other.close()));
   });
 
   test('a client that holds nothing is silent after one TTL', async () => {
     await using brief = await join(server.url, '1s');
-    await brief.lock('a').run(() => {});
+    await brief.withLock('a', () => {});
     await pause(1_200);
     expect(await count('evalsha', () => pause(1_000))).toBe(0);
   });
 
   test('a session with 5,000 locks is listed and ended in small steps, and leaves nothing', async () => {
     const before = await sizes();
-    const [grant] = await times(5_000, (i) => hf.lock(`seats/${i}`).acquire());
-    const page = await hf.engine.queues({ prefix: 'seats/', limit: 4_999 });
+    const [grant] = await times(5_000, (i) => locks.acquire(`seats/${i}`));
+    const page = await locks.engine.queues({ prefix: 'seats/', limit: 4_999 });
     expect([new Set(page.items.map(({ name }) => name)).size, page.hasMore]).toEqual([4_999, true]);
-    const notices = hf.engine
+    const notices = locks.engine
       .notices(grant!.sessionId, AbortSignal.timeout(20_000))
       [Symbol.asyncIterator]();
     expect((await notices.next()).value).toHaveLength(5_000);
     await notices.return?.();
-    expect(await count('evalsha', () => hf.engine.end(grant!.sessionId))).toBeGreaterThan(9);
+    expect(await count('evalsha', () => locks.engine.end(grant!.sessionId))).toBeGreaterThan(9);
     expect(await sizes()).toEqual(before);
   });
 
   test('one release lets in more readers than one call can grant', async () => {
     await using readers = await join();
-    const writer = await hf.lock('a').acquire();
+    const writer = await locks.acquire('a');
     const all = times(2_000, () => readers.readWriteLock('a').acquire('read'));
     await expect
-      .poll(async () => (await hf.lock('a').inspect()).waiters.length, { timeout: 10_000 })
+      .poll(async () => (await locks.inspect('a')).waiters.length, { timeout: 10_000 })
       .toBe(2_000);
     expect(await count('evalsha', () => writer.release().then(() => all))).toBeGreaterThan(3);
   });
 
   test('changes are forgotten after a minute, and a follower that has missed one reads anew', async () => {
-    const put = (key: string) => hf.transact((tx) => tx.put(key, 'yes'));
-    const changes = hf.engine
+    const put = (key: string) => locks.transact((tx) => tx.put(key, 'yes'));
+    const changes = locks.engine
       .followRecords('r/', AbortSignal.timeout(20_000))
       [Symbol.asyncIterator]();
     await changes.next();
@@ -109,19 +109,19 @@ describe.skipIf(!installed('redis-server'))('the engine on Redis', () => {
   test('a follower gets one snapshot of more records than one call reads, also after it fell behind', async () => {
     const fill = (count: number) =>
       times(count / 100, (i) =>
-        hf.transact((tx) => {
+        locks.transact((tx) => {
           for (let k = 0; k < 100; k++) tx.put(`r/m${i}-${k}`, '');
         }),
       );
     await fill(5_000);
     let isReading = true;
     const write = (n: number) =>
-      hf.transact((tx) => void [tx.put('r/a', `${n}`), tx.put('r/z', `${n}`)]);
+      locks.transact((tx) => void [tx.put('r/a', `${n}`), tx.put('r/z', `${n}`)]);
     await write(0);
     const writing = (async () => {
       for (let n = 1; isReading; n++) await write(n);
     })();
-    for await (const { isWhole, records } of hf.engine.followRecords(
+    for await (const { isWhole, records } of locks.engine.followRecords(
       'r/',
       new AbortController().signal,
     )) {
@@ -141,7 +141,7 @@ describe.skipIf(!installed('redis-server'))('the engine on Redis', () => {
   test('a holder keeps its lock when its connection falls silent', async () => {
     await using proxy = await startProxy(server.port);
     await using far = await join(`redis://127.0.0.1:${proxy.port}`, '3s');
-    const grant = await far.lock('a').acquire();
+    const grant = await far.acquire('a');
     proxy.silence();
     await pause(3_200);
     expect(grant.held).toBe(true);
@@ -175,8 +175,8 @@ describe.skipIf(!installed('redis-server'))('the engine on Redis', () => {
     expect(error.code).toBe('permission-denied');
     await server.command('ACL', 'SETUSER', 'app', ...error.message.split('needs: ')[1].split(' '));
     await using app = await join(url);
-    const grant = await hf.lock('a').acquire();
-    await app.lock('a').acquire({ onWait: grant.release, wait: '4s' });
+    const grant = await locks.acquire('a');
+    await app.acquire('a', { onWait: grant.release, wait: '4s' });
   });
 
   test.for([

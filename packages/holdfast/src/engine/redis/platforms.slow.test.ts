@@ -66,7 +66,7 @@ describe.skipIf(!installed('redis-server'))('a restricted Redis', () => {
     async ({ name, start }) => {
       await using server = await start();
       const warnings: string[] = [];
-      await using hf = await connect(server.url, {
+      await using locks = await connect(server.url, {
         log: (_, text, { isAboutSetup }) => isAboutSetup && warnings.push(text),
       });
       const client = createClient(server.url);
@@ -75,8 +75,8 @@ describe.skipIf(!installed('redis-server'))('a restricted Redis', () => {
         guard.enter(String(grant), (redis) => redis.run([['INCR', '{a}']]));
       const old = await redlock.acquire(['a'], 60_000);
       const oldText = String(old);
-      await hf.lock('a').run(write, { onWait: () => void old.release() });
-      await expect(write(oldText)).rejects.toMatchObject({ code: 'stale' });
+      await locks.withLock('a', write, { onWait: () => void old.release() });
+      await expect(write(oldText)).rejects.toMatchObject({ code: 'stale-token' });
       await redlock.quit();
 
       const risk = /two holders.*guards still refuse/;
@@ -116,7 +116,7 @@ describe.skipIf(!installed('redis-server'))('a restricted Redis', () => {
     await using full = await connect(server.url);
     const refusals = await countRefusals(server);
     for (let round = 0; round < 50; round++)
-      for (const hf of [limited, full]) await hf.lock('a').run(() => {});
+      for (const locks of [limited, full]) await locks.withLock('a', () => {});
     expect((await countPaths(server)).short).toBeGreaterThan(150);
     expect(await countRefusals(server)).toBe(refusals);
     expect((await full.engine.status()).history).toBe(history);
@@ -170,10 +170,10 @@ describe.skipIf(!installed('redis-server'))('a restricted Redis', () => {
       import { connect } from 'holdfast';
       import { guardRedis } from 'holdfast/guard/redis';
       import Redlock from 'holdfast/redlock';
-      const [hf, client] = [await connect('${server.url}'), new Redis('${server.url}')];
+      const [locks, client] = [await connect('${server.url}'), new Redis('${server.url}')];
       await client.acl('SETUSER', 'default', '-info');
       for (const name of ['a', 'b']) {
-        await hf.lock(name).run(() => {});
+        await locks.withLock(name, () => {});
         await new Redlock([client]).using([name], 60000, async () => {});
         await guardRedis(client);
       }
@@ -202,7 +202,7 @@ describe.skipIf(!installed('redis-server'))('a restricted Redis', () => {
       await using _restarted = await server.kill().then(server.restart);
       // The token of a new process hides that Redis is behind.
       await using rival = await connect(limitedUrl(server));
-      expect(await rival.lock('b').tryAcquire()).toBeDefined();
+      expect(await rival.tryAcquire('b')).toBeDefined();
       await engine.renew(control.id);
       await expect(engine.renew(session)).rejects.toMatchObject({ code: 'session-lost' });
     },

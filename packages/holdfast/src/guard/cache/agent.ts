@@ -136,7 +136,7 @@ export class CacheAgent {
 
   /**
    * Resolves when no cache serves older content for this path. A purge can be repeated with the same token. Errors:
-   * `stale`; `token-invalid`; `unavailable` when a cache still serves old content. Then the floor is raised,
+   * `stale-token`; `invalid-token`; `unavailable` when a cache still serves old content. Then the floor is raised,
    * `details.caches` names all caches that have not confirmed the purge, and it has to be repeated.
    *
    * A later holder can repeat the purge of an earlier holder: it passes its own grant, and the earlier token as

@@ -30,7 +30,7 @@ interface Purge {
   readonly target: string;
   /** The token of the purge. Stored separately, because a renewed grant has a higher token. */
   readonly floor: Token;
-  /** The grant of a later holder. An agent that has seen it refuses the first grant as `stale`. */
+  /** The grant of a later holder. An agent that has seen it refuses the first grant as `stale-token`. */
   readonly renewed?: string;
 }
 
@@ -60,7 +60,7 @@ export class PurgeOutbox {
   }
 
   /**
-   * Stores a purge, and sends it like `purgeRegions`. Errors: those of `purgeRegions`, `token-invalid`, `token-unsealed` and
+   * Stores a purge, and sends it like `purgeRegions`. Errors: those of `purgeRegions`, `invalid-token`, `token-unsealed` and
    * `storage-failed`.
    */
   async purge(
@@ -115,7 +115,7 @@ export class PurgeOutbox {
       unconfirmed = await send(renewed);
     }
     // The purge is done when each cache has either confirmed it or is covered by a newer purge.
-    if (unconfirmed.every(({ error }) => error.code === 'stale')) await this.#replace(purge);
+    if (unconfirmed.every(({ error }) => error.code === 'stale-token')) await this.#replace(purge);
     return unconfirmed;
   }
 
@@ -131,10 +131,10 @@ export class PurgeOutbox {
 }
 
 function isGrantRefused({ error }: UnconfirmedCache): boolean {
-  return error.code !== 'unavailable' && error.code !== 'stale';
+  return error.code !== 'unavailable' && error.code !== 'stale-token';
 }
 
-/** Errors: `token-invalid`, `token-unsealed`. */
+/** Errors: `invalid-token`, `token-unsealed`. */
 function readToken(grant: string): Token {
   const { token, seal } = parsePresented(presentedFromText(grant, { lock: '-' }));
   return token ?? tokenInSeal(seal!);

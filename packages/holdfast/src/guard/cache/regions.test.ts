@@ -64,7 +64,7 @@ it('names the caches that have not confirmed a purge', async () => {
 
 it.each([null, 1.5, 'abc', 0])('refuses the floor %s before it stores anything', async (given) => {
   const floor = given as never;
-  const refusal = { code: 'token-invalid' };
+  const refusal = { code: 'invalid-token' };
   const { agent, region } = await startRegion('east', [0]);
   await expect(agent.purge(GRANT, '/page', { floor })).rejects.toMatchObject(refusal);
   expect(await agent.floor('/page')).toBe(0);
@@ -109,7 +109,7 @@ it('reports a region in which a newer purge came first', async () => {
   const { agent, region } = await startRegion('east', [0]);
   await agent.purge({ lock: 'page', token: 8 }, '/page');
   const [only] = await purgeRegions(GRANT, '/page', [region]);
-  expect(only).toMatchObject({ error: { code: 'stale', details: { mark: 8 } } });
+  expect(only).toMatchObject({ error: { code: 'stale-token', details: { mark: 8 } } });
 });
 
 it('purges a page after a newer holder of the same lock has purged another one', async () => {
@@ -118,7 +118,7 @@ it('purges a page after a newer holder of the same lock has purged another one',
   await agent.purge({ lock: 'pages', token: 8 }, '/other');
   await agent.purge({ lock: 'pages', token: 7 }, '/page');
   const late = agent.purge({ lock: 'pages', token: 7 }, '/other');
-  await expect(late).rejects.toMatchObject({ code: 'stale' });
+  await expect(late).rejects.toMatchObject({ code: 'stale-token' });
 });
 
 it('refuses a region without caches, of which it could report none', async () => {
@@ -224,7 +224,7 @@ it('an outbox keeps a purge only while a repetition can help', async () => {
   expect(unconfirmed).toMatchObject([{ error: { code: 'unavailable' } }]);
   await agent.purge({ lock: 'page', token: 8 }, '/page');
   const connected = open([region]);
-  expect(await connected.repeat()).toMatchObject([{ error: { code: 'stale' } }]);
+  expect(await connected.repeat()).toMatchObject([{ error: { code: 'stale-token' } }]);
   expect(await connected.repeat()).toEqual([]);
 });
 

@@ -25,7 +25,7 @@ export interface UnconfirmedCache {
   readonly region: string;
   readonly cache: string;
   /**
-   * `stale` means that a newer purge came first: unconfirmed caches are then reported to the sender of that purge.
+   * `stale-token` means that a newer purge came first: unconfirmed caches are then reported to the sender of that purge.
    * After any other error, the purge has to be repeated.
    */
   readonly error: HoldfastError;
@@ -49,7 +49,7 @@ const CONFIRMED = 204;
 /**
  * Resolves with the caches that have not confirmed the purge: an empty list means that no cache serves older content.
  * `grant` is text, `String(grant)`, so that it can be sent after the lock was released. Errors: `invalid-argument`;
- * `token-invalid` if `floor` is not a token.
+ * `invalid-token` if `floor` is not a token.
  */
 export async function purgeRegions(
   grant: string,

@@ -50,7 +50,7 @@ describe('a fenced directory', () => {
     const late = guard.enter({ lock: 'r', kind, mode: 'write', token: 6 }, (dir) =>
       dir.write('f', 'late'),
     );
-    await expect(late).rejects.toMatchObject({ code: 'stale' });
+    await expect(late).rejects.toMatchObject({ code: 'stale-token' });
     await guard.close();
   });
 
@@ -86,7 +86,7 @@ describe('a fenced directory', () => {
         () => dir.append('f', 'late'),
         () => dir.delete('f'),
       ]) {
-        await expect(call()).rejects.toMatchObject({ code: 'stale', outcome: 'rejected' });
+        await expect(call()).rejects.toMatchObject({ code: 'stale-token', outcome: 'rejected' });
       }
     });
     expect(await content('f')).toBe('mine');
@@ -194,7 +194,7 @@ describe('a fenced directory', () => {
     await using directory = await guardFiles(root, { lock: 'r' });
     await change(directory, { rule: 'single-use' });
     await expect(change(directory, { rule: 'single-use' })).rejects.toMatchObject({
-      code: 'stale',
+      code: 'stale-token',
     });
     await change(directory, {});
   });
@@ -327,7 +327,7 @@ describe('a fenced directory', () => {
     await directory.enter(held(5), (dir) => dir.read('f'));
     await directory.enter(held(6), (dir) => dir.write('f', 'y'));
     await expect(directory.enter(held(5), (dir) => dir.read('f'))).rejects.toMatchObject({
-      code: 'stale',
+      code: 'stale-token',
     });
   });
 
@@ -336,9 +336,9 @@ describe('a fenced directory', () => {
     await directory.enter(held(5), (dir) => dir.write('f', 'x'));
     await directory.fence(held(6));
     await expect(directory.enter(held(5), (dir) => dir.write('f', 'late'))).rejects.toMatchObject({
-      code: 'stale',
+      code: 'stale-token',
     });
-    await expect(directory.fence(held(5))).rejects.toMatchObject({ code: 'stale' });
+    await expect(directory.fence(held(5))).rejects.toMatchObject({ code: 'stale-token' });
     expect(String(await directory.enter(held(6), (dir) => dir.read('f')))).toBe('x');
     const once = { rule: 'single-use' } as const;
     await directory.enter(held(6), (dir) => dir.write('f', 'y', once));
@@ -346,7 +346,7 @@ describe('a fenced directory', () => {
     await expect(
       directory.enter(held(6), (dir) => dir.write('f', 'z', once)),
     ).rejects.toMatchObject({
-      code: 'stale',
+      code: 'stale-token',
     });
   });
 
@@ -354,7 +354,7 @@ describe('a fenced directory', () => {
     await using directory = await guardFiles(root, { lock: 'r' });
     await directory.enter(held(34), (dir) => dir.commit([]));
     await expect(directory.enter(held(33), (dir) => dir.commit([]))).rejects.toMatchObject({
-      code: 'stale',
+      code: 'stale-token',
     });
   });
 
@@ -461,13 +461,13 @@ describe('a fenced directory', () => {
     const failed = directory.enter(held(3), (dir) => dir.write('folder', 'x', once));
     await expect(failed).rejects.toMatchObject({ code: 'storage-failed', outcome: 'rejected' });
     await expect(directory.enter(held(2), (dir) => dir.write('a', 'two'))).rejects.toMatchObject({
-      code: 'stale',
+      code: 'stale-token',
     });
     await directory.enter(held(3), (dir) => dir.write('a', 'three', once));
     await expect(
       directory.enter(held(3), (dir) => dir.write('a', 'four', once)),
     ).rejects.toMatchObject({
-      code: 'stale',
+      code: 'stale-token',
     });
     expect(await content('a')).toBe('three');
   });
@@ -488,7 +488,7 @@ describe('a fenced directory', () => {
     await using directory = await guardFiles(root, { lock: 'r' });
     expect(String(await directory.enter(held(6), (dir) => dir.read('balance')))).toBe('100');
     const late = directory.enter(held(5), (dir) => dir.write('balance', '150'));
-    await expect(late).rejects.toMatchObject({ code: 'stale' });
+    await expect(late).rejects.toMatchObject({ code: 'stale-token' });
   });
 
   it('says how to repair a directory whose commit can be neither applied nor undone', async () => {

@@ -36,8 +36,8 @@ export interface FileGuardOptions extends GuardOptions, WitnessOption {
 }
 
 /**
- * The files that a grant protects. A change is durable when its promise resolves. Errors: `stale`, `wrong-lock`,
- * `grant-lost`, `storage-failed`; `unavailable` while a paused process is in the middle of a commit.
+ * The files that a grant protects. A change is durable when its promise resolves. Errors: `stale-token`, `wrong-lock`,
+ * `lock-lost`, `storage-failed`; `unavailable` while a paused process is in the middle of a commit.
  */
 export interface Files {
   /** Returns undefined if there is no such file. */

@@ -11,7 +11,7 @@ test('a fence leaves a single-use token unused', async () => {
   const enter = (rule: 'fence' | 'single-use') => gate.enter(held(5), () => {}, { resource, rule });
   await enter('fence');
   await enter('single-use');
-  await expect(enter('single-use')).rejects.toMatchObject({ code: 'stale' });
+  await expect(enter('single-use')).rejects.toMatchObject({ code: 'stale-token' });
 });
 
 test('a newer holder stops older work between its effects, and cuts none short', async () => {
@@ -24,7 +24,7 @@ test('a newer holder stops older work between its effects, and cuts none short',
     handle.ensure();
   };
   await expect(gate.enter(held(5), work, { resource })).rejects.toMatchObject({
-    code: 'stale',
+    code: 'stale-token',
     outcome: 'unknown',
   });
   expect(await newer).toBe(6);

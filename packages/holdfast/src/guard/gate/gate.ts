@@ -40,7 +40,7 @@ export type GateHandle = Omit<Admission, 'cancel' | 'leave' | 'signal'>;
 export interface Gate extends AsyncDisposable {
   /**
    * Raises the mark durably, waits for the work of older holders, and runs this work. The work must await all its
-   * effects. Errors: `stale`, `too-old`, `wrong-lock`, `token-invalid`; `conflict` if older work does not end.
+   * effects. Errors: `stale-token`, `token-too-old`, `wrong-lock`, `invalid-token`; `conflict` if older work does not end.
    */
   enter<T>(
     grant: PresentedGrant,

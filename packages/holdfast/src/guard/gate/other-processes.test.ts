@@ -98,7 +98,7 @@ describe('operations in several processes', () => {
       other.send(33);
       return answerOf(other);
     };
-    await expect.poll(tryOlder, SOON).toBe('stale');
+    await expect.poll(tryOlder, SOON).toBe('stale-token');
     expect(clock.pending).toBe(1);
     other.send(0);
     (await newer).leave();
@@ -261,7 +261,7 @@ describe('operations in several processes', () => {
     const turnstile = new Turnstile(marks, { clock: new ManualClock() });
     (await turnstile.enter(held(34), 'r')).leave();
     for (const [token, answer] of [
-      [33, 'stale'],
+      [33, 'stale-token'],
       [34, 'in'],
       [34, 'in'],
     ]) {
@@ -282,7 +282,7 @@ describe('operations in several processes', () => {
           appendFileSync('${log}', token + ' ends\\n');
           leave();
         });
-        await work.catch((error) => { if (error.code !== 'stale') throw error; });
+        await work.catch((error) => { if (error.code !== 'stale-token') throw error; });
       }
       process.disconnect();
     `;

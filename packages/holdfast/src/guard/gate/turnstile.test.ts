@@ -43,7 +43,7 @@ describe('the turnstile', () => {
     }
     await newer;
     expect(order).toEqual(['older out', 'older out', 'newer in']);
-    await expect(turnstile.enter(held(33), 'r')).rejects.toMatchObject({ code: 'stale' });
+    await expect(turnstile.enter(held(33), 'r')).rejects.toMatchObject({ code: 'stale-token' });
     await turnstile.enter({ lock: 'another', token: 1 }, 'another');
   });
 
@@ -127,7 +127,7 @@ describe('the turnstile', () => {
       older.leave();
       (await newer).leave();
       const late = one.enter(held(token), nameOf(one));
-      await expect(late).rejects.toMatchObject({ code: 'stale' });
+      await expect(late).rejects.toMatchObject({ code: 'stale-token' });
     }
   });
 
@@ -148,7 +148,7 @@ describe('the turnstile', () => {
     expect(isDrained).toBe(false);
     leave();
     await drained;
-    await expect(refused).rejects.toMatchObject({ code: 'stale' });
+    await expect(refused).rejects.toMatchObject({ code: 'stale-token' });
   });
 
   it('aborts older operations that do not end in time, and refuses the newer one if that has no effect', async () => {
@@ -181,7 +181,7 @@ describe('the turnstile', () => {
     await giveUp(newer, clock);
     older.leave();
     await expect(turnstile.enter(old, 'r')).rejects.toMatchObject({
-      code: 'stale',
+      code: 'stale-token',
       message: expect.stringMatching(/token 33 < mark 34 \(raised at/),
     });
     (await turnstile.enter(young, 'r', 'single-use')).leave();
@@ -203,7 +203,7 @@ describe('the turnstile', () => {
     older.leave();
     (await turnstile.enter(held(34), 'r', 'single-use')).leave();
     await expect(turnstile.enter(held(34), 'r', 'single-use')).rejects.toMatchObject({
-      code: 'stale',
+      code: 'stale-token',
     });
   });
 
@@ -215,7 +215,7 @@ describe('the turnstile', () => {
     const third = turnstile.enter(held(3), 'r');
     await settle();
     first.leave();
-    await expect(second).rejects.toMatchObject({ code: 'stale' });
+    await expect(second).rejects.toMatchObject({ code: 'stale-token' });
     (await third).leave();
   });
 
@@ -224,7 +224,7 @@ describe('the turnstile', () => {
     const grant = { lock: 'all', token: 5, authorityName: 'A' };
     const inside = await turnstile.enter(grant, 'a');
     const other = { lock: 'all', token: 9, authorityName: 'B' };
-    await expect(turnstile.enter(other, 'b')).rejects.toMatchObject({ code: 'wrong-lock' });
+    await expect(turnstile.enter(other, 'b')).rejects.toMatchObject({ code: 'backend-mismatch' });
     await turnstile.enter(grant, 'c');
     inside.ensure();
   });
@@ -253,7 +253,8 @@ describe('the turnstile', () => {
             }),
           ).then((all) => {
             for (const each of all) {
-              if (each.status === 'rejected') expect(each.reason).toMatchObject({ code: 'stale' });
+              if (each.status === 'rejected')
+                expect(each.reason).toMatchObject({ code: 'stale-token' });
             }
           });
           expect(inside).toEqual([]);

@@ -81,7 +81,7 @@ export class Turnstile {
   }
 
   /**
-   * Errors: `stale`, `token-invalid`, `token-unsealed`; `conflict` when an older operation does not end even after its
+   * Errors: `stale-token`, `invalid-token`, `token-unsealed`; `conflict` when an older operation does not end even after its
    * abort. Then nothing was done, and the caller can try again.
    */
   enter(presented: PresentedGrant, name: string, use: Use = 'reusable'): Promise<Admission> {
@@ -154,7 +154,7 @@ export class Turnstile {
     await this.#raise(admitted, access);
   }
 
-  /** Errors: `stale`, and those of `MarkStore.raise`. */
+  /** Errors: `stale-token`, and those of `MarkStore.raise`. */
   async #raise(grant: VerifiedGrant, access: Access): Promise<void> {
     const { admitted, mark } = await this.#marks.raise(grant, access, this.verifier.clock.wall());
     if (!admitted) throw this.verifier.reportRefused(grant, mark);

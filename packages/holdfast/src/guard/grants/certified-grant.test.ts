@@ -22,20 +22,26 @@ async function start() {
   const clock = new ManualClock();
   const directory = freshDirectory('certified');
   const group = await startLocalGroup({ clock });
-  const hf = await connect('memory:', { clock, ttl: '10s', log() {} });
+  const locks = await connect('memory:', { clock, ttl: '10s', log() {} });
   onTestFinished(async () => {
-    await hf.close();
+    await locks.close();
     await group[Symbol.asyncDispose]();
     rmSync(directory, { recursive: true, force: true });
   });
   const witnesses = group.open('alice');
   const open = async (options: Partial<FileGuardOptions> = {}) => {
-    const guard = await guardFiles(directory, { hf, lock: '{name}', witnesses, clock, ...options });
+    const guard = await guardFiles(directory, {
+      locks,
+      lock: '{name}',
+      witnesses,
+      clock,
+      ...options,
+    });
     onTestFinished(() => guard.close());
     return guard;
   };
   const read = () => readFileSync(join(directory, 'a.txt'), 'utf8');
-  return { clock, directory, group, hf, witnesses, open, read, guard: await open() };
+  return { clock, directory, group, locks, witnesses, open, read, guard: await open() };
 }
 
 test('withLock certifies, and its handle works across renewals until they fail', async () => {
@@ -51,7 +57,7 @@ test('withLock certifies, and its handle works across renewals until they fail',
     await write(files);
     group.network = async () => new Response('', { status: 503 });
     await passLease();
-    await expect(files.write('a.txt', 'late')).rejects.toMatchObject({ code: 'grant-lost' });
+    await expect(files.write('a.txt', 'late')).rejects.toMatchObject({ code: 'lock-lost' });
     await passLease();
   });
   await working;
@@ -60,12 +66,12 @@ test('withLock certifies, and its handle works across renewals until they fail',
 });
 
 test('only the certified grant itself opens the guard', async () => {
-  const { guard, hf, witnesses, open, group } = await start();
-  const refuse = (shown: unknown, code = 'proof-invalid') =>
+  const { guard, locks, witnesses, open, group } = await start();
+  const refuse = (shown: unknown, code = 'invalid-proof') =>
     expect(guard.enter(shown as string, write)).rejects.toMatchObject({ code });
-  await hf.lock('a').run((plain) => refuse(plain));
-  const grant = await hf.lock('a', { witnesses }).acquire();
-  const other = await hf.lock('b', { witnesses }).acquire();
+  await locks.withLock('a', (plain) => refuse(plain));
+  const grant = await locks.acquire('a', { witnesses });
+  const other = await locks.acquire('b', { witnesses });
   const { certificate } = grant.certification!;
   const data = grant.toJSON();
   for (const shown of [
@@ -75,7 +81,7 @@ test('only the certified grant itself opens the guard', async () => {
     { ...data, certifiedBy: witnesses.authority },
   ])
     await refuse(shown);
-  for (const shown of [certificate, grant.token]) await refuse(shown, 'token-invalid');
+  for (const shown of [certificate, grant.token]) await refuse(shown, 'invalid-token');
   const sign = (bytes: Uint8Array) => other.certification!.sign(bytes);
   await refuse({ ...data, ensureHeld() {}, certification: { certificate, sign } });
   await refuse({ ...data, ensureHeld() {}, certification: other.certification }, 'wrong-lock');

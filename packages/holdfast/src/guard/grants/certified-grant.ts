@@ -30,7 +30,7 @@ export class SignedUse {
   }
 }
 
-/** Takes a `SignedUse`, or a certified grant of this process. Errors: `proof-invalid`, `permission-denied`, `grant-lost`. */
+/** Takes a `SignedUse`, or a certified grant of this process. Errors: `invalid-proof`, `permission-denied`, `lock-lost`. */
 export async function parseCertified(
   presented: PresentedGrant,
   witnesses: Witnesses,
@@ -50,7 +50,7 @@ export async function parseCertified(
   const claims = await witnesses.verify(certificate);
   const challenge = concatBytes(CHALLENGE, systemRandom.bytes(16));
   if (!claims.isSigned(challenge, certification.sign(challenge))) {
-    throw new HoldfastError('proof-invalid', 'the certificate is of another grant');
+    throw new HoldfastError('invalid-proof', 'the certificate is of another grant');
   }
   const ensureHeld = (): void => {
     // This also checks the deadline of a renewed certificate, which this process has verified.
@@ -60,25 +60,25 @@ export async function parseCertified(
   return { ...toGrant(claims, witnesses), ensureHeld };
 }
 
-/** Errors: `proof-invalid`. */
+/** Errors: `invalid-proof`. */
 export function certificationOf({ live }: ParsedGrant): Certification {
   if (live?.certification) return live.certification;
   const text =
-    'this guard has witnesses: use withLock, or pass the grant of hf.lock(name, { witnesses }) itself, not its text';
-  throw new HoldfastError('proof-invalid', text);
+    'this guard has witnesses: use withLock, or pass the grant of locks.acquire(name, { witnesses }) itself, not its text';
+  throw new HoldfastError('invalid-proof', text);
 }
 
-/** Errors: `grant-lost`, `proof-invalid`. */
+/** Errors: `lock-lost`, `invalid-proof`. */
 export function ensureUnexpired({ lock, token, expiresAtMs }: LeaseClaims, clock: Clock): void {
   const leftMs = expiresAtMs - clock.wall();
   // A certificate from a clock that was ahead would otherwise stay valid for as long as that clock was wrong.
   if (leftMs > LEASE_MS_MAX + 2 * SKEW_MS) {
     const text = `the certificate of "${lock}" is from the future: check the clock of this guard, and give it the line "ahead" if the policy of the witnesses has one`;
-    throw new HoldfastError('proof-invalid', text, { token });
+    throw new HoldfastError('invalid-proof', text, { token });
   }
   if (leftMs > 0) return;
   const text = `the certificate of "${lock}" expired at ${new Date(expiresAtMs).toISOString()}, before this use was admitted`;
-  throw new HoldfastError('grant-lost', text, { token });
+  throw new HoldfastError('lock-lost', text, { token });
 }
 
 function toGrant({ lock, token, key, holder }: LeaseClaims, { authority }: Witnesses): ParsedGrant {

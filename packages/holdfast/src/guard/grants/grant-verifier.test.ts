@@ -90,7 +90,7 @@ describe('a verifier', () => {
     });
     for (const value of [undefined, null, [], [text, text]]) {
       await expect(verifier.verify(value, { resource: 'r' })).rejects.toMatchObject({
-        code: 'token-invalid',
+        code: 'invalid-token',
       });
     }
   });
@@ -123,7 +123,7 @@ describe('a verifier', () => {
       'stale: token 33 < mark 34 (raised by worker-2 at 2026-11-20T00:00:00.000Z)',
     );
     expect(error).toMatchObject({
-      code: 'stale',
+      code: 'stale-token',
       outcome: 'rejected',
       details: { token: 33, mark: 34 },
     });
@@ -158,7 +158,7 @@ describe('a verifier', () => {
       holder: 'laptop',
     });
     expect(await verify({ grant, holder: 'desk' })).toMatchObject({ holder: 'desk' });
-    await expect(verify({ grant, holder: null })).rejects.toMatchObject({ code: 'token-invalid' });
+    await expect(verify({ grant, holder: null })).rejects.toMatchObject({ code: 'invalid-token' });
   });
 
   it('refuses values that are not grants, and seals that it has no keys for', async () => {
@@ -170,7 +170,7 @@ describe('a verifier', () => {
     }
     for (const near of ['', '{}', '[]', 'null', '{"lock":"r"}', '{"lock":7,"token":"1"}', 'r']) {
       await expect(verifier.verify(near, { resource: 'r' }), near).rejects.toMatchObject({
-        code: 'token-invalid',
+        code: 'invalid-token',
       });
     }
     const odd = [
@@ -183,7 +183,7 @@ describe('a verifier', () => {
     for (const more of odd) {
       const shown = { lock: 'r', token: 1, ...more } as never;
       await expect(verifier.verify(shown, { resource: 'r' })).rejects.toMatchObject({
-        code: 'token-invalid',
+        code: 'invalid-token',
       });
     }
     for (const number of [34, 34, '34']) {

@@ -101,8 +101,8 @@ export class GrantVerifier {
 
   /**
    * Verifies a grant, and returns one result for each mark that the guard must compare it with: the mark of `resource`,
-   * or else the mark of each lock of the grant. Errors: `token-invalid`, `wrong-lock`, `token-unsealed`,
-   * `invalid-argument`, `grant-lost`; `unavailable` when the key of a seal cannot be fetched.
+   * or else the mark of each lock of the grant. Errors: `invalid-token`, `wrong-lock`, `token-unsealed`,
+   * `invalid-argument`, `lock-lost`; `unavailable` when the key of a seal cannot be fetched.
    */
   verify(presented: PresentedGrant, options: VerifyOptions = {}): Promise<VerifiedGrants> {
     // A resource that is undefined by mistake must be refused, and not select the marks of locks.
@@ -167,7 +167,7 @@ export class GrantVerifier {
     });
   }
 
-  /** Reports that the mark has refused the grant. Returns the error, `stale` or `too-old`, for the caller to throw. */
+  /** Reports that the mark has refused the grant. Returns the error, `stale-token` or `token-too-old`, for the caller to throw. */
   reportRefused(grant: VerifiedGrant, mark: Mark): HoldfastError {
     const error = refusalBy(mark, grant);
     this.#report(grant, error, this.#takeSpan(grant));
@@ -203,9 +203,9 @@ export class GrantVerifier {
     span?.fail(error);
     span?.end();
     const event = { guard: this.#guard, resource, token, holder, mark, error };
-    const { onRefuse, hf } = this.#options;
+    const { onRefuse, locks } = this.#options;
     callHook(onRefuse, event);
-    hf?.reportRefusal?.(event);
+    locks?.reportRefusal?.(event);
   }
 
   /** Makes later refusals of the grant reach the hooks, and starts a span that ends with the guard's decision. */

@@ -3,7 +3,6 @@
 import type { Clock } from '../../base/clock.ts';
 import type { Tracer } from '../../base/tracer.ts';
 import type { Client } from '../../client/client.ts';
-import type { Lock } from '../../client/recipes/lock.ts';
 import { checkWitnesses, type Witnesses } from '../../model/certification.ts';
 import { type Duration, parseDuration } from '../../model/duration.ts';
 import { HoldfastError, invalidArgument } from '../../model/errors.ts';
@@ -53,18 +52,19 @@ export interface WitnessOption {
   readonly witnesses?: Witnesses | undefined;
 }
 
-/** The result of `connect`, or that of `connectKubernetes`, which has only single locks. */
-export interface LockClient extends Partial<Pick<Client, 'locks' | 'schedule'>> {
+/** A client from `connect` or `connectKubernetes`. */
+export interface LockProvider extends Pick<Client, 'identity' | 'election' | 'close'> {
   /** @internal */
   readonly engine?: Client['engine'];
   /** @internal */
   readonly reportRefusal?: Client['reportRefusal'];
-  lock(name: string, options?: WitnessOption): Pick<Lock, 'run'>;
+  /** @internal */
+  readonly createLock: Client['createLock'];
 }
 
 export interface GuardOptions {
   /** The client that takes the locks for `withLock`. Refusals are reported to it, so that the console shows them. */
-  readonly hf?: LockClient | undefined;
+  readonly locks?: LockProvider | undefined;
   /**
    * The lock that protects a resource, by the resource's name: `orders/{name}`. Without `{name}`, one
    * lock protects everything. @default '{name}'
@@ -78,7 +78,7 @@ export interface GuardOptions {
   readonly onRefuse?: ((event: RefusalEvent) => void) | undefined;
   /**
    * Forgets the marks that were not used for this time. A token that is not newer than all of them is then refused
-   * with `too-old` where it finds no mark. Choose much more than the longest life of a grant. Default: keep all marks.
+   * with `token-too-old` where it finds no mark. Choose much more than the longest life of a grant. Default: keep all marks.
    */
   readonly forgetAfter?: Duration | undefined;
   /** Checks the signatures of sealed tokens, against clients that invent a token. @beta */
@@ -89,7 +89,7 @@ export interface GuardOptions {
 }
 
 const GUARD_OPTIONS: OptionNames<GuardOptions> = {
-  hf: true,
+  locks: true,
   lock: 'string',
   kind: true,
   onAdmit: 'function',
@@ -119,8 +119,8 @@ export function checkGuardOptions<T extends GuardOptions>(
   checkWitnessOption(options ?? {}, 'witnesses' in own);
   checkOptions<GuardOptions>(options, { ...GUARD_OPTIONS, ...own });
   if (options.seal !== undefined) checkSealRule(options.seal);
-  if (options.hf !== undefined && typeof options.hf?.lock !== 'function') {
-    throw invalidArgument('hf: expected the result of `await connect(…)`');
+  if (options.locks !== undefined && !isLockProvider(options.locks)) {
+    throw invalidArgument('locks: expected the result of `await connect(…)`');
   }
   if (Forgetting.after(options.forgetAfter) && !hasLockForEach(options)) {
     throw invalidArgument(
@@ -131,6 +131,10 @@ export function checkGuardOptions<T extends GuardOptions>(
   if (Object.hasOwn(KINDS, kind)) return;
   const text = `kind: expected ${Object.keys(KINDS).join(', ')}, got ${JSON.stringify(kind)}`;
   throw invalidArgument(text);
+}
+
+export function isLockProvider(value: unknown): value is LockProvider {
+  return typeof Object(value).createLock === 'function';
 }
 
 function checkWitnessOption(

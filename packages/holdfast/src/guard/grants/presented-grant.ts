@@ -46,7 +46,7 @@ export interface ParsedGrant
   readonly live?: LiveGrant;
 }
 
-/** Errors: `token-invalid`. */
+/** Errors: `invalid-token`. */
 export function parsePresented(presented: PresentedGrant): ParsedGrant {
   const outer = unwrap(onlyValue(presented));
   // Carriers can be nested: a server wraps the text that it has received, and that text may be a scheduled run with a grant
@@ -70,7 +70,7 @@ function isLive(grant: unknown): grant is LiveGrant {
 function onlyValue(presented: PresentedGrant): unknown {
   if (!Array.isArray(presented)) return presented;
   if (presented.length < 2) return presented[0];
-  throw new HoldfastError('token-invalid', `expected one grant, got ${presented.length}`);
+  throw new HoldfastError('invalid-token', `expected one grant, got ${presented.length}`);
 }
 
 /** Parses text, and returns the value as a carrier of a grant. A sealed token remains text. */

@@ -52,7 +52,7 @@ export function refuse(grant: VerifiedGrant, error: HoldfastError): never {
 
 /**
  * Checks that the grant is still held and allows writing. A guard calls it right before an effect. Errors:
- * `grant-lost`, `wrong-lock`.
+ * `lock-lost`, `wrong-lock`.
  */
 export function ensureCanWrite(grant: VerifiedGrant): void {
   grant.ensureHeld?.();

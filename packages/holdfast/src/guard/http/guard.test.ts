@@ -122,7 +122,7 @@ describe.each(Object.entries(KINDS))('a handler of %s', (_kind, start) => {
     const send = (lock: string, token: number) =>
       service.enter({ lock, token }, async (fetch) => (await fetch('/', { method: 'PUT' })).text());
     expect(await send('r', 34)).toBe('done');
-    await expect(send('r', 33)).rejects.toMatchObject({ code: 'stale', outcome: 'rejected' });
+    await expect(send('r', 33)).rejects.toMatchObject({ code: 'stale-token', outcome: 'rejected' });
     await expect(send('q', 35)).rejects.toMatchObject({ code: 'wrong-lock', outcome: 'rejected' });
   });
 
@@ -169,9 +169,9 @@ it.each(Object.entries(PROBLEMS))('%s can send the problem document', async (_ki
   const stale = await put(url, '33');
   expect(stale.headers.get('content-type')).toContain('application/problem+json');
   const refusal = refusalOf(stale.status, await stale.text());
-  expect(refusal).toMatchObject({ code: 'stale', details: { token: 33, mark: 34 } });
+  expect(refusal).toMatchObject({ code: 'stale-token', details: { token: 33, mark: 34 } });
   const ended = await put(url, '{"lock":"r","token":"35","held":false}');
-  expect(refusalOf(ended.status, await ended.text())).toMatchObject({ code: 'grant-lost' });
+  expect(refusalOf(ended.status, await ended.text())).toMatchObject({ code: 'lock-lost' });
 });
 
 it.each(['Express', 'Fastify'])('%s answers other errors as before', async (kind) => {
@@ -337,7 +337,7 @@ describe('a call of enter', () => {
     const buy = () =>
       guard.enter(request, async () => 'sold', { resource: 'tickets', rule: 'single-use' });
     expect(await buy()).toBe('sold');
-    await expect(buy()).rejects.toMatchObject({ code: 'stale', status: 409 });
+    await expect(buy()).rejects.toMatchObject({ code: 'stale-token', status: 409 });
   });
 
   it('adds no name to a large file of marks that a client may have invented', async () => {
@@ -409,7 +409,7 @@ describe('a call of enter', () => {
     ];
     for (const [name, step] of steps) {
       const error = await guard.enter(request, step, { resource: 'r' }).catch((thrown) => thrown);
-      const refused = { code: 'stale', outcome: 'unknown' };
+      const refused = { code: 'stale-token', outcome: 'unknown' };
       expect(error, name).toMatchObject(refused);
       const { status, body } = problemOf(error);
       expect(refusalOf(status, body), name).toMatchObject(refused);

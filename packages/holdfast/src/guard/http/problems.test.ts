@@ -13,10 +13,10 @@ it('an error of the work becomes a bare 500 with an unknown outcome', () => {
 });
 
 it('only a 409 with a complete problem of the guard is taken for a refusal', () => {
-  const stale = { type: 'urn:holdfast:stale', detail: 'stale', token: 5, mark: 7 };
+  const stale = { type: 'urn:holdfast:stale-token', detail: 'stale', token: 5, mark: 7 };
   const body = (more: object): string => JSON.stringify({ ...stale, ...more });
   // An answer that names no outcome may follow a change.
-  expect(refusalOf(409, body({}))).toMatchObject({ code: 'stale', outcome: 'unknown' });
+  expect(refusalOf(409, body({}))).toMatchObject({ code: 'stale-token', outcome: 'unknown' });
   expect(refusalOf(200, body({}))).toBeUndefined();
   for (const other of ['Conflict', 'null', body({ type: 'about:blank' }), body({ mark: 'x' })]) {
     expect(refusalOf(409, other), other).toBeUndefined();

@@ -3,7 +3,7 @@ import { ERROR_CODES, type ErrorCode, HoldfastError, type Outcome } from '../../
 import { parseToken } from '../../model/token.ts';
 import { TokenMissing } from './tokens.ts';
 
-/** The code and outcome of a refusal: `stale rejected`. Frameworks send the headers of an error, but not its document. */
+/** The code and outcome of a refusal: `stale-token rejected`. Frameworks send the headers of an error, but not its document. */
 const REFUSED_HEADER = 'holdfast-refused';
 
 /** @beta */
@@ -45,14 +45,15 @@ export function withUnknownOutcome(error: unknown): unknown {
 /** Status and title by the code of the error. */
 const PROBLEMS: Readonly<Record<string, readonly [status: number, title: string]>> = {
   'invalid-argument': [400, 'The request cannot be guarded'],
-  'token-invalid': [400, 'This is not a fencing token'],
+  'invalid-token': [400, 'This is not a fencing token'],
   'token-unsealed': [403, 'The token has no valid seal for this resource'],
   'wrong-lock': [403, 'The grant is of another lock'],
-  'proof-invalid': [403, 'The request has no valid, unused signature'],
+  'backend-mismatch': [403, 'The grant is from a different lock backend'],
+  'invalid-proof': [403, 'The request has no valid, unused signature'],
   'permission-denied': [403, 'The holder may not hold this lock'],
-  stale: [409, 'A newer holder has acted'],
-  'too-old': [409, 'The grant is older than the marks'],
-  'grant-lost': [409, 'The grant has ended'],
+  'stale-token': [409, 'A newer holder has acted'],
+  'token-too-old': [409, 'The grant is older than the marks'],
+  'lock-lost': [409, 'The grant has ended'],
   'request-too-large': [413, 'The body is too large'],
   'token-missing': [428, 'A grant is required'],
   conflict: [503, 'An older operation has not ended'],
@@ -71,14 +72,14 @@ const INTERNAL: Problem = {
 };
 
 /**
- * Converts a refusal of `enter`, or `stale` from any guard, to an answer. Other errors become a bare `500`, because their
+ * Converts a refusal of `enter`, or `stale-token` from any guard, to an answer. Other errors become a bare `500`, because their
  * details may be secret.
  * @beta
  */
 export function problemOf(error: unknown): Problem {
   if (!HoldfastError.is(error)) return INTERNAL;
   const { problem } = error as Partial<Refusal>;
-  return problem ?? (error.code === 'stale' ? describeRefusal(error) : INTERNAL);
+  return problem ?? (error.code === 'stale-token' ? describeRefusal(error) : INTERNAL);
 }
 
 function describeRefusal(error: HoldfastError): Problem {
@@ -114,11 +115,11 @@ export function refusalOf(status: number, body: string): HoldfastError | undefin
   try {
     const { type, detail, token, mark, ...problem } = JSON.parse(body) as Record<string, unknown>;
     const outcome = problem.outcome === 'rejected' ? 'rejected' : 'unknown';
-    if (type === 'urn:holdfast:grant-lost')
-      return new HoldfastError('grant-lost', String(detail), { outcome });
-    if (type !== 'urn:holdfast:stale') return undefined;
+    if (type === 'urn:holdfast:lock-lost')
+      return new HoldfastError('lock-lost', String(detail), { outcome });
+    if (type !== 'urn:holdfast:stale-token') return undefined;
     const numbers = { token: parseToken(token), mark: parseToken(mark) };
-    return new HoldfastError('stale', String(detail), { ...numbers, outcome });
+    return new HoldfastError('stale-token', String(detail), { ...numbers, outcome });
   } catch {
     return undefined;
   }

@@ -98,12 +98,12 @@ describe('the reverse proxy', () => {
     expect(stale.headers.get('content-type')).toBe('application/problem+json');
     const body = await stale.text();
     expect(JSON.parse(body)).toMatchObject({
-      type: 'urn:holdfast:stale',
+      type: 'urn:holdfast:stale-token',
       status: 409,
       token: 33,
       mark: 34,
     });
-    expect(refusalOf(409, body)).toMatchObject({ code: 'stale', details: { mark: 34 } });
+    expect(refusalOf(409, body)).toMatchObject({ code: 'stale-token', details: { mark: 34 } });
     expect((await post(url, undefined, 'none')).status).toBe(428);
     expect((await post(url, '33x', 'bad')).status).toBe(400);
     for (const grant of [
@@ -146,7 +146,7 @@ it('a lock that protects all resources also protects the one with its own name',
     (await guard.enter(grant, resource)).leave();
   };
   await enter('releases', 9);
-  await expect(enter('tags/latest', 5)).rejects.toMatchObject({ code: 'stale' });
+  await expect(enter('tags/latest', 5)).rejects.toMatchObject({ code: 'stale-token' });
 });
 
 describe('requests under way when a newer token comes', () => {
@@ -209,7 +209,7 @@ describe('requests under way when a newer token comes', () => {
     await expect.poll(() => clock.pending, { timeout: 30_000 }).toBe(1);
     connection.destroy();
     const answer = await older;
-    const refused = { code: 'stale', outcome: 'unknown' };
+    const refused = { code: 'stale-token', outcome: 'unknown' };
     expect(refusalOf(answer.status, await answer.text())).toMatchObject(refused);
     expect((await newer).status).toBe(200);
   });

@@ -76,13 +76,17 @@ describe.each<[string, typeof inHandler]>([
   ],
 ])('%s', (_name, start) => {
   it.each([
-    ['refuses a stale write between the read and the write of the next holder', true, 'stale'],
+    [
+      'refuses a stale write between the read and the write of the next holder',
+      true,
+      'stale-token',
+    ],
     ['control: loses that write if the next holder reads without its grant', false, 'acknowledged'],
   ])('%s', async (_name, isFenced, outcome) => {
     const url = await start(storage());
     const plain: typeof fetch = (path) => fetch(url + path);
-    await using hf = await connect('memory:');
-    await using service = await guardedService(url, { hf });
+    await using locks = await connect('memory:');
+    await using service = await guardedService(url, { locks });
     // As text, the grant does not learn of its end.
     const old = await service.withLock('list', async (send, grant) => ({
       list: await read(send),
@@ -141,15 +145,15 @@ describe.each<[string, typeof inHandler]>([
     };
     const older = put('/list', { ...held(2), authorityName: 'A' });
     await begun.promise;
-    expect(await put('/list')).toEqual([428, 'token-invalid']);
+    expect(await put('/list')).toEqual([428, 'invalid-token']);
     expect(await put('/a//b', held(2))).toEqual([400, 'invalid-argument']);
-    expect(await put('/list', held(1))).toEqual([409, 'stale']);
+    expect(await put('/list', held(1))).toEqual([409, 'stale-token']);
     expect(await put('/new', { ...held(9, 'new'), authorityName: 'B' })).toEqual([
       403,
-      'wrong-lock',
+      'backend-mismatch',
     ]);
     // The first of the two is the abort of the hanging request.
-    expect(await put('/list', held(3))).toEqual([503, 'stale', 'conflict']);
+    expect(await put('/list', held(3))).toEqual([503, 'stale-token', 'conflict']);
     finish.resolve();
     await older.catch(() => {});
   });
@@ -160,7 +164,9 @@ describe.each<[string, typeof inHandler]>([
     await service.enter(held(5), write('A'));
     clock.advance(3 * 86_400_000);
     await service.enter(held(6, 'other'), (send) => send('/other'));
-    await expect(service.enter(held(4), write('B'))).rejects.toMatchObject({ code: 'too-old' });
+    await expect(service.enter(held(4), write('B'))).rejects.toMatchObject({
+      code: 'token-too-old',
+    });
     expect(await service.enter(held(7), read)).toBe('A');
   });
 
@@ -213,9 +219,9 @@ describe("a holder's fetch", () => {
 
   it('sends nothing to another origin, for another lock, or after the end of its work or grant', async () => {
     const refused: string[] = [];
-    await using hf = await connect('memory:');
+    await using locks = await connect('memory:');
     const service = await guardedService('http://127.0.0.1:1', {
-      hf,
+      locks,
       onRefuse: ({ error }) => refused.push(error.code),
     });
     const released = async (send: typeof fetch, grant: AsyncDisposable) => {
@@ -226,12 +232,12 @@ describe("a holder's fetch", () => {
       'invalid-argument': () => service.enter(held(1), (send) => send('//127.0.0.1:2/list')),
       'wrong-lock': () => service.enter(held(1), read, { lock: 'other' }),
       closed: () => service.enter(held(1), (send) => send).then(write('A')),
-      'grant-lost': () => service.withLock('list', released),
+      'lock-lost': () => service.withLock('list', released),
     })) {
-      const outcome = code === 'grant-lost' ? 'unknown' : 'rejected';
+      const outcome = code === 'lock-lost' ? 'unknown' : 'rejected';
       await expect(call()).rejects.toMatchObject({ code, outcome });
     }
-    expect(refused).toEqual(['wrong-lock', 'grant-lost']);
+    expect(refused).toEqual(['wrong-lock', 'lock-lost']);
   });
 
   it.each([
@@ -244,18 +250,18 @@ describe("a holder's fetch", () => {
       await service.enter(held(2), read);
       await write('B')(send);
     });
-    await expect(work).rejects.toMatchObject({ code: 'stale', outcome });
+    await expect(work).rejects.toMatchObject({ code: 'stale-token', outcome });
   });
 
   it('has an unknown outcome when the work notices a loss after a write', async () => {
-    await using hf = await connect('memory:');
-    const service = await guardedService(await inHandler(storage()), { hf });
+    await using locks = await connect('memory:');
+    const service = await guardedService(await inHandler(storage()), { locks });
     const work = service.withLock('list', async (send, grant) => {
       await write('A')(send);
       await grant.release();
       grant.ensureHeld();
     });
-    await expect(work).rejects.toMatchObject({ code: 'grant-lost', outcome: 'unknown' });
+    await expect(work).rejects.toMatchObject({ code: 'lock-lost', outcome: 'unknown' });
   });
 
   it('compares only the name of the lock, not its kind', async () => {

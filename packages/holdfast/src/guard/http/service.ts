@@ -23,7 +23,7 @@ import { FENCED_HEADER, TOKEN_HEADER } from './tokens.ts';
 
 /** @beta */
 export interface GuardedServiceOptions
-  extends Pick<GuardOptions, 'hf' | 'onRefuse'>,
+  extends Pick<GuardOptions, 'locks' | 'onRefuse'>,
     WitnessOption {
   /** Sends a sealed token, for a guard that requires one. @default false */
   readonly sealed?: boolean | undefined;
@@ -46,7 +46,7 @@ export async function guardedService(
   options: GuardedServiceOptions = {},
 ): Promise<Guard<typeof fetch>> {
   checkOptions(options, {
-    hf: true,
+    locks: true,
     onRefuse: 'function',
     sealed: 'boolean',
     fetch: 'function',
@@ -182,7 +182,7 @@ class Requests {
   }
 }
 
-/** Errors: `grant-lost`, and those of `Grant.sealedToken`. */
+/** Errors: `lock-lost`, and those of `Grant.sealedToken`. */
 async function headerOf(grant: ParsedGrant, isSealed: boolean): Promise<string> {
   const { locks: lock, live, ensureHeld, seal, ...data } = grant;
   ensureHeld?.();

@@ -27,9 +27,9 @@ import {
 import { signRequest } from './signatures.ts';
 
 const ORIGIN = 'https://shop.example';
-const INVALID = 'proof-invalid rejected';
-const REPEATED = 'proof-invalid unknown';
-const EXPIRED = 'grant-lost rejected';
+const INVALID = 'invalid-proof rejected';
+const REPEATED = 'invalid-proof unknown';
+const EXPIRED = 'lock-lost rejected';
 
 const closing: (() => unknown)[] = [];
 afterEach(async () => {
@@ -65,11 +65,11 @@ async function start({ isThreshold = false } = {}) {
   const [clock, guardClock] = [new ManualClock(), new ManualClock()];
   const marks = freshDirectory('signatures');
   const group = await startLocalGroup({ clock, isThreshold });
-  const hf = await connect('memory:', { clock, ttl: '30s', log() {} });
+  const locks = await connect('memory:', { clock, ttl: '30s', log() {} });
   closing.push(
     () => rmSync(marks, { recursive: true, force: true }),
     () => group[Symbol.asyncDispose](),
-    () => hf.close(),
+    () => locks.close(),
   );
   const open = async (options: HttpGuardOptions = {}) => {
     const guard = await guardHttp(marks, {
@@ -83,7 +83,7 @@ async function start({ isThreshold = false } = {}) {
   };
   const acquire = (holder: 'alice' | 'bob', lock = 'a') => {
     clock.advance(1);
-    return hf.lock(lock, { witnesses: group.open(holder) }).acquire();
+    return locks.acquire(lock, { witnesses: group.open(holder) });
   };
   const grant = await acquire('alice');
   const sign = (certification = grant.certification!) =>
@@ -95,7 +95,18 @@ async function start({ isThreshold = false } = {}) {
       }),
       certification,
     );
-  return { clock, guardClock, marks, group, hf, open, acquire, grant, sign, guard: await open() };
+  return {
+    clock,
+    guardClock,
+    marks,
+    group,
+    locks,
+    open,
+    acquire,
+    grant,
+    sign,
+    guard: await open(),
+  };
 }
 
 test.each([false, true])(
@@ -103,7 +114,7 @@ test.each([false, true])(
   async (isThreshold) => {
     const { guard, open, sign } = await start({ isThreshold });
     const [first, second] = [await sign(), await sign()];
-    expect([await send(guard, second), await send(guard, second)]).toEqual(['paid', REPEATED]);
+    expect([await send(guard, second), await send(guard, second)]).toEqual([REPEATED, 'paid']);
     await guard.close();
     const restarted = await open();
     expect([await send(restarted, second), await send(restarted, first)]).toEqual([
@@ -183,7 +194,8 @@ test('a replay is refused after a renewal, at another resource, and after the ne
   ]);
   await grant.release();
   expect(await send(guard, await sign((await acquire('bob')).certification))).toBe('paid');
-  for (const late of [request, withheld]) expect(await send(guard, late)).toBe('stale rejected');
+  for (const late of [request, withheld])
+    expect(await send(guard, late)).toBe('stale-token rejected');
 });
 
 test('a replay is refused after its mark was forgotten', async () => {
@@ -195,7 +207,7 @@ test('a replay is refused after its mark was forgotten', async () => {
   expect(await send(guard, await sign((await acquire('bob', 'b')).certification), 'b')).toBe(
     'paid',
   );
-  expect(await send(guard, request)).toBe('too-old rejected');
+  expect(await send(guard, request)).toBe('token-too-old rejected');
 });
 
 test('parallel requests pass in any order, each once in two processes', async () => {
@@ -263,7 +275,7 @@ test('a request that waits for an earlier holder has used its number, and no lon
   guardClock.advance(31_000);
   finish.resolve();
   await earlier;
-  expect((await Promise.all(copies)).sort()).toEqual(['paid', REPEATED]);
+  expect((await Promise.all(copies)).sort()).toEqual([REPEATED, 'paid']);
 });
 
 test('a revoked holder is refused, and the refusal is reported', async () => {
@@ -342,13 +354,13 @@ const JSON_PUT = {
 };
 
 async function serve(framework: Framework) {
-  const { open, hf, group } = await start();
+  const { open, locks, group } = await start();
   const server = createServer();
   const origin = await listening(server, closing);
   server.on('request', await framework(await open({ origin, bodyBytesMax: 100 })));
   const forward = (request: Request, init: RequestInit) =>
     fetch(request.url.endsWith('altered') ? alter(request, { body: '{}' }) : request, init);
-  return await guardedService(origin, { hf, witnesses: group.open('bob'), fetch: forward });
+  return await guardedService(origin, { locks, witnesses: group.open('bob'), fetch: forward });
 }
 
 test.each(Object.entries(FRAMEWORKS))(
@@ -356,7 +368,7 @@ test.each(Object.entries(FRAMEWORKS))(
   async (_, framework) => {
     await (await serve(framework)).withLock(resource, async (fetch) => {
       await expect(fetch('/shop/altered', JSON_PUT)).rejects.toMatchObject({
-        code: 'proof-invalid',
+        code: 'invalid-proof',
         outcome: 'unknown',
       });
       await expect(

@@ -47,7 +47,7 @@ async function loadLibrary() {
   return (await library).httpbis;
 }
 
-/** Consumes the request. Errors: `grant-lost`. */
+/** Consumes the request. Errors: `lock-lost`. */
 export async function signRequest(
   request: Request,
   certification: Certification,
@@ -101,14 +101,14 @@ export class RequestVerifier {
     this.#unsigned = unsignedHeaders.map((name) => `${name}`.toLowerCase());
   }
 
-  /** The marks must still check the number. Errors: `proof-invalid`, `permission-denied`, `grant-lost`, and those of `readContent`. */
+  /** The marks must still check the number. Errors: `invalid-proof`, `permission-denied`, `lock-lost`, and those of `readContent`. */
   async verify(request: AnyRequest): Promise<{ readonly use: SignedUse; readonly body: Buffer }> {
     const clock = this.#clock;
     const headers = headersOf(request) as Message['headers'];
     // A comma separates signatures, and each would cost a check.
     if (!/^[^,]+$/.test(`${headers['signature-input'] ?? ''}`)) {
       throw invalid(
-        'this request needs one signature of a certified grant: send it with guardedService(url, { hf, witnesses })',
+        'this request needs one signature of a certified grant: send it with guardedService(url, { locks, witnesses })',
       );
     }
     const claims = await this.#witnesses.verify(`${headers[TOKEN_HEADER]}`);
@@ -123,7 +123,7 @@ export class RequestVerifier {
       claims.expiresAtMs - clock.wall(),
       readContent(request, this.#bytesMax),
     );
-    if (!body) throw new HoldfastError('grant-lost', 'the certificate expired during the upload');
+    if (!body) throw new HoldfastError('lock-lost', 'the certificate expired during the upload');
     if (digest(body) !== headers[DIGEST_HEADER]) throw invalid('the body is not the signed one');
     return { use: new SignedUse(claims, number), body };
   }
@@ -155,5 +155,5 @@ function digest(body: Uint8Array | string): string {
 }
 
 function invalid(text: string): HoldfastError {
-  return new HoldfastError('proof-invalid', text);
+  return new HoldfastError('invalid-proof', text);
 }

@@ -23,6 +23,6 @@ export function presentedIn(
 export class TokenMissing extends HoldfastError {
   constructor(lock: string) {
     const text = `this request needs a grant of the lock ${JSON.stringify(lock)}: acquire it and send String(grant) as Holdfast-Token`;
-    super('token-invalid', text);
+    super('invalid-token', text);
   }
 }

@@ -131,7 +131,7 @@ describe('stored marks', () => {
       const raise = (authority: string, name: string) =>
         store.raise({ ...grant(5, name), authority, onRefuse }, 'reusable', 1);
       await raise('real', 'old');
-      await expect(raise('other', 'new')).rejects.toMatchObject({ code: 'wrong-lock' });
+      await expect(raise('other', 'new')).rejects.toMatchObject({ code: 'backend-mismatch' });
       expect(onRefuse).toHaveBeenCalledOnce();
       expect(await raise('real', 'new')).toMatchObject({ admitted: true });
       await store.close();

@@ -54,7 +54,7 @@ interface Use {
   readonly forgetting?: Forgetting | undefined;
 }
 
-/** Raises all marks that belong to a grant, or none. Errors: `grant-lost`, `wrong-lock`, `proof-invalid`. */
+/** Raises all marks that belong to a grant, or none. Errors: `lock-lost`, `wrong-lock`, `invalid-proof`. */
 function raiseMarks(marks: Marks, grant: VerifiedGrant, use: Use): MarkVerdict {
   const { resource, permitOf, lock, lockMark, certifiedBy, useNumber } = grant;
   const { access, atMs } = use;

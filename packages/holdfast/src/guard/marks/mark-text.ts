@@ -35,7 +35,7 @@ interface Use {
   readonly refreshMs?: number | undefined;
 }
 
-/** Returns the text to store, or undefined if the mark stays. Errors: `stale`, `too-old`, `wrong-lock`, `grant-lost`. */
+/** Returns the text to store, or undefined if the mark stays. Errors: `stale-token`, `token-too-old`, `wrong-lock`, `lock-lost`. */
 export function raiseMark(
   stored: TextMark | undefined,
   grant: VerifiedGrant,

@@ -58,7 +58,7 @@ export function fenceAccess({ isReader }: VerifiedGrant): Access {
 }
 
 /**
- * Compares a grant with the stored mark. The caller must store the result in the same atomic step. Errors: `grant-lost`,
+ * Compares a grant with the stored mark. The caller must store the result in the same atomic step. Errors: `lock-lost`,
  * `wrong-lock`.
  */
 export function compareWithMark(
@@ -69,7 +69,7 @@ export function compareWithMark(
 ): Comparison {
   const mark = stored ?? { token: NO_MARK };
   ensureComparable(mark, grant);
-  // The mark is checked before `ensureHeld`, because `stale` names the newer holder, and `grant-lost` does not.
+  // The mark is checked before `ensureHeld`, because `stale-token` names the newer holder, and `lock-lost` does not.
   const isWritingReader = grant.isReader && access !== 'read';
   if (!isWritingReader && isRefused(mark, grant, access))
     return { admitted: false, raised: false, mark };
@@ -111,12 +111,12 @@ export function highestToken({ token, readers = token }: Mark): Token {
   return Math.max(token, readers);
 }
 
-/** The error for a grant that this mark has refused: `stale`, or `too-old` for a floor. */
+/** The error for a grant that this mark has refused: `stale-token`, or `token-too-old` for a floor. */
 export function refusalBy(mark: Mark, grant: VerifiedGrant): HoldfastError {
   const details = { token: grant.token, mark: highestToken(mark), holder: mark.holder };
-  if (!mark.isFloor) return new HoldfastError('stale', staleText(mark, grant), details);
+  if (!mark.isFloor) return new HoldfastError('stale-token', staleText(mark, grant), details);
   const text = `token ${grant.token} is too old, because the guard has forgotten marks up to ${mark.token} (forgetAfter): acquire the lock again`;
-  return new HoldfastError('too-old', text, details);
+  return new HoldfastError('token-too-old', text, details);
 }
 
 function staleText(mark: Mark, grant: VerifiedGrant): string {
@@ -129,7 +129,7 @@ function staleText(mark: Mark, grant: VerifiedGrant): string {
   return by || at ? `${text} (raised${by}${at})` : text;
 }
 
-/** Only tokens of the same lock, and of the authority that the guard has pinned, can be compared. Errors: `wrong-lock`. */
+/** Only tokens of the same lock, and of the authority that the guard has pinned, can be compared. Errors: `wrong-lock`, `backend-mismatch`. */
 export function ensureComparable(
   known: { readonly authority?: string | undefined; readonly lock?: string | undefined },
   grant: VerifiedGrant,
@@ -145,9 +145,9 @@ export function ensureComparable(
 
 export function otherAuthorityError(granted: string, known: string): HoldfastError {
   return new HoldfastError(
-    'wrong-lock',
+    'backend-mismatch',
     `the grant is of the authority ${granted}, and ${known} was here before: their tokens cannot be compared. ` +
-      'Does this process use another directory or URL for its locks than the others? Then connect to theirs, and pass that client to the guard as `hf`. In tests, give each engine in memory a fresh resource. ' +
+      'Does this process use another directory or URL for its locks than the others? Then connect to theirs, and pass that client to the guard as `locks`. In tests, give each engine in memory a fresh resource. ' +
       `Has a client invented the name ${known}? Then remove it (docs/reference/guards.md, "Removing a mark"). ` +
       'To move to another store, copy the old one: holdfast store copy OLD NEW. ' +
       `Only if the store of ${known} is lost for good, let the new one take its place: holdfast store adopt STORE ${known}`,

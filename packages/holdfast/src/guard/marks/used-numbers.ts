@@ -7,7 +7,7 @@ const WINDOW = 1_024;
 /** Bit `i` of the hexadecimal `bits` stands for `highest - i`. After 7, 9 and 6, it is `[9, 'd']`. */
 export type UsedNumbers = readonly [highest: number, bits: string];
 
-/** Errors: `proof-invalid`. Its outcome is unknown, because the first copy of the request may have had an effect. */
+/** Errors: `invalid-proof`. Its outcome is unknown, because the first copy of the request may have had an effect. */
 export function addNumber(
   grant: VerifiedGrant,
   number: number,
@@ -22,5 +22,5 @@ export function addNumber(
   if (age < WINDOW && ((bits >> age) & 1n) === 0n)
     return [highest, (bits | (1n << age)).toString(16)];
   const text = `request ${number} of this grant has come before, or ${WINDOW} later ones have overtaken it`;
-  return refuse(grant, new HoldfastError('proof-invalid', text, { outcome: 'unknown' }));
+  return refuse(grant, new HoldfastError('invalid-proof', text, { outcome: 'unknown' }));
 }

@@ -131,10 +131,12 @@ describe.skipIf(!installed(...postgresCommands, 'pgbouncer', 'openssl'))(
     test('an older token, an equal one, and another engine cannot take over', async () => {
       await nextMigrator();
       const mark = token;
-      await expect(nextMigrator({ token: mark - 1 })).rejects.toMatchObject({ code: 'stale' });
-      await expect(nextMigrator({ token: mark })).rejects.toMatchObject({ code: 'stale' });
+      await expect(nextMigrator({ token: mark - 1 })).rejects.toMatchObject({
+        code: 'stale-token',
+      });
+      await expect(nextMigrator({ token: mark })).rejects.toMatchObject({ code: 'stale-token' });
       await expect(nextMigrator({ authorityName: 'b' })).rejects.toMatchObject({
-        code: 'wrong-lock',
+        code: 'backend-mismatch',
       });
     });
 

@@ -24,7 +24,7 @@ const SCHEMA: Schema = { name: 'holdfast_migration', steps: toSteps(SOURCES) };
 
 /**
  * When this resolves, no earlier migrator can run another statement. Returns whether the last one was interrupted or
- * has failed. Errors: `stale`, `wrong-lock`, `unsupported`; `conflict` if that one has left something to repair.
+ * has failed. Errors: `stale-token`, `wrong-lock`, `unsupported`; `conflict` if that one has left something to repair.
  */
 export async function takeOver(client: Client, migrator: Migrator): Promise<boolean> {
   await retryWhileBusy(SCHEMA, () => install(client), { findState: sqlState });
@@ -36,7 +36,7 @@ export async function takeOver(client: Client, migrator: Migrator): Promise<bool
   return true;
 }
 
-/** Errors: `stale`. */
+/** Errors: `stale-token`. */
 export async function admitBackend(
   { client, backend }: MigrationConnection,
   migrator: Migrator,
@@ -45,7 +45,7 @@ export async function admitBackend(
   await setBackends(client, migrator, `backends || ${entry}::jsonb`);
 }
 
-/** Call this when no listed backend works any more. Errors: `stale`. */
+/** Call this when no listed backend works any more. Errors: `stale-token`. */
 export async function forgetBackends(client: Client, migrator: Migrator): Promise<void> {
   await setBackends(client, migrator, `'[]'`);
 }
@@ -67,9 +67,13 @@ async function setBackends(
      where token = ${token} and session = ${client.escapeLiteral(sessionId)} returning 1`,
   );
   if (rows.length > 0) return;
-  throw new HoldfastError('stale', `stale: a newer migrator has taken over from token ${token}`, {
-    token,
-  });
+  throw new HoldfastError(
+    'stale-token',
+    `stale: a newer migrator has taken over from token ${token}`,
+    {
+      token,
+    },
+  );
 }
 
 /** Returns the backends of earlier migrators. They stay listed until they are gone, since this one may be paused too. */
@@ -90,11 +94,11 @@ async function raiseMark(
   const mark = Number(row!.token);
   if (authority !== authorityName) {
     const text = `earlier migrations of this database took their lock elsewhere (${authority}): use the same --url everywhere. To change it, make sure that no migration runs, then DELETE FROM holdfast_migration.mark`;
-    throw new HoldfastError('wrong-lock', text);
+    throw new HoldfastError('backend-mismatch', text);
   }
   if (mark === token && session === sessionId) return backends;
   const text = `stale: the migrator with token ${mark} has taken over from token ${token}`;
-  throw new HoldfastError('stale', text, { token, mark });
+  throw new HoldfastError('stale-token', text, { token, mark });
 }
 
 async function endBackends(client: Client, backends: readonly Backend[]): Promise<void> {

@@ -38,7 +38,7 @@ describe('the object store guard', () => {
     await expect(
       guard.enter(held(33), (objects) => objects.write('reports/a', 'late')),
     ).rejects.toMatchObject({
-      code: 'stale',
+      code: 'stale-token',
     });
     expect(await mark(guard, 'reports/a')).toBe(34);
   });
@@ -49,7 +49,7 @@ describe('the object store guard', () => {
     expect(await guard.enter(held(34), (objects) => objects.read('f'))).toEqual(Buffer.from('one'));
     await expect(
       guard.enter(held(33), (objects) => objects.write('f', 'late')),
-    ).rejects.toMatchObject({ code: 'stale' });
+    ).rejects.toMatchObject({ code: 'stale-token' });
   });
 
   it('admits a grant without a write, and then refuses older holders', async () => {
@@ -58,9 +58,9 @@ describe('the object store guard', () => {
     await guard.enter(held(34), (objects) => objects.read('f'));
     await expect(
       guard.enter(held(33), (objects) => objects.write('f', 'late')),
-    ).rejects.toMatchObject({ code: 'stale' });
+    ).rejects.toMatchObject({ code: 'stale-token' });
     await expect(guard.enter(held(33), (objects) => objects.read('f'))).rejects.toMatchObject({
-      code: 'stale',
+      code: 'stale-token',
     });
     expect(await text(guard, 'f')).toBe('one');
     const once = { rule: 'single-use' } as const;
@@ -68,7 +68,7 @@ describe('the object store guard', () => {
     await guard.enter(held(34), (objects) => objects.read('f'));
     await expect(
       guard.enter(held(34), (objects) => objects.write('f', 'x', once)),
-    ).rejects.toMatchObject({ code: 'stale' });
+    ).rejects.toMatchObject({ code: 'stale-token' });
     expect(await text(guard, 'f')).toBe('two');
     // A read also fences a name without content.
     await guard.enter(held(7), (objects) => objects.read('new'));
@@ -79,7 +79,7 @@ describe('the object store guard', () => {
     expect(await mark(guard, 'new')).toBe(8);
     await expect(
       guard.enter(held(6), (objects) => objects.write('new', 'late')),
-    ).rejects.toMatchObject({ code: 'stale' });
+    ).rejects.toMatchObject({ code: 'stale-token' });
   });
 
   it('admits a reader of a read-write lock, which keeps older writers out', async () => {
@@ -93,7 +93,7 @@ describe('the object store guard', () => {
     const late = guard.enter({ lock: 'r', kind, mode: 'write', token: 6 }, (objects) =>
       objects.write('f', 'late'),
     );
-    await expect(late).rejects.toMatchObject({ code: 'stale' });
+    await expect(late).rejects.toMatchObject({ code: 'stale-token' });
   });
 
   it('refuses names that lead out of the bucket or to its own objects, and those that stores take for others', async () => {
@@ -147,7 +147,7 @@ describe('the object store guard', () => {
     for (let i = 1; i < 5; i++)
       await guard.enter(held(i), (objects) => objects.write('f', String(i)));
     await expect(guard.enter(held(1), (objects) => objects.write('f', 'x'))).rejects.toMatchObject({
-      code: 'stale',
+      code: 'stale-token',
     });
     expect([...server.objects.keys()]).toHaveLength(3);
   });
@@ -352,7 +352,7 @@ describe('the object store guard', () => {
       await guard.enter(held(5), (objects) => objects.write('f', 'old'));
       isOn = true;
       const ensureHeld = (): void => {
-        if (isOver && trouble === 'a late request') throw new HoldfastError('grant-lost', 'lost');
+        if (isOver && trouble === 'a late request') throw new HoldfastError('lock-lost', 'lost');
       };
       const outcome = await guard
         .enter({ ...held(5), ensureHeld }, (objects) => objects.write('f', 'new'))
@@ -476,7 +476,7 @@ describe('the object store guard', () => {
     const write = async (authorityName: string, name: string) =>
       (await open()).enter({ ...held(5), authorityName }, (objects) => objects.write(name, 'x'));
     await write('real', 'old');
-    await expect(write('other', 'new')).rejects.toMatchObject({ code: 'wrong-lock' });
+    await expect(write('other', 'new')).rejects.toMatchObject({ code: 'backend-mismatch' });
     await write('real', 'new');
   });
 

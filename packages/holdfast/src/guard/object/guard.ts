@@ -33,7 +33,7 @@ export interface ObjectGuardOptions extends GuardOptions {
 }
 
 /**
- * The objects that a grant protects. Errors: `stale`, `wrong-lock`, `grant-lost`, `unavailable`; `conflict` when other
+ * The objects that a grant protects. Errors: `stale-token`, `wrong-lock`, `lock-lost`, `unavailable`; `conflict` when other
  * writers were faster in every attempt.
  * @beta
  */

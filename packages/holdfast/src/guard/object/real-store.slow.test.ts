@@ -35,13 +35,13 @@ describe.skipIf(!given && !installed('weed'))('on a real object store', () => {
     await guard.enter(held(34), (objects) => objects.write(name, 'new'));
     await expect(
       guard.enter(held(33), (objects) => objects.write(name, 'late')),
-    ).rejects.toMatchObject({ code: 'stale' });
+    ).rejects.toMatchObject({ code: 'stale-token' });
     expect(await guard.peek(name)).toEqual(Buffer.from('new'));
     await guard.enter(held(34), (objects) => objects.delete(name));
     expect(await guard.peek(name)).toBeUndefined();
     await expect(
       guard.enter(held(33), (objects) => objects.write(name, 'late')),
-    ).rejects.toMatchObject({ code: 'stale' });
+    ).rejects.toMatchObject({ code: 'stale-token' });
   });
 
   it('keeps the newest of concurrent writes', async () => {
@@ -54,7 +54,7 @@ describe.skipIf(!given && !installed('weed'))('on a real object store', () => {
     );
     expect(writes.at(-1)!.status).toBe('fulfilled');
     for (const write of writes) {
-      if (write.status === 'rejected') expect(write.reason).toMatchObject({ code: 'stale' });
+      if (write.status === 'rejected') expect(write.reason).toMatchObject({ code: 'stale-token' });
     }
     expect(String(await guard.peek(object))).toBe('8');
     await guard.enter(held(8), (objects) => objects.delete(object));

@@ -68,17 +68,17 @@ describe.skipIf(!installed('redis-server'))('the Redis guard on a real server (D
   it('compares tokens as numbers, exactly, up to the highest', async () => {
     await runWith(guard, held(9), set('a'));
     await runWith(guard, held(10), set('b'));
-    await expect(runWith(guard, held(9), set('c'))).rejects.toMatchObject({ code: 'stale' });
+    await expect(runWith(guard, held(9), set('c'))).rejects.toMatchObject({ code: 'stale-token' });
     await runWith(guard, held(Number.MAX_SAFE_INTEGER - 1), set('d'));
     await expect(runWith(guard, held(Number.MAX_SAFE_INTEGER - 2), set('e'))).rejects.toMatchObject(
       {
-        code: 'stale',
+        code: 'stale-token',
         details: { mark: Number.MAX_SAFE_INTEGER - 1 },
       },
     );
     await runWith(guard, held(Number.MAX_SAFE_INTEGER), set('f'));
     await expect(runWith(guard, held(2 ** 53), set('g'))).rejects.toMatchObject({
-      code: 'token-invalid',
+      code: 'invalid-token',
     });
     expect(await markOf(guard.fence)).toBe(Number.MAX_SAFE_INTEGER);
   });
@@ -322,7 +322,7 @@ describe.skipIf(!installed('redis-server'))('the Redis guard on a real server (D
     await guard.fence({ lock: 'a', token: 5, authorityName: 'first' });
     await expect(
       guard.fence({ lock: 'b', token: 9, authorityName: 'second' }),
-    ).rejects.toMatchObject({ code: 'wrong-lock' });
+    ).rejects.toMatchObject({ code: 'backend-mismatch' });
     await guard.fence({ lock: 'b', token: 6, authorityName: 'first' });
   });
 
@@ -365,7 +365,7 @@ describe.skipIf(!installed('redis-server'))('the Redis guard on a real server (D
     await fence({ lock: 'other', token: 20 });
     expect(await client.exists('holdfast:mark:{idle}', 'holdfast:mark:{lower}')).toBe(0);
     await expect(guard.fence({ lock: 'idle', token: 8 })).rejects.toMatchObject({
-      code: 'too-old',
+      code: 'token-too-old',
       details: { mark: 9 },
     });
     await fence({ lock: 'busy', token: 3 });
@@ -417,7 +417,7 @@ describe.skipIf(!installed('redis-server'))('the Redis guard on a real server (D
     const show = (slot: number, authorityName: string): Promise<unknown> =>
       runWith(permits, { kind: 'semaphore', slot, authorityName, ...held(5) }, set(authorityName));
     await show(0, 'first');
-    await expect(show(1, 'second')).rejects.toMatchObject({ code: 'wrong-lock' });
+    await expect(show(1, 'second')).rejects.toMatchObject({ code: 'backend-mismatch' });
     await show(1, 'first');
     expect(await markOf(permits.fence, { kind: 'semaphore', slot: 1 })).toBe(5);
     expect(await markOf(permits.fence, { kind: 'semaphore', slot: 2 })).toBe(0);
@@ -433,7 +433,7 @@ describe.skipIf(!installed('redis-server'))('the Redis guard on a real server (D
       { lock: 'a' },
     );
     await expect(late).rejects.toMatchObject({
-      code: 'stale',
+      code: 'stale-token',
       outcome: 'rejected',
       details: { mark: 9 },
     });
@@ -485,8 +485,8 @@ describe.skipIf(!installed('redis-server'))('the Redis guard on a real server (D
             set('x'),
           );
         await write(5, 'a');
-        await expect(write(4, 'a')).rejects.toMatchObject({ code: 'stale' });
-        await expect(write(6, 'b')).rejects.toMatchObject({ code: 'wrong-lock' });
+        await expect(write(4, 'a')).rejects.toMatchObject({ code: 'stale-token' });
+        await expect(write(6, 'b')).rejects.toMatchObject({ code: 'backend-mismatch' });
       }
       await expect(guardRedis(member, { forgetAfter: '1d' })).rejects.toThrow('a cluster cannot');
     } finally {
@@ -509,7 +509,7 @@ describe.skipIf(!installed('redis-server'))('the Redis guard on a real server (D
     await expect(guard.enter(held(9), () => {})).rejects.toThrow('say which one');
     await runWith(guard, { ...held(6), authorityName: 'a' }, set('a'));
     const other = runWith(guard, { ...held(7), authorityName: 'b' }, set('b'));
-    await expect(other).rejects.toMatchObject({ code: 'wrong-lock' });
+    await expect(other).rejects.toMatchObject({ code: 'backend-mismatch' });
     expect(await client.get('{r}')).toBe('a');
   });
 
@@ -531,7 +531,9 @@ describe.skipIf(!installed('redis-server'))('the Redis guard on a real server (D
     await client.set('{r}', 'text');
     const failing = { keys: ['{r}'], commands: [['INCR', '{r}']] };
     await expect(runWith(guard, held(5), failing)).rejects.toMatchObject({ outcome: 'unknown' });
-    await expect(runWith(guard, held(4), set('stale'))).rejects.toMatchObject({ code: 'stale' });
+    await expect(runWith(guard, held(4), set('stale'))).rejects.toMatchObject({
+      code: 'stale-token',
+    });
   });
 
   it('works after the script cache was flushed', async () => {
@@ -563,7 +565,9 @@ describe.skipIf(!installed('redis-server'))('the Redis guard on a real server (D
     try {
       const other = await guardRedis(node);
       await runWith(other, held(5), set('node'));
-      await expect(runWith(guard, held(4), set('x'))).rejects.toMatchObject({ code: 'stale' });
+      await expect(runWith(guard, held(4), set('x'))).rejects.toMatchObject({
+        code: 'stale-token',
+      });
       const bare = await guardRedis(([name, ...words]) => client.call(String(name), ...words));
       await runWith(bare, held(6), set('bare'));
       await expect(runWith(other, held(5), set('x'))).rejects.toMatchObject({

@@ -45,7 +45,7 @@ export interface RedisRunOptions extends WriteOptions {
 export interface RedisHandle {
   /**
    * Runs commands such as `[['SET', '{orders/42}:state', 'paid']]` atomically, and returns their answers. Errors:
-   * `stale`, `grant-lost`, `unavailable`; `invalid-argument` for a command that Redis refuses.
+   * `stale-token`, `lock-lost`, `unavailable`; `invalid-argument` for a command that Redis refuses.
    */
   run(
     commands: readonly (readonly (RedisWord | number)[])[],
@@ -125,8 +125,8 @@ export async function guardRedis(
 }
 
 /** Proxies, Sentinel and clusters hide whether two clients use the same server, so the text leaves that open. */
-function warnOfSharedLoss({ hf }: GuardOptions): void {
-  if (hf?.engine?.properties.name !== 'redis') return;
+function warnOfSharedLoss({ locks }: GuardOptions): void {
+  if (locks?.engine?.properties.name !== 'redis') return;
   warnOnce(
     'HOLDFAST_REDIS_MARKS',
     'guardRedis: if the locks are in this same Redis, a flush, restart or failover can lose the marks with them, and a stale holder can then write; see docs/guides/redis.md',

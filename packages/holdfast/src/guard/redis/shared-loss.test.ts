@@ -11,14 +11,14 @@ test.skipIf(!installed('redis-server'))(
   async () => {
     await using server = await startRedis();
     await using elsewhere = await connect('memory:');
-    await using hf = await connect(server.url);
+    await using locks = await connect(server.url);
     const client = new Redis(server.url);
     onTestFinished(() => client.disconnect());
     using warn = vi.spyOn(process, 'emitWarning').mockReturnValue();
-    await guardRedis(client, { hf: elsewhere });
+    await guardRedis(client, { locks: elsewhere });
     expect(warn).not.toHaveBeenCalled();
-    await guardRedis(client, { hf });
-    await guardRedis(client, { hf });
+    await guardRedis(client, { locks });
+    await guardRedis(client, { locks });
     expect(warn).toHaveBeenCalledOnce();
   },
 );

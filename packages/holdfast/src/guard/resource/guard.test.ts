@@ -17,7 +17,7 @@ test('a single-use token writes once, and a reader never', async () => {
   await guard.fence(grant);
   const useOnce = () => guard.enter(grant, (scope) => scope.write(fence, 'single-use'));
   await useOnce();
-  await expect(useOnce()).rejects.toMatchObject({ code: 'stale' });
+  await expect(useOnce()).rejects.toMatchObject({ code: 'stale-token' });
   await guard.enter({ ...grant, kind: 'read-write-lock', mode: 'read' }, async (scope) => {
     await scope.read(fence);
     await expect(scope.write(fence)).rejects.toMatchObject({ code: 'wrong-lock' });
@@ -32,11 +32,11 @@ test('the grant of another engine is refused, also for a name without a mark', a
   await using first = await connect(temporaryDirectory());
   await using other = await connect(temporaryDirectory());
   const open = () => guardResource({ name: 'map', fence, createHandle: () => {} });
-  await open().fence(await first.lock('a').acquire());
-  await expect(open().fence(await other.lock('b').acquire())).rejects.toMatchObject({
-    code: 'wrong-lock',
+  await open().fence(await first.acquire('a'));
+  await expect(open().fence(await other.acquire('b'))).rejects.toMatchObject({
+    code: 'backend-mismatch',
   });
-  await open().fence(await first.lock('b').acquire());
+  await open().fence(await first.acquire('b'));
 });
 
 test('a semaphore is refused, because its holders would share the mark of a name', () => {
@@ -73,7 +73,7 @@ test.each([
     await fence(marks);
   };
   await expect(guard.enter(grant, (scope) => scope.write(step))).rejects.toMatchObject({
-    code: 'stale',
+    code: 'stale-token',
     outcome,
   });
 });
@@ -86,10 +86,10 @@ test.each([
   'a name gets the check of its lock, with the namespace $namespace and the lock $lock',
   async ({ namespace, lock, taken, resource }) => {
     await using engine = openMemoryEngine();
-    await using hf = await connect(engine, { namespace });
+    await using locks = await connect(engine, { namespace });
     const guard = guardResource(
       { name: 'none', fence: async () => {}, createHandle: (scope) => scope },
-      { hf, lock },
+      { locks, lock },
     );
     await guard.withLock(taken, (scope) =>
       scope.read(async (marks) => {

@@ -49,7 +49,7 @@ export interface MarkCheck {
 export interface MarkChecks extends ReadonlyArray<MarkCheck> {
   /**
    * Picks the check of the lock that protects a name. Without the option `lock`, that lock has the same name, in the
-   * namespace of `hf`. Errors: `wrong-lock`.
+   * namespace of `locks`. Errors: `wrong-lock`.
    */
   of(resource: string): MarkCheck;
 }
@@ -83,7 +83,7 @@ export function guardResource<Handle>(
   const closing = new AbortController();
   let pinned: string | undefined;
 
-  const namespace = (options.hf as Partial<Client> | undefined)?.context?.namespace ?? '';
+  const namespace = (options.locks as Partial<Client> | undefined)?.context?.namespace ?? '';
   const declared = { ...options, lock: options.lock ?? `${namespace}{name}` };
 
   function toChecks(

@@ -361,7 +361,7 @@ export class StreamGuard {
     // A client that was stopped before has already been reported.
     if (socket.writable && client.grant.token < next.token) {
       const details = { token, mark: next.token, outcome: 'unknown' } as const;
-      client.grant.onRefuse?.(new HoldfastError('stale', text, details));
+      client.grant.onRefuse?.(new HoldfastError('stale-token', text, details));
     }
     this.#hangUp(socket, `\n${text}\n`);
     if (!isAccepted) refuse(next, deviceStuck());

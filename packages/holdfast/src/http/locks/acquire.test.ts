@@ -5,17 +5,17 @@ import { sleep } from '../../base/clock.ts';
 import { acquire } from './acquire.ts';
 
 async function setUpSlowClaims(delayMs: number) {
-  const { hf, other, engine, clock, finish } = await setUp();
-  await other.lock('taken').acquire();
+  const { locks, other, engine, clock, finish } = await setUp();
+  await other.acquire('taken');
   const apply = engine.apply.bind(engine);
   engine.apply = async (batch) => {
     const results = await apply(batch);
     if (batch.operations.some(({ type }) => type === 'claim')) await sleep(clock, delayMs);
     return results;
   };
-  const request = { secret: 'secret', holder: 'ada', ttlMs: 60_000, signal: hf.context.closed };
+  const request = { secret: 'secret', holder: 'ada', ttlMs: 60_000, signal: locks.context.closed };
   const take = (name: string, waitMs: number) =>
-    finish(acquire(hf.context, { ...request, name, waitMs }));
+    finish(acquire(locks.context, { ...request, name, waitMs }));
   return { take, clock };
 }
 

@@ -81,7 +81,7 @@ async function attempt(copy: RequestCopy, waitMs: number): Promise<Outcome> {
     return hold ? ((await copy.commit(hold)) ?? 'interrupted') : 'taken';
   } catch (error) {
     if (HoldfastError.is(error, 'not-acquired')) return 'taken';
-    const isLost = HoldfastError.is(error, 'session-lost') || HoldfastError.is(error, 'grant-lost');
+    const isLost = HoldfastError.is(error, 'session-lost', 'lock-lost');
     if (isLost && !context.closing()) return 'interrupted';
     throw error;
   } finally {

@@ -10,7 +10,7 @@ export const DRIFT = 0.05;
 /** For so long after a release, a late copy of its acquire is refused. */
 const TOMBSTONE_MS = 60_000;
 
-/** Returns for how long the caller may work, from the moment at which it sent its request. Errors: `grant-lost`. */
+/** Returns for how long the caller may work, from the moment at which it sent its request. Errors: `lock-lost`. */
 export async function renew(
   { engine, requests, reader, namespace }: ClientContext,
   { name, token, record }: Handle & { readonly record: AcquireRecord | undefined },
@@ -18,7 +18,7 @@ export async function renew(
 ): Promise<number> {
   const lost = (): HoldfastError =>
     new HoldfastError(
-      'grant-lost',
+      'lock-lost',
       `"${name}", token ${token}: the lock was released or lost; stop the work, and acquire with a new key`,
     );
   if (record?.token !== token || record.isReleased) throw lost();

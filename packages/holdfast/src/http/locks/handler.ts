@@ -44,16 +44,16 @@ const ACQUIRE_FIELDS: OptionNames<AcquireBody> = {
   waitMs: 'number',
 };
 
-/** Serves `/v1/locks` below `options.path`, with the namespace and the rights of `hf`. @beta */
+/** Serves `/v1/locks` below `options.path`, with the namespace and the rights of `locks`. @beta */
 export function lockApiHandler(
-  hf: Client,
+  locks: Client,
   options: LockApiOptions,
 ): (request: Request) => Promise<Response> {
-  if (!hf?.context)
+  if (!locks?.context)
     throw invalidArgument('lockApiHandler: expected the client of `await connect(…)`');
   checkMount('lockApiHandler', options);
   checkOptions(options, { ...MOUNT_OPTIONS, waitsMax: 'number' });
-  const api = new LockApi(hf.context, options);
+  const api = new LockApi(locks.context, options);
   return async (request) => {
     try {
       if (request.headers.has('origin'))
@@ -64,7 +64,7 @@ export function lockApiHandler(
       const problem = toProblem(error);
       // This use also keeps the request in memory. The signal of a collected request no longer aborts.
       if (problem.status === 500 && !request.signal.aborted)
-        hf.context.log('error', `a request for a lock has failed: ${errorMessage(error)}`, {
+        locks.context.log('error', `a request for a lock has failed: ${errorMessage(error)}`, {
           error,
         });
       return problem;

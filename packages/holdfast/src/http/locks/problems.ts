@@ -8,7 +8,7 @@ const STATUSES: Partial<Record<ErrorCode, number>> = {
   'permission-denied': 403,
   'not-found': 404,
   'not-acquired': 409,
-  'grant-lost': 410,
+  'lock-lost': 410,
   'request-too-large': 413,
   conflict: 422,
   'resource-exhausted': 429,

@@ -81,7 +81,7 @@ export class LeaseAdapter implements Engine {
     if (await claim.candidate.renew(signal)) return;
     const note = 'its Lease was deleted, or has another holder';
     notices.add({ id: claim.id, name: claim.names[0]!, state: 'ended', note });
-    throw new HoldfastError('grant-lost', note);
+    throw new HoldfastError('lock-lost', note);
   }
 
   /** Tries only once, because a Lease expires by itself. */

@@ -1,6 +1,12 @@
 /** `holdfast/kubernetes`: elections and locks on Lease objects, with grants that all guards accept. */
+
+import type { AcquireOptions, TryOptions } from '../../client/acquire.ts';
 import type { Client, ClientOptions } from '../../client/client.ts';
-import type { Lock, LockOptions } from '../../client/recipes/lock.ts';
+import type { Grant } from '../../client/grant.ts';
+import type { LockNames, LockOptions } from '../../client/recipes/lock.ts';
+import type { RunOptions, TryResult, TryRunOptions } from '../../client/recipes/lockable.ts';
+import type { LockProvider } from '../../guard/grants/guard-options.ts';
+import { HoldfastError } from '../../model/errors.ts';
 import { type ClusterOptions, connectCluster } from './connect.ts';
 
 export type { KubeConfigLike } from './api.ts';
@@ -12,12 +18,22 @@ export interface KubernetesOptions
     Omit<ClientOptions, 'namespace' | 'engine'> {}
 
 /** @beta */
-export interface KubernetesClient
-  extends AsyncDisposable,
-    Pick<Client, 'election' | 'identity' | 'close'> {
-  /** Waiters poll, and get the lock in no particular order. */
-  lock(name: string, options?: LockOptions): Omit<Lock, 'cooldown' | 'forceRelease'>;
+export interface KubernetesClient extends AsyncDisposable, LockProvider, Pick<Client, 'inspect'> {
+  /** Runs `callback` while holding a lock. Waiters poll, and get the lock in no particular order. */
+  withLock<T>(name: string, callback: Callback<T>, options?: RunOptions & LockOptions): Promise<T>;
+  /** Like `withLock`, but skips the callback instead of waiting if the lock is taken. */
+  tryWithLock<T>(
+    name: string,
+    callback: Callback<T>,
+    options?: TryRunOptions & LockOptions,
+  ): Promise<TryResult<T>>;
+  /** Waits for a lock and returns its grant, which you must release. */
+  acquire(name: string, options?: AcquireOptions & LockOptions): Promise<Grant>;
+  /** Like `acquire`, but returns `undefined` instead of waiting if the lock is taken. */
+  tryAcquire(name: string, options?: TryOptions & LockOptions): Promise<Grant | undefined>;
 }
+
+type Callback<T> = (grant: Grant) => T | Promise<T>;
 
 /** Errors: `permission-denied` with the missing rights, `unauthenticated`, `unavailable`. @beta */
 export async function connectKubernetes(
@@ -26,9 +42,20 @@ export async function connectKubernetes(
   const client = await connectCluster(options);
   return {
     identity: client.identity,
-    lock: client.lock.bind(client),
+    withLock: async (name, callback, options) => client.withLock(single(name), callback, options),
+    tryWithLock: async (name, callback, options) =>
+      client.tryWithLock(single(name), callback, options),
+    acquire: async (name, options) => client.acquire(single(name), options),
+    tryAcquire: async (name, options) => client.tryAcquire(single(name), options),
+    inspect: client.inspect.bind(client),
+    createLock: (names, options) => client.createLock(single(names), options),
     election: client.election.bind(client),
     close: client.close.bind(client),
     [Symbol.asyncDispose]: () => client.close(),
   };
+}
+
+function single<Names extends LockNames>(names: Names): Names {
+  if (!Array.isArray(names)) return names;
+  throw new HoldfastError('unsupported', 'on Kubernetes Leases, each call takes one lock name');
 }

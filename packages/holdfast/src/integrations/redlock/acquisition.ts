@@ -55,8 +55,7 @@ export class Acquisition {
       } catch (error) {
         closed.throwIfAborted();
         // A lost session or claim says nothing about other holders, so even a call without retries gets another attempt.
-        const isLoss =
-          HoldfastError.is(error, 'session-lost') || HoldfastError.is(error, 'grant-lost');
+        const isLoss = HoldfastError.is(error, 'session-lost', 'lock-lost');
         if (isLoss && clock.now() < untilMs + ANSWER_MS_MAX) continue;
         if (!isTransient(error) || clock.now() >= untilMs) throw error;
       }
@@ -144,7 +143,7 @@ export class Acquisition {
     const { names, durationMs, changeKeys } = this.#request;
     // Again, because the keys may have expired in the queue.
     if (changeKeys && !(await this.#takeKeys())) {
-      throw new HoldfastError('grant-lost', `"${names}" was taken by a process with redlock`);
+      throw new HoldfastError('lock-lost', `"${names}" was taken by a process with redlock`);
     }
     const sentMs = Math.min(clock.now(), this.#keysSentMs);
     const claims = planMove(movedShifts.get(durationMs), names, { token, generation: 0 });

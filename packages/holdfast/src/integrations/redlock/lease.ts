@@ -200,7 +200,7 @@ export class Lease {
   }
 
   #lostError(why = this.#whyLost): HoldfastError {
-    return new HoldfastError('grant-lost', `"${this.lock}": ${why}`, { token: this.token });
+    return new HoldfastError('lock-lost', `"${this.lock}": ${why}`, { token: this.token });
   }
 }
 
@@ -213,7 +213,7 @@ export function planMove(
   return { shift, ids: names.map(() => shift.newId()), token, generation: generation + 1 };
 }
 
-/** Errors: `grant-lost`. */
+/** Errors: `lock-lost`. */
 export async function move(
   names: readonly string[],
   { shift, ids, token, generation }: Claims,
@@ -225,7 +225,7 @@ export async function move(
   });
   const answers = await abortable(Promise.all(moves), signal);
   if (answers.every(({ type }) => type === 'done')) return;
-  throw new HoldfastError('grant-lost', `"${names}": ${BROKEN}`, { token });
+  throw new HoldfastError('lock-lost', `"${names}": ${BROKEN}`, { token });
 }
 
 /** Resolves to whether all claims were intact. */

@@ -213,12 +213,12 @@ describe.skipIf(!installed('redis-server')).concurrent('holdfast/redlock', () =>
     await third.release();
   });
 
-  test('a waiter keeps its place in the queue of `hf.lock` for longer than its TTL', async () => {
-    await using hf = await connect(newClient(server.port, 'queue:'));
-    const first = await hf.lock('a').acquire();
+  test('a waiter keeps its place in the queue of `locks.lock` for longer than its TTL', async () => {
+    await using locks = await connect(newClient(server.port, 'queue:'));
+    const first = await locks.acquire('a');
     const second = new Redlock([newClient(server.port, 'queue:')]).acquire(['a'], 700, WAIT);
     await pause(2_000);
-    const third = hf.lock('a').acquire();
+    const third = locks.acquire('a');
     await pause(1_500);
     await first.release();
     expect((await second).token).toBeLessThan((await third).token);
@@ -234,9 +234,9 @@ describe.skipIf(!installed('redis-server')).concurrent('holdfast/redlock', () =>
     await guard.enter(text, () => {}, { lock: 'guarded' });
     await lock.release();
     await redlock.using(['guarded', 'other'], LONG_MS, (signal) => guard.enter(signal, () => {}));
-    await expect(guard.enter(lock, () => {})).rejects.toMatchObject({ code: 'grant-lost' });
+    await expect(guard.enter(lock, () => {})).rejects.toMatchObject({ code: 'lock-lost' });
     await expect(guard.enter(text, () => {}, { lock: 'guarded' })).rejects.toMatchObject({
-      code: 'stale',
+      code: 'stale-token',
     });
   });
 
@@ -402,25 +402,27 @@ describe.skipIf(!installed('redis-server')).concurrent('holdfast/redlock', () =>
   test('a broken lock can be neither released nor extended, and its neighbour can', async () => {
     const client = newClient();
     const redlock = new Redlock([client]);
-    await using hf = await connect(client);
+    await using locks = await connect(client);
     const lists = [['a'], ['b'], ['c'], ['d', 'e']];
     const [a, b, c, d] = await Promise.all(lists.map((list) => redlock.acquire(list, LONG_MS)));
-    for (const name of 'abe') await hf.lock(name).forceRelease({ reason: 'test' });
+    for (const name of 'abe') await locks.forceRelease(name, { reason: 'test' });
     await expect(a!.release()).rejects.toMatchObject(FAILED);
     await expect(b!.extend(LONG_MS)).rejects.toMatchObject(FAILED);
     await expect(d!.release()).rejects.toMatchObject(FAILED);
     await (await c!.extend(LONG_MS)).release();
-    expect((await hf.engine.queues({ prefix: '', limit: 9 })).items).toEqual([]);
+    expect((await locks.engine.queues({ prefix: '', limit: 9 })).items).toEqual([]);
   });
 
   test('in a new history a release fails, but frees its lock and not the neighbour', async () => {
     const client = newClient();
     const redlock = new Redlock([client]);
-    await using hf = await connect(client);
+    await using locks = await connect(client);
     const [a] = await Promise.all(['a', 'b'].map((name) => redlock.acquire([name], LONG_MS)));
-    await hf.engine.beginHistory({ after: (await hf.engine.status()).history, above: 0 });
+    await locks.engine.beginHistory({ after: (await locks.engine.status()).history, above: 0 });
     await expect(a!.release()).rejects.toMatchObject(FAILED);
-    expect((await hf.engine.queues({ prefix: '', limit: 9 })).items).toMatchObject([{ name: 'b' }]);
+    expect((await locks.engine.queues({ prefix: '', limit: 9 })).items).toMatchObject([
+      { name: 'b' },
+    ]);
   });
 
   test('a lock can be extended and released while Redis is full', async () => {
@@ -436,8 +438,8 @@ describe.skipIf(!installed('redis-server')).concurrent('holdfast/redlock', () =>
     expect((await take('staging:')).lock).toBe('a');
     await take('production:');
     await expect(take('staging:')).rejects.toMatchObject(FAILED);
-    await using hf = await connect(newClient(server.port, 'staging:'));
-    expect(await hf.lock('a').tryAcquire()).toBeUndefined();
+    await using locks = await connect(newClient(server.port, 'staging:'));
+    expect(await locks.tryAcquire('a')).toBeUndefined();
   });
 
   test('the pause after a loss is not reported as another holder', async () => {
@@ -469,8 +471,8 @@ describe.skipIf(!installed('redis-server')).concurrent('holdfast/redlock', () =>
     const client = newClient(server.port, '');
     client.on('ready', () => client.select(3));
     await new Redlock([client]).acquire(['selected'], LONG_MS);
-    await using hf = await connect(`${server.url}/3`);
-    expect(await hf.lock('selected').tryAcquire()).toBeUndefined();
+    await using locks = await connect(`${server.url}/3`);
+    expect(await locks.tryAcquire('selected')).toBeUndefined();
   });
 
   test('several servers and a mistyped option are refused', () => {

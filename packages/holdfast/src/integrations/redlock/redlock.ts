@@ -106,7 +106,7 @@ export class Lock implements AsyncDisposable {
     return this.redlock.release(this);
   }
 
-  /** Throws `grant-lost` if the lock has expired or was released. Reads the clock. */
+  /** Throws `lock-lost` if the lock has expired or was released. Reads the clock. */
   ensureHeld(): void {
     this.lease.ensureHeld();
   }
@@ -339,8 +339,7 @@ export class Redlock extends EventEmitter {
   #report(thrown: unknown, resources: readonly string[], attemptCount: number): Error {
     if (HoldfastError.is(thrown) && SETUP_FAULTS.includes(thrown.code)) return thrown;
     const error = thrown as Error;
-    const isLoss =
-      HoldfastError.is(thrown, 'grant-lost') || HoldfastError.is(thrown, 'session-lost');
+    const isLoss = HoldfastError.is(thrown, 'lock-lost', 'session-lost');
     const cause = isLoss ? new ResourceLockedError(error.message) : error;
     const vote =
       cause instanceof ResourceLockedError ? lockedError(resources.length, cause) : cause;

@@ -16,15 +16,15 @@ test.each([
   ['a', { steal: true, signal }, 'NotSupportedError'],
   ['a', { signal: AbortSignal.abort() }, 'AbortError'],
 ])('a request for "%s" with %j rejects with a %s', async (lock, options, name) => {
-  const { hf } = await setUp();
-  await expect(webLocks(hf).request(lock, options as never, () => {})).rejects.toMatchObject({
+  const { locks } = await setUp();
+  await expect(webLocks(locks).request(lock, options as never, () => {})).rejects.toMatchObject({
     name,
   });
 });
 
 test('the last of several thieves gets the lock, and all before it reject', async () => {
-  const { hf, finish, queues } = await setUp();
-  const { request } = webLocks(hf);
+  const { locks, finish, queues } = await setUp();
+  const { request } = webLocks(locks);
   const losers = [false, true, true].map((steal) =>
     request('a', { steal }, forEver).catch((error) => error.name),
   );
@@ -39,32 +39,32 @@ test('the last of several thieves gets the lock, and all before it reject', asyn
 });
 
 test('a callback that throws releases the lock', async () => {
-  const { hf, queues } = await setUp();
-  await expect(webLocks(hf).request('a', () => JSON.parse('{'))).rejects.toThrow(SyntaxError);
+  const { locks, queues } = await setUp();
+  await expect(webLocks(locks).request('a', () => JSON.parse('{'))).rejects.toThrow(SyntaxError);
   expect(await queues()).toEqual([]);
 });
 
 test('a request rejects if its lock has expired during the callback', async () => {
-  const { hf, clock } = await setUp();
-  await expect(webLocks(hf).request('a', () => clock.skip(15_000))).rejects.toMatchObject({
-    code: 'grant-lost',
+  const { locks, clock } = await setUp();
+  await expect(webLocks(locks).request('a', () => clock.skip(15_000))).rejects.toMatchObject({
+    code: 'lock-lost',
     outcome: 'unknown',
   });
 });
 
 test('a query shows only the locks of its namespace', async () => {
-  const { hf, other } = await setUp({ namespace: 'shop/' });
-  await Promise.all([other.lock('b').acquire(), hf.group('c').join()]);
-  const locks = webLocks(hf);
+  const { locks: lockClient, other } = await setUp({ namespace: 'shop/' });
+  await Promise.all([other.acquire('b'), lockClient.group('c').join()]);
+  const locks = webLocks(lockClient);
   expect(await locks.request('a', locks.query)).toEqual({
-    held: [{ name: 'a', mode: 'exclusive', clientId: 'hf' }],
+    held: [{ name: 'a', mode: 'exclusive', clientId: 'locks' }],
     pending: [],
   });
 });
 
 test('a query fails in time if the engine does not answer, also behind a request', async () => {
-  const { hf, link, finish } = await setUp();
-  const { request, query } = webLocks(hf);
+  const { locks, link, finish } = await setUp();
+  const { request, query } = webLocks(locks);
   link.inject(() => NEVER_ARRIVES);
   await expect(finish(query(), 10_000)).rejects.toMatchObject({ code: 'unavailable' });
   request('a', () => {}).catch(() => {});
@@ -73,14 +73,14 @@ test('a query fails in time if the engine does not answer, also behind a request
 
 test('a worker thread has a clientId of its own', async () => {
   const directory = temporaryDirectory();
-  await using hf = await connect(directory);
+  await using locks = await connect(directory);
   const work = `
-    const hf = await (await import('holdfast')).connect(data.directory);
-    const locks = source.webLocks(hf);
-    const { held } = await locks.request('b', () => locks.query());
-    await hf.close();
+    const locks = await (await import('holdfast')).connect(data.directory);
+    const manager = source.webLocks(locks);
+    const { held } = await manager.request('b', () => manager.query());
+    await locks.close();
     require('node:assert').equal(new Set(held.map(({ clientId }) => clientId)).size, 2);`;
-  await webLocks(hf).request('a', () =>
+  await webLocks(locks).request('a', () =>
     inThread(`${import.meta.dirname}/index.ts`, work, { directory }),
   );
 });

@@ -67,9 +67,9 @@ export interface LockManager {
 /** The standard gives `query` no signal, so it has a limit. */
 const QUERY_MS_MAX = 10_000;
 
-/** Returns a lock manager. A name means the same lock as in `hf.lock(name)` and `hf.readWriteLock(name)`. @beta */
-export function webLocks(hf: Client): LockManager {
-  checkClient(hf);
+/** Returns a lock manager. A name means the same lock as in `locks.withLock(name)` and `locks.readWriteLock(name)`. @beta */
+export function webLocks(locks: Client): LockManager {
+  checkClient(locks);
   // A query must show all earlier requests, so it waits for those that have not reached the engine.
   const arrivals = new Set<Promise<void>>();
   return {
@@ -81,13 +81,13 @@ export function webLocks(hf: Client): LockManager {
       const { promise, resolve } = deferred<void>();
       arrivals.add(promise);
       void promise.then(() => arrivals.delete(promise));
-      const grant = await take(hf.context, request, resolve).finally(resolve);
+      const grant = await take(locks.context, request, resolve).finally(resolve);
       return await (grant ? hold(grant, request, (lock) => callback(lock)) : callback(null));
     },
     query: () =>
-      withLimits(hf.context, { wait: QUERY_MS_MAX }, async (signal) => {
+      withLimits(locks.context, { wait: QUERY_MS_MAX }, async (signal) => {
         await abortable(Promise.all(arrivals), signal);
-        return await listLocks(hf.context, signal);
+        return await listLocks(locks.context, signal);
       }),
   };
 }

@@ -51,7 +51,7 @@ export async function take(
     void grant.release();
   } catch (error) {
     signal.throwIfAborted();
-    if (!HoldfastError.is(error, 'grant-lost')) throw error;
+    if (!HoldfastError.is(error, 'lock-lost')) throw error;
     if (steal || !hasWaited) throw stolenError(name);
   } finally {
     unlink();

@@ -115,8 +115,8 @@ function requireSchedule({ stores, name }: Call): Promise<ScheduleControl> {
 }
 
 async function requireEngine({ stores }: Call): Promise<ClientContext> {
-  const hf = await readWithin(stores, WAIT_MS, () => stores.findClient());
-  if (hf) return hf.context;
+  const locks = await readWithin(stores, WAIT_MS, () => stores.findClient());
+  if (locks) return locks.context;
   throw new HoldfastError('not-found', 'this console has no engine, and so no locks');
 }
 

@@ -39,9 +39,9 @@ const STATUSES: Partial<Record<ErrorCode, number>> = {
   internal: 500,
 };
 
-/** Serves the console for the namespace of `hf`. All its requests go to `options.path`, so it needs one route. The handler never rejects. @beta */
-export function consoleHandler(hf: Client, options: ConsoleOptions): Handler {
-  const stores = findStores(hf);
+/** Serves the console for the namespace of `locks`. All its requests go to `options.path`, so it needs one route. The handler never rejects. @beta */
+export function consoleHandler(locks: Client, options: ConsoleOptions): Handler {
+  const stores = findStores(locks);
   checkConsoleOptions(options);
   return serveConsole(stores, options);
 }

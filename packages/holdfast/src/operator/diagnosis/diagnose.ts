@@ -31,7 +31,7 @@ export async function diagnose(stores: Stores, waitMs = 10_000): Promise<Diagnos
     void gaps.push({ store, error, text: `${what} cannot be read: ${errorMessage(error)}` });
   const [locks, work] = await Promise.all([
     readWithin(stores, waitMs, () => stores.findClient())
-      .then((hf) => hf && survey(hf.context, waitMs))
+      .then((locks) => locks && survey(locks.context, waitMs))
       .catch(leaveGap('engine', 'locks')),
     readWithin(stores, waitMs, async (limits) => {
       const database = await stores.findDatabase();

@@ -11,7 +11,8 @@ import { type CycleStep, findCycles, findStuck } from './deadlocks.ts';
 
 /** What to do about each kind, the most urgent first. */
 export const ADVICE = {
-  deadlock: 'Break one of the locks. Then take them in one order, or together with hf.locks().',
+  deadlock:
+    'Break one of the locks. Then take them in one order, or pass all the names to one withLock call.',
   'effect-in-doubt':
     'Ask the provider whether each call has happened, and resolve its effect. Its job then goes on by itself. A retry is safe, but helps only with idempotentFor or recover.',
   'blocked-key':

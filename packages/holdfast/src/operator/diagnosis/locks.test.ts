@@ -14,60 +14,60 @@ const texts = async ({ context }: Client) =>
 const leave = (waiting: Promise<unknown>): void => void waiting.catch(() => {});
 
 test('a cycle is a possible deadlock after 5 s, and a chain only a long wait', async () => {
-  const { hf, other, pass } = await setUp();
-  await Promise.all([hf.lock('a').acquire(), other.lock('b').acquire()]);
-  leave(hf.lock('b').acquire());
+  const { locks, other, pass } = await setUp();
+  await Promise.all([locks.acquire('a'), other.acquire('b')]);
+  leave(locks.acquire('b'));
   await pass(29_000);
-  expect(await texts(hf)).toEqual([]);
-  leave(other.lock('a').acquire());
+  expect(await texts(locks)).toEqual([]);
+  leave(other.acquire('a'));
   await pass(4_000);
-  expect(await texts(hf)).toEqual([
-    expect.stringMatching(/^hf .*waited for "b" for 33 s/),
-    expect.stringMatching(/^hf .*held "a" for 33 s/),
+  expect(await texts(locks)).toEqual([
+    expect.stringMatching(/^locks .*waited for "b" for 33 s/),
+    expect.stringMatching(/^locks .*held "a" for 33 s/),
   ]);
   await pass(1_000);
-  expect(await texts(hf)).toEqual([
+  expect(await texts(locks)).toEqual([
     expect.stringMatching(
-      /deadlock: hf .*holds "a" and waits for "b"; other .*holds "b" and waits for "a"/,
+      /deadlock: locks .*holds "a" and waits for "b"; other .*holds "b" and waits for "a"/,
     ),
   ]);
 });
 
 test('candidates, a permit that will be freed, and a wait from before the hold make no cycle', async () => {
-  const { hf, other, pass } = await setUp();
-  await Promise.all([hf.election('x').campaign(), other.election('y').campaign()]);
-  leave(hf.election('y').campaign());
+  const { locks, other, pass } = await setUp();
+  await Promise.all([locks.election('x').campaign(), other.election('y').campaign()]);
+  leave(locks.election('y').campaign());
   leave(other.election('x').campaign());
   await pass(31_000);
   await Promise.all([
-    hf.semaphore('s', 2).acquire(),
+    locks.semaphore('s', 2).acquire(),
     other.semaphore('s', 2).acquire(),
-    other.lock('b').acquire(),
+    other.acquire('b'),
   ]);
-  leave(hf.lock('b').acquire());
+  leave(locks.acquire('b'));
   leave(other.semaphore('s', 2).acquire());
   await pass(6_000);
-  expect(await texts(hf)).toEqual([]);
+  expect(await texts(locks)).toEqual([]);
 
   const second = await setUp();
-  await second.other.lock('b').acquire();
-  leave(second.hf.lock('b').acquire());
+  await second.other.acquire('b');
+  leave(second.locks.acquire('b'));
   await second.pass(10);
-  await second.hf.lock('a').acquire();
-  leave(second.other.lock('a').acquire());
+  await second.locks.acquire('a');
+  leave(second.other.acquire('a'));
   await second.pass(6_000);
-  expect(await texts(second.hf)).toEqual([]);
+  expect(await texts(second.locks)).toEqual([]);
 });
 
 test('the waits of all clients make a lock hot, free locks do not, and idle clients report nothing', async () => {
-  const { hf, other, pass, clock, engine } = await setUp();
+  const { locks, other, pass, clock, engine } = await setUp();
   const work = async (client: Client, name: string): Promise<void> => {
-    while (clock.now() < 7_000) await client.lock(name).run(() => sleep(clock, 100));
+    while (clock.now() < 7_000) await client.withLock(name, () => sleep(clock, 100));
   };
-  for (const client of [hf, hf, other, other]) leave(work(client, 'hot'));
-  leave(work(hf, 'busy'));
+  for (const client of [locks, locks, other, other]) leave(work(client, 'hot'));
+  leave(work(locks, 'busy'));
   await pass(7_000);
-  expect(await texts(hf)).toEqual([
+  expect(await texts(locks)).toEqual([
     expect.stringMatching(/"hot" changes hands 10 times a second, and callers wait 300 ms/),
   ]);
   await pass(4_000);
@@ -78,18 +78,18 @@ test('the waits of all clients make a lock hot, free locks do not, and idle clie
 });
 
 test('the rate of a lock is true if each of its clients reports only now and then', async () => {
-  const { hf, pass, clock, engine } = await setUp();
+  const { locks, pass, clock, engine } = await setUp();
   for (let count = 0; count < 10; count++) {
     const client = await connect(engine, { clock, log: () => {} });
     const work = async (): Promise<void> => {
-      while (clock.now() < 30_000) await client.lock('slow').run(() => sleep(clock, 1_000));
+      while (clock.now() < 30_000) await client.withLock('slow', () => sleep(clock, 1_000));
     };
     leave(work());
   }
   await pass(15_000);
   for (let look = 0; look < 10; look++) {
     await pass(700);
-    const { contention, findings } = await survey(hf.context);
+    const { contention, findings } = await survey(locks.context);
     expect(contention[0]!.grantsPerSecond).toBeCloseTo(1, 1);
     expect(findings).toEqual([]);
   }
@@ -98,7 +98,7 @@ test('the rate of a lock is true if each of its clients reports only now and the
 test.each([-60_000, 6_000])(
   'a hot lock shows if the clocks of its clients are %d ms off',
   async (skewMs) => {
-    const { hf, pass, clock, engine } = await setUp();
+    const { locks, pass, clock, engine } = await setUp();
     const skewed: Clock = {
       now: () => clock.now(),
       uptime: () => clock.uptime(),
@@ -107,37 +107,37 @@ test.each([-60_000, 6_000])(
     };
     const client = await connect(engine, { clock: skewed, log: () => {} });
     const work = async (): Promise<void> => {
-      while (clock.now() < 8_000) await client.lock('hot').run(() => sleep(clock, 100));
+      while (clock.now() < 8_000) await client.withLock('hot', () => sleep(clock, 100));
     };
     for (let count = 0; count < 4; count++) leave(work());
     await pass(7_000);
-    expect(await texts(hf)).toEqual([
+    expect(await texts(locks)).toEqual([
       expect.stringContaining('"hot" changes hands 10 times a second'),
     ]);
   },
 );
 
 test('an interrupted run that no process takes over makes its schedule overdue', async () => {
-  const { hf, other, pass, finish } = await setUp();
+  const { locks, other, pass, finish } = await setUp();
   await finish(makeOverdue(other, 'bill'));
   other.schedule('bill', YEARLY, () => new Promise(() => {}));
   await pass(62_000);
-  expect(await texts(hf)).toEqual([]);
+  expect(await texts(locks)).toEqual([]);
   await finish(other.close());
-  expect(await texts(hf)).toEqual(['"bill" is due, and no process has started it']);
+  expect(await texts(locks)).toEqual(['"bill" is due, and no process has started it']);
 });
 
 test('a schedule whose last run failed is failing, and one without a process is overdue', async () => {
-  const { hf, other, pass, finish } = await setUp();
+  const { locks, other, pass, finish } = await setUp();
   let runs = 0;
   other.schedule('bill', '* * * * * *', () => ++runs < 7 && Promise.reject(new Error('no paper')));
   await pass(4_500);
-  expect(await texts(hf)).toEqual(['the last run of "bill" failed: Error: no paper']);
+  expect(await texts(locks)).toEqual(['the last run of "bill" failed: Error: no paper']);
   await pass(5_000);
-  expect(await texts(hf)).toEqual([]);
+  expect(await texts(locks)).toEqual([]);
   await finish(other.close());
   await pass(62_000);
-  expect(await texts(hf)).toEqual(['"bill" is due, and no process has started it']);
+  expect(await texts(locks)).toEqual(['"bill" is due, and no process has started it']);
 });
 
 test('the search for cycles looks at each claim only a few times', () => {
@@ -168,49 +168,49 @@ test('the search for cycles looks at each claim only a few times', () => {
 });
 
 test('a holder that hangs is found although each caller gives up early', async () => {
-  const { hf, other, pass } = await setUp();
-  await other.lock('a').acquire();
+  const { locks, other, pass } = await setUp();
+  await other.acquire('a');
   await pass(31_000);
-  expect(await texts(hf)).toEqual([]);
-  leave(hf.lock('a').acquire({ wait: '2s' }));
+  expect(await texts(locks)).toEqual([]);
+  leave(locks.acquire('a', { wait: '2s' }));
   await pass(1_000);
-  expect(await texts(hf)).toEqual([expect.stringMatching(/^other .*has held "a" for 32 s/)]);
+  expect(await texts(locks)).toEqual([expect.stringMatching(/^other .*has held "a" for 32 s/)]);
 });
 
 test('a job that hangs makes its schedule overdue', async () => {
-  const { hf, other, pass, clock } = await setUp();
+  const { locks, other, pass, clock } = await setUp();
   other.schedule('bill', '* * * * * *', () => sleep(clock, 100_000));
   await pass(50_000);
-  expect(await texts(hf)).toEqual([]);
+  expect(await texts(locks)).toEqual([]);
   await pass(15_000);
-  expect(await texts(hf)).toEqual(['"bill" is due, and its previous run is still in progress']);
+  expect(await texts(locks)).toEqual(['"bill" is due, and its previous run is still in progress']);
 });
 
 test('a holder that is refused by its own deadline is shown with its successor, for 15 minutes', async () => {
-  const { hf, other, pass } = await setUp({ holder: 'late' });
-  const { token } = await hf.lock('a').run((grant) => grant);
-  await other.lock('a').acquire({ ttl: '1h' });
-  hf.reportRefusal({ guard: 'file', resource: 'a', holder: 'late', token });
+  const { locks, other, pass } = await setUp({ holder: 'late' });
+  const { token } = await locks.withLock('a', (grant) => grant);
+  await other.acquire('a', { ttl: '1h' });
+  locks.reportRefusal({ guard: 'file', resource: 'a', holder: 'late', token });
   await pass(1_000);
-  expect(await texts(hf)).toEqual([
+  expect(await texts(locks)).toEqual([
     `"a" refused late with token ${token}, after other had taken over`,
   ]);
   await pass(15 * 60_000);
-  expect(await texts(hf)).toEqual([]);
+  expect(await texts(locks)).toEqual([]);
 });
 
 test('damaged records are left out or named as a gap', async () => {
-  const { hf } = await setUp();
+  const { locks } = await setUp();
   for (const key of ['summary/a', 'refused/1/a', 'schedule/a'])
-    await hf.cell(`.holdfast/${key}`).update(() => '{"waits":[null,1]}');
+    await locks.cell(`.holdfast/${key}`).update(() => '{"waits":[null,1]}');
   for (const [at, summary] of [
     { durationMs: 3_000, waits: [null, 1, { name: 'a', count: {} }] },
     { durationMs: { valueOf: 1, toString: 1 }, waits: [] },
   ].entries()) {
     const changes = [{ key: `.holdfast/summary/${at}`, value: JSON.stringify(summary) }];
-    await write(hf.context, { expect: [], changes }, hf.context.closed);
+    await write(locks.context, { expect: [], changes }, locks.context.closed);
   }
-  expect(await survey(hf.context)).toMatchObject({
+  expect(await survey(locks.context)).toMatchObject({
     findings: [],
     gaps: [expect.stringContaining('schedules cannot be read')],
   });
@@ -219,12 +219,12 @@ test('damaged records are left out or named as a gap', async () => {
 test.each([{ nextMs: [0, 0] }, { lastRun: [0] }, { more: [[]] }, { cron: '1,'.repeat(40_000) }])(
   'a schedule that would be costly to examine is refused (%#)',
   async (change) => {
-    const { hf } = await setUp();
+    const { locks } = await setUp();
     const state = { cron: '* * * * *', timeZone: 'UTC' };
     const gapsWith = async (value: object) => {
       const changes = [{ key: '.holdfast/schedule/a', value: JSON.stringify(value) }];
-      await write(hf.context, { expect: [], changes }, hf.context.closed);
-      return (await survey(hf.context)).gaps;
+      await write(locks.context, { expect: [], changes }, locks.context.closed);
+      return (await survey(locks.context)).gaps;
     };
     expect(await gapsWith(state)).toEqual([]);
     expect(await gapsWith({ ...state, ...change })).toHaveLength(1);
@@ -232,9 +232,9 @@ test.each([{ nextMs: [0, 0] }, { lastRun: [0] }, { more: [[]] }, { cron: '1,'.re
 );
 
 test('a silent database is a gap, and the locks are shown all the same', async () => {
-  const { hf, finish } = await setUp();
-  await hf.lock('a').acquire();
-  const stores = { ...findStores(hf), findDatabase: () => new Promise<never>(() => {}) };
+  const { locks, finish } = await setUp();
+  await locks.acquire('a');
+  const stores = { ...findStores(locks), findDatabase: () => new Promise<never>(() => {}) };
   expect(await finish(diagnose(stores), 10_000)).toMatchObject({
     locks: { queues: [{ name: 'a' }] },
     gaps: [{ store: 'database', text: expect.stringContaining('no answer') }],
@@ -242,21 +242,21 @@ test('a silent database is a gap, and the locks are shown all the same', async (
 });
 
 test('the newest refusal comes first', async () => {
-  const { hf, pass } = await setUp();
+  const { locks, pass } = await setUp();
   for (const token of [2, 3, 1]) {
-    hf.reportRefusal({ guard: 'http', resource: 'orders', token, mark: 9 });
+    locks.reportRefusal({ guard: 'http', resource: 'orders', token, mark: 9 });
     await pass(2_000);
   }
-  expect((await survey(hf.context)).refusals.map(({ token }) => token)).toEqual([1, 3, 2]);
+  expect((await survey(locks.context)).refusals.map(({ token }) => token)).toEqual([1, 3, 2]);
 });
 
 test('a slow list of locks may take the whole time of a survey, but no more', async () => {
-  const { hf, other, engine, clock, finish } = await setUp();
-  await other.lock('a').acquire();
+  const { locks, other, engine, clock, finish } = await setUp();
+  await other.acquire('a');
   const queues = engine.queues.bind(engine);
   const surveyWith = (delayMs: number) => {
     engine.queues = (query) => sleep(clock, delayMs).then(() => queues(query));
-    return finish(survey(hf.context), 10_000);
+    return finish(survey(locks.context), 10_000);
   };
   expect((await surveyWith(9_000)).queues).toMatchObject([{ name: 'a' }]);
   await expect(surveyWith(11_000)).rejects.toMatchObject({ code: 'unavailable' });

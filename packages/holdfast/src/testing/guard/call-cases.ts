@@ -53,7 +53,7 @@ export const CALL_CASES: readonly Case[] = [
         ),
       );
       for (const [name, grant] of Object.entries(older)) {
-        await assert.rejects(scene.write(grant, 'refused', name), { code: 'stale' });
+        await assert.rejects(scene.write(grant, 'refused', name), { code: 'stale-token' });
         assert.equal(await scene.value(name), 'new');
       }
     },
@@ -65,14 +65,14 @@ export const CALL_CASES: readonly Case[] = [
       const [hasLost, wake] = [deferred<void>(), deferred<void>()];
       const older = scene.guard.withLock(LOCK, (handle) =>
         scene.append(handle, '0', async () => {
-          await scene.hf.lock(LOCK).forceRelease({ reason: 'a test of the guard' });
+          await scene.locks.forceRelease(LOCK, { reason: 'a test of the guard' });
           hasLost.resolve();
           await wake.promise;
         }),
       );
       await Promise.race([older, hasLost.promise]);
       await scene.guard.withLock(LOCK, (handle) => scene.append(handle, '1')).finally(wake.resolve);
-      await assert.rejects(older, { code: /^(grant-lost|stale)$/ });
+      await assert.rejects(older, { code: /^(lock-lost|stale-token)$/ });
       assert.equal(await scene.value(), '1');
     },
   },
@@ -157,7 +157,7 @@ export const CALL_CASES: readonly Case[] = [
         error.code,
         error.outcome,
       ]);
-      assert.deepEqual(refusals, [[33, 34, 'stale', 'rejected']]);
+      assert.deepEqual(refusals, [[33, 34, 'stale-token', 'rejected']]);
     },
   },
 ];

@@ -80,7 +80,7 @@ export const FENCING_CASES: readonly Case[] = [
     needs: ['verification'],
     async run(scene) {
       await scene.expectRefusal(await scene.grant(OTHER_LOCK), 'wrong-lock');
-      await scene.expectRefusal('nonsense', 'token-invalid');
+      await scene.expectRefusal('nonsense', 'invalid-token');
       assert.equal(await scene.value(), undefined);
     },
   },
@@ -100,7 +100,10 @@ export const FENCING_CASES: readonly Case[] = [
       const grant = await scene.variants();
       await scene.write(grant(), 'first');
       await scene.expectRefusal(grant({ sessionId: 'other' }));
-      await scene.expectRefusal(grant({ authorityName: 'other', token: TOKEN_MAX }), 'wrong-lock');
+      await scene.expectRefusal(
+        grant({ authorityName: 'other', token: TOKEN_MAX }),
+        'backend-mismatch',
+      );
       assert.equal(await scene.value(), 'first');
     },
   },

@@ -24,15 +24,15 @@ export async function allowTimeFor(step: Promise<unknown>): Promise<void> {
 }
 
 export class Scene {
-  readonly hf: Client;
+  readonly locks: Client;
   readonly fixture: GuardFixture<unknown>;
   readonly admissions: AdmissionEvent[] = [];
   readonly refusals: RefusalEvent[] = [];
   readonly #guards: GuardUnderTest<unknown>[] = [];
   readonly #canShare: boolean;
 
-  constructor(hf: Client, fixture: GuardFixture<unknown>, canShare: boolean) {
-    this.hf = hf;
+  constructor(locks: Client, fixture: GuardFixture<unknown>, canShare: boolean) {
+    this.locks = locks;
     this.fixture = fixture;
     this.#canShare = canShare;
   }
@@ -46,7 +46,7 @@ export class Scene {
   async open(): Promise<GuardUnderTest<unknown>> {
     if (this.guard && !this.#canShare) return this.guard;
     const guard = await this.fixture.open({
-      hf: this.hf,
+      locks: this.locks,
       lock: 'orders/{name}',
       onAdmit: (event) => this.admissions.push(event),
       onRefuse: (event) => this.refusals.push(event),
@@ -61,7 +61,7 @@ export class Scene {
 
   /** The grant is text, because a live grant would refuse itself, and the guard would not be tested. */
   grant(lock: string = LOCK): Promise<PresentedGrant> {
-    return this.fixture.acquire?.(this.hf, lock) ?? this.hf.lock(lock).run(String);
+    return this.fixture.acquire?.(this.locks, lock) ?? this.locks.withLock(lock, String);
   }
 
   async olderAndNewer(): Promise<[PresentedGrant, PresentedGrant]> {
@@ -70,7 +70,7 @@ export class Scene {
 
   /** Returns a function that makes variants of one grant. */
   async variants(): Promise<(changes?: Partial<GrantData>) => string> {
-    const data = await this.hf.lock(LOCK).run((grant) => grant.toJSON());
+    const data = await this.locks.withLock(LOCK, (grant) => grant.toJSON());
     return (changes) => JSON.stringify({ ...data, ...changes });
   }
 
@@ -98,7 +98,7 @@ export class Scene {
     return await this.read(await this.grant(`orders/${name}`), name);
   }
 
-  async expectRefusal(grant: PresentedGrant, code = 'stale'): Promise<void> {
+  async expectRefusal(grant: PresentedGrant, code = 'stale-token'): Promise<void> {
     await assert.rejects(this.write(grant, 'refused'), { code });
   }
 }

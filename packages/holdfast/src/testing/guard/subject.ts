@@ -26,14 +26,14 @@ export interface GuardFixture<Handle> {
    * Takes and releases a lock, and returns a grant whose holder has not noticed the release. Only a guard that does not
    * accept `String(grant)` needs it.
    */
-  acquire?(hf: Client, lock: string): Promise<PresentedGrant>;
+  acquire?(locks: Client, lock: string): Promise<PresentedGrant>;
   /** Removes the resource. The suite has closed the guards before. */
   close?(): Promise<unknown>;
 }
 
 /** @beta */
 export interface GuardSuiteOptions extends Pick<GuardOptions, 'onAdmit' | 'onRefuse'> {
-  readonly hf: Client;
+  readonly locks: Client;
   readonly lock: string;
 }
 

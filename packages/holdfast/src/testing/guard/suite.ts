@@ -46,7 +46,7 @@ async function runCase<Handle>({ run }: Case, subject: GuardSubject<Handle>): Pr
   const steps = [
     () => scene.open().then(() => run(scene)),
     () => scene.closeGuards(),
-    () => scene.hf.close(),
+    () => scene.locks.close(),
     () => engine.close(),
     async () => fixture.close?.(),
   ];

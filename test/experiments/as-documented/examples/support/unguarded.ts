@@ -21,14 +21,14 @@ export { varnishCache } from 'holdfast/guard/cache';
 
 type Work = (handle: unknown, grant?: Grant | { scheduledAt: Date }) => Promise<unknown>;
 type Enter = (work: Work) => Promise<unknown>;
-type Options = { readonly hf: Client };
+type Options = { readonly locks: Client };
 
-function lockOnly({ hf }: Options, enter: Enter): object {
+function lockOnly({ locks }: Options, enter: Enter): object {
   const nothing = async (): Promise<void> => {};
   return {
     enter: (_grant: Grant, work: Work) => enter(work),
     async withLock(name: string, work: Work) {
-      await using grant = await hf.lock(name).acquire();
+      await using grant = await locks.acquire(name);
       return await enter((handle) => work(handle, grant));
     },
     fence: nothing,
@@ -57,7 +57,8 @@ export async function guardPostgres(
   client: Pool | { transaction: Enter },
   { lock: _unchecked, ...options }: (Options | ClientOptions) & { readonly lock?: string },
 ): Promise<object> {
-  const hf = 'hf' in options ? options.hf : await connect(process.env.DATABASE_URL, options);
+  const locks =
+    'locks' in options ? options.locks : await connect(process.env.DATABASE_URL, options);
   const transact: Enter = async (work) => {
     if ('transaction' in client) return await client.transaction(work);
     const tx = await client.connect();
@@ -71,19 +72,19 @@ export async function guardPostgres(
     }
   };
   return {
-    ...lockOnly({ hf }, transact),
+    ...lockOnly({ locks }, transact),
     schedule(name: string, when: string, work: Work) {
       const run = (scheduledAt: Date) => transact((tx) => work(tx, { scheduledAt }));
-      hf.schedule(name, when, ({ scheduledAt }) => run(scheduledAt));
-      return { run: () => hf.lock(name).run(() => run(new Date())) };
+      locks.schedule(name, when, ({ scheduledAt }) => run(scheduledAt));
+      return { run: () => locks.withLock(name, () => run(new Date())) };
     },
     async effect(id: string, call: Call, { store }: Effect) {
-      await using _ = await hf.lock(id).acquire();
+      await using _ = await locks.acquire(id);
       const response = await call({ idempotencyKey: randomUUID() });
       await transact((tx) => store(tx, response));
     },
-    console: (mount: ConsoleOptions) => consoleHandler(hf, mount),
-    close: hf.close.bind(hf),
+    console: (mount: ConsoleOptions) => consoleHandler(locks, mount),
+    close: locks.close.bind(locks),
   };
 }
 

@@ -12,18 +12,18 @@ const add = async (tx) =>
   void (await tx.query('update counter set n = $1', [(await read(tx)) + 1]));
 
 async function count() {
-  const hf = await connect(url);
-  const db = await guardPostgres(pool, { hf });
-  const old = await hf.lock('counter').run((grant) => String(grant));
+  const locks = await connect(url);
+  const db = await guardPostgres(pool, { locks });
+  const old = await locks.withLock('counter', (grant) => String(grant));
   for (let i = 0; i < 20; i++) await db.withLock('counter', add);
-  await hf.lock('counter').run((grant) => db.enter(grant, add));
-  await assert.rejects(db.enter(old, add, { lock: 'counter' }), { code: 'stale' });
+  await locks.withLock('counter', (grant) => db.enter(grant, add));
+  await assert.rejects(db.enter(old, add, { lock: 'counter' }), { code: 'stale-token' });
   assert.equal(
     await db.defineJob('answer', async () => 42).enqueueAndWait(undefined, { id: 'one' }),
     42,
   );
   await db.close();
-  await hf.close();
+  await locks.close();
 }
 
 await Promise.all([count(), count(), count()]);

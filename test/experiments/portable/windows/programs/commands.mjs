@@ -81,7 +81,7 @@ const CASES = {
     const { runner, work } = await startWork();
     runner.kill('SIGKILL');
     const { connect } = await import('holdfast');
-    await (await connect('./locks')).lock('job').run(() => assert.ok(work.destroyed));
+    await (await connect('./locks')).withLock('job', () => assert.ok(work.destroyed));
   },
 
   async 'lost-lock'() {

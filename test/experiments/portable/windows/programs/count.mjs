@@ -36,14 +36,14 @@ async function count(dir, isKilled) {
 }
 
 // The engine gets a path with a drive letter and backslashes.
-const hf = await connect(`${folder}-locks`);
+const locks = await connect(`${folder}-locks`);
 const onStep = (step) => step === 'applying' && beforeChange();
 mkdirSync(folder, { recursive: true });
 const files =
-  mode === 'guarded' ? await guardFiles(folder, { hf, lock: 'count', onStep }) : undefined;
+  mode === 'guarded' ? await guardFiles(folder, { locks, lock: 'count', onStep }) : undefined;
 for (let round = 1; round <= Number(rounds); round++) {
   const work = (dir) => count(dir, round === Number(killRound));
-  await (files ? files.withLock('count', work) : hf.lock('count').run(() => work(plain)));
+  await (files ? files.withLock('count', work) : locks.withLock('count', () => work(plain)));
 }
 await files?.close();
-await hf.close();
+await locks.close();

@@ -6,8 +6,8 @@ import { connect } from 'holdfast';
 import { guardFiles } from 'holdfast/guard/file';
 
 const [, , name] = process.argv;
-const hf = await connect(`./${name}-locks`);
-const open = () => guardFiles(name, { hf, lock: 'data' });
+const locks = await connect(`./${name}-locks`);
+const open = () => guardFiles(name, { locks, lock: 'data' });
 const write = (path, data) => ({ type: 'write', path, data });
 const read = (path) => fs.readFileSync(`${name}/${path}`, 'utf8');
 
@@ -59,40 +59,40 @@ const CASES = {
       for (let i = 0; i < 200; i++) await dir.append('log', 'x');
     };
     const before = inode();
-    await hf
-      .lock('data')
-      .run((grant) => Promise.all(guards.map((one) => one.enter(grant, append))));
+    await locks.withLock('data', (grant) =>
+      Promise.all(guards.map((one) => one.enter(grant, append))),
+    );
     assert.equal(read('log').length, 600);
     assert.notEqual(inode(), before, 'the marks were replaced while they were open');
     for (const guard of guards) await guard.close();
   },
 
   async 'interrupted-replacement'() {
-    const old = await hf.lock('data').run((grant) => String(grant));
+    const old = await locks.withLock('data', (grant) => String(grant));
     await withFiles((dir) => dir.write('a', 'new'));
     fs.renameSync(`${name}/.holdfast/marks/marks`, `${name}/.holdfast/marks/marks.ready`);
     const files = await open();
     await assert.rejects(
       files.enter(old, (dir) => dir.write('a', 'old')),
-      { code: 'stale' },
+      { code: 'stale-token' },
     );
     await files.close();
   },
 
   /** This process owns the directory, and is blocked while others own it in turn. */
   async 'many-owners'() {
-    const first = await hf.lock('data').run(({ token }) => token);
+    const first = await locks.withLock('data', ({ token }) => token);
     const program = `for (let i = 0; i < 40; i++) {
-      const hf = await (await import('holdfast')).connect('./${name}-locks');
-      await hf.lock('data').run(() => {});
-      await hf.close();
+      const locks = await (await import('holdfast')).connect('./${name}-locks');
+      await locks.withLock('data', () => {});
+      await locks.close();
     }`;
     execFileSync(process.execPath, ['--input-type=module', '--eval', program]);
     const left = fs.readdirSync(`${name}-locks`);
     assert.ok(left.length < 40, `fewer files than owners: ${left}`);
-    assert.ok((await hf.lock('data').run(({ token }) => token)) > first + 40);
+    assert.ok((await locks.withLock('data', ({ token }) => token)) > first + 40);
   },
 };
 
 await CASES[name]();
-await hf.close();
+await locks.close();

@@ -159,7 +159,7 @@ export class Adversary {
       await this.#verifier.verify(await this.assemble(claims));
       return true;
     } catch (error) {
-      if (HoldfastError.is(error, 'proof-invalid')) return false;
+      if (HoldfastError.is(error, 'invalid-proof')) return false;
       throw error;
     }
   }

@@ -277,15 +277,15 @@ async function tryRollbacks(keeper: LyingKeeper): Promise<number> {
     const { head, trie } = shown ?? keeper.state;
     return JSON.stringify({ head: head.text, proof: writeProof(trie) });
   };
-  await using hf = await connect('memory:');
-  await using orders = await guardMetadata({ answer }, { hf, witnesses });
+  await using locks = await connect('memory:');
+  await using orders = await guardMetadata({ answer }, { locks, witnesses });
   const hide = async (change: () => Promise<unknown>): Promise<number> => {
     const old = keeper.state;
     await change();
     shown = old;
     const error = await orders.list().catch((thrown) => thrown);
     shown = undefined;
-    return error.code === 'proof-invalid' ? 0 : 1;
+    return error.code === 'invalid-proof' ? 0 : 1;
   };
   const bob = await keeper.admit('bob');
   const acknowledged = await orders.withLock('orders/1', (files) =>
@@ -305,9 +305,12 @@ async function replaceKeeper({ group, log, state }: LyingKeeper, liars: number) 
   const policy = group.policy.replace(/^files .*/m, line);
   writeFileSync(group.policyFile, policy);
   await Promise.all(group.members.slice(liars).map((one) => one.kill().then(() => one.start())));
-  await using hf = await connect('memory:');
+  await using locks = await connect('memory:');
   const witnesses = group.open('alice', { policy });
-  await using orders = await guardMetadata(new LogKeeper(hf, witnesses, KEY), { hf, witnesses });
+  await using orders = await guardMetadata(new LogKeeper(locks, witnesses, KEY), {
+    locks,
+    witnesses,
+  });
   await orders.withLock('orders/2', (files) => files.record('2.json', 'paid'));
   const kept = new Set((await orders.list()).map(({ path, sha256 }) => `${path} ${sha256}`));
   const answer = async () =>
@@ -315,7 +318,7 @@ async function replaceKeeper({ group, log, state }: LyingKeeper, liars: number) 
   await using ended = await guardMetadata({ answer }, { witnesses: old });
   return {
     lost: listFiles(state.trie).filter(({ path, sha256 }) => !kept.has(`${path} ${sha256}`)).length,
-    isEndedCurrent: (await ended.list().catch((error) => error)).code !== 'proof-invalid',
+    isEndedCurrent: (await ended.list().catch((error) => error)).code !== 'invalid-proof',
   };
 }
 

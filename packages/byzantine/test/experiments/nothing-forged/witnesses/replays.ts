@@ -27,7 +27,7 @@ const CHECKS = {
   'HTTP guard: signature': /^guard 403 .*has not signed/,
   'HTTP guard: digest': /^guard 403 .*body is not the signed one/,
   'HTTP guard: used number': /^guard 403 .*has come before/,
-  'HTTP guard: stale token': /^guard 409 .*urn:holdfast:stale/,
+  'HTTP guard: stale token': /^guard 409 .*urn:holdfast:stale-token/,
   'file guard: refused': /^files 0/,
 };
 

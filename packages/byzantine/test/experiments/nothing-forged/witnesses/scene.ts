@@ -10,7 +10,8 @@ import type {
 } from '../../../../../../test/support/servers/witnesses.ts';
 import { seededRandom } from '../../../../../holdfast/src/base/random.ts';
 import { type Client, connect } from '../../../../../holdfast/src/client/client.ts';
-import type { Lock } from '../../../../../holdfast/src/client/recipes/lock.ts';
+import type { Grant } from '../../../../../holdfast/src/client/grant.ts';
+import type { Lockable } from '../../../../../holdfast/src/client/recipes/lockable.ts';
 import { openMemoryEngine } from '../../../../../holdfast/src/engine/memory.ts';
 import { guardFiles } from '../../../../../holdfast/src/guard/file/index.ts';
 import type { PresentedGrant } from '../../../../../holdfast/src/guard/grants/presented-grant.ts';
@@ -31,7 +32,11 @@ export interface Scene {
   readonly group: WitnessProcesses;
   readonly adversary: Adversary;
   readonly guards: Guards;
-  lock(holder: 'alice' | 'bob', name: string, ttlMs?: number): Lock;
+  lock(
+    holder: 'alice' | 'bob',
+    name: string,
+    ttlMs?: number,
+  ): Pick<Lockable<Grant>, 'acquire' | 'tryAcquire'>;
 }
 
 /** Each write returns the number of effects that the resources show, whatever the guards have answered. */
@@ -68,20 +73,22 @@ export async function openScene(
   const adversary = new Adversary(group, liars, seededRandom(context.seed));
   // The engine shows each holder a state of its own, so it grants every lock to both, with the same tokens.
   const openClient = async (): Promise<Client> => {
-    const hf = await connect(openMemoryEngine(), { log: () => {} });
-    context.cleanup(() => hf.close());
-    return hf;
+    const locks = await connect(openMemoryEngine(), { log: () => {} });
+    context.cleanup(() => locks.close());
+    return locks;
   };
   const clients = { alice: await openClient(), bob: await openClient() };
   return {
     group,
     adversary,
     guards: await openGuards(context, group.open()),
-    lock: (holder, name, ttl = 30_000) =>
-      clients[holder].lock(name, {
-        ttl,
-        witnesses: group.open(holder, { fetch: adversary.fetch }),
-      }),
+    lock(holder, name, ttl = 30_000) {
+      const options = { ttl, witnesses: group.open(holder, { fetch: adversary.fetch }) };
+      return {
+        acquire: (more) => clients[holder].acquire(name, { ...options, ...more }),
+        tryAcquire: () => clients[holder].tryAcquire(name, options),
+      };
+    },
   };
 }
 

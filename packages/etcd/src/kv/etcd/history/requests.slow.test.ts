@@ -94,10 +94,10 @@ describe.skipIf(!installed('etcd'))('with a real etcd', () => {
     const claim = await b!.unique('invoice').claim('b');
     // A lock of another etcd client, which stores no history number.
     await kv.txn({ success: [{ type: 'put', key: utf8(`l/${leaseHex(id)}`), lease: id }] });
-    const newest = await b!.lock('orders').acquire();
+    const newest = await b!.acquire('orders');
     expect((await idle[0]!.engine.status()).lastToken).toBeGreaterThanOrEqual(newest.token);
     expect((await idle[1]!.unique('invoice').owner())?.token).toBe(claim.token);
-    expect((await idle[2]!.lock('l').inspect()).holder!.token).toBeGreaterThan(claim.token);
+    expect((await idle[2]!.inspect('l')).holder!.token).toBeGreaterThan(claim.token);
     newest.ensureHeld();
   });
 
@@ -191,14 +191,14 @@ describe.skipIf(!installed('etcd'))('with a real etcd', () => {
 
   it('a transaction runs again in a new history, in which its revisions may be those of other values', async () => {
     const { port } = await server();
-    const [hf, operator] = [await clientAt(port), await kvAt(port)];
+    const [locks, operator] = [await clientAt(port), await kvAt(port)];
     let runs = 0;
-    await hf.transact(async (transaction) => {
+    await locks.transact(async (transaction) => {
       await transaction.get('k');
       if (++runs === 1) await operator.raiseHistory(1);
       transaction.put('k', `run ${runs}`);
     });
-    expect((await hf.cell('k').get())?.value).toEqual('run 2');
+    expect((await locks.cell('k').get())?.value).toEqual('run 2');
   });
 
   it('an idle client notices a second restore of the same backup', async () => {
@@ -229,12 +229,12 @@ describe.skipIf(!installed('etcd'))('with a real etcd', () => {
   it('a client that has not noticed the new history yet cannot renew an owned lock of the old one', async () => {
     const etcd = await server();
     const [first, second] = [await clientAt(etcd.port), await clientAt(etcd.port)];
-    await second.lock('other').acquire();
+    await second.acquire('other');
     const terms = { owner: 'ann', ttl: '10m' };
     await first.ownedLocks.acquire('a', terms);
     await (await kvAt(etcd.port)).raiseHistory(1);
-    await expect(second.ownedLocks.renew('a', terms)).rejects.toMatchObject({ code: 'grant-lost' });
-    expect((await second.lock('a').inspect()).holder).toMatchObject({ generation: 1 });
+    await expect(second.ownedLocks.renew('a', terms)).rejects.toMatchObject({ code: 'lock-lost' });
+    expect((await second.inspect('a')).holder).toMatchObject({ generation: 1 });
   });
 
   it('a call that waits outlives a restore', async () => {
@@ -247,7 +247,7 @@ describe.skipIf(!installed('etcd'))('with a real etcd', () => {
     proxy.target = restored.port;
     proxy.cut();
     await expect.poll(() => kv.leaseInfo(1n).catch(({ code }) => code)).toBe('lease-not-found');
-    expect((await client.lock('a').acquire({ wait: '20s' })).session.history).toBe('1');
+    expect((await client.acquire('a', { wait: '20s' })).session.history).toBe('1');
   });
 
   it('a history number that rises while a candidate waits ends the term, and the next ones have higher tokens', async () => {
@@ -257,7 +257,7 @@ describe.skipIf(!installed('etcd'))('with a real etcd', () => {
     );
     const first = await a!.election('e').campaign();
     const waiting = b!.election('e').campaign();
-    while ((await a!.lock('e').inspect()).waiters.length < 1) await turn();
+    while ((await a!.inspect('e')).waiters.length < 1) await turn();
     await (await kvAt(port)).raiseHistory(1);
     const second = await waiting;
     expect(second.token).toBeGreaterThan(first.token);

@@ -9,7 +9,7 @@ import { withOutcome } from '../../../model/errors.ts';
 import type { Grant } from '../../grant.ts';
 import { mayWait } from '../../limits.ts';
 import { CONFIRMATION_MS } from '../../session/requests.ts';
-import { Lock } from '../lock.ts';
+import { createLock, inspect } from '../lock.ts';
 import type { OwnerCall } from './call.ts';
 import {
   endSession,
@@ -35,10 +35,9 @@ export async function acquireForOwner(call: OwnerCall, request: Request): Promis
     try {
       // The common order keeps two calls from waiting for each other.
       for (const name of request.names.toSorted()) {
-        const lock = new Lock(name, call.context);
         const grant = await (request.isReentrant
-          ? takeUnlessOwned(call, lock, request.owner)
-          : lock.acquire(call.limits));
+          ? takeUnlessOwned(call, name, request.owner)
+          : createLock(call.context, name).acquire(call.limits));
         if (grant) grants.set(name, grant);
       }
       moved = await passAll(call, request, grants);
@@ -62,16 +61,17 @@ export async function acquireForOwner(call: OwnerCall, request: Request): Promis
 /** Returns `undefined` if the owner has the lock, or gets it through another call while this one waits. */
 async function takeUnlessOwned(
   call: OwnerCall,
-  lock: Lock,
+  name: string,
   owner: string,
 ): Promise<Grant | undefined> {
-  if (ownerOf((await lock.inspect(call.limits)).holder) === owner) return undefined;
+  const lock = createLock(call.context, name);
+  if (ownerOf((await inspect(call.context, name, call.limits)).holder) === owner) return undefined;
   if (!mayWait(call.limits)) return await lock.acquire(call.limits);
   const { reader, namespace } = call.context;
   const { controller, signal, unlink } = linkAbort(call.limits.signal);
   let isOwned = false;
   const watch = async (): Promise<void> => {
-    for await (const [holder] of reader.followHolders(namespace + lock.name, signal)) {
+    for await (const [holder] of reader.followHolders(namespace + name, signal)) {
       isOwned ||= ownerOf(holder) === owner;
       if (isOwned) controller.abort();
     }

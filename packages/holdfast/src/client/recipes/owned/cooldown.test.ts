@@ -15,12 +15,12 @@ function cutAtMove(first: Verdict = dropRequest()): Rule {
 }
 
 it('a cooldown whose connection fails ends with its signal, and soon without one', async () => {
-  const { hf, link, pass, finish } = await setUp({ ttl: '10m' });
+  const { locks, link, pass, finish } = await setUp({ ttl: '10m' });
   link.inject(cutAtMove());
   const caller = new AbortController();
   const [aborted, unlimited] = [
-    hf.lock('a').cooldown('1h', { signal: caller.signal }),
-    hf.lock('b').cooldown('1h'),
+    locks.cooldown('a', '1h', { signal: caller.signal }),
+    locks.cooldown('b', '1h'),
   ];
   await pass(1_000);
   caller.abort();
@@ -35,20 +35,20 @@ it('a cooldown whose connection fails ends with its signal, and soon without one
 });
 
 it('a cooldown may be shorter than a second, and than the time of an answer', async () => {
-  const { hf, other, link, clock, finish } = await setUp();
-  expect(await hf.lock('a').cooldown('500ms')).toBe(true);
-  await finish(other.lock('a').acquire());
+  const { locks, other, link, clock, finish } = await setUp();
+  expect(await locks.cooldown('a', '500ms')).toBe(true);
+  await finish(other.acquire('a'));
   expect(clock.now()).toBe(500);
   link.inject(onMethod('open', delayAnswer(200)));
-  expect(await finish(hf.lock('b').cooldown('20ms'))).toBe(true);
+  expect(await finish(locks.cooldown('b', '20ms'))).toBe(true);
 });
 
 it('a cooldown holds its lock when the response that opens its session is lost', async () => {
-  const { hf, other, link, pass, finish } = await setUp();
+  const { locks, other, link, pass, finish } = await setUp();
   const loss = link.inject(onMethod('open', dropAnswer(), 2));
-  expect(await finish(hf.lock('a').cooldown('1h'))).toBe(true);
+  expect(await finish(locks.cooldown('a', '1h'))).toBe(true);
   await pass(3 * TTL_MS);
-  expect([loss.hits, hf.stats().sessions, await other.lock('a').tryAcquire()]).toEqual([
+  expect([loss.hits, locks.stats().sessions, await other.tryAcquire('a')]).toEqual([
     1,
     0,
     undefined,
@@ -56,11 +56,11 @@ it('a cooldown holds its lock when the response that opens its session is lost',
 });
 
 it('a pending cooldown call fails when the client closes', async () => {
-  const { hf, link, pass, finish } = await setUp();
+  const { locks, link, pass, finish } = await setUp();
   link.inject(cutAtMove());
-  const starting = hf.lock('a').cooldown('1h');
+  const starting = locks.cooldown('a', '1h');
   await pass(1_000);
-  void hf.close();
+  void locks.close();
   await expect(finish(starting, 2_000)).rejects.toMatchObject({
     code: 'session-lost',
     outcome: 'unknown',
@@ -68,27 +68,27 @@ it('a pending cooldown call fails when the client closes', async () => {
 });
 
 it('a lock is free after a failed cooldown, even if the outage lasts longer than the session', async () => {
-  const { hf, other, link, pass, finish } = await setUp();
+  const { locks, other, link, pass, finish } = await setUp();
   const outage = link.inject(cutAtMove(dropAnswer()));
-  await expect(finish(hf.lock('a').cooldown('1h'))).rejects.toMatchObject({ outcome: 'unknown' });
+  await expect(finish(locks.cooldown('a', '1h'))).rejects.toMatchObject({ outcome: 'unknown' });
   await pass(3 * TTL_MS);
-  expect(await other.lock('a').tryAcquire()).toBeUndefined();
+  expect(await other.tryAcquire('a')).toBeUndefined();
   outage.uninstall();
-  await finish(other.lock('a').acquire(), 2_000);
+  await finish(other.acquire('a'), 2_000);
 });
 
 it('a cooldown can be ended early as an owned lock', async () => {
-  const { hf, other } = await setUp();
-  await hf.lock('a').cooldown('1h');
+  const { locks, other } = await setUp();
+  await locks.cooldown('a', '1h');
   expect(await other.ownedLocks.release('a', { owner: 'cooldown' })).toBe(true);
-  expect(await hf.lock('a').cooldown('1h')).toBe(true);
+  expect(await locks.cooldown('a', '1h')).toBe(true);
 });
 
 it('a rejected cooldown leaves the lock free', async () => {
-  const { hf, queues } = await setUp();
-  await expect(hf.lock('a', { lockDelay: '10s' }).cooldown('1h')).rejects.toMatchObject({
-    code: 'unsupported',
+  const { locks, queues } = await setUp();
+  await expect(locks.cooldown('a', '1h', { lockDelay: '10s' } as never)).rejects.toMatchObject({
+    code: 'invalid-argument',
   });
-  await expect(hf.lock('a').cooldown('0s')).rejects.toMatchObject({ code: 'invalid-argument' });
+  await expect(locks.cooldown('a', '0s')).rejects.toMatchObject({ code: 'invalid-argument' });
   expect(await queues()).toEqual([]);
 });

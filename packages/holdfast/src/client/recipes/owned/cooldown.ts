@@ -23,7 +23,7 @@ export async function startCooldown(
     );
     if (!moved) {
       const text = `The lock "${name}" was lost before its cooldown started. Try again.`;
-      throw new HoldfastError('grant-lost', text, { token });
+      throw new HoldfastError('lock-lost', text, { token });
     }
   } catch (error) {
     // A very short cooldown may be over before the backend has stored it.

@@ -42,7 +42,7 @@ export function findExpiryError(
   if (!expired) return undefined;
   const { hold, session } = expired;
   const text = `The lock "${hold.name}" expired before the call could return, because the call took longer than its TTL of ${session.ttlMs} ms. Acquire the locks again with a longer ttl or fewer names.`;
-  return new HoldfastError('grant-lost', text, { token: hold.token });
+  return new HoldfastError('lock-lost', text, { token: hold.token });
 }
 
 /** Passes a hold of this process to an owner. Returns `undefined` if the hold has ended. */
@@ -99,7 +99,7 @@ export async function releaseHold(
 
 /**
  * Yields the owner's hold with its session. If the caller fails to change it because another call has renewed it, the
- * next item is the renewed hold. Errors: `grant-lost`.
+ * next item is the renewed hold. Errors: `lock-lost`.
  */
 async function* readHolds(
   { reader }: ClientContext,
@@ -113,7 +113,7 @@ async function* readHolds(
     const { token, generation } = found;
     if (generation === last?.generation) {
       const text = `"${name}" was taken before the engine lost data, and cannot be renewed: release it, and acquire it again`;
-      throw new HoldfastError('grant-lost', text, { token });
+      throw new HoldfastError('lock-lost', text, { token });
     }
     last = { name, token, generation };
     yield { hold: last, from: found.session };

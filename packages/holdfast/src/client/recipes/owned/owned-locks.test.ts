@@ -37,10 +37,10 @@ test.each([
   ['a late request', arriveLate(60_000)],
   ['a late copy', repeatLate(60_000)],
 ])('%s at any step changes no result, and no later lock of the same owner', (_, verdict) =>
-  atEachStep(verdict, async ({ hf, other, finish, pass }) => {
-    const grants = await finish(hf.ownedLocks.acquire(NAMES, FIRST));
-    expect(await finish(hf.ownedLocks.renew(NAMES, { ...FIRST, ttl: '30s' }))).toEqual(grants);
-    expect(await finish(hf.ownedLocks.release(NAMES, { owner: 'first' }))).toBe(true);
+  atEachStep(verdict, async ({ locks, other, finish, pass }) => {
+    const grants = await finish(locks.ownedLocks.acquire(NAMES, FIRST));
+    expect(await finish(locks.ownedLocks.renew(NAMES, { ...FIRST, ttl: '30s' }))).toEqual(grants);
+    expect(await finish(locks.ownedLocks.release(NAMES, { owner: 'first' }))).toBe(true);
     const later = await finish(other.ownedLocks.acquire(NAMES, FIRST));
     await pass(120_000);
     expect(await finish(other.ownedLocks.renew(NAMES, FIRST))).toEqual(later);
@@ -52,9 +52,9 @@ test.each([
   ['a request that never arrives', NEVER_ARRIVES],
   ['a request that arrives after the limit', delay(2_000)],
 ])('with %s at any step, acquire ends in time with all new names or none', (_, verdict) =>
-  atEachStep(verdict, async ({ hf, other, finish, pass, queues }) => {
+  atEachStep(verdict, async ({ locks, other, finish, pass, queues }) => {
     await other.ownedLocks.acquire('b', FIRST);
-    const acquiring = hf.ownedLocks.acquire(['a', 'b', 'c'], {
+    const acquiring = locks.ownedLocks.acquire(['a', 'b', 'c'], {
       ...FIRST,
       reentrant: true,
       wait: '1s',
@@ -71,57 +71,57 @@ test.each([
 test.each(['acquire', 'renew'] as const)(
   '%s fails if the first lock expires before the last one is ready',
   async (method) => {
-    const { hf, link, finish, queues } = await setUp();
+    const { locks, link, finish, queues } = await setUp();
     const names = Array.from({ length: 20 }, (_, at) => `seats/${at}`);
-    if (method === 'renew') await finish(hf.ownedLocks.acquire(names, FIRST));
+    if (method === 'renew') await finish(locks.ownedLocks.acquire(names, FIRST));
     link.inject(() => delay(50));
     await expect(
-      finish(hf.ownedLocks[method](names, { ...FIRST, ttl: '1s' })),
+      finish(locks.ownedLocks[method](names, { ...FIRST, ttl: '1s' })),
     ).rejects.toMatchObject({
-      code: 'grant-lost',
+      code: 'lock-lost',
       message: expect.stringMatching(/"seats\/0".*longer ttl/),
     });
     if (method === 'acquire') expect(await queues()).toEqual([]);
     // Control: the same calls succeed with a longer TTL.
-    await finish(hf.ownedLocks.acquire(names, { ...FIRST, ttl: '1m', reentrant: true }));
-    expect(await finish(hf.ownedLocks.renew(names, { ...FIRST, ttl: '1m' }))).toHaveLength(20);
+    await finish(locks.ownedLocks.acquire(names, { ...FIRST, ttl: '1m', reentrant: true }));
+    expect(await finish(locks.ownedLocks.renew(names, { ...FIRST, ttl: '1m' }))).toHaveLength(20);
   },
 );
 
 test('a lock of an earlier history cannot be renewed, but can be released', async () => {
-  const { hf, engine, finish } = await setUp();
-  await hf.ownedLocks.acquire('a', FIRST);
+  const { locks, engine, finish } = await setUp();
+  await locks.ownedLocks.acquire('a', FIRST);
   await beginHistory(engine);
-  const lost = { code: 'grant-lost', message: expect.stringContaining('release it') };
-  await expect(finish(hf.ownedLocks.renew('a', FIRST))).rejects.toMatchObject(lost);
+  const lost = { code: 'lock-lost', message: expect.stringContaining('release it') };
+  await expect(finish(locks.ownedLocks.renew('a', FIRST))).rejects.toMatchObject(lost);
   await expect(
-    finish(hf.ownedLocks.acquire('a', { ...FIRST, reentrant: true })),
+    finish(locks.ownedLocks.acquire('a', { ...FIRST, reentrant: true })),
   ).rejects.toMatchObject(lost);
-  expect(await finish(hf.ownedLocks.release('a', { owner: 'first' }))).toBe(true);
-  await finish(hf.ownedLocks.acquire('a', SECOND));
+  expect(await finish(locks.ownedLocks.release('a', { owner: 'first' }))).toBe(true);
+  await finish(locks.ownedLocks.acquire('a', SECOND));
 });
 
 test.each(['cancelled', 'closed'])('a wait that is %s leaves no claim', async (code) => {
-  const { hf, other, finish, pass, queues } = await setUp();
+  const { locks, other, finish, pass, queues } = await setUp();
   await other.ownedLocks.acquire('b', SECOND);
   const controller = new AbortController();
   const options = { ...FIRST, reentrant: true, signal: controller.signal };
-  const failure = hf.ownedLocks.acquire(NAMES, options).catch((error) => error);
+  const failure = locks.ownedLocks.acquire(NAMES, options).catch((error) => error);
   await pass(1_000);
-  if (code === 'closed') void hf.close();
+  if (code === 'closed') void locks.close();
   else controller.abort();
   expect(await finish(failure)).toMatchObject({ code });
   expect(await queues()).toMatchObject([{ name: 'b', waiters: [] }]);
 });
 
 test('renewals and the release leave no session', async () => {
-  const { hf, engine } = await setUp();
+  const { locks, engine } = await setUp();
   const sessions: string[] = [];
   for (const method of ['acquire', 'renew'] as const) {
-    await hf.ownedLocks[method]('a', FIRST);
-    sessions.push((await hf.lock('a').inspect()).holder!.session);
+    await locks.ownedLocks[method]('a', FIRST);
+    sessions.push((await locks.inspect('a')).holder!.session);
   }
-  await hf.ownedLocks.release('a', { owner: 'first' });
+  await locks.ownedLocks.release('a', { owner: 'first' });
   for (const id of sessions)
     await expect(engine.renew(id)).rejects.toMatchObject({ code: 'session-lost' });
 });
@@ -135,8 +135,8 @@ test.each([
   ['a', { ...FIRST, signal: 'stop' }],
   [['a', 7], FIRST],
 ])('acquire refuses %j with %j', async (names, options) => {
-  const { hf } = await setUp();
-  await expect(hf.ownedLocks.acquire(names as never, options as never)).rejects.toMatchObject({
+  const { locks } = await setUp();
+  await expect(locks.ownedLocks.acquire(names as never, options as never)).rejects.toMatchObject({
     code: 'invalid-argument',
   });
 });

@@ -35,7 +35,7 @@ const OWNER_LENGTH_MAX = 256;
 
 /**
  * Locks by name and owner, which outlive their process and are not renewed in the background. A name means the same lock
- * as in `hf.lock`.
+ * as in `locks.lock`.
  * @beta
  */
 export class OwnedLocks {
@@ -49,7 +49,7 @@ export class OwnedLocks {
   /**
    * Takes all names or none, and returns a grant for each, which guards accept. With `wait: 0` it only tries. With
    * `reentrant` it renews the locks that the owner already has, instead of waiting for them. Errors: `not-acquired`,
-   * or `grant-lost` if the call is so slow that a lock expires before it returns.
+   * or `lock-lost` if the call is so slow that a lock expires before it returns.
    */
   async acquire(
     names: string | readonly string[],
@@ -66,7 +66,7 @@ export class OwnedLocks {
   }
 
   /**
-   * Gives the locks a new TTL, and returns the same grants as `acquire` did. Errors: `grant-lost` at the first name that the
+   * Gives the locks a new TTL, and returns the same grants as `acquire` did. Errors: `lock-lost` at the first name that the
    * owner does not have, or if a lock's new TTL runs out before the call returns.
    */
   async renew(
@@ -79,7 +79,7 @@ export class OwnedLocks {
       const moved = await renewHold(this.#context, name, ownership, signal);
       if (moved) return moved;
       const text = `"${ownership.owner}" does not have the lock "${name}", which may have expired: acquire it again`;
-      throw new HoldfastError('grant-lost', text);
+      throw new HoldfastError('lock-lost', text);
     });
     const error = findExpiryError(this.#context, renewed);
     if (error) throw error;

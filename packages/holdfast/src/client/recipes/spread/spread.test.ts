@@ -43,8 +43,8 @@ test.each([
   ['returns', () => {}, []],
   ['throws', () => Promise.reject(new Error('no feed')), ['"s/a": the work failed: no feed']],
 ])('work that %s starts again after the pause, with a higher token', async (_, work, lines) => {
-  const { hf, pass, logged } = await setUp();
-  const { grants } = start(hf, { names: ['a'], work });
+  const { locks, pass, logged } = await setUp();
+  const { grants } = start(locks, { names: ['a'], work });
   await pass(4_999);
   expect([grants.length, logged]).toEqual([1, lines]);
   await pass(PAUSE_MS_MAX - 4_999);
@@ -52,12 +52,12 @@ test.each([
 });
 
 test('work starts only when its guards have fenced', async () => {
-  const { hf, pass, logged } = await setUp();
+  const { locks, pass, logged } = await setUp();
   let isDown = true;
   const fence = async (): Promise<void> => {
     if (isDown) throw new Error('down');
   };
-  const { grants } = start(hf, { names: ['a'], guards: [{ fence }], pause: '1s' });
+  const { grants } = start(locks, { names: ['a'], guards: [{ fence }], pause: '1s' });
   await pass(1);
   expect([grants, logged]).toEqual([[], ['"s/a": cannot start: down']]);
   isDown = false;
@@ -71,8 +71,8 @@ test.each([
 ])(
   'work ignores its signal while it should move, with stopWithin %s',
   async (stopWithin, held, line) => {
-    const { hf, other, pass, logged } = await setUp();
-    const first = start(hf, { work: hang, stopWithin });
+    const { locks, other, pass, logged } = await setUp();
+    const first = start(locks, { work: hang, stopWithin });
     await pass(1);
     const second = start(other);
     await pass(2_999);
@@ -88,10 +88,10 @@ type Scene = Awaited<ReturnType<typeof setUp>>;
 test.each<[string, (scene: Scene) => unknown]>([
   ['a pause of the process', ({ clock }) => clock.skip(2 * TTL_MS)],
   ['a restore', ({ engine }) => beginHistory(engine)],
-  ['a forced release', ({ other }) => other.lock('s/a').forceRelease({ reason: 'a test' })],
+  ['a forced release', ({ other }) => other.forceRelease('s/a', { reason: 'a test' })],
 ])('after %s, hung work does not keep its name from running again', async (_, lose) => {
   const scene = await setUp();
-  const { grants } = start(scene.hf, { names: ['a'], work: hang });
+  const { grants } = start(scene.locks, { names: ['a'], work: hang });
   await scene.pass(1);
   await lose(scene);
   await scene.pass(TTL_MS + 1);
@@ -99,9 +99,9 @@ test.each<[string, (scene: Scene) => unknown]>([
 });
 
 test('a replica that keeps crashing takes only one share from the others', async () => {
-  const { hf, other, engine, clock, pass, finish } = await setUp();
+  const { locks, other, engine, clock, pass, finish } = await setUp();
   const names = Array.from({ length: 60 }, (_, at) => String(at));
-  const healthy = [start(hf, { names }), start(other, { names })];
+  const healthy = [start(locks, { names }), start(other, { names })];
   const countHeld = () => healthy[0]!.countHeld() + healthy[1]!.countHeld();
   for (let restarts = 0; restarts < 15; restarts++) {
     const link = faultyEngine(engine, { clock });
@@ -117,25 +117,25 @@ test('a replica that keeps crashing takes only one share from the others', async
 });
 
 test('a replica that cannot read the lists gets no share', async () => {
-  const { hf, other, link, pass } = await setUp();
+  const { locks, other, link, pass } = await setUp();
   const healthy = start(other);
   link.inject(onMethod('followRecords', failWith('resource-exhausted')));
-  start(hf);
+  start(locks);
   await pass(TTL_MS);
   expect([healthy.countHeld(), healthy.grants.length]).toEqual([2, 2]);
 });
 
 test('without a log, a failure of the work is a warning of the process', async () => {
   using warn = vi.spyOn(process, 'emitWarning').mockImplementation(() => {});
-  const { hf, pass } = await setUp({ log: undefined });
-  start(hf, { names: ['a'], work: () => Promise.reject(new Error('no feed')) });
+  const { locks, pass } = await setUp({ log: undefined });
+  start(locks, { names: ['a'], work: () => Promise.reject(new Error('no feed')) });
   await pass(1);
   expect(warn).toHaveBeenCalledWith('"s/a": the work failed: no feed', 'HoldfastWarning');
 });
 
 test('a replica joins again after an operator has broken its membership', async () => {
-  const { hf, other, pass, queues } = await setUp();
-  const { grants } = start(hf);
+  const { locks, other, pass, queues } = await setUp();
+  const { grants } = start(locks);
   await pass(1);
   const { name, holders } = (await queues())[0]!;
   await breakHold(other.context, { ...holders[0]!, name, reason: 'a test' }, other.context.closed);
@@ -146,26 +146,26 @@ test('a replica joins again after an operator has broken its membership', async 
 test.each([{}, { drain: '1m' }])(
   'close(%o) hands over at once, and logs nothing',
   async (options) => {
-    const { hf, other, pass, finish, logged } = await setUp();
+    const { locks, other, pass, finish, logged } = await setUp();
     const work = async (grant: Grant): Promise<void> => {
       await untilSignal(grant);
       grant.signal.throwIfAborted();
     };
-    const [first, second] = [start(hf, { work }), start(other)];
+    const [first, second] = [start(locks, { work }), start(other)];
     await pass(1);
     expect(second.countHeld()).toBe(1);
-    await finish(hf.close(options), 1);
+    await finish(locks.close(options), 1);
     await finish(first.spread.stop(), 1);
     expect([second.countHeld(), logged]).toEqual([2, []]);
-    expect(() => start(hf)).toThrow(/closed/);
+    expect(() => start(locks)).toThrow(/closed/);
   },
 );
 
 test.each(['before', 'after'])(
   'stop ends during an outage that began %s the join, and leaves nothing',
   async (when) => {
-    const { hf, link, engine, pass, finish, queues } = await setUp();
-    const { spread } = start(hf);
+    const { locks, link, engine, pass, finish, queues } = await setUp();
+    const { spread } = start(locks);
     if (when === 'after') await pass(1);
     const outage = link.partition();
     await pass(100);
@@ -180,11 +180,11 @@ test.each(['before', 'after'])(
 );
 
 test('lost answers and late copies of requests leave no former list in force', async () => {
-  const { hf, other, link, pass } = await setUp();
+  const { locks, other, link, pass } = await setUp();
   link.inject(sometimes(0.3, dropAnswer()));
   link.inject(sometimes(0.5, repeatLate(TTL_MS)));
   const names = [...'abcdefgh'];
-  const [first, second] = [start(hf, { names }), start(other, { names })];
+  const [first, second] = [start(locks, { names }), start(other, { names })];
   for (let length = names.length; length > 0; length--) {
     first.spread.update(names.slice(0, length));
     await pass(20);
@@ -194,8 +194,8 @@ test('lost answers and late copies of requests leave no former list in force', a
 });
 
 test('on a full store the work goes on, and new names start when there is room', async () => {
-  const { hf, tables, pass } = await setUp();
-  const { spread, grants, countHeld } = start(hf);
+  const { locks, tables, pass } = await setUp();
+  const { spread, grants, countHeld } = start(locks);
   await pass(1);
   tables.isFull = true;
   spread.update(['a', 'b', 'c']);
@@ -207,8 +207,8 @@ test('on a full store the work goes on, and new names start when there is room',
 });
 
 test('an equal list sends nothing, and an invalid one changes nothing', async () => {
-  const { hf, link, pass } = await setUp();
-  const { spread, countHeld } = start(hf);
+  const { locks, link, pass } = await setUp();
+  const { spread, countHeld } = start(locks);
   await pass(1);
   const calls = link.calls();
   spread.update(['b', 'a', 'b']);
@@ -218,11 +218,11 @@ test('an equal list sends nothing, and an invalid one changes nothing', async ()
 });
 
 test('one session runs the longest list of long names', async () => {
-  const { hf, pass } = await setUp();
+  const { locks, pass } = await setUp();
   const names = Array.from({ length: 10_000 }, (_, at) => String(at).padEnd(500, 'x'));
-  const { spread } = start(hf, { names });
+  const { spread } = start(locks, { names });
   await pass(1);
-  expect(hf.stats()).toEqual({ sessions: 1, grants: names.length });
+  expect(locks.stats()).toEqual({ sessions: 1, grants: names.length });
   expect(() => spread.update([...names, 'a'])).toThrow(/at most 10000/);
 });
 
@@ -238,8 +238,8 @@ test.each<unknown[]>([
     (options) => ['s', [], hang, options],
   ),
 ])('bad input is refused at once: %#', async (...input) => {
-  const { hf } = await setUp();
-  expect(() => Reflect.apply(hf.spread, hf, input)).toThrow(
+  const { locks } = await setUp();
+  expect(() => Reflect.apply(locks.spread, locks, input)).toThrow(
     expect.objectContaining({ code: 'invalid-argument' }),
   );
 });

@@ -43,7 +43,7 @@ type List = ReadonlyMap<NameId, { readonly name: string; readonly lock: string }
 const NAMES_MAX = 10_000;
 const RETRY_MS = 1_000;
 
-/** This replica's part in `hf.spread`. @beta */
+/** This replica's part in `locks.spread`. @beta */
 export class Spread implements AsyncDisposable {
   readonly name: string;
   readonly #context: ClientContext;

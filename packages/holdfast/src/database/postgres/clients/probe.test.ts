@@ -20,7 +20,7 @@ it('refuses a client that only has the members of a known one', async () => {
     _engine: { transaction() {} },
     _requestHandler: { request() {} },
   });
-  await expect(guardPostgres(idle)).rejects.toThrow('has not run the transaction');
+  await expect(guardPostgres(idle)).rejects.toThrow("didn't finish the transaction");
 });
 
 describe.skipIf(!hasPostgres)('a faulty client', () => {

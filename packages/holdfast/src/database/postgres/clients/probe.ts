@@ -52,7 +52,7 @@ export async function probeClient(
         rollback,
       );
     }
-    if (!HoldfastError.is(refusal, 'stale') || findServerError(refusal)?.detail !== '{}') {
+    if (!HoldfastError.is(refusal, 'stale-token') || findServerError(refusal)?.detail !== '{}') {
       throw unsuitableClient('it does not report the errors of the database', refusal);
     }
     return JSON.parse(settings!);

@@ -182,7 +182,7 @@ begin
   then
     raise exception using errcode = 'HF005', detail = json_build_object('authority', known.name)::text,
       message = format('the grant is of the authority %s, and %s was here before: their tokens cannot be compared. '
-        'Keep all locks in one engine, and pass its client to the guard as `hf`', authority, known.name);
+        'Keep all locks in one engine, and pass its client to the guard as `locks`', authority, known.name);
   end if;
   if (length(known.namespace) >= length(namespace)) is not true then
     insert into holdfast_guard.authority values (namespace, authority, clock_timestamp());

@@ -141,7 +141,7 @@ begin
     select obj_description(t.oid, 'pg_trigger')::jsonb into declared
       from pg_trigger t where t.tgrelid = relation and t.tgname = 'holdfast_guard';
     if declared ->> 'lock' <> lock then
-      raise exception using errcode = 'HF005',
+      raise exception using errcode = 'HF006',
         message = format('table %s is protected by the lock %L, not by %L', relation, declared ->> 'lock', lock),
         hint = 'Call holdfast_guard.unprotect first, while no holder of either lock writes.';
     end if;

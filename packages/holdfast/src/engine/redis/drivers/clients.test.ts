@@ -25,9 +25,9 @@ async function handOver(
   to: Client,
   meanwhile?: () => Promise<unknown>,
 ): Promise<void> {
-  const held = await from.lock('job').acquire();
+  const held = await from.acquire('job');
   let isWaiting = false;
-  const next = to.lock('job').run(({ token }) => token, { onWait: () => (isWaiting = true) });
+  const next = to.withLock('job', ({ token }) => token, { onWait: () => (isWaiting = true) });
   await eventually(() => isWaiting, 'the waiter');
   await meanwhile?.();
   await held.release();
@@ -49,7 +49,7 @@ describe.skipIf(!installed('redis-server'))('connect', () => {
     await using other = await connect(sentinel.url, OPTIONS);
     // Sentinel can then neither demote it nor end its connections.
     await primary.command('ACL', 'SETUSER', 'default', '-slaveof', '-replicaof', '-client');
-    const held = await one.lock('old').acquire();
+    const held = await one.acquire('old');
     await handOver(one, other, async () => {
       await sentinel.failOver();
       await eventually(() => held.signal.aborted, 'the loss of the lock');
@@ -91,7 +91,7 @@ describe.skipIf(!installed('redis-server'))('connect', () => {
       createClient({ url: own.url, keyPrefix: 'production:' }),
       OPTIONS,
     );
-    for (const hf of [staging, production]) expect(await hf.lock('a').tryAcquire()).toBeDefined();
+    for (const locks of [staging, production]) expect(await locks.tryAcquire('a')).toBeDefined();
     const list = async (...words: [string, string]) =>
       ((await own.command(...words)) as string[]).sort();
     expect(await list('KEYS', '*data')).toEqual([
@@ -126,10 +126,10 @@ describe.skipIf(!installed('redis-server'))('connect', () => {
     try {
       await Promise.all([io.select(5), node.select(5)]);
       await using direct = await connect(`${server.url}/5`, OPTIONS);
-      await direct.lock('selected').acquire();
+      await direct.acquire('selected');
       for (const client of [io, node]) {
-        await using hf = await connect(client, OPTIONS);
-        expect(await hf.lock('selected').tryAcquire()).toBeUndefined();
+        await using locks = await connect(client, OPTIONS);
+        expect(await locks.tryAcquire('selected')).toBeUndefined();
       }
     } finally {
       io.disconnect();
@@ -180,7 +180,7 @@ describe.skipIf(!installed('redis-server'))('connect', () => {
       import { connect } from '${new URL('../../../index.ts', import.meta.url)}';
       const clients = [await connect('${server.url}'), await connect(createClient({ url: '${server.url}' }))];
       const work = () => new Promise((resolve) => setTimeout(resolve, 20));
-      await Promise.all([...clients, ...clients].map((hf) => hf.lock('exit').run(work)));
+      await Promise.all([...clients, ...clients].map((locks) => locks.withLock('exit', work)));
       console.log(process.getActiveResourcesInfo().includes('TCPSocketWrap'));`;
     const args = [...SOURCE_FLAGS, '--input-type=module', '-e', program];
     expect(

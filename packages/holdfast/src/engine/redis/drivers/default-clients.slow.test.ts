@@ -54,11 +54,11 @@ describe.skipIf(!installed('redis-server'))('default clients', () => {
         const connecting = isNodeRedis && state !== 'lazy' && client.connect();
         if (state === 'connected') await (isNodeRedis ? connecting : client.ping());
         const name = `${kind}/${state}`;
-        await using hf = await connect(client);
+        await using locks = await connect(client);
         const redlock = new Redlock([client]);
         const old = await redlock.acquire([name], 60_000);
         const oldText = String(old);
-        expect(await hf.lock(name).tryAcquire()).toBeUndefined();
+        expect(await locks.tryAcquire(name)).toBeUndefined();
         await old.release();
 
         if (isNodeRedis && !(await connecting)) {
@@ -77,7 +77,7 @@ describe.skipIf(!installed('redis-server'))('default clients', () => {
         expect(await changingOver.using([name], 60_000, ({ grant }) => write(grant))).toEqual([
           1, 1,
         ]);
-        await expect(write(oldText)).rejects.toMatchObject({ code: 'stale' });
+        await expect(write(oldText)).rejects.toMatchObject({ code: 'stale-token' });
         await redlock.quit();
         await expect
           .poll(() => (isNodeRedis ? !client.isOpen : client.status === 'end'))
@@ -130,7 +130,7 @@ describe.skipIf(!installed('redis-server')).concurrent('Sentinel', () => {
     await using _replica = await startReplica(primary);
     await using sentinel = await startSentinel(primary);
     await using first = await connect(sentinel.url);
-    await first.lock('a').run(() => {});
+    await first.withLock('a', () => {});
     await sentinel.failOver();
     await using second = await connect(sentinel.url, { log() {} });
     // This client stands for one whose last confirmation came just before the failover.
@@ -138,20 +138,20 @@ describe.skipIf(!installed('redis-server')).concurrent('Sentinel', () => {
     await pause(500);
     const { expiration } = await late.acquire(['a'], 10_000);
     await late.quit();
-    expect(await second.lock('a').run(() => Date.now())).toBeGreaterThan(expiration);
+    expect(await second.withLock('a', () => Date.now())).toBeGreaterThan(expiration);
   }, 60_000);
 
   test('a Sentinel that does not answer ends no lock, and stops no grant', async () => {
     await using primary = await startRedis();
     await using sentinel = await startSentinel(primary);
-    await using hf = await connect(sentinel.url);
-    const grant = await hf.lock('a').acquire();
+    await using locks = await connect(sentinel.url);
+    const grant = await locks.acquire('a');
     await sentinel.stopProcess();
     await pause(QUIET_MS);
     // This call gives up while the link still waits for the Sentinel.
-    await Promise.allSettled([hf.lock('b').inspect({ wait: 200 })]);
+    await Promise.allSettled([locks.inspect('b', { wait: 200 })]);
     await pause(9_000);
-    expect(await hf.lock('b').tryAcquire()).toBeDefined();
+    expect(await locks.tryAcquire('b')).toBeDefined();
     expect(grant.held).toBe(true);
   }, 60_000);
 });
