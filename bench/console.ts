@@ -1,6 +1,6 @@
 /**
  * Measures how soon the first screen appears with 10,000 held locks, and what an open console and the summaries cost lock
- * cycles. `--engine directory|redis` selects another engine than PostgreSQL.
+ * cycles. `--backend directory|redis` selects another backend than PostgreSQL.
  */
 import type { Context, Experiment, Report } from '../scripts/experiment.ts';
 import {
@@ -8,8 +8,8 @@ import {
   openClient,
   startConsole,
 } from '../test/experiments/as-documented/console/browser.ts';
+import { withBackend } from '../test/experiments/support/backends.ts';
 import { quantile } from '../test/experiments/support/child.ts';
-import { withEngine } from '../test/experiments/support/engines.ts';
 import { startPostgres } from '../test/support/servers/postgres.ts';
 import { startRedis } from '../test/support/servers/redis.ts';
 import { PROGRAM } from './console/designs.ts';
@@ -25,17 +25,17 @@ export const experiment: Experiment = {
   about: 'the first screen of the console with 10,000 locks, and what an open console costs',
   needs: { chromium: 'chromium', initdb: 'postgresql', 'redis-server': 'redis-server' },
   async run(context) {
-    const engine = String(context.options.engine ?? 'postgres');
+    const backend = String(context.options.backend ?? 'postgres');
     // Without the proxy of the experiments, which would add to every cycle.
-    await using server = await SERVERS[engine as keyof typeof SERVERS]?.();
-    return await withEngine(context, server?.url ?? engine, ({ url }, inner) =>
-      measure(inner, url, engine),
+    await using server = await SERVERS[backend as keyof typeof SERVERS]?.();
+    return await withBackend(context, server?.url ?? backend, ({ url }, inner) =>
+      measure(inner, url, backend),
     );
   },
 };
 
-async function measure(context: Context, url: string, engine: string): Promise<Report> {
-  const results: Record<string, number | string> = { engine };
+async function measure(context: Context, url: string, backend: string): Promise<Report> {
+  const results: Record<string, number | string> = { backend };
   const note = noteIn(results, context);
   const locks = await openClient(context, url, { ttl: '1m' });
   const address = await startConsole(context, url);

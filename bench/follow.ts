@@ -21,7 +21,7 @@ export interface Sample {
 }
 
 export const experiment: Experiment = {
-  about: 'the processor time that the hook of db.follow adds to a statement',
+  about: 'the processor time that the hook of holdfast.follow adds to a statement',
   needs: { initdb: 'postgresql' },
   async run(context) {
     await using server = await startPostgres();

@@ -13,7 +13,7 @@ import Database from 'better-sqlite3';
 import { Redis } from 'ioredis';
 import pg from 'pg';
 import { deferred } from '../packages/holdfast/src/base/deferred.ts';
-import { guardPostgres } from '../packages/holdfast/src/database/postgres/index.ts';
+import { createHoldfast } from '../packages/holdfast/src/database/postgres/index.ts';
 import { guardFiles } from '../packages/holdfast/src/guard/file/index.ts';
 import { guardHttp, guardProxy } from '../packages/holdfast/src/guard/http/index.ts';
 import { guardObjects } from '../packages/holdfast/src/guard/object/index.ts';
@@ -99,7 +99,7 @@ async function postgres(context: Context): Promise<Pair[]> {
   context.cleanup(() => server.stop());
   const pool = new pg.Pool({ connectionString: server.url, max: 16 });
   context.cleanup(() => pool.end());
-  const guard = await guardPostgres(pool);
+  const guard = await createHoldfast(pool);
   await pool.query('create table t as select i as id, 0 as n from generate_series(0, 15) i');
   await pool.query('create table p as select i as id, 0 as n from generate_series(0, 15) i');
   await pool.query(`select holdfast_guard.protect('p', 'r{id}')`);
@@ -119,7 +119,7 @@ async function postgres(context: Context): Promise<Pair[]> {
     return (i) => {
       const lock = `r${i}`;
       const grant = { lock, token: ++token, holder: 'bench', sessionId: '1', authorityName: 'a' };
-      return guard.enter(grant, (tx) => update(tx, table, i), { lock });
+      return guard.withFence(grant, (tx) => update(tx, table, i), { lock });
     };
   };
   const against = 'begin, update, commit';
@@ -165,7 +165,7 @@ async function pairTransactions(context: Context, name: StoreName): Promise<Pair
   const guarded: Cycle = (i) => {
     const lock = `r${i}`;
     const grant = { lock, token: ++count, holder: 'bench', sessionId: '1', authorityName: 'a' };
-    return guard.enter(grant, update(i), { lock });
+    return guard.withFence(grant, update(i), { lock });
   };
   return [
     {
@@ -193,7 +193,7 @@ async function pairCheckpoint(context: Context, name: StoreName): Promise<Pair> 
   const guard = await notes.guard({ locks });
   context.cleanup(() => guard.close());
   let count = 0;
-  const sides: Record<'enter' | 'commit', () => Promise<unknown>>[] = [];
+  const sides: Record<'withFence' | 'commit', () => Promise<unknown>>[] = [];
   for (let i = 0; i < Math.max(...AT_ONCE); i++) {
     const update = (tx: unknown) => notes.write(tx, `r${i}`, `${++count}`);
     const grant = await locks.acquire(`r${i}`);
@@ -203,7 +203,7 @@ async function pairCheckpoint(context: Context, name: StoreName): Promise<Pair> 
         `job${i}`,
         (_, job) => {
           sides[i] = {
-            enter: () => guard.enter(grant, update),
+            withFence: () => guard.withFence(grant, update),
             commit: () => job.saveCheckpoint(count, update),
           };
           began.resolve();
@@ -221,7 +221,7 @@ async function pairCheckpoint(context: Context, name: StoreName): Promise<Pair> 
   return {
     name: `${name} checkpoint`,
     against: 'the same update in a guarded transaction',
-    plain: (i) => sides[i]!.enter(),
+    plain: (i) => sides[i]!.withFence(),
     guarded: (i) => sides[i]!.commit(),
   };
 }
@@ -233,9 +233,13 @@ async function redis(context: Context): Promise<Pair[]> {
   context.cleanup(() => client.disconnect());
   const guard = await guardRedis(client);
   const guarded: Cycle = (i) =>
-    guard.enter({ lock: `r${i}`, token: TOKEN }, (redis) => redis.run([['SET', `{r${i}}`, 'x']]), {
-      lock: `r${i}`,
-    });
+    guard.withFence(
+      { lock: `r${i}`, token: TOKEN },
+      (redis) => redis.run([['SET', `{r${i}}`, 'x']]),
+      {
+        lock: `r${i}`,
+      },
+    );
   const plain: Cycle = (i) => client.set(`{r${i}}`, 'x');
   return [{ name: 'redis', against: '`SET`, `appendfsync always`', plain, guarded }];
 }
@@ -255,10 +259,10 @@ async function file(context: Context): Promise<Pair[]> {
     await folder.sync();
     await folder.close();
   };
-  const guarded: Cycle = (i) => fenced[i]!.enter(GRANT, (dir) => dir.write('guarded', 'x'));
+  const guarded: Cycle = (i) => fenced[i]!.withFence(GRANT, (dir) => dir.write('guarded', 'x'));
   let token = TOKEN;
   const newHolder: Cycle = (i) =>
-    fenced[i]!.enter({ lock: 'r', token: ++token }, (dir) => dir.write('guarded', 'x'));
+    fenced[i]!.withFence({ lock: 'r', token: ++token }, (dir) => dir.write('guarded', 'x'));
   const against = 'write, sync, rename, sync';
   return [
     { name: 'file', against, plain, guarded },
@@ -274,7 +278,7 @@ async function http(context: Context): Promise<Pair[]> {
   const behind = await listen(
     context,
     createServer(async (request, response) => {
-      await guard.enter(request, async () => {}, { resource: request.url!.slice(1), response });
+      await guard.withFence(request, async () => {}, { resource: request.url!.slice(1), response });
       response.end();
     }),
   );
@@ -312,7 +316,8 @@ async function object(context: Context): Promise<Pair[]> {
   const plain: Cycle = async (i) => {
     await (await fetch(`${server.url}/plain-${i}`, { method: 'PUT', body: 'x' })).arrayBuffer();
   };
-  const guarded: Cycle = (i) => guard.enter(GRANT, (objects) => objects.write(`name-${i}`, 'x'));
+  const guarded: Cycle = (i) =>
+    guard.withFence(GRANT, (objects) => objects.write(`name-${i}`, 'x'));
   return [{ name: 'object', against: 'one PUT, in-memory server', plain, guarded }];
 }
 

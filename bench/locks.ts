@@ -8,9 +8,9 @@ import { type ChildProcess, spawn } from 'node:child_process';
 import { mkdir } from 'node:fs/promises';
 import { join } from 'node:path';
 import { Redis } from 'ioredis';
-import { Client, connect } from '../packages/holdfast/src/client/client.ts';
-import type { Engine } from '../packages/holdfast/src/engine/contract.ts';
-import { DirectoryEngine } from '../packages/holdfast/src/engine/directory/engine.ts';
+import type { Backend } from '../packages/holdfast/src/backend/contract.ts';
+import { DirectoryBackend } from '../packages/holdfast/src/backend/directory/backend.ts';
+import { connect, LockClient } from '../packages/holdfast/src/client/client.ts';
 import type { Context, Experiment, Report, Results } from '../scripts/experiment.ts';
 import { locate } from '../scripts/packages.mjs';
 import { freePort } from '../test/support/servers/daemon.ts';
@@ -37,9 +37,9 @@ export const experiment: Experiment = {
   needs: { 'redis-server': 'redis-server' },
   async run(context: Context): Promise<Report> {
     const ms = context.options.quick === true ? 2_000 : 8_000;
-    const engine = await DirectoryEngine.open(join(context.scratch, 'store'));
-    context.cleanup(() => engine.close());
-    const locks = new Client(engine, { ttl: TTL_MS });
+    const backend = await DirectoryBackend.open(join(context.scratch, 'store'));
+    context.cleanup(() => backend.close());
+    const locks = new LockClient(backend, { ttl: TTL_MS });
     context.cleanup(() => locks.close());
     const served = await connectServed(context);
     const redlock = await startRedlock(context);
@@ -64,7 +64,7 @@ export const experiment: Experiment = {
     }
     const handovers = new Map(WAITERS.map((length): [number, number[]] => [length, []]));
     for (let turn = 0; turn < HANDOVER_TURNS; turn++) {
-      for (const [length, times] of handovers) times.push(...(await handover(engine, length)));
+      for (const [length, times] of handovers) times.push(...(await handover(backend, length)));
     }
     for (const [length, times] of handovers) {
       const medianMs = quantile(times, 0.5);
@@ -114,7 +114,7 @@ function verdict(
   };
 }
 
-async function cycle(locks: Client, name: string): Promise<void> {
+async function cycle(locks: LockClient, name: string): Promise<void> {
   const grant = await locks.acquire(name);
   await grant.release();
 }
@@ -201,14 +201,16 @@ function record(
  * Measures the time from the call of `release` until the next waiter has its grant. The queue is
  * refilled between handovers, outside the measured time.
  */
-async function handover(engine: Engine, length: number): Promise<number[]> {
+async function handover(backend: Backend, length: number): Promise<number[]> {
   const clients = Array.from(
     { length: length + 1 },
-    (_, i) => new Client(engine, { ttl: TTL_MS * 10, holder: `w${i}` }),
+    (_, i) => new LockClient(backend, { ttl: TTL_MS * 10, holder: `w${i}` }),
   );
   const times: number[] = [];
   const controllers = new Set<AbortController>();
-  const join = async (client: Client): Promise<{ readonly grant: Promise<Turn | undefined> }> => {
+  const join = async (
+    client: LockClient,
+  ): Promise<{ readonly grant: Promise<Turn | undefined> }> => {
     const controller = new AbortController();
     controllers.add(controller);
     const grant = client
@@ -239,13 +241,13 @@ async function handover(engine: Engine, length: number): Promise<number[]> {
 }
 
 interface Turn {
-  readonly client: Client;
+  readonly client: LockClient;
   readonly release: () => Promise<void>;
   readonly atMs: number;
 }
 
 /** Connects our client to our server in another process. */
-async function connectServed(context: Context): Promise<Client> {
+async function connectServed(context: Context): Promise<LockClient> {
   const server = await startHoldfast(join(context.scratch, 'served'));
   context.cleanup(() => server.stop());
   const client = await connect(`etcd://127.0.0.1:${server.port}`, { ttl: TTL_MS });

@@ -36,7 +36,7 @@ export const experiment: Experiment = {
   },
 };
 
-/** The engine is a directory. The first third of the samples is the warm-up. */
+/** The backend is a directory. The first third of the samples is the warm-up. */
 async function measureAdmission({ options, scratch }: Context, isThreshold: boolean) {
   await using group = await startWitnesses({ isThreshold });
   await using locks = await connect(`${scratch}/locks`);

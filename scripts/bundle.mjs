@@ -18,7 +18,7 @@ const embedConsole = {
     const [built, parts] = ['packages/console/dist', `${LIBRARY.folder}/dist/parts`];
     onStart(() => {
       const files = readdirSync(built, { recursive: true })
-        .filter((name) => name !== 'lab')
+        .filter((name) => name !== 'simulator')
         .map((name) => [name.replaceAll('\\', '/'), readFileSync(`${built}/${name}`, 'utf8')]);
       mkdirSync(parts, { recursive: true });
       writeFileSync(
@@ -48,7 +48,7 @@ const keepCoreTogether = {
       sideEffects: true,
     }));
     onLoad({ filter: /^holdfast-core$/, namespace: 'build' }, () => ({
-      contents: `import './src/index.ts'; import './src/engine/directory/open.ts';`,
+      contents: `import './src/index.ts'; import './src/backend/directory/open.ts';`,
       resolveDir: LIBRARY.folder,
     }));
   },

@@ -1,5 +1,5 @@
 /**
- * Builds the web console into `packages/console/dist`, and the page of the laboratory into `packages/console/dist/lab`, which any server for
+ * Builds the web console into `packages/console/dist`, and the page of the simulator into `packages/console/dist/simulator`, which any server for
  * static files can host. Neither sends requests to other origins.
  */
 import { cpSync } from 'node:fs';
@@ -13,14 +13,14 @@ const TO = 'packages/console/dist';
 export async function buildConsole() {
   const error =
     (await bundle('main.tsx', 'console.js', 'esm')) ??
-    (await bundle('lab/main.tsx', 'lab/lab.js', 'iife')) ??
-    (await bundle('lab/worker.ts', 'lab/worker.js', 'iife')) ??
-    (await bundle('lab/lab.css', 'lab/lab.css'));
+    (await bundle('simulator/main.tsx', 'simulator/simulator.js', 'iife')) ??
+    (await bundle('simulator/worker.ts', 'simulator/worker.js', 'iife')) ??
+    (await bundle('simulator/simulator.css', 'simulator/simulator.css'));
   if (error !== undefined) return error;
-  for (const name of ['index.html', 'console.css', 'icon.svg', 'lab/index.html']) {
+  for (const name of ['index.html', 'console.css', 'icon.svg', 'simulator/index.html']) {
     cpSync(join(FROM, name), join(TO, name));
   }
-  cpSync(join(FROM, 'icon.svg'), join(TO, 'lab', 'icon.svg'));
+  cpSync(join(FROM, 'icon.svg'), join(TO, 'simulator', 'icon.svg'));
 }
 
 function bundle(from, to, format) {

@@ -111,14 +111,14 @@ function writeProject(folder, entries) {
   file(
     'inferred.ts',
     `import { followQueries } from 'holdfast/follow';`,
-    `import { guardPostgres } from 'holdfast/guard/postgres';`,
-    `export const following = await guardPostgres({ connect: 0, totalCount: 0 }, { follow: followQueries() });`,
-    `export const db = await guardPostgres({ connect: 0, totalCount: 0 });`,
-    `export const imports = db.defineJob('import', (_, job) => job.id);`,
-    `export const billing = db.schedule('billing', '0 2 1 * *', () => {});`,
-    `export const reports = [imports.get('a'), db.jobs.list(), db.effects.get('a')] as const;`,
-    `export const lock = db.locks.acquire('a');`,
-    `export const grants = [lock.acquire(), lock.inspect(), db.locks.election('a').campaign()] as const;`,
+    `import { createHoldfast } from 'holdfast/postgres';`,
+    `export const following = await createHoldfast({ connect: 0, totalCount: 0 }, { follow: followQueries() });`,
+    `export const holdfast = await createHoldfast({ connect: 0, totalCount: 0 });`,
+    `export const imports = holdfast.defineJob('import', (_, job) => job.id);`,
+    `export const billing = holdfast.schedule('billing', '0 2 1 * *', () => {});`,
+    `export const reports = [imports.get('a'), holdfast.jobs.list(), holdfast.effects.get('a')] as const;`,
+    `export const lock = holdfast.locks.acquire('a');`,
+    `export const grants = [lock.acquire(), lock.inspect(), holdfast.locks.election('a').campaign()] as const;`,
   );
   file(
     'use.ts',

@@ -1,7 +1,7 @@
 /**
  * The public interface of the built package, as two checked-in reports in `test/`: the whole, and its stable part. A change
  * must be deliberate: the checks compare the reports, and `npm run interface` writes them. Both fail if a stable signature
- * names a provisional type.
+ * names an experimental type.
  */
 
 import { mkdirSync, writeFileSync } from 'node:fs';

@@ -1,31 +1,31 @@
 /** Generates the pages of the reference that are checked in: entry points, commands and error codes. */
 
 import { type Command, Help } from 'commander';
-import { PROVISIONAL_MEANING } from '../packages/holdfast/src/cli/help/stability.ts';
+import { EXPERIMENTAL_MEANING } from '../packages/holdfast/src/cli/help/stability.ts';
 import { loadProgram } from '../packages/holdfast/src/cli/program.ts';
 import { ERROR_CODES } from '../packages/holdfast/src/model/errors.ts';
 import { PUBLIC_ENTRY_POINTS } from './workspaces.mjs';
 
 /** The entry points that follow semver (docs/stability.md), with their purpose. */
 const STABLE: Readonly<Record<string, string>> = {
-  '.': '`connect`, and the client with its locks, elections, semaphores and schedules. Also the types of `db` and its jobs',
+  '.': '`connect`, and the client with its locks, elections, semaphores and schedules. Also the types of `holdfast` and its jobs',
   './guard': 'The types that all guards share',
-  './guard/postgres': '`db` on PostgreSQL',
-  './guard/mysql': '`db` on MySQL and MariaDB',
-  './guard/sqlite': '`db` on SQLite',
-  './guard/mongodb': '`db` on MongoDB',
+  './postgres': '`holdfast` on PostgreSQL',
+  './mysql': '`holdfast` on MySQL and MariaDB',
+  './sqlite': '`holdfast` on SQLite',
+  './mongodb': '`holdfast` on MongoDB',
   './guard/file': 'Guards the files of a folder',
   './guard/redis': 'Guards commands to Redis',
-  './testing': 'An engine in memory, faults and clocks for your tests',
+  './testing': 'A backend in memory, faults and clocks for your tests',
   './nestjs': 'A module and decorators for NestJS',
   './metrics': 'Metrics for Prometheus',
   './opentelemetry': 'Traces for OpenTelemetry',
 };
 
-const PROVISIONAL: Readonly<Record<string, string>> = {
+const EXPERIMENTAL: Readonly<Record<string, string>> = {
   './guard/seals': 'The keys with which a guard checks sealed tokens',
   './guard/custom': 'The contracts for guards of your own',
-  './testing/suites': 'Tests for an engine or a guard of your own',
+  './testing/suites': 'Tests for a backend or a guard of your own',
   './guard/http': 'Guards HTTP handlers and services',
   './guard/object': 'Guards objects in a store like S3',
   './guard/stream': 'Guards a device or socket',
@@ -33,7 +33,7 @@ const PROVISIONAL: Readonly<Record<string, string>> = {
   './follow': "Fencing for existing code that doesn't pass a `tx`",
   './http': 'HTTP handlers to mount in your own server',
   './offline': 'Coordination for machines that are often offline',
-  './engine': 'The contract of an engine, to write your own',
+  './backend': 'The contract of a backend, to write your own',
   './redlock': 'The interface of redlock 5, with tokens',
   './web-locks': 'The Web Locks API across processes and machines, with tokens',
   './kubernetes': 'Elections and locks on Kubernetes Leases',
@@ -51,7 +51,7 @@ interface EntryPoint {
 export function listEntryPoints(): EntryPoint[] {
   return PUBLIC_ENTRY_POINTS.map(({ name, source, types }) => {
     const path = name.replace(/^holdfast/, '.');
-    const about = STABLE[path] ?? PROVISIONAL[path];
+    const about = STABLE[path] ?? EXPERIMENTAL[path];
     if (!about) throw new Error(`describe the entry point ${name} in scripts/reference.ts`);
     return { name, source, types, about, isStable: path in STABLE };
   });
@@ -70,11 +70,11 @@ On the site (\`npm run site\`), each entry point has a page that is generated fr
 
 ## Stable
 
-These [follow semver](../../stability.md), except for the names, methods and options that are marked as provisional.
+These [follow semver](../../stability.md), except for the names, methods and options that are marked as experimental.
 
 ${tabulate(entries.filter(({ isStable }) => isStable))}
 
-## Provisional
+## Experimental
 
 These may change in a minor release.
 
@@ -92,7 +92,7 @@ export async function describeCommands(): Promise<string> {
   return `# Commands
 
 \`holdfast help COMMAND\` prints the same texts. [The guide](../guides/command-line.md) shows the commands at work.
-Commands and options are stable unless they are marked as provisional. Those ${PROVISIONAL_MEANING}.
+Commands and options are stable unless they are marked as experimental. Those ${EXPERIMENTAL_MEANING}.
 
 ${toTable(['command', 'purpose'], rows)}
 
@@ -141,7 +141,7 @@ import { connect, HoldfastError } from 'holdfast';
 
 const locks = await connect('./locks');
 try {
-  await locks.withLock('report', () => console.log('working'), { wait: '5s' });
+  await locks.withLock('report', () => console.log('working'), { waitTimeout: '5s' });
 } catch (error) {
   if (!HoldfastError.is(error, 'not-acquired')) throw error;
   console.log('another process is still at work');

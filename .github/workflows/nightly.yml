@@ -22,4 +22,4 @@ jobs:
       - run: git config --global --add safe.directory "$GITHUB_WORKSPACE"
       - run: npm run prove -- --all
       - run: for name in chaos progress late; do npm run prove -- $name --background; done
-      - run: HOLDFAST_TEST_LONG=1 npm test -- --all recipes.slow costs.slow
+      - run: HOLDFAST_TEST_LONG=1 npm test -- --all primitives.slow costs.slow

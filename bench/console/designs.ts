@@ -15,10 +15,10 @@ async function unwatched(url: string): Promise<Locks> {
   return locksOf(client);
 }
 
-/** `urls` are those of the engine and the console. It asks as the first screen does, whose drawing costs another machine. */
+/** `urls` are those of the backend and the console. It asks as the first screen does, whose drawing costs another machine. */
 async function watched(urls: string): Promise<Locks> {
-  const [engine, address] = urls.split(' ');
-  const { run, close } = await holdfast(engine!);
+  const [backend, address] = urls.split(' ');
+  const { run, close } = await holdfast(backend!);
   let isOpen = true;
   const poll = async (): Promise<void> => {
     while (isOpen) {

@@ -1,14 +1,15 @@
 /** Sends small queries through a pool of `pg`, which is the worst case: an ORM adds time of its own. */
 
 import pg from 'pg';
-import { guardPostgres } from '../../packages/holdfast/src/database/postgres/index.ts';
+import { createHoldfast } from '../../packages/holdfast/src/database/postgres/index.ts';
 import { followQueries } from '../../packages/holdfast/src/follow/index.ts';
 import type { Sample } from '../follow.ts';
 
 const [connectionString, side] = process.argv.slice(2);
 const pool = new pg.Pool({ connectionString });
-const db = side === 'hooked' ? await guardPostgres(pool, { follow: followQueries() }) : undefined;
-if (!db) await guardPostgres(pool);
+const holdfast =
+  side === 'hooked' ? await createHoldfast(pool, { follow: followQueries() }) : undefined;
+if (!holdfast) await createHoldfast(pool);
 
 async function measure(statements = 2_000): Promise<Sample> {
   const [usage, sinceMs] = [process.cpuUsage(), performance.now()];
@@ -20,7 +21,7 @@ async function measure(statements = 2_000): Promise<Sample> {
   };
 }
 
-const measureWithin = () => db!.follow('bench', () => measure());
+const measureWithin = () => holdfast!.follow('bench', () => measure());
 if (side === 'hooked') await measureWithin();
 await measure(20_000);
 process.on('message', async (where) =>

@@ -44,18 +44,18 @@ async function workAlone(pool, id) {
  * also has `addOne(id)` and `listen(handler)`, which use the library's default settings.
  */
 async function openHoldfast() {
-  const { guardPostgres } = await import('holdfast/guard/postgres');
-  const db = await guardPostgres(openPool());
+  const { createHoldfast } = await import('holdfast/postgres');
+  const holdfast = await createHoldfast(openPool());
   const finish = ({ id }, job) => job.complete((tx) => work(tx, id));
   const byKey = (at) => (hasKeys ? { orderingKey: `key${at % ORDERING_KEYS}` } : {});
   return {
     add: (name, ids, optionsOf = byKey) =>
-      db
+      holdfast
         .defineJob(name)
         .enqueueMany(ids.map((id, at) => ({ id, payload: { id }, ...optionsOf(at) }))),
-    addOne: (id) => db.defineJob('pickup').enqueue(undefined, { id }),
-    listen: (handler) => db.defineJob('pickup', handler),
-    begin: (name) => db.defineJob(name, finish, { concurrency: AT_ONCE }).stop,
+    addOne: (id) => holdfast.defineJob('pickup').enqueue(undefined, { id }),
+    listen: (handler) => holdfast.defineJob('pickup', handler),
+    begin: (name) => holdfast.defineJob(name, finish, { concurrency: AT_ONCE }).stop,
   };
 }
 

@@ -9,14 +9,14 @@ import mysql from 'mysql2/promise';
 import pg from 'pg';
 import type { Clock } from '../../packages/holdfast/src/base/clock.ts';
 import {
-  type Client,
-  type ClientOptions,
   connect,
+  type LockClient,
+  type LockClientOptions,
 } from '../../packages/holdfast/src/client/client.ts';
-import { guardMysql } from '../../packages/holdfast/src/database/mysql/index.ts';
+import { createHoldfast as createMysqlHoldfast } from '../../packages/holdfast/src/database/mysql/index.ts';
 import {
-  type DatabaseGuard,
-  guardPostgres,
+  createHoldfast as createPostgresHoldfast,
+  type Holdfast,
 } from '../../packages/holdfast/src/database/postgres/index.ts';
 import type { Context } from '../../scripts/experiment.ts';
 import { realRedlock } from '../../test/support/real-redlock.ts';
@@ -80,7 +80,9 @@ export const CALLS: Readonly<Record<string, Call>> = {
     title: 'once on PostgreSQL',
     servers: ['PostgreSQL'],
     ours: {
-      open: guarded((db) => (name) => db.withIdempotencyKey(randomUUID(), (tx) => count(tx, name))),
+      open: guarded(
+        (holdfast) => (name) => holdfast.withIdempotencyKey(randomUUID(), (tx) => count(tx, name)),
+      ),
       roundTrips: 4,
     },
     peer: { name: BY_HAND, open: onceByHand, roundTrips: 6 },
@@ -90,7 +92,7 @@ export const CALLS: Readonly<Record<string, Call>> = {
     title: 'effect without store on PostgreSQL',
     servers: ['PostgreSQL'],
     ours: {
-      open: guarded((db) => () => db.effect(randomUUID(), async () => 'done')),
+      open: guarded((holdfast) => () => holdfast.effect(randomUUID(), async () => 'done')),
       roundTrips: 2,
     },
     peer: { name: BY_HAND, open: jobByHand(0), roundTrips: 2 },
@@ -142,21 +144,21 @@ export function newName(): string {
   return `n${names++}`;
 }
 
-function guarded(toRun: (db: DatabaseGuard<pg.PoolClient>) => Run): Side['open'] {
+function guarded(toRun: (holdfast: Holdfast<pg.PoolClient>) => Run): Side['open'] {
   return async (setting) => {
-    const db = await guardPostgres(openPostgres(setting), { clock: setting.clock });
-    setting.cleanup(() => db.close());
-    return toRun(db);
+    const holdfast = await createPostgresHoldfast(openPostgres(setting), { clock: setting.clock });
+    setting.cleanup(() => holdfast.close());
+    return toRun(holdfast);
   };
 }
 
 function withLock(toNames: (name: string) => string | string[]): Side['open'] {
-  return guarded((db) => (name) => db.withLock(toNames(name), (tx) => count(tx, name)));
+  return guarded((holdfast) => (name) => holdfast.withLock(toNames(name), (tx) => count(tx, name)));
 }
 
 function job(commits: number): Side['open'] {
-  return guarded((db) => {
-    const jobs = db.defineJob(
+  return guarded((holdfast) => {
+    const jobs = holdfast.defineJob(
       'count',
       async (name: string, job) => {
         for (let at = 0; at < commits; at++) await job.saveCheckpoint(at, (tx) => count(tx, name));
@@ -214,9 +216,11 @@ function advisoryLocks(toNames: (name: string) => string[]): Side['open'] {
 }
 
 async function withLockOnMysql(setting: Setting): Promise<Run> {
-  const db = await guardMysql(openMysql(setting), { locks: await openClient(setting, 'Redis') });
-  setting.cleanup(() => db.close());
-  return (name) => db.withLock(name, (tx) => countOnMysql(tx, name));
+  const holdfast = await createMysqlHoldfast(openMysql(setting), {
+    locks: await openClient(setting, 'Redis'),
+  });
+  setting.cleanup(() => holdfast.close());
+  return (name) => holdfast.withLock(name, (tx) => countOnMysql(tx, name));
 }
 
 function getLock(setting: Setting): Run {
@@ -235,7 +239,7 @@ function getLock(setting: Setting): Run {
   };
 }
 
-function lease(server: ServerName, options?: ClientOptions): Side['open'] {
+function lease(server: ServerName, options?: LockClientOptions): Side['open'] {
   return async (setting) => {
     const locks = await openClient(setting, server, options);
     return (name) => locks.withLock(name, async () => {});
@@ -291,8 +295,8 @@ function openMysql({ urlOf, cleanup }: Setting): mysql.Pool {
 async function openClient(
   { urlOf, cleanup }: Setting,
   server: ServerName,
-  options?: ClientOptions,
-): Promise<Client> {
+  options?: LockClientOptions,
+): Promise<LockClient> {
   const locks = await connect(urlOf(server), { log: () => {}, ...options });
   cleanup(() => locks.close());
   return locks;

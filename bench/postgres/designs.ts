@@ -2,7 +2,7 @@
 import { randomUUID } from 'node:crypto';
 import { setTimeout as pause } from 'node:timers/promises';
 import pg from 'pg';
-import { guardPostgres } from '../../packages/holdfast/src/database/postgres/index.ts';
+import { createHoldfast } from '../../packages/holdfast/src/database/postgres/index.ts';
 import { holdfast, type Locks, runWith, serveLoads } from '../support/lock-client.ts';
 
 export const PROGRAM: string = import.meta.url;
@@ -32,10 +32,10 @@ async function leaseRow(connectionString: string): Promise<Locks> {
 
 async function withLock(connectionString: string): Promise<Locks> {
   const pool = new pg.Pool({ connectionString, max: 16 });
-  const db = await guardPostgres(pool);
+  const holdfast = await createHoldfast(pool);
   return {
-    run: (name, hold) => db.withLock(name, (tx) => count(tx, name, hold)),
-    close: () => db.close().then(() => pool.end()),
+    run: (name, hold) => holdfast.withLock(name, (tx) => count(tx, name, hold)),
+    close: () => holdfast.close().then(() => pool.end()),
   };
 }
 

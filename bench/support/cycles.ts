@@ -2,7 +2,7 @@
 
 import type { Kv } from '../../packages/etcd/src/kv/contract.ts';
 import { utf8 } from '../../packages/holdfast/src/base/bytes.ts';
-import type { Client } from '../../packages/holdfast/src/client/client.ts';
+import type { LockClient } from '../../packages/holdfast/src/client/client.ts';
 
 export type Cycle = (worker: number) => Promise<unknown>;
 
@@ -28,15 +28,15 @@ export async function measureRate(cycle: Cycle, atOnce: number, ms: number): Pro
   return { perSecond: times.length / seconds, medianMs: times[times.length >> 1] ?? 0 };
 }
 
-/** The lock recipe as users call it. Each worker has its own lock. */
-export function lockCycle(client: Client): Cycle {
+/** The lock primitive as users call it. Each worker has its own lock. */
+export function lockCycle(client: LockClient): Cycle {
   return async (worker) => {
     const grant = await client.acquire(`bench/${worker}`);
     await grant.release();
   };
 }
 
-/** The two transactions of the lock recipe: claim a free key on a lease, and delete it. */
+/** The two transactions of the lock primitive: claim a free key on a lease, and delete it. */
 export async function transactionCycle(kv: Kv): Promise<Cycle> {
   const { id } = await kv.grantLease({ ttlMs: 3_600_000 });
   return async (worker) => {

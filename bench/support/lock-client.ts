@@ -1,6 +1,6 @@
 /** A client process of a benchmark. It runs each load that it is sent, and answers with its samples. */
 import { setTimeout as pause } from 'node:timers/promises';
-import { type Client, connect } from '../../packages/holdfast/src/client/client.ts';
+import { connect, type LockClient } from '../../packages/holdfast/src/client/client.ts';
 
 export interface Locks {
   /** Runs `hold` under the lock. */
@@ -42,7 +42,7 @@ export async function holdfast(url: string): Promise<Locks> {
   return locksOf(await connect(url, { log: () => {} }));
 }
 
-export function locksOf(client: Client): Locks {
+export function locksOf(client: LockClient): Locks {
   return {
     run: (name, hold) => client.withLock(name, hold),
     close: () => client.close(),

@@ -6,9 +6,9 @@ import { LogKeeper } from '../../packages/byzantine/src/metadata/keeper.ts';
 import { type Update, update } from '../../packages/byzantine/src/metadata/trie.ts';
 import { generateSecretKey, parseSecretKey } from '../../packages/byzantine/src/note.ts';
 import { applyPlan } from '../../packages/byzantine/src/signer-store.ts';
+import { LIMITS } from '../../packages/holdfast/src/backend/contract.ts';
 import { systemClock } from '../../packages/holdfast/src/base/node/system.ts';
 import { connect } from '../../packages/holdfast/src/client/client.ts';
-import { LIMITS } from '../../packages/holdfast/src/engine/contract.ts';
 import type { Context } from '../../scripts/experiment.ts';
 import { quantile } from '../../test/experiments/support/child.ts';
 import { filesLine } from '../../test/support/metadata.ts';
@@ -51,7 +51,7 @@ async function openTree(
   cleanup(() => locks.close());
   const witnesses = group.open('alice');
   const keeper = new LogKeeper(locks, witnesses, key);
-  const { history } = await locks.engine.status();
+  const { history } = await locks.backend.status();
   for (let at = 0; at < leaves.length; at += LIMITS.items) {
     const changes = leaves.slice(at, at + LIMITS.items).map((leaf) => keeper.toChange(leaf));
     await applyPlan(locks, { expect: [], changes }, history);
@@ -59,7 +59,7 @@ async function openTree(
   const startMs = await time(() => keeper.load());
   // The first commit waits until the keeper has sent the leaves to the witnesses.
   const guard = await guardMetadata(keeper, { locks, witnesses, log: key.name });
-  await guard.withLock('orders/first', () => {}, { wait: '5m' });
+  await guard.withLock('orders/first', () => {}, { waitTimeout: '5m' });
   return {
     startMs,
     samples: [] as number[],

@@ -69,7 +69,7 @@ groups:
         labels:
           severity: warning
         annotations:
-          summary: "{{ $labels.job }}: the engine or a database cannot be read completely"
+          summary: "{{ $labels.job }}: the backend or a database cannot be read completely"
           description: Alerts on deadlocks, jobs and effects may be missing. The console and holdfast doctor say why.
 
       - alert: HoldfastGrantsLost

@@ -4,7 +4,7 @@ import { serve } from '@hono/node-server';
 import { desc, eq } from 'drizzle-orm';
 import { drizzle } from 'drizzle-orm/node-postgres';
 import { HoldfastError } from 'holdfast';
-import { guardPostgres } from 'holdfast/guard/postgres';
+import { createHoldfast } from 'holdfast/postgres';
 import { Hono } from 'hono';
 import { basicAuth } from 'hono/basic-auth';
 import { csrf } from 'hono/csrf';
@@ -18,19 +18,19 @@ if (!ADMIN_PASSWORD) throw new Error('set ADMIN_PASSWORD, or use npm start');
 const pool = new pg.Pool({ connectionString: DATABASE_URL });
 pool.on('error', console.error);
 const orm = drizzle(pool);
-const db = await guardPostgres(orm, { ttl: '5s', holder: REPLICA });
+const holdfast = await createHoldfast(orm, { ttl: '5s', holder: REPLICA });
 
 const book = (seat: string, customer: string) =>
-  db.withLock(`seats/${seat}`, async (tx) => {
+  holdfast.withLock(`seats/${seat}`, async (tx) => {
     if (await tx.$count(bookings, eq(bookings.seat, seat))) return 'taken';
     await tx.insert(bookings).values({ seat, customer });
     return 'booked';
   });
 
 // All replicas have this schedule, and each night one report is written.
-const nightly = db.schedule('nightly-report', '0 2 * * *', async (tx, tick) => {
+const nightly = holdfast.schedule('nightly-report', '0 2 * * *', async (tx, run) => {
   const booked = await tx.$count(bookings);
-  await tx.insert(reports).values({ at: tick.scheduledAt, booked, replica: REPLICA });
+  await tx.insert(reports).values({ at: run.scheduledAt, booked, replica: REPLICA });
 });
 
 const app = new Hono().use(csrf());
@@ -55,7 +55,7 @@ app.post('/seats/:seat', async (c) => {
 });
 
 app.use('/admin/*', basicAuth({ username: 'admin', password: ADMIN_PASSWORD }));
-const showConsole = db.console({
+const showConsole = holdfast.console({
   path: '/admin/locks',
   authorize: () => true, // basicAuth covers this path
   label: 'booking',
@@ -72,9 +72,9 @@ const server = serve({ fetch: app.fetch, hostname: '127.0.0.1', port: Number(POR
 );
 
 process.once('SIGTERM', async () => {
-  // Running requests still need `db`, so they get ten seconds to finish.
+  // Running requests still need `holdfast`, so they get ten seconds to finish.
   await once(server.close(), 'close', { signal: AbortSignal.timeout(10_000) }).catch(() => {});
-  await db.close({ drain: '10s' });
+  await holdfast.close({ drain: '10s' });
   await pool.end();
   process.exit();
 });

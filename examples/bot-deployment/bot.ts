@@ -3,11 +3,14 @@ import { readFile } from 'node:fs/promises';
 import { setTimeout as sleep } from 'node:timers/promises';
 import Database from 'better-sqlite3';
 import { connect, HoldfastError } from 'holdfast';
-import { guardSqlite } from 'holdfast/guard/sqlite';
+import { createHoldfast } from 'holdfast/sqlite';
 
 await using locks = await connect('./locks', { ttl: '3s' });
 // A record must last as long as its message, and this inbox is never emptied.
-await using db = await guardSqlite(() => new Database('bot.db'), { locks, rememberFor: '36500d' });
+await using holdfast = await createHoldfast(() => new Database('bot.db'), {
+  locks,
+  retention: '36500d',
+});
 
 await locks.election('bot').lead(async ({ signal }) => {
   for (let line = 0; !signal.aborted; ) {
@@ -17,7 +20,7 @@ await locks.election('bot').lead(async ({ signal }) => {
       continue;
     }
     try {
-      await db.effect(`message-${line}`, () => answer(message), { timeLimit: '10s' });
+      await holdfast.effect(`message-${line}`, () => answer(message), { timeout: '10s' });
     } catch (error) {
       if (!HoldfastError.is(error) || !['in-doubt', 'cancelled'].includes(error.code)) throw error;
       console.log(`skips "${message}", which may already have an answer`);

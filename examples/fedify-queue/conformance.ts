@@ -2,8 +2,8 @@
 // key takes two seconds to handle, which gives the later ones a real chance to overtake it.
 import { setTimeout as sleep } from 'node:timers/promises';
 import { getRandomKey, testMessageQueue } from '@fedify/testing';
-import type { DatabaseGuard } from 'holdfast';
-import { guardPostgres } from 'holdfast/guard/postgres';
+import type { Holdfast } from 'holdfast';
+import { createHoldfast } from 'holdfast/postgres';
 import pg from 'pg';
 import { HoldfastQueue } from './queue.ts';
 
@@ -19,18 +19,18 @@ class SlowQueue<Tx> extends HoldfastQueue<Tx> {
 const Queue = process.argv.includes('--slow') ? SlowQueue : HoldfastQueue;
 const name = getRandomKey('queue');
 const pool = new pg.Pool({ connectionString: process.env.DATABASE_URL }).on('error', console.error);
-const guards: DatabaseGuard<pg.PoolClient>[] = [];
+const guards: Holdfast<pg.PoolClient>[] = [];
 
 await testMessageQueue(
   // The suite opens two queues. Each gets its own guard, so they act as separate workers.
   async () => {
-    const db = await guardPostgres(pool);
-    guards.push(db);
-    return new Queue(db, { name });
+    const holdfast = await createHoldfast(pool);
+    guards.push(holdfast);
+    return new Queue(holdfast, { name });
   },
   async ({ controller }) => {
     controller.abort();
-    await Promise.all(guards.map((db) => db.close()));
+    await Promise.all(guards.map((holdfast) => holdfast.close()));
     await pool.end();
   },
   { testOrderingKey: true },

@@ -7,7 +7,7 @@ import { json } from 'node:stream/consumers';
 import { setTimeout as sleep } from 'node:timers/promises';
 import { createFederation, generateCryptoKeyPair, MemoryKvStore } from '@fedify/fedify';
 import { Create, Delete } from '@fedify/vocab';
-import { guardPostgres } from 'holdfast/guard/postgres';
+import { createHoldfast } from 'holdfast/postgres';
 import pg from 'pg';
 import { HoldfastQueue } from './queue.ts';
 
@@ -30,10 +30,10 @@ await once(remote.listen(0, '127.0.0.1'), 'listening');
 const remoteUrl = `http://127.0.0.1:${(remote.address() as AddressInfo).port}`;
 
 const pool = new pg.Pool({ connectionString: process.env.DATABASE_URL }).on('error', console.error);
-const db = await guardPostgres(pool);
+const holdfast = await createHoldfast(pool);
 const federation = createFederation<void>({
   kv: new MemoryKvStore(),
-  queue: new HoldfastQueue(db),
+  queue: new HoldfastQueue(holdfast),
   allowPrivateAddress: true, // only because the remote server runs on this machine
 });
 
@@ -51,5 +51,5 @@ for (const Activity of [Create, Delete]) {
 
 await once(remote, 'close');
 console.log(`deleted posts that are still visible: ${posts.size}`);
-await db.close({ drain: '10s' });
+await holdfast.close({ drain: '10s' });
 await pool.end();

@@ -6,7 +6,7 @@ import type {
   MessageQueueEnqueueOptions,
   MessageQueueListenOptions,
 } from '@fedify/fedify';
-import type { DatabaseGuard, JobHandle } from 'holdfast';
+import type { Holdfast, JobHandle } from 'holdfast';
 
 const KEY_LENGTH_MAX = 512;
 
@@ -20,15 +20,15 @@ export interface HoldfastQueueOptions {
 export class HoldfastQueue<Tx> implements MessageQueue {
   /** A large list is stored in several batches, so an error can leave part of it enqueued. */
   readonly atomicEnqueueMany = false;
-  readonly #db: DatabaseGuard<Tx>;
+  readonly #holdfast: Holdfast<Tx>;
   readonly #concurrency: number | undefined;
   readonly #jobs: JobHandle<Tx, unknown, unknown, number>;
 
-  constructor(db: DatabaseGuard<Tx>, { name = 'fedify', concurrency }: HoldfastQueueOptions = {}) {
-    this.#db = db;
+  constructor(holdfast: Holdfast<Tx>, { name = 'fedify', concurrency }: HoldfastQueueOptions = {}) {
+    this.#holdfast = holdfast;
     this.#concurrency = concurrency;
     // There's no handler yet, so a process that never calls `listen` only enqueues.
-    this.#jobs = db.defineJob<unknown>(name);
+    this.#jobs = holdfast.defineJob<unknown>(name);
   }
 
   enqueue(message: unknown, options?: MessageQueueEnqueueOptions): Promise<void> {
@@ -52,7 +52,7 @@ export class HoldfastQueue<Tx> implements MessageQueue {
     { signal = new AbortController().signal }: MessageQueueListenOptions = {},
   ): Promise<void> {
     if (signal.aborted) return;
-    const worker = this.#db.defineJob(
+    const worker = this.#holdfast.defineJob(
       this.#jobs.name,
       async (message: unknown) => {
         await handler(message);

@@ -2,7 +2,7 @@
 import { once } from 'node:events';
 import { serve } from '@hono/node-server';
 import { HoldfastError } from 'holdfast';
-import { guardPostgres } from 'holdfast/guard/postgres';
+import { createHoldfast } from 'holdfast/postgres';
 import { Hono } from 'hono';
 import pg from 'pg';
 
@@ -10,8 +10,8 @@ const { PORT = '3000', PROVIDER_URL = 'http://127.0.0.1:8080' } = process.env;
 
 const pool = new pg.Pool({ connectionString: process.env.DATABASE_URL });
 pool.on('error', console.error);
-const db = await guardPostgres(pool, { ttl: '3s' });
-await db.withLock('schema', (tx) =>
+const holdfast = await createHoldfast(pool, { ttl: '3s' });
+await holdfast.withLock('schema', (tx) =>
   tx.query('create table if not exists payments (id text, cents int)'),
 );
 
@@ -23,7 +23,7 @@ async function charge(cents: number, key: string, signal: AbortSignal): Promise<
 }
 
 // As a job, the payment is stored even if this process dies and the client never returns.
-const payments = db.defineJob('payment', (cents: number, job) =>
+const payments = holdfast.defineJob('payment', (cents: number, job) =>
   job.effect(
     `payment/${job.id}`,
     ({ payload, idempotencyKey, signal }) => charge(payload, idempotencyKey, signal),
@@ -44,7 +44,10 @@ const app = new Hono().post('/payments/:cents{[0-9]{1,8}}', async (c) => {
   if (!/^[\w-]{1,100}$/.test(key)) return c.text('Please send an Idempotency-Key.', 400);
   try {
     const cents = Number(c.req.param('cents'));
-    return c.json(await payments.enqueueAndWait(cents, { id: `${user}/${key}`, wait: '10s' }), 201);
+    return c.json(
+      await payments.enqueueAndWait(cents, { id: `${user}/${key}`, waitTimeout: '10s' }),
+      201,
+    );
   } catch (error) {
     if (!HoldfastError.is(error)) throw error;
     if (error.code === 'idempotency-conflict')
@@ -58,8 +61,8 @@ const server = serve({ fetch: app.fetch, hostname: '127.0.0.1', port: Number(POR
 );
 
 process.once('SIGTERM', async () => {
-  // Running requests still need `db`, so they get ten seconds to finish.
+  // Running requests still need `holdfast`, so they get ten seconds to finish.
   await once(server.close(), 'close', { signal: AbortSignal.timeout(10_000) }).catch(() => {});
-  await db.close({ drain: '15s' });
+  await holdfast.close({ drain: '15s' });
   await pool.end();
 });

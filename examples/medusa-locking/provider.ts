@@ -3,15 +3,15 @@ import type { Knex } from '@medusajs/framework/mikro-orm/knex';
 import type { ILockingProvider, LoaderOptions } from '@medusajs/framework/types';
 import { ModuleProvider, Modules } from '@medusajs/framework/utils';
 import { type CanFollow, followQueries } from 'holdfast/follow';
-import { type DatabaseGuard, guardPostgres } from 'holdfast/guard/postgres';
+import { createHoldfast, type Holdfast } from 'holdfast/postgres';
 
 type Keys = string | string[];
 type Args = { ownerId?: string | null; expire?: number; awaitQueue?: boolean };
 
-let db: DatabaseGuard<unknown> & CanFollow;
+let holdfast: Holdfast<unknown> & CanFollow;
 
 async function open({ container }: LoaderOptions) {
-  db = await guardPostgres(container.resolve<Knex>('__pg_connection__'), {
+  holdfast = await createHoldfast(container.resolve<Knex>('__pg_connection__'), {
     follow: followQueries(),
   });
 }
@@ -19,27 +19,31 @@ async function open({ container }: LoaderOptions) {
 class HoldfastLocking implements ILockingProvider {
   static identifier = 'holdfast';
 
-  shutdown = () => db.close({ drain: '10s' });
+  shutdown = () => holdfast.close({ drain: '10s' });
 
   execute<T>(keys: Keys, job: (signal: AbortSignal) => Promise<T>, { timeout = 5 } = {}) {
-    return db.follow(keys, ({ signal }) => job(signal), { wait: `${timeout}s` });
+    return holdfast.follow(keys, ({ signal }) => job(signal), { waitTimeout: `${timeout}s` });
   }
 
   async acquire(keys: Keys, { ownerId, expire, awaitQueue }: Args = {}) {
     const terms = { owner: ownerId ?? '*', ttl: expire ? `${expire}s` : null };
-    const wait = awaitQueue ? undefined : 0;
-    await db.locks.ownedLocks.acquire(keys, { ...terms, wait, reentrant: Boolean(ownerId) });
+    const waitTimeout = awaitQueue ? undefined : 0;
+    await holdfast.locks.ownedLocks.acquire(keys, {
+      ...terms,
+      waitTimeout,
+      reentrant: Boolean(ownerId),
+    });
   }
 
   async release(keys: Keys, { ownerId }: Args = {}) {
-    const releaseAs = (owner: string) => db.locks.ownedLocks.release(keys, { owner });
+    const releaseAs = (owner: string) => holdfast.locks.ownedLocks.release(keys, { owner });
     // Medusa lets any owner release a lock that has none.
     return (await releaseAs(ownerId ?? '*')) || (Boolean(ownerId) && releaseAs('*'));
   }
 
   async releaseAll({ ownerId }: Args = {}) {
-    for (const { name, owner } of await db.locks.ownedLocks.list())
-      if (!ownerId || owner === ownerId) await db.locks.ownedLocks.release(name, { owner });
+    for (const { name, owner } of await holdfast.locks.ownedLocks.list())
+      if (!ownerId || owner === ownerId) await holdfast.locks.ownedLocks.release(name, { owner });
   }
 }
 

@@ -1,5 +1,5 @@
-// Each replica of the service runs this. On the first of the month, a tick starts one job for each customer.
-import { guardPostgres } from 'holdfast/guard/postgres';
+// Each replica of the service runs this. On the first of the month, a run starts one job for each customer.
+import { createHoldfast } from 'holdfast/postgres';
 import pg from 'pg';
 
 const CUSTOMERS = ['ada', 'ben', 'eva'];
@@ -7,8 +7,8 @@ const { PROVIDER_URL = 'http://127.0.0.1:8080' } = process.env;
 
 const pool = new pg.Pool({ connectionString: process.env.DATABASE_URL });
 pool.on('error', console.error);
-const db = await guardPostgres(pool, { ttl: '3s' });
-await db.withLock('schema', (tx) =>
+const holdfast = await createHoldfast(pool, { ttl: '3s' });
+await holdfast.withLock('schema', (tx) =>
   tx.query('create table if not exists bills (month text, customer text, payment text)'),
 );
 
@@ -19,7 +19,7 @@ async function pay(customer: string, key: string, signal: AbortSignal): Promise<
   return await answer.text();
 }
 
-const invoices = db.defineJob('invoice', (due: { month: string; customer: string }, job) =>
+const invoices = holdfast.defineJob('invoice', (due: { month: string; customer: string }, job) =>
   job.effect(
     `charge/${job.id}`,
     ({ payload, idempotencyKey, signal }) => pay(payload.customer, idempotencyKey, signal),
@@ -33,12 +33,12 @@ const invoices = db.defineJob('invoice', (due: { month: string; customer: string
   ),
 );
 
-db.schedule('billing', '0 2 1 * *', async (tx, tick) => {
-  const month = tick.scheduledAt.toISOString().slice(0, 7);
+holdfast.schedule('billing', '0 2 1 * *', async (tx, run) => {
+  const month = run.scheduledAt.toISOString().slice(0, 7);
   // Finished ids are forgotten after 30 days, and a month can be longer. The bills stay.
   const { rows } = await tx.query('select customer from bills where month = $1', [month]);
   const unbilled = CUSTOMERS.filter((name) => !rows.some((row) => row.customer === name));
-  // The id names the month and not the tick, so a second tick in this month starts no second job.
+  // The id names the month and not the run, so a second run in this month starts no second job.
   await invoices.enqueueMany(
     unbilled.map((customer) => ({ id: `${month}/${customer}`, payload: { month, customer } })),
     { tx },
@@ -47,6 +47,6 @@ db.schedule('billing', '0 2 1 * *', async (tx, tick) => {
 console.log('waits for the first of the month');
 
 process.once('SIGTERM', async () => {
-  await db.close({ drain: '20s' });
+  await holdfast.close({ drain: '20s' });
   await pool.end();
 });

@@ -11,7 +11,7 @@ await using locks = await connect(process.env.HOLDFAST_URL ?? './locks');
 await using pages = await guardFiles('./pages', { locks, lock: 'pages/{name}' });
 await using outbox = await openPurgeOutbox('./outbox', regions);
 // A region that was cut off gets the purges that it has missed.
-await outbox.repeat();
+await outbox.retry();
 
 const change = await pages.withLock('pages/news', async (files, grant) => {
   await files.write('news.json', JSON.stringify({ token: grant.token, text }));

@@ -4,7 +4,7 @@ import { randomUUID } from 'node:crypto';
 import { once } from 'node:events';
 import { setTimeout as sleep } from 'node:timers/promises';
 import { serve } from '@hono/node-server';
-import { guardPostgres } from 'holdfast/guard/postgres';
+import { createHoldfast } from 'holdfast/postgres';
 import { Hono } from 'hono';
 import pg from 'pg';
 
@@ -13,8 +13,10 @@ const { PORT = '3000' } = process.env;
 
 const pool = new pg.Pool({ connectionString: process.env.DATABASE_URL });
 pool.on('error', console.error);
-const db = await guardPostgres(pool, { ttl: '3s' });
-await db.withLock('schema', (tx) => tx.query('create table if not exists products (name text)'));
+const holdfast = await createHoldfast(pool, { ttl: '3s' });
+await holdfast.withLock('schema', (tx) =>
+  tx.query('create table if not exists products (name text)'),
+);
 
 /** Stands for a request to your source. */
 async function download(file: string, page: number, signal: AbortSignal): Promise<string> {
@@ -26,7 +28,7 @@ function insert(tx: pg.PoolClient, name: string): Promise<unknown> {
   return tx.query('insert into products values ($1)', [name]);
 }
 
-const imports = db.defineJob(
+const imports = holdfast.defineJob(
   'import',
   async ({ file }: { file: string }, job) => {
     for (let page = job.checkpoint; page < PAGES; page++) {
@@ -60,8 +62,8 @@ const server = serve({ fetch: app.fetch, hostname: '127.0.0.1', port: Number(POR
 );
 
 process.once('SIGTERM', async () => {
-  // Running requests still need `db`, so they get ten seconds to finish.
+  // Running requests still need `holdfast`, so they get ten seconds to finish.
   await once(server.close(), 'close', { signal: AbortSignal.timeout(10_000) }).catch(() => {});
-  await db.close({ drain: '15s' });
+  await holdfast.close({ drain: '15s' });
   await pool.end();
 });

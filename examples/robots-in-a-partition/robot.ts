@@ -8,7 +8,7 @@ const name = process.argv[2] ?? 'robot-1';
 
 await using locks = await connect(HOLDFAST_URL, { ttl: '5s', holder: name });
 const onWait = () => console.log('waits for the pad');
-await using grant = await locks.acquire('pad', { wait: '1h', onWait });
+await using grant = await locks.acquire('pad', { waitTimeout: '1h', onWait });
 console.log(`has the pad with token ${grant.token}`);
 
 const pad = createConnection(Number(PAD_PORT), PAD_HOST);

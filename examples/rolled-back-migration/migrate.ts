@@ -1,6 +1,6 @@
 // Changes the databases of two services to cents, or back to euros. Both must use the same unit.
 import { connect } from 'holdfast';
-import { guardPostgres } from 'holdfast/guard/postgres';
+import { createHoldfast } from 'holdfast/postgres';
 import pg from 'pg';
 
 const STEPS = {
@@ -16,8 +16,8 @@ const services = { orders: await open(ORDERS_URL), billing: await open(BILLING_U
 
 await locks.election('migration').run(
   async (leadership) => {
-    for (const [service, db] of Object.entries(services)) {
-      await db.enter(leadership, async (tx) => {
+    for (const [service, holdfast] of Object.entries(services)) {
+      await holdfast.withFence(leadership, async (tx) => {
         const { fields } = await tx.query('select * from price limit 0');
         if (fields[0]?.name !== unit) await tx.query(STEPS[unit]);
       });
@@ -32,5 +32,5 @@ async function open(connectionString: string) {
   const pool = new pg.Pool({ connectionString, allowExitOnIdle: true });
   pool.on('error', console.error);
   await pool.query('create table if not exists price as select 20 as euros');
-  return await guardPostgres(pool, { lock: 'migration' });
+  return await createHoldfast(pool, { lock: 'migration' });
 }

@@ -1,13 +1,13 @@
 // Refreshes a login that several processes share.
-import { guardPostgres } from 'holdfast/guard/postgres';
+import { createHoldfast } from 'holdfast/postgres';
 import pg from 'pg';
 
 const { PROVIDER_URL = 'http://127.0.0.1:8080' } = process.env;
 
 const pool = new pg.Pool({ connectionString: process.env.DATABASE_URL });
 pool.on('error', console.error);
-const db = await guardPostgres(pool, { ttl: '3s' });
-await db.withLock('schema', (tx) =>
+const holdfast = await createHoldfast(pool, { ttl: '3s' });
+await holdfast.withLock('schema', (tx) =>
   tx.query("create table if not exists login as select 1 as version, 'first-login' as token"),
 );
 
@@ -16,7 +16,7 @@ const [{ version, token }] = (await pool.query('select version, token from login
 class TooManyRequests extends Error {}
 
 // All processes that have read this version share one call.
-await db.effect(
+await holdfast.effect(
   `refresh/${version}`,
   async () => {
     // The request gets no signal, because even a late answer has the only valid token.
@@ -38,10 +38,10 @@ await db.effect(
     hadNoEffect: (error) =>
       error instanceof TooManyRequests ||
       ['ECONNREFUSED', 'ENOTFOUND', 'EAI_AGAIN'].includes(Object(error).cause?.code),
-    timeLimit: '3s',
+    timeout: '3s',
   },
 );
 console.log('has refreshed the login');
 
-await db.close();
+await holdfast.close();
 await pool.end();

@@ -17,14 +17,14 @@ await using leadership = await locks.election('orders').campaign();
 console.log(`leads with token ${leadership.token}`);
 
 for (const order of process.argv.slice(2)) {
-  await bucket.enter(leadership, async (objects) => {
+  await bucket.withFence(leadership, async (objects) => {
     const accepted = (await objects.read('accepted')) ?? '';
     await objects.write('accepted', `${accepted}${order}\n`);
   });
   console.log(`confirms ${order}`);
 }
 
-const list = await bucket.enter(leadership, (objects) => objects.read('accepted'));
+const list = await bucket.withFence(leadership, (objects) => objects.read('accepted'));
 console.log(
   `finds [${String(list ?? '')
     .trim()

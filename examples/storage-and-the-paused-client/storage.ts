@@ -21,7 +21,7 @@ const app = new Hono().on(['GET', 'PUT'], '/list', async (c) => {
     }
     return await readFile('list.txt', 'utf8');
   };
-  return c.text(await guard.enter(c.req.raw, work, { resource: 'list', response: c }));
+  return c.text(await guard.withFence(c.req.raw, work, { resource: 'list', response: c }));
 });
 
 serve({ fetch: app.fetch, hostname: '127.0.0.1', port }, () => console.log(`listens on ${port}`));

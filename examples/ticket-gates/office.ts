@@ -15,7 +15,7 @@ const app = new Hono().on(['GET', 'PUT'], '/tickets/:id{[0-9]+}', async (c) => {
     if (c.req.method === 'PUT') await writeFile(ticket, 'used', { flush: true });
     return existsSync(ticket) ? 'used' : 'valid';
   };
-  return c.text(await guard.enter(c.req.raw, work, { resource: ticket, response: c }));
+  return c.text(await guard.withFence(c.req.raw, work, { resource: ticket, response: c }));
 });
 
 serve({ fetch: app.fetch, hostname: '127.0.0.1', port }, () => console.log(`listens on ${port}`));

@@ -9,7 +9,7 @@ const locks = await connect(process.env.HOLDFAST_URL ?? './locks');
 const app = new Hono().put('/accounts/:account/name/:name{[a-z]+}', async (c) => {
   const { account, name } = c.req.param();
   try {
-    await locks.unique(`users/${name}`).claim(account, { wait: '3s' });
+    await locks.unique(`users/${name}`).claim(account, { waitTimeout: '3s' });
     return c.text('is yours');
   } catch (error) {
     if (HoldfastError.is(error, 'already-exists')) return c.text('is taken', 409);

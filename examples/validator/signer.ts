@@ -17,7 +17,7 @@ await appendFile('journal', '');
 const app = new Hono();
 app.get('/last', async (c) => {
   const work = () => readFile('journal', 'utf8');
-  const journal = await guard.enter(c.req.raw, work, { resource: 'validator', response: c });
+  const journal = await guard.withFence(c.req.raw, work, { resource: 'validator', response: c });
   return c.json(Number(journal.trim().split('\n').at(-1)?.split(' ')[0]));
 });
 app.put('/blocks/:height/:hash', async (c) => {
@@ -27,7 +27,7 @@ app.put('/blocks/:height/:hash', async (c) => {
     await appendFile('journal', `${block} ${signature}\n`, { flush: true });
     return signature;
   };
-  return c.text(await guard.enter(c.req.raw, work, { resource: 'validator', response: c }));
+  return c.text(await guard.withFence(c.req.raw, work, { resource: 'validator', response: c }));
 });
 
 serve({ fetch: app.fetch, hostname: '127.0.0.1', port }, () => console.log(`listens on ${port}`));

@@ -4,19 +4,19 @@ import { ConfigService, Logger, ProcessContext, TransactionalConnection } from '
 import { CronTime } from 'cron-time-generator';
 import type { Job } from 'holdfast';
 import { type CanFollow, followQueries } from 'holdfast/follow';
-import { type DatabaseGuard, guardPostgres } from 'holdfast/guard/postgres';
+import { createHoldfast, type Holdfast } from 'holdfast/postgres';
 
 export class HoldfastScheduler implements SchedulerStrategy {
   injector!: Injector;
-  db!: DatabaseGuard<unknown> & CanFollow;
+  holdfast!: Holdfast<unknown> & CanFollow;
 
   async init(injector: Injector) {
     const { rawConnection } = injector.get(TransactionalConnection);
     this.injector = injector;
-    this.db = await guardPostgres(rawConnection, { follow: followQueries() });
+    this.holdfast = await createHoldfast(rawConnection, { follow: followQueries() });
   }
 
-  destroy = () => this.db.close({ drain: '10s' });
+  destroy = () => this.holdfast.close({ drain: '10s' });
 
   registerTask(task: ScheduledTask) {
     const all = this.injector.get(ConfigService).schedulerOptions;
@@ -24,16 +24,16 @@ export class HoldfastScheduler implements SchedulerStrategy {
     const { schedule, timeout = '60s', timezone = all.timezone } = task.options;
     const cron = typeof schedule === 'function' ? schedule(CronTime) : schedule;
     const run = (_: unknown, job: Job<unknown>) =>
-      this.db
+      this.holdfast
         .follow(job, () => task.execute(this.injector))
         .catch((error) => {
           Logger.error(`Scheduled task "${task.id}" failed: ${error}`);
           throw error;
         });
     // Vendure's tasks do not expect that an interrupted run is repeated.
-    this.db.defineJob(task.id, run, {
+    this.holdfast.defineJob(task.id, run, {
       cron,
-      timeLimit: timeout,
+      timeout: timeout,
       timeZone: timezone,
       atMostOnce: true,
     });
@@ -43,29 +43,31 @@ export class HoldfastScheduler implements SchedulerStrategy {
   executeTask = () => () => {};
 
   async triggerTask({ id }: ScheduledTask) {
-    const { last } = (await this.db.schedules.list()).find(({ name }) => name === id) ?? {};
+    const { last } = (await this.holdfast.schedules.list()).find(({ name }) => name === id) ?? {};
     // With `atMostOnce`, running a failed task again takes a confirmation, which is what the dashboard's button means.
-    if (last?.state === 'failed') await this.db.jobs.retry(id, last.id, { force: true });
-    else await this.db.schedules.trigger(id, { extra: true });
+    if (last?.state === 'failed') await this.holdfast.jobs.retry(id, last.id, { force: true });
+    else await this.holdfast.schedules.trigger(id, { extra: true });
   }
 
   async updateTask({ id, enabled }: { id: string; enabled?: boolean }) {
-    await this.db.schedules[enabled === false ? 'pause' : 'resume'](id);
+    await this.holdfast.schedules[enabled === false ? 'pause' : 'resume'](id);
     return (await this.getTask(id))!;
   }
 
   getTask = async (id: string) => (await this.getTasks()).find((task) => task.id === id);
 
   async getTasks() {
-    const reports = (await this.db.schedules.list()).map(async ({ name: id, isPaused, last }) => {
-      const { items } = await this.db.schedules.history(id);
-      const ended = items.find(({ state }) => state === 'completed' || state === 'failed');
-      const result = ended && (await this.db.jobs.get(id, ended.id))?.result;
-      const lastExecutedAt = ended ? new Date(ended.updatedAtMs) : null;
-      const lastResult = ended?.state === 'failed' ? { error: ended.error } : (result ?? null);
-      const isRunning = last?.state === 'running';
-      return { id, lastExecutedAt, lastResult, isRunning, enabled: !isPaused };
-    });
+    const reports = (await this.holdfast.schedules.list()).map(
+      async ({ name: id, isPaused, last }) => {
+        const { items } = await this.holdfast.schedules.history(id);
+        const ended = items.find(({ state }) => state === 'completed' || state === 'failed');
+        const result = ended && (await this.holdfast.jobs.get(id, ended.id))?.result;
+        const lastExecutedAt = ended ? new Date(ended.updatedAtMs) : null;
+        const lastResult = ended?.state === 'failed' ? { error: ended.error } : (result ?? null);
+        const isRunning = last?.state === 'running';
+        return { id, lastExecutedAt, lastResult, isRunning, enabled: !isPaused };
+      },
+    );
     return await Promise.all(reports);
   }
 }

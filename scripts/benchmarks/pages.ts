@@ -150,7 +150,7 @@ between the attempts of a process.
 
 ## Long queues
 
-![The time of a hand-over, by engine and number of waiters](charts/waiters.svg)
+![The time of a hand-over, by backend and number of waiters](charts/waiters.svg)
 
 On Redis and PostgreSQL the waiters are in eight processes, and otherwise in one.
 

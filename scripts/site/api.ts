@@ -9,8 +9,8 @@ export interface ApiPage {
   readonly text: string;
 }
 
-const PROVISIONAL_NOTICE =
-  '\n\n> **Provisional:** this [may change](/stability.md) in a minor release.';
+const EXPERIMENTAL_NOTICE =
+  '\n\n> **Experimental:** this [may change](/stability.md) in a minor release.';
 
 /** These sections only repeat the signature above them. */
 const REPEATED =
@@ -28,10 +28,10 @@ export function readApiPages(): ApiPage[] {
   }));
   const toLink = (file: string): string => `/${modules.find(({ from }) => from === file)?.route}`;
   return modules.map(({ name, about, isStable, source, from, route }) => {
-    const notice = isStable ? '' : PROVISIONAL_NOTICE;
+    const notice = isStable ? '' : EXPERIMENTAL_NOTICE;
     const text = shorten(readFileSync(`site/.cache/api/${from}`, 'utf8'))
       .replace(/^# .*/, `# ${name} {:#entry-point:}\n\n${about}.${notice}`)
-      .replaceAll('**`Beta`**', isStable ? '**Provisional.**' : '')
+      .replaceAll('**`Beta`**', isStable ? '**Experimental.**' : '')
       .replace(/(?<=\]\()[\w.-]+\.md/g, toLink);
     return { source, route, text: markUnexported(text, readFileSync(source, 'utf8')) };
   });

@@ -54,7 +54,7 @@ function stagePages(): void {
   for (const [path, text] of makeLlmsFiles(pages, sections)) stage(`public/${path}`, text);
   for (const [path, source] of assets) cpSync(source, `${STAGED}/public/${path}`);
   stage('sidebar.json', JSON.stringify(sections));
-  cpSync('packages/console/dist/lab', `${STAGED}/public/lab`, { recursive: true });
+  cpSync('packages/console/dist/simulator', `${STAGED}/public/simulator`, { recursive: true });
   cpSync('packages/console/src/icon.svg', `${STAGED}/public/icon.svg`);
 }
 

@@ -27,18 +27,18 @@ const SECTIONS: Readonly<Record<string, readonly string[]>> = {
     'guarantees',
     'stability',
     'benchmarks',
-    'laboratory',
+    'simulator',
   ],
   Coordinate: inFolder('guides', 'locks schedules delays-and-ordering leader limits queues'),
   'Other stores': inFolder('guides', 'mysql sqlite mongodb files redis'),
   Tools: inFolder('guides', 'frameworks testing console command-line'),
   Production: [
-    ...inFolder('production', 'engines platforms permissions poolers shutdown monitoring'),
+    ...inFolder('production', 'backends platforms permissions poolers shutdown monitoring'),
     'production/',
   ],
   'Coming from': ['from/redlock', 'from/'],
-  // A new guide begins as provisional, like its feature.
-  Provisional: [...inFolder('guides', 'follow spread'), 'guides/'],
+  // A new guide begins as experimental, like its feature.
+  Experimental: [...inFolder('guides', 'follow spread'), 'guides/'],
   Examples: ['examples/index', 'examples/'],
   Reference: ['reference/api/index', 'reference/commands', 'reference/errors', 'reference/'],
   API: ['reference/api/'],

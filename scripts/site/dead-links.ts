@@ -13,7 +13,7 @@ export function findDeadLinks(files: ReadonlyMap<string, string>): string[] {
   const isAlive = ({ protocol, pathname, hash }: URL): boolean => {
     if (protocol !== 'file:') return true;
     const text = files.get(decodeURIComponent(pathname).replace(/\/$/, '/index.html'));
-    // The laboratory has routes such as `#/run`.
+    // The simulator has routes such as `#/run`.
     const id = decodeURIComponent(hash.replace(/^#(\/.*)?/, ''));
     return text !== undefined && (id === '' || text.includes(` id="${id}"`));
   };

@@ -50,7 +50,7 @@ export default defineConfig({
       },
       { text: 'Examples', link: '/examples/', activeMatch: '^/examples/' },
       { text: 'Reference', link: '/reference/api/', activeMatch: '^/reference/' },
-      { text: 'Laboratory', link: '/lab/', target: '_self' },
+      { text: 'Simulator', link: '/simulator/', target: '_self' },
     ],
     sidebar: {
       '/': sections.filter(

@@ -1,9 +1,13 @@
-/** Compiles every kind of program that the advisor of the laboratory recommends. */
+/** Compiles every kind of program that the advisor of the simulator recommends. */
 import { mkdirSync, mkdtempSync, rmSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { expect, onTestFinished, test } from 'vitest';
-import { makePlan } from '../../packages/lab/src/advisor/plan.ts';
-import { RESOURCES, type Situation, USUAL } from '../../packages/lab/src/advisor/situation.ts';
+import { makePlan } from '../../packages/simulator/src/advisor/plan.ts';
+import {
+  RESOURCES,
+  type Situation,
+  USUAL,
+} from '../../packages/simulator/src/advisor/situation.ts';
 import { tool } from '../../scripts/tool.mjs';
 
 const OF_THE_READER = `

@@ -13,12 +13,12 @@ import {
   refusedCall,
   ServerFixture,
 } from '../../packages/etcd/test/security/server-fixture.ts';
+import { copy } from '../../packages/holdfast/src/backend/copy.ts';
+import { openMemoryBackend } from '../../packages/holdfast/src/backend/memory.ts';
 import { utf8 } from '../../packages/holdfast/src/base/bytes.ts';
 import { beginHistory } from '../../packages/holdfast/src/cli/store/begin-history.ts';
-import { type Client, connect } from '../../packages/holdfast/src/client/client.ts';
+import { connect, type LockClient } from '../../packages/holdfast/src/client/client.ts';
 import type { Grant } from '../../packages/holdfast/src/client/grant.ts';
-import { copy } from '../../packages/holdfast/src/engine/copy.ts';
-import { openMemoryEngine } from '../../packages/holdfast/src/engine/memory.ts';
 import { type FileGuard, guardFiles } from '../../packages/holdfast/src/guard/file/index.ts';
 
 let root: string;
@@ -31,7 +31,7 @@ afterEach(async () => {
   rmSync(root, { recursive: true, force: true });
 });
 
-async function client(target: Parameters<typeof connect>[0]): Promise<Client> {
+async function client(target: Parameters<typeof connect>[0]): Promise<LockClient> {
   const locks = await connect(target);
   closing.push(() => locks.close());
   return locks;
@@ -52,7 +52,7 @@ describe('locks that were deleted while the guarded data stayed', () => {
     for (let i = 0; i < 5; i++) await (await previous.acquire('orders')).release();
     old = await previous.acquire('orders');
     oldText = String(old);
-    await directory.enter(old, (dir) => dir.write('a.txt', 'old'));
+    await directory.withFence(old, (dir) => dir.write('a.txt', 'old'));
     await previous.close();
     rmSync(join(root, 'locks'), { recursive: true });
   });
@@ -62,7 +62,7 @@ describe('locks that were deleted while the guarded data stayed', () => {
     const { lock, authorityName } = grant;
     for (const shown of [grant, { lock, authorityName, token: old.token + 100 }]) {
       await expect(
-        directory.enter(shown, (dir) => dir.write('a.txt', 'new')),
+        directory.withFence(shown, (dir) => dir.write('a.txt', 'new')),
       ).rejects.toMatchObject({
         code: 'backend-mismatch',
         message: expect.stringMatching(
@@ -71,7 +71,7 @@ describe('locks that were deleted while the guarded data stayed', () => {
       });
     }
     // Control: without the name of the authority, a higher token is accepted, whoever issued it.
-    await directory.enter({ lock, token: old.token + 100 }, (dir) => dir.write('a.txt', 'new'));
+    await directory.withFence({ lock, token: old.token + 100 }, (dir) => dir.write('a.txt', 'new'));
   });
 
   it('a new store that took the place of the old one goes on above its tokens', async () => {
@@ -80,22 +80,22 @@ describe('locks that were deleted while the guarded data stayed', () => {
     await operator.close();
     const grant = await (await client(store())).acquire('orders');
     expect(grant.token).toBeGreaterThan(old.token);
-    await directory.enter(grant, (dir) => dir.write('a.txt', 'new'));
-    const late = directory.enter(oldText, (dir) => dir.write('a.txt', 'late'));
+    await directory.withFence(grant, (dir) => dir.write('a.txt', 'new'));
+    const late = directory.withFence(oldText, (dir) => dir.write('a.txt', 'late'));
     await expect(late).rejects.toMatchObject({ code: 'stale-token' });
   });
 });
 
 it('a copy of the store is the same authority, with higher tokens', async () => {
-  const [source, target] = [openMemoryEngine(), openMemoryEngine()];
+  const [source, target] = [openMemoryBackend(), openMemoryBackend()];
   closing.push(() => Promise.all([source.close(), target.close()]));
   await using guard = await guardFiles(join(root, 'data'), { lock: 'x' });
   const locks = await connect(source);
-  await guard.enter(await locks.acquire('x'), (dir) => dir.write('a.txt', 'old'));
+  await guard.withFence(await locks.acquire('x'), (dir) => dir.write('a.txt', 'old'));
   await locks.close();
   await copy(source, target);
   const grant = await (await client(target)).acquire('x');
-  expect(String(await guard.enter(grant, (dir) => dir.read('a.txt')))).toBe('old');
+  expect(String(await guard.withFence(grant, (dir) => dir.read('a.txt')))).toBe('old');
 });
 
 describe('a server with users', () => {
@@ -112,7 +112,7 @@ describe('a server with users', () => {
     const nameFor = async (user: string, password: string): Promise<string | undefined> => {
       const login = `${encodeURIComponent(user)}:${password}`;
       const locks = await client(`etcd://${login}@127.0.0.1:${fixture.server.port}`);
-      return (await locks.engine.status()).authority;
+      return (await locks.backend.status()).authority;
     };
     const own = await nameFor('root', PASSWORDS.root);
     expect(own).toMatch(/^[0-9a-f]{16}$/);

@@ -5,7 +5,7 @@ import { promisify } from 'node:util';
 import pg from 'pg';
 import { afterAll, beforeAll, describe, expect, test, vi } from 'vitest';
 import { connect } from '../../packages/holdfast/src/client/client.ts';
-import { guardPostgres } from '../../packages/holdfast/src/database/postgres/index.ts';
+import { createHoldfast } from '../../packages/holdfast/src/database/postgres/index.ts';
 import { SOURCE_FLAGS } from '../../scripts/source.mjs';
 import { installed } from '../support/servers/daemon.ts';
 import { startEtcd } from '../support/servers/etcd.ts';
@@ -14,7 +14,7 @@ import { startRedis } from '../support/servers/redis.ts';
 
 const SERVERS = { postgres: startPostgres, 'redis-server': startRedis, etcd: startEtcd };
 /** The client repeats a lost request only after a quarter of its TTL. */
-const LOSE_A_REQUEST = 'locks.engine.apply = () => new Promise(() => delete locks.engine.apply)';
+const LOSE_A_REQUEST = 'locks.backend.apply = () => new Promise(() => delete locks.backend.apply)';
 
 for (const [command, start] of Object.entries(SERVERS)) {
   describe.skipIf(!installed(command))(command, () => {
@@ -44,7 +44,7 @@ for (const [command, start] of Object.entries(SERVERS)) {
         '-e',
         program,
       ]);
-      expect((await locks.engine.queues({ exactly: names })).items).toHaveLength(taken);
+      expect((await locks.backend.queues({ exactly: names })).items).toHaveLength(taken);
     });
 
     test('a client never finds its own released lock taken', async () => {
@@ -62,21 +62,21 @@ test.skipIf(!installed('postgres'))(
   async () => {
     await using server = await startPostgres();
     const pool = new pg.Pool({ connectionString: server.url }).on('error', () => {});
-    const db = await guardPostgres(pool, { releaseInBackground: true });
+    const holdfast = await createHoldfast(pool, { releaseInBackground: true });
     const work = (tx: pg.PoolClient) => tx.query('select 1');
-    await db.withLock('a', work);
-    await db.withLock('a', work, { ttl: '10s' });
-    const { engine } = db.locks;
-    const { apply } = engine;
-    const slow = vi.spyOn(engine, 'apply').mockImplementation(async (...args) => {
+    await holdfast.withLock('a', work);
+    await holdfast.withLock('a', work, { ttl: '10s' });
+    const { backend } = holdfast.locks;
+    const { apply } = backend;
+    const slow = vi.spyOn(backend, 'apply').mockImplementation(async (...args) => {
       await pool.query('select pg_sleep(0.3)');
       return await apply(...args);
     });
-    await db.withLock('a', work);
+    await holdfast.withLock('a', work);
     expect(slow.mock.calls.flatMap(([{ operations }]) => operations)).toMatchObject([
       { type: 'release' },
     ]);
-    await db.close();
+    await holdfast.close();
     await pool.end();
   },
 );

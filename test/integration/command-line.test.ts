@@ -11,7 +11,7 @@ import { MAIN } from '../support/servers/holdfast.ts';
 // Processes start slowly on a busy machine.
 vi.setConfig({ testTimeout: 300_000 });
 
-const pages = ['docs/guides/command-line.md', 'docs/laboratory.md'].map((path) =>
+const pages = ['docs/guides/command-line.md', 'docs/simulator.md'].map((path) =>
   readFileSync(path, 'utf8'),
 );
 const examples = pages.flatMap((text) =>

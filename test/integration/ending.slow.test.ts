@@ -53,15 +53,15 @@ async function inDirectory(work: (url: string) => Promise<void>): Promise<void> 
   }
 }
 
-it('a program on a memory engine exits without close', async () => {
+it('a program on a memory backend exits without close', async () => {
   expect(await run('memory:', HANDOVER)).toBe(0);
 });
 
-it('a program on a file engine exits without close, and its locks are free at once', () =>
+it('a program on a file backend exits without close, and its locks are free at once', () =>
   inDirectory(async (url) => {
     expect(await run(url, HANDOVER)).toBe(0);
     await using next = await connect(url);
-    await next.acquire('a', { wait: '10s' });
+    await next.acquire('a', { waitTimeout: '10s' });
   }));
 
 it('programs that share a directory exit without close', () =>
@@ -91,7 +91,7 @@ it.each(WAITS)('a waiting %s keeps a program running', async (_what, wait) => {
   expect(await run('memory:', EXIT_LATER + wait)).toBe(7);
 });
 
-it.each([`{ wait: 'soon' }`, `{ signal: new AbortController() }`])(
+it.each([`{ waitTimeout: 'soon' }`, `{ signal: new AbortController() }`])(
   'a call with the invalid option %s does not keep a program running',
   async (options) => {
     const call = `await locks.acquire('a', ${options}).catch(() => {});`;
@@ -114,7 +114,7 @@ async function startEtcdMember(): Promise<Started> {
   return { url: member.url.replace('http:', 'etcd:'), stop: () => member.stop() };
 }
 
-/** On these engines, connections and timers exist also while the client is idle. */
+/** On these backends, connections and timers exist also while the client is idle. */
 describe.each([
   { name: 'a Holdfast server', commands: [], start: startHoldfast },
   { name: 'etcd', commands: ['etcd'], start: startEtcdMember },

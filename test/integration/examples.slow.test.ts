@@ -1,7 +1,7 @@
 /** Quick checks of the example folders. `npm run prove -- examples` runs them all. */
 import { readFileSync } from 'node:fs';
 import { expect, test } from 'vitest';
-import { SETTINGS } from '../../packages/lab/src/settings/index.ts';
+import { SCENARIOS } from '../../packages/simulator/src/scenarios/index.ts';
 import { load, names } from '../../scripts/catalog.ts';
 import {
   applyEdit,
@@ -42,12 +42,12 @@ test('an edit fails unless it matches exactly once', () => {
   expect(() => applyEdit('c', ['file', 'a', 'b'])).toThrow('0 times');
 });
 
-test('the index names every example and every setting of the laboratory', () => {
+test('the index names every example and every scenario of the simulator', () => {
   const index = read('examples/README.md');
   expect(names('example')).toEqual(EXAMPLES);
   expect(EXAMPLES.filter((name) => !index.includes(`(${name}/README.md)`))).toEqual([]);
   const listed = [...index.matchAll(/`([\w-]+)` \|$/gm)].map(([, name]) => name);
-  expect(listed.sort()).toEqual(SETTINGS.map(({ name }) => name).sort());
+  expect(listed.sort()).toEqual(SCENARIOS.map(({ name }) => name).sort());
 });
 
 test('first-minute: a stale write is refused, and loses a deposit without the guard', async () => {

@@ -9,7 +9,7 @@ import { promisify } from 'node:util';
 import { afterAll, beforeAll, expect, test, vi } from 'vitest';
 import type { Command } from '../../packages/holdfast/src/cli/command.ts';
 import { loadProgram } from '../../packages/holdfast/src/cli/program.ts';
-import { type Client, connect } from '../../packages/holdfast/src/client/client.ts';
+import { connect, type LockClient } from '../../packages/holdfast/src/client/client.ts';
 import { waitUntilStored } from '../support/schedules.ts';
 import { installed } from '../support/servers/daemon.ts';
 import { MAIN, type Serving, serving } from '../support/servers/holdfast.ts';
@@ -71,7 +71,7 @@ const ENDLESS = ["cron '", 'cron --file'];
 
 let home = '';
 let server: Serving;
-let program: Client;
+let program: LockClient;
 const cwd = process.cwd();
 let cli: Command;
 const usages = new Map<string, string>();

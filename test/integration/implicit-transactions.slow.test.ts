@@ -7,10 +7,10 @@ import { type EntityManager, Repository } from 'typeorm';
 import * as transactional from 'typeorm-transactional';
 import { afterAll, beforeAll, describe, expect, it, onTestFinished, vi } from 'vitest';
 import { deferred } from '../../packages/holdfast/src/base/deferred.ts';
-import { guardMysql } from '../../packages/holdfast/src/database/mysql/index.ts';
+import { createHoldfast as createMysqlHoldfast } from '../../packages/holdfast/src/database/mysql/index.ts';
 import type { Foreign } from '../../packages/holdfast/src/database/orms/foreign.ts';
-import { guardPostgres } from '../../packages/holdfast/src/database/postgres/index.ts';
-import { type Client, connect } from '../../packages/holdfast/src/index.ts';
+import { createHoldfast as createPostgresHoldfast } from '../../packages/holdfast/src/database/postgres/index.ts';
+import { connect, type LockClient } from '../../packages/holdfast/src/index.ts';
 import { ORMS } from '../support/orms/clients.ts';
 import {
   IMPLICIT_ORMS,
@@ -21,7 +21,7 @@ import {
 } from '../support/orms/implicit.ts';
 import { type Library, openKnex, openTypeorm, type Sale } from '../support/orms/libraries.ts';
 import { CREATE_SALES, MYSQL_ORMS } from '../support/orms/mysql-clients.ts';
-import { hasPostgres } from '../support/postgres-engine.ts';
+import { hasPostgres } from '../support/postgres-backend.ts';
 import { installed } from '../support/servers/daemon.ts';
 import { startMysql } from '../support/servers/mysql.ts';
 import { startPostgres } from '../support/servers/postgres.ts';
@@ -31,7 +31,7 @@ const DATABASES = [
   {
     name: 'PostgreSQL',
     start: () => startPostgres(),
-    guard: guardPostgres,
+    guard: createPostgresHoldfast,
     clients: ORMS,
     sleep: 'select pg_sleep(100)',
     sleepers: "pg_stat_activity where wait_event = 'PgSleep'",
@@ -40,7 +40,7 @@ const DATABASES = [
   {
     name: 'MySQL',
     start: () => startMysql(process.env.HOLDFAST_TEST_MYSQL === 'MySQL' ? 'MySQL' : 'MariaDB'),
-    guard: guardMysql as unknown as typeof guardPostgres,
+    guard: createMysqlHoldfast as unknown as typeof createPostgresHoldfast,
     clients: MYSQL_ORMS,
     sleep: 'select sleep(100)',
     sleepers: "information_schema.processlist where state = 'User sleep'",
@@ -48,7 +48,7 @@ const DATABASES = [
   },
 ];
 const INSERT = "insert into sales (seat, customer) values ('1', 'raw')";
-const REFUSED = 'db.outside';
+const REFUSED = 'holdfast.outside';
 const NO = /^no$/;
 const fail = () => Promise.reject(new Error('no'));
 const saleTo = (customer: string): Sale => ({ seat: '1', customer });
@@ -59,7 +59,7 @@ type Open<L> = (url: string, poolSize: number) => L | Promise<L>;
 describe.skipIf(!hasPostgres || !installed('mariadbd')).each(DATABASES)('on $name', (database) => {
   let server: Awaited<ReturnType<typeof database.start>>;
   let admin: Library;
-  let locks: Client;
+  let locks: LockClient;
   const log = vi.fn();
 
   beforeAll(async () => {
@@ -84,16 +84,16 @@ describe.skipIf(!hasPostgres || !installed('mariadbd')).each(DATABASES)('on $nam
   }
 
   async function openGuard<L extends Opened>(orm: L, options = orm.options) {
-    const db = await database.guard<L['client']>(orm.client, { locks, ...options });
-    onTestFinished(() => db.close());
-    return db;
+    const holdfast = await database.guard<L['client']>(orm.client, { locks, ...options });
+    onTestFinished(() => holdfast.close());
+    return holdfast;
   }
 
   async function setUp<L extends Opened>(open: Open<L>, poolSize?: number) {
     const orm = await openOrm(open, poolSize);
-    const db = await openGuard(orm);
+    const holdfast = await openGuard(orm);
     const sell = async (customer: string) => void (await orm.sell(undefined, saleTo(customer)));
-    return { orm, db, sell };
+    return { orm, holdfast, sell };
   }
 
   /** The pool has one connection, so an exit that is refused too late would hang. */
@@ -101,10 +101,10 @@ describe.skipIf(!hasPostgres || !installed('mariadbd')).each(DATABASES)('on $nam
     open: Open<L>,
     list: (orm: L) => (() => PromiseLike<unknown>)[],
   ): Promise<void> {
-    const { orm, db } = await setUp(open, 1);
+    const { orm, holdfast } = await setUp(open, 1);
     const exits = list(orm);
     for (const exit of exits)
-      await expect(db.withLock('a', exit, { timeLimit: '10s' })).rejects.toThrow(REFUSED);
+      await expect(holdfast.withLock('a', exit, { holdTimeout: '10s' })).rejects.toThrow(REFUSED);
     expect(await customers()).toEqual([]);
     for (const exit of exits) await exit();
     expect(await customers(), 'control').toHaveLength(exits.length);
@@ -112,21 +112,21 @@ describe.skipIf(!hasPostgres || !installed('mariadbd')).each(DATABASES)('on $nam
 
   function testContext(open: Open<Opened>): void {
     it('commits and rolls back with each kind of work', async () => {
-      const { db, sell } = await setUp(open);
+      const { holdfast, sell } = await setUp(open);
       const id = () => `${Math.random()}`;
       const kinds: ((work: () => Promise<void>) => Promise<unknown>)[] = [
-        (work) => db.withLock('a', work),
-        (work) => locks.withLock('a', (grant) => db.enter(grant, work)),
-        (work) => db.withIdempotencyKey(id(), work),
+        (work) => holdfast.withLock('a', work),
+        (work) => locks.withLock('a', (grant) => holdfast.withFence(grant, work)),
+        (work) => holdfast.withIdempotencyKey(id(), work),
         (work) =>
-          db
+          holdfast
             .defineJob(id(), (_, job) => job.saveCheckpoint(1, work), {
               retries: 0,
               initialCheckpoint: 0,
             })
             .enqueueAndWait(undefined, { id: 'one' }),
-        (store) => db.effect(id(), () => 1, { payload: null, store }),
-        (work) => db.schedule(id(), '0 0 1 1 *', work).run({ extra: true }),
+        (store) => holdfast.effect(id(), () => 1, { payload: null, store }),
+        (work) => holdfast.schedule(id(), '0 0 1 1 *', work).run({ extra: true }),
       ];
       let failures = 0;
       for (const run of kinds) {
@@ -138,23 +138,23 @@ describe.skipIf(!hasPostgres || !installed('mariadbd')).each(DATABASES)('on $nam
     });
 
     it('refuses the writes of a holder that has lost its lock', async () => {
-      const { orm, db, sell } = await setUp(open);
+      const { orm, holdfast, sell } = await setUp(open);
       const grant = await locks.acquire('a');
       const [begun, replaced] = [deferred<void>(), deferred<void>()];
-      const stale = db.enter(grant, async () => {
+      const stale = holdfast.withFence(grant, async () => {
         begun.resolve();
         await replaced.promise;
         await Promise.allSettled([sell('old'), orm.transact(() => sell('old'))]);
       });
       await begun.promise;
       await grant.release();
-      await db.withLock('a', () => sell('new')).finally(replaced.resolve);
+      await holdfast.withLock('a', () => sell('new')).finally(replaced.resolve);
       await expect(stale).rejects.toThrow();
       expect(await customers()).toEqual(['new']);
     });
 
     it('cancels a statement when the work itself aborts the call', async () => {
-      const { orm, db } = await setUp(open);
+      const { orm, holdfast } = await setUp(open);
       const controller = new AbortController();
       const sleepers = async () =>
         (await (admin.client as Foreign).fromRaw(database.sleepers)).length;
@@ -165,22 +165,24 @@ describe.skipIf(!hasPostgres || !installed('mariadbd')).each(DATABASES)('on $nam
             controller.abort(),
           ),
         ]);
-      await expect(db.withLock('a', work, { signal: controller.signal })).rejects.toMatchObject({
+      await expect(
+        holdfast.withLock('a', work, { signal: controller.signal }),
+      ).rejects.toMatchObject({
         code: 'cancelled',
       });
       await expect.poll(sleepers, { timeout: 20_000 }).toBe(0);
     });
 
     it('keeps an audit row and a nested call of work that fails', async () => {
-      const { orm, db, sell } = await setUp(open);
-      const failing = db.withLock('a', async (tx) => {
-        await Promise.all([db.outside(() => sell('audit')), sell('beside')]);
-        await db.withLock('b', async () => {
+      const { orm, holdfast, sell } = await setUp(open);
+      const failing = holdfast.withLock('a', async (tx) => {
+        await Promise.all([holdfast.outside(() => sell('audit')), sell('beside')]);
+        await holdfast.withLock('b', async () => {
           // With MikroORM, no lock can join.
-          if (!orm.client.em) await db.withLock('c', () => sell('joined'), { tx });
+          if (!orm.client.em) await holdfast.withLock('c', () => sell('joined'), { tx });
           await sell('nested');
         });
-        await db.withIdempotencyKey(`${Math.random()}`, () => sell('once'));
+        await holdfast.withIdempotencyKey(`${Math.random()}`, () => sell('once'));
         await sell('after').then(fail);
       });
       await expect(failing).rejects.toThrow(NO);
@@ -188,18 +190,18 @@ describe.skipIf(!hasPostgres || !installed('mariadbd')).each(DATABASES)('on $nam
     });
 
     it("refuses a call within the application's transaction, which would wait for the pool", async () => {
-      const { orm, db } = await setUp(open, 1);
+      const { orm, holdfast } = await setUp(open, 1);
       await using grant = await locks.acquire('b');
       for (const call of [
-        () => db.withLock('a', fail),
-        () => db.enter(grant, fail),
-        () => db.withIdempotencyKey('c', fail),
+        () => holdfast.withLock('a', fail),
+        () => holdfast.withFence(grant, fail),
+        () => holdfast.withIdempotencyKey('c', fail),
       ])
         await expect(orm.transact(call)).rejects.toThrow('Take the lock first');
     });
 
     it("separates parallel calls that leave the application's transaction", async () => {
-      const { orm, db, sell } = await setUp(open);
+      const { orm, holdfast, sell } = await setUp(open);
       const begun = [deferred<void>(), deferred<void>()];
       const both = Promise.all(begun.map(({ promise }) => promise));
       const work = (index: number, customer: string) => {
@@ -208,9 +210,9 @@ describe.skipIf(!hasPostgres || !installed('mariadbd')).each(DATABASES)('on $nam
       };
       const outer = orm.transact(async () => {
         await Promise.all([
-          db.outside(() => db.withLock('a', () => work(0, 'ann'))),
+          holdfast.outside(() => holdfast.withLock('a', () => work(0, 'ann'))),
           expect(
-            db.outside(() => db.withLock('b', () => work(1, 'bob').then(fail))),
+            holdfast.outside(() => holdfast.withLock('b', () => work(1, 'bob').then(fail))),
           ).rejects.toThrow(NO),
           both.then(() => sell('outer')),
         ]);
@@ -221,9 +223,9 @@ describe.skipIf(!hasPostgres || !installed('mariadbd')).each(DATABASES)('on $nam
     });
 
     it('leaves other requests alone while the pool is full', async () => {
-      const { db, sell } = await setUp(open, 2);
+      const { holdfast, sell } = await setUp(open, 2);
       const requests = Array.from({ length: 20 }, (_, i) => [
-        expect(db.withLock(`a${i}`, () => sell('bob').then(fail))).rejects.toThrow(NO),
+        expect(holdfast.withLock(`a${i}`, () => sell('bob').then(fail))).rejects.toThrow(NO),
         sell('ann').then(() => sell('ann')),
       ]);
       await Promise.all(requests.flat());
@@ -231,10 +233,10 @@ describe.skipIf(!hasPostgres || !installed('mariadbd')).each(DATABASES)('on $nam
     });
 
     it('refuses the leftover tasks of failed work', async () => {
-      const { orm, db, sell } = await setUp(open);
+      const { orm, holdfast, sell } = await setUp(open);
       const ended = deferred<void>();
       let tasks: Promise<unknown>[] = [];
-      const failing = db.withLock('a', () => {
+      const failing = holdfast.withLock('a', () => {
         const writes = [() => sell('ann'), () => orm.transact(() => sell('bob'))];
         tasks = writes.map((write) => ended.promise.then(write));
         return fail();
@@ -246,9 +248,9 @@ describe.skipIf(!hasPostgres || !installed('mariadbd')).each(DATABASES)('on $nam
     });
 
     it('lets a task begin its own transaction after the commit', async () => {
-      const { orm, db, sell } = await setUp(open);
+      const { orm, holdfast, sell } = await setUp(open);
       const ended = deferred<void>();
-      const { task } = await db.withLock('a', () => ({
+      const { task } = await holdfast.withLock('a', () => ({
         task: ended.promise.then(() => orm.transact(() => sell('ann'))),
       }));
       ended.resolve();
@@ -257,17 +259,17 @@ describe.skipIf(!hasPostgres || !installed('mariadbd')).each(DATABASES)('on $nam
     });
 
     it('finds a call that waits for its own caller', async () => {
-      const { db } = await setUp(open);
-      const inner = async () => await db.withLock('a', () => {});
-      await expect(db.withLock('a', inner)).rejects.toMatchObject({ code: 'deadlock' });
+      const { holdfast } = await setUp(open);
+      const inner = async () => await holdfast.withLock('a', () => {});
+      await expect(holdfast.withLock('a', inner)).rejects.toMatchObject({ code: 'deadlock' });
     });
 
     it('logs no warning about an untouched tx', async () => {
       log.mockClear();
-      const { db, sell } = await setUp(open);
-      await db.withLock('a', () => sell('ann'));
+      const { holdfast, sell } = await setUp(open);
+      await holdfast.withLock('a', () => sell('ann'));
       expect(JSON.stringify(log.mock.calls)).not.toMatch(/\btx\b/);
-      await db.withLock('a', () => {});
+      await holdfast.withLock('a', () => {});
       expect(JSON.stringify(log.mock.calls), 'control').toMatch(/\btx\b/);
     });
   }
@@ -289,7 +291,7 @@ describe.skipIf(!hasPostgres || !installed('mariadbd')).each(DATABASES)('on $nam
 
     it('keeps the repositories of tx in its transaction, also without `context`', async () => {
       const orm = await openOrm(openTypeormTransactional);
-      const db = await openGuard(orm, {} as never);
+      const holdfast = await openGuard(orm, {} as never);
       class Custom extends Repository<Sale> {}
       const custom = new Custom(orm.sales, orm.client.manager);
       const extended = orm.injected.extend({});
@@ -308,7 +310,7 @@ describe.skipIf(!hasPostgres || !installed('mariadbd')).each(DATABASES)('on $nam
         }
         await orm.injected.save(saleTo('control')).then(fail);
       };
-      const run = () => expect(db.withLock('a', work)).rejects.toThrow(NO);
+      const run = () => expect(holdfast.withLock('a', work)).rejects.toThrow(NO);
       await run();
       await orm.transact(run);
       expect(await customers()).toEqual(['control', 'control']);
@@ -327,9 +329,9 @@ describe.skipIf(!hasPostgres || !installed('mariadbd')).each(DATABASES)('on $nam
       ]));
 
     it.runIf(database.name === 'PostgreSQL')('calls a lost commit no rollback', async () => {
-      const { orm, db } = await setUp(openTypeormTransactional);
+      const { orm, holdfast } = await setUp(openTypeormTransactional);
       const [hook, completed] = [vi.fn(), deferred<unknown>()];
-      const lost = db.withLock('a', () => {
+      const lost = holdfast.withLock('a', () => {
         transactional.runOnTransactionCommit(hook);
         transactional.runOnTransactionRollback(hook);
         transactional.runOnTransactionComplete(completed.resolve);
@@ -344,7 +346,7 @@ describe.skipIf(!hasPostgres || !installed('mariadbd')).each(DATABASES)('on $nam
     });
 
     it('runs the hooks after the real outcome, and lets them write', async () => {
-      const { orm, db, sell } = await setUp(openTypeormTransactional, 1);
+      const { orm, holdfast, sell } = await setUp(openTypeormTransactional, 1);
       const seen: unknown[] = [];
       const work = (customer: string) => {
         transactional.runOnTransactionCommit(() => sell(`commit of ${customer}`));
@@ -352,12 +354,12 @@ describe.skipIf(!hasPostgres || !installed('mariadbd')).each(DATABASES)('on $nam
         transactional.runOnTransactionComplete((error) => seen.push(error?.message));
         return sell(customer);
       };
-      await db.withLock('a', () => work('ann'));
+      await holdfast.withLock('a', () => work('ann'));
       await expect.poll(customers, { timeout: 20_000 }).toEqual(['ann', 'commit of ann']);
       orm.client.subscribers.push({
         beforeTransactionCommit: vi.fn().mockImplementationOnce(fail),
       });
-      await expect(db.withLock('a', () => work('bob'))).rejects.toThrow(NO);
+      await expect(holdfast.withLock('a', () => work('bob'))).rejects.toThrow(NO);
       await expect
         .poll(customers, { timeout: 20_000 })
         .toEqual(['ann', 'commit of ann', 'rollback of bob']);
@@ -403,22 +405,24 @@ describe.skipIf(!hasPostgres || !installed('mariadbd')).each(DATABASES)('on $nam
       create: ({ args, query }: Foreign) => query(args),
     };
     const client = base.$extends({ query: { sale } });
-    const db = await openGuard({ ...orm, client });
+    const holdfast = await openGuard({ ...orm, client });
     const sell = (tx: unknown) => orm.sell(tx, saleTo('ann'));
-    await db.withLock('a', async (tx: Foreign) => {
+    await holdfast.withLock('a', async (tx: Foreign) => {
       // Only version 7 has nested transactions.
       await (tx.$transaction?.(sell) ?? sell(tx));
-      await db.withLock('b', sell);
-      // Prisma sends the requests of one tick together.
+      await holdfast.withLock('b', sell);
+      // Prisma sends the requests of one run together.
       await Promise.all([
         tx.sale.findMany(),
-        db.outside(() => client.$transaction([client.sale.findMany()])),
+        holdfast.outside(() => client.$transaction([client.sale.findMany()])),
       ]);
     });
     for (const method of ['deleteMany', 'updateMany', 'count'])
-      await expect(db.withLock('a', (tx: Foreign) => tx.sale[method]({}))).rejects.toThrow(REFUSED);
+      await expect(holdfast.withLock('a', (tx: Foreign) => tx.sale[method]({}))).rejects.toThrow(
+        REFUSED,
+      );
     expect(await customers()).toEqual(['ann', 'ann']);
-    await db.withLock('a', () => db.outside(() => client.sale.deleteMany()));
+    await holdfast.withLock('a', () => holdfast.outside(() => client.sale.deleteMany()));
     expect(await customers(), 'control').toEqual(['deleted', 'deleted']);
   });
 
@@ -434,9 +438,9 @@ describe.skipIf(!hasPostgres || !installed('mariadbd')).each(DATABASES)('on $nam
       ]));
 
     it('rolls inner transactions back with the work', async () => {
-      const { orm, db, sell } = await setUp(openSequelizeCls);
+      const { orm, holdfast, sell } = await setUp(openSequelizeCls);
       const hook = vi.fn();
-      const failing = db.withLock('a', async () => {
+      const failing = holdfast.withLock('a', async () => {
         await orm.client.transaction(() => sell('managed'));
         const transaction = await orm.client.transaction();
         transaction.afterCommit(hook);
@@ -449,14 +453,14 @@ describe.skipIf(!hasPostgres || !installed('mariadbd')).each(DATABASES)('on $nam
     });
 
     it('undoes all of a failed inner transaction, and nothing else', async () => {
-      const { orm, db, sell } = await setUp(openSequelizeCls, 1);
+      const { orm, holdfast, sell } = await setUp(openSequelizeCls, 1);
       const seen: string[][] = [];
       const service = (customer: string, next?: () => Promise<unknown>) =>
         orm.client.transaction(async (tx) => {
           tx.afterCommit(async () => void seen.push(await customers()));
           await sell(customer).then(next);
         });
-      await db.withLock('a', async () => {
+      await holdfast.withLock('a', async () => {
         await expect(service('cy', () => service('dan').then(fail))).rejects.toThrow(NO);
         await Promise.all([service('ann'), service('bob')]);
       });
@@ -464,8 +468,8 @@ describe.skipIf(!hasPostgres || !installed('mariadbd')).each(DATABASES)('on $nam
     });
 
     it('fails if an inner rollback has undone the write of a parallel task', async () => {
-      const { orm, db, sell } = await setUp(openSequelizeCls);
-      const failing = db.withLock('a', async () => {
+      const { orm, holdfast, sell } = await setUp(openSequelizeCls);
+      const failing = holdfast.withLock('a', async () => {
         await sell('ann');
         const inner = await orm.client.transaction();
         // The type of a query does not tell whether it writes.
@@ -491,13 +495,13 @@ describe.skipIf(!hasPostgres || !installed('mariadbd')).each(DATABASES)('on $nam
       ]));
 
     it('keeps the query builder of tx in its transaction', async () => {
-      const { db } = await setUp(openMikroOrmContext);
+      const { holdfast } = await setUp(openMikroOrmContext);
       const work = async (tx: Foreign) => {
         for (const owner of [tx, tx.fork(), tx.getConnection()]) await insertRaw(builderOf(owner));
       };
-      await expect(db.withLock('a', (tx) => work(tx).then(fail))).rejects.toThrow(NO);
+      await expect(holdfast.withLock('a', (tx) => work(tx).then(fail))).rejects.toThrow(NO);
       expect(await customers()).toEqual([]);
-      await db.withLock('a', work);
+      await holdfast.withLock('a', work);
       expect(await customers()).toHaveLength(3);
     });
   });
@@ -507,12 +511,12 @@ describe.skipIf(!hasPostgres || !installed('mariadbd')).each(DATABASES)('on $nam
     async (name) => {
       const orm = await openOrm<Opened>(database.clients[name]!);
       const context = new AsyncLocalStorage();
-      const db = await openGuard(orm, { context });
+      const holdfast = await openGuard(orm, { context });
       const sell = (customer: string) =>
         orm.sell(context.getStore() ?? orm.client, saleTo(customer));
-      const failing = db.withLock('a', async () => {
-        await db.outside(() => sell('audit'));
-        await db.withLock('b', () => sell('nested'));
+      const failing = holdfast.withLock('a', async () => {
+        await holdfast.outside(() => sell('audit'));
+        await holdfast.withLock('b', () => sell('nested'));
         await sell('bob').then(fail);
       });
       await expect(failing).rejects.toThrow(NO);
@@ -623,7 +627,7 @@ describe.skipIf(!hasPostgres || !installed('mariadbd')).each(DATABASES)('on $nam
       mikroOrm.client.em.getEventManager().registerSubscriber(subscriber);
       const guards = [await openGuard<Opened>(typeorm), await openGuard<Opened>(mikroOrm)];
       expect(heard).not.toHaveBeenCalled();
-      for (const db of guards) await db.withLock('a', () => {});
+      for (const holdfast of guards) await holdfast.withLock('a', () => {});
       expect(heard, 'control').toHaveBeenCalledTimes(5);
     });
   });

@@ -1,17 +1,17 @@
 /** Moves the locks from a guarded PostgreSQL database to another backend with `holdfast store copy --move`. */
 import { randomUUID } from 'node:crypto';
 import { describe, expect, onTestFinished, test } from 'vitest';
+import { grantsSql } from '../../packages/holdfast/src/backend/postgres/schema.ts';
 import { command as copyCommand } from '../../packages/holdfast/src/cli/store/copy.ts';
 import {
-  guardPostgres,
-  type PostgresGuardOptions,
+  createHoldfast,
+  type PostgresHoldfastOptions,
 } from '../../packages/holdfast/src/database/postgres/index.ts';
-import { grantsSql } from '../../packages/holdfast/src/engine/postgres/schema.ts';
 import { stayInside } from '../suites/database/scene.ts';
 import { runCommand } from '../support/commands.ts';
 import { temporaryDirectory } from '../support/directory.ts';
 import { openPool } from '../support/orms/database.ts';
-import { hasPostgres, startClient, usePostgres } from '../support/postgres-engine.ts';
+import { hasPostgres, startClient, usePostgres } from '../support/postgres-backend.ts';
 import { installed } from '../support/servers/daemon.ts';
 import { holdfast } from '../support/servers/holdfast.ts';
 import { startRedis } from '../support/servers/redis.ts';
@@ -34,10 +34,10 @@ describe.skipIf(!hasPostgres || !installed('redis-server'))(
       const url = servers.direct.url.replace(/postgres$/, name).replace('postgres@', `${name}@`);
       const pool = openPool(url);
       onTestFinished(() => pool.end());
-      const open = async (options?: PostgresGuardOptions) => {
-        const db = await guardPostgres(pool, options);
-        onTestFinished(() => db.close());
-        return db;
+      const open = async (options?: PostgresHoldfastOptions) => {
+        const holdfast = await createHoldfast(pool, options);
+        onTestFinished(() => holdfast.close());
+        return holdfast;
       };
       const old = await open();
       await old.withLock('schema', (tx) => tx.query('create table pages (number int)'));
@@ -92,19 +92,23 @@ describe.skipIf(!hasPostgres || !installed('redis-server'))(
         const moved = await run(findCommand(error, url, locks));
         expect(moved.code, moved.output).toBe(0);
 
-        const db = await open({ locks });
-        await db.withLock('schema', (tx) => tx.query('insert into pages values (1)'));
-        expect(await db.locks.withLock('free', (grant) => grant.token)).toBeGreaterThan(token);
+        const holdfast = await open({ locks });
+        await holdfast.withLock('schema', (tx) => tx.query('insert into pages values (1)'));
+        expect(await holdfast.locks.withLock('free', (grant) => grant.token)).toBeGreaterThan(
+          token,
+        );
         const isFencedOff = { code: expect.stringMatching(/^(stale-token|backend-mismatch)$/) };
         for (const stale of [text, { lock: 'held', token }])
-          await expect(db.enter(stale, nothing, { lock: 'held' })).rejects.toMatchObject(
+          await expect(holdfast.withFence(stale, nothing, { lock: 'held' })).rejects.toMatchObject(
             isFencedOff,
           );
-        await expect(forgotten.withLock('schema', nothing, { wait: '30s' })).rejects.toThrow();
+        await expect(
+          forgotten.withLock('schema', nothing, { waitTimeout: '30s' }),
+        ).rejects.toThrow();
         const isRetired = { code: 'unsupported', message: expect.stringContaining('were moved') };
         await expect((await open()).withLock('schema', nothing)).rejects.toMatchObject(isRetired);
         await expect(forgotten.locks.acquire('free')).rejects.toMatchObject(isRetired);
-        await db.withLock('schema', nothing);
+        await holdfast.withLock('schema', nothing);
       },
     );
 
@@ -113,16 +117,16 @@ describe.skipIf(!hasPostgres || !installed('redis-server'))(
       await old.locks.cell('mode').update(() => 'old');
       await old.close();
       expect(await run(moveArguments(url, redisUrl))).toMatchObject({ code: 0 });
-      const db = await open({ locks: redisUrl, engine: { acceptLoss: true } });
-      expect(await db.locks.cell('mode').get()).toMatchObject({ value: 'old' });
-      await db.locks.cell('mode').update(() => 'new');
-      await using grant = await db.locks.acquire('a');
+      const holdfast = await open({ locks: redisUrl, backend: { acceptLoss: true } });
+      expect(await holdfast.locks.cell('mode').get()).toMatchObject({ value: 'old' });
+      await holdfast.locks.cell('mode').update(() => 'new');
+      await using grant = await holdfast.locks.acquire('a');
 
       const again = await runCommand(copyCommand, ['--move', url, redisUrl]);
       expect(again).toMatchObject({ code: 0, out: expect.stringContaining('already') });
-      expect(await db.locks.cell('mode').get()).toMatchObject({ value: 'new' });
-      await db.locks.engine.renew(grant.sessionId);
-      await db.enter(grant, nothing);
+      expect(await holdfast.locks.cell('mode').get()).toMatchObject({ value: 'new' });
+      await holdfast.locks.backend.renew(grant.sessionId);
+      await holdfast.withFence(grant, nothing);
       await using otherRedis = await startRedis();
       for (const other of [temporaryDirectory(), otherRedis.url])
         expect((await run(moveArguments(url, other))).output).toContain('Nothing was copied');
@@ -134,7 +138,7 @@ describe.skipIf(!hasPostgres || !installed('redis-server'))(
       await old.locks.ownedLocks.acquire('cart', { owner: 'ann', ttl: '10m' });
       const leave = await stayInside((stay) => old.withLock('a', stay));
       const interrupted = start(moveArguments(url, redisUrl));
-      const waiting = `select from pg_locks where relation = 'holdfast_guard.engine'::regclass and not granted`;
+      const waiting = `select from pg_locks where relation = 'holdfast_guard.backend'::regclass and not granted`;
       await eventually(async () => (await pool.query(waiting)).rowCount === 1, 'the last step');
       interrupted.child.kill('SIGKILL');
       await interrupted.ended;
@@ -146,10 +150,10 @@ describe.skipIf(!hasPostgres || !installed('redis-server'))(
       await old.close();
       const moved = await run(moveArguments(url, redisUrl));
       expect(moved.code, moved.output).toBe(0);
-      const db = await open({ locks: redisUrl, engine: { acceptLoss: true } });
-      await db.withLock('a', nothing);
-      expect(await db.locks.cell('mode').get()).toMatchObject({ value: 'newer' });
-      await expect(db.withLock('cart', nothing, { wait: 0 })).rejects.toMatchObject({
+      const holdfast = await open({ locks: redisUrl, backend: { acceptLoss: true } });
+      await holdfast.withLock('a', nothing);
+      expect(await holdfast.locks.cell('mode').get()).toMatchObject({ value: 'newer' });
+      await expect(holdfast.withLock('cart', nothing, { waitTimeout: 0 })).rejects.toMatchObject({
         code: 'not-acquired',
       });
     });
@@ -158,13 +162,13 @@ describe.skipIf(!hasPostgres || !installed('redis-server'))(
       const { url, redisUrl, pool, old } = await setUp();
       const leave = await stayInside((stay) => old.withLock('a', stay));
       const moving = start(moveArguments(url, redisUrl));
-      const waiting = `select from pg_locks where relation = 'holdfast_guard.engine'::regclass and not granted`;
+      const waiting = `select from pg_locks where relation = 'holdfast_guard.backend'::regclass and not granted`;
       await eventually(async () => (await pool.query(waiting)).rowCount === 1, 'the last step');
       await using grant = await old.locks.acquire('late');
       await leave();
       expect(await moving.ended).not.toBe(0);
       expect(moving.stderr()).toContain('still taking locks');
-      await old.enter(grant, nothing);
+      await old.withFence(grant, nothing);
     });
 
     test('it finishes a move that began with a plain copy', async () => {

@@ -63,9 +63,9 @@ describe
     const JOBS =
       "select id, state, failures + crashes from holdfast_guard.jobs where name = 'payment' order by id";
 
-    test('runs a schedule without an engine, and finishes an effect at SIGTERM before the pool closes', async (context) => {
+    test('runs a schedule without a backend, and finishes an effect at SIGTERM before the pool closes', async (context) => {
       const { ask, terminate } = await start(EXAMPLE.replace('0 3 * * *', '* * * * * *'), context);
-      await eventually(async () => (await ask('select count(*) from carts')) === '0', 'a tick');
+      await eventually(async () => (await ask('select count(*) from carts')) === '0', 'a run');
       await terminate();
       expect(await ask(JOBS)).toBe('first|completed|0\nlast-request|waiting|0');
       expect(await ask('select id from payments')).toBe('paid');

@@ -4,7 +4,7 @@ import { spawnSync } from 'node:child_process';
 import { readFileSync } from 'node:fs';
 import { Registry } from 'prom-client';
 import { afterAll, beforeAll, describe, expect, test } from 'vitest';
-import { etcdEngine } from '../../packages/etcd/src/engine/engine.ts';
+import { etcdBackend } from '../../packages/etcd/src/backend/backend.ts';
 import { openMemoryKv } from '../../packages/etcd/src/kv/memory/kv.ts';
 import { type RunningServer, serve } from '../../packages/etcd/src/server/serve.ts';
 import {
@@ -15,7 +15,7 @@ import {
 } from '../../packages/etcd/src/wire/messages/methods.ts';
 import { GrpcClient } from '../../packages/etcd/src/wire/net/client/grpc-client.ts';
 import { utf8 } from '../../packages/holdfast/src/base/bytes.ts';
-import { type Client, connect } from '../../packages/holdfast/src/client/client.ts';
+import { connect, type LockClient } from '../../packages/holdfast/src/client/client.ts';
 import {
   findingMetrics,
   holdfastMetrics,
@@ -101,7 +101,7 @@ function expressionsOfAlerts(): string[] {
 
 let server: RunningServer;
 let client: GrpcClient;
-let locks: Client;
+let locks: LockClient;
 let serverSeries: Rendered;
 let clientSeries: Rendered;
 
@@ -120,7 +120,7 @@ beforeAll(async () => {
   serverSeries = rendered(await (await fetch(`${server.url}/metrics`)).text());
   const registry = new Registry();
   const metrics = holdfastMetrics(registry);
-  locks = await connect(etcdEngine(kv), { observer: metrics.observer });
+  locks = await connect(etcdBackend(kv), { observer: metrics.observer });
   findingMetrics(registry, locks);
   await runOnce(locks, 'billing');
   clientSeries = rendered(await registry.metrics());

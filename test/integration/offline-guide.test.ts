@@ -5,7 +5,7 @@ import pg from 'pg';
 import { expect, it, onTestFinished } from 'vitest';
 import * as offline from '../../packages/holdfast/src/client/offline/index.ts';
 import {
-  guardPostgres,
+  createHoldfast,
   protectTable,
 } from '../../packages/holdfast/src/database/postgres/index.ts';
 import * as holdfast from '../../packages/holdfast/src/index.ts';
@@ -15,7 +15,7 @@ import { postgresCommands, startPostgres } from '../support/servers/postgres.ts'
 const MODULES: Readonly<Record<string, Readonly<Record<string, unknown>>>> = {
   holdfast,
   'holdfast/offline': offline,
-  'holdfast/guard/postgres': { protectTable },
+  'holdfast/postgres': { protectTable },
 };
 
 const PAGE = readFileSync('docs/guides/offline.md', 'utf8');
@@ -62,7 +62,7 @@ it.skipIf(lacking)('the database refuses a share that was taken back', async () 
     await database.stop();
   });
   await pool.query('create table sales (share text)');
-  const db = await guardPostgres(pool);
+  const db = await createHoldfast(pool);
   const steps = `
 ${sale}
     const saved = String(await seats.share(5)), journal = [1, 2];
@@ -80,7 +80,13 @@ ${protection}
     result.free = (await seats.inspect()).free;
     result.late = await record(lost).catch((error) => error.code);`;
   const result: Record<string, unknown> = {};
-  await run(steps, { connect: () => locks, console: { log: () => {} }, pool, db, result });
+  await run(steps, {
+    connect: () => locks,
+    console: { log: () => {} },
+    pool,
+    holdfast: db,
+    result,
+  });
   // Two seats were sold by the first program, two by the journal, and two were recorded in the database.
   expect(result).toEqual({ free: 494, late: 'stale-token' });
   const other = pool.query("insert into sales (share) values ('other')");

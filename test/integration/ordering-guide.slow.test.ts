@@ -5,8 +5,8 @@ import { transformSync } from 'esbuild';
 import pg from 'pg';
 import { afterAll, beforeAll, describe, expect, onTestFinished, test, vi } from 'vitest';
 import { deferred } from '../../packages/holdfast/src/base/deferred.ts';
-import { guardPostgres } from '../../packages/holdfast/src/database/postgres/index.ts';
-import type { DatabaseGuard, JobHandle } from '../../packages/holdfast/src/index.ts';
+import { createHoldfast } from '../../packages/holdfast/src/database/postgres/index.ts';
+import type { Holdfast, JobHandle } from '../../packages/holdfast/src/index.ts';
 import { NonRetryableError } from '../../packages/holdfast/src/index.ts';
 import { findBlocks } from '../../scripts/markdown.ts';
 import { replaceOnce } from '../experiments/as-documented/tutorials/reader.ts';
@@ -26,7 +26,7 @@ type Change = readonly [from: string, to: string];
 
 /** What the blocks declare. A recipe only has its own names. */
 interface App {
-  readonly db: DatabaseGuard<Tx>;
+  readonly holdfast: Holdfast<Tx>;
   readonly pool: pg.Pool;
   readonly reminders: JobHandle<Tx, unknown>;
   readonly webhooks: JobHandle<Tx, unknown>;
@@ -50,11 +50,11 @@ async function open(recipe: string, stubs: object = {}, change?: Change): Promis
   const names = source.match(/(?<=^(const|async function) )\w+/gm)!;
   const { code } = transformSync(source.replaceAll(/^import .*$/gm, ''), { loader: 'ts' });
   const process = { env: { DATABASE_URL: url.href } };
-  const scope = { guardPostgres, pg, randomUUID, NonRetryableError, process, ...stubs };
+  const scope = { createHoldfast, pg, randomUUID, NonRetryableError, process, ...stubs };
   const AsyncFunction = (async () => {}).constructor as FunctionConstructor;
   const program = new AsyncFunction(...Object.keys(scope), `${code}return { ${names} };`);
   const app: App = await program(...Object.values(scope));
-  onTestFinished(() => app.db.close().then(() => app.pool.end()));
+  onTestFinished(() => app.holdfast.close().then(() => app.pool.end()));
   await app.pool.query(SCHEMA!);
   return app;
 }
@@ -115,7 +115,7 @@ describe.skipIf(!installed(...postgresCommands))('the guide (needs PostgreSQL)',
       expect(sendReminder).not.toHaveBeenCalled();
 
       await app.pool.query('update users set is_onboarded = true where id = 2');
-      for (const id of ['signup/1', 'signup/2']) await app.db.jobs.retry('reminder', id);
+      for (const id of ['signup/1', 'signup/2']) await app.holdfast.jobs.retry('reminder', id);
       await waitForJobs(app, 'completed', 2);
       expect(sendReminder.mock.calls).toEqual([['new@example.com', expect.any(String)]]);
     });
@@ -233,7 +233,7 @@ describe.skipIf(!installed(...postgresCommands))('the guide (needs PostgreSQL)',
       const { rows } = await app.pool.query('select id from holdfast_guard.jobs');
       await transact(app, async (tx) => {
         await app.resetTimer(tx, 'c', inMs(HOUR_MS));
-        await app.db.jobs.retry('expire-cart', rows[0].id);
+        await app.holdfast.jobs.retry('expire-cart', rows[0].id);
         await waitForRowLock(app);
       });
       await waitForJobs(app, 'completed', 1);
@@ -268,7 +268,7 @@ describe.skipIf(!installed(...postgresCommands))('the guide (needs PostgreSQL)',
       await app.payments.enqueue({ orderId }, { id: orderId });
     for (const state of ['delayed', 'failed', 'in-doubt'] as const)
       await waitForJobs(app, state, 1);
-    expect((await app.db.effects.list()).items).toMatchObject([{ id: 'charge/500' }]);
+    expect((await app.holdfast.effects.list()).items).toMatchObject([{ id: 'charge/500' }]);
   });
 
   test('a download snoozes on 429, and fails on 404 without a retry', async () => {

@@ -69,11 +69,11 @@ test('a call that needs an old peer says what to install', () => {
     ['ioredis', 'index', `connect('redis://')`],
     ['redis', 'index', `connect('redis://')`],
     ['ioredis', 'index', 'connect({ isCluster: false, duplicate() {} })'],
-    ['mongodb', 'database/mongodb/index', 'guardMongo({})'],
+    ['mongodb', 'database/mongodb/index', 'createHoldfast({})'],
     [
       'better-sqlite3',
       'database/sqlite/index',
-      'guardSqlite(() => ({ prepare() {}, inTransaction: false }))',
+      'createHoldfast(() => ({ prepare() {}, inTransaction: false }))',
     ],
     ['prom-client', 'integrations/metrics', 'holdfastMetrics()'],
     ['@nestjs/common', 'integrations/nestjs', 'HoldfastModule.forRootAsync({})'],

@@ -7,7 +7,7 @@ import { spawnSync } from 'node:child_process';
 import pg from 'pg';
 import { afterAll, beforeAll, describe, expect, onTestFinished, test } from 'vitest';
 import {
-  guardPostgres,
+  createHoldfast,
   protectTable,
   unprotectTable,
 } from '../../packages/holdfast/src/database/postgres/index.ts';
@@ -142,14 +142,18 @@ describe.skipIf(!installed(...postgresCommands))(
     test('locks, guards, jobs, and the console never call them', async () => {
       const { url, admin, pool, listCalls } = await createPlantedDatabase();
       await using locks = await connect(url, { log: () => {} });
-      const db = await guardPostgres(pool, { locks, follow: followQueries(), idleTimeout: '2s' });
-      onTestFinished(() => db.close());
+      const holdfast = await createHoldfast(pool, {
+        locks,
+        follow: followQueries(),
+        idleTimeout: '2s',
+      });
+      onTestFinished(() => holdfast.close());
       await protectTable(pool, 'seats', { lock: 'seats/{id}' });
       await protectTable(pool, 'notes', { lock: 'notes' });
 
       // A handoff uses the short path, notifications, and the general path.
       const first = await locks.acquire('seats/1');
-      await db.enter(first, (tx) => tx.query('insert into seats values (1)'));
+      await holdfast.withFence(first, (tx) => tx.query('insert into seats values (1)'));
       const waiting = locks.acquire('seats/1');
       await expect
         .poll(async () => (await pool.query('table holdfast.waiters')).rowCount, {
@@ -158,36 +162,38 @@ describe.skipIf(!installed(...postgresCommands))(
         .toBe(1);
       await first.release();
       const second = await waiting;
-      await db.fence(second);
-      await expect(db.fence({ lock: 'seats/1', token: first.token })).rejects.toMatchObject({
+      await holdfast.fence(second);
+      await expect(holdfast.fence({ lock: 'seats/1', token: first.token })).rejects.toMatchObject({
         code: 'stale-token',
       });
       await locks.counter('sold').add();
       await pool.query('table holdfast.holders; table holdfast.schedules');
 
-      await db.withLock('seats/2', async (tx) => {
+      await holdfast.withLock('seats/2', async (tx) => {
         await tx.query('insert into seats values (2)');
-        await db.withLock('notes', (joined) => joined.query('insert into notes values (1)'), {
+        await holdfast.withLock('notes', (joined) => joined.query('insert into notes values (1)'), {
           tx,
         });
       });
       await expect(pool.query('delete from seats')).rejects.toMatchObject({ code: 'HF002' });
-      await db.follow('notes', async () => {
+      await holdfast.follow('notes', async () => {
         await pool.query('table notes');
         await pool.query('begin; insert into notes values (2); commit');
       });
       // A slow statement makes the guard check its connection, and then cancel it.
-      const slow = db.withLock('slow', (tx) => tx.query('select pg_catalog.pg_sleep(60)'), {
-        timeLimit: '5s',
+      const slow = holdfast.withLock('slow', (tx) => tx.query('select pg_catalog.pg_sleep(60)'), {
+        holdTimeout: '5s',
       });
       await expect(slow).rejects.toMatchObject({ code: 'deadline-exceeded' });
       await unprotectTable(pool, 'notes');
 
       expect(
-        await db.withIdempotencyKey('refund', (tx) => tx.query('select').then(() => 'refunded')),
+        await holdfast.withIdempotencyKey('refund', (tx) =>
+          tx.query('select').then(() => 'refunded'),
+        ),
       ).toBe('refunded');
-      expect(await db.effect('email', () => 'sent')).toBe('sent');
-      const imports = db.defineJob(
+      expect(await holdfast.effect('email', () => 'sent')).toBe('sent');
+      const imports = holdfast.defineJob(
         'import',
         async (_, job) => {
           await job.saveCheckpoint(1, (tx) => tx.query('insert into notes values (3)'));
@@ -197,7 +203,7 @@ describe.skipIf(!installed(...postgresCommands))(
       );
       expect(await imports.enqueueAndWait(undefined, { id: 'january' })).toBe('imported');
 
-      const page = db.console({
+      const page = holdfast.console({
         path: '/ops',
         authorize: () => true,
         allowActions: true,
@@ -266,7 +272,7 @@ describe.skipIf(!installed(...postgresCommands))(
       create operator * (leftarg = numeric, rightarg = integer, function = times)`);
       for (const control of [`select array_to_string(array['a'], ',')`, 'select 1.5 * 2'])
         await expect(pool.query(control)).rejects.toThrow('hijacked');
-      const db = await guardPostgres(pool);
+      const db = await createHoldfast(pool);
       onTestFinished(() => db.close());
       await db.withLock('a', (tx) => tx.query('select'));
       expect(

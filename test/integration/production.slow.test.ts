@@ -14,18 +14,18 @@ import { type RunningServer, serve } from '../../packages/etcd/src/server/serve.
 import { type Clock, ManualClock } from '../../packages/holdfast/src/base/clock.ts';
 import { seededRandom } from '../../packages/holdfast/src/base/random.ts';
 import {
-  type Client,
-  type ClientOptions,
   connect,
+  type LockClient,
+  type LockClientOptions,
 } from '../../packages/holdfast/src/client/client.ts';
 import { guardFiles } from '../../packages/holdfast/src/guard/file/index.ts';
 import { defaultQuotaBytes } from '../../packages/holdfast/src/storage/quota.ts';
 import {
   delay,
   dropRequest,
-  faultyEngine,
+  faultyBackend,
   onMethod,
-  openMemoryEngine,
+  openMemoryBackend,
 } from '../../packages/holdfast/src/testing/index.ts';
 import { bundled } from '../../scripts/bundled.ts';
 import { installed } from '../support/servers/daemon.ts';
@@ -37,7 +37,7 @@ beforeEach(() => {
   directory = mkdtempSync(join(tmpdir(), 'holdfast-production-'));
   onTestFinished(() => rmSync(directory, { recursive: true, force: true }));
 });
-async function connected(url: string, options: ClientOptions = {}): Promise<Client> {
+async function connected(url: string, options: LockClientOptions = {}): Promise<LockClient> {
   const client = await connect(url, { ttl: '5m', ...options });
   onTestFinished(() => client.close());
   return client;
@@ -112,7 +112,7 @@ describe('an outage that is shorter than the TTL', () => {
     ];
     const grant = await locks.acquire('a');
     const order: string[] = [];
-    const wait = async (client: Client, name: string): Promise<void> => {
+    const wait = async (client: LockClient, name: string): Promise<void> => {
       const next = await client.acquire('a');
       order.push(name);
       await next.release();
@@ -142,10 +142,10 @@ test('a process that starts before its server connects when the server is there'
   onTestFinished(() => proxy.close());
   proxy.target = undefined;
   const url = `etcd://user:secret@127.0.0.1:${proxy.port}`;
-  const engine = { callTimeout: 100 };
-  const refused = connect(url, { engine });
+  const backend = { callTimeout: 100 };
+  const refused = connect(url, { backend });
   await expect(refused).rejects.toThrow(`cannot connect to etcd://127.0.0.1:${proxy.port}: `);
-  const connecting = connected(url, { engine, wait: '1m' });
+  const connecting = connected(url, { backend, waitTimeout: '1m' });
   await Promise.race([connecting, new Promise((resolve) => setTimeout(resolve, 500))]);
   proxy.target = server.port;
   await (await connecting).acquire('a');
@@ -190,14 +190,14 @@ test.each(['refusing', 'silent'] as const)(
       isCommand = false,
     ): Promise<boolean> => {
       const random = seededRandom(startMs);
-      const engine = faultyEngine(openMemoryEngine({ clock, random }), { clock });
-      const locks = await connect(engine, { clock, random, drift: isCommand ? 0.1 : undefined });
+      const backend = faultyBackend(openMemoryBackend({ clock, random }), { clock });
+      const locks = await connect(backend, { clock, random, drift: isCommand ? 0.1 : undefined });
       const grant = await locks.acquire('a');
       if (isCommand) grant.session.renewOften();
       let leastMs = Number.POSITIVE_INFINITY;
       grant.session.onRenewal(({ leftMs }) => (leastMs = Math.min(leastMs, leftMs)));
       await advance(startMs);
-      const fault = engine.inject(
+      const fault = backend.inject(
         onMethod('renew', outage === 'silent' ? delay(1e9) : dropRequest()),
       );
       await advance(outageMs);
@@ -205,7 +205,7 @@ test.each(['refusing', 'silent'] as const)(
       await advance(10_000);
       const { held } = grant;
       await locks.close();
-      await engine.close();
+      await backend.close();
       return held && (!isCommand || leastMs > 2_000);
     };
     for (let startMs = 2_000; startMs <= 3_000; startMs += 100) {
@@ -229,7 +229,7 @@ describe('a process that gets a signal', () => {
       // npm forwards the signal that the terminal has sent already.
       const again = `process.once('${signal}', () => process.kill(process.pid, '${signal}'));`;
       const child = await holder(url, { before: handler + again });
-      const next = (await connected(url)).acquire('a', { wait: '20s' });
+      const next = (await connected(url)).acquire('a', { waitTimeout: '20s' });
       child.kill(signal);
       await (await next).release();
       expect(await ended(child)).toBe(signal === 'SIGINT' ? 130 : 143);
@@ -246,7 +246,7 @@ describe('a process that gets a signal', () => {
     clock.advance(3_900);
     expect(await client.tryAcquire('a')).toBeUndefined();
     clock.advance(100);
-    await (await client.acquire('a', { wait: '30s' })).release();
+    await (await client.acquire('a', { waitTimeout: '30s' })).release();
   });
 });
 
@@ -265,7 +265,7 @@ describe.skipIf(!mayUnshare)('containers that have a directory in common (needs 
     const client = await connected(url);
     expect(await client.tryAcquire('a')).toBeUndefined();
     child.kill('SIGKILL');
-    await (await client.acquire('a', { wait: '30s' })).release();
+    await (await client.acquire('a', { waitTimeout: '30s' })).release();
   });
 });
 
@@ -278,8 +278,10 @@ describe('a guard', () => {
     texts.push(String(await locks.acquire('a')));
     await locks.close();
     await using guarded = await guardFiles(directory, { lock: 'a' });
-    await guarded.enter(texts[1]!, (dir) => dir.write('f', 'new'));
-    await expect(guarded.enter(texts[0]!, (dir) => dir.write('f', 'late'))).rejects.toMatchObject({
+    await guarded.withFence(texts[1]!, (dir) => dir.write('f', 'new'));
+    await expect(
+      guarded.withFence(texts[0]!, (dir) => dir.write('f', 'late')),
+    ).rejects.toMatchObject({
       code: 'stale-token',
     });
   });
@@ -289,23 +291,25 @@ describe('a guard', () => {
     const open = () => guardFiles(data, { lock: 'a' });
     const [before, older, newer] = [1, 2, 3].map((token) => ({ lock: 'a', token }));
     const guarded = await open();
-    await guarded.enter(before!, (dir) => dir.write('f', 'saved'));
+    await guarded.withFence(before!, (dir) => dir.write('f', 'saved'));
     await guarded.close();
     execFileSync('cp', ['-a', data, backup]);
     const used = await open();
-    await used.enter(newer!, (dir) => dir.write('f', 'new'));
-    await expect(used.enter(older!, (dir) => dir.write('f', 'late'))).rejects.toMatchObject({
+    await used.withFence(newer!, (dir) => dir.write('f', 'new'));
+    await expect(used.withFence(older!, (dir) => dir.write('f', 'late'))).rejects.toMatchObject({
       code: 'stale-token',
     });
     await used.close();
     rmSync(data, { recursive: true });
     execFileSync('cp', ['-a', backup, data]);
     await using restored = await open();
-    await restored.enter(older!, (dir) => dir.write('f', 'late'));
+    await restored.withFence(older!, (dir) => dir.write('f', 'late'));
     await restored.fence(newer!);
-    await expect(restored.enter(older!, (dir) => dir.write('f', 'late'))).rejects.toMatchObject({
-      code: 'stale-token',
-    });
+    await expect(restored.withFence(older!, (dir) => dir.write('f', 'late'))).rejects.toMatchObject(
+      {
+        code: 'stale-token',
+      },
+    );
   });
 });
 
@@ -319,7 +323,7 @@ test('sizes and counts have the limits that the page names', async () => {
   const names = (count: number) => Array.from({ length: count }, (_, i) => `${i}`);
   await locks.withLock(names(32), () => {});
   await using guarded = await guardFiles(join(directory, 'g'), { lock: long.name });
-  await guarded.enter(long, (dir) => dir.write('f', ''));
+  await guarded.withFence(long, (dir) => dir.write('f', ''));
   const refused = {
     'invalid-argument': [() => locks.acquire('x'.repeat(513)), () => locks.acquire(names(33))],
     'request-too-large': [
@@ -369,7 +373,7 @@ test.skipIf(!installed(...postgresCommands))(
 
 test('a full store grants no lock, and takes none from its holder', async () => {
   const clock = new ManualClock();
-  const locks = await connect(directory, { clock, ttl: '1s', engine: { quotaBytes: 2_000_000 } });
+  const locks = await connect(directory, { clock, ttl: '1s', backend: { quotaBytes: 2_000_000 } });
   onTestFinished(() => locks.close());
   const grant = await locks.acquire('a');
   const fill = async (): Promise<void> => {

@@ -96,6 +96,6 @@ test.skipIf(!installed(...postgresCommands))('a transaction that bills once a mo
     for (const _ of [1, 2]) await bills.run({ extra: true });
     console.log((await pool.query('select customer from bills')).rows.map((row) => row.customer).join());
     process.exit();`;
-  const code = example('db.schedule(').replace('db.schedule', 'const bills = $&');
+  const code = example('holdfast.schedule(').replace('holdfast.schedule', 'const bills = $&');
   expect(await runProgram(before + code + after)).toBe('ann\n');
 });

@@ -17,8 +17,8 @@ describe('arguments', () => {
   });
 
   test('a flag never swallows the word after it', () => {
-    expect(parseArguments(['--long', 'engine', '--json'])).toEqual({
-      words: ['engine'],
+    expect(parseArguments(['--long', 'backend', '--json'])).toEqual({
+      words: ['backend'],
       options: { long: true, json: true },
     });
   });

@@ -2,12 +2,12 @@
 import { once } from 'node:events';
 import { type AddressInfo, createConnection, createServer, type Socket } from 'node:net';
 import { afterAll, beforeAll, describe, it } from 'vitest';
-import { guardMysql } from '../../packages/holdfast/src/database/mysql/index.ts';
-import { guardPostgres } from '../../packages/holdfast/src/database/postgres/index.ts';
-import { type Client, connect } from '../../packages/holdfast/src/index.ts';
+import { createHoldfast as createMysqlHoldfast } from '../../packages/holdfast/src/database/mysql/index.ts';
+import { createHoldfast as createPostgresHoldfast } from '../../packages/holdfast/src/database/postgres/index.ts';
+import { connect, type LockClient } from '../../packages/holdfast/src/index.ts';
 import { ORMS } from '../support/orms/clients.ts';
 import { MYSQL_ORMS } from '../support/orms/mysql-clients.ts';
-import { hasPostgres } from '../support/postgres-engine.ts';
+import { hasPostgres } from '../support/postgres-backend.ts';
 import { installed } from '../support/servers/daemon.ts';
 import { startMysql } from '../support/servers/mysql.ts';
 import { startPostgres } from '../support/servers/postgres.ts';
@@ -16,7 +16,7 @@ const DATABASES = [
   {
     name: 'PostgreSQL',
     start: () => startPostgres(),
-    guard: guardPostgres,
+    guard: createPostgresHoldfast,
     clients: ORMS,
     needsPool: /Kysely/,
     sleep: 'select pg_sleep(7)::text',
@@ -24,7 +24,7 @@ const DATABASES = [
   {
     name: 'MySQL',
     start: () => startMysql(),
-    guard: guardMysql as unknown as typeof guardPostgres,
+    guard: createMysqlHoldfast as unknown as typeof createPostgresHoldfast,
     clients: MYSQL_ORMS as typeof ORMS,
     needsPool: /Kysely|Prisma/,
     sleep: 'select sleep(7)',
@@ -58,7 +58,7 @@ async function startRouter(target: string, word: string) {
 describe.skipIf(!hasPostgres || !installed('mariadbd')).each(DATABASES)('on $name', (database) => {
   const cleanUps: (() => unknown)[] = [];
   let server: Awaited<ReturnType<typeof database.start>>;
-  let locks: Client;
+  let locks: LockClient;
 
   beforeAll(async () => {
     server = await database.start();
@@ -80,25 +80,26 @@ describe.skipIf(!hasPostgres || !installed('mariadbd')).each(DATABASES)('on $nam
     const orm = await database.clients[client]!(router.url, poolSize);
     cleanUps.push(router.close, () => orm.close().catch(() => {}));
     // The default limit would only make each case take longer.
-    return { orm, db: await database.guard(orm.client, { locks, idleTimeout: '3s' }) };
+    return { orm, holdfast: await database.guard(orm.client, { locks, idleTimeout: '3s' }) };
   }
 
   describe.concurrent.each(Object.keys(database.clients))('with %s', (client) => {
     it('a statement on a silent connection fails and frees the lock, but a slow one does not', async ({
       expect,
     }) => {
-      const { orm, db } = await open(client, 'swallowed');
-      const send = (text: string) => db.withLock(client, async (tx) => await orm.raw(tx, text));
+      const { orm, holdfast } = await open(client, 'swallowed');
+      const send = (text: string) =>
+        holdfast.withLock(client, async (tx) => await orm.raw(tx, text));
       await send(database.sleep);
       await expect(send("select 'swallowed'")).rejects.toMatchObject({ code: 'unavailable' });
-      await locks.withLock(client, () => {}, { wait: 0 });
+      await locks.withLock(client, () => {}, { waitTimeout: 0 });
     });
   });
 
   if (database.name !== 'PostgreSQL') return;
   it.concurrent('work that sends nothing is told of a silent connection', async ({ expect }) => {
-    const { db } = await open('pg', 'keeps this transaction alive');
-    const told = db.withLock('told', (_, { signal }) => once(signal, 'abort'));
+    const { holdfast } = await open('pg', 'keeps this transaction alive');
+    const told = holdfast.withLock('told', (_, { signal }) => once(signal, 'abort'));
     await expect(told).rejects.toMatchObject({ code: 'unavailable' });
   });
 });

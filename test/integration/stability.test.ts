@@ -8,7 +8,7 @@ const STABLE_NAMES_MAX = 200;
 const REPORT = readFileSync('test/holdfast.api.md', 'utf8');
 
 const stable = listEntryPoints().filter(({ isStable }) => isStable);
-const provisional = listEntryPoints().filter(({ isStable }) => !isStable);
+const experimental = listEntryPoints().filter(({ isStable }) => !isStable);
 
 /** The declarations that an entry point exports, by their names in the report. */
 function listExports({ name }: { name: string }): string[] {
@@ -24,22 +24,22 @@ test('the stable interface is small', () => {
   expect(untagged.size).toBeLessThanOrEqual(STABLE_NAMES_MAX);
 });
 
-test.each(provisional)('each name that only $name exports is tagged @beta', (entry) => {
+test.each(experimental)('each name that only $name exports is tagged @beta', (entry) => {
   const shared = stable.flatMap(listExports);
   const own = listExports(entry).filter((name) => !shared.includes(name));
   expect(own.filter((name) => untagged.has(name))).toEqual([]);
 });
 
-test('code that uses a provisional entry point or method is in a page or section that says so', () => {
-  const methods = ['Client', 'Grant', 'DatabaseGuard'].flatMap((type) => {
+test('code that uses an experimental entry point or method is in a page or section that says so', () => {
+  const methods = ['Client', 'Grant', 'Holdfast'].flatMap((type) => {
     const [members] = new RegExp(`^\\w+ ${type}\\b.*?^\\}`, 'ms').exec(REPORT)!;
     return members.match(/(?<=\/\/ @beta.*\n +(?:readonly )?)\w+(?=[(<:])/g)!;
   });
-  const entries = provisional.map(({ name }) => name);
+  const entries = experimental.map(({ name }) => name);
   const use = new RegExp(
     `from '(${entries.join('|')})'|(locks|db|client|grant)\\.(${methods.join('|')})\\b`,
   );
-  const isMarked = (text: string): boolean => text.includes('> **Provisional:**');
+  const isMarked = (text: string): boolean => text.includes('> **Experimental:**');
   const unmarked = listFiles('docs')
     .filter((path) => path.endsWith('.md') && !path.includes('/adr/'))
     .flatMap((path) => {

@@ -57,7 +57,7 @@ test('two guards share a folder without symbolic links, and replace the marks th
     // The file stays open, so that no later one gets its inode.
     const before = fstatSync(openSync('data/.holdfast/marks/marks')).ino;
     const append = async (dir) => { for (let i = 0; i < 100; i++) await dir.append('l'.repeat(250), 'x'); };
-    await locks.withLock('data', (grant) => Promise.all(guards.map((one) => one.enter(grant, append))));
+    await locks.withLock('data', (grant) => Promise.all(guards.map((one) => one.withFence(grant, append))));
     assert.notEqual(statSync('data/.holdfast/marks/marks').ino, before);`,
   );
   expect(readFileSync(join(folder, 'data', 'l'.repeat(250)))).toHaveLength(200);
@@ -98,7 +98,7 @@ test('the supervisor finds npm.cmd, and starts it in cmd.exe', async () => {
   expect(await output).toBe(`/d /e:on /v:off /s /c ""${folder}/npm.cmd" run "a b""\n`);
 }, 90_000);
 
-test('an argument that a batch file might run is refused before the engine opens', () => {
+test('an argument that a batch file might run is refused before the backend opens', () => {
   const folder = temporaryDirectory();
   writeFileSync(join(folder, 'job.cmd'), '');
   const { status, stderr } = node(

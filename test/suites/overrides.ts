@@ -1,44 +1,44 @@
-/** Changes the behaviour of an engine from outside, to plant a bug for a control. */
+/** Changes the behaviour of a backend from outside, to plant a bug for a control. */
 import type {
-  Engine,
+  Backend,
   Operation,
   Result,
   SessionId,
-} from '../../packages/holdfast/src/engine/contract.ts';
-import { EngineWrapper } from '../../packages/holdfast/src/testing/engine-wrapper.ts';
+} from '../../packages/holdfast/src/backend/contract.ts';
+import { BackendWrapper } from '../../packages/holdfast/src/testing/backend-wrapper.ts';
 
-export function override(engine: Engine, methods: Partial<Engine>): Engine {
-  return Object.assign(new EngineWrapper(engine), methods);
+export function override(backend: Backend, methods: Partial<Backend>): Backend {
+  return Object.assign(new BackendWrapper(backend), methods);
 }
 
 export function changeOperations(
-  engine: Engine,
+  backend: Backend,
   change: (operation: Operation) => Operation,
-): Engine {
-  return override(engine, {
-    apply: (batch) => engine.apply({ ...batch, operations: batch.operations.map(change) }),
+): Backend {
+  return override(backend, {
+    apply: (batch) => backend.apply({ ...batch, operations: batch.operations.map(change) }),
   });
 }
 
 export function changeResults(
-  engine: Engine,
+  backend: Backend,
   change: (result: Result, operation: Operation) => Result,
-): Engine {
-  return override(engine, {
+): Backend {
+  return override(backend, {
     apply: async (batch) =>
-      (await engine.apply(batch)).map((result, at) => change(result, batch.operations[at]!)),
+      (await backend.apply(batch)).map((result, at) => change(result, batch.operations[at]!)),
   });
 }
 
 /** Recognizes only a copy of the batch that has arrived last, and applies any other one. */
-export function ignoreNumbers(engine: Engine): Engine {
+export function ignoreNumbers(backend: Backend): Backend {
   const last = new Map<SessionId, { readonly given: number; readonly number: number }>();
-  return override(engine, {
+  return override(backend, {
     apply(batch) {
       const before = last.get(batch.session) ?? { given: 0, number: 0 };
       const number = before.given === batch.number ? before.number : before.number + 1;
       last.set(batch.session, { given: batch.number, number });
-      return engine.apply({ ...batch, number });
+      return backend.apply({ ...batch, number });
     },
   });
 }

@@ -1,24 +1,24 @@
-/** Clients of one engine in memory, on a manual clock, for the unit tests of the client. */
+/** Clients of one backend in memory, on a manual clock, for the unit tests of the client. */
 import { setImmediate as nextTurn } from 'node:timers/promises';
 import { expect, onTestFinished } from 'vitest';
+import type { Backend } from '../../packages/holdfast/src/backend/contract.ts';
+import { MemoryTables, openOnTables } from '../../packages/holdfast/src/backend/memory.ts';
 import { ManualClock } from '../../packages/holdfast/src/base/clock.ts';
 import { seededRandom } from '../../packages/holdfast/src/base/random.ts';
 import type { AcquireOptions } from '../../packages/holdfast/src/client/acquire.ts';
-import { Client, type ClientOptions } from '../../packages/holdfast/src/client/client.ts';
+import { LockClient, type LockClientOptions } from '../../packages/holdfast/src/client/client.ts';
 import type { Grant } from '../../packages/holdfast/src/client/grant.ts';
-import type { Engine } from '../../packages/holdfast/src/engine/contract.ts';
-import { MemoryTables, openOnTables } from '../../packages/holdfast/src/engine/memory.ts';
-import { faultyEngine } from '../../packages/holdfast/src/testing/faults.ts';
+import { faultyBackend } from '../../packages/holdfast/src/testing/faults.ts';
 import { delay, delayAnswer } from '../../packages/holdfast/src/testing/verdicts.ts';
-import { advanceManualClock } from '../suites/recipes/manual-time.ts';
-import { trackSettlement } from '../suites/recipes/world.ts';
+import { advanceManualClock } from '../suites/primitives/manual-time.ts';
+import { trackSettlement } from '../suites/primitives/world.ts';
 
 export const TTL_MS = 10_000;
 /** The caller hears nothing, not even an error. */
 export const NEVER_ARRIVES = delay(1e9);
 export const NEVER_ANSWERED = delayAnswer(1e9);
 
-type Take = (locks: Client, options?: AcquireOptions) => Promise<Grant>;
+type Take = (locks: LockClient, options?: AcquireOptions) => Promise<Grant>;
 
 /** Each takes the name `a`, so that a second call waits. */
 export const LOCKS: [string, Take][] = [
@@ -36,25 +36,25 @@ export const GRANTS: [string, Take][] = [
   ['a membership', (locks, options) => locks.group('a').join(options)],
 ];
 
-interface Options extends ClientOptions {
-  /** No session expires at the engine, as after its restart. */
-  readonly isEngineTimeStopped?: boolean;
+interface Options extends LockClientOptions {
+  /** No session expires at the backend, as after its restart. */
+  readonly isBackendTimeStopped?: boolean;
 }
 
-/** `locks` reaches the engine through `link`, and has an open session. `other` reaches it directly. */
-export async function setUp({ isEngineTimeStopped, ...options }: Options = {}) {
+/** `locks` reaches the backend through `link`, and has an open session. `other` reaches it directly. */
+export async function setUp({ isBackendTimeStopped, ...options }: Options = {}) {
   const clock = new ManualClock();
   const random = seededRandom(1);
   const tables = new MemoryTables();
-  const engine = openOnTables(tables, {
-    clock: isEngineTimeStopped ? new ManualClock() : clock,
+  const backend = openOnTables(tables, {
+    clock: isBackendTimeStopped ? new ManualClock() : clock,
     random,
   });
-  const link = faultyEngine(engine, { clock });
+  const link = faultyBackend(backend, { clock });
   const logged: string[] = [];
   const log = (_level: string, message: string): unknown => logged.push(message);
-  const locks = new Client(link, { clock, random, log, holder: 'locks', ...options });
-  const other = new Client(engine, { clock, random, log: () => {}, holder: 'other' });
+  const locks = new LockClient(link, { clock, random, log, holder: 'locks', ...options });
+  const other = new LockClient(backend, { clock, random, log: () => {}, holder: 'other' });
   const settle = async (): Promise<void> => {
     for (let turns = 0; turns < 3; turns++) await nextTurn();
   };
@@ -69,15 +69,15 @@ export async function setUp({ isEngineTimeStopped, ...options }: Options = {}) {
     expect(call.settled, `the call ends within ${ms} ms`).toBe(true);
     return await work;
   };
-  const queues = async () => (await engine.queues({ prefix: '', limit: 1_000 })).items;
+  const queues = async () => (await backend.queues({ prefix: '', limit: 1_000 })).items;
   onTestFinished(() =>
-    finish(Promise.all([locks.close(), other.close()])).then(() => engine.close()),
+    finish(Promise.all([locks.close(), other.close()])).then(() => backend.close()),
   );
   await locks.transact((transaction) => transaction.delete('none'));
-  return { clock, engine, tables, link, locks, other, logged, pass, finish, queues };
+  return { clock, backend, tables, link, locks, other, logged, pass, finish, queues };
 }
 
-export async function beginHistory(engine: Engine): Promise<void> {
-  const { history, lastToken } = await engine.status();
-  await engine.beginHistory({ after: history, above: lastToken + 1_000 });
+export async function beginHistory(backend: Backend): Promise<void> {
+  const { history, lastToken } = await backend.status();
+  await backend.beginHistory({ after: history, above: lastToken + 1_000 });
 }

@@ -1,7 +1,7 @@
 /** Runs commands of the command line in the process of the test, against a server in memory. */
 import { Readable } from 'node:stream';
 import { expect, onTestFinished, vi } from 'vitest';
-import { etcdEngine } from '../../packages/etcd/src/engine/engine.ts';
+import { etcdBackend } from '../../packages/etcd/src/backend/backend.ts';
 import type { Kv } from '../../packages/etcd/src/kv/contract.ts';
 import { openKv } from '../../packages/etcd/src/kv/open.ts';
 import { serve } from '../../packages/etcd/src/server/serve.ts';
@@ -9,7 +9,7 @@ import { utf8 } from '../../packages/holdfast/src/base/bytes.ts';
 import { escapeControls } from '../../packages/holdfast/src/base/text.ts';
 import type { Command } from '../../packages/holdfast/src/cli/command.ts';
 import { exitCodeOf } from '../../packages/holdfast/src/cli/exit-codes.ts';
-import { type Client, connect } from '../../packages/holdfast/src/client/client.ts';
+import { connect, type LockClient } from '../../packages/holdfast/src/client/client.ts';
 import { HoldfastError } from '../../packages/holdfast/src/model/errors.ts';
 
 export interface Output {
@@ -77,7 +77,7 @@ export interface MemoryServer {
   readonly kv: Kv;
   /** Runs a command with the `--url` of this server. */
   run(command: Command, ...args: string[]): Promise<Output>;
-  connectAs(holder: string): Promise<Client>;
+  connectAs(holder: string): Promise<LockClient>;
 }
 
 /** The server and its clients end with the test. */
@@ -88,7 +88,7 @@ export async function serveMemory(): Promise<MemoryServer> {
   await kv.txn({ success: [{ type: 'put', key, value: key }] });
   await kv.compact((await kv.txn({ success: [{ type: 'delete', key }] })).header.revision);
   const server = await serve({ kv, listen: { port: 0 } });
-  const clients: Client[] = [];
+  const clients: LockClient[] = [];
   onTestFinished(async () => {
     await Promise.all(clients.map((client) => client.close()));
     await server.close();
@@ -100,7 +100,7 @@ export async function serveMemory(): Promise<MemoryServer> {
     kv,
     run: (command, ...args) => runCommand(command, [...args, '--url', url]),
     async connectAs(holder) {
-      const client = await connect(etcdEngine(kv), { holder, ttl: '10m', log: () => {} });
+      const client = await connect(etcdBackend(kv), { holder, ttl: '10m', log: () => {} });
       clients.push(client);
       return client;
     },

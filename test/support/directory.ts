@@ -4,12 +4,12 @@ import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { onTestFinished } from 'vitest';
 import type {
-  Engine,
+  Backend,
   Operation,
   Result,
   SessionRequest,
-} from '../../packages/holdfast/src/engine/contract.ts';
-import { DirectoryEngine } from '../../packages/holdfast/src/engine/directory/engine.ts';
+} from '../../packages/holdfast/src/backend/contract.ts';
+import { DirectoryBackend } from '../../packages/holdfast/src/backend/directory/backend.ts';
 
 export const SESSION: SessionRequest = {
   ttlMs: 60_000,
@@ -25,11 +25,11 @@ export function temporaryDirectory(): string {
 }
 
 export async function member(
-  ...args: Parameters<typeof DirectoryEngine.open>
-): Promise<DirectoryEngine> {
-  const engine = await DirectoryEngine.open(...args);
-  onTestFinished(() => engine.close());
-  return engine;
+  ...args: Parameters<typeof DirectoryBackend.open>
+): Promise<DirectoryBackend> {
+  const backend = await DirectoryBackend.open(...args);
+  onTestFinished(() => backend.close());
+  return backend;
 }
 
 export function claim(name: string): Operation {
@@ -37,16 +37,20 @@ export function claim(name: string): Operation {
 }
 
 /** Writes in a session of its own. */
-export async function put(engine: Engine, key: string, value: string | null = ''): Promise<Result> {
-  const { id: session } = await engine.open(SESSION);
+export async function put(
+  backend: Backend,
+  key: string,
+  value: string | null = '',
+): Promise<Result> {
+  const { id: session } = await backend.open(SESSION);
   const write: Operation = { type: 'write', expect: [], holds: [], changes: [{ key, value }] };
-  const [result] = await engine.apply({ session, number: 1, operations: [write] });
-  await engine.end(session);
+  const [result] = await backend.apply({ session, number: 1, operations: [write] });
+  await backend.end(session);
   return result!;
 }
 
 /** The version of each record. */
-export async function versions(engine: Engine): Promise<Map<string, number>> {
-  const { items } = await engine.records({ prefix: '', limit: Number.POSITIVE_INFINITY });
+export async function versions(backend: Backend): Promise<Map<string, number>> {
+  const { items } = await backend.records({ prefix: '', limit: Number.POSITIVE_INFINITY });
   return new Map(items.map(({ key, version }) => [key, version]));
 }

@@ -3,14 +3,14 @@
  * with `--import`, before the library reads its steps, and name the release in the RELEASE environment variable.
  */
 
+import { SOURCES as BACKEND } from '../../packages/holdfast/src/backend/postgres/sql/gen/sources.ts';
 import { SOURCES as GUARD } from '../../packages/holdfast/src/database/postgres/sql/gen/sources.ts';
-import { SOURCES as ENGINE } from '../../packages/holdfast/src/engine/postgres/sql/gen/sources.ts';
 
 export type Release = 'present' | 'compatible' | 'breaking' | 'unmarked';
 
 /** New columns in the busiest tables, a new function, and new bodies for functions that every lock uses. */
 export const COMPATIBLE = {
-  engine: `alter table holdfast.session add column region text;
+  backend: `alter table holdfast.session add column region text;
     alter table holdfast.claim add column priority integer not null default 0;
     create function holdfast.default_region() returns text language sql as $$ select 'eu' $$;
     create or replace function holdfast.clock_token() returns bigint language sql as $$
@@ -18,14 +18,14 @@ export const COMPATIBLE = {
     $$;`,
   guard: `alter table holdfast_guard.mark add column created timestamptz default now();
     do $$ begin
-      execute regexp_replace(pg_get_functiondef('holdfast_guard.enter'::regproc), '\\mbegin\\M',
+      execute regexp_replace(pg_get_functiondef('holdfast_guard.begin_fenced'::regproc), '\\mbegin\\M',
         'begin assert lock is not null;');
     end $$;`,
 };
 
 /** Tokens get a larger unit. Only a release that knows this could convert the tokens that it has handed out. */
 const INCOMPATIBLE = {
-  engine: `lock table holdfast.meta;
+  backend: `lock table holdfast.meta;
     create or replace function holdfast.clock_token() returns bigint language sql as $$
       select ((date_part('epoch', clock_timestamp()) - 1577836800) * 1e3)::bigint
     $$;
@@ -33,7 +33,7 @@ const INCOMPATIBLE = {
   guard: 'update holdfast_guard.mark set mark = mark / 100, writer[1] = writer[1] / 100;',
 };
 
-function addSteps(sources: object, part: 'engine' | 'guard', release: Release = 'present'): void {
+function addSteps(sources: object, part: 'backend' | 'guard', release: Release = 'present'): void {
   if (release === 'present') return;
   const created = Object.values(sources)
     .join('\n')
@@ -46,5 +46,5 @@ function addSteps(sources: object, part: 'engine' | 'guard', release: Release = 
   });
 }
 
-addSteps(ENGINE, 'engine', process.env.RELEASE as Release);
+addSteps(BACKEND, 'backend', process.env.RELEASE as Release);
 addSteps(GUARD, 'guard', process.env.RELEASE as Release);

@@ -1,9 +1,9 @@
 /** `locks.schedule` has no manual runs, so tests make a run overdue and let the schedule catch up on it. */
-import { transact } from '../../packages/holdfast/src/client/recipes/transact.ts';
+import { transact } from '../../packages/holdfast/src/client/primitives/transact.ts';
 import { scheduleKey } from '../../packages/holdfast/src/client/schedule/record.ts';
 import type {
-  Client,
   LastRun,
+  LockClient,
   Schedule,
   ScheduledRun,
   ScheduleOptions,
@@ -18,7 +18,7 @@ const PATIENCE_MS = 120_000;
 
 /** Call this before you define the schedule, because a sleeping replica doesn't read the record. */
 export async function makeOverdue(
-  locks: Client,
+  locks: LockClient,
   name: string,
   cron = YEARLY,
   timeZone = 'UTC',
@@ -35,7 +35,7 @@ export async function waitForResult(schedule: Schedule): Promise<LastRun> {
 
 /** Defines a yearly schedule, lets it run once, and stops it. */
 export async function runOnce(
-  locks: Client,
+  locks: LockClient,
   name: string,
   callback: (run: ScheduledRun) => unknown = () => {},
   options?: ScheduleOptions,
@@ -45,12 +45,12 @@ export async function runOnce(
   return await waitForResult(schedule).finally(schedule.stop);
 }
 
-export async function listLockSchedules(locks: Client): Promise<readonly LockSchedule[]> {
+export async function listLockSchedules(locks: LockClient): Promise<readonly LockSchedule[]> {
   return (await listSchedules(findStores(locks))).lockSchedules;
 }
 
 /** Waits until a schedule that was just defined has stored its record. */
-export function waitUntilStored(locks: Client, name: string): Promise<void> {
+export function waitUntilStored(locks: LockClient, name: string): Promise<void> {
   const isStored = async () => (await listLockSchedules(locks)).some((one) => one.name === name);
   return eventually(isStored, `the schedule ${name}`, PATIENCE_MS);
 }

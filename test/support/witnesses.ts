@@ -11,11 +11,11 @@ import { parsePolicy } from '../../packages/byzantine/src/policy.ts';
 import { answer } from '../../packages/byzantine/src/requests.ts';
 import { dealShares } from '../../packages/byzantine/src/threshold/threshold.ts';
 import { createWitness, Witness } from '../../packages/byzantine/src/witness.ts';
+import type { Backend } from '../../packages/holdfast/src/backend/contract.ts';
+import { openMemoryBackend } from '../../packages/holdfast/src/backend/memory.ts';
 import type { Clock } from '../../packages/holdfast/src/base/clock.ts';
 import { generateEd25519 } from '../../packages/holdfast/src/base/node/ed25519.ts';
 import { systemClock } from '../../packages/holdfast/src/base/node/system.ts';
-import type { Engine } from '../../packages/holdfast/src/engine/contract.ts';
-import { openMemoryEngine } from '../../packages/holdfast/src/engine/memory.ts';
 
 export interface Sent {
   /** `a` to `d`. */
@@ -26,7 +26,7 @@ export interface Sent {
 
 export interface LocalGroup extends AsyncDisposable {
   readonly policy: string;
-  readonly engines: readonly Engine[];
+  readonly backends: readonly Backend[];
   readonly members: Witness[];
   /** Both may hold any lock. */
   readonly keys: Readonly<Record<'alice' | 'bob', SignerKey>>;
@@ -55,9 +55,9 @@ export async function startLocalGroup({
   locksMax,
   lines,
 }: Options = {}): Promise<LocalGroup> {
-  const engines = NAMES.map(() => openMemoryEngine());
+  const backends = NAMES.map(() => openMemoryBackend());
   const own = await Promise.all(
-    NAMES.map((name, i) => createWitness(engines[i]!, { name, isFounder: true })),
+    NAMES.map((name, i) => createWitness(backends[i]!, { name, isFounder: true })),
   );
   const newKey = (name: string) => signerKey(name, LOG_KEY, generateEd25519());
   const keys = { alice: newKey('alice'), bob: newKey('bob') };
@@ -71,7 +71,7 @@ export async function startLocalGroup({
   ].join('\n');
   const options = { policy: parsePolicy(policy), clock, locksMax };
   const members = await Promise.all(
-    engines.map((engine, i) => Witness.open(engine, { ...options, share: dealt?.files[i] })),
+    backends.map((backend, i) => Witness.open(backend, { ...options, share: dealt?.files[i] })),
   );
   const deliver = async ({ to, path, body }: Sent): Promise<Response> => {
     const { status, text } = await answer(members[NAMES.indexOf(to)]!, {
@@ -87,7 +87,7 @@ export async function startLocalGroup({
   };
   const group: LocalGroup = {
     policy,
-    engines,
+    backends,
     members,
     keys,
     deliver,
@@ -95,9 +95,9 @@ export async function startLocalGroup({
     open: (holder, text = policy) =>
       new WitnessGroup(parsePolicy(text), { clock, fetch, holder: holder && keys[holder] }),
     async restart(text = policy) {
-      for (const [i, engine] of engines.entries()) {
+      for (const [i, backend] of backends.entries()) {
         await members[i]![Symbol.asyncDispose]();
-        members[i] = await Witness.open(engine, {
+        members[i] = await Witness.open(backend, {
           ...options,
           policy: parsePolicy(text),
           share: dealt?.files[i],
@@ -105,7 +105,7 @@ export async function startLocalGroup({
       }
     },
     async [Symbol.asyncDispose]() {
-      for (const part of [...members, ...engines]) await part[Symbol.asyncDispose]();
+      for (const part of [...members, ...backends]) await part[Symbol.asyncDispose]();
     },
   };
   return group;

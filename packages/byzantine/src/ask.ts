@@ -4,7 +4,7 @@
  */
 
 import { type Clock, type Duration, type ErrorCode, HoldfastError } from 'holdfast';
-import { invalidArgument, parseDuration, systemClock } from 'holdfast/engine';
+import { invalidArgument, parseDuration, systemClock } from 'holdfast/backend';
 import {
   abortAfter,
   abortable,

@@ -4,7 +4,7 @@
  * be verified offline.
  */
 
-import { invalidArgument } from 'holdfast/engine';
+import { invalidArgument } from 'holdfast/backend';
 import type { Bytes } from 'holdfast/internal';
 import { fromBase64, type Note, parseNote, toBase64 } from './note.ts';
 import { HASH_BYTES, type TreeHead } from './tree.ts';

@@ -1,4 +1,4 @@
-/** Certified locks. Each holder has an engine of its own, which is the worst that a lying engine can do. */
+/** Certified locks. Each holder has a backend of its own, which is the worst that a lying backend can do. */
 import { afterEach, beforeEach, expect, onTestFinished, test } from 'vitest';
 import { turn } from '../../../test/support/waiting.ts';
 import { type LocalGroup, startLocalGroup } from '../../../test/support/witnesses.ts';
@@ -36,12 +36,12 @@ function silence(names: string): void {
   group.network = (sent) => (names.includes(sent.to) ? new Promise(() => {}) : group.deliver(sent));
 }
 
-test('holders exclude each other beyond one lease, although their engines do not', async () => {
+test('holders exclude each other beyond one lease, although their backends do not', async () => {
   const [alice, bob] = [await join('alice'), await join('bob')];
   const grant = await alice.lock.acquire();
   await pass(30_000);
   expect(await pass(2_000, bob.lock.tryAcquire())).toBeUndefined();
-  await expect(pass(1_100, bob.lock.acquire({ wait: '1s' }))).rejects.toMatchObject({
+  await expect(pass(1_100, bob.lock.acquire({ waitTimeout: '1s' }))).rejects.toMatchObject({
     code: 'not-acquired',
     message: expect.stringContaining('alice has the lock'),
   });

@@ -1,9 +1,9 @@
 /** The witnesses of a policy, as holders and guards use them. */
 import { readFile } from 'node:fs/promises';
 import { type Clock, HoldfastError, type Witnesses } from 'holdfast';
-import { invalidArgument, systemClock, systemRandom } from 'holdfast/engine';
+import { invalidArgument, systemClock, systemRandom } from 'holdfast/backend';
 import {
-  backOff,
+  backoff,
   type Certification,
   type CertifyRequest,
   checkOptions,
@@ -116,7 +116,7 @@ export class WitnessGroup implements Witnesses {
         if (!wait && error.code === 'stale-token' && clock.now() >= tryUntilMs) return undefined;
         onRetry?.(error);
       }
-      await backOff({ clock, random: systemRandom }, attempt, RETRY_MS_MAX, signal);
+      await backoff({ clock, random: systemRandom }, attempt, RETRY_MS_MAX, signal);
     }
   }
 

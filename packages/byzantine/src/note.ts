@@ -13,7 +13,7 @@ import {
   verify,
 } from 'node:crypto';
 import { HoldfastError } from 'holdfast';
-import { invalidArgument } from 'holdfast/engine';
+import { invalidArgument } from 'holdfast/backend';
 import {
   type Bytes,
   concatBytes,

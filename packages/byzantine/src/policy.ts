@@ -15,7 +15,7 @@
  * with one signature, and how far the group's time is ahead of the clocks.
  */
 import { type Clock, HoldfastError } from 'holdfast';
-import { invalidArgument } from 'holdfast/engine';
+import { invalidArgument } from 'holdfast/backend';
 import type { LeaseClaims } from 'holdfast/internal';
 import { type Checkpoint, parseSize } from './checkpoint.ts';
 import {

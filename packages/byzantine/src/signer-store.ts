@@ -4,14 +4,14 @@
  * another history, and refuses to sign.
  */
 
-import { type Client, connect, type Engine, HoldfastError, type StoredRecord } from 'holdfast';
+import { type Backend, connect, HoldfastError, type LockClient, type StoredRecord } from 'holdfast';
 import {
   type Change,
   invalidArgument,
   type Page,
   type Query,
   type WriteOperation,
-} from 'holdfast/engine';
+} from 'holdfast/backend';
 import {
   type Ed25519Pair,
   generateEd25519,
@@ -22,7 +22,7 @@ import {
 import { type KeyType, type SignerKey, signerKey } from './note.ts';
 
 const ATTEMPTS_MAX = 32;
-const LIMIT = { wait: '30s' } as const;
+const LIMIT = { waitTimeout: '30s' } as const;
 
 export type Plan = Pick<WriteOperation, 'expect' | 'changes'>;
 
@@ -35,10 +35,10 @@ interface StoredKey {
 
 export class SignerStore {
   readonly key: SignerKey;
-  readonly #locks: Client;
+  readonly #locks: LockClient;
   readonly #history: string;
 
-  private constructor(locks: Client, key: SignerKey, history: string) {
+  private constructor(locks: LockClient, key: SignerKey, history: string) {
     this.#locks = locks;
     this.key = key;
     this.#history = history;
@@ -48,8 +48,8 @@ export class SignerStore {
    * Opens the store. If it is empty, creates a key, which requires `name`. Errors: `unsupported` if the store
    * was copied or restored; `invalid-argument` if it has another name.
    */
-  static async open(engine: Engine, type: KeyType, name?: string): Promise<SignerStore> {
-    const locks = await connect(engine, { log: () => {} });
+  static async open(backend: Backend, type: KeyType, name?: string): Promise<SignerStore> {
+    const locks = await connect(backend, { log: () => {} });
     try {
       await createKeyIfEmpty(locks, type, name);
       const { items, history } = await readRecords(locks, { exactly: [SIGNER_KEY] });
@@ -86,14 +86,14 @@ export class SignerStore {
     throw new HoldfastError('conflict', 'too many requests for this at once: try again');
   }
 
-  /** Leaves the engine open. */
+  /** Leaves the backend open. */
   close(): Promise<void> {
     return this.#locks.close();
   }
 }
 
 async function createKeyIfEmpty(
-  locks: Client,
+  locks: LockClient,
   type: KeyType,
   name: string | undefined,
 ): Promise<void> {
@@ -108,13 +108,13 @@ async function createKeyIfEmpty(
   await applyPlan(locks, { expect: [unchanged(SIGNER_KEY, undefined)], changes }, history);
 }
 
-export function readRecords(locks: Client, query: Query): Promise<Page<StoredRecord>> {
+export function readRecords(locks: LockClient, query: Query): Promise<Page<StoredRecord>> {
   const { context } = locks;
   return withLimits(context, LIMIT, (signal) => context.reader.records(query, signal));
 }
 
 /** Returns false after a conflict. */
-export async function applyPlan(locks: Client, plan: Plan, history: string): Promise<boolean> {
+export async function applyPlan(locks: LockClient, plan: Plan, history: string): Promise<boolean> {
   const { context } = locks;
   const { type } = await withLimits(context, LIMIT, (signal) =>
     write(context, { ...plan, history }, signal),

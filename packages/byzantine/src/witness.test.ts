@@ -7,14 +7,14 @@ import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { afterAll, expect, onTestFinished, test, vi } from 'vitest';
 import { listening } from '../../../test/support/listening.ts';
+import type { Backend } from '../../holdfast/src/backend/contract.ts';
+import { copy } from '../../holdfast/src/backend/copy.ts';
+import { DirectoryBackend } from '../../holdfast/src/backend/directory/backend.ts';
+import { openMemoryBackend } from '../../holdfast/src/backend/memory.ts';
+import { openBackend } from '../../holdfast/src/backend/open.ts';
 import { ManualClock } from '../../holdfast/src/base/clock.ts';
 import { generateEd25519 } from '../../holdfast/src/base/node/ed25519.ts';
 import { restore } from '../../holdfast/src/cli/store/formats.ts';
-import type { Engine } from '../../holdfast/src/engine/contract.ts';
-import { copy } from '../../holdfast/src/engine/copy.ts';
-import { DirectoryEngine } from '../../holdfast/src/engine/directory/engine.ts';
-import { openMemoryEngine } from '../../holdfast/src/engine/memory.ts';
-import { openEngine } from '../../holdfast/src/engine/open.ts';
 import { revisionByClock } from '../../holdfast/src/model/new-history.ts';
 import { SIGNER_KEY } from '../../holdfast/src/model/signer-key.ts';
 import { consistencyProof, rootHash } from '../test/merkle-tree.ts';
@@ -34,8 +34,8 @@ const clock = new ManualClock();
 const log = signerKey('example.com/log', LOG_KEY, generateEd25519());
 const holder = signerKey('alice', LOG_KEY, generateEd25519());
 
-async function open(engine: Engine = openMemoryEngine(), logKey = log): Promise<Witness> {
-  const { text } = await createWitness(engine, { name: 'w.example/1', isFounder: true });
+async function open(backend: Backend = openMemoryBackend(), logKey = log): Promise<Witness> {
+  const { text } = await createWitness(backend, { name: 'w.example/1', isFounder: true });
   const lines = [
     `witness w ${text}`,
     'group all 1 w',
@@ -43,7 +43,7 @@ async function open(engine: Engine = openMemoryEngine(), logKey = log): Promise<
     `log ${logKey.text}`,
     `holder ${holder.text} *`,
   ];
-  return await Witness.open(engine, { clock, policy: parsePolicy(lines.join('\n')) });
+  return await Witness.open(backend, { clock, policy: parsePolicy(lines.join('\n')) });
 }
 
 function newRequest(): string {
@@ -67,41 +67,41 @@ test('of many grants that ask at once, one gets a signature', async () => {
 });
 
 test('a running witness stops signing when its store begins a new history', async () => {
-  await using engine = openMemoryEngine();
-  await using witness = await open(engine);
+  await using backend = openMemoryBackend();
+  await using witness = await open(backend);
   const signed = newRequest();
   await witness.signLease(signed);
-  await engine.beginHistory({ after: (await engine.status()).history, above: 0 });
+  await backend.beginHistory({ after: (await backend.status()).history, above: 0 });
   for (const request of [signed, newRequest()])
     await expect(witness.signLease(request)).rejects.toThrow('copied or restored');
 });
 
 test('a copied or restored witness no longer signs', async () => {
   const path = join(directory, 'first');
-  const first = await DirectoryEngine.open(path, {});
+  const first = await DirectoryBackend.open(path, {});
   const witness = await open(first);
   await witness.signLease(newRequest());
   const backup: Uint8Array[] = [];
   for await (const chunk of first.backup()) backup.push(chunk);
   expect(Buffer.concat(backup).includes('witness/lock/')).toBe(true);
   expect(Buffer.concat(backup).includes(SIGNER_KEY)).toBe(false);
-  await using moved = openMemoryEngine();
+  await using moved = openMemoryBackend();
   await copy(first, moved);
   await expect(open(moved)).rejects.toThrow('copied or restored');
   await first.close();
   cpSync(path, join(directory, 'copy'), { recursive: true, verbatimSymlinks: true });
   await restore(backup, join(directory, 'restored'));
   for (const name of ['copy', 'restored']) {
-    await using engine = await openEngine(join(directory, name));
-    await expect(open(engine)).rejects.toThrow('copied or restored');
+    await using backend = await openBackend(join(directory, name));
+    await expect(open(backend)).rejects.toThrow('copied or restored');
   }
-  await using again = await openEngine(path);
+  await using again = await openBackend(path);
   const { key } = await open(again);
   expect(key.text).toBe(witness.key.text);
 });
 
 test('a witness signs a checkpoint only if the log continues the last one', async () => {
-  const witness = await open(openMemoryEngine());
+  const witness = await open(openMemoryBackend());
   const leaves = Array.from({ length: 9 }, (_, i) => hashLeaf(`${i}`));
   const note = async (size: number, signer = log, root?: Uint8Array): Promise<string> => {
     const head = { size, root: root ?? rootHash(size, leaves) };
@@ -137,15 +137,15 @@ test('a witness signs a checkpoint only if the log continues the last one', asyn
   });
   const empty = signerKey('example.com/log', LOG_KEY, generateEd25519());
   const text = writeCheckpointText(empty.name, EMPTY_TREE);
-  const other = await open(openMemoryEngine(), empty);
+  const other = await open(openMemoryBackend(), empty);
   const body = `old 0\n\n${text}\n${signNote(text, empty)}\n`;
   const request = { method: 'POST', path: '/add-checkpoint', body };
   expect((await answer(other, request)).status).toBe(200);
 });
 
 test('a witness shows the last checkpoint that it has signed, under the hash of the origin', async () => {
-  await using engine = openMemoryEngine();
-  const witness = await open(engine);
+  await using backend = openMemoryBackend();
+  const witness = await open(backend);
   const text = writeCheckpointText(log.name, { size: 1, root: hashLeaf('a') });
   const note = `${text}\n${signNote(text, log)}\n`;
   const ask = (method: string, path: string, body = '') => answer(witness, { method, path, body });
@@ -159,10 +159,10 @@ test('a witness shows the last checkpoint that it has signed, under the hash of 
 });
 
 test('a witness gives no signature if it could not store its decision', async () => {
-  await using engine = openMemoryEngine();
-  const witness = await open(engine);
-  const apply = engine.apply.bind(engine);
-  const spy = vi.spyOn(engine, 'apply');
+  await using backend = openMemoryBackend();
+  const witness = await open(backend);
+  const apply = backend.apply.bind(backend);
+  const spy = vi.spyOn(backend, 'apply');
   const request = { method: 'POST', path: '/sign-lease', body: newRequest() };
   // This condition never holds, as if other requests were always faster.
   const never = { expect: [{ key: 'none', version: 1 }] };
@@ -178,10 +178,10 @@ test('a witness gives no signature if it could not store its decision', async ()
 });
 
 test('the server of a witness reads up to 128 KiB, and only UTF-8', async () => {
-  await using engine = openMemoryEngine();
+  await using backend = openMemoryBackend();
   const closing: (() => unknown)[] = [];
   onTestFinished(async () => void (await closing[0]?.()));
-  const server = witnessServer(await open(engine));
+  const server = witnessServer(await open(backend));
   const url = await listening(server, closing);
   const post = async (body: string | Uint8Array<ArrayBuffer>): Promise<string> => {
     const response = await fetch(`${url}/sign-lease`, { method: 'POST', body });

@@ -1,8 +1,8 @@
 /** A witness: its key, its policy, and what it has signed. It stores each decision durably before it returns the signature. */
 
 import { createHash } from 'node:crypto';
-import { type Clock, type Engine, HoldfastError } from 'holdfast';
-import { type Change, invalidArgument } from 'holdfast/engine';
+import { type Backend, type Clock, HoldfastError } from 'holdfast';
+import { type Change, invalidArgument } from 'holdfast/backend';
 import { type Bytes, toBase64url } from 'holdfast/internal';
 import { signClaims, signedText } from './admission/certificates.ts';
 import { setFirstVoteTime, type VoteOptions, Votes } from './admission/votes.ts';
@@ -27,10 +27,10 @@ export interface WitnessOptions extends VoteOptions {
 
 /** Makes the key of a witness in an empty store. A founder of a new group has no predecessor, so it signs at once. */
 export async function createWitness(
-  engine: Engine,
+  backend: Backend,
   { name, isFounder }: { readonly name: string; readonly isFounder?: boolean | undefined },
 ): Promise<VerifierKey> {
-  const store = await SignerStore.open(engine, WITNESS_KEY, name);
+  const store = await SignerStore.open(backend, WITNESS_KEY, name);
   try {
     if (isFounder) await setFirstVoteTime(store, 0);
     return parseVerifierKey(store.key.text);
@@ -61,10 +61,10 @@ export class Witness {
   }
 
   /** Errors: `invalid-argument`, and those of `SignerStore.open`. */
-  static async open(engine: Engine, options: WitnessOptions): Promise<Witness> {
+  static async open(backend: Backend, options: WitnessOptions): Promise<Witness> {
     const { policy, share } = options;
     if (policy.holders.length > 0) requiredSigners(policy);
-    const store = await SignerStore.open(engine, WITNESS_KEY);
+    const store = await SignerStore.open(backend, WITNESS_KEY);
     try {
       if (!policy.witnesses.some(({ key }) => key.text === store.key.text)) {
         throw invalidArgument(`the policy does not list this witness: ${store.key.text}`);
@@ -78,7 +78,7 @@ export class Witness {
     }
   }
 
-  /** Leaves the engine open. */
+  /** Leaves the backend open. */
   [Symbol.asyncDispose](): Promise<void> {
     return this.store.close();
   }

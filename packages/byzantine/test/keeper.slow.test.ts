@@ -13,8 +13,8 @@ import { listening } from '../../../test/support/listening.ts';
 import { freePort, startDaemon } from '../../../test/support/servers/daemon.ts';
 import { MAIN } from '../../../test/support/servers/holdfast.ts';
 import { startLocalGroup } from '../../../test/support/witnesses.ts';
+import { openMemoryBackend } from '../../holdfast/src/backend/memory.ts';
 import { systemClock } from '../../holdfast/src/base/node/system.ts';
-import { openMemoryEngine } from '../../holdfast/src/engine/memory.ts';
 import { connect } from '../../holdfast/src/index.ts';
 import { command } from '../src/cli/keeper.ts';
 import { saveKey } from '../src/cli/setup.ts';
@@ -38,12 +38,12 @@ test('a log survives a keeper that is killed in a commit, and the replacement of
     });
     response.writeHead(answer.status).end(await answer.text());
   });
-  const engines = [...group.engines];
+  const backends = [...group.backends];
   const usePolicy = async (lines: string): Promise<void> => {
     writeFileSync(at('witnesses.policy'), lines);
-    for (const [i, engine] of engines.entries()) {
+    for (const [i, backend] of backends.entries()) {
       await group.members[i]![Symbol.asyncDispose]();
-      group.members[i] = await Witness.open(engine, {
+      group.members[i] = await Witness.open(backend, {
         policy: parsePolicy(lines),
         clock: systemClock,
       });
@@ -121,11 +121,11 @@ test('a log survives a keeper that is killed in a commit, and the replacement of
 
   await second.kill();
   await group.members[0]![Symbol.asyncDispose]();
-  engines[0] = openMemoryEngine();
-  closing.push(() => engines[0]!.close());
+  backends[0] = openMemoryBackend();
+  closing.push(() => backends[0]!.close());
   const replaced = base.replace(
     group.members[0]!.key.text,
-    (await createWitness(engines[0], { name: 'a' })).text,
+    (await createWitness(backends[0], { name: 'a' })).text,
   );
   writeFileSync(at('new.policy'), replaced);
   await usePolicy(

@@ -17,9 +17,9 @@ import {
   type WitnessProcess,
   type WitnessProcesses,
 } from '../../../test/support/servers/witnesses.ts';
+import { openBackend } from '../../holdfast/src/backend/open.ts';
 import type { Clock } from '../../holdfast/src/base/clock.ts';
 import { systemClock } from '../../holdfast/src/base/node/system.ts';
-import { openEngine } from '../../holdfast/src/engine/open.ts';
 import type { Certification, Witnesses } from '../../holdfast/src/model/certification.ts';
 import { writeRelease, writeRequest } from '../src/admission/messages.ts';
 import { REPLACEMENT_WAIT_MS } from '../src/admission/rules.ts';
@@ -228,7 +228,7 @@ describe('one witness', () => {
     const { alice, bob } = group.keys;
     const held = draftLease(alice, { lock: 'held' });
     expect(await post(member, held.request)).toMatch(/^200/);
-    await using store = await openEngine(member.directory);
+    await using store = await openBackend(member.directory);
     const before = await versions(store);
     const { request, claims } = draftLease(alice, { lock: 'free' });
     const stranger = parseSecretKey(generateSecretKey('alice'));

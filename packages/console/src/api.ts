@@ -1,6 +1,6 @@
-/** Requests to the handler of the console, which works on every engine. */
+/** Requests to the handler of the console, which works on every backend. */
 import { computed, signal } from '@preact/signals';
-import type { Claim } from '../../holdfast/src/engine/contract.ts';
+import type { Claim } from '../../holdfast/src/backend/contract.ts';
 import { ERROR_CODES, type ErrorCode, HoldfastError } from '../../holdfast/src/model/errors.ts';
 import {
   type About,

@@ -1,10 +1,10 @@
 /** Finds the tenures of a name in the changes of its keys on a server. */
 
-import { parseClaim } from '../../etcd/src/engine/data/claim.ts';
-import { findQueues } from '../../etcd/src/engine/data/queues.ts';
+import { parseClaim } from '../../etcd/src/backend/data/claim.ts';
+import { findQueues } from '../../etcd/src/backend/data/queues.ts';
 import type { Header, KeyValue } from '../../etcd/src/kv/model/transaction.ts';
+import type { Claim } from '../../holdfast/src/backend/contract.ts';
 import { text } from '../../holdfast/src/base/bytes.ts';
-import type { Claim } from '../../holdfast/src/engine/contract.ts';
 import type { Token } from '../../holdfast/src/model/token.ts';
 import type { Changes } from './changes.ts';
 import { Tenures } from './tenures.ts';

@@ -56,12 +56,12 @@ const SERVER_PAGES: readonly string[] = ['leases', 'keys', 'changes', 'server'] 
 /** A server does not know the databases of its clients. */
 const DATABASE_PAGES: readonly string[] = ['jobs', 'effects'] satisfies Page[];
 
-const ENGINE_PAGES: readonly string[] = ['locks', 'queue', 'spreads', 'refusals'] satisfies Page[];
-/** Without an engine, an empty list of locks would say nothing about the application. */
-const lacksEngine = computed(() => survey.value !== undefined && !survey.value.engine);
+const BACKEND_PAGES: readonly string[] = ['locks', 'queue', 'spreads', 'refusals'] satisfies Page[];
+/** Without a backend, an empty list of locks would say nothing about the application. */
+const lacksBackend = computed(() => survey.value !== undefined && !survey.value.backend);
 
 function isAvailable(page: string): boolean {
-  if (lacksEngine.value && ENGINE_PAGES.includes(page)) return false;
+  if (lacksBackend.value && BACKEND_PAGES.includes(page)) return false;
   return !(isServer.value ? DATABASE_PAGES : SERVER_PAGES).includes(page);
 }
 
@@ -88,10 +88,10 @@ function Frame(): JSX.Element {
                 {title}
               </a>
             ))}
-          {about.value?.hasLaboratory && <a href="lab/">Laboratory</a>}
+          {about.value?.hasSimulator && <a href="simulator/">Simulator</a>}
         </nav>
-        <span class="engine faint">
-          {about.value?.label ?? survey.value?.database?.store ?? survey.value?.engine}
+        <span class="backend faint">
+          {about.value?.label ?? survey.value?.database?.store ?? survey.value?.backend}
           {!isServer.value && namespace.value && `, ${namespace.value}`}
         </span>
         {isServer.value && (

@@ -2,10 +2,10 @@
 import { signal, useSignal } from '@preact/signals';
 import type { ComponentChildren, JSX } from 'preact';
 import { useEffect, useRef } from 'preact/hooks';
-import { parseSessionId } from '../../etcd/src/engine/data/keys.ts';
+import { parseSessionId } from '../../etcd/src/backend/data/keys.ts';
 import type { LeaseId } from '../../etcd/src/kv/model/transaction.ts';
+import type { Claim } from '../../holdfast/src/backend/contract.ts';
 import { quoteForShell } from '../../holdfast/src/base/shell.ts';
-import type { Claim } from '../../holdfast/src/engine/contract.ts';
 import { about, isServer, program, read } from './api.ts';
 import { formatDuration, formatTime, now } from './clock.ts';
 import { type LeaseTime, useLease } from './leases.ts';
@@ -27,7 +27,7 @@ export function ClaimTtl({ name, claim }: ClaimProps): JSX.Element {
   return <HolderTtl key={claim.session} name={name} claim={claim} />;
 }
 
-/** Engines do not tell the whole TTL, so the longest time that was seen stands for it. */
+/** Backends do not tell the whole TTL, so the longest time that was seen stands for it. */
 function HolderTtl({ name, claim }: ClaimProps): JSX.Element {
   const longestMs = useRef(1);
   const { answer } = usePolling((stop) => read('queue', { name }, stop), [name]);
@@ -53,7 +53,7 @@ function TimeLeft({ left }: { readonly left: Omit<LeaseTime, 'atMs'> | undefined
 const GOOD = ['completed', 'running'];
 const BAD = ['late', 'failed', 'in-doubt', 'stalled'];
 
-/** The state of a schedule, a tick or a job. */
+/** The state of a schedule, a run or a job. */
 export function State({ of }: { readonly of: string }): JSX.Element {
   return <span class={GOOD.includes(of) ? 'done' : BAD.includes(of) ? 'refused' : ''}>{of}</span>;
 }
@@ -119,7 +119,7 @@ export function Command({ text }: { readonly text: string }): JSX.Element {
   );
 }
 
-/** `command` may have several words. A console inside an application does not know the URL of its engine. */
+/** `command` may have several words. A console inside an application does not know the URL of its backend. */
 export function holdfast(command: string, ...words: readonly string[]): string {
   const url = isServer.value ? location.origin.replace(/^http/, 'etcd') : about.value?.url;
   return [

@@ -1,11 +1,12 @@
 /** Finds in the queues of a survey which replica of a spread holds which names. */
+
+import type { Claim, Queue } from '../../holdfast/src/backend/contract.ts';
 import { decodeComponent } from '../../holdfast/src/base/url.ts';
 import {
   claimantName,
   displayName,
   SPREAD_VALUE,
 } from '../../holdfast/src/client/report/describe-queue.ts';
-import type { Claim, Queue } from '../../holdfast/src/engine/contract.ts';
 import { reservedKey } from '../../holdfast/src/model/names.ts';
 
 export interface Replica {

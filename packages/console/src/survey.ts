@@ -10,7 +10,7 @@ import { repeatUntilAborted } from './timers.ts';
 const LATE_MS = 5_000;
 
 export const survey = signal<(Overview & { readonly receivedMs: number }) | undefined>(undefined);
-/** When the engine was read, by the clock of the browser. */
+/** When the backend was read, by the clock of the browser. */
 export const surveyedMs = computed(() =>
   survey.value ? survey.value.receivedMs - survey.value.ageMs : 0,
 );

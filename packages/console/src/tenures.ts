@@ -5,8 +5,9 @@
  * watches get the time of the browser. Without either, a tenure ends at the latest when the next one begins, and is marked
  * as estimated.
  */
+
+import type { Claim } from '../../holdfast/src/backend/contract.ts';
 import { claimantName } from '../../holdfast/src/client/report/describe-queue.ts';
-import type { Claim } from '../../holdfast/src/engine/contract.ts';
 import type { Token } from '../../holdfast/src/model/token.ts';
 
 export interface Tenure {

@@ -8,7 +8,7 @@ import { waitUntilStored } from '../../../test/support/schedules.ts';
 import { AuthService } from '../../etcd/src/wire/messages/methods.ts';
 import { PASSWORDS, ServerFixture } from '../../etcd/test/security/server-fixture.ts';
 import { listenAt } from '../../holdfast/src/cli/address.ts';
-import { type Client, connect } from '../../holdfast/src/client/client.ts';
+import { connect, type LockClient } from '../../holdfast/src/client/client.ts';
 import { type ConsoleOptions, consoleHandler } from '../../holdfast/src/http/index.ts';
 import { loopbackServer } from '../../holdfast/src/http/loopback-server.ts';
 import { toNodeHandler } from '../../holdfast/src/http/node-handler.ts';
@@ -23,18 +23,18 @@ async function send(url: string, method = 'GET', headers: Record<string, string>
   return { status: response.statusCode, body: await text(response) };
 }
 
-async function stateOf(locks: Client, lock = 'secret'): Promise<string> {
+async function stateOf(locks: LockClient, lock = 'secret'): Promise<string> {
   return (await locks.inspect(lock)).holder ? 'held' : 'free';
 }
 
 /** The query of an action that breaks this lock. */
-async function breakOf(locks: Client, lock = 'secret'): Promise<string> {
+async function breakOf(locks: LockClient, lock = 'secret'): Promise<string> {
   const { token } = (await locks.inspect(lock)).holder!;
   const { namespace } = locks.context;
   return `break&namespace=${namespace}&name=${namespace}${lock}&token=${token}&generation=0&reason=r`;
 }
 
-async function startApp(url: string, lock: string, namespace = ''): Promise<Client> {
+async function startApp(url: string, lock: string, namespace = ''): Promise<LockClient> {
   const locks = await connect(url, { namespace, log: () => {} });
   onTestFinished(() => locks.close());
   locks.schedule('s', '0 0 1 1 *', () => {});
@@ -108,7 +108,7 @@ test.each(Object.entries(HOSTS))('the console of %s shortens long values', async
   // JSON needs six characters for each of these.
   const value = '\u0001'.repeat(20_000);
   await locks.election('poller').campaign({ value });
-  const { name } = (await locks.engine.queues({ prefix: '', limit: 100 })).items.find(
+  const { name } = (await locks.backend.queues({ prefix: '', limit: 100 })).items.find(
     ({ holders }) => holders[0]?.value === value,
   )!;
   const reads = ['overview&queues', `queue&name=${name}`];
@@ -126,7 +126,7 @@ test.each(Object.entries(HOSTS))('the console of %s shortens long values', async
 
 test('a console without actions changes nothing, and survives bad requests', async () => {
   const { locks, api } = await standalone(false);
-  const open = vi.spyOn(locks.engine, 'open');
+  const open = vi.spyOn(locks.backend, 'open');
   for (const action of ['run', 'pause', 'resume', 'retry-job', 'break']) {
     expect((await send(`${api}=${action}&name=s`, 'POST')).status).toBe(403);
     expect((await send(`${api}=${action}&name=s`)).status).toBe(404);
@@ -134,7 +134,7 @@ test('a console without actions changes nothing, and survives bad requests', asy
   expect((await send(`${api}=overview`, 'TRACE')).status).toBe(400);
   for (const read of ['about', 'overview', 'queue', 'schedules', 'may-change'])
     expect((await send(`${api}=${read}&name=s`)).status).toBe(200);
-  expect((await send(`${api}=ticks&name=s`)).status).toBe(404);
+  expect((await send(`${api}=runs&name=s`)).status).toBe(404);
   expect((await send(`${api}=constructor`)).status).toBe(404);
   expect((await send(`${api}=queue&name=%00`)).status).toBe(400);
   expect(open).not.toHaveBeenCalled();
@@ -153,7 +153,7 @@ test('only an answer of true allows an action', async () => {
 
 test('a console neither shows nor breaks a lock outside of its namespace', async () => {
   const { locks, api } = await standalone(true, 'shop/');
-  await using other = await connect(locks.engine);
+  await using other = await connect(locks.backend);
   const { token } = await other.acquire('bank/vault');
   const query = `namespace=bank/&name=bank/vault&token=${token}&generation=0&reason=r&queues`;
   expect((await send(`${api}=overview&${query}`)).body).not.toContain('vault');
@@ -163,7 +163,7 @@ test('a console neither shows nor breaks a lock outside of its namespace', async
 
 test('viewers share a survey', async () => {
   const { locks, api } = await standalone(false);
-  const queues = vi.spyOn(locks.engine, 'queues');
+  const queues = vi.spyOn(locks.backend, 'queues');
   await Promise.all(
     [1, 2, 3].map(() =>
       consoleHandler(locks, MOUNT)(new Request(`${api}=overview`, { headers: OWN })),
@@ -172,9 +172,9 @@ test('viewers share a survey', async () => {
   expect(queues).toHaveBeenCalledOnce();
 });
 
-test('the engine stops following holders when the browser leaves', async () => {
+test('the backend stops following holders when the browser leaves', async () => {
   const { locks, api } = await standalone(false);
-  const follow = vi.spyOn(locks.engine, 'followHolders');
+  const follow = vi.spyOn(locks.backend, 'followHolders');
   const { body } = await fetch(`${api}=holders&name=secret`, { headers: OWN });
   await body!.cancel();
   await expect.poll(() => follow.mock.lastCall?.[1].aborted).toBe(true);

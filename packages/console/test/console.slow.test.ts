@@ -19,20 +19,20 @@ import { buildConsole } from '../../../scripts/console.mjs';
 import { locate } from '../../../scripts/packages.mjs';
 import { temporaryDirectory } from '../../../test/support/directory.ts';
 import { lockNetwork, NETWORK_LOCK_MS } from '../../../test/support/network-lock.ts';
-import { hasPostgres } from '../../../test/support/postgres-engine.ts';
+import { hasPostgres } from '../../../test/support/postgres-backend.ts';
 import { runOnce } from '../../../test/support/schedules.ts';
 import { installed } from '../../../test/support/servers/daemon.ts';
 import { holdfast, waitForOutput } from '../../../test/support/servers/holdfast.ts';
 import { startPostgres } from '../../../test/support/servers/postgres.ts';
 import { STORES } from '../../../test/support/stores/index.ts';
 import { clockWithoutTimeouts } from '../../../test/support/waiting.ts';
-import { etcdEngine } from '../../etcd/src/engine/engine.ts';
+import { etcdBackend } from '../../etcd/src/backend/backend.ts';
 import { AuthService } from '../../etcd/src/wire/messages/methods.ts';
 import { PASSWORDS, ServerFixture } from '../../etcd/test/security/server-fixture.ts';
 import { utf8 } from '../../holdfast/src/base/bytes.ts';
 import { listenAt } from '../../holdfast/src/cli/address.ts';
-import { type Client, connect } from '../../holdfast/src/client/client.ts';
-import type { DatabaseGuard } from '../../holdfast/src/database/guard.ts';
+import { connect, type LockClient } from '../../holdfast/src/client/client.ts';
+import type { Holdfast } from '../../holdfast/src/database/guard.ts';
 import { loopbackServer } from '../../holdfast/src/http/loopback-server.ts';
 
 const FLAGS = ['--no-sandbox', '--ignore-certificate-errors'];
@@ -48,7 +48,7 @@ const OVERFLOW = `Math.max(...['html', 'header', 'main', '.rows']
 describe.skipIf(!installed('chromium'))('the console', () => {
   let browser: Browser;
   let fixture: ServerFixture;
-  let locks: Client;
+  let locks: LockClient;
   /** The errors that the browser logged. */
   let errors: string[];
   /** Those that a test expects. Some are only logged while the page closes. */
@@ -65,7 +65,7 @@ describe.skipIf(!installed('chromium'))('the console', () => {
   beforeEach(async () => {
     // A slow machine may need more than the time limit of a survey to list 20,000 locks.
     fixture = await ServerFixture.open({ clock: clockWithoutTimeouts });
-    locks = await connect(etcdEngine(fixture.kv), { holder: 'api-7' });
+    locks = await connect(etcdBackend(fixture.kv), { holder: 'api-7' });
     errors = [];
     expectedErrors = undefined;
   });
@@ -108,7 +108,7 @@ describe.skipIf(!installed('chromium'))('the console', () => {
   });
 
   test('shows which replica of a spread holds a name, and which one waits for it', async () => {
-    const other = await connect(etcdEngine(fixture.kv), { holder: 'api-8' });
+    const other = await connect(etcdBackend(fixture.kv), { holder: 'api-8' });
     onTestFinished(() => other.close());
     const page = await open('#/spreads');
     await page.getByText('No process runs locks.spread').waitFor();
@@ -151,9 +151,9 @@ describe.skipIf(!installed('chromium'))('the console', () => {
 
   test.for(['directory', 'postgres'])(
     'holdfast console shows locks, refusals and schedules, and nothing of etcd: %s',
-    async (engine, { skip }) => {
-      skip(engine === 'postgres' && !installed('postgres'));
-      const server = engine === 'postgres' ? await startPostgres() : undefined;
+    async (backend, { skip }) => {
+      skip(backend === 'postgres' && !installed('postgres'));
+      const server = backend === 'postgres' ? await startPostgres() : undefined;
       const url = server?.url ?? mkdtempSync(join(tmpdir(), 'holdfast-console-'));
       onTestFinished(() => (server ? server.stop() : rmSync(url, { recursive: true })));
       await using app = await connect(url, { holder: 'api-9', namespace: 'shop/' });
@@ -248,7 +248,7 @@ describe.skipIf(!installed('chromium'))('the console', () => {
       await fixture.kv.txn({ success });
     }
     await locks.acquire('z');
-    const other = await connect(etcdEngine(fixture.kv), { holder: 'api-8' });
+    const other = await connect(etcdBackend(fixture.kv), { holder: 'api-8' });
     const page = await open();
     await page.getByText(/only the first \d+ locks/).waitFor();
     await page.getByText('The state is not fully known').waitFor();
@@ -267,7 +267,7 @@ describe.skipIf(!installed('chromium'))('the console', () => {
     const { revision } = await fixture.kv.status().then(({ header }) => header);
     await locks.cell('x').compareAndSet(0, 'x');
     await fixture.kv.compact(revision + 1);
-    const other = await connect(etcdEngine(fixture.kv), { holder: 'api-8' });
+    const other = await connect(etcdBackend(fixture.kv), { holder: 'api-8' });
     const page = await open('#/queue/printer');
     await page.locator('.tenure.held').waitFor();
     const waiting = other.acquire('printer');
@@ -355,10 +355,10 @@ describe.skipIf(!installed('chromium'))('the console', () => {
       const { address } = await store.start({ ...scope, scratch: temporaryDirectory() });
       const notes = await store.open(address);
       scope.cleanup(() => notes.close());
-      const db = (await notes.guard({ log: () => {} })) as DatabaseGuard<unknown>;
-      scope.cleanup(() => db.close());
+      const holdfast = (await notes.guard({ log: () => {} })) as Holdfast<unknown>;
+      scope.cleanup(() => holdfast.close());
       const server = loopbackServer(
-        db.console({ path: '/', authorize: () => true, allowActions: true }),
+        holdfast.console({ path: '/', authorize: () => true, allowActions: true }),
       );
       scope.cleanup(() => server.close().closeAllConnections());
       const page = await open(`http://${await listenAt(server)}/`);
@@ -366,30 +366,30 @@ describe.skipIf(!installed('chromium'))('the console', () => {
         page.getByRole(role, { name, exact: true }).click();
       const facts = () =>
         expect.poll(() => page.locator('.facts').textContent(), { timeout: WAIT_MS });
-      return { db, page, click, facts };
+      return { holdfast, page, click, facts };
     }
 
     test('runs, pauses, and resumes a schedule in the database', async () => {
-      const { db, page, click } = await openJobs();
-      db.schedule('billing', '0 2 1 * *', () => Promise.reject(new Error('no paper')));
+      const { holdfast, page, click } = await openJobs();
+      holdfast.schedule('billing', '0 2 1 * *', () => Promise.reject(new Error('no paper')));
       await click('link', 'Schedules');
       await page.locator('a.row', { hasText: 'billing' }).click();
-      await page.getByText('No tick was due yet.').waitFor();
+      await page.getByText('No run was due yet.').waitFor();
       await click('button', 'Run now');
       await click('button', 'Confirm');
       await page.locator('.row', { hasText: 'no paper' }).getByText('failed').waitFor();
       await click('button', 'Pause');
       await page.getByRole('button', { name: 'End the pause' }).waitFor();
-      expect(await db.schedules.list()).toMatchObject([{ isPaused: true }]);
+      expect(await holdfast.schedules.list()).toMatchObject([{ isPaused: true }]);
       await click('button', 'End the pause');
       await page.getByRole('button', { name: 'Pause', exact: true }).waitFor();
-      expect(await db.schedules.list()).toMatchObject([{ isPaused: false }]);
+      expect(await holdfast.schedules.list()).toMatchObject([{ isPaused: false }]);
     });
 
     test('leads from a blocked ordering key to its holder, and confirms before freeing the key', async () => {
-      const { db, page, click, facts } = await openJobs();
+      const { holdfast, page, click, facts } = await openJobs();
       const call = () => Promise.reject(new Error('timed out'));
-      const sync = db.defineJob(
+      const sync = holdfast.defineJob(
         'sync',
         (_, job) => job.id === 'first' && job.effect('push', call),
         {
@@ -423,8 +423,8 @@ describe.skipIf(!installed('chromium'))('the console', () => {
     });
 
     test('shows when a delayed job is due, and runs it early only after a confirmation', async () => {
-      const { db, page, click, facts } = await openJobs();
-      const reminders = db.defineJob('remind', () => {});
+      const { holdfast, page, click, facts } = await openJobs();
+      const reminders = holdfast.defineJob('remind', () => {});
       await reminders.enqueue(undefined, { id: 'welcome/ada', delay: '24h' });
       await click('link', '1 jobs delayed');
       await page.getByText('due in 24 h').waitFor();
@@ -455,9 +455,9 @@ describe.skipIf(!installed('chromium'))('the console', () => {
     }
   });
 
-  describe('the laboratory', () => {
+  describe('the simulator', () => {
     test('without motion, a run plays as one still picture for each sentence', async () => {
-      const page = await open('lab/', { reducedMotion: 'reduce' });
+      const page = await open('simulator/', { reducedMotion: 'reduce' });
       await page.locator('.sentence', { hasText: 'All is well' }).waitFor();
       const pictures = await page.evaluate<number>(`new Promise((resolve) => {
         const seen = new Set();
@@ -473,7 +473,7 @@ describe.skipIf(!installed('chromium'))('the console', () => {
     });
 
     test('one button pauses the holder for long enough that its write comes late', async () => {
-      const page = await open('lab/#/run?setting=group&at=0');
+      const page = await open('simulator/#/run?scenario=group&at=0');
       await page.getByRole('button', { name: 'Pause the holder' }).click();
       await page.getByText('The guard refuses a late write').waitFor();
       await page.getByRole('button', { name: 'Previous event' }).click();
@@ -482,7 +482,7 @@ describe.skipIf(!installed('chromium'))('the console', () => {
     });
 
     test('shows a late write without and with a guard, step by step', async () => {
-      const page = await open('lab/#/story');
+      const page = await open('simulator/#/story');
       await page.locator('.bar.stale').waitFor();
       await page.clock.install();
       await page.getByRole('button', { name: 'Watch what goes wrong' }).click();
@@ -495,7 +495,7 @@ describe.skipIf(!installed('chromium'))('the console', () => {
     });
 
     test('a run is played, broken by hand, and shared by its address', async () => {
-      const page = await open('lab/#/run?setting=group');
+      const page = await open('simulator/#/run?scenario=group');
       await page.getByText('Nothing went wrong').waitFor();
       await page.getByRole('button', { name: 'Stop' }).click();
       await page.getByRole('button', { name: 'Play' }).click();
@@ -513,13 +513,13 @@ describe.skipIf(!installed('chromium'))('the console', () => {
       await page.waitForURL(/partition.*at=2/);
       await page.getByText('waits until the end').first().waitFor();
       const shown = await page.locator('article').textContent();
-      const other = await open(`lab/${new URL(page.url()).hash}`);
+      const other = await open(`simulator/${new URL(page.url()).hash}`);
       await other.getByText('It replaces newer data').waitFor();
       expect(await other.locator('article').textContent()).toBe(shown);
     });
 
     test('a click on the map pauses a member, cuts it off and reconnects it', async () => {
-      const page = await open('lab/#/run?setting=group&at=1020');
+      const page = await open('simulator/#/run?scenario=group&at=1020');
       await page.getByRole('button', { name: 'holds the lock' }).click();
       await page.getByText('The guard refuses a late write').waitFor();
       await page.getByLabel('A click on a member').selectOption('cut');
@@ -531,18 +531,18 @@ describe.skipIf(!installed('chromium'))('the console', () => {
       await page.getByRole('button', { name: 'B: idle' }).click();
       await page.getByRole('button', { name: 'B: crashed' }).click();
       await page.locator('li', { hasText: 'member B starts again' }).waitFor();
-      const robots = await open('lab/#/run?setting=robots&at=21000');
+      const robots = await open('simulator/#/run?scenario=robots&at=21000');
       await robots.getByRole('button', { name: 'B: cut off' }).waitFor();
     });
 
     test('plays a run of 16 members', async () => {
-      const page = await open('lab/#/run?setting=group&choice=Lamport&members=16');
+      const page = await open('simulator/#/run?scenario=group&choice=Lamport&members=16');
       await page.getByText('Nothing went wrong').waitFor();
       await page.getByRole('button', { name: 'Stop' }).waitFor();
     });
 
     test('recommends an algorithm for the system that a reader describes', async () => {
-      const page = await open('lab/#/advise');
+      const page = await open('simulator/#/advise');
       await page.getByText('1. Coordinator with backup').waitFor();
       await page.getByText('Lamport: members still waited').waitFor();
       await page.locator('pre', { hasText: 'etcd://' }).waitFor();
@@ -555,13 +555,13 @@ describe.skipIf(!installed('chromium'))('the console', () => {
       await members.fill('9');
       await members.press('Enter');
       await page.getByText('Build "Coordinator"').waitFor();
-      const other = await open(`lab/${new URL(page.url()).hash}`);
+      const other = await open(`simulator/${new URL(page.url()).hash}`);
       await other.getByText('Build "Coordinator"').waitFor();
     });
 
     test('compares algorithms, and fits on a phone in dark mode', async () => {
       const phone = { viewport: { width: 375, height: 700 }, colorScheme: 'dark' } as const;
-      const page = await open('lab/#/compare?algorithm=Lamport', phone);
+      const page = await open('simulator/#/compare?algorithm=Lamport', phone);
       await page.getByRole('img', { name: '36 members: 105 messages' }).waitFor();
       // A crashed coordinator takes the lock with it, as in a run that the reader breaks.
       await page
@@ -569,7 +569,7 @@ describe.skipIf(!installed('chromium'))('the console', () => {
         .first()
         .getByText('stops in 3')
         .waitFor();
-      for (const title of ['Advice', 'Compare', 'Step by step', 'Laboratory']) {
+      for (const title of ['Advice', 'Compare', 'Step by step', 'Simulator']) {
         await page.getByRole('link', { name: title }).first().click();
         await page.locator(`nav [aria-current]:text('${title}')`).waitFor();
         expect(await page.evaluate(OVERFLOW)).toBeLessThanOrEqual(0);
@@ -597,7 +597,7 @@ describe.skipIf(!installed('chromium'))('the console', () => {
       tls: { cert: readFileSync(cert), key: readFileSync(key) },
     });
     rmSync(directory, { recursive: true });
-    const other = await connect(etcdEngine(fixture.kv), { holder: 'api-8' });
+    const other = await connect(etcdBackend(fixture.kv), { holder: 'api-8' });
     const page = await open('', { ignoreHTTPSErrors: true });
     await page.getByText('No lock is held now').waitFor();
     await other.acquire('orders/42');
@@ -629,7 +629,7 @@ describe.skipIf(!installed('chromium'))('the console', () => {
     fixture = await ServerFixture.open({ listen: { port } });
     await page.locator('.connection.live').waitFor();
     await page.locator('.claim').waitFor({ state: 'detached' });
-    const other = await connect(etcdEngine(fixture.kv), { holder: 'api-8' });
+    const other = await connect(etcdBackend(fixture.kv), { holder: 'api-8' });
     await other.acquire('printer');
     await page.locator('.tenure.held title', { hasText: 'api-8' }).waitFor({ state: 'attached' });
     await other.close();

@@ -1,7 +1,7 @@
-/** **Unstable.** What the library loads from this package: the engine for `etcd://`, and a part of the command `holdfast`. */
+/** **Unstable.** What the library loads from this package: the backend for `etcd://`, and a part of the command `holdfast`. */
 import { checkPackageVersion, type EtcdCommandLine } from 'holdfast/internal';
 
-export { open, URL_OPTIONS } from './engine/open.ts';
+export { open, URL_OPTIONS } from './backend/open.ts';
 
 const VERSION = '1.0.0-rc.3';
 

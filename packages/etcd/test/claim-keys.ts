@@ -1,7 +1,7 @@
-/** Finds what the etcd engine has stored for a grant. */
+/** Finds what the etcd backend has stored for a grant. */
 
 import type { Grant } from '../../holdfast/src/client/grant.ts';
-import { readHolder } from '../src/engine/data/read-claims.ts';
+import { readHolder } from '../src/backend/data/read-claims.ts';
 import type { Kv } from '../src/kv/contract.ts';
 import type { KeyValue } from '../src/kv/model/transaction.ts';
 

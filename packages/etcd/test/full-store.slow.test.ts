@@ -13,21 +13,21 @@ import {
 import { freshDirectory, installed } from '../../../test/support/servers/daemon.ts';
 import { startEtcd } from '../../../test/support/servers/etcd.ts';
 import { deferred } from '../../holdfast/src/base/deferred.ts';
-import { type Client, connect } from '../../holdfast/src/client/client.ts';
+import { connect, type LockClient } from '../../holdfast/src/client/client.ts';
 import { removeLockSchedule } from '../../holdfast/src/operator/schedules.ts';
 import { findStores } from '../../holdfast/src/operator/stores.ts';
 
 const FULL = { code: 'no-space' };
 
-async function open(url: string): Promise<Client> {
-  const engine = url.startsWith('etcd:') ? { onWarning: () => {} } : { quotaBytes: 256 * 1024 };
-  const locks = await connect(url, { engine, ttl: '5m', log: () => {} });
+async function open(url: string): Promise<LockClient> {
+  const backend = url.startsWith('etcd:') ? { onWarning: () => {} } : { quotaBytes: 256 * 1024 };
+  const locks = await connect(url, { backend, ttl: '5m', log: () => {} });
   onTestFinished(() => locks.close());
   return locks;
 }
 
 /** Stores one of each thing that a call can delete, and then a large value until the store is full. */
-async function fill(url = freshDirectory('full')): Promise<{ url: string; locks: Client }> {
+async function fill(url = freshDirectory('full')): Promise<{ url: string; locks: LockClient }> {
   const locks = await open(url);
   await runOnce(locks, 's');
   await locks.unique('name').claim('ada');
@@ -56,7 +56,7 @@ describe('a full store is emptied', () => {
     expect(await locks.ownedLocks.release('taken', { owner: 'ada' })).toBe(true);
     await expect(locks.acquire('x')).rejects.toMatchObject(FULL);
     await locks.transact((at) => at.delete('large'));
-    await locks.acquire(['stuck', 'taken'], { wait: '10s' });
+    await locks.acquire(['stuck', 'taken'], { waitTimeout: '10s' });
   });
 
   test.skipIf(!installed('etcd'))('on etcd, by its client and by a new one', async () => {
@@ -89,7 +89,7 @@ describe('a full store is emptied', () => {
       ]);
     }
     expect(await listLockSchedules(locks)).toEqual([]);
-    await locks.acquire(['stuck', 'taken'], { wait: '10s' });
+    await locks.acquire(['stuck', 'taken'], { waitTimeout: '10s' });
   }, 120_000);
 });
 
@@ -115,13 +115,13 @@ test('on a full store, a schedule can be stopped during a run and before one', a
 
 test('a late copy of a delete on a full store leaves a newer claim', async () => {
   const { locks } = await fill();
-  const apply = vi.spyOn(locks.engine, 'apply');
-  await using late = await connect(locks.engine);
+  const apply = vi.spyOn(locks.backend, 'apply');
+  await using late = await connect(locks.backend);
   await late.unique('name').release('ada');
   const sent = apply.mock.calls.map(([batch]) => batch);
   expect(sent).not.toEqual([]);
   await locks.transact((at) => at.delete('large'));
   await locks.unique('name').claim('ada');
-  for (const batch of sent) await locks.engine.apply(batch);
+  for (const batch of sent) await locks.backend.apply(batch);
   expect(await locks.unique('name').owner()).toMatchObject({ by: 'ada' });
 });

@@ -3,7 +3,7 @@
 import { afterAll, beforeAll, describe, expect, it, test } from 'vitest';
 import { text, utf8 } from '../../holdfast/src/base/bytes.ts';
 import { connect } from '../../holdfast/src/client/client.ts';
-import { etcdEngine } from '../src/engine/engine.ts';
+import { etcdBackend } from '../src/backend/backend.ts';
 import type { Kv } from '../src/kv/contract.ts';
 import { leaseHex } from '../src/kv/model/lease.ts';
 import { prefixRange } from '../src/kv/model/range.ts';
@@ -131,8 +131,8 @@ describe.each(['the same server', 'another server'])('on %s', (where) => {
   });
 
   it('a user with permission for all session keys can release locks by force', async () => {
-    await using holder = await connect(etcdEngine(await as('owner')));
-    await using releaser = await connect(etcdEngine(await as('releaser', server())));
+    await using holder = await connect(etcdBackend(await as('owner')));
+    await using releaser = await connect(etcdBackend(await as('releaser', server())));
     const { signal } = await holder.acquire('orders/42');
     const ended = new Promise((resolve) => signal.addEventListener('abort', resolve));
     expect(await releaser.forceRelease('orders/42', { reason: 'stuck' })).toBe(true);

@@ -1,18 +1,18 @@
-/** A user with exactly the permissions that docs/reference/server.md lists for a recipe can use that recipe, and no other. */
+/** A user with exactly the permissions that docs/reference/server.md lists for a primitive can use that primitive, and no other. */
 
 import { once } from 'node:events';
 import { readFileSync } from 'node:fs';
 import { afterAll, beforeAll, expect, it } from 'vitest';
 import { runOnce } from '../../../test/support/schedules.ts';
 import { utf8 } from '../../holdfast/src/base/bytes.ts';
-import { type Client, connect } from '../../holdfast/src/client/client.ts';
+import { connect, type LockClient } from '../../holdfast/src/client/client.ts';
 import { prefixEnd } from '../src/kv/model/range.ts';
 import { AuthService } from '../src/wire/messages/methods.ts';
 import { storedClaim } from './claim-keys.ts';
 import { PASSWORDS, ServerFixture } from './security/server-fixture.ts';
 
 const NAME = 'orders/42';
-const RECIPES: Readonly<Record<string, (client: Client) => Promise<unknown>>> = {
+const PRIMITIVES: Readonly<Record<string, (client: LockClient) => Promise<unknown>>> = {
   lock: (client) => client.withLock(NAME, () => {}),
   'several locks': (client) => client.withLock([NAME], () => {}),
   'read-write lock': async (client) => {
@@ -33,16 +33,18 @@ const RECIPES: Readonly<Record<string, (client: Client) => Promise<unknown>>> = 
   schedule: (client) => runOnce(client, NAME),
 };
 
-/** The prefixes of each recipe, from the table in the documentation. */
+/** The prefixes of each primitive, from the table in the documentation. */
 const documented = new Map(
   [
     ...readFileSync('docs/reference/server.md', 'utf8').matchAll(
       /^\| ([\w, -]+) \| (`[^|]*42.*`) \|$/gm,
     ),
-  ].flatMap(([, recipes, prefixes]) =>
-    recipes!
+  ].flatMap(([, primitives, prefixes]) =>
+    primitives!
       .split(', ')
-      .map((recipe) => [recipe, prefixes!.split(', ').map((one) => one.slice(1, -1))] as const),
+      .map(
+        (primitive) => [primitive, prefixes!.split(', ').map((one) => one.slice(1, -1))] as const,
+      ),
   ),
 );
 
@@ -50,41 +52,44 @@ let fixture: ServerFixture;
 beforeAll(async () => {
   fixture = await ServerFixture.openWithAccessControl();
   const root = await fixture.as('root');
-  for (const [recipe, prefixes] of documented) {
-    await root.unary(AuthService.UserAdd, { name: recipe, password: 'pw' });
-    await root.unary(AuthService.RoleAdd, { name: recipe });
+  for (const [primitive, prefixes] of documented) {
+    await root.unary(AuthService.UserAdd, { name: primitive, password: 'pw' });
+    await root.unary(AuthService.RoleAdd, { name: primitive });
     for (const prefix of prefixes) {
       const key = utf8(prefix);
       const perm = { permType: 2, key, rangeEnd: prefixEnd(key) };
-      await root.unary(AuthService.RoleGrantPermission, { name: recipe, perm });
+      await root.unary(AuthService.RoleGrantPermission, { name: primitive, perm });
     }
-    await root.unary(AuthService.UserGrantRole, { user: recipe, role: recipe });
+    await root.unary(AuthService.UserGrantRole, { user: primitive, role: primitive });
   }
 });
 afterAll(() => fixture[Symbol.asyncDispose]());
 
-function connectAs(user: string, password = 'pw'): Promise<Client> {
+function connectAs(user: string, password = 'pw'): Promise<LockClient> {
   const address = `127.0.0.1:${fixture.server.port}`;
   return connect(`etcd://${encodeURIComponent(user)}:${password}@${address}`);
 }
 
-it('the documentation lists each recipe', () => {
-  expect([...documented.keys()]).toEqual(Object.keys(RECIPES));
+it('the documentation lists each primitive', () => {
+  expect([...documented.keys()]).toEqual(Object.keys(PRIMITIVES));
 });
 
-it.each(Object.entries(RECIPES))('the listed permissions suffice for: %s', async (recipe, use) => {
-  await using client = await connectAs(recipe);
-  await use(client);
-});
+it.each(Object.entries(PRIMITIVES))(
+  'the listed permissions suffice for: %s',
+  async (primitive, use) => {
+    await using client = await connectAs(primitive);
+    await use(client);
+  },
+);
 
-it('an error names the prefixes of the recipe that was refused', async () => {
+it('an error names the prefixes of the primitive that was refused', async () => {
   await using client = await connectAs('lock');
-  for (const [recipe, use] of Object.entries(RECIPES)) {
-    if (['lock', 'several locks', 'read-write lock', 'semaphore', 'cell'].includes(recipe))
+  for (const [primitive, use] of Object.entries(PRIMITIVES)) {
+    if (['lock', 'several locks', 'read-write lock', 'semaphore', 'cell'].includes(primitive))
       continue;
     const error = await use(client).catch((caught: unknown) => caught);
     expect(error).toMatchObject({ code: 'permission-denied', outcome: 'rejected' });
-    expect(String(error)).toContain(JSON.stringify(documented.get(recipe)!.at(-1)).slice(0, -1));
+    expect(String(error)).toContain(JSON.stringify(documented.get(primitive)!.at(-1)).slice(0, -1));
     // With this permission, the user could end the locks of others.
     expect(String(error)).not.toContain('.holdfast/session/');
   }

@@ -1,11 +1,11 @@
 /** `holdfast/guard/custom`: the contracts for guards of your own. See docs/guides/write-your-own.md. */
 
 export type { DatabaseAdapter, TransactionScope } from './database/adapter/contract.ts';
-export { guardDatabase } from './database/adapter/guard.ts';
+export { createHoldfast } from './database/adapter/guard.ts';
 export { refuseTransactionControl } from './database/postgres/transaction-control.ts';
 export {
   type Gate,
-  type GateEnterOptions,
+  type GateFenceOptions,
   type GateHandle,
   type GateOptions,
   openGate,

@@ -11,7 +11,7 @@ export {
   onAbort,
 } from './base/abort.ts';
 export { allocate, copyBytes, writeBytes } from './base/allocate.ts';
-export { backOff } from './base/backoff.ts';
+export { backoff } from './base/backoff.ts';
 export { fromBase64url, toBase64url } from './base/base64url.ts';
 export {
   type Bytes,

@@ -1,6 +1,6 @@
 /**
- * Recognizes the engines that the tests of this process keep in memory. Each of them counts its tokens from 1 and ends with
- * its test. So database guards keep their marks and ticks apart, where they cannot lock the application or the next test out.
+ * Recognizes the backends that the tests of this process keep in memory. Each of them counts its tokens from 1 and ends with
+ * its test. So database guards keep their marks and runs apart, where they cannot lock the application or the next test out.
  */
 import { toHex } from './base/bytes.ts';
 import { systemRandom } from './base/node/system.ts';
@@ -9,7 +9,7 @@ import { systemRandom } from './base/node/system.ts';
 let prefix: string | undefined;
 let count = 0;
 
-/** By the `properties` of a test's engine, which its wrappers share. Calls without a grant find the authority here. */
+/** By the `properties` of a test's backend, which its wrappers share. Calls without a grant find the authority here. */
 export const testAuthorities = new WeakMap<object, string>();
 
 export function newTestAuthority(): string {

@@ -6,7 +6,7 @@ import { markOf } from '../../../test/support/marks.ts';
 import { runOnce } from '../../../test/support/schedules.ts';
 import { ObjectServer } from '../../../test/support/servers/object-server.ts';
 import { ManualClock } from '../src/base/clock.ts';
-import { type Client, connect } from '../src/client/client.ts';
+import { connect, type LockClient } from '../src/client/client.ts';
 import { type FileGuard, guardFiles } from '../src/guard/file/index.ts';
 import { HttpGuard } from '../src/guard/http/guard.ts';
 import { guardHttp } from '../src/guard/http/index.ts';
@@ -15,7 +15,7 @@ import { MemoryMarks } from '../src/guard/marks/mark-store.ts';
 import { guardObjects } from '../src/guard/object/index.ts';
 
 let root: string;
-let client: Client;
+let client: LockClient;
 beforeEach(async () => {
   root = mkdtempSync(join(tmpdir(), 'holdfast-grant-'));
   client = await connect('memory:');
@@ -34,13 +34,13 @@ describe('a grant at a guard', () => {
     await using directory = await orders();
     const first = await client.acquire('orders/42');
     const texts = [String(first), JSON.stringify(first)];
-    for (const text of texts) await directory.enter(text, (dir) => dir.write('42.json', 'one'));
+    for (const text of texts) await directory.withFence(text, (dir) => dir.write('42.json', 'one'));
     await first.release();
     const second = await client.acquire('orders/42');
-    await directory.enter(second, (dir) => dir.write('42.json', 'two'));
+    await directory.withFence(second, (dir) => dir.write('42.json', 'two'));
     for (const text of texts) {
       await expect(
-        directory.enter(text, (dir) => dir.write('42.json', 'late')),
+        directory.withFence(text, (dir) => dir.write('42.json', 'late')),
       ).rejects.toMatchObject({
         code: 'stale-token',
         details: { token: first.token, mark: second.token },
@@ -54,7 +54,7 @@ describe('a grant at a guard', () => {
     const { state, token } = await runOnce(client, 'billing', async (run) => {
       logged = JSON.stringify(run);
       for (const one of [run, String(run), logged])
-        await directory.enter(one, (dir) => dir.write('bills', 'text'));
+        await directory.withFence(one, (dir) => dir.write('bills', 'text'));
     });
     expect(state).toBe('completed');
     expect(JSON.parse(logged)).toMatchObject({ name: 'billing', attempt: 1, token });
@@ -65,12 +65,14 @@ describe('a grant at a guard', () => {
     await using directory = await orders();
     const older = await client.acquire('orders/42');
     const newer = await client.acquire('orders/43');
-    await directory.enter(newer, (dir) => dir.write('43.json', 'new'));
-    await directory.enter(older, (dir) => dir.write('42.json', 'old'));
+    await directory.withFence(newer, (dir) => dir.write('43.json', 'new'));
+    await directory.withFence(older, (dir) => dir.write('42.json', 'old'));
     expect(await markOf(directory.fence, { lock: 'orders/42' })).toBe(older.token);
     // Control: if one lock protects both files, the older token is stale.
-    await single.enter({ lock: 'all', token: newer.token }, (dir) => dir.write('43.json', 'new'));
-    const stale = single.enter({ lock: 'all', token: older.token }, (dir) =>
+    await single.withFence({ lock: 'all', token: newer.token }, (dir) =>
+      dir.write('43.json', 'new'),
+    );
+    const stale = single.withFence({ lock: 'all', token: older.token }, (dir) =>
       dir.write('42.json', 'old'),
     );
     await expect(stale).rejects.toMatchObject({ code: 'stale-token' });
@@ -79,41 +81,43 @@ describe('a grant at a guard', () => {
   it('of another lock is refused with the name of the required lock', async () => {
     await using directory = await orders();
     const grant = await client.acquire('orders/43');
-    await expect(directory.enter(grant, (dir) => dir.write('42.json', 'x'))).rejects.toMatchObject({
+    await expect(
+      directory.withFence(grant, (dir) => dir.write('42.json', 'x')),
+    ).rejects.toMatchObject({
       code: 'wrong-lock',
       message: expect.stringContaining('"orders/42"'),
     });
     const permit = await client.semaphore('orders/42', 1).acquire();
-    await expect(directory.enter(permit, (dir) => dir.write('42.json', 'x'))).rejects.toMatchObject(
-      {
-        code: 'wrong-lock',
-      },
-    );
+    await expect(
+      directory.withFence(permit, (dir) => dir.write('42.json', 'x')),
+    ).rejects.toMatchObject({
+      code: 'wrong-lock',
+    });
   });
 
   it('is refused after its release, for example after a forgotten await', async () => {
     await using directory = await orders();
     let late: Promise<void> | undefined;
     await client.withLock('orders/42', (grant) => {
-      late = directory.enter(grant, (dir) => dir.write('42.json', 'late'));
+      late = directory.withFence(grant, (dir) => dir.write('42.json', 'late'));
       late.catch(() => {});
     });
     await expect(late).rejects.toMatchObject({ code: 'lock-lost' });
     const grant = await client.acquire('orders/42');
     await grant.release();
     for (const text of [String(grant), JSON.stringify({ grant })]) {
-      const written = directory.enter(text, (dir) => dir.write('42.json', 'late'));
+      const written = directory.withFence(text, (dir) => dir.write('42.json', 'late'));
       await expect(written).rejects.toMatchObject({ code: 'lock-lost' });
     }
     expect(existsSync(join(root, '42.json'))).toBe(false);
   });
 
   it('names its lock with the namespace of its client', async () => {
-    await using shop = await connect(client.engine, { namespace: 'shop/' });
+    await using shop = await connect(client.backend, { namespace: 'shop/' });
     await using directory = await guardFiles(root, { lock: 'shop/örders/{name}' });
     const grant = await shop.acquire('örders/ä');
     expect(String(grant)).toMatch(/^[ -~]+$/);
-    await directory.enter(String(grant), (dir) => dir.write('ä.json', 'x'));
+    await directory.withFence(String(grant), (dir) => dir.write('ä.json', 'x'));
   });
 
   it('of several locks can write the files of all of them in one commit', async () => {
@@ -122,10 +126,10 @@ describe('a grant at a guard', () => {
     const changes = (['1.json', '2.json'] as const).map(
       (path) => ({ type: 'write', path, data: 'x' }) as const,
     );
-    await directory.enter(both, (dir) => dir.commit(changes));
+    await directory.withFence(both, (dir) => dir.commit(changes));
     expect(await markOf(directory.fence, { lock: 'orders/2' })).toBe(both.token);
     const one = { lock: 'orders/1', token: both.token };
-    await expect(directory.enter(one, (dir) => dir.commit(changes))).rejects.toMatchObject({
+    await expect(directory.withFence(one, (dir) => dir.commit(changes))).rejects.toMatchObject({
       code: 'wrong-lock',
     });
   });
@@ -135,26 +139,28 @@ describe('a grant at a guard', () => {
     const options = { lock: 'report', kind: 'read-write-lock' } as const;
     await using directory = await guardFiles(root, options);
     const writer = await lock.acquire('write');
-    await directory.enter(writer, (dir) => dir.write('f', 'x'));
+    await directory.withFence(writer, (dir) => dir.write('f', 'x'));
     const late = String(writer);
     await writer.release();
     const [one, two] = [await lock.acquire('read'), await lock.acquire('read')];
     for (const reader of [two, one])
-      expect(String(await directory.enter(reader, (dir) => dir.read('f')))).toBe('x');
-    await expect(directory.enter(one, (dir) => dir.write('f', 'y'))).rejects.toThrow('for reading');
+      expect(String(await directory.withFence(reader, (dir) => dir.read('f')))).toBe('x');
+    await expect(directory.withFence(one, (dir) => dir.write('f', 'y'))).rejects.toThrow(
+      'for reading',
+    );
     const { kind, token } = one;
     for (const mode of [undefined, 'Read'] as never[]) {
-      const unclear = directory.enter({ lock: 'report', kind, mode, token }, (dir) =>
+      const unclear = directory.withFence({ lock: 'report', kind, mode, token }, (dir) =>
         dir.write('f', 'y'),
       );
       await expect(unclear).rejects.toMatchObject({ code: 'invalid-token' });
     }
     const http = new HttpGuard(new MemoryMarks(), options);
     const request = { headers: { 'holdfast-token': String(token) } };
-    await expect(http.enter(request, async () => {}, { resource: 'report' })).rejects.toThrow(
+    await expect(http.withFence(request, async () => {}, { resource: 'report' })).rejects.toThrow(
       'needs its mode',
     );
-    await expect(directory.enter(late, (dir) => dir.write('f', 'y'))).rejects.toMatchObject({
+    await expect(directory.withFence(late, (dir) => dir.write('f', 'y'))).rejects.toMatchObject({
       code: 'stale-token',
     });
   });
@@ -164,12 +170,12 @@ describe('a grant at a guard', () => {
     const seats = client.semaphore('seats', 2);
     const [one, two] = [await seats.acquire(), await seats.acquire()];
     for (const permit of [two, one])
-      await directory.enter(permit, (dir) => dir.write(`${permit.slot}`, 'x'));
+      await directory.withFence(permit, (dir) => dir.write(`${permit.slot}`, 'x'));
     const late = String(one);
     await one.release();
     const next = await seats.acquire();
-    await directory.enter(next, (dir) => dir.write(`${next.slot}`, 'y'));
-    await expect(directory.enter(late, (dir) => dir.write('0', 'z'))).rejects.toMatchObject({
+    await directory.withFence(next, (dir) => dir.write(`${next.slot}`, 'y'));
+    await expect(directory.withFence(late, (dir) => dir.write('0', 'z'))).rejects.toMatchObject({
       code: 'stale-token',
     });
   });
@@ -177,9 +183,9 @@ describe('a grant at a guard', () => {
   it('of another authority is refused if both authorities are known', async () => {
     await using directory = await orders();
     const show = (authorityName: string) => ({ lock: 'orders/42', token: 5, authorityName });
-    await directory.enter(show('a'), (dir) => dir.write('42.json', 'x'));
+    await directory.withFence(show('a'), (dir) => dir.write('42.json', 'x'));
     await expect(
-      directory.enter(show('b'), (dir) => dir.write('42.json', 'y')),
+      directory.withFence(show('b'), (dir) => dir.write('42.json', 'y')),
     ).rejects.toMatchObject({
       code: 'backend-mismatch',
     });
@@ -192,19 +198,19 @@ describe('a grant at a guard', () => {
       onRefuse: ({ mark }) => marks.push(mark!),
     });
     // A token of the authority from before it was restored from an old backup.
-    await directory.enter({ lock: 'file', token: 900_000 }, (dir) =>
+    await directory.withFence({ lock: 'file', token: 900_000 }, (dir) =>
       dir.write('f', 'before the restore'),
     );
     const grant = await client.acquire('file');
-    await expect(directory.enter(grant, (dir) => dir.write('f', 'x'))).rejects.toMatchObject({
+    await expect(directory.withFence(grant, (dir) => dir.write('f', 'x'))).rejects.toMatchObject({
       code: 'stale-token',
     });
     expect(marks).toEqual([900_000]);
-    const { history } = await client.engine.status();
-    await client.engine.beginHistory({ after: history, above: marks[0]! });
+    const { history } = await client.backend.status();
+    await client.backend.beginHistory({ after: history, above: marks[0]! });
     await grant.release();
     const next = await client.acquire('file');
-    await directory.enter(next, (dir) => dir.write('f', 'after'));
+    await directory.withFence(next, (dir) => dir.write('f', 'after'));
     expect(readFileSync(join(root, 'f'), 'utf8')).toBe('after');
   });
 });
@@ -222,9 +228,9 @@ describe('withLock', () => {
   it.each([
     [false, 'rejected'],
     [true, 'unknown'],
-  ])('`enter` reports a refusal (after a write: %s) as %s', async (hasWritten, outcome) => {
+  ])('`withFence` reports a refusal (after a write: %s) as %s', async (hasWritten, outcome) => {
     await using files = await open();
-    const late = files.enter({ lock: 'a', token: 1 }, async (dir) => {
+    const late = files.withFence({ lock: 'a', token: 1 }, async (dir) => {
       if (hasWritten) await dir.write('a', 'first');
       await files.fence({ lock: 'a', token: 2 });
       await dir.write('a', 'late');
@@ -262,24 +268,27 @@ describe('withLock', () => {
     await using files = await guardFiles(join(root, 'state'), { locks: client, lock: 'a' });
     await using ledger = await guardFiles(join(root, 'ledger'), { lock: 'a' });
     const work = files.withLock('a', async (dir, grant) => {
-      await ledger.enter(grant, (other) => other.append('log', 'paid'));
-      await files.enter({ lock: 'a', token: grant.token + 1 }, () => {});
+      await ledger.withFence(grant, (other) => other.append('log', 'paid'));
+      await files.withFence({ lock: 'a', token: grant.token + 1 }, () => {});
       await dir.write('state', 'paid');
     });
     await expect(work).rejects.toMatchObject({ code: 'stale-token', outcome: 'unknown' });
   });
 
-  it.each(['read-write-lock', 'semaphore'] as const)('advises `enter` for a %s', async (kind) => {
-    await using files = await open({ kind });
-    await expect(files.withLock('a', () => {})).rejects.toThrow('call enter(grant, work)');
-  });
+  it.each(['read-write-lock', 'semaphore'] as const)(
+    'advises `withFence` for a %s',
+    async (kind) => {
+      await using files = await open({ kind });
+      await expect(files.withLock('a', () => {})).rejects.toThrow('call withFence(grant, work)');
+    },
+  );
 
   it('acquires again when the marks were forgotten while it waited', async () => {
     const clock = new ManualClock({ wallMs: Date.now() });
     const codes: string[] = [];
     await using files = await open({
       clock,
-      forgetAfter: '1s',
+      markRetention: '1s',
       onRefuse: ({ error }: RefusalEvent) => codes.push(error.code),
     });
     const holder = await client.acquire('a');
@@ -294,13 +303,13 @@ describe('withLock', () => {
   });
 });
 
-test('`forgetAfter` of one guard spares the leader at another, also for new resources', async () => {
+test('`markRetention` of one guard spares the leader at another, also for new resources', async () => {
   const clock = new ManualClock({ wallMs: Date.now() });
-  await using forgetful = await guardHttp(root, { clock, forgetAfter: '1s' });
+  await using forgetful = await guardHttp(root, { clock, markRetention: '1s' });
   await using config = await guardHttp(root, { clock, lock: 'leader' });
   const put = (guard: typeof config, token: number, resource: string) =>
     guard
-      .enter({ method: 'PUT', headers: { 'holdfast-token': `${token}` } }, async () => 'ok', {
+      .withFence({ method: 'PUT', headers: { 'holdfast-token': `${token}` } }, async () => 'ok', {
         resource,
       })
       .catch(({ code }) => code);
@@ -343,7 +352,7 @@ test('an HTTP guard accepts the text form of a grant, and refuses a grant of ano
   const grant = await client.acquire('orders/42');
   const request = { headers: { 'holdfast-token': String(grant) } };
   const work = async (): Promise<string> => 'done';
-  expect(await guard.enter(request, work, { resource: 'orders/42' })).toBe('done');
-  const refused = guard.enter(request, work, { resource: 'orders/43' });
+  expect(await guard.withFence(request, work, { resource: 'orders/42' })).toBe('done');
+  const refused = guard.withFence(request, work, { resource: 'orders/43' });
   await expect(refused).rejects.toMatchObject({ code: 'wrong-lock' });
 });

@@ -46,7 +46,7 @@ function sealWithLateKey(): { seal: SealRule; as: string; asked: () => number } 
 
 async function makeDirectory(): Promise<string> {
   await using plain = await guardFiles(directory, { lock: 'r' });
-  await plain.enter(held(1), (dir) => dir.write('f', 'x'));
+  await plain.withFence(held(1), (dir) => dir.write('f', 'x'));
   return directory;
 }
 
@@ -72,16 +72,16 @@ async function connectToDevice(seal: SealRule, as: string): Promise<string> {
 const OPERATIONS: Readonly<Record<string, (seal: SealRule, as: string) => Promise<unknown>>> = {
   'write of a directory': async (seal, as) => {
     await using guard = await guardFiles(directory, { lock: 'r', seal });
-    await guard.enter(as, (dir) => dir.write('f', 'x'));
+    await guard.withFence(as, (dir) => dir.write('f', 'x'));
   },
   'read of a directory': async (seal, as) => {
     await using guard = await guardFiles(await makeDirectory(), { lock: 'r', seal });
-    return await guard.enter(as, (dir) => dir.read('f'));
+    return await guard.withFence(as, (dir) => dir.read('f'));
   },
   'write of an object': async (seal, as) =>
-    (await openObjectGuard(seal)).enter(as, (objects) => objects.write('r', 'x')),
+    (await openObjectGuard(seal)).withFence(as, (objects) => objects.write('r', 'x')),
   'deletion of an object': async (seal, as) =>
-    (await openObjectGuard(seal)).enter(as, (objects) => objects.delete('r')),
+    (await openObjectGuard(seal)).withFence(as, (objects) => objects.delete('r')),
   'entry of a request': async (seal, as) => {
     const turnstile = new Turnstile(new MemoryMarks(), { seal });
     (await turnstile.enter(as, 'r')).leave();

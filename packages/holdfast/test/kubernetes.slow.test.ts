@@ -15,7 +15,7 @@ import { Candidate } from '../src/integrations/kubernetes/candidate.ts';
 import { parseClusterUrl } from '../src/integrations/kubernetes/connect.ts';
 import {
   connectKubernetes,
-  type KubernetesClient,
+  type KubernetesLockClient,
   type KubernetesOptions,
 } from '../src/integrations/kubernetes/index.ts';
 import { type Lease, toObjectName } from '../src/integrations/kubernetes/lease.ts';
@@ -35,7 +35,7 @@ test('a URL names the namespace and the options', () => {
 // The cases run one by one. On a busy machine, the requests of one would delay the renewals of another beyond their TTL.
 describe.skipIf(!installed('kube-apiserver'))('Leases (needs kube-apiserver)', () => {
   let cluster: Cluster;
-  const clients: KubernetesClient[] = [];
+  const clients: KubernetesLockClient[] = [];
   beforeAll(async () => {
     cluster = await startKubernetes();
   });
@@ -44,7 +44,7 @@ describe.skipIf(!installed('kube-apiserver'))('Leases (needs kube-apiserver)', (
     await cluster?.stop();
   });
 
-  async function open(options: KubernetesOptions = {}): Promise<KubernetesClient> {
+  async function open(options: KubernetesOptions = {}): Promise<KubernetesLockClient> {
     const client = await connectKubernetes({
       kubeConfig: cluster.loadConfig(),
       ttl: '5s',
@@ -106,7 +106,7 @@ describe.skipIf(!installed('kube-apiserver'))('Leases (needs kube-apiserver)', (
   test('contenders take turns with rising tokens, and leave no Lease', async () => {
     const [a, b] = [await open(), await open()];
     const tokens: number[] = [];
-    const contend = (locks: KubernetesClient) =>
+    const contend = (locks: KubernetesLockClient) =>
       locks.withLock('orders/42', async ({ token }) => {
         tokens.push(token);
         await pause(100);
@@ -145,7 +145,9 @@ describe.skipIf(!installed('kube-apiserver'))('Leases (needs kube-apiserver)', (
     await cluster.call('PATCH', `${LEASES}/seen`, { metadata: { annotations: { team: 'x' } } });
     await leadership.proclaim('b');
     expect(await election.leader()).toEqual({ holder: 'ada', value: 'b', token });
-    await expect(election.campaign({ wait: '2s' })).rejects.toMatchObject({ code: 'not-acquired' });
+    await expect(election.campaign({ waitTimeout: '2s' })).rejects.toMatchObject({
+      code: 'not-acquired',
+    });
     await leadership.resign();
     expect(await leaders.next()).toEqual({ done: false, value: undefined });
     expect((await read('seen')).metadata.annotations).toEqual({ team: 'x' });
@@ -161,7 +163,7 @@ describe.skipIf(!installed('kube-apiserver'))('Leases (needs kube-apiserver)', (
     const old = await locks.acquire('data');
     await cluster.call('DELETE', `${LEASES}/data`);
     await files.withLock('data', (dir) => dir.write('a', 'new'));
-    await expect(files.enter(old, (dir) => dir.write('a', 'old'))).rejects.toMatchObject({
+    await expect(files.withFence(old, (dir) => dir.write('a', 'old'))).rejects.toMatchObject({
       code: 'stale-token',
     });
     const grant = await locks.acquire('data');

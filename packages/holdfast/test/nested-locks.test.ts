@@ -8,21 +8,21 @@ import { freshDirectory, installed } from '../../../test/support/servers/daemon.
 import { postgresCommands, startPostgres } from '../../../test/support/servers/postgres.ts';
 import { ManualClock } from '../src/base/clock.ts';
 import { deferred } from '../src/base/deferred.ts';
-import { type Client, connect } from '../src/client/client.ts';
+import { connect, type LockClient } from '../src/client/client.ts';
 import type { Grant } from '../src/client/grant.ts';
 import { guardFiles } from '../src/guard/file/index.ts';
-import { faultyEngine } from '../src/testing/index.ts';
+import { faultyBackend } from '../src/testing/index.ts';
 
 const LOST = { code: 'lock-lost' };
 const DEADLOCK = { code: 'deadlock' };
 let clock: ManualClock;
-let locks: Client;
-let other: Client;
+let locks: LockClient;
+let other: LockClient;
 
 beforeEach(async () => {
   clock = new ManualClock();
   other = await connect('memory:', { log: () => {} });
-  locks = await connect(faultyEngine(other.engine), { clock, log: () => {} });
+  locks = await connect(faultyBackend(other.backend), { clock, log: () => {} });
   onTestFinished(() => locks.close().then(() => other.close()));
 });
 
@@ -36,17 +36,17 @@ test.each([
       locks: other,
       lock: 'account',
     });
-    const save = (client: Client, value: number, options = {}) =>
+    const save = (client: LockClient, value: number, options = {}) =>
       client.withLock(
         'account',
-        (grant) => files.enter(grant, (dir) => dir.write('balance', `${value}`)),
+        (grant) => files.withFence(grant, (dir) => dir.write('balance', `${value}`)),
         options,
       );
     await save(other, 100);
     const deposit = locks.withLock('account', async (within) => {
-      const read = Number(await files.enter(within, (dir) => dir.read('balance')));
+      const read = Number(await files.withFence(within, (dir) => dir.read('balance')));
       clock.skip(60_000);
-      await other.engine.end(within.session.id);
+      await other.backend.end(within.session.id);
       await save(other, 150);
       await save(locks, read + 1, isWithin ? { within } : {});
     });

@@ -15,7 +15,7 @@ import { type Redis, startRedis } from '../../../test/support/servers/redis.ts';
 import { within } from '../../../test/support/waiting.ts';
 import { deferred } from '../src/base/deferred.ts';
 import { connect } from '../src/client/client.ts';
-import { guardPostgres } from '../src/database/postgres/index.ts';
+import { createHoldfast } from '../src/database/postgres/index.ts';
 
 const PAGE = readFileSync('docs/guides/queues.md', 'utf8');
 const [PROGRAM, BULLMQ, PG_BOSS] = [...PAGE.matchAll(/```ts\n(.*?)```/gs)].map(([, code]) => code!);
@@ -25,7 +25,7 @@ const COMMON = PROGRAM!.replace(/^(const sumUp|await Promise\.all).*$/gm, '');
 const ONCE = /function once.*?\n}\n/s;
 /** BullMQ reports the results of workers that have lost their job. */
 const QUIET = { error: () => {} };
-const PACKAGES = { connect, guardPostgres, pg, Queue, Worker, PgBoss };
+const PACKAGES = { connect, createHoldfast, pg, Queue, Worker, PgBoss };
 
 /** The page → with settings by which a job starts again after a second, although its worker is alive. */
 const CHANGES = {

@@ -75,7 +75,7 @@ test('the example of docs/guides/schedules.md catches up on a run, and `holdfast
 
   await cronUntil(/completed/, 'ls');
   expect(await cron('ls')).toMatch(
-    /^billing {2}waiting .* 0 2 1 \* \* \(Europe\/Berlin\) +engine +20\S+Z completed on \S+ after \d+ ms\n\nread from .*locks\n$/s,
+    /^billing {2}waiting .* 0 2 1 \* \* \(Europe\/Berlin\) +backend +20\S+Z completed on \S+ after \d+ ms\n\nread from .*locks\n$/s,
   );
   expect(JSON.parse(await cron('ls', '--json'))).toMatchObject({
     lockSchedules: [{ name: 'billing', state: 'waiting', lastRun: { state: 'completed' } }],

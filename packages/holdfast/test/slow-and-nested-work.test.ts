@@ -3,13 +3,13 @@ import { setTimeout as pause } from 'node:timers/promises';
 import { beforeEach, expect, onTestFinished, test } from 'vitest';
 import { freshDirectory } from '../../../test/support/servers/daemon.ts';
 import { ManualClock } from '../src/base/clock.ts';
-import { type Client, connect } from '../src/client/client.ts';
+import { connect, type LockClient } from '../src/client/client.ts';
 import type { Grant } from '../src/client/grant.ts';
 import { guardFiles } from '../src/guard/file/index.ts';
 
 const DEADLOCK = { code: 'deadlock' };
 const TIMED_OUT = { code: 'deadline-exceeded', outcome: 'unknown' };
-let locks: Client;
+let locks: LockClient;
 let logs: string[];
 
 beforeEach(async () => {
@@ -47,7 +47,7 @@ test.each<[string, () => Promise<unknown>]>([
   [
     'of another client',
     async () =>
-      await (await connect(locks.engine, { clock: locks.context.clock, log() {} })).acquire('a'),
+      await (await connect(locks.backend, { clock: locks.context.clock, log() {} })).acquire('a'),
   ],
   [
     'awaited later',
@@ -80,9 +80,9 @@ test('a nested call warns after a second and fails after ten, and both name its 
   expect(logs.filter((text) => /deadlock|^\d/.test(text))).toEqual(['0.9 s', message, '1.5 s']);
 });
 
-test('a nested call that sets `wait` fails at that timeout instead', async () => {
+test('a nested call that sets `waitTimeout` fails at that timeout instead', async () => {
   await speedUpTime();
-  const nested = () => locks.withLock('a', () => {}, { wait: '30s' });
+  const nested = () => locks.withLock('a', () => {}, { waitTimeout: '30s' });
   await expect(locks.withLock('a', nested)).rejects.toMatchObject({ code: 'not-acquired' });
 });
 
@@ -92,7 +92,7 @@ test('a leader that campaigns for its own election fails with `deadlock`', async
   await expect(election.run(() => election.run(() => {}))).rejects.toMatchObject(DEADLOCK);
 });
 
-test('a task that the holder has only started waits, and so does a call for another engine', async () => {
+test('a task that the holder has only started waits, and so does a call for another backend', async () => {
   await using other = await connect('memory:');
   let started: Promise<string> | undefined;
   void other.withLock('a', () => pause(50));
@@ -136,17 +136,17 @@ test('one of three tasks that wait for each other fails', async () => {
 test('the time limit ends work that hangs, and counts from its beginning', async () => {
   let signal: AbortSignal | undefined;
   const hang = (grant: Grant) => new Promise<void>(() => (signal = grant.signal));
-  await expect(locks.withLock('a', hang, { timeLimit: '50ms' })).rejects.toMatchObject(TIMED_OUT);
+  await expect(locks.withLock('a', hang, { holdTimeout: '50ms' })).rejects.toMatchObject(TIMED_OUT);
   expect(signal?.reason).toMatchObject(TIMED_OUT);
-  await expect(locks.tryWithLock('a', hang, { timeLimit: '50ms' })).rejects.toMatchObject(
+  await expect(locks.tryWithLock('a', hang, { holdTimeout: '50ms' })).rejects.toMatchObject(
     TIMED_OUT,
   );
-  await expect(locks.election('a').run(hang, { timeLimit: '50ms' })).rejects.toMatchObject(
+  await expect(locks.election('a').run(hang, { holdTimeout: '50ms' })).rejects.toMatchObject(
     TIMED_OUT,
   );
   void locks.withLock('a', () => pause(300));
-  expect(await locks.withLock('a', () => 'ran', { timeLimit: '200ms' })).toBe('ran');
-  await expect(locks.withLock('a', hang, { timeLimit: 0 })).rejects.toMatchObject({
+  expect(await locks.withLock('a', () => 'ran', { holdTimeout: '200ms' })).toBe('ran');
+  await expect(locks.withLock('a', hang, { holdTimeout: 0 })).rejects.toMatchObject({
     code: 'invalid-argument',
   });
 });
@@ -157,7 +157,7 @@ test('the handle of a guard writes nothing after the time limit, and its nested 
   const slow = files.withLock(
     'a',
     (dir) => (late = pause(200).then(() => dir.write('x', 'late'))),
-    { timeLimit: '50ms' },
+    { holdTimeout: '50ms' },
   );
   await expect(slow).rejects.toMatchObject(TIMED_OUT);
   await expect(late).rejects.toMatchObject({ code: 'lock-lost' });

@@ -1,16 +1,16 @@
-/** The examples of docs/guides/testing.md: tests of user code on an engine with faults. */
+/** The examples of docs/guides/testing.md: tests of user code on a backend with faults. */
 import { expect, it } from 'vitest';
-import { type Client, connect } from '../src/index.ts';
+import { connect, type LockClient } from '../src/index.ts';
 import {
   dropAnswer,
-  faultyEngine,
+  faultyBackend,
   ManualClock,
   onMethod,
-  openMemoryEngine,
+  openMemoryBackend,
   PausableClock,
 } from '../src/testing/index.ts';
 
-type Charge = (locks: Client, order: string) => Promise<void>;
+type Charge = (locks: LockClient, order: string) => Promise<void>;
 
 function charging({ remembers }: { readonly remembers: boolean }): Charge {
   return (locks, order) =>
@@ -20,14 +20,14 @@ function charging({ remembers }: { readonly remembers: boolean }): Charge {
         transaction.put(`charged/${order}`, '');
         transaction.put('total', String(Number((await transaction.get('total'))?.value ?? 0) + 1));
       },
-      { wait: '1s' },
+      { waitTimeout: '1s' },
     );
 }
 
 async function totalAfterRetry(charge: Charge): Promise<string | undefined> {
-  await using engine = faultyEngine(openMemoryEngine());
-  await using locks = await connect(engine);
-  const fault = engine.inject(onMethod('apply', dropAnswer()));
+  await using backend = faultyBackend(openMemoryBackend());
+  await using locks = await connect(backend);
+  const fault = backend.inject(onMethod('apply', dropAnswer()));
   await expect(charge(locks, '42')).rejects.toMatchObject({ outcome: 'unknown' });
   fault.uninstall();
   await charge(locks, '42');
@@ -43,22 +43,22 @@ it('control: the test detects a charge that counts twice', async () => {
 });
 
 it('work learns that its session has expired', async () => {
-  await using engine = faultyEngine(openMemoryEngine());
-  await using locks = await connect(engine, { log: () => {} });
+  await using backend = faultyBackend(openMemoryBackend());
+  await using locks = await connect(backend, { log: () => {} });
   const grant = await locks.acquire('report');
-  await engine.expireSessions();
+  await backend.expireSessions();
   await expect.poll(() => grant.signal.aborted).toBe(true);
 });
 
 it('a paused holder believes in a lock that another client has', async () => {
   const clock = new ManualClock();
-  await using engine = openMemoryEngine({ clock });
+  await using backend = openMemoryBackend({ clock });
   const holder = new PausableClock(clock);
-  await using paused = await connect(faultyEngine(engine, { clock, holder }), {
+  await using paused = await connect(faultyBackend(backend, { clock, holder }), {
     clock: holder,
     log: () => {},
   });
-  await using other = await connect(engine, { clock });
+  await using other = await connect(backend, { clock });
   const stale = await paused.acquire('report');
   holder.pause();
   clock.advance(60_000);

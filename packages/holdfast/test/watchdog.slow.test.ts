@@ -26,7 +26,7 @@ const PROGRAM = `
   // The timers of a session do not keep the process alive.
   setInterval(() => {}, 1_000);
   const lost = await locks.acquire('a');
-  await locks.engine.end(lost.session.id);
+  await locks.backend.end(lost.session.id);
   await new Promise((resolve) => lost.signal.addEventListener('abort', resolve));
   await new Promise((resolve) => setTimeout(resolve, 1_000));
   console.log('survived a lost grant');

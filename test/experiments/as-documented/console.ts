@@ -1,9 +1,9 @@
 /**
  * Opens the console in Chromium.
  *
- * - On each engine, a busy and healthy application shows no trouble. Then four troubles must each be named within 10 s.
+ * - On each backend, a busy and healthy application shows no trouble. Then four troubles must each be named within 10 s.
  * - Five invoices fail, and a worker is killed during a payment. The console must name these two causes, and cut off no id
- *   or key. After repairs in the browser, each customer has paid once. The control reads only the engine, and misses both.
+ *   or key. After repairs in the browser, each customer has paid once. The control reads only the backend, and misses both.
  * - In each framework, a read-only console gets every action in many forms, and must change nothing. The control gets
  *   the same requests with `allowActions`, and loses its lock.
  * - axe-core checks every view, wide and narrow, light and dark. `--screenshots FOLDER` saves them.
@@ -14,13 +14,13 @@
 import { setTimeout as pause } from 'node:timers/promises';
 import axe from 'axe-core';
 import type { Page } from 'playwright-core';
-import type { Client } from '../../../packages/holdfast/src/index.ts';
+import type { LockClient } from '../../../packages/holdfast/src/index.ts';
 import type { Effects } from '../../../packages/holdfast/src/model/work.ts';
 import { CONSOLE_HEADER } from '../../../packages/holdfast/src/operator/console/protocol.ts';
 import type { Context, Experiment } from '../../../scripts/experiment.ts';
 import { waitUntilStored } from '../../support/schedules.ts';
 import { eventually } from '../../support/waiting.ts';
-import { withEngine } from '../support/engines.ts';
+import { withBackend } from '../support/backends.ts';
 import { CUSTOMERS, startBilling } from './console/billing.ts';
 import {
   DESKTOP,
@@ -70,7 +70,7 @@ interface Trial extends Context {
 }
 
 const PARTS = [
-  ...['directory', 'postgres', 'redis'].map((engine) => [engine, engine, findTroubles] as const),
+  ...['directory', 'postgres', 'redis'].map((backend) => [backend, backend, findTroubles] as const),
   ['work', 'postgres', repairBilling] as const,
   ['views', 'server', checkViews] as const,
   ...Object.keys(FRAMEWORKS).map((name) => [name, 'directory', attackMounted] as const),
@@ -88,7 +88,7 @@ export const experiment: Experiment = {
     const results: Record<string, number> = {};
     const control: Record<string, boolean> = {};
     let ok = true;
-    for (const [part, engine, work] of parts) {
+    for (const [part, backend, work] of parts) {
       const check: Trial['check'] = (what, value, isGood) => {
         results[`${part}: ${what}`] = value;
         ok &&= isGood;
@@ -98,7 +98,7 @@ export const experiment: Experiment = {
       page
         .removeAllListeners('pageerror')
         .on('pageerror', ({ message }) => check(message, 1, false));
-      await withEngine(context, engine, async ({ url }, inner) => {
+      await withBackend(context, backend, async ({ url }, inner) => {
         await work({ ...inner, page, url, part, control, check });
         await page.goto('about:blank');
       });
@@ -137,8 +137,8 @@ async function findTroubles(trial: Trial): Promise<void> {
 async function repairBilling(trial: Trial): Promise<void> {
   const { page, url, check } = trial;
   const billing = await startBilling(trial, url);
-  const { db, payments } = billing;
-  const address = await listen(trial, db.console({ ...MOUNT, allowActions: true }));
+  const { holdfast, payments } = billing;
+  const address = await listen(trial, holdfast.console({ ...MOUNT, allowActions: true }));
   const traffic: Promise<string>[] = [];
   page.on('response', (response) =>
     traffic.push(
@@ -150,7 +150,7 @@ async function repairBilling(trial: Trial): Promise<void> {
   await page.goto(`${address}#/schedules/billing`);
   await click(page, 'Run now', 'Confirm', 'Overview');
   const job = { name: 'invoice', id: `2026-12/${await billing.lastPayment}` };
-  const { holder } = (await db.jobs.get(job.name, job.id))!;
+  const { holder } = (await holdfast.jobs.get(job.name, job.id))!;
   workers.find(({ pid }) => holder!.endsWith(`:${pid})`))!.kill('SIGKILL');
   const killedMs = Date.now();
   for (const [kind, text] of Object.entries(AFTER_KILL)) {
@@ -169,18 +169,18 @@ async function repairBilling(trial: Trial): Promise<void> {
     .isVisible();
 
   await page.goto(address);
-  await resolveInBrowser(page, db.effects);
+  await resolveInBrowser(page, holdfast.effects);
   billing.addAddresses();
-  await click(page, 'Schedules', /^billing/, 'Run now: resume the last tick');
+  await click(page, 'Schedules', /^billing/, 'Run now: resume the last run');
   await eventually(
-    async () => (await db.jobs.list({ limit: 1 })).items[0]?.state === 'completed',
+    async () => (await holdfast.jobs.list({ limit: 1 })).items[0]?.state === 'completed',
     'the last invoice',
   );
   await page.getByRole('button', { name: 'Run now', exact: true }).dblclick();
   await click(page, 'Overview');
   await page.getByText('Nothing needs attention').waitFor();
-  const { length: ticks } = (await db.schedules.history('billing')).items;
-  check('ticks after further clicks on Run now', ticks, ticks === 1);
+  const { length: runs } = (await holdfast.schedules.history('billing')).items;
+  check('runs after further clicks on Run now', runs, runs === 1);
   check(
     `payments of ${CUSTOMERS.length} customers`,
     payments.length,
@@ -215,7 +215,7 @@ async function inspectIncident(trial: Trial): Promise<void> {
     ['effect', ['Open the effect'], 'It has happened'],
     ['effects', ['Effects'], /^id$/],
     ['schedules', ['Schedules'], 'items: 5 failed, 1 in-doubt'],
-    ['ticks', [/^billing/], /^items: 5 failed/],
+    ['runs', [/^billing/], /^items: 5 failed/],
     ['items', [/items: 5 failed/], 'waits for the effect'],
     ['jobs', ['Jobs', 'invoice', 'Next page', 'Cancel all failed'], 'First page'],
     ['job', ['First page', /has no address/, 'Cancel the job'], 'To undo the cancellation'],
@@ -335,9 +335,9 @@ async function attackMounted(trial: Trial): Promise<void> {
     !(await locks.inspect('billing')).holder && (await readState(locks)) !== before;
 }
 
-async function readState({ engine }: Client): Promise<string> {
+async function readState({ backend }: LockClient): Promise<string> {
   const all = { prefix: '', limit: 1_000 };
-  const state = await Promise.all([engine.status(), engine.queues(all), engine.records(all)]);
+  const state = await Promise.all([backend.status(), backend.queues(all), backend.records(all)]);
   return JSON.stringify(state, (key, value) => (key === 'ttlLeftMs' ? undefined : value));
 }
 
@@ -351,7 +351,7 @@ async function sendEverything(address: string, token: number): Promise<void> {
     allowActions: 'true',
   };
   const actions = ['break', 'resume', 'run', 'pause', 'demo', '__proto__', 'about&api=break'];
-  const reads = ['overview', 'queue', 'schedules', 'ticks', 'may-change'];
+  const reads = ['overview', 'queue', 'schedules', 'runs', 'may-change'];
   const disguises = [
     {},
     { [CONSOLE_HEADER]: '1' },

@@ -1,5 +1,5 @@
 /**
- * Builds the guards of "Write your own" and a small engine outside the repository, with only the packed library, and runs
+ * Builds the guards of "Write your own" and a small backend outside the repository, with only the packed library, and runs
  * the shipped suites on them. Each control takes one protection out of the database guard, which must then fail a test.
  */
 import { execFile } from 'node:child_process';
@@ -17,7 +17,7 @@ const SUITES = {
   'database guard': 'guard.test.js',
   'database connection': 'connection.test.js',
   'document guard': 'documents.test.js',
-  engine: 'small-engine-suite.js',
+  backend: 'small-backend-suite.js',
 };
 const SUITE_MS_MAX = 120_000;
 
@@ -63,20 +63,20 @@ after(() => pool.end());
 
 test('an abort stops a statement', async () => {
   const signal = AbortSignal.timeout(500);
-  await assert.rejects(guard.enter(held('a'), (sql) => sql('select pg_sleep(4)'), { signal }));
-  await guard.enter(held('a'), () => {}, { wait: '2s' });
+  await assert.rejects(guard.withFence(held('a'), (sql) => sql('select pg_sleep(4)'), { signal }));
+  await guard.withFence(held('a'), () => {}, { waitTimeout: '2s' });
 });
 
 test('a certain rollback is rejected', async () => {
   const twice = 'create table u (i int unique initially deferred); insert into u values (1), (1)';
   for (const work of [(sql) => sql('select 1/0').catch(() => {}), (sql) => sql(twice)])
-    await assert.rejects(guard.enter(held('b'), work), { code: 'invalid-argument', outcome: 'rejected' });
+    await assert.rejects(guard.withFence(held('b'), work), { code: 'invalid-argument', outcome: 'rejected' });
 });
 
 test('hung work returns its connection', async () => {
   let inUse;
   const work = () => pause(2000).then(() => (inUse = pool.totalCount - pool.idleCount));
-  await assert.rejects(guard.enter({ lock: 'c', token: 1 }, work, { lock: 'c' }));
+  await assert.rejects(guard.withFence({ lock: 'c', token: 1 }, work, { lock: 'c' }));
   assert.equal(inUse, 0, 'the connection is kept');
 });
 
@@ -87,7 +87,7 @@ test('statements take turns', async (t) => {
     most = Math.max(most, ++running);
     return query.apply(this, args).finally(() => running--);
   });
-  await guard.enter(held('d'), (sql) => sql('select pg_sleep(0.6)'));
+  await guard.withFence(held('d'), (sql) => sql('select pg_sleep(0.6)'));
   assert.equal(most, 1, 'statements overlap');
 });
 `;
@@ -113,7 +113,7 @@ const FAULTS = {
 
 export const experiment: Experiment = {
   about:
-    'guards and an engine that use only the packed library compile, and pass the shipped suites',
+    'guards and a backend that use only the packed library compile, and pass the shipped suites',
   needs: { initdb: 'postgresql' },
   async run({ cleanup, log, seed }) {
     const project = mkdtempSync(join(tmpdir(), 'holdfast-extend-'));

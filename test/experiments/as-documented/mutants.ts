@@ -2,7 +2,7 @@
  * Plants small faults in random places, one at a time, and runs the tests that reach each place. A person must judge whether a user
  * could notice the faults that no test does: some only make the code slower, or change nothing. They all count as unnoticed.
  *
- * The long form plants 200 faults in `client/`, `database/` and `jobs/`. The short one plants 5 in the engine's rules.
+ * The long form plants 200 faults in `client/`, `database/` and `jobs/`. The short one plants 5 in the backend's rules.
  * `--count` and `--area` choose others.
  *
  * Control: a test that has failed or hung must fail again, with its usual timeout, and then pass without the fault.

@@ -20,7 +20,7 @@ interface Visit extends Context {
 }
 
 export const experiment: Experiment = {
-  about: 'the site has no dead link, and its search, late write and laboratory work in Chromium',
+  about: 'the site has no dead link, and its search, late write and simulator work in Chromium',
   needs: { chromium: 'chromium' },
   async run(context) {
     if (!context.options.built) await buildSite(context.log);
@@ -32,7 +32,7 @@ export const experiment: Experiment = {
     const works = {
       'late write': await playLateWrite(visit),
       'search and reference': await search(visit),
-      laboratory: await runLaboratory(visit),
+      simulator: await runSimulator(visit),
     };
     for (const route of VIEWED) {
       await visit.page.goto(`${visit.origin}/${route}.html`);
@@ -114,8 +114,8 @@ async function search(visit: Visit): Promise<boolean> {
   return await page.getByRole('row', { name: /^idleTimeout.*Default: the TTL/ }).isVisible();
 }
 
-async function runLaboratory({ page }: Visit): Promise<boolean> {
-  await page.getByRole('link', { name: 'Laboratory', exact: true }).first().click();
+async function runSimulator({ page }: Visit): Promise<boolean> {
+  await page.getByRole('link', { name: 'Simulator', exact: true }).first().click();
   await page.getByRole('link', { name: 'Compare', exact: true }).click();
   // A worker simulates the algorithm to draw these dots.
   await page.locator('main circle').first().waitFor();

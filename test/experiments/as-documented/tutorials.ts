@@ -23,7 +23,7 @@ export const CONTROLS = {
     harm: /^balance 40.*\n31$/s,
   },
   'start/postgres': {
-    from: 'await guardPostgres(orm)',
+    from: 'await createHoldfast(orm)',
     to: `await (await import('holdfast')).connect(pool).then((locks) => ({
       withLock: async (name, work) => { await locks.acquire(name); return work(orm); },
       close: () => locks.close(),

@@ -1,24 +1,24 @@
 /**
- * Makes the engine unavailable for five minutes during calls of every kind. Each call must end
- * within 100 ms after its `wait` or signal, `close` must take at most 2 s, and everything must work
+ * Makes the backend unavailable for five minutes during calls of every kind. Each call must end
+ * within 100 ms after its `waitTimeout` or signal, `close` must take at most 2 s, and everything must work
  * again afterwards without a restart.
  *
- * One part simulates an engine that refuses connections and one that does not answer. The other
- * part stops and kills a real server. The control calls the engine directly, without limits.
+ * One part simulates a backend that refuses connections and one that does not answer. The other
+ * part stops and kills a real server. The control calls the backend directly, without limits.
  */
 
 import { once } from 'node:events';
 import { join } from 'node:path';
 import { setImmediate as nextTurn } from 'node:timers/promises';
+import { openMemoryBackend } from '../../../packages/holdfast/src/backend/memory.ts';
 import { ManualClock, sleep } from '../../../packages/holdfast/src/base/clock.ts';
 import { systemClock } from '../../../packages/holdfast/src/base/node/system.ts';
 import { seededRandom } from '../../../packages/holdfast/src/base/random.ts';
-import { Client, connect } from '../../../packages/holdfast/src/client/client.ts';
-import { openMemoryEngine } from '../../../packages/holdfast/src/engine/memory.ts';
-import { faultyEngine } from '../../../packages/holdfast/src/testing/faults.ts';
+import { connect, LockClient } from '../../../packages/holdfast/src/client/client.ts';
+import { faultyBackend } from '../../../packages/holdfast/src/testing/faults.ts';
 import { dropRequest, failWith } from '../../../packages/holdfast/src/testing/verdicts.ts';
 import type { Context, Experiment, Report } from '../../../scripts/experiment.ts';
-import { keepSession } from '../../suites/recipes/world.ts';
+import { keepSession } from '../../suites/primitives/world.ts';
 import { freePort } from '../../support/servers/daemon.ts';
 import { serving } from '../../support/servers/holdfast.ts';
 import { checkRecovery, measureClose, measureLimits, type Outage } from './outage/measure.ts';
@@ -29,7 +29,7 @@ const STOPPED_MS = 15_000;
 const VERDICTS = { refuses: failWith('unavailable'), silent: dropRequest(OUTAGE_MS + 1) };
 
 export const experiment: Experiment = {
-  about: 'the engine gone for 5 minutes: calls end within their limits, and work again afterwards',
+  about: 'the backend gone for 5 minutes: calls end within their limits, and work again afterwards',
   async run(context: Context): Promise<Report> {
     let violations = 0;
     const violate = (what: string): void => {
@@ -40,8 +40,8 @@ export const experiment: Experiment = {
     let hanging = 0;
     for (const mode of ['refuses', 'silent'] as const) {
       const { lateMs, closeMs, pending } = await simulate(context.seed, mode, violate);
-      results[`engine ${mode}: latest end after its limit, ms`] = Math.round(lateMs);
-      results[`engine ${mode}: close, ms`] = Math.round(closeMs);
+      results[`backend ${mode}: latest end after its limit, ms`] = Math.round(lateMs);
+      results[`backend ${mode}: close, ms`] = Math.round(closeMs);
       hanging += pending;
     }
     for (const how of ['SIGSTOP', 'SIGKILL'] as const) {
@@ -52,7 +52,7 @@ export const experiment: Experiment = {
     return {
       ok: violations === 0 && hanging > 0,
       results: { ...results, violations },
-      control: { broke: hanging > 0, 'engine calls that hang after five minutes': hanging },
+      control: { broke: hanging > 0, 'backend calls that hang after five minutes': hanging },
     };
   },
 };
@@ -63,16 +63,16 @@ async function simulate(
   violate: (what: string) => void,
 ) {
   const clock = new ManualClock();
-  const engine = openMemoryEngine({ clock, random: seededRandom(seed) });
-  const interruptible = faultyEngine(engine, { clock });
+  const backend = openMemoryBackend({ clock, random: seededRandom(seed) });
+  const interruptible = faultyBackend(backend, { clock });
   let clients = 0;
   const outage: Outage = {
     clock,
     toleranceMs: 100,
-    violate: (what) => violate(`engine ${mode}: ${what}`),
+    violate: (what) => violate(`backend ${mode}: ${what}`),
     connect: (holder, ttl = '10s') => {
       const random = seededRandom(seed + ++clients);
-      return new Client(interruptible, { clock, random, holder, ttl, log: () => {} });
+      return new LockClient(interruptible, { clock, random, holder, ttl, log: () => {} });
     },
   };
   const finish = async <T>(work: Promise<T>): Promise<T> => {
@@ -117,7 +117,7 @@ async function simulate(
   // The waiter lost its session during the outage and joined the queue again.
   await finish(waiter.then((grant) => grant.release()));
   await finish(Promise.all([warm!.close(), cold!.close()]));
-  await engine.close();
+  await backend.close();
   return { lateMs, closeMs, pending };
 }
 
@@ -131,13 +131,18 @@ async function interruptServer(
   const args = ['--store', `file:${join(scratch, how)}`, '--listen', String(port)];
   let server = await serving(args);
   cleanup(() => server.child.kill('SIGKILL'));
-  const opened = async (holder: string): Promise<Client> => {
+  const opened = async (holder: string): Promise<LockClient> => {
     const client = await connect(`etcd://127.0.0.1:${port}`, { holder });
     cleanup(() => client.close());
     return client;
   };
   const clients = await Promise.all(['warm', 'cold', 'closing', 'opening'].map(opened));
-  const [warm, cold, closing, opening] = clients as [Client, Client, Client, Client];
+  const [warm, cold, closing, opening] = clients as [
+    LockClient,
+    LockClient,
+    LockClient,
+    LockClient,
+  ];
   await Promise.all([keepSession(warm), keepSession(closing)]);
   const outage: Outage = {
     clock: systemClock,

@@ -1,23 +1,23 @@
 /**
  * Never stuck: after each fault, the next waiter works within one TTL and two seconds, or `connect` fails and names the
- * remedy. A case also fails if its fault did not happen. `--engine NAME` selects the faults of one engine, `--database
+ * remedy. A case also fails if its fault did not happen. `--backend NAME` selects the faults of one backend, `--database
  * [NAME]` those inside the transactions of one or all databases, and `--case TEXT` the cases whose names contain the text.
  * With `--background`, the clients release in the background.
  *
- * The control of an engine is a waiter that depends on a notification which never comes. It keeps the lock without
+ * The control of a backend is a waiter that depends on a notification which never comes. It keeps the lock without
  * knowing it. The control of a database is a frozen holder without the guard.
  */
 
 import { errorMessage } from '../../../packages/holdfast/src/model/errors.ts';
 import type { Context, Experiment, Report } from '../../../scripts/experiment.ts';
 import { startRedis } from '../../support/servers/redis.ts';
-import { ENGINE_PACKAGES, withEngine } from '../support/engines.ts';
+import { BACKEND_PACKAGES, withBackend } from '../support/backends.ts';
 import { type Case, GROUPS, isStuckWithoutNotices } from './progress/cases.ts';
 import { DATABASES } from './progress/databases.ts';
 import { Scene } from './progress/scene.ts';
 import { listCases, prepareCase, prepareControl } from './progress/transactions.ts';
 
-const ENGINES = ['postgres', 'redis', 'etcd', 'directory'];
+const BACKENDS = ['postgres', 'redis', 'etcd', 'directory'];
 
 interface Recorder {
   isChosen(one: { readonly name: string }): boolean;
@@ -28,13 +28,13 @@ interface Recorder {
 export const experiment: Experiment = {
   about: 'lost notifications, dead connections, frozen and killed holders: the next waiter works',
   needs: {
-    ...ENGINE_PACKAGES,
+    ...BACKEND_PACKAGES,
     'redis-server': 'redis-server',
     mariadbd: 'mariadb-server',
     mongod: 'conda-forge:mongodb',
   },
   async run(context: Context): Promise<Report> {
-    const { engine, database, case: text } = context.options;
+    const { backend, database, case: text } = context.options;
     const results: Record<string, number | string> = {};
     const control: Record<string, boolean> = {};
     let failures = 0;
@@ -50,10 +50,10 @@ export const experiment: Experiment = {
         context.log(`${name}: ${results[name]}`);
       },
     };
-    if (engine || !database)
-      for (const kind of typeof engine === 'string' ? [engine] : ENGINES)
-        await runEngine(context, kind, recorder);
-    if (database || !engine)
+    if (backend || !database)
+      for (const kind of typeof backend === 'string' ? [backend] : BACKENDS)
+        await runBackend(context, kind, recorder);
+    if (database || !backend)
       await runDatabases(
         context,
         typeof database === 'string' ? [database] : Object.keys(DATABASES),
@@ -68,21 +68,21 @@ export const experiment: Experiment = {
   },
 };
 
-function runEngine(
+function runBackend(
   context: Context,
   kind: string,
   { isChosen, record, control }: Recorder,
 ): Promise<void> {
-  return withEngine(context, kind, async (engine, inner) => {
+  return withBackend(context, kind, async (backend, inner) => {
     const run = async ({ name, run: work }: Case): Promise<void> => {
-      await using scene = new Scene(inner, engine, kind);
+      await using scene = new Scene(inner, backend, kind);
       await record(`${kind}: ${name}`, work(scene));
     };
     const runControl = async (): Promise<void> => {
-      await using scene = new Scene(inner, engine, kind);
+      await using scene = new Scene(inner, backend, kind);
       control[`${kind}: the next waiter is stuck`] = await isStuckWithoutNotices(scene);
     };
-    const applies = (one: Case): boolean => (one.engines?.includes(kind) ?? true) && isChosen(one);
+    const applies = (one: Case): boolean => (one.backends?.includes(kind) ?? true) && isChosen(one);
     for (const [at, group] of GROUPS.entries())
       await Promise.all([...group.filter(applies).map(run), at === 0 && runControl()]);
   });

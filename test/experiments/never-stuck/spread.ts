@@ -5,7 +5,7 @@
  * No stale write may pass the guard, and no name may go without a write for more than two TTLs. For the control, the work
  * also makes each write without the guard, to a second list. Frozen replicas must leave stale writes there, and others none.
  *
- * `--engine` selects one engine. The long form has three rounds.
+ * `--backend` selects one backend. The long form has three rounds.
  */
 import type { ChildProcess } from 'node:child_process';
 import { setTimeout as pause } from 'node:timers/promises';
@@ -14,11 +14,11 @@ import { seededRandom } from '../../../packages/holdfast/src/base/random.ts';
 import { TTL_MS_DEFAULT } from '../../../packages/holdfast/src/client/session/sessions.ts';
 import type { Context, Experiment } from '../../../scripts/experiment.ts';
 import { startRedis } from '../../support/servers/redis.ts';
+import { withBackend } from '../support/backends.ts';
 import { startChild } from '../support/child.ts';
-import { withEngine } from '../support/engines.ts';
 import { NAMES, WRITE_EVERY_MS, Writes } from './spread/writes.ts';
 
-const ENGINES = ['directory', 'postgres', 'redis', 'etcd'];
+const BACKENDS = ['directory', 'postgres', 'redis', 'etcd'];
 const REPLICA = new URL('./spread/replica.ts', import.meta.url);
 const QUIET_MS = 3 * WRITE_EVERY_MS;
 
@@ -26,18 +26,18 @@ export const experiment: Experiment = {
   about: 'names that replicas share stay even, fenced and running under joins, kills and freezes',
   needs: { initdb: 'postgresql', 'redis-server': 'redis-server', etcd: 'etcd-server' },
   async run(context) {
-    const { engine: chosen } = context.options;
+    const { backend: chosen } = context.options;
     const results: Record<string, number> = {};
     const control: Record<string, number> = {};
     let [ok, meetsTargets, broke] = [true, true, true];
-    for (const engine of typeof chosen === 'string' ? [chosen] : ENGINES) {
-      context.log(engine);
-      const { unguardedStale, ...seen } = await withEngine(context, engine, ({ url }, inner) =>
+    for (const backend of typeof chosen === 'string' ? [chosen] : BACKENDS) {
+      context.log(backend);
+      const { unguardedStale, ...seen } = await withBackend(context, backend, ({ url }, inner) =>
         measure(inner, url),
       );
       for (const [what, value] of Object.entries(seen))
-        results[`${engine}: ${what}`] = Number(value.toFixed(3));
-      control[`${engine}: staleWrites`] = unguardedStale;
+        results[`${backend}: ${what}`] = Number(value.toFixed(3));
+      control[`${backend}: staleWrites`] = unguardedStale;
       ok &&= seen.staleWrites === 0 && seen.refusedWrites > 0 && seen.overlapsWithoutFreeze === 0;
       ok &&= seen.longestGapMs <= 2 * TTL_MS_DEFAULT;
       meetsTargets &&= seen.mostMovesPerShare <= 1.5 && seen.largestToSmallestShare <= 1.2;
@@ -47,12 +47,12 @@ export const experiment: Experiment = {
   },
 };
 
-async function measure(context: Context, engineUrl: string) {
+async function measure(context: Context, backendUrl: string) {
   const resource = await startRedis();
   context.cleanup(() => resource.stop());
   const redis = new Redis(resource.url);
   context.cleanup(() => redis.disconnect());
-  const fleet = new Fleet(context, redis, [engineUrl, resource.url]);
+  const fleet = new Fleet(context, redis, [backendUrl, resource.url]);
   const random = seededRandom(context.seed);
   await Promise.all([fleet.start(), fleet.start()]);
   await fleet.settle('start');

@@ -1,5 +1,5 @@
 /**
- * Upgrades the PostgreSQL schemas of engine and guard under running processes, directly and through PgBouncer.
+ * Upgrades the PostgreSQL schemas of backend and guard under running processes, directly and through PgBouncer.
  *
  * Old processes keep a lock, contend for two others, write through the guard and run a schedule. New processes open with
  * one more step in each schema. No call may fail, no token may fall, and an old process must still open. Then a breaking
@@ -27,8 +27,8 @@ const PATIENCE_MS = 40_000;
 
 const FALLEN_TOKENS = `select count(*) from (select token <= lag(token) over (order by id) as fell from seen) s where fell`;
 const LOST_UPDATES = 'select count(*) - count(distinct (name, number)) from entry';
-const WRITES = 'select (select count(*) from entry) + (select count(*) from tick)';
-const WRONG_TICKS = `select count(*) from (select due - lag(due) over (order by due) as gap from tick) t where gap <> '1 s'`;
+const WRITES = 'select (select count(*) from entry) + (select count(*) from run)';
+const WRONG_RUNS = `select count(*) from (select due - lag(due) over (order by due) as gap from run) t where gap <> '1 s'`;
 const NEW_COLUMNS = `select count(*) from information_schema.columns
   where table_schema like 'holdfast%' and column_name in ('region', 'priority', 'created')`;
 
@@ -58,7 +58,7 @@ async function startWorld(context: Context) {
   const admin = new pg.Client(server.url);
   await admin.connect();
   await admin.query(`create table entry (name text, number int); create index on entry (name);
-    create table seen (id serial, token bigint); create table tick (due timestamptz)`);
+    create table seen (id serial, token bigint); create table run (due timestamptz)`);
   const ends: (() => unknown)[] = [() => admin.end()];
   const stop = () => Promise.all(ends.splice(0).map((end) => end()));
   context.cleanup(stop);
@@ -102,7 +102,7 @@ async function upgradeCompatibly(world: World) {
     'failed calls': errors.length,
     'fallen tokens': await world.count(FALLEN_TOKENS),
     'lost updates': await world.count(LOST_UPDATES),
-    'missed or repeated ticks': await world.count(WRONG_TICKS),
+    'missed or repeated runs': await world.count(WRONG_RUNS),
   };
   const columns = await world.count(NEW_COLUMNS);
   return {
@@ -151,17 +151,17 @@ async function upgradeUnmarked(world: World) {
   return { 'fallen tokens': fallen, broke: fallen > 0 };
 }
 
-/** Waits until each process has made more calls of each kind, and the schedule more ticks. Errors end the wait, too. */
+/** Waits until each process has made more calls of each kind, and the schedule more runs. Errors end the wait, too. */
 async function waitForProgress({ running, context }: World): Promise<void> {
   const starts = running.map((worker) => worker.length);
-  const [calls, ticks] = context.long ? [200, 20] : [10, 2];
+  const [calls, runs] = context.long ? [200, 20] : [10, 2];
   const hasProgressed = (): boolean => {
     const news = running.map((worker, at) => worker.slice(starts[at]));
     const count = (outcomes: Worker, task: Outcome['task']): number =>
       outcomes.filter((one) => one.task === task).length;
     return (
       errorsOf(news).length > 0 ||
-      (count(news.flat(), 'tick') >= ticks &&
+      (count(news.flat(), 'run') >= runs &&
         news.every((worker) => LOOPS.every((task) => count(worker, task) >= calls)))
     );
   };

@@ -110,7 +110,7 @@ async function clickDuringFaults(shop: Shop, random: Random): Promise<Operator> 
   shop.disturbProvider();
   await shop.open(random);
   await shop.fleet.workers[0]!.call('defineReminders');
-  await shop.scene.place.db
+  await shop.scene.place.holdfast
     .defineJob(shop.newsletter.name)
     .enqueue(undefined, { id: shop.newsletter.id });
   await clickDuring(operator, strikeWorkers(shop, ALL_FAULTS, random));

@@ -1,8 +1,8 @@
 /**
  * Runs schedules in several processes under faults: simulated, with one fault at each step of a run, and in real
  * processes that are killed and stopped. No run may commit twice, an interrupted run must finish, and runs must resume. Hosts
- * with different time zones must agree on when runs are due. `--part processes` runs one part only, and `--engine postgres` its
- * processes on a real server. The part `databases` does the same to `db.schedule`.
+ * with different time zones must agree on when runs are due. `--part processes` runs one part only, and `--backend postgres` its
+ * processes on a real server. The part `databases` does the same to `holdfast.schedule`.
  *
  * Control: the same effects without the file guard, or outside the transaction. A process that was stopped then
  * writes its bill although another process has taken over the run.
@@ -11,7 +11,7 @@
 import type { Context, Experiment, Report } from '../../../scripts/experiment.ts';
 import { FaultCounts } from '../../suites/simulation/network.ts';
 import { STORE_PACKAGES } from '../../support/stores/index.ts';
-import { ENGINE_PACKAGES } from '../support/engines.ts';
+import { BACKEND_PACKAGES } from '../support/backends.ts';
 import { runOnDatabases } from './cron/databases.ts';
 import { compareHosts } from './cron/hosts.ts';
 import type { Part } from './cron/part.ts';
@@ -29,7 +29,7 @@ const PARTS: Readonly<Record<string, (context: Context) => Promise<Part>>> = {
 
 export const experiment: Experiment = {
   about: 'schedules of several processes: no run commits twice, and runs resume after every fault',
-  needs: { ...ENGINE_PACKAGES, ...STORE_PACKAGES },
+  needs: { ...BACKEND_PACKAGES, ...STORE_PACKAGES },
   async run(context: Context): Promise<Report> {
     const { part } = context.options;
     // Measuring the idle load takes more than a minute.

@@ -1,5 +1,5 @@
 /**
- * A process charges a customer at an HTTP provider, with default settings and no engine. It is killed and paused at each
+ * A process charges a customer at an HTTP provider, with default settings and no backend. It is killed and paused at each
  * step, while another process takes over. Fleets meet the faults of `jobs/charge-cases.ts`. No customer may be charged
  * twice. Only a response that no living process or database has may be in doubt, and with a key or `recover` none may.
  * The control is the same job without `job.effect`. Two further controls show the faults against which only a key helps.
@@ -18,12 +18,12 @@ import { type Counts, proveOnDatabases, type Stage } from './jobs/stage.ts';
 import { unlessStuck, until } from './jobs/waiting.ts';
 
 interface Form {
-  readonly call: 'db.effect' | 'job.effect';
+  readonly call: 'holdfast.effect' | 'job.effect';
   readonly mode: Charge['mode'];
 }
 
 /** The short form strikes this mode at each step, and the others only around the provider's call. */
-const THOROUGH = { 'db.effect': 'no key', 'job.effect': 'key' } as const;
+const THOROUGH = { 'holdfast.effect': 'no key', 'job.effect': 'key' } as const;
 
 export const experiment: Experiment = {
   about:
@@ -34,7 +34,7 @@ export const experiment: Experiment = {
 
 async function prove(stage: Stage): Promise<void> {
   await Promise.all([
-    strikeAtSteps(stage, 'db.effect'),
+    strikeAtSteps(stage, 'holdfast.effect'),
     strikeAtSteps(stage, 'job.effect'),
     stage.prove('a restore', cases.restore, { isAlone: true }),
     stage.prove('an outage of the database', cases.stopDatabase, { isAlone: true }),
@@ -84,7 +84,7 @@ function listUnsaved({ store }: Stage, steps: readonly string[]): string[] {
 
 /** The process starts the job itself, so each kill is also the death of its starter. */
 async function begin({ name }: Scene, replica: Replica, { call, mode }: Form): Promise<Outcome> {
-  if (call === 'db.effect') return await replica.try('charge', name, { mode });
+  if (call === 'holdfast.effect') return await replica.try('charge', name, { mode });
   await replica.call('defineCharge', name, { worker: false });
   return await replica.try('run', name, name, { mode });
 }
@@ -102,18 +102,20 @@ async function runCase(
   const outcomes: Outcome[] = [];
   const ask = async (): Promise<Outcome> => {
     const asking =
-      call === 'db.effect'
+      call === 'holdfast.effect'
         ? successor.try('charge', name, { mode })
         : successor.try('run', name, name, { mode });
     outcomes.push(await unlessStuck(asking, 'the successor'));
     return outcomes.at(-1)!;
   };
   const takeoverMs = await strike(scene, { ...plan, victim }, async () => {
-    if (call === 'db.effect') return await ask();
+    if (call === 'holdfast.effect') return await ask();
     await successor.call('defineCharge', name);
     // On MongoDB, the request that stores the job is a step too. Before it, there is no job, and the client must ask again.
     if (plan.step === 'take: update' && kind !== 'lost answer')
-      assert((await place.db.defineJob<Charge>(name).enqueue({ mode }, { id: name })).created);
+      assert(
+        (await place.holdfast.defineJob<Charge>(name).enqueue({ mode }, { id: name })).created,
+      );
     return await scene.waitForJob(name, 'completed', 'in-doubt');
   });
   // Without a key, the successor must leave a begun call its whole time limit.
@@ -138,10 +140,10 @@ async function runCase(
 async function checkLateCall(scene: Scene): Promise<Counts> {
   const { name, place } = scene;
   await until(
-    async () => (await place.db.effects.get(name))!.needsIntervention,
+    async () => (await place.holdfast.effects.get(name))!.needsIntervention,
     'the late response',
   );
-  const { responses } = (await place.db.effects.get(name))!;
+  const { responses } = (await place.holdfast.effects.get(name))!;
   assert.deepEqual(
     [...(await scene.readRows())(name), ...responses],
     place.provider.account(name).receipts,

@@ -1,5 +1,5 @@
 /**
- * Processes import pages as jobs, with default settings and no engine. A process is killed and paused at each step of
+ * Processes import pages as jobs, with default settings and no backend. A process is killed and paused at each step of
  * starting a job, taking it, storing a page and finishing, and the response to each of its writes is lost. Fleets meet the
  * faults of `jobs/import-cases.ts`. Every page must be stored once. The control stores its pages outside `job.saveCheckpoint`.
  */
@@ -50,7 +50,7 @@ async function prove(stage: Stage): Promise<void> {
     stage.prove('rolling deployments', cases.deploy),
     stage.prove('a pool of two', cases.usePoolOfTwo),
     stage.prove('starters that die', cases.killStarters),
-    stage.prove('a killed tick', cases.killTick),
+    stage.prove('a killed run', cases.killRun),
     stage.prove('the control', (scene) => runControl(stage, scene)),
     ...atEach(worker, strikeWorker),
     ...atEach(starter, strikeStarter),
@@ -81,7 +81,7 @@ async function strikeStarter(stage: Stage, scene: Scene, fault: Fault): Promise<
   const first = victim.try('upload', name, describeImport(scene));
   await strike(scene, { ...fault, victim }, async () => {
     if (!victim.isAlive)
-      assert.equal(await countUploads(), (await place.db.jobs.get(name, name)) ? 1 : 0);
+      assert.equal(await countUploads(), (await place.holdfast.jobs.get(name, name)) ? 1 : 0);
     await successor.call('upload', name, describeImport(scene));
   });
   if (victim.isAlive) assert.equal((await unlessStuck(first, 'the starter')).error, undefined);

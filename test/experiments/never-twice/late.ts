@@ -1,24 +1,24 @@
 /**
- * Delivers each request of every recipe twice, the second time up to a minute after the sender gave
+ * Delivers each request of every primitive twice, the second time up to a minute after the sender gave
  * up. The duplicate must have no effect: no second holder, no lost permit, no name that stays
  * taken, no wrong count.
  *
- * The short form runs in memory, the long form on every engine. The controls wrap bugs that our own
- * recipes have had. With `--background`, the clients release in the background.
+ * The short form runs in memory, the long form on every backend. The controls wrap bugs that our own
+ * primitives have had. With `--background`, the clients release in the background.
  */
 
 import { withoutCredentials } from '../../../packages/holdfast/src/base/url.ts';
 import type { Context, Experiment, Report } from '../../../scripts/experiment.ts';
-import { chooseEngines, ENGINE_PACKAGES, withEngine } from '../support/engines.ts';
+import { BACKEND_PACKAGES, chooseBackends, withBackend } from '../support/backends.ts';
 import { runLate } from './late/run.ts';
-import { engineStore, kvStore, type Store } from './late/stores.ts';
+import { backendStore, kvStore, type Store } from './late/stores.ts';
 
 const CONTROL_RUNS = 300;
 const SHOWN_MAX = 20;
 
 export const experiment: Experiment = {
-  about: 'every request of every recipe delivered twice, the second time up to a minute late',
-  needs: ENGINE_PACKAGES,
+  about: 'every request of every primitive delivered twice, the second time up to a minute late',
+  needs: BACKEND_PACKAGES,
   async run(context: Context): Promise<Report> {
     const { long, options, log } = context;
     const sum = { calls: 0, 'calls that were given up or refused': 0, violations: 0 };
@@ -48,15 +48,15 @@ export const experiment: Experiment = {
           context,
         );
     };
-    if (!options.engine) {
-      await runSeries('memory', engineStore('memory:'), long ? 10_000 : 200);
+    if (!options.backend) {
+      await runSeries('memory', backendStore('memory:'), long ? 10_000 : 200);
       await runSeries('the etcd adapter', kvStore('memory:'), long ? 5_000 : 50);
     }
-    for (const target of long || options.engine ? chooseEngines(context) : []) {
-      await withEngine(context, target, ({ url }) =>
+    for (const target of long || options.backend ? chooseBackends(context) : []) {
+      await withBackend(context, target, ({ url }) =>
         runSeries(
           withoutCredentials(target),
-          url.startsWith('etcd') ? kvStore(url) : engineStore(url),
+          url.startsWith('etcd') ? kvStore(url) : backendStore(url),
           100,
         ),
       );

@@ -1,22 +1,22 @@
 /**
  * Breaks the connection at each request of a sequence in turn, after the commit and before the
- * answer. Every recipe must give the same result as without the fault: tokens that rise, the same values, and the
- * same records and claims left behind. It runs on the memory engine, and beneath the etcd adapter.
+ * answer. Every primitive must give the same result as without the fault: tokens that rise, the same values, and the
+ * same records and claims left behind. It runs on the memory backend, and beneath the etcd adapter.
  *
  * The control retries like a naive client.
  */
 
 import { setImmediate as nextTurn } from 'node:timers/promises';
-import { etcdEngine } from '../../../packages/etcd/src/engine/engine.ts';
+import { etcdBackend } from '../../../packages/etcd/src/backend/backend.ts';
 import { openMemoryKv } from '../../../packages/etcd/src/kv/memory/kv.ts';
 import { faultyKv } from '../../../packages/etcd/test/kv/faults.ts';
+import type { Backend } from '../../../packages/holdfast/src/backend/contract.ts';
+import { openMemoryBackend } from '../../../packages/holdfast/src/backend/memory.ts';
 import { ManualClock, sleep } from '../../../packages/holdfast/src/base/clock.ts';
 import { seededRandom } from '../../../packages/holdfast/src/base/random.ts';
-import { Client } from '../../../packages/holdfast/src/client/client.ts';
-import type { Engine } from '../../../packages/holdfast/src/engine/contract.ts';
-import { openMemoryEngine } from '../../../packages/holdfast/src/engine/memory.ts';
+import { LockClient } from '../../../packages/holdfast/src/client/client.ts';
 import type { Token } from '../../../packages/holdfast/src/model/token.ts';
-import { faultyEngine } from '../../../packages/holdfast/src/testing/faults.ts';
+import { faultyBackend } from '../../../packages/holdfast/src/testing/faults.ts';
 import {
   type CallNumbers,
   dropAnswer,
@@ -30,7 +30,7 @@ const GIVE_UP_MS = 3_600_000;
 /** Until then a claim has joined its queue, also if its first requests were lost. */
 const WAIT_MS = 60_000;
 
-/** Selects the requests that fail, by index, and whether they reach the engine. */
+/** Selects the requests that fail, by index, and whether they reach the backend. */
 interface Loss {
   readonly from: number;
   readonly count: number;
@@ -39,18 +39,18 @@ interface Loss {
 
 const NO_LOSS: Loss = { from: 0, count: 0, arrives: true };
 
-/** `engine` has no faults. Clients `connect` through `faulty`. */
+/** `backend` has no faults. Clients `connect` through `faulty`. */
 const STORES = {
   async memory(clock: ManualClock) {
-    const engine = openMemoryEngine({ clock, random: seededRandom(1) });
-    const faulty = faultyEngine(engine, { clock });
-    return { engine, faulty, connect: (): Engine => faulty };
+    const backend = openMemoryBackend({ clock, random: seededRandom(1) });
+    const faulty = faultyBackend(backend, { clock });
+    return { backend, faulty, connect: (): Backend => faulty };
   },
   async etcd(clock: ManualClock) {
     const time = { clock, random: seededRandom(1) };
     const kv = await openMemoryKv(time);
     const faulty = faultyKv(kv, { clock });
-    return { engine: etcdEngine(kv, time), faulty, connect: () => etcdEngine(faulty, time) };
+    return { backend: etcdBackend(kv, time), faulty, connect: () => etcdBackend(faulty, time) };
   },
 };
 
@@ -76,16 +76,16 @@ class Tokens {
 async function outcome(
   store: keyof typeof STORES,
   { from, count, arrives }: Loss,
-  plant = (engine: Engine) => engine,
+  plant = (backend: Backend) => backend,
 ): Promise<{ readonly seen: Outcome; readonly requests: number; readonly hits: number }> {
   const clock = new ManualClock();
-  const { engine, faulty, connect } = await STORES[store](clock);
+  const { backend, faulty, connect } = await STORES[store](clock);
   const verdict = arrives ? dropAnswer() : dropRequest();
   const fault = faulty.inject(({ number }: CallNumbers) =>
     number > from && number <= from + count ? verdict : pass,
   );
   const clients = ['a', 'b'].map((holder, i) => {
-    return new Client(plant(connect()), {
+    return new LockClient(plant(connect()), {
       clock,
       random: seededRandom(i + 7),
       ttl: 600_000,
@@ -110,23 +110,23 @@ async function outcome(
   if (done) await work;
   else seen.failed = 'the sequence did not finish';
   const all = { prefix: '', limit: 1_000 };
-  seen.keys = (await engine.records(all)).items.map(({ key }) => key).join(' ');
-  seen.queues = (await engine.queues(all)).items.map(({ name }) => name).join(' ');
+  seen.keys = (await backend.records(all)).items.map(({ key }) => key).join(' ');
+  seen.queues = (await backend.queues(all)).items.map(({ name }) => name).join(' ');
   // Each claim and each write draws one token. On etcd, other transactions do too.
-  if (store === 'memory') seen['claims and writes'] = String((await engine.status()).lastToken);
-  await engine.close();
+  if (store === 'memory') seen['claims and writes'] = String((await backend.status()).lastToken);
+  await backend.close();
   return { seen, requests: faulty.calls(), hits: fault.hits };
 }
 
-/** An engine may yield for a turn before it answers. */
+/** A backend may yield for a turn before it answers. */
 async function settle(): Promise<void> {
   for (let turns = 0; turns < 3; turns++) await nextTurn();
 }
 
 async function sequence(
   clock: ManualClock,
-  a: Client,
-  b: Client,
+  a: LockClient,
+  b: LockClient,
   seen: Record<string, string>,
 ): Promise<void> {
   const tokens = new Tokens();
@@ -178,7 +178,7 @@ async function sequence(
   const last = await a.acquire('lock');
   seen['lock, last'] = tokens.describe(last.token);
   await last.release();
-  // Releases continue in the background if the engine does not answer.
+  // Releases continue in the background if the backend does not answer.
   await sleep(clock, 2 * WAIT_MS);
 }
 

@@ -26,7 +26,7 @@ const CREATE_SALES = `create table sales (id serial primary key, seat text uniqu
 
 export const experiment: Experiment = {
   about:
-    'unchanged service code loses no update under db.follow, and other requests notice nothing',
+    'unchanged service code loses no update under holdfast.follow, and other requests notice nothing',
   needs: {
     initdb: 'postgresql',
     pgbouncer: 'pgbouncer',
@@ -74,7 +74,7 @@ function summarize({ tallies, isPatched }: Answer): string {
   return `${sum('takeovers')} takeovers, ${sum('lost')} of ${sum('acknowledged')} updates lost, ${sum('refused')} refused; ${faults} of ${sum('requests')} other requests disturbed; pg is ${isPatched ? 'patched' : 'untouched'}`;
 }
 
-/** The level is the default of a database, so that lone statements have it too. The engines take turns. */
+/** The level is the default of a database, so that lone statements have it too. The backends take turns. */
 async function startServers({ cleanup, scratch }: Context): Promise<Setting[]> {
   const keep = <T extends { stop(): unknown }>(server: T): T => {
     cleanup(() => server.stop());
@@ -84,7 +84,7 @@ async function startServers({ cleanup, scratch }: Context): Promise<Setting[]> {
   await server.psql('create role app login');
   // 20 is the default of PgBouncer.
   const pooler = keep(await startPgBouncer(server, { role: 'app', poolSize: 20 }));
-  const engines = [
+  const backends = [
     keep(await startRedis()).url,
     keep(await startEtcd()).url.replace('http', 'etcd'),
     join(scratch, 'locks'),
@@ -106,7 +106,7 @@ async function startServers({ cleanup, scratch }: Context): Promise<Setting[]> {
       settings.push({
         name: `${route}, ${level}`,
         url,
-        locks: settings.length % 2 ? engines.pop()! : url,
+        locks: settings.length % 2 ? backends.pop()! : url,
       });
     }
   }

@@ -4,7 +4,7 @@
  * refuse it. No acknowledged update may be lost, and no rejected one applied. The control reads before it fences.
  */
 import { setTimeout as pause } from 'node:timers/promises';
-import { type Client, connect } from '../../../packages/holdfast/src/index.ts';
+import { connect, type LockClient } from '../../../packages/holdfast/src/index.ts';
 import type { Context, Experiment } from '../../../scripts/experiment.ts';
 import { STORE_PACKAGES } from '../../support/stores/index.ts';
 import { FORMS, LOCK } from './interleavings/forms.ts';
@@ -14,7 +14,7 @@ import { type Details, openAuthority, type TaskRun, Worker } from './interleavin
 const BLOCKED_MS = 250;
 
 interface Stage {
-  readonly locks: Client;
+  readonly locks: LockClient;
   readonly old: Worker;
   readonly successor: Worker;
   readonly canBlock: boolean;

@@ -123,7 +123,7 @@ async function runCase(
   old.signalAll('SIGSTOP');
   if (pause !== 'index') await gate.query('commit');
   if (!one.expires) {
-    await old.cutFromEngine();
+    await old.cutFromBackend();
     await locks.forceRelease(`migrations/${name}`, { reason: 'paused' });
   }
   let codes = await Promise.all(others.map(({ ended }) => ended));
@@ -162,12 +162,12 @@ async function startReplica(
   context: Context,
   replica: Case & Record<'name' | 'url' | 'project' | 'script', string>,
 ) {
-  const engine = new URL(replica.url);
-  const link = await startProxy(Number(engine.port));
+  const backend = new URL(replica.url);
+  const link = await startProxy(Number(backend.port));
   context.cleanup(() => link.close());
-  engine.port = String(link.port);
+  backend.port = String(link.port);
   const verb = replica.isControl ? ['run', `migrations/${replica.name}`] : ['migrate'];
-  const options = ['--url', engine.href, '--ttl', replica.expires ? '6s' : '10m'];
+  const options = ['--url', backend.href, '--ttl', replica.expires ? '6s' : '10m'];
   const child = spawn(
     process.execPath,
     [MAIN, ...verb, ...options, '--', 'sh', '-c', replica.script],
@@ -192,7 +192,7 @@ async function startReplica(
   };
   context.cleanup(() => signalAll('SIGKILL'));
   const ended = once(child, 'close').then(([code]) => code as number | null);
-  return { ended, hasEnded, signalAll, output: () => output, cutFromEngine: () => link.close() };
+  return { ended, hasEnded, signalAll, output: () => output, cutFromBackend: () => link.close() };
 }
 
 function familyOf(root: number): number[] {

@@ -11,7 +11,7 @@ import { execFileSync, spawnSync } from 'node:child_process';
 import { setTimeout as pause } from 'node:timers/promises';
 import { createPool, type RowDataPacket } from 'mysql2/promise';
 import { deferred } from '../../../packages/holdfast/src/base/deferred.ts';
-import { type Client, connect, HoldfastError } from '../../../packages/holdfast/src/index.ts';
+import { connect, HoldfastError, type LockClient } from '../../../packages/holdfast/src/index.ts';
 import type { Context, Experiment, Report } from '../../../scripts/experiment.ts';
 import { SOURCE_FLAGS } from '../../../scripts/source.mjs';
 import { asRole, customersOf, prepareShop } from '../../support/orms/database.ts';
@@ -39,7 +39,7 @@ interface Database {
 
 interface World extends Database {
   readonly context: Context;
-  readonly locks: Client;
+  readonly locks: LockClient;
   readonly clients: readonly string[];
   readonly shops: readonly Shop[];
   /** Fails if a pool does not end, because a broken transaction has kept its connection. */
@@ -69,7 +69,7 @@ const PARTS: Readonly<Record<string, { run(world: World): Promise<Seen[]>; expec
     run: pauseHolder,
     expected: ['deadline-exceeded, unknown; then taken: new', 'sold: new,old'],
   },
-  'scheduled transaction': { run: restartDuringTick, expected: ['done: ann', 'failed: no sale'] },
+  'scheduled transaction': { run: restartDuringRun, expected: ['done: ann', 'failed: no sale'] },
 };
 
 /** MySQL has no transaction locks, so the paused holder has lost a lease. */
@@ -187,7 +187,7 @@ async function openWorld(context: Context, database: Database): Promise<World> {
   const clients = Object.keys(clientsOf(urls[0])).filter((name) => wanted?.includes(name) ?? true);
   if (clients.length === 0)
     throw new Error('--clients: name one that serves both PostgreSQL and MySQL');
-  // The lease outlasts the restart. Otherwise the schedule itself would run the tick again.
+  // The lease outlasts the restart. Otherwise the schedule itself would run the run again.
   const lockClient = await connect(locks, { ttl: '60s', log: () => {} });
   const shops = await openShops(lockClient, clients, urls);
   const open = [...shops];
@@ -261,34 +261,43 @@ function compare(world: World, part: string, action: Action): Promise<Seen[]> {
 /** Three requests want one seat. The first keeps its lock while it awaits for longer than `idleTimeout`. The control has no lock. */
 function bookTogether(world: World): Promise<Seen[]> {
   return compare(world, 'booking', async ({ orm }, seat, isGuarded) => {
-    const db = await openGuard(world.adminUrl, orm, { locks: world.locks, idleTimeout: IDLE_MS });
+    const holdfast = await openGuard(world.adminUrl, orm, {
+      locks: world.locks,
+      idleTimeout: IDLE_MS,
+    });
     const booking = { seat, customer: 'ann', meanwhile: () => pause(1.25 * IDLE_MS) };
     const work = (tx: unknown) => book(orm, tx, booking);
     // Plain statements that postgres.js 4 sends at the same moment through PgBouncer can hang.
     const unguarded = (i: number) => pause(i * 300).then(() => work(orm.client));
-    const requests = [1, 2, 3].map((i) => (isGuarded ? db.withLock(seat, work) : unguarded(i)));
+    const requests = [1, 2, 3].map((i) =>
+      isGuarded ? holdfast.withLock(seat, work) : unguarded(i),
+    );
     return (await Promise.all(requests)).sort();
   });
 }
 
 /** The old holder shows its grant as text, so that only the database can refuse it. */
 function writeLate(world: World, successor: 'lease' | 'transaction'): Promise<Seen[]> {
-  return compare(world, `stale after a ${successor}`, async ({ orm, db }, seat, isGuarded) => {
-    const old = await world.locks.withLock(seat, String);
-    const bookFirst = (tx: unknown) => book(orm, tx, { seat, customer: 'new' });
-    if (successor === 'lease')
-      await world.locks.withLock(seat, (grant) => db.enter(grant, bookFirst));
-    else await db.withLock(seat, bookFirst);
-    const work = (tx: unknown) => orm.sell(tx, { seat, customer: 'old' });
-    try {
-      await (isGuarded ? db.enter(old, work, { lock: seat }) : work(orm.client));
-      return 'sold';
-    } catch (error) {
-      if (!HoldfastError.is(error)) throw error;
-      // A transaction lock raises no mark.
-      return `${describeFailure(error)} by the ${error.details.mark ? 'mark' : 'queue'}`;
-    }
-  });
+  return compare(
+    world,
+    `stale after a ${successor}`,
+    async ({ orm, holdfast }, seat, isGuarded) => {
+      const old = await world.locks.withLock(seat, String);
+      const bookFirst = (tx: unknown) => book(orm, tx, { seat, customer: 'new' });
+      if (successor === 'lease')
+        await world.locks.withLock(seat, (grant) => holdfast.withFence(grant, bookFirst));
+      else await holdfast.withLock(seat, bookFirst);
+      const work = (tx: unknown) => orm.sell(tx, { seat, customer: 'old' });
+      try {
+        await (isGuarded ? holdfast.withFence(old, work, { lock: seat }) : work(orm.client));
+        return 'sold';
+      } catch (error) {
+        if (!HoldfastError.is(error)) throw error;
+        // A transaction lock raises no mark.
+        return `${describeFailure(error)} by the ${error.details.mark ? 'mark' : 'queue'}`;
+      }
+    },
+  );
 }
 
 /** Another process is stopped between its read and its write. It resumes only when all successors have committed. */
@@ -302,7 +311,9 @@ async function pauseHolder(world: World): Promise<Seen[]> {
   let successors = 0;
   return await compare(world, 'paused', async (shop, seat, isGuarded) => {
     const work = (tx: unknown) => book(shop.orm, tx, { seat, customer: 'new' });
-    const result = await shop.db.withLock(seat, work, { wait: '20s' }).catch(describeFailure);
+    const result = await shop.holdfast
+      .withLock(seat, work, { waitTimeout: '20s' })
+      .catch(describeFailure);
     if (++successors === 2 * shops.length) child.kill('SIGCONT');
     const late = (await outcomes)[shops.indexOf(shop)];
     return isGuarded && result === 'sold' ? late : result;
@@ -310,12 +321,12 @@ async function pauseHolder(world: World): Promise<Seen[]> {
 }
 
 /** The database is killed while each job is in its transaction. The control has a fenced transaction in `locks.schedule`. */
-async function restartDuringTick(world: World): Promise<Seen[]> {
+async function restartDuringRun(world: World): Promise<Seen[]> {
   const { locks, shops } = world;
   const restarted = deferred<void>();
   const working = new Set<string>();
-  const seen = compare(world, 'tick', async ({ orm }, seat, isGuarded) => {
-    await using db = await openGuard(world.adminUrl, orm, { locks });
+  const seen = compare(world, 'run', async ({ orm }, seat, isGuarded) => {
+    await using holdfast = await openGuard(world.adminUrl, orm, { locks });
     const job = async (tx: unknown): Promise<void> => {
       await orm.sell(tx, { seat, customer: 'ann' });
       working.add(seat);
@@ -323,13 +334,13 @@ async function restartDuringTick(world: World): Promise<Seen[]> {
     };
     const [name, when] = [seat.replace(/\W+/g, '-'), '0 0 1 1 *'];
     if (isGuarded) {
-      await db
+      await holdfast
         .schedule(name, when, job)
         .run({ extra: true })
         .catch(() => {});
-      return (await db.schedules.history(name)).items.map(({ state }) => state);
+      return (await holdfast.schedules.history(name)).items.map(({ state }) => state);
     }
-    return [(await runOnce(locks, name, (run) => db.enter(run, job))).state];
+    return [(await runOnce(locks, name, (run) => holdfast.withFence(run, job))).state];
   });
   await eventually(() => working.size === 2 * shops.length, 'all jobs', 30_000);
   await world.restart();

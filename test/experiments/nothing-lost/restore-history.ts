@@ -40,15 +40,15 @@ async function run(context: FormatContext): Promise<Report> {
   let copiesUsed = 0;
   let copiesInPlace = 0;
   for (let round = 0; round < rounds; round++) {
-    const engine = await openSubject(context.format, path);
+    const backend = await openSubject(context.format, path);
     for (let i = random.integer(1, 40); i > 0; i--) {
-      const token = await engine.put(0);
+      const token = await backend.put(0);
       tokens++;
       if (token <= highest) notAbove++;
       else highest = token;
-      if (random.chance(0.05)) backups.push(await engine.backup());
+      if (random.chance(0.05)) backups.push(await backend.backup());
     }
-    await engine.close();
+    await backend.close();
     if (random.chance(0.2)) copies.push(copyTo(path, join(context.scratch, `copy-${round}`)));
     // Picks any copy or backup, possibly one that was used before.
     if (copies.length > 0 && random.chance(0.6)) {
@@ -102,12 +102,12 @@ function writeInto(path: string, older: string): void {
 async function runControl(context: FormatContext): Promise<Report['control']> {
   const path = join(context.scratch, 'control');
   const issue = async (count: number): Promise<Token[]> => {
-    const engine = await openSubject(context.format, path, {
+    const backend = await openSubject(context.format, path, {
       clock: new ManualClock({ wallMs: 0 }),
     });
     const tokens: Token[] = [];
-    for (let i = 0; i < count; i++) tokens.push(await engine.put(0));
-    await engine.close();
+    for (let i = 0; i < count; i++) tokens.push(await backend.put(0));
+    await backend.close();
     return tokens;
   };
   await issue(3);

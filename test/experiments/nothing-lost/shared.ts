@@ -11,8 +11,8 @@
  */
 import { join } from 'node:path';
 import { setTimeout as pause } from 'node:timers/promises';
+import { openBackend } from '../../../packages/holdfast/src/backend/open.ts';
 import { seededRandom } from '../../../packages/holdfast/src/base/random.ts';
-import { openEngine } from '../../../packages/holdfast/src/engine/open.ts';
 import { ownerOf } from '../../../packages/holdfast/src/storage/file/owner.ts';
 import type { Context, Experiment, Report } from '../../../scripts/experiment.ts';
 import { type Acknowledged, nowMs, WorkerPool } from './shared/worker-pool.ts';
@@ -176,16 +176,16 @@ async function lostWrites(
   directory: string,
   acknowledged: readonly Acknowledged[],
 ): Promise<string[]> {
-  const engine = await openEngine(`file:${directory}`);
+  const backend = await openBackend(`file:${directory}`);
   const missing: string[] = [];
   try {
     for (const { key, revision } of acknowledged) {
-      const { items } = await engine.records({ exactly: [key] });
+      const { items } = await backend.records({ exactly: [key] });
       if (items[0]?.version === revision) continue;
       missing.push(`${key} of revision ${revision}: ${items[0]?.version ?? 'gone'}`);
     }
   } finally {
-    await engine.close();
+    await backend.close();
   }
   return missing;
 }

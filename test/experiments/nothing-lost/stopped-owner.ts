@@ -178,13 +178,13 @@ class TakeoverTest {
 }
 
 async function putAll(
-  engine: Subject,
+  backend: Subject,
   from: number,
   acknowledged: Map<number, number>,
   count = PUTS,
 ): Promise<void> {
   for (let index = from; index < from + count; index++) {
-    acknowledged.set(index, await engine.put(index, 'x'.repeat(200)));
+    acknowledged.set(index, await backend.put(index, 'x'.repeat(200)));
   }
 }
 

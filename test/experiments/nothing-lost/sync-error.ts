@@ -161,7 +161,7 @@ class FailureTest {
   async run(failure: Failure, ack: Script['ack'], tally: Tally): Promise<void> {
     const { call, error, when, syncThread } = failure;
     const path = join(this.#context.scratch, `store-${this.#runs++}`);
-    await openSubject(this.#context.format, path, SIZES).then((engine) => engine.close());
+    await openSubject(this.#context.format, path, SIZES).then((backend) => backend.close());
     const script: Script = {
       format: this.#context.format,
       path,

@@ -1,12 +1,12 @@
 /**
  * Real processes move money under locks and guards and share a schedule, through the public interface only. They are paused,
- * killed and deployed anew, and their engine restarts and fails over. No money may be lost or doubled, and work must go on
+ * killed and deployed anew, and their backend restarts and fails over. No money may be lost or doubled, and work must go on
  * after each fault. The money is in a database of its own. No scheduled run may commit twice, and
  * runs must resume after each fault.
  *
- * `--engine` names an engine to start (`support/engines.ts`). With a URL instead, only the processes have faults. The short
- * form makes each fault once. The long one goes on for five minutes on each engine, or for `--seconds`. `--bank` names the
- * database. Without `--engine` and `--bank`, the money is in PostgreSQL, and then in MySQL and in MongoDB with the locks in Redis.
+ * `--backend` names a backend to start (`support/backends.ts`). With a URL instead, only the processes have faults. The short
+ * form makes each fault once. The long one goes on for five minutes on each backend, or for `--seconds`. `--bank` names the
+ * database. Without `--backend` and `--bank`, the money is in PostgreSQL, and then in MySQL and in MongoDB with the locks in Redis.
  * Only the bank `mongodb-cluster` has faults itself: it has three members, whose primary steps down.
  * With `--background`, the clients release in the background.
  *
@@ -19,13 +19,13 @@ import type { Context, Experiment } from '../../../scripts/experiment.ts';
 import { startMongoCluster } from '../../support/servers/mongodb-cluster.ts';
 import { STORE_PACKAGES, type StoreName } from '../../support/stores/index.ts';
 import {
-  chooseEngines,
-  ENGINE_PACKAGES,
+  BACKEND_PACKAGES,
+  chooseBackends,
   type Faults,
   REDIS_PACKAGES,
-  type RunningEngine,
-  withEngine,
-} from '../support/engines.ts';
+  type RunningBackend,
+  withBackend,
+} from '../support/backends.ts';
 import { type Audit, type Bank, openBank } from './chaos/bank.ts';
 import { Fleet } from './chaos/fleet.ts';
 
@@ -39,7 +39,7 @@ const CONTROL_PAUSES_MAX = 3;
 
 export const experiment: Experiment = {
   about: 'processes move money under pauses, kills, deployments and failovers: none is lost',
-  needs: { ...ENGINE_PACKAGES, ...REDIS_PACKAGES, mongod: STORE_PACKAGES.mongod },
+  needs: { ...BACKEND_PACKAGES, ...REDIS_PACKAGES, mongod: STORE_PACKAGES.mongod },
   async run(context) {
     const results: Record<string, number> = {};
     const control: Record<string, number> = {};
@@ -48,9 +48,9 @@ export const experiment: Experiment = {
     for (const [target, store] of chooseRuns(context)) {
       const name = `${withoutCredentials(target)}, money in ${store}`;
       context.log(`on ${name}`);
-      await withEngine(context, target, async (engine, own) => {
-        const { events, audit } = await runGuarded(own, engine, store);
-        const harm = await runUnguarded(own, engine, store);
+      await withBackend(context, target, async (backend, own) => {
+        const { events, audit } = await runGuarded(own, backend, store);
+        const harm = await runUnguarded(own, backend, store);
         for (const [what, count] of Object.entries({ ...events, ...audit }))
           results[`${name}: ${what}`] = count;
         for (const [what, count] of Object.entries(harm)) control[`${name}: ${what}`] = count;
@@ -64,12 +64,12 @@ export const experiment: Experiment = {
   },
 };
 
-function chooseRuns(context: Context): (readonly [engine: string, bank: BankName])[] {
-  const { bank, engine } = context.options;
+function chooseRuns(context: Context): (readonly [backend: string, bank: BankName])[] {
+  const { bank, backend } = context.options;
   const store = BANKS.find((name) => name === (bank ?? 'postgres'));
   if (!store) throw new Error(`--bank is one of ${BANKS.join(', ')}`);
-  const runs = chooseEngines(context, ['redis', 'valkey']).map((name) => [name, store] as const);
-  return bank || engine
+  const runs = chooseBackends(context, ['redis', 'valkey']).map((name) => [name, store] as const);
+  return bank || backend
     ? runs
     : [...runs, ...BANKS.slice(1).map((name) => ['redis', name] as const)];
 }
@@ -93,7 +93,7 @@ async function startBank(
 /** Each of `events` must have occurred. Throws if the work does not go on after a fault. */
 async function runGuarded(
   context: Context,
-  engine: RunningEngine,
+  backend: RunningBackend,
   name: BankName,
 ): Promise<{
   readonly events: Record<string, number>;
@@ -103,12 +103,12 @@ async function runGuarded(
   const random = seededRandom(seed);
   const bank = await startBank(context, name);
   const fleet = await Fleet.start(context, {
-    engineUrl: engine.url,
+    backendUrl: backend.url,
     store: bank.store,
     bankUrl: bank.url,
     isGuarded: true,
   });
-  const faults = { ...fleet.faults, ...engine.faults, ...bank.faults };
+  const faults = { ...fleet.faults, ...backend.faults, ...bank.faults };
   const counts: Record<string, number> = {};
   const untilMs = performance.now() + 1_000 * Number(options.seconds ?? (long ? LONG_SECONDS : 0));
   const notMade = Object.keys(faults);
@@ -138,12 +138,12 @@ async function runGuarded(
 
 async function runUnguarded(
   context: Context,
-  engine: RunningEngine,
+  backend: RunningBackend,
   name: BankName,
 ): Promise<Audit> {
   const bank = await startBank(context, name);
   const fleet = await Fleet.start(context, {
-    engineUrl: engine.url,
+    backendUrl: backend.url,
     store: bank.store,
     bankUrl: bank.url,
     isGuarded: false,

@@ -1,24 +1,24 @@
 /**
- * Compares engines with the machine: on random histories with lost, repeated and late messages, and on concurrent ones.
- * `--engine` takes a name or a URL, and `--histories` their number. The named cases run in the tests of each engine.
+ * Compares backends with the machine: on random histories with lost, repeated and late messages, and on concurrent ones.
+ * `--backend` takes a name or a URL, and `--histories` their number. The named cases run in the tests of each backend.
  *
- * The control is a list of engines with one known bug each, all of which the suite must find.
+ * The control is a list of backends with one known bug each, all of which the suite must find.
  */
 import { randomUUID } from 'node:crypto';
 import { createClient } from 'redis';
-import { etcdEngine } from '../../../packages/etcd/src/engine/engine.ts';
+import { etcdBackend } from '../../../packages/etcd/src/backend/backend.ts';
 import { openMemoryKv } from '../../../packages/etcd/src/kv/memory/kv.ts';
 import { faultyKv } from '../../../packages/etcd/test/kv/faults.ts';
 import type { Rule } from '../../../packages/etcd/test/kv/verdicts.ts';
+import { type BackendTarget, openBackend } from '../../../packages/holdfast/src/backend/open.ts';
 import { seededRandom } from '../../../packages/holdfast/src/base/random.ts';
 import { withoutCredentials } from '../../../packages/holdfast/src/base/url.ts';
-import { type EngineTarget, openEngine } from '../../../packages/holdfast/src/engine/open.ts';
-import { checkConcurrentHistories } from '../../../packages/holdfast/src/testing/engine/concurrent.ts';
-import type { OpenEngineFixture } from '../../../packages/holdfast/src/testing/engine/fixture.ts';
+import { checkConcurrentHistories } from '../../../packages/holdfast/src/testing/backend/concurrent.ts';
+import type { OpenBackendFixture } from '../../../packages/holdfast/src/testing/backend/fixture.ts';
 import {
   compareWithMachine,
   FAULTS,
-} from '../../../packages/holdfast/src/testing/engine/histories.ts';
+} from '../../../packages/holdfast/src/testing/backend/histories.ts';
 import {
   arriveLate,
   dropAnswer,
@@ -27,19 +27,24 @@ import {
   repeatLate,
 } from '../../../packages/holdfast/src/testing/verdicts.ts';
 import type { Context, Experiment } from '../../../scripts/experiment.ts';
-import { BROKEN_ENGINES, findBlindParts } from '../../suites/conformance/broken-engines.ts';
+import { BROKEN_BACKENDS, findBlindParts } from '../../suites/conformance/broken-backends.ts';
 import { openMemory } from '../../suites/conformance/memory.ts';
-import { chooseEngines, ENGINE_PACKAGES, REDIS_PACKAGES, withEngine } from '../support/engines.ts';
+import {
+  BACKEND_PACKAGES,
+  chooseBackends,
+  REDIS_PACKAGES,
+  withBackend,
+} from '../support/backends.ts';
 
 export const experiment: Experiment = {
-  about: 'every engine agrees with the machine, on faulty and on concurrent histories',
-  needs: { ...ENGINE_PACKAGES, ...REDIS_PACKAGES },
+  about: 'every backend agrees with the machine, on faulty and on concurrent histories',
+  needs: { ...BACKEND_PACKAGES, ...REDIS_PACKAGES },
   async run(context) {
     const { options, long, seed, log } = context;
     const histories = Number(options.histories ?? (long ? 2_000 : 100));
     const results: Record<string, number> = {};
     let failures = 0;
-    const check = async (name: string, open: OpenEngineFixture): Promise<void> => {
+    const check = async (name: string, open: OpenBackendFixture): Promise<void> => {
       try {
         const counts = await compareWithMachine({ open, histories, seed, parallel: 8 });
         log(`${name}: ${JSON.stringify(counts)}`);
@@ -59,14 +64,14 @@ export const experiment: Experiment = {
         log(`FAILED on ${name}: ${error}`);
       }
     };
-    if (!options.engine) {
+    if (!options.backend) {
       await check('memory', openMemory);
       const faults = { count: 0 };
       await check('etcd adapter', openOverFaultyKv(seed, faults));
       results['etcd adapter: faults beneath it'] = faults.count;
     }
-    for (const target of chooseEngines(context, ['redis', 'valkey', 'redis-cluster'])) {
-      await withEngine(context, target, async ({ url }, own) => {
+    for (const target of chooseBackends(context, ['redis', 'valkey', 'redis-cluster'])) {
+      await withBackend(context, target, async ({ url }, own) => {
         const name = withoutCredentials(target);
         await check(name, await openShared(own, url));
         // A URL has used ioredis. A client cannot take the options in a query.
@@ -75,27 +80,30 @@ export const experiment: Experiment = {
       });
     }
     const found = await countFoundBugs(context);
-    const broke = found === BROKEN_ENGINES.length;
+    const broke = found === BROKEN_BACKENDS.length;
     return {
       ok: failures === 0 && Object.values(results).every((count) => count > 0) && broke,
-      results: { ...results, 'engines that differ': failures },
-      control: { broke, 'known bugs': BROKEN_ENGINES.length, found },
+      results: { ...results, 'backends that differ': failures },
+      control: { broke, 'known bugs': BROKEN_BACKENDS.length, found },
     };
   },
 };
 
-async function openShared({ cleanup }: Context, target: EngineTarget): Promise<OpenEngineFixture> {
-  const [engine, other] = [await openEngine(target), await openEngine(target)];
-  // Engines do not keep the process running.
+async function openShared(
+  { cleanup }: Context,
+  target: BackendTarget,
+): Promise<OpenBackendFixture> {
+  const [backend, other] = [await openBackend(target), await openBackend(target)];
+  // Backends do not keep the process running.
   const timer = setInterval(() => {}, 1_000);
   cleanup(() =>
     other
       .close()
-      .then(() => engine.close())
+      .then(() => backend.close())
       .finally(() => clearInterval(timer)),
   );
   return async () => ({
-    engine,
+    backend,
     other,
     namespace: `conformance-${randomUUID()}/`,
     ttlMs: 2_000,
@@ -104,7 +112,7 @@ async function openShared({ cleanup }: Context, target: EngineTarget): Promise<O
 }
 
 /** The adapter runs in the client, so its messages are those to etcd. */
-function openOverFaultyKv(seed: number, faults: { count: number }): OpenEngineFixture {
+function openOverFaultyKv(seed: number, faults: { count: number }): OpenBackendFixture {
   const random = seededRandom(seed);
   const rule: Rule = () => {
     if (!random.chance(0.05)) return undefined;
@@ -119,16 +127,16 @@ function openOverFaultyKv(seed: number, faults: { count: number }): OpenEngineFi
   };
   return async () => {
     const kv = faultyKv(await openMemoryKv(), { rules: [rule] });
-    const [engine, other] = [etcdEngine(kv), etcdEngine(kv)];
+    const [backend, other] = [etcdBackend(kv), etcdBackend(kv)];
     const dispose = async (): Promise<void> =>
-      void (await Promise.all([engine.close(), other.close()]));
-    return { engine, other, namespace: 'suite/', ttlMs: 2_000, dispose };
+      void (await Promise.all([backend.close(), other.close()]));
+    return { backend, other, namespace: 'suite/', ttlMs: 2_000, dispose };
   };
 }
 
 async function countFoundBugs({ log }: Context): Promise<number> {
   let found = 0;
-  for (const broken of BROKEN_ENGINES) {
+  for (const broken of BROKEN_BACKENDS) {
     const blind = await findBlindParts(broken);
     if (blind.length === 0) found++;
     else log(`MISSED by ${blind.join(' and ')}: ${broken.bug}`);

@@ -7,7 +7,7 @@ import assert from 'node:assert/strict';
 import type { ChildProcess } from 'node:child_process';
 import { setTimeout as pause } from 'node:timers/promises';
 import pg from 'pg';
-import { guardPostgres } from '../../../packages/holdfast/src/database/postgres/index.ts';
+import { createHoldfast } from '../../../packages/holdfast/src/database/postgres/index.ts';
 import { connectKubernetes } from '../../../packages/holdfast/src/integrations/kubernetes/index.ts';
 import type { Context, Experiment, Results } from '../../../scripts/experiment.ts';
 import { accepts, stopProcess } from '../../support/servers/daemon.ts';
@@ -200,9 +200,9 @@ async function shareWithClientGo(cluster: Cluster): Promise<Results> {
   assert(first.held && !hasLed(), 'client-go waits for our leader');
   await first.resign();
   await eventually(hasLed, 'client-go to lead');
-  await assert.rejects(election.campaign({ wait: '6s' }), { code: 'not-acquired' });
+  await assert.rejects(election.campaign({ waitTimeout: '6s' }), { code: 'not-acquired' });
   await manager.kill();
-  assert((await election.campaign({ wait: PATIENCE_MS })).token > first.token);
+  assert((await election.campaign({ waitTimeout: PATIENCE_MS })).token > first.token);
   return { 'client-go and our candidate wait for each other': true };
 }
 
@@ -210,8 +210,8 @@ async function shareWithClientGo(cluster: Cluster): Promise<Results> {
 async function rebuild(context: Context, cluster: Cluster, pool: pg.Pool): Promise<Results> {
   const enter = async (tokenOffset: number): Promise<number> => {
     await using locks = await connectKubernetes({ kubeConfig: cluster.loadConfig(), tokenOffset });
-    await using db = await guardPostgres(pool, { locks });
-    return await locks.withLock('rebuilt', (grant) => db.enter(grant, () => grant.token));
+    await using holdfast = await createHoldfast(pool, { locks });
+    return await locks.withLock('rebuilt', (grant) => holdfast.withFence(grant, () => grant.token));
   };
   const before = await enter(0);
   const etcd = await startEtcd();

@@ -30,7 +30,7 @@ export const experiment: Experiment = {
     const seeds = Math.max(seedsNeeded, 20);
     const clean =
       (await firstViolation(seed, {}, seeds)) ??
-      (await firstViolation(seed, { engine: 'etcd' }, seeds));
+      (await firstViolation(seed, { backend: 'etcd' }, seeds));
     if (clean) log(`without a bug: ${clean.violation}`);
     const bugs = PLANTED_BUGS.length;
     return {

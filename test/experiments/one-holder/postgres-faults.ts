@@ -1,8 +1,8 @@
 /**
- * Kills PostgreSQL while it serves as engine, directly and through PgBouncer, and fails over to standbys that lag.
+ * Kills PostgreSQL while it serves as backend, directly and through PgBouncer, and fails over to standbys that lag.
  *
  * Eight client processes take one lock. Each holder writes a register that keeps the highest token, and puts a record
- * into the engine. Holders are stopped past their TTL. Requirements: no token repeats, no update of the register is lost,
+ * into the backend. Holders are stopped past their TTL. Requirements: no token repeats, no update of the register is lost,
  * work goes on after each fault, and a view ends with the records of the database. Each acknowledged record exists and
  * was written once, except for those that a standby never received.
  *

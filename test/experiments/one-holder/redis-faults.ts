@@ -16,7 +16,7 @@ import {
   startSentinel,
 } from '../../support/servers/redis.ts';
 import { eventually } from '../../support/waiting.ts';
-import { chooseRedis, REDIS_PACKAGES } from '../support/engines.ts';
+import { chooseRedis, REDIS_PACKAGES } from '../support/backends.ts';
 import { eviction, type Fault, failover, flush, restart, splitBrain } from './redis/faults.ts';
 import { Fleet, RECOVERY_MS_MAX, type Setup } from './redis/fleet.ts';
 import { type Event, LOGIN, SIDES, type Side, TABLES, TTL_MS } from './redis/messages.ts';
@@ -26,7 +26,7 @@ const HOST = '127.0.0.1';
 const WRITES = 5;
 const HARM = `
   select writes - value as "updates lost",
-    (select count(*) - count(distinct second) from ticks where side = $1)::int as "runs committed twice"
+    (select count(*) - count(distinct second) from runs where side = $1)::int as "runs committed twice"
   from counters where side = $1`;
 
 export const experiment: Experiment = {
@@ -138,7 +138,7 @@ class Trials {
         ...holdfast,
         'stale writes refused': this.#writesRefused,
         'tokens that did not rise': this.#tokensFallen,
-        'names of the engine': [...this.#authorities].join(', '),
+        'names of the backend': [...this.#authorities].join(', '),
       },
       control: { ...redlock, broke },
     };
@@ -156,9 +156,9 @@ class Trials {
     const second = Math.floor(Date.now() / 1_000);
     await fleet.waitFor('written', WRITES);
     for (const side of SIDES) {
-      const query = 'select from ticks where side = $1 and second > $2';
+      const query = 'select from runs where side = $1 and second > $2';
       const hasTicked = async () => (await this.#pool.query(query, [side, second])).rowCount !== 0;
-      await eventually(hasTicked, `a tick with ${side} after ${name}`, RECOVERY_MS_MAX);
+      await eventually(hasTicked, `a run with ${side} after ${name}`, RECOVERY_MS_MAX);
       const harm = this.#harm[side];
       const { rows } = await this.#pool.query(HARM, [side]);
       for (const [kind, total] of Object.entries<number>(rows[0])) {

@@ -5,8 +5,8 @@
 import { Redis } from 'ioredis';
 import type { Context, Experiment } from '../../../scripts/experiment.ts';
 import { countPaths, startRedis } from '../../support/servers/redis.ts';
+import { chooseRedis, REDIS_PACKAGES } from '../support/backends.ts';
 import { ask, startChild } from '../support/child.ts';
-import { chooseRedis, REDIS_PACKAGES } from '../support/engines.ts';
 import type { Count, Task } from './redis/counter.ts';
 
 const TOTAL = 10_000;

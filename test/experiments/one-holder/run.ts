@@ -116,7 +116,7 @@ async function begin(context: Context, name: string, url: string, start: Start):
 /** Returns whether the command is alive when the next holder gets the lock. */
 async function survives({ directory, url, holder }: Round, fault: Fault): Promise<boolean> {
   holder.kill(fault);
-  const locks = await connect(url, { wait: '1h', log: () => {} });
+  const locks = await connect(url, { waitTimeout: '1h', log: () => {} });
   const next = await locks.acquire(lockOf(directory));
   const isAlive = isRunning(directory);
   await next.release();
@@ -142,7 +142,7 @@ function lockOf(directory: string): string {
 }
 
 function startRun(directory: string, url: string, script: string, env = process.env): ChildProcess {
-  const options = ['--url', url, '--wait', '1h'];
+  const options = ['--url', url, '--wait-timeout', '1h'];
   const args = [MAIN, 'run', ...options, lockOf(directory), '--', 'sh', '-c', script];
   return spawn(process.execPath, args, {
     cwd: directory,

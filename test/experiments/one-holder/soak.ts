@@ -1,29 +1,29 @@
 /**
  * An application with locks, a leader, schedules and jobs runs under the faults of `chaos`, and always uses new names. Nothing
- * may be lost or doubled, and nothing may keep growing: heap and engine may be at most 20 % larger in the last third of the
+ * may be lost or doubled, and nothing may keep growing: heap and backend may be at most 20 % larger in the last third of the
  * run than in the second. The heap is that of a fourth process, which is paused like the others, but never killed.
  *
- * A loss of data would also remove what the engine has leaked. So those faults occur only in the first sixth. On PostgreSQL, a
+ * A loss of data would also remove what the backend has leaked. So those faults occur only in the first sixth. On PostgreSQL, a
  * long transaction then stays open for the second sixth, which keeps `vacuum` from removing dead rows.
  *
- * PostgreSQL and Redis run side by side, unless `--engine` names one. The long form takes 30 minutes, or `--seconds`. The short
+ * PostgreSQL and Redis run side by side, unless `--backend` names one. The long form takes 30 minutes, or `--seconds`. The short
  * form makes each fault once. It only reports the sizes, because histories and tables need minutes to reach their limits.
  *
- * Control: the same application without faults, but it never releases the locks of its orders. Heap and engine must grow.
+ * Control: the same application without faults, but it never releases the locks of its orders. Heap and backend must grow.
  */
 import { setTimeout as pause } from 'node:timers/promises';
 import { seededRandom } from '../../../packages/holdfast/src/base/random.ts';
 import type { Context, Experiment, Results } from '../../../scripts/experiment.ts';
-import { type RunningEngine, withEngine } from '../support/engines.ts';
+import { type RunningBackend, withBackend } from '../support/backends.ts';
 import { type Bank, openBank } from './chaos/bank.ts';
 import { Fleet } from './chaos/fleet.ts';
 import type { Entry, Event } from './chaos/messages.ts';
 import { type Figure, type Period, Recording, splitInThirds } from './soak/recording.ts';
 import { connectPostgres } from './soak/sizes.ts';
 
-const ENGINES = ['postgres', 'redis'];
+const BACKENDS = ['postgres', 'redis'];
 const LISTS = ['orders', 'relay', 'imports', 'reports'];
-const BOUNDED: readonly Figure[] = ['heap, kB', 'engine, kB', 'engine, entries'];
+const BOUNDED: readonly Figure[] = ['heap, kB', 'backend, kB', 'backend, entries'];
 const GROWTH_MAX = 1.2;
 const LONG_SECONDS = 1_800;
 /** The control ends when its heap has grown so much, which takes longer on a busy machine. */
@@ -38,13 +38,13 @@ export const experiment: Experiment = {
   about: 'an application runs under faults with ever new names: nothing is lost, and nothing grows',
   needs: { postgres: 'postgresql', 'redis-server': 'redis-server' },
   async run(context) {
-    const targets = ENGINES.filter((name) => name === (context.options.engine ?? name));
-    if (targets.length === 0) throw new Error(`--engine is one of ${ENGINES.join(', ')}`);
+    const targets = BACKENDS.filter((name) => name === (context.options.backend ?? name));
+    if (targets.length === 0) throw new Error(`--backend is one of ${BACKENDS.join(', ')}`);
     const runs = await Promise.all(
       targets.map(async (target) => {
         const own = { ...context, log: (line: string) => context.log(`${target}: ${line}`) };
-        const soaked = await withEngine(own, target, soak);
-        return { target, ...soaked, growth: await withEngine(own, target, runControl) };
+        const soaked = await withBackend(own, target, soak);
+        return { target, ...soaked, growth: await withBackend(own, target, runControl) };
       }),
     );
     const broke = runs.every(({ growth }) => Object.values(growth).every((x) => x > GROWTH_MAX));
@@ -67,12 +67,12 @@ interface Application {
 }
 
 async function soak(
-  engine: RunningEngine,
+  backend: RunningBackend,
   context: Context,
 ): Promise<{ readonly ok: boolean; readonly results: Results }> {
-  const application = await startApplication(context, engine, false);
+  const application = await startApplication(context, backend, false);
   const { bank, fleet, recording, confirmed } = application;
-  const { made, longTransaction } = await makeFaults(context, engine, application);
+  const { made, longTransaction } = await makeFaults(context, backend, application);
   const period = await application.stopRecording();
   await fleet.stop();
   const events = {
@@ -101,10 +101,10 @@ async function soak(
 }
 
 async function runControl(
-  engine: RunningEngine,
+  backend: RunningBackend,
   context: Context,
 ): Promise<Record<string, number>> {
-  const { recording, stopRecording } = await startApplication(context, engine, true);
+  const { recording, stopRecording } = await startApplication(context, backend, true);
   const untilMs = performance.now() + CONTROL_MS_MAX;
   while (recording.factor('heap, kB') < CONTROL_FACTOR && performance.now() < untilMs)
     await pause(500);
@@ -113,7 +113,7 @@ async function runControl(
 
 async function startApplication(
   context: Context,
-  engine: RunningEngine,
+  backend: RunningBackend,
   forgetsToRelease: boolean,
 ): Promise<Application> {
   const bank = await openBank(context, 'postgres');
@@ -123,8 +123,8 @@ async function startApplication(
     if (event.type === 'heap') recording.add('heap, kB', event.bytes / 1_000);
     if (event.type === 'confirmed') confirmed.get(event.list)!.add(event.entry);
   };
-  const urls = { engineUrl: engine.url, bankUrl: bank.url };
-  const guardOptions = { forgetAfter: KEEP_MS, rememberFor: KEEP_MS };
+  const urls = { backendUrl: backend.url, bankUrl: bank.url };
+  const guardOptions = { markRetention: KEEP_MS, retention: KEEP_MS };
   const fleet = await Fleet.start(
     context,
     {
@@ -152,11 +152,11 @@ async function startApplication(
 /** Throws if the work does not go on after a fault. */
 async function makeFaults(
   { long, options, seed, log }: Context,
-  engine: RunningEngine,
+  backend: RunningBackend,
   { fleet }: Application,
 ): Promise<{ readonly made: Record<string, number>; readonly longTransaction?: Period }> {
   const random = seededRandom(seed);
-  const faults = { ...fleet.faults, ...engine.faults };
+  const faults = { ...fleet.faults, ...backend.faults };
   const made: Record<string, number> = {};
   const beganMs = performance.now();
   const sixthMs = long ? (1_000 * Number(options.seconds ?? LONG_SECONDS)) / 6 : 0;
@@ -176,16 +176,16 @@ async function makeFaults(
   const all = Object.keys(faults);
   for (const fault of all) await make(fault);
   await makeUntil(1, all);
-  const longTransaction = engine.url.startsWith('postgres:')
-    ? await besideTransaction(engine.url, async () => {
-        // A restart of the engine would end the transaction.
+  const longTransaction = backend.url.startsWith('postgres:')
+    ? await besideTransaction(backend.url, async () => {
+        // A restart of the backend would end the transaction.
         await make('kill');
         await makeUntil(2, Object.keys(fleet.faults));
       })
     : undefined;
   await makeUntil(
     6,
-    all.filter((fault) => !engine.losses?.includes(fault)),
+    all.filter((fault) => !backend.losses?.includes(fault)),
   );
   return { made, ...(longTransaction && { longTransaction }) };
 }

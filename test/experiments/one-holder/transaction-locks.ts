@@ -1,5 +1,5 @@
 /**
- * Four processes mix transaction locks, joined locks, leases with `enter`, and readers on five names. They use all three
+ * Four processes mix transaction locks, joined locks, leases with `withFence`, and readers on five names. They use all three
  * isolation levels, directly and through PgBouncer. Processes are paused and killed, and the server crashes and fails
  * over to a synchronous standby. Each fault strikes once while holders of each kind wait to write, and once in full flow.
  *

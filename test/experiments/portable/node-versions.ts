@@ -1,6 +1,6 @@
 /**
  * Runs the tests on every supported version of Node.js. The short form runs those of the basic tools,
- * the file engine, HTTP/2 and bundled programs; the long form runs all.
+ * the file backend, HTTP/2 and bundled programs; the long form runs all.
  *
  * The control starts the same program on a version that is too old. It must be refused, with the
  * version that is required.

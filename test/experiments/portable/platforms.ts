@@ -86,7 +86,7 @@ export const experiment: Experiment = {
 function withLeases(page: string): string {
   const changes = [
     ["return 'booked';\n  }", "return 'booked';\n  }, { ttl: '10s' }"],
-    ['guardPostgres(orm)', "guardPostgres(orm, { idleTimeout: '10m' })"],
+    ['createHoldfast(orm)', "createHoldfast(orm, { idleTimeout: '10m' })"],
     ['refused: deadline-exceeded', 'refused: lock-lost'],
   ] as const;
   const [locking] = page.split('## Run a job once');

@@ -41,7 +41,7 @@ const CONTROLS = {
     tests: 'two reports',
     harm: /Received: 0/,
   },
-  'with tests that pin their engine': {
+  'with tests that pin their backend': {
     from: 'authority?.startsWith(prefix)===true',
     to: 'false',
     tests: 'before.*(sold once|itself books)',

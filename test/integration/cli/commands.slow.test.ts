@@ -105,7 +105,7 @@ test.each(['--version', '-v'])('%s prints the version of the package', async (fl
 test('without arguments it shows the commands, and starts no server', async () => {
   const { code, out } = await start().done;
   expect(code).toBe(0);
-  expect(out).toMatch(/Stable commands:\n {2}run .*Provisional commands.*\n {2}server /s);
+  expect(out).toMatch(/Stable commands:\n {2}run .*Experimental commands.*\n {2}server /s);
 });
 
 describe('holdfast store backup, restore and verify', () => {
@@ -178,7 +178,7 @@ test('a tenant can be counted, exported, imported under another name, and delete
     `etcd://${tenant}%2Fadmin:${password}@127.0.0.1:${port}`;
   // The machine may be busy.
   const patience = { callTimeout: 120_000 };
-  const acme = await connectTo(urlOf('acme'), { wait: '2m', engine: patience });
+  const acme = await connectTo(urlOf('acme'), { waitTimeout: '2m', backend: patience });
   await acme.cell('config').compareAndSet(0, 'kept');
   await acme.close();
   const copied = { code: 0, out: expect.stringContaining('copied') };
@@ -212,7 +212,7 @@ test('holdfast cron serves metrics of its schedules', async () => {
   const [, page] = await program.said(/metrics on (127\.0\.0\.1:\d+)/);
   const metrics = async (): Promise<string> => (await fetch(`http://${page}/metrics`)).text();
   const waiting =
-    'holdfast_stored_schedule_state{schedule="billing",store="engine",state="waiting"} 1';
+    'holdfast_stored_schedule_state{schedule="billing",store="backend",state="waiting"} 1';
   await eventually(async () => (await metrics()).includes(waiting), 'the schedule');
   program.child.kill('SIGTERM');
   expect(await program.done).toMatchObject({ code: 0 });
@@ -401,6 +401,6 @@ test('a missing store is neither copied nor created', async () => {
 test('an unknown command is refused, help lists the commands', async () => {
   expect((await start('bogus').done).code).toBe(64);
   expect((await start('--help').done).out).toMatch(
-    /Stable commands:\n {2}run .*Provisional commands.*\n {2}server /s,
+    /Stable commands:\n {2}run .*Experimental commands.*\n {2}server /s,
   );
 });

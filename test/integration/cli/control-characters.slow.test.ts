@@ -33,7 +33,7 @@ test.each([
   ['a notice', ['lock', 'who', `${NAME}-free`]],
   ['the holder of a taken lock', ['lock', 'take', NAME, '--try']],
   ['a grant', ['lock', 'take', `${NAME}-free`]],
-  ['the log of a wait, and its error', ['run', NAME, '--wait', '2500ms', '--', 'true']],
+  ['the log of a wait, and its error', ['run', NAME, '--wait-timeout', '2500ms', '--', 'true']],
   ['a forced release', ['lock', 'break', NAME, '--reason', 'test', '--json']],
   ['keys and values', ['kv', 'get', 'a', '--prefix']],
   ['the error of a scheduled run', ['cron', 'ls']],

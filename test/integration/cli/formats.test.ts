@@ -13,14 +13,14 @@ test('a shared directory is saved while it is in use, restored and verified', as
     temporaryDirectory(),
     join(temporaryDirectory(), 'backup'),
   ];
-  const engine = await member(path);
-  await put(engine, 'a');
+  const backend = await member(path);
+  await put(backend, 'a');
   await runCommand(backup, [file, '--from', path]);
   await runCommand(restore, [file, target, '--above', String(2 ** 47)]);
   const found = JSON.parse((await runCommand(verify, [target, '--json'])).out);
   expect(found.format).toBe('locks');
   expect(found.revision).toBeGreaterThan(2 ** 47);
-  expect(await versions(await member(target))).toEqual(await versions(engine));
+  expect(await versions(await member(target))).toEqual(await versions(backend));
 });
 
 test('a backup of the directory of a running server asks for its URL', async () => {

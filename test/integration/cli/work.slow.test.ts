@@ -10,8 +10,8 @@ import { beforeAll, describe, expect, onTestFinished, test, vi } from 'vitest';
 import { deferred } from '../../../packages/holdfast/src/base/deferred.ts';
 import { EXIT } from '../../../packages/holdfast/src/cli/exit-codes.ts';
 import { loadProgram } from '../../../packages/holdfast/src/cli/program.ts';
-import type { DatabaseGuard } from '../../../packages/holdfast/src/database/guard.ts';
-import type { DatabaseGuardOptions } from '../../../packages/holdfast/src/database/options.ts';
+import type { Holdfast } from '../../../packages/holdfast/src/database/guard.ts';
+import type { HoldfastOptions } from '../../../packages/holdfast/src/database/options.ts';
 import type { Handler } from '../../../packages/holdfast/src/http/index.ts';
 import { connect } from '../../../packages/holdfast/src/index.ts';
 import { findingMetrics } from '../../../packages/holdfast/src/integrations/metrics.ts';
@@ -34,7 +34,7 @@ import { postgresCommands } from '../../support/servers/postgres.ts';
 import { buildBetterSqlite } from '../../support/stores/better-sqlite3.ts';
 import { STORES, type StoreName } from '../../support/stores/index.ts';
 
-type Guard = DatabaseGuard<unknown>;
+type Guard = Holdfast<unknown>;
 
 vi.setConfig({ testTimeout: 300_000 });
 
@@ -55,7 +55,7 @@ const MOUNT = { path: '/', authorize: () => true };
 const POST = { method: 'POST' };
 // With the defaults, the tests would only wait longer for the same failures and doubts.
 const NO_RETRIES = { retries: 0 };
-const SOON_IN_DOUBT = { timeLimit: '3s' };
+const SOON_IN_DOUBT = { timeout: '3s' };
 const HOSTILE = '\u001b[2J\u009b1m\u202e\r';
 const CONTROLS = /(?!\n)[\p{Cc}\u202e]/u;
 const poll = <T>(read: () => T) => expect.poll(read, { timeout: 60_000, interval: 200 });
@@ -84,7 +84,7 @@ async function startMariaDb(): Promise<string> {
   return server.url;
 }
 
-/** No guard has an engine, unless a test gives it one. */
+/** No guard has a backend, unless a test gives it one. */
 async function startDatabase(name: StoreName) {
   const store = await STORES[name]();
   const cleanup = (end: () => unknown): void => onTestFinished(async () => void (await end()));
@@ -94,27 +94,30 @@ async function startDatabase(name: StoreName) {
       : (await store.start({ cleanup, scratch: temporaryDirectory() })).address;
   const url = name === 'sqlite' ? `sqlite:${address}` : address;
   const run = (line: string, input?: string) => holdfast(`${line} --database ${url}`, input);
-  const openGuard = async (options: DatabaseGuardOptions = {}) => {
+  const openGuard = async (options: HoldfastOptions = {}) => {
     const notes = await store.open(address);
     cleanup(() => notes.close());
-    const db = (await notes.guard({ log: () => {}, ...options })) as Guard;
-    cleanup(() => db.close());
-    return db;
+    const holdfast = (await notes.guard({ log: () => {}, ...options })) as Guard;
+    cleanup(() => holdfast.close());
+    return holdfast;
   };
   /** Checks that doctor, console and metrics have exactly these findings. Returns the text of the doctor. */
-  const expectFindings = async (db: Guard, kinds: readonly FindingKind[]): Promise<string> => {
+  const expectFindings = async (
+    holdfast: Guard,
+    kinds: readonly FindingKind[],
+  ): Promise<string> => {
     const { code, out } = await run('doctor');
     expect(out.match(/(?<=^fault +)\S+/gm) ?? []).toEqual(kinds);
     expect(code).toBe(kinds.length > 0 ? EXIT.unavailable : 0);
     await poll(async () => {
       const { troubles, gaps }: Overview = JSON.parse(
-        (await ask(db.console(MOUNT), 'overview')).text,
+        (await ask(holdfast.console(MOUNT), 'overview')).text,
       );
       return [...troubles.flatMap(({ first }) => first.map(({ kind }) => kind)), ...gaps];
     }).toEqual(kinds);
-    await poll(async () => (await scrape(db)).match(/(?<=kind=")[\w-]+"} [1-9]\d*/g) ?? []).toEqual(
-      kinds.map((kind) => `${kind}"} 1`),
-    );
+    await poll(
+      async () => (await scrape(holdfast)).match(/(?<=kind=")[\w-]+"} [1-9]\d*/g) ?? [],
+    ).toEqual(kinds.map((kind) => `${kind}"} 1`));
     return out;
   };
   return { url, run, openGuard, expectFindings };
@@ -157,17 +160,17 @@ function setEnv(name: string, value: string): void {
 }
 
 /** Waits until the unfinished jobs of a name are these. */
-function reach(db: Guard, name: string, counts: JobCounts): Promise<void> {
+function reach(holdfast: Guard, name: string, counts: JobCounts): Promise<void> {
   return poll(
-    async () => (await db.jobs.overview()).names.find((one) => one.name === name)?.counts,
+    async () => (await holdfast.jobs.overview()).names.find((one) => one.name === name)?.counts,
   ).toEqual(counts);
 }
 
 /** Bills ada. The provider charges bob, but its response is lost. The invoices of cy and di cannot be stored until `fix`. */
-async function failBilling(db: Guard) {
+async function failBilling(holdfast: Guard) {
   const charges: string[] = [];
   let isBroken = true;
-  const invoices = db.defineJob(
+  const invoices = holdfast.defineJob(
     'invoice',
     async (payload: string, job) => {
       if (!job.checkpoint) await job.saveCheckpoint(CHECKPOINT);
@@ -187,10 +190,10 @@ async function failBilling(db: Guard) {
     { ...NO_RETRIES, initialCheckpoint: 0 },
   );
   const dues = CUSTOMERS.map((id) => ({ id, payload: SECRET }));
-  await db
+  await holdfast
     .schedule('billing', RARELY, (tx) => invoices.enqueueMany(dues, { tx }))
     .run({ extra: true });
-  await reach(db, 'invoice', { failed: 2, 'in-doubt': 1 });
+  await reach(holdfast, 'invoice', { failed: 2, 'in-doubt': 1 });
   const fix = (): void => {
     isBroken = false;
   };
@@ -198,7 +201,7 @@ async function failBilling(db: Guard) {
 }
 
 test.for(Object.keys(STORES) as StoreName[])(
-  'the printed commands repair a billing run on %s, without an engine',
+  'the printed commands repair a billing run on %s, without a backend',
   async (name, { skip }) => {
     skip(!installed(...NEEDS[name]), `needs ${NEEDS[name].join(', ')}`);
     const { run, openGuard, expectFindings } = await startDatabase(name);
@@ -210,9 +213,9 @@ test.for(Object.keys(STORES) as StoreName[])(
         expect.stringContaining('no guard has used'),
       ]);
     }
-    const db = await openGuard();
-    const { charges, fix } = await failBilling(db);
-    const doctor = await expectFindings(db, ['effect-in-doubt', 'failed-job']);
+    const holdfast = await openGuard();
+    const { charges, fix } = await failBilling(holdfast);
+    const doctor = await expectFindings(holdfast, ['effect-in-doubt', 'failed-job']);
     for (const [line, expected] of [
       ['doctor', /2 jobs of "invoice" have failed.*"billing".*no paper/],
       ['jobs', /invoice +bob +in-doubt .*waits for the effect "charge.bob"/],
@@ -230,32 +233,30 @@ test.for(Object.keys(STORES) as StoreName[])(
       new RegExp(`payload +"${SECRET}"\ncheckpoint +${CHECKPOINT}.*params: `, 's'),
     );
     expect(
-      (await follow((await run('cron history billing')).out, 'jobs --tick')).out.match(
-        /^invoice/gm,
-      ),
+      (await follow((await run('cron history billing')).out, 'jobs --run')).out.match(/^invoice/gm),
     ).toHaveLength(4);
 
     const abandoned = await follow((await follow(doctor, 'effects show')).out, 'abandon');
     const cancelled = await run('jobs cancel invoice cy');
     expect((await run('jobs cancel invoice --failed')).out).toMatch(/1 failed job.*To undo/);
-    await reach(db, 'invoice', {});
+    await reach(holdfast, 'invoice', {});
     // The provider has charged two customers whose jobs are now cancelled.
-    await expectFindings(db, ['unfinished-effect']);
+    await expectFindings(holdfast, ['unfinished-effect']);
     const reopened = await follow(abandoned.out, 'reopen');
     await follow(cancelled.out, 'retry');
     await run('jobs retry invoice di');
-    await reach(db, 'invoice', { failed: 2, 'in-doubt': 1 });
+    await reach(holdfast, 'invoice', { failed: 2, 'in-doubt': 1 });
 
     fix();
     await follow(doctor, 'jobs retry invoice --failed');
-    await reach(db, 'invoice', { 'in-doubt': 1 });
+    await reach(holdfast, 'invoice', { 'in-doubt': 1 });
     const notJson = await follow(reopened.out, 'response', SECRET);
     expect([notJson.code, notJson.said.includes(SECRET)]).toEqual([EXIT.usage, false]);
     await follow(reopened.out, 'response', '"found"');
-    await reach(db, 'invoice', {});
-    await expectFindings(db, []);
+    await reach(holdfast, 'invoice', {});
+    await expectFindings(holdfast, []);
     expect(await run('cron run billing')).toEqual(failed(EXIT.unavailable, '--extra'));
-    expect(await db.jobs.get('invoice', 'bob')).toMatchObject({
+    expect(await holdfast.jobs.get('invoice', 'bob')).toMatchObject({
       state: 'completed',
       result: 'found',
     });
@@ -266,11 +267,11 @@ test.for(Object.keys(STORES) as StoreName[])(
 describe.skipIf(!installed(...postgresCommands))('on PostgreSQL', () => {
   async function start() {
     const database = await startDatabase('postgres');
-    return { ...database, db: await database.openGuard() };
+    return { ...database, holdfast: await database.openGuard() };
   }
 
-  test('with only DATABASE_URL, diagnostics read that database, and create no engine', async () => {
-    const { url, db } = await start();
+  test('with only DATABASE_URL, diagnostics read that database, and create no backend', async () => {
+    const { url, holdfast: db } = await start();
     const home = temporaryDirectory();
     setEnv('XDG_STATE_HOME', home);
     for (const line of ['doctor', 'lock who seats', 'ls', 'cron ls', 'console'])
@@ -285,7 +286,7 @@ describe.skipIf(!installed(...postgresCommands))('on PostgreSQL', () => {
     for (const read of [
       'overview',
       'schedules',
-      'ticks&name=billing',
+      'runs&name=billing',
       'queue&name=a',
       'holders&name=a',
     ])
@@ -305,55 +306,55 @@ describe.skipIf(!installed(...postgresCommands))('on PostgreSQL', () => {
     expect(await holdfast('lock who seats')).toEqual(failed(EXIT.unavailable, '--url'));
   });
 
-  test('a run resumes a failed tick, which then counts as a success everywhere', async () => {
-    const { db, run, expectFindings } = await start();
-    const admin = db.console({ ...MOUNT, allowActions: true });
-    const ticks: string[] = [];
-    const billing = db.schedule(
+  test('a run resumes a failed run, which then counts as a success everywhere', async () => {
+    const { holdfast, run, expectFindings } = await start();
+    const admin = holdfast.console({ ...MOUNT, allowActions: true });
+    const runs: string[] = [];
+    const billing = holdfast.schedule(
       'billing',
       RARELY,
-      (_, { id }) => ticks.push(id) < 3 && fail(),
+      (_, { id }) => runs.push(id) < 3 && fail(),
       NO_RETRIES,
     );
     await expect(billing.run({ extra: true })).rejects.toThrow();
-    expect(await expectFindings(db, ['failed-job'])).toContain('the tick "billing"');
+    expect(await expectFindings(holdfast, ['failed-job'])).toContain('the run "billing"');
     expect((await run('cron ls')).out).toContain('latest: failed');
     await run('cron run billing');
-    await reach(db, 'billing', { failed: 1 });
+    await reach(holdfast, 'billing', { failed: 1 });
     await ask(admin, 'run&name=billing', POST);
-    await reach(db, 'billing', {});
-    await expectFindings(db, []);
+    await reach(holdfast, 'billing', {});
+    await expectFindings(holdfast, []);
     expect((await run('cron history billing')).out).toMatch(/^\S+ +completed .*3 attempts\n\n/);
-    expect(await scrape(db)).toContain(
+    expect(await scrape(holdfast)).toContain(
       'last_success_timestamp_seconds{schedule="billing",store="database"}',
     );
     expect((await ask(admin, 'run&name=billing&extra=false', POST)).status).toBe(409);
-    expect(new Set(ticks).size).toBe(1);
+    expect(new Set(runs).size).toBe(1);
     await run('cron run billing --extra');
-    await poll(() => new Set(ticks).size).toBe(2);
+    await poll(() => new Set(runs).size).toBe(2);
   });
 
-  test('doctor suggests no retry of a failed tick that a later success has overtaken', async () => {
-    const { url, db, expectFindings } = await start();
+  test('doctor suggests no retry of a failed run that a later success has overtaken', async () => {
+    const { url, holdfast, expectFindings } = await start();
     let isBroken = true;
-    const sync = db.schedule('sync', RARELY, () => isBroken && fail(), NO_RETRIES);
+    const sync = holdfast.schedule('sync', RARELY, () => isBroken && fail(), NO_RETRIES);
     await expect(sync.run({ extra: true })).rejects.toThrow();
-    expect(await expectFindings(db, ['failed-job'])).toContain('jobs retry sync --failed');
-    const { id } = (await db.jobs.list()).items[0]!;
-    await db.jobs.cancel('sync', id);
+    expect(await expectFindings(holdfast, ['failed-job'])).toContain('jobs retry sync --failed');
+    const { id } = (await holdfast.jobs.list()).items[0]!;
+    await holdfast.jobs.cancel('sync', id);
     isBroken = false;
     await sync.run({ extra: true });
     await query(url, `update holdfast_guard.jobs set state = 'failed' where id = '${id}'`);
-    expect(await expectFindings(db, ['failed-job'])).not.toContain('jobs retry');
+    expect(await expectFindings(holdfast, ['failed-job'])).not.toContain('jobs retry');
   });
 
   test('work with atMostOnce begins again only after a confirmation for that job', async () => {
-    const { db, run } = await start();
+    const { holdfast, run } = await start();
     const work = vi.fn(fail);
     await expect(
-      db.defineJob('mail', work, { cron: RARELY, atMostOnce: true }).run({ extra: true }),
+      holdfast.defineJob('mail', work, { cron: RARELY, atMostOnce: true }).run({ extra: true }),
     ).rejects.toThrow();
-    const { id } = (await db.jobs.list()).items[0]!;
+    const { id } = (await holdfast.jobs.list()).items[0]!;
     expect((await run('jobs retry mail --failed')).out).toMatch(/Made 0 .*atMostOnce/);
     expect(await run('jobs retry mail --failed --force')).toEqual(failed(EXIT.usage, 'one job'));
     expect(await run('cron run mail')).toEqual(
@@ -363,7 +364,7 @@ describe.skipIf(!installed(...postgresCommands))('on PostgreSQL', () => {
     expect(
       (
         await ask(
-          db.console({ ...MOUNT, allowActions: true }),
+          holdfast.console({ ...MOUNT, allowActions: true }),
           `retry-job&name=mail&id=${id}&force=false`,
           POST,
         )
@@ -374,11 +375,11 @@ describe.skipIf(!installed(...postgresCommands))('on PostgreSQL', () => {
   });
 
   test('a decision is refused if a response has come since its command was printed', async () => {
-    const { db, run, expectFindings } = await start();
+    const { holdfast, run, expectFindings } = await start();
     const response = deferred<string>();
     for (const id of ['pay', 'mail'])
       await expect(
-        db.effect(id, () => response.promise, {
+        holdfast.effect(id, () => response.promise, {
           payload: null,
           store: (_, saved) => saved,
           ...SOON_IN_DOUBT,
@@ -393,82 +394,81 @@ describe.skipIf(!installed(...postgresCommands))('on PostgreSQL', () => {
     expect(await run('effects resolve pay abandon')).toEqual(failed(EXIT.usage, '--version'));
     await follow(out, 'mail abandon');
     response.resolve(SECRET);
-    await poll(async () => (await db.effects.list()).items.map(({ state }) => state)).toEqual([
-      'responded',
-      'late-response',
-    ]);
+    await poll(async () => (await holdfast.effects.list()).items.map(({ state }) => state)).toEqual(
+      ['responded', 'late-response'],
+    );
     expect(await follow(out, 'pay abandon')).toEqual(failed(EXIT.unavailable, 'has changed'));
-    expect(await db.effect('pay', fail, { payload: null })).toBe(SECRET);
-    await expectFindings(db, ['late-response']);
+    expect(await holdfast.effect('pay', fail, { payload: null })).toBe(SECRET);
+    await expectFindings(holdfast, ['late-response']);
     await follow((await run('effects')).out, 'acknowledge');
-    await expectFindings(db, []);
+    await expectFindings(holdfast, []);
     expect((await run('effects show mail')).out).toContain(SECRET);
   });
 
   test('a replica that awaits a job, and an equal late response, need no person', async () => {
-    const { db, openGuard, expectFindings } = await start();
+    const { holdfast, openGuard, expectFindings } = await start();
     const [late, end] = [deferred<string>(), deferred<void>()];
     const call = vi.fn(async () => 'paid').mockReturnValueOnce(late.promise);
-    await poll(() => db.effect('pay', call, { idempotentFor: '1h', ...SOON_IN_DOUBT })).toBe(
+    await poll(() => holdfast.effect('pay', call, { idempotentFor: '1h', ...SOON_IN_DOUBT })).toBe(
       'paid',
     );
     late.resolve('paid');
     const log = vi.fn();
     const standby = await openGuard({ log: (level) => level === 'warn' && log() });
-    const runs = [db, standby].map((one) =>
+    const runs = [holdfast, standby].map((one) =>
       one.defineJob('import', () => end.promise).enqueueAndWait(undefined, { id: 'a' }),
     );
-    await reach(db, 'import', { running: 1 });
+    await reach(holdfast, 'import', { running: 1 });
     // Without a lock, no wait can become a long one.
-    expect(await expectFindings(db, [])).toContain('keeps none');
+    expect(await expectFindings(holdfast, [])).toContain('keeps none');
     end.resolve();
     await Promise.all(runs);
     expect(log).not.toHaveBeenCalled();
   });
 
   test('a stalled job, a name without a worker and a late schedule each need a person', async () => {
-    const { url, db, run, openGuard, expectFindings } = await start();
+    const { url, holdfast, run, openGuard, expectFindings } = await start();
     const gone = await openGuard();
     await gone.schedule('billing', RARELY, () => {}).run({ extra: true });
     await gone.close();
     await run('cron run billing --extra');
-    await db.defineJob('mail').enqueue(undefined, { id: 'a' });
-    await db
+    await holdfast.defineJob('mail').enqueue(undefined, { id: 'a' });
+    await holdfast
       .defineJob('import', (_, { attempt }) => attempt === 1 && deferred().promise)
       .enqueue(undefined, { id: 'a' });
-    await reach(db, 'import', { running: 1 });
+    await reach(holdfast, 'import', { running: 1 });
     await query(
       url,
       `update holdfast_guard.jobs set due_at = ${LONG_AGO}, stalls_at = ${LONG_AGO}`,
     );
     await query(url, `update holdfast_guard.schedules set next_at = ${LONG_AGO}`);
     await follow(
-      await expectFindings(db, ['stalled-job', 'no-worker', 'overdue-schedule']),
+      await expectFindings(holdfast, ['stalled-job', 'no-worker', 'overdue-schedule']),
       'jobs restart',
     );
     await run('cron rm billing');
-    expect(await db.defineJob('mail', () => 'sent').enqueueAndWait(undefined, { id: 'a' })).toBe(
-      'sent',
-    );
-    await reach(db, 'import', {});
-    await expectFindings(db, []);
+    expect(
+      await holdfast.defineJob('mail', () => 'sent').enqueueAndWait(undefined, { id: 'a' }),
+    ).toBe('sent');
+    await reach(holdfast, 'import', {});
+    await expectFindings(holdfast, []);
   });
 
   test('doctor reports an ordering key that an in-doubt job blocks, and its commands unblock it', async () => {
-    const { db, run, expectFindings } = await start();
-    const sync = db.defineJob('sync', (payload: string, job) =>
+    const { holdfast, run, expectFindings } = await start();
+    const sync = holdfast.defineJob('sync', (payload: string, job) =>
       job.effect(job.id, () => (job.id === 'a' ? fail() : payload)),
     );
     await sync.enqueueMany(
       ['a', 'c', 'b'].map((id) => ({ id, payload: SECRET, orderingKey: '-7' })),
     );
     await sync.enqueue(SECRET, { id: 'other', orderingKey: '8', delay: '1h' });
-    await reach(db, 'sync', { 'in-doubt': 1, waiting: 2, delayed: 1 });
-    const doctor = await expectFindings(db, ['effect-in-doubt', 'blocked-key']);
+    await reach(holdfast, 'sync', { 'in-doubt': 1, waiting: 2, delayed: 1 });
+    const doctor = await expectFindings(holdfast, ['effect-in-doubt', 'blocked-key']);
     expect(doctor).toContain(
       'key "-7" of "sync" is blocked by the in-doubt job "a", with 2 jobs waiting',
     );
-    expect((await ask(db.console(MOUNT), 'overview')).text).not.toMatch(DATA);
+    expect((await ask(holdfast.console(MOUNT), 'overview')).text).not.toMatch(DATA);
     expect((await follow(doctor, '--ordering-key')).out.match(/^sync .*/gm)).toEqual([
       expect.stringMatching(/^sync +a +in-doubt +-7 \(holds it\)/),
       expect.stringMatching(/^sync +c +waiting +-7 .*waiting for its ordering key$/),
@@ -481,35 +481,35 @@ describe.skipIf(!installed(...postgresCommands))('on PostgreSQL', () => {
     expect(await run('jobs --ordering-key 8')).toEqual(failed(EXIT.usage, 'name'));
 
     await follow((await follow(doctor, 'effects show')).out, 'response', '"found"');
-    await reach(db, 'sync', { delayed: 1 });
-    await expectFindings(db, []);
+    await reach(holdfast, 'sync', { delayed: 1 });
+    await expectFindings(holdfast, []);
   });
 
   test('a delayed job shows its due time, and only needs a worker once it is overdue', async () => {
-    const { url, db, run, expectFindings } = await start();
+    const { url, holdfast, run, expectFindings } = await start();
     const runAt = new Date(Date.now() + 86_400_000);
     for (const id of ['a', 'b', 'c'])
-      await db.defineJob('remind').enqueue(undefined, { id, runAt });
-    await expectFindings(db, []);
+      await holdfast.defineJob('remind').enqueue(undefined, { id, runAt });
+    await expectFindings(holdfast, []);
     for (const line of ['jobs --state delayed', 'jobs show remind a'])
       expect((await run(line)).out).toMatch(new RegExp(`delayed\\s+(due +)?${runAt.toJSON()}`));
-    expect(await scrape(db)).toContain('holdfast_jobs{name="remind",state="delayed"} 3');
+    expect(await scrape(holdfast)).toContain('holdfast_jobs{name="remind",state="delayed"} 3');
 
     await query(url, `update holdfast_guard.jobs set due_at = ${LONG_AGO} where id = 'a'`);
-    const doctor = await expectFindings(db, ['no-worker']);
+    const doctor = await expectFindings(holdfast, ['no-worker']);
     expect(doctor).toContain('at least one of its delayed jobs is overdue');
     expect((await follow(doctor, '--state delayed')).out).toMatch(/remind +a +delayed +2020/);
 
     expect((await run('jobs cancel remind b')).out).toContain('not at its original time');
     expect((await run('jobs retry remind c')).out).toContain('rest of its delay was skipped');
-    db.defineJob('remind', () => {});
-    await reach(db, 'remind', {});
+    holdfast.defineJob('remind', () => {});
+    await reach(holdfast, 'remind', {});
   });
 
   test('a snoozed run of a schedule shows when it resumes, and its delayed jobs leave nothing to resume', async () => {
-    const { db, run, expectFindings } = await start();
-    const reminders = db.defineJob('remind');
-    db.defineJob(
+    const { holdfast, run, expectFindings } = await start();
+    const reminders = holdfast.defineJob('remind');
+    holdfast.defineJob(
       'billing',
       (_, job) =>
         job.attempt === 1
@@ -517,44 +517,44 @@ describe.skipIf(!installed(...postgresCommands))('on PostgreSQL', () => {
           : job.complete((tx) => reminders.enqueue(undefined, { id: 'a', tx, delay: '1h' })),
       { cron: RARELY },
     );
-    await poll(() => db.schedules.list()).toHaveLength(1);
+    await poll(() => holdfast.schedules.list()).toHaveLength(1);
     await run('cron run billing --extra');
-    await reach(db, 'billing', { delayed: 1 });
-    await expectFindings(db, []);
+    await reach(holdfast, 'billing', { delayed: 1 });
+    await expectFindings(holdfast, []);
     for (const line of ['cron ls', 'cron history billing'])
       expect((await run(line)).out).toMatch(/delayed.*snoozed until \d{4}-/);
 
     await run('cron run billing');
-    await reach(db, 'billing', {});
+    await reach(holdfast, 'billing', {});
     expect((await run('cron ls')).out).toContain('completed; items: 1 delayed');
     expect(await run('cron run billing')).toEqual(failed(EXIT.unavailable, '--extra'));
   });
 
   test('a job that keeps snoozing briefly is reported as stalled and snoozing', async () => {
-    const { url, db, expectFindings } = await start();
-    await db.defineJob('poll', (_, job) => job.snooze('10m')).enqueue(undefined, { id: 'a' });
-    await reach(db, 'poll', { delayed: 1 });
-    await expectFindings(db, []);
+    const { url, holdfast, expectFindings } = await start();
+    await holdfast.defineJob('poll', (_, job) => job.snooze('10m')).enqueue(undefined, { id: 'a' });
+    await reach(holdfast, 'poll', { delayed: 1 });
+    await expectFindings(holdfast, []);
     await query(url, `update holdfast_guard.jobs set stalls_at = ${LONG_AGO}`);
-    expect(await expectFindings(db, ['stalled-job'])).toContain('has stalled, snoozing');
+    expect(await expectFindings(holdfast, ['stalled-job'])).toContain('has stalled, snoozing');
   });
 
   test('jobs that wait for the same effect are one finding, and an in-doubt job without one is reported', async () => {
-    const { url, db, expectFindings } = await start();
-    const orders = db.defineJob('order', (_, job) => job.effect('pay', fail));
+    const { url, holdfast, expectFindings } = await start();
+    const orders = holdfast.defineJob('order', (_, job) => job.effect('pay', fail));
     for (const id of ['a', 'b'])
       await expect(orders.enqueueAndWait(undefined, { id })).rejects.toThrow();
-    await expectFindings(db, ['effect-in-doubt']);
+    await expectFindings(holdfast, ['effect-in-doubt']);
     await orders.stop();
     await query(url, 'delete from holdfast_guard.effects');
-    await expectFindings(db, ['in-doubt-job']);
+    await expectFindings(holdfast, ['in-doubt-job']);
   });
 
   test('a doubt behind a page of abandoned effects is found, and another namespace is mentioned', async () => {
-    const { url, db, run, expectFindings } = await start();
-    await expect(db.effect('pay', fail)).rejects.toThrow();
+    const { url, holdfast, run, expectFindings } = await start();
+    await expect(holdfast.effect('pay', fail)).rejects.toThrow();
     await copyRow(url, 'effects', `'state', 'abandoned', 'first_called_at', ${LONG_AGO}`)(1_500);
-    await expectFindings(db, ['effect-in-doubt']);
+    await expectFindings(holdfast, ['effect-in-doubt']);
     for (const line of ['doctor', 'jobs'])
       expect((await run(`${line} --namespace shop/`)).out).toContain(
         'other namespaces have unfinished work ("")',
@@ -562,16 +562,16 @@ describe.skipIf(!installed(...postgresCommands))('on PostgreSQL', () => {
   });
 
   test('100,000 failed jobs are one finding, can be paged through, and are retried at once', async () => {
-    const { url, db, run, expectFindings } = await start();
-    await db.defineJob('mail').enqueue(undefined, { id: 'a' });
+    const { url, holdfast, run, expectFindings } = await start();
+    await holdfast.defineJob('mail').enqueue(undefined, { id: 'a' });
     await copyRow(url, 'jobs', `'state', 'failed', 'at_most_once', false`)(100_000);
-    await db.jobs.cancel('mail', 'a');
-    const doctor = await expectFindings(db, ['failed-job']);
-    expect(await scrape(db)).toContain('holdfast_jobs{name="mail",state="failed"} 100000');
+    await holdfast.jobs.cancel('mail', 'a');
+    const doctor = await expectFindings(holdfast, ['failed-job']);
+    expect(await scrape(holdfast)).toContain('holdfast_jobs{name="mail",state="failed"} 100000');
     const ids: string[] = [];
     for (let after: string | undefined = ''; after !== undefined; ) {
       const page: ReportPage<JobReport> = JSON.parse(
-        (await ask(db.console(MOUNT), `jobs&state=failed&limit=1000&after=${after}`)).text,
+        (await ask(holdfast.console(MOUNT), `jobs&state=failed&limit=1000&after=${after}`)).text,
       );
       ids.push(...page.items.map(({ id }) => id));
       after = page.next;
@@ -593,33 +593,35 @@ describe.skipIf(!installed(...postgresCommands))('on PostgreSQL', () => {
   }
 
   test('the schedules of both stores are shown, and removing a name in both needs a choice', async () => {
-    const { db, run } = await start();
-    await db.schedule('billing', RARELY, () => {}).run({ extra: true });
-    await runOnce(db.locks, 'billing');
+    const { holdfast, run } = await start();
+    await holdfast.schedule('billing', RARELY, () => {}).run({ extra: true });
+    await runOnce(holdfast.locks, 'billing');
     expect(await run('cron rm billing')).toEqual(failed(EXIT.usage, '--store'));
     await run('cron pause billing');
-    expect((await run('cron ls')).out).toMatch(/waiting .* engine .*\nbilling +paused .* database/);
-    await poll(() => scrape(db)).toMatch(
-      /store="engine",state="waiting"} 1.*store="database",state="paused"} 1/s,
+    expect((await run('cron ls')).out).toMatch(
+      /waiting .* backend .*\nbilling +paused .* database/,
     );
-    // The database can be repaired while the engine cannot be read.
+    await poll(() => scrape(holdfast)).toMatch(
+      /store="backend",state="waiting"} 1.*store="database",state="paused"} 1/s,
+    );
+    // The database can be repaired while the backend cannot be read.
     await run(`cron resume billing --url ${temporaryDirectory()}/missing`);
-    expect(JSON.parse((await ask(db.console(MOUNT), 'schedules')).text)).toMatchObject({
+    expect(JSON.parse((await ask(holdfast.console(MOUNT), 'schedules')).text)).toMatchObject({
       schedules: [{ state: 'waiting' }],
       lockSchedules: [{ lastRun: { state: 'completed' } }],
     });
-    await run('cron rm billing --store engine');
-    expect([await listLockSchedules(db.locks), (await db.schedules.list()).length]).toEqual([
-      [],
-      1,
-    ]);
+    await run('cron rm billing --store backend');
+    expect([
+      await listLockSchedules(holdfast.locks),
+      (await holdfast.schedules.list()).length,
+    ]).toEqual([[], 1]);
   });
 
   test('the error behind an in-doubt effect appears only where an operator asks for it', async () => {
-    const { db, run } = await start();
+    const { holdfast, run } = await start();
     const call = () => Promise.reject(new Error(`socket hang up: ${SECRET}${HOSTILE}`));
-    await expect(db.effect('pay', call)).rejects.toMatchObject({ code: 'in-doubt' });
-    const admin = db.console({ ...MOUNT, allowActions: true });
+    await expect(holdfast.effect('pay', call)).rejects.toMatchObject({ code: 'in-doubt' });
+    const admin = holdfast.console({ ...MOUNT, allowActions: true });
     const { out } = await run('effects show pay');
     expect(out).toContain(`Error: socket hang up: ${SECRET}`);
     expect(out).not.toMatch(CONTROLS);
@@ -631,9 +633,12 @@ describe.skipIf(!installed(...postgresCommands))('on PostgreSQL', () => {
   });
 
   test('a read-only console changes nothing, and shows no data even if asked', async () => {
-    const { db } = await start();
-    await failBilling(db);
-    const [viewer, admin] = [db.console(MOUNT), db.console({ ...MOUNT, allowActions: true })];
+    const { holdfast } = await start();
+    await failBilling(holdfast);
+    const [viewer, admin] = [
+      holdfast.console(MOUNT),
+      holdfast.console({ ...MOUNT, allowActions: true }),
+    ];
     for (const read of [
       'overview',
       'jobs',
@@ -650,10 +655,10 @@ describe.skipIf(!installed(...postgresCommands))('on PostgreSQL', () => {
       expect((await ask(viewer, read)).status).toBe(403);
       expect((await ask(admin, read)).text).toContain(SECRET);
     }
-    const readAll = () => Promise.all([db.jobs.list(), db.effects.list()]);
+    const readAll = () => Promise.all([holdfast.jobs.list(), holdfast.effects.list()]);
     const before = await readAll();
     const post = { ...POST, body: `"${SECRET}"` };
-    const resolve = `resolve-effect&id=charge/bob&decision=response&version=${(await db.effects.get('charge/bob'))!.version}`;
+    const resolve = `resolve-effect&id=charge/bob&decision=response&version=${(await holdfast.effects.get('charge/bob'))!.version}`;
     const actions = [
       resolve,
       ...['retry-job', 'restart-job', 'retry-failed', 'cancel-failed', 'cancel-job'].map(
@@ -674,16 +679,16 @@ describe.skipIf(!installed(...postgresCommands))('on PostgreSQL', () => {
       });
     expect(await readAll()).toEqual(before);
     for (const action of actions) expect((await ask(admin, action, post)).status).toBe(200);
-    expect(await db.jobs.get('invoice', 'cy')).toMatchObject({ state: 'cancelled' });
+    expect(await holdfast.jobs.get('invoice', 'cy')).toMatchObject({ state: 'cancelled' });
   });
 
   test('the metrics add up several guards, and count one that cannot be read', async () => {
-    const { db, openGuard } = await start();
+    const { holdfast, openGuard } = await start();
     const other = await openGuard({ namespace: 'shop/' });
-    for (const one of [db, other]) await expect(one.effect('pay', fail)).rejects.toThrow();
-    await poll(() => scrape(db, other)).toMatch(/"unread"} 0.*"effect-in-doubt"} 2/s);
+    for (const one of [holdfast, other]) await expect(one.effect('pay', fail)).rejects.toThrow();
+    await poll(() => scrape(holdfast, other)).toMatch(/"unread"} 0.*"effect-in-doubt"} 2/s);
     await other.close();
-    await poll(() => scrape(db, other)).toMatch(/"unread"} 1.*"effect-in-doubt"} 1/s);
+    await poll(() => scrape(holdfast, other)).toMatch(/"unread"} 1.*"effect-in-doubt"} 1/s);
     expect(() => scrape({} as never)).toThrow('database guard');
   });
 });

@@ -1,18 +1,18 @@
-/** `db.follow` with each client on `pg`, through its own calls. */
+/** `holdfast.follow` with each client on `pg`, through its own calls. */
 
 import { execFileSync } from 'node:child_process';
 import { afterAll, beforeAll, describe, expect, onTestFinished, test } from 'vitest';
 import { deferred } from '../../../packages/holdfast/src/base/deferred.ts';
 import { captureContexts } from '../../../packages/holdfast/src/base/node/async-context.ts';
 import type { Foreign } from '../../../packages/holdfast/src/database/orms/foreign.ts';
-import { guardPostgres } from '../../../packages/holdfast/src/database/postgres/index.ts';
+import { createHoldfast } from '../../../packages/holdfast/src/database/postgres/index.ts';
 import { type CanFollow, followQueries } from '../../../packages/holdfast/src/follow/index.ts';
 import { locate } from '../../../scripts/packages.mjs';
 import { stayInside } from '../../suites/database/scene.ts';
 import { ORMS } from '../../support/orms/clients.ts';
 import { IMPLICIT_ORMS } from '../../support/orms/implicit.ts';
 import type { Library } from '../../support/orms/libraries.ts';
-import { hasPostgres } from '../../support/postgres-engine.ts';
+import { hasPostgres } from '../../support/postgres-backend.ts';
 import { FAILURE, type Guard, outcomeOf, STALE, useShop } from './shop.ts';
 
 const asOtherRequest = captureContexts();
@@ -28,9 +28,9 @@ describe.skipIf(!hasPostgres)('follow', () => {
 
   describe.each(CLIENTS)('%s', (name, openOrm) => {
     let orm: Library<Foreign> & { options?: object };
-    let db: Guard & CanFollow;
+    let holdfast: Guard & CanFollow;
     const open = (follow = followQueries()) =>
-      guardPostgres(orm.client, {
+      createHoldfast(orm.client, {
         ...orm.options,
         locks: shop.locks,
         poolSize: POOL_SIZE,
@@ -41,18 +41,18 @@ describe.skipIf(!hasPostgres)('follow', () => {
       orm.transact(async (tx) => void (await sell(customer, tx)));
     beforeAll(async () => {
       orm = await openOrm(shop.url, POOL_SIZE);
-      db = await open();
+      holdfast = await open();
     });
     afterAll(async () => {
-      await db?.close();
+      await holdfast?.close();
       await orm?.close();
     });
 
     test('the holder writes alone, in parallel transactions, and in calls of the guard', async () => {
-      await db.follow(shop.seat, async () => {
+      await holdfast.follow(shop.seat, async () => {
         await sell('ann');
         await times(6, () => sellInTransaction('ann'));
-        await db.withLock(`${shop.seat}/inner`, (tx) => sell('ann', tx));
+        await holdfast.withLock(`${shop.seat}/inner`, (tx) => sell('ann', tx));
         expect(await orm.find(orm.client, shop.seat)).toHaveLength(8);
       });
     });
@@ -61,25 +61,28 @@ describe.skipIf(!hasPostgres)('follow', () => {
       ['alone', () => sell('old')],
       ['in a transaction', () => sellInTransaction('old')],
       ['through a select', () => orm.raw(orm.client, `select sell('${shop.seat}')`)],
-      ['under another lock', () => db.withLock(`${shop.seat}/inner`, (tx) => sell('old', tx))],
+      [
+        'under another lock',
+        () => holdfast.withLock(`${shop.seat}/inner`, (tx) => sell('old', tx)),
+      ],
       [
         'in once',
-        () => db.withIdempotencyKey(shop.seat, async (tx) => void (await sell('old', tx))),
+        () => holdfast.withIdempotencyKey(shop.seat, async (tx) => void (await sell('old', tx))),
       ],
     ])('a replaced holder cannot write %s', async (_, write) => {
-      await expect(shop.followReplaced(db, write)).rejects.toMatchObject(STALE);
+      await expect(shop.followReplaced(holdfast, write)).rejects.toMatchObject(STALE);
       expect(await shop.sales()).toEqual([]);
     });
 
     test('control: it can outside', async () => {
-      await shop.followReplaced(db, () => db.outside(() => sell('old')));
+      await shop.followReplaced(holdfast, () => holdfast.outside(() => sell('old')));
       expect(await shop.sales()).toEqual(['old']);
     });
 
     test('only the holder starts a job', async () => {
-      const jobs = db.defineJob('mail', () => {}, { worker: false });
-      await db.follow(shop.seat, () => jobs.enqueue(undefined, { id: `${shop.seat}/new` }));
-      const late = shop.followReplaced(db, () =>
+      const jobs = holdfast.defineJob('mail', () => {}, { worker: false });
+      await holdfast.follow(shop.seat, () => jobs.enqueue(undefined, { id: `${shop.seat}/new` }));
+      const late = shop.followReplaced(holdfast, () =>
         jobs.enqueue(undefined, { id: `${shop.seat}/old` }),
       );
       await expect(late).rejects.toMatchObject({ code: 'stale-token' });
@@ -93,7 +96,7 @@ describe.skipIf(!hasPostgres)('follow', () => {
       const write = (customer: string, at: number) =>
         outcomeOf(at % 2 ? sell(customer) : sellInTransaction(customer));
       const writeInnocently = (at: number) => asOtherRequest(() => write('innocent', at));
-      const late = shop.followReplaced(db, () =>
+      const late = shop.followReplaced(holdfast, () =>
         times(12, (at) => Promise.all([writeInnocently(at), write('old', at)])),
       );
       await expect(late).rejects.toMatchObject(STALE);
@@ -102,7 +105,7 @@ describe.skipIf(!hasPostgres)('follow', () => {
     });
 
     test('a successor ends an open transaction, and the process and its pool go on', async () => {
-      const late = shop.followUnaware(db, (replace) =>
+      const late = shop.followUnaware(holdfast, (replace) =>
         orm.transact(async (tx) => {
           await sell('old', tx);
           await replace();
@@ -118,7 +121,7 @@ describe.skipIf(!hasPostgres)('follow', () => {
       const leaves = await times(POOL_SIZE - 1, () => stayInside((stay) => orm.transact(stay)));
       const isFull = deferred<void>();
       const innocent = outcomeOf(isFull.promise.then(() => sell('innocent')));
-      const late = db.follow(grant, () =>
+      const late = holdfast.follow(grant, () =>
         orm.transact(async (tx) => {
           await sell('old', tx);
           isFull.resolve();
@@ -138,7 +141,7 @@ describe.skipIf(!hasPostgres)('follow', () => {
     test('a leftover task of failed work stays refused', async () => {
       const go = deferred<void>();
       let leftover: Promise<unknown> | undefined;
-      const failed = db.follow(shop.seat, () => {
+      const failed = holdfast.follow(shop.seat, () => {
         leftover = go.promise.then(() => sell('old'));
         throw FAILURE;
       });
@@ -150,11 +153,11 @@ describe.skipIf(!hasPostgres)('follow', () => {
 
     test('a write in a transaction that is older than the work is refused', async () => {
       const outer = orm.transact(
-        async (tx) => void (await db.follow(shop.seat, () => sell('ann', tx))),
+        async (tx) => void (await holdfast.follow(shop.seat, () => sell('ann', tx))),
       );
       const error: Foreign = await outer.catch((thrown) => thrown);
       expect(`${error} ${error?.cause}`).toMatch(
-        /began before db.follow|within a transaction of yours/,
+        /began before holdfast.follow|within a transaction of yours/,
       );
       expect(await shop.sales()).toEqual([]);
     });
@@ -182,7 +185,7 @@ describe.skipIf(!hasPostgres)('follow', () => {
         await orm.find(orm.client, shop.seat);
         await sell('ann');
       }
-      for (const _ of [1, 2]) await db.withLock(shop.seat, forgetfulService);
+      for (const _ of [1, 2]) await holdfast.withLock(shop.seat, forgetfulService);
       expect(await shop.sales()).toEqual(['ann', 'ann']);
       expect(shop.warnings).toEqual([
         {
@@ -208,14 +211,17 @@ describe.skipIf(!hasPostgres)('follow', () => {
   async function openWith(name: string) {
     const orm: Library<Foreign> = await ORMS[name]!(shop.url, POOL_SIZE);
     onTestFinished(async () => void (await orm.close()));
-    const db = await guardPostgres(orm.client, { locks: shop.locks, follow: followQueries() });
-    return { db, client: orm.client };
+    const holdfast = await createHoldfast(orm.client, {
+      locks: shop.locks,
+      follow: followQueries(),
+    });
+    return { holdfast, client: orm.client };
   }
 
   test.each(['old', 'innocent'])(
-    'Prisma keeps the batches of one tick apart, if %s is first',
+    'Prisma keeps the batches of one run apart, if %s is first',
     async (first) => {
-      const { db, client } = await openWith('Prisma');
+      const { holdfast, client } = await openWith('Prisma');
       const turns = { old: deferred<void>(), innocent: deferred<void>() };
       const batch = (customer: keyof typeof turns) =>
         turns[customer].promise.then(() =>
@@ -225,7 +231,7 @@ describe.skipIf(!hasPostgres)('follow', () => {
           ]),
         );
       const innocent = batch('innocent');
-      const late = shop.followReplaced(db, () => {
+      const late = shop.followReplaced(holdfast, () => {
         const old = batch('old');
         for (const turn of [turns[first as 'old'], ...Object.values(turns)]) turn.resolve();
         return old;
@@ -236,13 +242,13 @@ describe.skipIf(!hasPostgres)('follow', () => {
   );
 
   test('an error of a hook after the commit leaves the write in place, as it does without follow', async () => {
-    const { db, client } = await openWith('Sequelize');
+    const { holdfast, client } = await openWith('Sequelize');
     const work = () =>
       client.transaction(async (transaction: Foreign) => {
         await client.query(`select sell('${shop.seat}')`, { transaction });
         transaction.afterCommit(() => Promise.reject(FAILURE));
       });
-    await expect(db.follow(shop.seat, work)).rejects.toBe(FAILURE);
+    await expect(holdfast.follow(shop.seat, work)).rejects.toBe(FAILURE);
     expect(await shop.sales()).toEqual(['function']);
   });
 

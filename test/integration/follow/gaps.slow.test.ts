@@ -6,13 +6,13 @@ import { Kysely, PostgresDialect } from 'kysely';
 import { describe, expect, onTestFinished, test } from 'vitest';
 import { deferred } from '../../../packages/holdfast/src/base/deferred.ts';
 import {
-  guardPostgres,
+  createHoldfast,
   protectTable,
   unprotectTable,
 } from '../../../packages/holdfast/src/database/postgres/index.ts';
 import { followQueries } from '../../../packages/holdfast/src/follow/index.ts';
 import { openMikroOrm } from '../../support/orms/libraries.ts';
-import { connectPg, hasPostgres, startClient } from '../../support/postgres-engine.ts';
+import { connectPg, hasPostgres, startClient } from '../../support/postgres-backend.ts';
 import { loadCopyOfPg, outcomeOf, STALE, transact, useShop } from './shop.ts';
 
 describe.skipIf(!hasPostgres)('follow', () => {
@@ -27,44 +27,49 @@ describe.skipIf(!hasPostgres)('follow', () => {
 
   const GAPS: Record<string, (opened: Awaited<ReturnType<typeof shop.open>>) => Promise<unknown>> =
     {
-      'a batcher that another request has started'({ db, sell }) {
+      'a batcher that another request has started'({ holdfast, sell }) {
         const batch = deferred<string>();
         const flushed = batch.promise.then(sell);
-        return shop.followReplaced(db, () => {
+        return shop.followReplaced(holdfast, () => {
           batch.resolve('old');
           return flushed;
         });
       },
-      async 'a task that outlives successful work'({ db, sell }) {
+      async 'a task that outlives successful work'({ holdfast, sell }) {
         const replaced = deferred<void>();
-        const { task } = await db.follow(shop.seat, () => ({
+        const { task } = await holdfast.follow(shop.seat, () => ({
           task: replaced.promise.then(() => sell('old')),
         }));
-        await db.follow(shop.seat, () => {});
+        await holdfast.follow(shop.seat, () => {});
         replaced.resolve();
         await task;
       },
-      async 'an unawaited write beside a tx'({ db, sell }) {
+      async 'an unawaited write beside a tx'({ holdfast, sell }) {
         const write = deferred<unknown>();
         await Promise.all([
           write.promise,
-          db.withLock(shop.seat, () => write.resolve(sell('old'))),
+          holdfast.withLock(shop.seat, () => write.resolve(sell('old'))),
         ]);
       },
       async 'an entity that MikroORM flushes after the work'() {
         const { client, sales, close } = await openMikroOrm(shop.url, 4);
         onTestFinished(async () => void (await close()));
-        const db = await guardPostgres(client, { locks: shop.locks, follow: followQueries() });
+        const holdfast = await createHoldfast(client, {
+          locks: shop.locks,
+          follow: followQueries(),
+        });
         const em = client.em.fork();
-        await db.follow(shop.seat, () => em.create(sales, { seat: shop.seat, customer: 'old' }));
+        await holdfast.follow(shop.seat, () =>
+          em.create(sales, { seat: shop.seat, customer: 'old' }),
+        );
         await em.flush();
       },
-      'the listener of a stream that is older than the work'({ db, sell }) {
+      'the listener of a stream that is older than the work'({ holdfast, sell }) {
         const upload = new PassThrough({ encoding: 'utf8' });
         const listening = deferred<void>();
         void listening.promise.then(() => upload.write('old'));
         return shop.followReplaced(
-          db,
+          holdfast,
           () =>
             new Promise((resolve) => {
               upload.on('data', (customer) => resolve(sell(customer)));
@@ -72,8 +77,8 @@ describe.skipIf(!hasPostgres)('follow', () => {
             }),
         );
       },
-      'a second copy of pg': ({ db, sell }) =>
-        shop.followReplaced(db, () => sell('old', openPoolOfCopy())),
+      'a second copy of pg': ({ holdfast, sell }) =>
+        shop.followReplaced(holdfast, () => sell('old', openPoolOfCopy())),
     };
 
   test.each(Object.entries(GAPS))('only protectTable refuses %s', async (_, write) => {
@@ -90,14 +95,14 @@ describe.skipIf(!hasPostgres)('follow', () => {
   ])(
     'tasks that a shared queue runs in the context of a successor on another guard, %s',
     async (_, bind, sold) => {
-      const { db, sell } = await shop.open();
+      const { holdfast, sell } = await shop.open();
       const successor = await shop.open();
       await protect();
-      const late = shop.followReplaced(db, async () => {
+      const late = shop.followReplaced(holdfast, async () => {
         const ofOld = bind(() => outcomeOf(sell('old')));
         const inOld = AsyncResource.bind((task: () => unknown) => task());
-        await db.outside(() =>
-          successor.db.follow(shop.seat, () =>
+        await holdfast.outside(() =>
+          successor.holdfast.follow(shop.seat, () =>
             Promise.all([ofOld(), inOld(bind(() => outcomeOf(sell('new'))))]),
           ),
         );
@@ -108,43 +113,45 @@ describe.skipIf(!hasPostgres)('follow', () => {
   );
 
   test('a batcher that flushes outside serves other requests, although a replaced holder has started it', async () => {
-    const { db, sell } = await shop.open();
-    await expect(shop.followReplaced(db, () => sell('innocent'))).rejects.toMatchObject(STALE);
-    await shop.followReplaced(db, () => db.outside(() => sell('innocent')));
+    const { holdfast, sell } = await shop.open();
+    await expect(shop.followReplaced(holdfast, () => sell('innocent'))).rejects.toMatchObject(
+      STALE,
+    );
+    await shop.followReplaced(holdfast, () => holdfast.outside(() => sell('innocent')));
     expect(await shop.sales()).toEqual(['innocent']);
   });
 
   test.each(['read committed', 'repeatable read', 'serializable'])(
     'a protected table accepts its follower at %s, and no other',
     async (level) => {
-      const { db, pool, sell } = await shop.open();
+      const { holdfast, pool, sell } = await shop.open();
       await protect();
       const write = () => transact(pool, (tx) => sell('ann', tx), `begin isolation level ${level}`);
-      await db.follow(shop.seat, () => Promise.all([write(), write(), sell('ann')]));
-      expect(await outcomeOf(db.follow(`${shop.seat}/other`, write))).toBe('HF002');
+      await holdfast.follow(shop.seat, () => Promise.all([write(), write(), sell('ann')]));
+      expect(await outcomeOf(holdfast.follow(`${shop.seat}/other`, write))).toBe('HF002');
       expect(await outcomeOf(write())).toBe('HF002');
       expect(await shop.sales()).toHaveLength(3);
     },
   );
 
-  test("a protected table accepts the follower of a test's engine", async () => {
-    const { db, sell } = await shop.open({ locks: await startClient('memory:') });
+  test("a protected table accepts the follower of a test's backend", async () => {
+    const { holdfast, sell } = await shop.open({ locks: await startClient('memory:') });
     await protect();
-    await db.follow(shop.seat, () => sell('ann'));
+    await holdfast.follow(shop.seat, () => sell('ann'));
   });
 
   test('a role that may show no grant cannot pass for the follower', async () => {
     await shop.server.psql('create role stranger login; grant insert on sales to stranger');
     const stranger = await connectPg(shop.url.replace('app@', 'stranger@'));
-    const { db, sell } = await shop.open();
+    const { holdfast, sell } = await shop.open();
     await protect();
-    expect(await outcomeOf(db.follow(shop.seat, () => sell('ann', stranger)))).toBe('HF002');
+    expect(await outcomeOf(holdfast.follow(shop.seat, () => sell('ann', stranger)))).toBe('HF002');
   });
 
   test('a client whose copy of pg cannot be found is refused at the opening', async () => {
     const kysely = new Kysely({ dialect: new PostgresDialect({ pool: openPoolOfCopy() }) });
     await expect(
-      guardPostgres(kysely, { locks: shop.locks, follow: followQueries() }),
+      createHoldfast(kysely, { locks: shop.locks, follow: followQueries() }),
     ).rejects.toMatchObject({
       code: 'unsupported',
     });

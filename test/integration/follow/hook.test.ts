@@ -1,4 +1,4 @@
-/** How the hook of `db.follow` lives beside others: tracers, spies, NestJS, and a second copy of Holdfast. */
+/** How the hook of `holdfast.follow` lives beside others: tracers, spies, NestJS, and a second copy of Holdfast. */
 
 import { NestFactory } from '@nestjs/core';
 import { PgInstrumentation } from '@opentelemetry/instrumentation-pg';
@@ -17,7 +17,7 @@ import {
   HoldfastModule,
 } from '../../../packages/holdfast/src/integrations/nestjs.ts';
 import { openPrisma } from '../../support/orms/libraries.ts';
-import { hasPostgres } from '../../support/postgres-engine.ts';
+import { hasPostgres } from '../../support/postgres-backend.ts';
 import { listLockSchedules, makeOverdue, YEARLY } from '../../support/schedules.ts';
 import { eventually } from '../../support/waiting.ts';
 import { FAILURE, type Guard, INSERT, loadCopyOfPg, outcomeOf, STALE, useShop } from './shop.ts';
@@ -34,8 +34,8 @@ describe.skipIf(!hasPostgres)('follow', () => {
         Reflect.ownKeys(one).map((key) => Reflect.getOwnPropertyDescriptor(one, key)),
       );
     const before = describeAll();
-    const db = await shop.openWithoutFollow(pool);
-    await db.withLock(shop.seat, (tx) => tx.query(INSERT, [shop.seat, 'ann']));
+    const holdfast = await shop.openWithoutFollow(pool);
+    await holdfast.withLock(shop.seat, (tx) => tx.query(INSERT, [shop.seat, 'ann']));
     expect(describeAll()).toEqual(before);
     await shop.open({}, pool);
     expect(describeAll()).not.toEqual(before);
@@ -47,10 +47,10 @@ describe.skipIf(!hasPostgres)('follow', () => {
       vi.spyOn(copy.Client.prototype, 'query'),
       vi.spyOn(Object.getPrototypeOf(copy.Pool.prototype), 'connect'),
     ];
-    const { db, pool, sell } = await shop.open({}, shop.openPoolOf(copy));
+    const { holdfast, pool, sell } = await shop.open({}, shop.openPoolOf(copy));
     for (const spy of spies) spy.mockRestore();
-    const late = shop.followReplaced(db, async () => {
-      const busy = db.outside(() =>
+    const late = shop.followReplaced(holdfast, async () => {
+      const busy = holdfast.outside(() =>
         Promise.all(Array.from({ length: 20 }, () => pool.query('select'))),
       );
       await sell('old').finally(() => busy);
@@ -65,10 +65,10 @@ describe.skipIf(!hasPostgres)('follow', () => {
     tracing.setTracerProvider(
       new BasicTracerProvider({ spanProcessors: [new SimpleSpanProcessor(exporter)] }),
     );
-    const { db, sell } = await shop.open({}, shop.openPoolOf(loadCopyOfPg()));
+    const { holdfast, sell } = await shop.open({}, shop.openPoolOf(loadCopyOfPg()));
     for (const isOn of [true, false, true]) {
       tracing[isOn ? 'enable' : 'disable']();
-      await db.follow(shop.seat, async () => {
+      await holdfast.follow(shop.seat, async () => {
         exporter.reset();
         await sell('ann');
         const queries = exporter
@@ -78,38 +78,38 @@ describe.skipIf(!hasPostgres)('follow', () => {
           isOn ? [expect.stringMatching(/insert/i)] : [],
         );
       });
-      await expect(shop.followReplaced(db, () => sell('old'))).rejects.toMatchObject(STALE);
+      await expect(shop.followReplaced(holdfast, () => sell('old'))).rejects.toMatchObject(STALE);
     }
   });
 
   test('two copies of Holdfast share the hook, and honour each other’s outside', async () => {
-    const { db, pool, sell } = await shop.open();
+    const { holdfast, pool, sell } = await shop.open();
     vi.resetModules();
     const copy = await import('../../../packages/holdfast/src/database/postgres/index.ts');
     const plugin = await import('../../../packages/holdfast/src/follow/index.ts');
-    await using second = await copy.guardPostgres(pool, {
+    await using second = await copy.createHoldfast(pool, {
       locks: shop.locks,
       follow: plugin.followQueries(),
     });
-    await shop.followReplaced(db, () => second.outside(() => sell('outside')));
-    await shop.followReplaced(second, () => db.outside(() => sell('outside')));
+    await shop.followReplaced(holdfast, () => second.outside(() => sell('outside')));
+    await shop.followReplaced(second, () => holdfast.outside(() => sell('outside')));
     await expect(shop.followReplaced(second, () => sell('old'))).rejects.toMatchObject(STALE);
     expect(await shop.sales()).toEqual(['outside', 'outside']);
   });
 
   test('beside Prisma, a guard on its pool follows nothing until another has hooked Prisma', async () => {
-    const { db, pool } = await shop.open();
+    const { holdfast, pool } = await shop.open();
     const { client } = await openPrisma(new PrismaPg(pool));
     const refusal = { code: 'unsupported', message: expect.stringContaining('PrismaClient') };
     await expect(shop.open({}, pool)).rejects.toMatchObject(refusal);
-    await expect(db.follow(shop.seat, () => {})).rejects.toMatchObject(refusal);
+    await expect(holdfast.follow(shop.seat, () => {})).rejects.toMatchObject(refusal);
     await shop.open({}, client as never);
-    await db.follow(shop.seat, () => {});
+    await holdfast.follow(shop.seat, () => {});
   });
 
   describe('as an option of the decorators', () => {
     async function start(
-      db: Pick<Guard, 'jobs' | 'close'>,
+      holdfast: Pick<Guard, 'jobs' | 'close'>,
       decorator: MethodDecorator,
       work: (...args: never[]) => unknown,
     ) {
@@ -117,7 +117,7 @@ describe.skipIf(!hasPostgres)('follow', () => {
         run = work;
       }
       decorator(Service.prototype, 'run', {});
-      const imports = [HoldfastModule.forRootAsync({ database: { useFactory: () => db } })];
+      const imports = [HoldfastModule.forRootAsync({ database: { useFactory: () => holdfast } })];
       const root = { module: class Root {}, imports, providers: [Service] };
       const app = await NestFactory.createApplicationContext(root, {
         logger: false,
@@ -138,8 +138,8 @@ describe.skipIf(!hasPostgres)('follow', () => {
           throw FAILURE;
         };
         await makeOverdue(shop.locks, shop.seat);
-        await start(forTick.db, Cron(YEARLY, { name: shop.seat, follow }), method);
-        await start(forJob.db, DefineJob(shop.seat, { retries: 0, follow }), method);
+        await start(forTick.holdfast, Cron(YEARLY, { name: shop.seat, follow }), method);
+        await start(forJob.holdfast, DefineJob(shop.seat, { retries: 0, follow }), method);
         await eventually(
           async () =>
             (await listLockSchedules(shop.locks)).some(
@@ -147,7 +147,9 @@ describe.skipIf(!hasPostgres)('follow', () => {
             ) && !(await shop.locks.inspect(shop.seat)).holder,
           'the scheduled run',
         );
-        await outcomeOf(forJob.db.defineJob<string>(shop.seat).enqueueAndWait('job', { id: '1' }));
+        await outcomeOf(
+          forJob.holdfast.defineJob<string>(shop.seat).enqueueAndWait('job', { id: '1' }),
+        );
         ended.resolve();
         await Promise.allSettled(leftovers);
         expect(await shop.sales()).toEqual(
@@ -157,8 +159,8 @@ describe.skipIf(!hasPostgres)('follow', () => {
     );
 
     test('a guard without the option fails the start, and @DatabaseCron names its alternative', async () => {
-      const db = await shop.openWithoutFollow();
-      await expect(start(db, DefineJob('a', { follow: true }), () => {})).rejects.toThrow(
+      const holdfast = await shop.openWithoutFollow();
+      await expect(start(holdfast, DefineJob('a', { follow: true }), () => {})).rejects.toThrow(
         '{ follow: followQueries() }',
       );
       expect(() => DatabaseCron('* * * * *', { name: 'a', follow: true } as never)).toThrow(

@@ -9,7 +9,7 @@ import {
   unprotectTable,
 } from '../../../packages/holdfast/src/database/postgres/index.ts';
 import type { CanFollow } from '../../../packages/holdfast/src/follow/index.ts';
-import { hasPostgres } from '../../support/postgres-engine.ts';
+import { hasPostgres } from '../../support/postgres-backend.ts';
 import { outcomeOf, useShop } from './shop.ts';
 
 const REJECTED = { code: 'not-acquired', outcome: 'rejected' };
@@ -21,19 +21,19 @@ describe.skipIf(!hasPostgres)('follow', () => {
     shop.warnings.filter(({ message }) => message.includes('is still running')).length;
 
   async function abandon(db: CanFollow, work: () => Promise<unknown>): Promise<void> {
-    const call = db.follow(shop.seat, work, { timeLimit: '50ms' });
+    const call = db.follow(shop.seat, work, { holdTimeout: '50ms' });
     await expect(call).rejects.toMatchObject({ code: 'deadline-exceeded' });
   }
 
   test('a shared queue cannot run the task of slow replaced work in the context of its successor', async () => {
-    const { db, sell } = await shop.open();
+    const { holdfast, sell } = await shop.open();
     const [successorQueued, late] = [deferred<void>(), deferred<string>()];
     const queue = fastq.promise((customer: string) => sell(customer), 1);
-    await abandon(db, async () => {
+    await abandon(holdfast, async () => {
       await Promise.race([successorQueued.promise, sleep(1_000)]);
       late.resolve(await outcomeOf(queue.push('old')));
     });
-    await db.follow(shop.seat, async () => {
+    await holdfast.follow(shop.seat, async () => {
       successorQueued.resolve();
       await queue.push('new');
       await late.promise;
@@ -42,17 +42,17 @@ describe.skipIf(!hasPostgres)('follow', () => {
   });
 
   test('a shared queue cannot pass a stale write through a protected table, however slow the old callback is', async () => {
-    const { db, sell } = await shop.open();
+    const { holdfast, sell } = await shop.open();
     await protectTable(shop.owner, 'sales', { lock: '{seat}' });
     onTestFinished(() => unprotectTable(shop.owner, 'sales'));
     const [wake, late] = [deferred<void>(), deferred<string>()];
     const queue = fastq.promise((customer: string) => sell(customer), 1);
-    await abandon(db, async () => {
+    await abandon(holdfast, async () => {
       await wake.promise;
       late.resolve(await outcomeOf(queue.push('old')));
     });
     const successor = await outcomeOf(
-      db.follow(shop.seat, async () => {
+      holdfast.follow(shop.seat, async () => {
         wake.resolve();
         await queue.push('new');
         await late.promise;
@@ -67,38 +67,44 @@ describe.skipIf(!hasPostgres)('follow', () => {
   });
 
   test('a hung callback blocks only its own lock in its own process, and only until it returns', async () => {
-    const [{ db, sell }, replica] = [await shop.open(), await shop.open()];
+    const [{ holdfast, sell }, replica] = [await shop.open(), await shop.open()];
     const ended = deferred<void>();
-    await abandon(db, () => ended.promise);
-    await db.follow(`${shop.seat}/other`, () => {});
+    await abandon(holdfast, () => ended.promise);
+    await holdfast.follow(`${shop.seat}/other`, () => {});
     expect(countWarnings()).toBe(0);
     for (const customer of ['ann', 'bob'])
-      await expect(db.follow(shop.seat, () => sell(customer))).rejects.toMatchObject(REJECTED);
-    await replica.db.follow(shop.seat, () => replica.sell('replica'));
+      await expect(holdfast.follow(shop.seat, () => sell(customer))).rejects.toMatchObject(
+        REJECTED,
+      );
+    await replica.holdfast.follow(shop.seat, () => replica.sell('replica'));
     ended.resolve();
-    await db.follow(shop.seat, () => sell('later'));
+    await holdfast.follow(shop.seat, () => sell('later'));
     expect([countWarnings(), await shop.sales()]).toEqual([1, ['replica', 'later']]);
   });
 
   test('a signal aborts the wait for a hung callback, and wait: 0 skips it', async () => {
-    const { db, sell } = await shop.open();
+    const { holdfast, sell } = await shop.open();
     const ended = deferred<void>();
-    await abandon(db, () => ended.promise);
-    const call = db.follow(shop.seat, () => sell('ann'), { signal: AbortSignal.timeout(300) });
+    await abandon(holdfast, () => ended.promise);
+    const call = holdfast.follow(shop.seat, () => sell('ann'), {
+      signal: AbortSignal.timeout(300),
+    });
     await expect(call).rejects.toMatchObject({ code: 'deadline-exceeded', outcome: 'rejected' });
     await using grant = await shop.locks.acquire(shop.seat);
     // A call that waited would see the callback return, and would succeed.
     setTimeout(ended.resolve, 2_500);
-    await expect(db.follow(grant, () => sell('bob'), { wait: 0 })).rejects.toMatchObject(REJECTED);
+    await expect(
+      holdfast.follow(grant, () => sell('bob'), { waitTimeout: 0 }),
+    ).rejects.toMatchObject(REJECTED);
     expect(await shop.sales()).toEqual([]);
   });
 
   test('a job whose earlier attempt hangs in this process uses up its retries, and can be retried later', async () => {
-    const { db, sell } = await shop.open();
+    const { holdfast, sell } = await shop.open();
     const [entered, wake] = [deferred<void>(), deferred<void>()];
     let runs = 0;
-    const jobs = db.defineJob(shop.seat, (_, job) =>
-      db.follow(job, async () => {
+    const jobs = holdfast.defineJob(shop.seat, (_, job) =>
+      holdfast.follow(job, async () => {
         if (++runs > 1) return void (await sell('new'));
         entered.resolve();
         await wake.promise;
@@ -106,22 +112,22 @@ describe.skipIf(!hasPostgres)('follow', () => {
     );
     await jobs.enqueue(undefined, { id: '1' });
     await entered.promise;
-    await db.jobs.restart(shop.seat, '1');
+    await holdfast.jobs.restart(shop.seat, '1');
     const failure = await jobs.enqueueAndWait(undefined, { id: '1' }).catch((error) => error);
     wake.resolve();
     expect(failure).toMatchObject({
       code: 'job-failed',
       message: expect.stringContaining('is still running'),
     });
-    await db.jobs.retry(shop.seat, '1');
+    await holdfast.jobs.retry(shop.seat, '1');
     await jobs.enqueueAndWait(undefined, { id: '1' });
     expect([runs, await shop.sales()]).toEqual([2, ['new']]);
   });
 
   test('work does not wait for other work of its own grant', async () => {
-    const { db } = await shop.open();
+    const { holdfast } = await shop.open();
     await using grant = await shop.locks.acquire(shop.seat);
-    await db.follow(grant, () => db.follow(grant, () => {}));
+    await holdfast.follow(grant, () => holdfast.follow(grant, () => {}));
     expect(countWarnings()).toBe(0);
   });
 });

@@ -1,4 +1,4 @@
-/** A database for the tests of `db.follow`: default settings, and an application that is no superuser. */
+/** A database for the tests of `holdfast.follow`: default settings, and an application that is no superuser. */
 
 import { execFileSync } from 'node:child_process';
 import { randomUUID } from 'node:crypto';
@@ -7,17 +7,17 @@ import { join } from 'node:path';
 import type pg from 'pg';
 import { afterAll, beforeAll, beforeEach, onTestFinished } from 'vitest';
 import {
-  type DatabaseGuard,
-  guardPostgres,
-  type PostgresGuardOptions,
+  createHoldfast,
+  type Holdfast,
+  type PostgresHoldfastOptions,
 } from '../../../packages/holdfast/src/database/postgres/index.ts';
 import { type CanFollow, followQueries } from '../../../packages/holdfast/src/follow/index.ts';
-import { type Client, connect } from '../../../packages/holdfast/src/index.ts';
+import { connect, type LockClient } from '../../../packages/holdfast/src/index.ts';
 import { SOURCE_FLAGS } from '../../../scripts/source.mjs';
 import { asRole, customersOf, openPool, prepareShop } from '../../support/orms/database.ts';
 import { type Postgres, startPostgres } from '../../support/servers/postgres.ts';
 
-export type Guard = DatabaseGuard<unknown>;
+export type Guard = Holdfast<unknown>;
 export const FAILURE = new Error('the work has failed');
 export const STALE = { code: 'stale-token', outcome: 'unknown' };
 export const INSERT = 'insert into sales (seat, customer) values ($1, $2)';
@@ -26,7 +26,7 @@ export class Shop {
   server!: Postgres;
   owner!: pg.Pool;
   url!: string;
-  locks!: Client;
+  locks!: LockClient;
   /** The guard of another process, without the option. */
   other!: Guard;
   /** The name of the lock, and of the seat. Each test has its own. */
@@ -46,20 +46,20 @@ export class Shop {
   }
 
   async open(
-    { follow = followQueries(), ...options }: PostgresGuardOptions = {},
+    { follow = followQueries(), ...options }: PostgresHoldfastOptions = {},
     pool = this.openPool(),
   ) {
-    const db = await guardPostgres(pool, { locks: this.locks, ...options, follow });
-    onTestFinished(() => db.close());
+    const holdfast = await createHoldfast(pool, { locks: this.locks, ...options, follow });
+    onTestFinished(() => holdfast.close());
     const sell = (customer: string, through: pg.Pool | pg.ClientBase = pool) =>
       through.query(INSERT, [this.seat, customer]);
-    return { db, pool, sell };
+    return { holdfast, pool, sell };
   }
 
   async openWithoutFollow(pool = this.openPool()) {
-    const db = await guardPostgres(pool, { locks: this.locks });
-    onTestFinished(() => db.close());
-    return db;
+    const holdfast = await createHoldfast(pool, { locks: this.locks });
+    onTestFinished(() => holdfast.close());
+    return holdfast;
   }
 
   sales(): Promise<string[]> {
@@ -110,7 +110,7 @@ export function useShop(locks: 'a directory' | 'the same database' = 'a director
       },
     );
     otherPool = openPool(shop.url);
-    shop.other = (await guardPostgres(otherPool, { locks: shop.locks })) as Guard;
+    shop.other = (await createHoldfast(otherPool, { locks: shop.locks })) as Guard;
   });
   beforeEach(() => {
     shop.seat = randomUUID();

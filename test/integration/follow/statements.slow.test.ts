@@ -1,4 +1,4 @@
-/** What `db.follow` does to each kind of statement and connection of `pg`. */
+/** What `holdfast.follow` does to each kind of statement and connection of `pg`. */
 import { once } from 'node:events';
 import { Readable } from 'node:stream';
 import { text as readText } from 'node:stream/consumers';
@@ -8,7 +8,7 @@ import { from as copyFrom, to as copyTo } from 'pg-copy-streams';
 import QueryStream from 'pg-query-stream';
 import { describe, expect, onTestFinished, test } from 'vitest';
 import { deferred } from '../../../packages/holdfast/src/base/deferred.ts';
-import { connectPg, hasPooler, hasPostgres } from '../../support/postgres-engine.ts';
+import { connectPg, hasPooler, hasPostgres } from '../../support/postgres-backend.ts';
 import { startPgBouncer, startStandby } from '../../support/servers/postgres.ts';
 import { startProxy } from '../../support/servers/proxy.ts';
 import { eventually, within } from '../../support/waiting.ts';
@@ -103,11 +103,11 @@ describe.skipIf(!hasPostgres)('follow', () => {
     }
 
     test.each(Object.entries(WRITES))('only the holder writes with %s', async (_, write) => {
-      const { db, client } = await open();
-      await db.follow(shop.seat, () => write(client, shop.seat));
-      await expect(shop.followReplaced(db, () => write(client, shop.seat))).rejects.toMatchObject(
-        STALE,
-      );
+      const { holdfast, client } = await open();
+      await holdfast.follow(shop.seat, () => write(client, shop.seat));
+      await expect(
+        shop.followReplaced(holdfast, () => write(client, shop.seat)),
+      ).rejects.toMatchObject(STALE);
       await client.query('rollback');
       expect(await shop.sales()).toHaveLength(1);
       await write(client, shop.seat);
@@ -115,13 +115,13 @@ describe.skipIf(!hasPostgres)('follow', () => {
     });
 
     test('results and errors are the same as outside, even for a replaced holder', async () => {
-      const { db, client, sell } = await open();
+      const { holdfast, client, sell } = await open();
       for (const [name, query] of Object.entries(QUERIES)) {
         const see = () => query(client).catch(({ message, position }) => ({ message, position }));
         const expected = await see();
-        expect(await db.follow(shop.seat, see), name).toEqual(expected);
+        expect(await holdfast.follow(shop.seat, see), name).toEqual(expected);
         const seen = deferred<unknown>();
-        await outcomeOf(shop.followReplaced(db, () => see().then(seen.resolve)));
+        await outcomeOf(shop.followReplaced(holdfast, () => see().then(seen.resolve)));
         if (name !== 'no rows') expect(await seen.promise, name).toEqual(expected);
         await sell('innocent', client);
       }
@@ -142,20 +142,23 @@ describe.skipIf(!hasPostgres)('follow', () => {
     ],
     ['a lone COPY TO', (client) => readText(client.query(copyTo('copy sales to stdout')))],
   ])('%s is refused with a remedy that works', async (_, use) => {
-    const { db } = await shop.open();
+    const { holdfast } = await shop.open();
     const client = await connectPg(shop.server.url);
-    await db.follow(shop.seat, async () => {
-      const refusal = { code: 'invalid-argument', message: expect.stringContaining('db.outside') };
+    await holdfast.follow(shop.seat, async () => {
+      const refusal = {
+        code: 'invalid-argument',
+        message: expect.stringContaining('holdfast.outside'),
+      };
       await expect(use(client, shop.seat)).rejects.toMatchObject(refusal);
       expect(await shop.sales()).toEqual([]);
-      await db.outside(() => use(client, shop.seat));
+      await holdfast.outside(() => use(client, shop.seat));
     });
   });
 
   test('a followed statement costs no extra round trip', async () => {
     await using proxy = await startProxy(shop.server.port);
     const url = shop.url.replace(String(shop.server.port), String(proxy.port));
-    const { db, pool, sell } = await shop.open({}, shop.openPool({}, url));
+    const { holdfast, pool, sell } = await shop.open({}, shop.openPool({}, url));
     const count = async (): Promise<number> => {
       const before = proxy.roundTrips;
       await sell('ann');
@@ -163,11 +166,11 @@ describe.skipIf(!hasPostgres)('follow', () => {
       await transact(pool, (tx) => sell('ann', tx));
       return proxy.roundTrips - before;
     };
-    expect([await db.follow(shop.seat, count), await count()]).toEqual([5, 5]);
+    expect([await holdfast.follow(shop.seat, count), await count()]).toEqual([5, 5]);
   });
 
   test('a text that begins a transaction and locks a table keeps its results, and leaves no setting', async () => {
-    const { db, pool } = await shop.open({}, shop.openPool({ max: 1 }));
+    const { holdfast, pool } = await shop.open({}, shop.openPool({ max: 1 }));
     const work = async () => {
       const begun = await pool.query('begin isolation level serializable; lock sales');
       await pool.query('commit');
@@ -175,18 +178,18 @@ describe.skipIf(!hasPostgres)('follow', () => {
       const alone = await outcomeOf(pool.query('lock sales'));
       return [[begun].flat().map(({ command }) => command), rows, alone];
     };
-    expect(await db.follow(shop.seat, work)).toEqual(await work());
+    expect(await holdfast.follow(shop.seat, work)).toEqual(await work());
   });
 
   test('a transaction takes its snapshot after its table locks', async () => {
-    const { db, pool, sell } = await shop.open();
+    const { holdfast, pool, sell } = await shop.open();
     const work = async (tx: pg.PoolClient) => {
       await tx.query('lock sales in access share mode');
       await sell('ann');
       return (await tx.query('select from sales where seat = $1', [shop.seat])).rowCount;
     };
     expect(
-      await db.follow(shop.seat, () =>
+      await holdfast.follow(shop.seat, () =>
         transact(pool, work, 'begin isolation level repeatable read'),
       ),
     ).toBe(1);
@@ -195,8 +198,8 @@ describe.skipIf(!hasPostgres)('follow', () => {
   test.each(['repeatable read', 'serializable'])(
     'an old snapshot admits no replaced holder at %s',
     async (level) => {
-      const { db, pool, sell } = await shop.open();
-      const late = shop.followUnaware(db, (replace) => {
+      const { holdfast, pool, sell } = await shop.open();
+      const late = shop.followUnaware(holdfast, (replace) => {
         // The snapshot of a check precedes its locks by microseconds. An imported one makes that gap as wide as needed.
         const begin = `begin isolation level ${level}`;
         const snapshot = deferred<string>();
@@ -209,7 +212,7 @@ describe.skipIf(!hasPostgres)('follow', () => {
           snapshot.resolve(rows[0].id);
           await written;
         };
-        return db.outside(() => transact(pool, exportSnapshot, begin));
+        return holdfast.outside(() => transact(pool, exportSnapshot, begin));
       });
       await expect(late).rejects.toMatchObject(STALE);
       expect(await shop.sales()).toEqual([]);
@@ -217,8 +220,8 @@ describe.skipIf(!hasPostgres)('follow', () => {
   );
 
   test('a chained transaction is checked anew', async () => {
-    const { db, pool, sell } = await shop.open();
-    const late = shop.followUnaware(db, (replace) =>
+    const { holdfast, pool, sell } = await shop.open();
+    const late = shop.followUnaware(holdfast, (replace) =>
       transact(pool, async (tx) => {
         await sell('ann', tx);
         await tx.query('commit and chain');
@@ -231,10 +234,10 @@ describe.skipIf(!hasPostgres)('follow', () => {
   });
 
   test('an older transaction can read within the work, and write after it', async () => {
-    const { db, pool, sell } = await shop.open();
+    const { holdfast, pool, sell } = await shop.open();
     await transact(pool, async (tx) => {
       await sell('before', tx);
-      await db.follow(shop.seat, async () => {
+      await holdfast.follow(shop.seat, async () => {
         await new Promise((resolve) =>
           tx.query('select 1', () => tx.query('savepoint own', resolve)),
         );
@@ -249,9 +252,9 @@ describe.skipIf(!hasPostgres)('follow', () => {
   });
 
   test('a transaction of the work is checked in whatever context its statements arrive', async () => {
-    const { db, pool, sell } = await shop.open();
-    const late = shop.followReplaced(db, () =>
-      transact(pool, (tx) => db.outside(() => sell('old', tx))),
+    const { holdfast, pool, sell } = await shop.open();
+    const late = shop.followReplaced(holdfast, () =>
+      transact(pool, (tx) => holdfast.outside(() => sell('old', tx))),
     );
     await expect(late).rejects.toMatchObject(STALE);
   });
@@ -260,10 +263,10 @@ describe.skipIf(!hasPostgres)('follow', () => {
     await shop.server.psql(
       'create role customer; grant customer to app; grant insert on sales to customer',
     );
-    const { db, pool, sell } = await shop.open();
+    const { holdfast, pool, sell } = await shop.open();
     const work = () => transact(pool, (tx) => sell('ann', tx), 'begin; set local role customer');
-    await db.follow(shop.seat, work);
-    await expect(shop.followReplaced(db, work)).rejects.toMatchObject(STALE);
+    await holdfast.follow(shop.seat, work);
+    await expect(shop.followReplaced(holdfast, work)).rejects.toMatchObject(STALE);
     expect(await shop.sales()).toEqual(['ann']);
   });
 
@@ -271,27 +274,31 @@ describe.skipIf(!hasPostgres)('follow', () => {
     await shop.server.psql('create database logs owner app');
     const standby = await startStandby(shop.server);
     onTestFinished(() => standby.stop());
-    const { db, sell } = await shop.open();
+    const { holdfast, sell } = await shop.open();
     const second = shop.openPool({}, shop.url.replace('127.0.0.1', 'localhost'));
     const logs = shop.openPool({}, shop.url.replace(/postgres$/, 'logs'));
-    await db.follow(shop.seat, () => shop.openPool({}, standby.url).query('select from sales'));
-    await shop.followReplaced(db, () => logs.query('create table lines ()'));
-    await expect(shop.followReplaced(db, () => sell('old', second))).rejects.toMatchObject(STALE);
+    await holdfast.follow(shop.seat, () =>
+      shop.openPool({}, standby.url).query('select from sales'),
+    );
+    await shop.followReplaced(holdfast, () => logs.query('create table lines ()'));
+    await expect(shop.followReplaced(holdfast, () => sell('old', second))).rejects.toMatchObject(
+      STALE,
+    );
   });
 
   test('a connection that failed work has opened serves other requests', async () => {
-    const { db, sell } = await shop.open();
+    const { holdfast, sell } = await shop.open();
     const client = new pg.Client(shop.url);
     onTestFinished(() => client.end());
     await expect(
-      db.follow(shop.seat, () => client.connect().then(() => Promise.reject(FAILURE))),
+      holdfast.follow(shop.seat, () => client.connect().then(() => Promise.reject(FAILURE))),
     ).rejects.toBe(FAILURE);
     await WRITES['the callback of a query']!(client, shop.seat);
     const onConnect = (opened: pg.ClientBase) => sell('set-up', opened);
     const pool = shop.openPool({ max: 1, onConnect });
     const first = await pool.connect();
     const innocent = sell('innocent', pool);
-    await shop.followReplaced(db, async () => {
+    await shop.followReplaced(holdfast, async () => {
       // A full pool replaces a connection that it cannot reuse at once, in the context of its last user.
       await first.connection.stream.destroy();
       await once(first, 'error');
@@ -302,17 +309,17 @@ describe.skipIf(!hasPostgres)('follow', () => {
   });
 
   test('a successor ends a slow statement, and the pool does not lend its connection again', async () => {
-    const { db, pool, sell } = await shop.open({}, shop.openPool({ max: 1 }));
+    const { holdfast, pool, sell } = await shop.open({}, shop.openPool({ max: 1 }));
     const isAsleep = async () =>
       (await shop.server.psql(`select count(*) from pg_stat_activity where wait_event = 'PgSleep'`))
         .stdout === '1';
     let slow!: PromiseLike<string>;
-    const late = shop.followUnaware(db, async (replace) => {
+    const late = shop.followUnaware(holdfast, async (replace) => {
       const client = await pool.connect();
       slow = outcomeOf(
         client.query('select sell($1), pg_sleep(60)', [shop.seat]).finally(client.release),
       );
-      const innocent = db.outside(() => sell('innocent'));
+      const innocent = holdfast.outside(() => sell('innocent'));
       await eventually(isAsleep, 'the statement');
       await Promise.all([replace(), innocent, slow]);
     });
@@ -322,14 +329,14 @@ describe.skipIf(!hasPostgres)('follow', () => {
   });
 
   test('the next holder neither awaits nor ends a lone read, such as a stream that the work has returned', async () => {
-    const { db } = await shop.open();
+    const { holdfast } = await shop.open();
     const client = await connectPg(shop.url);
-    const stream = await db.follow(shop.seat, async () => {
+    const stream = await holdfast.follow(shop.seat, async () => {
       const rows = client.query(new QueryStream('select abs(n) from generate_series(1, 3000) n'));
       await once(rows, 'readable');
       return rows;
     });
-    await db.follow(shop.seat, () => {});
+    await holdfast.follow(shop.seat, () => {});
     expect(await within(stream.toArray(), 'the rows')).toHaveLength(3_000);
   });
 
@@ -337,25 +344,27 @@ describe.skipIf(!hasPostgres)('follow', () => {
     await shop.owner.query(
       `create view hidden as select sell('${shop.seat}'); grant select on hidden to app`,
     );
-    const { db, pool } = await shop.open();
-    await expect(shop.followReplaced(db, () => pool.query('table hidden'))).rejects.toThrow(
+    const { holdfast, pool } = await shop.open();
+    await expect(shop.followReplaced(holdfast, () => pool.query('table hidden'))).rejects.toThrow(
       'within a transaction',
     );
-    await db.follow(shop.seat, () => transact(pool, (tx) => tx.query('table hidden')));
+    await holdfast.follow(shop.seat, () => transact(pool, (tx) => tx.query('table hidden')));
     expect(await shop.sales()).toHaveLength(1);
   });
 
   test('a text may have millions of escapes', async () => {
-    const { db, pool } = await shop.open();
+    const { holdfast, pool } = await shop.open();
     const text = `select length(${pg.escapeLiteral('a\\'.repeat(5e6))})`;
-    expect((await db.follow(shop.seat, () => pool.query(text))).rows).toEqual([{ length: 1e7 }]);
+    expect((await holdfast.follow(shop.seat, () => pool.query(text))).rows).toEqual([
+      { length: 1e7 },
+    ]);
   });
 
   test('a client in pipeline mode is refused, and only within the work', async () => {
     const pipelined = shop.openPool({ pipeline: true } as pg.PoolConfig);
     await expect(shop.open({}, pipelined)).rejects.toMatchObject({ code: 'unsupported' });
-    const { db, sell } = await shop.open();
-    await expect(db.follow(shop.seat, () => sell('ann', pipelined))).rejects.toThrow(
+    const { holdfast, sell } = await shop.open();
+    await expect(holdfast.follow(shop.seat, () => sell('ann', pipelined))).rejects.toThrow(
       'pipeline mode',
     );
     await sell('innocent', pipelined);

@@ -10,13 +10,13 @@ import { prefixEnd } from '../../../packages/etcd/src/kv/model/range.ts';
 import { AuthService, KVService } from '../../../packages/etcd/src/wire/messages/methods.ts';
 import { Scheduler } from '../../../packages/etcd/src/wire/net/limits/scheduler.ts';
 import { ServerFixture } from '../../../packages/etcd/test/security/server-fixture.ts';
+import type { Operation, Result } from '../../../packages/holdfast/src/backend/contract.ts';
+import { copy } from '../../../packages/holdfast/src/backend/copy.ts';
 import { utf8 } from '../../../packages/holdfast/src/base/bytes.ts';
 import { deferred } from '../../../packages/holdfast/src/base/deferred.ts';
 import { command } from '../../../packages/holdfast/src/cli/locks/api.ts';
-import { type Client, connect } from '../../../packages/holdfast/src/client/client.ts';
+import { connect, type LockClient } from '../../../packages/holdfast/src/client/client.ts';
 import { write } from '../../../packages/holdfast/src/client/write.ts';
-import type { Operation, Result } from '../../../packages/holdfast/src/engine/contract.ts';
-import { copy } from '../../../packages/holdfast/src/engine/copy.ts';
 import {
   type LockApiOptions,
   lockApiHandler,
@@ -34,8 +34,8 @@ afterEach(async () => {
   for (const close of closing.splice(0).reverse()) await close();
 });
 
-async function start(options?: Partial<LockApiOptions>, beside?: Client) {
-  const locks = await connect(beside?.engine ?? 'memory:', { namespace: 'shop/' });
+async function start(options?: Partial<LockApiOptions>, beside?: LockClient) {
+  const locks = await connect(beside?.backend ?? 'memory:', { namespace: 'shop/' });
   closing.push(() => locks.close());
   const app = express()
     .use(express.json())
@@ -61,18 +61,18 @@ const isCommit = (operation: Operation): boolean =>
 
 /** Passes each batch with such an operation to `hook`. */
 function intercept(
-  { engine }: Client,
+  { backend }: LockClient,
   matches: (operation: Operation) => boolean,
   hook: Hook,
 ): void {
-  const apply = engine.apply.bind(engine);
-  engine.apply = (batch) =>
+  const apply = backend.apply.bind(backend);
+  backend.apply = (batch) =>
     batch.operations.some(matches) ? hook(() => apply(batch)) : apply(batch);
 }
 
 /** Holds back the first such operation. Resolves when it has been sent, with the function that lets it arrive. */
 function delayFirst(
-  locks: Client,
+  locks: LockClient,
   matches: (operation: Operation) => boolean,
 ): Promise<() => void> {
   const [sent, arrival] = [deferred<() => void>(), deferred<void>()];
@@ -121,11 +121,11 @@ test('the command needs a secret beyond loopback', async () => {
 test('the record reveals no handle, and is not copied', async () => {
   const { locks, api } = await start();
   const held = await api.acquire({ name });
-  const { items } = await locks.engine.records({ prefix: '', limit: 9 });
+  const { items } = await locks.backend.records({ prefix: '', limit: 9 });
   expect(JSON.stringify(items)).not.toContain(held.handle.slice(-43));
   await api.release({ handle: held.handle.slice(0, -43) + items[0]!.key.slice(-43) });
   await using target = await connect('memory:');
-  expect(await copy(locks.engine, target.engine)).toEqual({ records: 0, holders: 1 });
+  expect(await copy(locks.backend, target.backend)).toEqual({ records: 0, holders: 1 });
 });
 
 test('waits are limited, and a replica that closes ends them but no grant', async () => {
@@ -162,8 +162,8 @@ test('a slow copy whose claim is being ended cannot commit, and answers with the
   const commit = delayFirst(locks, isCommit);
   const slow = api.acquire({ name }, key);
   const letCommitArrive = await commit;
-  const end = locks.engine.end.bind(locks.engine);
-  vi.spyOn(locks.engine, 'end').mockImplementationOnce(async (...args) => {
+  const end = locks.backend.end.bind(locks.backend);
+  vi.spyOn(locks.backend, 'end').mockImplementationOnce(async (...args) => {
     letCommitArrive();
     await sleep(300);
     await end(...args);
@@ -203,7 +203,7 @@ test('a copy waits again when the copy that has ended its claim gives up', async
 test('simultaneous copies settle on one claim, and get one grant', async () => {
   const [{ locks, api }, key] = [await start(), randomUUID()];
   const first = await api.acquire(LONG_WAIT);
-  const open = vi.spyOn(locks.engine, 'open');
+  const open = vi.spyOn(locks.backend, 'open');
   const copies = Promise.all(Array.from({ length: 8 }, () => api.acquire(LONG_WAIT, key)));
   await eventually(() => open.mock.calls.length >= 8, 'the copies');
   await sleep(700);
@@ -218,7 +218,7 @@ test('simultaneous copies settle on one claim, and get one grant', async () => {
 test('waiters do not read the queue, neither while they wait nor when they give up', async () => {
   const { locks, api } = await start();
   await api.acquire(LONG_WAIT);
-  const queues = vi.spyOn(locks.engine, 'queues');
+  const queues = vi.spyOn(locks.backend, 'queues');
   const waits = Array.from({ length: 20 }, () => api.acquire({ name, waitMs: 500 }));
   expect(await Promise.all(waits)).toMatchObject(Array(20).fill({ status: 409 }));
   expect(queues.mock.calls.filter(([query]) => Object(query).needsWaiters !== false)).toEqual([]);
@@ -229,7 +229,7 @@ test('a forged ticket does not make a repeat end the claim of another caller', a
   const held = await api.acquire(LONG_WAIT);
   const waiting = api.acquire(LONG_WAIT, key);
   await untilWaiter(api);
-  const { items } = await locks.engine.records({ prefix: 'shop/.holdfast/http/', limit: 9 });
+  const { items } = await locks.backend.records({ prefix: 'shop/.holdfast/http/', limit: 9 });
   const ticket = items.find((one) => one.key.includes('-ticket-'))!;
   const value = ticket.value.replace(/ .*/, ` ${held.grant.sessionId}`);
   await write(locks.context, { changes: [{ key: `${ticket.key}x`, value }] }, locks.context.closed);
@@ -376,7 +376,8 @@ test('on a server, a user ends the claim that a killed replica has left', async 
 test('a forged record does not make its caller end another lock', async () => {
   const { locks, api } = await start();
   const held = await api.acquire({ name });
-  const [record] = (await locks.engine.records({ prefix: 'shop/.holdfast/http/', limit: 1 })).items;
+  const [record] = (await locks.backend.records({ prefix: 'shop/.holdfast/http/', limit: 1 }))
+    .items;
   const payroll = await api.acquire({ name: 'payroll' });
   const value = record!.value.replace(
     /"sessionId":"[^"]*"/,

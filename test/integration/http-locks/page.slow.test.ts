@@ -8,8 +8,8 @@ import { pipeline } from 'node:stream';
 import { promisify } from 'node:util';
 import pg from 'pg';
 import { afterAll, beforeAll, describe, expect, test } from 'vitest';
-import { type Client, connect } from '../../../packages/holdfast/src/client/client.ts';
-import { guardPostgres } from '../../../packages/holdfast/src/database/postgres/index.ts';
+import { connect, type LockClient } from '../../../packages/holdfast/src/client/client.ts';
+import { createHoldfast } from '../../../packages/holdfast/src/database/postgres/index.ts';
 import { installed } from '../../support/servers/daemon.ts';
 import { holdfast, waitForOutput } from '../../support/servers/holdfast.ts';
 import { type Postgres, postgresCommands, startPostgres } from '../../support/servers/postgres.ts';
@@ -26,7 +26,7 @@ describe
   .concurrent('the page (needs PostgreSQL, psycopg, curl and jq)', () => {
     let postgres: Postgres;
     let pool: pg.Pool;
-    let locks: Client;
+    let locks: LockClient;
     let url: string;
     let appendInNode: (line: string) => Promise<unknown>;
     const children: ChildProcess[] = [];
@@ -36,7 +36,7 @@ describe
       pool = new pg.Pool({ connectionString: postgres.url }).on('error', () => {});
       await pool.query('create table journal (line text, writer text, id serial)');
       locks = await connect(postgres.url);
-      const db = await guardPostgres(pool, { locks });
+      const db = await createHoldfast(pool, { locks });
       appendInNode = (line) =>
         db.withLock(line, (tx) => tx.query(`insert into journal values ($1, 'node')`, [line]));
       const api = holdfast(['api', postgres.url, '--listen', '127.0.0.1:0']);

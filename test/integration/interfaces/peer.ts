@@ -16,7 +16,7 @@ const ACTIONS = {
   /** The grant is text, so only the guard can refuse it. */
   async write(folder: string, lock: string, grant: string) {
     await using files = await guardFiles(folder, { lock, kind: 'read-write-lock' });
-    await files.enter(grant, (dir) => dir.write('file', 'peer'));
+    await files.withFence(grant, (dir) => dir.write('file', 'peer'));
   },
 };
 

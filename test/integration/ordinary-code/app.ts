@@ -8,18 +8,18 @@ import { defer, lastValueFrom } from 'rxjs';
 import { afterAll, beforeAll, type TestContext } from 'vitest';
 import { deferred } from '../../../packages/holdfast/src/base/deferred.ts';
 import {
-  type DatabaseGuard,
-  guardPostgres,
-  type PostgresGuardOptions,
+  createHoldfast,
+  type Holdfast,
+  type PostgresHoldfastOptions,
 } from '../../../packages/holdfast/src/database/postgres/index.ts';
 import { openPool } from '../../support/orms/database.ts';
-import { hasPostgres } from '../../support/postgres-engine.ts';
+import { hasPostgres } from '../../support/postgres-backend.ts';
 import { type Postgres, startPostgres } from '../../support/servers/postgres.ts';
 
 export type Wrap = <T>(task: () => Promise<T>) => Promise<T>;
 
 export interface Replica {
-  readonly db: DatabaseGuard<pg.PoolClient>;
+  readonly holdfast: Holdfast<pg.PoolClient>;
   /** A default pool, with ten connections. */
   readonly pool: pg.Pool;
   readonly logs: string[];
@@ -27,7 +27,7 @@ export interface Replica {
 
 export interface App {
   readonly url: string;
-  open(options?: PostgresGuardOptions, pool?: pg.Pool): Promise<Replica>;
+  open(options?: PostgresHoldfastOptions, pool?: pg.Pool): Promise<Replica>;
   /** Returns a function that runs tasks through the library, at most `concurrency` at a time where it has such a limit. */
   wrapIn(library: (typeof LIBRARIES)[number] | 'fastq', concurrency?: number): Wrap;
 }
@@ -54,9 +54,12 @@ export function usePostgres(): (context: TestContext) => Promise<App> {
       async open(options, given) {
         const pool = given ?? openPool(url);
         const logs: string[] = [];
-        const db = await guardPostgres(pool, { log: (_, text) => logs.push(text), ...options });
-        onTestFinished(() => db.close().then(() => (given ? undefined : pool.end())));
-        return { db, pool, logs };
+        const holdfast = await createHoldfast(pool, {
+          log: (_, text) => logs.push(text),
+          ...options,
+        });
+        onTestFinished(() => holdfast.close().then(() => (given ? undefined : pool.end())));
+        return { holdfast, pool, logs };
       },
       wrapIn(library, concurrency = Infinity): Wrap {
         switch (library) {

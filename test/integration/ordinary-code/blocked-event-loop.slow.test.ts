@@ -20,8 +20,8 @@ async function setUp({ onTestFinished, skip }: TestContext, store: StoreName) {
   const database = await STORES[store]();
   const { address } = await database.start({ scratch, cleanup });
   const notes = await database.open(address);
-  const db = await notes.guard({});
-  cleanup(() => db.close().then(notes.close));
+  const holdfast = await notes.guard({});
+  cleanup(() => holdfast.close().then(notes.close));
   const [computed, logs]: [string[], string[]] = [[], []];
   const startReplica = async (settings: Omit<Settings, 'store' | 'address'>) => {
     const args = [JSON.stringify({ store, address, ...settings })];
@@ -36,7 +36,7 @@ async function setUp({ onTestFinished, skip }: TestContext, store: StoreName) {
     await once(child, 'message');
     return child;
   };
-  return { jobs: db.defineJob('render'), notes, computed, logs, startReplica };
+  return { jobs: holdfast.defineJob('render'), notes, computed, logs, startReplica };
 }
 
 describe.concurrent('jobs that block the event loop', LIMIT, () => {

@@ -6,14 +6,14 @@ import { deferred } from '../../../packages/holdfast/src/base/deferred.ts';
 import { TTL_MS_DEFAULT } from '../../../packages/holdfast/src/client/session/sessions.ts';
 import { KEEP_ALIVE } from '../../../packages/holdfast/src/database/postgres/gate.ts';
 import { openPool } from '../../support/orms/database.ts';
-import { hasPostgres } from '../../support/postgres-engine.ts';
+import { hasPostgres } from '../../support/postgres-backend.ts';
 import { installed } from '../../support/servers/daemon.ts';
 import { startRedis } from '../../support/servers/redis.ts';
 import { barrier, type Replica, times, usePostgres } from './app.ts';
 
 const startApp = usePostgres();
 const hasServers = hasPostgres && installed('redis-server');
-const PROMPTLY = { wait: TTL_MS_DEFAULT + 2_000 };
+const PROMPTLY = { waitTimeout: TTL_MS_DEFAULT + 2_000 };
 let redis: Awaited<ReturnType<typeof startRedis>>;
 let namespaces = 0;
 
@@ -24,11 +24,11 @@ afterAll(() => redis?.stop());
 
 /** Each of these returns once the pool is exhausted, with a function that frees it. */
 const EXHAUST: Record<string, (replica: Replica) => Promise<() => Promise<unknown>>> = {
-  async 'slow callbacks'({ db }) {
+  async 'slow callbacks'({ holdfast }) {
     const [allInside, isFreed] = [deferred<void>(), deferred<void>()];
     let inside = 0;
     const calls = times(9, (at) =>
-      db.withLock(`slow/${at}`, () => {
+      holdfast.withLock(`slow/${at}`, () => {
         if (++inside === 9) allInside.resolve();
         return isFreed.promise;
       }),
@@ -46,7 +46,7 @@ async function openTwo(context: TestContext, backend: string) {
   const app = await startApp(context);
   const options = backend === 'Redis' ? { locks: redis.url, namespace: `${++namespaces}/` } : {};
   const [busy, idle] = [await app.open(options), await app.open(options)];
-  for (const { db } of [busy, idle]) await db.withLock('warm-up', () => {});
+  for (const { holdfast } of [busy, idle]) await holdfast.withLock('warm-up', () => {});
   return { busy, idle };
 }
 
@@ -56,19 +56,19 @@ describe.skipIf(!hasServers).concurrent.each(['PostgreSQL', 'Redis'])('locks on 
     async ([, exhaust], context) => {
       const { expect } = context;
       const { busy, idle } = await openTwo(context, backend);
-      const grant = await idle.db.locks.acquire('stock');
+      const grant = await idle.holdfast.locks.acquire('stock');
       let ran = 0;
       // `withIdempotencyKey` takes a lease on every backend, so all of these queue for the lock.
       const waiters = times(30, (at) =>
-        busy.db.withIdempotencyKey(`${at}`, () => ++ran, { lock: 'stock' }),
+        busy.holdfast.withIdempotencyKey(`${at}`, () => ++ran, { lock: 'stock' }),
       );
       await expect
-        .poll(async () => (await idle.db.locks.inspect('stock')).waiters)
+        .poll(async () => (await idle.holdfast.locks.inspect('stock')).waiters)
         .toHaveLength(30);
       const free = await exhaust(busy);
       try {
         await grant.release();
-        expect(await idle.db.withLock('stock', () => ran, PROMPTLY)).toBe(0);
+        expect(await idle.holdfast.withLock('stock', () => ran, PROMPTLY)).toBe(0);
       } finally {
         await free();
         await Promise.all(waiters);
@@ -82,14 +82,16 @@ describe.skipIf(!hasServers).concurrent.each(['PostgreSQL', 'Redis'])('locks on 
     async ([, exhaust], context) => {
       const { expect } = context;
       const { busy, idle } = await openTwo(context, backend);
-      const grant = await idle.db.locks.acquire('stock');
+      const grant = await idle.holdfast.locks.acquire('stock');
       const order: string[] = [];
-      const waiter = busy.db.withLock('stock', () => order.push('busy'));
-      await expect.poll(async () => (await idle.db.locks.inspect('stock')).waiters).toHaveLength(1);
+      const waiter = busy.holdfast.withLock('stock', () => order.push('busy'));
+      await expect
+        .poll(async () => (await idle.holdfast.locks.inspect('stock')).waiters)
+        .toHaveLength(1);
       const free = await exhaust(busy);
       try {
         await grant.release();
-        await idle.db.withLock('stock', () => order.push('idle'), PROMPTLY);
+        await idle.holdfast.withLock('stock', () => order.push('idle'), PROMPTLY);
       } finally {
         await free();
         await waiter;
@@ -99,18 +101,18 @@ describe.skipIf(!hasServers).concurrent.each(['PostgreSQL', 'Redis'])('locks on 
   );
 
   test('a top-level call gets the spare connection when nested calls are waiting for its lock', async (context) => {
-    const { db } = (await openTwo(context, backend)).busy;
+    const { holdfast } = (await openTwo(context, backend)).busy;
     const [allInside, isQueued] = [deferred<void>(), deferred<void>()];
     let inside = 0;
     const orders = times(12, (at) =>
-      db.withLock(`orders/${at}`, async () => {
+      holdfast.withLock(`orders/${at}`, async () => {
         if (++inside === 9) allInside.resolve();
         await isQueued.promise;
-        await db.withLock('stock', () => {});
+        await holdfast.withLock('stock', () => {});
       }),
     );
     await allInside.promise;
-    const restock = db.withLock('stock', () => {}, { wait: '20s' });
+    const restock = holdfast.withLock('stock', () => {}, { waitTimeout: '20s' });
     await sleep(200);
     isQueued.resolve();
     await Promise.all([restock, ...orders]);
@@ -120,14 +122,14 @@ describe.skipIf(!hasServers).concurrent.each(['PostgreSQL', 'Redis'])('locks on 
     'nested calls finish after another replica held their lock for %i ms, while more callers are queued',
     async (heldMs, context) => {
       const { busy, idle } = await openTwo(context, backend);
-      const grant = await idle.db.locks.acquire('stock');
+      const grant = await idle.holdfast.locks.acquire('stock');
       const order = (at: number) =>
-        busy.db.withLock(`orders/${at}`, () =>
-          busy.db.withIdempotencyKey(`${at}`, () => at, { lock: 'stock' }),
+        busy.holdfast.withLock(`orders/${at}`, () =>
+          busy.holdfast.withIdempotencyKey(`${at}`, () => at, { lock: 'stock' }),
         );
       const orders = Promise.all(times(12, order));
       await context.expect
-        .poll(async () => (await idle.db.locks.inspect('stock')).waiters.length)
+        .poll(async () => (await idle.holdfast.locks.inspect('stock')).waiters.length)
         .toBeGreaterThanOrEqual(9);
       await sleep(heldMs);
       await grant.release();
@@ -142,12 +144,12 @@ describe.skipIf(!hasServers).concurrent.each(['PostgreSQL', 'Redis'])('locks on 
       while (isBusy) await call();
     };
     const traffic = [
-      ...times(18, (at) => repeat(() => busy.db.withLock(`slow/${at}`, () => sleep(5_000)))),
-      ...times(3, () => repeat(() => idle.db.locks.withLock('hot', () => sleep(300)))),
+      ...times(18, (at) => repeat(() => busy.holdfast.withLock(`slow/${at}`, () => sleep(5_000)))),
+      ...times(3, () => repeat(() => idle.holdfast.locks.withLock('hot', () => sleep(300)))),
     ];
     await sleep(3_000);
-    const call = busy.db
-      .withLock('hot', () => {}, { wait: '45s' })
+    const call = busy.holdfast
+      .withLock('hot', () => {}, { waitTimeout: '45s' })
       .finally(() => {
         isBusy = false;
       });
@@ -162,26 +164,28 @@ describe.skipIf(!hasServers).concurrent('a busy pool', () => {
     const traffic = times(50, async () => {
       while (isBusy) await busy.pool.query('select pg_sleep(0.5)');
     });
-    const call = busy.db
-      .withLock('stock', () => 'ran', { wait: '40s' })
+    const call = busy.holdfast
+      .withLock('stock', () => 'ran', { waitTimeout: '40s' })
       .finally(() => {
         isBusy = false;
       });
     context.expect((await Promise.all([call, ...traffic]))[0]).toBe('ran');
   });
 
-  test('fails a call at its `wait` or its signal, and leaves the lock free', async (context) => {
+  test('fails a call at its `waitTimeout` or its signal, and leaves the lock free', async (context) => {
     const { expect } = context;
     const { busy, idle } = await openTwo(context, 'Redis');
     const free = await EXHAUST['slow callbacks']!(busy);
     const outcomes = await Promise.allSettled([
-      busy.db.withLock('a', () => {}, { wait: '3s' }),
-      busy.db.withLock('b', () => {}, { signal: AbortSignal.timeout(3_000) }),
+      busy.holdfast.withLock('a', () => {}, { waitTimeout: '3s' }),
+      busy.holdfast.withLock('b', () => {}, { signal: AbortSignal.timeout(3_000) }),
     ]);
     await free();
     const reason = { code: 'deadline-exceeded', outcome: 'rejected' };
     expect(outcomes).toMatchObject([{ reason }, { reason }]);
-    expect(await idle.db.withLock(['a', 'b'], () => 'free', { wait: '5s' })).toBe('free');
+    expect(await idle.holdfast.withLock(['a', 'b'], () => 'free', { waitTimeout: '5s' })).toBe(
+      'free',
+    );
   });
 
   test.for([
@@ -198,14 +202,16 @@ describe.skipIf(!hasServers).concurrent('a busy pool', () => {
       const listeners = await Promise.all(times(held, () => pool.connect()));
       context.onTestFinished(() => void listeners.map((client) => client.release()));
       await listeners[0]!.query('listen changes');
-      const { db, logs } = when === 'after' ? first : await app.open({}, pool);
+      const { holdfast, logs } = when === 'after' ? first : await app.open({}, pool);
       let runs = 0;
       const book = async () => {
         runs++;
         await sleep(300);
         await pool.query('select 1');
       };
-      await Promise.all(times(12, (at) => db.withLock(`seats/${at}`, book, { timeLimit: '20s' })));
+      await Promise.all(
+        times(12, (at) => holdfast.withLock(`seats/${at}`, book, { holdTimeout: '20s' })),
+      );
       context.expect(runs).toBe(12);
       context.expect(logs.filter((text) => text.includes('`poolSize`')).length).toBeLessThan(2);
     },
@@ -217,14 +223,14 @@ describe.skipIf(!hasServers).concurrent('a busy pool', () => {
     const onConnect = () => sleep(++opened === 4 ? 2_000 : 0);
     const pool = openPool(app.url, { onConnect });
     context.onTestFinished(() => pool.end());
-    const { db, logs } = await app.open({}, pool);
+    const { holdfast, logs } = await app.open({}, pool);
     const isFreed = deferred<void>();
     const calls = [];
     // Callbacks that start one by one leave it to the check for a spare to open each new connection.
     for (let at = 0; at < 5; at++) {
       const isInside = deferred<void>();
       const stay = () => Promise.all([isInside.resolve(), isFreed.promise]);
-      calls.push(db.withLock(`seats/${at}`, stay));
+      calls.push(holdfast.withLock(`seats/${at}`, stay));
       await isInside.promise;
     }
     isFreed.resolve();
@@ -233,19 +239,21 @@ describe.skipIf(!hasServers).concurrent('a busy pool', () => {
   });
 
   test('keeps the spare connection free while a callback fans out into nested calls', async (context) => {
-    const { db, pool } = await (await startApp(context)).open();
+    const { holdfast, pool } = await (await startApp(context)).open();
     const update = () => sleep(1_500).then(() => pool.query('select 1'));
-    await db.withLock('import', () =>
-      Promise.all(times(12, (at) => db.withLock(`rows/${at}`, update, { timeLimit: '20s' }))),
+    await holdfast.withLock('import', () =>
+      Promise.all(
+        times(12, (at) => holdfast.withLock(`rows/${at}`, update, { holdTimeout: '20s' })),
+      ),
     );
   });
 
-  const fillAndNest = ({ db }: Replica, nested: (tx: pg.PoolClient) => Promise<unknown>) => {
+  const fillAndNest = ({ holdfast }: Replica, nested: (tx: pg.PoolClient) => Promise<unknown>) => {
     const waitUntilAllAreInside = barrier(9);
     const order = (at: number) =>
-      db.withLock(`orders/${at}`, async () => {
+      holdfast.withLock(`orders/${at}`, async () => {
         await waitUntilAllAreInside();
-        await db.withLock(`stock/${at}`, nested, { wait: '5m' });
+        await holdfast.withLock(`stock/${at}`, nested, { waitTimeout: '5m' });
       });
     return Promise.all(
       times(9, (at) =>

@@ -24,7 +24,7 @@ export type Message = { readonly computed: string } | { readonly log: string } |
 const { store, address, pages, stepMs, shape, isStandby }: Settings = JSON.parse(process.argv[2]!);
 const tell = (message: Message) => process.send!(message);
 const notes = await (await STORES[store]()).open(address);
-const db = await notes.guard({ log: (level, log) => level !== 'debug' && tell({ log }) });
+const holdfast = await notes.guard({ log: (level, log) => level !== 'debug' && tell({ log }) });
 
 /** Blocks like a computation, but takes the same time on a machine of any speed. */
 function compute(page: string): void {
@@ -36,7 +36,7 @@ if (isStandby) {
   tell('ready');
   await once(process, 'message');
 }
-db.defineJob(
+holdfast.defineJob(
   'render',
   async (_, job) => {
     if (shape === 'before returning') return await sleep(50).then(() => compute(`${job.id}/0`));

@@ -2,7 +2,7 @@
 import { setTimeout as sleep } from 'node:timers/promises';
 import { describe, test } from 'vitest';
 import { deferred } from '../../../packages/holdfast/src/base/deferred.ts';
-import { hasPostgres } from '../../support/postgres-engine.ts';
+import { hasPostgres } from '../../support/postgres-backend.ts';
 import { barrier, LIBRARIES, times, usePostgres } from './app.ts';
 
 const startApp = usePostgres();
@@ -11,13 +11,13 @@ const DEADLOCK = { code: 'deadlock' };
 describe.skipIf(!hasPostgres).concurrent.each(LIBRARIES)('behind %s', (library) => {
   test('nested calls get the spare connection when their callers fill the pool', async (context) => {
     const app = await startApp(context);
-    const { db } = await app.open();
+    const { holdfast } = await app.open();
     const wrap = app.wrapIn(library);
     const waitUntilAllAreInside = barrier(9);
     const order = (at: number) =>
-      db.withLock(`orders/${at}`, async () => {
+      holdfast.withLock(`orders/${at}`, async () => {
         await waitUntilAllAreInside();
-        return await wrap(() => db.withLock(`stock/${at}`, () => at, { wait: '20s' }));
+        return await wrap(() => holdfast.withLock(`stock/${at}`, () => at, { waitTimeout: '20s' }));
       });
     context.expect(await Promise.all(times(12, order))).toEqual(times(12, (at) => at));
   });
@@ -25,14 +25,18 @@ describe.skipIf(!hasPostgres).concurrent.each(LIBRARIES)('behind %s', (library) 
   test('a call that waits for its own holder warns, and fails after ten seconds', async (context) => {
     const { expect } = context;
     const app = await startApp(context);
-    const { db, logs } = await app.open();
+    const { holdfast, logs } = await app.open();
     const wrap = app.wrapIn(library);
     const startedAtMs = performance.now();
     const calls = [
-      db.withLock('a', () => wrap(() => db.withLock('a', () => {}))),
-      db.locks.withLock('b', () => wrap(() => db.locks.withLock('b', () => {}))),
-      db.withIdempotencyKey('c', () => wrap(() => db.withIdempotencyKey('c', () => {}))),
-      db.withLock('d', () => wrap(() => db.withIdempotencyKey('d', () => {}, { lock: 'd' }))),
+      holdfast.withLock('a', () => wrap(() => holdfast.withLock('a', () => {}))),
+      holdfast.locks.withLock('b', () => wrap(() => holdfast.locks.withLock('b', () => {}))),
+      holdfast.withIdempotencyKey('c', () =>
+        wrap(() => holdfast.withIdempotencyKey('c', () => {})),
+      ),
+      holdfast.withLock('d', () =>
+        wrap(() => holdfast.withIdempotencyKey('d', () => {}, { lock: 'd' })),
+      ),
     ].map((call) =>
       call.catch(({ code }) => ({
         code,
@@ -47,10 +51,10 @@ describe.skipIf(!hasPostgres).concurrent.each(LIBRARIES)('behind %s', (library) 
 
   test('an effect with `store` inside job.saveCheckpoint fails without calling the provider', async (context) => {
     const app = await startApp(context);
-    const { db } = await app.open();
+    const { holdfast } = await app.open();
     const wrap = app.wrapIn(library);
     let calls = 0;
-    const jobs = db.defineJob(
+    const jobs = holdfast.defineJob(
       'bill',
       (_, job) =>
         job.saveCheckpoint(1, () =>
@@ -58,18 +62,18 @@ describe.skipIf(!hasPostgres).concurrent.each(LIBRARIES)('behind %s', (library) 
         ),
       { retries: 0, initialCheckpoint: 0 },
     );
-    const run = jobs.enqueueAndWait(undefined, { id: 'a', wait: '40s' });
+    const run = jobs.enqueueAndWait(undefined, { id: 'a', waitTimeout: '40s' });
     await context.expect(run).rejects.toMatchObject({ code: 'job-failed', cause: DEADLOCK });
     context.expect(calls).toBe(0);
   });
 });
 
 describe.skipIf(!hasPostgres).concurrent('a task that the callback only started', () => {
-  test('keeps waiting past ten seconds if it sets `wait`', async (context) => {
-    const { db, logs } = await (await startApp(context)).open();
+  test('keeps waiting past ten seconds if it sets `waitTimeout`', async (context) => {
+    const { holdfast, logs } = await (await startApp(context)).open();
     let task: Promise<string> | undefined;
-    await db.withLock('a', async () => {
-      task = db.withLock('a', () => 'ran', { wait: '1m' });
+    await holdfast.withLock('a', async () => {
+      task = holdfast.withLock('a', () => 'ran', { waitTimeout: '1m' });
       await sleep(12_000);
     });
     context.expect(await task).toBe('ran');
@@ -77,14 +81,14 @@ describe.skipIf(!hasPostgres).concurrent('a task that the callback only started'
   });
 
   test('runs its job, and stores its effect, once the transaction has ended', async (context) => {
-    const { db } = await (await startApp(context)).open();
+    const { holdfast } = await (await startApp(context)).open();
     const events: string[] = [];
-    const jobs = db.defineJob('email', () => events.push('job'));
+    const jobs = holdfast.defineJob('email', () => events.push('job'));
     let tasks: Promise<unknown>[] = [];
-    await db.withLock('a', async () => {
+    await holdfast.withLock('a', async () => {
       tasks = [
         jobs.enqueueAndWait(undefined, { id: 'a' }),
-        db.effect('a', () => events.push('effect'), { payload: null, store() {} }),
+        holdfast.effect('a', () => events.push('effect'), { payload: null, store() {} }),
       ];
       await sleep(500);
       events.push('callback');
@@ -97,11 +101,11 @@ describe.skipIf(!hasPostgres).concurrent('a task that the callback only started'
 describe.skipIf(!hasPostgres).concurrent('behind fastq', () => {
   test("a request that runs in the holder's context still waits for the lock", async (context) => {
     const app = await startApp(context);
-    const { db } = await app.open();
+    const { holdfast } = await app.open();
     const queue = app.wrapIn('fastq', 1);
     const [isQueueBusy, isRequestQueued] = [deferred<void>(), deferred<void>()];
     const events: string[] = [];
-    const holder = db.withLock('a', async () => {
+    const holder = holdfast.withLock('a', async () => {
       await queue(() => {
         isQueueBusy.resolve();
         return isRequestQueued.promise;
@@ -110,7 +114,7 @@ describe.skipIf(!hasPostgres).concurrent('behind fastq', () => {
       events.push('holder');
     });
     await isQueueBusy.promise;
-    const request = queue(() => db.withLock('a', () => events.push('request')));
+    const request = queue(() => holdfast.withLock('a', () => events.push('request')));
     isRequestQueued.resolve();
     await Promise.all([holder, request]);
     context.expect(events).toEqual(['holder', 'request']);
@@ -118,7 +122,7 @@ describe.skipIf(!hasPostgres).concurrent('behind fastq', () => {
 
   test("nested calls in each other's contexts never overlap on a lock", async (context) => {
     const app = await startApp(context);
-    const { db } = await app.open();
+    const { holdfast } = await app.open();
     const queue = app.wrapIn('fastq', 2);
     const holders: number[] = [];
     let inside = 0;
@@ -129,7 +133,7 @@ describe.skipIf(!hasPostgres).concurrent('behind fastq', () => {
     };
     await Promise.all(
       times(6, (at) =>
-        db.withLock(`orders/${at}`, () => queue(() => db.withLock('stock', update))),
+        holdfast.withLock(`orders/${at}`, () => queue(() => holdfast.withLock('stock', update))),
       ),
     );
     context.expect(holders).toEqual(times(6, () => 1));

@@ -2,11 +2,11 @@
 import { describe, type TestContext, test } from 'vitest';
 import { diagnose } from '../../../packages/holdfast/src/operator/diagnosis/diagnose.ts';
 import { findStores } from '../../../packages/holdfast/src/operator/stores.ts';
-import { hasPostgres } from '../../support/postgres-engine.ts';
+import { hasPostgres } from '../../support/postgres-backend.ts';
 import { usePostgres } from './app.ts';
 
 const startApp = usePostgres();
-const PATIENTLY = { wait: '100s' } as const;
+const PATIENTLY = { waitTimeout: '100s' } as const;
 
 /** Makes the database reject matching updates of a job's row with this SQLSTATE. */
 async function rejectUpdates(context: TestContext, when: string, state: string) {
@@ -23,9 +23,9 @@ describe.skipIf(!hasPostgres).concurrent('a job', { timeout: 120_000 }, () => {
     { kind: 'a data error', state: '22P05', retries: 1 },
     { kind: 'an unknown error', state: 'P0001', retries: 0 },
   ])('fails if the database keeps rejecting its result with $kind', async (given, context) => {
-    const { db } = await rejectUpdates(context, `new.state = 'completed'`, given.state);
+    const { holdfast } = await rejectUpdates(context, `new.state = 'completed'`, given.state);
     let runs = 0;
-    const jobs = db.defineJob('report', () => ++runs, { retries: given.retries });
+    const jobs = holdfast.defineJob('report', () => ++runs, { retries: given.retries });
     await context
       .expect(jobs.enqueueAndWait(undefined, { id: 'a', ...PATIENTLY }))
       .rejects.toThrow("rejected the attempt's result");
@@ -33,9 +33,9 @@ describe.skipIf(!hasPostgres).concurrent('a job', { timeout: 120_000 }, () => {
   });
 
   test('fails if the database keeps rejecting the text of its error', async (context) => {
-    const { db } = await rejectUpdates(context, `new.error like '%’%'`, '22P05');
+    const { holdfast } = await rejectUpdates(context, `new.error like '%’%'`, '22P05');
     let runs = 0;
-    const jobs = db.defineJob('report', () => Promise.reject(new Error(`can’t ${++runs}`)), {
+    const jobs = holdfast.defineJob('report', () => Promise.reject(new Error(`can’t ${++runs}`)), {
       retries: 0,
     });
     await context
@@ -45,8 +45,8 @@ describe.skipIf(!hasPostgres).concurrent('a job', { timeout: 120_000 }, () => {
   });
 
   test('fails if an unknown error keeps its commit from starting', async (context) => {
-    const { db } = await rejectUpdates(context, 'new.commits > old.commits', 'P0001');
-    const jobs = db.defineJob('import', (_, job) => job.saveCheckpoint(1, () => {}), {
+    const { holdfast } = await rejectUpdates(context, 'new.commits > old.commits', 'P0001');
+    const jobs = holdfast.defineJob('import', (_, job) => job.saveCheckpoint(1, () => {}), {
       retries: 0,
       initialCheckpoint: 0,
     });
@@ -60,14 +60,14 @@ describe.skipIf(!hasPostgres).concurrent('a job', { timeout: 120_000 }, () => {
 
   test('shows up in the diagnosis while it waits for yet another retry', async (context) => {
     const { expect } = context;
-    const { db } = await (await startApp(context)).open();
+    const { holdfast } = await (await startApp(context)).open();
     const fail = () => Promise.reject(new Error('still broken'));
     // The default is 15 minutes. The jobs suite covers it, by moving the row's time.
-    await db
+    await holdfast
       .defineJob('sync', fail, { retries: Infinity, stalledAfter: '2s' })
       .enqueue(undefined, { id: 'a' });
     await expect
-      .poll(async () => (await diagnose(findStores(db))).findings, { timeout: 30_000 })
+      .poll(async () => (await diagnose(findStores(holdfast))).findings, { timeout: 30_000 })
       .toMatchObject([{ kind: 'stalled-job', error: 'Error: still broken' }]);
   });
 });

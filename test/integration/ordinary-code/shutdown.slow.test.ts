@@ -5,7 +5,7 @@
 import { describe, type TestContext, test } from 'vitest';
 import { deferred } from '../../../packages/holdfast/src/base/deferred.ts';
 import type { Job } from '../../../packages/holdfast/src/index.ts';
-import { hasPostgres } from '../../support/postgres-engine.ts';
+import { hasPostgres } from '../../support/postgres-backend.ts';
 import { LIBRARIES, type Replica, times, usePostgres, type Wrap } from './app.ts';
 
 const startApp = usePostgres();
@@ -43,7 +43,7 @@ class Mailer {
 
   async deploy(...replicas: Replica[]): Promise<void> {
     await this.#isSending.promise;
-    const closing = replicas.map(({ db }) => db.close(DRAIN));
+    const closing = replicas.map(({ holdfast }) => holdfast.close(DRAIN));
     this.#isDeploying.resolve();
     await Promise.all(closing);
   }
@@ -65,12 +65,12 @@ describe.skipIf(!hasPostgres).each([...LIBRARIES, 'fastq'] as const)('behind %s'
     'the next replica sends the emails that shutdown rejected, although the handler %s',
     async ([, end], context) => {
       const { app, old, next, mailer } = await setUp(context);
-      const define = ({ db }: Replica) =>
-        db.defineJob(
+      const define = ({ holdfast }: Replica) =>
+        holdfast.defineJob(
           'newsletter',
           async (_, job) => {
             if (job.checkpoint) return;
-            await mailer.sendAll(db, app.wrapIn(library, 1));
+            await mailer.sendAll(holdfast, app.wrapIn(library, 1));
             await end(job);
           },
           { initialCheckpoint: 0 },
@@ -85,12 +85,12 @@ describe.skipIf(!hasPostgres).each([...LIBRARIES, 'fastq'] as const)('behind %s'
 
   test('an atMostOnce job fails instead of being done or running again', async (context) => {
     const { app, old, next, mailer } = await setUp(context);
-    const send = () => mailer.sendAll(old.db, app.wrapIn(library, 1)).then(() => {});
-    await old.db
+    const send = () => mailer.sendAll(old.holdfast, app.wrapIn(library, 1)).then(() => {});
+    await old.holdfast
       .defineJob('newsletter', send, { atMostOnce: true })
       .enqueue(undefined, { id: 'a' });
     await mailer.deploy(old);
-    const job = await next.db.jobs.get('newsletter', 'a');
+    const job = await next.holdfast.jobs.get('newsletter', 'a');
     context.expect(job).toMatchObject({
       state: 'failed',
       attempts: 1,
@@ -100,10 +100,10 @@ describe.skipIf(!hasPostgres).each([...LIBRARIES, 'fastq'] as const)('behind %s'
 
   test("a job isn't done if it didn't await its effects", async (context) => {
     const app = await startApp(context);
-    const { db } = await app.open();
+    const { holdfast } = await app.open();
     const wrap = app.wrapIn(library, 2);
     const isCalling = deferred<void>();
-    const jobs = db.defineJob('newsletter', async (_, job) => {
+    const jobs = holdfast.defineJob('newsletter', async (_, job) => {
       for (const user of USERS)
         wrap(() => {
           isCalling.resolve();
@@ -121,10 +121,12 @@ describe.skipIf(!hasPostgres)('a job that swallows errors', () => {
   test("isn't done if another guard's shutdown rejected its emails", async (context) => {
     const { app, old, next, mailer } = await setUp(context);
     const other = await app.open();
-    const send = () => mailer.sendAll(other.db, app.wrapIn('p-limit', 1)).then(() => {});
-    await old.db.defineJob('newsletter', send).enqueue(undefined, { id: 'a' });
+    const send = () => mailer.sendAll(other.holdfast, app.wrapIn('p-limit', 1)).then(() => {});
+    await old.holdfast.defineJob('newsletter', send).enqueue(undefined, { id: 'a' });
     await mailer.deploy(old, other);
-    context.expect(await next.db.jobs.get('newsletter', 'a')).toMatchObject({ state: 'waiting' });
+    context
+      .expect(await next.holdfast.jobs.get('newsletter', 'a'))
+      .toMatchObject({ state: 'waiting' });
   });
 
   test("isn't done if fastq ran its emails in a request's context", async (context) => {
@@ -133,18 +135,20 @@ describe.skipIf(!hasPostgres)('a job that swallows errors', () => {
     const areQueued = deferred<void>();
     void queue(() => areQueued.promise);
     const send = async () => {
-      const sending = mailer.sendAll(old.db, queue);
+      const sending = mailer.sendAll(old.holdfast, queue);
       areQueued.resolve();
       await sending;
     };
-    await old.db.defineJob('newsletter', send).enqueue(undefined, { id: 'a' });
+    await old.holdfast.defineJob('newsletter', send).enqueue(undefined, { id: 'a' });
     await mailer.deploy(old);
-    context.expect(await next.db.jobs.get('newsletter', 'a')).toMatchObject({ state: 'waiting' });
+    context
+      .expect(await next.holdfast.jobs.get('newsletter', 'a'))
+      .toMatchObject({ state: 'waiting' });
   });
 
   test("sends all its emails if fastq runs them in a cancelled job's context", async (context) => {
     const app = await startApp(context);
-    const { db } = await app.open();
+    const { holdfast } = await app.open();
     const queue = app.wrapIn('fastq', 1);
     const [isQueueBusy, areQueued] = [deferred<void>(), deferred<void>()];
     const sent: string[] = [];
@@ -155,15 +159,15 @@ describe.skipIf(!hasPostgres)('a job that swallows errors', () => {
       });
       await new Promise(() => {});
     };
-    await db.defineJob('cancelled', blockQueue).enqueue(undefined, { id: 'a' });
+    await holdfast.defineJob('cancelled', blockQueue).enqueue(undefined, { id: 'a' });
     await isQueueBusy.promise;
-    await db.jobs.cancel('cancelled', 'a');
+    await holdfast.jobs.cancel('cancelled', 'a');
     const send = async () => {
-      const sending = USERS.map((id) => queue(() => db.effect(id, () => sent.push(id))));
+      const sending = USERS.map((id) => queue(() => holdfast.effect(id, () => sent.push(id))));
       areQueued.resolve();
       await Promise.allSettled(sending);
     };
-    await db.defineJob('newsletter', send).enqueueAndWait(undefined, { id: 'a' });
+    await holdfast.defineJob('newsletter', send).enqueueAndWait(undefined, { id: 'a' });
     context.expect(sent).toEqual(USERS);
   });
 });

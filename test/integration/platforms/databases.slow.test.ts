@@ -6,10 +6,10 @@ import pg from 'pg';
 import { describe, expect, onTestFinished, test } from 'vitest';
 import { loadProgram } from '../../../packages/holdfast/src/cli/program.ts';
 import { connect } from '../../../packages/holdfast/src/client/client.ts';
-import { guardMysql } from '../../../packages/holdfast/src/database/mysql/index.ts';
+import { createHoldfast as createMysqlHoldfast } from '../../../packages/holdfast/src/database/mysql/index.ts';
 import {
-  type DatabaseGuard,
-  guardPostgres,
+  createHoldfast as createPostgresHoldfast,
+  type Holdfast,
 } from '../../../packages/holdfast/src/database/postgres/index.ts';
 import { runCommand } from '../../support/commands.ts';
 import { installed } from '../../support/servers/daemon.ts';
@@ -23,17 +23,21 @@ function openPool(connectionString: string, options: pg.PoolConfig = {}): pg.Poo
   return pool;
 }
 
-async function expectToWork(db: DatabaseGuard<pg.PoolClient>): Promise<void> {
+async function expectToWork(holdfast: Holdfast<pg.PoolClient>): Promise<void> {
   const work = async (tx: pg.PoolClient) => (await tx.query('select 1 as one')).rows[0].one;
-  expect(await db.withLock('a', work)).toBe(1);
-  expect(await db.withIdempotencyKey('a', work)).toBe(1);
-  expect(await db.effect('a', async () => 1)).toBe(1);
+  expect(await holdfast.withLock('a', work)).toBe(1);
+  expect(await holdfast.withIdempotencyKey('a', work)).toBe(1);
+  expect(await holdfast.effect('a', async () => 1)).toBe(1);
   expect(
-    await db.defineJob('a', (_, job) => job.complete(work)).enqueueAndWait(undefined, { id: 'a' }),
+    await holdfast
+      .defineJob('a', (_, job) => job.complete(work))
+      .enqueueAndWait(undefined, { id: 'a' }),
   ).toBe(1);
-  const old = await db.locks.withLock('a', String);
-  await db.locks.withLock('a', (grant) => db.enter(grant, work));
-  await expect(db.enter(old, work, { lock: 'a' })).rejects.toMatchObject({ code: 'stale-token' });
+  const old = await holdfast.locks.withLock('a', String);
+  await holdfast.locks.withLock('a', (grant) => holdfast.withFence(grant, work));
+  await expect(holdfast.withFence(old, work, { lock: 'a' })).rejects.toMatchObject({
+    code: 'stale-token',
+  });
 }
 
 function expectRefusal(opening: Promise<unknown>, message: RegExp): Promise<void> {
@@ -47,7 +51,7 @@ describe.skipIf(!installed(...postgresCommands, 'pgbouncer'))('managed PostgreSQ
       test(`${name} is refused at the opening, and gets no tables`, async () => {
         await using imitation = await imitate(platform);
         await expectRefusal(connect(imitation.url), refusal);
-        await expectRefusal(guardPostgres(openPool(imitation.url)), refusal);
+        await expectRefusal(createPostgresHoldfast(openPool(imitation.url)), refusal);
         const schemas = "select count(*) from pg_namespace where nspname like 'holdfast%'";
         expect((await imitation.server.psql(schemas)).stdout).toBe('0');
       });
@@ -55,20 +59,23 @@ describe.skipIf(!installed(...postgresCommands, 'pgbouncer'))('managed PostgreSQ
       test(`${name} needs no option`, async () => {
         await using imitation = await imitate(platform);
         await (await connect(imitation.url)).close();
-        await using db = await guardPostgres(openPool(imitation.url));
-        await expectToWork(db);
+        await using holdfast = await createPostgresHoldfast(openPool(imitation.url));
+        await expectToWork(holdfast);
       });
   }
 
   test('with fsync off, each call names the option that it takes', async () => {
     await using imitation = await imitate(POSTGRES_PLATFORMS['fsync off']!);
     const pool = openPool(imitation.url);
-    await expectRefusal(guardPostgres(pool, { locks: 'memory:' }), /pass { allowUnsafe: true }/);
-    await using db = await guardPostgres(pool, { allowUnsafe: true });
-    await expectToWork(db);
-    await expectRefusal(connect(pool), /pass { engine: { allowUnsafe: true } }/);
-    await (await connect(pool, { engine: { allowUnsafe: true } })).close();
-    await (await guardPostgres(pool, { allowUnsafe: true, locks: imitation.url })).close();
+    await expectRefusal(
+      createPostgresHoldfast(pool, { locks: 'memory:' }),
+      /pass { allowUnsafe: true }/,
+    );
+    await using holdfast = await createPostgresHoldfast(pool, { allowUnsafe: true });
+    await expectToWork(holdfast);
+    await expectRefusal(connect(pool), /pass { backend: { allowUnsafe: true } }/);
+    await (await connect(pool, { backend: { allowUnsafe: true } })).close();
+    await (await createPostgresHoldfast(pool, { allowUnsafe: true, locks: imitation.url })).close();
     const args = ['doctor', '--url', `${imitation.url}?allowUnsafe=true`];
     await (await connect(args[2])).close();
     expect((await runCommand(await loadProgram(['doctor']), args)).out).toContain('turn fsync on');
@@ -77,7 +84,7 @@ describe.skipIf(!installed(...postgresCommands, 'pgbouncer'))('managed PostgreSQ
   test('Neon is refused if commits do not wait for its storage', async () => {
     await using neon = await imitate(POSTGRES_PLATFORMS.Neon!);
     await neon.server.psql('alter role app set synchronous_commit = local');
-    await expectRefusal(guardPostgres(openPool(neon.url)), /synchronous_commit/);
+    await expectRefusal(createPostgresHoldfast(openPool(neon.url)), /synchronous_commit/);
   });
 
   test.each([
@@ -86,9 +93,9 @@ describe.skipIf(!installed(...postgresCommands, 'pgbouncer'))('managed PostgreSQ
   ])('on Neon, %s', async (_, timeline, isSame) => {
     await using neon = await imitate(POSTGRES_PLATFORMS.Neon!);
     const readHistory = async () => {
-      await using db = await guardPostgres(openPool(neon.url));
-      await db.withLock('a', (tx) => tx.query('select 1'));
-      return (await db.locks.engine.status()).history;
+      await using holdfast = await createPostgresHoldfast(openPool(neon.url));
+      await holdfast.withLock('a', (tx) => tx.query('select 1'));
+      return (await holdfast.locks.backend.status()).history;
     };
     const before = await readHistory();
     await neon.server.psql(`alter database postgres set neon.timeline_id = '${timeline}'`);
@@ -112,11 +119,17 @@ test('PGlite can be guarded, but keeps no locks', PGLITE, async () => {
     max: 1,
   });
   try {
-    await expectRefusal(guardPostgres(pool, { allowUnsafe: true }), /PGlite.*locks: 'memory:'/);
+    await expectRefusal(
+      createPostgresHoldfast(pool, { allowUnsafe: true }),
+      /PGlite.*locks: 'memory:'/,
+    );
     await expectRefusal(connect(pool), /PGlite/);
-    await expectRefusal(guardPostgres(lite as never), /PGlite.*socket server/);
-    await using db = await guardPostgres(pool, { locks: 'memory:', allowUnsafe: true });
-    await expectToWork(db);
+    await expectRefusal(createPostgresHoldfast(lite as never), /PGlite.*socket server/);
+    await using holdfast = await createPostgresHoldfast(pool, {
+      locks: 'memory:',
+      allowUnsafe: true,
+    });
+    await expectToWork(holdfast);
   } finally {
     await pool.end();
     await server.stop();
@@ -129,5 +142,5 @@ test.skipIf(!installed('mariadbd')).each([
 ])('a MySQL of the version %s is refused by name', async (version, refusal) => {
   await using server = await startMysql('MariaDB', [`--version=${version}`]);
   const pool = mysql.createPool(server.url);
-  await expectRefusal(guardMysql(pool), refusal).finally(() => pool.end());
+  await expectRefusal(createMysqlHoldfast(pool), refusal).finally(() => pool.end());
 });

@@ -20,18 +20,18 @@ import {
   vi,
 } from 'vitest';
 import { deferred } from '../../../packages/holdfast/src/base/deferred.ts';
-import { type Client, connect } from '../../../packages/holdfast/src/client/client.ts';
+import { connect, type LockClient } from '../../../packages/holdfast/src/client/client.ts';
 import { CLEANUP_MS_MAX, isServerless } from '../../../packages/holdfast/src/client/serverless.ts';
 import {
-  guardPostgres,
-  type PostgresGuardOptions,
+  createHoldfast,
+  type PostgresHoldfastOptions,
 } from '../../../packages/holdfast/src/database/postgres/index.ts';
 import Redlock from '../../../packages/holdfast/src/integrations/redlock/index.ts';
 import {
   delay,
-  faultyEngine,
+  faultyBackend,
   onMethod,
-  openMemoryEngine,
+  openMemoryBackend,
 } from '../../../packages/holdfast/src/testing/index.ts';
 import { locate } from '../../../scripts/packages.mjs';
 import { installed } from '../../support/servers/daemon.ts';
@@ -78,31 +78,33 @@ test('what needs a running process or one machine is refused', async () => {
   );
   await expect(connect('./never-created')).rejects.toMatchObject(UNSUPPORTED);
   await using locks = await connect('memory:');
-  expect(() => locks.schedule('a', '0 2 * * *', () => {})).toThrow('use db.withIdempotencyKey');
+  expect(() => locks.schedule('a', '0 2 * * *', () => {})).toThrow(
+    'use holdfast.withIdempotencyKey',
+  );
   expect(() => locks.spread('a', ['b'], () => {})).toThrow('serverless');
 });
 
 test.each(['wait', 'work'])(
   'a call that is cancelled in its %s awaits a slow release',
   async (phase) => {
-    await using engine = faultyEngine(openMemoryEngine());
-    await using locks = await connect(engine);
+    await using backend = faultyBackend(openMemoryBackend());
+    await using locks = await connect(backend);
     const others = phase === 'wait' ? [(await locks.acquire('a')).token] : [];
     const stop = new AbortController();
     const cancel = (): void => {
-      engine.inject(onMethod('apply', delay(300)));
+      backend.inject(onMethod('apply', delay(300)));
       stop.abort();
     };
     await Promise.allSettled([
       locks.withLock('a', cancel, { signal: stop.signal, onWait: cancel }),
     ]);
-    const { items } = await engine.queues({ exactly: ['a'] });
+    const { items } = await backend.queues({ exactly: ['a'] });
     const claims = items.flatMap(({ holders, waiters }) => [...holders, ...waiters]);
     expect(claims.map(({ token }) => token)).toEqual(others);
   },
 );
 
-const CALLS: Readonly<Record<string, (locks: Client) => Promise<unknown>>> = {
+const CALLS: Readonly<Record<string, (locks: LockClient) => Promise<unknown>>> = {
   connect: async () => {},
   run: (locks) => locks.withLock('a', () => {}),
   'a run that listens for notices': (locks) => locks.withLock('a', () => pause(300)),
@@ -204,24 +206,24 @@ describe.skipIf(!installed(...postgresCommands))('db in a function', () => {
   afterAll(() => server.stop());
   const work = (tx: pg.PoolClient) => tx.query('select 1').then(() => 1);
 
-  async function open(options: PostgresGuardOptions = {}) {
+  async function open(options: PostgresHoldfastOptions = {}) {
     const pool = new pg.Pool({ connectionString: server.url }).on('error', () => {});
     const log = vi.fn();
-    const db = await guardPostgres(pool, { log, namespace: `${randomUUID()}/`, ...options });
-    onTestFinished(() => db.close().then(() => pool.end()));
+    const holdfast = await createHoldfast(pool, { log, namespace: `${randomUUID()}/`, ...options });
+    onTestFinished(() => holdfast.close().then(() => pool.end()));
     const expectOnlyPool = () =>
       expectWhileFrozen(() => SERVERS.PostgreSQL.countConnections(server.url), pool.totalCount);
-    return { db, pool, log, expectOnlyPool };
+    return { holdfast, pool, log, expectOnlyPool };
   }
 
   test('leaves only idle connections of the pool, also when a sweep is due', async () => {
-    // Without `forgetAfter`, no marks are swept.
-    const { db, pool, expectOnlyPool } = await open({ forgetAfter: '1h' });
+    // Without `markRetention`, no marks are swept.
+    const { holdfast, pool, expectOnlyPool } = await open({ markRetention: '1h' });
     for (const call of [
-      () => db.withLock('a', work),
-      () => db.withLock('a', work, { ttl: '20s' }),
-      () => db.withIdempotencyKey('a', work),
-      () => db.effect('a', async () => 1),
+      () => holdfast.withLock('a', work),
+      () => holdfast.withLock('a', work, { ttl: '20s' }),
+      () => holdfast.withIdempotencyKey('a', work),
+      () => holdfast.effect('a', async () => 1),
     ]) {
       await call();
       expect([pool.idleCount, pool.waitingCount]).toEqual([pool.totalCount, 0]);
@@ -233,11 +235,11 @@ describe.skipIf(!installed(...postgresCommands))('db in a function', () => {
     ['takes no job of others', undefined, ['own']],
     ['control: a server takes them', false, ['other', 'own']],
   ])('%s', async (_, serverless, expected) => {
-    const { db, log } = await open({ serverless });
+    const { holdfast, log } = await open({ serverless });
     const ids: string[] = [];
-    await db.defineJob('a').enqueue(undefined, { id: 'other' });
+    await holdfast.defineJob('a').enqueue(undefined, { id: 'other' });
     // The job outlasts a poll.
-    const jobs = db.defineJob('a', (_, job) => pause(1_500, ids.push(job.id)));
+    const jobs = holdfast.defineJob('a', (_, job) => pause(1_500, ids.push(job.id)));
     await jobs.enqueueAndWait(undefined, { id: 'own' });
     await expect.poll(() => ids.sort(), { timeout: NOTICE_MS_MAX }).toEqual(expected);
     expect(log.mock.calls.join().includes('{ worker: false }')).toBe(serverless !== false);
@@ -246,32 +248,32 @@ describe.skipIf(!installed(...postgresCommands))('db in a function', () => {
   test.each(['alone', 'in a job'])(
     'a cancelled effect saves its answer first: %s',
     async (where) => {
-      const { db } = await open();
+      const { holdfast } = await open();
       const stop = new AbortController();
       const { signal } = stop;
       const call = (): Promise<number> => {
         stop.abort();
         return pause(300, 7);
       };
-      const jobs = db.defineJob('a', (_, job) => job.effect('pay', call));
+      const jobs = holdfast.defineJob('a', (_, job) => job.effect('pay', call));
       const paying =
         where === 'alone'
-          ? db.effect('pay', call, { signal })
+          ? holdfast.effect('pay', call, { signal })
           : jobs.enqueueAndWait(undefined, { id: 'a', signal });
       await expect(paying).rejects.toMatchObject({ code: 'cancelled' });
-      expect(await db.effects.get('pay')).toMatchObject({ state: 'completed' });
+      expect(await holdfast.effects.get('pay')).toMatchObject({ state: 'completed' });
     },
   );
 
   test('a job that fails beside its running effect saves the answer first', async () => {
-    const { db } = await open();
+    const { holdfast } = await open();
     const failure = deferred<never>();
     const call = (): Promise<number> => {
       failure.reject(new Error('own'));
       return pause(300, 7);
     };
     // With retries, `run` would go on to the next attempt.
-    const jobs = db.defineJob(
+    const jobs = holdfast.defineJob(
       'a',
       (_, job) => Promise.all([job.effect('pay', call), failure.promise]),
       {
@@ -281,13 +283,13 @@ describe.skipIf(!installed(...postgresCommands))('db in a function', () => {
     await expect(jobs.enqueueAndWait(undefined, { id: 'a' })).rejects.toMatchObject({
       code: 'job-failed',
     });
-    expect(await db.effects.get('pay')).toMatchObject({ state: 'completed' });
+    expect(await holdfast.effects.get('pay')).toMatchObject({ state: 'completed' });
   });
 
   test('awaits the whole of a job with atMostOnce', async () => {
-    const { db } = await open();
+    const { holdfast } = await open();
     const stop = new AbortController();
-    const jobs = db.defineJob(
+    const jobs = holdfast.defineJob(
       'a',
       () =>
         pause(100)
@@ -302,15 +304,17 @@ describe.skipIf(!installed(...postgresCommands))('db in a function', () => {
   });
 
   test('refuses a worker and a schedule', async () => {
-    const { db } = await open();
-    expect(() => db.defineJob('a', () => {}, { worker: true })).toThrow('worker: false');
-    expect(() => db.schedule('b', '0 2 * * *', work)).toThrow('use db.withIdempotencyKey');
+    const { holdfast } = await open();
+    expect(() => holdfast.defineJob('a', () => {}, { worker: true })).toThrow('worker: false');
+    expect(() => holdfast.schedule('b', '0 2 * * *', work)).toThrow(
+      'use holdfast.withIdempotencyKey',
+    );
   });
 
   test('hands its job over when the last caller has given up', async () => {
-    const { db } = await open();
+    const { holdfast } = await open();
     const hasCommitted = deferred<AbortSignal>();
-    const jobs = db.defineJob(
+    const jobs = holdfast.defineJob(
       'a',
       async (_, job) => {
         if (job.checkpoint) return job.checkpoint;
@@ -323,7 +327,7 @@ describe.skipIf(!installed(...postgresCommands))('db in a function', () => {
     const stop = new AbortController();
     const running = jobs.enqueueAndWait(undefined, { id: 'a', signal: stop.signal });
     const signal = await hasCommitted.promise;
-    await expect(jobs.enqueueAndWait(undefined, { id: 'a', wait: 300 })).rejects.toThrow();
+    await expect(jobs.enqueueAndWait(undefined, { id: 'a', waitTimeout: 300 })).rejects.toThrow();
     expect(signal.aborted).toBe(false);
     stop.abort();
     await expect(running).rejects.toMatchObject({ code: 'cancelled' });

@@ -2,28 +2,28 @@
 import { mkdtempSync, rmSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
+import { DirectoryBackend } from '../../../packages/holdfast/src/backend/directory/backend.ts';
 import type { ManualClock } from '../../../packages/holdfast/src/base/clock.ts';
-import { DirectoryEngine } from '../../../packages/holdfast/src/engine/directory/engine.ts';
-import type { EngineFixture } from '../../../packages/holdfast/src/testing/engine/fixture.ts';
+import type { BackendFixture } from '../../../packages/holdfast/src/testing/backend/fixture.ts';
 
 const QUOTA_BYTES = 2 ** 24;
 
-/** `role` is that of the engine under test. */
+/** `role` is that of the backend under test. */
 export async function openDirectory(
   role: 'owner' | 'guest',
   clock?: ManualClock,
-): Promise<EngineFixture> {
+): Promise<BackendFixture> {
   const path = mkdtempSync(join(tmpdir(), 'holdfast-conformance-'));
-  const open = () => DirectoryEngine.open(path, { clock, quotaBytes: QUOTA_BYTES });
+  const open = () => DirectoryBackend.open(path, { clock, quotaBytes: QUOTA_BYTES });
   const [owner, guest] = [await open(), await open()];
-  const [engine, other] = role === 'owner' ? [owner, guest] : [guest, owner];
+  const [backend, other] = role === 'owner' ? [owner, guest] : [guest, owner];
   const dispose = async (): Promise<void> => {
     await guest.close();
     await owner.close();
     rmSync(path, { recursive: true });
   };
   return {
-    engine,
+    backend,
     other,
     clock,
     namespace: 'suite/',
@@ -33,13 +33,13 @@ export async function openDirectory(
   };
 }
 
-async function fill(engine: DirectoryEngine): Promise<void> {
+async function fill(backend: DirectoryBackend): Promise<void> {
   const by = { holder: 'filler', host: 'here', pid: 1 };
-  const { id: session } = await engine.open({ ttlMs: 60_000, life: 'process', by, namespace: '' });
+  const { id: session } = await backend.open({ ttlMs: 60_000, life: 'process', by, namespace: '' });
   const value = 'x'.repeat(1e6);
   for (let number = 1; number <= Math.ceil(QUOTA_BYTES / value.length); number++) {
     const changes = [{ key: `filler/${number}`, value }];
-    await engine.apply({
+    await backend.apply({
       session,
       number,
       operations: [{ type: 'write', expect: [], holds: [], changes }],

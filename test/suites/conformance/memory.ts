@@ -1,14 +1,22 @@
 /** The fixture of the conformance suite for `memory:`. */
-import { ManualClock } from '../../../packages/holdfast/src/base/clock.ts';
-import { MemoryTables, openOnTables } from '../../../packages/holdfast/src/engine/memory.ts';
-import type { EngineFixture } from '../../../packages/holdfast/src/testing/engine/fixture.ts';
 
-export async function openMemory(): Promise<EngineFixture> {
+import { MemoryTables, openOnTables } from '../../../packages/holdfast/src/backend/memory.ts';
+import { ManualClock } from '../../../packages/holdfast/src/base/clock.ts';
+import type { BackendFixture } from '../../../packages/holdfast/src/testing/backend/fixture.ts';
+
+export async function openMemory(): Promise<BackendFixture> {
   const clock = new ManualClock();
   const tables = new MemoryTables();
-  const engine = openOnTables(tables, { clock });
+  const backend = openOnTables(tables, { clock });
   const fill = (): void => {
     tables.isFull = true;
   };
-  return { engine, clock, namespace: 'suite/', ttlMs: 1_000, fill, dispose: () => engine.close() };
+  return {
+    backend,
+    clock,
+    namespace: 'suite/',
+    ttlMs: 1_000,
+    fill,
+    dispose: () => backend.close(),
+  };
 }

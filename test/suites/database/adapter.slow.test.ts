@@ -1,9 +1,9 @@
 import type pg from 'pg';
 import { describe } from 'vitest';
-import { guardDatabase } from '../../../packages/holdfast/src/database/adapter/guard.ts';
+import { createHoldfast } from '../../../packages/holdfast/src/database/adapter/guard.ts';
 import { pgAdapter, type Sql } from '../../support/guards/databases.ts';
 import { ORMS } from '../../support/orms/clients.ts';
-import { hasPostgres } from '../../support/postgres-engine.ts';
+import { hasPostgres } from '../../support/postgres-backend.ts';
 import type { OpenClient } from './pair.ts';
 import { runSuite } from './run.ts';
 import { startPostgresShop, toClient } from './sql.ts';
@@ -15,11 +15,11 @@ const openAdapter: OpenClient = async (url, poolSize) => {
   const adapter = { ...pgAdapter(pool), adopt: async (tx: unknown) => tx as Sql };
   return {
     ...(await toClient(() => orm)(url, poolSize)),
-    guard: (options) => guardDatabase(adapter, options),
+    guard: (options) => createHoldfast(adapter, options),
   };
 };
 
-describe.skipIf(!hasPostgres)('guardDatabase', () => {
+describe.skipIf(!hasPostgres)('createHoldfast', () => {
   const start = async () => ({ ...(await startPostgresShop()), openDriver: openAdapter });
   runSuite('an adapter', start, { 'an adapter for pg': openAdapter });
 });

@@ -2,7 +2,7 @@
 import assert from 'node:assert/strict';
 import { type ClientSession, MongoClient } from 'mongodb';
 import { Mongoose } from 'mongoose';
-import { guardMongo } from '../../../packages/holdfast/src/database/mongodb/index.ts';
+import { createHoldfast } from '../../../packages/holdfast/src/database/mongodb/index.ts';
 import { startMongo } from '../../support/servers/mongodb.ts';
 import type { DatabaseClient, OpenClient, Server } from './pair.ts';
 
@@ -23,7 +23,7 @@ const openDriver: OpenClient = async (url, maxPoolSize) => {
   const on = (tx: unknown) => ({ session: tx as ClientSession });
   return {
     ...COMMON,
-    guard: (options) => guardMongo(db, options),
+    guard: (options) => createHoldfast(db, options),
     sell: (tx, sale) => db.collection('sales').insertOne({ ...sale, n: ++sales }, on(tx)),
     countSales: (tx, seat) => db.collection('sales').countDocuments({ seat }, on(tx)),
     raise: (tx, name) => db.collection('counters').updateOne({ name }, RAISE, on(tx)),
@@ -46,7 +46,7 @@ function mongooseClient(hasStorage: boolean): OpenClient {
     const on = (tx: unknown) => (hasStorage ? {} : { session: tx as never });
     return {
       ...COMMON,
-      guard: (options) => guardMongo(mongoose, options),
+      guard: (options) => createHoldfast(mongoose, options),
       sell: (tx, sale) => new Sale({ ...sale, n: ++sales }).save(on(tx)),
       countSales: async (tx, seat) => await Sale.countDocuments({ seat }, on(tx)),
       raise: async (tx, name) => await Counter.updateOne({ name }, RAISE, on(tx)),

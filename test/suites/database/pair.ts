@@ -1,5 +1,5 @@
 /** What the suite needs of a database and of each of its clients. All of them have sales and counters. */
-import type { DatabaseGuard, DatabaseGuardOptions } from '../../../packages/holdfast/src/index.ts';
+import type { Holdfast, HoldfastOptions } from '../../../packages/holdfast/src/index.ts';
 import type { Sale } from '../../support/orms/libraries.ts';
 
 /** What a case can need, and the databases or clients that lack it. Each is a row of "Where databases differ" in docs/reference/databases.md. */
@@ -20,7 +20,7 @@ export type DatabaseName = 'PostgreSQL' | 'MySQL' | 'MongoDB' | 'SQLite' | 'an a
 
 /** The operations return promises, except on SQLite. Those of a library for implicit transactions ignore `tx`. */
 export interface DatabaseClient {
-  guard(options: DatabaseGuardOptions): Promise<DatabaseGuard<unknown>>;
+  guard(options: HoldfastOptions): Promise<Holdfast<unknown>>;
   sell(tx: unknown, sale: Sale): unknown;
   countSales(tx: unknown, seat: string): Promise<number>;
   /** Raises a counter, and so locks its row. */
@@ -41,7 +41,7 @@ export type OpenClient = (url: string, poolSize: number) => Promise<DatabaseClie
 
 export interface Server {
   readonly url: string;
-  /** The URL of the engine. Default: a directory. */
+  /** The URL of the backend. Default: a directory. */
   readonly locks?: string | undefined;
   /** Opens the plain driver. */
   readonly openDriver: OpenClient;

@@ -1,6 +1,6 @@
 import { describe } from 'vitest';
 import { ORMS } from '../../support/orms/clients.ts';
-import { hasPostgres } from '../../support/postgres-engine.ts';
+import { hasPostgres } from '../../support/postgres-backend.ts';
 import { runSuite } from './run.ts';
 import { startPostgresShop, toClients } from './sql.ts';
 
@@ -8,7 +8,7 @@ describe.skipIf(!hasPostgres)('PostgreSQL', () => {
   runSuite('PostgreSQL', startPostgresShop, toClients(ORMS));
 });
 
-describe.skipIf(!hasPostgres)('PostgreSQL with locks in another engine', () => {
+describe.skipIf(!hasPostgres)('PostgreSQL with locks in another backend', () => {
   const start = async () => ({ ...(await startPostgresShop()), locks: undefined });
   runSuite('PostgreSQL', start, toClients({ pg: ORMS.pg! }));
 });

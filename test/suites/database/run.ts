@@ -3,7 +3,7 @@
 import assert from 'node:assert/strict';
 import { rmSync } from 'node:fs';
 import { afterAll, beforeAll, describe, test } from 'vitest';
-import { type Client, connect } from '../../../packages/holdfast/src/index.ts';
+import { connect, type LockClient } from '../../../packages/holdfast/src/index.ts';
 import { freshDirectory } from '../../support/servers/daemon.ts';
 import { GRANT_CASES } from './cases/grants.ts';
 import { HANDLE_CASES } from './cases/handle.ts';
@@ -38,15 +38,15 @@ const CASES = [
 ].flat();
 
 interface Process {
-  readonly locks: Client;
+  readonly locks: LockClient;
   readonly client: DatabaseClient;
-  readonly db: Guard;
+  readonly holdfast: Guard;
 }
 
 interface World {
   readonly server: Server;
   readonly locksUrl: string;
-  readonly locks: Client;
+  readonly locks: LockClient;
   readonly other: Process;
 }
 
@@ -70,8 +70,8 @@ export function runSuite(
       await connect(locksUrl, { log: nothing }),
     ];
     const client = await server.openDriver(server.url, 10);
-    const other = { locks: second, client, db: await client.guard({ locks: second }) };
-    cleanUps.push(...[locks, second, client, other.db].map((part) => () => part.close()));
+    const other = { locks: second, client, holdfast: await client.guard({ locks: second }) };
+    cleanUps.push(...[locks, second, client, other.holdfast].map((part) => () => part.close()));
     world = { server, locksUrl, locks, other };
   }, 600_000);
   afterAll(async () => {
@@ -87,8 +87,8 @@ export function runSuite(
     beforeAll(async () => {
       const { locks, server } = world;
       const client = await open(server.url, POOL_SIZE);
-      own = { locks, client, db: await client.guard({ locks }) };
-      return () => own.db.close().then(client.close);
+      own = { locks, client, holdfast: await client.guard({ locks }) };
+      return () => own.holdfast.close().then(client.close);
     });
     for (const one of CASES.filter(({ needs }) => !needs.some(lacks)))
       test(one.name, { concurrent: false }, () => runCase(one, world, { ...own, ...traits }));

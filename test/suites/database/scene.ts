@@ -2,24 +2,24 @@
 import assert from 'node:assert/strict';
 import { deferred } from '../../../packages/holdfast/src/base/deferred.ts';
 import type {
-  Client,
-  DatabaseGuard,
-  DatabaseGuardOptions,
+  Holdfast,
+  HoldfastOptions,
+  LockClient,
 } from '../../../packages/holdfast/src/index.ts';
 import { eventually } from '../../support/waiting.ts';
 import type { DatabaseClient, Feature, Server } from './pair.ts';
 
-export type Guard = DatabaseGuard<unknown>;
+export type Guard = Holdfast<unknown>;
 
 export interface Scene {
   /** A guard with default options, on a pool of `POOL_SIZE`. */
-  readonly db: Guard;
-  readonly locks: Client;
+  readonly holdfast: Guard;
+  readonly locks: LockClient;
   readonly client: DatabaseClient;
   readonly tracksChanges: boolean;
   readonly canJoin: boolean;
   readonly server: Server;
-  /** The URL of the engine. */
+  /** The URL of the backend. */
   readonly locksUrl: string;
   /** Names of locks, in sorted order. `a` is also the name of the seat. */
   readonly a: string;
@@ -29,10 +29,10 @@ export interface Scene {
   selling(customer: string): (tx: unknown) => unknown;
   sell(tx: unknown, customer: string): unknown;
   expectSales(...customers: string[]): Promise<void>;
-  /** Another process: it shares neither pool nor client with `db`. */
-  readonly other: Pick<Scene, 'db' | 'locks' | 'selling'>;
+  /** Another process: it shares neither pool nor client with `holdfast`. */
+  readonly other: Pick<Scene, 'holdfast' | 'locks' | 'selling'>;
   /** Opens a further guard on the same client, until the case ends. */
-  open(options: DatabaseGuardOptions): Promise<Guard>;
+  open(options: HoldfastOptions): Promise<Guard>;
 }
 
 export interface Case {
@@ -46,7 +46,7 @@ export const POOL_SIZE = 4;
 export const FAILURE = new Error('the work has failed');
 export const YEARLY = '0 0 1 1 *';
 /** Long enough for a slow machine, and shorter than `sleep` and than the limits of the servers. */
-export const SOON = { wait: '30s' } as const;
+export const SOON = { waitTimeout: '30s' } as const;
 
 export function nothing(): void {}
 
@@ -58,11 +58,11 @@ export function fails(call: Promise<unknown>, code: string, outcome = 'rejected'
   return assert.rejects(call, { code, outcome });
 }
 
-export async function isFree(locks: Client, name: string): Promise<boolean> {
+export async function isFree(locks: LockClient, name: string): Promise<boolean> {
   return (await locks.inspect(name)).holders.length === 0;
 }
 
-export async function waitForQueue(locks: Client, name: string, length: number): Promise<void> {
+export async function waitForQueue(locks: LockClient, name: string, length: number): Promise<void> {
   const isLongEnough = async () => (await locks.inspect(name)).waiters.length >= length;
   await eventually(isLongEnough, `${length} waiters`);
 }

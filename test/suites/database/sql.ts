@@ -1,7 +1,7 @@
 /** PostgreSQL and MySQL for the suite, with default settings and a user who owns one database and nothing else. */
 import { createConnection, createPool, type RowDataPacket } from 'mysql2/promise';
-import { guardMysql } from '../../../packages/holdfast/src/database/mysql/index.ts';
-import { guardPostgres } from '../../../packages/holdfast/src/database/postgres/index.ts';
+import { createHoldfast as createMysqlHoldfast } from '../../../packages/holdfast/src/database/mysql/index.ts';
+import { createHoldfast as createPostgresHoldfast } from '../../../packages/holdfast/src/database/postgres/index.ts';
 import { ORMS } from '../../support/orms/clients.ts';
 import { asRole, customersOf, openPool } from '../../support/orms/database.ts';
 import type { Library } from '../../support/orms/libraries.ts';
@@ -39,7 +39,9 @@ export function toClient(open: OpenLibrary): OpenClient {
     return {
       guard(given) {
         const [client, options] = [orm.client as never, { ...orm.options, ...given, poolSize }];
-        return isMysql ? guardMysql(client, options) : guardPostgres(client, options);
+        return isMysql
+          ? createMysqlHoldfast(client, options)
+          : createPostgresHoldfast(client, options);
       },
       sell: orm.sell,
       countSales: async (tx, seat) => (await orm.find(tx, seat)).length,

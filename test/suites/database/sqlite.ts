@@ -3,8 +3,8 @@ import assert from 'node:assert/strict';
 import { rmSync } from 'node:fs';
 import { join } from 'node:path';
 import Database from 'better-sqlite3';
-import { guardSqlite } from '../../../packages/holdfast/src/database/sqlite/index.ts';
-import type { DatabaseGuard } from '../../../packages/holdfast/src/index.ts';
+import { createHoldfast } from '../../../packages/holdfast/src/database/sqlite/index.ts';
+import type { Holdfast } from '../../../packages/holdfast/src/index.ts';
 import type { Sale } from '../../support/orms/libraries.ts';
 import { freshDirectory } from '../../support/servers/daemon.ts';
 import { buildBetterSqlite } from '../../support/stores/better-sqlite3.ts';
@@ -25,7 +25,7 @@ export function sqliteClient(load: Load = loadBetterSqlite): OpenClient {
     const connect = await load();
     return {
       guard: async (options) =>
-        (await guardSqlite(() => connect(path), options)) as DatabaseGuard<Database.Database>,
+        (await createHoldfast(() => connect(path), options)) as Holdfast<Database.Database>,
       sell: (tx, { seat, customer }) =>
         (tx as Database.Database).prepare('insert into sales values (?, ?)').run(seat, customer),
       async transact(work) {

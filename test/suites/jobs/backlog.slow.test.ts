@@ -14,7 +14,7 @@ import type { JobChange } from '../../../packages/holdfast/src/jobs/job-rows.ts'
 import { insert, type Statement } from '../../../packages/holdfast/src/jobs/store/statements.ts';
 import { BATCH_ROWS, inBatches } from '../../../packages/holdfast/src/jobs/store/tables.ts';
 import { openPool } from '../../support/orms/database.ts';
-import { hasPostgres } from '../../support/postgres-engine.ts';
+import { hasPostgres } from '../../support/postgres-backend.ts';
 import { installed } from '../../support/servers/daemon.ts';
 import { buildBetterSqlite } from '../../support/stores/better-sqlite3.ts';
 import { startMongoShop } from '../database/mongodb.ts';
@@ -40,8 +40,8 @@ describe.skipIf(!hasPostgres)('a long backlog on PostgreSQL', SLOW, () => {
 
   test('hides no other key, whether its jobs are older or newer', async () => {
     const scene = await openScene();
-    const { db, own } = scene;
-    const jobs = db.defineJob(JOB);
+    const { holdfast, own } = scene;
+    const jobs = holdfast.defineJob(JOB);
     await jobs.enqueueMany([
       ...keyed(['older'], { orderingKey: 'older' }),
       ...keyed(range(2 * BATCH_ROWS), BUSY),
@@ -57,13 +57,13 @@ describe.skipIf(!hasPostgres)('a long backlog on PostgreSQL', SLOW, () => {
       return await send();
     };
     own.refuse(TAKE);
-    db.defineJob(JOB, nothing);
+    holdfast.defineJob(JOB, nothing);
     await untilDispatched(own);
     expect(holders).toEqual([true, true]);
   });
 
   test('is cancelled completely, even if that takes several pages', async () => {
-    const jobs = (await openScene()).db.defineJob(JOB);
+    const jobs = (await openScene()).holdfast.defineJob(JOB);
     const ids = range(BATCH_ROWS + 20);
     await jobs.enqueueMany([
       ...keyed(ids.slice(260), BUSY),
@@ -88,7 +88,7 @@ describe.skipIf(!hasPostgres)('a long backlog on PostgreSQL', SLOW, () => {
     };
     await pool.query('alter table holdfast_guard.jobs set (autovacuum_enabled = off)');
     await pool.query('truncate holdfast_guard.jobs');
-    await scene.db.defineJob('other').enqueue(undefined, { id: 'a', ...BUSY });
+    await scene.holdfast.defineJob('other').enqueue(undefined, { id: 'a', ...BUSY });
     await analyze();
     await addBacklog(scene, 20_000);
     await expectCheapRequests(scene, countBuffers, 150);
@@ -169,7 +169,7 @@ function useServer(start: () => Promise<Server>): () => Promise<Scene> {
     const scene = new Scene(server, '');
     onTestFinished(() => scene.close());
     scene.own = await scene.open();
-    await scene.db.jobs.get(JOB, 'any');
+    await scene.holdfast.jobs.get(JOB, 'any');
     return scene;
   };
 }
@@ -219,7 +219,7 @@ async function expectCheapRequests(scene: Scene, meter: Meter, readsMax: number)
   };
   const snoozed = deferred<string>();
   let busyRuns = 0;
-  const jobs = worker.db.defineJob(JOB, (_, job) => {
+  const jobs = worker.holdfast.defineJob(JOB, (_, job) => {
     if (job.orderingKey !== BUSY.orderingKey || ++busyRuns < 3) return;
     snoozed.resolve(job.id);
     throw job.snooze('1h');
@@ -232,8 +232,8 @@ async function expectCheapRequests(scene: Scene, meter: Meter, readsMax: number)
   await jobs.enqueue(undefined, { id: randomUUID(), orderingKey: 'new', delay: '1h' });
   expect(await jobs.cancel({ orderingKey: 'new' })).toBe(1);
   const snoozedId = await snoozed.promise;
-  await worker.db.close();
+  await worker.holdfast.close();
   // This frees the key for the next measurement.
-  await scene.db.jobs.cancel(JOB, snoozedId);
+  await scene.holdfast.jobs.cancel(JOB, snoozedId);
   expect(costly).toEqual([]);
 }

@@ -58,6 +58,6 @@ export function holdNext(
  */
 export async function skewEstimate(replica: Replica, skewMs: number): Promise<void> {
   // A replica only knows its tables after it has sent a statement.
-  await replica.db.jobs.get(JOB, 'any');
+  await replica.holdfast.jobs.get(JOB, 'any');
   replica.tables.calendarNow = () => replica.tables.now() + skewMs;
 }

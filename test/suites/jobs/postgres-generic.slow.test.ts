@@ -2,7 +2,7 @@
 import { afterAll, describe, expect, vi } from 'vitest';
 import type * as Routines from '../../../packages/holdfast/src/database/postgres/job-routines.ts';
 import type { Statement } from '../../../packages/holdfast/src/jobs/store/statements.ts';
-import { hasPostgres } from '../../support/postgres-engine.ts';
+import { hasPostgres } from '../../support/postgres-backend.ts';
 import { startPostgresShop } from '../database/sql.ts';
 import { runSuite } from './run.ts';
 

@@ -2,7 +2,7 @@
 import { vi } from 'vitest';
 import type { Clock } from '../../../packages/holdfast/src/base/clock.ts';
 import { realClock } from '../../../packages/holdfast/src/base/node/system.ts';
-import type { DatabaseGuardOptions } from '../../../packages/holdfast/src/index.ts';
+import type { HoldfastOptions } from '../../../packages/holdfast/src/index.ts';
 import { HoldfastError } from '../../../packages/holdfast/src/index.ts';
 import type { Statement } from '../../../packages/holdfast/src/jobs/store/statements.ts';
 import { Tables } from '../../../packages/holdfast/src/jobs/store/tables.ts';
@@ -38,7 +38,7 @@ export function interceptStatements(): () => void {
 export class Replica implements Clock {
   readonly client: DatabaseClient;
   readonly logs: string[] = [];
-  db!: Guard;
+  holdfast!: Guard;
   tables!: Tables;
   intercept: Interceptor = (_, send) => send();
   /** How far the machine's clock is ahead. */
@@ -52,9 +52,9 @@ export class Replica implements Clock {
     replicas.set(this, this);
   }
 
-  async open(options: DatabaseGuardOptions): Promise<void> {
+  async open(options: HoldfastOptions): Promise<void> {
     const log = options.locks ? undefined : (_: string, text: string) => this.logs.push(text);
-    this.db = await this.client.guard({ ...options, log, clock: this });
+    this.holdfast = await this.client.guard({ ...options, log, clock: this });
   }
 
   /** Stops the clock and the timers. The process renews nothing, and its code still believes that no time has passed. */

@@ -1,11 +1,11 @@
-/** What one case works with. It has a namespace of its own, no engine, and default options unless it says why. */
+/** What one case works with. It has a namespace of its own, no backend, and default options unless it says why. */
 import assert from 'node:assert/strict';
 import { setTimeout as sleep } from 'node:timers/promises';
 import { deferred } from '../../../packages/holdfast/src/base/deferred.ts';
 import type {
-  DatabaseGuardOptions,
   EffectReport,
   EffectResolution,
+  HoldfastOptions,
   JobDetails,
   JobState,
 } from '../../../packages/holdfast/src/index.ts';
@@ -22,7 +22,7 @@ export interface Case {
   run(scene: Scene): Promise<void>;
 }
 
-interface ReplicaOptions extends DatabaseGuardOptions {
+interface ReplicaOptions extends HoldfastOptions {
   readonly poolSize?: number;
   readonly skewMs?: number;
   readonly url?: string;
@@ -51,8 +51,8 @@ export class Scene {
     this.locks = locks;
   }
 
-  get db(): Guard {
-    return this.own.db;
+  get holdfast(): Guard {
+    return this.own.holdfast;
   }
 
   readonly open = async ({
@@ -66,7 +66,7 @@ export class Scene {
     this.#cleanUps.push(async () => {
       replica.intercept = (_, send) => send();
       replica.thaw();
-      await replica.db.close();
+      await replica.holdfast.close();
       await replica.client.close();
     });
     return replica;
@@ -94,19 +94,19 @@ export class Scene {
 
   readonly untilJob = (id: string, state: JobState): Promise<JobDetails> =>
     until(`the job ${id} to be ${state}`, async () => {
-      const job = await this.db.jobs.get(JOB, id);
+      const job = await this.holdfast.jobs.get(JOB, id);
       return job?.state === state && job;
     });
 
   readonly untilEffect = (id: string, state: EffectReport['state']): Promise<EffectReport> =>
     until(`the effect ${id} to be ${state}`, async () => {
-      const effect = await this.db.effects.get(id);
+      const effect = await this.holdfast.effects.get(id);
       return effect?.state === state && effect;
     });
 
   readonly decide = async (id: string, resolution: EffectResolution): Promise<void> =>
-    await this.db.effects.resolve(id, resolution, {
-      version: (await this.db.effects.get(id))!.version,
+    await this.holdfast.effects.resolve(id, resolution, {
+      version: (await this.holdfast.effects.get(id))!.version,
     });
 
   /** Changes the row of a job, as a restore or the passing of time would. */

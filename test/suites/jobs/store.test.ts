@@ -20,7 +20,7 @@ import {
   updateReturning,
   type Where,
 } from '../../../packages/holdfast/src/jobs/store/statements.ts';
-import { hasPostgres } from '../../support/postgres-engine.ts';
+import { hasPostgres } from '../../support/postgres-backend.ts';
 import { installed } from '../../support/servers/daemon.ts';
 import { startMongoShop } from '../database/mongodb.ts';
 import type { Server } from '../database/pair.ts';
@@ -82,7 +82,7 @@ function commit({ tables }: Replica, opening: Statement[], work: (tx: unknown) =
     tag: randomUUID(),
     opening,
     work,
-    repeat: false,
+    retryTransaction: false,
   });
   return committing.then((result) => result === 'committed');
 }
@@ -229,7 +229,7 @@ function testRows(): void {
   });
 
   test('refuses to join what is no transaction', async () => {
-    const jobs = scene.db.defineJob(JOB);
+    const jobs = scene.holdfast.defineJob(JOB);
     await expect(async () => jobs.enqueue(undefined, { id: 'a', tx: {} })).rejects.toMatchObject({
       code: 'invalid-argument',
     });
@@ -307,9 +307,9 @@ function testLocks(database: string): void {
   });
 
   test('a duplicate of an effect does not wait for the transaction that stores it', async () => {
-    const { db, tables } = scene.own;
+    const { holdfast, tables } = scene.own;
     const leave = await stayInside((stay) =>
-      db.effect('a', () => 1, { payload: null, store: stay }),
+      holdfast.effect('a', () => 1, { payload: null, store: stay }),
     );
     onTestFinished(async () => void (await leave()));
     const row = await tables.read('effects', tables.keyOf('a'), SOON);
@@ -331,7 +331,7 @@ function testLocks(database: string): void {
   );
 
   test('an open start blocks no take and no other start', async () => {
-    const jobs = scene.db.defineJob(JOB);
+    const jobs = scene.holdfast.defineJob(JOB);
     await jobs.enqueue(undefined, { id: 'known' });
     const leave = await stayInside((stay) =>
       scene.own.client.transact(async (tx) => {
@@ -346,15 +346,15 @@ function testLocks(database: string): void {
   });
 
   test('a start finds a job that is newer than the snapshot of its transaction', async () => {
-    const { client, db } = scene.own;
-    const jobs = db.defineJob(JOB);
+    const { client, holdfast } = scene.own;
+    const jobs = holdfast.defineJob(JOB);
     const starting = (id: string) => async (tx: unknown) => {
       await client.countSales(tx, 'a');
       await jobs.enqueue(undefined, { id });
       expect((await jobs.enqueue(undefined, { id, tx })).created).toBe(false);
     };
     await client.transact(starting('a'));
-    await db.withIdempotencyKey('b', starting('b'));
+    await holdfast.withIdempotencyKey('b', starting('b'));
   });
 
   test.each(['awaits', 'runs a long statement'])(

@@ -1,4 +1,4 @@
-/** The scheduling rules of `db.schedule`. The cases that wait for a TTL come first. */
+/** The scheduling rules of `holdfast.schedule`. The cases that wait for a TTL come first. */
 import { once } from 'node:events';
 import { expect, test } from 'vitest';
 import { deferred } from '../../../packages/holdfast/src/base/deferred.ts';
@@ -48,7 +48,7 @@ export function testCommonBehaviour(open: OpenScheduler<Scheduler>): void {
   ] as const) {
     for (const atMostOnce of [false, true]) {
       check(
-        `after a ${event}, a tick ${atMostOnce ? 'with atMostOnce has failed' : 'without retries runs again'}`,
+        `after a ${event}, a run ${atMostOnce ? 'with atMostOnce has failed' : 'without retries runs again'}`,
         async (scene) => {
           const first = await scene.start({ work: hang, atMostOnce });
           await scene.reach(1);
@@ -66,7 +66,7 @@ export function testCommonBehaviour(open: OpenScheduler<Scheduler>): void {
     }
   }
 
-  check('three replicas run each tick once', async (scene) => {
+  check('three replicas run each run once', async (scene) => {
     await Promise.all([scene.start(), scene.start(), scene.start()]);
     const history: string[] = [];
     for (const minute of [1, 2, 3]) {
@@ -77,7 +77,7 @@ export function testCommonBehaviour(open: OpenScheduler<Scheduler>): void {
     expect(scene.begun).toEqual([1, 2, 3]);
   });
 
-  check('a tick that was due under the old pattern still runs', async (scene) => {
+  check('a run that was due under the old pattern still runs', async (scene) => {
     await (await scene.start({ cron: '1 * * * *' })).close();
     await scene.passUntil(2);
     await scene.start({ cron: '30 * * * *' });
@@ -91,7 +91,7 @@ export function testCommonBehaviour(open: OpenScheduler<Scheduler>): void {
     [{ missed: 'all', missedMax: 2 }, ['1 skipped', '2 completed', '3 completed']],
   ] as const) {
     check(
-      `three missed ticks with ${JSON.stringify(options)} end as ${history.join(', ')}`,
+      `three missed runs with ${JSON.stringify(options)} end as ${history.join(', ')}`,
       async (scene) => {
         const cron = '1-3 * * * *';
         await (await scene.start({ cron })).close();
@@ -109,7 +109,7 @@ export function testCommonBehaviour(open: OpenScheduler<Scheduler>): void {
     ['allow', [1, 2, 3], [1, 2, 3]],
   ] as const) {
     check(
-      `with overlap '${overlap}', two replicas run [${all}] of three overlapping ticks`,
+      `with overlap '${overlap}', two replicas run [${all}] of three overlapping runs`,
       async (scene) => {
         const gate = deferred<void>();
         for (const _ of [1, 2]) await scene.start({ overlap, work: () => gate.promise });
@@ -126,11 +126,11 @@ export function testCommonBehaviour(open: OpenScheduler<Scheduler>): void {
     );
   }
 
-  check("with overlap 'cancel', the next tick aborts the previous one", async (scene) => {
+  check("with overlap 'cancel', the next run aborts the previous one", async (scene) => {
     const signals: AbortSignal[] = [];
     await scene.start({
       overlap: 'cancel',
-      work: (tick) => signals.push(tick.signal) === 1 && hang(tick),
+      work: (run) => signals.push(run.signal) === 1 && hang(run),
     });
     await scene.reach(1);
     await scene.expectBegun(1);
@@ -139,7 +139,7 @@ export function testCommonBehaviour(open: OpenScheduler<Scheduler>): void {
     expect(signals[0]!.aborted).toBe(true);
   });
 
-  check('a pause skips ticks, and outlasts a deployment', async (scene) => {
+  check('a pause skips runs, and outlasts a deployment', async (scene) => {
     const old = await scene.start({ cron: '*/1 * * * *' });
     await scene.operator.controls.pause(NAME);
     await old.close();
@@ -152,7 +152,7 @@ export function testCommonBehaviour(open: OpenScheduler<Scheduler>): void {
 
   for (const options of [{}, { atMostOnce: true }]) {
     check(
-      `an error fails only its own tick, without a retry (${JSON.stringify(options)})`,
+      `an error fails only its own run, without a retry (${JSON.stringify(options)})`,
       async (scene) => {
         await scene.start({ ...options, work: () => scene.begun.length === 1 && fail() });
         await scene.reach(1);
@@ -164,9 +164,9 @@ export function testCommonBehaviour(open: OpenScheduler<Scheduler>): void {
   }
 
   check(
-    'the pause between retries doubles, and the tick fails after the last one',
+    'the pause between retries doubles, and the run fails after the last one',
     async (scene) => {
-      await scene.start({ cron: '1 * * * *', retries: 2, backOff: '1m', work: fail });
+      await scene.start({ cron: '1 * * * *', retries: 2, backoff: '1m', work: fail });
       for (const [minute, attempts] of [
         [1, 1],
         [1.8, 1],
@@ -182,8 +182,8 @@ export function testCommonBehaviour(open: OpenScheduler<Scheduler>): void {
     },
   );
 
-  check('a tick fails at its time limit', async (scene) => {
-    await scene.start({ timeLimit: '20s', work: hang });
+  check('a run fails at its time limit', async (scene) => {
+    await scene.start({ timeout: '20s', work: hang });
     await scene.reach(1);
     await scene.expectBegun(1);
     await scene.expectStatus({ isRunning: true });
@@ -191,7 +191,7 @@ export function testCommonBehaviour(open: OpenScheduler<Scheduler>): void {
     await scene.expectHistory('1 failed');
   });
 
-  check('the history keeps the newest historyMax ticks', async (scene) => {
+  check('the history keeps the newest historyMax runs', async (scene) => {
     await scene.start({ historyMax: 2 });
     const history: string[] = [];
     for (const minute of [1, 2, 3, 4]) {

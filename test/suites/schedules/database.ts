@@ -1,4 +1,4 @@
-/** Runs the common behaviour against `db.schedule`, and tests what only ticks in a database can do. */
+/** Runs the common behaviour against `holdfast.schedule`, and tests what only runs in a database can do. */
 import { rmSync } from 'node:fs';
 import { afterAll, beforeAll, expect, test, vi } from 'vitest';
 import type { Clock } from '../../../packages/holdfast/src/base/clock.ts';
@@ -22,7 +22,7 @@ import {
 } from './scene.ts';
 
 interface DatabaseScheduler extends Scheduler {
-  readonly db: Awaited<ReturnType<Notes['guard']>>;
+  readonly holdfast: Awaited<ReturnType<Notes['guard']>>;
   readonly notes: Notes;
   readonly clock: PausableClock;
   readonly statements: string[];
@@ -30,7 +30,7 @@ interface DatabaseScheduler extends Scheduler {
 
 type Step = 'before the decision commits' | 'after the work has committed';
 
-const FIRST_TICK = new Date(BEGIN_MS + 60_000).toISOString();
+const FIRST_RUN = new Date(BEGIN_MS + 60_000).toISOString();
 /** By the clock of a replica, what it awaits at each step of its transactions. */
 const hooks = new WeakMap<Clock, (step: Step) => unknown>();
 
@@ -40,17 +40,17 @@ export function testDatabaseSchedules(name: StoreName): void {
   const open: OpenScheduler<DatabaseScheduler> = async (locks, clock) => {
     const statements: string[] = [];
     const notes = await openNotes((text) => statements.push(text));
-    const db = await notes.guard({ locks, clock });
+    const holdfast = await notes.guard({ locks, clock });
     return {
-      ...{ db, notes, clock, statements, controls: db.schedules },
+      ...{ holdfast, notes, clock, statements, controls: holdfast.schedules },
       define(cron, work, options) {
         // A transaction of SQLite cannot await, so slow work is a job with a pattern there.
         if (name === 'sqlite')
-          db.defineJob(NAME, (tick) => work(tick), { cron, retries: 0, ...options });
-        else db.schedule(NAME, cron, (_, tick) => work(tick), options);
+          holdfast.defineJob(NAME, (run) => work(run), { cron, retries: 0, ...options });
+        else holdfast.schedule(NAME, cron, (_, run) => work(run), options);
       },
       async readStatus(nowMs) {
-        const [one] = await db.schedules.list();
+        const [one] = await holdfast.schedules.list();
         return (
           one && {
             cron: one.cron,
@@ -60,11 +60,11 @@ export function testDatabaseSchedules(name: StoreName): void {
         );
       },
       readHistory: async () =>
-        (await db.schedules.history(NAME)).items.map(({ id, state }) => ({
+        (await holdfast.schedules.history(NAME)).items.map(({ id, state }) => ({
           atMs: Date.parse(id),
           state,
         })),
-      close: () => db.close().then(notes.close),
+      close: () => holdfast.close().then(notes.close),
     };
   };
   const check = (title: string, run: (scene: Scene<DatabaseScheduler>) => Promise<void>) =>
@@ -75,7 +75,7 @@ export function testDatabaseSchedules(name: StoreName): void {
   // On SQLite, no process can end the transaction of another.
   if (name !== 'sqlite')
     check(
-      'a replica that freezes while it decides a tick does not block the schedule',
+      'a replica that freezes while it decides a run does not block the schedule',
       async (scene) => {
         const frozen = freezeAt(await scene.start(), 'before the decision commits');
         await scene.passUntil(1);
@@ -89,7 +89,7 @@ export function testDatabaseSchedules(name: StoreName): void {
   check('ten idle schedules send no more statements than one', async (scene) => {
     const [one, ten] = [await scene.start(), await scene.connect()];
     const schedules = Array.from({ length: 10 }, (_, i) =>
-      ten.db.schedule(`idle-${i}`, EACH_MINUTE, () => {}),
+      ten.holdfast.schedule(`idle-${i}`, EACH_MINUTE, () => {}),
     );
     await Promise.all(schedules.map((schedule) => schedule.run({ extra: true })));
     const count = async () => {
@@ -103,9 +103,11 @@ export function testDatabaseSchedules(name: StoreName): void {
     await scene.expect(count, { isAlike: true });
   });
 
-  check('a tick is done as soon as its work has committed', async (scene) => {
+  check('a run is done as soon as its work has committed', async (scene) => {
     const replica = await scene.connect();
-    replica.db.schedule(NAME, EACH_MINUTE, (tx) => replica.notes.write(tx, 'committed', 'yes'));
+    replica.holdfast.schedule(NAME, EACH_MINUTE, (tx) =>
+      replica.notes.write(tx, 'committed', 'yes'),
+    );
     const frozen = freezeAt(replica, 'after the work has committed');
     await scene.reach(0, 1);
     await frozen;
@@ -113,9 +115,9 @@ export function testDatabaseSchedules(name: StoreName): void {
     expect(await scene.operator.notes.readAll()).toMatchObject({ committed: 'yes' });
   });
 
-  check('a closed guard uses up no tick, although its client is open', async (scene) => {
-    const { db, statements } = await scene.start();
-    await db.close();
+  check('a closed guard uses up no run, although its client is open', async (scene) => {
+    const { holdfast, statements } = await scene.start();
+    await holdfast.close();
     statements.length = 0;
     await scene.passUntil(1.5);
     await scene.start();
@@ -126,7 +128,7 @@ export function testDatabaseSchedules(name: StoreName): void {
   check(
     'a schedule that nobody runs is late after a minute, unless it is paused',
     async (scene) => {
-      const { schedules } = scene.operator.db;
+      const { schedules } = scene.operator.holdfast;
       await (await scene.start()).close();
       await scene.passUntil(1.5);
       await scene.expect(schedules.list, [{ isLate: false }]);
@@ -139,12 +141,12 @@ export function testDatabaseSchedules(name: StoreName): void {
 
   for (const repair of ['trigger', 'trigger with extra', 'retry'] as const) {
     check(
-      `${repair} resumes a failed tick from its checkpoint, and the schedule shows the success`,
+      `${repair} resumes a failed run from its checkpoint, and the schedule shows the success`,
       async (scene) => {
-        const { jobs, schedules } = scene.operator.db;
-        const { db } = await scene.connect();
+        const { jobs, schedules } = scene.operator.holdfast;
+        const { holdfast } = await scene.connect();
         const billed: number[] = [];
-        db.defineJob(
+        holdfast.defineJob(
           NAME,
           async (_, job) => {
             for (let customer = job.checkpoint; customer < 3; customer++) {
@@ -159,7 +161,7 @@ export function testDatabaseSchedules(name: StoreName): void {
         await scene.expect(schedules.list, [
           { last: { state: 'failed' }, lastCompletedMs: undefined },
         ]);
-        if (repair === 'retry') await jobs.retry(NAME, FIRST_TICK);
+        if (repair === 'retry') await jobs.retry(NAME, FIRST_RUN);
         else await schedules.trigger(NAME, { extra: repair !== 'trigger' });
         await scene.expectHistory('1 completed');
         expect(await schedules.list()).toMatchObject([
@@ -170,11 +172,11 @@ export function testDatabaseSchedules(name: StoreName): void {
     );
   }
 
-  check('a tick shows its failed items, and trigger repeats only those', async (scene) => {
-    const { schedules } = scene.operator.db;
-    const { db } = await scene.connect();
+  check('a run shows its failed items, and trigger repeats only those', async (scene) => {
+    const { schedules } = scene.operator.holdfast;
+    const { holdfast } = await scene.connect();
     const billed: string[] = [];
-    const invoices = db.defineJob(
+    const invoices = holdfast.defineJob(
       'invoice',
       (_, { id, attempt }) => {
         if (id === 'ben' && attempt === 1) throw new Error('no address');
@@ -182,7 +184,7 @@ export function testDatabaseSchedules(name: StoreName): void {
       },
       { retries: 0 },
     );
-    db.schedule(NAME, EACH_MINUTE, (tx) =>
+    holdfast.schedule(NAME, EACH_MINUTE, (tx) =>
       invoices.enqueueMany(
         ['ada', 'ben'].map((id) => ({ id })),
         { tx },
@@ -190,14 +192,14 @@ export function testDatabaseSchedules(name: StoreName): void {
     );
     await scene.reach(0, 1);
     await scene.expect(schedules.list, [{ last: { state: 'completed', items: { failed: 1 } } }]);
-    expect(await schedules.trigger(NAME)).toEqual({ id: FIRST_TICK, isExtra: false });
+    expect(await schedules.trigger(NAME)).toEqual({ id: FIRST_RUN, isExtra: false });
     await scene.expect(() => billed.toSorted(), ['ada', 'ben']);
   });
 
   check(
-    'after a success, trigger adds a tick only with a confirmation, even during a pause',
+    'after a success, trigger adds a run only with a confirmation, even during a pause',
     async (scene) => {
-      const { schedules } = scene.operator.db;
+      const { schedules } = scene.operator.holdfast;
       await scene.start();
       await scene.reach(1);
       await scene.expectHistory('1 completed');
@@ -209,7 +211,7 @@ export function testDatabaseSchedules(name: StoreName): void {
     },
   );
 
-  test("the runner's fake timers drive a tick, and stop waits for it", async ({
+  test("the runner's fake timers drive a run, and stop waits for it", async ({
     onTestFinished,
   }) => {
     const notes = await openNotes();
@@ -217,14 +219,14 @@ export function testDatabaseSchedules(name: StoreName): void {
     vi.useFakeTimers({ now: BEGIN_MS });
     onTestFinished(() => void vi.useRealTimers());
     await using locks = await connect('memory:');
-    const db = await notes.guard({ locks });
-    const schedule = db.schedule(NAME, EACH_MINUTE, (tx, tick) =>
-      notes.write(tx, 'faked', tick.id),
+    const holdfast = await notes.guard({ locks });
+    const schedule = holdfast.schedule(NAME, EACH_MINUTE, (tx, run) =>
+      notes.write(tx, 'faked', run.id),
     );
     await vi.advanceTimersByTimeAsync(90_000);
     await schedule.stop();
-    await db.close();
-    expect(await notes.readAll()).toMatchObject({ faked: FIRST_TICK });
+    await holdfast.close();
+    expect(await notes.readAll()).toMatchObject({ faked: FIRST_RUN });
   });
 
   test("the runner's fake timers release a job that's delayed by a day", async ({
@@ -235,8 +237,8 @@ export function testDatabaseSchedules(name: StoreName): void {
     vi.useFakeTimers({ now: BEGIN_MS });
     onTestFinished(() => void vi.useRealTimers());
     await using locks = await connect('memory:');
-    const db = await notes.guard({ locks });
-    const reminders = db.defineJob('remind', () => (Date.now() - BEGIN_MS) / 3_600_000);
+    const holdfast = await notes.guard({ locks });
+    const reminders = holdfast.defineJob('remind', () => (Date.now() - BEGIN_MS) / 3_600_000);
     await reminders.enqueue(undefined, { id: 'plain', delay: '24h' });
     await reminders.enqueue(undefined, { id: 'keyed', delay: '24h', orderingKey: 'ada' });
     await reminders.enqueue(undefined, { id: 'sooner', delay: '1h', orderingKey: 'ada' });
@@ -248,7 +250,7 @@ export function testDatabaseSchedules(name: StoreName): void {
       await reminders.enqueueAndWait(undefined, { id: 'plain' }),
       await reminders.enqueueAndWait(undefined, { id: 'keyed' }),
     ]).toEqual([24, 24]);
-    await db.close();
+    await holdfast.close();
   });
 }
 

@@ -2,6 +2,6 @@ import { describe } from 'vitest';
 import { installed } from '../../support/servers/daemon.ts';
 import { testDatabaseSchedules } from './database.ts';
 
-describe.skipIf(!installed('mongod'))('db.schedule on MongoDB', () =>
+describe.skipIf(!installed('mongod'))('holdfast.schedule on MongoDB', () =>
   testDatabaseSchedules('mongodb'),
 );

@@ -2,6 +2,6 @@ import { describe } from 'vitest';
 import { installed } from '../../support/servers/daemon.ts';
 import { testDatabaseSchedules } from './database.ts';
 
-describe.skipIf(!installed('mariadbd'))('db.schedule on MySQL', () =>
+describe.skipIf(!installed('mariadbd'))('holdfast.schedule on MySQL', () =>
   testDatabaseSchedules('mysql'),
 );

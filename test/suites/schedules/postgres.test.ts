@@ -3,6 +3,6 @@ import { installed } from '../../support/servers/daemon.ts';
 import { postgresCommands } from '../../support/servers/postgres.ts';
 import { testDatabaseSchedules } from './database.ts';
 
-describe.skipIf(!installed(...postgresCommands))('db.schedule on PostgreSQL', () =>
+describe.skipIf(!installed(...postgresCommands))('holdfast.schedule on PostgreSQL', () =>
   testDatabaseSchedules('postgres'),
 );

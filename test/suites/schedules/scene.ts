@@ -1,14 +1,14 @@
 /**
- * The replicas of one test. A manual clock decides which ticks are due, so the machine's speed does not. All tests use one
+ * The replicas of one test. A manual clock decides which runs are due, so the machine's speed does not. All tests use one
  * schedule name in one database at the same time, as the parallel tests of a user do.
  */
 import { setImmediate as nextTurn } from 'node:timers/promises';
 import { expect, type TestContext, vi } from 'vitest';
+import { openTestBackend } from '../../../packages/holdfast/src/backend/memory.ts';
 import { ManualClock } from '../../../packages/holdfast/src/base/clock.ts';
 import { realClock } from '../../../packages/holdfast/src/base/node/system.ts';
-import { openTestEngine } from '../../../packages/holdfast/src/engine/memory.ts';
-import { type Client, connect } from '../../../packages/holdfast/src/index.ts';
-import type { DatabaseScheduleOptions } from '../../../packages/holdfast/src/jobs/ticks/options.ts';
+import { connect, type LockClient } from '../../../packages/holdfast/src/index.ts';
+import type { DatabaseScheduleOptions } from '../../../packages/holdfast/src/jobs/schedules/options.ts';
 import { PausableClock } from '../../../packages/holdfast/src/testing/index.ts';
 
 export const NAME = 'billing';
@@ -18,7 +18,7 @@ export const BEGIN_MS = Date.UTC(2030, 0, 1);
 export const CASE_LIMIT = { timeout: 280_000 };
 const STEP_MS = 500;
 
-export type Work = (tick: { scheduledAt: Date; attempt: number; signal: AbortSignal }) => unknown;
+export type Work = (run: { scheduledAt: Date; attempt: number; signal: AbortSignal }) => unknown;
 
 export interface Scheduler {
   define(cron: string, work: Work, options: DatabaseScheduleOptions): void;
@@ -27,24 +27,24 @@ export interface Scheduler {
   readStatus(
     nowMs: number,
   ): Promise<{ cron: string; isRunning: boolean; isDecided: boolean } | undefined>;
-  /** The newest ticks first. */
+  /** The newest runs first. */
   readHistory(): Promise<{ atMs: number; state: string }[]>;
   close(): Promise<unknown>;
 }
 
 /** `clock` is the real time of the replica, which stands still while that is frozen. */
-export type OpenScheduler<S> = (locks: Client, clock: PausableClock) => Promise<S>;
+export type OpenScheduler<S> = (locks: LockClient, clock: PausableClock) => Promise<S>;
 
 /** After `freeze`, no timer of the replica fires. The others cannot tell that from a crash. */
 export type Replica<S> = S & { freeze(): void };
 
 export class Scene<S extends Scheduler = Scheduler> {
-  /** The minute of the tick, for each attempt that has begun. */
+  /** The minute of the run, for each attempt that has begun. */
   readonly begun: number[] = [];
   /** A replica that defines nothing. */
   operator!: S;
   readonly #clock = new ManualClock();
-  readonly #engine = openTestEngine({ clock: this.#clock });
+  readonly #backend = openTestBackend({ clock: this.#clock });
   readonly #open: OpenScheduler<S>;
   readonly #replicas: Replica<S>[] = [];
 
@@ -60,7 +60,7 @@ export class Scene<S extends Scheduler = Scheduler> {
     scene.#clock.setWall(BEGIN_MS);
     onTestFinished(async () => {
       await Promise.all(scene.#replicas.map((replica) => replica.close()));
-      await scene.#engine.close();
+      await scene.#backend.close();
     });
     scene.operator = await scene.connect();
     return scene;
@@ -69,7 +69,7 @@ export class Scene<S extends Scheduler = Scheduler> {
   async connect(): Promise<Replica<S>> {
     const [manual, real] = [new PausableClock(this.#clock), new PausableClock(realClock)];
     const holder = `replica-${this.#replicas.length}`;
-    const locks = await connect(this.#engine, { clock: manual, holder, log: () => {} });
+    const locks = await connect(this.#backend, { clock: manual, holder, log: () => {} });
     const scheduler = await this.#open(locks, real);
     let closing: Promise<unknown> | undefined;
     const replica = {
@@ -94,9 +94,9 @@ export class Scene<S extends Scheduler = Scheduler> {
     ...options
   }: DatabaseScheduleOptions & { cron?: string; work?: Work } = {}): Promise<Replica<S>> {
     const replica = await this.connect();
-    const noteAndWork: Work = (tick) => {
-      this.begun.push(toMinute(tick.scheduledAt.getTime()));
-      return work?.(tick);
+    const noteAndWork: Work = (run) => {
+      this.begun.push(toMinute(run.scheduledAt.getTime()));
+      return work?.(run);
     };
     replica.define(cron, noteAndWork, options);
     await this.expectStatus({ cron });
@@ -132,7 +132,7 @@ export class Scene<S extends Scheduler = Scheduler> {
     return this.expect(() => this.begun, minutes);
   }
 
-  /** Takes lines such as `2 completed`, the oldest first. A skipped period has the minute of its first tick. */
+  /** Takes lines such as `2 completed`, the oldest first. A skipped period has the minute of its first run. */
   expectHistory(...lines: string[]): Promise<void> {
     const read = async () =>
       (await this.operator.readHistory())

@@ -2,6 +2,6 @@ import { describe } from 'vitest';
 import { installed } from '../../support/servers/daemon.ts';
 import { testDatabaseSchedules } from './database.ts';
 
-describe.skipIf(!installed('g++', 'make'))('db.schedule on SQLite', () =>
+describe.skipIf(!installed('g++', 'make'))('holdfast.schedule on SQLite', () =>
   testDatabaseSchedules('sqlite'),
 );

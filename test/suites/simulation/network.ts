@@ -1,5 +1,5 @@
 /**
- * The simulated network between one process and the engine. It delays and loses requests and
+ * The simulated network between one process and the backend. It delays and loses requests and
  * answers, delivers requests after their sender has timed out, breaks streams, and can be
  * partitioned.
  */

@@ -1,5 +1,5 @@
 /**
- * Known bugs of other lock clients, planted into ours. Each one changes requests or answers, so that the client, the engine
+ * Known bugs of other lock clients, planted into ours. Each one changes requests or answers, so that the client, the backend
  * or the etcd adapter behaves as if it had the bug. The simulation must detect every one of them.
  */
 
@@ -11,14 +11,14 @@ import type {
   TxnResult,
 } from '../../../packages/etcd/src/kv/model/transaction.ts';
 import { KvWrapper } from '../../../packages/etcd/test/kv/kv-wrapper.ts';
+import {
+  type Backend,
+  type Batch,
+  isTransient,
+} from '../../../packages/holdfast/src/backend/contract.ts';
 import { text } from '../../../packages/holdfast/src/base/bytes.ts';
 import { sleep } from '../../../packages/holdfast/src/base/clock.ts';
-import type { Leader } from '../../../packages/holdfast/src/client/recipes/election.ts';
-import {
-  type Batch,
-  type Engine,
-  isTransient,
-} from '../../../packages/holdfast/src/engine/contract.ts';
+import type { Leader } from '../../../packages/holdfast/src/client/primitives/election.ts';
 import { HoldfastError } from '../../../packages/holdfast/src/model/errors.ts';
 import { changeOperations, changeResults, ignoreNumbers, override } from '../overrides.ts';
 import type { ScenarioOptions } from './scenario.ts';
@@ -32,20 +32,20 @@ export interface PlantedBug extends Omit<ScenarioOptions, 'seed'> {
 
 const isSessionLost = (error: unknown): boolean => HoldfastError.is(error, 'session-lost');
 
-function ignoreFailedRenewals(engine: Engine, isIgnored: (error: unknown) => boolean): Engine {
-  return override(engine, {
+function ignoreFailedRenewals(backend: Backend, isIgnored: (error: unknown) => boolean): Backend {
+  return override(backend, {
     renew: (session) =>
-      engine
+      backend
         .renew(session)
         .catch((error) => (isIgnored(error) ? undefined : Promise.reject(error))),
   });
 }
 
-function ignoreFailedNotices(engine: Engine, isIgnored: (error: unknown) => boolean): Engine {
-  return override(engine, {
+function ignoreFailedNotices(backend: Backend, isIgnored: (error: unknown) => boolean): Backend {
+  return override(backend, {
     async *notices(session, signal) {
       try {
-        yield* engine.notices(session, signal);
+        yield* backend.notices(session, signal);
       } catch (error) {
         if (!isIgnored(error)) throw error;
         await new Promise(() => {});
@@ -55,13 +55,13 @@ function ignoreFailedNotices(engine: Engine, isIgnored: (error: unknown) => bool
 }
 
 /** The client takes the effect of its own first attempt for a conflict. */
-export function repeatLostWrites(engine: Engine): Engine {
+export function repeatLostWrites(backend: Backend): Backend {
   const sent = new WeakSet<Batch>();
-  return override(engine, {
+  return override(backend, {
     async apply(batch, signal) {
       const isRepeated = sent.has(batch);
       sent.add(batch);
-      const results = await engine.apply(batch, signal);
+      const results = await backend.apply(batch, signal);
       return results.map((result) =>
         isRepeated && result.type === 'written' ? { type: 'conflict' } : result,
       );
@@ -107,11 +107,11 @@ export const PLANTED_BUGS: readonly PlantedBug[] = [
   {
     name: 'the deadline is counted from the receipt of the answer, not from the request',
     seen: "Go's and Java's etcd clients",
-    wrap: (engine, clock) =>
-      override(engine, {
+    wrap: (backend, clock) =>
+      override(backend, {
         async open(request) {
           const sentAtMs = clock.now();
-          const session = await engine.open(request);
+          const session = await backend.open(request);
           return { ...session, ttlMs: session.ttlMs + clock.now() - sentAtMs };
         },
       }),
@@ -119,21 +119,21 @@ export const PLANTED_BUGS: readonly PlantedBug[] = [
   {
     name: 'the deadline is twice the TTL away',
     seen: 'npm etcd3',
-    wrap: (engine) =>
-      override(engine, {
-        open: async (request) => ({ ...(await engine.open(request)), ttlMs: 2 * request.ttlMs }),
+    wrap: (backend) =>
+      override(backend, {
+        open: async (request) => ({ ...(await backend.open(request)), ttlMs: 2 * request.ttlMs }),
       }),
   },
   {
     name: 'a renewal of an ended session is reported as a success',
     seen: 'etcd 20590, 20616, 21638',
-    wrap: (engine) =>
-      ignoreFailedNotices(ignoreFailedRenewals(engine, isSessionLost), isSessionLost),
+    wrap: (backend) =>
+      ignoreFailedNotices(ignoreFailedRenewals(backend, isSessionLost), isSessionLost),
   },
   {
     name: 'a renewal without an answer counts as a success',
     seen: 'redisson 5698, ClickHouse 116690',
-    wrap: (engine) => ignoreFailedRenewals(engine, isTransient),
+    wrap: (backend) => ignoreFailedRenewals(backend, isTransient),
   },
   {
     name: 'the clock does not count the time while the process is suspended',
@@ -143,20 +143,20 @@ export const PLANTED_BUGS: readonly PlantedBug[] = [
   {
     name: 'a release also removes the claim of another holder',
     seen: "etcd's Unlock deletes any key; node-redlock 369",
-    wrap: (engine) =>
-      override(engine, {
+    wrap: (backend) =>
+      override(backend, {
         async apply(batch) {
           if (!batch.operations.some(({ type }) => type === 'release'))
-            return await engine.apply(batch);
+            return await backend.apply(batch);
           const token =
-            (await engine.queues({ exactly: ['lock'] })).items[0]?.holders[0]?.token ?? 0;
+            (await backend.queues({ exactly: ['lock'] })).items[0]?.holders[0]?.token ?? 0;
           const removal = {
             type: 'break',
             hold: { name: 'lock', token, generation: 0 },
             note: '',
           } as const;
           return (
-            await engine.apply({ ...batch, operations: [...batch.operations, removal] })
+            await backend.apply({ ...batch, operations: [...batch.operations, removal] })
           ).slice(0, -1);
         },
       }),
@@ -169,10 +169,10 @@ export const PLANTED_BUGS: readonly PlantedBug[] = [
   {
     name: 'claims do not end with their session',
     seen: 'locks stuck after a crash: consul 1290, live-mutex 17',
-    wrap: (engine) =>
-      override(engine, {
+    wrap: (backend) =>
+      override(backend, {
         open: async (request) => ({
-          ...(await engine.open({ ...request, ttlMs: 1e12 })),
+          ...(await backend.open({ ...request, ttlMs: 1e12 })),
           ttlMs: request.ttlMs,
         }),
         end: async () => {},
@@ -181,19 +181,19 @@ export const PLANTED_BUGS: readonly PlantedBug[] = [
   {
     name: 'claims belong to a session that is never renewed',
     seen: 'dotnet-etcd 321: lease 0 in Lock and Campaign',
-    wrap: (engine) => override(engine, { renew: async () => void (await engine.status()) }),
+    wrap: (backend) => override(backend, { renew: async () => void (await backend.status()) }),
   },
   {
     name: 'the lock is taken without checking for a holder',
     seen: 'rust etcd-client 14: every campaign completes',
-    wrap: (engine) =>
-      changeOperations(engine, (one) => (one.type === 'claim' ? { ...one, mode: 'shared' } : one)),
+    wrap: (backend) =>
+      changeOperations(backend, (one) => (one.type === 'claim' ? { ...one, mode: 'shared' } : one)),
   },
   {
     name: 'a waiting claim is marked as held',
     seen: 'local state wrong after a connection loss: curator 727',
-    wrap: (engine) =>
-      changeResults(engine, (result, one) => {
+    wrap: (backend) =>
+      changeResults(backend, (result, one) => {
         if (one.type !== 'claim' || result.type !== 'claimed') return result;
         return {
           ...result,
@@ -204,11 +204,11 @@ export const PLANTED_BUGS: readonly PlantedBug[] = [
   {
     name: 'the token is that of a later answer',
     seen: "etcdctl exports the header's revision as ETCD_LOCK_REV",
-    wrap: (engine) =>
-      override(engine, {
+    wrap: (backend) =>
+      override(backend, {
         async apply(batch) {
-          const results = await engine.apply(batch);
-          const { lastToken } = await engine.status();
+          const results = await backend.apply(batch);
+          const { lastToken } = await backend.status();
           return results.map((result) =>
             result.type === 'claimed' ? { ...result, token: lastToken } : result,
           );
@@ -228,24 +228,24 @@ export const PLANTED_BUGS: readonly PlantedBug[] = [
   {
     name: 'a broken stream is not replaced',
     seen: 'npm etcd3 31, 78, 114; etcd 8980',
-    wrap: (engine) => ignoreFailedNotices(engine, isTransient),
+    wrap: (backend) => ignoreFailedNotices(backend, isTransient),
   },
   {
     name: 'a new stream misses what has happened before it',
     seen: 'etcd 17529, 20655',
-    wrap: (engine) =>
-      override(engine, {
+    wrap: (backend) =>
+      override(backend, {
         async *notices(session, signal) {
           let items = 0;
-          for await (const notices of engine.notices(session, signal))
+          for await (const notices of backend.notices(session, signal))
             if (items++ > 0) yield notices;
         },
       }),
   },
   {
     name: 'on etcd, a waiter does not check its own claim when its turn comes',
-    seen: 'etcd 11456, 9921, 12547; the election recipe in every release',
-    engine: 'etcd',
+    seen: 'etcd 11456, 9921, 12547; the election primitive in every release',
+    backend: 'etcd',
     wrapKv: (kv) =>
       changeTxn(kv, async (request) => {
         const answer = await kv.txn(request);
@@ -257,7 +257,7 @@ export const PLANTED_BUGS: readonly PlantedBug[] = [
   {
     name: 'on etcd, a waiter takes the lock when its predecessor is gone, without checking for another one',
     seen: 'curator 1121, 1193',
-    engine: 'etcd',
+    backend: 'etcd',
     wrapKv: (kv) =>
       changeReads(kv, (read) =>
         read.maxCreateRevision && !read.keysOnly ? { ...read, maxCreateRevision: 1 } : read,
@@ -266,7 +266,7 @@ export const PLANTED_BUGS: readonly PlantedBug[] = [
   {
     name: 'on etcd, a waiter misses a release between its read and its watch',
     seen: 'etcd 17529, 20655',
-    engine: 'etcd',
+    backend: 'etcd',
     wrapKv: (kv) =>
       changeReads(kv, (read) =>
         read.maxCreateRevision && read.keysOnly
@@ -277,7 +277,7 @@ export const PLANTED_BUGS: readonly PlantedBug[] = [
   {
     name: 'on etcd, a late transaction is carried out',
     seen: 'our own semaphore, once and barrier',
-    engine: 'etcd',
+    backend: 'etcd',
     wrapKv: ignoreSequence,
   },
 ];

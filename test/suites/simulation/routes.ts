@@ -1,14 +1,14 @@
-/** Sends all messages of an engine, or of a key-value store, along a route. A request that has left cannot be aborted. */
+/** Sends all messages of a backend, or of a key-value store, along a route. A request that has left cannot be aborted. */
 
 import type { Kv } from '../../../packages/etcd/src/kv/contract.ts';
 import { KvWrapper } from '../../../packages/etcd/test/kv/kv-wrapper.ts';
-import type { Engine } from '../../../packages/holdfast/src/engine/contract.ts';
+import type { Backend } from '../../../packages/holdfast/src/backend/contract.ts';
 import {
-  EngineWrapper,
+  BackendWrapper,
   type Message,
   type OpenStream,
   type Send,
-} from '../../../packages/holdfast/src/testing/engine-wrapper.ts';
+} from '../../../packages/holdfast/src/testing/backend-wrapper.ts';
 
 export interface Route {
   send<T>(request: () => Promise<T>): Promise<T>;
@@ -16,11 +16,11 @@ export interface Route {
   receive(): Promise<void>;
 }
 
-export class RoutedEngine extends EngineWrapper {
+export class RoutedBackend extends BackendWrapper {
   readonly #route: Route;
 
-  constructor(engine: Engine, route: Route) {
-    super(engine);
+  constructor(backend: Backend, route: Route) {
+    super(backend);
     this.#route = route;
   }
 

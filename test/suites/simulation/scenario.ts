@@ -11,7 +11,7 @@ import { sleep } from '../../../packages/holdfast/src/base/clock.ts';
 import type { Random } from '../../../packages/holdfast/src/base/random.ts';
 import { seededRandom } from '../../../packages/holdfast/src/base/random.ts';
 import type { Grant } from '../../../packages/holdfast/src/client/grant.ts';
-import type { Leader } from '../../../packages/holdfast/src/client/recipes/election.ts';
+import type { Leader } from '../../../packages/holdfast/src/client/primitives/election.ts';
 import { HoldfastError } from '../../../packages/holdfast/src/model/errors.ts';
 import { type Setup, type SimulatedProcess, SimulatedWorld } from './world.ts';
 
@@ -136,16 +136,16 @@ class Scenario {
 
   /** An operator who ends the session of a holder or a waiter, at random times. */
   async #evict(untilMs: number): Promise<void> {
-    const { engine, kv, clock, random } = this.#world;
+    const { backend, kv, clock, random } = this.#world;
     for (;;) {
       await sleep(clock, this.#ttlMs * (1 + random.next() * 4));
       if (clock.now() >= untilMs) return;
       if (kv) await this.#deleteWaiter(kv);
-      const [queue] = (await engine.queues({ exactly: ['lock'] })).items;
+      const [queue] = (await backend.queues({ exactly: ['lock'] })).items;
       if (!queue || random.chance(0.4)) continue;
       const { session } = random.pick([...queue.holders, ...queue.waiters.slice(0, 1)]);
       this.#revokedAtMs.set(session, clock.now());
-      await engine.end(session);
+      await backend.end(session);
     }
   }
 
@@ -227,7 +227,7 @@ class Scenario {
     // Runs only every seventh check, because checking at every step would be too slow.
     if (this.#claimChecks++ % 7 !== 0) return false;
     const believedMs = process.clock.toWorldMs(grant.session.remainingMs);
-    void this.#world.engine.queues({ exactly: [lock] }).then(({ items }) => {
+    void this.#world.backend.queues({ exactly: [lock] }).then(({ items }) => {
       const claim = items[0]?.holders.find(({ token }) => token === grant.token);
       if (!claim) this.#world.violate(`${process.name} believes in "${lock}" without a claim`);
       else if (Math.floor(believedMs) > claim.ttlLeftMs!)
@@ -266,7 +266,7 @@ class Scenario {
         const grant = await client.tryAcquire('lock');
         if (grant) await this.#hold('lock', process, grant, random);
       } else {
-        const wait = random.chance(0.3) ? { wait: this.#ttlMs * random.next() * 4 } : {};
+        const wait = random.chance(0.3) ? { waitTimeout: this.#ttlMs * random.next() * 4 } : {};
         const grant =
           kind === 'lock'
             ? await client.acquire('lock', wait)

@@ -5,11 +5,11 @@ import { runScenario } from './scenario.ts';
 const TEST_MS_MAX = 280_000;
 
 it.each(['memory', 'etcd'] as const)(
-  'the recipes keep their promises under simulated faults on %s',
-  async (engine) => {
+  'the primitives keep their promises under simulated faults on %s',
+  async (backend) => {
     let overlaps = 0;
     for (let seed = 1; seed <= 12; seed++) {
-      const { violations, overlapsWithoutChecks } = await runScenario({ seed, engine, ttls: 16 });
+      const { violations, overlapsWithoutChecks } = await runScenario({ seed, backend, ttls: 16 });
       expect(violations).toEqual([]);
       overlaps += overlapsWithoutChecks;
     }

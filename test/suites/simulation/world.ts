@@ -1,31 +1,31 @@
 /**
- * A deterministic simulation of several processes and one engine, in virtual time and from one
- * seed. It runs the real recipes on the real memory engine.
+ * A deterministic simulation of several processes and one backend, in virtual time and from one
+ * seed. It runs the real primitives on the real memory backend.
  */
 
 import { setImmediate as nextTurn } from 'node:timers/promises';
-import { etcdEngine } from '../../../packages/etcd/src/engine/engine.ts';
+import { etcdBackend } from '../../../packages/etcd/src/backend/backend.ts';
 import type { Kv } from '../../../packages/etcd/src/kv/contract.ts';
 import { openMemoryKv } from '../../../packages/etcd/src/kv/memory/kv.ts';
+import type { Backend } from '../../../packages/holdfast/src/backend/contract.ts';
+import { openMemoryBackend } from '../../../packages/holdfast/src/backend/memory.ts';
 import { ManualClock, sleep } from '../../../packages/holdfast/src/base/clock.ts';
 import { type Random, seededRandom } from '../../../packages/holdfast/src/base/random.ts';
-import { Client } from '../../../packages/holdfast/src/client/client.ts';
-import type { Engine } from '../../../packages/holdfast/src/engine/contract.ts';
-import { openMemoryEngine } from '../../../packages/holdfast/src/engine/memory.ts';
+import { LockClient } from '../../../packages/holdfast/src/client/client.ts';
 import { FaultCounts, GOOD_CONDITIONS, Network, type NetworkConditions } from './network.ts';
 import { ProcessClock } from './process-clock.ts';
-import { RoutedEngine, RoutedKv } from './routes.ts';
+import { RoutedBackend, RoutedKv } from './routes.ts';
 
 /** What is simulated, and the bugs that are planted into it. */
 export interface Setup {
   /** With `etcd`, each process runs the adapter, and the network is beneath it. Default `memory`. */
-  readonly engine?: 'memory' | 'etcd' | undefined;
+  readonly backend?: 'memory' | 'etcd' | undefined;
   /** Receives the faults of the run. */
   readonly faults?: FaultCounts | undefined;
   /** Plants a bug into a client. */
-  readonly wrap?: ((engine: Engine, clock: ProcessClock) => Engine) | undefined;
-  /** Plants a bug into the memory engine, beyond the network. */
-  readonly wrapStore?: ((engine: Engine) => Engine) | undefined;
+  readonly wrap?: ((backend: Backend, clock: ProcessClock) => Backend) | undefined;
+  /** Plants a bug into the memory backend, beyond the network. */
+  readonly wrapStore?: ((backend: Backend) => Backend) | undefined;
   /** Plants a bug into the etcd adapter. */
   readonly wrapKv?: ((kv: Kv) => Kv) | undefined;
   /** See `ProcessClock`. */
@@ -45,7 +45,7 @@ export interface SimulatedProcess {
   readonly name: string;
   readonly clock: ProcessClock;
   readonly network: Network;
-  readonly client: Client;
+  readonly client: LockClient;
   readonly random: Random;
 }
 
@@ -53,7 +53,7 @@ export class SimulatedWorld {
   readonly clock: ManualClock;
   readonly random: Random;
   /** Without faults. */
-  readonly engine: Engine;
+  readonly backend: Backend;
   /** The store beneath the etcd adapter. */
   readonly kv: Kv | undefined;
   readonly faults: FaultCounts;
@@ -67,7 +67,7 @@ export class SimulatedWorld {
     const random = seededRandom(options.seed);
     const clock = new ManualClock();
     const kv =
-      options.engine === 'etcd' ? await openMemoryKv({ clock, random: random.fork() }) : undefined;
+      options.backend === 'etcd' ? await openMemoryKv({ clock, random: random.fork() }) : undefined;
     return new SimulatedWorld(options, { clock, random }, kv);
   }
 
@@ -82,7 +82,7 @@ export class SimulatedWorld {
     this.kv = kv;
     this.faults = options.faults ?? new FaultCounts();
     const time = { clock, random: random.fork() };
-    this.engine = kv ? etcdEngine(kv, time) : openMemoryEngine(time);
+    this.backend = kv ? etcdBackend(kv, time) : openMemoryBackend(time);
     this.processes = Array.from({ length: options.processes }, (_, i) => this.#process(`p${i}`));
   }
 
@@ -106,12 +106,12 @@ export class SimulatedWorld {
       random: random.fork(),
       faults: this.faults,
     });
-    const engine = this.kv
-      ? etcdEngine(wrapKv(new RoutedKv(this.kv, network)), { clock, random: random.fork() })
-      : new RoutedEngine(wrapStore(this.engine), network);
+    const backend = this.kv
+      ? etcdBackend(wrapKv(new RoutedKv(this.kv, network)), { clock, random: random.fork() })
+      : new RoutedBackend(wrapStore(this.backend), network);
     const log = (): void => {};
     const options = { clock, random: random.fork(), ttl: ttlMs, drift, holder: name, log };
-    return { name, clock, network, client: new Client(wrap(engine, clock), options), random };
+    return { name, clock, network, client: new LockClient(wrap(backend, clock), options), random };
   }
 
   /**
@@ -134,7 +134,7 @@ export class SimulatedWorld {
   async run(untilMs: number, done: () => boolean = () => false): Promise<void> {
     await nextTurn();
     for (;;) {
-      // The engine and a closing client sometimes yield for a turn.
+      // The backend and a closing client sometimes yield for a turn.
       if (this.clock.nextAlarmAt() !== this.clock.now()) await nextTurn();
       const next = this.clock.nextAlarmAt();
       if (next === undefined || next > untilMs || done()) break;
@@ -196,7 +196,7 @@ export class SimulatedWorld {
       closed = true;
     });
     await this.run(this.clock.now() + this.options.ttlMs * 100 + 600_000, () => closed);
-    await this.engine.close();
+    await this.backend.close();
   }
 }
 

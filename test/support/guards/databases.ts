@@ -5,11 +5,11 @@ import type { DatabaseAdapter } from '../../../packages/holdfast/src/database/ad
 import { adapterSource } from '../../../packages/holdfast/src/database/adapter/dialect.ts';
 import { Database } from '../../../packages/holdfast/src/database/database.ts';
 import { createGuard } from '../../../packages/holdfast/src/database/guard.ts';
-import { guardPostgres } from '../../../packages/holdfast/src/database/postgres/index.ts';
+import { createHoldfast } from '../../../packages/holdfast/src/database/postgres/index.ts';
 import { refuseTransactionControl } from '../../../packages/holdfast/src/database/postgres/transaction-control.ts';
 import { withConnection } from '../../../packages/holdfast/src/guard/migration/database.ts';
 import { admitBackend, takeOver } from '../../../packages/holdfast/src/guard/migration/mark.ts';
-import type { DatabaseGuard, DatabaseGuardOptions } from '../../../packages/holdfast/src/index.ts';
+import type { Holdfast, HoldfastOptions } from '../../../packages/holdfast/src/index.ts';
 import type {
   GuardFixture,
   GuardSubject,
@@ -105,8 +105,8 @@ async function createFixture(
 
 export function guardWithoutProbe(
   adapter: DatabaseAdapter<Sql>,
-  options: DatabaseGuardOptions,
-): DatabaseGuard<Sql> {
+  options: HoldfastOptions,
+): Holdfast<Sql> {
   return createGuard(new Database(adapterSource(adapter), options));
 }
 
@@ -123,14 +123,14 @@ export function adapterSubject(
 
 export function postgresSubject(url: () => string): GuardSubject<Sql> {
   return {
-    create: () => createFixture(url(), (pool) => (options) => guardPostgres(pool, options)),
+    create: () => createFixture(url(), (pool) => (options) => createHoldfast(pool, options)),
   };
 }
 
 /** The work gets a connection that was admitted as the proxy admits those of a migration tool. */
 export function migrationSubject(url: () => string): GuardSubject<Sql> {
   const open: GuardFixture<Sql>['open'] = async () => ({
-    enter: (grant, work) =>
+    withFence: (grant, work) =>
       withConnection({ url: url(), hasSessionProxy: false }, async (connection) => {
         const migrator = JSON.parse(`${grant}`);
         await takeOver(connection.client, migrator);

@@ -35,8 +35,8 @@ export const gateSubject: GuardSubject<GateHandle> = {
       async open(options) {
         const gate = await openGate(marks, options);
         return {
-          enter: (grant, work, entry) =>
-            gate.enter(grant, work, { resource: entry!.lock!.slice('orders/'.length) }),
+          withFence: (grant, work, entry) =>
+            gate.withFence(grant, work, { resource: entry!.lock!.slice('orders/'.length) }),
           close: gate.close,
         };
       },
@@ -91,7 +91,9 @@ export const httpSubject: GuardSubject<typeof fetch> = serviceSubject(
     return createServer(async (request, response) => {
       try {
         const resource = request.url!.slice(1);
-        response.end(await guard.enter(request, () => handler(request), { resource, response }));
+        response.end(
+          await guard.withFence(request, () => handler(request), { resource, response }),
+        );
       } catch (error) {
         const { status, headers, body } = problemOf(error)!;
         response.writeHead(status, headers).end(body);
@@ -139,7 +141,7 @@ export const streamSubject: GuardSubject<(line: string) => Promise<string>> = {
         });
         await once(guard.server.listen(0, '127.0.0.1'), 'listening');
         return {
-          async enter(grant, work) {
+          async withFence(grant, work) {
             const socket = createConnection(
               (guard.server.address() as AddressInfo).port,
               '127.0.0.1',
@@ -195,7 +197,7 @@ export const cacheSubject: GuardSubject<(name: string) => Promise<void>> = {
       async open(options) {
         agent = await guardCache(origin, { ...options, marks, caches: [cache] });
         return {
-          enter: async (grant, work) => work((name) => agent.purge(grant, `/${name}`)),
+          withFence: async (grant, work) => work((name) => agent.purge(grant, `/${name}`)),
           close: () => agent.close(),
         };
       },

@@ -2,9 +2,9 @@
 import { randomUUID } from 'node:crypto';
 import { createPool, type Pool, type PoolOptions, type RowDataPacket } from 'mysql2/promise';
 import { afterAll, beforeAll, beforeEach, onTestFinished } from 'vitest';
-import { type Client, connect } from '../../../packages/holdfast/src/client/client.ts';
-import { guardMysql } from '../../../packages/holdfast/src/database/mysql/index.ts';
-import { openMemoryEngine } from '../../../packages/holdfast/src/engine/memory.ts';
+import { openMemoryBackend } from '../../../packages/holdfast/src/backend/memory.ts';
+import { connect, type LockClient } from '../../../packages/holdfast/src/client/client.ts';
+import { createHoldfast } from '../../../packages/holdfast/src/database/mysql/index.ts';
 import { installed } from '../servers/daemon.ts';
 import { type Mysql, startMysql } from '../servers/mysql.ts';
 import { CREATE_SALES, MYSQL_ORMS } from './mysql-clients.ts';
@@ -15,7 +15,7 @@ export const clients = product ? Object.keys(MYSQL_ORMS) : ['mysql2', 'Kysely', 
 export const lacking = !installed('mariadbd');
 export let server: Mysql;
 export let admin: Pool;
-export let locks: Client;
+export let locks: LockClient;
 
 export function useShop(): void {
   if (lacking) return;
@@ -23,7 +23,7 @@ export function useShop(): void {
     server = await startMysql(product);
     admin = createPool({ uri: server.url, multipleStatements: true });
     await admin.query(CREATE_SALES);
-    locks = await connect(openMemoryEngine());
+    locks = await connect(openMemoryBackend());
   }, 120_000);
   afterAll(async () => {
     await Promise.all([locks?.close(), admin?.end()]);
@@ -64,7 +64,7 @@ export async function guardPool(options: PoolOptions = {}, intercept?: (text: st
     });
   });
   onTestFinished(() => pool.end().catch(() => {}));
-  const db = await guardMysql(pool, { locks });
-  onTestFinished(() => db.close({ drain: 0 }));
-  return { pool, db };
+  const holdfast = await createHoldfast(pool, { locks });
+  onTestFinished(() => holdfast.close({ drain: 0 }));
+  return { pool, holdfast };
 }

@@ -1,7 +1,7 @@
 /** Makes a subject of the guard suite from any client of PostgreSQL or MySQL. */
-import { guardMysql } from '../../../packages/holdfast/src/database/mysql/index.ts';
+import { createHoldfast as createMysqlHoldfast } from '../../../packages/holdfast/src/database/mysql/index.ts';
 import type { OrmClient } from '../../../packages/holdfast/src/database/orms/index.ts';
-import { guardPostgres } from '../../../packages/holdfast/src/database/postgres/index.ts';
+import { createHoldfast as createPostgresHoldfast } from '../../../packages/holdfast/src/database/postgres/index.ts';
 import type { GuardSubject } from '../../../packages/holdfast/src/testing/guard/subject.ts';
 import type { Library, Sale } from './libraries.ts';
 
@@ -20,7 +20,9 @@ export function ormSubject(
       const orm = getOrm();
       const client = orm.client as OrmClient;
       const open = (options = {}) =>
-        database === 'mysql' ? guardMysql(client, options) : guardPostgres(client, options);
+        database === 'mysql'
+          ? createMysqlHoldfast(client, options)
+          : createPostgresHoldfast(client, options);
       await (await open()).close();
       for (const table of ['sales', ...MARKS[database]])
         await orm.raw(client, `delete from ${table}`);

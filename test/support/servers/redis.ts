@@ -221,8 +221,8 @@ export async function startRedisCluster(options: RedisOptions = {}): Promise<Red
 }
 
 /**
- * The calls that took each path of the engine's script. Both paths call `TIME`, and only the general one `HSETNX`.
- * Opening an engine also calls `TIME`, which counts as one short call.
+ * The calls that took each path of the backend's script. Both paths call `TIME`, and only the general one `HSETNX`.
+ * Opening a backend also calls `TIME`, which counts as one short call.
  */
 export async function countPaths(...servers: Redis[]): Promise<{ short: number; general: number }> {
   const stats = (

@@ -14,9 +14,9 @@ import {
 } from '../../../packages/byzantine/src/note.ts';
 import { parsePolicy } from '../../../packages/byzantine/src/policy.ts';
 import { SignerStore } from '../../../packages/byzantine/src/signer-store.ts';
+import { openBackend } from '../../../packages/holdfast/src/backend/open.ts';
 import { publicEd25519 } from '../../../packages/holdfast/src/base/node/ed25519.ts';
 import { systemClock } from '../../../packages/holdfast/src/base/node/system.ts';
-import { openEngine } from '../../../packages/holdfast/src/engine/open.ts';
 import type { LeaseClaims } from '../../../packages/holdfast/src/model/certification.ts';
 import { revisionByClock } from '../../../packages/holdfast/src/model/new-history.ts';
 import { type Daemon, freePort, freshDirectory, startDaemon } from './daemon.ts';
@@ -118,8 +118,8 @@ async function createMember(
   const directory = join(home, name);
   const shareFile = join(home, 'shares', `${name}.share`);
   await createStore(directory, { name, url, isFounder: true });
-  await using engine = await openEngine(directory);
-  const store = await SignerStore.open(engine, WITNESS_KEY);
+  await using backend = await openBackend(directory);
+  const store = await SignerStore.open(backend, WITNESS_KEY);
   await store.close();
   const args = [
     MAIN,

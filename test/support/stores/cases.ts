@@ -1,9 +1,9 @@
 /** What a database guard promises to ordinary code, beyond the guard suite. The cases need no test runner. */
 import assert from 'node:assert/strict';
 import { setTimeout as pause } from 'node:timers/promises';
+import { openMemoryBackend } from '../../../packages/holdfast/src/backend/memory.ts';
 import { ManualClock } from '../../../packages/holdfast/src/base/clock.ts';
-import { openMemoryEngine } from '../../../packages/holdfast/src/engine/memory.ts';
-import { type Client, connect } from '../../../packages/holdfast/src/index.ts';
+import { connect, type LockClient } from '../../../packages/holdfast/src/index.ts';
 import { guardSuite } from '../../../packages/holdfast/src/testing/guard/suite.ts';
 import type { SuiteCase } from '../../../packages/holdfast/src/testing/suite-case.ts';
 import { eventually } from '../waiting.ts';
@@ -17,8 +17,8 @@ export interface Fixture<Tx> extends Notes<Tx> {
 }
 
 type Scene<F extends Fixture<unknown>> = F & {
-  readonly locks: Client;
-  readonly db: Awaited<ReturnType<F['guard']>>;
+  readonly locks: LockClient;
+  readonly holdfast: Awaited<ReturnType<F['guard']>>;
 };
 
 export type Cases<F extends Fixture<unknown>> = Readonly<
@@ -36,59 +36,59 @@ export function held(
 const nothing = (): void => {};
 
 const COMMON: Cases<Fixture<unknown>> = {
-  async 'nothing commits if a joined lock is lost'({ db, locks, write, readAll }) {
+  async 'nothing commits if a joined lock is lost'({ holdfast, locks, write, readAll }) {
     const work = async (tx: unknown) => {
-      await db.withLock('b', () => write(tx, 'b', 'credit'), { tx });
+      await holdfast.withLock('b', () => write(tx, 'b', 'credit'), { tx });
       await locks.forceRelease('b', { reason: 'a test' });
       await pause(50);
     };
-    await assert.rejects(db.withLock('a', work), { code: 'lock-lost' });
+    await assert.rejects(holdfast.withLock('a', work), { code: 'lock-lost' });
     assert.deepEqual(await readAll(), {});
   },
   async 'a fenced transaction of the application keeps newer holders out, and refuses older ones'({
-    db,
+    holdfast,
     transaction,
     read,
     write,
   }) {
-    await db.enter(held(2), nothing);
+    await holdfast.withFence(held(2), nothing);
     const [ended, newer] = await transaction(async (outer) => {
-      await db.fence(held(2), { tx: outer });
-      const reading = db.enter(held(3), (tx) => read(tx, 'a'));
+      await holdfast.fence(held(2), { tx: outer });
+      const reading = holdfast.withFence(held(3), (tx) => read(tx, 'a'));
       await pause(200);
       await write(outer, 'a', 'own');
       return [outer, reading];
     });
     assert.equal(await newer, 'own');
     await assert.rejects(
-      transaction((outer) => db.fence(held(2), { tx: outer })),
+      transaction((outer) => holdfast.fence(held(2), { tx: outer })),
       { code: 'stale-token' },
     );
     for (const outer of [ended, {}, null])
-      await assert.rejects(db.fence(held(4), { tx: outer }), { code: 'invalid-argument' });
+      await assert.rejects(holdfast.fence(held(4), { tx: outer }), { code: 'invalid-argument' });
   },
   async 'a mark is not weakened by a refused grant, or by one that names no session'({
-    db,
+    holdfast,
     transaction,
   }) {
     const inSession = (sessionId: string) => ({ ...held(5), sessionId });
-    await db.enter(inSession('1'), nothing);
-    await db.enter(held(5), nothing);
-    await assert.rejects(db.enter(held(1), nothing), { code: 'stale-token' });
+    await holdfast.withFence(inSession('1'), nothing);
+    await holdfast.withFence(held(5), nothing);
+    await assert.rejects(holdfast.withFence(held(1), nothing), { code: 'stale-token' });
     await transaction((outer) =>
-      assert.rejects(db.fence(held(1), { tx: outer }), { code: 'stale-token' }),
+      assert.rejects(holdfast.fence(held(1), { tx: outer }), { code: 'stale-token' }),
     );
-    await assert.rejects(db.enter(inSession('2'), nothing), { code: 'stale-token' });
+    await assert.rejects(holdfast.withFence(inSession('2'), nothing), { code: 'stale-token' });
   },
-  async 'unused marks are forgotten, and their tokens stay refused'({ db, guard, listKeys }) {
+  async 'unused marks are forgotten, and their tokens stay refused'({ holdfast, guard, listKeys }) {
     const clock = new ManualClock();
     await (await guard({ clock })).fence(held(7));
     await clock.advance(7_200_000);
-    await (await guard({ clock, forgetAfter: '1h' })).fence(held(3, 'used'));
+    await (await guard({ clock, markRetention: '1h' })).fence(held(3, 'used'));
     await eventually(async () => (await listKeys()).includes('floor'), 'the sweep');
-    await assert.rejects(db.fence(held(6)), { code: 'token-too-old' });
-    await assert.rejects(db.enter(held(6), nothing), { code: 'token-too-old' });
-    await db.fence(held(3, 'used'));
+    await assert.rejects(holdfast.fence(held(6)), { code: 'token-too-old' });
+    await assert.rejects(holdfast.withFence(held(6), nothing), { code: 'token-too-old' });
+    await holdfast.fence(held(3, 'used'));
   },
 };
 
@@ -111,16 +111,16 @@ export async function withScene<F extends Fixture<unknown>, T>(
   fixture: F,
   run: (scene: Scene<F>) => Promise<T>,
 ): Promise<T> {
-  const engine = openMemoryEngine();
-  const locks = await connect(engine, { log: nothing });
-  const parts: { close(): Promise<unknown> }[] = [locks, engine];
+  const backend = openMemoryBackend();
+  const locks = await connect(backend, { log: nothing });
+  const parts: { close(): Promise<unknown> }[] = [locks, backend];
   const guard: Notes['guard'] = async (options) => {
     const opened = await fixture.guard(options);
     parts.push(opened);
     return opened;
   };
   try {
-    return await run({ ...fixture, locks, guard, db: await guard({ locks }) } as Scene<F>);
+    return await run({ ...fixture, locks, guard, holdfast: await guard({ locks }) } as Scene<F>);
   } finally {
     for (const part of [...parts, fixture]) await part.close();
   }

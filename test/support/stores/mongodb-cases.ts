@@ -3,7 +3,7 @@ import assert from 'node:assert/strict';
 import { setTimeout as pause } from 'node:timers/promises';
 import { type ClientSession, MongoClient } from 'mongodb';
 import { type Model, Mongoose, type mongo } from 'mongoose';
-import { guardMongo } from '../../../packages/holdfast/src/database/mongodb/index.ts';
+import { createHoldfast } from '../../../packages/holdfast/src/database/mongodb/index.ts';
 import { startMongo } from '../servers/mongodb.ts';
 import { type Cases, type Fixture, held } from './cases.ts';
 import { mongoNotes } from './mongodb.ts';
@@ -42,7 +42,7 @@ export async function createMongooseFixture(url: string): Promise<MongooseFixtur
     Note,
     readAll,
     listKeys,
-    guard: (options) => guardMongo(mongoose, options),
+    guard: (options) => createHoldfast(mongoose, options),
     transaction: (work) => mongoose.connection.transaction(work),
     read: async (session, name) => (await Note.findById(name).session(session))?.value,
     write: async (session, _id, value) =>
@@ -65,7 +65,7 @@ function failNext(client: MongoClient, command: string, data: object): Promise<u
 }
 
 export const MONGO_CASES: Cases<MongoFixture> = {
-  async 'operations that race with a rollback write nothing'({ db, write, readAll }) {
+  async 'operations that race with a rollback write nothing'({ holdfast, write, readAll }) {
     const writes: Promise<unknown>[] = [];
     const work = (session: ClientSession) => {
       for (let ms = 0; ms < 30; ms++)
@@ -76,11 +76,16 @@ export const MONGO_CASES: Cases<MongoFixture> = {
         );
       return pause(5).then(() => assert.fail('the work has failed'));
     };
-    await assert.rejects(db.withLock('a', work), /the work has failed/);
+    await assert.rejects(holdfast.withLock('a', work), /the work has failed/);
     await Promise.all(writes);
     assert.deepEqual(await readAll(), {});
   },
-  async 'work that catches a failed operation commits nothing'({ db, client, write, readAll }) {
+  async 'work that catches a failed operation commits nothing'({
+    holdfast,
+    client,
+    write,
+    readAll,
+  }) {
     const work = async (session: ClientSession) => {
       await write(session, 'a', 'x');
       await assert.rejects(
@@ -88,18 +93,21 @@ export const MONGO_CASES: Cases<MongoFixture> = {
       );
       await assert.rejects(async () => write(session, 'b', 'x'));
     };
-    await assert.rejects(db.enter(held(1), work), { code: 'unavailable', outcome: 'rejected' });
+    await assert.rejects(holdfast.withFence(held(1), work), {
+      code: 'unavailable',
+      outcome: 'rejected',
+    });
     assert.deepEqual(await readAll(), {});
   },
-  async 'a lock cannot join a snapshot from before its last holder'({ db, write }) {
+  async 'a lock cannot join a snapshot from before its last holder'({ holdfast, write }) {
     const work = async (outer: ClientSession) => {
-      await db.withLock('b', (session) => write(session, 'b', 'new'));
-      await db.withLock('b', () => assert.fail('the work has run'), { tx: outer });
+      await holdfast.withLock('b', (session) => write(session, 'b', 'new'));
+      await holdfast.withLock('b', () => assert.fail('the work has run'), { tx: outer });
     };
-    await assert.rejects(db.withLock('a', work), { code: 'conflict' });
+    await assert.rejects(holdfast.withLock('a', work), { code: 'conflict' });
   },
   async 'an abort during a slow operation of the guard or of the work frees the mark'({
-    db,
+    holdfast,
     client,
     write,
   }) {
@@ -107,13 +115,15 @@ export const MONGO_CASES: Cases<MongoFixture> = {
       await failNext(client, command, { blockConnection: true, blockTimeMS: 20_000 });
       const signal = AbortSignal.timeout(300);
       const sinceMs = performance.now();
-      await assert.rejects(db.enter(held(1), (session) => write(session, 'a', 'x'), { signal }));
-      await db.enter(held(1), () => {}, { wait: '5s' });
+      await assert.rejects(
+        holdfast.withFence(held(1), (session) => write(session, 'a', 'x'), { signal }),
+      );
+      await holdfast.withFence(held(1), () => {}, { waitTimeout: '5s' });
       assert.ok(performance.now() - sinceMs < 10_000);
     }
   },
-  async 'a tick commits once after a lost connection and an unconfirmed commit'({
-    db,
+  async 'a run commits once after a lost connection and an unconfirmed commit'({
+    holdfast,
     client,
     read,
     write,
@@ -128,33 +138,41 @@ export const MONGO_CASES: Cases<MongoFixture> = {
         });
       await write(session, 'a', `${(await read(session, 'a')) ?? ''}x`);
     };
-    await db.schedule('a', '0 0 1 1 *', job).run({ extra: true });
+    await holdfast.schedule('a', '0 0 1 1 *', job).run({ extra: true });
     assert.deepEqual([runs, await readAll()], [2, { a: 'x' }]);
-    await assert.rejects(db.enter(held(1, 'b'), job), { code: 'unavailable', outcome: 'unknown' });
+    await assert.rejects(holdfast.withFence(held(1, 'b'), job), {
+      code: 'unavailable',
+      outcome: 'unknown',
+    });
   },
   async 'a server without a replica set and other clients are refused'() {
     await using server = await startMongo({ isStandalone: true });
     await using client = new MongoClient(server.url);
-    await assert.rejects(guardMongo(client.db()), { code: 'unsupported', message: /--replSet/ });
+    await assert.rejects(createHoldfast(client.db()), {
+      code: 'unsupported',
+      message: /--replSet/,
+    });
     // @ts-expect-error: a client names no database for the marks
-    await assert.rejects(guardMongo(client), { code: 'unsupported', message: /client\.db/ });
-    await assert.rejects(guardMongo(new Mongoose()), { code: 'unsupported' });
+    await assert.rejects(createHoldfast(client), { code: 'unsupported', message: /client\.db/ });
+    await assert.rejects(createHoldfast(new Mongoose()), { code: 'unsupported' });
   },
 };
 
 export const MONGOOSE_CASES: Cases<MongooseFixture> = {
-  async 'a document is saved again after a rollback'({ db, Note, readAll }) {
+  async 'a document is saved again after a rollback'({ holdfast, Note, readAll }) {
     const note = (await Note.create({ _id: 'a', value: 'old' })).set({ value: 'new' });
     const save = (session: mongo.ClientSession) => note.save({ session });
     await assert.rejects(
-      db.withLock('a', (session) => save(session).then(() => assert.fail('the work has failed'))),
+      holdfast.withLock('a', (session) =>
+        save(session).then(() => assert.fail('the work has failed')),
+      ),
       /the work has failed/,
     );
-    await db.withLock('a', save);
+    await holdfast.withLock('a', save);
     assert.deepEqual(await readAll(), { a: 'new' });
   },
   async 'models cannot leave the session for a transaction of their own'({
-    db,
+    holdfast,
     mongoose,
     Note,
     readAll,
@@ -163,10 +181,12 @@ export const MONGOOSE_CASES: Cases<MongooseFixture> = {
     const create = (_id: string) =>
       mongoose.connection.transaction(() => Note.create({ _id, value: 'x' }));
     await assert.rejects(
-      db.withLock('a', () => create('a')),
+      holdfast.withLock('a', () => create('a')),
       { code: 'invalid-argument' },
     );
-    await db.withLock('a', () => db.withLock('b', () => Note.create({ _id: 'b', value: 'x' })));
+    await holdfast.withLock('a', () =>
+      holdfast.withLock('b', () => Note.create({ _id: 'b', value: 'x' })),
+    );
     await create('c');
     assert.deepEqual(await readAll(), { b: 'x', c: 'x' });
   },
@@ -176,13 +196,13 @@ export const MONGOOSE_CASES: Cases<MongooseFixture> = {
     Note,
     readAll,
   }) {
-    await using db = await guardMongo(mongoose.connection, { locks });
+    await using holdfast = await createHoldfast(mongoose.connection, { locks });
     for (const isOn of [true, false]) {
       mongoose.set('transactionAsyncLocalStorage', isOn);
       const work = () =>
         Note.create({ _id: 'a', value: 'x' }).then(() => assert.fail('the work has failed'));
       await assert.rejects(
-        db.withLock('a', work),
+        holdfast.withLock('a', work),
         isOn ? /the work has failed/ : /lacks the session/,
       );
       assert.deepEqual(await readAll(), {});

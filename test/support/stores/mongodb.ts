@@ -1,6 +1,6 @@
 /** Notes in MongoDB, through the official driver. */
 import { type ClientSession, MongoClient } from 'mongodb';
-import { guardMongo } from '../../../packages/holdfast/src/database/mongodb/index.ts';
+import { createHoldfast } from '../../../packages/holdfast/src/database/mongodb/index.ts';
 import { startMongo } from '../servers/mongodb.ts';
 import type { Notes, Store } from './notes.ts';
 
@@ -11,7 +11,7 @@ export async function mongoNotes(client: MongoClient): Promise<Notes<ClientSessi
       session.withTransaction(work, { writeConcern: { w: 'majority' } }),
     );
   return {
-    guard: (options) => guardMongo(client.db(), options),
+    guard: (options) => createHoldfast(client.db(), options),
     transaction,
     read: async (session, _id) => (await notes.findOne({ _id }, { session }))?.value,
     write: (session, _id, value) =>

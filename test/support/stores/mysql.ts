@@ -5,7 +5,7 @@ import {
   type PoolConnection,
   type RowDataPacket,
 } from 'mysql2/promise';
-import { guardMysql } from '../../../packages/holdfast/src/database/mysql/index.ts';
+import { createHoldfast } from '../../../packages/holdfast/src/database/mysql/index.ts';
 import { startMysql } from '../servers/mysql.ts';
 import { byName, type Notes, type Store } from './notes.ts';
 
@@ -41,7 +41,7 @@ export const store: Store = {
       });
     });
     return {
-      guard: (options) => guardMysql(pool, options),
+      guard: (options) => createHoldfast(pool, options),
       async transaction(work) {
         const tx = await pool.getConnection();
         try {

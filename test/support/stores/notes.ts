@@ -1,11 +1,11 @@
 /** Texts under names, in any database that has a guard. Tests, experiments and benchmarks use all databases through it. */
-import type { DatabaseGuard, DatabaseGuardOptions } from '../../../packages/holdfast/src/index.ts';
+import type { Holdfast, HoldfastOptions } from '../../../packages/holdfast/src/index.ts';
 import type { JobCalls } from '../../../packages/holdfast/src/jobs/calls.ts';
 import type { Context } from '../../../scripts/experiment.ts';
 
 export interface Notes<Tx = unknown> {
-  guard(options: DatabaseGuardOptions): Promise<
-    Pick<DatabaseGuard<Tx>, 'enter' | 'fence' | keyof JobCalls<Tx> | 'close'> & {
+  guard(options: HoldfastOptions): Promise<
+    Pick<Holdfast<Tx>, 'withFence' | 'fence' | keyof JobCalls<Tx> | 'close'> & {
       withLock<T>(
         name: string | readonly string[],
         work: (tx: Tx) => T | PromiseLike<T>,

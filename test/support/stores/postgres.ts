@@ -1,7 +1,7 @@
 /** Notes in PostgreSQL, through pg. */
 import { existsSync } from 'node:fs';
 import pg from 'pg';
-import { guardPostgres } from '../../../packages/holdfast/src/database/postgres/index.ts';
+import { createHoldfast } from '../../../packages/holdfast/src/database/postgres/index.ts';
 import { openEmptyDatabase, readNote, writeNote } from '../guards/databases.ts';
 import { startPostgres } from '../servers/postgres.ts';
 import { eventually } from '../waiting.ts';
@@ -35,7 +35,7 @@ export const store: Store = {
       });
     });
     return {
-      guard: (options) => guardPostgres(pool, options),
+      guard: (options) => createHoldfast(pool, options),
       async transaction(work) {
         // A lost connection fails the query too, but pg would crash the process if nobody listened.
         const ignore = () => {};

@@ -4,7 +4,7 @@ import { rmSync } from 'node:fs';
 import { join } from 'node:path';
 import { setImmediate as nextTurn, setTimeout as pause } from 'node:timers/promises';
 import type Database from 'better-sqlite3';
-import { guardSqlite } from '../../../packages/holdfast/src/database/sqlite/index.ts';
+import { createHoldfast } from '../../../packages/holdfast/src/database/sqlite/index.ts';
 import { guardSuite } from '../../../packages/holdfast/src/testing/guard/suite.ts';
 import type { SuiteCase } from '../../../packages/holdfast/src/testing/suite-case.ts';
 import { freshDirectory } from '../servers/daemon.ts';
@@ -87,7 +87,7 @@ async function writeDuring(other: Db, calls: () => Promise<unknown>): Promise<vo
 
 const CASES: Cases<SqliteFixture> = {
   async 'work that returns a promise is rolled back at once, in every call'({
-    db,
+    holdfast,
     connect,
     readAll,
   }) {
@@ -102,15 +102,18 @@ const CASES: Cases<SqliteFixture> = {
       rests.push(rest);
       return rest.then(() => Promise.reject(new Error('no caller awaits this')));
     };
-    await assert.rejects(db.enter(held(1, 'b'), work), { ...NOT_SYNCHRONOUS, outcome: 'rejected' });
-    await assert.rejects(db.withLock('a', work), { ...NOT_SYNCHRONOUS, outcome: 'rejected' });
-    await assert.rejects(db.withIdempotencyKey('o', work), NOT_SYNCHRONOUS);
+    await assert.rejects(holdfast.withFence(held(1, 'b'), work), {
+      ...NOT_SYNCHRONOUS,
+      outcome: 'rejected',
+    });
+    await assert.rejects(holdfast.withLock('a', work), { ...NOT_SYNCHRONOUS, outcome: 'rejected' });
+    await assert.rejects(holdfast.withIdempotencyKey('o', work), NOT_SYNCHRONOUS);
     await assert.rejects(
-      db.schedule('s', YEARLY, work).run({ extra: true }),
+      holdfast.schedule('s', YEARLY, work).run({ extra: true }),
       /must be synchronous/,
     );
     await assert.rejects(
-      db
+      holdfast
         .defineJob('j', (_, job) => job.saveCheckpoint(1, work), {
           retries: 0,
           initialCheckpoint: 0,
@@ -119,60 +122,60 @@ const CASES: Cases<SqliteFixture> = {
       /must be synchronous/,
     );
     await assert.rejects(
-      db.effect('e', () => 'paid', { payload: null, store: work }),
+      holdfast.effect('e', () => 'paid', { payload: null, store: work }),
       NOT_SYNCHRONOUS,
     );
     assert.equal((await Promise.all(rests)).length, 6);
     assert.deepEqual(await readAll(), {});
-    assert.equal(await db.effect('e', () => 'paid again', { payload: null }), 'paid');
+    assert.equal(await holdfast.effect('e', () => 'paid again', { payload: null }), 'paid');
     other.close();
   },
-  async 'a query that would start when it is awaited is refused, and never starts'({ db }) {
+  async 'a query that would start when it is awaited is refused, and never starts'({ holdfast }) {
     let starts = 0;
     // biome-ignore lint/suspicious/noThenProperty: query builders have this form
     const query: unknown = { then: (resolve: (count: number) => void) => resolve(++starts) };
     await assert.rejects(
-      db.withLock('a', () => query),
+      holdfast.withLock('a', () => query),
       NOT_SYNCHRONOUS,
     );
     await assert.rejects(
-      db.withLock('a', () => [1, query]),
+      holdfast.withLock('a', () => [1, query]),
       NOT_SYNCHRONOUS,
     );
     assert.equal(starts, 0);
   },
-  async 'an async function is refused before the call of an effect, and before the first tick'({
-    db,
+  async 'an async function is refused before the call of an effect, and before the first run'({
+    holdfast,
   }) {
     let calls = 0;
     const call = () => ++calls;
     const options = { payload: null, async store() {} };
-    await assert.rejects(db.effect('e', call, options), NOT_SYNCHRONOUS);
+    await assert.rejects(holdfast.effect('e', call, options), NOT_SYNCHRONOUS);
     await assert.rejects(
-      db
+      holdfast
         .defineJob('j', (_, job) => job.effect('e', call, options), { retries: 0 })
         .enqueueAndWait(undefined, { id: 'a' }),
       /must be synchronous/,
     );
     assert.equal(calls, 0);
-    assert.throws(() => db.schedule('s', YEARLY, async () => {}), NOT_SYNCHRONOUS);
+    assert.throws(() => holdfast.schedule('s', YEARLY, async () => {}), NOT_SYNCHRONOUS);
   },
-  async 'a call cannot join a transaction, and its caller commits nothing'({ db, readAll }) {
+  async 'a call cannot join a transaction, and its caller commits nothing'({ holdfast, readAll }) {
     const work = (tx: Db) => {
       tx.exec(INSERT);
-      void db.withLock('b', nothing, { tx });
+      void holdfast.withLock('b', nothing, { tx });
     };
-    await assert.rejects(db.withLock('a', work), {
+    await assert.rejects(holdfast.withLock('a', work), {
       code: 'invalid-argument',
       message: /cannot join/,
     });
     assert.deepEqual(await readAll(), {});
   },
   async 'statements and iterators fail after their work, and do not hinder its commit'({
-    db,
+    holdfast,
     readAll,
   }) {
-    const [statement, rows] = await db.withLock('a', (tx) => {
+    const [statement, rows] = await holdfast.withLock('a', (tx) => {
       tx.exec(INSERT);
       const iterator = tx.prepare('select * from holdfast_marks').iterate();
       iterator.next();
@@ -184,20 +187,23 @@ const CASES: Cases<SqliteFixture> = {
     assert.throws(() => rows.next(), { code: 'closed' });
     assert.deepEqual(await readAll(), { a: 'x' });
   },
-  async 'nothing runs after SQLite has rolled back by itself'({ db, readAll }) {
+  async 'nothing runs after SQLite has rolled back by itself'({ holdfast, readAll }) {
     const work = (tx: Db) => {
       const insert = tx.prepare(`insert or rollback into notes values ('a', 'x')`);
       insert.run();
       assert.throws(() => insert.run(), /UNIQUE/);
       assert.throws(() => insert.run(), /has rolled/);
     };
-    await assert.rejects(db.withLock('a', work), { code: 'invalid-argument', outcome: 'rejected' });
+    await assert.rejects(holdfast.withLock('a', work), {
+      code: 'invalid-argument',
+      outcome: 'rejected',
+    });
     assert.deepEqual(await readAll(), {});
   },
-  async 'hidden commits are refused, and savepoints and triggers work'({ db, readAll }) {
+  async 'hidden commits are refused, and savepoints and triggers work'({ holdfast, readAll }) {
     const trigger =
       'create trigger t after delete on notes begin select case 1 when 1 then 2 end; end';
-    await db.withLock('a', (tx) => {
+    await holdfast.withLock('a', (tx) => {
       for (const sql of [
         'END',
         '/* ; */ commit',
@@ -217,14 +223,17 @@ const CASES: Cases<SqliteFixture> = {
     assert.deepEqual(await readAll(), { a: 'x' });
   },
   async 'a call that the work starts runs after its commit, also through another guard'({
-    db,
+    holdfast,
     guard,
     locks,
     read,
     write,
   }) {
-    for (const [value, inner] of Object.entries({ same: db, other: await guard({ locks }) })) {
-      const { later } = await db.withLock('a', (tx) => {
+    for (const [value, inner] of Object.entries({
+      same: holdfast,
+      other: await guard({ locks }),
+    })) {
+      const { later } = await holdfast.withLock('a', (tx) => {
         const later = inner.withLock('b', (next) => read(next, 'a'));
         write(tx, 'a', value);
         return { later };
@@ -232,79 +241,79 @@ const CASES: Cases<SqliteFixture> = {
       assert.equal(await later, value);
     }
   },
-  async 'no turn of the event loop meets the lock of any call'({ db, connect, write }) {
+  async 'no turn of the event loop meets the lock of any call'({ holdfast, connect, write }) {
     const work = (tx: Db) => write(tx, 'a', 'x');
     await writeDuring(connect(), async () => {
-      await db.withLock(
+      await holdfast.withLock(
         Array.from({ length: 100 }, (_, index) => `n${index}`),
         work,
       );
       await assert.rejects(
-        db.withLock('a', () => pause(20)),
+        holdfast.withLock('a', () => pause(20)),
         NOT_SYNCHRONOUS,
       );
-      await db.fence(held(2, 'b'));
-      await assert.rejects(db.enter(held(1, 'b'), work), { code: 'stale-token' });
-      await db.withIdempotencyKey('o', work, { lock: 'a' });
-      await db.schedule('s', YEARLY, work).run({ extra: true });
-      await db
+      await holdfast.fence(held(2, 'b'));
+      await assert.rejects(holdfast.withFence(held(1, 'b'), work), { code: 'stale-token' });
+      await holdfast.withIdempotencyKey('o', work, { lock: 'a' });
+      await holdfast.schedule('s', YEARLY, work).run({ extra: true });
+      await holdfast
         .defineJob('j', (_, job) => job.saveCheckpoint(1, work), { initialCheckpoint: 0 })
         .enqueueAndWait(undefined, { id: 'a' });
-      await db.effect('e', () => pause(5), { payload: null, store: work });
-      await db.jobs.list();
+      await holdfast.effect('e', () => pause(5), { payload: null, store: work });
+      await holdfast.jobs.list();
     });
   },
   async 'a task that was running before the call never meets its lock'({
-    db,
+    holdfast,
     transaction,
     write,
     readAll,
   }) {
-    const guarded = db.enter(held(1), (tx) => write(tx, 'a', 'x'));
+    const guarded = holdfast.withFence(held(1), (tx) => write(tx, 'a', 'x'));
     for (let count = 1; count <= 30; count++)
       await transaction(async (tx) => write(tx, 'b', `${count}`));
     await guarded;
     assert.deepEqual(await readAll(), { a: 'x', b: '30' });
   },
-  async 'a reader cannot write, and the next writer can'({ db }) {
+  async 'a reader cannot write, and the next writer can'({ holdfast }) {
     const reader = { ...held(1), kind: 'read-write-lock', mode: 'read' } as const;
-    await db.enter(reader, (tx) => assert.throws(() => tx.exec(INSERT), /readonly/));
-    await db.enter(held(2), (tx) => void tx.exec(INSERT));
+    await holdfast.withFence(reader, (tx) => assert.throws(() => tx.exec(INSERT), /readonly/));
+    await holdfast.withFence(held(2), (tx) => void tx.exec(INSERT));
   },
   async 'the waits for a writer and for a reader leave the event loop free, and end'({
     connectOther,
   }) {
-    await using db = await guardSqlite(connectOther);
+    await using holdfast = await createHoldfast(connectOther);
     const other = connectOther();
     for (const sql of ['begin immediate', 'begin; select * from holdfast_marks']) {
       other.exec(sql);
-      await assert.rejects(db.fence(held(1), { wait: '50ms' }), {
+      await assert.rejects(holdfast.fence(held(1), { waitTimeout: '50ms' }), {
         code: 'deadline-exceeded',
         outcome: 'rejected',
       });
-      await Promise.all([db.fence(held(1)), pause(50).then(() => other.exec('commit'))]);
+      await Promise.all([holdfast.fence(held(1)), pause(50).then(() => other.exec('commit'))]);
     }
     other.close();
   },
   async 'the guard holds no lock while it waits for a reader'({ connectOther }) {
-    await using db = await guardSqlite(connectOther);
+    await using holdfast = await createHoldfast(connectOther);
     const reader = connectOther('begin; select * from holdfast_marks');
     await writeDuring(connectOther(), () =>
-      Promise.all([db.fence(held(1)), pause(100).then(() => reader.close())]),
+      Promise.all([holdfast.fence(held(1)), pause(100).then(() => reader.close())]),
     );
   },
   async 'a transaction of the application is fenced, if it is open on the same file'({
-    db,
+    holdfast,
     connect,
     connectOther,
   }) {
     const [own, foreign] = [connect('begin'), connectOther('begin')];
-    await db.fence(held(2), { tx: own });
-    await assert.rejects(db.fence(held(1), { tx: own }), { code: 'stale-token' });
+    await holdfast.fence(held(2), { tx: own });
+    await assert.rejects(holdfast.fence(held(1), { tx: own }), { code: 'stale-token' });
     own.exec('commit');
-    await assert.rejects(db.fence(held(1)), { code: 'stale-token' });
+    await assert.rejects(holdfast.fence(held(1)), { code: 'stale-token' });
     for (const tx of [own, foreign]) {
-      await assert.rejects(db.fence(held(3), { tx }), /a connection to the guarded file/);
+      await assert.rejects(holdfast.fence(held(3), { tx }), /a connection to the guarded file/);
       tx.close();
     }
   },
@@ -312,8 +321,8 @@ const CASES: Cases<SqliteFixture> = {
     connect,
     connectOther,
   }) {
-    await using db = await guardSqlite(connect);
-    const jobs = db.defineJob('j');
+    await using holdfast = await createHoldfast(connect);
+    const jobs = holdfast.defineJob('j');
     const [own, foreign] = [connect('begin'), connectOther('begin')];
     const start = (tx: Db) => assert.equal(jobs.enqueue(undefined, { id: 'a', tx }).created, true);
     start(own);
@@ -324,23 +333,23 @@ const CASES: Cases<SqliteFixture> = {
       tx.close();
     }
   },
-  async 'an enqueue without tx survives the rollback of the work that has called it'({ db }) {
-    const jobs = db.defineJob('j');
+  async 'an enqueue without tx survives the rollback of the work that has called it'({ holdfast }) {
+    const jobs = holdfast.defineJob('j');
     let starting: Promise<boolean> | undefined;
     const work = () => {
       starting = jobs.enqueue(undefined, { id: 'a' }).then(({ created }) => created);
       assert.fail('the work has failed');
     };
-    await assert.rejects(db.withLock('a', work), /the work has failed/);
+    await assert.rejects(holdfast.withLock('a', work), /the work has failed/);
     assert.deepEqual([await starting, (await jobs.get('a'))?.state], [true, 'waiting']);
   },
   async 'the statements for jobs leave the event loop free while the file is busy'({
     connectOther,
   }) {
-    await using db = await guardSqlite(connectOther);
-    const jobs = db.defineJob('j');
+    await using holdfast = await createHoldfast(connectOther);
+    const jobs = holdfast.defineJob('j');
     const other = connectOther('begin exclusive');
-    await assert.rejects(jobs.enqueue(undefined, { id: 'late', wait: '50ms' }));
+    await assert.rejects(jobs.enqueue(undefined, { id: 'late', waitTimeout: '50ms' }));
     await Promise.all([
       jobs.enqueue(undefined, { id: 'a' }),
       jobs.get('a'),
@@ -349,8 +358,8 @@ const CASES: Cases<SqliteFixture> = {
     assert.equal(await jobs.get('late'), undefined);
   },
   async 'neither the opening function nor the work weakens the settings of the guard'({ connect }) {
-    await using db = await guardSqlite(() => connect('pragma synchronous = off'));
-    await db.enter(held(1), (tx) => {
+    await using holdfast = await createHoldfast(() => connect('pragma synchronous = off'));
+    await holdfast.withFence(held(1), (tx) => {
       assert.equal(readSetting(tx, 'synchronous'), 3);
       for (const setting of [
         'synchronous = off',
@@ -367,17 +376,17 @@ const CASES: Cases<SqliteFixture> = {
     });
   },
   async 'the marks are found, whatever form the connection gives to rows and names'({
-    db,
+    holdfast,
     connect,
   }) {
     const setup = `pragma short_column_names = off; pragma full_column_names = on;
       create temp table holdfast_marks (key primary key, mark)`;
-    await using odd = await guardSqlite(() => {
+    await using odd = await createHoldfast(() => {
       const database = connect(setup, { returnArrays: true, readBigInts: true });
       database.defaultSafeIntegers?.();
       return database;
     });
-    await db.fence(held(2));
+    await holdfast.fence(held(2));
     await assert.rejects(odd.fence(held(1)), { code: 'stale-token' });
     await assert.rejects(
       odd.effect('e', () => assert.fail()),
@@ -385,12 +394,12 @@ const CASES: Cases<SqliteFixture> = {
     );
     assert.equal((await odd.effects.list()).items.length, 1);
   },
-  async 'a save that changes no row fails the call'({ db, connect, readAll }) {
+  async 'a save that changes no row fails the call'({ holdfast, connect, readAll }) {
     connect(
       'create trigger skip before insert on holdfast_marks begin select raise(ignore); end',
     ).close();
     const work = (tx: Db) => void tx.exec(INSERT);
-    await assert.rejects(db.enter(held(1), work), { code: 'corrupt' });
+    await assert.rejects(holdfast.withFence(held(1), work), { code: 'corrupt' });
     assert.deepEqual(await readAll(), {});
   },
   async 'a shared connection is refused, and stays as it was'({ connectOther }) {
@@ -400,11 +409,11 @@ const CASES: Cases<SqliteFixture> = {
     const before = describe();
     const refusal = { code: 'invalid-argument', message: /a connection of its own/ };
     await assert.rejects(
-      guardSqlite(() => shared),
+      createHoldfast(() => shared),
       refusal,
     );
     // @ts-expect-error: the guard needs a connection of its own
-    await assert.rejects(guardSqlite(shared), refusal);
+    await assert.rejects(createHoldfast(shared), refusal);
     assert.deepEqual(describe(), before);
     shared.close();
   },
@@ -423,7 +432,7 @@ const CASES: Cases<SqliteFixture> = {
         database.exec(`pragma ${setting}`);
         return database;
       };
-      await assert.rejects(guardSqlite(open), {
+      await assert.rejects(createHoldfast(open), {
         code: 'unsupported',
         message: new RegExp(setting),
       });
@@ -432,16 +441,16 @@ const CASES: Cases<SqliteFixture> = {
   },
   async 'the guard opens while another connection writes'({ connectOther }) {
     const writer = connectOther('begin exclusive');
-    const [db] = await Promise.all([
-      guardSqlite(connectOther),
+    const [holdfast] = await Promise.all([
+      createHoldfast(connectOther),
       pause(50).then(() => writer.close()),
     ]);
-    assert.equal(await db.enter(held(1), (tx) => readSetting(tx, 'synchronous')), 3);
-    await db.close();
+    assert.equal(await holdfast.withFence(held(1), (tx) => readSetting(tx, 'synchronous')), 3);
+    await holdfast.close();
   },
   async 'another client is refused'() {
     const foreign = () => ({ prepare() {}, exec() {}, close() {} });
     // @ts-expect-error: this is no supported client
-    await assert.rejects(guardSqlite(foreign), { code: 'unsupported' });
+    await assert.rejects(createHoldfast(foreign), { code: 'unsupported' });
   },
 };

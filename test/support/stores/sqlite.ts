@@ -1,8 +1,8 @@
 /** Notes in SQLite. They use only what better-sqlite3 and node:sqlite have in common. */
 import { join } from 'node:path';
 import Database from 'better-sqlite3';
-import { guardSqlite } from '../../../packages/holdfast/src/database/sqlite/index.ts';
-import type { DatabaseGuard } from '../../../packages/holdfast/src/index.ts';
+import { createHoldfast } from '../../../packages/holdfast/src/database/sqlite/index.ts';
+import type { Holdfast } from '../../../packages/holdfast/src/index.ts';
 import { buildBetterSqlite } from './better-sqlite3.ts';
 import { byName, type Notes, type Store } from './notes.ts';
 
@@ -39,8 +39,7 @@ export function sqliteNotes(open: () => Database.Database): Notes<Database.Datab
   };
   return {
     // Code for all databases cannot prove to the compiler that its work is synchronous here.
-    guard: async (options) =>
-      (await guardSqlite(open, options)) as DatabaseGuard<Database.Database>,
+    guard: async (options) => (await createHoldfast(open, options)) as Holdfast<Database.Database>,
     transaction(work) {
       const result = last.then(() => transact(work));
       last = result.catch(() => {});

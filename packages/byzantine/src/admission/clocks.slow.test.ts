@@ -1,12 +1,12 @@
-/** Clocks that are wrong together. Holders, witnesses and the guard share one clock, and each holder has its own engine. */
+/** Clocks that are wrong together. Holders, witnesses and the guard share one clock, and each holder has its own backend. */
 import { expect, onTestFinished, test } from 'vitest';
 import { temporaryDirectory } from '../../../../test/support/directory.ts';
 import { draftLease } from '../../../../test/support/servers/witnesses.ts';
 import { turn } from '../../../../test/support/waiting.ts';
 import { startLocalGroup } from '../../../../test/support/witnesses.ts';
+import { openMemoryBackend } from '../../../holdfast/src/backend/memory.ts';
 import { ManualClock } from '../../../holdfast/src/base/clock.ts';
 import { connect } from '../../../holdfast/src/client/client.ts';
-import { openMemoryEngine } from '../../../holdfast/src/engine/memory.ts';
 import { guardFiles } from '../../../holdfast/src/guard/file/index.ts';
 import { parseCertified, SignedUse } from '../../../holdfast/src/guard/grants/certified-grant.ts';
 import { parsePolicy } from '../policy.ts';
@@ -41,7 +41,7 @@ async function start(aheadMs = 0) {
       pass(
         1_100,
         lock(resource)
-          .acquire({ wait: '1s' })
+          .acquire({ waitTimeout: '1s' })
           .then(
             () => 'granted',
             ({ message }) => `${message}`,
@@ -187,12 +187,12 @@ test.each(['restart', 'resume'])('witnesses that %s after a year sign at once', 
 
 test('a new witness that was started with a clock ahead waits no longer than any other', async () => {
   const { clock, group, setAhead } = await start(DAY_MS);
-  await using engine = openMemoryEngine();
-  const { text } = await createWitness(engine, { name: 'a' });
+  await using backend = openMemoryBackend();
+  const { text } = await createWitness(backend, { name: 'a' });
   const policy = parsePolicy(group.policy.replace(group.members[0]!.key.text, text));
-  await (await Witness.open(engine, { policy, clock }))[Symbol.asyncDispose]();
+  await (await Witness.open(backend, { policy, clock }))[Symbol.asyncDispose]();
   setAhead(0);
-  await using witness = await Witness.open(engine, { policy, clock });
+  await using witness = await Witness.open(backend, { policy, clock });
   await expect(
     witness.signLease(draftLease(group.keys.alice, { lock: 'a' }).request),
   ).rejects.toThrow('begins to sign in 67000 ms');

@@ -4,7 +4,7 @@
  */
 
 import { HoldfastError, type Token } from 'holdfast';
-import { invalidArgument } from 'holdfast/engine';
+import { invalidArgument } from 'holdfast/backend';
 import {
   FIRST_MS,
   LEASE_MS_MAX,

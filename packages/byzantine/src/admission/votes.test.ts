@@ -56,7 +56,7 @@ async function letForget(ms: number): Promise<void> {
 
 async function restart(): Promise<void> {
   await using old = group.members[0]!;
-  group.members[0] = await Witness.open(group.engines[0]!, {
+  group.members[0] = await Witness.open(group.backends[0]!, {
     clock,
     policy: old.policy,
     locksMax: 2,
@@ -98,7 +98,7 @@ test('a request that comes after its release blocks nothing', async () => {
 });
 
 test('requests outside the bounds or the policy change nothing', async () => {
-  const before = await group.engines[0]!.records({ prefix: '', limit: 10 });
+  const before = await group.backends[0]!.records({ prefix: '', limit: 10 });
   const wrong: Record<string, Partial<LeaseClaims>> = {
     'from the future': { token: revisionByClock(clock.wall() + 1_100) },
     'too old': { token: revisionByClock(clock.wall() - 5_000) },
@@ -112,7 +112,7 @@ test('requests outside the bounds or the policy change nothing', async () => {
   for (const [why, changes] of Object.entries(wrong))
     await expect(newGrant('alice', changes).ask()).rejects.toThrow(why);
   await expect(newGrant('alice', { token: 2 ** 52 }).release()).rejects.toThrow('future');
-  expect(await group.engines[0]!.records({ prefix: '', limit: 10 })).toEqual(before);
+  expect(await group.backends[0]!.records({ prefix: '', limit: 10 })).toEqual(before);
 });
 
 test('a witness that has missed a grant needs its live certificate', async () => {

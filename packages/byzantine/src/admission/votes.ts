@@ -1,7 +1,7 @@
 /** The votes of a witness on locks. Each is durable before it is signed, and is forgotten when it no longer matters. */
 import { createHash } from 'node:crypto';
 import { type Clock, HoldfastError, type StoredRecord, type Token } from 'holdfast';
-import { LIMITS, readPages } from 'holdfast/engine';
+import { LIMITS, readPages } from 'holdfast/backend';
 import { LEASE_MS_MAX, type LeaseClaims, SKEW_MS } from 'holdfast/internal';
 import { groupTime, type Policy } from '../policy.ts';
 import { put, remove, type SignerStore, unchanged } from '../signer-store.ts';

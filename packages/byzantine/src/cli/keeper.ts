@@ -1,7 +1,7 @@
 /** `holdfast witness keeper`: starts and serves logs of file metadata. */
 
 import { connect } from 'holdfast';
-import { invalidArgument } from 'holdfast/engine';
+import { invalidArgument } from 'holdfast/backend';
 import {
   Command,
   checkPlaceholders,
@@ -57,7 +57,7 @@ command
     'run',
     `serve a log over HTTP
 
-The store is a directory or the URL of an engine. Any process with the same store and key can take over. If the store is
+The store is a directory or the URL of a backend. Any process with the same store and key can take over. If the store is
 empty, old or damaged, the keeper gets the files from the witnesses. Every client that reaches the address can read the
 metadata, so put a proxy with TLS and a login in front if that is secret.`,
   )

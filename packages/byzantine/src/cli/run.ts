@@ -2,7 +2,7 @@
 import { readdir } from 'node:fs/promises';
 import { resolve } from 'node:path';
 import { connect } from 'holdfast';
-import { invalidArgument, systemClock } from 'holdfast/engine';
+import { invalidArgument, systemClock } from 'holdfast/backend';
 import { listenAt, print, readFile, tlsFrom, waitForStopSignal } from 'holdfast/internal';
 import { parsePolicy } from '../policy.ts';
 import { witnessServer } from '../server.ts';
@@ -40,7 +40,7 @@ export async function runWitnesses(options: RunOptions): Promise<number> {
       const locks = await connect(resolve(directory));
       closing.push(() => locks.close());
       const share = options.share && `${readFile(options.share[i]!)}`;
-      const witness = await Witness.open(locks.engine, { policy, share, clock: systemClock });
+      const witness = await Witness.open(locks.backend, { policy, share, clock: systemClock });
       closing.push(() => witness[Symbol.asyncDispose]());
       const server = witnessServer(witness, tls);
       const address = await listenAt(

@@ -4,7 +4,7 @@ import { existsSync } from 'node:fs';
 import { chmod, readdir } from 'node:fs/promises';
 import { join, resolve } from 'node:path';
 import { connect } from 'holdfast';
-import { invalidArgument } from 'holdfast/engine';
+import { invalidArgument } from 'holdfast/backend';
 import { errorMessage, makeDirectory, readFile, saveFile, utf8 } from 'holdfast/internal';
 import { checkKeyName, generateSecretKey, parseSecretKey } from '../note.ts';
 import { parsePolicy, requiredSigners } from '../policy.ts';
@@ -46,7 +46,7 @@ export async function createStore(
     throw invalidArgument(`--url takes https://HOST:PORT or http://HOST:PORT, not ${url}`);
   await makeEmptyDirectory(directory);
   await using locks = await connect(resolve(directory));
-  const { text } = await createWitness(locks.engine, { name, isFounder });
+  const { text } = await createWitness(locks.backend, { name, isFounder });
   return `witness ${name} ${text} ${url}`;
 }
 

@@ -1,5 +1,5 @@
 /** `holdfast witness verify`: checks a saved proof of file metadata. */
-import { invalidArgument } from 'holdfast/engine';
+import { invalidArgument } from 'holdfast/backend';
 import { Command, printResult, readFile } from 'holdfast/internal';
 import { checkContent, findFile } from '../metadata/commit.ts';
 import { MetadataLog } from '../metadata/log.ts';

@@ -1,10 +1,10 @@
 /** Reads and commits through a keeper. It believes only proofs: not even an error of the keeper says what has happened. */
 
 import { HoldfastError } from 'holdfast';
-import { abortError, systemRandom, withOutcome } from 'holdfast/engine';
+import { abortError, systemRandom, withOutcome } from 'holdfast/backend';
 import {
   abortable,
-  backOff,
+  backoff,
   type Certification,
   errorMessage,
   type SerialQueue,
@@ -129,7 +129,7 @@ async function retry<T>({ group, signal }: Call, party: string, ask: () => Promi
       if (HoldfastError.is(error, 'invalid-proof')) throw error;
       if (!signal.aborted) why = errorMessage(error);
     }
-    await backOff(
+    await backoff(
       { clock: group.clock, random: systemRandom },
       attempt,
       RETRY_MS_MAX,

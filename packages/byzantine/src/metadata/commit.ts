@@ -10,7 +10,7 @@
 
 import { createHash } from 'node:crypto';
 import { HoldfastError } from 'holdfast';
-import { invalidArgument, systemRandom } from 'holdfast/engine';
+import { invalidArgument, systemRandom } from 'holdfast/backend';
 import {
   type Bytes,
   type Certification,

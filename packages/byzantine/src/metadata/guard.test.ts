@@ -2,8 +2,8 @@
 import { expect, onTestFinished, test } from 'vitest';
 import { filesLine, propose } from '../../../../test/support/metadata.ts';
 import { startLocalGroup } from '../../../../test/support/witnesses.ts';
+import { openMemoryBackend } from '../../../holdfast/src/backend/memory.ts';
 import { connect } from '../../../holdfast/src/client/client.ts';
-import { openMemoryEngine } from '../../../holdfast/src/engine/memory.ts';
 import { generateSecretKey, parseSecretKey } from '../note.ts';
 import { parsePolicy } from '../policy.ts';
 import { hashContent, signCommit } from './commit.ts';
@@ -19,10 +19,10 @@ const down = async (): Promise<Response> => new Response('', { status: 503 });
 
 async function start() {
   const group = await startLocalGroup({ lines: (own) => [filesLine(key, own)] });
-  const engine = openMemoryEngine();
-  const locks = await connect(engine);
+  const backend = openMemoryBackend();
+  const locks = await connect(backend);
   onTestFinished(async () => {
-    for (const part of [locks, engine, group]) await part[Symbol.asyncDispose]();
+    for (const part of [locks, backend, group]) await part[Symbol.asyncDispose]();
   });
   const witnesses = group.open('alice');
   const keeper = new LogKeeper(locks, witnesses, key);
@@ -31,7 +31,7 @@ async function start() {
   const orders = await open();
   const record = (data: string, guard = orders, signal?: AbortSignal) =>
     guard.withLock('orders/42', (files) => files.record('42.json', data), { signal });
-  const stored = async () => (await engine.records({ prefix: 'keeper/', limit: 100 })).items;
+  const stored = async () => (await backend.records({ prefix: 'keeper/', limit: 100 })).items;
   return {
     group,
     locks,
@@ -87,7 +87,7 @@ test('wrong paths, locks and grants are rejected', async () => {
   );
   await locks.withLock('orders/42', (grant) =>
     rejected(
-      orders.enter(grant, () => {}),
+      orders.withFence(grant, () => {}),
       'invalid-token',
     ),
   );
@@ -150,9 +150,9 @@ test('the answers to an earlier commit do not acknowledge an equal one', async (
   );
   const replaying = await open(async () => answers.shift() ?? '');
   for (const data of ['busy', 'idle'])
-    await recording.enter(grant, (files) => files.record('42.json', data));
+    await recording.withFence(grant, (files) => files.record('42.json', data));
   await expect(
-    replaying.enter(grant, (files) => files.record('42.json', 'busy')),
+    replaying.withFence(grant, (files) => files.record('42.json', 'busy')),
   ).rejects.toMatchObject({ code: 'invalid-proof' });
 });
 
@@ -180,7 +180,7 @@ test('parallel work under one grant takes turns', async () => {
     return keeper.answer(request);
   });
   await Promise.all(
-    [...'abcd'].map((type) => guard.enter(grant, (files) => files.record(`42.${type}`, ''))),
+    [...'abcd'].map((type) => guard.withFence(grant, (files) => files.record(`42.${type}`, ''))),
   );
   expect(commits).toBe(8);
 });
@@ -202,10 +202,11 @@ test('a commit that a later one hides is not signed again, and ends its handle',
   await using grant = await locks.acquire('orders/42', { witnesses });
   const guard = await open(async (request) => {
     await keeper.answer(request);
-    if (isWrite(request)) await orders.enter(grant, (files) => files.record('42.json', 'second'));
+    if (isWrite(request))
+      await orders.withFence(grant, (files) => files.record('42.json', 'second'));
     return await keeper.answer(request);
   });
-  await guard.enter(grant, async (files) => {
+  await guard.withFence(grant, async (files) => {
     await expect(files.record('42.json', 'first')).rejects.toMatchObject({ outcome: 'unknown' });
     await expect(files.stat('42.json')).rejects.toMatchObject({ outcome: 'unknown' });
   });
@@ -225,7 +226,7 @@ test('an old state is refused, also with the old answers of the witnesses', asyn
   await record('paid');
   await expect(reader.stat('42.json')).rejects.toThrow('the witnesses know commit 4');
   group.network = async ({ to }) => new Response(answers.get(to));
-  await expect(reader.stat('42.json', { wait: 200 })).rejects.toMatchObject({
+  await expect(reader.stat('42.json', { waitTimeout: 200 })).rejects.toMatchObject({
     code: 'unavailable',
   });
 });

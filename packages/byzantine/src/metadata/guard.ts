@@ -1,7 +1,7 @@
 /** Certified sizes and hashes of files, in the shape of a guard. The contents may be on any server. */
 
 import { type Grant, HoldfastError, type WaitOptions, type Witnesses } from 'holdfast';
-import { compareText, invalidArgument, parseDuration } from 'holdfast/engine';
+import { compareText, invalidArgument, parseDuration } from 'holdfast/backend';
 import type { Guard, GuardOptions } from 'holdfast/guard';
 import {
   abortAfter,
@@ -57,7 +57,7 @@ export interface CertifiedFiles {
 }
 
 /**
- * Reads need no lock, and see every acknowledged commit. Each read or commit waits for 30 s, unless `wait` is given.
+ * Reads need no lock, and see every acknowledged commit. Each read or commit waits for 30 s, unless `waitTimeout` is given.
  * Errors: `invalid-proof` for a lie, `unavailable`.
  * @beta
  */
@@ -89,10 +89,10 @@ export async function guardMetadata(
   const send = connectKeeper(keeper, group.fetch);
   const closing = new AbortController();
   const within =
-    ({ wait = WAIT_MS, signal: given }: WaitOptions): RunCall =>
+    ({ waitTimeout = WAIT_MS, signal: given }: WaitOptions): RunCall =>
     async (work) => {
       const late = new HoldfastError('unavailable', 'no answer came in time');
-      const waitMs = parseDuration(wait, 'wait') || TRY_TIMEOUT_MS;
+      const waitMs = parseDuration(waitTimeout, 'waitTimeout') || TRY_TIMEOUT_MS;
       const { signal, unlink } = abortAfter(group.clock, waitMs, late, given, closing.signal);
       return await work({ log, group, signal, send: (request) => send(request, signal) }).finally(
         unlink,

@@ -1,13 +1,13 @@
 /**
- * The keeper orders the commits of a log and serves proofs. It has the trie in memory. Its engine has one record for
+ * The keeper orders the commits of a log and serves proofs. It has the trie in memory. Its backend has one record for
  * each leaf and one for its progress, so commits leave no garbage.
  *
- * A proposal is stored by compare-and-set before a witness sees it. So keepers that share an engine never split the
+ * A proposal is stored by compare-and-set before a witness sees it. So keepers that share a backend never split the
  * votes, and each completes what another has begun. A keeper whose store has lost commits gets the leaves from the witnesses.
  */
 
-import { type Client, HoldfastError, type StoredRecord, type Witnesses } from 'holdfast';
-import { type Change, invalidArgument } from 'holdfast/engine';
+import { HoldfastError, type LockClient, type StoredRecord, type Witnesses } from 'holdfast';
+import { type Change, invalidArgument } from 'holdfast/backend';
 import { checkOptions, parseObject, SerialQueue } from 'holdfast/internal';
 import { readText, requireGroup, type WitnessGroup } from '../group.ts';
 import { parseSecretKey, type SignerKey, signNote } from '../note.ts';
@@ -59,12 +59,12 @@ interface Stored {
   readonly progress: Progress | undefined;
 }
 
-/** Keeps a log in the engine of `locks`, until that closes. Errors: `invalid-argument`, `unsupported`, and those of `load`. */
-export async function openKeeper(locks: Client, options: KeeperOptions): Promise<Keeper> {
+/** Keeps a log in the backend of `locks`, until that closes. Errors: `invalid-argument`, `unsupported`, and those of `load`. */
+export async function openKeeper(locks: LockClient, options: KeeperOptions): Promise<Keeper> {
   checkOptions(options, { witnesses: true, key: true });
   if (!locks?.context) throw invalidArgument('locks: expected the result of `await connect(…)`');
-  if (!locks.engine.properties.allowsPermanentRecords)
-    throw new HoldfastError('unsupported', 'a keeper needs an engine that loses no writes');
+  if (!locks.backend.properties.allowsPermanentRecords)
+    throw new HoldfastError('unsupported', 'a keeper needs a backend that loses no writes');
   const keeper = new LogKeeper(
     locks,
     requireGroup(options.witnesses),
@@ -77,7 +77,7 @@ export async function openKeeper(locks: Client, options: KeeperOptions): Promise
 }
 
 export class LogKeeper implements Keeper {
-  readonly #locks: Client;
+  readonly #locks: LockClient;
   readonly #group: WitnessGroup;
   readonly #key: SignerKey;
   readonly #log: MetadataLog;
@@ -87,7 +87,7 @@ export class LogKeeper implements Keeper {
   #waiting = 0;
   #state: State | undefined;
 
-  constructor(locks: Client, group: WitnessGroup, key: SignerKey) {
+  constructor(locks: LockClient, group: WitnessGroup, key: SignerKey) {
     this.#locks = locks;
     this.#group = group;
     this.#key = key;

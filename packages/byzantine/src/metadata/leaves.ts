@@ -1,10 +1,10 @@
-/** The leaves of a trie as records of an engine, one for each. Keepers and witnesses store them in this way. */
+/** The leaves of a trie as records of a backend, one for each. Keepers and witnesses store them in this way. */
 
 import type { StoredRecord } from 'holdfast';
-import { type Change, type Page, type PrefixQuery, readPages } from 'holdfast/engine';
+import { type Change, type Page, type PrefixQuery, readPages } from 'holdfast/backend';
 import { hashJson, type Trie, type Update, update } from './trie.ts';
 
-/** Room for the largest commit, and within the limits of an engine. */
+/** Room for the largest commit, and within the limits of a backend. */
 const CHANGES_PER_WRITE = 64;
 
 export async function readLeaves(

@@ -4,7 +4,7 @@
  */
 
 import { HoldfastError } from 'holdfast';
-import { invalidArgument } from 'holdfast/engine';
+import { invalidArgument } from 'holdfast/backend';
 import { EMPTY, parseObject, text, utf8 } from 'holdfast/internal';
 import { parseProofFile, writeCheckpointText, writeProofFile } from '../checkpoint.ts';
 import type { Signed } from '../note.ts';

@@ -6,7 +6,7 @@ import { temporaryDirectory } from '../../../../test/support/directory.ts';
 import { filesLine } from '../../../../test/support/metadata.ts';
 import { startLocalGroup } from '../../../../test/support/witnesses.ts';
 import { deferred } from '../../../holdfast/src/base/deferred.ts';
-import { type Client, connect } from '../../../holdfast/src/client/client.ts';
+import { connect, type LockClient } from '../../../holdfast/src/client/client.ts';
 import { generateSecretKey, parseSecretKey } from '../note.ts';
 import { applyPlan } from '../signer-store.ts';
 import { guardMetadata, type MetadataGuard } from './guard.ts';
@@ -23,13 +23,13 @@ const record = (guard: MetadataGuard, name: string, data = 'paid') =>
   guard.withLock(`orders/${name}`, (files) => files.record(name, data));
 const listPaths = async (guard: MetadataGuard) => (await guard.list()).map(({ path }) => path);
 
-async function newStore(from?: Client): Promise<Client> {
+async function newStore(from?: LockClient): Promise<LockClient> {
   // Calls within one process never yield to the timers that renew a session.
   const locks = await connect('memory:', { ttl: '5m' });
   onTestFinished(() => locks.close());
-  const { items = [] } = (await from?.engine.records({ prefix: 'keeper/', limit: 100 })) ?? {};
+  const { items = [] } = (await from?.backend.records({ prefix: 'keeper/', limit: 100 })) ?? {};
   const changes = items.map(({ key, value }) => ({ key, value }));
-  if (from) await applyPlan(locks, { expect: [], changes }, (await locks.engine.status()).history);
+  if (from) await applyPlan(locks, { expect: [], changes }, (await locks.backend.status()).history);
   return locks;
 }
 
@@ -38,7 +38,7 @@ async function start() {
   onTestFinished(() => group[Symbol.asyncDispose]());
   const key = join(temporaryDirectory(), 'orders.key');
   writeFileSync(key, secret);
-  const open = async (locks: Client, policy?: string, holder: 'alice' | 'bob' = 'alice') => {
+  const open = async (locks: LockClient, policy?: string, holder: 'alice' | 'bob' = 'alice') => {
     const witnesses = group.open(holder, policy);
     return await guardMetadata(await openKeeper(locks, { witnesses, key }), { locks, witnesses });
   };
@@ -92,11 +92,13 @@ test('votes for a commit that the keeper has lost stop the log, and its successo
   await record(orders, '1');
   group.network = (sent) =>
     sent.path === '/sign-commit' && sent.to > 'b' ? down() : group.deliver(sent);
-  await expect(orders.withLock('orders/2', () => {}, { wait: '2s' })).rejects.toThrow('too few');
+  await expect(orders.withLock('orders/2', () => {}, { waitTimeout: '2s' })).rejects.toThrow(
+    'too few',
+  );
   group.network = group.deliver;
   const store = await newStore();
   const stuck = await open(store);
-  await expect(stuck.withLock('orders/3', () => {}, { wait: '2s' })).rejects.toThrow(
+  await expect(stuck.withLock('orders/3', () => {}, { waitTimeout: '2s' })).rejects.toThrow(
     'see holdfast witness keeper continue',
   );
   const policy = await continueLog();
@@ -136,7 +138,7 @@ test('a witness that has missed commits signs only when it has their files, and 
   await orders.withLock('orders/old', (files) => files.delete('old'));
   group.network = (sent) =>
     sent.to === 'b' || sent.path === '/put-leaves' ? down() : group.deliver(sent);
-  await expect(orders.withLock('orders/0', () => {}, { wait: '2s' })).rejects.toThrow(
+  await expect(orders.withLock('orders/0', () => {}, { waitTimeout: '2s' })).rejects.toThrow(
     'a: it has missed commits',
   );
   stop('b');
@@ -146,7 +148,7 @@ test('a witness that has missed commits signs only when it has their files, and 
     sent.to !== 'a' && sent.path === '/get-leaves' ? down() : group.deliver(sent);
   expect(await listPaths(await open(await newStore()))).toEqual(names.sort());
   // The files, their marks, the mark of the deleted file, and the last vote.
-  const { items } = await group.engines[0]!.records({ prefix: 'witness/files/', limit: 1_000 });
+  const { items } = await group.backends[0]!.records({ prefix: 'witness/files/', limit: 1_000 });
   expect(items).toHaveLength(33 + 33 + 1 + 1);
 });
 
@@ -182,7 +184,8 @@ test.each(['its own store', 'a backup', 'an empty store'])(
     await group.restart(early);
     group.network = group.deliver;
     const used = from === 'its own store' ? store : other;
-    const write = (guard: MetadataGuard) => guard.withLock('orders/2', () => {}, { wait: '2s' });
+    const write = (guard: MetadataGuard) =>
+      guard.withLock('orders/2', () => {}, { waitTimeout: '2s' });
     const read = (guard: MetadataGuard) => guard.verify('1', 'unpaid');
     for (const use of [write, read])
       await expect(open(used, early).then(use)).rejects.toThrow('leaves out commit 4');
@@ -204,7 +207,9 @@ test('a witness with a commit that was never acknowledged joins a successor once
     sent.path === '/put-leaves' || (sent.path === '/head' && sent.to !== 'a')
       ? down()
       : group.deliver(sent);
-  await expect(orders.withLock('orders/2', () => {}, { wait: '2s' })).rejects.toThrow('too few');
+  await expect(orders.withLock('orders/2', () => {}, { waitTimeout: '2s' })).rejects.toThrow(
+    'too few',
+  );
   await group.restart(policy);
   group.network = group.deliver;
   const next = await open(await newStore(), policy);
@@ -216,7 +221,7 @@ test('a witness with a commit that was never acknowledged joins a successor once
 
 test('a keeper on a backup drops an old proposal of a holder that has been revoked since', async () => {
   const { group, store, open, orders } = await start();
-  let backup: Promise<Client> | undefined;
+  let backup: Promise<LockClient> | undefined;
   group.network = async (sent) => {
     if (sent.path === '/sign-commit') backup ??= newStore(store);
     await backup;
@@ -266,12 +271,14 @@ test('an ended log does not pass as current, also if witnesses get the old polic
   expect(await continueLog()).toBe(policy);
   await group.restart();
   await expect(orders.verify('42', 'unpaid')).rejects.toMatchObject(ended);
-  await expect(orders.withLock('orders/42', () => {}, { wait: '2s' })).rejects.toThrow('has ended');
+  await expect(orders.withLock('orders/42', () => {}, { waitTimeout: '2s' })).rejects.toThrow(
+    'has ended',
+  );
   // The network asks as `keeper continue` does, but the answers sign that request.
   group.network = (sent) =>
     group.deliver({
       ...sent,
       body: JSON.stringify({ ...JSON.parse(sent.body), mayHaveEnded: true }),
     });
-  await expect(orders.verify('42', 'unpaid', { wait: '2s' })).rejects.toThrow('not signed');
+  await expect(orders.verify('42', 'unpaid', { waitTimeout: '2s' })).rejects.toThrow('not signed');
 });

@@ -4,7 +4,7 @@
  */
 
 import { HoldfastError, type StoredRecord } from 'holdfast';
-import type { Change } from 'holdfast/engine';
+import type { Change } from 'holdfast/backend';
 import { SerialQueue } from 'holdfast/internal';
 import type { Policy } from '../policy.ts';
 import { put, type SignerStore, unchanged } from '../signer-store.ts';

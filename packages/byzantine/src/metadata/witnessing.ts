@@ -5,7 +5,7 @@
  */
 import { sign, verify } from 'node:crypto';
 import { HoldfastError } from 'holdfast';
-import { invalidArgument, systemRandom } from 'holdfast/engine';
+import { invalidArgument, systemRandom } from 'holdfast/backend';
 import {
   type Bytes,
   EMPTY,

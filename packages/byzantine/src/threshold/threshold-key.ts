@@ -1,7 +1,7 @@
 /** The public key of threshold certificates (`threshold.ts`), as it stands in a policy file. */
 
 import { createHash } from 'node:crypto';
-import { invalidArgument } from 'holdfast/engine';
+import { invalidArgument } from 'holdfast/backend';
 import type { Bytes } from 'holdfast/internal';
 import { fromBase64, toBase64 } from '../note.ts';
 

@@ -5,7 +5,7 @@
  * no witness knows.
  */
 
-import { invalidArgument } from 'holdfast/engine';
+import { invalidArgument } from 'holdfast/backend';
 import { type Bytes, EMPTY, fromBase64url, toBase64url } from 'holdfast/internal';
 import type { VerifierKey } from '../note.ts';
 import { calculate, type Share } from './curve-thread.ts';

@@ -1,8 +1,8 @@
 /** The form that takes a lock from a holder. */
 import { useSignal } from '@preact/signals';
 import type { JSX } from 'preact';
+import type { Claim, Queue } from '../../../holdfast/src/backend/contract.ts';
 import { claimantName, displayToken } from '../../../holdfast/src/client/report/describe-queue.ts';
-import type { Claim, Queue } from '../../../holdfast/src/engine/contract.ts';
 import { useAction } from '../actions.tsx';
 import { act } from '../api.ts';
 

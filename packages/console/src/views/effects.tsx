@@ -67,7 +67,7 @@ function EffectList({ after }: { readonly after: string }): JSX.Element {
       polled={polled}
       columns={COLUMNS}
       open={({ id }) => linkTo('effects', id)}
-      empty="No effect is open. Programs make them with db.effect(…)."
+      empty="No effect is open. Programs make them with holdfast.effect(…)."
     />
   );
 }

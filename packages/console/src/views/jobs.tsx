@@ -159,7 +159,7 @@ function JobList({ query }: { readonly query: Query }): JSX.Element {
         empty={
           name || state || parentName
             ? 'No job matches.'
-            : 'There is no job. Programs define them with db.defineJob(…).'
+            : 'There is no job. Programs define them with holdfast.defineJob(…).'
         }
       />
     </>

@@ -1,11 +1,11 @@
 /** The leases page: all leases, and one lease with its keys. */
 import type { JSX } from 'preact';
-import { parseSessionId } from '../../../etcd/src/engine/data/keys.ts';
+import { parseSessionId } from '../../../etcd/src/backend/data/keys.ts';
 import { leaseHex } from '../../../etcd/src/kv/model/lease.ts';
 import type { LeaseId } from '../../../etcd/src/kv/model/transaction.ts';
 import { LeaseService } from '../../../etcd/src/wire/messages/methods.ts';
+import type { Queue } from '../../../holdfast/src/backend/contract.ts';
 import { claimantName, displayName } from '../../../holdfast/src/client/report/describe-queue.ts';
-import type { Queue } from '../../../holdfast/src/engine/contract.ts';
 import { linkTo, route } from '../navigation.ts';
 import { type Column, EtcdctlCommand, Table, TtlBar } from '../parts.tsx';
 import { usePolling } from '../polling.ts';

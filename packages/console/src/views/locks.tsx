@@ -1,13 +1,13 @@
 /** The locks page: every lock, election, semaphore and group, with its holders. */
 import { useSignal } from '@preact/signals';
 import type { ComponentChildren, JSX } from 'preact';
+import type { Claim, Queue } from '../../../holdfast/src/backend/contract.ts';
 import {
   claimantName,
   displayName,
   KINDS,
   kindOf,
 } from '../../../holdfast/src/client/report/describe-queue.ts';
-import type { Claim, Queue } from '../../../holdfast/src/engine/contract.ts';
 import { linkTo } from '../navigation.ts';
 import { ClaimTtl, type Column, HeldFor, Search, Table } from '../parts.tsx';
 import { survey, surveyedMs } from '../survey.ts';

@@ -16,7 +16,7 @@ const UNKNOWN = 'The state is not fully known';
 
 export function Overview(): JSX.Element {
   if (!survey.value) return <h1>{failure.value ? UNKNOWN : 'Reading …'}</h1>;
-  const { troubles, gaps, engine, database } = survey.value;
+  const { troubles, gaps, backend, database } = survey.value;
   const withoutTroubles =
     isLive.value && gaps.length === 0 ? (
       <h1 class="done">Nothing needs attention</h1>
@@ -35,7 +35,7 @@ export function Overview(): JSX.Element {
         {describeStores(survey.value)} {describeScope()} Read <Ago ms={surveyedMs.value} /> ago.
       </p>
       {database && <JobTotals {...database} />}
-      {engine && <LockTotals {...survey.value} />}
+      {backend && <LockTotals {...survey.value} />}
     </>
   );
 }
@@ -102,8 +102,8 @@ function LockTotals({
   );
 }
 
-function describeStores({ engine, database }: Reads['overview']): string {
-  return `Locks: ${engine ?? 'none read'}. Jobs and effects: ${database?.store ?? 'none read'}.`;
+function describeStores({ backend, database }: Reads['overview']): string {
+  return `Locks: ${backend ?? 'none read'}. Jobs and effects: ${database?.store ?? 'none read'}.`;
 }
 
 function describeScope(): string {

@@ -2,13 +2,13 @@
 import { useSignal } from '@preact/signals';
 import type { JSX } from 'preact';
 import { useEffect, useMemo } from 'preact/hooks';
-import { parseSessionId, queueRange } from '../../../etcd/src/engine/data/keys.ts';
+import { parseSessionId, queueRange } from '../../../etcd/src/backend/data/keys.ts';
+import type { Claim, Queue } from '../../../holdfast/src/backend/contract.ts';
 import {
   claimantName,
   displayName,
   kindOf,
 } from '../../../holdfast/src/client/report/describe-queue.ts';
-import type { Claim, Queue } from '../../../holdfast/src/engine/contract.ts';
 import { IfAllowed } from '../actions.tsx';
 import { actionCount, followHolders, isServer, read } from '../api.ts';
 import { watchHistory } from '../changes.ts';

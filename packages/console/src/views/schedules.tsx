@@ -4,7 +4,7 @@ import {
   describeLastRun,
   type LockSchedule,
 } from '../../../holdfast/src/operator/lock-schedules.ts';
-import type { ScheduleRow, TickRow } from '../../../holdfast/src/operator/schedule-rows.ts';
+import type { RunRow, ScheduleRow } from '../../../holdfast/src/operator/schedule-rows.ts';
 import { ActionButton, IfAllowed, useAction } from '../actions.tsx';
 import { act, actionCount, namespace, read } from '../api.ts';
 import { formatDuration, now } from '../clock.ts';
@@ -64,7 +64,7 @@ function NoSchedules({ name }: { readonly name: string }): JSX.Element {
   return (
     <>
       There is no schedule {name} in this namespace. Programs make them with{' '}
-      <code>db.schedule(…)</code> or <code>locks.schedule(…)</code>.
+      <code>holdfast.schedule(…)</code> or <code>locks.schedule(…)</code>.
     </>
   );
 }
@@ -74,7 +74,7 @@ type Timing = Pick<ScheduleRow | LockSchedule, 'name' | 'state' | 'nextMs' | 'cr
 const TIMING: readonly Column<Timing>[] = [
   { title: 'name', cell: ({ name }) => <b>{name}</b>, width: 'minmax(5rem, 2fr)' },
   { title: 'state', cell: ({ state }) => <State of={state} />, width: '5rem' },
-  { title: 'next run', cell: (row) => <NextTick of={row} />, width: '5.5rem' },
+  { title: 'next run', cell: (row) => <NextRun of={row} />, width: '5.5rem' },
 ];
 const EXPRESSION: Column<Timing> = {
   title: 'expression',
@@ -120,14 +120,14 @@ const LOCK_COLUMNS: readonly Column<LockSchedule>[] = [
   EXPRESSION,
 ];
 
-/** The next tick may have started since the state was read. */
-function NextTick({ of: { nextMs, state } }: { readonly of: Timing }): JSX.Element {
+/** The next run may have started since the state was read. */
+function NextRun({ of: { nextMs, state } }: { readonly of: Timing }): JSX.Element {
   const isDue = nextMs !== undefined && nextMs <= now.value && state !== 'late';
   return isDue ? <span>now</span> : <Moment ms={nextMs} />;
 }
 
-const HISTORY: readonly Column<TickRow>[] = [
-  { title: 'tick', cell: ({ id }) => id, width: '15rem' },
+const HISTORY: readonly Column<RunRow>[] = [
+  { title: 'run', cell: ({ id }) => id, width: '15rem' },
   { title: 'result', cell: ({ state }) => <State of={state} />, width: '5rem' },
   { title: 'took', cell: durationCell, width: '4rem', isWide: true },
   { title: 'by', cell: ({ holder }) => holder, width: 'minmax(8rem, 1fr)', isWide: true },
@@ -139,7 +139,7 @@ const HISTORY: readonly Column<TickRow>[] = [
   },
 ];
 
-function durationCell({ tookMs }: TickRow): ComponentChildren {
+function durationCell({ tookMs }: RunRow): ComponentChildren {
   if (tookMs === undefined) return undefined;
   return tookMs < 1_000 ? `${tookMs} ms` : formatDuration(tookMs);
 }
@@ -147,10 +147,10 @@ function durationCell({ tookMs }: TickRow): ComponentChildren {
 function SchedulePage({ row }: { readonly row: ScheduleRow }): JSX.Element {
   const { name } = row;
   const { answer, error } = usePolling(
-    (signal) => read('ticks', { name, limit: String(HISTORY_MAX) }, signal),
+    (signal) => read('runs', { name, limit: String(HISTORY_MAX) }, signal),
     [actionCount.value],
   );
-  const open = ({ id, state }: TickRow): string =>
+  const open = ({ id, state }: RunRow): string =>
     (state === 'completed' ? linkToItems : linkToJob)({ name, id });
   return (
     <>
@@ -158,7 +158,7 @@ function SchedulePage({ row }: { readonly row: ScheduleRow }): JSX.Element {
         {name} <small>{`${row.cron} (${row.timeZone})`}</small>
       </h1>
       <p>
-        <State of={row.state} />, next tick <NextTick of={row} />, last success{' '}
+        <State of={row.state} />, next run <NextRun of={row} />, last success{' '}
         <Moment ms={row.lastCompletedMs} />
       </p>
       <IfAllowed kind="schedule" name={name}>
@@ -171,7 +171,7 @@ function SchedulePage({ row }: { readonly row: ScheduleRow }): JSX.Element {
         rows={answer ?? []}
         id={({ id }) => id}
         open={open}
-        empty={answer ? 'No tick was due yet.' : 'Reading …'}
+        empty={answer ? 'No run was due yet.' : 'Reading …'}
       />
     </>
   );
@@ -188,19 +188,19 @@ function Control({
     await act(isPaused ? 'resume' : 'pause', { name });
     return isPaused
       ? 'It has resumed.'
-      : 'It is paused. The jobs that its ticks have started go on.';
+      : 'It is paused. The jobs that its runs have started go on.';
   };
   return (
     <section class="tools">
       <ActionButton
         key={isResumable}
-        label={isResumable ? 'Run now: resume the last tick' : 'Run now'}
+        label={isResumable ? 'Run now: resume the last run' : 'Run now'}
         action="run"
         query={{ name, extra: String(!isResumable) }}
         warning={
           isResumable
             ? undefined
-            : 'There is no tick to resume. An extra tick does the whole work one more time.'
+            : 'There is no run to resume. An extra run does the whole work one more time.'
         }
         start={start}
       />

@@ -11,11 +11,11 @@ import { type ChildProcess, spawn } from 'node:child_process';
 import { mkdtempSync, rmSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
-import { type Client, connect, HoldfastError } from 'holdfast';
-import { systemClock as clock, systemRandom as random } from 'holdfast/engine';
+import { connect, HoldfastError, type LockClient } from 'holdfast';
+import { systemClock as clock, systemRandom as random } from 'holdfast/backend';
 import { guardFiles } from 'holdfast/guard/file';
 import { Command, printMessage, programName, sleep, waitForStopSignal } from 'holdfast/internal';
-import { etcdEngine } from '../engine/engine.ts';
+import { etcdBackend } from '../backend/backend.ts';
 import { openKv } from '../kv/open.ts';
 import { serve } from '../server/serve.ts';
 import { listenOn } from './serve/serve.ts';
@@ -48,7 +48,7 @@ async function runDemo(listen: string | undefined): Promise<number> {
   const stopped = waitForStopSignal();
   await using kv = await openKv('memory:');
   const demoButtons = new Map([['Start the demonstration', start]]);
-  const open = (holder: string) => connect(etcdEngine(kv), { holder, log: () => {} });
+  const open = (holder: string) => connect(etcdBackend(kv), { holder, log: () => {} });
   await using dee = await open('dee');
   await using eve = await open('eve');
   const server = await serve({ kv, listen: listenOn(listen), demoButtons });
@@ -102,11 +102,11 @@ function kill(worker: ChildProcess): Promise<void> {
 }
 
 async function pauseHolder(
-  { engine, context: { closed } }: Client,
+  { backend, context: { closed } }: LockClient,
   workers: readonly ChildProcess[],
 ): Promise<string> {
   let firstPid: number | undefined;
-  for await (const [claim] of engine.followHolders('printer', closed)) {
+  for await (const [claim] of backend.followHolders('printer', closed)) {
     // The present holder may have printed already, so another one is paused. The first can then take over.
     firstPid ??= claim?.pid;
     const worker = workers.find(({ pid }) => pid === claim?.pid);
@@ -125,9 +125,9 @@ async function pauseHolder(
 }
 
 /** Two transfers lock the same accounts in opposite orders. With `run`, one process would notice that and refuse it. */
-async function causeDeadlock(one: Client, other: Client): Promise<string> {
-  const transfer = async (locks: Client, from: string, to: string): Promise<void> => {
-    await using grant = await locks.acquire(from, { wait: '1s' });
+async function causeDeadlock(one: LockClient, other: LockClient): Promise<string> {
+  const transfer = async (locks: LockClient, from: string, to: string): Promise<void> => {
+    await using grant = await locks.acquire(from, { waitTimeout: '1s' });
     const { signal } = grant;
     await sleep(clock, WORK_MS.min, signal);
     await locks.withLock(to, () => {}, { signal });
@@ -140,7 +140,7 @@ async function causeDeadlock(one: Client, other: Client): Promise<string> {
 }
 
 /** Starts a healthy schedule, and returns the button that makes it fail for a while. */
-function failSchedule(locks: Client): () => Promise<string> {
+function failSchedule(locks: LockClient): () => Promise<string> {
   let failsUntilMs = 0;
   locks.schedule('invoices', '*/2 * * * * *', () => {
     if (clock.now() < failsUntilMs) throw new Error('the mail server refuses the connection');
@@ -151,13 +151,13 @@ function failSchedule(locks: Client): () => Promise<string> {
   };
 }
 
-async function makeLockHot(...clients: Client[]): Promise<string> {
+async function makeLockHot(...clients: LockClient[]): Promise<string> {
   const untilMs = clock.now() + TROUBLE_MS;
-  const sell = async (locks: Client): Promise<void> => {
+  const sell = async (locks: LockClient): Promise<void> => {
     while (clock.now() < untilMs)
       await locks.withLock('inventory', ({ signal }) => sleep(clock, HOT.holdMs, signal));
   };
-  const callers = clients.flatMap((locks) => Array<Client>(HOT.callersPerClient).fill(locks));
+  const callers = clients.flatMap((locks) => Array<LockClient>(HOT.callersPerClient).fill(locks));
   void Promise.allSettled(callers.map(sell));
   return `${callers.length} callers compete for "inventory" for ${TROUBLE_MS / 1_000} s. The overview shows it in a few seconds.`;
 }

@@ -1,9 +1,9 @@
 /** What `holdfast store backup`, `copy`, `doctor` and their like do with the store of a server. The library's `cli/etcd-package.ts` describes each function. */
 
-import { type Engine, HoldfastError } from 'holdfast';
-import { systemClock } from 'holdfast/engine';
+import { type Backend, HoldfastError } from 'holdfast';
+import { systemClock } from 'holdfast/backend';
 import { httpsGet, isDirectory, pathOf } from 'holdfast/internal';
-import { etcdEngine } from '../engine/engine.ts';
+import { etcdBackend } from '../backend/backend.ts';
 import type { Kv } from '../kv/contract.ts';
 import { type CopyOptions, copy } from '../kv/copy.ts';
 import { parseEtcdUrl } from '../kv/etcd/config.ts';
@@ -23,18 +23,18 @@ function openServerKv(url: string, create = false): Promise<Kv> {
   return openKv(url, isDirectory(url) ? { create } : { callTimeout: SERVER_MS_MAX });
 }
 
-export async function openAsEngine(
+export async function openAsBackend(
   url: string,
   { create }: { readonly create: boolean },
-): Promise<Engine> {
-  return etcdEngine(await openServerKv(url, create));
+): Promise<Backend> {
+  return etcdBackend(await openServerKv(url, create));
 }
 
-export async function openToCopy(url: string): Promise<Engine> {
+export async function openToCopy(url: string): Promise<Backend> {
   const kv = await openServerKv(url);
   try {
     await kv.checkCopy?.();
-    return etcdEngine(kv);
+    return etcdBackend(kv);
   } catch (error) {
     await kv.close();
     throw error;

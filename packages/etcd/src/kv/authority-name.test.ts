@@ -4,7 +4,7 @@ import { expect, it } from 'vitest';
 import { connect } from '../../../holdfast/src/client/client.ts';
 import { HoldfastError } from '../../../holdfast/src/model/errors.ts';
 import { KvWrapper } from '../../test/kv/kv-wrapper.ts';
-import { etcdEngine } from '../engine/engine.ts';
+import { etcdBackend } from '../backend/backend.ts';
 import { openMemoryKv } from './memory/kv.ts';
 
 it('a client that may not read the name gets grants without it, and a warning', async () => {
@@ -13,7 +13,7 @@ it('a client that may not read the name gets grants without it, and a warning', 
     authorityName: () => Promise.reject(new HoldfastError('permission-denied', 'refused')),
   });
   const warnings: string[] = [];
-  await using locks = await connect(etcdEngine(refusing), {
+  await using locks = await connect(etcdBackend(refusing), {
     log: (_, text) => void warnings.push(text),
   });
   expect((await locks.acquire('x')).authorityName).toBeUndefined();

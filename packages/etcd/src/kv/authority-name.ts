@@ -6,7 +6,7 @@
  * grant contains it, and a guard refuses the grants of another authority. Copies and backups keep the name.
  */
 
-import type { Random } from 'holdfast/engine';
+import type { Random } from 'holdfast/backend';
 import { text, toHex, utf8 } from 'holdfast/internal';
 import type { Kv } from './contract.ts';
 import { AUTHORITY_KEY } from './model/own-keys.ts';

@@ -1,5 +1,5 @@
 /**
- * The key-value contract, for the server and the etcd engine: eleven operations on a revisioned store.
+ * The key-value contract, for the server and the etcd backend: eleven operations on a revisioned store.
  *
  * The data model is that of etcd. Each committed change gets the next revision. Keys have a create revision,
  * a mod revision, a version and a lease. Transactions compare, and then run one of two branches. Watches
@@ -10,7 +10,7 @@
  * - Reads are linearizable unless the request sets `serializable`.
  * - Failures are `HoldfastError`s. With `outcome: 'rejected'` nothing changed. With `'unknown'` the change may
  *   have happened: the answer was lost, the deadline passed, or the caller aborted a request in progress.
- * - A store never repeats a write with an unknown outcome. The etcd engine does, because it can check it first.
+ * - A store never repeats a write with an unknown outcome. The etcd backend does, because it can check it first.
  */
 
 import { HoldfastError, type Token } from 'holdfast';

@@ -4,9 +4,9 @@ import { startEtcd } from '../../../../test/support/servers/etcd.ts';
 import { eventually } from '../../../../test/support/waiting.ts';
 import { text, utf8 } from '../../../holdfast/src/base/bytes.ts';
 import { ManualClock } from '../../../holdfast/src/base/clock.ts';
-import { type Client, connect } from '../../../holdfast/src/client/client.ts';
+import { connect, type LockClient } from '../../../holdfast/src/client/client.ts';
 import { HoldfastError } from '../../../holdfast/src/model/errors.ts';
-import { etcdEngine } from '../engine/engine.ts';
+import { etcdBackend } from '../backend/backend.ts';
 import type { Kv } from './contract.ts';
 import { type Copied, copy } from './copy.ts';
 import { open as openEtcd } from './etcd/open.ts';
@@ -172,9 +172,9 @@ describe('copy', () => {
   test('over several stores, tokens only rise and the queue keeps its order', async () => {
     const memory = await openMemoryKv();
     const stores = [memory, ...(await Promise.all([1, 2, 3].map(() => openMemoryKv())))];
-    const clients: Client[] = [];
-    const queue = async (kv: Kv, holder: string): Promise<Client> => {
-      const client = await connect(etcdEngine(kv), { holder, ttl: 60_000 });
+    const clients: LockClient[] = [];
+    const queue = async (kv: Kv, holder: string): Promise<LockClient> => {
+      const client = await connect(etcdBackend(kv), { holder, ttl: 60_000 });
       clients.push(client);
       return client;
     };

@@ -11,7 +11,7 @@
  */
 
 import { HoldfastError } from 'holdfast';
-import { invalidArgument } from 'holdfast/engine';
+import { invalidArgument } from 'holdfast/backend';
 import { type Bytes, compareBytes } from 'holdfast/internal';
 import { IdMap } from '../base/id-map.ts';
 import type { Kv } from './contract.ts';

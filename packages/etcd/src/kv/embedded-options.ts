@@ -2,8 +2,8 @@
 
 import { setImmediate as nextTurn } from 'node:timers/promises';
 import type { Clock, Duration } from 'holdfast';
-import type { Random } from 'holdfast/engine';
-import { invalidArgument, parseDuration, systemClock, systemRandom } from 'holdfast/engine';
+import type { Random } from 'holdfast/backend';
+import { invalidArgument, parseDuration, systemClock, systemRandom } from 'holdfast/backend';
 import { type OptionNames, parseQuota, VERSION } from 'holdfast/internal';
 import type { LocalKvOptions } from './mvcc/local-kv.ts';
 

@@ -1,6 +1,6 @@
 /** Opens the key-value store that a URL names, for a server and its tools. */
 
-import { invalidArgument } from 'holdfast/engine';
+import { invalidArgument } from 'holdfast/backend';
 import { checkOptions, pathOf, withoutCredentials } from 'holdfast/internal';
 import type { Kv, OnRetry } from './contract.ts';
 import { EMBEDDED_OPTIONS } from './embedded-options.ts';

@@ -5,7 +5,7 @@
  */
 
 import type { Clock } from 'holdfast';
-import { abortError, systemRandom } from 'holdfast/engine';
+import { abortError, systemRandom } from 'holdfast/backend';
 import { type Bytes, type LinkedAbort, linkAbort, utf8 } from 'holdfast/internal';
 import { readOrCreateAuthorityName } from '../kv/authority-name.ts';
 import type { CallOptions, Kv, LeaseKeys, SynchronousKv } from '../kv/contract.ts';

@@ -10,7 +10,7 @@ import { isIP, type Socket } from 'node:net';
 import { setImmediate as nextTurn } from 'node:timers/promises';
 import type { TlsOptions } from 'node:tls';
 import { type Clock, HoldfastError, type Tracer } from 'holdfast';
-import { invalidArgument, systemClock } from 'holdfast/engine';
+import { invalidArgument, systemClock } from 'holdfast/backend';
 import { type DemoButtons, sleep, VERSION } from 'holdfast/internal';
 import type { GrpcServer } from '../wire/net/server/grpc-server.ts';
 import { DEFAULT_CONNECTIONS, type Http2Server, listen } from '../wire/net/server/server.ts';

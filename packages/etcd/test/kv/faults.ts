@@ -1,7 +1,7 @@
-/** A key-value store that injects the faults of `faultyEngine`, for tests of the etcd adapter and the server. */
+/** A key-value store that injects the faults of `faultyBackend`, for tests of the etcd adapter and the server. */
 
 import { HoldfastError } from '../../../holdfast/src/model/errors.ts';
-import type { Message } from '../../../holdfast/src/testing/engine-wrapper.ts';
+import type { Message } from '../../../holdfast/src/testing/backend-wrapper.ts';
 import {
   type FaultOptions,
   Injector,

@@ -2,7 +2,7 @@
  * A model of a store's keys as registers, for the linearizability checker. Its operations are
  * read, write, delete, and write if the key has a given revision. Each key is checked separately.
  */
-import type { SequentialModel } from '../../../holdfast/src/testing/engine/linearizable.ts';
+import type { SequentialModel } from '../../../holdfast/src/testing/backend/linearizable.ts';
 
 export type RegisterInput = { readonly key: string } & (
   | { readonly kind: 'read' | 'delete' }

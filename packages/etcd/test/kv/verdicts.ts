@@ -1,6 +1,6 @@
 /** Rules for `FaultyKv`, and the verdicts that they return for a call. */
 
-import type { Message } from '../../../holdfast/src/testing/engine-wrapper.ts';
+import type { Message } from '../../../holdfast/src/testing/backend-wrapper.ts';
 import type {
   CallNumbers,
   Rule as RuleFor,

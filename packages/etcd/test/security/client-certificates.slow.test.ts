@@ -11,8 +11,8 @@ import {
   type Serving,
   serving,
 } from '../../../../test/support/servers/holdfast.ts';
+import { openBackend } from '../../../holdfast/src/backend/open.ts';
 import { connect } from '../../../holdfast/src/client/client.ts';
-import { openEngine } from '../../../holdfast/src/engine/open.ts';
 import { fetchSealKeys } from '../../../holdfast/src/guard/seals/fetched-seal-keys.ts';
 import { readClock } from '../../src/cli/stores.ts';
 import { parseEtcdUrl } from '../../src/kv/etcd/config.ts';
@@ -94,7 +94,7 @@ describe.skipIf(!installed('openssl') || !installed('etcd'))('client certificate
   });
 
   test.each(['holdfast', 'etcd'])('the error says what is missing for %s', async (name) => {
-    const open = (query: string) => openEngine(urlOf(name === 'etcd' ? etcd : server, query));
+    const open = (query: string) => openBackend(urlOf(name === 'etcd' ? etcd : server, query));
     await Promise.all([
       expect(open('')).rejects.toThrow('?ca=FILE'),
       expect(open(`ca=${at('ca.pem')}`)).rejects.toThrow('?cert=FILE&key=FILE'),

@@ -9,7 +9,7 @@ import { eventually, turn } from '../../../../test/support/waiting.ts';
 import { utf8 } from '../../../holdfast/src/base/bytes.ts';
 import { ManualClock } from '../../../holdfast/src/base/clock.ts';
 import { connect } from '../../../holdfast/src/client/client.ts';
-import { etcdEngine } from '../../src/engine/engine.ts';
+import { etcdBackend } from '../../src/backend/backend.ts';
 import type { Kv } from '../../src/kv/contract.ts';
 import { openKv } from '../../src/kv/open.ts';
 import type { ServeOptions } from '../../src/server/serve.ts';
@@ -291,7 +291,7 @@ test.skipIf(!installed('etcd'))(
     await root.unary(Auth.UserAdd, { name: 'shop/sam', password: 'secret' });
     await root.unary(Auth.UserGrantRole, { user: 'shop/sam', role: 'root' });
     const kv = untilEnd(await openKv(`etcd://shop%2Fsam:secret@127.0.0.1:${fixture.server.port}`));
-    const locks = untilEnd(await connect(etcdEngine(kv)));
+    const locks = untilEnd(await connect(etcdBackend(kv)));
     const grant = await locks.acquire('job');
     const fill = async (): Promise<never> => {
       for (;;) await kv.txn({ success: [{ type: 'put', key }] });

@@ -201,7 +201,7 @@ async function fuzzHeader(random: Random, under: TokensUnderTest): Promise<void>
 
 async function presented(guard: HttpGuard, header: string): Promise<number | 'admitted'> {
   try {
-    return await guard.enter(
+    return await guard.withFence(
       { headers: { [TOKEN_HEADER]: header } },
       async () => 'admitted' as const,
       { resource: 'r' },
@@ -265,13 +265,13 @@ const signedWith = (make: Make): TokensUnderTest => ({ ...REAL, signed: make });
 function guardReading(read: (header: string) => string): TokensUnderTest['guard'] {
   return (marks) => {
     const guard = REAL.guard(marks);
-    const enter: HttpGuard['enter'] = ({ headers }, work, { resource }) => {
+    const enter: HttpGuard['withFence'] = ({ headers }, work, { resource }) => {
       const { [TOKEN_HEADER]: header } = headers as Record<string, string>;
-      return guard.enter({ headers: { [TOKEN_HEADER]: header && read(header) } }, work, {
+      return guard.withFence({ headers: { [TOKEN_HEADER]: header && read(header) } }, work, {
         resource,
       });
     };
-    return Object.assign(Object.create(guard) as HttpGuard, { enter });
+    return Object.assign(Object.create(guard) as HttpGuard, { withFence: enter });
   };
 }
 

@@ -265,12 +265,12 @@ describe('open addresses', () => {
     }
   });
 
-  test('a proxy or engine endpoint that points to ourselves is detected: nobody answers there yet', async () => {
-    const { openEngine } = await import('../../../holdfast/src/engine/open.ts');
+  test('a proxy or backend endpoint that points to ourselves is detected: nobody answers there yet', async () => {
+    const { openBackend } = await import('../../../holdfast/src/backend/open.ts');
     await using held = await ServerFixture.open();
     const port = held.server.port;
     await held.server.close();
-    const opened = openEngine(`etcd://127.0.0.1:${port}`, { callTimeout: 500 });
+    const opened = openBackend(`etcd://127.0.0.1:${port}`, { callTimeout: 500 });
     const error = await opened.then(
       () => undefined,
       (reason: unknown) => reason,

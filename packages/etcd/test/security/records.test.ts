@@ -50,7 +50,7 @@ describe('records', () => {
     const value = utf8(`{"holdfast":"exclusive",${fields}}`);
     await kv.txn({ success: [{ type: 'put', key, lease, value }] });
     const client = await connectAs('waiter');
-    await expect(client.acquire('seat', { wait: 0 })).rejects.toMatchObject({
+    await expect(client.acquire('seat', { waitTimeout: 0 })).rejects.toMatchObject({
       code: 'not-acquired',
     });
     expect((await client.inspect('seat')).holder).toMatchObject({ token, generation: 0 });

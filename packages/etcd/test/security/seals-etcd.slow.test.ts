@@ -52,7 +52,7 @@ describe.skipIf(!installed('etcd'))('before an etcd', () => {
     const grant = await plain.acquire('orders/43');
     const locks = await connect(`etcd://127.0.0.1:${servers[0]!.port}`);
     const { claim, token, session } = grant;
-    const sealed = await locks.engine.seal!(session.id, claim.holds[0]!);
+    const sealed = await locks.backend.seal!(session.id, claim.holds[0]!);
     expect(sealed).toMatchObject({ token, resource: 'orders/43' });
     // etcd itself cannot seal tokens.
     await expect(grant.sealedToken()).rejects.toMatchObject({ code: 'unsupported' });

@@ -8,7 +8,7 @@ import { afterEach, beforeEach, describe, expect, onTestFinished, test, vi } fro
 import { listening } from '../../../../test/support/listening.ts';
 import { text, utf8 } from '../../../holdfast/src/base/bytes.ts';
 import { ManualClock } from '../../../holdfast/src/base/clock.ts';
-import { type Client, connect } from '../../../holdfast/src/client/client.ts';
+import { connect, type LockClient } from '../../../holdfast/src/client/client.ts';
 import type { Grant } from '../../../holdfast/src/client/grant.ts';
 import type { SealRule } from '../../../holdfast/src/guard/grants/guard-options.ts';
 import { HttpGuard } from '../../../holdfast/src/guard/http/guard.ts';
@@ -20,7 +20,7 @@ import {
 } from '../../../holdfast/src/guard/seals/fetched-seal-keys.ts';
 import { generateSealKey, sealKeySet, sealToken } from '../../../holdfast/src/guard/seals/seal.ts';
 import { SEAL_KEYS_PATH } from '../../../holdfast/src/model/seal-keys.ts';
-import { etcdEngine } from '../../src/engine/engine.ts';
+import { etcdBackend } from '../../src/backend/backend.ts';
 import type { Kv } from '../../src/kv/contract.ts';
 import { openMemoryKv } from '../../src/kv/memory/kv.ts';
 import { openKv } from '../../src/kv/open.ts';
@@ -46,14 +46,14 @@ afterEach(async () => {
 
 const address = (): string => `http://127.0.0.1:${fixture.server.port}`;
 
-async function client(user?: string, password = ''): Promise<Client> {
+async function client(user?: string, password = ''): Promise<LockClient> {
   const login = user === undefined ? '' : `${encodeURIComponent(user)}:${password}@`;
   const made = await connect(`etcd://${login}127.0.0.1:${fixture.server.port}`, { ttl: '20s' });
   closing.push(() => made.close());
   return made;
 }
 
-const as = (name: UserName): Promise<Client> => client(name, PASSWORDS[name]);
+const as = (name: UserName): Promise<LockClient> => client(name, PASSWORDS[name]);
 
 /** A service behind a guard. It records the requests that reached it. */
 interface Service {
@@ -68,7 +68,7 @@ async function guarded(seal: SealRule | undefined, clock = new ManualClock()): P
   const guard = new HttpGuard(new MemoryMarks(), options);
   const server = createServer(async (request, response) => {
     try {
-      await guard.enter(
+      await guard.withFence(
         request,
         async () => {
           let body = '';
@@ -308,7 +308,7 @@ describe('the server seals only what is true', () => {
     expect(await ask({ key: posing, lease: 0n, token: 0 })).toBe('lock-lost');
     await grant.release();
     expect(await ask({})).toBe('lock-lost');
-    await locks.engine.end(grant.session.id);
+    await locks.backend.end(grant.session.id);
     expect(await code(grant.sealedToken())).toBe('lock-lost');
   });
 
@@ -347,7 +347,7 @@ describe('the server seals only what is true', () => {
       ['a/2', 'a/2'],
     ]);
     await several.release();
-    const seal = vi.spyOn(locks.engine, 'seal');
+    const seal = vi.spyOn(locks.backend, 'seal');
     await expect(several.sealedTokens({ refresh: true })).rejects.toMatchObject({
       code: 'lock-lost',
     });
@@ -502,7 +502,7 @@ describe('the public keys', () => {
 describe('an authority that cannot seal', () => {
   test('fails with the code unsupported', async () => {
     const kv = await openMemoryKv();
-    const locks = await connect(etcdEngine(kv));
+    const locks = await connect(etcdBackend(kv));
     const grant = await locks.acquire(RESOURCE);
     await expect(grant.sealedToken()).rejects.toMatchObject({
       code: 'unsupported',

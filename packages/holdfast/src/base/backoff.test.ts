@@ -1,12 +1,12 @@
 import { expect, test } from 'vitest';
-import { backOff } from './backoff.ts';
+import { backoff } from './backoff.ts';
 import { ManualClock } from './clock.ts';
 import { fromUint32, seededRandom } from './random.ts';
 
 /** `chance` is the random number, from 0 to 1. */
 function pauseMs(attempt: number, chance: number, maxMs?: number): number | undefined {
   const clock = new ManualClock();
-  void backOff({ clock, random: fromUint32(() => chance * 2 ** 32) }, attempt, maxMs);
+  void backoff({ clock, random: fromUint32(() => chance * 2 ** 32) }, attempt, maxMs);
   return clock.nextAlarmAt();
 }
 
@@ -20,7 +20,7 @@ test('the pause doubles up to its limit, and jitter takes away at most half', ()
 test('an abort ends the pause and its timer', async () => {
   const clock = new ManualClock();
   const abort = new AbortController();
-  const pause = backOff({ clock, random: seededRandom(1) }, 0, undefined, abort.signal);
+  const pause = backoff({ clock, random: seededRandom(1) }, 0, undefined, abort.signal);
   abort.abort();
   expect(clock.pending).toBe(0);
   await expect(pause).rejects.toThrow();

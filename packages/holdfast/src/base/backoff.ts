@@ -8,7 +8,7 @@ const MS_MAX = 1_000;
 /**
  * Exponential backoff with jitter, so that clients do not retry at the same moment. `attempt` counts from 0.
  */
-export function backOff(
+export function backoff(
   { clock, random }: { readonly clock: Clock; readonly random: Random },
   attempt: number,
   maxMs: number = MS_MAX,

@@ -1,4 +1,4 @@
-/** Text as engines store it. */
+/** Text as backends store it. */
 
 /** Compares by UTF-8 bytes. The operator `<` compares UTF-16 units, which sorts emoji before U+FFFD. @beta */
 export function compareText(a: string, b: string): number {

@@ -2,7 +2,7 @@
 
 import { homedir } from 'node:os';
 import { join, resolve } from 'node:path';
-import { type Client, type ClientOptions, connect } from '../client/client.ts';
+import { connect, type LockClient, type LockClientOptions } from '../client/client.ts';
 import { HoldfastError, invalidArgument } from '../model/errors.ts';
 import { pathOf } from '../storage/directory-url.ts';
 import { printInBackground, printMessage } from './output.ts';
@@ -28,24 +28,24 @@ export interface ClientValues {
   readonly url?: string | undefined;
   readonly ttl?: string | undefined;
   readonly try?: boolean | undefined;
-  readonly wait?: string | undefined;
+  readonly waitTimeout?: string | undefined;
 }
 
 /** Reports long waits and problems on standard error. */
 export function openClient(
   values: ClientValues,
-  options: ClientOptions = {},
-  open: (url: string, options: ClientOptions) => Promise<Client> = connect,
-): Promise<Client> {
+  options: LockClientOptions = {},
+  open: (url: string, options: LockClientOptions) => Promise<LockClient> = connect,
+): Promise<LockClient> {
   const url = urlOf(values);
   if (/^memory:/i.test(url)) {
     const text = `${url} is not shared with any other process: give a directory or a server`;
     return Promise.reject(invalidArgument(text));
   }
-  const wait = values.wait ?? (isDirectory(url) ? DIRECTORY_WAIT : undefined);
+  const waitTimeout = values.waitTimeout ?? (isDirectory(url) ? DIRECTORY_WAIT : undefined);
   return open(url, {
     ttl: values.ttl ?? TTL,
-    wait: values.try ? undefined : wait,
+    waitTimeout: values.try ? undefined : waitTimeout,
     drift: DRIFT,
     // A command closes its client before it ends, also as the child of a function.
     serverless: false,
@@ -58,7 +58,7 @@ export function openClient(
 }
 
 /** For commands that need only a lock or an election, which may also be a Lease of Kubernetes. */
-export function openToLock(values: ClientValues, options: ClientOptions): Promise<Client> {
+export function openToLock(values: ClientValues, options: LockClientOptions): Promise<LockClient> {
   return openClient(
     values,
     options,
@@ -66,28 +66,31 @@ export function openToLock(values: ClientValues, options: ClientOptions): Promis
   );
 }
 
-async function connectToLeases(url: string, options: ClientOptions): Promise<Client> {
+async function connectToLeases(url: string, options: LockClientOptions): Promise<LockClient> {
   const { connectCluster, parseClusterUrl } = await import('../integrations/kubernetes/connect.ts');
   return await connectCluster({ ...options, ...parseClusterUrl(url) });
 }
 
 /** For read-only commands. Does not create a missing directory, because its path may be mistyped. */
-export function openToRead(values: ClientValues, options: ClientOptions = {}): Promise<Client> {
+export function openToRead(
+  values: ClientValues,
+  options: LockClientOptions = {},
+): Promise<LockClient> {
   const url = values.url ?? process.env.HOLDFAST_URL;
   const isNamed = url !== undefined && isDirectory(url);
-  const engine = isNamed ? { ...options.engine, create: false } : options.engine;
-  return openClient(values, { ...options, engine });
+  const backend = isNamed ? { ...options.backend, create: false } : options.backend;
+  return openClient(values, { ...options, backend });
 }
 
 /** For diagnostics, which create no directory and no schema, and accept a server without `fsync`. Errors: `not-found`. */
 export function openExisting(
   values: ClientValues & { readonly url: string },
-  options: ClientOptions = {},
-): Promise<Client> {
-  const engine = isPostgres(values.url)
-    ? { ...options.engine, create: false, allowUnsafe: true }
-    : options.engine;
-  return openToRead(values, { ...options, engine });
+  options: LockClientOptions = {},
+): Promise<LockClient> {
+  const backend = isPostgres(values.url)
+    ? { ...options.backend, create: false, allowUnsafe: true }
+    : options.backend;
+  return openToRead(values, { ...options, backend });
 }
 
 /** Where the locks are. */

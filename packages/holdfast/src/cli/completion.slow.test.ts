@@ -7,7 +7,7 @@ import { promisify } from 'node:util';
 import { afterAll, beforeAll, expect, test, vi } from 'vitest';
 import { installed } from '../../../../test/support/servers/daemon.ts';
 import { MAIN } from '../../../../test/support/servers/holdfast.ts';
-import { type Client, connect } from '../client/client.ts';
+import { connect, type LockClient } from '../client/client.ts';
 
 // Processes start slowly on a busy machine.
 vi.setConfig({ testTimeout: 300_000 });
@@ -16,7 +16,7 @@ vi.setConfig({ testTimeout: 300_000 });
 const PRESS_AGAIN = { timeout: 120_000 };
 
 let home = '';
-let owner: Client;
+let owner: LockClient;
 
 beforeAll(async () => {
   home = mkdtempSync(join(tmpdir(), 'holdfast-completion-'));

@@ -73,11 +73,11 @@ async function candidates(at: Commander, before: string[], last: string): Promis
   return help.visibleCommands(at).map((one) => one.name());
 }
 
-/** Returns no names if the engine does not answer soon. */
+/** Returns no names if the backend does not answer soon. */
 async function liveLocks(url: string | undefined, prefix: string): Promise<string[]> {
   const signal = AbortSignal.timeout(MS_MAX);
-  const values = { url, wait: `${MS_MAX}ms` };
-  await using locks = await openToRead(values, { engine: { signal }, log: () => {} });
+  const values = { url, waitTimeout: `${MS_MAX}ms` };
+  await using locks = await openToRead(values, { backend: { signal }, log: () => {} });
   const queues = await readLocks(locks, prefix);
   return queues.map(({ name }) => displayName(name));
 }

@@ -1,4 +1,4 @@
-/** `holdfast console`: serves the web console for an engine and a database, to this machine only. */
+/** `holdfast console`: serves the web console for a backend and a database, to this machine only. */
 
 import { loopbackServer } from '../http/loopback-server.ts';
 import { consoleSite } from '../operator/console/site.ts';
@@ -29,7 +29,7 @@ tunnel such as ssh -L.`)
   .handle(async ({ port, allowActions = false, ...values }) => {
     await using stores = new CommandStores(values);
     await requireOneStore(stores);
-    const about = { isServer: false, isCommand: true, url: stores.engineName };
+    const about = { isServer: false, isCommand: true, url: stores.backendName };
     const server = loopbackServer(
       consoleSite('/', { storesFor: () => stores, about, mayChange: () => allowActions }),
     );

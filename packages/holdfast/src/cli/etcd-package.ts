@@ -1,6 +1,6 @@
 /** The part of the command line that the optional package `@holdfast/etcd` provides. */
-import type { Engine } from '../engine/contract.ts';
-import type { CopyOptions } from '../engine/copy.ts';
+import type { Backend } from '../backend/contract.ts';
+import type { CopyOptions } from '../backend/copy.ts';
 import { importPeer } from '../peer.ts';
 import type { Format } from '../storage/file/format.ts';
 import type { ClockReading } from './doctor/clock.ts';
@@ -13,9 +13,9 @@ export interface EtcdCommandLine extends CommandLine<'@holdfast/etcd'> {
 /** What operators do with the store of a server. A `url` names a running server, or the directory of a stopped one. */
 interface ServerStores {
   readonly SERVER_FORMAT: Format;
-  openAsEngine(url: string, options: { readonly create: boolean }): Promise<Engine>;
-  /** Like `openAsEngine`, but fails if a copy would miss data that this user cannot read. */
-  openToCopy(url: string): Promise<Engine>;
+  openAsBackend(url: string, options: { readonly create: boolean }): Promise<Backend>;
+  /** Like `openAsBackend`, but fails if a copy would miss data that this user cannot read. */
+  openToCopy(url: string): Promise<Backend>;
   /** Also copies what is no record: accounts, tenants, and the data of etcd's own clients. */
   copyKeys(
     from: string,

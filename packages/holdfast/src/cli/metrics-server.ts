@@ -2,7 +2,7 @@
 
 import { createServer, type Server } from 'node:http';
 import type { Registry } from 'prom-client';
-import type { Client } from '../client/client.ts';
+import type { LockClient } from '../client/client.ts';
 import type { HoldfastMetrics } from '../integrations/metrics.ts';
 import { importPeer } from '../peer.ts';
 
@@ -19,7 +19,7 @@ interface Metrics {
   readonly hooks: HoldfastMetrics;
   readonly page: Server;
   /** Adds what `findingMetrics` reports about this client's namespace, such as late schedules. */
-  addFindings(locks: Client): void;
+  addFindings(locks: LockClient): void;
 }
 
 /** The hooks that count, and the server that shows their counts. Errors: `unsupported` without prom-client. */

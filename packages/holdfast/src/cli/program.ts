@@ -54,7 +54,7 @@ const COMMANDS: Commands = {
   migrate: () => import('./guards/migrate.ts'),
   api: () => import('./locks/api.ts'),
   demo: () => loadCommand('@holdfast/etcd', 'demo'),
-  lab: () => import('./lab.ts'),
+  simulator: () => import('./simulator.ts'),
   completion: () => import('./completion.ts'),
 };
 

@@ -1,6 +1,6 @@
-/** How an acquire ends while the engine is slow, silent or has lost the session. */
+/** How an acquire ends while the backend is slow, silent or has lost the session. */
 import { describe, expect, it } from 'vitest';
-import { trackSettlement } from '../../../../test/suites/recipes/world.ts';
+import { trackSettlement } from '../../../../test/suites/primitives/world.ts';
 import {
   beginHistory,
   EXCLUSIVE,
@@ -48,19 +48,19 @@ describe.each(GRANTS)('a call for %s', (_, take) => {
   });
 
   it('gets no grant from an answer that arrives after the deadline', async () => {
-    const { locks, engine, link, clock, finish } = await setUp();
+    const { locks, backend, link, clock, finish } = await setUp();
     link.inject(onMethod('open', NEVER_ARRIVES));
-    link.apply = (batch) => engine.apply(batch).finally(() => clock.skip(0.97 * TTL_MS));
-    await expect(finish(take(locks, { wait: '30s' }))).rejects.toMatchObject({
+    link.apply = (batch) => backend.apply(batch).finally(() => clock.skip(0.97 * TTL_MS));
+    await expect(finish(take(locks, { waitTimeout: '30s' }))).rejects.toMatchObject({
       code: 'unavailable',
       outcome: 'unknown',
     });
   });
 
   it('leaves nothing behind if it was applied, but answered with a lasting error', async () => {
-    const { locks, engine, link, pass, finish, queues } = await setUp();
+    const { locks, backend, link, pass, finish, queues } = await setUp();
     const reset = new HoldfastError('internal', 'the stream was reset', { outcome: 'unknown' });
-    link.apply = (batch) => engine.apply(batch).then(() => Promise.reject(reset));
+    link.apply = (batch) => backend.apply(batch).then(() => Promise.reject(reset));
     await expect(finish(take(locks))).rejects.toBe(reset);
     await pass();
     expect(await queues()).toEqual([]);
@@ -72,7 +72,7 @@ describe.each(EXCLUSIVE)('on a slow connection, %s', (_, take) => {
     const { locks, other, link, finish } = await setUp();
     await take(other);
     link.inject(() => delayAnswer(100));
-    await expect(finish(take(locks, { wait: 600 }), 675)).rejects.toMatchObject({
+    await expect(finish(take(locks, { waitTimeout: 600 }), 675)).rejects.toMatchObject({
       code: 'not-acquired',
     });
   });
@@ -80,31 +80,36 @@ describe.each(EXCLUSIVE)('on a slow connection, %s', (_, take) => {
   it('that is free is not reported as taken', async () => {
     const { locks, link, finish } = await setUp();
     link.inject(() => delayAnswer(30));
-    await expect(finish(take(locks, { wait: 1 }))).rejects.toMatchObject({ code: 'unavailable' });
+    await expect(finish(take(locks, { waitTimeout: 1 }))).rejects.toMatchObject({
+      code: 'unavailable',
+    });
   });
 
-  it('is acquired with `wait: 0` only if it is free', async () => {
+  it('is acquired with `waitTimeout: 0` only if it is free', async () => {
     const { locks, link, finish } = await setUp();
     link.inject(() => delayAnswer(30));
-    expect((await finish(take(locks, { wait: 0 }))).held).toBe(true);
-    await expect(finish(take(locks, { wait: 0 }), 100)).rejects.toMatchObject({
+    expect((await finish(take(locks, { waitTimeout: 0 }))).held).toBe(true);
+    await expect(finish(take(locks, { waitTimeout: 0 }), 100)).rejects.toMatchObject({
       code: 'not-acquired',
       details: { holder: 'locks' },
     });
   });
 });
 
-it.each(LOCKS)('a timeout of the signal ends the wait for %s like `wait`', async (_, take) => {
-  const { locks, other } = await setUp();
-  await take(other);
-  const caller = new AbortController();
-  const onWait = (): void => caller.abort(new DOMException('late', 'TimeoutError'));
-  await expect(take(locks, { signal: caller.signal, onWait })).rejects.toMatchObject({
-    code: 'not-acquired',
-    outcome: 'rejected',
-    details: { holder: 'other' },
-  });
-});
+it.each(LOCKS)(
+  'a timeout of the signal ends the wait for %s like `waitTimeout`',
+  async (_, take) => {
+    const { locks, other } = await setUp();
+    await take(other);
+    const caller = new AbortController();
+    const onWait = (): void => caller.abort(new DOMException('late', 'TimeoutError'));
+    await expect(take(locks, { signal: caller.signal, onWait })).rejects.toMatchObject({
+      code: 'not-acquired',
+      outcome: 'rejected',
+      details: { holder: 'other' },
+    });
+  },
+);
 
 it('a try without an answer returns undefined only if the lock is taken', async () => {
   const { locks, other, link, finish } = await setUp();
@@ -143,13 +148,13 @@ it.each(['unavailable', 'history-regressed'] as const)(
 it.each(['its session has ended', 'a new history has begun'])(
   'a waiter joins again after %s',
   async (what) => {
-    const { locks, other, engine, pass, finish, queues } = await setUp();
+    const { locks, other, backend, pass, finish, queues } = await setUp();
     const held = await other.acquire('a');
     const losses: unknown[] = [];
     const waiting = locks.acquire('a', { onWait: ({ lost }) => lost && losses.push(lost) });
     await pass();
     const first = (await queues())[0]!.waiters[0]!;
-    await (what === 'its session has ended' ? engine.end(first.session) : beginHistory(engine));
+    await (what === 'its session has ended' ? backend.end(first.session) : beginHistory(backend));
     await held.release();
     expect((await finish(waiting)).token).toBeGreaterThan(first.token);
     expect(losses).toHaveLength(1);
@@ -187,7 +192,7 @@ it('a claim that was released by force before its answer came gives no grant', a
 it('a nested lock waits behind a claim on both locks until that claim gives up', async () => {
   const { locks, other, pass } = await setUp();
   await locks.acquire('a');
-  const both = trackSettlement(other.acquire(['a', 'b'], { wait: '1s' }));
+  const both = trackSettlement(other.acquire(['a', 'b'], { waitTimeout: '1s' }));
   await pass();
   const inner = trackSettlement(locks.acquire('b'));
   await pass(999);

@@ -4,9 +4,9 @@ import { expect, onTestFinished, test } from 'vitest';
 import { setUp, TTL_MS } from '../../../../test/support/clients.ts';
 import { inBackground } from '../base/clock.ts';
 import { captureContexts } from '../base/node/async-context.ts';
-import { type Client, connect } from './client.ts';
+import { connect, type LockClient } from './client.ts';
 
-/** Records the context of each call to the engine, and of each timer that is set. */
+/** Records the context of each call to the backend, and of each timer that is set. */
 async function observe() {
   const { link, clock, pass, finish } = await setUp();
   const storage = new AsyncLocalStorage<string>();
@@ -27,7 +27,7 @@ async function observe() {
   return { locks, storage, calls, timers, pass, finish };
 }
 
-const REQUESTS: Record<string, (locks: Client) => unknown> = {
+const REQUESTS: Record<string, (locks: LockClient) => unknown> = {
   'takes a lock': (locks) => locks.acquire('a'),
   'waits for a lock': async (locks) => {
     await locks.cooldown('a', '1s');
@@ -40,7 +40,7 @@ const REQUESTS: Record<string, (locks: Client) => unknown> = {
 };
 
 test.each(Object.entries(REQUESTS))(
-  'no timer and no call to the engine keeps the context of a request that %s',
+  'no timer and no call to the backend keeps the context of a request that %s',
   async (_, request) => {
     const { locks, storage, calls, timers, pass, finish } = await observe();
     await finish(storage.run('request', async () => await request(locks)));

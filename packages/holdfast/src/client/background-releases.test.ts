@@ -1,27 +1,27 @@
 import { setImmediate as nextTurn } from 'node:timers/promises';
 import { expect, onTestFinished, test, vi } from 'vitest';
 import { deferred } from '../base/deferred.ts';
-import { openMemoryEngine } from '../testing/index.ts';
-import { type Client, connect } from './client.ts';
+import { openMemoryBackend } from '../testing/index.ts';
+import { connect, type LockClient } from './client.ts';
 
 const nothing = (): void => {};
 
-/** The engine holds back each batch with a release, until `deliver` is called. */
+/** The backend holds back each batch with a release, until `deliver` is called. */
 async function setUp(releaseInBackground = true) {
-  const engine = openMemoryEngine();
+  const backend = openMemoryBackend();
   const delivery = deferred<void>();
   const batches: string[] = [];
-  const apply = engine.apply.bind(engine);
-  engine.apply = async (batch, signal) => {
+  const apply = backend.apply.bind(backend);
+  backend.apply = async (batch, signal) => {
     batches.push(batch.operations.map(({ type }) => type).join());
     if (batches.at(-1)!.includes('release')) await delivery.promise;
     return await apply(batch, signal);
   };
-  const [locks, other] = [await connect(engine, { releaseInBackground }), await connect(engine)];
+  const [locks, other] = [await connect(backend, { releaseInBackground }), await connect(backend)];
   onTestFinished(async () => {
     delivery.resolve();
     await Promise.all([locks.close(), other.close()]);
-    await engine.close();
+    await backend.close();
   });
   return { locks, other, batches, deliver: delivery.resolve };
 }
@@ -47,7 +47,7 @@ test('a release travels with the next claim, or alone at once', async () => {
   expect(batches).toEqual(['claim', 'release,claim', 'release']);
 });
 
-const FINDS_FREE: Record<string, (locks: Client) => Promise<unknown>> = {
+const FINDS_FREE: Record<string, (locks: LockClient) => Promise<unknown>> = {
   'the same TTL': (locks) => locks.tryAcquire('a'),
   'another TTL': (locks) => locks.tryAcquire('a', { ttl: '1m' }),
   'several names': (locks) => locks.tryAcquire(['b', 'a'], { ttl: '1m' }),
@@ -71,7 +71,7 @@ test('a release holds up no other name, and no call beyond its wait', async () =
   const { locks } = await setUp();
   await locks.withLock('a', nothing);
   expect(await hasSettled(locks.acquire('b', { ttl: '1m' }))).toBe(true);
-  const limited = locks.acquire('a', { ttl: '1m', wait: 20 });
+  const limited = locks.acquire('a', { ttl: '1m', waitTimeout: 20 });
   await expect(limited).rejects.toMatchObject({ outcome: 'rejected' });
 });
 

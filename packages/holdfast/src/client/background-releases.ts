@@ -10,7 +10,7 @@ import type { OwnClaim, Session } from './session/session.ts';
 
 interface Release {
   readonly session: Session;
-  /** Resolves with the engine's answer, or when the session is lost. */
+  /** Resolves with the backend's answer, or when the session is lost. */
   readonly ended: Promise<void>;
 }
 

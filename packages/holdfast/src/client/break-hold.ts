@@ -1,5 +1,5 @@
 /** Takes a lock from one of its holders. */
-import type { Hold } from '../engine/contract.ts';
+import type { Hold } from '../backend/contract.ts';
 import { checkText } from '../model/names.ts';
 import type { ClientContext } from './context.ts';
 import { applyOnce } from './write.ts';

@@ -1,4 +1,4 @@
-/** What `connect` opens, and how it ends while the engine does not answer. */
+/** What `connect` opens, and how it ends while the backend does not answer. */
 import { once } from 'node:events';
 import { mkdtempSync, rmSync } from 'node:fs';
 import { type AddressInfo, createServer, type Socket } from 'node:net';
@@ -22,11 +22,11 @@ it.each(['etcd', 'postgres'])(
     await once(silent, 'listening');
     const { port } = silent.address() as AddressInfo;
     const clock = new ManualClock();
-    const options = { wait: 1_000, clock };
+    const options = { waitTimeout: 1_000, clock };
     const connecting = connect(`${scheme}://u@127.0.0.1:${port}/`, options).catch(String);
     await eventually(() => sockets.size > 0, 'a connection');
     clock.advance(1_000);
-    expect(await connecting).toContain('no answer from the engine in 1000 ms');
+    expect(await connecting).toContain('no answer from the backend in 1000 ms');
     await eventually(() => [...sockets].every((socket) => socket.destroyed), 'the end of it');
     silent.close();
   },
@@ -43,7 +43,7 @@ it.each(['etcd', 'postgres'])(
     const messages: string[] = [];
     const log = (_level: string, message: string): number => messages.push(message);
     const url = `${scheme}://u:secret@127.0.0.1:${port}/`;
-    const connecting = connect(url, { wait: '10m', clock, log }).catch((error) => error);
+    const connecting = connect(url, { waitTimeout: '10m', clock, log }).catch((error) => error);
     await eventually(() => messages.length > 0, 'the first message');
     const place = `cannot connect to ${scheme}://127.0.0.1:${port}/`;
     expect(messages[0]).toMatch(new RegExp(`^${place}, trying again: .*ECONNREFUSED`));
@@ -98,7 +98,7 @@ it('refuses times that are probably meant in seconds', async () => {
 
 it('asks for the unit of a time', async () => {
   await using locks = await connect('memory:');
-  await expect(locks.acquire('a', { wait: '5' })).rejects.toThrow('with its unit');
+  await expect(locks.acquire('a', { waitTimeout: '5' })).rejects.toThrow('with its unit');
 });
 
 it('takes a time in days', async () => {
@@ -120,12 +120,12 @@ it.each([
   ['semaphore', ['s', 2]],
   ['barrier', ['b']],
   ['group', ['g']],
-] as const)('%s refuses options that it would ignore', async (recipe, given) => {
+] as const)('%s refuses options that it would ignore', async (primitive, given) => {
   await using locks = await connect('memory:');
   const make = (...extra: unknown[]): unknown =>
-    Reflect.apply(locks[recipe], locks, [...given, ...extra]);
+    Reflect.apply(locks[primitive], locks, [...given, ...extra]);
   expect(make(undefined)).toBeDefined();
-  expect(() => make({ wait: '3s' })).toThrow('no option');
+  expect(() => make({ waitTimeout: '3s' })).toThrow('no option');
 });
 
 it('the methods of a leadership and the stop of a schedule work without their object', async () => {
@@ -138,17 +138,17 @@ it('the methods of a leadership and the stop of a schedule work without their ob
   await stop();
 });
 
-it('without `wait`, connect does not try an unreachable engine again', async () => {
+it('without `waitTimeout`, connect does not try an unreachable backend again', async () => {
   await expect(connect('postgres://127.0.0.1:1/a')).rejects.toMatchObject({ code: 'unavailable' });
 });
 
-it('close closes the engine only if connect has opened it', async () => {
+it('close closes the backend only if connect has opened it', async () => {
   const owner = await connect('memory:');
-  const guest = await connect(owner.engine);
+  const guest = await connect(owner.backend);
   await guest.close();
-  await expect(owner.engine.status()).resolves.toBeDefined();
+  await expect(owner.backend.status()).resolves.toBeDefined();
   await owner.close();
-  await expect(owner.engine.status()).rejects.toMatchObject({ code: 'closed' });
+  await expect(owner.backend.status()).rejects.toMatchObject({ code: 'closed' });
 });
 
 it('a call that close interrupts fails only after the code that awaits the close', async () => {

@@ -1,7 +1,7 @@
 /**
- * `connect` opens the engine that a URL names, and returns a client with all recipes.
+ * `connect` opens the backend that a URL names, and returns a client with all primitives.
  *
- * Only the module of that engine is loaded. A session is opened when a recipe first needs it. After a loss,
+ * Only the module of that backend is loaded. A session is opened when a primitive first needs it. After a loss,
  * the next call opens a new one, and its grants have new, higher tokens.
  */
 
@@ -9,21 +9,21 @@ import { hostname } from 'node:os';
 // The global `setImmediate` is avoided, because the fake timers of a test may replace it.
 import { setImmediate } from 'node:timers';
 import { threadId } from 'node:worker_threads';
+import { type Backend, type Identity, isTransient } from '../backend/contract.ts';
+import {
+  type BackendOptions,
+  type BackendTarget,
+  describeTarget,
+  openBackend,
+  schemeOf,
+} from '../backend/open.ts';
 import { abortable, lastingController } from '../base/abort.ts';
-import { backOff } from '../base/backoff.ts';
+import { backoff } from '../base/backoff.ts';
 import { type Clock, waitAtMost } from '../base/clock.ts';
 import { systemClock, systemRandom } from '../base/node/system.ts';
 import { warnOnce } from '../base/node/warn-once.ts';
 import type { Random } from '../base/random.ts';
 import type { Tracer } from '../base/tracer.ts';
-import { type Engine, type Identity, isTransient } from '../engine/contract.ts';
-import {
-  describeTarget,
-  type EngineOptions,
-  type EngineTarget,
-  openEngine,
-  schemeOf,
-} from '../engine/open.ts';
 import { type Duration, parseDuration, parseDurationStrict } from '../model/duration.ts';
 import { HoldfastError, invalidArgument } from '../model/errors.ts';
 import { checkName, checkText } from '../model/names.ts';
@@ -35,13 +35,12 @@ import { Drain } from './drain.ts';
 import type { Grant } from './grant.ts';
 import { type WaitOptions, withLimits } from './limits.ts';
 import { type LevelLogger, type Log, retryLogger, toLogFunction } from './log.ts';
-import { Reader } from './reader.ts';
-import { Barrier } from './recipes/barrier.ts';
-import { Cell } from './recipes/cell.ts';
-import { Counter } from './recipes/counter.ts';
-import { ensureDurable } from './recipes/durability.ts';
-import { Election } from './recipes/election.ts';
-import { Group } from './recipes/group.ts';
+import { Barrier } from './primitives/barrier.ts';
+import { Cell } from './primitives/cell.ts';
+import { Counter } from './primitives/counter.ts';
+import { ensureDurable } from './primitives/durability.ts';
+import { Election } from './primitives/election.ts';
+import { Group } from './primitives/group.ts';
 import {
   cooldown,
   createLock,
@@ -54,7 +53,7 @@ import {
   type OptionsFor,
   type QueueReport,
   splitLockOptions,
-} from './recipes/lock.ts';
+} from './primitives/lock.ts';
 import type {
   ExclusiveOptions,
   Lockable,
@@ -62,15 +61,16 @@ import type {
   TryResult,
   TryRunOptions,
   TtlOptions,
-} from './recipes/lockable.ts';
-import { OwnedLocks } from './recipes/owned/owned-locks.ts';
-import { ReadWriteLock } from './recipes/read-write-lock.ts';
-import { Semaphore } from './recipes/semaphore.ts';
-import { Spread, type SpreadOptions } from './recipes/spread/spread.ts';
-import { Stock } from './recipes/stock.ts';
-import { type Transaction, transact } from './recipes/transact.ts';
-import { Unique } from './recipes/unique.ts';
-import { View } from './recipes/view.ts';
+} from './primitives/lockable.ts';
+import { OwnedLocks } from './primitives/owned/owned-locks.ts';
+import { ReadWriteLock } from './primitives/read-write-lock.ts';
+import { Semaphore } from './primitives/semaphore.ts';
+import { Spread, type SpreadOptions } from './primitives/spread/spread.ts';
+import { Stock } from './primitives/stock.ts';
+import { type Transaction, transact } from './primitives/transact.ts';
+import { Unique } from './primitives/unique.ts';
+import { View } from './primitives/view.ts';
+import { Reader } from './reader.ts';
 import { Instrumentation, type Observer } from './report/instrumentation.ts';
 import { type Refusal, RefusalReporter } from './report/refusals.ts';
 import { SummaryReporter } from './report/summaries.ts';
@@ -88,14 +88,14 @@ import {
   TTL_MS_DEFAULT,
 } from './session/sessions.ts';
 
-export interface ClientOptions extends SessionOptions {
+export interface LockClientOptions extends SessionOptions {
   /**
-   * How long `connect` tries again while the engine cannot be reached. Default: one try, which takes up to
+   * How long `connect` tries again while the backend cannot be reached. Default: one try, which takes up to
    * 10 s.
    */
-  readonly wait?: Duration | undefined;
+  readonly waitTimeout?: Duration | undefined;
   /**
-   * A prefix for all names, which separates applications on one engine: with `shop/` the lock `a` is `shop/a`.
+   * A prefix for all names, which separates applications on one backend: with `shop/` the lock `a` is `shop/a`.
    * Default none.
    */
   readonly namespace?: string | undefined;
@@ -107,7 +107,7 @@ export interface ClientOptions extends SessionOptions {
    */
   readonly log?: Log | LevelLogger | undefined;
   /**
-   * For long-lived servers: `withLock` returns before the engine has confirmed the release, which saves a
+   * For long-lived servers: `withLock` returns before the backend has confirmed the release, which saves a
    * round trip. Another client may then find the lock taken for a moment, and `process.exit()` without `close` leaves it
    * to its TTL. Default false.
    */
@@ -121,16 +121,16 @@ export interface ClientOptions extends SessionOptions {
   readonly tracer?: Tracer | undefined;
   /** Hooks for each acquire, renewal and release; see `holdfast/metrics`. */
   readonly observer?: Observer | undefined;
-  /** Options of the engine that the URL names; see the documentation of the engine. */
-  readonly engine?: EngineOptions | undefined;
+  /** Options of the backend that the URL names; see the documentation of the backend. */
+  readonly backend?: BackendOptions | undefined;
   /** For tests; see `holdfast/testing`. Default: the machine's clock. */
   readonly clock?: Clock | undefined;
   /** @internal */
   readonly random?: Random | undefined;
 }
 
-const CLIENT_OPTIONS: OptionNames<ClientOptions> = {
-  wait: true,
+const CLIENT_OPTIONS: OptionNames<LockClientOptions> = {
+  waitTimeout: true,
   ttl: true,
   drift: 'number',
   namespace: 'string',
@@ -142,45 +142,45 @@ const CLIENT_OPTIONS: OptionNames<ClientOptions> = {
   log: true,
   tracer: true,
   observer: true,
-  engine: true,
+  backend: true,
   clock: true,
   random: true,
 };
-/** The longest total time that `close` waits, first for the releases and then for the engine. */
+/** The longest total time that `close` waits, first for the releases and then for the backend. */
 const CLOSE_MS_MAX = 1_500;
 
 /**
- * Returns a client for a URL, a path or an open engine. `close` closes the engine only if `connect` opened it.
+ * Returns a client for a URL, a path or an open backend. `close` closes the backend only if `connect` opened it.
  * The type allows `undefined`, so that you can pass a variable of the environment; a missing one is `invalid-argument`.
  */
 export async function connect(
-  target: EngineTarget | Engine | undefined,
-  options: ClientOptions = {},
-): Promise<Client> {
-  if (typeof (target as Engine)?.followRecords !== 'function')
-    return await connectWith(target as EngineTarget, options, openEngine);
+  target: BackendTarget | Backend | undefined,
+  options: LockClientOptions = {},
+): Promise<LockClient> {
+  if (typeof (target as Backend)?.followRecords !== 'function')
+    return await connectWith(target as BackendTarget, options, openBackend);
   checkClientOptions(options);
-  return new Client(target as Engine, options);
+  return new LockClient(target as Backend, options);
 }
 
 /** Like `connect`, with the function that opens the target. @internal */
 export async function connectWith(
-  target: EngineTarget,
-  options: ClientOptions,
-  openTarget: typeof openEngine,
-): Promise<Client> {
+  target: BackendTarget,
+  options: LockClientOptions,
+  openTarget: typeof openBackend,
+): Promise<LockClient> {
   checkClientOptions(options);
   if (isServerless(options) && schemeOf(target) === 'file')
     throw serverlessError('a directory', 'each instance has its own, so use PostgreSQL or Redis');
-  const engine = await openWithRetry(target, options, openTarget);
-  const { warning, warningCode } = engine.properties;
+  const backend = await openWithRetry(target, options, openTarget);
+  const { warning, warningCode } = backend.properties;
   if (warning && warningCode && !options.log) warnOnce(warningCode, warning);
   else if (warning) toLogFunction(options.log)('warn', warning, { isAboutSetup: true });
-  return new Client(engine, options, { ownsEngine: true });
+  return new LockClient(backend, options, { ownsBackend: true });
 }
 
 /** @internal */
-export function checkClientOptions(options: ClientOptions): void {
+export function checkClientOptions(options: LockClientOptions): void {
   checkOptions(options, CLIENT_OPTIONS);
   const { ttl = TTL_MS_DEFAULT, drift = 0, health = {}, namespace = '', holder = '' } = options;
   parseTtl(ttl);
@@ -195,11 +195,11 @@ export function checkClientOptions(options: ClientOptions): void {
 }
 
 async function openWithRetry(
-  target: EngineTarget,
-  options: ClientOptions,
-  openTarget: typeof openEngine,
-): Promise<Engine> {
-  const { clock = systemClock, random = systemRandom, tracer, wait } = options;
+  target: BackendTarget,
+  options: LockClientOptions,
+  openTarget: typeof openBackend,
+): Promise<Backend> {
+  const { clock = systemClock, random = systemRandom, tracer, waitTimeout } = options;
   const problem = `cannot connect to ${describeTarget(target)}`;
   const log = toLogFunction(options.log);
   const logRetry = retryLogger(clock, log, `${problem}, trying again`);
@@ -209,19 +209,19 @@ async function openWithRetry(
     requests.lastFailure = error;
     if (isOpening) logRetry(error);
   };
-  const open = async (signal: AbortSignal): Promise<Engine> => {
+  const open = async (signal: AbortSignal): Promise<Backend> => {
     for (let attempt = 0; ; attempt++) {
-      const parts = { clock, random, ...(tracer && { tracer }), ...options.engine, signal };
+      const parts = { clock, random, ...(tracer && { tracer }), ...options.backend, signal };
       const opening = openTarget(target, parts, onRetry);
       try {
         return await abortable(opening, signal);
       } catch (error) {
-        // Closes an engine that opens after the time limit.
+        // Closes a backend that opens after the time limit.
         opening.then((late) => late.close()).catch(() => {});
-        if (wait === undefined || signal.aborted || !isTransient(error)) throw error;
+        if (waitTimeout === undefined || signal.aborted || !isTransient(error)) throw error;
         onRetry(error);
       }
-      await backOff({ clock, random }, attempt, undefined, signal);
+      await backoff({ clock, random }, attempt, undefined, signal);
     }
   };
   const context = {
@@ -233,7 +233,7 @@ async function openWithRetry(
   try {
     return await withLimits(
       context,
-      { wait, signal: (options.engine as WaitOptions)?.signal },
+      { waitTimeout, signal: (options.backend as WaitOptions)?.signal },
       open,
     );
   } catch (error) {
@@ -261,15 +261,15 @@ export interface ClientStats {
   readonly grants: number;
 }
 
-/** A client of one engine, with a method for each recipe. `connect` creates it. */
-export class Client implements AsyncDisposable {
-  /** The engine that keeps the locks. Its names and keys include the namespace. @beta */
-  readonly engine: Engine;
+/** A client of one backend, with a method for each primitive. `connect` creates it. */
+export class LockClient implements AsyncDisposable {
+  /** The backend that keeps the locks. Its names and keys include the namespace. @beta */
+  readonly backend: Backend;
   readonly identity: Identity;
   /** Locks by name and owner, which any process can renew or release. @beta */
   readonly ownedLocks: OwnedLocks;
   readonly #schedules = new Map<string, Schedule>();
-  readonly #ownsEngine: boolean;
+  readonly #ownsBackend: boolean;
   readonly #refusals: RefusalReporter;
   readonly #context: ClientContext;
   readonly #calls = lastingController();
@@ -277,26 +277,25 @@ export class Client implements AsyncDisposable {
   /** Settles after `#closing`; see `ClientContext.closing`. */
   #afterClose: Promise<void> | undefined;
 
-  /** With `ownsEngine`, closing the client also closes the engine. @internal */
+  /** With `ownsBackend`, closing the client also closes the backend. @internal */
   constructor(
-    engine: Engine,
-    options: ClientOptions,
-    { ownsEngine = false }: { readonly ownsEngine?: boolean } = {},
+    backend: Backend,
+    options: LockClientOptions,
+    { ownsBackend = false }: { readonly ownsBackend?: boolean } = {},
   ) {
     const { clock = systemClock, random = systemRandom, namespace = '' } = options;
-    this.engine = engine;
-    this.#ownsEngine = ownsEngine;
+    this.backend = backend;
+    this.#ownsBackend = ownsBackend;
     const { tracer, observer } = options;
-    const backend = engine.properties.name;
     const host = hostname();
     const holder = options.holder ?? `${host}:${process.pid}${threadId ? `:${threadId}` : ''}`;
     this.identity = { holder, host, pid: process.pid };
     const log = toLogFunction(options.log);
-    const isTraced = Boolean(tracer && engine.properties.canSendTraces);
+    const isTraced = Boolean(tracer && backend.properties.canSendTraces);
     const requests = new Requests(clock, random, log, { isTraced });
     const backgroundReleases = options.releaseInBackground ? new BackgroundReleases() : undefined;
     const shared = {
-      engine,
+      backend,
       clock,
       random,
       namespace,
@@ -305,10 +304,12 @@ export class Client implements AsyncDisposable {
       identity: this.identity,
       isServerless: isServerless(options),
       backgroundReleases,
-      reader: new Reader(engine, requests, backgroundReleases),
+      reader: new Reader(backend, requests, backgroundReleases),
       drain: new Drain(),
       instrumentation:
-        tracer || observer ? new Instrumentation({ clock, backend, tracer, observer }) : undefined,
+        tracer || observer
+          ? new Instrumentation({ clock, backend: backend.properties.name, tracer, observer })
+          : undefined,
       closed: this.#calls.signal,
       closing: () => this.#afterClose,
     };
@@ -316,13 +317,13 @@ export class Client implements AsyncDisposable {
     this.#context = { ...shared, sessions, summaries: new SummaryReporter(shared, sessions) };
     this.#refusals = new RefusalReporter(this.#context);
     this.ownedLocks = new OwnedLocks(this.#context);
-    if (shared.isServerless && ownsEngine && engine.disconnect) {
+    if (shared.isServerless && ownsBackend && backend.disconnect) {
       requests.activity = new Activity(() => this.#disconnectIfUnused());
-      engine.disconnect();
+      backend.disconnect();
     }
   }
 
-  /** The inner parts of the client. The commands, the console and witnesses need them beside the recipes. @internal */
+  /** The inner parts of the client. The commands, the console and witnesses need them beside the primitives. @internal */
   get context(): ClientContext {
     return this.#context;
   }
@@ -334,7 +335,7 @@ export class Client implements AsyncDisposable {
    * Throws `lock-lost` if the lock was lost before the callback finished, because another holder may have run at the same
    * time. Locks aren't reentrant, so a nested call for the same lock fails with `deadlock` after 10 seconds.
    *
-   * @example await locks.withLock('report', ({ token, signal }) => render(token, signal), { wait: '5s' });
+   * @example await locks.withLock('report', ({ token, signal }) => render(token, signal), { waitTimeout: '5s' });
    */
   async withLock<T, Names extends LockNames = LockNames>(
     names: Names,
@@ -361,7 +362,7 @@ export class Client implements AsyncDisposable {
 
   /**
    * Waits for a lock and returns its grant. The lock is renewed in the background until you release it, so prefer `withLock`,
-   * which can't forget to. Throws `not-acquired` if `wait` runs out.
+   * which can't forget to. Throws `not-acquired` if `waitTimeout` runs out.
    *
    * @example
    * const lock = await locks.acquire('report');
@@ -464,17 +465,17 @@ export class Client implements AsyncDisposable {
 
   /** A shared counter. Each change is applied once, even if its answer is lost. @beta */
   counter(name: string): Counter {
-    ensureDurable(this.engine, 'counter');
+    ensureDurable(this.backend, 'counter');
     return new Counter(name, this.#context);
   }
 
   /**
    * A counter that never falls below zero. It hands out shares. A process takes units from its share without asking the
-   * engine, even offline.
+   * backend, even offline.
    * @beta
    */
   stock(name: string): Stock {
-    ensureDurable(this.engine, 'stock');
+    ensureDurable(this.backend, 'stock');
     return new Stock(name, this.#context);
   }
 
@@ -502,13 +503,13 @@ export class Client implements AsyncDisposable {
 
   /** A permanent unique claim, such as a user name. @beta */
   unique(name: string): Unique {
-    ensureDurable(this.engine, 'unique');
+    ensureDurable(this.backend, 'unique');
     return new Unique(name, this.#context);
   }
 
   /**
    * Runs `callback` on a cron expression or an interval, on one replica at a time. If that replica crashes, another replica takes
-   * the run over with a higher fencing token. For retries, history, and manual runs, use `db.schedule`.
+   * the run over with a higher fencing token. For retries, history, and manual runs, use `holdfast.schedule`.
    *
    * @example locks.schedule('report', '0 3 * * *', (run) => sendReport(run.scheduledAt), { timeZone: 'Europe/Berlin' });
    */
@@ -539,7 +540,7 @@ export class Client implements AsyncDisposable {
 
   /** One key below the namespace, which many processes can update. @beta */
   cell(key: string): Cell {
-    ensureDurable(this.engine, 'cell');
+    ensureDurable(this.backend, 'cell');
     return new Cell(key, this.#context);
   }
 
@@ -548,7 +549,7 @@ export class Client implements AsyncDisposable {
     work: (transaction: Transaction) => T | Promise<T>,
     options: WaitOptions = {},
   ): Promise<T> {
-    ensureDurable(this.engine, 'transact');
+    ensureDurable(this.backend, 'transact');
     return await transact(this.#context, work, options);
   }
 
@@ -559,15 +560,15 @@ export class Client implements AsyncDisposable {
   }
 
   /**
-   * A guard calls this for each refusal. Records refused stale holders at the engine for a
+   * A guard calls this for each refusal. Records refused stale holders at the backend for a
    * day, so that the console can show them. The guard does not wait for it.
    * @internal
    */
   readonly reportRefusal = (refusal: Refusal): void => this.#refusals.report(refusal);
 
   /**
-   * Releases all grants, ends the sessions, and closes the engine if `connect` opened it. Takes at most 2 s
-   * after the drain. If the engine does not answer in this time, the sessions expire by themselves.
+   * Releases all grants, ends the sessions, and closes the backend if `connect` opened it. Takes at most 2 s
+   * after the drain. If the backend does not answer in this time, the sessions expire by themselves.
    */
   close(options: CloseOptions = {}): Promise<void> {
     checkOptions(options, { drain: true });
@@ -595,8 +596,8 @@ export class Client implements AsyncDisposable {
   #disconnectIfUnused(): void {
     const { sessions } = this.#context;
     sessions.dropIdle();
-    // `close` still has requests to send, and then closes the engine.
-    if (sessions.live.length === 0 && !this.#closing) this.engine.disconnect!();
+    // `close` still has requests to send, and then closes the backend.
+    if (sessions.live.length === 0 && !this.#closing) this.backend.disconnect!();
   }
 
   async #drain(drainMs: number): Promise<void> {
@@ -620,7 +621,7 @@ export class Client implements AsyncDisposable {
       Promise.allSettled([this.#refusals.close(), sessions.close()]),
     );
     this.#calls.abort(closedError());
-    if (this.#ownsEngine) await waitAtMost(clock, untilMs - clock.now(), this.engine.close());
+    if (this.#ownsBackend) await waitAtMost(clock, untilMs - clock.now(), this.backend.close());
   }
 }
 

@@ -1,4 +1,4 @@
-/** What the recipes of one client share. */
+/** What the primitives of one client share. */
 
 import type { BackgroundReleases } from './background-releases.ts';
 import type { Drain } from './drain.ts';

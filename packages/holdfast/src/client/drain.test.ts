@@ -5,10 +5,10 @@ import { setUp } from '../../../../test/support/clients.ts';
 import { makeOverdue, YEARLY } from '../../../../test/support/schedules.ts';
 import { deferred } from '../base/deferred.ts';
 import { delay, onMethod } from '../testing/verdicts.ts';
-import { type Client, connect } from './client.ts';
+import { connect, type LockClient } from './client.ts';
 
 const QUIET = { log: () => {} };
-type Start = (locks: Client, work: () => Promise<void>) => unknown;
+type Start = (locks: LockClient, work: () => Promise<void>) => unknown;
 
 const STARTS: Record<string, Start> = {
   run: (locks, work) => locks.withLock('a', work),
@@ -45,7 +45,7 @@ test.each(Object.entries(STARTS))('only a drain waits for the work: %s', async (
 test('a drain does not wait for a candidate, and takes no new schedule', async () => {
   await using leader = await connect('memory:');
   await leader.election('e').campaign();
-  const locks = await connect(leader.engine);
+  const locks = await connect(leader.backend);
   const work = vi.fn();
   const leading = locks.election('e').lead(work);
   const closing = locks.close({ drain: '1h' });
@@ -57,7 +57,7 @@ test('a drain does not wait for a candidate, and takes no new schedule', async (
 test('work that outlasts the drain loses its lock, and a lock-delay then runs', async () => {
   await using other = await connect('memory:');
   const log = vi.fn();
-  const locks = await connect(other.engine, { log });
+  const locks = await connect(other.backend, { log });
   const grant = await locks.acquire('plain');
   await locks.acquire('delayed', { lockDelay: '1m' });
   await locks.close({ drain: '20ms' });
@@ -72,7 +72,7 @@ test.each(['run', 'lead'] as const)(
   async (call) => {
     await using leader = await connect('memory:');
     await leader.election('e').campaign();
-    const locks = await connect(leader.engine);
+    const locks = await connect(leader.backend);
     const order: string[] = [];
     await Promise.allSettled([
       locks.withLock('a', () => sleep(50)),

@@ -1,16 +1,16 @@
 /** The end of grants. */
 import { expect, it, vi } from 'vitest';
-import { trackSettlement } from '../../../../test/suites/recipes/world.ts';
+import { trackSettlement } from '../../../../test/suites/primitives/world.ts';
 import { GRANTS, NEVER_ARRIVES, setUp } from '../../../../test/support/clients.ts';
 import { onMethod } from '../testing/verdicts.ts';
 
 it('a listener that throws does not keep the other grants of a lost session from ending', async () => {
-  const { locks, engine, pass, logged } = await setUp();
+  const { locks, backend, pass, logged } = await setUp();
   const [first, { signal }] = [await locks.acquire('a'), await locks.acquire('b')];
   first.onEnd(() => {
     throw new Error('broken');
   });
-  await engine.end(first.sessionId);
+  await backend.end(first.sessionId);
   await pass();
   expect(signal.reason).toMatchObject({ code: 'lock-lost', details: { reason: 'revoked' } });
   expect(logged).toContain('a listener of the grant threw: Error: broken');
@@ -69,12 +69,12 @@ it('a grant that is acquired while the client closes is lost', async () => {
   let grants = 0;
   // Each run closes the client one microtask later, to cover every step of `acquire`.
   for (let microtasks = 0; microtasks < 40; microtasks++) {
-    const { locks, engine, link } = await setUp();
+    const { locks, backend, link } = await setUp();
     const closeSoon = async (): Promise<void> => {
       for (let i = 0; i < microtasks; i++) await Promise.resolve();
       void locks.close();
     };
-    link.apply = (batch) => engine.apply(batch).finally(() => void closeSoon());
+    link.apply = (batch) => backend.apply(batch).finally(() => void closeSoon());
     const grant = await locks.acquire('x').catch(() => undefined);
     await locks.close();
     if (!grant) continue;

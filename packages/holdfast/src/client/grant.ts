@@ -2,7 +2,7 @@
  * A grant: the right to use a resource, with a token that the resource can check.
  *
  * `ensureHeld` is synchronous and reads the clock. Call it right before an effect. `signal` aborts before
- * the engine can grant the lock to another holder, unless the event loop is blocked. Then only
+ * the backend can grant the lock to another holder, unless the event loop is blocked. Then only
  * `ensureHeld`, the watchdog and the guard at the resource protect it.
  *
  * Most methods are bound, so a grant can be destructured: `({ token, signal, ensureHeld }) => …`.
@@ -23,7 +23,7 @@ import { SealCache, type SealOptions } from './seals.ts';
 import { CONFIRMATION_MS } from './session/requests.ts';
 import type { Loss, OwnClaim, Session } from './session/session.ts';
 
-/** The argument of the constructor of `Grant`, which recipes create. */
+/** The argument of the constructor of `Grant`, which primitives create. */
 export interface GrantInit {
   readonly kind: GrantKind;
   readonly name: string;
@@ -34,7 +34,7 @@ export interface GrantInit {
   readonly certification?: Certification | undefined;
   /** The grant that encloses this one. */
   readonly within?: Grant | undefined;
-  /** Runs before a grant that is still held is released at the engine. It must not reject. */
+  /** Runs before a grant that is still held is released at the backend. It must not reject. */
   readonly beforeRelease?: () => Promise<void>;
 }
 
@@ -53,7 +53,7 @@ export class Grant implements AsyncDisposable {
   /** @internal */
   readonly session: Session;
   /**
-   * The certificate of the witnesses, if the lock has any. Its token, authority and key replace the engine's token,
+   * The certificate of the witnesses, if the lock has any. Its token, authority and key replace the backend's token,
    * authority and session. @internal
    */
   readonly certification: Certification | undefined;
@@ -205,13 +205,13 @@ export class Grant implements AsyncDisposable {
   };
 
   /**
-   * Resolves with true as soon as another call waits for the lock, or with false when the grant ends. The engine watches
+   * Resolves with true as soon as another call waits for the lock, or with false when the grant ends. The backend watches
    * the queue only during this call. Errors: `unsupported` on Kubernetes Leases.
    */
   readonly wanted = async (): Promise<boolean> => {
-    const { engine, reader } = this.context;
-    if (engine.properties.hasHiddenWaiters) {
-      const text = `"${this.name}": ${engine.properties.name} does not show waiters, so \`wanted\` needs another engine`;
+    const { backend, reader } = this.context;
+    if (backend.properties.hasHiddenWaiters) {
+      const text = `"${this.name}": ${backend.properties.name} does not show waiters, so \`wanted\` needs another backend`;
       throw new HoldfastError('unsupported', text);
     }
     const { controller, signal: until, unlink } = linkAbort(this.endSignal);
@@ -271,7 +271,7 @@ export class Grant implements AsyncDisposable {
   }
 
   /**
-   * Releases the grant. Resolves when the engine has confirmed that, or after 2 s without an answer. Then the session
+   * Releases the grant. Resolves when the backend has confirmed that, or after 2 s without an answer. Then the session
    * goes on trying, and the claim ends with it at the latest. Idempotent, and never rejects.
    */
   readonly release = (): Promise<void> => {

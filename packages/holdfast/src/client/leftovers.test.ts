@@ -5,7 +5,7 @@ import { delayAnswer, onMethod } from '../testing/verdicts.ts';
 
 test('a time limit and a session leave no timer', async () => {
   const { locks, other, clock, finish, pass } = await setUp();
-  await locks.withLock('a', () => {}, { ttl: '1h', timeLimit: '1h' });
+  await locks.withLock('a', () => {}, { ttl: '1h', holdTimeout: '1h' });
   await finish(Promise.all([locks.close(), other.close()]));
   await pass(60_000);
   expect(clock.nextAlarmAt()).toBeUndefined();

@@ -1,14 +1,14 @@
-/** No call outlasts its `wait`, its signal or its client. */
+/** No call outlasts its `waitTimeout`, its signal or its client. */
 
 import { once } from 'node:events';
 import { describe, expect, it, vi } from 'vitest';
-import { trackSettlement } from '../../../../test/suites/recipes/world.ts';
+import { trackSettlement } from '../../../../test/suites/primitives/world.ts';
 import { GRANTS, NEVER_ARRIVES, setUp, TTL_MS } from '../../../../test/support/clients.ts';
 import { delay, dropRequest, onMethod } from '../testing/verdicts.ts';
-import type { Client } from './client.ts';
+import type { LockClient } from './client.ts';
 import type { WaitOptions } from './limits.ts';
 
-const CALLS: [string, (locks: Client, options: WaitOptions) => Promise<unknown>][] = [
+const CALLS: [string, (locks: LockClient, options: WaitOptions) => Promise<unknown>][] = [
   ...GRANTS,
   ['a lock on a new session', (locks, options) => locks.acquire('a', { ttl: '1m', ...options })],
   ['a cell', (locks, options) => locks.cell('x').compareAndSet(0, 'a', options)],
@@ -19,11 +19,11 @@ const CALLS: [string, (locks: Client, options: WaitOptions) => Promise<unknown>]
   ['a view', (locks, options) => locks.view('x').refresh(options)],
 ];
 
-describe.each(CALLS)('while the engine is silent, a call for %s', (_, call) => {
-  it.each([100, 2 * TTL_MS])('ends after a `wait` of %d ms', async (wait) => {
+describe.each(CALLS)('while the backend is silent, a call for %s', (_, call) => {
+  it.each([100, 2 * TTL_MS])('ends after a `waitTimeout` of %d ms', async (waitTimeout) => {
     const { locks, link, finish } = await setUp();
     link.inject(() => NEVER_ARRIVES);
-    await expect(finish(call(locks, { wait }), wait + 75)).rejects.toMatchObject({
+    await expect(finish(call(locks, { waitTimeout }), waitTimeout + 75)).rejects.toMatchObject({
       code: 'unavailable',
     });
   });
@@ -53,7 +53,7 @@ it('`close` frees what the client holds, and resolves, before the calls end', as
   const calls = [
     locks.withLock('run', ({ signal }) => once(signal, 'abort')),
     locks.acquire('held'),
-    locks.acquire('held', { wait: '5m' }),
+    locks.acquire('held', { waitTimeout: '5m' }),
     locks.barrier('held').wait(),
   ];
   await pass();
@@ -63,7 +63,7 @@ it('`close` frees what the client holds, and resolves, before the calls end', as
   expect(await finish(Promise.all(ends))).toEqual(calls.map(() => [true, []]));
 });
 
-it.each<[string, (locks: Client) => AsyncGenerator<unknown>]>([
+it.each<[string, (locks: LockClient) => AsyncGenerator<unknown>]>([
   ['observers of an election', (locks) => locks.election('a').observe()],
   ['events of a group', (locks) => locks.group('a').events()],
   ['changes of a view', (locks) => locks.view('a').changes()],
@@ -98,7 +98,7 @@ it('many calls can share one signal without a warning about leaks', async () => 
   expect(warn).not.toHaveBeenCalled();
 });
 
-it('`run` passes its signal on to the work, and ends with it even if the engine is silent', async () => {
+it('`run` passes its signal on to the work, and ends with it even if the backend is silent', async () => {
   const { locks, link, finish } = await setUp();
   const caller = new AbortController();
   const running = locks.withLock(
@@ -117,7 +117,7 @@ it('a proclamation ends with its limit, and when the client closes', async () =>
   const { locks, link, finish } = await setUp();
   const leader = await locks.election('e').campaign();
   link.inject(onMethod('apply', dropRequest()));
-  const [limited, pending] = [leader.proclaim('x', { wait: 50 }), leader.proclaim('y')];
+  const [limited, pending] = [leader.proclaim('x', { waitTimeout: 50 }), leader.proclaim('y')];
   await expect(finish(limited, 125)).rejects.toMatchObject({
     code: 'unavailable',
     outcome: 'unknown',

@@ -1,6 +1,6 @@
 /**
  * Cancels the calls of a client. Each call gets one signal, which aborts with the caller's signal, at the end of
- * `wait`, or when the client closes. The reason of that signal is the error for the caller.
+ * `waitTimeout`, or when the client closes. The reason of that signal is the error for the caller.
  */
 import { type LinkedAbort, linkAbort, onAbort } from '../base/abort.ts';
 import { refProcess, unrefProcess } from '../base/node/system.ts';
@@ -10,13 +10,13 @@ import { checkOptions, type OptionCheck, type OptionNames } from '../model/optio
 import type { SessionContext } from './session/context.ts';
 import { TRY_TIMEOUT_MS } from './session/requests.ts';
 
-/** Limits of one call. They apply to every step of it, also while the engine cannot be reached. */
+/** Limits of one call. They apply to every step of it, also while the backend cannot be reached. */
 export interface WaitOptions {
   /**
    * The time limit. Default: none. With 0 the call does not wait for other holders, only for the answer of
-   * the engine, for at most 2 s.
+   * the backend, for at most 2 s.
    */
-  readonly wait?: Duration | undefined;
+  readonly waitTimeout?: Duration | undefined;
   /** Cancels the call when it aborts. */
   readonly signal?: AbortSignal | undefined;
 }
@@ -26,7 +26,7 @@ export interface FollowOptions {
   readonly signal?: AbortSignal | undefined;
 }
 
-export const WAIT_OPTIONS: OptionNames<WaitOptions> = { wait: true, signal: true };
+export const WAIT_OPTIONS: OptionNames<WaitOptions> = { waitTimeout: true, signal: true };
 
 type LimitContext = Pick<SessionContext, 'clock' | 'requests' | 'closed' | 'closing'>;
 
@@ -64,7 +64,7 @@ export function beginCall(
 ): { readonly signal: AbortSignal; readonly end: () => void } {
   checkOptions(options, names as OptionNames<WaitOptions>);
   // A call without limits uses the client's signal, because a new signal costs as much as the rest of a short call.
-  const isLimited = options.wait !== undefined || options.signal || until;
+  const isLimited = options.waitTimeout !== undefined || options.signal || until;
   const limit = isLimited ? startLimit(context, options, until) : undefined;
   refProcess();
   context.requests.activity?.begin();
@@ -78,11 +78,14 @@ export function beginCall(
 
 function startLimit(
   { clock, requests, closed }: LimitContext,
-  { wait, signal: given }: WaitOptions,
+  { waitTimeout, signal: given }: WaitOptions,
   until: AbortSignal | undefined,
 ): Omit<LinkedAbort, 'controller'> {
   checkSignal(given);
-  const waitMs = wait === undefined ? undefined : parseDuration(wait, 'wait') || TRY_TIMEOUT_MS;
+  const waitMs =
+    waitTimeout === undefined
+      ? undefined
+      : parseDuration(waitTimeout, 'waitTimeout') || TRY_TIMEOUT_MS;
   const { controller, signal, unlink } = linkAbort(closed, until);
   const cleanups = [unlink];
   if (given) {
@@ -102,14 +105,14 @@ function startLimit(
   };
 }
 
-/** Whether `wait` or an `AbortSignal.timeout` has ended the call. */
+/** Whether `waitTimeout` or an `AbortSignal.timeout` has ended the call. */
 export function hasTimedOut({ reason }: AbortSignal): boolean {
   return HoldfastError.is(reason, 'unavailable', 'deadline-exceeded');
 }
 
 /** Whether the call may wait for other processes. */
-export function mayWait({ wait }: WaitOptions): boolean {
-  return wait === undefined || parseDuration(wait, 'wait') > 0;
+export function mayWait({ waitTimeout }: WaitOptions): boolean {
+  return waitTimeout === undefined || parseDuration(waitTimeout, 'waitTimeout') > 0;
 }
 
 /** Yields a stream until the caller aborts or the client closes. The process keeps running while the reader waits. */

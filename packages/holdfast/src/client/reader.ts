@@ -1,36 +1,37 @@
 /** The reads of a client. They are repeated until they are answered. Names and keys include the namespace. */
-import { abortable } from '../base/abort.ts';
-import { SharedCalls } from '../base/shared-calls.ts';
-import { SharedReads } from '../base/shared-reads.ts';
+
 import {
+  type Backend,
   type Claim,
-  type Engine,
   LIMITS,
   type Page,
   type Query,
   type Queue,
   type RecordUpdate,
   type StoredRecord,
-} from '../engine/contract.ts';
+} from '../backend/contract.ts';
+import { abortable } from '../base/abort.ts';
+import { SharedCalls } from '../base/shared-calls.ts';
+import { SharedReads } from '../base/shared-reads.ts';
 import { ConcurrencyLimit } from '../model/concurrency-limit.ts';
 import { HoldfastError } from '../model/errors.ts';
 import type { BackgroundReleases } from './background-releases.ts';
 import { ANSWER_MS_MAX, type Requests } from './session/requests.ts';
 
-/** More would time out in the queues of the engine, and their retries would keep those full. */
+/** More would time out in the queues of the backend, and their retries would keep those full. */
 const READS_MAX = 256;
 const PAGE_RECORDS = 1_000;
 
 export class Reader {
-  readonly #engine: Engine;
+  readonly #backend: Backend;
   readonly #requests: Requests;
   readonly #releases: BackgroundReleases | undefined;
   readonly #limit = new ConcurrencyLimit(READS_MAX);
   readonly #glances = new SharedReads<Page<Queue>>();
   readonly #waits = new SharedCalls<void>();
 
-  constructor(engine: Engine, requests: Requests, releases: BackgroundReleases | undefined) {
-    this.#engine = engine;
+  constructor(backend: Backend, requests: Requests, releases: BackgroundReleases | undefined) {
+    this.#backend = backend;
     this.#requests = requests;
     this.#releases = releases;
   }
@@ -39,7 +40,7 @@ export class Reader {
     const releases = this.#releases?.findAhead([name]);
     if (releases) await abortable(releases, signal);
     const { items } = await this.#read(
-      (attempt) => this.#engine.queues({ exactly: [name] }, attempt),
+      (attempt) => this.#backend.queues({ exactly: [name] }, attempt),
       signal,
     );
     return items[0] ?? { name, holders: [], waiters: [] };
@@ -53,7 +54,7 @@ export class Reader {
   ): Promise<readonly Queue[] | undefined> {
     const read = () =>
       this.#requests.once(
-        (attempt) => this.#engine.queues({ exactly: names, needsWaiters }, attempt),
+        (attempt) => this.#backend.queues({ exactly: names, needsWaiters }, attempt),
         ANSWER_MS_MAX,
         closed,
       );
@@ -64,7 +65,7 @@ export class Reader {
 
   async records(query: Query, signal: AbortSignal): Promise<Page<StoredRecord>> {
     if ('exactly' in query) checkRequestSize(query.exactly);
-    return await this.#read((attempt) => this.#engine.records(query, attempt), signal);
+    return await this.#read((attempt) => this.#backend.records(query, attempt), signal);
   }
 
   async record(key: string, signal: AbortSignal): Promise<StoredRecord | undefined> {
@@ -86,11 +87,11 @@ export class Reader {
 
   /** Streams end only with an error, which may be the reason of `signal`. */
   followHolders(name: string, signal: AbortSignal): AsyncIterable<readonly Claim[]> {
-    return this.#requests.follow((attempt) => this.#engine.followHolders(name, attempt), signal);
+    return this.#requests.follow((attempt) => this.#backend.followHolders(name, attempt), signal);
   }
 
   followRecords(prefix: string, signal: AbortSignal): AsyncIterable<RecordUpdate> {
-    return this.#requests.follow((attempt) => this.#engine.followRecords(prefix, attempt), signal);
+    return this.#requests.follow((attempt) => this.#backend.followRecords(prefix, attempt), signal);
   }
 
   /** Waits until the queue of a name has a waiter. */

@@ -4,7 +4,7 @@
  * A seal expires when the session would have expired without further renewals. So it is replaced after half of
  * its lifetime.
  */
-import type { Hold } from '../engine/contract.ts';
+import type { Hold } from '../backend/contract.ts';
 import { HoldfastError } from '../model/errors.ts';
 import type { SealedToken } from '../model/seal.ts';
 import type { ClientContext } from './context.ts';
@@ -44,13 +44,13 @@ export class SealCache {
   }
 
   async #request(): Promise<SealedToken> {
-    const { engine, clock, requests } = this.#context;
+    const { backend, clock, requests } = this.#context;
     const { id, ttlMs, signal } = this.#session;
     const seal = async (limit: AbortSignal) => {
       const sentAtMs = clock.now();
-      const sealed = await engine.seal?.(id, this.#hold, limit);
+      const sealed = await backend.seal?.(id, this.#hold, limit);
       if (sealed) return { sealed, untilMs: sentAtMs + sealed.validMs / 2 };
-      const text = `"${this.#hold.name}": this engine (${engine.properties.name}) cannot seal tokens; use a Holdfast server`;
+      const text = `"${this.#hold.name}": this backend (${backend.properties.name}) cannot seal tokens; use a Holdfast server`;
       throw new HoldfastError('unsupported', text);
     };
     this.#fresh = await requests.retry(seal, signal, { ttlMs });

@@ -30,6 +30,6 @@ export function serverlessError(what: string, remedy: string): HoldfastError {
 export function serverlessScheduleError(name: string): HoldfastError {
   return serverlessError(
     `the schedule "${name}"`,
-    'let the scheduler of the platform call the function, and use db.withIdempotencyKey there',
+    'let the scheduler of the platform call the function, and use holdfast.withIdempotencyKey there',
   );
 }

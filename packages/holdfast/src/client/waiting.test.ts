@@ -1,7 +1,7 @@
 /** What the caller and the log learn about a wait. */
 
 import { expect, it, vi } from 'vitest';
-import { trackSettlement } from '../../../../test/suites/recipes/world.ts';
+import { trackSettlement } from '../../../../test/suites/primitives/world.ts';
 import { EXCLUSIVE, LOCKS, setUp } from '../../../../test/support/clients.ts';
 import { sleep } from '../base/clock.ts';
 import { SUMMARY_EVERY_MS } from './report/summaries.ts';
@@ -46,12 +46,12 @@ it('a wait goes on when `onWait` rejects, and leaves no timer behind', async () 
   const held = await locks.acquire('a');
   const timers = clock.pending;
   const onWait = () => held.release().then(() => Promise.reject(new Error('the listener failed')));
-  expect((await locks.acquire('a', { onWait, wait: '1m' })).held).toBe(true);
+  expect((await locks.acquire('a', { onWait, waitTimeout: '1m' })).held).toBe(true);
   await pass(SUMMARY_EVERY_MS);
   expect(clock.pending).toBe(timers);
 });
 
-it('a wait that times out names the holder, also if the engine is far away', async () => {
+it('a wait that times out names the holder, also if the backend is far away', async () => {
   const { locks, other, link, clock, pass } = await setUp();
   await other.acquire('a');
   const read = link.queues.bind(link);
@@ -59,7 +59,7 @@ it('a wait that times out names the holder, also if the engine is far away', asy
     await sleep(clock, 300);
     return await read(...args);
   });
-  const call = trackSettlement(locks.acquire('a', { wait: '2s' }));
+  const call = trackSettlement(locks.acquire('a', { waitTimeout: '2s' }));
   await pass(2_100);
   expect(call.error).toMatchObject({
     code: 'not-acquired',
@@ -71,7 +71,7 @@ it('the calls that wait for one name are logged once, and read only the holder',
   const { locks, other, link, pass, logged } = await setUp();
   await other.acquire('a');
   const reads = vi.spyOn(link, 'queues');
-  for (let i = 0; i < 100; i++) trackSettlement(locks.acquire('a', { wait: '5s' }));
+  for (let i = 0; i < 100; i++) trackSettlement(locks.acquire('a', { waitTimeout: '5s' }));
   await pass(6_000);
   expect(logged).toHaveLength(1);
   for (const [query] of reads.mock.calls) expect(query).toMatchObject({ needsWaiters: false });

@@ -1,5 +1,5 @@
 /** Tells the caller and the log whom a claim waits for. */
-import type { Claim } from '../engine/contract.ts';
+import type { Claim } from '../backend/contract.ts';
 import { HoldfastError } from '../model/errors.ts';
 import type { ClientContext } from './context.ts';
 import { LONG_WAIT_MS } from './log.ts';
@@ -26,7 +26,7 @@ interface Wait {
 
 const REPORT_EVERY_MS = 1_000;
 /**
- * After its limit, a call has no time to ask a distant engine for the holder. So it asks this long before,
+ * After its limit, a call has no time to ask a distant backend for the holder. So it asks this long before,
  * or halfway through a shorter wait. That read also reveals a grant whose notification was lost.
  */
 const LAST_LOOK_MS = 500;
@@ -100,7 +100,7 @@ export async function findPosition(
   needsWaiters = true,
 ): Promise<WaitReport | undefined> {
   const isOlder = (claim: Claim): boolean => token === 0 || claim.token < token;
-  // After a loss of data, an engine may grant nothing for a time. A queue then has only waiters.
+  // After a loss of data, a backend may grant nothing for a time. A queue then has only waiters.
   const queue = (await reader.glanceAt(names, closed, needsWaiters))?.find(
     ({ holders }) => holders.length === 0 || holders.some(isOlder),
   );
@@ -144,7 +144,7 @@ function logWait(
   log('info', `waiting for "${name}"${behind}${isOwn ? SAME_PROCESS_HINT : ''}`, fields);
 }
 
-/** The error if the lock was not free in time, although the engine was reachable. */
+/** The error if the lock was not free in time, although the backend was reachable. */
 export function notAcquiredError(name: string, holder: Claim | undefined): HoldfastError {
   const by = holder ? `; held by ${describeClaim(holder)}` : '';
   return new HoldfastError('not-acquired', `"${name}" was not free in time${by}`, {

@@ -1,14 +1,14 @@
 /** Writes whose answers are lost: each is applied at most once, and its outcome is reported truly. */
 import { describe, expect, it, vi } from 'vitest';
-import { trackSettlement } from '../../../../test/suites/recipes/world.ts';
+import { trackSettlement } from '../../../../test/suites/primitives/world.ts';
 import { setUp, TTL_MS } from '../../../../test/support/clients.ts';
 import { delayAnswer, dropAnswer, dropRequest, failWith } from '../testing/verdicts.ts';
-import type { Client } from './client.ts';
+import type { LockClient } from './client.ts';
 
 /** The next batch is applied, but no answer arrives until the session has expired. */
 async function loseAnswerAndSession<T>(
-  call: (locks: Client) => Promise<T>,
-  meanwhile?: (other: Client) => Promise<unknown>,
+  call: (locks: LockClient) => Promise<T>,
+  meanwhile?: (other: LockClient) => Promise<unknown>,
 ) {
   const { locks, other, link, pass } = await setUp();
   await locks.barrier('gate').hold();
@@ -46,7 +46,7 @@ describe('if the answer is lost with the session,', () => {
       (locks) => locks.barrier('gate').hold(),
     );
     expect(error).toMatchObject(UNKNOWN);
-    await expect(other.barrier('gate').wait({ wait: 0 })).rejects.toMatchObject({
+    await expect(other.barrier('gate').wait({ waitTimeout: 0 })).rejects.toMatchObject({
       code: 'deadline-exceeded',
     });
   });
@@ -92,18 +92,18 @@ it.each([
   ['goes on', 0],
   ['is lost', 0.7 * TTL_MS],
 ])('a write that timed out cannot follow a later one, if the session %s', async (_, outageMs) => {
-  // With this drift, the client gives up its session long before the engine does.
-  const { locks, engine, link, pass, finish } = await setUp({ drift: 0.4 });
+  // With this drift, the client gives up its session long before the backend does.
+  const { locks, backend, link, pass, finish } = await setUp({ drift: 0.4 });
   const apply = vi.spyOn(link, 'apply');
   const outage = link.inject(() => dropRequest());
-  await expect(finish(locks.barrier('gate').hold({ wait: 100 }))).rejects.toMatchObject({
+  await expect(finish(locks.barrier('gate').hold({ waitTimeout: 100 }))).rejects.toMatchObject({
     outcome: 'unknown',
   });
   await pass(outageMs);
   outage.uninstall();
   await finish(locks.barrier('gate').release());
-  await engine.apply(apply.mock.calls[0]![0]).catch(() => {});
-  await locks.barrier('gate').wait({ wait: 0 });
+  await backend.apply(apply.mock.calls[0]![0]).catch(() => {});
+  await locks.barrier('gate').wait({ waitTimeout: 0 });
 });
 
 it('a unique name whose first attempt is refused reports that nothing has changed', async () => {

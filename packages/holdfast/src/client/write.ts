@@ -1,6 +1,7 @@
 /** Applies an operation that belongs to no claim: once, or not at all. */
-import { backOff } from '../base/backoff.ts';
-import type { Operation, WriteOperation } from '../engine/contract.ts';
+
+import type { Operation, WriteOperation } from '../backend/contract.ts';
+import { backoff } from '../base/backoff.ts';
 import { HoldfastError, withOutcome } from '../model/errors.ts';
 import type { ClientContext } from './context.ts';
 import { checkRequestSize } from './reader.ts';
@@ -60,7 +61,7 @@ async function onAnySession(
     } catch (error) {
       if (signal.aborted || !isUnsent(error)) throw error;
     }
-    if (attempt > 0) await backOff(context, attempt, undefined, signal);
+    if (attempt > 0) await backoff(context, attempt, undefined, signal);
   }
 }
 

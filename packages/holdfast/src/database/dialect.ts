@@ -23,10 +23,10 @@ export interface Dialect {
   readonly store: Store | undefined;
   /** Prepares the database, and proves that the client works as the guard expects. */
   open(): Promise<void>;
-  /** Fails with `wrong-lock` if the database has the tokens of another engine. */
-  checkEngine(authority: string): Promise<void>;
-  /** Whether an engine is installed in this schema of the database. */
-  hasEngine?(schema?: string): Promise<boolean>;
+  /** Fails with `wrong-lock` if the database has the tokens of another backend. */
+  checkBackend(authority: string): Promise<void>;
+  /** Whether a backend is installed in this schema of the database. */
+  hasBackend?(schema?: string): Promise<boolean>;
   /** Sends nothing before the connection's `transact`. */
   createConnection(transaction: Transaction): Connection;
   /** Runs before a grant's transaction, and records the grant's authority if that hasn't happened yet. */
@@ -59,9 +59,9 @@ export interface Connection extends TransactionDriver {
   findReleased(names: readonly string[]): Promise<Text>;
 }
 
-/** Where the engine is in the guarded database, a transaction can hold names by itself: one commit, and no lease. */
+/** Where the backend is in the guarded database, a transaction can hold names by itself: one commit, and no lease. */
 export interface TransactionLocks {
-  /** The authority of the engine, once `locate` has found that transactions can hold its names. */
+  /** The authority of the backend, once `locate` has found that transactions can hold its names. */
   readonly authority: string | undefined;
   locate(): Promise<unknown>;
 }

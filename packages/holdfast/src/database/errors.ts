@@ -33,8 +33,8 @@ export function lostCommitError(cause: unknown): HoldfastError {
 }
 
 /** Adds the remedy to the error of a transaction whose work may not run again. */
-export function notRepeatedError({ code, message, cause }: HoldfastError): HoldfastError {
-  const text = `${message}. The work was rolled back, and is not repeated. If it loads all that it changes and has no other effects, pass { repeat: true }`;
+export function notRetriedError({ code, message, cause }: HoldfastError): HoldfastError {
+  const text = `${message}. The work was rolled back, and is not repeated. If it loads all that it changes and has no other effects, pass { retryTransaction: true }`;
   return new HoldfastError(code, text, { cause });
 }
 

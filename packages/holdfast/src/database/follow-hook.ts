@@ -1,5 +1,5 @@
 /** The hook that `holdfast/follow` plugs into. Nothing here loads that code, so only programs that import it pay for it. */
-import type { RunOptions } from '../client/recipes/lockable.ts';
+import type { RunOptions } from '../client/primitives/lockable.ts';
 import type { GrantCarrier } from '../guard/grants/presented-grant.ts';
 import type { Job } from '../jobs/calls.ts';
 import type { GrantLike } from '../model/grant.ts';
@@ -25,7 +25,7 @@ export interface CanFollow {
    * `subject` is a lock name, a list of up to 1,000 names, a grant, a scheduled run, or a job. A string is always a name,
    * so pass a serialized grant as `{ grant: text }`.
    *
-   * @example await db.follow('stock/9', () => inventory.reserve(9));
+   * @example await holdfast.follow('stock/9', () => inventory.reserve(9));
    */
   follow<T>(
     subject:

@@ -1,7 +1,7 @@
-/** The object that users call `db`. It is the same on every database. */
+/** The object that users call `holdfast`. It is the same on every database. */
 import { abortable } from '../base/abort.ts';
 import { waitAtMost } from '../base/clock.ts';
-import type { Client, CloseOptions } from '../client/client.ts';
+import type { CloseOptions, LockClient } from '../client/client.ts';
 import { asActivity } from '../client/session/activity.ts';
 import { notFencedInTime } from '../guard/contract.ts';
 import { checkRule } from '../guard/fence.ts';
@@ -22,10 +22,10 @@ import { Call } from './call.ts';
 import { Database, type DialectSource, type OpenTransaction, toAdmission } from './database.ts';
 import type { CanFollow, Following } from './follow-hook.ts';
 import type {
-  DatabaseEnterOptions,
   DatabaseFenceOptions,
-  DatabaseGuardOptions,
   DatabaseLockOptions,
+  DatabaseWithFenceOptions,
+  HoldfastOptions,
 } from './options.ts';
 import { probeTx } from './orms/probe.ts';
 import { createJobService } from './tables/host.ts';
@@ -35,22 +35,22 @@ import { limitWait } from './turns.ts';
 import { withLock } from './with-lock.ts';
 
 /** Locks, elections, jobs, and schedules on top of your database. Callbacks that get a `tx` run in a fenced transaction. */
-export interface DatabaseGuard<Tx>
+export interface Holdfast<Tx>
   extends JobCalls<Tx>,
-    Pick<Client, 'election' | 'semaphore'>,
+    Pick<LockClient, 'election' | 'semaphore'>,
     Fenceable,
     AsyncDisposable {
   /** The lock client, for locks that aren't tied to one transaction. */
-  readonly locks: Client;
+  readonly locks: LockClient;
   /**
    * Runs the callback in a transaction while holding a lock. Commits if the callback returns, and rolls back if it throws. Only
    * queries made through `tx` are protected.
    *
    * You can pass up to 1,000 names. If the lock is lost after the callback has started, the call throws `lock-lost` with an
    * unknown outcome, because the callback may have had other side effects. There may be no fencing token, so if you need one,
-   * use `locks.withLock` and `enter`.
+   * use `locks.withLock` and `withFence`.
    *
-   * @example await db.withLock('seats/7', (tx) => book(tx, 7));
+   * @example await holdfast.withLock('seats/7', (tx) => book(tx, 7));
    */
   withLock<T>(
     names: string | readonly string[],
@@ -62,18 +62,18 @@ export interface DatabaseGuard<Tx>
    * already hold a lock or a leadership, or when another process has sent you its grant. Throws `stale-token` if a newer holder has
    * written, and `wrong-lock` if the grant is for a different lock than `options.lock`.
    *
-   * @example await db.enter(leadership, (tx) => saveEvents(tx, events));
+   * @example await holdfast.withFence(leadership, (tx) => saveEvents(tx, events));
    */
-  enter<T>(
+  withFence<T>(
     grant: PresentedGrant,
     work: (tx: Tx, context: WorkContext) => T | PromiseLike<T>,
-    options?: DatabaseEnterOptions,
+    options?: DatabaseWithFenceOptions,
   ): Promise<T>;
   /**
    * Checks a grant's fencing token and fences off all earlier holders. Pass `tx` to do that in a transaction that you started
    * yourself, before it reads anything.
    *
-   * @example await db.fence(lock, { tx });
+   * @example await holdfast.fence(lock, { tx });
    */
   fence(grant: PresentedGrant, options?: DatabaseFenceOptions<Tx>): Promise<void>;
   /** Runs the callback outside the enclosing `follow` or implicit transaction, so it isn't fenced and a rollback won't undo it. */
@@ -82,7 +82,7 @@ export interface DatabaseGuard<Tx>
   console(options: ConsoleOptions): Handler;
   /**
    * Shuts down gracefully. Stops starting jobs and effects, waits up to `drain` for running callbacks, and rolls back the rest.
-   * An effect's call that's already running gets its full `timeLimit`. Your pool or ORM stays open, and so does a lock client
+   * An effect's call that's already running gets its full `timeout`. Your pool or ORM stays open, and so does a lock client
    * that you passed in.
    *
    * @example await db.close({ drain: '15s' });
@@ -96,15 +96,15 @@ export interface DatabaseGuard<Tx>
   readonly stores: Stores;
 }
 
-const ENTER_OPTIONS = { lock: 'string', wait: true, signal: true } as const;
+const FENCE_OPTIONS = { lock: 'string', waitTimeout: true, signal: true } as const;
 
 /** The caller has checked the options. Errors: `wrong-lock`, and those of `connect` and of the dialect. @internal */
 export async function openGuard<Tx>(
   source: DialectSource,
-  options: DatabaseGuardOptions,
+  options: HoldfastOptions,
   following?: Following,
-): Promise<DatabaseGuard<Tx>> {
-  let own: Client | undefined;
+): Promise<Holdfast<Tx>> {
+  let own: LockClient | undefined;
   if (!isLockProvider(options.locks)) {
     const { openOwnClient } = await import('./own-client.ts');
     own = await openOwnClient(source, options);
@@ -114,8 +114,8 @@ export async function openGuard<Tx>(
     await database.dialect.open();
     await probeTx(database, source.sql);
     const follow = await following?.open(database, source.sql!);
-    // A guard that has named no engine may be meant only for the grants of others.
-    if (options.locks) await checkEngine(database);
+    // A guard that has named no backend may be meant only for the grants of others.
+    if (options.locks) await checkBackend(database);
     const jobs = createJobService<Tx>(database);
     if (database.dialect.store) await jobs.open();
     return Object.assign(createGuard(database, own, jobs), follow && { follow, canFollow: true });
@@ -125,10 +125,10 @@ export async function openGuard<Tx>(
   }
 }
 
-async function checkEngine({ locks, dialect, context }: Database): Promise<void> {
+async function checkBackend({ locks, dialect, context }: Database): Promise<void> {
   const check = async (): Promise<void> => {
-    const authority = (await locks?.engine?.status())?.authority;
-    if (authority && !isTestAuthority(authority)) await dialect.checkEngine(authority);
+    const authority = (await locks?.backend?.status())?.authority;
+    if (authority && !isTestAuthority(authority)) await dialect.checkBackend(authority);
   };
   await asActivity(context?.requests.activity, check);
 }
@@ -136,12 +136,12 @@ async function checkEngine({ locks, dialect, context }: Database): Promise<void>
 /** Sends nothing to the database. `own` is the client that the guard has opened itself. */
 export function createGuard<Tx>(
   database: Database,
-  own?: Client,
+  own?: LockClient,
   jobs: JobService<Tx> = createJobService(database),
-): DatabaseGuard<Tx> {
+): Holdfast<Tx> {
   const { verifier, dialect } = database;
   const stores = toStores(database, jobs.calls);
-  const guard: DatabaseGuard<Tx> & CanFollow = {
+  const guard: Holdfast<Tx> & CanFollow = {
     get locks() {
       return database.requireClient();
     },
@@ -149,16 +149,19 @@ export function createGuard<Tx>(
     semaphore: (name, permits, options) =>
       database.requireClient().semaphore(name, permits, options),
     withLock: (names, work, options) => withLock(database, { names, work }, options),
-    async enter(presented, work, options = {}) {
-      checkOptions(options, { ...ENTER_OPTIONS, rule: true, repeat: 'boolean' });
-      if (typeof work !== 'function') throw invalidArgument('expected enter(grant, work, options)');
-      const { lock, repeat } = options;
+    async withFence(presented, work, options = {}) {
+      checkOptions(options, { ...FENCE_OPTIONS, rule: true, retryTransaction: 'boolean' });
+      if (typeof work !== 'function')
+        throw invalidArgument('expected withFence(grant, work, options)');
+      const { lock, retryTransaction } = options;
       const rule = checkRule(options.rule);
       database.contexts.refuseEnclosingTransaction();
       const call = new Call(database, options);
       const verifyGrants = () => verifier.verify(presented, { lock, mustKnowLock: true });
       const body = (open: OpenTransaction) => call.runCallback(open, work);
-      return unwrap(await call.run(() => transact(call, { verifyGrants, rule, repeat }, body)));
+      return unwrap(
+        await call.run(() => transact(call, { verifyGrants, rule, retryTransaction }, body)),
+      );
     },
     follow: rejectFollow,
     canFollow: false,
@@ -174,7 +177,7 @@ export function createGuard<Tx>(
     close: (options = {}) => close({ database, own, jobs }, options),
     [Symbol.asyncDispose]: () => guard.close(),
   };
-  // The getter throws if the guard has no engine, and frameworks read all properties of the objects that they inject.
+  // The getter throws if the guard has no backend, and frameworks read all properties of the objects that they inject.
   return Object.defineProperty(guard, 'locks', { enumerable: false });
 }
 
@@ -182,7 +185,7 @@ export function createGuard<Tx>(
 async function rejectFollow(): Promise<never> {
   throw new HoldfastError(
     'unsupported',
-    "db.follow isn't turned on. Import followQueries from 'holdfast/follow', and open a PostgreSQL guard with { follow: followQueries() }",
+    "holdfast.follow isn't turned on. Import followQueries from 'holdfast/follow', and open a PostgreSQL guard with { follow: followQueries() }",
   );
 }
 
@@ -199,15 +202,15 @@ function createConsole(stores: Stores, options: ConsoleOptions): Handler {
 /** What the console and `doctor` may read through this guard. */
 function toStores(database: Database, operations: JobOperations): Stores {
   const { clock, namespace, context, dialect, options } = database;
-  // An engine that the user has not named is installed at its first use, which a diagnosis must not be.
-  let hasEngine = Boolean(options.locks);
+  // A backend that the user has not named is installed at its first use, which a diagnosis must not be.
+  let hasBackend = Boolean(options.locks);
   return {
     clock,
     namespace,
-    engineName: context?.engine.properties.name,
+    backendName: context?.backend.properties.name,
     async findClient() {
-      hasEngine ||= (await dialect.hasEngine?.(Object(options.engine).schema)) ?? false;
-      return context && hasEngine ? database.requireClient() : undefined;
+      hasBackend ||= (await dialect.hasBackend?.(Object(options.backend).schema)) ?? false;
+      return context && hasBackend ? database.requireClient() : undefined;
     },
     findDatabase: async () => (dialect.store ? operations : undefined),
   };
@@ -218,7 +221,7 @@ async function fence(
   presented: PresentedGrant,
   options: DatabaseFenceOptions<unknown>,
 ): Promise<void> {
-  checkOptions(options, { ...ENTER_OPTIONS, tx: true });
+  checkOptions(options, { ...FENCE_OPTIONS, tx: true });
   const { verifier, dialect, clock } = database;
   const { lock, tx } = options;
   if (tx === undefined) database.contexts.refuseEnclosingTransaction();
@@ -242,7 +245,7 @@ async function fence(
 
 interface Parts<Tx> {
   readonly database: Database;
-  readonly own: Client | undefined;
+  readonly own: LockClient | undefined;
   readonly jobs: JobService<Tx>;
 }
 

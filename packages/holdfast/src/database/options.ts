@@ -1,7 +1,8 @@
 /** The options of a database guard and of its calls. They are the same on every database. */
-import type { ClientOptions } from '../client/client.ts';
-import type { RunOptions } from '../client/recipes/lockable.ts';
-import type { EngineTarget } from '../engine/open.ts';
+
+import type { BackendTarget } from '../backend/open.ts';
+import type { LockClientOptions } from '../client/client.ts';
+import type { RunOptions } from '../client/primitives/lockable.ts';
 import type { TokenRule } from '../guard/fence.ts';
 import {
   checkGuardOptions,
@@ -9,34 +10,34 @@ import {
   isLockProvider,
   type LockProvider,
 } from '../guard/grants/guard-options.ts';
-import type { EnterOptions } from '../guard/guard.ts';
+import type { FenceOptions } from '../guard/guard.ts';
 import { type Duration, parseDurationStrict } from '../model/duration.ts';
 import { HoldfastError, invalidArgument } from '../model/errors.ts';
 import { checkOptions, type OptionNames } from '../model/options.ts';
 import type { TransactionContext } from './context/contract.ts';
 
-export interface RepeatOption {
+export interface RetryTransactionOption {
   /**
-   * Whether the work may run again after a rollback. A conflict, such as a deadlock, is then repeated until `wait` ends,
-   * or for a minute. Default: false in `withLock` and `enter`, whose work may have other effects. It is true in `withIdempotencyKey`,
+   * Whether the work may run again after a rollback. A conflict, such as a deadlock, is then repeated until `waitTimeout` ends,
+   * or for a minute. Default: false in `withLock` and `withFence`, whose work may have other effects. It is true in `withIdempotencyKey`,
    * `store` and `job.saveCheckpoint`, except with TypeORM, Sequelize, MikroORM, Mongoose and adapters of your own, which may
    * take an object of the first run for saved.
    */
-  readonly repeat?: boolean | undefined;
+  readonly retryTransaction?: boolean | undefined;
 }
 
 /** Options such as `namespace` and `ttl` configure the lock client that Holdfast opens. If you pass your own, give them to `connect`. */
-export interface DatabaseGuardOptions
+export interface HoldfastOptions
   extends Omit<GuardOptions, 'locks'>,
-    RepeatOption,
+    RetryTransactionOption,
     Pick<
-      ClientOptions,
+      LockClientOptions,
       | 'namespace'
       | 'ttl'
       | 'holder'
       | 'log'
       | 'observer'
-      | 'engine'
+      | 'backend'
       | 'releaseInBackground'
       | 'serverless'
     > {
@@ -44,32 +45,32 @@ export interface DatabaseGuardOptions
    * Where to keep the locks: a URL such as `redis://localhost`, or a client from `connect`, which stays yours to close. On
    * PostgreSQL, the default is the database itself.
    */
-  readonly locks?: EngineTarget | LockProvider | undefined;
+  readonly locks?: BackendTarget | LockProvider | undefined;
   /**
    * How long a process may be paused within a transaction, before the database rolls that back. Work that only awaits
    * something slow is not paused. Default: the TTL, and at least a second.
    */
   readonly idleTimeout?: Duration | undefined;
-  /** How long finished ticks, jobs, effects and results of `withIdempotencyKey` are kept. After that, their ids can run again. @default '30d' */
-  readonly rememberFor?: Duration | undefined;
+  /** How long finished runs, jobs, effects and results of `withIdempotencyKey` are kept. After that, their ids can run again. @default '30d' */
+  readonly retention?: Duration | undefined;
   /** Makes `tx` the current transaction of code that passes none. Sequelize, MikroORM and Mongoose need no option. */
   readonly context?: TransactionContext | undefined;
 }
 
-export interface DatabaseLockOptions<Tx> extends RunOptions, RepeatOption {
+export interface DatabaseLockOptions<Tx> extends RunOptions, RetryTransactionOption {
   /**
    * The `tx` of enclosing work. This work then runs in that transaction, which keeps the lock until it ends, and cannot
-   * commit if the callback fails. `wait` is then 15 s by default.
+   * commit if the callback fails. `waitTimeout` is then 15 s by default.
    */
   readonly tx?: Tx | undefined;
 }
 
-export interface DatabaseEnterOptions extends EnterOptions, RepeatOption {
+export interface DatabaseWithFenceOptions extends FenceOptions, RetryTransactionOption {
   /** With `single-use`, a token commits only one transaction. @beta @default 'reusable' */
   readonly rule?: TokenRule | undefined;
 }
 
-export interface DatabaseFenceOptions<Tx> extends EnterOptions {
+export interface DatabaseFenceOptions<Tx> extends FenceOptions {
   /**
    * A transaction that you have begun yourself. On PostgreSQL and MySQL, it can also be a function that runs a statement
    * in it and returns the rows. Call `fence` before you read, and roll back if it fails.
@@ -83,30 +84,30 @@ const CLIENT_OPTIONS = {
   holder: 'string',
   log: true,
   observer: true,
-  engine: true,
+  backend: true,
   releaseInBackground: 'boolean',
   serverless: 'boolean',
 } as const;
 
-const OPTIONS: OptionNames<Omit<DatabaseGuardOptions, keyof GuardOptions>> = {
+const OPTIONS: OptionNames<Omit<HoldfastOptions, keyof GuardOptions>> = {
   ...CLIENT_OPTIONS,
   idleTimeout: true,
-  rememberFor: true,
+  retention: true,
   context: true,
-  repeat: 'boolean',
+  retryTransaction: 'boolean',
 };
 
 /** Returns the options that are only for the guard's own client. */
-export function pickClientOptions(options: DatabaseGuardOptions): ClientOptions {
+export function pickClientOptions(options: HoldfastOptions): LockClientOptions {
   return Object.fromEntries(
     Object.keys(CLIENT_OPTIONS).map((name) => [name, Object(options)[name]]),
   );
 }
 
 /** `own` names the options that only this database has. Errors: `invalid-argument`. */
-export function checkDatabaseOptions<T extends DatabaseGuardOptions>(
+export function checkDatabaseOptions<T extends HoldfastOptions>(
   options: T,
-  own: OptionNames<Omit<T, keyof DatabaseGuardOptions>>,
+  own: OptionNames<Omit<T, keyof HoldfastOptions>>,
 ): void {
   if (Object(options).follow !== undefined && !('follow' in own))
     throw new HoldfastError(
@@ -115,7 +116,7 @@ export function checkDatabaseOptions<T extends DatabaseGuardOptions>(
     );
   if (typeof options !== 'object' || options === null) checkOptions<object>(options, {});
   const { locks, ...others } = options;
-  checkGuardOptions<Omit<DatabaseGuardOptions, 'locks'>>(others, { ...OPTIONS, ...own });
+  checkGuardOptions<Omit<HoldfastOptions, 'locks'>>(others, { ...OPTIONS, ...own });
   const { idleTimeout } = options;
   if (idleTimeout !== undefined && parseDurationStrict(idleTimeout, 'idleTimeout') === 0)
     throw invalidArgument('idleTimeout: expected more than 0');

@@ -1,7 +1,7 @@
 /** Decides what a call does after one of its transactions has failed. These are pure functions; `transact.ts` has the loop. */
 import { isTemporary } from '../jobs/limits.ts';
 import { HoldfastError, withOutcome } from '../model/errors.ts';
-import { noSlotError, notBegunError, notRepeatedError } from './errors.ts';
+import { noSlotError, notBegunError, notRetriedError } from './errors.ts';
 
 export interface RetryPolicy {
   /** Whether the user's callback may run again after a rollback. */
@@ -134,7 +134,7 @@ function findReasonNotToRetry(
   conflict: HoldfastError,
 ): HoldfastError | undefined {
   if (stage === 'callback') {
-    if (!mayRerunCallback) return notRepeatedError(conflict);
+    if (!mayRerunCallback) return notRetriedError(conflict);
     return leftMs <= 0 || isLastChance ? conflict : undefined;
   }
   if (leftMs > 0) return undefined;
@@ -174,7 +174,7 @@ function countLoss(
 ): Pick<RetryState, 'losses' | 'finalError'> {
   const losses = earlier.losses + 1;
   const loss = withOutcome(error, 'rejected');
-  if (!mayRerunCallback) return { losses, finalError: notRepeatedError(loss) };
+  if (!mayRerunCallback) return { losses, finalError: notRetriedError(loss) };
   // A callback that blocked the event loop past the idle timeout would do it again.
   const isHopeless = error.code === 'deadline-exceeded' || losses >= LOSSES_MAX;
   return { losses, finalError: isHopeless ? loss : undefined };

@@ -2,7 +2,7 @@
  * Runs a call's transaction, and retries it when that's safe. This is the only retry loop for transactions, and `retry.ts` makes
  * its decisions.
  */
-import { backOff } from '../base/backoff.ts';
+import { backoff } from '../base/backoff.ts';
 import { systemRandom } from '../base/node/system.ts';
 import { clampWait } from '../guard/contract.ts';
 import type { LockGrant } from '../guard/grants/verified-grant.ts';
@@ -12,7 +12,7 @@ import { HoldfastError } from '../model/errors.ts';
 import { Call } from './call.ts';
 import type { Database, OpenTransaction } from './database.ts';
 import type { Limits } from './dialect.ts';
-import type { RepeatOption } from './options.ts';
+import type { RetryTransactionOption } from './options.ts';
 import type { ConnectionDeadline } from './pool/connection-deadline.ts';
 import {
   decideRetry,
@@ -27,7 +27,7 @@ import type { Turn, TurnRequest } from './turns.ts';
 
 /** A request has at most one of `hold`, `leases`, and `verifyGrants`. */
 export interface Request
-  extends RepeatOption,
+  extends RetryTransactionOption,
     Partial<Pick<Plan, 'hold' | 'rule' | 'idleMs' | 'isInternal'>> {
   /** The sorted names of the leases to take. The call keeps them until it ends. */
   readonly leases?: readonly string[] | undefined;
@@ -52,7 +52,7 @@ export async function transact<T>(
   const { clock, options } = call.database;
   const { row } = request;
   const policy: RetryPolicy = {
-    mayRerunCallback: request.repeat ?? options.repeat ?? false,
+    mayRerunCallback: request.retryTransaction ?? options.retryTransaction ?? false,
     leaseCount: request.leases?.length ?? 0,
     recovery: row,
   };
@@ -95,7 +95,7 @@ export async function transactInternally<T>(
   request: Request & Limits,
   body: Body<T>,
 ): Promise<T> {
-  const call = new Call(database, { wait: request.waitMs, signal: request.signal });
+  const call = new Call(database, { waitTimeout: request.waitMs, signal: request.signal });
   try {
     return unwrap(await transact(call, { ...request, isInternal: true }, body));
   } finally {
@@ -106,7 +106,7 @@ export async function transactInternally<T>(
 /** If the call's signal cuts the backoff short, the next attempt reports that. */
 function pause({ database, signal }: Call, retries: number, msMax: number): Promise<void> {
   const time = { clock: database.clock, random: systemRandom };
-  return backOff(time, retries, msMax, signal).catch(() => {});
+  return backoff(time, retries, msMax, signal).catch(() => {});
 }
 
 /** What a round has acquired. */

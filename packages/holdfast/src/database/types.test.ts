@@ -6,11 +6,11 @@ import type pg from 'pg';
 import { expectTypeOf, test } from 'vitest';
 import { followQueries } from '../follow/index.ts';
 import type { EnqueueResult, JobHandle } from '../index.ts';
-import type { DatabaseGuard } from './guard.ts';
+import type { Holdfast } from './guard.ts';
 import type { SessionOf } from './mongodb/index.ts';
-import { guardMysql, type MysqlClient } from './mysql/index.ts';
-import { guardPostgres } from './postgres/index.ts';
-import type { SqliteGuard } from './sqlite/index.ts';
+import { createHoldfast as createMysqlHoldfast, type MysqlClient } from './mysql/index.ts';
+import { createHoldfast as createPostgresHoldfast } from './postgres/index.ts';
+import type { SqliteHoldfast } from './sqlite/index.ts';
 
 test('the work gets the session of its own client of MongoDB', () => {
   expectTypeOf<SessionOf<Db>>().toEqualTypeOf<ClientSession>();
@@ -19,61 +19,65 @@ test('the work gets the session of its own client of MongoDB', () => {
 });
 
 test('joined work gets the type of the enclosing transaction', () => {
-  const join = (db: DatabaseGuard<ClientSession>) =>
-    db.withLock('a', (tx, { signal }) => db.withLock('b', (same) => same, { tx, signal }));
+  const join = (holdfast: Holdfast<ClientSession>) =>
+    holdfast.withLock('a', (tx, { signal }) =>
+      holdfast.withLock('b', (same) => same, { tx, signal }),
+    );
   expectTypeOf(join).returns.resolves.toEqualTypeOf<ClientSession>();
 });
 
 test('only a PostgreSQL guard with the option has a follow method', () => {
   const use = async (pool: pg.Pool, mysql: MysqlClient, isOn: boolean) => {
     // @ts-expect-error: the option is missing
-    (await guardPostgres(pool)).follow;
+    (await createPostgresHoldfast(pool)).follow;
     // @ts-expect-error: the option may be missing
-    (await guardPostgres(pool, { follow: isOn ? followQueries() : undefined })).follow;
+    (await createPostgresHoldfast(pool, { follow: isOn ? followQueries() : undefined })).follow;
     // @ts-expect-error: the option takes the result of followQueries()
-    await guardPostgres(pool, { follow: true });
+    await createPostgresHoldfast(pool, { follow: true });
     // @ts-expect-error: the option takes the result of followQueries()
-    await guardPostgres(pool, { follow: followQueries });
+    await createPostgresHoldfast(pool, { follow: followQueries });
     // @ts-expect-error: an option is misspelled
-    await guardPostgres(pool, { follow: followQueries(), tll: '5s' });
+    await createPostgresHoldfast(pool, { follow: followQueries(), tll: '5s' });
     // @ts-expect-error: only PostgreSQL has the option
-    await guardMysql(mysql, { follow: followQueries() });
-    const db = await guardPostgres(pool, { follow: followQueries({ strict: true }) });
-    db.defineJob('a', (_, job) => db.follow(job, () => {}));
-    return db.follow('a', () => db.withLock('b', (tx) => tx));
+    await createMysqlHoldfast(mysql, { follow: followQueries() });
+    const holdfast = await createPostgresHoldfast(pool, {
+      follow: followQueries({ strict: true }),
+    });
+    holdfast.defineJob('a', (_, job) => holdfast.follow(job, () => {}));
+    return holdfast.follow('a', () => holdfast.withLock('b', (tx) => tx));
   };
   expectTypeOf(use).returns.resolves.toEqualTypeOf<pg.PoolClient>();
 });
 
 test('work on SQLite may return anything but a promise', () => {
-  const use = (db: SqliteGuard<Database.Database>) => {
+  const use = (holdfast: SqliteHoldfast<Database.Database>) => {
     // @ts-expect-error: the work is asynchronous
-    void db.withLock('a', async () => {});
+    void holdfast.withLock('a', async () => {});
     // @ts-expect-error: the work may return a promise
-    void db.enter('grant', (tx) => tx.open || Promise.resolve());
+    void holdfast.withFence('grant', (tx) => tx.open || Promise.resolve());
     // @ts-expect-error: the work is asynchronous
-    void db.withIdempotencyKey('a', async () => 1);
+    void holdfast.withIdempotencyKey('a', async () => 1);
     // @ts-expect-error: the work is asynchronous
-    db.schedule('a', '* * * * *', async () => {});
+    holdfast.schedule('a', '* * * * *', async () => {});
     // @ts-expect-error: a call cannot join
-    void db.withLock('a', (tx) => void db.withLock('b', () => {}, { tx }));
-    void db.withLock('a', (tx) => tx.prepare('select 1').get());
-    return db.withLock('a', (tx) => (tx.open ? tx.name : undefined));
+    void holdfast.withLock('a', (tx) => void holdfast.withLock('b', () => {}, { tx }));
+    void holdfast.withLock('a', (tx) => tx.prepare('select 1').get());
+    return holdfast.withLock('a', (tx) => (tx.open ? tx.name : undefined));
   };
   expectTypeOf(use).returns.resolves.toEqualTypeOf<string | undefined>();
 });
 
 test('a job infers its payload and result, and a result has only what JSON keeps', () => {
   const use = (
-    db: DatabaseGuard<ClientSession>,
+    holdfast: Holdfast<ClientSession>,
     rows: { at: Date; save(): void }[] & { count: number },
   ) => {
-    const imports = db.defineJob('import', async ({ file }: { file: string }, job) =>
+    const imports = holdfast.defineJob('import', async ({ file }: { file: string }, job) =>
       job.complete((tx) => ({ file, rows, ended: tx.hasEnded })),
     );
     // @ts-expect-error: the payload lacks the file
     void imports.enqueue({}, { id: 'a' });
-    db.defineJob('nightly', (tick) => tick.scheduledAt.getTime(), { cron: '0 2 * * *' });
+    holdfast.defineJob('nightly', (run) => run.scheduledAt.getTime(), { cron: '0 2 * * *' });
     return imports.enqueueAndWait({ file: 'a.csv' }, { id: 'a' });
   };
   expectTypeOf(use).returns.resolves.toEqualTypeOf<{
@@ -84,8 +88,8 @@ test('a job infers its payload and result, and a result has only what JSON keeps
 });
 
 test('a job only accepts its own payload, and known options', () => {
-  const use = (db: DatabaseGuard<ClientSession>) => {
-    const imports = db.defineJob('import', (payload: { file: string }) => payload.file);
+  const use = (holdfast: Holdfast<ClientSession>) => {
+    const imports = holdfast.defineJob('import', (payload: { file: string }) => payload.file);
     void imports.enqueueMany([{ payload: { file: 'a' } }, { payload: { file: 'b' }, id: 'b' }]);
     // @ts-expect-error: the payload has the wrong type
     void imports.enqueue({ file: 7 });
@@ -96,29 +100,29 @@ test('a job only accepts its own payload, and known options', () => {
     // @ts-expect-error: the option is misspelled
     void imports.enqueue({ file: 'a' }, { orderKey: 'a' });
     // @ts-expect-error: the option is misspelled
-    db.defineJob('a', () => {}, { retrys: 1 });
+    holdfast.defineJob('a', () => {}, { retrys: 1 });
     // @ts-expect-error: options need a handler
-    db.defineJob('a', undefined, { retries: 1 });
-    const plain = db.defineJob('plain', (_, job) => job.id);
+    holdfast.defineJob('a', undefined, { retries: 1 });
+    const plain = holdfast.defineJob('plain', (_, job) => job.id);
     void plain.enqueue();
     void plain.enqueueMany([{ id: 'a' }]);
     // @ts-expect-error: this job has no payload
     void plain.enqueue({ id: 'a' });
-    return db.defineJob('producer');
+    return holdfast.defineJob('producer');
   };
   expectTypeOf(use).returns.toEqualTypeOf<JobHandle<ClientSession>>();
 });
 
 test('a checkpoint has the widened type of initialCheckpoint', () => {
-  const use = (db: DatabaseGuard<ClientSession>) => {
-    db.defineJob('none', (_, job) => {
+  const use = (holdfast: Holdfast<ClientSession>) => {
+    holdfast.defineJob('none', (_, job) => {
       expectTypeOf(job.checkpoint).toEqualTypeOf<undefined>();
       // @ts-expect-error: the job has no initialCheckpoint
       void job.saveCheckpoint(1);
       // @ts-expect-error: the job has no initialCheckpoint
       void job.saveCheckpoint(undefined);
     });
-    db.defineJob(
+    holdfast.defineJob(
       'nightly',
       (run, job) => {
         expectTypeOf(run.scheduledAt).toEqualTypeOf<Date>();
@@ -128,10 +132,10 @@ test('a checkpoint has the widened type of initialCheckpoint', () => {
       },
       { cron: '0 2 * * *', initialCheckpoint: 0 },
     );
-    db.defineJob('cursor', (_, job) => job.saveCheckpoint(job.checkpoint ?? 'next'), {
+    holdfast.defineJob('cursor', (_, job) => job.saveCheckpoint(job.checkpoint ?? 'next'), {
       initialCheckpoint: null as string | null,
     });
-    const imports = db.defineJob(
+    const imports = holdfast.defineJob(
       'import',
       async (_: string, job) => {
         expectTypeOf(job.checkpoint).toEqualTypeOf<{ page: number }>();
@@ -147,22 +151,26 @@ test('a checkpoint has the widened type of initialCheckpoint', () => {
 });
 
 test('an effect infers its types, and requires a payload if it has store', () => {
-  const use = (db: DatabaseGuard<ClientSession>) => {
+  const use = (holdfast: Holdfast<ClientSession>) => {
     const call = async () => ({ at: new Date() });
-    expectTypeOf(db.effect('a', call)).resolves.toEqualTypeOf<{ at: string }>();
-    void db.effect('a', call, { payload: null, store: () => {}, lock: 'a' });
+    expectTypeOf(holdfast.effect('a', call)).resolves.toEqualTypeOf<{ at: string }>();
+    void holdfast.effect('a', call, { payload: null, store: () => {}, lock: 'a' });
     // @ts-expect-error: store requires a payload
-    void db.effect('a', call, { store: () => {} });
+    void holdfast.effect('a', call, { store: () => {} });
     // @ts-expect-error: a lock only covers store
-    void db.effect('a', call, { payload: 5, lock: 'a' });
+    void holdfast.effect('a', call, { payload: 5, lock: 'a' });
     // @ts-expect-error: the option is misspelled
-    void db.effect('a', call, { idempotentfor: '23h' });
+    void holdfast.effect('a', call, { idempotentfor: '23h' });
     // @ts-expect-error: the function is the second argument
-    void db.effect('a', { call });
-    return db.effect('a', async ({ payload, idempotencyKey }) => payload.cents + idempotencyKey, {
-      payload: { cents: 5 },
-      store: (tx, response, payload) => ({ ended: tx.hasEnded, response, ...payload }),
-    });
+    void holdfast.effect('a', { call });
+    return holdfast.effect(
+      'a',
+      async ({ payload, idempotencyKey }) => payload.cents + idempotencyKey,
+      {
+        payload: { cents: 5 },
+        store: (tx, response, payload) => ({ ended: tx.hasEnded, response, ...payload }),
+      },
+    );
   };
   expectTypeOf(use).returns.resolves.toEqualTypeOf<{
     ended: boolean;
@@ -172,8 +180,10 @@ test('an effect infers its types, and requires a payload if it has store', () =>
 });
 
 test('on SQLite, an enqueue within a transaction is synchronous', () => {
-  const use = (db: SqliteGuard<Database.Database>) =>
-    db.withIdempotencyKey('a', (tx) => db.defineJob('import').enqueue(undefined, { id: 'a', tx }));
+  const use = (holdfast: SqliteHoldfast<Database.Database>) =>
+    holdfast.withIdempotencyKey('a', (tx) =>
+      holdfast.defineJob('import').enqueue(undefined, { id: 'a', tx }),
+    );
   expectTypeOf(use).returns.resolves.toEqualTypeOf<{
     readonly id: string;
     readonly created: boolean;
@@ -181,8 +191,8 @@ test('on SQLite, an enqueue within a transaction is synchronous', () => {
 });
 
 test('delays and ordering keys are accepted wherever a job is enqueued', () => {
-  const use = (db: DatabaseGuard<ClientSession>, tx: ClientSession) => {
-    const reminders = db.defineJob(
+  const use = (holdfast: Holdfast<ClientSession>, tx: ClientSession) => {
+    const reminders = holdfast.defineJob(
       'remind',
       (_: number, job) => job.orderingKey ?? job.snooze('1m'),
       {
@@ -211,14 +221,16 @@ test('delays and ordering keys are accepted wherever a job is enqueued', () => {
     // @ts-expect-error: cancel can't join a transaction
     void reminders.cancel({ orderingKey: 'ada', tx });
     // @ts-expect-error: scheduled runs have no key to coalesce on
-    db.defineJob('nightly', () => {}, { cron: '0 2 * * *', coalesce: true });
-    return reminders.enqueueAndWait(1, { id: 'a', delay: 500, wait: '1m' });
+    holdfast.defineJob('nightly', () => {}, { cron: '0 2 * * *', coalesce: true });
+    return reminders.enqueueAndWait(1, { id: 'a', delay: 500, waitTimeout: '1m' });
   };
   expectTypeOf(use).returns.resolves.toEqualTypeOf<string>();
 });
 
 test('on SQLite, a delayed enqueue within a transaction is synchronous too', () => {
-  const use = (db: SqliteGuard<Database.Database>, tx: Database.Database) =>
-    db.defineJob('remind').enqueue(undefined, { id: 'a', tx, delay: '24h', orderingKey: 'ada' });
+  const use = (holdfast: SqliteHoldfast<Database.Database>, tx: Database.Database) =>
+    holdfast
+      .defineJob('remind')
+      .enqueue(undefined, { id: 'a', tx, delay: '24h', orderingKey: 'ada' });
   expectTypeOf(use).returns.toEqualTypeOf<EnqueueResult>();
 });

@@ -18,7 +18,7 @@ import {
 const WRITE =
   /^((insert|update|delete|merge|truncate|call|create|alter|drop)\b|copy\b.*\bfrom\s+stdin\b|with\b.*[()]\s*(insert|update|delete|merge)\b)/is;
 const PROBLEM =
-  'a write has bypassed the tx of its work, whose lock does not protect it, and whose rollback does not undo it. Send it through tx, or leave on purpose with db.outside(() => …)';
+  'a write has bypassed the tx of its work, whose lock does not protect it, and whose rollback does not undo it. Send it through tx, or leave on purpose with holdfast.outside(() => …)';
 const REPORTS_MAX = 100;
 
 export class Bypasses {

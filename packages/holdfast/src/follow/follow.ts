@@ -1,4 +1,4 @@
-/** `db.follow` takes a lock, commits its mark, and runs work that writes in transactions of its own (ADR 230). */
+/** `holdfast.follow` takes a lock, commits its mark, and runs work that writes in transactions of its own (ADR 230). */
 import { abortable, endOf, linkAbort } from '../base/abort.ts';
 import { sleep } from '../base/clock.ts';
 import { captureContexts } from '../base/node/async-context.ts';
@@ -35,7 +35,7 @@ interface Task<T> {
   readonly work: (context: WorkContext) => T | PromiseLike<T>;
 }
 
-const LIMITS = { wait: true, signal: true, timeLimit: true } as const;
+const LIMITS = { waitTimeout: true, signal: true, holdTimeout: true } as const;
 const LEASE_OPTIONS = {
   ...LIMITS,
   ttl: true,
@@ -148,7 +148,7 @@ function abortInContext(signal: AbortSignal): AbortSignal {
   return controller.signal;
 }
 
-/** The transactions of the work write no mark, so `forgetAfter` would take it for unused. */
+/** The transactions of the work write no mark, so `markRetention` would take it for unused. */
 async function keepMarks(host: FollowHost, follower: Follower, signal: AbortSignal): Promise<void> {
   const { forgetting, clock } = host.database;
   while (forgetting && follower.grants.length > 0) {

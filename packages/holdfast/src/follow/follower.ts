@@ -1,4 +1,4 @@
-/** One run of the work of `db.follow`. It knows whether the work may still write, and why not. */
+/** One run of the work of `holdfast.follow`. It knows whether the work may still write, and why not. */
 import { waitAtMost } from '../base/clock.ts';
 import type { Log } from '../client/log.ts';
 import type { GrantVerifier } from '../guard/grants/grant-verifier.ts';
@@ -124,7 +124,7 @@ export class Follower {
   createRefusal(): HoldfastError {
     const { aborted, reason } = this.stopped;
     const why = aborted ? errorMessage(reason) : 'it has failed, or was replaced';
-    const text = `the work of "${this.grants[0]!.lockName}" may no longer write: ${why}. Start a task that should outlive the work with db.outside(() => …). If this write is another request's, a shared queue has mixed up async contexts: give it AsyncResource.bind(task)`;
+    const text = `the work of "${this.grants[0]!.lockName}" may no longer write: ${why}. Start a task that should outlive the work with holdfast.outside(() => …). If this write is another request's, a shared queue has mixed up async contexts: give it AsyncResource.bind(task)`;
     // No caller gets the error of a leftover task, which may be a timer that the whole application relies on.
     if (this.#result && !this.#hasWarned) {
       this.#hasWarned = true;

@@ -180,7 +180,7 @@ function awaitMarksSql(grants: readonly LockGrant[]): string {
 
 function lostTransactionError(cause: unknown): HoldfastError {
   if (findServerError(cause)?.state === STATES.idleTimeout) return idleError(cause, {});
-  const text = `A database connection was lost during a transaction inside db.follow, so that transaction may not have committed: ${describeCause(cause)}`;
+  const text = `A database connection was lost during a transaction inside holdfast.follow, so that transaction may not have committed: ${describeCause(cause)}`;
   return new HoldfastError('unavailable', text, { cause });
 }
 

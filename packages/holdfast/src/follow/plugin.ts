@@ -1,4 +1,4 @@
-/** The public way to turn on `db.follow`. */
+/** The public way to turn on `holdfast.follow`. */
 import type { FollowPlugin } from '../database/follow-hook.ts';
 import { HoldfastError } from '../model/errors.ts';
 import { checkOptions } from '../model/options.ts';
@@ -11,10 +11,10 @@ export interface FollowQueriesOptions {
 }
 
 /**
- * Adds `db.follow` to a PostgreSQL guard, so that you can fence code that doesn't pass a `tx`. The guard also logs any write
+ * Adds `holdfast.follow` to a PostgreSQL guard, so that you can fence code that doesn't pass a `tx`. The guard also logs any write
  * that bypasses its callback's `tx`. Opening the guard patches the `pg` package for the whole process, as a tracer does.
  *
- * @example const db = await guardPostgres(pool, { follow: followQueries() });
+ * @example const holdfast = await createHoldfast(pool, { follow: followQueries() });
  * @beta
  */
 export function followQueries(options: FollowQueriesOptions = {}): FollowPlugin {

@@ -1,9 +1,9 @@
 /** What the public contracts for resources and databases share: the check of an implementation, and the limit of a wait. */
 import { parseDuration } from '../model/duration.ts';
 import { HoldfastError, invalidArgument } from '../model/errors.ts';
-import type { EnterOptions } from './guard.ts';
+import type { FenceOptions } from './guard.ts';
 
-/** Even with `wait: 0`, a resource needs time to answer. */
+/** Even with `waitTimeout: 0`, a resource needs time to answer. */
 const WAIT_MS_MIN = 1_000;
 /** Databases take their time limits as 32-bit integers. */
 export const LIMIT_MS_MAX: number = 2 ** 31 - 1;
@@ -20,8 +20,8 @@ export function checkImplementation<T extends { readonly name: string }>(
   );
 }
 
-export function parseWait({ wait = '1m' }: EnterOptions): number {
-  return clampWait(parseDuration(wait, 'wait'));
+export function parseWait({ waitTimeout = '1m' }: FenceOptions): number {
+  return clampWait(parseDuration(waitTimeout, 'waitTimeout'));
 }
 
 export function clampWait(waitMs: number): number {

@@ -1,7 +1,7 @@
 /** The one way to use a guard: it raises the mark first, and then gives the work a handle to read and write with. */
 
 import type { Grant } from '../client/grant.ts';
-import type { Lockable, RunOptions } from '../client/recipes/lockable.ts';
+import type { Lockable, RunOptions } from '../client/primitives/lockable.ts';
 import type { Duration } from '../model/duration.ts';
 import { HoldfastError, invalidArgument } from '../model/errors.ts';
 import type { GuardOptions, WitnessOption } from './grants/guard-options.ts';
@@ -11,7 +11,7 @@ export interface Guard<Handle> extends AsyncDisposable {
   /**
    * Takes the lock, raises its mark, runs the work, and releases the lock. Only what the work does through its handle
    * is protected. The resource decides the outcome: what it has accepted counts, even if the lock is lost afterwards.
-   * The call settles after the work, and keeps the lock until then, unless it has a `timeLimit`. `stale-token` and
+   * The call settles after the work, and keeps the lock until then, unless it has a `holdTimeout`. `stale-token` and
    * `lock-lost` have an unknown outcome once the work has begun. Needs the option `locks`.
    */
   withLock<T>(
@@ -23,41 +23,41 @@ export interface Guard<Handle> extends AsyncDisposable {
    * Raises the mark with a grant that this or another process holds, and runs the work. The handle fails once the work
    * has ended. Errors: `stale-token`, `token-too-old`, `wrong-lock`, `invalid-token`.
    */
-  enter<T>(
+  withFence<T>(
     grant: PresentedGrant,
     work: (handle: Handle) => T | PromiseLike<T>,
-    options?: EnterOptions,
+    options?: FenceOptions,
   ): Promise<T>;
   /** Closes the guard, but neither `locks` nor the client of the resource. */
   close(): Promise<void>;
 }
 
-export interface EnterOptions {
+export interface FenceOptions {
   /** The lock to which the grant must belong. Without this check, the grant for one seat could book another. */
   readonly lock?: string | undefined;
   /** How long to wait for an earlier holder that is still inside the resource. */
-  readonly wait?: Duration | undefined;
+  readonly waitTimeout?: Duration | undefined;
   /** Cancels the call when it aborts. */
   readonly signal?: AbortSignal | undefined;
 }
 
 type LockSource = Pick<GuardOptions, 'locks' | 'kind'> & WitnessOption;
 
-/** Makes the `withLock` of a guard from its `enter`. */
+/** Makes the `withLock` of a guard from its `withFence`. */
 export function withLockOf<Handle>(
   source: LockSource,
-  enter: Guard<Handle>['enter'],
+  withFence: Guard<Handle>['withFence'],
 ): Guard<Handle>['withLock'] {
   return async (name, work, options = {}) => {
     const lock = chooseLock(source, name);
     checkWork(work);
-    const { wait, signal } = options;
+    const { waitTimeout, signal } = options;
     const use = (grant: Grant, begin: () => void) => {
       const start = (handle: Handle) => {
         begin();
         return work(handle, grant);
       };
-      return enter(grant, start, { wait, signal });
+      return withFence(grant, start, { waitTimeout, signal });
     };
     return await lock.use(use, options);
   };
@@ -70,7 +70,7 @@ function chooseLock(
 ): Lockable<Grant> {
   if (kind !== 'lock') {
     throw invalidArgument(
-      `withLock takes a plain lock: acquire the ${kind} yourself, and call enter(grant, work)`,
+      `withLock takes a plain lock: acquire the ${kind} yourself, and call withFence(grant, work)`,
     );
   }
   if (!locks)

@@ -4,7 +4,7 @@ import { checkOptions } from '../model/options.ts';
 import { checkRule, type TokenRule } from './fence.ts';
 import type { GuardOptions } from './grants/guard-options.ts';
 import type { PresentedGrant } from './grants/presented-grant.ts';
-import { type EnterOptions, type Guard, withLockOf } from './guard.ts';
+import { type FenceOptions, type Guard, withLockOf } from './guard.ts';
 
 export interface WriteOptions {
   /** With `single-use` the write is refused if its token has written before. @beta @default 'reusable' */
@@ -19,7 +19,7 @@ export function ruleOf(options: WriteOptions = {}): TokenRule {
 
 interface HandleSource<Handle> {
   /** Verifies the grant and fences. The handle makes all its calls through `scope`. */
-  open(presented: PresentedGrant, scope: WorkScope, options: EnterOptions): Promise<Handle>;
+  open(presented: PresentedGrant, scope: WorkScope, options: FenceOptions): Promise<Handle>;
   close?(): Promise<void>;
 }
 
@@ -28,10 +28,12 @@ export function createGuard<Handle>(
   resource: HandleSource<Handle>,
 ): Guard<Handle> {
   const closing = new AbortController();
-  const enter: Guard<Handle>['enter'] = async (presented, work, options = {}) => {
-    checkOptions(options, { lock: 'string', wait: true, signal: true });
+  const enter: Guard<Handle>['withFence'] = async (presented, work, options = {}) => {
+    checkOptions(options, { lock: 'string', waitTimeout: true, signal: true });
     if (typeof work !== 'function') {
-      throw invalidArgument('expected enter(grant, work, options), with a function as the work');
+      throw invalidArgument(
+        'expected withFence(grant, work, options), with a function as the work',
+      );
     }
     const scope = new WorkScope([closing.signal, options.signal]);
     return await scope.run(async () => work(await resource.open(presented, scope, options)));
@@ -40,7 +42,12 @@ export function createGuard<Handle>(
     closing.abort(new HoldfastError('closed', 'the guard has been closed'));
     await resource.close?.();
   };
-  return { withLock: withLockOf(guardOptions, enter), enter, close, [Symbol.asyncDispose]: close };
+  return {
+    withLock: withLockOf(guardOptions, enter),
+    withFence: enter,
+    close,
+    [Symbol.asyncDispose]: close,
+  };
 }
 
 /** One run of a work. */

@@ -1,6 +1,6 @@
 /** The findings of the console as metrics, with the jobs and schedules behind them. */
 import { Gauge, type Registry, type RegistryContentType } from 'prom-client';
-import type { Client } from '../client/client.ts';
+import type { LockClient } from '../client/client.ts';
 import { invalidArgument } from '../model/errors.ts';
 import type { JobOperations } from '../model/work.ts';
 import { type Diagnosis, diagnose } from '../operator/diagnosis/diagnose.ts';
@@ -33,7 +33,7 @@ const METRICS: readonly Metric[] = [
   },
   {
     name: 'holdfast_jobs',
-    help: 'The unfinished jobs and ticks in the database.',
+    help: 'The unfinished jobs and runs in the database.',
     labelNames: ['name', 'state'],
     record(gauge, { work }) {
       for (const { name, counts } of work?.names ?? [])
@@ -42,7 +42,7 @@ const METRICS: readonly Metric[] = [
   },
   {
     name: 'holdfast_stored_schedule_state',
-    help: 'Whether a schedule in the engine or the database is in this state, even if no process has it.',
+    help: 'Whether a schedule in the backend or the database is in this state, even if no process has it.',
     labelNames: ['schedule', 'store', 'state'],
     record(gauge, seen) {
       for (const { name: schedule, store, state: present } of listSchedules(seen))
@@ -52,7 +52,7 @@ const METRICS: readonly Metric[] = [
   },
   {
     name: 'holdfast_stored_schedule_last_success_timestamp_seconds',
-    help: 'When a run of a schedule in the engine or the database last succeeded.',
+    help: 'When a run of a schedule in the backend or the database last succeeded.',
     labelNames: ['schedule', 'store'],
     record(gauge, seen) {
       for (const { name: schedule, store, lastSuccessMs } of listSchedules(seen))
@@ -67,7 +67,7 @@ const METRICS: readonly Metric[] = [
  */
 export function findingMetrics(
   registry: Registry<RegistryContentType>,
-  ...sources: readonly (Client | JobOperations)[]
+  ...sources: readonly (LockClient | JobOperations)[]
 ): void {
   if (typeof registry?.registerMetric !== 'function' || sources.length === 0)
     throw invalidArgument(
@@ -93,8 +93,8 @@ export function findingMetrics(
 
 /** Reads a client only once, even if several guards share it. */
 function diagnoseAll(all: readonly Stores[]): Promise<Diagnosis[]> {
-  const clients = new Set<Client | undefined>();
-  const ifNew = (locks: Client | undefined): Client | undefined => {
+  const clients = new Set<LockClient | undefined>();
+  const ifNew = (locks: LockClient | undefined): LockClient | undefined => {
     if (clients.has(locks)) return undefined;
     clients.add(locks);
     return locks;
@@ -107,9 +107,9 @@ function diagnoseAll(all: readonly Stores[]): Promise<Diagnosis[]> {
 }
 
 function listSchedules({ locks, work }: Diagnosis) {
-  const inEngine = (locks?.schedules ?? []).map((one) => ({ ...one, store: 'engine' }));
+  const inBackend = (locks?.schedules ?? []).map((one) => ({ ...one, store: 'backend' }));
   const inDatabase = (work?.schedules ?? [])
     .map(fromDatabaseSchedule)
     .map((one) => ({ ...one, store: 'database', lastSuccessMs: one.lastCompletedMs }));
-  return [...inEngine, ...inDatabase];
+  return [...inBackend, ...inDatabase];
 }

@@ -1,4 +1,4 @@
-/** Metrics of locks and the other recipes. The names are those that the dashboards query. */
+/** Metrics of locks and the other primitives. The names are those that the dashboards query. */
 import { Counter, Gauge, Histogram, type Registry } from 'prom-client';
 import { collectors, SECONDS_BUCKETS } from '../base/node/collectors.ts';
 import type { Observer } from '../client/report/instrumentation.ts';
@@ -14,7 +14,10 @@ export function metricsObserver(registry: Registry): Required<Observer> {
   const total = counter('holdfast_acquire_total', 'Attempts to acquire, by result.', 'result');
   // A series starts at zero, so that a rate includes its first event.
   total.inc({ result: 'acquired' }, 0);
-  const wait = seconds('holdfast_acquire_wait_seconds', 'Time until an attempt was answered.');
+  const waitTimeout = seconds(
+    'holdfast_acquire_wait_seconds',
+    'Time until an attempt was answered.',
+  );
   const held = seconds('holdfast_hold_seconds', 'Time between a grant and its end.');
   const lost = counter('holdfast_lost_total', 'Grants that ended without a release.');
   const late = counter(
@@ -33,7 +36,7 @@ export function metricsObserver(registry: Registry): Required<Observer> {
     onAcquireEnd: ({ result, waitMs }) => {
       waiters--;
       total.inc({ result });
-      wait.observe(waitMs / 1_000);
+      waitTimeout.observe(waitMs / 1_000);
     },
     onHoldEnd: ({ reason, heldMs }) => {
       held.observe(heldMs / 1_000);

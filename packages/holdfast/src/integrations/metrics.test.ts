@@ -4,36 +4,36 @@ import { join } from 'node:path';
 import { setTimeout as pause } from 'node:timers/promises';
 import { Registry } from 'prom-client';
 import { afterEach, beforeEach, expect, test } from 'vitest';
-import { advanceManualClock } from '../../../../test/suites/recipes/manual-time.ts';
+import { advanceManualClock } from '../../../../test/suites/primitives/manual-time.ts';
 import { runOnce } from '../../../../test/support/schedules.ts';
 import { eventually, turn } from '../../../../test/support/waiting.ts';
+import type { Backend } from '../backend/contract.ts';
+import { openMemoryBackend } from '../backend/memory.ts';
 import { ManualClock } from '../base/clock.ts';
-import { type Client, connect } from '../client/client.ts';
+import { connect, type LockClient } from '../client/client.ts';
 import type { AcquireResult, HoldEnd } from '../client/report/instrumentation.ts';
-import type { Engine } from '../engine/contract.ts';
-import { openMemoryEngine } from '../engine/memory.ts';
 import { guardFiles } from '../guard/file/index.ts';
-import { faultyEngine } from '../testing/faults.ts';
+import { faultyBackend } from '../testing/faults.ts';
 import { failWith, onMethod } from '../testing/verdicts.ts';
 import { type HoldfastMetrics, holdfastMetrics } from './metrics.ts';
 
 const held = (token: number) => ({ lock: 'r', token });
 
-let engine: Engine;
+let backend: Backend;
 let metrics: HoldfastMetrics;
 let registry: Registry;
-let locks: Client;
+let locks: LockClient;
 
 beforeEach(async () => {
-  engine = openMemoryEngine();
+  backend = openMemoryBackend();
   registry = new Registry();
   metrics = holdfastMetrics(registry);
-  locks = await connect(engine, { observer: metrics.observer });
+  locks = await connect(backend, { observer: metrics.observer });
 });
 
 afterEach(async () => {
   await locks.close();
-  await engine.close();
+  await backend.close();
 });
 
 async function value(series: string): Promise<number> {
@@ -63,7 +63,7 @@ test('a client counts acquires, waiters and holds, without the names of locks', 
 
 test('a lost grant is counted', async () => {
   const { session } = await locks.acquire('a');
-  await engine.end(session.id);
+  await backend.end(session.id);
   await eventually(async () => (await value('holdfast_lost_total')) === 1, 'the loss to be seen');
   expect(await value('holdfast_hold_seconds_count')).toBe(1);
 });
@@ -93,9 +93,9 @@ test('interrupted runs and takeovers are counted', async () => {
 test('a guard counts what it admits and refuses', async () => {
   const path = mkdtempSync(join(tmpdir(), 'holdfast-metrics-'));
   const guard = await guardFiles(path, { lock: 'r', ...metrics.guard });
-  await guard.enter(held(34), (dir) => dir.write('a', 'new'));
-  await guard.enter(held(33), (dir) => dir.write('a', 'old')).catch(() => {});
-  await guard.enter('nonsense', (dir) => dir.write('a', 'x')).catch(() => {});
+  await guard.withFence(held(34), (dir) => dir.write('a', 'new'));
+  await guard.withFence(held(33), (dir) => dir.write('a', 'old')).catch(() => {});
+  await guard.withFence('nonsense', (dir) => dir.write('a', 'x')).catch(() => {});
   expect(await value('holdfast_guard_admitted_total{guard="file"}')).toBe(1);
   expect(await value('holdfast_guard_rejected_total{guard="file"}')).toBe(2);
   await guard.close();
@@ -104,7 +104,7 @@ test('a guard counts what it admits and refuses', async () => {
 
 test('an observer receives each acquire and each hold, and its errors are ignored', async () => {
   const events: (AcquireResult | HoldEnd)[] = [];
-  const own = await connect(engine, {
+  const own = await connect(backend, {
     observer: {
       onAcquireStart: () => {
         throw new Error('of the hook');
@@ -115,8 +115,8 @@ test('an observer receives each acquire and each hold, and its errors are ignore
   });
   const token = await own.withLock('a', (grant) => grant.token);
   expect(events).toMatchObject([
-    { recipe: 'lock', name: 'a', result: 'acquired', token },
-    { recipe: 'lock', name: 'a', reason: 'released', token },
+    { primitive: 'lock', name: 'a', result: 'acquired', token },
+    { primitive: 'lock', name: 'a', reason: 'released', token },
   ]);
   await own.close();
 });
@@ -136,8 +136,8 @@ test('stats count the live sessions and the grants held on them', async () => {
 test('a renewal counts as late if less than a third of the TTL was left', async () => {
   const clock = new ManualClock();
   const advance = (ms: number) => advanceManualClock(clock)(ms, turn, () => true);
-  await using inner = openMemoryEngine({ clock });
-  const faulty = faultyEngine(inner, { clock });
+  await using inner = openMemoryBackend({ clock });
+  const faulty = faultyBackend(inner, { clock });
   await using client = await connect(faulty, { clock, ttl: '30s', observer: metrics.observer });
   const grant = await client.acquire('x');
   await advance(10_000);

@@ -10,8 +10,8 @@ import { transformSync } from 'esbuild';
 import { afterEach, beforeEach, expect, test } from 'vitest';
 import { listLockSchedules, runOnce } from '../../../../test/support/schedules.ts';
 import { eventually } from '../../../../test/support/waiting.ts';
-import { Client, connect } from '../client/client.ts';
-import { openMemoryEngine } from '../engine/memory.ts';
+import { openMemoryBackend } from '../backend/memory.ts';
+import { connect, LockClient } from '../client/client.ts';
 import * as nestjs from './nestjs.ts';
 
 const [, EXAMPLE = ''] =
@@ -19,22 +19,22 @@ const [, EXAMPLE = ''] =
     readFileSync('docs/guides/frameworks.md', 'utf8'),
   ) ?? [];
 
-let engine: Awaited<ReturnType<typeof openMemoryEngine>>;
+let backend: Awaited<ReturnType<typeof openMemoryBackend>>;
 let apps: common.INestApplicationContext[];
 /** What `sendReport` was called with. */
 let sent: unknown[];
 
 beforeEach(async () => {
-  engine = openMemoryEngine();
+  backend = openMemoryBackend();
   [apps, sent] = [[], []];
 });
 
 afterEach(async () => {
   for (const app of apps) await app.close();
-  await engine.close();
+  await backend.close();
 });
 
-/** Starts an instance of the application. Its schedule has a tick in each second. */
+/** Starts an instance of the application. Its schedule has a run in each second. */
 async function start(example: string): Promise<common.INestApplicationContext> {
   const { code } = transformSync(example.replace('0 3 * * *', '* * * * * *'), {
     loader: 'ts',
@@ -44,7 +44,7 @@ async function start(example: string): Promise<common.INestApplicationContext> {
   const modules: Readonly<Record<string, unknown>> = {
     '@nestjs/common': common,
     '@nestjs/schedule': nestSchedule,
-    holdfast: { connect: () => connect(engine) },
+    holdfast: { connect: () => connect(backend) },
     'holdfast/nestjs': nestjs,
   };
   const module = { exports: {} as { AppModule: common.Type } };
@@ -62,21 +62,21 @@ async function start(example: string): Promise<common.INestApplicationContext> {
   return app;
 }
 
-test('a method runs once per tick for all instances, and ends with its application', async () => {
+test('a method runs once per run for all instances, and ends with its application', async () => {
   const [first] = [await start(EXAMPLE), await start(EXAMPLE)];
-  await eventually(() => sent.length >= 2, 'two ticks', 20_000);
+  await eventually(() => sent.length >= 2, 'two runs', 20_000);
   expect(new Set(sent).size).toBe(sent.length);
   expect(sent[0]).toMatch(/^report\/\d{4}-.*Z$/);
-  const client = first.get(Client);
+  const client = first.get(LockClient);
   await first.close();
   await expect(client.acquire('a')).rejects.toMatchObject({ code: 'closed' });
   const before = sent.length;
-  await eventually(() => sent.length > before, 'a tick of the other instance', 20_000);
+  await eventually(() => sent.length > before, 'a run of the other instance', 20_000);
 });
 
 test('a shutdown by a signal waits for all work of the client, but not beyond `drain`', async () => {
   const app = await start(EXAMPLE.replace('useFactory', "drain: '3s', useFactory"));
-  const client = app.get(Client);
+  const client = app.get(LockClient);
   const [begun, finished] = [new Set<string>(), new Set<string>()];
   const work =
     (name: string) =>
@@ -85,13 +85,13 @@ test('a shutdown by a signal waits for all work of the client, but not beyond `d
       await sleep(1_500, undefined, { signal });
       finished.add(name);
     };
-  client.schedule('own', { every: '1s' }, work('tick'));
-  await eventually(() => begun.has('tick'), 'a tick');
+  client.schedule('own', { every: '1s' }, work('run'));
+  await eventually(() => begun.has('run'), 'a run');
   const locked = client.withLock('a', work('lock'));
   const forgotten = await client.acquire('b');
   await (app.close as (signal: string) => Promise<void>)('SIGTERM');
   await locked;
-  expect([...finished].sort()).toEqual(['lock', 'tick']);
+  expect([...finished].sort()).toEqual(['lock', 'run']);
   expect(forgotten.held).toBe(false);
 });
 
@@ -103,7 +103,7 @@ test('a provider can await its leader in its last hook', async () => {
   const app = await start(
     leads.replace('providers: [Reports]', "providers: [{ provide: 'reports', useClass: Reports }]"),
   );
-  const election = app.get(Client).election('e');
+  const election = app.get(LockClient).election('e');
   const leading = election.lead(({ signal }) => once(signal, 'abort'));
   app.get('reports').leading = leading;
   await eventually(async () => (await election.leader()) !== undefined, 'the leader');
@@ -111,7 +111,7 @@ test('a provider can await its leader in its last hook', async () => {
   await expect(leading).resolves.toBeUndefined();
 }, 10_000);
 
-test('control: with the decorator of @nestjs/schedule, each instance runs each tick', async () => {
+test('control: with the decorator of @nestjs/schedule, each instance runs each run', async () => {
   const theirs = EXAMPLE.replace(
     "{ Cron, HoldfastModule } from 'holdfast/nestjs'",
     "{ Cron, ScheduleModule } from '@nestjs/schedule'",
@@ -120,14 +120,14 @@ test('control: with the decorator of @nestjs/schedule, each instance runs each t
     .replace('run.id', 'Math.round(Date.now() / 1_000)');
   await start(theirs);
   await start(theirs);
-  await eventually(() => new Set(sent).size < sent.length, 'a tick that ran twice', 20_000);
+  await eventually(() => new Set(sent).size < sent.length, 'a run that ran twice', 20_000);
 });
 
 test('a schedule without a name is refused, and a disabled one does not run', async () => {
   expect(() => nestjs.Cron('0 3 * * *', {} as nestjs.CronOptions)).toThrow(/expected a name/);
   const app = await start(EXAMPLE.replace("name: 'report'", "name: 'report', disabled: true"));
-  await runOnce(app.get(Client), 'other');
-  expect(await listLockSchedules(app.get(Client))).toMatchObject([{ name: 'other' }]);
+  await runOnce(app.get(LockClient), 'other');
+  expect(await listLockSchedules(app.get(LockClient))).toMatchObject([{ name: 'other' }]);
 });
 
 test('a class can replace the schedule that it inherits', async () => {
@@ -136,7 +136,7 @@ test('a class can replace the schedule that it inherits', async () => {
     "@Injectable() class Own extends Reports {\n@Cron('0 4 * * *', { name: 'own' }) async send() {}\n}\n@Module",
   ).replace('providers: [Reports]', 'providers: [Own]');
   const app = await start(changed);
-  const names = async () => (await listLockSchedules(app.get(Client))).map(({ name }) => name);
+  const names = async () => (await listLockSchedules(app.get(LockClient))).map(({ name }) => name);
   await eventually(async () => (await names()).length > 0, 'the schedule');
   expect(await names()).toEqual(['own']);
 });

@@ -10,17 +10,12 @@ import {
   type ModuleMetadata,
 } from '@nestjs/common';
 import { DiscoveryModule, DiscoveryService } from '@nestjs/core';
-import { Client } from '../client/client.ts';
+import { LockClient } from '../client/client.ts';
 import type { Recurrence } from '../client/schedule/expression.ts';
 import type { Schedule, ScheduleOptions } from '../client/schedule/schedule.ts';
 import type { ScheduledRun } from '../client/schedule/scheduled-run.ts';
 import type { CanFollow } from '../database/follow-hook.ts';
-import type {
-  CronJobOptions,
-  DatabaseGuard,
-  DatabaseScheduleOptions,
-  JobOptions,
-} from '../index.ts';
+import type { CronJobOptions, DatabaseScheduleOptions, Holdfast, JobOptions } from '../index.ts';
 import { type Duration, parseDurationStrict } from '../model/duration.ts';
 import { invalidArgument } from '../model/errors.ts';
 import { checkPeer } from '../peer.ts';
@@ -34,17 +29,17 @@ export interface CronOptions extends ScheduleOptions {
   readonly name: string;
   /** If true, this instance does not run the schedule. */
   readonly disabled?: boolean | undefined;
-  /** Runs the method in `db.follow`, which fences the services that it calls. Open the guard with `{ follow: followQueries() }`. @beta */
+  /** Runs the method in `holdfast.follow`, which fences the services that it calls. Open the guard with `{ follow: followQueries() }`. @beta */
   readonly follow?: boolean | undefined;
 }
 
-/** `useFactory` returns the `Client`, which providers can inject. The module closes what its factories return. */
+/** `useFactory` returns the `LockClient`, which providers can inject. The module closes what its factories return. */
 export interface HoldfastModuleOptions
-  extends Partial<Pick<FactoryProvider<Client>, 'inject' | 'useFactory'>>,
+  extends Partial<Pick<FactoryProvider<LockClient>, 'inject' | 'useFactory'>>,
     Pick<ModuleMetadata, 'imports'> {
-  /** Opens the guard for `@DefineJob`, `@DatabaseCron` and `@InjectDatabase`. They need no client. */
+  /** Opens the guard for `@DefineJob`, `@DatabaseCron` and `@InjectHoldfast`. They need no client. */
   readonly database?:
-    | Pick<FactoryProvider<Pick<DatabaseGuard<unknown>, 'jobs' | 'close'>>, 'inject' | 'useFactory'>
+    | Pick<FactoryProvider<Pick<Holdfast<unknown>, 'jobs' | 'close'>>, 'inject' | 'useFactory'>
     | undefined;
   /** How long a shutdown waits for scheduled runs, jobs and locks. @default '20s' */
   readonly drain?: Duration | undefined;
@@ -66,8 +61,8 @@ type Definition =
 type DecoratedMethod = Definition & { readonly method: string | symbol };
 
 interface Resources {
-  readonly client: Client | undefined;
-  readonly db: (DatabaseGuard<unknown> & CanFollow) | undefined;
+  readonly client: LockClient | undefined;
+  readonly holdfast: (Holdfast<unknown> & CanFollow) | undefined;
   readonly drainMs: number;
 }
 
@@ -77,11 +72,11 @@ const METHODS = new WeakMap<object, DecoratedMethod[]>();
 const RESOURCES = Symbol('resources');
 
 /** The token of the guard, for `inject`, `app.get` and `overrideProvider`. */
-export const DATABASE_GUARD: symbol = Symbol('the option `database` of HoldfastModule');
+export const HOLDFAST: symbol = Symbol('the option `database` of HoldfastModule');
 
 /** Injects the guard. Its `defineJob(name)` returns a handle that enqueues and reads jobs. */
-export function InjectDatabase(): PropertyDecorator & ParameterDecorator {
-  return Inject(DATABASE_GUARD);
+export function InjectHoldfast(): PropertyDecorator & ParameterDecorator {
+  return Inject(HOLDFAST);
 }
 
 /** Like `locks.schedule`: the method gets the `ScheduledRun`. */
@@ -89,7 +84,7 @@ export function Cron(cron: Recurrence, options: CronOptions): MethodDecorator {
   return decorate({ decorator: 'Cron', cron, options });
 }
 
-/** Like `db.schedule`: the method gets the transaction and the `DatabaseTick`. */
+/** Like `holdfast.schedule`: the method gets the transaction and the `DatabaseRun`. */
 export function DatabaseCron(
   cron: Recurrence,
   options: DatabaseScheduleOptions & Pick<CronOptions, 'name' | 'disabled'>,
@@ -98,7 +93,7 @@ export function DatabaseCron(
 }
 
 /**
- * Makes a method the handler of a job type, like `db.defineJob`. The method receives the payload (or with `cron`, the scheduled
+ * Makes a method the handler of a job type, like `holdfast.defineJob`. The method receives the payload (or with `cron`, the scheduled
  * run), and then the `Job`.
  */
 export function DefineJob(
@@ -144,16 +139,16 @@ export class HoldfastModule {
   }: HoldfastModuleOptions): DynamicModule {
     const drainMs = parseDurationStrict(drain, 'drain');
     const opened: FactoryProvider[] = [];
-    if (useFactory) opened.push({ provide: Client, inject, useFactory });
-    if (database) opened.push({ provide: DATABASE_GUARD, ...database });
+    if (useFactory) opened.push({ provide: LockClient, inject, useFactory });
+    if (database) opened.push({ provide: HOLDFAST, ...database });
     if (opened.length === 0 || opened.some((one) => typeof one.useFactory !== 'function'))
       throw invalidArgument(
         'HoldfastModule: expected { useFactory } for a client, { database: { useFactory } } for a guard, or both',
       );
     const resources: FactoryProvider<Resources> = {
       provide: RESOURCES,
-      inject: [Client, DATABASE_GUARD].map((token) => ({ token, optional: true })),
-      useFactory: (client, db) => ({ client, db, drainMs }),
+      inject: [LockClient, HOLDFAST].map((token) => ({ token, optional: true })),
+      useFactory: (client, db) => ({ client, holdfast: db, drainMs }),
     };
     return {
       module: HoldfastModule,
@@ -184,27 +179,29 @@ export class HoldfastModule {
   }
 
   #start(definition: Definition, method: Work): void {
-    const { client, db } = this.#resources;
+    const { client, holdfast } = this.#resources;
     const { name, disabled: _, follow, ...options } = definition.options;
-    if (follow && !db?.canFollow)
+    if (follow && !holdfast?.canFollow)
       throw invalidArgument(
         `@${definition.decorator} "${name}" has the option follow: give HoldfastModule.forRootAsync a \`database\` that was opened with { follow: followQueries() }`,
       );
     // `follow` takes the scheduled run of `@Cron`, which comes first, or the `Job`, which comes second.
     const followed = definition.decorator === 'DefineJob' ? 1 : 0;
     const work: Work = follow
-      ? (...args) => db!.follow(args[followed] as ScheduledRun, () => method(...args))
+      ? (...args) => holdfast!.follow(args[followed] as ScheduledRun, () => method(...args))
       : method;
     if (definition.decorator === 'Cron') {
-      this.#schedules.push((client ?? db!.locks).schedule(name, definition.cron, work, options));
+      this.#schedules.push(
+        (client ?? holdfast!.locks).schedule(name, definition.cron, work, options),
+      );
       return;
     }
-    if (!db)
+    if (!holdfast)
       throw invalidArgument(
         `@${definition.decorator} "${name}" needs a guard: give HoldfastModule.forRootAsync the option \`database\``,
       );
-    if (definition.decorator === 'DefineJob') db.defineJob(name, work, options);
-    else db.schedule(name, definition.cron, work, options);
+    if (definition.decorator === 'DefineJob') holdfast.defineJob(name, work, options);
+    else holdfast.schedule(name, definition.cron, work, options);
   }
 
   /**
@@ -212,15 +209,15 @@ export class HoldfastModule {
    * guard must stay open. Without a signal, the caller is usually a test, which may have left locks taken.
    */
   async beforeApplicationShutdown(signal?: string): Promise<void> {
-    const { client, db, drainMs } = this.#resources;
+    const { client, holdfast, drainMs } = this.#resources;
     const stopping = signal
       ? client?.drain(drainMs)
       : Promise.all(this.#schedules.map((schedule) => schedule.stop()));
-    await Promise.all([stopping, db?.drain(drainMs)]);
+    await Promise.all([stopping, holdfast?.drain(drainMs)]);
   }
 
   async onApplicationShutdown(): Promise<void> {
-    await this.#resources.db?.close();
+    await this.#resources.holdfast?.close();
     await this.#resources.client?.close();
   }
 }

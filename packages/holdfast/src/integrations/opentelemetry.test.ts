@@ -11,11 +11,11 @@ import { openMemoryKv } from '../../../etcd/src/kv/memory/kv.ts';
 import { type RunningServer, serve } from '../../../etcd/src/server/serve.ts';
 import { KVService, WatchService } from '../../../etcd/src/wire/messages/methods.ts';
 import { GrpcClient } from '../../../etcd/src/wire/net/client/grpc-client.ts';
+import type { Backend } from '../backend/contract.ts';
+import { openMemoryBackend } from '../backend/memory.ts';
 import { utf8 } from '../base/bytes.ts';
 import { ManualClock } from '../base/clock.ts';
-import { type Client, type ClientOptions, connect } from '../client/client.ts';
-import type { Engine } from '../engine/contract.ts';
-import { openMemoryEngine } from '../engine/memory.ts';
+import { connect, type LockClient, type LockClientOptions } from '../client/client.ts';
 import { guardFiles } from '../guard/file/index.ts';
 import { GrantVerifier } from '../guard/grants/grant-verifier.ts';
 import { HoldfastError } from '../model/errors.ts';
@@ -26,17 +26,17 @@ const held = (token: number) => ({ lock: 'r', token });
 const spans = registerSpans();
 const tracer = openTelemetry();
 
-let engine: Engine;
+let backend: Backend;
 const closing: (() => Promise<unknown>)[] = [];
 
 beforeEach(async () => {
-  engine = openMemoryEngine();
+  backend = openMemoryBackend();
   spans.clear();
 });
 
 afterEach(async () => {
   for (const close of closing.splice(0).reverse()) await close();
-  await engine.close();
+  await backend.close();
 });
 
 async function serving(traced: boolean): Promise<RunningServer> {
@@ -49,7 +49,10 @@ async function serving(traced: boolean): Promise<RunningServer> {
   return server;
 }
 
-async function clientOn(target: string | Engine, options: ClientOptions = {}): Promise<Client> {
+async function clientOn(
+  target: string | Backend,
+  options: LockClientOptions = {},
+): Promise<LockClient> {
   const client = await connect(target, { tracer, ...options });
   closing.push(() => client.close());
   return client;
@@ -66,7 +69,7 @@ const traceOf = (span: ReadableSpan): string => span.spanContext().traceId;
 
 describe('a lock', () => {
   test('that is run is an acquire and a hold, and the work is part of the hold', async () => {
-    const locks = await clientOn(engine);
+    const locks = await clientOn(backend);
     const token = await locks.withLock('orders/42', async (grant) => {
       await pause(5);
       trace.getTracer('user').startSpan('work').end();
@@ -75,7 +78,7 @@ describe('a lock', () => {
     const acquire = only('holdfast.acquire');
     expect(acquire.attributes).toMatchObject({
       'holdfast.resource': 'orders/42',
-      'holdfast.recipe': 'lock',
+      'holdfast.primitive': 'lock',
       'holdfast.backend': 'memory',
       'holdfast.result': 'acquired',
       'holdfast.token': token,
@@ -94,7 +97,7 @@ describe('a lock', () => {
   });
 
   test('is part of what its caller does', async () => {
-    const locks = await clientOn(engine);
+    const locks = await clientOn(backend);
     const outer = tracer.start('outer');
     await tracer.within(outer, () => locks.withLock('a', () => undefined));
     outer.end();
@@ -104,11 +107,11 @@ describe('a lock', () => {
   });
 
   test('that is busy or not free in time says so', async () => {
-    const locks = await clientOn(engine);
-    const holder = await connect(engine);
+    const locks = await clientOn(backend);
+    const holder = await connect(backend);
     await holder.acquire('a');
     expect(await locks.tryAcquire('a')).toBeUndefined();
-    await expect(locks.acquire('a', { wait: 30 })).rejects.toThrow('not free');
+    await expect(locks.acquire('a', { waitTimeout: 30 })).rejects.toThrow('not free');
     const [tried, waited] = spans.named('holdfast.acquire');
     expect(tried?.attributes['holdfast.result']).toBe('busy');
     expect(tried?.status.code).toBe(SpanStatusCode.UNSET);
@@ -121,14 +124,14 @@ describe('a lock', () => {
 
   test('tells renewals as events, and a loss as an error', async () => {
     const clock = new ManualClock();
-    const locks = await clientOn(engine, { clock });
+    const locks = await clientOn(backend, { clock });
     const grant = await locks.acquire('a');
     for (let second = 0; second < 20; second++) {
       clock.advance(1_000);
       await turn();
     }
     grant.ensureHeld();
-    await engine.end(grant.session.id);
+    await backend.end(grant.session.id);
     clock.advance(5_000);
     await eventually(() => spans.named('holdfast.hold').length === 1, 'the hold to end');
     const hold = only('holdfast.hold');
@@ -146,7 +149,7 @@ describe('a lock', () => {
         throw new Error('a broken span processor');
       });
       closing.push(async () => broken.mockRestore());
-      const locks = await clientOn(engine);
+      const locks = await clientOn(backend);
       expect(await locks.withLock('a', () => 'ran')).toBe('ran');
       expect(broken).toHaveBeenCalled();
       expect(await locks.tryAcquire('a')).toBeDefined();
@@ -154,29 +157,29 @@ describe('a lock', () => {
   );
 
   test('is not spoken of by a client without a tracer', async () => {
-    const locks = await connect(engine);
+    const locks = await connect(backend);
     await locks.withLock('a', () => undefined);
     await locks.close();
     expect(spans.all()).toEqual([]);
   });
 });
 
-test('every recipe that grants something makes both spans', async () => {
-  const locks = await clientOn(engine);
+test('every primitive that grants something makes both spans', async () => {
+  const locks = await clientOn(backend);
   await locks.readWriteLock('rw').withReadLock(() => undefined);
   await locks.readWriteLock('rw').withWriteLock(() => undefined);
   await locks.semaphore('s', 2).run(() => undefined);
   await locks.withLock(['m', 'n'], () => undefined);
   await locks.election('e').run(() => undefined);
   const kinds = (name: string): unknown[] =>
-    spans.named(name).map((span) => span.attributes['holdfast.recipe']);
+    spans.named(name).map((span) => span.attributes['holdfast.primitive']);
   const expected = ['read-write-lock', 'read-write-lock', 'semaphore', 'multi-lock', 'election'];
   expect(kinds('holdfast.acquire')).toEqual(expected);
   expect(kinds('holdfast.hold')).toEqual(expected);
 });
 
 describe('a server', () => {
-  test('goes on from the context in the metadata of our engine', async () => {
+  test('goes on from the context in the metadata of our backend', async () => {
     const server = await serving(true);
     const locks = await clientOn(`etcd://127.0.0.1:${server.port}`);
     await locks.withLock('opens the session', () => {});
@@ -197,7 +200,7 @@ describe('a server', () => {
     await grant.release();
   });
 
-  test('makes none without a tracer, and our engine carries none without one', async () => {
+  test('makes none without a tracer, and our backend carries none without one', async () => {
     const silent = await serving(false);
     const client = new GrpcClient({ port: silent.port });
     await client.unary(KVService.Range, { key: utf8('a') });
@@ -259,12 +262,12 @@ test('a guard makes a span of each check, with the mark that refused', async () 
   const path = mkdtempSync(join(tmpdir(), 'holdfast-spans-'));
   const guard = await guardFiles(path, { lock: 'r', tracer });
   try {
-    await guard.enter(held(34), (dir) => dir.write('a', 'new'));
+    await guard.withFence(held(34), (dir) => dir.write('a', 'new'));
     const error = await guard
-      .enter(held(33), (dir) => dir.write('a', 'old'))
+      .withFence(held(33), (dir) => dir.write('a', 'old'))
       .catch((caught: unknown) => caught);
     expect(HoldfastError.is(error, 'stale-token')).toBe(true);
-    await guard.enter('nonsense', (dir) => dir.write('a', 'x')).catch(() => {});
+    await guard.withFence('nonsense', (dir) => dir.write('a', 'x')).catch(() => {});
     const [admitted, refused, invalid] = spans.named('holdfast.guard.check');
     expect(admitted?.attributes).toMatchObject({
       'holdfast.guard': 'file',

@@ -8,7 +8,7 @@ import type {
   JobOperations,
   TriggerOptions,
 } from '../model/work.ts';
-import type { DatabaseScheduleOptions } from './ticks/options.ts';
+import type { DatabaseScheduleOptions } from './schedules/options.ts';
 
 /** A value after it was stored as JSON: a `Date` has become a string, and an array has only its elements. */
 export type AsJson<T> = T extends { toJSON(): infer J }
@@ -36,7 +36,7 @@ export interface IdempotencyOptions<Payload = unknown> extends DatabaseWaitOptio
   /** A grant whose fencing token the transaction checks first. This process or another one may hold it. */
   readonly fence?: PresentedGrant | undefined;
   /** Whether the callback may run again after a rollback. Defaults to the guard's option of the same name. */
-  readonly repeat?: boolean | undefined;
+  readonly retryTransaction?: boolean | undefined;
 }
 
 /** What an effect's function and its `recover` callback receive. */
@@ -44,7 +44,7 @@ export interface EffectCall<Payload = undefined> {
   readonly payload: Payload;
   /** Pass this to the provider so that it can recognize a retry. It looks like a UUID, and depends only on the effect's ID and the namespace. */
   readonly idempotencyKey: string;
-  /** Aborts after `timeLimit`. */
+  /** Aborts after `timeout`. */
   readonly signal: AbortSignal;
   readonly firstCalledAt: Date;
 }
@@ -74,7 +74,7 @@ export interface EffectSettings<Tx, Response, T = Response, Payload = undefined>
   /** Returns true if an error from the call proves that nothing happened. The caller then gets that error, and can try again. */
   readonly hadNoEffect?: ((error: unknown) => boolean) | undefined;
   /** How long one call or one `recover` may take. @default '30s' */
-  readonly timeLimit?: Duration | undefined;
+  readonly timeout?: Duration | undefined;
 }
 
 /** The options of `effect`. `store` requires `payload`, and `lock` and `fence` require `store`. */
@@ -116,7 +116,7 @@ export interface Job<Tx, Checkpoint = undefined> {
    */
   complete<T>(work: (tx: Tx) => T | PromiseLike<T>): Promise<AsJson<T>>;
   /**
-   * Calls an external API like `db.effect`, and ties the effect to this job. If the handler lets an `in-doubt` error propagate,
+   * Calls an external API like `holdfast.effect`, and ties the effect to this job. If the handler lets an `in-doubt` error propagate,
    * the job stays `in-doubt` until the effect is resolved. The job can't complete while the effect is pending, and a cancelled or
    * replaced attempt can't start the call or run `store`.
    * @example await job.effect(`charge/${job.id}`, ({ idempotencyKey }) => charge(idempotencyKey));
@@ -177,9 +177,9 @@ export interface JobOptions<Checkpoint = unknown> {
   /** How many times to retry when the handler throws. The count resets whenever the job makes progress. @default 3 */
   readonly retries?: number | undefined;
   /** The pause before the first retry. It doubles with each further one, up to an hour. @default '1s' */
-  readonly backOff?: Duration | undefined;
+  readonly backoff?: Duration | undefined;
   /** Ends an attempt after this time, as an error. Default: none. */
-  readonly timeLimit?: Duration | undefined;
+  readonly timeout?: Duration | undefined;
   /** Reports the job as stalled after this long without a commit, counted across attempts. It keeps running. @default '15m' */
   readonly stalledAfter?: Duration | undefined;
   /** Never repeats work that has begun. After an error, a crash or a shutdown, the job has failed. */
@@ -237,7 +237,7 @@ export interface JobHandle<Tx, Payload = void, Result = unknown, Checkpoint = un
     options?: DatabaseWaitOptions,
   ): Promise<EnqueueManyResult>;
   /**
-   * Enqueues a job and waits for its result, whichever process runs it. `wait` and `signal` only stop the waiting, and don't
+   * Enqueues a job and waits for its result, whichever process runs it. `waitTimeout` and `signal` only stop the waiting, and don't
    * cancel the job. Errors: `job-failed`, `cancelled`, `in-doubt`.
    * @example const rowCount = await imports.enqueueAndWait({ file });
    */
@@ -247,7 +247,7 @@ export interface JobHandle<Tx, Payload = void, Result = unknown, Checkpoint = un
   ): Promise<AsJson<Result>>;
   /**
    * Cancels the delayed, waiting, and running jobs with this ordering key, and returns how many there were. A job with an
-   * in-doubt effect stays and keeps the key. To cancel that one, or any single job, use `db.jobs.cancel`.
+   * in-doubt effect stays and keeps the key. To cancel that one, or any single job, use `holdfast.jobs.cancel`.
    * @example await timers.cancel({ orderingKey: `cart/${cartId}` });
    */
   cancel(options: { readonly orderingKey: string } & DatabaseWaitOptions): Promise<number>;
@@ -260,26 +260,26 @@ export interface JobHandle<Tx, Payload = void, Result = unknown, Checkpoint = un
   stop(): Promise<void>;
 }
 
-/** One attempt of a tick of `db.schedule`. It is no grant: for a token, take a lock. */
-export interface DatabaseTick extends Pick<Job<unknown>, 'id' | 'attempt' | 'signal'> {
+/** One attempt of a run of `holdfast.schedule`. It is no grant: for a token, take a lock. */
+export interface DatabaseScheduledRun extends Pick<Job<unknown>, 'id' | 'attempt' | 'signal'> {
   /** The moment of the schedule. `id` is this moment in ISO form. */
   readonly scheduledAt: Date;
 }
 
 export interface DatabaseSchedule {
   readonly name: string;
-  /** Does `db.schedules.trigger`, and awaits the result of that tick. Errors: `conflict`, and the same ones as `enqueueAndWait`. */
+  /** Does `holdfast.schedules.trigger`, and awaits the result of that run. Errors: `conflict`, and the same ones as `enqueueAndWait`. */
   run(options?: TriggerOptions): Promise<unknown>;
-  /** This process runs the tick that is due or running, and no later one. A tick must not await its own `stop`. */
+  /** This process runs the run that is due or running, and no later one. A run must not await its own `stop`. */
   stop(): Promise<void>;
 }
 
 export interface JobCalls<Tx> extends JobOperations {
   /**
    * Runs `work` in a transaction that commits at most once for this key. Later and concurrent callers get the stored result
-   * instead. If `work` throws, nothing is stored, so you can try again. Keys are retained for `rememberFor`.
+   * instead. If `work` throws, nothing is stored, so you can try again. Keys are retained for `retention`.
    * Errors: `idempotency-conflict`.
-   * @example await db.withIdempotencyKey('order/42', (tx) => insertOrder(tx, order), { payload: order });
+   * @example await holdfast.withIdempotencyKey('order/42', (tx) => insertOrder(tx, order), { payload: order });
    */
   withIdempotencyKey<T>(
     key: string,
@@ -291,7 +291,7 @@ export interface JobCalls<Tx> extends JobOperations {
    * transaction, and only runs again if that's known to be safe. If its outcome can't be determined, the effect is in doubt until
    * someone resolves it. Errors: `in-doubt`, `cancelled`, `idempotency-conflict`.
    * @example
-   * await db.effect('charge/42', ({ payload, idempotencyKey }) => charge(payload, idempotencyKey), {
+   * await holdfast.effect('charge/42', ({ payload, idempotencyKey }) => charge(payload, idempotencyKey), {
    *   payload: { cents: 500 },
    *   idempotentFor: '23h',
    *   store: (tx, response, payload) => savePayment(tx, response, payload),
@@ -304,7 +304,7 @@ export interface JobCalls<Tx> extends JobOperations {
   ): Promise<AsJson<T>>;
   /**
    * Returns a handle that enqueues and reads jobs of this type, for a process that doesn't run them.
-   * @example const imports = db.defineJob<{ file: string }>('import');
+   * @example const imports = holdfast.defineJob<{ file: string }>('import');
    */
   defineJob<Payload = void, Result = unknown, Checkpoint = undefined>(
     name: string,
@@ -312,11 +312,11 @@ export interface JobCalls<Tx> extends JobOperations {
   // This overload precedes the last one, because the compiler takes the handler's types from the first one whose options fit.
   /**
    * Defines a job that runs on a schedule. Use it instead of `schedule` if the task needs checkpoints or `job.effect`.
-   * @example db.defineJob('digest', (run, job) => job.effect(`digest/${run.id}`, send), { cron: '0 8 * * *' });
+   * @example holdfast.defineJob('digest', (run, job) => job.effect(`digest/${run.id}`, send), { cron: '0 8 * * *' });
    */
   defineJob<Checkpoint = undefined>(
     name: string,
-    handler: (run: DatabaseTick, job: Job<Tx, NoInfer<Checkpoint>>) => unknown,
+    handler: (run: DatabaseScheduledRun, job: Job<Tx, NoInfer<Checkpoint>>) => unknown,
     options: CronJobOptions<Checkpoint>,
   ): DatabaseSchedule;
   /**
@@ -324,7 +324,7 @@ export interface JobCalls<Tx> extends JobOperations {
    * checkpoint. The payload's type comes from the handler's first parameter, the result's from its return value, and the
    * checkpoint's from `initialCheckpoint`. All three are stored as JSON, up to 64 KiB each.
    * @example
-   * const imports = db.defineJob('import', async (payload: { file: string }, job) => {
+   * const imports = holdfast.defineJob('import', async (payload: { file: string }, job) => {
    *   for (let page = job.checkpoint; page < 20; page++)
    *     await job.saveCheckpoint(page + 1, (tx) => insertPage(tx, payload.file, page));
    * }, { initialCheckpoint: 0 });
@@ -338,7 +338,7 @@ export interface JobCalls<Tx> extends JobOperations {
   schedule(
     name: string,
     when: Recurrence,
-    work: (tx: Tx, tick: DatabaseTick) => unknown,
+    work: (tx: Tx, run: DatabaseScheduledRun) => unknown,
     options?: DatabaseScheduleOptions,
   ): DatabaseSchedule;
 }

@@ -1,4 +1,4 @@
-/** What `db.defineJob` returns for a job type. */
+/** What `holdfast.defineJob` returns for a job type. */
 import { invalidArgument } from '../model/errors.ts';
 import { checkOptions } from '../model/options.ts';
 import type { DatabaseWaitOptions } from '../model/work.ts';
@@ -106,7 +106,7 @@ export function createHandle(
 
 /** Turns the arguments of `enqueue` into the arguments of `enqueueMany`. Errors: `invalid-argument`. */
 function toList(payload: unknown, options: EnqueueOptions & CallOptions): [JobList, CallOptions] {
-  checkOptions(options, { ...ENQUEUE_OPTIONS, tx: true, wait: true, signal: true });
+  checkOptions(options, { ...ENQUEUE_OPTIONS, tx: true, waitTimeout: true, signal: true });
   const { id, delay, runAt, orderingKey, ...others } = options;
   return [[{ payload, id, delay, runAt, orderingKey }], others];
 }

@@ -12,7 +12,7 @@ export const IDEMPOTENCY_OPTIONS = {
   payload: true,
   lock: true,
   fence: true,
-  repeat: 'boolean',
+  retryTransaction: 'boolean',
 } as const;
 
 export async function runWithIdempotencyKey<T>(
@@ -32,7 +32,7 @@ export async function runWithIdempotencyKey<T>(
     id,
     payload_hash,
     result: null,
-    expires_at: tables.now() + host.rememberMs,
+    expires_at: tables.now() + host.retentionMs,
   };
   const tag = toKey('idempotency_keys', key);
   const opening = [hold(tag), insert('idempotency_keys', [row])];

@@ -1,4 +1,4 @@
-/** The options `wait` and `signal` of the calls in this folder. */
+/** The options `waitTimeout` and `signal` of the calls in this folder. */
 import { parseDuration } from '../model/duration.ts';
 import { HoldfastError, invalidArgument } from '../model/errors.ts';
 import { checkOptions, type OptionCheck } from '../model/options.ts';
@@ -7,7 +7,7 @@ import type { Limits } from './host.ts';
 
 export const WAIT_MS = 60_000;
 export const FOR_EVER: Limits = { waitMs: Infinity };
-/** With `wait: 0`, the database still needs time to respond. */
+/** With `waitTimeout: 0`, the database still needs time to respond. */
 const TRY_MS = 1_000;
 
 /** `others` names the further options of the call. Errors: `invalid-argument`. */
@@ -15,12 +15,12 @@ export function parseLimits(
   options: DatabaseWaitOptions,
   others: Readonly<Record<string, OptionCheck>> = {},
 ): Limits {
-  checkOptions(options, { ...others, wait: true, signal: true });
-  const { wait, signal } = options;
+  checkOptions(options, { ...others, waitTimeout: true, signal: true });
+  const { waitTimeout, signal } = options;
   if (signal !== undefined && typeof signal?.aborted !== 'boolean')
     throw invalidArgument('signal: expected an AbortSignal');
-  if (wait === undefined || wait === Infinity) return { waitMs: wait, signal };
-  const waitMs = parseDuration(wait, 'wait');
+  if (waitTimeout === undefined || waitTimeout === Infinity) return { waitMs: waitTimeout, signal };
+  const waitMs = parseDuration(waitTimeout, 'waitTimeout');
   return { waitMs: waitMs === 0 ? TRY_MS : waitMs, signal };
 }
 

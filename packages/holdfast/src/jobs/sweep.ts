@@ -40,7 +40,7 @@ export class Sweeper {
       // The rows stay until the next sweep.
     }
     this.#dueAtMs =
-      host.clock.now() + Math.min(SWEEP_EVERY_MS, Math.max(host.rememberMs, SWEEP_EVERY_MS_MIN));
+      host.clock.now() + Math.min(SWEEP_EVERY_MS, Math.max(host.retentionMs, SWEEP_EVERY_MS_MIN));
   }
 
   /** Returns whether more rows may be left. */
@@ -68,7 +68,7 @@ export class Sweeper {
     const needed = effects.filter((_, at) => isNeededBy(jobs[at])).map(({ key }) => key);
     const unused = effects.filter((_, at) => !isNeededBy(jobs[at])).map(({ key }) => key);
     // These effects have already outlived their retention, so this only decides when to check them again.
-    const set = { expires_at: tables.now() + tables.host.rememberMs + SWEEP_EVERY_MS_MIN };
+    const set = { expires_at: tables.now() + tables.host.retentionMs + SWEEP_EVERY_MS_MIN };
     if (needed.length > 0)
       await tables.send([update('effects', { where: { key: needed, expires_at }, set })]);
     if (unused.length > 0)

@@ -23,7 +23,7 @@ export function cancelledBy(caller: { readonly signal?: AbortSignal | undefined 
 }
 
 export class ConcurrencyLimit {
-  /** A change takes effect with the next call of `enter` or `leave`. */
+  /** A change takes effect with the next call of `withFence` or `leave`. */
   max: number;
   #running = 0;
   /** Created lazily, because most limits are never reached. */

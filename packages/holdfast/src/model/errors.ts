@@ -2,7 +2,7 @@
  * The errors that callers can get: one class with a closed set of codes.
  *
  * Each error has an outcome. `rejected`: nothing changed. `unknown`: the operation may have been applied, so
- * check before repeating it (the recipes do). A broken invariant throws a plain `Error` instead.
+ * check before repeating it (the primitives do). A broken invariant throws a plain `Error` instead.
  */
 import { isInstance, readProperty, readText, toText } from '../base/thrown.ts';
 
@@ -17,9 +17,9 @@ export const ERROR_CODES = {
   unavailable: 'The authority cannot be reached or cannot answer now.',
   'deadline-exceeded': 'No answer came in time.',
   cancelled: 'The caller aborted, or an operator has cancelled the job or abandoned the effect.',
-  closed: 'The client, engine or stream has been closed.',
+  closed: 'The client, backend or stream has been closed.',
   unsupported:
-    'The engine, the resource or the file system lacks what this needs, or a newer version wrote the data.',
+    'The backend, the resource or the file system lacks what this needs, or a newer version wrote the data.',
   corrupt: 'Stored data is damaged or incomplete; nothing was dropped or repaired.',
   'store-in-use': 'Another process owns this store.',
   'not-found': 'There is no such store, file, job or effect.',
@@ -207,6 +207,6 @@ export function invalidArgument(message: string): HoldfastError {
 }
 
 /** @beta */
-export function engineClosed(): HoldfastError {
-  return new HoldfastError('closed', 'the engine has been closed');
+export function backendClosed(): HoldfastError {
+  return new HoldfastError('closed', 'the backend has been closed');
 }

@@ -34,14 +34,14 @@ export interface GrantRecord {
 export const AUTHORITY_NAME_LENGTH_MAX = 64;
 const SESSION_ID_LENGTH_MAX = 64;
 
-/** A recipe whose grants exclude each other by name. */
+/** A primitive whose grants exclude each other by name. */
 export type LockKind = 'lock' | 'read-write-lock' | 'semaphore';
 
 export interface GrantData {
   /** The name of the lock, including the client's namespace. A multi-lock has several names. */
   readonly lock: string | readonly string[];
   readonly token: Token | string;
-  /** The recipe. @default 'lock' */
+  /** The primitive. @default 'lock' */
   readonly kind?: string | undefined;
   /** Needed for read-write locks. A `read` grant is shared with other readers. */
   readonly mode?: 'read' | 'write' | undefined;
@@ -52,7 +52,7 @@ export interface GrantData {
   /** The client's namespace, with which `lock` begins. The PostgreSQL guard allows each namespace its own authority. */
   readonly namespace?: string | undefined;
   /**
-   * Whether the token comes from a share of a stock or from `unique`. Such a token has no lease, so no engine lists its
+   * Whether the token comes from a share of a stock or from `unique`. Such a token has no lease, so no backend lists its
    * holder.
    */
   readonly isPermanent?: boolean | undefined;

@@ -7,7 +7,7 @@ import { NAME_LENGTH_MAX } from './seal.ts';
 
 const RESERVED = '.holdfast/';
 
-/** Guards and engines see the name with its namespace, so the checks include it. Errors: `invalid-argument`. */
+/** Guards and backends see the name with its namespace, so the checks include it. Errors: `invalid-argument`. */
 export function checkName(name: string, namespace: string): string {
   const isValid =
     isStorable(name) &&
@@ -23,7 +23,7 @@ export function checkName(name: string, namespace: string): string {
   );
 }
 
-/** Checks that every engine can store the text. `what` names the argument in the error. Errors: `invalid-argument`. */
+/** Checks that every backend can store the text. `what` names the argument in the error. Errors: `invalid-argument`. */
 export function checkText(text: string, what: string): string {
   if (isStorable(text)) return text;
   const got =

@@ -63,10 +63,10 @@ function invalidOptions(
   return invalidArgument(`${problem}; the options are: ${known}`);
 }
 
-/** Refuses options for a recipe that takes none. In plain JavaScript, an option such as `ttl` would be ignored. */
-export function refuseOptions(recipe: string, extra: readonly unknown[]): void {
+/** Refuses options for a primitive that takes none. In plain JavaScript, an option such as `ttl` would be ignored. */
+export function refuseOptions(primitive: string, extra: readonly unknown[]): void {
   if (extra.every((argument) => argument === undefined)) return;
-  const text = `locks.${recipe}() takes no options: pass them to its calls, or to connect()`;
+  const text = `locks.${primitive}() takes no options: pass them to its calls, or to connect()`;
   throw invalidArgument(text);
 }
 

@@ -1,6 +1,6 @@
 /**
  * What operators see of the jobs, effects and schedules in a database, and what they can do. Only `get` shows payloads,
- * responses, results and whole errors. No call needs an engine.
+ * responses, results and whole errors. No call needs a backend.
  */
 import type { Duration } from './duration.ts';
 
@@ -9,7 +9,7 @@ export const WAITING_FOR_KEY_MAX = 1_000;
 
 export interface DatabaseWaitOptions {
   /** How long to wait for the database, and for another caller with the same id. */
-  readonly wait?: Duration | undefined;
+  readonly waitTimeout?: Duration | undefined;
   readonly signal?: AbortSignal | undefined;
 }
 
@@ -58,7 +58,7 @@ export interface JobReport extends JobId {
   readonly crashes: number;
   /** The worker of the last attempt. */
   readonly holder: string | undefined;
-  /** The last error in short, or why a tick was skipped. */
+  /** The last error in short, or why a run was skipped. */
   readonly error: string | undefined;
   /** The id of the effect whose doubt or abandonment has stopped the job. */
   readonly effect: string | undefined;
@@ -92,7 +92,7 @@ export interface JobDetails<Result = unknown, Checkpoint = unknown> extends JobR
   readonly waitingForKey: number | undefined;
 }
 
-/** Selects the jobs of a name, or those that a job or tick enqueued. */
+/** Selects the jobs of a name, or those that a job or run enqueued. */
 export interface JobFilter {
   readonly name?: string | undefined;
   readonly parent?: JobId | undefined;
@@ -184,7 +184,7 @@ export interface EffectReport {
   /** The last call has not reported its end. If `holder` is only paused, it may still reach the provider. */
   readonly mayStillCall: boolean;
   /** Present while `idempotentFor` lasts. Until then, a retry of the job or the next caller settles a doubt without a person. */
-  readonly repeatableUntilMs: number | undefined;
+  readonly retryableUntilMs: number | undefined;
   readonly calls: number;
   readonly holder: string;
   /** Only the name and code of the error, because its message may contain a secret. */
@@ -228,14 +228,14 @@ export interface Effects {
   ): Promise<void>;
 }
 
-/** A tick is a job with the name of its schedule. Its id is its moment in ISO form. */
-export interface TickJobReport extends JobReport {
+/** A run is a job with the name of its schedule. Its id is its moment in ISO form. */
+export interface ScheduledRunReport extends JobReport {
   /** The jobs that it has started and that are not completed. */
   readonly items: JobCounts;
 }
 
 /** Resuming a run doesn't touch its cancelled or delayed jobs, so they don't count as something to resume. */
-export function isResumable({ state, items }: TickJobReport): boolean {
+export function isResumable({ state, items }: ScheduledRunReport): boolean {
   return (
     state !== 'completed' ||
     Object.keys(items).some((one) => one !== 'cancelled' && one !== 'delayed')
@@ -248,27 +248,27 @@ export interface DatabaseScheduleReport {
   readonly timeZone: string;
   readonly nextMs: number | undefined;
   readonly isPaused: boolean;
-  /** A tick has been due for a minute, so no process with this schedule runs. */
+  /** A run has been due for a minute, so no process with this schedule runs. */
   readonly isLate: boolean;
-  /** The newest tick that was not skipped. */
-  readonly last: TickJobReport | undefined;
+  /** The newest run that was not skipped. */
+  readonly last: ScheduledRunReport | undefined;
   readonly lastCompletedMs: number | undefined;
-  /** The failed and in-doubt jobs that earlier ticks have started. */
+  /** The failed and in-doubt jobs that earlier runs have started. */
   readonly earlierItems: JobCounts;
 }
 
 export interface TriggerOptions extends DatabaseWaitOptions {
-  /** Confirms that the work may run one more time. A failed or unfinished tick is resumed all the same. */
+  /** Confirms that the work may run one more time. A failed or unfinished run is resumed all the same. */
   readonly extra?: boolean | undefined;
 }
 
 /** Errors: `not-found`. */
 export interface DatabaseSchedules {
   list(options?: DatabaseWaitOptions): Promise<DatabaseScheduleReport[]>;
-  /** The newest ticks first. */
-  history(name: string, options?: PageOptions): Promise<ReportPage<TickJobReport>>;
+  /** The newest runs first. */
+  history(name: string, options?: PageOptions): Promise<ReportPage<ScheduledRunReport>>;
   /**
-   * Resumes the last tick if it is not completed, and retries its failed items. After a tick that has ended, `extra` adds another
+   * Resumes the last run if it is not completed, and retries its failed items. After a run that has ended, `extra` adds another
    * one instead. It works during a pause, too. Resolves as soon as the request is stored.
    * Errors: `conflict` if there is nothing to resume.
    */
@@ -276,10 +276,10 @@ export interface DatabaseSchedules {
     name: string,
     options?: TriggerOptions,
   ): Promise<{ readonly id: string; readonly isExtra: boolean }>;
-  /** Skips new ticks until `resume`, and holds back those that wait. */
+  /** Skips new runs until `resume`, and holds back those that wait. */
   pause(name: string, options?: DatabaseWaitOptions): Promise<void>;
   resume(name: string, options?: DatabaseWaitOptions): Promise<void>;
-  /** Deletes a schedule with its ticks. Errors: `conflict` while a live worker defines it. */
+  /** Deletes a schedule with its runs. Errors: `conflict` while a live worker defines it. */
   remove(name: string, options?: DatabaseWaitOptions): Promise<void>;
 }
 

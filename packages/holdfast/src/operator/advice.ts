@@ -38,15 +38,15 @@ export function findEffectKind({
 }
 
 export function adviseOnEffect(effect: EffectReport): string | undefined {
-  const { state, idempotencyKey, holder, needsIntervention, mayStillCall, repeatableUntilMs } =
+  const { state, idempotencyKey, holder, needsIntervention, mayStillCall, retryableUntilMs } =
     effect;
   if (state === 'abandoned')
     return 'The call may have happened, and nothing is stored. To go on, reopen the effect.';
   if (state !== 'in-doubt') return needsIntervention ? ADVICE[findEffectKind(effect)] : undefined;
   const sentences = [
     !needsIntervention && 'Its job is still active, and may settle this by itself.',
-    repeatableUntilMs &&
-      `Until ${new Date(repeatableUntilMs).toJSON()}, the provider recognizes a repeated call, so it is enough to retry the job or to repeat the request.`,
+    retryableUntilMs &&
+      `Until ${new Date(retryableUntilMs).toJSON()}, the provider recognizes a repeated call, so it is enough to retry the job or to repeat the request.`,
     `To decide, ask the provider. It may never have got the key ${idempotencyKey}, so search by the payload and the time too.`,
     mayStillCall &&
       `The process ${holder} may only be paused, and can still make its call. Call again only once that process has ended, and the provider has no such call after that.`,

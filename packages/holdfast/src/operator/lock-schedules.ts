@@ -1,8 +1,9 @@
 /** What operators see of the schedules that `locks.schedule` and `holdfast cron` keep in the lock backend. It also runs in browsers. */
+
+import type { Queue, StoredRecord } from '../backend/contract.ts';
 import { decodeComponent } from '../base/url.ts';
 import { LATE_MS_MAX } from '../client/schedule/expression.ts';
 import { parseRecord, type ScheduleRecord, scheduleKey } from '../client/schedule/record.ts';
-import type { Queue, StoredRecord } from '../engine/contract.ts';
 
 export interface LockSchedule extends ScheduleRecord {
   readonly name: string;

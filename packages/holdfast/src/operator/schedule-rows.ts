@@ -1,9 +1,9 @@
-/** How the console and the CLI show the schedules in a database, and their ticks. It also runs in browsers. */
+/** How the console and the CLI show the schedules in a database, and their runs. It also runs in browsers. */
 import {
   type DatabaseScheduleReport,
   isResumable,
   type JobCounts,
-  type TickJobReport,
+  type ScheduledRunReport,
 } from '../model/work.ts';
 import { describeCause, describeCounts, describeState } from './advice.ts';
 
@@ -14,18 +14,18 @@ export interface ScheduleRow extends Pick<DatabaseScheduleReport, 'name' | 'cron
   /** What became of the latest work, such as `completed; items: 5 failed`. */
   readonly latest: string;
   readonly hasFailures: boolean;
-  /** Whether a run would resume the last tick. Otherwise it needs an extra one. */
+  /** Whether a run would resume the last run. Otherwise it needs an extra one. */
   readonly isResumable: boolean;
 }
 
-export interface TickRow {
+export interface RunRow {
   /** The moment in ISO form. */
   readonly id: string;
-  readonly state: TickJobReport['state'] | 'stalled';
+  readonly state: ScheduledRunReport['state'] | 'stalled';
   readonly tookMs?: number | undefined;
   readonly holder?: string | undefined;
   readonly notes: string;
-  /** The jobs that a tick has started and that are not completed. */
+  /** The jobs that a run has started and that are not completed. */
   readonly items: JobCounts;
 }
 
@@ -45,7 +45,7 @@ export function fromDatabaseSchedule({
       last && describeState(last),
       last && describeSnooze(last),
       last && describeItems(last),
-      earlier && `items of earlier ticks: ${earlier}`,
+      earlier && `items of earlier runs: ${earlier}`,
     ),
     isResumable: last !== undefined && isResumable(last),
     hasFailures: (['failed', 'in-doubt'] as const).some(
@@ -54,29 +54,29 @@ export function fromDatabaseSchedule({
   };
 }
 
-export function fromDatabaseTick(tick: TickJobReport): TickRow {
-  const { id, state, startedAtMs, updatedAtMs, attempts, holder, items } = tick;
+export function fromDatabaseRun(run: ScheduledRunReport): RunRow {
+  const { id, state, startedAtMs, updatedAtMs, attempts, holder, items } = run;
   const hasEnded = startedAtMs !== undefined && (state === 'completed' || state === 'failed');
   return {
     id,
-    state: describeState(tick),
+    state: describeState(run),
     tookMs: hasEnded ? updatedAtMs - startedAtMs : undefined,
     holder,
     notes: joinNotes(
-      describeSnooze(tick),
-      describeItems(tick),
+      describeSnooze(run),
+      describeItems(run),
       attempts > 1 && `${attempts} attempts`,
-      describeCause(tick),
+      describeCause(run),
     ),
     items,
   };
 }
 
-function describeSnooze({ state, dueAtMs }: TickJobReport): string | false {
+function describeSnooze({ state, dueAtMs }: ScheduledRunReport): string | false {
   return state === 'delayed' && `snoozed until ${new Date(dueAtMs!).toJSON()}`;
 }
 
-function describeItems({ items }: TickJobReport): string {
+function describeItems({ items }: ScheduledRunReport): string {
   const counts = describeCounts(items);
   return counts && `items: ${counts}`;
 }

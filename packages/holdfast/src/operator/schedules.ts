@@ -1,24 +1,24 @@
 /** Lists and controls schedules for the console and the CLI. Only those in a database have a history and controls. */
 import { parseObject } from '../base/text.ts';
 import { readProperty } from '../base/thrown.ts';
-import type { Client } from '../client/client.ts';
+import type { LockClient } from '../client/client.ts';
 import { withLimits } from '../client/limits.ts';
-import { type Transaction, transact } from '../client/recipes/transact.ts';
+import { type Transaction, transact } from '../client/primitives/transact.ts';
 import { scheduleKey } from '../client/schedule/record.ts';
 import { errorMessage, HoldfastError } from '../model/errors.ts';
 import type { DatabaseSchedules, DatabaseWaitOptions } from '../model/work.ts';
 import { type LockSchedule, parseSchedules, withState } from './lock-schedules.ts';
 import type { Outcome } from './repairs.ts';
 import {
+  fromDatabaseRun,
   fromDatabaseSchedule,
-  fromDatabaseTick,
+  type RunRow,
   type ScheduleRow,
-  type TickRow,
 } from './schedule-rows.ts';
 import { readWithin, type Stores } from './stores.ts';
 
 const WAIT_MS = 10_000;
-const LIMITS = { wait: WAIT_MS };
+const LIMITS = { waitTimeout: WAIT_MS };
 const RECORDS_MAX = 5_000;
 
 export interface ScheduleList {
@@ -30,9 +30,9 @@ export interface ScheduleList {
 }
 
 export interface ScheduleControl {
-  /** The newest ticks first. */
-  history(limit: number): Promise<TickRow[]>;
-  /** Makes a tick due. Errors: `conflict` if that would be an extra tick, and `extra` does not confirm it. */
+  /** The newest runs first. */
+  history(limit: number): Promise<RunRow[]>;
+  /** Makes a run due. Errors: `conflict` if that would be an extra run, and `extra` does not confirm it. */
   run(extra: boolean): Promise<Outcome & { readonly id: string; readonly isExtra: boolean }>;
   change(action: 'pause' | 'resume' | 'remove'): Promise<void>;
 }
@@ -47,7 +47,7 @@ export async function listSchedules(stores: Stores): Promise<ScheduleList> {
       gaps.push(`the ${store} cannot be read: ${errorMessage(error)}`);
     });
   const [locks, database] = await Promise.all([
-    read('engine', (limits) =>
+    read('backend', (limits) =>
       stores.findClient().then((locks) => locks && listLockSchedules(locks, limits)),
     ),
     read('database', async (limits) => (await stores.findDatabase())?.schedules.list(limits)),
@@ -55,11 +55,11 @@ export async function listSchedules(stores: Stores): Promise<ScheduleList> {
   if (!locks && !database && errors.length > 0) throw errors[0];
   const lockSchedules = locks ? locks.schedules : [];
   if (locks?.hasMore)
-    gaps.push(`only the first ${lockSchedules.length} schedules of the engine were read`);
+    gaps.push(`only the first ${lockSchedules.length} schedules of the backend were read`);
   return { schedules: (database || []).map(fromDatabaseSchedule), lockSchedules, gaps };
 }
 
-function listLockSchedules({ context }: Client, limits: DatabaseWaitOptions) {
+function listLockSchedules({ context }: LockClient, limits: DatabaseWaitOptions) {
   const { namespace, reader, clock } = context;
   return withLimits(context, limits, async (signal) => {
     const query = { prefix: scheduleKey(namespace, ''), limit: RECORDS_MAX };
@@ -103,22 +103,22 @@ export async function findSchedule(stores: Stores, name: string): Promise<Schedu
   if (schedules) return toControl(schedules, name);
   throw new HoldfastError(
     'not-found',
-    `there is no schedule "${name}" in a database. Schedules from locks.schedule and holdfast cron only record their last run, which holdfast cron ls shows. For a db.schedule, check the database and the \`namespace\``,
+    `there is no schedule "${name}" in a database. Schedules from locks.schedule and holdfast cron only record their last run, which holdfast cron ls shows. For a holdfast.schedule, check the database and the \`namespace\``,
   );
 }
 
 function toControl(schedules: DatabaseSchedules, name: string): ScheduleControl {
   return {
     history: async (limit) =>
-      (await schedules.history(name, { ...LIMITS, limit })).items.map(fromDatabaseTick),
+      (await schedules.history(name, { ...LIMITS, limit })).items.map(fromDatabaseRun),
     run: async (extra) => describeRun(await schedules.trigger(name, { ...LIMITS, extra })),
     change: (action) => schedules[action](name, LIMITS),
   };
 }
 
-function describeRun(tick: { readonly id: string; readonly isExtra: boolean }) {
-  const text = tick.isExtra
-    ? `The extra tick ${tick.id} is due now.`
-    : `The tick ${tick.id} goes on, and its failed items are retried. No tick was added.`;
-  return { ...tick, text };
+function describeRun(run: { readonly id: string; readonly isExtra: boolean }) {
+  const text = run.isExtra
+    ? `The extra run ${run.id} is due now.`
+    : `The run ${run.id} goes on, and its failed items are retried. No run was added.`;
+  return { ...run, text };
 }

@@ -1,7 +1,7 @@
-/** The stores that the console, the command and the metrics read: an engine, a guarded database, or both. */
+/** The stores that the console, the command and the metrics read: a backend, a guarded database, or both. */
 import { abortable } from '../base/abort.ts';
 import { abortAfter, type Clock } from '../base/clock.ts';
-import type { Client } from '../client/client.ts';
+import type { LockClient } from '../client/client.ts';
 import { HoldfastError, invalidArgument } from '../model/errors.ts';
 import type { DatabaseWaitOptions, JobOperations } from '../model/work.ts';
 
@@ -9,26 +9,26 @@ import type { DatabaseWaitOptions, JobOperations } from '../model/work.ts';
 export interface Stores {
   readonly clock: Clock;
   readonly namespace: string;
-  /** Names the engine for people, without credentials. */
-  readonly engineName: string | undefined;
-  findClient(): Promise<Client | undefined>;
+  /** Names the backend for people, without credentials. */
+  readonly backendName: string | undefined;
+  findClient(): Promise<LockClient | undefined>;
   findDatabase(): Promise<JobOperations | undefined>;
 }
 
 const storesOfClients = new WeakMap<object, Stores>();
 
 /** Always returns the same object for a source. Errors: `invalid-argument`. */
-export function findStores(source: Client | JobOperations): Stores {
+export function findStores(source: LockClient | JobOperations): Stores {
   // A database guard supplies its own, because only it knows whether its lock backend is installed.
   const known: Stores | undefined = Object(source).stores ?? storesOfClients.get(source);
   if (known) return known;
-  const locks = source as Client;
+  const locks = source as LockClient;
   if (!locks?.context)
     throw invalidArgument('expected the client of `await connect(…)`, or a database guard');
   const stores: Stores = {
     clock: locks.context.clock,
     namespace: locks.context.namespace,
-    engineName: locks.engine.properties.name,
+    backendName: locks.backend.properties.name,
     findClient: async () => locks,
     findDatabase: async () => undefined,
   };
@@ -46,7 +46,7 @@ export async function readWithin<T>(
   const { signal, unlink } = abortAfter(clock, waitMs, silent);
   try {
     // The store gives up first, because its error has the reason.
-    return await abortable(read({ wait: Math.ceil(0.9 * waitMs), signal }), signal);
+    return await abortable(read({ waitTimeout: Math.ceil(0.9 * waitMs), signal }), signal);
   } finally {
     unlink();
   }

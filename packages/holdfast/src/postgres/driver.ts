@@ -1,4 +1,4 @@
-/** What the engine and the guards use of the package `pg`. The types are structural, because it is an optional peer. */
+/** What the backend and the guards use of the package `pg`. The types are structural, because it is an optional peer. */
 import { invalidArgument } from '../model/errors.ts';
 import { checkPeer, importPeer } from '../peer.ts';
 
@@ -16,7 +16,7 @@ interface PgPoolClient {
   on(event: 'error' | 'end', listener: () => void): unknown;
 }
 
-/** A `Client` of `pg`. */
+/** A `LockClient` of `pg`. */
 export interface PgClient {
   readonly processID?: number;
   /** A client of `pg-native` has none. */
@@ -33,7 +33,7 @@ export interface PgClient {
   on(event: 'notification', listener: (message: { readonly payload?: string }) => void): unknown;
 }
 
-/** Makes the connections of an engine. */
+/** Makes the connections of a backend. */
 export interface Connector {
   create(): PgClient;
   onConnect?(client: PgClient): Promise<void>;
@@ -44,7 +44,7 @@ export interface PgModule {
   readonly Pool: new (config: Readonly<Record<string, unknown>>) => PgPool;
 }
 
-/** Flags a client that only Holdfast uses. `db.follow` leaves it alone, whichever work has caused its statements. */
+/** Flags a client that only Holdfast uses. `holdfast.follow` leaves it alone, whichever work has caused its statements. */
 export const OWN_CONNECTION: symbol = Symbol.for('holdfast.postgres.own');
 
 export function flagAsOwn(client: PgClient): PgClient {

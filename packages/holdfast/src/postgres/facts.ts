@@ -1,4 +1,4 @@
-/** What the engine and the guard both need to know about PostgreSQL. */
+/** What the backend and the guard both need to know about PostgreSQL. */
 
 /**
  * The search path of all statements for PostgreSQL. It has no other schemas, because PostgreSQL prefers the operator whose

@@ -7,13 +7,13 @@ import { once } from 'node:events';
 import pg from 'pg';
 import { describe, expect, onTestFinished, test, vi } from 'vitest';
 import { locate } from '../../../../scripts/packages.mjs';
-import { connectPg, hasPostgres, usePostgres } from '../../../../test/support/postgres-engine.ts';
+import { connectPg, hasPostgres, usePostgres } from '../../../../test/support/postgres-backend.ts';
 import { installed } from '../../../../test/support/servers/daemon.ts';
 import { eventually } from '../../../../test/support/waiting.ts';
-import { guardPostgres } from '../database/postgres/index.ts';
+import { open } from '../backend/postgres/open.ts';
+import { tryInstallSql as installBackendSql } from '../backend/postgres/schema.ts';
+import { createHoldfast } from '../database/postgres/index.ts';
 import { tryInstallSql as installGuardSql } from '../database/postgres/sql/schema.ts';
-import { open } from '../engine/postgres/open.ts';
-import { tryInstallSql as installEngineSql } from '../engine/postgres/schema.ts';
 import { stepsSql } from './steps.ts';
 
 // Many systems let only root attach to a running process.
@@ -53,7 +53,7 @@ describe.skipIf(!hasPostgres || !canTrace)(
     }
 
     test.each([
-      ['engine', installEngineSql('holdfast'), openEngine],
+      ['backend', installBackendSql('holdfast'), openBackend],
       ['guard', installGuardSql(), openGuard],
     ])('the %s waits for the process that creates its schema', async (_, install, start) => {
       const installer = await beginInstaller(install);
@@ -79,15 +79,15 @@ describe.skipIf(!hasPostgres || !canTrace)(
       expect(outcome).toBe('open');
     });
 
-    async function openEngine(): Promise<void> {
-      await using engine = await open(servers.direct.url);
-      await engine.status();
+    async function openBackend(): Promise<void> {
+      await using backend = await open(servers.direct.url);
+      await backend.status();
     }
 
     async function openGuard(): Promise<void> {
       const pool = new pg.Pool({ connectionString: servers.direct.url, max: 2 });
       onTestFinished(() => pool.end());
-      await (await guardPostgres(pool)).close();
+      await (await createHoldfast(pool)).close();
     }
 
     test('a step that another process is committing is not applied again', async () => {

@@ -1,4 +1,4 @@
-/** Tells the servers on which the engine and the guard can keep their promises from those that only speak the protocol. */
+/** Tells the servers on which the backend and the guard can keep their promises from those that only speak the protocol. */
 import { HoldfastError } from '../model/errors.ts';
 
 /** An SQL expression that names the product. It must also run on the servers that are refused. */
@@ -17,7 +17,7 @@ export function refuseLookalike(product: string): void {
     if (!pattern.test(product)) continue;
     throw new HoldfastError(
       'unsupported',
-      `this server is ${name}, and Holdfast relies on the locks and transaction ids of PostgreSQL itself: keep the locks in PostgreSQL, Redis or etcd, and guard this database with an adapter for guardDatabase`,
+      `this server is ${name}, and Holdfast relies on the locks and transaction ids of PostgreSQL itself: keep the locks in PostgreSQL, Redis or etcd, and guard this database with an adapter for createHoldfast`,
     );
   }
 }
@@ -27,7 +27,7 @@ export function refusePglite(product: string): void {
   if (!product.includes('PGlite')) return;
   throw new HoldfastError(
     'unsupported',
-    "all connections of PGlite share one session, so it cannot keep locks: use guardPostgres(pool, { locks: 'memory:', allowUnsafe: true })",
+    "all connections of PGlite share one session, so it cannot keep locks: use createHoldfast(pool, { locks: 'memory:', allowUnsafe: true })",
   );
 }
 

@@ -12,22 +12,22 @@ import {
   ROUTES,
   startClient,
   usePostgres,
-} from '../../../../test/support/postgres-engine.ts';
+} from '../../../../test/support/postgres-backend.ts';
 import { MAIN } from '../../../../test/support/servers/holdfast.ts';
 import { eventually, within } from '../../../../test/support/waiting.ts';
+import { open } from '../backend/postgres/open.ts';
+import { backendSchema, grantsSql } from '../backend/postgres/schema.ts';
+import { SOURCES as BACKEND_SOURCES } from '../backend/postgres/sql/gen/sources.ts';
 import { systemClock } from '../base/node/system.ts';
-import { guardPostgres } from '../database/postgres/index.ts';
+import { createHoldfast } from '../database/postgres/index.ts';
 import { GUARD_SCHEMA } from '../database/postgres/sql/schema.ts';
-import { open } from '../engine/postgres/open.ts';
-import { engineSchema, grantsSql } from '../engine/postgres/schema.ts';
-import { SOURCES as ENGINE_SOURCES } from '../engine/postgres/sql/gen/sources.ts';
 import { withConnection } from '../guard/migration/database.ts';
 import { takeOver } from '../guard/migration/mark.ts';
 import { SOURCES as MIGRATION_SOURCES } from '../guard/migration/sql/gen/sources.ts';
 import { type Schema, stepsSql, toSteps, versionSql, withRetriesSql } from './steps.ts';
 import { compareVersion } from './upgrade.ts';
 
-const ENGINE = engineSchema('holdfast');
+const BACKEND = backendSchema('holdfast');
 const GUARD: Schema = { ...GUARD_SCHEMA };
 const MIGRATION: Schema = { name: 'holdfast_migration', steps: toSteps(MIGRATION_SOURCES) };
 const TOY: Schema = {
@@ -55,15 +55,15 @@ function printLaterSql(...args: string[]): string {
   return String(execFileSync(process.execPath, [...flags, main, 'sql', ...args], { env }));
 }
 
-/** Adds a step to the library's schemas until the test ends, so that `ENGINE` and `GUARD` need an upgrade. */
-function useLaterRelease(): { readonly engine: Schema; readonly guard: Schema } {
-  Object.assign(ENGINE_SOURCES, { '998-compatible.sql': COMPATIBLE.engine });
+/** Adds a step to the library's schemas until the test ends, so that `BACKEND` and `GUARD` need an upgrade. */
+function useLaterRelease(): { readonly backend: Schema; readonly guard: Schema } {
+  Object.assign(BACKEND_SOURCES, { '998-compatible.sql': COMPATIBLE.backend });
   Object.assign(GUARD_SCHEMA, withStep(GUARD, COMPATIBLE.guard));
   onTestFinished(() => {
-    Reflect.deleteProperty(ENGINE_SOURCES, '998-compatible.sql');
+    Reflect.deleteProperty(BACKEND_SOURCES, '998-compatible.sql');
     Object.assign(GUARD_SCHEMA, GUARD);
   });
-  return { engine: engineSchema('holdfast'), guard: GUARD_SCHEMA };
+  return { backend: backendSchema('holdfast'), guard: GUARD_SCHEMA };
 }
 
 test('files that share a number form one step', () => {
@@ -71,7 +71,7 @@ test('files that share a number form one step', () => {
   expect(toSteps(files)).toEqual(['a;\nb;', 'c;']);
 });
 
-test.each(['engine/postgres', 'database/postgres', 'guard/migration'])(
+test.each(['backend/postgres', 'database/postgres', 'guard/migration'])(
   'the steps of %s are numbered from 1, without a gap',
   (folder) => {
     const files = readdirSync(`packages/holdfast/src/${folder}/sql`).filter((name) =>
@@ -126,8 +126,10 @@ describe.skipIf(!hasPostgres)('upgrading a PostgreSQL schema', () => {
 
   async function useLock(url: string, pool: pg.Pool): Promise<number> {
     const locks = await startClient(url);
-    const db = await guardPostgres(pool, { locks });
-    const token = await locks.withLock('a', (grant) => db.enter(grant, () => grant.token));
+    const holdfast = await createHoldfast(pool, { locks });
+    const token = await locks.withLock('a', (grant) =>
+      holdfast.withFence(grant, () => grant.token),
+    );
     await locks.close();
     return token;
   }
@@ -142,11 +144,11 @@ describe.skipIf(!hasPostgres)('upgrading a PostgreSQL schema', () => {
 
   test.each(ROUTES)('processes that open together apply a missing step once: %s', async (route) => {
     const { url, pool, ageOf } = await createDatabase(route);
-    for (const schema of [ENGINE, GUARD]) await pool.query(stepsSql(schema));
-    const { engine, guard } = useLaterRelease();
-    expect([await ageOf(engine), await ageOf(guard)]).toEqual(['older', 'older']);
-    await Promise.all([1, 2, 3, 4].flatMap(() => [startClient(url), guardPostgres(pool)]));
-    expect([await ageOf(engine), await ageOf(guard)]).toEqual(['same', 'same']);
+    for (const schema of [BACKEND, GUARD]) await pool.query(stepsSql(schema));
+    const { backend, guard } = useLaterRelease();
+    expect([await ageOf(backend), await ageOf(guard)]).toEqual(['older', 'older']);
+    await Promise.all([1, 2, 3, 4].flatMap(() => [startClient(url), createHoldfast(pool)]));
+    expect([await ageOf(backend), await ageOf(guard)]).toEqual(['same', 'same']);
   });
 
   test('concurrent runs apply each step once, also from an old snapshot', async () => {
@@ -182,8 +184,8 @@ describe.skipIf(!hasPostgres)('upgrading a PostgreSQL schema', () => {
   });
 
   test.each([
-    ['engine', ENGINE, (url: string) => startClient(url)],
-    ['guard', GUARD, (_: string, pool: pg.Pool) => guardPostgres(pool)],
+    ['backend', BACKEND, (url: string) => startClient(url)],
+    ['guard', GUARD, (_: string, pool: pg.Pool) => createHoldfast(pool)],
   ] as const)(
     'the %s repeats a blocked upgrade, and at last says why',
     async (part, schema, start) => {
@@ -212,19 +214,19 @@ describe.skipIf(!hasPostgres)('upgrading a PostgreSQL schema', () => {
   test('a role that may not upgrade is told what to run, and the owner stays the owner', async () => {
     const { name, pool, urlOf, poolOf, value } = await createDatabase();
     await sql(`create role keeper; create role app login; alter database ${name} owner to keeper`);
-    for (const schema of [ENGINE, GUARD])
+    for (const schema of [BACKEND, GUARD])
       await pool.query(stepsSql(schema, { ownerSql: `'keeper'` }));
     await pool.query(`${grantsSql('holdfast', 'app')}
       alter default privileges for role keeper revoke execute on functions from public`);
     useLaterRelease();
     const advice = { code: 'permission-denied', message: expect.stringContaining('holdfast sql') };
     await expect(open(urlOf('app'))).rejects.toMatchObject(advice);
-    await expect(guardPostgres(poolOf('app'))).rejects.toMatchObject(advice);
+    await expect(createHoldfast(poolOf('app'))).rejects.toMatchObject(advice);
 
-    // A superuser's process upgrades the engine. The role keeps all that it needs, without being named.
+    // A superuser's process upgrades the backend. The role keeps all that it needs, without being named.
     await pool.query('revoke execute on all routines in schema holdfast from app, public');
     await startClient(urlOf('postgres'));
-    await openSession((await startClient(urlOf('app'))).engine);
+    await openSession((await startClient(urlOf('app'))).backend);
     const mayCall = `select has_function_privilege('app', 'holdfast.default_region()', 'execute')`;
     expect(await value(mayCall)).toBe(true);
     await pool.query(printLaterSql('--app', 'app'));
@@ -234,19 +236,19 @@ describe.skipIf(!hasPostgres)('upgrading a PostgreSQL schema', () => {
     expect(await value(owners)).toBe('keeper');
   });
 
-  test('`holdfast sql --schema` upgrades an engine in another schema', async () => {
+  test('`holdfast sql --schema` upgrades a backend in another schema', async () => {
     const { pool, ageOf } = await createDatabase();
-    await pool.query(stepsSql(engineSchema('locks')));
+    await pool.query(stepsSql(backendSchema('locks')));
     useLaterRelease();
-    expect(await ageOf(engineSchema('locks'))).toBe('older');
+    expect(await ageOf(backendSchema('locks'))).toBe('older');
     await pool.query(printLaterSql('--schema', 'locks'));
-    expect(await ageOf(engineSchema('locks'))).toBe('same');
+    expect(await ageOf(backendSchema('locks'))).toBe('same');
   });
 
   test('a newer schema is used as it is, with the rights that the newer version has set', async () => {
     const { url, pool, value, ageOf } = await createDatabase();
     await useLock(url, pool);
-    const schemas = [ENGINE, GUARD, MIGRATION];
+    const schemas = [BACKEND, GUARD, MIGRATION];
     for (const schema of schemas) {
       const step = `create function ${schema.name}.added() returns int language sql as 'select 1';`;
       await pool.query(stepsSql(withStep(schema, step)));
@@ -261,10 +263,10 @@ describe.skipIf(!hasPostgres)('upgrading a PostgreSQL schema', () => {
 
   test('an unknown breaking step is refused, also behind a compatible one', async () => {
     const { url, pool } = await createDatabase();
-    for (const schema of [ENGINE, GUARD, MIGRATION])
+    for (const schema of [BACKEND, GUARD, MIGRATION])
       await pool.query(stepsSql(withStep(withStep(schema, '-- Breaking:\nselect;'), 'select;')));
     await expect(open(url)).rejects.toMatchObject(TOO_NEW);
-    await expect(guardPostgres(pool)).rejects.toMatchObject(TOO_NEW);
+    await expect(createHoldfast(pool)).rejects.toMatchObject(TOO_NEW);
     await expect(migrate(url, 1)).rejects.toMatchObject(TOO_NEW);
     await expect(pool.query(printSql())).rejects.toThrow('upgrade the package');
   });
@@ -285,7 +287,7 @@ describe.skipIf(!hasPostgres)('upgrading a PostgreSQL schema', () => {
     expect([await value('select toy.g()'), await ageOf(next)]).toEqual([2, 'same']);
   });
 
-  test('a schema-only dump gives a working database with an engine of its own', async () => {
+  test('a schema-only dump gives a working database with a backend of its own', async () => {
     const [source, copy] = [await createDatabase(), await createDatabase()];
     await useLock(source.url, source.pool);
     await migrate(source.url, 1);
@@ -307,11 +309,11 @@ describe.skipIf(!hasPostgres)('upgrading a PostgreSQL schema', () => {
     expect(await copy.value(authority)).toBe(await source.value(authority));
   });
 
-  test('the engine gets no new name while a restore is under way', async () => {
+  test('the backend gets no new name while a restore is under way', async () => {
     const { url, pool, value, begin } = await createDatabase();
-    await using engine = await open(url);
+    await using backend = await open(url);
     const expectNoName = async (): Promise<void> => {
-      await expect(openSession(engine)).rejects.toMatchObject({ code: 'unavailable' });
+      await expect(openSession(backend)).rejects.toMatchObject({ code: 'unavailable' });
       expect(await value('select count(*)::int from holdfast.meta')).toBe(0);
     };
     const restore = await begin('insert into holdfast.stripe (id, last) values (1, 1)');
@@ -324,6 +326,6 @@ describe.skipIf(!hasPostgres)('upgrading a PostgreSQL schema', () => {
     );
     await expectNoName();
     await pool.query('alter table holdfast.meta add primary key (is_only)');
-    await openSession(engine);
+    await openSession(backend);
   });
 });

@@ -1,5 +1,5 @@
 /** What a process does when it opens a schema: it compares the version with its own steps, and repeats a blocked upgrade. */
-import { backOff } from '../base/backoff.ts';
+import { backoff } from '../base/backoff.ts';
 import { systemClock, systemRandom } from '../base/node/system.ts';
 import { HoldfastError } from '../model/errors.ts';
 import { BUSY_ADVICE, type Schema, tooNewMessage, UPGRADE_MS_MAX } from './steps.ts';
@@ -46,6 +46,6 @@ export async function retryWhileBusy<T>(
         throw new HoldfastError('deadline-exceeded', text, { cause: error.cause });
       }
     }
-    await backOff({ clock: systemClock, random: systemRandom }, failures, PAUSE_MS_MAX, signal);
+    await backoff({ clock: systemClock, random: systemRandom }, failures, PAUSE_MS_MAX, signal);
   }
 }

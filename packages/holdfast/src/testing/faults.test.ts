@@ -5,10 +5,10 @@ import {
   dropAnswer,
   dropRequest,
   failWith,
-  faultyEngine,
+  faultyBackend,
   ManualClock,
   onMethod,
-  openMemoryEngine,
+  openMemoryBackend,
   PausableClock,
   type Verdict,
 } from './index.ts';
@@ -17,18 +17,18 @@ import { arriveLate, delayAnswer, duplicate, pass, repeatLate } from './verdicts
 function setUp() {
   const clock = new ManualClock();
   const holder = new PausableClock(clock);
-  const arrived = faultyEngine(openMemoryEngine({ clock }));
-  const engine = faultyEngine(arrived, { clock, holder });
+  const arrived = faultyBackend(openMemoryBackend({ clock }));
+  const backend = faultyBackend(arrived, { clock, holder });
   const seen: string[] = [];
   const onError = ({ code, outcome }: Record<string, string>) => seen.push(`${code} ${outcome}`);
   const read = async (signal: AbortSignal): Promise<void> => {
-    for await (const _ of engine.followHolders('a', signal)) seen.push('item');
+    for await (const _ of backend.followHolders('a', signal)) seen.push('item');
     seen.push('end');
   };
   return {
-    engine,
+    backend,
     holder,
-    ask: () => void engine.status().then(() => seen.push('answer'), onError),
+    ask: () => void backend.status().then(() => seen.push('answer'), onError),
     follow: (signal = new AbortController().signal) => void read(signal).catch(onError),
     /** The number of requests that have arrived, and what the caller has seen. */
     async after(ms: number): Promise<string> {
@@ -50,8 +50,8 @@ it.each<[string, Verdict, string, string]>([
   ['arrives after its failure', arriveLate(10), '0, unavailable unknown', '1, unavailable unknown'],
   ['is refused', failWith('no-space'), '0, no-space rejected', '0, no-space rejected'],
 ])('a request %s', async (_, verdict, first, later) => {
-  const { engine, ask, after } = setUp();
-  engine.inject(onMethod('status', verdict));
+  const { backend, ask, after } = setUp();
+  backend.inject(onMethod('status', verdict));
   ask();
   expect([await after(0), await after(10)]).toEqual([first, later]);
 });
@@ -61,17 +61,17 @@ it.each<[string, Verdict, string, string]>([
   ['is repeated', duplicate(), '0, item, item', '0, item, item'],
   ['is lost with its stream', dropAnswer(10), '0', '0, unavailable unknown'],
 ])('an item %s', async (_, verdict, first, later) => {
-  const { engine, follow, after } = setUp();
-  const fault = engine.inject(onMethod('followHolders', verdict, 2));
+  const { backend, follow, after } = setUp();
+  const fault = backend.inject(onMethod('followHolders', verdict, 2));
   follow();
   expect([await after(0), await after(10), fault.hits]).toEqual([first, later, 1]);
 });
 
 it('a partition breaks streams and loses requests until it is uninstalled', async () => {
-  const { engine, ask, follow, after } = setUp();
+  const { backend, ask, follow, after } = setUp();
   follow();
   await after(0);
-  const partition = engine.partition();
+  const partition = backend.partition();
   ask();
   await after(0);
   partition.uninstall();

@@ -1,17 +1,18 @@
 /**
- * An engine with the faults of networks and machines: lost, repeated and late requests, answers and notices, partitions,
+ * A backend with the faults of networks and machines: lost, repeated and late requests, answers and notices, partitions,
  * sessions that expire early, and a paused holder.
  */
+
+import type { Backend, OpenedSession, SessionId, SessionRequest } from '../backend/contract.ts';
 import { abortable, linkAbort } from '../base/abort.ts';
-import type { Engine, OpenedSession, SessionId, SessionRequest } from '../engine/contract.ts';
 import type { HoldfastError } from '../model/errors.ts';
 import {
-  type EngineMethod,
-  EngineWrapper,
+  type BackendMethod,
+  BackendWrapper,
   type Message,
   type OpenStream,
   type Send,
-} from './engine-wrapper.ts';
+} from './backend-wrapper.ts';
 import {
   type FaultOptions,
   Injector,
@@ -21,31 +22,31 @@ import {
 } from './injector.ts';
 import type { Rule } from './verdicts.ts';
 
-export interface FaultyEngine extends Engine {
+export interface FaultyBackend extends Backend {
   /** Installs a rule after the existing ones. @beta */
   inject(rule: Rule): InstalledFault;
-  /** Separates the caller from the engine until the fault is uninstalled. Running streams break. */
+  /** Separates the caller from the backend until the fault is uninstalled. Running streams break. */
   partition(options?: PartitionOptions): InstalledFault;
   /** Breaks all running streams, like a lost connection. @internal */
   cutStreams(error?: HoldfastError): void;
-  /** Ends all sessions that were opened through this engine, as if they had expired. */
+  /** Ends all sessions that were opened through this backend, as if they had expired. */
   expireSessions(): Promise<void>;
   /** The number of calls so far, of one method or in total. @internal */
-  calls(method?: EngineMethod): number;
+  calls(method?: BackendMethod): number;
 }
 
-/** Wraps `engine` for one client. Closing the result closes `engine`. */
-export function faultyEngine(engine: Engine, options: FaultOptions = {}): FaultyEngine {
-  return new FaultyWrapper(engine, options);
+/** Wraps `backend` for one client. Closing the result closes `backend`. */
+export function faultyBackend(backend: Backend, options: FaultOptions = {}): FaultyBackend {
+  return new FaultyWrapper(backend, options);
 }
 
-export class FaultyWrapper extends EngineWrapper implements FaultyEngine {
+export class FaultyWrapper extends BackendWrapper implements FaultyBackend {
   readonly #injector: Injector<Message>;
   readonly #streams = new Set<AbortController>();
   readonly #sessions = new Set<SessionId>();
 
-  constructor(engine: Engine, options: FaultOptions = {}) {
-    super(engine);
+  constructor(backend: Backend, options: FaultOptions = {}) {
+    super(backend);
     this.#injector = new Injector<Message>(options);
   }
 
@@ -68,7 +69,7 @@ export class FaultyWrapper extends EngineWrapper implements FaultyEngine {
     await Promise.all(sessions.map((session) => this.inner.end(session)));
   }
 
-  calls(method?: EngineMethod): number {
+  calls(method?: BackendMethod): number {
     return this.#injector.calls(method);
   }
 

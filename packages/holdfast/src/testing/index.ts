@@ -1,8 +1,8 @@
-/** `holdfast/testing`: an engine in memory, faults to inject into it, and clocks that a test controls. See docs/guides/testing.md. */
+/** `holdfast/testing`: a backend in memory, faults to inject into it, and clocks that a test controls. See docs/guides/testing.md. */
 
+export { openTestBackend as openMemoryBackend } from '../backend/memory.ts';
 export { ManualClock } from '../base/clock.ts';
-export { openTestEngine as openMemoryEngine } from '../engine/memory.ts';
-export { type FaultyEngine, faultyEngine } from './faults.ts';
+export { type FaultyBackend, faultyBackend } from './faults.ts';
 export type { InstalledFault } from './injector.ts';
 export { PausableClock } from './pausable-clock.ts';
 export {

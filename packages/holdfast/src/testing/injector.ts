@@ -7,7 +7,7 @@ import { type Clock, sleep } from '../base/clock.ts';
 import { systemClock, systemRandom } from '../base/node/system.ts';
 import type { Random } from '../base/random.ts';
 import { abortError, HoldfastError, type Outcome } from '../model/errors.ts';
-import type { Send } from './engine-wrapper.ts';
+import type { Send } from './backend-wrapper.ts';
 import type { PausableClock } from './pausable-clock.ts';
 import {
   type CallNumbers,
@@ -23,7 +23,7 @@ export interface FaultOptions {
   readonly clock?: Clock | undefined;
   /** For the rules. Pass a seeded generator to repeat a run. @internal */
   readonly random?: Random | undefined;
-  /** The clock of the process that uses this engine. While it is paused, no message is delivered. */
+  /** The clock of the process that uses this backend. While it is paused, no message is delivered. */
   readonly holder?: PausableClock | undefined;
 }
 
@@ -113,7 +113,7 @@ export class Injector<M extends { readonly method: string }> {
   /** Ends all waits, and drops the messages that are on their way. */
   close(): void {
     this.#closing.abort(
-      new HoldfastError('closed', 'the engine has been closed', { outcome: 'unknown' }),
+      new HoldfastError('closed', 'the backend has been closed', { outcome: 'unknown' }),
     );
   }
 

@@ -1,7 +1,7 @@
-/** `holdfast/testing/suites`: tests for an engine or a guard of your own. See docs/guides/write-your-own.md. */
+/** `holdfast/testing/suites`: tests for a backend or a guard of your own. See docs/guides/write-your-own.md. */
 
-export type { EngineFixture } from './engine/fixture.ts';
-export { type EngineSubject, engineSuite } from './engine/suite.ts';
+export type { BackendFixture } from './backend/fixture.ts';
+export { type BackendSubject, backendSuite } from './backend/suite.ts';
 export type {
   GuardFeature,
   GuardFixture,

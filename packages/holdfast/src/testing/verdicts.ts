@@ -1,11 +1,11 @@
-/** Rules for `faultyEngine`, and the verdicts that they return for a call. */
+/** Rules for `faultyBackend`, and the verdicts that they return for a call. */
 import type { Random } from '../base/random.ts';
 import { type ErrorCode, HoldfastError, type Outcome } from '../model/errors.ts';
-import type { EngineMethod, Message } from './engine-wrapper.ts';
+import type { BackendMethod, Message } from './backend-wrapper.ts';
 
 /** @beta */
 export interface CallNumbers {
-  /** Counts all calls of the engine, from 1. */
+  /** Counts all calls of the backend, from 1. */
   readonly number: number;
   /** Counts the calls of this method, from 1. */
   readonly nth: number;
@@ -79,7 +79,7 @@ export function failWith(code: ErrorCode, outcome: Outcome = 'rejected'): Verdic
 }
 
 /** A rule for all calls of one method, or for the nth only. @beta */
-export function onMethod(method: EngineMethod, verdict: Verdict, nth?: number): Rule {
+export function onMethod(method: BackendMethod, verdict: Verdict, nth?: number): Rule {
   return (call) =>
     call.method === method && (nth === undefined || call.nth === nth) ? verdict : undefined;
 }

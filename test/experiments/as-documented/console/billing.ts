@@ -5,7 +5,7 @@ import { fileURLToPath } from 'node:url';
 import pg from 'pg';
 import { deferred } from '../../../../packages/holdfast/src/base/deferred.ts';
 import { listenAt } from '../../../../packages/holdfast/src/cli/address.ts';
-import { guardPostgres } from '../../../../packages/holdfast/src/database/postgres/index.ts';
+import { createHoldfast } from '../../../../packages/holdfast/src/database/postgres/index.ts';
 import type { Context } from '../../../../scripts/experiment.ts';
 import { SOURCE_FLAGS } from '../../../../scripts/source.mjs';
 
@@ -20,8 +20,8 @@ export const CUSTOMERS = Array.from(
 export async function startBilling({ cleanup }: Context, url: string) {
   const pool = new pg.Pool({ connectionString: url }).on('error', () => {});
   cleanup(() => pool.end());
-  const db = await guardPostgres(pool);
-  cleanup(() => db.close());
+  const holdfast = await createHoldfast(pool);
+  cleanup(() => holdfast.close());
   const payments: string[] = [];
   const withoutAddress = new Set(CUSTOMERS.slice(0, 5));
   const lastPayment = deferred<string>();
@@ -35,7 +35,7 @@ export async function startBilling({ cleanup }: Context, url: string) {
   cleanup(() => server.close().closeAllConnections());
   const args = [...SOURCE_FLAGS, WORKER, url, `http://${await listenAt(server)}`];
   return {
-    db,
+    holdfast,
     payments,
     lastPayment: lastPayment.promise,
     addAddresses: () => withoutAddress.clear(),

@@ -4,9 +4,9 @@ import { listenAt } from '../../../../packages/holdfast/src/cli/address.ts';
 import { consoleHandler, type Handler } from '../../../../packages/holdfast/src/http/index.ts';
 import { loopbackServer } from '../../../../packages/holdfast/src/http/loopback-server.ts';
 import {
-  type Client,
-  type ClientOptions,
   connect,
+  type LockClient,
+  type LockClientOptions,
 } from '../../../../packages/holdfast/src/index.ts';
 import { buildConsole } from '../../../../scripts/console.mjs';
 import type { Context } from '../../../../scripts/experiment.ts';
@@ -30,8 +30,8 @@ export async function openBrowser({ cleanup }: Context): Promise<Page> {
 export async function openClient(
   { cleanup }: Context,
   url: string,
-  options: ClientOptions = {},
-): Promise<Client> {
+  options: LockClientOptions = {},
+): Promise<LockClient> {
   const locks = await connect(url, { log: () => {}, ...options });
   cleanup(() => locks.close());
   return locks;
@@ -39,7 +39,7 @@ export async function openClient(
 
 export const MOUNT = { path: '/', authorize: () => true };
 
-/** Returns the address of a console for the engine at `url`. */
+/** Returns the address of a console for the backend at `url`. */
 export async function startConsole(context: Context, url: string): Promise<string> {
   return await listen(context, consoleHandler(await openClient(context, url), MOUNT));
 }

@@ -1,13 +1,13 @@
 /** A worker that bills customers, with one job for each. Its arguments are the URLs of the database and of the provider. */
 import pg from 'pg';
-import { guardPostgres } from '../../../../packages/holdfast/src/database/postgres/index.ts';
+import { createHoldfast } from '../../../../packages/holdfast/src/database/postgres/index.ts';
 
 const [connectionString, provider] = process.argv.slice(2);
 const pool = new pg.Pool({ connectionString });
 // The short TTL and time limit leave most of the allowed 10 s to the console. Retries would only delay the failures.
-const db = await guardPostgres(pool, { holder: 'worker-1', ttl: '3s', log: () => {} });
+const holdfast = await createHoldfast(pool, { holder: 'worker-1', ttl: '3s', log: () => {} });
 
-const invoices = db.defineJob(
+const invoices = holdfast.defineJob(
   'invoice',
   async ({ customer }: { customer: string }, job) => {
     if (!(await fetch(`${provider}/address/${customer}`)).ok)
@@ -15,13 +15,13 @@ const invoices = db.defineJob(
     return await job.effect(
       `charge/${job.id}`,
       async ({ signal }) => (await fetch(`${provider}/charge/${customer}`, { signal })).text(),
-      { timeLimit: '4s' },
+      { timeout: '4s' },
     );
   },
   { retries: 0, concurrency: 1 },
 );
 
-db.schedule('billing', '0 2 29 2 *', async (tx) => {
+holdfast.schedule('billing', '0 2 29 2 *', async (tx) => {
   const customers = (await (await fetch(`${provider}/customers`)).json()) as string[];
   await invoices.enqueueMany(
     customers.map((customer) => ({

@@ -6,10 +6,14 @@ import { setTimeout as pause } from 'node:timers/promises';
 import { Redis } from 'ioredis';
 import pg from 'pg';
 import { breakHold } from '../../../../packages/holdfast/src/client/break-hold.ts';
-import { guardPostgres } from '../../../../packages/holdfast/src/database/postgres/index.ts';
+import { createHoldfast } from '../../../../packages/holdfast/src/database/postgres/index.ts';
 import { guardFiles } from '../../../../packages/holdfast/src/guard/file/index.ts';
 import { guardRedis } from '../../../../packages/holdfast/src/guard/redis/index.ts';
-import { type Client, type Grant, HoldfastError } from '../../../../packages/holdfast/src/index.ts';
+import {
+  type Grant,
+  HoldfastError,
+  type LockClient,
+} from '../../../../packages/holdfast/src/index.ts';
 import type { Context } from '../../../../scripts/experiment.ts';
 import { openClient } from './browser.ts';
 
@@ -35,7 +39,7 @@ export async function startWorkload(context: Context, url: string) {
   const two = await openClient(context, url, { holder: 'api-2' });
   const write = await openGuard(context, url, one);
   let cycles = 0;
-  const repeat = async (locks: Client, name: string): Promise<void> => {
+  const repeat = async (locks: LockClient, name: string): Promise<void> => {
     for (; ; cycles++) await locks.withLock(name, () => pause(30));
   };
   // Each leads one election and waits for the other, which is no deadlock.
@@ -61,7 +65,7 @@ export async function startWorkload(context: Context, url: string) {
 }
 
 /** The first late write passes its grant as text, and the others pass the object. */
-async function writeLate(late: Client, newer: Client, write: Write): Promise<void> {
+async function writeLate(late: LockClient, newer: LockClient, write: Write): Promise<void> {
   for (const name of ['seat-1', 'seat-2', 'seat-3']) {
     const grant = await late.acquire(name);
     const presented = name === 'seat-1' ? String(grant) : grant;
@@ -80,26 +84,26 @@ async function writeLate(late: Client, newer: Client, write: Write): Promise<voi
 async function openGuard(
   { cleanup, scratch }: Context,
   url: string,
-  locks: Client,
+  locks: LockClient,
 ): Promise<Write> {
   if (url.startsWith('postgres')) {
     const pool = new pg.Pool({ connectionString: url }).on('error', () => {});
     cleanup(() => pool.end());
     await pool.query('create table seat (name text)');
-    const guard = await guardPostgres(pool, { locks });
+    const guard = await createHoldfast(pool, { locks });
     return (grant, lock) =>
-      guard.enter(grant, (tx) => tx.query('insert into seat values ($1)', [lock]), { lock });
+      guard.withFence(grant, (tx) => tx.query('insert into seat values ($1)', [lock]), { lock });
   }
   if (url.startsWith('redis')) {
     const client = new Redis(url);
     cleanup(() => client.disconnect());
     const guard = await guardRedis(client, { locks });
     return (grant, lock) =>
-      guard.enter(grant, (redis) => redis.run([['INCR', `{${lock}}:sold`]]), { lock });
+      guard.withFence(grant, (redis) => redis.run([['INCR', `{${lock}}:sold`]]), { lock });
   }
   const folder = await mkdtemp(join(scratch, 'seats-'));
   return async (grant, lock) => {
     await using guard = await guardFiles(join(folder, lock), { locks, lock });
-    await guard.enter(grant, (dir) => dir.write('owner', 'sold'), { lock });
+    await guard.withFence(grant, (dir) => dir.write('owner', 'sold'), { lock });
   };
 }

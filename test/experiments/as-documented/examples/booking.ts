@@ -14,7 +14,7 @@ export const story = defineStory({
   expected: {
     'guests on seat B4': 'Ben',
     'answer to Adelheid': 'failed',
-    'reports of one tick': 1,
+    'reports of one run': 1,
     'console without a login': 401,
   },
   controls: [withoutGuard('server.ts', 'postgres', { 'guests on seat B4': 'Adelheid, Ben' })],
@@ -64,7 +64,7 @@ export const story = defineStory({
     return {
       'guests on seat B4': guests.split(', ').sort().join(', '),
       'answer to Adelheid': String(answer),
-      'reports of one tick': reports,
+      'reports of one run': reports,
       'console without a login': (await fetch(`${third}/admin/locks`)).status,
     };
   },

@@ -10,7 +10,7 @@ export const story = defineStory({
   controls: [withoutGuard('bot.ts', 'sqlite', { 'answers to "hello"': 2 })],
   async drive(app) {
     Object.assign(app.env, await provideBetterSqlite(app.path('addons')));
-    const old = app.start('old', 'bot.ts', { pauseAt: { line: 'db.effect' } });
+    const old = app.start('old', 'bot.ts', { pauseAt: { line: 'holdfast.effect' } });
     await old.paused();
     const next = app.start('new', 'bot.ts');
     await next.printed(/thinks about "hello"/);

@@ -20,8 +20,8 @@ export const story = defineStory({
   async drive(app, { cleanup }) {
     const etcd = await startEtcd();
     cleanup(() => etcd.stop());
-    const engine = `etcd://127.0.0.1:${etcd.port}`;
-    const [first, second] = [await startServer(app, engine), await startServer(app, engine)];
+    const backend = `etcd://127.0.0.1:${etcd.port}`;
+    const [first, second] = [await startServer(app, backend), await startServer(app, backend)];
     app.env.HOLDFAST_URL = `etcd://127.0.0.1:${first.port},127.0.0.1:${second.port}`;
     await using locks = await connect(`etcd://127.0.0.1:${second.port}`);
     const earlier = await locks.acquire('files/report');

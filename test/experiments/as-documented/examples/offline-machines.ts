@@ -1,4 +1,4 @@
-/** Two machines change their settings and sell seats while the engine is gone. Then they merge. */
+/** Two machines change their settings and sell seats while the backend is gone. Then they merge. */
 import { rmSync } from 'node:fs';
 import { defineStory } from './support/story.ts';
 

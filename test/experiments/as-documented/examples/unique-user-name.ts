@@ -1,4 +1,4 @@
-/** People ask two servers for the same name, while one of the servers is cut off from the engine. */
+/** People ask two servers for the same name, while one of the servers is cut off from the backend. */
 import { startCuttableProxy } from '../../support/partition.ts';
 import { startServer } from './support/services.ts';
 import { defineStory } from './support/story.ts';
@@ -19,10 +19,10 @@ export const story = defineStory({
     const { port } = await startServer(app);
     const network = await startCuttableProxy(context, port);
     const owners = { ada: new Set<string>(), dora: new Set<string>() };
-    const open = async (city: string, enginePort: number) => {
+    const open = async (city: string, backendPort: number) => {
       const url = await app.assignPort('PORT');
       await app.serve(city, 'server.ts', {
-        env: { HOLDFAST_URL: `etcd://127.0.0.1:${enginePort}` },
+        env: { HOLDFAST_URL: `etcd://127.0.0.1:${backendPort}` },
       });
       return async (name: keyof typeof owners): Promise<void> => {
         const answer = await fetch(`${url}/accounts/${name}-of-${city}/name/${name}`, {

@@ -3,22 +3,22 @@ import { defineStory } from './support/story.ts';
 
 export const story = defineStory({
   name: 'validator',
-  about: 'a lying engine grants one lock to both machines of a validator: one block, or two',
+  about: 'a lying backend grants one lock to both machines of a validator: one block, or two',
   columns: ['with witnesses', 'without'],
   fault: [
     'propose.ts',
     'connect(HOLDFAST_URL',
-    // Each machine gets an engine of its own, and both engines claim to be the same one.
+    // Each machine gets a backend of its own, and both backends claim to be the same one.
     `connect(await import('holdfast/testing').then(async (testing) => {
-      const engine = testing.openMemoryEngine({ random: { bytes: (length) => new Uint8Array(length) } });
-      await engine.beginHistory({ after: (await engine.status()).history, above: 0, authority: 'one' });
-      return engine;
+      const backend = testing.openMemoryBackend({ random: { bytes: (length) => new Uint8Array(length) } });
+      await backend.beginHistory({ after: (await backend.status()).history, above: 0, authority: 'one' });
+      return backend;
     })`,
   ],
   expected: { 'signed heights': '1 2' },
   controls: [
     {
-      change: 'holder and guard trust the engine, without the option `witnesses`',
+      change: 'holder and guard trust the backend, without the option `witnesses`',
       edits: [
         ['propose.ts', '{ locks, witnesses }', '{ locks }'],
         ['signer.ts', '{ witnesses, origin }', '{}'],

@@ -1,6 +1,6 @@
 /** One worker is frozen before it creates a product, and one before it queues a job. A third runs both tasks. */
 import pg from 'pg';
-import { guardPostgres } from '../../../../packages/holdfast/src/database/postgres/index.ts';
+import { createHoldfast } from '../../../../packages/holdfast/src/database/postgres/index.ts';
 import { eventually } from '../../../support/waiting.ts';
 import { PATIENCE_MS } from './support/program.ts';
 import { POSTGRES_NEEDS, startDatabase } from './support/services.ts';
@@ -36,15 +36,16 @@ export const story = defineStory({
     app.env.VENDURE_DISABLE_TELEMETRY = 'true';
     await app.run('setup', 'setup.ts', { isQuiet: true });
     const pool = new pg.Pool({ connectionString: database.url });
-    const db = await guardPostgres(pool);
-    context.cleanup(() => db.close().then(() => pool.end()));
+    const holdfast = await createHoldfast(pool);
+    context.cleanup(() => holdfast.close().then(() => pool.end()));
     const frozen = [];
     for (const { worker, task, bytes } of FREEZES) {
       const program = app.start(worker, 'worker.ts', { pauseAt: { bytes } });
       await program.printed(/is ready/);
-      const isStored = async () => (await db.schedules.list()).some(({ name }) => name === task);
+      const isStored = async () =>
+        (await holdfast.schedules.list()).some(({ name }) => name === task);
       await eventually(isStored, `the schedule ${task}`, PATIENCE_MS);
-      const { id } = await db.schedules.trigger(task, { extra: true });
+      const { id } = await holdfast.schedules.trigger(task, { extra: true });
       await program.paused();
       frozen.push({ program, task, id });
     }
@@ -52,13 +53,13 @@ export const story = defineStory({
     for (const { task, id } of frozen) {
       const reach = (state: string) =>
         eventually(
-          async () => (await db.jobs.get(task, id))?.state === state,
+          async () => (await holdfast.jobs.get(task, id))?.state === state,
           `${task} to be ${state}`,
           PATIENCE_MS,
         );
       // The tasks have `atMostOnce`, so an operator has to confirm that an interrupted one runs again.
       await reach('failed');
-      await db.jobs.retry(task, id, { force: true });
+      await holdfast.jobs.retry(task, id, { force: true });
       await reach('completed');
     }
     for (const { program } of frozen) {

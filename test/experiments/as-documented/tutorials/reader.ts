@@ -42,7 +42,7 @@ export function replaceOnce(whole: string, from: string, to: string): string {
 
 /** Removes the numbers that differ from run to run. */
 function generalize(output: string): string {
-  return output.trim().replace(/(?<=token )\d+|[1-9]\d*(?= ticks)/g, 'N');
+  return output.trim().replace(/(?<=token )\d+|[1-9]\d*(?= runs)/g, 'N');
 }
 
 function applyDiff(diff: string, folder: string): void {
@@ -72,7 +72,7 @@ async function install(commands: string, { folder, usesRegistry }: Reader): Prom
 }
 
 async function runShell(commands: string, { folder, env }: Reader): Promise<string> {
-  // A plain `wait` ignores the exit codes of its jobs.
+  // A plain `waitTimeout` ignores the exit codes of its jobs.
   const script = commands
     .replace(/^export \w+_URL=.*/gm, '')
     .replaceAll(' & ', () => ' & started="$started $!"; ')

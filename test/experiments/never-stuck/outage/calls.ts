@@ -1,8 +1,8 @@
-/** One call of every kind, with limits, for clients whose engine may be unavailable. */
-import type { Client } from '../../../../packages/holdfast/src/client/client.ts';
+/** One call of every kind, with limits, for clients whose backend may be unavailable. */
+import type { LockClient } from '../../../../packages/holdfast/src/client/client.ts';
 import type { WaitOptions } from '../../../../packages/holdfast/src/client/limits.ts';
 
-export type Call = (client: Client, limits: WaitOptions) => Promise<unknown>;
+export type Call = (client: LockClient, limits: WaitOptions) => Promise<unknown>;
 
 const release = async (grant: Promise<{ release(): Promise<void> } | undefined>): Promise<void> =>
   (await grant)?.release();

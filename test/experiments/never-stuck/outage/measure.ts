@@ -1,9 +1,9 @@
 /**
- * Measures how long each call takes to end while the engine is unavailable, and checks that it
+ * Measures how long each call takes to end while the backend is unavailable, and checks that it
  * works again afterwards.
  */
 import { type Clock, sleep } from '../../../../packages/holdfast/src/base/clock.ts';
-import type { Client } from '../../../../packages/holdfast/src/client/client.ts';
+import type { LockClient } from '../../../../packages/holdfast/src/client/client.ts';
 import { HoldfastError } from '../../../../packages/holdfast/src/model/errors.ts';
 import { CALLS, type Call, TRIES } from './calls.ts';
 
@@ -13,7 +13,7 @@ const CLOSE_MS = 2_000;
 
 export interface Outage {
   readonly clock: Clock;
-  readonly connect: (holder: string, ttl?: string) => Client;
+  readonly connect: (holder: string, ttl?: string) => LockClient;
   /**
    * The permitted delay after the limit of a call. A real machine under load needs more than a
    * simulated one.
@@ -23,7 +23,10 @@ export interface Outage {
 }
 
 /** Checks that every call ends within its limit. Returns the greatest delay. */
-export async function measureLimits(outage: Outage, clients: readonly Client[]): Promise<number> {
+export async function measureLimits(
+  outage: Outage,
+  clients: readonly LockClient[],
+): Promise<number> {
   const { clock, toleranceMs, violate } = outage;
   let latest = 0;
   const one = async (name: string, work: Promise<unknown>, limitMs: number): Promise<void> => {
@@ -46,7 +49,7 @@ export async function measureLimits(outage: Outage, clients: readonly Client[]):
   };
   for (const client of clients) {
     each(CALLS, (name, call) => {
-      works.push(one(`${name}, wait`, call(client, { wait: WAIT_MS }), WAIT_MS));
+      works.push(one(`${name}, wait`, call(client, { waitTimeout: WAIT_MS }), WAIT_MS));
       const controller = new AbortController();
       clock.wakeAt(clock.now() + WAIT_MS, () => controller.abort());
       works.push(one(`${name}, signal`, call(client, { signal: controller.signal }), WAIT_MS));
@@ -61,7 +64,10 @@ export async function measureLimits(outage: Outage, clients: readonly Client[]):
  * Closes one client with an open session and one that is opening a session. Both must close within
  * 2 s.
  */
-export async function measureClose(outage: Outage, clients: readonly Client[]): Promise<number> {
+export async function measureClose(
+  outage: Outage,
+  clients: readonly LockClient[],
+): Promise<number> {
   const { clock, violate } = outage;
   const pending = clients.map((client) => client.acquire('a').catch(() => {}));
   await sleep(clock, 100);
@@ -74,10 +80,10 @@ export async function measureClose(outage: Outage, clients: readonly Client[]): 
 }
 
 /** Checks that every call works again on the clients that were open during the outage. */
-export async function checkRecovery(outage: Outage, clients: readonly Client[]): Promise<void> {
+export async function checkRecovery(outage: Outage, clients: readonly LockClient[]): Promise<void> {
   for (const client of clients) {
     for (const [name, call] of Object.entries({ ...CALLS, ...TRIES })) {
-      await call(client, { wait: 20_000 }).catch((error: unknown) =>
+      await call(client, { waitTimeout: 20_000 }).catch((error: unknown) =>
         outage.violate(`${name} after the outage: ${error}`),
       );
     }

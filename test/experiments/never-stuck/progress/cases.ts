@@ -5,8 +5,8 @@ import { once } from 'node:events';
 import { setTimeout as pause } from 'node:timers/promises';
 import { Redis } from 'ioredis';
 import pg from 'pg';
-import type { Client } from '../../../../packages/holdfast/src/client/client.ts';
-import { grantsSql } from '../../../../packages/holdfast/src/engine/postgres/schema.ts';
+import { grantsSql } from '../../../../packages/holdfast/src/backend/postgres/schema.ts';
+import type { LockClient } from '../../../../packages/holdfast/src/client/client.ts';
 import { HoldfastError } from '../../../../packages/holdfast/src/model/errors.ts';
 import { eventually, within } from '../../../support/waiting.ts';
 import { poolWithoutListen } from '../../../support/without-listen.ts';
@@ -16,13 +16,13 @@ import { BOUND_MS, DEFAULT_TTL_MS, measure, type Scene, TTL_MS } from './scene.t
 export interface Case {
   readonly name: string;
   /** Default: all. */
-  readonly engines?: readonly string[];
+  readonly backends?: readonly string[];
   run(scene: Scene): Promise<number | string>;
 }
 
 const REDIS = ['redis', 'valkey'];
 const TWO_CONNECTIONS = ['postgres', ...REDIS];
-/** Longer than any engine trusts a silent connection. */
+/** Longer than any backend trusts a silent connection. */
 const FROZEN_MS = 14_000;
 const STEPS = ['after open', 'after claim', 'after renew', 'before release', 'after release'];
 const WAITERS = 100_000;
@@ -30,18 +30,18 @@ const WAITERS = 100_000;
 /** The cases of a group run at the same time. */
 export const GROUPS: readonly (readonly Case[])[] = [
   [
-    { name: 'no second connection', engines: TWO_CONNECTIONS, run: denySecondConnection },
-    { name: 'one connection from the start', engines: ['postgres'], run: limitRole },
-    { name: 'no right to notifications', engines: ['postgres'], run: refuseListen },
-    { name: 'no right to notifications', engines: REDIS, run: refuseChannels },
+    { name: 'no second connection', backends: TWO_CONNECTIONS, run: denySecondConnection },
+    { name: 'one connection from the start', backends: ['postgres'], run: limitRole },
+    { name: 'no right to notifications', backends: ['postgres'], run: refuseListen },
+    { name: 'no right to notifications', backends: REDIS, run: refuseChannels },
     {
       name: 'first connection silently dropped',
-      engines: [...TWO_CONNECTIONS, 'etcd', 'server'],
+      backends: [...TWO_CONNECTIONS, 'etcd', 'server'],
       run: (scene) => dropConnection(scene, 0),
     },
     {
       name: 'second connection silently dropped',
-      engines: TWO_CONNECTIONS,
+      backends: TWO_CONNECTIONS,
       run: (scene) => dropConnection(scene, 1),
     },
     { name: 'frozen and thawed', run: freeze },
@@ -53,7 +53,7 @@ export const GROUPS: readonly (readonly Case[])[] = [
 ];
 
 /** `waiter` queues behind a healthy holder, and a healthy client behind it. Both must work after the release. */
-async function handOver(scene: Scene, waiter: Client, fault?: () => unknown): Promise<number> {
+async function handOver(scene: Scene, waiter: LockClient, fault?: () => unknown): Promise<number> {
   const release = await scene.hold();
   const first = await scene.enqueue(waiter);
   const second = await scene.enqueue(await scene.connect());
@@ -65,14 +65,14 @@ async function handOver(scene: Scene, waiter: Client, fault?: () => unknown): Pr
 
 export async function isStuckWithoutNotices(scene: Scene): Promise<boolean> {
   const waiter = await scene.connect();
-  waiter.engine.notices = async function* (_, signal) {
+  waiter.backend.notices = async function* (_, signal) {
     await once(signal, 'abort');
     yield [];
   };
   const release = await scene.hold();
   await scene.enqueue(waiter);
   await release();
-  const next = (await scene.connect()).acquire(scene.name, { wait: BOUND_MS });
+  const next = (await scene.connect()).acquire(scene.name, { waitTimeout: BOUND_MS });
   return HoldfastError.is(await next.catch((error) => error), 'not-acquired');
 }
 
@@ -91,7 +91,7 @@ async function denySecondConnection(scene: Scene): Promise<number> {
 
 /** The waiter gets a pool of one connection, for a role that may have only one. */
 async function limitRole(scene: Scene): Promise<number> {
-  const url = new URL(scene.engine.url);
+  const url = new URL(scene.backend.url);
   const admin = new pg.Pool({ connectionString: url.href });
   scene.context.cleanup(() => admin.end());
   // The first client creates the schema.
@@ -111,7 +111,7 @@ async function limitRole(scene: Scene): Promise<number> {
 }
 
 async function refuseListen(scene: Scene): Promise<number> {
-  const { pool, hits } = poolWithoutListen(scene.engine.url, 'refused');
+  const { pool, hits } = poolWithoutListen(scene.backend.url, 'refused');
   const ms = await handOver(scene, await scene.connect(pool));
   assert(hits() > 0, 'the client did not try to listen');
   return ms;
@@ -119,11 +119,11 @@ async function refuseListen(scene: Scene): Promise<number> {
 
 /** The right is missing at `connect` for one client, and is taken from another one later. */
 async function refuseChannels(scene: Scene): Promise<string> {
-  const admin = new Redis(scene.engine.url);
+  const admin = new Redis(scene.backend.url);
   scene.context.cleanup(() => admin.disconnect());
   const setChannels = (rule: string) =>
     admin.call('ACL', 'SETUSER', 'app', 'on', '>pw', '~*', '+@all', rule);
-  const url = scene.engine.url.replace('//', '//app:pw@');
+  const url = scene.backend.url.replace('//', '//app:pw@');
   await setChannels('resetchannels');
   await assert.rejects(scene.connect(url), {
     code: 'permission-denied',
@@ -151,7 +151,7 @@ async function dropConnection(scene: Scene, at: number): Promise<number> {
 async function freeze(scene: Scene): Promise<number> {
   const waiter = await scene.connect();
   const { proxy, url } =
-    scene.kind === 'directory' ? { ...scene.engine, proxy: undefined } : await scene.startProxy();
+    scene.kind === 'directory' ? { ...scene.backend, proxy: undefined } : await scene.startProxy();
   const child = await scene.startWorker('frozen', url, `${TTL_MS}`);
   const { work } = await scene.enqueue(waiter);
   child.kill('SIGSTOP');
@@ -174,7 +174,7 @@ async function killProcess(child: ChildProcess): Promise<void> {
 
 async function kill(scene: Scene, step: string): Promise<number> {
   const waiter = await scene.connect();
-  const child = await scene.startWorker('killed', scene.engine.url, `${TTL_MS}`, step);
+  const child = await scene.startWorker('killed', scene.backend.url, `${TTL_MS}`, step);
   const { work } = await scene.enqueue(waiter);
   await killProcess(child);
   return await measure(work);
@@ -182,7 +182,7 @@ async function kill(scene: Scene, step: string): Promise<number> {
 
 async function killWaiter(scene: Scene): Promise<number> {
   const release = await scene.hold();
-  const child = await scene.startWorker('killed', scene.engine.url, `${TTL_MS}`, 'after claim');
+  const child = await scene.startWorker('killed', scene.backend.url, `${TTL_MS}`, 'after claim');
   const { work } = await scene.enqueue(await scene.connect());
   await killProcess(child);
   await release();
@@ -191,7 +191,7 @@ async function killWaiter(scene: Scene): Promise<number> {
 
 /** A directory has no server. The process that has opened it first serves the others, so that one is killed. */
 async function restart(scene: Scene): Promise<number> {
-  const { url, faults } = scene.engine;
+  const { url, faults } = scene.backend;
   const owner =
     scene.kind === 'directory' &&
     (await scene.startWorker('killed', url, `${TTL_MS}`, 'after release'));
@@ -199,14 +199,14 @@ async function restart(scene: Scene): Promise<number> {
   await client.withLock(scene.name, () => {});
   await eventually(() => client.stats().sessions === 0, 'the end of the idle session');
   if (owner) await killProcess(owner);
-  else await (faults['engine restart'] ?? faults['restart without persistence'])!();
+  else await (faults['backend restart'] ?? faults['restart without persistence'])!();
   return await measure(client.withLock(scene.name, () => {}));
 }
 
 async function crowd(scene: Scene): Promise<string> {
   const holder = await scene.connect();
   const grant = await holder.acquire(scene.name, { ttl: DEFAULT_TTL_MS });
-  const { url } = scene.engine;
+  const { url } = scene.backend;
   const child = await scene.startWorker('crowd', url, `${DEFAULT_TTL_MS}`, `${WAITERS}`);
   assert(grant.held, 'the holder has lost its lock');
   const answer = nextMessage(child);

@@ -40,7 +40,7 @@ const SLOW_STATEMENTS = {
 
 const notes = await (await STORES[store]()).open(url);
 const log = (): void => {};
-const db = isGuarded ? await notes.guard({ locks, log }) : undefined;
+const holdfast = isGuarded ? await notes.guard({ locks, log }) : undefined;
 const lockClient = isGuarded ? undefined : await connect(locks ?? url, { log });
 process.send!('ready');
 await once(process, 'message');
@@ -56,7 +56,8 @@ async function work(tx: unknown): Promise<void> {
 }
 
 const call =
-  db?.withLock(name, work, options) ?? lockClient!.withLock(name, () => notes.transaction(work));
+  holdfast?.withLock(name, work, options) ??
+  lockClient!.withLock(name, () => notes.transaction(work));
 process.send!(
   await call.then(
     () => 'committed',

@@ -1,14 +1,14 @@
 /** The clients, proxies and processes of one case. They end with it. */
 import type { ChildProcess } from 'node:child_process';
 import { randomUUID } from 'node:crypto';
+import type { BackendTarget } from '../../../../packages/holdfast/src/backend/open.ts';
 import { deferred } from '../../../../packages/holdfast/src/base/deferred.ts';
-import { type Client, connect } from '../../../../packages/holdfast/src/client/client.ts';
-import type { EngineTarget } from '../../../../packages/holdfast/src/engine/open.ts';
+import { connect, type LockClient } from '../../../../packages/holdfast/src/client/client.ts';
 import type { Context } from '../../../../scripts/experiment.ts';
 import { startProxy, type TcpProxy } from '../../../support/servers/proxy.ts';
 import { eventually, within } from '../../../support/waiting.ts';
+import type { RunningBackend } from '../../support/backends.ts';
 import { startChild } from '../../support/child.ts';
-import type { RunningEngine } from '../../support/engines.ts';
 
 export const DEFAULT_TTL_MS = 10_000;
 export const TTL_MS = 4_000;
@@ -20,19 +20,19 @@ const ADDRESSES = /127\.0\.0\.1:(\d+)[\d.:,]*/;
 export class Scene implements AsyncDisposable {
   /** Of the lock. */
   readonly name: string = randomUUID();
-  readonly engine: RunningEngine;
+  readonly backend: RunningBackend;
   readonly kind: string;
   readonly context: Context;
   readonly #steps: (() => unknown)[] = [];
 
-  constructor(context: Context, engine: RunningEngine, kind: string) {
+  constructor(context: Context, backend: RunningBackend, kind: string) {
     this.context = { ...context, cleanup: (step) => this.#steps.push(step) };
-    this.engine = engine;
+    this.backend = backend;
     this.kind = kind;
     context.cleanup(() => this[Symbol.asyncDispose]());
   }
 
-  async connect(target: EngineTarget = this.engine.url): Promise<Client> {
+  async connect(target: BackendTarget = this.backend.url): Promise<LockClient> {
     const client = await connect(target, {
       ttl: TTL_MS,
       log: () => {},
@@ -44,13 +44,17 @@ export class Scene implements AsyncDisposable {
 
   /** A proxy that only this case uses, and the URL that leads through it. */
   async startProxy(): Promise<{ readonly proxy: TcpProxy; readonly url: string }> {
-    const proxy = await startProxy(Number(ADDRESSES.exec(this.engine.url)![1]));
+    const proxy = await startProxy(Number(ADDRESSES.exec(this.backend.url)![1]));
     this.context.cleanup(() => proxy.close());
-    return { proxy, url: this.engine.url.replace(ADDRESSES, `127.0.0.1:${proxy.port}`) };
+    return { proxy, url: this.backend.url.replace(ADDRESSES, `127.0.0.1:${proxy.port}`) };
   }
 
   /** Resolves when the worker has reached the point that its role names. */
-  async startWorker(role: string, url = this.engine.url, ...rest: string[]): Promise<ChildProcess> {
+  async startWorker(
+    role: string,
+    url = this.backend.url,
+    ...rest: string[]
+  ): Promise<ChildProcess> {
     const program = new URL('./worker.ts', import.meta.url);
     const args = [role, url, this.name, JSON.stringify(releaseOption(this.context)), ...rest];
     const [child] = await within(startChild(this.context, program, args), role, START_MS_MAX);
@@ -72,7 +76,7 @@ export class Scene implements AsyncDisposable {
   }
 
   /** Resolves when the client is in the queue. `work` resolves when it has had the lock. */
-  async enqueue(client: Client): Promise<{ readonly work: Promise<void> }> {
+  async enqueue(client: LockClient): Promise<{ readonly work: Promise<void> }> {
     let hasJoined = false;
     const join = (): void => {
       hasJoined = true;

@@ -57,8 +57,8 @@ export async function prepareCase(
 ): Promise<() => Promise<number>> {
   const { context, database, locks } = setup;
   const notes = await openNotes(setup);
-  const db = await notes.guard({ locks, log, ...releaseOption(context) });
-  context.cleanup(() => db.close());
+  const holdfast = await notes.guard({ locks, log, ...releaseOption(context) });
+  context.cleanup(() => holdfast.close());
   // A transaction lock has no lease that could expire, so the server cannot tell a frozen holder from a slow statement.
   const awaitsStatement = lock === 'transaction lock' && fault === 'frozen' && isInStatement;
   const seconds = awaitsStatement ? SHORT_STATEMENT_SECONDS : LONG_STATEMENT_SECONDS;
@@ -72,7 +72,7 @@ export async function prepareCase(
     await begin(child);
     if (isInStatement) await eventually(() => database.isRunning(name), 'the slow statement');
     child.kill(fault === 'killed' ? 'SIGKILL' : 'SIGSTOP');
-    const succeeding = db.withLock(name, (tx) => notes.write(tx, name, 'successor'), options);
+    const succeeding = holdfast.withLock(name, (tx) => notes.write(tx, name, 'successor'), options);
     succeeding.catch(() => {});
     if (awaitsStatement)
       await eventually(async () => !(await database.isRunning(name)), 'the end of the statement');
@@ -94,7 +94,7 @@ export async function prepareControl(setup: Setup): Promise<() => Promise<boolea
   return async () => {
     await begin(child);
     child.kill('SIGSTOP');
-    await locks.acquire(name, { wait: 2 * BOUND_MS });
+    await locks.acquire(name, { waitTimeout: 2 * BOUND_MS });
     const writing = notes.transaction(async (tx) => await notes.write(tx, name, 'successor'));
     const isStuck = await Promise.race([writing.then(() => false), pause(BOUND_MS / 2, true)]);
     await wake(child);

@@ -1,11 +1,11 @@
 /** A process that is frozen, killed or crowded. Its first message says that it is ready for that. */
 import { once } from 'node:events';
 import { setTimeout as pause } from 'node:timers/promises';
-import { type Client, connect } from '../../../../packages/holdfast/src/client/client.ts';
-import type { Batch } from '../../../../packages/holdfast/src/engine/contract.ts';
+import type { Batch } from '../../../../packages/holdfast/src/backend/contract.ts';
+import { connect, type LockClient } from '../../../../packages/holdfast/src/client/client.ts';
 
 const [role = '', url, name = '', options = '', ...rest] = process.argv.slice(2);
-const open = (ttl: string): Promise<Client> =>
+const open = (ttl: string): Promise<LockClient> =>
   connect(url, { ttl: Number(ttl), log: () => {}, ...JSON.parse(options) });
 const send = (message: string): unknown => process.send!(message);
 process.on('disconnect', () => process.exit());
@@ -30,7 +30,7 @@ const ROLES: Readonly<Record<string, (...args: string[]) => Promise<unknown>>> =
       if (point === step) await new Promise(() => send(point));
     };
     for (const method of ['open', 'apply', 'renew'] as const) {
-      const call = client.engine[method].bind(client.engine) as (...args: unknown[]) => unknown;
+      const call = client.backend[method].bind(client.backend) as (...args: unknown[]) => unknown;
       const stopping = async (...args: unknown[]): Promise<unknown> => {
         const what = method === 'apply' ? (args[0] as Batch).operations[0]!.type : method;
         await reach(`before ${what}`);
@@ -38,7 +38,7 @@ const ROLES: Readonly<Record<string, (...args: string[]) => Promise<unknown>>> =
         await reach(`after ${what}`);
         return answer;
       };
-      Object.assign(client.engine, { [method]: stopping });
+      Object.assign(client.backend, { [method]: stopping });
     }
     await client.withLock(name, () => pause(step.endsWith('renew') ? Number(ttl) : 0));
   },

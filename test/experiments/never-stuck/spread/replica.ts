@@ -5,8 +5,8 @@ import { guardRedis } from '../../../../packages/holdfast/src/guard/redis/index.
 import { connect, HoldfastError } from '../../../../packages/holdfast/src/index.ts';
 import { NAMES, WRITE_EVERY_MS, type Write } from './writes.ts';
 
-const [engineUrl, resourceUrl] = process.argv.slice(2);
-const locks = await connect(engineUrl, { log: () => {} });
+const [backendUrl, resourceUrl] = process.argv.slice(2);
+const locks = await connect(backendUrl, { log: () => {} });
 const redis = new Redis(resourceUrl!);
 const guard = await guardRedis(redis);
 
@@ -22,7 +22,7 @@ locks.spread(
       const line = JSON.stringify(write);
       await redis.rpush('unguarded', line);
       try {
-        await guard.enter(text, (data) => data.run([['RPUSH', 'guarded', line]]), {
+        await guard.withFence(text, (data) => data.run([['RPUSH', 'guarded', line]]), {
           lock: `pollers/${name}`,
         });
       } catch (error) {

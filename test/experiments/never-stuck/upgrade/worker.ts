@@ -1,11 +1,11 @@
 /** A process of `upgrade`. It uses locks, the guard and a schedule without a pause, and reports the result of each call. */
 import { setTimeout as pause } from 'node:timers/promises';
 import pg from 'pg';
-import { guardPostgres } from '../../../../packages/holdfast/src/database/postgres/index.ts';
+import { createHoldfast } from '../../../../packages/holdfast/src/database/postgres/index.ts';
 import { connect } from '../../../../packages/holdfast/src/index.ts';
 
 export interface Outcome {
-  readonly task: 'open' | 'lease' | 'withLock' | 'held' | 'tick' | 'log';
+  readonly task: 'open' | 'lease' | 'withLock' | 'held' | 'run' | 'log';
   readonly ms?: number;
   readonly error?: string;
 }
@@ -47,22 +47,22 @@ const log = (level: string, message: string, fields: Record<string, unknown>): v
   if (level === 'warn' || level === 'error') report({ task: 'log', error: message });
 };
 const locks = await attempt('open', () => connect(url, { log }));
-const db = await attempt('open', () => guardPostgres(pool, { locks }));
-if (locks && db) {
+const holdfast = await attempt('open', () => createHoldfast(pool, { locks }));
+if (locks && holdfast) {
   const own = `own/${process.pid}`;
   const kept = await locks.acquire(own);
-  db.schedule('ticks', { every: '1s' }, async (tx, tick) => {
-    await tx.query('insert into tick values ($1)', [tick.scheduledAt]);
-    report({ task: 'tick' });
+  holdfast.schedule('runs', { every: '1s' }, async (tx, run) => {
+    await tx.query('insert into run values ($1)', [run.scheduledAt]);
+    report({ task: 'run' });
   });
   await Promise.all([
-    repeat('held', () => db.enter(kept, (tx) => add(tx, own))),
-    repeat('withLock', () => db.withLock('short', (tx) => add(tx, 'short'))),
+    repeat('held', () => holdfast.withFence(kept, (tx) => add(tx, own))),
+    repeat('withLock', () => holdfast.withLock('short', (tx) => add(tx, 'short'))),
     repeat('lease', () =>
       locks.withLock('lease', async (grant) => {
         // Outside the guard, which would hide a token that has fallen.
         await pool.query('insert into seen (token) values ($1)', [grant.token]);
-        await db.enter(grant, (tx) => add(tx, 'lease'));
+        await holdfast.withFence(grant, (tx) => add(tx, 'lease'));
       }),
     ),
   ]);

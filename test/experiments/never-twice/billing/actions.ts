@@ -38,7 +38,7 @@ export function repairFailed(verb: 'retry' | 'cancel', { name, parent }: JobFilt
       parentName: parent?.name ?? '',
       parentId: parent?.id ?? '',
     },
-    words: ['jobs', verb, '--failed', name ?? `--tick=${parent!.name}/${parent!.id}`],
+    words: ['jobs', verb, '--failed', name ?? `--run=${parent!.name}/${parent!.id}`],
   };
 }
 

@@ -46,7 +46,7 @@ export class Operator {
   /** How often each action and each way has succeeded. */
   readonly counts: Record<string, number> = {};
   readonly #shop: Shop;
-  readonly #db: Guard;
+  readonly #holdfast: Guard;
   readonly #random: Random;
   /** The reports in tabs that the operator has left open. */
   readonly #oldReports: EffectReport[] = [];
@@ -62,7 +62,7 @@ export class Operator {
     'retry all failed': () => this.#repairFailed('retry'),
     'cancel all failed': () => this.#repairFailed('cancel'),
     'run now': () => this.#do(runNow(false)),
-    'extra tick': () => this.#do(runNow(true)),
+    'extra run': () => this.#do(runNow(true)),
     pause: () => this.#do(changeSchedule('pause')),
     resume: () => this.#do(changeSchedule('resume')),
     'remove a schedule': () =>
@@ -72,7 +72,7 @@ export class Operator {
 
   constructor(shop: Shop, random: Random) {
     this.#shop = shop;
-    this.#db = shop.scene.place.db;
+    this.#holdfast = shop.scene.place.holdfast;
     this.#random = random;
   }
 
@@ -98,7 +98,7 @@ export class Operator {
       if (effect.actions.includes('call-again')) await this.#findCaller(effect)?.kill();
       await this.#decide(effect, (truthful) => truthful.find((one) => one !== 'abandon'));
     }
-    const { items } = await this.#db.jobs.list({ name: scene.name, limit: 1_000 });
+    const { items } = await this.#holdfast.jobs.list({ name: scene.name, limit: 1_000 });
     const left = items.filter(
       ({ id, state }) => state !== (declined.includes(id) ? 'failed' : 'completed'),
     );
@@ -149,26 +149,26 @@ export class Operator {
 
   async #decideInOldTab(): Promise<boolean> {
     const old = this.#oldReports.pop();
-    const present = old && (await this.#db.effects.get(old.id));
+    const present = old && (await this.#holdfast.effects.get(old.id));
     if (!old || !present?.actions.length || present.version === old.version) return false;
     const action = resolveEffect(old, this.#random.pick(present.actions), 'outdated');
     assert(!(await this.#do(action)), `a stale decision on ${old.id} was accepted`);
     return true;
   }
 
-  /** The job is an invoice, a tick or the newsletter. */
+  /** The job is an invoice, a run or the newsletter. */
   async #withJob(
     toAction: (job: JobReport) => Action,
     state = this.#random.pick(STATES),
   ): Promise<boolean> {
-    const { items } = await this.#db.jobs.list({ state });
+    const { items } = await this.#holdfast.jobs.list({ state });
     return items.length > 0 && (await this.#do(toAction(this.#random.pick(items))));
   }
 
   #repairFailed(verb: 'retry' | 'cancel'): Promise<boolean> {
-    const isByTick = this.#random.chance(0.5);
+    const isByRun = this.#random.chance(0.5);
     return this.#withJob(
-      ({ name, parent }) => repairFailed(verb, isByTick && parent ? { parent } : { name }),
+      ({ name, parent }) => repairFailed(verb, isByRun && parent ? { parent } : { name }),
       'failed',
     );
   }
@@ -199,7 +199,7 @@ export class Operator {
     }
     const isRefusal = (error: unknown) =>
       HoldfastError.is(error) && ['conflict', 'not-found'].includes(error.code);
-    return await call(this.#db).then(
+    return await call(this.#holdfast).then(
       () => true,
       (error) => (isRefusal(error) ? false : Promise.reject(error)),
     );

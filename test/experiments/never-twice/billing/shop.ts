@@ -44,7 +44,7 @@ export class Shop {
     this.tools = new Tools(scene.place);
   }
 
-  /** Resolves when the first tick has begun the billing. */
+  /** Resolves when the first run has begun the billing. */
   async open(random: Random): Promise<void> {
     for (const id of this.customers) {
       const ms = random.integer(200, 1_800);
@@ -52,7 +52,7 @@ export class Shop {
     }
     for (const id of this.declined) this.account(id).isDeclined = true;
     await Promise.all([this.fleet.open(), this.tools.open()]);
-    await until(() => this.listCharged().length > 0, 'the first tick');
+    await until(() => this.listCharged().length > 0, 'the first run');
   }
 
   account(id: string): ReturnType<Scene['place']['provider']['account']> {
@@ -76,7 +76,7 @@ export class Shop {
 
   /** The responses for a few customers come only after the operator has abandoned their effects. */
   async respondSlowly(): Promise<void> {
-    const { db } = this.scene.place;
+    const { holdfast } = this.scene.place;
     for (const id of this.#slow) {
       const account = this.account(id);
       account.isDeclined = false;
@@ -87,7 +87,7 @@ export class Shop {
         account.losses = [];
         delete account.delay;
       };
-      await db.jobs.retry(this.scene.name, id);
+      await holdfast.jobs.retry(this.scene.name, id);
     }
   }
 
@@ -117,7 +117,7 @@ export class Shop {
       ...this.responded,
       ...replicas.flatMap(({ commits }) => [...commits.keys()]),
     ]);
-    const { items } = await place.db.effects.list({ limit: 1_000 });
+    const { items } = await place.holdfast.effects.list({ limit: 1_000 });
     for (const { id, state } of items) {
       if (state === 'responded' || state === 'late-response') this.responded.add(id);
       else if (state === 'abandoned') this.#pending.delete(id);
@@ -129,7 +129,9 @@ export class Shop {
   async waitUntilIdle(): Promise<void> {
     const { name, place } = this.scene;
     const isIdle = async () => {
-      const { counts } = (await place.db.jobs.overview()).names.find((one) => one.name === name)!;
+      const { counts } = (await place.holdfast.jobs.overview()).names.find(
+        (one) => one.name === name,
+      )!;
       const isCalling = (await this.listEffects()).some(({ state }) => state === 'calling');
       return !counts.running && !counts.waiting && !isCalling;
     };

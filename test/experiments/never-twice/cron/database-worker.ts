@@ -1,6 +1,6 @@
 /**
- * A process with `db.schedule` and no engine. Each tick writes two bills: one in its transaction, and one into a file (the
- * control). A tick that finds a file with the name of a signal removes it, and sends that signal to its process.
+ * A process with `holdfast.schedule` and no backend. Each run writes two bills: one in its transaction, and one into a file (the
+ * control). A run that finds a file with the name of a signal removes it, and sends that signal to its process.
  */
 import { randomUUID } from 'node:crypto';
 import { appendFileSync, existsSync, rmSync } from 'node:fs';
@@ -9,8 +9,8 @@ import { STORES, type StoreName } from '../../../support/stores/index.ts';
 const [store, address = '', file = ''] = process.argv.slice(2);
 
 const notes = await (await STORES[store as StoreName]()).open(address);
-const db = await notes.guard({ ttl: '3s', log: () => {} });
-db.schedule(
+const holdfast = await notes.guard({ ttl: '3s', log: () => {} });
+holdfast.schedule(
   'billing',
   '* * * * * *',
   (tx, { id }) => {

@@ -1,9 +1,9 @@
-/** Kills and stops real processes in the middle of a tick of `db.schedule`, on each database. */
+/** Kills and stops real processes in the middle of a run of `holdfast.schedule`, on each database. */
 import type { ChildProcess } from 'node:child_process';
 import { existsSync, readFileSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { setTimeout as pause } from 'node:timers/promises';
-import type { TickJobReport } from '../../../../packages/holdfast/src/model/work.ts';
+import type { ScheduledRunReport } from '../../../../packages/holdfast/src/model/work.ts';
 import type { Context } from '../../../../scripts/experiment.ts';
 import { STORES, type StoreName } from '../../../support/stores/index.ts';
 import { eventually } from '../../../support/waiting.ts';
@@ -27,8 +27,8 @@ async function runOn(context: Context, name: StoreName): Promise<Part> {
   const store = await STORES[name]();
   const { address } = await store.start(context);
   const notes = await store.open(address);
-  const db = await notes.guard({});
-  context.cleanup(() => db.close().then(notes.close));
+  const holdfast = await notes.guard({});
+  context.cleanup(() => holdfast.close().then(notes.close));
   const file = join(context.scratch, 'bills');
   const workers: ChildProcess[] = [];
   const start = async (): Promise<void> => {
@@ -40,7 +40,7 @@ async function runOn(context: Context, name: StoreName): Promise<Part> {
   for (let round = 0; round < (context.long ? 20 : 4); round++) {
     const signal = round % 2 === 0 ? 'SIGSTOP' : 'SIGKILL';
     writeFileSync(`${file}.${signal}`, '');
-    await eventually(() => !existsSync(`${file}.${signal}`), `a tick on ${name}`, PATIENCE_MS);
+    await eventually(() => !existsSync(`${file}.${signal}`), `a run on ${name}`, PATIENCE_MS);
     await (signal === 'SIGKILL' ? start() : pause(STOP_MS));
     for (const worker of workers) worker.kill('SIGCONT');
     sinceMs = Date.now();
@@ -48,31 +48,31 @@ async function runOn(context: Context, name: StoreName): Promise<Part> {
       await pause(200);
       return Object.values(await notes.readAll()).some((id) => Date.parse(id) > sinceMs);
     };
-    await eventually(hasCaughtUp, `new ticks on ${name} after ${signal}`, PATIENCE_MS);
+    await eventually(hasCaughtUp, `new runs on ${name} after ${signal}`, PATIENCE_MS);
   }
-  const { items } = await db.schedules.history('billing', { limit: 1_000 });
-  const ticks = items.filter(({ id }) => Date.parse(id) <= sinceMs);
+  const { items } = await holdfast.schedules.history('billing', { limit: 1_000 });
+  const runs = items.filter(({ id }) => Date.parse(id) <= sinceMs);
   const bills = Object.values(await notes.readAll());
-  const lost = countLost(ticks, bills);
+  const lost = countLost(runs, bills);
   const twice = countTwice(readFileSync(file, 'utf8').trim().split('\n'));
   return {
     ok: twice > 0 && lost === 0 && countTwice(bills) === 0,
     results: {
-      [`db.schedule on ${name}: bills`]: bills.length,
-      [`db.schedule on ${name}: ticks neither billed nor reported as skipped`]: lost,
-      [`db.schedule on ${name}: ticks with two bills`]: countTwice(bills),
+      [`holdfast.schedule on ${name}: bills`]: bills.length,
+      [`holdfast.schedule on ${name}: runs neither billed nor reported as skipped`]: lost,
+      [`holdfast.schedule on ${name}: runs with two bills`]: countTwice(bills),
     },
     twice,
   };
 }
 
-/** `ticks` has the newest first. A skipped period names its last tick in its reason. */
-function countLost(ticks: readonly TickJobReport[], bills: readonly string[]): number {
-  const periods = ticks
+/** `runs` has the newest first. A skipped period names its last run in its reason. */
+function countLost(runs: readonly ScheduledRunReport[], bills: readonly string[]): number {
+  const periods = runs
     .filter(({ id, state }) => state === 'skipped' || (state === 'completed' && bills.includes(id)))
     .map(({ id, error }) => [Date.parse(id), Date.parse(error?.split('until ')[1] ?? id)] as const);
   let lost = 0;
-  for (let atMs = Date.parse(ticks.at(-1)!.id); atMs <= Date.parse(ticks[0]!.id); atMs += 1_000)
+  for (let atMs = Date.parse(runs.at(-1)!.id); atMs <= Date.parse(runs[0]!.id); atMs += 1_000)
     if (!periods.some(([fromMs, untilMs]) => fromMs <= atMs && atMs <= untilMs)) lost++;
   return lost;
 }

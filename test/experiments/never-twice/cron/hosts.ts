@@ -1,4 +1,4 @@
-/** Asks hosts with different time zones for the ticks of a year in eight zones. */
+/** Asks hosts with different time zones for the runs of a year in eight zones. */
 import { fork } from 'node:child_process';
 import type { Context } from '../../../../scripts/experiment.ts';
 import { SOURCE_FLAGS } from '../../../../scripts/source.mjs';
@@ -8,7 +8,7 @@ import type { Part } from './part.ts';
 const HOSTS = ['UTC', 'Europe/Berlin', 'America/New_York', 'Asia/Tokyo', 'Australia/Lord_Howe'];
 
 interface Moments {
-  readonly ticks: number;
+  readonly runs: number;
   readonly contradictions: number;
   readonly hash: string;
 }
@@ -26,7 +26,7 @@ export async function compareHosts({ cleanup }: Context): Promise<Part> {
   return {
     ok: lists === 1 && contradictions === 0,
     results: {
-      'ticks of a year in eight zones': answers[0]!.ticks,
+      'runs of a year in eight zones': answers[0]!.runs,
       [`lists of them from ${HOSTS.length} hosts`]: lists,
       'contradictory answers': contradictions,
     },

@@ -1,4 +1,4 @@
-/** Prints the ticks of a year in eight time zones, as a process of a host with the time zone `TZ` sees them. */
+/** Prints the runs of a year in eight time zones, as a process of a host with the time zone `TZ` sees them. */
 import { createHash } from 'node:crypto';
 import {
   newestMoments,
@@ -14,7 +14,7 @@ const EXPRESSIONS = ['30 2 * * *', '0 2,3 * * *', '*/30 1-3 * * SUN'];
 const BEGIN_MS = Date.UTC(2027, 0, 1);
 const END_MS = Date.UTC(2028, 0, 1);
 
-let ticks = 0;
+let runs = 0;
 let contradictions = 0;
 const hash = createHash('sha256');
 for (const timeZone of ZONES) {
@@ -33,9 +33,9 @@ for (const timeZone of ZONES) {
       if (!isOne) contradictions++;
       hash.update(`${timeZone} ${cron} ${atMs}\n`);
       lastMs = atMs;
-      ticks++;
+      runs++;
     }
   }
 }
-process.send?.({ ticks, contradictions, hash: hash.digest('hex') });
+process.send?.({ runs, contradictions, hash: hash.digest('hex') });
 process.disconnect?.();

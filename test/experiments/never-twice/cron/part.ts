@@ -1,7 +1,7 @@
 /** The result of one part of the experiment `cron`. */
 import type { Results } from '../../../../scripts/experiment.ts';
 
-/** `twice` counts ticks with two effects in the control. */
+/** `twice` counts runs with two effects in the control. */
 export interface Part {
   readonly ok: boolean;
   readonly meetsTargets?: boolean;

@@ -6,12 +6,12 @@ import { join } from 'node:path';
 import { setTimeout as pause } from 'node:timers/promises';
 import { seededRandom } from '../../../../packages/holdfast/src/base/random.ts';
 import { withoutCredentials } from '../../../../packages/holdfast/src/base/url.ts';
-import { type Client, connect } from '../../../../packages/holdfast/src/client/client.ts';
+import { connect, type LockClient } from '../../../../packages/holdfast/src/client/client.ts';
 import type { Context } from '../../../../scripts/experiment.ts';
 import { listLockSchedules } from '../../../support/schedules.ts';
 import { eventually } from '../../../support/waiting.ts';
+import { chooseBackends, withBackend } from '../../support/backends.ts';
 import { startChild } from '../../support/child.ts';
-import { chooseEngines, withEngine } from '../../support/engines.ts';
 import { joinParts, type Part } from './part.ts';
 
 const PROCESSES = 5;
@@ -21,13 +21,13 @@ const NAMES = Array.from({ length: SCHEDULES }, (_, i) => `s${i}`);
 const STOP_MS = 5_000;
 const RECOVERY_MS_MAX = 60_000;
 
-/** On the engine that `--engine` names. Otherwise on a directory, and with `--long` on all engines. */
+/** On the backend that `--backend` names. Otherwise on a directory, and with `--long` on all backends. */
 export async function runProcesses(context: Context): Promise<Part> {
   const parts: Part[] = [];
-  for (const target of chooseEngines(context)) {
+  for (const target of chooseBackends(context)) {
     const folder = mkdtempSync(join(context.scratch, 'bills-'));
     parts.push(
-      await withEngine(context, target, ({ url }, own) =>
+      await withBackend(context, target, ({ url }, own) =>
         runOn(own, { name: withoutCredentials(target), folder, url }),
       ),
     );
@@ -41,7 +41,7 @@ interface Place {
   readonly url: string;
 }
 
-async function runOn(context: Context, { name: engine, folder, url }: Place): Promise<Part> {
+async function runOn(context: Context, { name: backend, folder, url }: Place): Promise<Part> {
   const { long, seed, log } = context;
   const random = seededRandom(seed);
   const program = new URL('./worker.ts', import.meta.url);
@@ -51,7 +51,7 @@ async function runOn(context: Context, { name: engine, folder, url }: Place): Pr
     workers.set(name, child);
   };
   await Promise.all(Array.from({ length: PROCESSES }, (_, i) => start(`p${i}`)));
-  const locks = await connect(url, { wait: '5m', log: () => {} });
+  const locks = await connect(url, { waitTimeout: '5m', log: () => {} });
   for (let round = 0; round < (long ? 20 : 4); round++) {
     await pause(1_000 + random.next() * 2_000);
     const runner = await findRunner(locks, workers);
@@ -84,10 +84,10 @@ async function runOn(context: Context, { name: engine, folder, url }: Place): Pr
   return {
     ok: unfinished === 0 && twice === 0 && takeovers > 0,
     results: {
-      [`${engine}: runs in real processes`]: new Set(begun).size,
-      [`${engine}: takeovers`]: takeovers,
-      [`${engine}: runs that never finished`]: unfinished,
-      [`${engine}: runs that committed twice`]: twice,
+      [`${backend}: runs in real processes`]: new Set(begun).size,
+      [`${backend}: takeovers`]: takeovers,
+      [`${backend}: runs that never finished`]: unfinished,
+      [`${backend}: runs that committed twice`]: twice,
     },
     twice: countTwice(join(folder, 'unguarded')),
   };
@@ -95,7 +95,7 @@ async function runOn(context: Context, { name: engine, folder, url }: Place): Pr
 
 /** Returns a live process that's in the middle of a run. */
 async function findRunner(
-  locks: Client,
+  locks: LockClient,
   workers: ReadonlyMap<string, ChildProcess>,
 ): Promise<string> {
   for (;;) {

@@ -3,6 +3,7 @@
  * bill. No run may be billed twice, every run that began must be billed or reported as failed, and runs must resume after the faults.
  */
 
+import type { Backend } from '../../../../packages/holdfast/src/backend/contract.ts';
 import { sleep } from '../../../../packages/holdfast/src/base/clock.ts';
 import { type Random, seededRandom } from '../../../../packages/holdfast/src/base/random.ts';
 import {
@@ -11,7 +12,6 @@ import {
   scheduleKey,
 } from '../../../../packages/holdfast/src/client/schedule/record.ts';
 import type { ScheduledRun } from '../../../../packages/holdfast/src/client/schedule/scheduled-run.ts';
-import type { Engine } from '../../../../packages/holdfast/src/engine/contract.ts';
 import { GOOD_CONDITIONS, type NetworkConditions } from '../../../suites/simulation/network.ts';
 import {
   type Setup,
@@ -53,7 +53,7 @@ export async function simulate(simulation: Simulation): Promise<SimulationResult
   const bills = new Bills(works, simulation.isUnguarded ?? false);
   for (const process of world.processes)
     process.client.schedule('billing', CRON, (run) => bills.write(process, run));
-  const failures = collectFailures(world.engine);
+  const failures = collectFailures(world.backend);
   const endMs = world.clock.now() + runs * EVERY_MS;
   if (faultAtStep === undefined) world.startFaults(endMs);
   else await breakHolder(world, faultAtStep);
@@ -79,11 +79,11 @@ export async function simulate(simulation: Simulation): Promise<SimulationResult
 }
 
 /** Collects the IDs of the runs that were reported as failed, because they were interrupted too often. */
-function collectFailures(engine: Engine): { end(): Promise<Set<string>> } {
+function collectFailures(backend: Backend): { end(): Promise<Set<string>> } {
   const ids = new Set<string>();
   const ended = new AbortController();
   const reading = (async () => {
-    for await (const { records } of engine.followRecords(scheduleKey('', 'billing'), ended.signal))
+    for await (const { records } of backend.followRecords(scheduleKey('', 'billing'), ended.signal))
       for (const { lastRun } of records.map(parseRecord))
         if (lastRun?.error?.includes('interrupted'))
           ids.add(runId('billing', lastRun.scheduledAtMs));
@@ -106,7 +106,7 @@ function badConditions(chance: Random): NetworkConditions {
   };
 }
 
-/** Where the bills are written. All processes reach it, also while they cannot reach the engine. */
+/** Where the bills are written. All processes reach it, also while they cannot reach the backend. */
 class Bills {
   readonly counts = new Map<string, number>();
   readonly begun = new Set<string>();
@@ -147,7 +147,7 @@ async function breakHolder(world: SimulatedWorld, steps: number): Promise<void> 
   await world.run(dueMs - 1);
   const untilStep = world.steps + steps;
   await world.run(dueMs + EVERY_MS / 2, () => world.steps >= untilStep);
-  const { items } = await world.engine.queues({ exactly: ['billing'] });
+  const { items } = await world.backend.queues({ exactly: ['billing'] });
   const holder = items[0]?.holders[0]?.holder;
   const victim = world.processes.find(({ name }) => name === holder) ?? world.processes[0]!;
   const isPause = steps % 2 === 0;

@@ -12,7 +12,7 @@ const [folder = '', url = '', name = '', ...schedules] = process.argv.slice(2);
 
 const locks = await connect(url, {
   ttl: '3s',
-  wait: '5m',
+  waitTimeout: '5m',
   holder: name,
   log: () => {},
 });
@@ -21,7 +21,7 @@ for (const lock of schedules) {
   locks.schedule(lock, '* * * * * *', (run) => {
     const record = `${run.scheduledAt.getTime()}`;
     appendFileSync(join(folder, 'begun'), `jobs-${lock}/${record}\n`);
-    return guard.enter(run, async (records) => {
+    return guard.withFence(run, async (records) => {
       if (await records.read(record)) return;
       await pause(Math.random() * 600);
       appendFileSync(join(folder, 'unguarded'), `${run.id}\n`);

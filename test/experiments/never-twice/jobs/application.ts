@@ -18,7 +18,7 @@ import type { Steps } from './steps.ts';
 export type Guard = Awaited<ReturnType<Notes['guard']>>;
 
 export interface Application {
-  readonly db: Guard;
+  readonly holdfast: Guard;
   readonly notes: Notes;
   readonly steps: Steps;
   readonly provider: string;
@@ -47,9 +47,9 @@ const DOWNLOAD_MS = 250;
 
 /** What a proof can ask of a process. */
 export function createCalls(app: Application) {
-  const { db, notes, steps } = app;
+  const { holdfast, notes, steps } = app;
   const upload = (tx: unknown, name: string, payload: Import) =>
-    andThen(db.defineJob<Import>(name).enqueue(payload, { id: name, tx }), () =>
+    andThen(holdfast.defineJob<Import>(name).enqueue(payload, { id: name, tx }), () =>
       insert(app, tx, [`${name}/upload`, '']),
     );
   return {
@@ -57,27 +57,33 @@ export function createCalls(app: Application) {
     stopAtNext: (step: string) => steps.stopAtNext(step),
     defineBilling: (name: string, ids: readonly string[], payload: Charge) =>
       defineBilling(app, { name, ids, payload }),
-    defineReminders: () => db.schedule('reminders', '0 3 1 1 *', () => {}).stop(),
+    defineReminders: () => holdfast.schedule('reminders', '0 3 1 1 *', () => {}).stop(),
     defineImport: (name: string, options?: JobOptions<undefined>) =>
-      void db.defineJob(name, (payload: Import, job) => importPages(app, job, payload), {
+      void holdfast.defineJob(name, (payload: Import, job) => importPages(app, job, payload), {
         ...options,
         initialCheckpoint: 0,
       }),
     defineCharge: (name: string, options?: JobOptions<undefined>) =>
-      void db.defineJob(name, (payload: Charge, job) => chargeInJob(app, job, payload), options),
+      void holdfast.defineJob(
+        name,
+        (payload: Charge, job) => chargeInJob(app, job, payload),
+        options,
+      ),
     scheduleImport: (name: string, payload: Import) =>
-      void db.defineJob(name, (_, job) => importPages(app, job, payload), {
+      void holdfast.defineJob(name, (_, job) => importPages(app, job, payload), {
         cron: { every: '2s' },
         initialCheckpoint: 0,
       }),
     run: (name: string, id: string, payload: Import | Charge) =>
-      db.defineJob<unknown>(name).enqueueAndWait(payload, { id }),
+      holdfast.defineJob<unknown>(name).enqueueAndWait(payload, { id }),
     upload: (name: string, payload: Import) =>
-      steps.run('upload', () => db.withIdempotencyKey(name, (tx) => upload(tx, name, payload))),
+      steps.run('upload', () =>
+        holdfast.withIdempotencyKey(name, (tx) => upload(tx, name, payload)),
+      ),
     uploadInOwnTransaction: (name: string, payload: Import) =>
       steps.run('upload', () => notes.transaction(async (tx) => upload(tx, name, payload))),
     charge: (id: string, payload: Charge) =>
-      steps.run('intent', () => db.effect(id, ...describeCharge(app, id, payload))),
+      steps.run('intent', () => holdfast.effect(id, ...describeCharge(app, id, payload))),
   };
 }
 
@@ -116,14 +122,14 @@ async function importPages(
   return result;
 }
 
-/** All ticks fall into one period of billing, so they name the same ids. The newsletter always fails after it was sent. */
+/** All runs fall into one period of billing, so they name the same ids. The newsletter always fails after it was sent. */
 function defineBilling(
   app: Application,
   { name, ids, payload }: { name: string; ids: readonly string[]; payload: Charge },
 ): void {
-  const { db } = app;
-  const invoices = db.defineJob(name, (due: Charge, job) => chargeInJob(app, job, due));
-  db.schedule('billing', { every: '15s' }, (tx) =>
+  const { holdfast } = app;
+  const invoices = holdfast.defineJob(name, (due: Charge, job) => chargeInJob(app, job, due));
+  holdfast.schedule('billing', { every: '15s' }, (tx) =>
     invoices.enqueueMany(
       ids.map((id) => ({ id, payload })),
       { tx },
@@ -133,7 +139,7 @@ function defineBilling(
     await callProvider(app, id, undefined);
     throw new Error('the mail server has not confirmed it');
   };
-  db.defineJob('newsletter', sendNewsletter, { atMostOnce: true });
+  holdfast.defineJob('newsletter', sendNewsletter, { atMostOnce: true });
 }
 
 function chargeInJob(app: Application, job: Job<unknown>, payload: Charge): Promise<string> {

@@ -78,7 +78,7 @@ export async function stopDatabase(scene: Scene): Promise<Counts> {
  * a running process knows of a charge, only a key can prevent a second one: the control has none.
  */
 export async function restore(scene: Scene): Promise<Counts> {
-  const { provider, database, db } = scene.place;
+  const { provider, database, holdfast } = scene.place;
   const pairs = {
     doneBeforeBackup: scene.listIds(2, 'before'),
     callingAtBackup: scene.listIds(2, 'backup'),
@@ -100,7 +100,7 @@ export async function restore(scene: Scene): Promise<Counts> {
   await waitUntilCompleted(scene, [...pairs.callingAtBackup, ...pairs.doneAfterBackup]);
   await charge(pairs.callingAtRestore, database.restore);
   for (const id of pairs.callingAtRestore)
-    await until(() => db.effects.get(id), 'a response whose intent is lost');
+    await until(() => holdfast.effects.get(id), 'a response whose intent is lost');
   for (const ids of Object.values(pairs)) await startBothKinds(scene, ids);
 
   const [doubtful, forgotten] = [pairs.callingAtBackup.pop()!, pairs.doneAfterBackup.pop()!];
@@ -118,7 +118,7 @@ export async function restore(scene: Scene): Promise<Counts> {
 
 /** The deadly job charges once, and keeps its response if it has got so far. Its neighbours have keys, and need no person. */
 export async function poisonWorkers(scene: Scene, payload: Charge): Promise<Counts> {
-  const { provider, db } = scene.place;
+  const { provider, holdfast } = scene.place;
   const [deadly, ids] = [`${scene.name}/deadly`, scene.listIds(14)];
   for (const id of ids) provider.account(id).delay = () => pause(500);
   await startCharges(scene, [deadly], payload);
@@ -128,12 +128,12 @@ export async function poisonWorkers(scene: Scene, payload: Charge): Promise<Coun
   await waitUntilCompleted(scene, ids);
   const { receipts } = provider.account(deadly);
   await until(
-    async () => (await db.effects.get(deadly))!.needsIntervention,
+    async () => (await holdfast.effects.get(deadly))!.needsIntervention,
     'a report for a person',
   );
   assert.equal(receipts.length, 1);
   assert.deepEqual(
-    (await db.effects.get(deadly))!.responses,
+    (await holdfast.effects.get(deadly))!.responses,
     payload.killsWorkerIn === 'store' ? receipts : [],
   );
   return { ...(await checkStored(scene, ids)), 'workers killed by jobs': fleet.deaths };

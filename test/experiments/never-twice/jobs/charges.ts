@@ -10,7 +10,7 @@ export async function startCharges(
   ids: readonly string[],
   payload: Charge,
 ): Promise<void> {
-  await scene.place.db
+  await scene.place.holdfast
     .defineJob<Charge>(scene.name)
     .enqueueMany(ids.map((id) => ({ id, payload })));
 }
@@ -24,11 +24,11 @@ export async function waitUntilCompleted(scene: Scene, ids: readonly string[]): 
 }
 
 export async function checkStored(scene: Scene, ids: readonly string[]): Promise<Counts> {
-  const { provider, db } = scene.place;
+  const { provider, holdfast } = scene.place;
   const rows = await scene.readRows();
   for (const id of ids) {
     const { receipts } = provider.account(id);
-    const effect = await db.effects.get(id);
+    const effect = await holdfast.effects.get(id);
     assert.equal(receipts.length, 1, `${id} was charged ${receipts.length} times`);
     assert.deepEqual(
       [id, rows(id), effect?.state, effect?.result],
@@ -42,9 +42,9 @@ export async function checkStored(scene: Scene, ids: readonly string[]): Promise
 }
 
 export async function checkInDoubt(scene: Scene, ids: readonly string[]): Promise<Counts> {
-  const { provider, db } = scene.place;
+  const { provider, holdfast } = scene.place;
   const rows = await scene.readRows();
-  const { items } = await db.effects.list({ limit: 1_000 });
+  const { items } = await holdfast.effects.list({ limit: 1_000 });
   for (const id of ids) {
     const effect = items.find((one) => one.id === id);
     assert(provider.account(id).calls <= 1, `${id} was called twice`);

@@ -37,16 +37,16 @@ export async function killStarters(scene: Scene): Promise<Counts> {
   return await checkImports(scene, [name, `${name}/run`]);
 }
 
-export async function killTick(scene: Scene): Promise<Counts> {
+export async function killRun(scene: Scene): Promise<Counts> {
   const fleet = await new Fleet(scene, (worker) =>
     worker.call('scheduleImport', scene.name, describeImport(scene)),
   ).open();
-  const victim = await until(() => fleet.workers.find(({ commits }) => commits.size > 0), 'a tick');
+  const victim = await until(() => fleet.workers.find(({ commits }) => commits.size > 0), 'a run');
   await victim.kill();
   const ids = [...victim.commits.keys()];
   await waitForPages(scene, ids);
   const begun = new Set(fleet.workers.flatMap(({ commits }) => [...commits.keys()]));
-  assert.equal(begun.size, 1, 'a later tick has overtaken the killed one');
+  assert.equal(begun.size, 1, 'a later run has overtaken the killed one');
   return await checkImports(scene, ids);
 }
 

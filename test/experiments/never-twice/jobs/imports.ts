@@ -16,7 +16,7 @@ export async function startImports(
   ids: readonly string[],
   options?: Partial<Import>,
 ): Promise<void> {
-  await scene.place.db
+  await scene.place.holdfast
     .defineJob<Import>(scene.name)
     .enqueueMany(ids.map((id) => ({ id, payload: describeImport(scene, options) })));
 }

@@ -32,7 +32,7 @@ export class Replica {
       [JSON.stringify(settings)],
       {
         execArgv: [],
-        // No variable may name an engine. Extra certificates would also slow each start.
+        // No variable may name a backend. Extra certificates would also slow each start.
         env: {},
         stdio: ['ignore', 'inherit', 'pipe', 'ipc'],
       },

@@ -23,7 +23,7 @@ export interface Place {
   readonly provider: Provider;
   readonly namespace: string | undefined;
   /** The guard of an operator, which works on no job. */
-  readonly db: Guard;
+  readonly holdfast: Guard;
 }
 
 /** Many starts at once would stall the running processes, which would be a fault that is not planned. */
@@ -85,7 +85,7 @@ export class Scene {
   waitForJob(id: string, ...states: JobState[]): Promise<JobDetails> {
     return until(
       async () => {
-        const job = await this.place.db.jobs.get(this.name, id);
+        const job = await this.place.holdfast.jobs.get(this.name, id);
         if (!job || states.includes(job.state)) return job;
         assert(
           job.state !== 'failed' && job.state !== 'completed',

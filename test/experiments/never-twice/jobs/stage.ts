@@ -75,7 +75,7 @@ export class Stage {
         for (const { output } of scene.replicas) if (output) this.context.log(output.slice(-1_000));
         throw error;
       } finally {
-        await scene.place.db.close();
+        await scene.place.holdfast.close();
       }
     });
   }
@@ -118,7 +118,7 @@ export class Stage {
 
   /** A stuck job logs nothing, so its row is the only clue. */
   async #logJobs({ place, name }: Scene): Promise<void> {
-    const { items } = await place.db.jobs.list({ name, wait: '5s' });
+    const { items } = await place.holdfast.jobs.list({ name, waitTimeout: '5s' });
     this.context.log(`the jobs at ${Date.now()}: ${JSON.stringify(items)}`);
   }
 
@@ -128,8 +128,8 @@ export class Stage {
     if (store === 'sqlite' || !this.#servers.has(isAlone))
       this.#servers.set(isAlone, startDatabase(context, store));
     const database = await this.#servers.get(isAlone)!;
-    const db = await database.notes.guard({ namespace });
-    return { context, store, database, namespace, db, provider: this.#provider };
+    const holdfast = await database.notes.guard({ namespace });
+    return { context, store, database, namespace, holdfast, provider: this.#provider };
   }
 
   #add(counts: Counts): void {

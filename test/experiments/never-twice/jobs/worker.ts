@@ -1,4 +1,4 @@
-/** A replica of an application, with default settings and no engine. It repeats no failed call, so all recovery is the library's. */
+/** A replica of an application, with default settings and no backend. It repeats no failed call, so all recovery is the library's. */
 import { randomUUID } from 'node:crypto';
 import { STORES } from '../../../support/stores/index.ts';
 import { createOrderingCalls } from '../ordering/application.ts';
@@ -15,14 +15,14 @@ const notes = await store.open(
   (text) => steps.onRequest(text),
   settings.poolSize,
 );
-const db = await notes.guard({ namespace: settings.namespace });
-const app = { db, notes, steps, provider: settings.provider };
+const holdfast = await notes.guard({ namespace: settings.namespace });
+const app = { holdfast, notes, steps, provider: settings.provider };
 const calls = { ...createCalls(app), ...createOrderingCalls(app) };
 export type Calls = typeof calls;
 
 if (settings.breakpoint) {
   // The first call of a process starts a sweep, whose requests must not pass for steps.
-  await db.withIdempotencyKey(randomUUID(), () => {});
+  await holdfast.withIdempotencyKey(randomUUID(), () => {});
   await steps.waitForSilence();
 }
 
@@ -36,7 +36,7 @@ process.on('message', async ({ number, call, args }: Request) => {
   tell({ type: 'outcome', number, outcome });
 });
 process.once('SIGTERM', async () => {
-  await db.close({ drain: '5s' });
+  await holdfast.close({ drain: '5s' });
   // As on a platform that ends the process now, nothing may be left to save.
   process.exit();
 });

@@ -1,16 +1,16 @@
 /**
- * Runs three clients that use every recipe concurrently on a connection that delivers every request
+ * Runs three clients that use every primitive concurrently on a connection that delivers every request
  * twice. After all duplicates have arrived, nothing that was released or given up may remain in the
  * store.
  */
 import { randomUUID } from 'node:crypto';
 import { setImmediate as nextTurn, setTimeout as pause } from 'node:timers/promises';
+import type { Backend, StoredRecord } from '../../../../packages/holdfast/src/backend/contract.ts';
 import { ManualClock, sleep } from '../../../../packages/holdfast/src/base/clock.ts';
 import { refProcess, unrefProcess } from '../../../../packages/holdfast/src/base/node/system.ts';
 import { type Random, seededRandom } from '../../../../packages/holdfast/src/base/random.ts';
-import { Client } from '../../../../packages/holdfast/src/client/client.ts';
-import type { ShareRecord } from '../../../../packages/holdfast/src/client/recipes/stock.ts';
-import type { Engine, StoredRecord } from '../../../../packages/holdfast/src/engine/contract.ts';
+import { LockClient } from '../../../../packages/holdfast/src/client/client.ts';
+import type { ShareRecord } from '../../../../packages/holdfast/src/client/primitives/stock.ts';
 import { HoldfastError } from '../../../../packages/holdfast/src/model/errors.ts';
 import { LATE_MS_MAX, type Store, Traffic } from './stores.ts';
 
@@ -41,7 +41,7 @@ interface Held {
 }
 
 interface Limits {
-  readonly wait?: number;
+  readonly waitTimeout?: number;
   readonly signal?: AbortSignal;
 }
 
@@ -53,17 +53,17 @@ export async function runLate(
   const clock = new ManualClock();
   const random = seededRandom(seed);
   const traffic = new Traffic(clock, random.fork());
-  const { engine, connect } = await open(traffic);
+  const { backend, connect } = await open(traffic);
   const namespace = `late-${randomUUID()}/`;
   const options = { clock, namespace, ttl: TTL_MS, log: () => {}, releaseInBackground };
   const clients = Array.from(
     { length: CLIENTS },
-    (_, i) => new Client(connect(), { ...options, random: random.fork(), holder: `p${i}` }),
+    (_, i) => new LockClient(connect(), { ...options, random: random.fork(), holder: `p${i}` }),
   );
   const run = new Run(seed, clock, random.fork());
-  await new Client(engine, options).stock('seats').add(SEATS);
+  await new LockClient(backend, options).stock('seats').add(SEATS);
   /**
-   * Advances the clock until `done`. The engine answers pending requests before the next timer
+   * Advances the clock until `done`. The backend answers pending requests before the next timer
    * fires.
    */
   const advance = async (done: () => boolean, untilMs: number): Promise<void> => {
@@ -82,10 +82,10 @@ export async function runLate(
   if (over.tasks < CLIENTS) run.violate(`${CLIENTS - over.tasks} clients still wait`);
   await advance(() => false, clock.now() + 2 * LATE_MS_MAX);
   refProcess();
-  if (isRealTime) await letSummariesExpire(engine, namespace);
+  if (isRealTime) await letSummariesExpire(backend, namespace);
   await run
-    .checkStore(engine, namespace)
-    .finally(() => engine.close())
+    .checkStore(backend, namespace)
+    .finally(() => backend.close())
     .finally(unrefProcess);
   return {
     violations: run.violations,
@@ -96,10 +96,10 @@ export async function runLate(
 }
 
 /** A server ends the summaries of clients by its own clock, which the simulated time has outrun. */
-async function letSummariesExpire(engine: Engine, namespace: string): Promise<void> {
+async function letSummariesExpire(backend: Backend, namespace: string): Promise<void> {
   const query = { prefix: `${namespace}.holdfast/summary/`, limit: 1 };
   const untilMs = performance.now() + EXPIRY_MS_MAX;
-  while ((await engine.records(query)).items.length > 0 && performance.now() < untilMs)
+  while ((await backend.records(query)).items.length > 0 && performance.now() < untilMs)
     await pause(200);
 }
 
@@ -142,7 +142,7 @@ class Run {
     this.violations.push(`seed ${this.#seed}, ${Math.round(this.#clock.now())} ms: ${what}`);
   }
 
-  async work(client: Client): Promise<void> {
+  async work(client: LockClient): Promise<void> {
     const random = this.#random.fork();
     // A short session ends before the copies of its first requests arrive.
     const calls = random.chance(0.3) ? 1 : CALLS;
@@ -163,7 +163,7 @@ class Run {
     }
   }
 
-  #call(client: Client, random: Random, id: string): Promise<unknown> {
+  #call(client: LockClient, random: Random, id: string): Promise<unknown> {
     const election = client.election('election');
     if (this.#isElection) return this.#hold('leader', 1, election.campaign(), random);
     const limits = this.#limits(random);
@@ -215,7 +215,7 @@ class Run {
   #limits(random: Random): Limits {
     if (random.chance(0.5)) return {};
     const ms = random.next() * random.pick([15, 60, 3_000]);
-    if (random.chance(0.5)) return { wait: ms };
+    if (random.chance(0.5)) return { waitTimeout: ms };
     const controller = new AbortController();
     this.#clock.wakeAt(this.#clock.now() + ms, () => controller.abort());
     return { signal: controller.signal };
@@ -247,7 +247,7 @@ class Run {
     holders.delete(grant);
   }
 
-  async #once(client: Client, id: string, limits: Limits): Promise<void> {
+  async #once(client: LockClient, id: string, limits: Limits): Promise<void> {
     const name = client.unique('name');
     await name.claim(id, limits).catch((error: HoldfastError) => {
       if (error.outcome === 'unknown') this.#possibleOwners.add(id);
@@ -262,7 +262,7 @@ class Run {
     if (!(await name.release(id))) this.violate(`"${id}" could not give up what it owns`);
   }
 
-  async #count(client: Client, limits: Limits): Promise<void> {
+  async #count(client: LockClient, limits: Limits): Promise<void> {
     try {
       await client.counter('count').add(1, limits);
       this.#counted++;
@@ -272,7 +272,7 @@ class Run {
     }
   }
 
-  async #sell(client: Client, random: Random, limits: Limits): Promise<void> {
+  async #sell(client: LockClient, random: Random, limits: Limits): Promise<void> {
     const seats = client.stock('seats');
     const share = await seats.share(random.integer(0, 9), limits);
     try {
@@ -284,7 +284,7 @@ class Run {
     }
   }
 
-  async #set(client: Client, id: string, limits: Limits): Promise<void> {
+  async #set(client: LockClient, id: string, limits: Limits): Promise<void> {
     const cell = client.cell('cell');
     const version = this.#random.chance(0.5) ? 0 : ((await cell.get())?.version ?? 0);
     const set = await cell.compareAndSet(version, id, limits);
@@ -295,13 +295,13 @@ class Run {
   }
 
   /** Checks that no claim remains in the store, because every one was released or given up. */
-  async checkStore(engine: Engine, prefix: string): Promise<void> {
+  async checkStore(backend: Backend, prefix: string): Promise<void> {
     const query = { prefix, limit: 1_000 };
-    for (const { name, holders, waiters } of (await engine.queues(query)).items) {
+    for (const { name, holders, waiters } of (await backend.queues(query)).items) {
       for (const { holder } of [...holders, ...waiters])
         this.violate(`${holder} still claims ${name}`);
     }
-    const { items } = await engine.records(query);
+    const { items } = await backend.records(query);
     this.#checkStock(items);
     for (const { key, value } of items) {
       const name = key.slice(prefix.length);

@@ -1,14 +1,14 @@
-/** The engines on which the runs take place, behind connections that deliver each request twice. */
+/** The backends on which the runs take place, behind connections that deliver each request twice. */
 
-import { etcdEngine } from '../../../../packages/etcd/src/engine/engine.ts';
+import { etcdBackend } from '../../../../packages/etcd/src/backend/backend.ts';
 import type { Kv } from '../../../../packages/etcd/src/kv/contract.ts';
 import { openKv } from '../../../../packages/etcd/src/kv/open.ts';
 import { faultyKv } from '../../../../packages/etcd/test/kv/faults.ts';
+import type { Backend } from '../../../../packages/holdfast/src/backend/contract.ts';
+import { openBackend } from '../../../../packages/holdfast/src/backend/open.ts';
 import type { ManualClock } from '../../../../packages/holdfast/src/base/clock.ts';
 import type { Random } from '../../../../packages/holdfast/src/base/random.ts';
-import type { Engine } from '../../../../packages/holdfast/src/engine/contract.ts';
-import { openEngine } from '../../../../packages/holdfast/src/engine/open.ts';
-import { faultyEngine } from '../../../../packages/holdfast/src/testing/faults.ts';
+import { faultyBackend } from '../../../../packages/holdfast/src/testing/faults.ts';
 import {
   delay,
   dropAnswer,
@@ -18,7 +18,7 @@ import {
 } from '../../../../packages/holdfast/src/testing/verdicts.ts';
 import { ignoreNumbers } from '../../../suites/overrides.ts';
 import { ignoreSequence } from '../../../suites/simulation/planted-bugs.ts';
-import { RoutedEngine, RoutedKv } from '../../../suites/simulation/routes.ts';
+import { RoutedBackend, RoutedKv } from '../../../suites/simulation/routes.ts';
 import { OwnLeaseIds } from './own-lease-ids.ts';
 
 export const LATE_MS_MAX = 60_000;
@@ -33,8 +33,8 @@ export interface Store {
   readonly isRealTime: boolean;
   /** The same store with a bug, by its description. */
   readonly controls: Readonly<Record<string, Store['open']>>;
-  /** `engine` has no faults. `connect` makes the engine of a client. */
-  open(traffic: Traffic): Promise<{ readonly engine: Engine; connect(): Engine }>;
+  /** `backend` has no faults. `connect` makes the backend of a client. */
+  open(traffic: Traffic): Promise<{ readonly backend: Backend; connect(): Backend }>;
 }
 
 /** The messages of one run. */
@@ -71,19 +71,19 @@ export class Traffic {
   async receive(): Promise<void> {}
 }
 
-export function engineStore(url: string): Store {
+export function backendStore(url: string): Store {
   const isRealTime = url !== 'memory:';
   const opening =
-    (plant: (engine: Engine) => Engine): Store['open'] =>
+    (plant: (backend: Backend) => Backend): Store['open'] =>
     async (traffic) => {
       const { time, rule } = traffic;
       // Redis refuses stocks and counters by default.
       const options = url.startsWith('redis') ? { acceptLoss: true } : {};
-      const engine = await openEngine(url, isRealTime ? options : time);
+      const backend = await openBackend(url, isRealTime ? options : time);
       return {
-        engine,
+        backend,
         connect() {
-          const link = faultyEngine(new RoutedEngine(plant(engine), traffic), time);
+          const link = faultyBackend(new RoutedBackend(plant(backend), traffic), time);
           link.inject(rule);
           return link;
         },
@@ -91,7 +91,7 @@ export function engineStore(url: string): Store {
     };
   return {
     isRealTime,
-    open: opening((engine) => engine),
+    open: opening((backend) => backend),
     controls: { 'a late batch is applied': opening(ignoreNumbers) },
   };
 }
@@ -105,9 +105,9 @@ export function kvStore(url: string): Store {
       const { time, rule } = traffic;
       const kv = await openKv(url, isRealTime ? {} : time);
       return {
-        engine: etcdEngine(kv, time),
+        backend: etcdBackend(kv, time),
         connect: () =>
-          etcdEngine(plant(faultyKv(new RoutedKv(kv, traffic), { ...time, rules: [rule] })), time),
+          etcdBackend(plant(faultyKv(new RoutedKv(kv, traffic), { ...time, rules: [rule] })), time),
       };
     };
   const controls = {

@@ -65,7 +65,7 @@ export function createOrderingCalls(app: Application) {
     defineCounter(name: string, { isFenced = true, coalesce = false } = {}): void {
       const handler = (payload: Payload, job: Job<unknown, number>) =>
         increment(app, job, { name, payload, isFenced });
-      app.db.defineJob(name, handler, { coalesce, initialCheckpoint: 0 });
+      app.holdfast.defineJob(name, handler, { coalesce, initialCheckpoint: 0 });
     },
     enqueue: (jobs: readonly NewJob[]) => enqueue(app, jobs),
     /** Resolves when the jobs are inserted, and leaves the transaction open until `endTransaction`. */
@@ -153,10 +153,14 @@ function readNumbers(
   );
 }
 
-async function enqueue({ db }: Application, jobs: readonly NewJob[], tx?: unknown): Promise<void> {
+async function enqueue(
+  { holdfast }: Application,
+  jobs: readonly NewJob[],
+  tx?: unknown,
+): Promise<void> {
   const within = tx === undefined ? {} : { tx };
   for (const name of new Set(jobs.map((job) => job.name))) {
-    const handle = db.defineJob<Payload>(name);
+    const handle = holdfast.defineJob<Payload>(name);
     const list = jobs
       .filter((job) => job.name === name)
       .map(({ id, payload, options: { runAt, ...options } }) => ({

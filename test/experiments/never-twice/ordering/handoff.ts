@@ -32,7 +32,7 @@ async function measureHandoff(
   name: string,
   kind: Fault['kind'],
 ): Promise<number | undefined> {
-  const { jobs } = scene.place.db;
+  const { jobs } = scene.place.holdfast;
   const key = { name, orderingKey: 'quiet' };
   const [first, second] = [newJob(key, { plan: 'stop the dispatcher' }), newJob(key)];
   const [victim, successor] = [await scene.start(), await scene.start()];

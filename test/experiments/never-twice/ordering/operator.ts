@@ -20,7 +20,7 @@ export function isRunningOn(job: JobReport, worker: Replica): boolean {
 /** Finished jobs come last in the list, so a short page has all the others. */
 export async function listRecentJobs({ scene, names }: Workload): Promise<JobReport[]> {
   const pages = await Promise.all(
-    Object.values(names).map((name) => scene.place.db.jobs.list({ name, limit: 40 })),
+    Object.values(names).map((name) => scene.place.holdfast.jobs.list({ name, limit: 40 })),
   );
   return pages.flatMap(({ items }) => items);
 }
@@ -56,7 +56,7 @@ export async function retryFailed(workload: Workload, jobs: readonly JobReport[]
 /** Returns false if the job finished first. */
 async function cancelById({ scene, history }: Workload, job: Target): Promise<boolean> {
   try {
-    const call = await timeCall(() => scene.place.db.jobs.cancel(job.name, job.id));
+    const call = await timeCall(() => scene.place.holdfast.jobs.cancel(job.name, job.id));
     history.cancels.push({ ...call, id: job.id, resource: toResource(job.name, job.orderingKey!) });
     return true;
   } catch (error) {
@@ -71,7 +71,7 @@ async function cancelByKey(
 ): Promise<number> {
   let count = 0;
   const call = await timeCall(async () => {
-    count = await scene.place.db.defineJob(name).cancel({ orderingKey });
+    count = await scene.place.holdfast.defineJob(name).cancel({ orderingKey });
   });
   history.cancels.push({ ...call, id: undefined, resource: toResource(name, orderingKey) });
   return count;
@@ -83,7 +83,7 @@ async function cancelByKey(
  */
 export async function resolveDoubt(workload: Workload, producer: Replica): Promise<void> {
   const { scene, history, names } = workload;
-  const { db, provider } = scene.place;
+  const { holdfast, provider } = scene.place;
   const key = { name: names.plain, orderingKey: 'payments' };
   const [payment, retried] = [newJob(key, { plan: 'pay' }), newJob(key)];
   const [delayed, plain] = [newJob(key, {}, { delay: 1_000 }), newJob(key)];
@@ -95,18 +95,18 @@ export async function resolveDoubt(workload: Workload, producer: Replica): Promi
   await retry(workload, retried, { hadFailed: false });
   await runOnOtherType(workload, producer, newJob({ ...key, name: names.coalescing }));
   await pause(1.5 * TTL_MS);
-  const { version } = (await db.effects.get(payment.id))!;
+  const { version } = (await holdfast.effects.get(payment.id))!;
   const ids = [payment, retried, delayed, plain].map(({ id }) => id);
   history.doubt = { ids, resolvedAtMs: Date.now() };
-  await db.effects.resolve(payment.id, { response: 'paid' }, { version });
+  await holdfast.effects.resolve(payment.id, { response: 'paid' }, { version });
 }
 
 /** Keys belong to a job type, so the in-doubt payment mustn't block the same key of another type. */
 async function runOnOtherType(workload: Workload, producer: Replica, job: NewJob): Promise<void> {
   await enqueue(workload, producer, [job]);
-  await workload.scene.place.db
+  await workload.scene.place.holdfast
     .defineJob<unknown>(job.name)
-    .enqueueAndWait(job.payload, { id: job.id, wait: '2m' });
+    .enqueueAndWait(job.payload, { id: job.id, waitTimeout: '2m' });
 }
 
 /** Cancels the running job, its whole key, or a job that's waiting behind it. Some of them are retried right away. */
@@ -124,7 +124,7 @@ async function cancelAround(
   );
   const target = (!isByKey && random.chance(0.3) && waiting) || running;
   await (isByKey ? cancelByKey(workload, key) : cancelById(workload, target));
-  const after = await scene.place.db.jobs.get(target.name, target.id);
+  const after = await scene.place.holdfast.jobs.get(target.name, target.id);
   if (after?.state !== 'cancelled') return;
   // A job with a plan may have ended its attempt by itself just before the cancel.
   if (target === running && !Object(after.payload).plan)
@@ -137,7 +137,7 @@ async function retry(
   { name, id }: Pick<JobReport, 'name' | 'id'>,
   { hadFailed }: { hadFailed: boolean },
 ): Promise<void> {
-  const call = await timeCall(() => scene.place.db.jobs.retry(name, id));
+  const call = await timeCall(() => scene.place.holdfast.jobs.retry(name, id));
   history.retries.push({ ...call, id, hadFailed });
   history.count(`${hadFailed ? 'failed' : 'cancelled'} jobs retried`);
 }

@@ -158,7 +158,7 @@ async function collectEvidence({ scene, history, names }: Workload): Promise<Evi
   for (const name of Object.values(names)) {
     let after: string | undefined;
     do {
-      const page = await scene.place.db.jobs.list({ name, after, limit: 1_000 });
+      const page = await scene.place.holdfast.jobs.list({ name, after, limit: 1_000 });
       for (const job of page.items) reports.set(job.id, job);
       after = page.next;
     } while (after);

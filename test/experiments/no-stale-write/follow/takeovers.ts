@@ -7,7 +7,7 @@ import { inspect } from 'node:util';
 import { deferred } from '../../../../packages/holdfast/src/base/deferred.ts';
 import type { Random } from '../../../../packages/holdfast/src/base/random.ts';
 import { breakHold } from '../../../../packages/holdfast/src/client/break-hold.ts';
-import { guardPostgres } from '../../../../packages/holdfast/src/database/postgres/index.ts';
+import { createHoldfast } from '../../../../packages/holdfast/src/database/postgres/index.ts';
 import { followQueries } from '../../../../packages/holdfast/src/follow/index.ts';
 import { ORMS, type Orm } from '../../../support/orms/clients.ts';
 import { IMPLICIT_ORMS } from '../../../support/orms/implicit.ts';
@@ -66,16 +66,16 @@ export async function runTakeovers(plan: Plan): Promise<Tally> {
     ...crowd,
     ...Array.from({ length: COUNTERS }, (_, at) => fightOverCounter(world, at)),
   ]);
-  for (const { db, orm } of [world.old, world.next]) await db.close().then(orm.close);
+  for (const { holdfast, orm } of [world.old, world.next]) await holdfast.close().then(orm.close);
   return tally;
 }
 
 async function openReplica({ client, url, locks, follow }: Plan) {
   const orm: Orm & { options?: object } = await CLIENTS[client]!(url, POOL_SIZE);
   const options = { ...orm.options, locks, poolSize: POOL_SIZE, log() {} };
-  if (!follow) return { orm, db: await guardPostgres(orm.client, options) };
-  const db = await guardPostgres(orm.client, { ...options, follow: followQueries() });
-  return { orm, db, following: db };
+  if (!follow) return { orm, holdfast: await createHoldfast(orm.client, options) };
+  const holdfast = await createHoldfast(orm.client, { ...options, follow: followQueries() });
+  return { orm, holdfast, following: holdfast };
 }
 
 /** The service. It reads, awaits something, and writes: in a transaction of its own, or with two lone statements. */
@@ -138,13 +138,15 @@ async function takeOver(
     isUnaware,
   }: Record<'isAtomic' | 'sleepsThrough' | 'isUnaware', boolean>,
 ): Promise<number> {
-  const grant = await old.db.locks.acquire(seat);
+  const grant = await old.holdfast.locks.acquire(seat);
   const hasRead = deferred<void>();
   const succession = hasRead.promise.then(async () => {
     const hold = { name: seat, token: grant.token, generation: 0, reason: 'a takeover' };
-    assert(await breakHold(next.db.locks.context, hold, AbortSignal.timeout(60_000)));
+    assert(await breakHold(next.holdfast.locks.context, hold, AbortSignal.timeout(60_000)));
     const work = () => repeatConflicts(() => raise(next.orm, seat, { isAtomic }));
-    await (next.following ? next.following.follow(seat, work) : next.db.locks.withLock(seat, work));
+    await (next.following
+      ? next.following.follow(seat, work)
+      : next.holdfast.locks.withLock(seat, work));
   });
   let isInside = false;
   let acknowledged = 1;

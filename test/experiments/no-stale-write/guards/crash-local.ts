@@ -60,7 +60,7 @@ export const LOCAL: Readonly<Record<string, LocalGuard>> = {
       const onStep = (name: string): void => step(name);
       const fenced = await guardFiles(directory, { lock: 'r', onStep });
       try {
-        await fenced.enter(held(token), (dir) => dir.write('data', String(token)));
+        await fenced.withFence(held(token), (dir) => dir.write('data', String(token)));
       } finally {
         await fenced.close();
       }
@@ -80,7 +80,7 @@ export const LOCAL: Readonly<Record<string, LocalGuard>> = {
       const guard = await guardHttp(marks, { onAdmit: () => step('marked') });
       const server = createServer(async (request, response) => {
         try {
-          await guard.enter(
+          await guard.withFence(
             request,
             async () => {
               effect(directory, token);

@@ -6,7 +6,7 @@
 import { setTimeout as pause } from 'node:timers/promises';
 import { Redis } from 'ioredis';
 import pg from 'pg';
-import { guardPostgres } from '../../../../packages/holdfast/src/database/postgres/index.ts';
+import { createHoldfast } from '../../../../packages/holdfast/src/database/postgres/index.ts';
 import {
   guardObjects,
   type ObjectGuard,
@@ -41,7 +41,7 @@ export const REMOTE: Readonly<Record<string, Crashes>> = {
     const aftermath: Aftermath[] = [];
     try {
       await withClient(server.url, async (client) => {
-        await guardPostgres(client);
+        await createHoldfast(client);
         await client.query('create table data (token bigint)');
         await client.query('insert into data values (0)');
       });
@@ -151,13 +151,13 @@ async function writeRow(
   guarded: boolean,
   step: (name: string) => unknown,
 ): Promise<void> {
-  const guard = await guardPostgres(pool, { lock: 'r' });
+  const guard = await createHoldfast(pool, { lock: 'r' });
   const update = async (tx: pg.Pool | pg.PoolClient): Promise<void> => {
     await step('admitted');
     await tx.query('update data set token = $1', [token]);
     await step('written');
   };
-  if (guarded) await guard.enter(held(token), update);
+  if (guarded) await guard.withFence(held(token), update);
   else {
     // The control: mark and effect in two transactions, the effect first.
     const { mark } = await rowState(pool);
@@ -182,7 +182,7 @@ async function writeKey(
 ): Promise<void> {
   if (guarded) {
     const commands = [['SET', '{r}', String(token)]];
-    await guard.enter(held(token), (redis) => redis.run(commands), { lock: 'r' });
+    await guard.withFence(held(token), (redis) => redis.run(commands), { lock: 'r' });
     return;
   }
   const mark = Number(await client.hget('holdfast:mark:{r}', 'token'));
@@ -219,10 +219,10 @@ async function writeObject(
   if (guarded) {
     const guard = await guardObjects({ url }, { lock: 'r' });
     if (through === fetch)
-      await guard.enter(held(token), (objects) => objects.write('r', String(token)));
+      await guard.withFence(held(token), (objects) => objects.write('r', String(token)));
     // The simulated death must occur during the write, not while the guard opens.
     else
-      await (await openBeforeDeath(url, through)).enter(held(token), (objects) =>
+      await (await openBeforeDeath(url, through)).withFence(held(token), (objects) =>
         objects.write('r', String(token)),
       );
     return;
@@ -250,7 +250,7 @@ async function objectState(url: string, guarded: boolean): Promise<{ data: numbe
     const found = await guard.peek('r');
     return {
       data: Number(String(found ?? '0')),
-      mark: await markOf((grant) => guard.enter(grant, (objects) => objects.read('r'))),
+      mark: await markOf((grant) => guard.withFence(grant, (objects) => objects.read('r'))),
     };
   }
   const value = async (name: string): Promise<number> => {

@@ -9,7 +9,7 @@ import { createConnection, type Socket } from 'node:net';
 import { createInterface } from 'node:readline';
 import { Redis } from 'ioredis';
 import pg from 'pg';
-import { guardPostgres } from '../../../../packages/holdfast/src/database/postgres/index.ts';
+import { createHoldfast } from '../../../../packages/holdfast/src/database/postgres/index.ts';
 import { guardFiles } from '../../../../packages/holdfast/src/guard/file/index.ts';
 import { refusalOf } from '../../../../packages/holdfast/src/guard/http/problems.ts';
 import { guardObjects } from '../../../../packages/holdfast/src/guard/object/index.ts';
@@ -52,12 +52,12 @@ const OPENERS: Readonly<Record<GuardName, (address: ResourceAddress) => Promise<
   {
     postgres: async ({ at, guarded }) => {
       const pool = new pg.Pool({ connectionString: at, max: 2 });
-      const guard = await guardPostgres(pool, { lock: lockOf('postgres') });
+      const guard = await createHoldfast(pool, { lock: lockOf('postgres') });
       const select = 'select n, operation, token from state';
       return {
         read: async () => {
           if (!guarded) return (await pool.query(select)).rows[0];
-          const { rows } = await guard.enter(current.grant, (tx) => tx.query(select));
+          const { rows } = await guard.withFence(current.grant, (tx) => tx.query(select));
           return rows[0];
         },
         write: async ({ n, operation, token }) => {
@@ -66,7 +66,7 @@ const OPENERS: Readonly<Record<GuardName, (address: ResourceAddress) => Promise<
             await tx.query('update state set n = $1, operation = $2, token = $3', row);
             await tx.query('insert into history (n, operation, token) values ($1, $2, $3)', row);
           };
-          if (guarded) await guard.enter(current.grant, change);
+          if (guarded) await guard.withFence(current.grant, change);
           else await change(pool);
         },
         close: () => pool.end(),
@@ -79,7 +79,9 @@ const OPENERS: Readonly<Record<GuardName, (address: ResourceAddress) => Promise<
       return {
         read: async () => {
           const text = guarded
-            ? (await guard.enter(current.grant, (redis) => redis.run([['GET', '{s}:state']])))[0]
+            ? (
+                await guard.withFence(current.grant, (redis) => redis.run([['GET', '{s}:state']]))
+              )[0]
             : await client.get('{s}:state');
           return text ? JSON.parse(String(text)) : INITIAL_STATE;
         },
@@ -89,7 +91,7 @@ const OPENERS: Readonly<Record<GuardName, (address: ResourceAddress) => Promise<
             ['SET', '{s}:state', text],
             ['RPUSH', '{s}:history', text],
           ];
-          if (guarded) await guard.enter(current.grant, (redis) => redis.run(commands));
+          if (guarded) await guard.withFence(current.grant, (redis) => redis.run(commands));
           else await client.multi().set('{s}:state', text).rpush('{s}:history', text).exec();
         },
         close: async () => client.disconnect(),
@@ -102,13 +104,13 @@ const OPENERS: Readonly<Record<GuardName, (address: ResourceAddress) => Promise<
         read: async () => {
           if (!guarded) return JSON.parse(await readFile(`${at}/state`, 'utf8'));
           return JSON.parse(
-            String(await directory.enter(current.grant, (dir) => dir.read('state'))),
+            String(await directory.withFence(current.grant, (dir) => dir.read('state'))),
           );
         },
         write: async (entry) => {
           const data = JSON.stringify(entry);
           if (guarded) {
-            await directory.enter(current.grant, (dir) =>
+            await directory.withFence(current.grant, (dir) =>
               dir.commit([
                 { type: 'write', path: 'state', data },
                 { type: 'append', path: 'history', data: `${data}\n` },
@@ -141,7 +143,7 @@ const OPENERS: Readonly<Record<GuardName, (address: ResourceAddress) => Promise<
       return {
         read: async () => {
           if (guard) {
-            const data = await guard.enter(current.grant, (objects) => objects.read('state'));
+            const data = await guard.withFence(current.grant, (objects) => objects.read('state'));
             return data ? JSON.parse(String(data)) : INITIAL_STATE;
           }
           const response = await fetch(`${at}/state`);
@@ -149,7 +151,8 @@ const OPENERS: Readonly<Record<GuardName, (address: ResourceAddress) => Promise<
         },
         write: async (entry) => {
           const body = JSON.stringify(entry);
-          if (guard) await guard.enter(current.grant, (objects) => objects.write('state', body));
+          if (guard)
+            await guard.withFence(current.grant, (objects) => objects.write('state', body));
           else await fetch(`${at}/state`, { method: 'PUT', body });
         },
         close: async () => {},

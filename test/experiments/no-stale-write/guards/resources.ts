@@ -15,7 +15,7 @@ import { createInterface } from 'node:readline';
 import { setTimeout as pause } from 'node:timers/promises';
 import { Redis } from 'ioredis';
 import pg from 'pg';
-import { guardPostgres } from '../../../../packages/holdfast/src/database/postgres/index.ts';
+import { createHoldfast } from '../../../../packages/holdfast/src/database/postgres/index.ts';
 import {
   guardCache,
   varnishCache,
@@ -50,7 +50,7 @@ export const RESOURCES: Readonly<Record<GuardName, Starter>> = {
   postgres: async (guarded) => {
     const server = await startPostgres();
     const pool = new pg.Pool({ connectionString: server.url, max: 2 });
-    await guardPostgres(pool);
+    await createHoldfast(pool);
     await pool.query('create table state (n int, operation text, token text)');
     await pool.query('create table history (id bigserial, n int, operation text, token text)');
     await pool.query(`insert into state values (0, '', '0')`);

@@ -1,5 +1,5 @@
 /**
- * The forms of `withLock`, each with a text that can be read and written. On databases it is a lease around `enter`,
+ * The forms of `withLock`, each with a text that can be read and written. On databases it is a lease around `withFence`,
  * because their own `withLock` reports every loss as `unknown`, and the claim `rejected` would go unchecked.
  */
 
@@ -7,12 +7,12 @@ import { readFile } from 'node:fs/promises';
 import { join } from 'node:path';
 import { Redis } from 'ioredis';
 import pg from 'pg';
-import { guardPostgres } from '../../../../packages/holdfast/src/database/postgres/index.ts';
+import { createHoldfast } from '../../../../packages/holdfast/src/database/postgres/index.ts';
 import { guardFiles } from '../../../../packages/holdfast/src/guard/file/index.ts';
 import { withLockOf } from '../../../../packages/holdfast/src/guard/guard.ts';
 import { guardObjects } from '../../../../packages/holdfast/src/guard/object/index.ts';
 import { guardRedis } from '../../../../packages/holdfast/src/guard/redis/index.ts';
-import type { Client } from '../../../../packages/holdfast/src/index.ts';
+import type { LockClient } from '../../../../packages/holdfast/src/index.ts';
 import { andThen } from '../../../../packages/holdfast/src/testing/guard/and-then.ts';
 import type { Context } from '../../../../scripts/experiment.ts';
 import { startPostgres } from '../../../support/servers/postgres.ts';
@@ -35,7 +35,7 @@ export interface Form {
   /** Starts the resource, and returns its address. */
   start(context: Context): Promise<string>;
   /** Calls `step` before each request to the resource, or between the steps of a commit. */
-  open(address: string, locks: Client, step: (name: string) => void): Promise<Text>;
+  open(address: string, locks: LockClient, step: (name: string) => void): Promise<Text>;
 }
 
 export const FORMS: Readonly<Record<string, Form>> = {
@@ -79,7 +79,7 @@ export const FORMS: Readonly<Record<string, Form>> = {
               step('fenced');
               await dir.write('text', change(String(await dir.read('text'))));
             },
-            { wait: '2s' },
+            { waitTimeout: '2s' },
           ),
         peek: () => readFile(join(path, 'text'), 'utf8'),
       };
@@ -107,12 +107,12 @@ export const FORMS: Readonly<Record<string, Form>> = {
           },
         });
       });
-      const guard = await guardPostgres(pool, { locks });
+      const guard = await createHoldfast(pool, { locks });
       const read = async (from: Pick<pg.Pool, 'query'>): Promise<string> =>
         (await from.query('select text from page')).rows[0].text;
       return {
         update: (change) =>
-          withLockOf({ locks }, guard.enter)(LOCK, async (tx) =>
+          withLockOf({ locks }, guard.withFence)(LOCK, async (tx) =>
             tx.query('update page set text = $1', [change(await read(tx))]),
           ),
         peek: () => read(pool),
@@ -155,7 +155,7 @@ export const FORMS: Readonly<Record<string, Form>> = {
   },
 };
 
-function databaseForm(name: StoreName, wait: string): Form {
+function databaseForm(name: StoreName, waitTimeout: string): Form {
   return {
     canBlock: true,
     start: async (context) => (await (await STORES[name]()).start(context)).address,
@@ -180,7 +180,7 @@ function databaseForm(name: StoreName, wait: string): Form {
             andThen(notes.read(tx, 'text'), (text) =>
               notes.write(tx, 'text', change(String(text))),
             );
-          return withLockOf({ locks }, guard.enter)(LOCK, work, { wait });
+          return withLockOf({ locks }, guard.withFence)(LOCK, work, { waitTimeout });
         },
         peek: async () => String((await notes.readAll()).text),
       };

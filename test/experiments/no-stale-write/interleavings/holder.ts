@@ -1,6 +1,10 @@
 /** A process that adds a word to the text under the lock, and stops at a given step. It never notices a lost lock. */
 
-import { type Client, connect, HoldfastError } from '../../../../packages/holdfast/src/index.ts';
+import {
+  connect,
+  HoldfastError,
+  type LockClient,
+} from '../../../../packages/holdfast/src/index.ts';
 import { FORMS, LOCK, type Text } from './forms.ts';
 import { runWorker } from './worker.ts';
 
@@ -10,7 +14,7 @@ const WORDS_KEPT = 5;
 const locks = await connect(process.env.AUTHORITY!, { ttl: '5m', log: () => {} });
 let text: Text;
 let step = (_name: string): void => {};
-/** That of the guard's `enter`. `withLock` calls a loss `unknown`, because work may have other effects. This has none. */
+/** That of the guard's `withFence`. `withLock` calls a loss `unknown`, because work may have other effects. This has none. */
 let outcome: string | undefined;
 let beforeFence = async (): Promise<void> => {};
 
@@ -30,7 +34,7 @@ const unaware = {
         step('finished');
       }, {}),
   }),
-} as unknown as Client;
+} as unknown as LockClient;
 
 await runWorker({
   open: async (_, { form, address }) => {

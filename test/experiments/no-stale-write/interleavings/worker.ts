@@ -9,9 +9,9 @@ import { once } from 'node:events';
 import { existsSync, rmSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { fileURLToPath } from 'node:url';
+import { openBackend } from '../../../../packages/holdfast/src/backend/open.ts';
 import { type Deferred, deferred } from '../../../../packages/holdfast/src/base/deferred.ts';
-import { openEngine } from '../../../../packages/holdfast/src/engine/open.ts';
-import { type Client, connect } from '../../../../packages/holdfast/src/index.ts';
+import { connect, type LockClient } from '../../../../packages/holdfast/src/index.ts';
 import type { Context } from '../../../../scripts/experiment.ts';
 
 const TTL_MS = 2_000;
@@ -21,7 +21,7 @@ export type Details = Readonly<Record<string, string | number | boolean>>;
 
 /** What a task can use. */
 interface TaskContext {
-  readonly locks: Client;
+  readonly locks: LockClient;
   readonly name: string;
   /** Blocks the whole process until `Worker.resume` is called. */
   pause(details?: Details): void;
@@ -50,8 +50,8 @@ export interface TaskRun {
 /** Opens the store that grants the locks, and returns its URL for the workers. */
 export async function openAuthority(context: Context): Promise<string> {
   const url = `file:${join(context.scratch, 'authority')}`;
-  const engine = await openEngine(url);
-  context.cleanup(() => engine.close());
+  const backend = await openBackend(url);
+  context.cleanup(() => backend.close());
   return url;
 }
 

@@ -20,17 +20,17 @@ function meanwhile(): Promise<void> {
   return resumed.promise;
 }
 
-const outcomes = shops.map(async ({ name, orm, db }) => {
+const outcomes = shops.map(async ({ name, orm, holdfast }) => {
   const [seat, plain] = [`paused/${name}`, `paused, control/${name}`];
   const late = { customer: 'old', meanwhile };
   const [outcome] = await Promise.all([
-    db.withLock(seat, (tx) => book(orm, tx, { ...late, seat })).catch(describeFailure),
+    holdfast.withLock(seat, (tx) => book(orm, tx, { ...late, seat })).catch(describeFailure),
     lockClient
       .withLock(plain, () => book(orm, orm.client, { ...late, seat: plain }))
       .catch(() => {}),
   ]);
   // The client must still work.
-  const again = db.withLock(seat, (tx) => book(orm, tx, { seat, customer: 'old' }));
+  const again = holdfast.withLock(seat, (tx) => book(orm, tx, { seat, customer: 'old' }));
   return `${outcome}; then ${await again.catch(describeFailure)}`;
 });
 process.send?.(await Promise.all(outcomes));

@@ -4,20 +4,20 @@ import { writeFileSync } from 'node:fs';
 import { generatePrisma } from '../../../support/orms/prisma.ts';
 
 const PROGRAM = `
-import { guardPostgres } from 'holdfast/guard/postgres';
+import { createHoldfast } from 'holdfast/postgres';
 import type { Prisma, PrismaClient } from './client.ts';
 
 declare const prisma: PrismaClient;
 declare const book: (tx: Prisma.TransactionClient) => Promise<void>;
-const db = await guardPostgres(prisma);
-await db.withLock('a', book);
-(await db.withLock('a', (tx) => tx.sale.findMany()))[0]!.seat satisfies string;
+const holdfast = await createHoldfast(prisma);
+await holdfast.withLock('a', book);
+(await holdfast.withLock('a', (tx) => tx.sale.findMany()))[0]!.seat satisfies string;
 // @ts-expect-error
-await db.withLock('a', (tx) => tx.sale.findMany({ where: { row: 1 } }));
+await holdfast.withLock('a', (tx) => tx.sale.findMany({ where: { row: 1 } }));
 // @ts-expect-error
-await db.withLock('a', (tx) => guardPostgres(tx));
+await holdfast.withLock('a', (tx) => createHoldfast(tx));
 
-const extended = await guardPostgres(prisma.$extends({ result: { sale: { price: { compute: () => 5 } } } }));
+const extended = await createHoldfast(prisma.$extends({ result: { sale: { price: { compute: () => 5 } } } }));
 (await extended.withLock('a', (tx) => tx.sale.findMany()))[0]!.price satisfies number;
 // @ts-expect-error
 await extended.withLock('a', (tx) => tx.$disconnect());

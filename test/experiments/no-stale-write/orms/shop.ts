@@ -1,19 +1,19 @@
 /** What both processes of the experiment `orms` have: each client with its guard. */
 
-import { guardMysql } from '../../../../packages/holdfast/src/database/mysql/index.ts';
+import { createHoldfast as createMysqlHoldfast } from '../../../../packages/holdfast/src/database/mysql/index.ts';
 import {
-  type DatabaseGuard,
-  guardPostgres,
+  createHoldfast as createPostgresHoldfast,
+  type Holdfast,
 } from '../../../../packages/holdfast/src/database/postgres/index.ts';
-import type { DatabaseGuardOptions } from '../../../../packages/holdfast/src/index.ts';
-import { type Client, HoldfastError } from '../../../../packages/holdfast/src/index.ts';
+import type { HoldfastOptions } from '../../../../packages/holdfast/src/index.ts';
+import { HoldfastError, type LockClient } from '../../../../packages/holdfast/src/index.ts';
 import { ORMS, type Orm } from '../../../support/orms/clients.ts';
 import { MYSQL_ORMS } from '../../../support/orms/mysql-clients.ts';
 
 export interface Shop {
   readonly name: string;
   readonly orm: Orm;
-  readonly db: DatabaseGuard<unknown>;
+  readonly holdfast: Holdfast<unknown>;
 }
 
 /** The experiment uses only what the clients and guards of both databases have in common. */
@@ -24,16 +24,18 @@ export function clientsOf(url: string): typeof ORMS {
 export function openGuard(
   url: string,
   { client }: Orm,
-  options: DatabaseGuardOptions,
-): Promise<DatabaseGuard<unknown>> {
+  options: HoldfastOptions,
+): Promise<Holdfast<unknown>> {
   return (
-    url.startsWith('mysql:') ? (guardMysql as unknown as typeof guardPostgres) : guardPostgres
+    url.startsWith('mysql:')
+      ? (createMysqlHoldfast as unknown as typeof createPostgresHoldfast)
+      : createPostgresHoldfast
   )(client, options);
 }
 
 /** A second URL is that of PgBouncer. */
 export async function openShops(
-  locks: Client,
+  locks: LockClient,
   clients: readonly string[],
   urls: readonly string[],
 ): Promise<Shop[]> {
@@ -41,8 +43,8 @@ export async function openShops(
   for (const client of clients) {
     for (const url of urls) {
       const orm = await clientsOf(url)[client]!(url, 3);
-      const db = await openGuard(url, orm, { locks });
-      shops.push({ name: url === urls[0] ? client : `${client}, PgBouncer`, orm, db });
+      const holdfast = await openGuard(url, orm, { locks });
+      shops.push({ name: url === urls[0] ? client : `${client}, PgBouncer`, orm, holdfast });
     }
   }
   return shops;

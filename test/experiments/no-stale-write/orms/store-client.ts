@@ -32,12 +32,14 @@ async function prove(create: () => Promise<Fixture<unknown>>, cases: SuiteCase[]
 
 /** The old holder shows its grant as text, so that only the database can refuse it. */
 function countLost(fixture: Fixture<unknown>, isGuarded: boolean): Promise<number> {
-  return withScene(fixture, async ({ db, locks, transaction, write, readAll }) => {
+  return withScene(fixture, async ({ holdfast, locks, transaction, write, readAll }) => {
     const old = await locks.withLock('a', String);
-    await db.withLock('a', (tx) => write(tx, 'a', 'new'));
+    await holdfast.withLock('a', (tx) => write(tx, 'a', 'new'));
     const writeLate = (tx: unknown) => write(tx, 'a', 'old');
     if (isGuarded)
-      await assert.rejects(db.enter(old, writeLate, { lock: 'a' }), { code: 'stale-token' });
+      await assert.rejects(holdfast.withFence(old, writeLate, { lock: 'a' }), {
+        code: 'stale-token',
+      });
     else await transaction(async (tx) => writeLate(tx));
     return (await readAll()).a === 'new' ? 0 : 1;
   });

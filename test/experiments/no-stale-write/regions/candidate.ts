@@ -21,10 +21,10 @@ import {
 } from '../../../../packages/holdfast/src/guard/cache/index.ts';
 import type { NginxCacheOptions } from '../../../../packages/holdfast/src/guard/cache/targets.ts';
 import {
-  type Client,
   connect,
   HoldfastError,
   type Leadership,
+  type LockClient,
 } from '../../../../packages/holdfast/src/index.ts';
 import { UNCHECKED } from './pages.ts';
 
@@ -76,10 +76,10 @@ subscribe('http.client.request.start', count);
 
 async function run(options: CandidateOptions): Promise<void> {
   const { region: holder, ttlMs, authority, globalAuthority } = options;
-  const own = { holder, wait: '1m', log: () => {} } as const;
+  const own = { holder, waitTimeout: '1m', log: () => {} } as const;
   const locks = await connect(authority, { ...own, ttl: ttlMs });
   const outbox = await openPurgeOutbox(options.purges, options.regions);
-  let global: Promise<Client> | undefined;
+  let global: Promise<LockClient> | undefined;
   process.on('message', async (order: Order) => {
     if (order.type === 'change') {
       global ??= connect(globalAuthority, { ...own, ttl: '10s' });
@@ -94,13 +94,13 @@ async function run(options: CandidateOptions): Promise<void> {
   tell({ type: 'ready' });
   await locks.election('purges').lead(async (leadership) => {
     // The former leader may have failed before its purges were confirmed.
-    void outbox.repeat();
+    void outbox.retry();
     await runAgent(leadership, options);
   });
 }
 
 /** Begins again if the lock is lost, as in a long failover of the global authority. */
-async function change(locks: Client, origin: string, page: string): Promise<Message> {
+async function change(locks: LockClient, origin: string, page: string): Promise<Message> {
   for (;;) {
     try {
       return await locks.withLock(`edit${page}`, async (grant) => {
@@ -119,7 +119,7 @@ async function purge(
   { pages, grant, withinMs }: Order & { readonly type: 'purge' },
 ): Promise<Message> {
   const [unconfirmed = []] = await Promise.all(
-    pages.map((page) => outbox.purge(grant, page, { wait: withinMs })),
+    pages.map((page) => outbox.purge(grant, page, { waitTimeout: withinMs })),
   );
   return { type: 'purged', unconfirmed: unconfirmed.map(({ cache }) => cache) };
 }

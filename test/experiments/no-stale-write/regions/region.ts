@@ -1,7 +1,7 @@
 /** One region of a content network: its authority, two candidates for the purge leader, nginx and Varnish. */
 import { join } from 'node:path';
+import { openBackend } from '../../../../packages/holdfast/src/backend/open.ts';
 import { type Deferred, deferred } from '../../../../packages/holdfast/src/base/deferred.ts';
-import { openEngine } from '../../../../packages/holdfast/src/engine/open.ts';
 import {
   type CacheRegion,
   nginxLocation,
@@ -52,8 +52,8 @@ export class Region {
 
   static async start(context: Context, name: string, around: Surroundings): Promise<Region> {
     const authority = `file:${join(context.scratch, name)}`;
-    const engine = await openEngine(authority);
-    context.cleanup(() => engine.close());
+    const backend = await openBackend(authority);
+    context.cleanup(() => backend.close());
     const [backendPort, controlPort] = [await freePort(), await freePort()];
     const link = (port: number): Promise<CuttableProxy> => startCuttableProxy(context, port);
     const members = await Promise.all(around.members.map(link));

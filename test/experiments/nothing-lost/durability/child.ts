@@ -8,7 +8,7 @@
  *
  * - `e CODE`: a put was refused or lost; no acknowledgement may follow
  *
- * - `end`: the script is complete and the engine closed
+ * - `end`: the script is complete and the backend closed
  *
  * `ack` says when a put counts as acknowledged: `after` its answer. The controls use `early`, right
  * after sending, and `swallow`, which takes an error for a success.
@@ -49,7 +49,7 @@ async function run(): Promise<void> {
     // An owner also notices a takeover when its successor has removed its journal.
     Object.defineProperty(Journal.prototype, 'isDeleted', { value: false });
   }
-  const engine = await openSubject(script.format, script.path, script.options);
+  const backend = await openSubject(script.format, script.path, script.options);
   report('open');
   const padding = 'x'.repeat(script.valueBytes);
   const last = script.from + script.count;
@@ -60,7 +60,7 @@ async function run(): Promise<void> {
       const index = next++;
       if (script.ack === 'early') report(`a ${index} 0`);
       try {
-        const revision = await engine.put(index, padding);
+        const revision = await backend.put(index, padding);
         if (script.ack !== 'early') report(`a ${index} ${revision}`);
       } catch (error) {
         hasFailed = true;
@@ -70,7 +70,7 @@ async function run(): Promise<void> {
     }
   };
   await Promise.all(Array.from({ length: script.outstanding }, worker));
-  await engine.close();
+  await backend.close();
   report('end');
 }
 

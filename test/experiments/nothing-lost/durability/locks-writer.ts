@@ -3,10 +3,10 @@ import type {
   Operation,
   SessionId,
   SessionRequest,
-} from '../../../../packages/holdfast/src/engine/contract.ts';
-import { parseOptions } from '../../../../packages/holdfast/src/engine/directory/options.ts';
-import { becomeOwner } from '../../../../packages/holdfast/src/engine/directory/owner.ts';
-import type { Membership } from '../../../../packages/holdfast/src/engine/directory/protocol.ts';
+} from '../../../../packages/holdfast/src/backend/contract.ts';
+import { parseOptions } from '../../../../packages/holdfast/src/backend/directory/options.ts';
+import { becomeOwner } from '../../../../packages/holdfast/src/backend/directory/owner.ts';
+import type { Membership } from '../../../../packages/holdfast/src/backend/directory/protocol.ts';
 import { HoldfastError } from '../../../../packages/holdfast/src/model/errors.ts';
 
 type Options = Parameters<typeof parseOptions>[0] & {

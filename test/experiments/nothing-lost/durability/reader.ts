@@ -2,7 +2,7 @@
  * Reads stores that may be damaged and reports a digest of their contents. It is a separate
  * process, because a damaged file can crash a reader without checks.
  *
- * Mode `checked` reads like the engine; `careless` skips every checksum.
+ * Mode `checked` reads like the backend; `careless` skips every checksum.
  */
 import { createHash } from 'node:crypto';
 import { readFileSync } from 'node:fs';

@@ -116,11 +116,11 @@ async function readHistory(
   format: FormatName,
   path: string,
 ): Promise<{ history: Map<number, number>; next: number }> {
-  const engine = await openSubject(format, path, { create: false });
+  const backend = await openSubject(format, path, { create: false });
   try {
-    return { history: await engine.history(), next: await engine.put(-1) };
+    return { history: await backend.history(), next: await backend.put(-1) };
   } finally {
-    await engine.close();
+    await backend.close();
   }
 }
 

@@ -4,9 +4,9 @@
  * and reports the answers of the store.
  */
 import { setTimeout as pause } from 'node:timers/promises';
-import { type Client, connect } from '../../../../packages/holdfast/src/client/client.ts';
-import { isTransient } from '../../../../packages/holdfast/src/engine/contract.ts';
-import { DirectoryEngine } from '../../../../packages/holdfast/src/engine/directory/engine.ts';
+import { isTransient } from '../../../../packages/holdfast/src/backend/contract.ts';
+import { DirectoryBackend } from '../../../../packages/holdfast/src/backend/directory/backend.ts';
+import { connect, type LockClient } from '../../../../packages/holdfast/src/client/client.ts';
 import { HoldfastError } from '../../../../packages/holdfast/src/model/errors.ts';
 import { SESSION } from '../durability/locks-writer.ts';
 import type { FromWorker, ToWorker } from './messages.ts';
@@ -28,9 +28,9 @@ function request(question: FromWorker): Promise<ToWorker> {
   });
 }
 
-async function lockAndWrite(client: Client): Promise<void> {
+async function lockAndWrite(client: LockClient): Promise<void> {
   const askedAtMs = nowMs();
-  const grant = await client.acquire('register', { wait: 5_000 });
+  const grant = await client.acquire('register', { waitTimeout: 5_000 });
   const token = String(grant.token);
   const values = await request({ type: 'read', token, askedAtMs });
   if (values.type === 'values') {
@@ -49,7 +49,7 @@ async function putOne(session: string, round: number): Promise<void> {
   const startedAtMs = nowMs();
   for (;;) {
     try {
-      const [result] = await engine.apply({ session, number: round + 1, operations });
+      const [result] = await backend.apply({ session, number: round + 1, operations });
       if (result?.type !== 'written') throw new Error(`the answer is ${result?.type}`);
       send({ type: 'outcome', key, revision: result.version, startedAtMs });
       break;
@@ -62,7 +62,7 @@ async function putOne(session: string, round: number): Promise<void> {
 }
 
 /**
- * Repeats `work` until the worker stops. Reports every error that the engine contract does not
+ * Repeats `work` until the worker stops. Reports every error that the backend contract does not
  * allow.
  */
 async function repeat(work: (round: number) => Promise<void>): Promise<void> {
@@ -82,11 +82,11 @@ process.on('message', (message: ToWorker) => {
 process.on('disconnect', () => process.exit());
 process.on('unhandledRejection', (error) => send({ type: 'error', message: `lost: ${error}` }));
 
-const engine = await DirectoryEngine.open(directory, { checkpointEveryBytes: CHECKPOINT_BYTES });
-const client = await connect(engine, { ttl: Number(ttl), holder: name });
-const { id } = await engine.open(SESSION);
+const backend = await DirectoryBackend.open(directory, { checkpointEveryBytes: CHECKPOINT_BYTES });
+const client = await connect(backend, { ttl: Number(ttl), holder: name });
+const { id } = await backend.open(SESSION);
 send({ type: 'running' });
 await Promise.all([repeat(() => lockAndWrite(client)), repeat((round) => putOne(id, round))]);
 await client.close();
-await engine.close();
+await backend.close();
 process.disconnect();

@@ -7,7 +7,7 @@ import { bundled } from '../../../../scripts/bundled.ts';
 import type { Context } from '../../../../scripts/experiment.ts';
 import { isStopped, stopProcess } from '../../../support/servers/daemon.ts';
 import { eventually } from '../../../support/waiting.ts';
-import type { Faults } from '../../support/engines.ts';
+import type { Faults } from '../../support/backends.ts';
 import { type Command, type Event, type Settings, TTL_MS, type Work } from './messages.ts';
 
 const PROCESSES = 3;
@@ -114,7 +114,7 @@ export class Fleet {
     this.#replenish();
   }
 
-  /** For a directory, this is also the restart of the engine. */
+  /** For a directory, this is also the restart of the backend. */
   async #killAll(): Promise<void> {
     await Promise.all(this.#mortals.map((worker) => this.#end(worker, 'SIGKILL')));
     this.#replenish();

@@ -5,13 +5,13 @@ export const ACCOUNTS = 4;
 export const TTL_MS = 2_000;
 
 export interface Settings {
-  readonly engineUrl: string;
+  readonly backendUrl: string;
   readonly store: StoreName;
   readonly bankUrl: string;
   readonly namespace: string;
   readonly releaseInBackground: boolean;
   readonly isGuarded: boolean;
-  readonly guardOptions?: { readonly forgetAfter: number; readonly rememberFor: number };
+  readonly guardOptions?: { readonly markRetention: number; readonly retention: number };
   /** For the control of `soak`: the process never releases the locks of its orders. */
   readonly forgetsToRelease?: boolean;
 }

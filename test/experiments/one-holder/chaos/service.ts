@@ -31,7 +31,7 @@ const EXPECTED_CODES: readonly string[] = [
 ];
 
 export const settings: Settings = JSON.parse(process.env.CHAOS_SETTINGS!);
-const { engineUrl, store, bankUrl, namespace, isGuarded, guardOptions } = settings;
+const { backendUrl, store, bankUrl, namespace, isGuarded, guardOptions } = settings;
 let command: Command = {};
 const stopping = new AbortController();
 export const stopSignal = stopping.signal;
@@ -42,25 +42,27 @@ process.on('SIGTERM', () => stopping.abort());
 process.on('disconnect', () => process.exit());
 
 export const bank = await (await STORES[store]()).open(bankUrl);
-export const locks = await connect(engineUrl, {
+export const locks = await connect(backendUrl, {
   namespace,
   ttl: TTL_MS,
-  wait: '1m',
+  waitTimeout: '1m',
   releaseInBackground: settings.releaseInBackground,
   log: (_level, message) => report({ type: 'log', message }),
 });
-export const db = isGuarded ? await bank.guard({ locks, ...guardOptions }) : undefined;
-// The faults are those of the engine, which `db.schedule` does not use.
+export const holdfast = isGuarded ? await bank.guard({ locks, ...guardOptions }) : undefined;
+// The faults are those of the backend, which `holdfast.schedule` does not use.
 locks.schedule('each-second', '* * * * * *', (run) => {
   const record = (tx: unknown) => recordRun(tx, run);
-  return db ? db.withIdempotencyKey(run.id, record, { fence: run }) : bank.transaction(record);
+  return holdfast
+    ? holdfast.withIdempotencyKey(run.id, record, { fence: run })
+    : bank.transaction(record);
 });
 
 /** Repeats transfers, and each of `otherTasks` beside them, until SIGTERM. */
 export async function serve(...otherTasks: (() => Promise<unknown>)[]): Promise<void> {
   await Promise.all([transfer, ...otherTasks].map(repeat));
   await locks.close({ drain: '10s' });
-  await db?.close();
+  await holdfast?.close();
   await bank.close();
 }
 
@@ -97,15 +99,15 @@ async function transfer(): Promise<void> {
     const text = String(grant);
     grant.ensureHeld();
     pauseIfAsked('transfer');
-    if (db)
-      await db.enter(text, write, {
+    if (holdfast)
+      await holdfast.withFence(text, write, {
         lock: `${namespace}accounts/${source}`,
       });
     else await bank.transaction(write);
     report({ type: 'transfer', id });
   };
   await locks.withLock([`accounts/${source}`, `accounts/${target}`], work, {
-    guards: db ? [db] : [],
+    guards: holdfast ? [holdfast] : [],
   });
 }
 

@@ -6,7 +6,7 @@ import { once } from 'node:events';
 import { setTimeout as pause } from 'node:timers/promises';
 import pg from 'pg';
 import type { Grant } from '../../../../packages/holdfast/src/client/grant.ts';
-import { guardPostgres } from '../../../../packages/holdfast/src/database/postgres/index.ts';
+import { createHoldfast } from '../../../../packages/holdfast/src/database/postgres/index.ts';
 import { connectKubernetes } from '../../../../packages/holdfast/src/integrations/kubernetes/index.ts';
 import { HoldfastError } from '../../../../packages/holdfast/src/model/errors.ts';
 
@@ -19,7 +19,7 @@ const [name, configPath, connectionString] = process.argv.slice(2) as [string, s
 process.env.KUBECONFIG = configPath;
 const locks = await connectKubernetes({ ttl: '3s', log: () => {} });
 const pool = new pg.Pool({ connectionString });
-const db = name === 'guarded' ? await guardPostgres(pool) : undefined;
+const holdfast = name === 'guarded' ? await createHoldfast(pool) : undefined;
 let isStalling = false;
 process.on('message', (message) => {
   isStalling = message === 'stall';
@@ -38,7 +38,9 @@ async function increment(grant: Grant): Promise<void> {
   // As text, so that the database decides, and not the deadline in this process.
   const text = String(grant);
   const query = (sql: string, ...values: unknown[]) =>
-    db ? db.enter(text, (tx) => tx.query(sql, values), { lock: name }) : pool.query(sql, values);
+    holdfast
+      ? holdfast.withFence(text, (tx) => tx.query(sql, values), { lock: name })
+      : pool.query(sql, values);
   try {
     const { rows } = await query('select value from counters where name = $1', name);
     if (isStalling) {

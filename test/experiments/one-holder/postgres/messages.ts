@@ -22,6 +22,6 @@ export type FromWorker =
       readonly guarded: number;
       readonly open: number;
     }
-  /** The engine acknowledged the put of this key, or its outcome is unknown. */
+  /** The backend acknowledged the put of this key, or its outcome is unknown. */
   | { readonly type: 'outcome'; readonly key: string; readonly acknowledged: boolean }
   | { readonly type: 'error'; readonly message: string };

@@ -1,9 +1,9 @@
 /**
  * A client process of `postgres-faults` and `etcd-faults`. In a loop, it takes the lock, reads and
- * writes the registers, and puts a key into the engine. It checks nothing before it writes, like a
+ * writes the registers, and puts a key into the backend. It checks nothing before it writes, like a
  * process that was paused and believes that it still holds the lock.
  */
-import { type Client, connect } from '../../../../packages/holdfast/src/client/client.ts';
+import { connect, type LockClient } from '../../../../packages/holdfast/src/client/client.ts';
 import type { Grant } from '../../../../packages/holdfast/src/client/grant.ts';
 import { HoldfastError } from '../../../../packages/holdfast/src/model/errors.ts';
 import type { FromWorker, ToWorker } from './messages.ts';
@@ -35,9 +35,9 @@ async function work(url: string, ttlMs: number): Promise<void> {
   }
 }
 
-async function lockAndWrite(client: Client): Promise<void> {
+async function lockAndWrite(client: LockClient): Promise<void> {
   try {
-    const grant = await client.acquire('register', { wait: 5_000 });
+    const grant = await client.acquire('register', { waitTimeout: 5_000 });
     const token = String(grant.token);
     const { guarded, open: unguarded } = await request({ type: 'read', token }, 'values');
     await request({ type: 'write', token, guarded: guarded + 1, open: unguarded + 1 }, 'written');
@@ -50,7 +50,7 @@ async function lockAndWrite(client: Client): Promise<void> {
 }
 
 /** The value of the key says how often the transaction was applied. */
-async function record(client: Client, grant: Grant): Promise<void> {
+async function record(client: LockClient, grant: Grant): Promise<void> {
   const key = `acked/${name}/${++round}`;
   try {
     await client.transact(
@@ -58,7 +58,7 @@ async function record(client: Client, grant: Grant): Promise<void> {
         transaction.require(grant);
         transaction.put(key, String(Number((await transaction.get(key))?.value ?? 0) + 1));
       },
-      { wait: 5_000 },
+      { waitTimeout: 5_000 },
     );
     send({ type: 'outcome', key, acknowledged: true });
   } catch (error) {

@@ -9,7 +9,7 @@ export type Side = (typeof SIDES)[number];
 export const TABLES = `
   create table counters (side text primary key, value int default 0, writes int default 0);
   insert into counters values ('holdfast'), ('redlock');
-  create table ticks (side text, second bigint)`;
+  create table runs (side text, second bigint)`;
 
 /** The login of the workers. Without the right to `INFO`, Holdfast cannot tell one server from another. */
 export const LOGIN = { username: 'worker', password: 'secret' } as const;

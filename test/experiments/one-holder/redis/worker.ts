@@ -8,13 +8,13 @@ import { setTimeout as pause } from 'node:timers/promises';
 import { Redis } from 'ioredis';
 import pg from 'pg';
 import { type Deferred, deferred } from '../../../../packages/holdfast/src/base/deferred.ts';
-import { guardPostgres } from '../../../../packages/holdfast/src/database/postgres/index.ts';
+import { createHoldfast } from '../../../../packages/holdfast/src/database/postgres/index.ts';
 import { connect, type Grant, HoldfastError } from '../../../../packages/holdfast/src/index.ts';
 import { realRedlock } from '../../../support/real-redlock.ts';
 import { type Command, type Event, LOGIN, type Settings, TTL_MS } from './messages.ts';
 
 const WRITE = 'update counters set value = $2, writes = writes + 1 where side = $1';
-const TICK = 'insert into ticks values ($1, $2)';
+const RUN = 'insert into runs values ($1, $2)';
 const EXPECTED_CODES: readonly string[] = ['stale-token', 'lock-lost', 'unavailable', 'no-space'];
 
 const { side, redis, databaseUrl, hasInfo }: Settings = JSON.parse(process.argv[2]!);
@@ -37,14 +37,14 @@ for (;;) {
 
 async function startHoldfast(): Promise<() => Promise<void>> {
   const locks = await connect(client, { ttl: TTL_MS, log: () => {} });
-  assert.equal(locks.engine.properties.warning === undefined, hasInfo);
-  const db = await guardPostgres(pool, { locks });
-  // The faults are those of Redis, which `db.schedule` does not use.
-  locks.schedule('ticks', '* * * * * *', (run) =>
-    db.withIdempotencyKey(
+  assert.equal(locks.backend.properties.warning === undefined, hasInfo);
+  const holdfast = await createHoldfast(pool, { locks });
+  // The faults are those of Redis, which `holdfast.schedule` does not use.
+  locks.schedule('runs', '* * * * * *', (run) =>
+    holdfast.withIdempotencyKey(
       run.id,
       async (tx) => {
-        await tx.query(TICK, [side, run.scheduledAt.getTime() / 1_000]);
+        await tx.query(RUN, [side, run.scheduledAt.getTime() / 1_000]);
       },
       { fence: run },
     ),
@@ -53,9 +53,9 @@ async function startHoldfast(): Promise<() => Promise<void>> {
     report({ type: 'granted', token: grant.token, authority: grant.authorityName });
     // The text does not know that its grant is lost, so the database alone must refuse it.
     const text = String(grant);
-    await db.fence(grant);
+    await holdfast.fence(grant);
     await increment(grant.signal, (values) =>
-      db.enter(text, (tx) => tx.query(WRITE, values), { lock: 'counter' }),
+      holdfast.withFence(text, (tx) => tx.query(WRITE, values), { lock: 'counter' }),
     );
   };
   return () => locks.withLock('counter', work);
@@ -68,12 +68,12 @@ function startRedlock(): () => Promise<void> {
     automaticExtensionThreshold: (TTL_MS * 2) / 3,
   };
   const redlock = new realRedlock.default([client], settings);
-  const tick = async (second: number): Promise<void> => {
-    // The lock is never released, so that a later process skips the tick.
-    await redlock.acquire([`tick:${second}`], 60_000, { retryCount: 0 });
-    await pool.query(TICK, [side, second]);
+  const run = async (second: number): Promise<void> => {
+    // The lock is never released, so that a later process skips the run.
+    await redlock.acquire([`run:${second}`], 60_000, { retryCount: 0 });
+    await pool.query(RUN, [side, second]);
   };
-  setInterval(() => tick(Math.floor(Date.now() / 1_000)).catch(ignoreExpected), 1_000);
+  setInterval(() => run(Math.floor(Date.now() / 1_000)).catch(ignoreExpected), 1_000);
   return () =>
     redlock.using(['counter'], TTL_MS, (signal) =>
       increment(signal, (values) => pool.query(WRITE, values)),

@@ -1,16 +1,16 @@
 /** Records figures over time, and compares the thirds of a run. */
 import { setTimeout as pause } from 'node:timers/promises';
-import { measureEngine, measureSchema } from './sizes.ts';
+import { measureBackend, measureSchema } from './sizes.ts';
 
 const SAMPLE_EVERY_MS = 1_000;
 
 export type Figure =
   | 'heap, kB'
-  | 'engine, kB'
-  | 'engine, entries'
+  | 'backend, kB'
+  | 'backend, entries'
   | 'guard, kB'
   | 'guard, rows'
-  | 'connections to the engine'
+  | 'connections to the backend'
   | 'transfers/s';
 
 export interface Period {
@@ -47,18 +47,18 @@ export class Recording {
 
   /** Samples the servers and the rate until `signal` aborts. */
   async follow(
-    source: { readonly engineUrl: string; readonly bankUrl: string; countTransfers(): number },
+    source: { readonly backendUrl: string; readonly bankUrl: string; countTransfers(): number },
     signal: AbortSignal,
   ): Promise<void> {
     while (!signal.aborted) {
       const [sinceMs, before] = [performance.now(), source.countTransfers()];
       await pause(SAMPLE_EVERY_MS);
       // A server that is restarting gives no sample.
-      const engine = await measureEngine(source.engineUrl).catch(() => undefined);
-      if (engine) {
-        this.add('engine, kB', engine.bytes / 1_000);
-        this.add('engine, entries', engine.entries);
-        this.add('connections to the engine', engine.connections);
+      const backend = await measureBackend(source.backendUrl).catch(() => undefined);
+      if (backend) {
+        this.add('backend, kB', backend.bytes / 1_000);
+        this.add('backend, entries', backend.entries);
+        this.add('connections to the backend', backend.connections);
       }
       const guard = await measureSchema(source.bankUrl, 'holdfast_guard').catch(() => undefined);
       if (guard) {

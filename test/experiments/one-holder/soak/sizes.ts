@@ -10,7 +10,7 @@ export interface Size {
   readonly connections: number;
 }
 
-export function measureEngine(url: string): Promise<Size> {
+export function measureBackend(url: string): Promise<Size> {
   return url.startsWith('postgres:') ? measureSchema(url, 'holdfast') : measureRedis(url);
 }
 
@@ -24,7 +24,7 @@ export async function measureSchema(url: string, schema: string): Promise<Size> 
        where relkind = 'r' and relnamespace = $1::regnamespace`,
       [schema],
     );
-    // The engine's `stripe` is a hash table, whose 16,384 rows fill slowly. It counts only among the bytes.
+    // The backend's `stripe` is a hash table, whose 16,384 rows fill slowly. It counts only among the bytes.
     const counts = tables
       .filter(({ name }) => !name.endsWith('.stripe'))
       .map(({ name }) => `(select count(*) from ${name})`);

@@ -5,23 +5,32 @@
 import { randomUUID } from 'node:crypto';
 import { setTimeout as pause } from 'node:timers/promises';
 import pg from 'pg';
-import { guardPostgres } from '../../../../packages/holdfast/src/database/postgres/index.ts';
+import { createHoldfast } from '../../../../packages/holdfast/src/database/postgres/index.ts';
 import type { Grant } from '../../../../packages/holdfast/src/index.ts';
 import type { Entry } from '../chaos/messages.ts';
-import { append, bank, db, locks, report, serve, settings, stopSignal } from '../chaos/service.ts';
+import {
+  append,
+  bank,
+  holdfast,
+  locks,
+  report,
+  serve,
+  settings,
+  stopSignal,
+} from '../chaos/service.ts';
 
 /** All processes find the same order within this time, and compete for it. */
 const ORDER_EVERY_MS = 100;
-/** A leader resigns after so many entries, because `forgetAfter` must be longer than any hold. */
+/** A leader resigns after so many entries, because `markRetention` must be longer than any hold. */
 const ENTRIES_PER_TERM = 30;
 const PAGES = 10;
 const HEAP_EVERY_MS = 1_000;
 
-const guard = db!;
-const pool = settings.engineUrl.startsWith('postgres:')
-  ? new pg.Pool({ connectionString: settings.engineUrl }).on('error', () => {})
+const guard = holdfast!;
+const pool = settings.backendUrl.startsWith('postgres:')
+  ? new pg.Pool({ connectionString: settings.backendUrl }).on('error', () => {})
   : undefined;
-const guardOfEngine = pool && (await guardPostgres(pool, { locks, ...settings.guardOptions }));
+const guardOfBackend = pool && (await createHoldfast(pool, { locks, ...settings.guardOptions }));
 
 if (globalThis.gc) setInterval(reportHeap, HEAP_EVERY_MS).unref();
 
@@ -54,7 +63,7 @@ await serve(
   runImport,
   lockInTransaction,
 );
-await guardOfEngine?.close();
+await guardOfBackend?.close();
 await pool?.end();
 process.disconnect();
 
@@ -80,7 +89,7 @@ async function leadRelay(): Promise<void> {
     const last = await readNumber('last relayed');
     for (let number = last + 1; number <= last + ENTRIES_PER_TERM; number++) {
       // The text does not know that its grant is lost, so the database alone must refuse it.
-      await guard.enter(
+      await guard.withFence(
         String(leadership),
         async (tx) => {
           await bank.write(tx, 'last relayed', `${number}`);
@@ -104,9 +113,9 @@ async function runImport(): Promise<void> {
   await bank.transaction(async (tx) => bank.write(tx, 'last imported', `${number}`));
 }
 
-/** The bank is another database than the engine, so only these calls take transaction locks. */
+/** The bank is another database than the backend, so only these calls take transaction locks. */
 async function lockInTransaction(): Promise<void> {
-  await guardOfEngine?.withLock(`carts/${randomUUID()}`, () => pause(1));
+  await guardOfBackend?.withLock(`carts/${randomUUID()}`, () => pause(1));
 }
 
 async function readNumber(name: string): Promise<number> {

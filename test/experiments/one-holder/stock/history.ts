@@ -6,7 +6,7 @@
 import { sleep } from '../../../../packages/holdfast/src/base/clock.ts';
 import type { Random } from '../../../../packages/holdfast/src/base/random.ts';
 import { Share } from '../../../../packages/holdfast/src/client/offline/share.ts';
-import type { Stock } from '../../../../packages/holdfast/src/client/recipes/stock.ts';
+import type { Stock } from '../../../../packages/holdfast/src/client/primitives/stock.ts';
 import { NO_MARK } from '../../../../packages/holdfast/src/guard/fence.ts';
 import { type ErrorCode, HoldfastError } from '../../../../packages/holdfast/src/model/errors.ts';
 import type { Token } from '../../../../packages/holdfast/src/model/token.ts';
@@ -140,7 +140,7 @@ class Operator {
     while (clock.now() < untilMs) {
       await sleep(clock, TTL_MS * random.next());
       await attempt(async () => {
-        const { shares } = await this.stock.inspect({ wait: TTL_MS });
+        const { shares } = await this.stock.inspect({ waitTimeout: TTL_MS });
         if (shares.length > 0) await this.#reclaim(random.pick(shares).id, TTL_MS);
       });
     }
@@ -155,13 +155,13 @@ class Operator {
     }
   }
 
-  async #reclaim(id: string, wait?: number): Promise<void> {
+  async #reclaim(id: string, waitTimeout?: number): Promise<void> {
     const { clock, random } = this.#process;
     const count = async (fence: Share): Promise<number> => {
       await sleep(clock, random.next() * TTL_MS);
       return this.#office.count(fence);
     };
-    this.reclaimed += await this.stock.reclaim(id, count, { wait });
+    this.reclaimed += await this.stock.reclaim(id, count, { waitTimeout });
   }
 }
 
@@ -197,16 +197,16 @@ class Kiosk {
 
   async #act(): Promise<void> {
     const random = this.#random;
-    const wait = TTL_MS;
+    const waitTimeout = TTL_MS;
     if (!this.#share) {
-      const share = await this.#stock.share(random.integer(1, 12), { wait });
+      const share = await this.#stock.share(random.integer(1, 12), { waitTimeout });
       this.#journal = 0;
       this.#share = share;
     }
     const share = this.#share;
     const dice = random.next();
     if (dice < 0.65) this.#sell(share, random.integer(1, 4));
-    else if (dice < 0.75) await this.#stock.refill(share, random.integer(1, 8), { wait });
+    else if (dice < 0.75) await this.#stock.refill(share, random.integer(1, 8), { waitTimeout });
     else if (dice < 0.8) await this.#takeTicketBack(share);
     else if (dice < 0.87) await this.#release();
     else if (dice < 0.94) this.#share = Share.resume(String(share), { used: this.#journal });

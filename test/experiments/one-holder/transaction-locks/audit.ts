@@ -13,7 +13,7 @@ export const WAYS = [
   'joined transaction locks',
   'withLock under a lease',
   'joined leases',
-  'leases with enter',
+  'leases with withFence',
   'readers',
 ] as const;
 
@@ -30,7 +30,7 @@ const EXPECTED_CODES: readonly string[] = [
 export function listWays(run: Run): (typeof WAYS)[number][] {
   return holdsOf(run).map(({ isTransactionLock }, i) => {
     if (run.job.kind !== 'withLock')
-      return run.job.kind === 'lease' ? 'leases with enter' : 'readers';
+      return run.job.kind === 'lease' ? 'leases with withFence' : 'readers';
     if (i === 0) return isTransactionLock ? 'transaction locks' : 'withLock under a lease';
     return isTransactionLock ? 'joined transaction locks' : 'joined leases';
   });

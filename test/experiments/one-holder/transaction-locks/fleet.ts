@@ -30,7 +30,7 @@ export class Fleet {
   /** In the order of their start. The id of a run is its index. */
   readonly runs: Run[] = [];
   readonly #context: Context;
-  readonly #urls: Readonly<Record<Route, readonly [engine: string, data: string]>>;
+  readonly #urls: Readonly<Record<Route, readonly [backend: string, data: string]>>;
   readonly #listeners = new Map<Run, () => void>();
   /** The processes that must be alive. */
   readonly #children = new Set<ChildProcess>();

@@ -77,5 +77,5 @@ export class Load {
 
 function hasBoth(runs: readonly Run[], worker: Worker): boolean {
   const ways = runs.filter((run) => run.worker === worker).flatMap(listWays);
-  return ways.includes('transaction locks') && ways.includes('leases with enter');
+  return ways.includes('transaction locks') && ways.includes('leases with withFence');
 }

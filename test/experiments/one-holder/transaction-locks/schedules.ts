@@ -45,7 +45,11 @@ export const SCHEDULES: Readonly<Record<string, Schedule>> = {
   'the guard requires the claim': {
     run: writeAfterTransaction,
     edits: [
-      ['holdfast_guard.enter', 'holdfast_guard.require_claim(lock, name, token, pinned)', 'true'],
+      [
+        'holdfast_guard.begin_fenced',
+        'holdfast_guard.require_claim(lock, name, token, pinned)',
+        'true',
+      ],
     ],
     harm: 'updates lost',
   },
@@ -98,7 +102,7 @@ async function claimDuringTransaction(world: World, cases: readonly Case[]): Pro
     fleet.start(leaseHolder, { ...lease, delay: 'gate' }),
   );
   const names = cases.map(({ lease }) => `'${lease.names[0]}'`);
-  // A claim waits in the queue. A holder, which has got its grant too early, waits in `enter`.
+  // A claim waits in the queue. A holder, which has got its grant too early, waits in `withFence`.
   const waiters = `select from holdfast.claim where name in (${names}) and state = 'waiting'
     union all select from pg_locks where locktype = 'advisory' and not granted`;
   await fleet.until(async () => (await query(world, waiters)).length >= cases.length, 'the claims');
@@ -116,7 +120,7 @@ async function writeAfterTransaction(world: World, cases: readonly Case[]): Prom
   );
   const paused = new Set(cases.map(({ leaseHolder }) => leaseHolder.child));
   for (const { pid } of paused) await stopProcess(pid!);
-  await using locks = await connect(server.url, { wait: '30s', log: () => {} });
+  await using locks = await connect(server.url, { waitTimeout: '30s', log: () => {} });
   // This waits for the expiry without entering the guard. A `withLock` would wait with a lease, and raise the mark.
   await Promise.all(cases.map(({ lease }) => locks.withLock(lease.names[0], () => {})));
   const transactions = await Promise.all(cases.map((one) => holdInTransaction(world, one)));

@@ -6,8 +6,8 @@ import { setTimeout as pause } from 'node:timers/promises';
 import pg from 'pg';
 import { findServerError } from '../../../../packages/holdfast/src/database/postgres/errors.ts';
 import {
-  type DatabaseGuard,
-  guardPostgres,
+  createHoldfast,
+  type Holdfast,
 } from '../../../../packages/holdfast/src/database/postgres/index.ts';
 import { connect, HoldfastError } from '../../../../packages/holdfast/src/index.ts';
 import {
@@ -27,16 +27,16 @@ const READ = `select coalesce(max(number), 0) as number,
   from entry where name = $1`;
 const APPEND = 'insert into entry values ($1, $2, $3)';
 
-const [engineUrl = '', connectionString = ''] = process.argv.slice(2);
+const [backendUrl = '', connectionString = ''] = process.argv.slice(2);
 process.on('disconnect', () => process.exit());
 const pool = new pg.Pool({ connectionString }).on('error', () => {});
-const locks = await connect(engineUrl, { ttl: TTL_MS, wait: '1m', log: () => {} });
-const guards = new Map<string, DatabaseGuard<Tx>>();
-const readerGuards = new Map<string, DatabaseGuard<Tx>>();
+const locks = await connect(backendUrl, { ttl: TTL_MS, waitTimeout: '1m', log: () => {} });
+const guards = new Map<string, Holdfast<Tx>>();
+const readerGuards = new Map<string, Holdfast<Tx>>();
 for (const isolation of ISOLATIONS) {
   const options = { locks, isolation };
-  guards.set(isolation, await guardPostgres(pool, options));
-  readerGuards.set(isolation, await guardPostgres(pool, { ...options, kind: 'read-write-lock' }));
+  guards.set(isolation, await createHoldfast(pool, options));
+  readerGuards.set(isolation, await createHoldfast(pool, { ...options, kind: 'read-write-lock' }));
 }
 const gates = new Map<number, () => void>();
 
@@ -49,17 +49,17 @@ process.on('message', async (command: Command) => {
 process.send?.('ready');
 
 async function runWithLock(id: number, job: Job): Promise<Result> {
-  const db = guards.get(job.isolation)!;
+  const holdfast = guards.get(job.isolation)!;
   const append = async (tx: Tx, name: string, joined?: string): Promise<Omit<Hold, 'toMs'>[]> => {
     const fromMs = nowMs();
     const { number, isTransactionLock } = await read(tx, name);
     const others = joined
-      ? await db.withLock(joined, (same) => append(same, joined), { tx })
+      ? await holdfast.withLock(joined, (same) => append(same, joined), { tx })
       : await delay(id, job, isTransactionLock).then(() => []);
     await tx.query(APPEND, [name, number + 1, id]);
     return [{ name, isTransactionLock, fromMs }, ...others];
   };
-  const holds = await db.withLock(job.names[0], async (tx) => {
+  const holds = await holdfast.withLock(job.names[0], async (tx) => {
     const begun = await append(tx, job.names[0], job.names[1]);
     return begun.map((hold) => ({ ...hold, toMs: nowMs() }));
   });
@@ -68,11 +68,12 @@ async function runWithLock(id: number, job: Job): Promise<Result> {
 
 async function runUnderLease(id: number, job: Job): Promise<Result> {
   const [[name], isReader] = [job.names, job.kind === 'reader'];
-  const db = (isReader ? readerGuards : guards).get(job.isolation)!;
+  const holdfast = (isReader ? readerGuards : guards).get(job.isolation)!;
   const grant = await (isReader ? locks.readWriteLock(name).acquire('read') : locks.acquire(name));
   const fromMs = nowMs();
   const shown = job.showsText ? String(grant) : grant;
-  const enter = <T>(work: (tx: Tx) => Promise<T>) => db.enter(shown, work, { lock: name });
+  const enter = <T>(work: (tx: Tx) => Promise<T>) =>
+    holdfast.withFence(shown, work, { lock: name });
   try {
     const { number } = await enter((tx) => read(tx, name));
     await delay(id, job, false);

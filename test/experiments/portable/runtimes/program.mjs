@@ -2,7 +2,7 @@
 import { readFile, writeFile } from 'node:fs/promises';
 import { connect, HoldfastError } from 'holdfast';
 import { guardFiles } from 'holdfast/guard/file';
-import { guardPostgres } from 'holdfast/guard/postgres';
+import { createHoldfast } from 'holdfast/postgres';
 import postgres from 'postgres';
 
 export async function tryGuards() {
@@ -24,7 +24,7 @@ async function tryPostgres(url) {
   const locks = await connect(url);
   const sql = postgres(url, { onnotice: () => {} });
   await sql`create table seat as select '' as owner`;
-  return await writeLate(locks, await guardPostgres(sql, { locks }), {
+  return await writeLate(locks, await createHoldfast(sql, { locks }), {
     write: (tx, owner) => tx`update seat set owner = ${owner}`,
     read: async () => (await sql`select owner from seat`)[0].owner,
     unguarded: sql,
@@ -35,12 +35,12 @@ async function tryPostgres(url) {
 async function writeLate(locks, guard, { write, read, unguarded }) {
   // As text, the grant does not learn of its end, so only the resource can refuse it.
   const stale = await locks.withLock('seat', async (grant) => {
-    await guard.enter(grant, (handle) => write(handle, 'first'));
+    await guard.withFence(grant, (handle) => write(handle, 'first'));
     return String(grant);
   });
   await guard.withLock('seat', (handle) => write(handle, 'second'));
   const late = await guard
-    .enter(stale, (handle) => write(handle, 'late'), { lock: 'seat' })
+    .withFence(stale, (handle) => write(handle, 'late'), { lock: 'seat' })
     .then(
       () => 'accepted',
       (error) => (HoldfastError.is(error) ? error.code : String(error)),

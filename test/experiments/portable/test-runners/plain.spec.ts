@@ -5,7 +5,7 @@ afterEach(() => {
   jest.useRealTimers();
 });
 
-test('a schedule runs, and more locks than one turn of the engine takes', async () => {
+test('a schedule runs, and more locks than one turn of the backend takes', async () => {
   jest.useFakeTimers({ now: new Date('2030-01-01T01:59:00Z') });
   const locks = await require('holdfast').connect('memory:');
   const job = jest.fn();

@@ -1,6 +1,6 @@
 /** A user's tests, which all share one development database. For Vitest, `jest` is replaced by `vi`. */
 import { Test, type TestingModule } from '@nestjs/testing';
-import { Client, connect } from 'holdfast';
+import { connect, LockClient } from 'holdfast';
 import { Sale, Shop, ShopModule } from './shop';
 
 const HOUR_MS = 3_600_000;
@@ -9,7 +9,7 @@ let shop: Shop;
 
 async function start(url: string | undefined) {
   app = await Test.createTestingModule({ imports: [ShopModule] })
-    .overrideProvider(Client)
+    .overrideProvider(LockClient)
     .useValue(await connect(url))
     .compile();
   shop = (await app.init()).get(Shop);
@@ -35,7 +35,7 @@ describe.each(['before', 'after'])('%s the application has used the database', (
     test('a stale holder cannot book', async () => {
       const stale = await shop.locks.withLock('seats/7', String);
       await shop.book('7');
-      const late = shop.db.enter(stale, (tx) => tx.insert(Sale, { seat: '7' }), {
+      const late = shop.db.withFence(stale, (tx) => tx.insert(Sale, { seat: '7' }), {
         lock: 'seats/7',
       });
       await expect(late).rejects.toMatchObject({ code: 'stale-token' });
@@ -50,7 +50,7 @@ describe.each(['before', 'after'])('%s the application has used the database', (
 
     test('a wait ends', async () => {
       await shop.locks.acquire('a');
-      const waiting = shop.locks.acquire('a', { wait: '5m' }).catch(({ code }) => code);
+      const waiting = shop.locks.acquire('a', { waitTimeout: '5m' }).catch(({ code }) => code);
       await jest.advanceTimersByTimeAsync(6 * 60_000);
       expect(await waiting).toBe('not-acquired');
     });

@@ -2,9 +2,9 @@
 import { Injectable, Module } from '@nestjs/common';
 import { TypeOrmModule } from '@nestjs/typeorm';
 import type { DatabaseSchedule, Job } from 'holdfast';
-import { Client, connect } from 'holdfast';
-import { type DatabaseGuard, guardPostgres } from 'holdfast/guard/postgres';
-import { Cron, DefineJob, HoldfastModule, InjectDatabase } from 'holdfast/nestjs';
+import { connect, LockClient } from 'holdfast';
+import { Cron, DefineJob, HoldfastModule, InjectHoldfast } from 'holdfast/nestjs';
+import { createHoldfast, type Holdfast } from 'holdfast/postgres';
 import { Column, DataSource, Entity, type EntityManager, PrimaryGeneratedColumn } from 'typeorm';
 
 @Entity()
@@ -15,23 +15,23 @@ export class Sale {
 
 @Injectable()
 export class Shop {
-  @InjectDatabase() db!: DatabaseGuard<EntityManager>;
+  @InjectHoldfast() holdfast!: Holdfast<EntityManager>;
   reopening!: DatabaseSchedule;
   reports = 0;
 
   constructor(
-    readonly locks: Client,
+    readonly locks: LockClient,
     readonly dataSource: DataSource,
   ) {}
 
   onModuleInit() {
-    this.reopening = this.db.schedule('reopen', '0 2 * * *', (tx) =>
+    this.reopening = this.holdfast.schedule('reopen', '0 2 * * *', (tx) =>
       tx.delete(Sale, { seat: '7' }),
     );
   }
 
   book(seat: string) {
-    return this.db.withLock(`seats/${seat}`, async (tx) => {
+    return this.holdfast.withLock(`seats/${seat}`, async (tx) => {
       if (await tx.existsBy(Sale, { seat })) return 'taken';
       await tx.insert(Sale, { seat });
       return 'sold';
@@ -60,8 +60,9 @@ export class Shop {
     HoldfastModule.forRootAsync({
       useFactory: () => connect(process.env.DATABASE_URL),
       database: {
-        inject: [DataSource, Client],
-        useFactory: (dataSource: DataSource, locks: Client) => guardPostgres(dataSource, { locks }),
+        inject: [DataSource, LockClient],
+        useFactory: (dataSource: DataSource, locks: LockClient) =>
+          createHoldfast(dataSource, { locks }),
       },
     }),
   ],

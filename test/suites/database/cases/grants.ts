@@ -1,19 +1,22 @@
-/** `enter` and `fence`. A grant in text form never notices its loss, like that of a paused process. */
+/** `withFence` and `fence`. A grant in text form never notices its loss, like that of a paused process. */
 import assert from 'node:assert/strict';
 import { type Case, cases, fails, nothing, SOON, stayInside } from '../scene.ts';
 
 export const GRANT_CASES: Case[] = [
   ...cases([], {
-    async 'a single-use token commits once'({ db, locks, a, selling, expectSales }) {
+    async 'a single-use token commits once'({ holdfast, locks, a, selling, expectSales }) {
       await using grant = await locks.acquire(a);
-      await db.enter(grant, selling('first'), { rule: 'single-use' });
-      await fails(db.enter(grant, selling('second'), { rule: 'single-use' }), 'stale-token');
+      await holdfast.withFence(grant, selling('first'), { rule: 'single-use' });
+      await fails(
+        holdfast.withFence(grant, selling('second'), { rule: 'single-use' }),
+        'stale-token',
+      );
       await expectSales('first');
     },
   }),
   ...cases(['fencing your own transaction'], {
     async 'a transaction of the application is fenced'({
-      db,
+      holdfast,
       locks,
       client,
       a,
@@ -22,7 +25,7 @@ export const GRANT_CASES: Case[] = [
     }) {
       const sellWith = (grant: string, customer: string) =>
         client.transact(async (tx) => {
-          await db.fence(grant, { tx, lock: a });
+          await holdfast.fence(grant, { tx, lock: a });
           await sell(tx, customer);
         });
       const stale = await locks.withLock(a, String);
@@ -39,20 +42,20 @@ export const GRANT_CASES: Case[] = [
       selling,
       expectSales,
     }) {
-      const db = await open({ locks, kind: 'read-write-lock' });
+      const holdfast = await open({ locks, kind: 'read-write-lock' });
       const writer = await locks.readWriteLock(a).acquire('write');
       const older = String(writer);
       await writer.release();
       await using reader = await locks.readWriteLock(a).acquire('read');
-      await db.enter(reader, nothing);
-      await assert.rejects(db.enter(reader, selling('reader')));
-      await fails(db.enter(older, selling('older'), { lock: a }), 'stale-token');
+      await holdfast.withFence(reader, nothing);
+      await assert.rejects(holdfast.withFence(reader, selling('reader')));
+      await fails(holdfast.withFence(older, selling('older'), { lock: a }), 'stale-token');
       await expectSales();
     },
   }),
   ...cases(['ending an older holder'], {
     async 'a successor ends the transaction of an older holder'({
-      db,
+      holdfast,
       open,
       locks,
       a,
@@ -64,19 +67,19 @@ export const GRANT_CASES: Case[] = [
       const patient = await open({ locks, idleTimeout: '5m' });
       const grant = await locks.acquire(a);
       const goOn = await stayInside((stay) =>
-        patient.enter(String(grant), (tx) => Promise.resolve(sell(tx, 'old')).then(stay), {
+        patient.withFence(String(grant), (tx) => Promise.resolve(sell(tx, 'old')).then(stay), {
           lock: a,
         }),
       );
       await grant.release();
-      await db.withLock(a, selling('new'), SOON);
+      await holdfast.withLock(a, selling('new'), SOON);
       await assert.rejects(goOn());
       await expectSales('new');
     },
   }),
   ...cases(['work that awaits'], {
     async 'neither an older grant nor its own ends the transaction of the holder'({
-      db,
+      holdfast,
       locks,
       other,
       a,
@@ -86,10 +89,10 @@ export const GRANT_CASES: Case[] = [
       const older = await locks.withLock(a, String);
       await using grant = await locks.acquire(a);
       const goOn = await stayInside((stay) =>
-        db.enter(grant, (tx) => stay().then(() => sell(tx, 'holder'))),
+        holdfast.withFence(grant, (tx) => stay().then(() => sell(tx, 'holder'))),
       );
       const intrude = (text: string) =>
-        other.db.enter(text, other.selling('intruder'), { lock: a, wait: 0 });
+        other.holdfast.withFence(text, other.selling('intruder'), { lock: a, waitTimeout: 0 });
       await Promise.all(
         [older, String(grant)].map((text) =>
           assert.rejects(intrude(text), { outcome: 'rejected' }),

@@ -1,7 +1,7 @@
 /** The one object: its options, its client, its console, and its end. */
 import assert from 'node:assert/strict';
 import { AsyncLocalStorage } from 'node:async_hooks';
-import { openMemoryEngine } from '../../../../packages/holdfast/src/engine/memory.ts';
+import { openMemoryBackend } from '../../../../packages/holdfast/src/backend/memory.ts';
 import { connect } from '../../../../packages/holdfast/src/index.ts';
 import {
   type Case,
@@ -25,29 +25,29 @@ export const HANDLE_CASES: Case[] = [
     }) {
       const held: string[] = [];
       const observer = { onHoldEnd: ({ name }: { name: string }) => held.push(name) };
-      const db = await open({
+      const holdfast = await open({
         locks: locksUrl,
         namespace: `${a}/`,
         ttl: '20s',
         observer,
         log: nothing,
       });
-      await db.withLock('one', selling('ann'));
+      await holdfast.withLock('one', selling('ann'));
       assert.deepEqual(held, ['one']);
-      const grant = await db.locks.acquire('two');
+      const grant = await holdfast.locks.acquire('two');
       assert.deepEqual([grant.session.ttlMs, await isFree(locks, `${a}/two`)], [20_000, false]);
-      const handler = db.console({ path: '/locks', authorize: () => false });
+      const handler = holdfast.console({ path: '/locks', authorize: () => false });
       assert.equal((await handler(new Request('http://shop/locks'))).status, 403);
-      await db.close();
+      await holdfast.close();
       assert.equal(grant.held, false);
-      await fails(db.withLock('one', selling('late')), 'closed');
+      await fails(holdfast.withLock('one', selling('late')), 'closed');
     },
     async "the application's storage holds tx, except in `outside`"({ open, locks, a }) {
       const context = new AsyncLocalStorage();
-      const db = await open({ locks, context });
-      await db.withLock(a, (tx) => {
+      const holdfast = await open({ locks, context });
+      await holdfast.withLock(a, (tx) => {
         assert.ok(context.getStore() === tx);
-        assert.ok(db.outside(() => context.getStore() === undefined));
+        assert.ok(holdfast.outside(() => context.getStore() === undefined));
       });
       context.disable();
     },
@@ -55,24 +55,29 @@ export const HANDLE_CASES: Case[] = [
       for (const options of [{ ttl: '5s' }, { namespace: 'a/' }, { idleTimeout: 0 }])
         await fails(open({ locks, ...options }), 'invalid-argument');
     },
-    async 'each call refuses a mistyped option, and work that is no function'({ db, locks, a, b }) {
+    async 'each call refuses a mistyped option, and work that is no function'({
+      holdfast,
+      locks,
+      a,
+      b,
+    }) {
       await using grant = await locks.acquire(a);
       const wrong = { timeout: '5s' } as never;
       for (const call of [
-        () => db.withLock(b, nothing, wrong),
-        () => db.withLock(b, wrong),
-        () => db.enter(grant, nothing, wrong),
-        () => db.enter(grant, wrong),
-        () => db.fence(grant, wrong),
-        async () => db.outside(wrong),
-        () => db.close(wrong),
+        () => holdfast.withLock(b, nothing, wrong),
+        () => holdfast.withLock(b, wrong),
+        () => holdfast.withFence(grant, nothing, wrong),
+        () => holdfast.withFence(grant, wrong),
+        () => holdfast.fence(grant, wrong),
+        async () => holdfast.outside(wrong),
+        () => holdfast.close(wrong),
       ])
         await fails(call(), 'invalid-argument');
     },
-    async 'a guard with another engine than before does not open'({ db, open, a, selling }) {
-      await db.withLock(a, selling('ann'));
-      await using engine = openMemoryEngine();
-      await using locks = await connect(engine);
+    async 'a guard with another backend than before does not open'({ holdfast, open, a, selling }) {
+      await holdfast.withLock(a, selling('ann'));
+      await using backend = openMemoryBackend();
+      await using locks = await connect(backend);
       await fails(open({ locks }), 'backend-mismatch');
     },
     async 'work that never uses its transaction is named in the log, once'({
@@ -84,12 +89,12 @@ export const HANDLE_CASES: Case[] = [
       selling,
     }) {
       const warnings: unknown[] = [];
-      const db = await open({
+      const holdfast = await open({
         locks: locksUrl,
         log: (_, text, { name }) => /not used/.test(text) && warnings.push(name),
       });
-      await db.withLock(a, selling('ann'));
-      for (const name of [b, c]) await db.withLock(name, nothing);
+      await holdfast.withLock(a, selling('ann'));
+      for (const name of [b, c]) await holdfast.withLock(name, nothing);
       assert.deepEqual(warnings, [b]);
     },
     async 'close ends waits, and leaves a client that was passed in open'({
@@ -101,12 +106,12 @@ export const HANDLE_CASES: Case[] = [
       selling,
       expectSales,
     }) {
-      const db = await open({ locks });
-      await db.withLock(b, selling('first'));
+      const holdfast = await open({ locks });
+      await holdfast.withLock(b, selling('first'));
       await using _ = await other.locks.acquire(a);
-      const waiting = assert.rejects(db.withLock(a, selling('late')), { code: 'closed' });
+      const waiting = assert.rejects(holdfast.withLock(a, selling('late')), { code: 'closed' });
       await waitForQueue(locks, a, 1);
-      await Promise.all([db.close(), waiting]);
+      await Promise.all([holdfast.close(), waiting]);
       await (await open({ locks })).withLock(b, selling('second'));
       await expectSales('first', 'second');
     },
@@ -122,16 +127,16 @@ export const HANDLE_CASES: Case[] = [
       expectSales,
     }) {
       for (const options of [{ locks }, { locks: locksUrl, log: nothing }]) {
-        const db = await open(options);
+        const holdfast = await open(options);
         const goOn = await stayInside((stay) =>
-          db.withLock(a, () => stay().then(() => db.withLock(b, selling('ann')))),
+          holdfast.withLock(a, () => stay().then(() => holdfast.withLock(b, selling('ann')))),
         );
-        await Promise.all([db.close({ drain: '5m' }), goOn()]);
+        await Promise.all([holdfast.close({ drain: '5m' }), goOn()]);
       }
       await expectSales('ann', 'ann');
     },
     async 'close rolls back running work at once'({
-      db,
+      holdfast,
       open,
       locks,
       a,
@@ -142,10 +147,10 @@ export const HANDLE_CASES: Case[] = [
       const closing = await open({ locks });
       await using grant = await locks.acquire(a);
       const goOn = await stayInside((stay) =>
-        closing.enter(grant, (tx) => Promise.resolve(sell(tx, 'half')).then(stay)),
+        closing.withFence(grant, (tx) => Promise.resolve(sell(tx, 'half')).then(stay)),
       );
       await closing.close();
-      await db.enter(grant, selling('next'), SOON);
+      await holdfast.withFence(grant, selling('next'), SOON);
       await fails(goOn(), 'closed');
       await expectSales('next');
     },

@@ -10,7 +10,7 @@ const quietly = (work: (tx: unknown) => unknown) => (tx: unknown) => {
 
 export const JOB_CASES: Case[] = [
   ...cases(['jobs'], {
-    async 'a tick starts a job, which commits, calls and stores'({
+    async 'a run starts a job, which commits, calls and stores'({
       open,
       locks,
       a,
@@ -18,9 +18,9 @@ export const JOB_CASES: Case[] = [
       selling,
       expectSales,
     }) {
-      const db = await open({ locks });
+      const holdfast = await open({ locks });
       const payload = { text: `😀 '"?$1:name\\` };
-      const jobs = db.defineJob(
+      const jobs = holdfast.defineJob(
         a,
         async (given: typeof payload, job) => {
           await job.saveCheckpoint(1, selling('page'));
@@ -30,7 +30,7 @@ export const JOB_CASES: Case[] = [
         { initialCheckpoint: 0 },
       );
       assert.equal(
-        await db
+        await holdfast
           .schedule(b, YEARLY, (tx) => jobs.enqueue(payload, { id: 'one', tx }))
           .run({ extra: true }),
         true,
@@ -39,8 +39,12 @@ export const JOB_CASES: Case[] = [
       assert.equal((await jobs.get('one'))!.parent!.name, b);
       await expectSales('page', 'paid');
     },
-    async "a job is started with the application's transaction, or not at all"({ db, client, a }) {
-      const jobs = db.defineJob(a);
+    async "a job is started with the application's transaction, or not at all"({
+      holdfast,
+      client,
+      a,
+    }) {
+      const jobs = holdfast.defineJob(a);
       const start = (id: string) =>
         client.transact(async (tx) => {
           assert.equal((await jobs.enqueue(undefined, { id, tx })).created, true);
@@ -55,10 +59,12 @@ export const JOB_CASES: Case[] = [
     },
   }),
   ...cases(['jobs', 'work that awaits'], {
-    async 'an effect within work is remembered after its rollback'({ db, a }) {
-      const call = db.withLock(a, () => db.effect(a, () => 1).then(() => Promise.reject(FAILURE)));
+    async 'an effect within work is remembered after its rollback'({ holdfast, a }) {
+      const call = holdfast.withLock(a, () =>
+        holdfast.effect(a, () => 1).then(() => Promise.reject(FAILURE)),
+      );
       await assert.rejects(call, FAILURE);
-      assert.equal(await db.effect(a, () => 2), 1);
+      assert.equal(await holdfast.effect(a, () => 2), 1);
     },
     async 'a lost commit of a job is repeated, but in a new attempt if the client tracks changes'({
       open,

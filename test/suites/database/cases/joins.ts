@@ -17,7 +17,7 @@ import {
 export const JOIN_CASES: Case[] = [
   ...cases(['work that awaits', 'joining a lock'], {
     async 'a joined lock commits with its caller, and is held until then'({
-      db,
+      holdfast,
       locks,
       a,
       b,
@@ -26,42 +26,43 @@ export const JOIN_CASES: Case[] = [
       expectSales,
     }) {
       const older = await locks.withLock(b, String);
-      await db.withLock(a, async (tx) => {
+      await holdfast.withLock(a, async (tx) => {
         await sell(tx, 'debit');
-        await db.withLock([a, b], selling('credit'), { tx });
+        await holdfast.withLock([a, b], selling('credit'), { tx });
         await expectSales();
         assert.ok(!(await isFree(locks, b)));
       });
       assert.ok(await isFree(locks, b));
-      await fails(db.enter(older, selling('stale'), { lock: b }), 'stale-token');
+      await fails(holdfast.withFence(older, selling('stale'), { lock: b }), 'stale-token');
       await expectSales('debit', 'credit');
     },
     async 'nothing commits if joined work fails or is not awaited'({
-      db,
+      holdfast,
       a,
       b,
       c,
       selling,
       expectSales,
     }) {
-      const fail = (tx: unknown) => db.withLock(b, () => Promise.reject(FAILURE), { tx });
+      const fail = (tx: unknown) => holdfast.withLock(b, () => Promise.reject(FAILURE), { tx });
       const ends: [(tx: unknown) => unknown, object][] = [
         [fail, FAILURE],
         [(tx) => fail(tx).catch(nothing), /had joined it has failed/],
         [
-          (tx) => void db.withLock(c, () => new Promise(nothing), { tx }).catch(nothing),
+          (tx) => void holdfast.withLock(c, () => new Promise(nothing), { tx }).catch(nothing),
           /still runs/,
         ],
       ];
       for (const [end, error] of ends) {
-        const work = (tx: unknown) => db.withLock(b, selling('half'), { tx }).then(() => end(tx));
-        await assert.rejects(db.withLock(a, work), error);
+        const work = (tx: unknown) =>
+          holdfast.withLock(b, selling('half'), { tx }).then(() => end(tx));
+        await assert.rejects(holdfast.withLock(a, work), error);
       }
-      await db.withLock([a, b, c], selling('next'), SOON);
+      await holdfast.withLock([a, b, c], selling('next'), SOON);
       await expectSales('next');
     },
     async 'a transaction commits although a lock that it wanted to join was not free'({
-      db,
+      holdfast,
       locks,
       other,
       a,
@@ -72,42 +73,51 @@ export const JOIN_CASES: Case[] = [
       expectSales,
     }) {
       await using _ = await other.locks.acquire(c);
-      await db.withLock(a, async (tx) => {
-        await fails(db.withLock([b, c], selling('joined'), { tx, wait: 0 }), 'not-acquired');
+      await holdfast.withLock(a, async (tx) => {
+        await fails(
+          holdfast.withLock([b, c], selling('joined'), { tx, waitTimeout: 0 }),
+          'not-acquired',
+        );
         assert.ok(await isFree(locks, b));
         await sell(tx, 'outer');
       });
       await expectSales('outer');
     },
     async 'a transaction that loses a joined lease is told, and commits nothing'({
-      db,
+      holdfast,
       other,
       a,
       b,
       selling,
       expectSales,
     }) {
-      const call = db.withLock(a, async (tx, { signal }) => {
+      const call = holdfast.withLock(a, async (tx, { signal }) => {
         // With `ttl`, the lock is a lease on PostgreSQL, too.
-        await db.withLock(b, selling('joined'), { tx, ttl: '1m' });
+        await holdfast.withLock(b, selling('joined'), { tx, ttl: '1m' });
         await other.locks.forceRelease(b, { reason: 'a test' });
         if (!signal.aborted) await once(signal, 'abort');
       });
       await fails(call, 'lock-lost', 'unknown');
       await expectSales();
     },
-    async 'joined work sees what the holder before it has written'({ db, client, other, a, b }) {
+    async 'joined work sees what the holder before it has written'({
+      holdfast,
+      client,
+      other,
+      a,
+      b,
+    }) {
       const grant = await other.locks.acquire(b);
       const join = (tx: unknown) =>
-        db.withLock(b, (same) => client.countSales(same, a), { tx, ...SOON });
+        holdfast.withLock(b, (same) => client.countSales(same, a), { tx, ...SOON });
       // MongoDB reads from a snapshot, so the transaction has to begin again.
-      const seen = db.withLock(a, join, { repeat: true });
+      const seen = holdfast.withLock(a, join, { retryTransaction: true });
       await waitForQueue(other.locks, b, 1);
-      await other.db.enter(grant, other.selling('before')).finally(grant.release);
+      await other.holdfast.withFence(grant, other.selling('before')).finally(grant.release);
       assert.equal(await seen, 1);
     },
     async 'joined calls of one name take turns, also for the name of the transaction'({
-      db,
+      holdfast,
       client,
       a,
       b,
@@ -117,48 +127,48 @@ export const JOIN_CASES: Case[] = [
       const append = async (tx: unknown) =>
         sell(tx, await pause(20, `${await client.countSales(tx, a)}`));
       for (const name of [a, b])
-        await db.withLock(a, (tx) =>
-          Promise.all([1, 2].map(() => db.withLock(name, append, { tx }))),
+        await holdfast.withLock(a, (tx) =>
+          Promise.all([1, 2].map(() => holdfast.withLock(name, append, { tx }))),
         );
       await expectSales('0', '1', '2', '3');
     },
     async 'the holder of a lock gets a connection while all others wait to join that lock'({
-      db,
+      holdfast,
       other,
       a,
       b,
     }) {
       const grant = await other.locks.acquire(b);
-      const plain = db.withLock(b, nothing);
+      const plain = holdfast.withLock(b, nothing);
       await waitForQueue(other.locks, b, 1);
-      const join = (tx: unknown) => db.withLock(b, nothing, { tx, ...SOON });
+      const join = (tx: unknown) => holdfast.withLock(b, nothing, { tx, ...SOON });
       const joiners = Array.from({ length: POOL_SIZE - 1 }, (_, at) =>
-        db.withLock(`${a}/${at}`, join, { repeat: true }),
+        holdfast.withLock(`${a}/${at}`, join, { retryTransaction: true }),
       );
       await waitForQueue(other.locks, b, POOL_SIZE);
       await Promise.all([grant.release(), plain, ...joiners]);
     },
-    async 'tx takes only a transaction, and within only a grant'({ db, locks, a, b }) {
-      await db.withLock(a, (tx) =>
-        assert.rejects(db.withLock(b, nothing, { within: tx as never }), /pass \{ tx \}/),
+    async 'tx takes only a transaction, and within only a grant'({ holdfast, locks, a, b }) {
+      await holdfast.withLock(a, (tx) =>
+        assert.rejects(holdfast.withLock(b, nothing, { within: tx as never }), /pass \{ tx \}/),
       );
       await locks.withLock(a, async (grant) => {
-        await fails(db.withLock(b, nothing, { tx: grant }), 'invalid-argument');
-        await fails(db.withLock(a, nothing, { within: grant }), 'deadlock');
+        await fails(holdfast.withLock(b, nothing, { tx: grant }), 'invalid-argument');
+        await fails(holdfast.withLock(a, nothing, { within: grant }), 'deadlock');
       });
     },
   }),
   ...cases(['work that awaits', 'joining a lock', 'savepoints'], {
     async 'nothing commits after a savepoint has undone a joined lock'({
-      db,
+      holdfast,
       client,
       a,
       b,
       sell,
       expectSales,
     }) {
-      const careless = db.withLock(a, async (tx) => {
-        const join = () => db.withLock(b, nothing, { tx });
+      const careless = holdfast.withLock(a, async (tx) => {
+        const join = () => holdfast.withLock(b, nothing, { tx });
         if (client.nest) {
           await assert.rejects(
             client.nest(tx, () => join().then(() => Promise.reject(FAILURE))),

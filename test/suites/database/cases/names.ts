@@ -17,28 +17,28 @@ const listNames = (prefix: string, length: number) =>
 
 export const NAME_CASES: Case[] = [
   ...cases([], {
-    async 'a call takes from 0 to 1,000 names'({ db, locks, a, selling, expectSales }) {
+    async 'a call takes from 0 to 1,000 names'({ holdfast, locks, a, selling, expectSales }) {
       const last = `${a}/999`;
       const older = await locks.withLock(last, String);
-      await db.withLock([], selling('none'));
-      await db.withLock([last, ...listNames(a, 1_000)], selling('all'));
-      await fails(db.withLock(listNames(a, 1_001), selling('more')), 'resource-exhausted');
-      await fails(db.enter(older, selling('stale'), { lock: last }), 'stale-token');
+      await holdfast.withLock([], selling('none'));
+      await holdfast.withLock([last, ...listNames(a, 1_000)], selling('all'));
+      await fails(holdfast.withLock(listNames(a, 1_001), selling('more')), 'resource-exhausted');
+      await fails(holdfast.withFence(older, selling('stale'), { lock: last }), 'stale-token');
       await expectSales('none', 'all');
     },
-    async 'the refusal of several names tells which one is stale'({ db, open, locks, a, b }) {
+    async 'the refusal of several names tells which one is stale'({ holdfast, open, locks, a, b }) {
       const refusals: RefusalEvent[] = [];
       const guard = await open({ locks, onRefuse: (refusal) => void refusals.push(refusal) });
       const older = await locks.withLock([a, b], String);
-      await db.withLock(b, nothing);
-      await fails(guard.enter(older, nothing, { lock: a }), 'stale-token');
+      await holdfast.withLock(b, nothing);
+      await fails(guard.withFence(older, nothing, { lock: a }), 'stale-token');
       assert.equal(refusals.length, 1);
       const { resource, mark } = refusals[0]!;
-      // Only `b` has a newer mark. An engine in the same database needs no mark to know that `a` was released.
+      // Only `b` has a newer mark. A backend in the same database needs no mark to know that `a` was released.
       assert.equal(resource, mark === undefined ? a : b);
     },
     async 'a call that waits for one name holds no later one'({
-      db,
+      holdfast,
       other,
       a,
       b,
@@ -46,21 +46,30 @@ export const NAME_CASES: Case[] = [
       expectSales,
     }) {
       const grant = await other.locks.acquire(a);
-      const both = db.withLock([b, a], selling('both'));
+      const both = holdfast.withLock([b, a], selling('both'));
       await waitForQueue(other.locks, a, 1);
       assert.ok(await isFree(other.locks, b));
       // `both` waits until this call has ended, so it would block this call for ever if it held `b`.
-      await db.withLock(b, selling('second')).finally(grant.release);
+      await holdfast.withLock(b, selling('second')).finally(grant.release);
       await both;
       await expectSales('second', 'both');
     },
-    async 'a call that does not get one of many names keeps none'({ db, locks, other, a, b }) {
+    async 'a call that does not get one of many names keeps none'({
+      holdfast,
+      locks,
+      other,
+      a,
+      b,
+    }) {
       await using _ = await other.locks.acquire(b);
-      await fails(db.withLock([...listNames(a, 40), b], nothing, { wait: 0 }), 'not-acquired');
+      await fails(
+        holdfast.withLock([...listNames(a, 40), b], nothing, { waitTimeout: 0 }),
+        'not-acquired',
+      );
       assert.ok((await isFree(locks, `${a}/0`)) && (await isFree(locks, `${a}/9`)));
     },
     async 'a name that is lost during the wait for a later one is taken again'({
-      db,
+      holdfast,
       other,
       a,
       b,
@@ -68,10 +77,10 @@ export const NAME_CASES: Case[] = [
       expectSales,
     }) {
       const grant = await other.locks.acquire(b);
-      const both = db.withLock([a, b], selling('both'));
+      const both = holdfast.withLock([a, b], selling('both'));
       await waitForQueue(other.locks, b, 1);
       await other.locks.forceRelease(a, { reason: 'a test' });
-      await other.db.withLock(a, other.selling('first')).finally(grant.release);
+      await other.holdfast.withLock(a, other.selling('first')).finally(grant.release);
       await both;
       await expectSales('first', 'both');
     },
@@ -79,8 +88,8 @@ export const NAME_CASES: Case[] = [
       const { other, a, expectSales } = scene;
       const grant = await other.locks.acquire(a);
       const calls = [];
-      for (const [at, { db, selling }] of [scene, scene, other].entries()) {
-        calls.push(db.withLock(a, selling(`${at}`), { ttl: '10s' }));
+      for (const [at, { holdfast, selling }] of [scene, scene, other].entries()) {
+        calls.push(holdfast.withLock(a, selling(`${at}`), { ttl: '10s' }));
         await waitForQueue(other.locks, a, at + 1);
       }
       await Promise.all([grant.release(), ...calls]);
@@ -90,7 +99,7 @@ export const NAME_CASES: Case[] = [
   ...cases(['work that awaits'], {
     async 'a list of names does not deadlock with calls that nest in sorted order'({
       canJoin,
-      db,
+      holdfast,
       other,
       a,
       b,
@@ -99,19 +108,19 @@ export const NAME_CASES: Case[] = [
     }) {
       for (const joins of [canJoin, false]) {
         const goOn = await stayInside((stay) =>
-          db.withLock(a, async (tx) => {
+          holdfast.withLock(a, async (tx) => {
             await stay();
-            await db.withLock(b, selling('nested'), joins ? { tx } : SOON);
+            await holdfast.withLock(b, selling('nested'), joins ? { tx } : SOON);
           }),
         );
-        const both = other.db.withLock([a, b], other.selling('list'));
+        const both = other.holdfast.withLock([a, b], other.selling('list'));
         await waitForQueue(other.locks, a, 1);
         await Promise.all([goOn(), both]);
       }
       await expectSales('nested', 'list', 'nested', 'list');
     },
     async 'the loss of the last of many leases stops the work'({
-      db,
+      holdfast,
       locks,
       a,
       b,
@@ -124,7 +133,7 @@ export const NAME_CASES: Case[] = [
         await Promise.all([locks.forceRelease(b, { reason: 'a test' }), aborted]);
       };
       await fails(
-        db.withLock([...listNames(a, 40), b], work, { ttl: '10s' }),
+        holdfast.withLock([...listNames(a, 40), b], work, { ttl: '10s' }),
         'lock-lost',
         'unknown',
       );

@@ -4,17 +4,17 @@ import { setTimeout as pause } from 'node:timers/promises';
 import { type Case, cases, FAILURE, fails, POOL_SIZE, stayInside } from '../scene.ts';
 
 export const NESTING_CASES: Case[] = cases(['work that awaits'], {
-  async 'a nested call commits by itself'({ db, a, b, sell, selling, expectSales }) {
+  async 'a nested call commits by itself'({ holdfast, a, b, sell, selling, expectSales }) {
     const work = async (tx: unknown) => {
-      await db.withLock(b, selling('inner'));
+      await holdfast.withLock(b, selling('inner'));
       await sell(tx, 'outer');
       throw FAILURE;
     };
-    await assert.rejects(db.withLock(a, work), FAILURE);
+    await assert.rejects(holdfast.withLock(a, work), FAILURE);
     await expectSales('inner');
   },
   async 'a nested call for a name that its caller holds fails'({
-    db,
+    holdfast,
     a,
     b,
     c,
@@ -22,25 +22,27 @@ export const NESTING_CASES: Case[] = cases(['work that awaits'], {
     expectSales,
   }) {
     await fails(
-      db.withLock(a, () => db.withLock(b, () => db.withLock(a, selling('inner')))),
+      holdfast.withLock(a, () =>
+        holdfast.withLock(b, () => holdfast.withLock(a, selling('inner'))),
+      ),
       'deadlock',
     );
     await fails(
-      db.withLock([a, c], () => db.withLock([b, c], selling('inner'))),
+      holdfast.withLock([a, c], () => holdfast.withLock([b, c], selling('inner'))),
       'deadlock',
     );
     await expectSales();
   },
   async 'a task that the work has only started waits for its lock'({
-    db,
+    holdfast,
     a,
     sell,
     selling,
     expectSales,
   }) {
     let started: Promise<unknown> | undefined;
-    await db.withLock(a, async (tx) => {
-      started = db.withLock(a, selling('task'));
+    await holdfast.withLock(a, async (tx) => {
+      started = holdfast.withLock(a, selling('task'));
       await pause(200);
       await sell(tx, 'work');
     });
@@ -48,7 +50,7 @@ export const NESTING_CASES: Case[] = cases(['work that awaits'], {
     await expectSales('work', 'task');
   },
   async 'of two calls that wait for each other, one fails, and commits no half'({
-    db,
+    holdfast,
     a,
     b,
     sell,
@@ -57,10 +59,10 @@ export const NESTING_CASES: Case[] = cases(['work that awaits'], {
   }) {
     const begin = (from: string, to: string) =>
       stayInside((stay) =>
-        db.withLock(from, async (tx) => {
+        holdfast.withLock(from, async (tx) => {
           await sell(tx, 'debit');
           await stay();
-          await db.withLock(to, selling('credit'));
+          await holdfast.withLock(to, selling('credit'));
           return 'done';
         }),
       );
@@ -69,19 +71,25 @@ export const NESTING_CASES: Case[] = cases(['work that awaits'], {
     assert.deepEqual(outcomes.sort(), ['deadlock', 'done']);
     await expectSales('debit', 'credit');
   },
-  async 'more nesting callers than connections all finish'({ db, a, b, selling, expectSales }) {
+  async 'more nesting callers than connections all finish'({
+    holdfast,
+    a,
+    b,
+    selling,
+    expectSales,
+  }) {
     const callers = Array.from({ length: 2 * POOL_SIZE }, (_, at) => at);
     for (const inner of [(at: number) => `${b}/${at}`, () => b])
       await Promise.all(
         callers.map((at) =>
-          db.withLock(`${a}/${at}`, () => db.withLock(inner(at), selling('ann'))),
+          holdfast.withLock(`${a}/${at}`, () => holdfast.withLock(inner(at), selling('ann'))),
         ),
       );
     await expectSales(...callers.flatMap(() => ['ann', 'ann']));
   },
-  async 'a call that nests deeper than the pool is large fails with the remedy'({ db, a }) {
+  async 'a call that nests deeper than the pool is large fails with the remedy'({ holdfast, a }) {
     const nest = (depth: number): Promise<unknown> =>
-      db.withLock(`${a}/${depth}`, () => depth > 1 && nest(depth - 1));
+      holdfast.withLock(`${a}/${depth}`, () => depth > 1 && nest(depth - 1));
     await nest(POOL_SIZE);
     await assert.rejects(nest(POOL_SIZE + 1), { code: 'deadlock', message: /\{ tx \}/ });
   },

@@ -7,7 +7,7 @@ export const POOL_CASES: Case[] = cases(
   ['work that awaits', 'transactions that keep a connection'],
   {
     async 'a call gives up its lease while the application exhausts the pool'({
-      db,
+      holdfast,
       client,
       other,
       a,
@@ -15,21 +15,21 @@ export const POOL_CASES: Case[] = cases(
       expectSales,
     }) {
       const grant = await other.locks.acquire(a);
-      const waiting = db.withLock(a, selling('busy'));
+      const waiting = holdfast.withLock(a, selling('busy'));
       await waitForQueue(other.locks, a, 1);
       const holders = await Promise.all(
         Array.from({ length: POOL_SIZE }, () => stayInside(client.transact)),
       );
       try {
         await grant.release();
-        await other.db.withLock(a, other.selling('idle'), { wait: '12s' });
+        await other.holdfast.withLock(a, other.selling('idle'), { waitTimeout: '12s' });
       } finally {
         await Promise.all([waiting, ...holders.map((resume) => resume())]);
       }
       await expectSales('idle', 'busy');
     },
     async 'callbacks can use the pool while the application keeps one of its connections'({
-      db,
+      holdfast,
       client,
       a,
     }) {
@@ -38,10 +38,10 @@ export const POOL_CASES: Case[] = cases(
       const queryPool = async () => {
         runs++;
         await sleep(200);
-        await db.outside(() => client.transact(async () => nothing()));
+        await holdfast.outside(() => client.transact(async () => nothing()));
       };
       const calls = Array.from({ length: POOL_SIZE }, (_, at) =>
-        db.withLock(`${a}/${at}`, queryPool, { timeLimit: '20s' }),
+        holdfast.withLock(`${a}/${at}`, queryPool, { holdTimeout: '20s' }),
       );
       await Promise.all(calls).finally(resume);
       assert.equal(runs, POOL_SIZE);

@@ -41,33 +41,33 @@ async function collide(
 export const REPEAT_CASES: Case[] = [
   ...cases(['conflicts between transactions'], {
     async 'withLock reports a conflict, and does not repeat its work unasked'(scene) {
-      const { codes, runs } = await collide(scene, scene.db.withLock);
+      const { codes, runs } = await collide(scene, scene.holdfast.withLock);
       assert.deepEqual([codes[0], runs], ['conflict', 2]);
     },
     async 'withLock repeats a conflict if its caller allows it'(scene) {
       const { codes, runs } = await collide(scene, (name, work) =>
-        scene.db.withLock(name, work, { repeat: true }),
+        scene.holdfast.withLock(name, work, { retryTransaction: true }),
       );
       assert.deepEqual([codes, runs > 2], [['done', 'done'], true]);
     },
     async 'a conflict uses up no retry of a job'(scene) {
-      const db = await scene.open({ locks: scene.locks });
+      const holdfast = await scene.open({ locks: scene.locks });
       const { codes } = await collide(scene, (name, work) =>
-        db
+        holdfast
           .defineJob(name, (_, job) => job.complete(work), { retries: 0 })
           .enqueueAndWait(undefined, { id: 'one' }),
       );
       assert.deepEqual(codes, ['done', 'done']);
     },
     async 'withIdempotencyKey repeats a conflict, unless the client tracks changes'(scene) {
-      const { codes, runs } = await collide(scene, scene.db.withIdempotencyKey);
+      const { codes, runs } = await collide(scene, scene.holdfast.withIdempotencyKey);
       if (scene.tracksChanges) assert.deepEqual([codes[0], runs], ['conflict', 2]);
       else assert.deepEqual(codes, ['done', 'done']);
     },
   }),
   ...cases(['jobs', 'work that awaits'], {
     async 'withIdempotencyKey repeats a lost transaction, unless the client tracks changes'({
-      db,
+      holdfast,
       client,
       tracksChanges,
       a,
@@ -75,24 +75,24 @@ export const REPEAT_CASES: Case[] = [
       expectSales,
     }) {
       let runs = 0;
-      const call = db.withIdempotencyKey(a, async (tx) => {
+      const call = holdfast.withIdempotencyKey(a, async (tx) => {
         await sell(tx, `run ${++runs}`);
         if (runs === 1) await client.cut(tx, a);
       });
       if (!tracksChanges) return await call.then(() => expectSales('run 2'));
-      await assert.rejects(call, { outcome: 'rejected', message: /repeat: true/ });
+      await assert.rejects(call, { outcome: 'rejected', message: /retryTransaction: true/ });
       assert.equal(runs, 1);
       await expectSales();
     },
   }),
   ...cases([], {
-    async 'a conflict that the work throws itself is not repeated'({ db, a }) {
+    async 'a conflict that the work throws itself is not repeated'({ holdfast, a }) {
       let runs = 0;
       const work = (): never => {
         runs++;
         throw new HoldfastError('conflict', 'of another service');
       };
-      await fails(db.withLock(a, work, { repeat: true }), 'conflict');
+      await fails(holdfast.withLock(a, work, { retryTransaction: true }), 'conflict');
       assert.equal(runs, 1);
     },
   }),

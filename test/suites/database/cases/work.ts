@@ -8,7 +8,7 @@ import { type Case, cases, FAILURE, fails, isFree, nothing, SOON, stayInside } f
 export const WORK_CASES: Case[] = [
   ...cases([], {
     async 'work gets a transaction and a signal, under a lock and under a grant'({
-      db,
+      holdfast,
       locks,
       a,
       sell,
@@ -18,33 +18,35 @@ export const WORK_CASES: Case[] = [
         assert.deepEqual([Object.keys(context), context.signal.aborted], [['signal'], false]);
         return sell(tx, 'ann');
       };
-      await db.withLock(a, work);
-      await locks.withLock(a, (grant) => db.enter(grant, work));
+      await holdfast.withLock(a, work);
+      await locks.withLock(a, (grant) => holdfast.withFence(grant, work));
       await expectSales('ann', 'ann');
     },
-    async 'an error of the work reaches the caller, and frees the lock'({ db, locks, a }) {
+    async 'an error of the work reaches the caller, and frees the lock'({ holdfast, locks, a }) {
       const fail = (): never => {
         throw FAILURE;
       };
-      await assert.rejects(db.withLock(a, fail), (error) => error === FAILURE);
+      await assert.rejects(holdfast.withLock(a, fail), (error) => error === FAILURE);
       assert.ok(await isFree(locks, a));
     },
-    async 'a call that does not wait takes a free lock'({ db, a, selling, expectSales }) {
-      await againIfLate(TRY_TIMEOUT_MS, () => db.withLock(a, selling('tried'), { wait: 0 }));
+    async 'a call that does not wait takes a free lock'({ holdfast, a, selling, expectSales }) {
+      await againIfLate(TRY_TIMEOUT_MS, () =>
+        holdfast.withLock(a, selling('tried'), { waitTimeout: 0 }),
+      );
       await expectSales('tried');
     },
-    async 'wait and signal end the wait for a lock'({ db, other, a, selling, expectSales }) {
+    async 'wait and signal end the wait for a lock'({ holdfast, other, a, selling, expectSales }) {
       await using _ = await other.locks.acquire(a);
-      await fails(db.withLock(a, selling('late'), { wait: 0 }), 'not-acquired');
+      await fails(holdfast.withLock(a, selling('late'), { waitTimeout: 0 }), 'not-acquired');
       const controller = new AbortController();
       const options = { signal: controller.signal, onWait: () => controller.abort() };
-      await assert.rejects(db.withLock(a, selling('late'), options), { code: 'cancelled' });
+      await assert.rejects(holdfast.withLock(a, selling('late'), options), { code: 'cancelled' });
       await expectSales();
     },
   }),
   ...cases(['work that awaits'], {
     async 'simultaneous buyers get one seat once'({
-      db,
+      holdfast,
       client,
       a,
       sell,
@@ -55,11 +57,11 @@ export const WORK_CASES: Case[] = [
       const buy = async (tx: unknown) =>
         (await client.countSales(tx, a)) === 0 && (await sell(tx, 'ann'));
       const second = await open({ locks: other.locks });
-      await Promise.all([db, second, db, second].map((one) => one.withLock(a, buy)));
+      await Promise.all([holdfast, second, holdfast, second].map((one) => one.withLock(a, buy)));
       await expectSales('ann');
     },
     async 'failed work is rolled back, and its leftover tasks write nothing'({
-      db,
+      holdfast,
       a,
       sell,
       expectSales,
@@ -70,8 +72,8 @@ export const WORK_CASES: Case[] = [
         late = await stayInside((stay) => stay().then(() => sell(tx, 'late')));
         throw FAILURE;
       };
-      await assert.rejects(db.withLock(a, work), FAILURE);
-      await db.withLock(a, () => assert.rejects(late()));
+      await assert.rejects(holdfast.withLock(a, work), FAILURE);
+      await holdfast.withLock(a, () => assert.rejects(late()));
       await expectSales();
     },
     async 'work that awaits a slow service outlasts idleTimeout and wait, and keeps its lock'({
@@ -82,18 +84,18 @@ export const WORK_CASES: Case[] = [
       sell,
       expectSales,
     }) {
-      const db = await open({ locks, idleTimeout: '3s' });
+      const holdfast = await open({ locks, idleTimeout: '3s' });
       const goOn = await stayInside((stay) =>
-        db.withLock(a, (tx) => stay().then(() => sell(tx, 'slow')), { wait: '3s' }),
+        holdfast.withLock(a, (tx) => stay().then(() => sell(tx, 'slow')), { waitTimeout: '3s' }),
       );
-      const next = other.db.withLock(a, other.selling('next'));
+      const next = other.holdfast.withLock(a, other.selling('next'));
       await pause(3_500);
       await Promise.all([goOn(), next]);
       await expectSales('slow', 'next');
     },
     async 'aborted work writes nothing more, and keeps its locks until it settles'({
       canJoin,
-      db,
+      holdfast,
       locks,
       a,
       b,
@@ -104,50 +106,65 @@ export const WORK_CASES: Case[] = [
       const controller = new AbortController();
       let seen: unknown[] = [];
       const work = async (tx: unknown, { signal }: { signal: AbortSignal }) => {
-        await (canJoin ? db.withLock(b, selling('half'), { tx }) : sell(tx, 'half'));
+        await (canJoin ? holdfast.withLock(b, selling('half'), { tx }) : sell(tx, 'half'));
         controller.abort();
         const [late] = await Promise.allSettled([pause(200).then(() => sell(tx, 'late'))]);
         seen = [signal.aborted, late.status, await isFree(locks, a), await isFree(locks, b)];
       };
       const names = canJoin ? a : [a, b];
-      await fails(db.withLock(names, work, { signal: controller.signal }), 'cancelled', 'unknown');
+      await fails(
+        holdfast.withLock(names, work, { signal: controller.signal }),
+        'cancelled',
+        'unknown',
+      );
       assert.deepEqual(seen, [true, 'rejected', false, false]);
-      await db.withLock([a, b], selling('next'), SOON);
+      await holdfast.withLock([a, b], selling('next'), SOON);
       await expectSales('next');
     },
-    async 'timeLimit frees the locks and the connection of hung work'({
+    async 'holdTimeout frees the locks and the connection of hung work'({
       canJoin,
       sell,
-      db,
+      holdfast,
       a,
       b,
       selling,
       expectSales,
     }) {
       const hang = async (tx: unknown) => {
-        await (canJoin ? db.withLock(b, selling('hung'), { tx }) : sell(tx, 'hung'));
+        await (canJoin ? holdfast.withLock(b, selling('hung'), { tx }) : sell(tx, 'hung'));
         await new Promise(nothing);
       };
       for (const _ of [1, 2, 3])
         await fails(
-          db.withLock(a, hang, { timeLimit: '200ms', ...SOON }),
+          holdfast.withLock(a, hang, { holdTimeout: '200ms', ...SOON }),
           'deadline-exceeded',
           'unknown',
         );
-      await db.withLock([a, b], selling('next'), SOON);
+      await holdfast.withLock([a, b], selling('next'), SOON);
       await expectSales('next');
     },
-    async 'timeLimit ends a running statement'({ db, client, a, sell, selling, expectSales }) {
+    async 'holdTimeout ends a running statement'({
+      holdfast,
+      client,
+      a,
+      sell,
+      selling,
+      expectSales,
+    }) {
       const work = async (tx: unknown) => {
         await sell(tx, 'hung');
         await client.sleep(tx, a);
       };
-      await fails(db.withLock(a, work, { timeLimit: '500ms' }), 'deadline-exceeded', 'unknown');
-      await db.withLock(a, selling('next'), SOON);
+      await fails(
+        holdfast.withLock(a, work, { holdTimeout: '500ms' }),
+        'deadline-exceeded',
+        'unknown',
+      );
+      await holdfast.withLock(a, selling('next'), SOON);
       await expectSales('next');
     },
     async 'work whose lock was broken writes nothing, and does not hold up the next holder'({
-      db,
+      holdfast,
       locks,
       other,
       a,
@@ -155,19 +172,19 @@ export const WORK_CASES: Case[] = [
       expectSales,
     }) {
       const goOn = await stayInside((stay) =>
-        db.withLock(a, async (tx) => {
+        holdfast.withLock(a, async (tx) => {
           await sell(tx, 'half');
           await stay();
           await sell(tx, 'late');
         }),
       );
       await locks.forceRelease(a, { reason: 'a test' });
-      await other.db.withLock(a, other.selling('next'), SOON);
+      await other.holdfast.withLock(a, other.selling('next'), SOON);
       await assert.rejects(goOn(), { outcome: 'unknown' });
       await expectSales('next');
     },
     async 'a call whose transaction the server has ended settles after its work'({
-      db,
+      holdfast,
       client,
       a,
       sell,
@@ -181,16 +198,22 @@ export const WORK_CASES: Case[] = [
         await pause(200);
         hasEnded = true;
       };
-      await fails(db.withLock(a, work), 'unavailable', 'unknown');
+      await fails(holdfast.withLock(a, work), 'unavailable', 'unknown');
       assert.ok(hasEnded);
-      await db.withLock(a, selling('next'), SOON);
+      await holdfast.withLock(a, selling('next'), SOON);
       await expectSales('next');
     },
-    async 'onWait is told of a wait behind this process, and wait ends it'({ db, a, selling }) {
-      const goOn = await stayInside((stay) => db.withLock(a, stay));
-      await fails(db.withLock(a, selling('late'), { wait: 0 }), 'not-acquired');
+    async 'onWait is told of a wait behind this process, and wait ends it'({
+      holdfast,
+      a,
+      selling,
+    }) {
+      const goOn = await stayInside((stay) => holdfast.withLock(a, stay));
+      await fails(holdfast.withLock(a, selling('late'), { waitTimeout: 0 }), 'not-acquired');
       let ahead = 0;
-      const next = db.withLock(a, selling('next'), { onWait: (report) => ({ ahead } = report) });
+      const next = holdfast.withLock(a, selling('next'), {
+        onWait: (report) => ({ ahead } = report),
+      });
       await eventually(() => ahead === 1, 'the report');
       await Promise.all([goOn(), next]);
     },

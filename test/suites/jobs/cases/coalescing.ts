@@ -22,9 +22,9 @@ function coalesceAfterDispatch(replica: Replica): void {
 
 export const COALESCING_CASES: Case[] = [
   ...cases([], {
-    async 'a job absorbs the identical jobs behind it, even delayed ones'({ db, own }) {
+    async 'a job absorbs the identical jobs behind it, even delayed ones'({ holdfast, own }) {
       coalesceAfterDispatch(own);
-      await db
+      await holdfast
         .defineJob(JOB)
         .enqueueMany([
           ...keyed('ab'),
@@ -33,7 +33,7 @@ export const COALESCING_CASES: Case[] = [
           ...keyed('k', { orderingKey: 'another key' }),
           ...keyed('xy', {}),
         ]);
-      const jobs = db.defineJob(JOB, returnId, COALESCE);
+      const jobs = holdfast.defineJob(JOB, returnId, COALESCE);
       const results = await Promise.all(
         [...'abcdkxy'].map((id) => jobs.enqueueAndWait(undefined, { id })),
       );
@@ -42,13 +42,16 @@ export const COALESCING_CASES: Case[] = [
       assert.deepEqual([state, coalescedInto, attempts], ['skipped', 'a', 0]);
       assert.equal((await jobs.enqueue(undefined, { id: 'c', ...KEY })).created, false);
     },
-    async 'coalescing stops at a different payload, so the last change always wins'({ db, own }) {
+    async 'coalescing stops at a different payload, so the last change always wins'({
+      holdfast,
+      own,
+    }) {
       coalesceAfterDispatch(own);
       const ran: string[] = [];
-      await db
+      await holdfast
         .defineJob<string>(JOB)
         .enqueueMany([...'xxyxx'].map((payload, at) => ({ id: `${at}`, payload, ...KEY })));
-      const jobs = db.defineJob(
+      const jobs = holdfast.defineJob(
         JOB,
         (payload: string, job) => ran.push(job.id + payload),
         COALESCE,
@@ -57,13 +60,13 @@ export const COALESCING_CASES: Case[] = [
       assert.deepEqual(ran, ['0x', '2y', '3x']);
     },
     async 'run in another process gets the outcome of the job that absorbed its own'({
-      db,
+      holdfast,
       own,
       open,
       untilJob,
     }) {
       coalesceAfterDispatch(own);
-      const web = (await open()).db.defineJob(JOB);
+      const web = (await open()).holdfast.defineJob(JOB);
       const failing = { orderingKey: 'failing' };
       await web.enqueueMany([...keyed('a'), ...keyed('x', failing)]);
       const outcomes = Promise.all([
@@ -71,24 +74,32 @@ export const COALESCING_CASES: Case[] = [
         fails(web.enqueueAndWait(undefined, { id: 'y', ...failing }), 'job-failed', 'unknown'),
       ]);
       for (const id of 'by') await untilJob(id, 'waiting');
-      db.defineJob(JOB, (_, job) => (job.id === 'x' ? fail() : job.id), {
+      holdfast.defineJob(JOB, (_, job) => (job.id === 'x' ? fail() : job.id), {
         ...COALESCE,
         retries: 0,
       });
       assert.equal((await outcomes)[0], 'a');
       assert.equal((await web.get('y'))!.coalescedInto, 'x');
     },
-    async 'a job absorbs more than one page of jobs'({ db, own }) {
+    async 'a job absorbs more than one page of jobs'({ holdfast, own }) {
       coalesceAfterDispatch(own);
       const ids = range(BATCH_ROWS + 10);
-      await db.defineJob(JOB).enqueueMany([...keyed('a'), ...keyed(ids, { ...KEY, delay: '1h' })]);
-      const jobs = db.defineJob(JOB, returnId, COALESCE);
-      assert.equal(await jobs.enqueueAndWait(undefined, { id: ids.at(-1)!, wait: '50s' }), 'a');
+      await holdfast
+        .defineJob(JOB)
+        .enqueueMany([...keyed('a'), ...keyed(ids, { ...KEY, delay: '1h' })]);
+      const jobs = holdfast.defineJob(JOB, returnId, COALESCE);
+      assert.equal(
+        await jobs.enqueueAndWait(undefined, { id: ids.at(-1)!, waitTimeout: '50s' }),
+        'a',
+      );
     },
-    async 'jobs that are enqueued after the handler has started get one more run'({ db, own }) {
+    async 'jobs that are enqueued after the handler has started get one more run'({
+      holdfast,
+      own,
+    }) {
       coalesceAfterDispatch(own);
       const stop = new Stop();
-      const jobs = db.defineJob(JOB, (_, job) => stop.wait().then(() => job.id), COALESCE);
+      const jobs = holdfast.defineJob(JOB, (_, job) => stop.wait().then(() => job.id), COALESCE);
       await jobs.enqueue(undefined, { id: 'a', ...KEY });
       await stop.reached;
       await jobs.enqueueMany(keyed('bc'));
@@ -98,8 +109,8 @@ export const COALESCING_CASES: Case[] = [
         [...'abb'],
       );
     },
-    async 'a job starts even though identical jobs keep arriving'({ db, own, open }) {
-      const producer = (await open()).db.defineJob(JOB);
+    async 'a job starts even though identical jobs keep arriving'({ holdfast, own, open }) {
+      const producer = (await open()).holdfast.defineJob(JOB);
       let added = 0;
       own.intercept = async (text, send) => {
         if (READ_NEXT.test(text) && added < 10)
@@ -107,14 +118,14 @@ export const COALESCING_CASES: Case[] = [
         return await send();
       };
       assert.equal(
-        await db
+        await holdfast
           .defineJob(JOB, () => added, COALESCE)
           .enqueueAndWait(undefined, { id: 'a', ...KEY }),
         1,
       );
     },
-    async "a retry doesn't absorb jobs, because it resumes from its checkpoint"({ db }) {
-      const jobs = db.defineJob(
+    async "a retry doesn't absorb jobs, because it resumes from its checkpoint"({ holdfast }) {
+      const jobs = holdfast.defineJob(
         JOB,
         async (_, job): Promise<string> => {
           if (job.id === 'b' || job.checkpoint) return job.id;
@@ -122,7 +133,7 @@ export const COALESCING_CASES: Case[] = [
           await jobs.enqueue(undefined, { id: 'b', ...KEY });
           return fail();
         },
-        { ...COALESCE, backOff: 0, initialCheckpoint: 0 },
+        { ...COALESCE, backoff: 0, initialCheckpoint: 0 },
       );
       assert.deepEqual(
         [
@@ -132,27 +143,27 @@ export const COALESCING_CASES: Case[] = [
         [...'ab'],
       );
     },
-    async "a job that has already run isn't absorbed after a manual retry"({ db, untilJob }) {
-      await db.defineJob(JOB).enqueueMany(keyed('ab'));
-      await db.jobs.cancel(JOB, 'a');
-      const failing = db.defineJob(JOB, fail, { retries: 0 });
+    async "a job that has already run isn't absorbed after a manual retry"({ holdfast, untilJob }) {
+      await holdfast.defineJob(JOB).enqueueMany(keyed('ab'));
+      await holdfast.jobs.cancel(JOB, 'a');
+      const failing = holdfast.defineJob(JOB, fail, { retries: 0 });
       await untilJob('b', 'failed');
       await failing.stop();
-      for (const id of 'ab') await db.jobs.retry(JOB, id);
+      for (const id of 'ab') await holdfast.jobs.retry(JOB, id);
       assert.equal(
-        await db.defineJob(JOB, returnId, COALESCE).enqueueAndWait(undefined, { id: 'b' }),
+        await holdfast.defineJob(JOB, returnId, COALESCE).enqueueAndWait(undefined, { id: 'b' }),
         'b',
       );
     },
     async "a replaced worker doesn't absorb a job that its successor started too early to see"({
-      db,
+      holdfast,
       own,
       open,
     }) {
       // The worker freezes either before it reads the next jobs, or before it skips them.
       for (const [id, pattern] of Object.entries({ read: READ_NEXT, absorb: ABSORB })) {
         const [old, stop] = [await open(), new Stop()];
-        await db.defineJob(JOB).enqueueMany(keyed([id, `${id} duplicate`]));
+        await holdfast.defineJob(JOB).enqueueMany(keyed([id, `${id} duplicate`]));
         let absorbing: Promise<unknown> | undefined;
         old.intercept = (text, send) => {
           const sent = send();
@@ -160,12 +171,12 @@ export const COALESCING_CASES: Case[] = [
           return sent;
         };
         const frozen = holdNext(old, pattern);
-        old.db.defineJob(JOB, returnId, { ...COALESCE, concurrency: 1 });
+        old.holdfast.defineJob(JOB, returnId, { ...COALESCE, concurrency: 1 });
         await frozen.reached;
         await untilDispatched(own);
         old.freeze();
-        await db.jobs.restart(JOB, id);
-        const jobs = db.defineJob(JOB, (_, job) => stop.wait().then(() => job.id));
+        await holdfast.jobs.restart(JOB, id);
+        const jobs = holdfast.defineJob(JOB, (_, job) => stop.wait().then(() => job.id));
         await stop.reached;
         await jobs.enqueue(undefined, { id: `${id} late`, ...KEY });
         await untilDispatched(own);
@@ -173,16 +184,16 @@ export const COALESCING_CASES: Case[] = [
         // Once it thaws, the worker finds out that it was replaced, so any write has to finish first.
         await setImmediate().then(() => absorbing);
         old.thaw();
-        await old.db.close();
+        await old.holdfast.close();
         stop.release();
         assert.equal(await jobs.enqueueAndWait(undefined, { id: `${id} late` }), `${id} late`);
         await jobs.stop();
       }
     },
-    async 'jobs run separately if coalescing fails'({ db, own }) {
-      await db.defineJob(JOB).enqueueMany(keyed('ab'));
+    async 'jobs run separately if coalescing fails'({ holdfast, own }) {
+      await holdfast.defineJob(JOB).enqueueMany(keyed('ab'));
       own.intercept = async (text, send) => (ABSORB.test(text) ? fail() : await send());
-      const jobs = db.defineJob(JOB, returnId, { ...COALESCE, retries: 0 });
+      const jobs = holdfast.defineJob(JOB, returnId, { ...COALESCE, retries: 0 });
       assert.deepEqual(
         [
           await jobs.enqueueAndWait(undefined, { id: 'a' }),
@@ -194,14 +205,14 @@ export const COALESCING_CASES: Case[] = [
   }),
   ...cases(['work that awaits'], {
     async 'a job that commits late still runs, even though a newer one has already started'({
-      db,
+      holdfast,
       open,
     }) {
       const [web, stop] = [await open(), new Stop()];
-      const jobs = db.defineJob(JOB, (_, job) => stop.wait().then(() => job.id), COALESCE);
+      const jobs = holdfast.defineJob(JOB, (_, job) => stop.wait().then(() => job.id), COALESCE);
       const commit = await stayInside((stay) =>
         web.client.transact(async (tx) => {
-          await web.db.defineJob(JOB).enqueue(undefined, { id: 'older', tx, ...KEY });
+          await web.holdfast.defineJob(JOB).enqueue(undefined, { id: 'older', tx, ...KEY });
           await stay();
         }),
       );

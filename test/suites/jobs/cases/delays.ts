@@ -38,8 +38,8 @@ async function readTime({ tables }: Replica): Promise<number> {
 }
 
 export const DELAY_CASES: Case[] = cases([], {
-  async 'a delayed job runs once it is due, with or without an ordering key'({ db, own }) {
-    const jobs = db.defineJob(JOB, () => readTime(own));
+  async 'a delayed job runs once it is due, with or without an ordering key'({ holdfast, own }) {
+    const jobs = holdfast.defineJob(JOB, () => readTime(own));
     await jobs.enqueue(undefined, { id: 'tomorrow', delay: '24h' });
     const dueMs = (await readTime(own)) + 300;
     const startedMs = await Promise.all([
@@ -50,8 +50,8 @@ export const DELAY_CASES: Case[] = cases([], {
     assert.ok(Math.min(...startedMs) >= dueMs, `${startedMs} should be at least ${dueMs}`);
     assert.equal((await jobs.get('tomorrow'))!.state, 'delayed');
   },
-  async 'a job with no delay left runs right away'({ db }) {
-    const jobs = db.defineJob(JOB, (_, job) => job.id);
+  async 'a job with no delay left runs right away'({ holdfast }) {
+    const jobs = holdfast.defineJob(JOB, (_, job) => job.id);
     const results = await Promise.all([
       jobs.enqueueAndWait(undefined, { id: 'zero', delay: 0 }),
       jobs.enqueueAndWait(undefined, { id: 'past', runAt: new Date(Date.now() - HOUR_MS) }),
@@ -66,7 +66,7 @@ export const DELAY_CASES: Case[] = cases([], {
     for (const skewMs of [-HOUR_MS, HOUR_MS]) {
       const web = await open({ skewMs });
       await skewEstimate(web, skewMs);
-      const [jobs, delay] = [web.db.defineJob(JOB), 2 * HOUR_MS];
+      const [jobs, delay] = [web.holdfast.defineJob(JOB), 2 * HOUR_MS];
       const earliestMs = (await readTime(own)) + delay;
       await web.client.transact(async (tx) => {
         await jobs.enqueue(undefined, { id: `inside ${skewMs}`, tx, delay });
@@ -79,9 +79,13 @@ export const DELAY_CASES: Case[] = cases([], {
       }
     }
   },
-  async "a worker whose clock is ahead doesn't start a delayed job early"({ db, own, untilJob }) {
+  async "a worker whose clock is ahead doesn't start a delayed job early"({
+    holdfast,
+    own,
+    untilJob,
+  }) {
     await skewEstimate(own, 2 * HOUR_MS);
-    const jobs = db.defineJob(JOB, nothing);
+    const jobs = holdfast.defineJob(JOB, nothing);
     await jobs.enqueueMany([
       { id: 'plain', delay: '1h' },
       { id: 'keyed', delay: '1h', ...KEY },
@@ -91,17 +95,21 @@ export const DELAY_CASES: Case[] = cases([], {
     for (const _ of range(2)) await own.once(READ_DELAYED, (send) => send());
     for (const id of ['plain', 'keyed']) assert.equal((await jobs.get(id))!.state, 'delayed');
   },
-  async 'a delayed job commits or rolls back with its transaction'({ db, changeRow, untilJob }) {
-    const jobs = db.defineJob(JOB, nothing);
+  async 'a delayed job commits or rolls back with its transaction'({
+    holdfast,
+    changeRow,
+    untilJob,
+  }) {
+    const jobs = holdfast.defineJob(JOB, nothing);
     const options = { delay: '1h', ...KEY };
     // On SQLite, these callbacks are synchronous, and so is `start`.
     const startAndFail = (tx: unknown) => {
       const started: unknown = jobs.enqueue(undefined, { id: 'rolled back', tx, ...options });
       return started instanceof Promise ? started.then(fail) : fail();
     };
-    await assert.rejects(db.withIdempotencyKey('first', startAndFail), /bad line/);
+    await assert.rejects(holdfast.withIdempotencyKey('first', startAndFail), /bad line/);
     assert.deepEqual(
-      await db.withIdempotencyKey('second', (tx) =>
+      await holdfast.withIdempotencyKey('second', (tx) =>
         jobs.enqueue(undefined, { id: 'a', tx, ...options }),
       ),
       { id: 'a', created: true },
@@ -111,21 +119,21 @@ export const DELAY_CASES: Case[] = cases([], {
     await changeRow('a', { due_at: 0 });
     await untilJob('a', 'completed');
   },
-  async "enqueuing a duplicate ID doesn't change its delay or its key"({ db, own }) {
-    const jobs = db.defineJob(JOB);
+  async "enqueuing a duplicate ID doesn't change its delay or its key"({ holdfast, own }) {
+    const jobs = holdfast.defineJob(JOB);
     await jobs.enqueue(undefined, { id: 'a', delay: '1h' });
     const before = await readRow(own, 'a');
     assert.equal((await jobs.enqueue(undefined, { id: 'a', ...KEY })).created, false);
     assert.deepEqual(await readRow(own, 'a'), before);
   },
   async 'a snoozed job keeps its key and its checkpoint, and uses no retry'({
-    db,
+    holdfast,
     own,
     changeRow,
     untilJob,
   }) {
     const ran: string[] = [];
-    const jobs = db.defineJob(
+    const jobs = holdfast.defineJob(
       JOB,
       async (_, job) => {
         ran.push(`${job.id} ${job.checkpoint}`);
@@ -150,13 +158,13 @@ export const DELAY_CASES: Case[] = cases([], {
     );
   },
   async 'a snooze ends the attempt even if the handler swallows the error'({
-    db,
+    holdfast,
     writing,
     expectRows,
     untilJob,
   }) {
     const outcomes: unknown[] = [];
-    const jobs = db.defineJob(JOB, async (_, job) => {
+    const jobs = holdfast.defineJob(JOB, async (_, job) => {
       if (job.id === 'not thrown') job.snooze('1h');
       assert.throws(() => job.snooze('1h'));
       if (job.id === 'commits')
@@ -170,8 +178,8 @@ export const DELAY_CASES: Case[] = cases([], {
     assert.deepEqual(outcomes, ['cancelled']);
     await expectRows();
   },
-  async 'a snooze inside a commit rolls that commit back'({ db, writing, expectRows }) {
-    const jobs = db.defineJob(
+  async 'a snooze inside a commit rolls that commit back'({ holdfast, writing, expectRows }) {
+    const jobs = holdfast.defineJob(
       JOB,
       async (_, job) => {
         if (job.attempt > 1) return [job.attempt, job.checkpoint];
@@ -193,21 +201,25 @@ export const DELAY_CASES: Case[] = cases([], {
       assert.deepEqual([id, await jobs.enqueueAndWait(undefined, { id, ...KEY })], [id, [2, 0]]);
     await expectRows();
   },
-  async 'a snooze fails the job if it has atMostOnce or the delay is invalid'({ db }) {
-    const once = db.defineJob('once', (_, job) => job.snooze('1s'), { atMostOnce: true });
+  async 'a snooze fails the job if it has atMostOnce or the delay is invalid'({ holdfast }) {
+    const once = holdfast.defineJob('once', (_, job) => job.snooze('1s'), { atMostOnce: true });
     await assert.rejects(once.enqueueAndWait(undefined, { id: 'a' }), {
       code: 'job-failed',
       message: /atMostOnce can't snooze/,
     });
-    const jobs = db.defineJob(JOB, (_, job) => job.snooze(-1));
+    const jobs = holdfast.defineJob(JOB, (_, job) => job.snooze(-1));
     await assert.rejects(jobs.enqueueAndWait(undefined, { id: 'a' }), {
       code: 'job-failed',
       message: /can't be negative/,
     });
     assert.equal((await jobs.get('a'))!.attempts, 1);
   },
-  async "short snoozes add up to a stall, but a long one doesn't"({ db, changeRow, untilJob }) {
-    const jobs = db.defineJob(JOB, async (_, job) => {
+  async "short snoozes add up to a stall, but a long one doesn't"({
+    holdfast,
+    changeRow,
+    untilJob,
+  }) {
+    const jobs = holdfast.defineJob(JOB, async (_, job) => {
       await changeRow(job.id, { stalls_at: 0 });
       throw job.snooze(job.id);
     });
@@ -215,26 +227,28 @@ export const DELAY_CASES: Case[] = cases([], {
     assert.equal((await untilJob('10m', 'delayed')).isStalled, true);
     assert.equal((await untilJob('1h', 'delayed')).isStalled, false);
   },
-  async 'a NonRetryableError fails the job on its first attempt and releases its key'({ db }) {
+  async 'a NonRetryableError fails the job on its first attempt and releases its key'({
+    holdfast,
+  }) {
     class MissingUserError extends NonRetryableError {
       override name = 'MissingUserError';
     }
-    const jobs = db.defineJob(JOB, (_, job) => {
+    const jobs = holdfast.defineJob(JOB, (_, job) => {
       if (job.attempt > 1 || job.id === 'next') return 'completed';
       throw new (job.id === 'plain' ? NonRetryableError : MissingUserError)('no such user');
     });
     await jobs.enqueueMany(keyed(['plain', 'subclass']));
     assert.equal(await jobs.enqueueAndWait(undefined, { id: 'next', ...KEY }), 'completed');
-    const { items } = await db.jobs.list({ state: 'failed' });
+    const { items } = await holdfast.jobs.list({ state: 'failed' });
     assert.deepEqual(items.map(({ error, attempts }) => [error, attempts]).sort(), [
       ['MissingUserError: no such user', 1],
       ['NonRetryableError: no such user', 1],
     ]);
-    await db.jobs.retry(JOB, 'plain');
+    await holdfast.jobs.retry(JOB, 'plain');
     assert.equal(await jobs.enqueueAndWait(undefined, { id: 'plain' }), 'completed');
   },
-  async 'invalid options are rejected before anything is stored'({ db, own }) {
-    const jobs = db.defineJob(JOB);
+  async 'invalid options are rejected before anything is stored'({ holdfast, own }) {
+    const jobs = holdfast.defineJob(JOB);
     for (const options of INVALID_OPTIONS) {
       await fails(jobs.enqueue(undefined, { id: 'a', ...options }), 'invalid-argument');
       await fails(jobs.enqueueAndWait(undefined, { id: 'a', ...options }), 'invalid-argument');
@@ -253,9 +267,9 @@ export const DELAY_CASES: Case[] = cases([], {
       await fails(jobs.enqueueMany([entry as never]), 'invalid-argument');
     for (const options of [undefined, 'key', {}, { orderingKey: '' }, { ...KEY, tx: {} }])
       await fails(jobs.cancel(options as never), 'invalid-argument');
-    assert.throws(() => db.defineJob(JOB, nothing, { coalesce: 'yes' as never }), {
+    assert.throws(() => holdfast.defineJob(JOB, nothing, { coalesce: 'yes' as never }), {
       code: 'invalid-argument',
     });
-    assert.deepEqual((await db.jobs.list()).items, []);
+    assert.deepEqual((await holdfast.jobs.list()).items, []);
   },
 });

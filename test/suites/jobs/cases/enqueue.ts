@@ -7,9 +7,9 @@ import { type Case, cases, fail, JOB, jobsFor, range, Stop, until } from '../sce
 
 export const ENQUEUE_CASES: Case[] = [
   ...cases([], {
-    async 'a worker finishes a job whose producer is gone'({ db, open, untilJob }) {
+    async 'a worker finishes a job whose producer is gone'({ holdfast, open, untilJob }) {
       const web = await open();
-      const imports = web.db.defineJob<{ file: string }>(JOB);
+      const imports = web.holdfast.defineJob<{ file: string }>(JOB);
       assert.deepEqual(
         [
           (await imports.enqueue({ file: 'x' }, { id: 'a' })).created,
@@ -18,8 +18,8 @@ export const ENQUEUE_CASES: Case[] = [
         [true, false],
       );
       assert.deepEqual((await imports.get('a'))!.payload, { file: 'x' });
-      await web.db.close();
-      db.defineJob(
+      await web.holdfast.close();
+      holdfast.defineJob(
         JOB,
         ({ file }: { file: string }, job) => job.saveCheckpoint(7).then(() => file),
         { initialCheckpoint: 0 },
@@ -27,27 +27,27 @@ export const ENQUEUE_CASES: Case[] = [
       const { checkpoint, result } = await untilJob('a', 'completed');
       assert.deepEqual([checkpoint, result], [7, 'x']);
     },
-    async 'enqueue recognizes its own job after a lost response'({ db, own }) {
+    async 'enqueue recognizes its own job after a lost response'({ holdfast, own }) {
       const lost = own.loseAnswer(/"insert"/);
-      assert.equal((await db.defineJob(JOB).enqueue(undefined, { id: 'a' })).created, true);
+      assert.equal((await holdfast.defineJob(JOB).enqueue(undefined, { id: 'a' })).created, true);
       await lost;
     },
     async 'a job without an ID gets its own, and a lost response does not duplicate it'({
-      db,
+      holdfast,
       own,
     }) {
-      const jobs = db.defineJob<string>(JOB);
+      const jobs = holdfast.defineJob<string>(JOB);
       const lost = own.loseAnswer(/"insert"/);
       const first = await jobs.enqueue('same');
       await lost;
       const second = await jobs.enqueue('same');
       assert.deepEqual([first.created, second.created], [true, true]);
-      const { items } = await db.jobs.list({ name: JOB });
+      const { items } = await holdfast.jobs.list({ name: JOB });
       assert.deepEqual(items.map(({ id }) => id).sort(), [first.id, second.id]);
       assert.deepEqual(await jobs.enqueue('same', { id: first.id }), { ...first, created: false });
     },
-    async 'enqueueMany returns the ID of each entry, and counts only the new jobs'({ db }) {
-      const jobs = db.defineJob<number>(JOB);
+    async 'enqueueMany returns the ID of each entry, and counts only the new jobs'({ holdfast }) {
+      const jobs = holdfast.defineJob<number>(JOB);
       await jobs.enqueue(1, { id: 'known' });
       const twice = { id: 'twice', payload: 2 };
       const list = [twice, { payload: 3 }, { id: 'known', payload: 1 }, twice];
@@ -55,27 +55,27 @@ export const ENQUEUE_CASES: Case[] = [
       assert.deepEqual([ids, created], [['twice', ids[1], 'known', 'twice'], 2]);
       assert.equal((await jobs.get(ids[1]!))!.payload, 3);
     },
-    async 'jobs without IDs are listed and run in the order they were enqueued'({ db }) {
+    async 'jobs without IDs are listed and run in the order they were enqueued'({ holdfast }) {
       const payloads = range(20);
-      const { ids } = await db
+      const { ids } = await holdfast
         .defineJob<string>(JOB)
         .enqueueMany(payloads.map((payload) => ({ payload })));
-      const first = await db.jobs.list({ name: JOB, limit: 10 });
-      const second = await db.jobs.list({ name: JOB, after: first.next });
+      const first = await holdfast.jobs.list({ name: JOB, limit: 10 });
+      const second = await holdfast.jobs.list({ name: JOB, after: first.next });
       assert.deepEqual(
         [...first.items, ...second.items].map(({ id }) => id),
         ids,
       );
       const ran: string[] = [];
-      db.defineJob(JOB, (payload: string) => void ran.push(payload), { concurrency: 1 });
+      holdfast.defineJob(JOB, (payload: string) => void ran.push(payload), { concurrency: 1 });
       await until('the last job', () => ran.length === payloads.length);
       assert.deepEqual(ran, payloads);
     },
     async 'the checkpoint is initialCheckpoint until one is saved, and each job gets its own copy'({
-      db,
+      holdfast,
     }) {
       const seen: unknown[] = [];
-      const jobs = db.defineJob(
+      const jobs = holdfast.defineJob(
         JOB,
         async (_, job) => {
           seen.push(job.checkpoint);
@@ -83,7 +83,7 @@ export const ENQUEUE_CASES: Case[] = [
           if (job.attempt === 2) await job.saveCheckpoint({ page: 1 });
           if (job.attempt < 3) fail();
         },
-        { initialCheckpoint: { page: 0 }, backOff: '1ms' },
+        { initialCheckpoint: { page: 0 }, backoff: '1ms' },
       );
       await jobs.enqueueAndWait();
       await jobs.enqueueAndWait();
@@ -93,14 +93,16 @@ export const ENQUEUE_CASES: Case[] = [
       );
     },
     async 'saveCheckpoint requires initialCheckpoint, which may be null'({
-      db,
+      holdfast,
       writing,
       expectRows,
     }) {
       // @ts-expect-error: the job has no initialCheckpoint
-      const lacking = db.defineJob('lacking', (_, job) => job.saveCheckpoint(1, writing('no')));
+      const lacking = holdfast.defineJob('lacking', (_, job) =>
+        job.saveCheckpoint(1, writing('no')),
+      );
       await assert.rejects(lacking.enqueueAndWait(), { message: /initialCheckpoint: 0/ });
-      const jobs = db.defineJob(
+      const jobs = holdfast.defineJob(
         JOB,
         async (_, job) => {
           for (const text of 'ab') await job.saveCheckpoint(null, writing(text));
@@ -111,11 +113,15 @@ export const ENQUEUE_CASES: Case[] = [
       await jobs.enqueueAndWait();
       await expectRows('a', 'b');
     },
-    async 'a job whose name no worker defines is kept, and reported'({ db, changeRow, untilJob }) {
-      db.defineJob('other', nothing);
-      await db.defineJob(JOB).enqueue(undefined, { id: 'a' });
+    async 'a job whose name no worker defines is kept, and reported'({
+      holdfast,
+      changeRow,
+      untilJob,
+    }) {
+      holdfast.defineJob('other', nothing);
+      await holdfast.defineJob(JOB).enqueue(undefined, { id: 'a' });
       await changeRow('a', { due_at: Date.now() - 120_000 });
-      const [summary] = (await db.jobs.overview()).names;
+      const [summary] = (await holdfast.jobs.overview()).names;
       assert.deepEqual(summary, {
         name: JOB,
         counts: { waiting: 1 },
@@ -124,12 +130,12 @@ export const ENQUEUE_CASES: Case[] = [
         workers: 0,
         lacksWorker: true,
       });
-      db.defineJob(JOB, nothing);
+      holdfast.defineJob(JOB, nothing);
       await untilJob('a', 'completed');
     },
-    async 'a process that is no worker runs its own ids, and no others'({ db }) {
+    async 'a process that is no worker runs its own ids, and no others'({ holdfast }) {
       const ran: string[] = [];
-      const jobs = db.defineJob(JOB, (_, job) => void ran.push(job.id), {
+      const jobs = holdfast.defineJob(JOB, (_, job) => void ran.push(job.id), {
         worker: false,
         concurrency: 1,
       });
@@ -142,11 +148,14 @@ export const ENQUEUE_CASES: Case[] = [
       assert.deepEqual(ran.sort(), ['known', 'x', 'y']);
     },
     async 'all callers of a job get its result, in any process, also when it is long done'({
-      db,
+      holdfast,
       open,
     }) {
       let runs = 0;
-      const [worker, web] = [db.defineJob(JOB, () => ++runs), (await open()).db.defineJob(JOB)];
+      const [worker, web] = [
+        holdfast.defineJob(JOB, () => ++runs),
+        (await open()).holdfast.defineJob(JOB),
+      ];
       for (const _ of ['new', 'completed'])
         assert.deepEqual(
           await Promise.all(
@@ -156,10 +165,12 @@ export const ENQUEUE_CASES: Case[] = [
         );
       assert.equal((await web.get('a'))!.attempts, 1);
     },
-    async 'a signal ends the wait for a job, which goes on'({ db, untilJob }) {
+    async 'a signal ends the wait for a job, which goes on'({ holdfast, untilJob }) {
       const [stop, abort] = [new Stop(), new AbortController()];
       const run = fails(
-        db.defineJob(JOB, stop.wait).enqueueAndWait(undefined, { id: 'a', signal: abort.signal }),
+        holdfast
+          .defineJob(JOB, stop.wait)
+          .enqueueAndWait(undefined, { id: 'a', signal: abort.signal }),
         'cancelled',
         'unknown',
       );
@@ -169,13 +180,13 @@ export const ENQUEUE_CASES: Case[] = [
       stop.release();
       await untilJob('a', 'completed');
     },
-    async 'a job that has begun never ends as rejected'({ db }) {
+    async 'a job that has begun never ends as rejected'({ holdfast }) {
       const endings = {
         throws: fail,
         unstorable: () => 1n,
-        cancelled: () => db.jobs.cancel(JOB, 'cancelled'),
+        cancelled: () => holdfast.jobs.cancel(JOB, 'cancelled'),
       };
-      const jobs = db.defineJob(
+      const jobs = holdfast.defineJob(
         JOB,
         (_, job) => job.saveCheckpoint(1).then<unknown>(endings[job.id as 'throws']),
         { retries: 0, initialCheckpoint: 0 },
@@ -184,7 +195,7 @@ export const ENQUEUE_CASES: Case[] = [
       await fails(jobs.enqueueAndWait(undefined, { id: 'unstorable' }), 'job-failed', 'unknown');
       await fails(jobs.enqueueAndWait(undefined, { id: 'cancelled' }), 'cancelled', 'unknown');
     },
-    async 'a job that awaits itself, or a job for which it leaves no slot, fails'({ db }) {
+    async 'a job that awaits itself, or a job for which it leaves no slot, fails'({ holdfast }) {
       const runInner = async (inner: string): Promise<unknown> => {
         try {
           return inner && (await jobs.enqueueAndWait(inner === 'self' ? inner : '', { id: inner }));
@@ -192,7 +203,7 @@ export const ENQUEUE_CASES: Case[] = [
           return Object(error).code;
         }
       };
-      const jobs = db.defineJob(JOB, runInner, { concurrency: 1 });
+      const jobs = holdfast.defineJob(JOB, runInner, { concurrency: 1 });
       assert.deepEqual(
         [
           await jobs.enqueueAndWait('self', { id: 'self' }),
@@ -201,9 +212,9 @@ export const ENQUEUE_CASES: Case[] = [
         ['deadlock', 'deadlock'],
       );
     },
-    async 'a job does not inherit the async context of its producer'({ db }) {
+    async 'a job does not inherit the async context of its producer'({ holdfast }) {
       const request = new AsyncLocalStorage();
-      const jobs = db.defineJob(JOB, () => request.getStore() ?? 'none');
+      const jobs = holdfast.defineJob(JOB, () => request.getStore() ?? 'none');
       await request.run('secret', () => jobs.enqueue(undefined, { id: 'a' }));
       assert.deepEqual(
         [
@@ -214,40 +225,46 @@ export const ENQUEUE_CASES: Case[] = [
       );
       request.disable();
     },
-    async 'bad definitions are refused'({ db }) {
+    async 'bad definitions are refused'({ holdfast }) {
       for (const options of [
         { concurrency: 0 },
         { retries: 1.5 },
-        { timeLimit: 0 },
+        { timeout: 0 },
         { atMostOnce: true, retries: 1 },
         { ttl: 1 },
         { initialCheckpoint: new Map() },
       ])
-        assert.throws(() => db.defineJob(JOB, nothing, options as JobOptions), {
+        assert.throws(() => holdfast.defineJob(JOB, nothing, options as JobOptions), {
           code: 'invalid-argument',
         });
-      const first = db.defineJob(JOB, nothing);
+      const first = holdfast.defineJob(JOB, nothing);
       for (const name of [JOB, '', 'x'.repeat(256)])
-        assert.throws(() => db.defineJob(name, nothing), { code: 'invalid-argument' });
+        assert.throws(() => holdfast.defineJob(name, nothing), { code: 'invalid-argument' });
       await first.stop();
-      assert.equal(await db.defineJob(JOB, () => 2).enqueueAndWait(undefined, { id: 'a' }), 2);
+      assert.equal(
+        await holdfast.defineJob(JOB, () => 2).enqueueAndWait(undefined, { id: 'a' }),
+        2,
+      );
     },
   }),
   ...cases(['work that awaits'], {
-    async 'enqueueAndWait is rejected within a transaction'({ db }) {
-      const jobs = db.defineJob(JOB, nothing);
+    async 'enqueueAndWait is rejected within a transaction'({ holdfast }) {
+      const jobs = holdfast.defineJob(JOB, nothing);
       await fails(
-        db.withIdempotencyKey('a', async () => await jobs.enqueueAndWait(undefined, { id: 'a' })),
+        holdfast.withIdempotencyKey(
+          'a',
+          async () => await jobs.enqueueAndWait(undefined, { id: 'a' }),
+        ),
         'deadlock',
       );
     },
     async 'an open commit and an open enqueue hold up neither a repeated enqueue nor other jobs'({
-      db,
+      holdfast,
       open,
       untilJob,
     }) {
       const [commit, start, web] = [new Stop(), new Stop(), await open()];
-      const jobs = db.defineJob(
+      const jobs = holdfast.defineJob(
         JOB,
         (_, job) => job.id === 'slow' && job.saveCheckpoint(1, commit.wait),
         { initialCheckpoint: 0 },
@@ -256,7 +273,8 @@ export const ENQUEUE_CASES: Case[] = [
       await commit.reached;
       const starting = web.client.transact(async (tx) => {
         assert.equal(
-          (await web.db.defineJob(JOB).enqueueMany(jobsFor(['slow', 'later']), { tx })).created,
+          (await web.holdfast.defineJob(JOB).enqueueMany(jobsFor(['slow', 'later']), { tx }))
+            .created,
           1,
         );
         await start.wait();

@@ -10,7 +10,7 @@ const COMMIT = /; commit\0|commit and no chain|commitTransaction/;
 export const FENCE_CASES: Case[] = [
   ...cases([], {
     async 'a frozen attempt commits nothing, even if a restore gives its number to the next'({
-      db,
+      holdfast,
       open,
       writing,
       expectRows,
@@ -25,13 +25,13 @@ export const FENCE_CASES: Case[] = [
           .then(refusal.resolve, refusal.reject)
           .then(hang);
       // With a free slot, a poll that is under way could take the restored job, and with it the number of the attempt.
-      await frozen.db
+      await frozen.holdfast
         .defineJob(JOB, work, { concurrency: 1, initialCheckpoint: 0 })
         .enqueue(undefined, { id: 'a' });
       await stale.reached;
       frozen.freeze();
       await changeRow('a', { state: 'waiting', attempts: 0, attempt_id: null });
-      const run = db
+      const run = holdfast
         .defineJob(
           JOB,
           (_, job) => next.wait().then(() => job.saveCheckpoint(1, writing('next'))),
@@ -45,9 +45,9 @@ export const FENCE_CASES: Case[] = [
       await run;
       await expectRows('next');
     },
-    async 'a job repeats a page whose commit the database has lost'({ db, changeRow }) {
+    async 'a job repeats a page whose commit the database has lost'({ holdfast, changeRow }) {
       const pages: string[] = [];
-      const jobs = db.defineJob(
+      const jobs = holdfast.defineJob(
         JOB,
         async (_, job) => {
           for (let page = job.checkpoint; page < 3; page++) {
@@ -63,12 +63,12 @@ export const FENCE_CASES: Case[] = [
       assert.equal(pages.join(' '), 'middle0 middle1 middle1 middle2 last0 last1 last2 last2');
     },
     async 'a commit does not take another one of its attempt for its own'({
-      db,
+      holdfast,
       changeRow,
       writing,
       expectRows,
     }) {
-      const jobs = db.defineJob(
+      const jobs = holdfast.defineJob(
         JOB,
         async (_, job) => {
           if (job.attempt === 1) await changeRow('a', { commits: 1 });
@@ -79,46 +79,46 @@ export const FENCE_CASES: Case[] = [
       await jobs.enqueueAndWait(undefined, { id: 'a' });
       await expectRows('page');
     },
-    async 'finish ends the job in its commit'({ db, writing, expectRows, untilJob }) {
-      await db
+    async 'finish ends the job in its commit'({ holdfast, writing, expectRows, untilJob }) {
+      await holdfast
         .defineJob(JOB, (_, job) => job.complete(writing('billed')).then(hang))
         .enqueue(undefined, { id: 'a' });
       assert.equal((await untilJob('a', 'completed')).result, 'billed');
       await expectRows('billed');
     },
-    async 'a commit that is not awaited fails its job'({ db }) {
-      const jobs = db.defineJob(JOB, (_, job) => void job.saveCheckpoint(1).catch(nothing), {
+    async 'a commit that is not awaited fails its job'({ holdfast }) {
+      const jobs = holdfast.defineJob(JOB, (_, job) => void job.saveCheckpoint(1).catch(nothing), {
         initialCheckpoint: 0,
       });
       await assert.rejects(jobs.enqueueAndWait(undefined, { id: 'a' }), /still running/);
     },
     async 'a cancelled job saves the response of its call, and stores it only after a retry'({
-      db,
+      holdfast,
       writing,
       expectRows,
       untilEffect,
     }) {
       let calls = 0;
-      const call = () => db.jobs.cancel(JOB, 'a').then(() => ++calls);
-      const jobs = db.defineJob(JOB, (_, job) =>
+      const call = () => holdfast.jobs.cancel(JOB, 'a').then(() => ++calls);
+      const jobs = holdfast.defineJob(JOB, (_, job) =>
         job.effect('charge', call, { payload: null, store: writing('shipped') }),
       );
       await fails(jobs.enqueueAndWait(undefined, { id: 'a' }), 'cancelled', 'unknown');
       assert.equal((await untilEffect('charge', 'responded')).needsIntervention, true);
       await expectRows();
-      await db.jobs.retry(JOB, 'a');
+      await holdfast.jobs.retry(JOB, 'a');
       assert.deepEqual([await jobs.enqueueAndWait(undefined, { id: 'a' }), calls], ['shipped', 1]);
     },
-    async 'a cancelled job begins no call, and leaves no doubt'({ db }) {
+    async 'a cancelled job begins no call, and leaves no doubt'({ holdfast }) {
       let calls = 0;
-      const jobs = db.defineJob(JOB, (_, job) =>
-        db.jobs.cancel(JOB, 'a').then(() => job.effect('charge', () => ++calls)),
+      const jobs = holdfast.defineJob(JOB, (_, job) =>
+        holdfast.jobs.cancel(JOB, 'a').then(() => job.effect('charge', () => ++calls)),
       );
       await fails(jobs.enqueueAndWait(undefined, { id: 'a' }), 'cancelled', 'unknown');
-      assert.deepEqual([await db.effect('charge', () => 'first'), calls], ['first', 0]);
+      assert.deepEqual([await holdfast.effect('charge', () => 'first'), calls], ['first', 0]);
     },
-    async 'the effects of one job run side by side'({ db, writing }) {
-      const jobs = db.defineJob(JOB, (_, job) =>
+    async 'the effects of one job run side by side'({ holdfast, writing }) {
+      const jobs = holdfast.defineJob(JOB, (_, job) =>
         Promise.all(
           range(6).map((id) => job.effect(id, nothing, { payload: null, store: writing(id) })),
         ),
@@ -128,20 +128,23 @@ export const FENCE_CASES: Case[] = [
         [range(6), 1],
       );
     },
-    async 'a restart and a time limit free the slot of an attempt that hangs'({ db, untilJob }) {
+    async 'a restart and a time limit free the slot of an attempt that hangs'({
+      holdfast,
+      untilJob,
+    }) {
       const signals: AbortSignal[] = [];
       const work = (_: undefined, job: Job<unknown>) =>
         job.attempt === 1 && signals.push(job.signal) && hang();
-      await db
-        .defineJob('limited', work, { concurrency: 1, timeLimit: '200ms' })
+      await holdfast
+        .defineJob('limited', work, { concurrency: 1, timeout: '200ms' })
         .enqueueAndWait(undefined, { id: 'a' });
-      await db
+      await holdfast
         .defineJob(JOB, work, { concurrency: 1, stalledAfter: 0 })
         .enqueue(undefined, { id: 'a' });
       await until('the attempt', () => signals.length === 2);
-      await db.jobs.retry(JOB, 'a');
+      await holdfast.jobs.retry(JOB, 'a');
       assert.equal((await untilJob('a', 'running')).isStalled, true);
-      await db.jobs.restart(JOB, 'a');
+      await holdfast.jobs.restart(JOB, 'a');
       await untilJob('a', 'completed');
       assert.deepEqual(
         signals.map(({ reason }) => reason.code),
@@ -151,7 +154,7 @@ export const FENCE_CASES: Case[] = [
   }),
   ...cases(['ending an older holder'], {
     async 'a takeover ends the open commit of a frozen worker'({
-      db,
+      holdfast,
       open,
       writing,
       expectRows,
@@ -159,7 +162,7 @@ export const FENCE_CASES: Case[] = [
     }) {
       // Without this long idle limit, the database would end the transaction by itself.
       const [frozen, stop] = [await open({ idleTimeout: '10m' }), new Stop()];
-      await frozen.db
+      await frozen.holdfast
         .defineJob(
           JOB,
           async (_, job) => {
@@ -173,26 +176,26 @@ export const FENCE_CASES: Case[] = [
         .enqueue(undefined, { id: 'a' });
       await stop.reached;
       await loseWorker(frozen, 'a');
-      await db
+      await holdfast
         .defineJob(JOB, (_, job) => job.saveCheckpoint(2, writing(`after ${job.checkpoint}`)), {
           worker: false,
           initialCheckpoint: 0,
         })
-        .enqueueAndWait(undefined, { id: 'a', wait: '40s' });
+        .enqueueAndWait(undefined, { id: 'a', waitTimeout: '40s' });
       await expectRows('first', 'after 1');
     },
-    async 'cancel ends the hung commit of a live worker'({ db, open, writing, expectRows }) {
+    async 'cancel ends the hung commit of a live worker'({ holdfast, open, writing, expectRows }) {
       const [worker, stop] = [await open(), new Stop()];
       const work = (tx: unknown) => Promise.resolve(writing('hung', worker)(tx)).then(stop.wait);
       const run = fails(
-        worker.db
+        worker.holdfast
           .defineJob(JOB, (_, job) => job.saveCheckpoint(1, work), { initialCheckpoint: 0 })
           .enqueueAndWait(undefined, { id: 'a' }),
         'cancelled',
         'unknown',
       );
       await stop.reached;
-      await db.jobs.cancel(JOB, 'a', { wait: '30s' });
+      await holdfast.jobs.cancel(JOB, 'a', { waitTimeout: '30s' });
       stop.release();
       await run;
       await expectRows();
@@ -205,7 +208,7 @@ export const FENCE_CASES: Case[] = [
         setTimeout(() => abort.abort(), 500);
       };
       await fails(
-        replica.db.withIdempotencyKey('a', work, { signal: abort.signal }),
+        replica.holdfast.withIdempotencyKey('a', work, { signal: abort.signal }),
         'cancelled',
         'unknown',
       ).finally(() => proxy.cut());
@@ -221,8 +224,8 @@ export const FENCE_CASES: Case[] = [
         proxy.loseAnswers(COMMIT, 1);
         return text;
       };
-      assert.equal(await replica.db.withIdempotencyKey('a', losing('once')), 'once');
-      const jobs = replica.db.defineJob(
+      assert.equal(await replica.holdfast.withIdempotencyKey('a', losing('once')), 'once');
+      const jobs = replica.holdfast.defineJob(
         JOB,
         async (_, job) => {
           await job.saveCheckpoint(1, losing('page'));
@@ -258,7 +261,7 @@ export const FENCE_CASES: Case[] = [
         proxy.loseAnswers(COMMIT, 2);
       };
       await fails(
-        replica.db.withIdempotencyKey('a', work, { signal: abort.signal }),
+        replica.holdfast.withIdempotencyKey('a', work, { signal: abort.signal }),
         'cancelled',
         'unknown',
       );

@@ -14,7 +14,7 @@ export const IDEMPOTENCY_CASES: Case[] = [
     }) {
       const replicas = [own, await open()];
       const calls = range(10).map((text, at) =>
-        replicas[at % 2]!.db.withIdempotencyKey('a', writing(text, replicas[at % 2])),
+        replicas[at % 2]!.holdfast.withIdempotencyKey('a', writing(text, replicas[at % 2])),
       );
       const results = new Set(await Promise.all(calls));
       assert.equal(results.size, 1);
@@ -22,12 +22,12 @@ export const IDEMPOTENCY_CASES: Case[] = [
     },
     async 'only a commit whose work ignores its tx gets a warning, once for each callback'({
       own,
-      db,
+      holdfast,
       writing,
     }) {
       const warnings = () => own.logs.filter((text) => text.includes('has not used its tx'));
-      const others = db.defineJob('other');
-      const jobs = db.defineJob(
+      const others = holdfast.defineJob('other');
+      const jobs = holdfast.defineJob(
         JOB,
         async (_, job) => {
           await job.saveCheckpoint(1);
@@ -41,28 +41,34 @@ export const IDEMPOTENCY_CASES: Case[] = [
       );
       assert.deepEqual(await jobs.enqueueAndWait(undefined, { id: 'a' }), []);
       assert.equal(warnings().length, 2);
-      for (const id of ['c', 'd']) await db.effect(id, nothing, { payload: null, store: () => 1 });
-      await db.effect('e', nothing, { payload: null, store: () => 2 });
+      for (const id of ['c', 'd'])
+        await holdfast.effect(id, nothing, { payload: null, store: () => 1 });
+      await holdfast.effect('e', nothing, { payload: null, store: () => 2 });
       assert.equal(warnings().length, 4);
     },
-    async 'withIdempotencyKey stores nothing after a failure or a result that is not JSON'({ db }) {
-      await assert.rejects(db.withIdempotencyKey('a', fail), /bad line/);
+    async 'withIdempotencyKey stores nothing after a failure or a result that is not JSON'({
+      holdfast,
+    }) {
+      await assert.rejects(holdfast.withIdempotencyKey('a', fail), /bad line/);
       for (const value of [1n, Number.NaN, new Map(), 'x'.repeat(70_000)])
         await fails(
-          db.withIdempotencyKey('a', () => value),
+          holdfast.withIdempotencyKey('a', () => value),
           'invalid-argument',
         );
-      assert.equal(await db.withIdempotencyKey('a', () => new Date(0)), '1970-01-01T00:00:00.000Z');
+      assert.equal(
+        await holdfast.withIdempotencyKey('a', () => new Date(0)),
+        '1970-01-01T00:00:00.000Z',
+      );
     },
-    async 'ids are compared as bytes, and values return unchanged'({ db }) {
+    async 'ids are compared as bytes, and values return unchanged'({ holdfast }) {
       const ids = ['a', 'A', 'a ', 'ä', '😀', '😁', "'$hf$?\\", '$where', '€'.repeat(512)];
-      for (const id of ids) await db.withIdempotencyKey(id, () => `${id}\0`);
-      for (const id of ids) assert.equal(await db.withIdempotencyKey(id, fail), `${id}\0`);
-      const jobs = db.defineJob(JOB, (payload: string, job) => job.id + payload);
+      for (const id of ids) await holdfast.withIdempotencyKey(id, () => `${id}\0`);
+      for (const id of ids) assert.equal(await holdfast.withIdempotencyKey(id, fail), `${id}\0`);
+      const jobs = holdfast.defineJob(JOB, (payload: string, job) => job.id + payload);
       for (const id of ids) assert.equal(await jobs.enqueueAndWait(id, { id }), id + id);
     },
-    async 'a bad payload is refused before anything is stored or called'({ db }) {
-      const jobs = db.defineJob<unknown>(JOB);
+    async 'a bad payload is refused before anything is stored or called'({ holdfast }) {
+      const jobs = holdfast.defineJob<unknown>(JOB);
       for (const payload of [
         1n,
         { at: new Date() },
@@ -71,8 +77,8 @@ export const IDEMPOTENCY_CASES: Case[] = [
         new Set(),
         'x'.repeat(70_000),
       ]) {
-        await fails(db.withIdempotencyKey('a', fail, { payload }), 'invalid-argument');
-        await fails(db.effect('a', fail, { payload }), 'invalid-argument');
+        await fails(holdfast.withIdempotencyKey('a', fail, { payload }), 'invalid-argument');
+        await fails(holdfast.effect('a', fail, { payload }), 'invalid-argument');
         await fails(
           jobs.enqueueMany([
             { id: 'good', payload: 1 },
@@ -81,13 +87,18 @@ export const IDEMPOTENCY_CASES: Case[] = [
           'invalid-argument',
         );
       }
-      assert.deepEqual([(await db.jobs.list()).items, await db.effects.get('a')], [[], undefined]);
+      assert.deepEqual(
+        [(await holdfast.jobs.list()).items, await holdfast.effects.get('a')],
+        [[], undefined],
+      );
     },
-    async 'a different payload under a known id is refused, but not another order of keys'({ db }) {
-      const jobs = db.defineJob<unknown>(JOB, () => 1);
+    async 'a different payload under a known id is refused, but not another order of keys'({
+      holdfast,
+    }) {
+      const jobs = holdfast.defineJob<unknown>(JOB, () => 1);
       const calls = [
-        (payload: object) => db.withIdempotencyKey('a', () => 1, { payload }),
-        (payload: object) => db.effect('a', () => 1, { payload }),
+        (payload: object) => holdfast.withIdempotencyKey('a', () => 1, { payload }),
+        (payload: object) => holdfast.effect('a', () => 1, { payload }),
         (payload: object) => jobs.enqueueAndWait(payload, { id: 'a' }),
       ];
       for (const call of calls) {
@@ -103,20 +114,20 @@ export const IDEMPOTENCY_CASES: Case[] = [
       );
       assert.equal(await jobs.get('new'), undefined);
       assert.deepEqual(
-        [(await jobs.get('a'))!.payload, (await db.effects.get('a'))!.payload],
+        [(await jobs.get('a'))!.payload, (await holdfast.effects.get('a'))!.payload],
         [undefined, undefined],
       );
     },
     async 'an expired id runs again, although no sweep has removed it'({ open }) {
-      const replica = await open({ rememberFor: '1ms' });
+      const replica = await open({ retention: '1ms' });
       replica.refuse(/"kind":"delete".*"limit"/);
-      const { db } = replica;
+      const { holdfast } = replica;
       let runs = 0;
       const work = () => ++runs;
-      const jobs = db.defineJob(JOB, work);
+      const jobs = holdfast.defineJob(JOB, work);
       for (const call of [
-        () => db.withIdempotencyKey('a', work),
-        () => db.effect('a', work),
+        () => holdfast.withIdempotencyKey('a', work),
+        () => holdfast.effect('a', work),
         () => jobs.enqueueAndWait(undefined, { id: 'a' }),
       ]) {
         const first = await call();
@@ -132,61 +143,71 @@ export const IDEMPOTENCY_CASES: Case[] = [
       expectRows,
     }) {
       const [holder, receiver] = [await open({ locks }), await open()];
-      const grant = await holder.db.client.acquire('seat');
+      const grant = await holder.holdfast.locks.acquire('seat');
       const shown = { fence: String(grant), lock: `${namespace}seat` };
-      await receiver.db.withIdempotencyKey('a', writing('sent', receiver), shown);
+      await receiver.holdfast.withIdempotencyKey('a', writing('sent', receiver), shown);
       await grant.release();
-      await holder.db.withIdempotencyKey('b', writing('locked', holder), { lock: 'seat' });
-      await fails(receiver.db.withIdempotencyKey('c', fail, shown), 'stale-token');
-      await fails(receiver.db.effect('c', fail, { payload: null, ...shown, store: fail }), 'stale-token');
+      await holder.holdfast.withIdempotencyKey('b', writing('locked', holder), { lock: 'seat' });
+      await fails(receiver.holdfast.withIdempotencyKey('c', fail, shown), 'stale-token');
+      await fails(
+        receiver.holdfast.effect('c', fail, { payload: null, ...shown, store: fail }),
+        'stale-token',
+      );
       await expectRows('sent', 'locked');
     },
   }),
   ...cases(['work that awaits'], {
-    async 'a callback that hangs ends with its signal, and frees its idempotency key'({ db }) {
+    async 'a callback that hangs ends with its signal, and frees its idempotency key'({
+      holdfast,
+    }) {
       const [stop, abort] = [new Stop(), new AbortController()];
       const call = fails(
-        db.withIdempotencyKey('a', stop.wait, { signal: abort.signal }),
+        holdfast.withIdempotencyKey('a', stop.wait, { signal: abort.signal }),
         'cancelled',
       );
       await stop.reached;
-      await fails(db.withIdempotencyKey('a', fail, { wait: 0 }), 'deadline-exceeded');
+      await fails(holdfast.withIdempotencyKey('a', fail, { waitTimeout: 0 }), 'deadline-exceeded');
       abort.abort();
       await call;
-      assert.equal(await db.withIdempotencyKey('a', () => 2), 2);
+      assert.equal(await holdfast.withIdempotencyKey('a', () => 2), 2);
     },
-    async 'a once that awaits its own id fails'({ db }) {
+    async 'a once that awaits its own id fails'({ holdfast }) {
       await fails(
-        db.withIdempotencyKey('a', async () => await db.withIdempotencyKey('a', fail)),
+        holdfast.withIdempotencyKey('a', async () => await holdfast.withIdempotencyKey('a', fail)),
         'deadlock',
       );
     },
-    async 'a frozen once loses its id after the idle limit'({ db, open, writing, expectRows }) {
+    async 'a frozen once loses its id after the idle limit'({
+      holdfast,
+      open,
+      writing,
+      expectRows,
+    }) {
       const [frozen, stop] = [await open(), new Stop()];
-      const late = frozen.db.withIdempotencyKey('a', async (tx) => {
+      const late = frozen.holdfast.withIdempotencyKey('a', async (tx) => {
         await writing('frozen', frozen)(tx);
         await stop.wait();
       });
       await stop.reached;
       frozen.freeze();
-      await db.withIdempotencyKey('a', writing('next'));
+      await holdfast.withIdempotencyKey('a', writing('next'));
       frozen.thaw();
       stop.release();
       assert.equal(await late, 'next');
       await expectRows('next');
     },
     async 'thirty stores and thirty jobs that share a counter all commit'({
-      db,
+      holdfast,
       own,
       server,
       namespace,
     }) {
       await server.addCounters([namespace]);
       const store = async (tx: unknown) => void (await own.client.raise(tx, namespace));
-      const jobs = db.defineJob(JOB, (_, job) => job.complete(store), { retries: 0 });
+      const jobs = holdfast.defineJob(JOB, (_, job) => job.complete(store), { retries: 0 });
       await Promise.all(
         range(30).flatMap((id) => [
-          db.effect(id, nothing, { payload: null, store }),
+          holdfast.effect(id, nothing, { payload: null, store }),
           jobs.enqueueAndWait(undefined, { id }),
         ]),
       );

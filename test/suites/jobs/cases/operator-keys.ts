@@ -9,19 +9,19 @@ function jobsWithKey(ids: readonly string[]) {
   return ids.map((id) => ({ id, ...KEY }));
 }
 
-async function readKey({ db }: Scene, id: string): Promise<unknown[]> {
-  const { keyHolder, waitingForKey } = (await db.jobs.get(JOB, id))!;
+async function readKey({ holdfast }: Scene, id: string): Promise<unknown[]> {
+  const { keyHolder, waitingForKey } = (await holdfast.jobs.get(JOB, id))!;
   return [keyHolder, waitingForKey];
 }
 
-async function readSummary({ db }: Scene) {
-  return (await db.jobs.overview()).names.find(({ name }) => name === JOB)!;
+async function readSummary({ holdfast }: Scene) {
+  return (await holdfast.jobs.overview()).names.find(({ name }) => name === JOB)!;
 }
 
 export const OPERATOR_KEY_CASES: Case[] = cases([], {
   async 'get tells which job holds the ordering key and how many are waiting for it'(scene) {
     const stop = new Stop();
-    const jobs = scene.db.defineJob(JOB, stop.wait);
+    const jobs = scene.holdfast.defineJob(JOB, stop.wait);
     await jobs.enqueueMany(jobsWithKey(['a', 'b', 'c']));
     await jobs.enqueue(undefined, { id: 'later', ...KEY, delay: '1h' });
     await jobs.enqueue(undefined, { id: 'other', orderingKey: 'account/8', delay: '1h' });
@@ -34,18 +34,18 @@ export const OPERATOR_KEY_CASES: Case[] = cases([], {
     assert.deepEqual(await readKey(scene, 'a'), [undefined, 0]);
   },
   async 'a retried job that has not lost its ordering key yet counts once, as waiting'(scene) {
-    await scene.db.defineJob(JOB).enqueue(undefined, { id: 'a', ...KEY });
+    await scene.holdfast.defineJob(JOB).enqueue(undefined, { id: 'a', ...KEY });
     await scene.changeRow('a', { state: 'failed', has_key: true });
     assert.deepEqual(await readKey(scene, 'a'), [undefined, 0]);
-    await scene.db.jobs.retry(JOB, 'a');
+    await scene.holdfast.jobs.retry(JOB, 'a');
     assert.deepEqual(await readKey(scene, 'a'), [undefined, 1]);
   },
   async 'get stops counting the jobs that wait for an ordering key at 1,000'(scene) {
-    await scene.db.defineJob(JOB).enqueueMany(jobsWithKey(range(1_010)));
+    await scene.holdfast.defineJob(JOB).enqueueMany(jobsWithKey(range(1_010)));
     assert.deepEqual(await readKey(scene, '1005'), [undefined, 1_000]);
   },
   async 'get takes one round trip for a job without an ordering key'(scene) {
-    await scene.db.defineJob(JOB).enqueue(undefined, { id: 'a' });
+    await scene.holdfast.defineJob(JOB).enqueue(undefined, { id: 'a' });
     let reads = 0;
     scene.own.intercept = (text, send) => {
       if (/"kind":"(select|union|count)","table":"jobs"/.test(text)) reads++;
@@ -55,44 +55,44 @@ export const OPERATOR_KEY_CASES: Case[] = cases([], {
     assert.equal(reads, 1);
   },
   async "list pages through one ordering key's jobs in the order they were enqueued"({
-    db,
+    holdfast,
     changeRow,
   }) {
-    const jobs = db.defineJob(JOB);
+    const jobs = holdfast.defineJob(JOB);
     await jobs.enqueue(undefined, { id: 'later', ...KEY, delay: '1h' });
     await jobs.enqueueMany(jobsWithKey(['old', 'new', 'z', 'y', 'x']));
     await jobs.enqueue(undefined, { id: 'w', ...KEY });
     await jobs.enqueue(undefined, { id: 'other key', orderingKey: 'account/8' });
     await jobs.enqueue(undefined, { id: 'no key' });
-    await db.defineJob('export').enqueue(undefined, { id: 'other type', ...KEY });
+    await holdfast.defineJob('export').enqueue(undefined, { id: 'other type', ...KEY });
     for (const id of ['old', 'new']) await changeRow(id, { state: 'completed' });
     await changeRow('z', { state: 'in-doubt', has_key: true });
     for (const limit of [1, 2, 100]) {
       const ids: string[] = [];
       let after: string | undefined;
       do {
-        const page = await db.jobs.list({ name: JOB, ...KEY, limit, after });
+        const page = await holdfast.jobs.list({ name: JOB, ...KEY, limit, after });
         ids.push(...page.items.map(({ id }) => id));
         after = page.next;
       } while (after !== undefined);
       assert.deepEqual(ids, ['z', 'y', 'x', 'w', 'later', 'new', 'old']);
     }
-    const { items } = await db.jobs.list({ name: JOB, ...KEY, state: 'delayed' });
+    const { items } = await holdfast.jobs.list({ name: JOB, ...KEY, state: 'delayed' });
     assert.deepEqual(
       items.map(({ id }) => id),
       ['later'],
     );
   },
   async 'list rejects an ordering key that is empty, has no job name, or has a foreign cursor'({
-    db,
+    holdfast,
   }) {
-    await db.defineJob(JOB).enqueueMany(jobsWithKey(['a', 'b']));
-    const { next: after } = await db.jobs.list({ limit: 1 });
+    await holdfast.defineJob(JOB).enqueueMany(jobsWithKey(['a', 'b']));
+    const { next: after } = await holdfast.jobs.list({ limit: 1 });
     for (const options of [KEY, { name: JOB, orderingKey: '' }, { name: JOB, ...KEY, after }])
-      await fails(db.jobs.list(options), 'invalid-argument');
+      await fails(holdfast.jobs.list(options), 'invalid-argument');
   },
   async 'the overview counts an ordering key as blocked until its in-doubt job is resolved'(scene) {
-    const jobs = scene.db.defineJob(JOB, (_, job) =>
+    const jobs = scene.holdfast.defineJob(JOB, (_, job) =>
       job.effect(job.id, job.id === 'b' ? nothing : fail),
     );
     await jobs.enqueueMany([...jobsWithKey(['a', 'b']), { id: 'no key' }]);
@@ -104,7 +104,7 @@ export const OPERATOR_KEY_CASES: Case[] = cases([], {
     assert.equal((await readSummary(scene)).blockedKeys, 0);
   },
   async 'a delayed job only lacks a worker once it has been due for a minute'(scene) {
-    await scene.db.defineJob(JOB).enqueue(undefined, { id: 'a', delay: '1h' });
+    await scene.holdfast.defineJob(JOB).enqueue(undefined, { id: 'a', delay: '1h' });
     const nowMs = scene.own.tables.now();
     for (const [dueInMs, lacksWorker] of [
       [3_600_000, false],

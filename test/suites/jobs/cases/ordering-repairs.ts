@@ -15,15 +15,15 @@ function first(handler: (job: Job<unknown>) => unknown) {
 
 const DOUBT_CASES = cases([], {
   async 'a job that times out in the middle of a call keeps its key until the call returns'({
-    db,
+    holdfast,
     own,
     untilJob,
   }) {
     const call = new Stop();
-    const jobs = db.defineJob(
+    const jobs = holdfast.defineJob(
       JOB,
       first((job) => job.effect('charge', call.wait)),
-      { retries: 0, timeLimit: '3s' },
+      { retries: 0, timeout: '3s' },
     );
     await jobs.enqueueMany(keyed('ab'));
     await call.reached;
@@ -34,20 +34,20 @@ const DOUBT_CASES = cases([], {
     assert.equal((await jobs.get('a'))!.state, 'completed');
   },
   async 'a job keeps its key even if its handler replaces the in-doubt error'({
-    db,
+    holdfast,
     own,
     decide,
     untilJob,
   }) {
     const charge = first((job) => job.effect('charge', fail).catch(fail));
-    await db.defineJob(JOB, charge, { retries: 0 }).enqueueMany(keyed('ab'));
+    await holdfast.defineJob(JOB, charge, { retries: 0 }).enqueueMany(keyed('ab'));
     assert.equal((await untilJob('a', 'in-doubt')).effect, 'charge');
     assert.ok(await isBlocked(own, 'b'));
     await decide('charge', { response: 'paid' });
     await untilJob('b', 'completed');
   },
   async 'a job keeps its key if its last crash happens in the middle of a call'({
-    db,
+    holdfast,
     own,
     open,
     changeRow,
@@ -55,37 +55,37 @@ const DOUBT_CASES = cases([], {
     untilJob,
   }) {
     const [worker, call] = [await open(), new Stop()];
-    await worker.db
+    await worker.holdfast
       .defineJob(JOB, (_, job) => job.effect('charge', call.wait))
       .enqueueMany(keyed('ab'));
     await call.reached;
     await changeRow('a', { crashes: 4 });
     await loseWorker(worker, 'a');
-    db.defineJob(JOB, nothing);
+    holdfast.defineJob(JOB, nothing);
     await untilJob('a', 'in-doubt');
     assert.ok(await isBlocked(own, 'b'));
     call.release();
   },
   async 'a job that snoozes on an in-doubt effect is reported, and survives a cancel by key'({
-    db,
+    holdfast,
     untilJob,
   }) {
-    const jobs = db.defineJob(JOB, (_, job) =>
+    const jobs = holdfast.defineJob(JOB, (_, job) =>
       job.effect('charge', fail).catch(() => job.snooze('1h')),
     );
     await jobs.enqueueMany(keyed('ab'));
     await untilJob('a', 'delayed');
-    assert.equal((await db.effects.get('charge'))!.needsIntervention, true);
+    assert.equal((await holdfast.effects.get('charge'))!.needsIntervention, true);
     assert.equal(await jobs.cancel(KEY), 1);
     assert.equal((await jobs.get('a'))!.holdsKey, true);
   },
   async "a call that throws NonRetryableError isn't repeated, even if it's idempotent"({
-    db,
+    holdfast,
     untilJob,
   }) {
     let calls = 0;
     const call = () => Promise.reject(new NonRetryableError(`declined ${++calls}`));
-    await db
+    await holdfast
       .defineJob(JOB, (_, job) => job.effect('charge', call, { idempotentFor: '1h' }))
       .enqueue(undefined, { id: 'a' });
     await untilJob('a', 'in-doubt');
@@ -95,23 +95,23 @@ const DOUBT_CASES = cases([], {
 
 const REPAIR_CASES = cases([], {
   async 'retryFailed leaves out a job that a later one with its key has overtaken'({
-    db,
+    holdfast,
     untilJob,
   }) {
     const work = (_: undefined, job: Job<unknown>) =>
       job.id === 'running' ? hang() : job.id !== 'completed' && job.attempt === 1 && fail();
-    const jobs = db.defineJob(JOB, work, { retries: 0 });
+    const jobs = holdfast.defineJob(JOB, work, { retries: 0 });
     await jobs.enqueueMany([
       ...keyed(['a', 'completed', 'b']),
       ...keyed(['c', 'running'], { orderingKey: 'other' }),
     ]);
     await Promise.all([untilJob('b', 'failed'), untilJob('running', 'running')]);
-    assert.equal(await db.jobs.retryFailed({ name: JOB }), 1);
+    assert.equal(await holdfast.jobs.retryFailed({ name: JOB }), 1);
     await untilJob('b', 'completed');
     for (const id of 'ac') assert.equal((await jobs.get(id))!.state, 'failed');
   },
   async "a cancel by key also cancels the successor from the holder's last commit"({
-    db,
+    holdfast,
     own,
     open,
     untilJob,
@@ -123,11 +123,11 @@ const REPAIR_CASES = cases([], {
         timers.enqueue(undefined, { id: 'next', tx, ...KEY, delay: '1h' }),
       );
     };
-    const timers = (await open()).db.defineJob(JOB, work);
+    const timers = (await open()).holdfast.defineJob(JOB, work);
     await timers.enqueue(undefined, { id: 'a', ...KEY });
     await stop.reached;
     const write = holdNext(own, CANCEL);
-    const cancelling = db.defineJob(JOB).cancel(KEY);
+    const cancelling = holdfast.defineJob(JOB).cancel(KEY);
     await write.reached;
     stop.release();
     await untilJob('a', 'completed');
@@ -135,49 +135,62 @@ const REPAIR_CASES = cases([], {
     assert.equal(await cancelling, 1);
     assert.equal((await timers.get('next'))!.state, 'cancelled');
   },
-  async "a cancel by key that's aborted halfway has an unknown outcome"({ db, own }) {
+  async "a cancel by key that's aborted halfway has an unknown outcome"({ holdfast, own }) {
     const abort = new AbortController();
-    await db.defineJob(JOB).enqueueMany(keyed('ab'));
+    await holdfast.defineJob(JOB).enqueueMany(keyed('ab'));
     void own.once(CANCEL, (send) => send().finally(() => abort.abort()));
-    await fails(db.defineJob(JOB).cancel({ ...KEY, signal: abort.signal }), 'cancelled', 'unknown');
+    await fails(
+      holdfast.defineJob(JOB).cancel({ ...KEY, signal: abort.signal }),
+      'cancelled',
+      'unknown',
+    );
   },
-  async "run fails with a deadlock if the job ahead on its key needs the caller's slot"({ db }) {
+  async "run fails with a deadlock if the job ahead on its key needs the caller's slot"({
+    holdfast,
+  }) {
     const parent = async (): Promise<unknown> => {
       await jobs.enqueue(undefined, { id: 'b', ...KEY });
       return await jobs.enqueueAndWait(undefined, { id: 'c', ...KEY }).catch(({ code }) => code);
     };
-    const jobs = db.defineJob(JOB, first(parent), { concurrency: 1 });
+    const jobs = holdfast.defineJob(JOB, first(parent), { concurrency: 1 });
     assert.equal(await jobs.enqueueAndWait(undefined, { id: 'a' }), 'deadlock');
   },
   async "with worker: false, run uses a known job's stored key to run the jobs ahead of it"({
-    db,
+    holdfast,
   }) {
-    const jobs = db.defineJob(JOB, (_, job) => job.id, { worker: false });
+    const jobs = holdfast.defineJob(JOB, (_, job) => job.id, { worker: false });
     await jobs.enqueueMany(keyed('ab'));
     assert.equal(await jobs.enqueueAndWait(undefined, { id: 'b' }), 'b');
   },
-  async 'a serverless run that gives up also hands back the job ahead of it'({ db, open }) {
+  async 'a serverless run that gives up also hands back the job ahead of it'({ holdfast, open }) {
     const [stop, abort] = [new Stop(), new AbortController()];
-    const jobs = (await open({ serverless: true })).db.defineJob(JOB, stop.wait, { worker: false });
+    const jobs = (await open({ serverless: true })).holdfast.defineJob(JOB, stop.wait, {
+      worker: false,
+    });
     await jobs.enqueue(undefined, { id: 'a', ...KEY });
     const running = jobs.enqueueAndWait(undefined, { id: 'b', ...KEY, signal: abort.signal });
     await stop.reached;
     abort.abort();
     await fails(running, 'cancelled', 'unknown');
-    assert.equal((await db.jobs.get(JOB, 'a'))!.state, 'waiting');
+    assert.equal((await holdfast.jobs.get(JOB, 'a'))!.state, 'waiting');
   },
   async 'a serverless run leaves no flag claimed when it returns'({ own, open }) {
-    const jobs = (await open({ serverless: true })).db.defineJob(JOB, nothing, { worker: false });
+    const jobs = (await open({ serverless: true })).holdfast.defineJob(JOB, nothing, {
+      worker: false,
+    });
     await jobs.enqueueAndWait(undefined, { id: 'a', ...KEY });
     const { check_at, has_key } = await readRow(own, 'a');
     assert.deepEqual([check_at, has_key], [null, null]);
   },
-  async 'a scheduled run is reported as stalled during a long snooze'({ db }) {
-    db.defineJob(JOB, (_, job) => job.snooze('1h'), { cron: '* * * * * *', stalledAfter: '1s' });
+  async 'a scheduled run is reported as stalled during a long snooze'({ holdfast }) {
+    holdfast.defineJob(JOB, (_, job) => job.snooze('1h'), {
+      cron: '* * * * * *',
+      stalledAfter: '1s',
+    });
     await until(
       'the stall',
       async () =>
-        (await db.jobs.list({ name: JOB, state: 'delayed', stalled: true })).items.length > 0,
+        (await holdfast.jobs.list({ name: JOB, state: 'delayed', stalled: true })).items.length > 0,
     );
   },
 });

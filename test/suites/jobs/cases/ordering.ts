@@ -36,15 +36,19 @@ function recording(ran: string[], work: (job: Job<unknown>) => unknown = nothing
 }
 
 const ORDER_CASES = cases([], {
-  async 'jobs with the same key run one at a time and in order, across workers'({ db, own, open }) {
+  async 'jobs with the same key run one at a time and in order, across workers'({
+    holdfast,
+    own,
+    open,
+  }) {
     const events: string[] = [];
     const workers = [await open(), await open()];
     // The order of the calls counts, not the order of the IDs or the producers' clocks.
-    await db.defineJob(JOB).enqueueMany(keyed('zy'));
+    await holdfast.defineJob(JOB).enqueueMany(keyed('zy'));
     await skewEstimate(own, -HOUR_MS);
-    await db.defineJob(JOB).enqueueMany(keyed('ba'));
+    await holdfast.defineJob(JOB).enqueueMany(keyed('ba'));
     for (const worker of workers)
-      worker.db.defineJob(
+      worker.holdfast.defineJob(
         JOB,
         async (_, job) => {
           events.push(`start ${job.id}`);
@@ -53,16 +57,18 @@ const ORDER_CASES = cases([], {
         },
         { initialCheckpoint: 0 },
       );
-    await db.defineJob(JOB).enqueueAndWait(undefined, { id: 'm', ...KEY });
+    await holdfast.defineJob(JOB).enqueueAndWait(undefined, { id: 'm', ...KEY });
     assert.deepEqual(
       events,
       [...'zybam'].flatMap((id) => [`start ${id}`, `end ${id}`]),
     );
   },
-  async 'a key only blocks jobs of the same type that have the same key'({ db, own }) {
+  async 'a key only blocks jobs of the same type that have the same key'({ holdfast, own }) {
     const stop = new Stop();
     const orderingKey = `${'語'.repeat(511)}a`;
-    const jobs = db.defineJob(JOB, (_, job) => (job.id === 'a' ? stop.wait() : job.orderingKey));
+    const jobs = holdfast.defineJob(JOB, (_, job) =>
+      job.id === 'a' ? stop.wait() : job.orderingKey,
+    );
     await jobs.enqueueMany(keyed('ab', { orderingKey }));
     await stop.reached;
     const similar = orderingKey.toUpperCase();
@@ -71,16 +77,18 @@ const ORDER_CASES = cases([], {
       similar,
     );
     assert.equal(await jobs.enqueueAndWait(undefined, { id: 'no key' }), undefined);
-    await db.defineJob('other type', nothing).enqueueAndWait(undefined, { id: 'a', orderingKey });
+    await holdfast
+      .defineJob('other type', nothing)
+      .enqueueAndWait(undefined, { id: 'a', orderingKey });
     assert.ok(await isBlocked(own, 'b'));
     stop.release();
     assert.equal(await jobs.enqueueAndWait(undefined, { id: 'b' }), orderingKey);
   },
   async 'a long list is stored in order, because its first jobs may run before the rest arrive'({
-    db,
+    holdfast,
     own,
   }) {
-    await db.jobs.get(JOB, 'any');
+    await holdfast.jobs.get(JOB, 'any');
     const { insertRowsMax = BATCH_ROWS, insertsOneByOne } = own.tables.host.requireStore();
     const ids = range(insertRowsMax + 20).reverse();
     const batches: string[][] = [];
@@ -89,7 +97,7 @@ const ORDER_CASES = cases([], {
       if (kind === 'insert') batches.push(rows.map(({ id }: { id: string }) => id));
       return send();
     };
-    await db.defineJob(JOB).enqueueMany(keyed(ids));
+    await holdfast.defineJob(JOB).enqueueMany(keyed(ids));
     // A batch becomes visible all at once, except on MongoDB.
     const first = insertsOneByOne ? batches[0] : batches[0]!.sort().reverse();
     assert.deepEqual(first, ids.slice(0, insertRowsMax));
@@ -101,27 +109,27 @@ const ORDER_CASES = cases([], {
     );
   },
   async 'a list keeps its order inside a transaction, and follows the jobs of other processes'({
-    db,
+    holdfast,
     own,
     changeRow,
   }) {
     const ran: string[] = [];
-    await db.defineJob(JOB).enqueue(undefined, { id: 'first', ...KEY });
+    await holdfast.defineJob(JOB).enqueue(undefined, { id: 'first', ...KEY });
     // Each process counts positions on its own.
     await changeRow('first', { position: 2 ** 40 });
     await own.client.transact(async (tx) => {
-      await db.defineJob(JOB).enqueueMany(keyed('dbeca'), { tx });
-      await db.defineJob(JOB).enqueue(undefined, { id: 'last', tx, ...KEY });
+      await holdfast.defineJob(JOB).enqueueMany(keyed('dbeca'), { tx });
+      await holdfast.defineJob(JOB).enqueue(undefined, { id: 'last', tx, ...KEY });
     });
-    await db.defineJob(JOB, recording(ran)).enqueueAndWait(undefined, { id: 'last' });
+    await holdfast.defineJob(JOB, recording(ran)).enqueueAndWait(undefined, { id: 'last' });
     assert.deepEqual(ran, ['first', ...'dbeca', 'last']);
   },
   async "a delayed job doesn't block its key until it's due, and then takes its original place"({
-    db,
+    holdfast,
     changeRow,
   }) {
     const ran: string[] = [];
-    const jobs = db.defineJob(
+    const jobs = holdfast.defineJob(
       JOB,
       recording(ran, (job) => job.id === 'b' && changeRow('a', { due_at: 0 })),
     );
@@ -130,13 +138,13 @@ const ORDER_CASES = cases([], {
     assert.deepEqual(ran, [...'bac']);
   },
   async 'jobs with equal delays run in order, even if the later one is released first'({
-    db,
+    holdfast,
     own,
     changeRow,
     untilJob,
   }) {
     const ran: string[] = [];
-    const jobs = db.defineJob(JOB, recording(ran));
+    const jobs = holdfast.defineJob(JOB, recording(ran));
     // A worker that's behind doesn't even know that the first job is due.
     for (const [ids, skewMs] of [
       ['ab', 0],
@@ -156,22 +164,22 @@ const ORDER_CASES = cases([], {
     }
     assert.deepEqual(ran, [...'abcd']);
   },
-  async 'more than 100 keys are handed out in one round'({ db, own }) {
+  async 'more than 100 keys are handed out in one round'({ holdfast, own }) {
     const ids = range(110);
-    await db.defineJob(JOB).enqueueMany(ids.map((id) => ({ id, orderingKey: id })));
+    await holdfast.defineJob(JOB).enqueueMany(ids.map((id) => ({ id, orderingKey: id })));
     own.refuse(TAKE);
-    db.defineJob(JOB, nothing);
+    holdfast.defineJob(JOB, nothing);
     await untilDispatched(own);
-    const { items } = await db.jobs.list({ limit: ids.length });
+    const { items } = await holdfast.jobs.list({ limit: ids.length });
     assert.equal(items.filter(({ holdsKey }) => holdsKey).length, ids.length);
   },
 });
 
 const HOLDER_CASES = cases([], {
-  async 'a job keeps its key while it waits for a retry'({ db, own, changeRow }) {
+  async 'a job keeps its key while it waits for a retry'({ holdfast, own, changeRow }) {
     const ran: string[] = [];
     const work = recording(ran, (job) => job.id === 'a' && job.attempt === 1 && fail());
-    const jobs = db.defineJob(JOB, work, { backOff: '1h' });
+    const jobs = holdfast.defineJob(JOB, work, { backoff: '1h' });
     await jobs.enqueueMany(keyed('ab'));
     await until('the failure', async () => (await jobs.get('a'))!.error !== undefined);
     await jobs.enqueue(undefined, { id: 'c', ...KEY });
@@ -181,7 +189,7 @@ const HOLDER_CASES = cases([], {
     assert.deepEqual(ran, [...'aabc']);
   },
   async "a job keeps its key through a takeover, and the replaced worker can't commit"({
-    db,
+    holdfast,
     open,
     loseWorker,
     writing,
@@ -194,13 +202,13 @@ const HOLDER_CASES = cases([], {
       staleWrite ??= stop.wait().then(() => job.complete(writing('stale', old)));
       return staleWrite;
     };
-    await old.db.defineJob(JOB, work, { concurrency: 1 }).enqueueMany(keyed('ab'));
+    await old.holdfast.defineJob(JOB, work, { concurrency: 1 }).enqueueMany(keyed('ab'));
     await stop.reached;
     await untilDispatched(old);
     await untilJob('a', 'running');
     await loseWorker(old, 'a');
     old.refuse(CLAIM);
-    db.defineJob(JOB, (_, job) => job.complete(writing(job.id)));
+    holdfast.defineJob(JOB, (_, job) => job.complete(writing(job.id)));
     await untilJob('b', 'completed');
     stop.release();
     old.thaw();
@@ -208,14 +216,14 @@ const HOLDER_CASES = cases([], {
     await expectRows('a', 'b');
   },
   async 'a job that is in doubt keeps its key until its effect is resolved'({
-    db,
+    holdfast,
     own,
     decide,
     untilJob,
   }) {
     const ran: string[] = [];
     const work = recording(ran, (job) => job.id === 'a' && job.effect('charge', fail));
-    const jobs = db.defineJob(JOB, work, { retries: 0 });
+    const jobs = holdfast.defineJob(JOB, work, { retries: 0 });
     await jobs.enqueueMany(keyed('ab'));
     assert.equal((await untilJob('a', 'in-doubt')).holdsKey, true);
     assert.ok(await isBlocked(own, 'b'));
@@ -227,7 +235,7 @@ const HOLDER_CASES = cases([], {
     assert.deepEqual(ran, [...'aac']);
   },
   async 'retried jobs wait for the current holder, and then take their original places'({
-    db,
+    holdfast,
     own,
     untilJob,
   }) {
@@ -235,21 +243,21 @@ const HOLDER_CASES = cases([], {
     const stop = new Stop();
     const work = (job: Job<unknown>) =>
       job.attempt === 1 ? job.id !== 'last' && fail() : job.id === 'holder' && stop.wait();
-    const jobs = db.defineJob(JOB, recording(ran, work), { retries: 0 });
+    const jobs = holdfast.defineJob(JOB, recording(ran, work), { retries: 0 });
     await jobs.enqueueMany(keyed(['holder', ...'cba']));
     await untilJob('a', 'failed');
-    await db.jobs.retry(JOB, 'holder');
+    await holdfast.jobs.retry(JOB, 'holder');
     await stop.reached;
     await jobs.enqueue(undefined, { id: 'last', ...KEY });
-    await db.jobs.retry(JOB, 'b');
-    assert.equal(await db.jobs.retryFailed({ name: JOB }), 2);
+    await holdfast.jobs.retry(JOB, 'b');
+    assert.equal(await holdfast.jobs.retryFailed({ name: JOB }), 2);
     for (const id of 'cba') assert.ok(await isBlocked(own, id));
     stop.release();
     await jobs.enqueueAndWait(undefined, { id: 'last' });
     assert.deepEqual(ran, ['holder', ...'cba', 'holder', ...'cba', 'last']);
   },
   async 'a job whose abandoned effect is reopened waits for the current holder'({
-    db,
+    holdfast,
     own,
     decide,
     untilJob,
@@ -257,7 +265,7 @@ const HOLDER_CASES = cases([], {
     const ran: string[] = [];
     const stop = new Stop();
     const work = (job: Job<unknown>) => (job.id === 'a' ? job.effect('charge', fail) : stop.wait());
-    const jobs = db.defineJob(JOB, recording(ran, work), { retries: 0 });
+    const jobs = holdfast.defineJob(JOB, recording(ran, work), { retries: 0 });
     await jobs.enqueueMany(keyed('abc'));
     await untilJob('a', 'in-doubt');
     await decide('charge', 'abandon');
@@ -270,17 +278,17 @@ const HOLDER_CASES = cases([], {
     assert.deepEqual(ran, [...'aabac']);
   },
   async "a late release doesn't take the key away from a job that has snoozed since"({
-    db,
+    holdfast,
     own,
     changeRow,
     untilJob,
   }) {
     const ran: string[] = [];
-    await db.defineJob(JOB).enqueueMany([...keyed(['earlier']), ...keyed('a', LATER)]);
-    await db.jobs.cancel(JOB, 'earlier');
+    await holdfast.defineJob(JOB).enqueueMany([...keyed(['earlier']), ...keyed('a', LATER)]);
+    await holdfast.jobs.cancel(JOB, 'earlier');
     await changeRow('a', { due_at: 0 });
     const release = holdNext(own, RELEASE);
-    db.defineJob(
+    holdfast.defineJob(
       JOB,
       recording(ran, (job) => job.id === 'a' && job.attempt === 1 && job.snooze('1h')),
     );
@@ -288,21 +296,21 @@ const HOLDER_CASES = cases([], {
     // Another worker releases the job first.
     await changeRow('a', { state: 'queued', ...FLAG });
     await untilJob('a', 'delayed');
-    await db.jobs.retry(JOB, 'earlier');
+    await holdfast.jobs.retry(JOB, 'earlier');
     await changeRow('a', { due_at: 0 });
     await release.resume();
     await untilJob('earlier', 'completed');
     assert.deepEqual(ran, ['a', 'a', 'earlier']);
   },
-  async "a late grant can't give the key to a second job"({ db, own, open, untilJob }) {
+  async "a late grant can't give the key to a second job"({ holdfast, own, open, untilJob }) {
     const [slow, stop] = [await open(), new Stop()];
-    await db.defineJob(JOB).enqueueMany(keyed('ab'));
-    await db.jobs.cancel(JOB, 'a');
+    await holdfast.defineJob(JOB).enqueueMany(keyed('ab'));
+    await holdfast.jobs.cancel(JOB, 'a');
     const grant = holdNext(slow, GRANT);
-    slow.db.defineJob(JOB, stop.wait);
+    slow.holdfast.defineJob(JOB, stop.wait);
     await grant.reached;
-    await db.jobs.retry(JOB, 'a');
-    db.defineJob(JOB, stop.wait);
+    await holdfast.jobs.retry(JOB, 'a');
+    holdfast.defineJob(JOB, stop.wait);
     await untilJob('a', 'running');
     await grant.resume();
     assert.ok(await isBlocked(own, 'b'));
@@ -314,58 +322,58 @@ const HOLDER_CASES = cases([], {
 
 const PROGRESS_CASES = cases([], {
   async 'cancelling a job just before or after it gets the key lets the next one run'({
-    db,
+    holdfast,
     own,
     untilJob,
   }) {
-    await db.defineJob(JOB).enqueueMany(keyed('abc'));
+    await holdfast.defineJob(JOB).enqueueMany(keyed('abc'));
     const allowTakes = own.refuse(TAKE);
     const grant = holdNext(own, GRANT);
-    db.defineJob(JOB, nothing);
+    holdfast.defineJob(JOB, nothing);
     await grant.reached;
-    await db.jobs.cancel(JOB, 'a');
+    await holdfast.jobs.cancel(JOB, 'a');
     await grant.resume();
     assert.ok(await isBlocked(own, 'c'));
-    assert.equal((await db.jobs.get(JOB, 'b'))!.holdsKey, true);
-    await db.jobs.cancel(JOB, 'b');
+    assert.equal((await holdfast.jobs.get(JOB, 'b'))!.holdsKey, true);
+    await holdfast.jobs.cancel(JOB, 'b');
     allowTakes();
     await untilJob('c', 'completed');
   },
   async 'cancelling a due job that the key was kept free for lets the next one run'({
-    db,
+    holdfast,
     own,
     untilJob,
   }) {
-    await db
+    await holdfast
       .defineJob(JOB)
       .enqueueMany([...keyed('a', { ...KEY, runAt: new Date(0) }), ...keyed('b')]);
     own.refuse(RELEASE);
-    db.defineJob(JOB, nothing);
+    holdfast.defineJob(JOB, nothing);
     assert.ok(await isBlocked(own, 'b'));
-    await db.jobs.cancel(JOB, 'a');
+    await holdfast.jobs.cancel(JOB, 'a');
     await untilJob('b', 'completed');
   },
   async 'a job that is retried while the dispatcher finishes a round still gets its key'({
-    db,
+    holdfast,
     own,
     untilJob,
   }) {
-    await db.defineJob(JOB).enqueue(undefined, { id: 'a', ...KEY });
-    await db.jobs.cancel(JOB, 'a');
+    await holdfast.defineJob(JOB).enqueue(undefined, { id: 'a', ...KEY });
+    await holdfast.jobs.cancel(JOB, 'a');
     const clear = holdNext(own, CLEAR);
-    db.defineJob(JOB, nothing);
+    holdfast.defineJob(JOB, nothing);
     await clear.reached;
-    await db.jobs.retry(JOB, 'a');
+    await holdfast.jobs.retry(JOB, 'a');
     await clear.resume();
     await untilJob('a', 'completed');
   },
   async "a key moves on after a claim's response is lost, and that claim is never resent"({
-    db,
+    holdfast,
     own,
     untilJob,
   }) {
     const claimIds: string[] = [];
-    await db.defineJob(JOB).enqueue(undefined, { id: 'a', ...KEY });
+    await holdfast.defineJob(JOB).enqueue(undefined, { id: 'a', ...KEY });
     own.intercept = async (text, send) => {
       const isFirstClaim =
         CLAIM.test(text) && claimIds.push(JSON.parse(text)[0].set.check_id) === 1;
@@ -373,49 +381,49 @@ const PROGRESS_CASES = cases([], {
       if (isFirstClaim) throw new HoldfastError('unavailable', 'the connection was lost');
       return results;
     };
-    db.defineJob(JOB, nothing);
+    holdfast.defineJob(JOB, nothing);
     await untilJob('a', 'completed');
     assert.deepEqual(claimIds, [...new Set(claimIds)]);
   },
   async 'another worker hands out the key if a dispatcher freezes after its claim'({
-    db,
+    holdfast,
     open,
     untilJob,
   }) {
     const frozen = await open();
     const grant = holdNext(frozen, GRANT);
-    await frozen.db.defineJob(JOB, nothing).enqueueMany(keyed('ab'));
+    await frozen.holdfast.defineJob(JOB, nothing).enqueueMany(keyed('ab'));
     await grant.reached;
     frozen.freeze();
     frozen.refuse(TAKE);
-    db.defineJob(JOB, nothing);
+    holdfast.defineJob(JOB, nothing);
     await untilJob('b', 'completed');
     await grant.resume();
     assert.equal((await untilJob('a', 'completed')).attempts, 1);
   },
   async 'a worker whose clock is behind runs a delayed job that another worker released'({
-    db,
+    holdfast,
     own,
     open,
     untilJob,
   }) {
     own.refuse(CLAIM);
-    const jobs = db.defineJob(JOB, nothing);
+    const jobs = holdfast.defineJob(JOB, nothing);
     await jobs.enqueue(undefined, { id: 'a', ...KEY, delay: 1 });
     await untilJob('a', 'waiting');
     const behind = await open();
     await skewEstimate(behind, -HOUR_MS);
-    behind.db.defineJob(JOB, nothing);
+    behind.holdfast.defineJob(JOB, nothing);
     await untilJob('a', 'completed');
   },
-  async "with rememberFor: 0, a finished job isn't pruned until it has passed its key on"({
+  async "with retention: 0, a finished job isn't pruned until it has passed its key on"({
     open,
     untilJob,
   }) {
-    const worker = await open({ rememberFor: 0 });
+    const worker = await open({ retention: 0 });
     const ran: string[] = [];
     const stop = new Stop();
-    const jobs = worker.db.defineJob(JOB, recording(ran, stop.wait));
+    const jobs = worker.holdfast.defineJob(JOB, recording(ran, stop.wait));
     await jobs.enqueueMany(keyed('ab'));
     await stop.reached;
     await untilDispatched(worker);
@@ -436,20 +444,20 @@ const PROGRESS_CASES = cases([], {
 });
 
 const RUN_CASES = cases([], {
-  async "run waits for its turn, even if there's a free slot"({ db, own, open, untilJob }) {
+  async "run waits for its turn, even if there's a free slot"({ holdfast, own, open, untilJob }) {
     const stop = new Stop();
-    const jobs = db.defineJob(JOB, (_, job) => job.id === 'a' && stop.wait());
+    const jobs = holdfast.defineJob(JOB, (_, job) => job.id === 'a' && stop.wait());
     await jobs.enqueue(undefined, { id: 'a', ...KEY });
     await stop.reached;
-    const idle = (await open()).db.defineJob(JOB, nothing, { worker: false });
+    const idle = (await open()).holdfast.defineJob(JOB, nothing, { worker: false });
     const result = idle.enqueueAndWait(undefined, { id: 'b', ...KEY });
     await until('the job to be stored', async () => (await jobs.get('b')) !== undefined);
     assert.ok(await isBlocked(own, 'b'));
     stop.release();
     await Promise.all([result, untilJob('b', 'completed')]);
   },
-  async "run fails with a deadlock if it needs the calling job's own key"({ db, untilJob }) {
-    const jobs = db.defineJob(JOB, async (_, job): Promise<void> => {
+  async "run fails with a deadlock if it needs the calling job's own key"({ holdfast, untilJob }) {
+    const jobs = holdfast.defineJob(JOB, async (_, job): Promise<void> => {
       if (job.id !== 'outer') return;
       await jobs.enqueueAndWait(undefined, { id: 'other key', ...OTHER_KEY });
       await assert.rejects(jobs.enqueueAndWait(undefined, { id: 'same key', ...KEY }), {
@@ -461,30 +469,32 @@ const RUN_CASES = cases([], {
     assert.equal((await untilJob('outer', 'completed')).attempts, 1);
     await untilJob('same key', 'completed');
   },
-  async 'with worker: false, run also runs the jobs ahead of it on its key, but no others'({ db }) {
+  async 'with worker: false, run also runs the jobs ahead of it on its key, but no others'({
+    holdfast,
+  }) {
     const ran: string[] = [];
-    const jobs = db.defineJob(JOB, recording(ran), { worker: false });
+    const jobs = holdfast.defineJob(JOB, recording(ran), { worker: false });
     await jobs.enqueueMany([...keyed('ab'), ...keyed('x', OTHER_KEY), ...keyed('y', {})]);
-    await jobs.enqueueAndWait(undefined, { id: 'c', ...KEY, wait: '40s' });
-    await jobs.enqueueAndWait(undefined, { id: 'd', ...KEY, delay: 1, wait: '40s' });
+    await jobs.enqueueAndWait(undefined, { id: 'c', ...KEY, waitTimeout: '40s' });
+    await jobs.enqueueAndWait(undefined, { id: 'd', ...KEY, delay: 1, waitTimeout: '40s' });
     assert.deepEqual(ran, [...'abcd']);
   },
   async 'with worker: false, run takes over a job that another process abandoned with the key'({
-    db,
+    holdfast,
     open,
     loseWorker,
   }) {
     const ran: string[] = [];
     const [old, stop] = [await open(), new Stop()];
-    await old.db
+    await old.holdfast
       .defineJob(JOB, stop.wait, { concurrency: 1 })
       .enqueue(undefined, { id: 'a', ...KEY });
     await stop.reached;
-    await db.jobs.get(JOB, 'a');
+    await holdfast.jobs.get(JOB, 'a');
     await loseWorker(old, 'a');
     old.refuse();
-    const jobs = db.defineJob(JOB, recording(ran), { worker: false });
-    await jobs.enqueueAndWait(undefined, { id: 'b', ...KEY, wait: '40s' });
+    const jobs = holdfast.defineJob(JOB, recording(ran), { worker: false });
+    await jobs.enqueueAndWait(undefined, { id: 'b', ...KEY, waitTimeout: '40s' });
     stop.release();
     assert.deepEqual(ran, [...'ab']);
   },
@@ -492,7 +502,7 @@ const RUN_CASES = cases([], {
 
 const CANCEL_CASES = cases([], {
   async "cancel stops a key's running, waiting, and delayed jobs, and none of them starts"({
-    db,
+    holdfast,
     writing,
     expectRows,
   }) {
@@ -502,7 +512,7 @@ const CANCEL_CASES = cases([], {
       if (job.id === 'a') await stop.wait();
       await job.complete(writing(job.id));
     };
-    const jobs = db.defineJob(JOB, recording(ran, work));
+    const jobs = holdfast.defineJob(JOB, recording(ran, work));
     await jobs.enqueueMany([
       ...keyed('abc'),
       ...keyed('d', LATER),
@@ -517,21 +527,21 @@ const CANCEL_CASES = cases([], {
     assert.deepEqual([ran, (await jobs.get('x'))!.state], [[...'ae'], 'delayed']);
     await expectRows('e');
   },
-  async 'cancel stops a snoozed job, which frees its key'({ db, untilJob }) {
-    const jobs = db.defineJob(JOB, (_, job) => job.id === 'a' && job.snooze('1h'));
+  async 'cancel stops a snoozed job, which frees its key'({ holdfast, untilJob }) {
+    const jobs = holdfast.defineJob(JOB, (_, job) => job.id === 'a' && job.snooze('1h'));
     await jobs.enqueueMany(keyed('ab'));
     await untilJob('a', 'delayed');
     assert.equal(await jobs.cancel(KEY), 2);
     await jobs.enqueueAndWait(undefined, { id: 'c', ...KEY });
   },
-  async 'cancel finds a job that gets the key during the call'({ db, own, open, untilJob }) {
+  async 'cancel finds a job that gets the key during the call'({ holdfast, own, open, untilJob }) {
     const stop = new Stop();
-    const jobs = db.defineJob(JOB);
+    const jobs = holdfast.defineJob(JOB);
     await jobs.enqueueMany(keyed('ab'));
     const cancel = holdNext(own, CANCEL);
     const count = jobs.cancel(KEY);
     await cancel.reached;
-    (await open()).db.defineJob(JOB, stop.wait);
+    (await open()).holdfast.defineJob(JOB, stop.wait);
     await stop.reached;
     await cancel.resume();
     assert.equal(await count, 2);
@@ -539,11 +549,11 @@ const CANCEL_CASES = cases([], {
     await untilJob('a', 'cancelled');
   },
   async 'cancel finishes while a producer keeps enqueuing, and leaves the new jobs alone'({
-    db,
+    holdfast,
     own,
     open,
   }) {
-    const producer = (await open()).db.defineJob(JOB);
+    const producer = (await open()).holdfast.defineJob(JOB);
     const ids = range(3);
     await producer.enqueueMany(keyed(ids));
     let added = 0;
@@ -552,24 +562,30 @@ const CANCEL_CASES = cases([], {
         await producer.enqueue(undefined, { id: `new ${added++}`, ...KEY });
       return await send();
     };
-    assert.equal(await db.defineJob(JOB).cancel(KEY), ids.length);
-    assert.equal((await db.jobs.list({ state: 'waiting' })).items.length, added);
+    assert.equal(await holdfast.defineJob(JOB).cancel(KEY), ids.length);
+    assert.equal((await holdfast.jobs.list({ state: 'waiting' })).items.length, added);
   },
 });
 
 const OPEN_TRANSACTION_CASES = cases(['work that awaits'], {
-  async "an open transaction that has enqueued a job doesn't block that job's key"({ db, open }) {
+  async "an open transaction that has enqueued a job doesn't block that job's key"({
+    holdfast,
+    open,
+  }) {
     const ran: string[] = [];
     const web = await open();
-    const jobs = db.defineJob(JOB, recording(ran));
+    const jobs = holdfast.defineJob(JOB, recording(ran));
     const commit = await stayInside((stay) =>
       web.client.transact(async (tx) => {
-        await web.db.defineJob(JOB).enqueueMany([...keyed('z'), ...keyed('y', LATER)], { tx });
+        await web.holdfast
+          .defineJob(JOB)
+          .enqueueMany([...keyed('z'), ...keyed('y', LATER)], { tx });
         await stay();
       }),
     );
     try {
-      for (const id of 'ab') await jobs.enqueueAndWait(undefined, { id, ...KEY, wait: '20s' });
+      for (const id of 'ab')
+        await jobs.enqueueAndWait(undefined, { id, ...KEY, waitTimeout: '20s' });
       assert.equal(await jobs.cancel(KEY), 0);
     } finally {
       await commit();
@@ -577,14 +593,14 @@ const OPEN_TRANSACTION_CASES = cases(['work that awaits'], {
     await jobs.enqueueAndWait(undefined, { id: 'z' });
     assert.deepEqual(ran, [...'abz']);
   },
-  async "a job's open final commit blocks its own key, but no others"({ db, own }) {
+  async "a job's open final commit blocks its own key, but no others"({ holdfast, own }) {
     const stop = new Stop();
-    const jobs = db.defineJob(JOB, (_, job) => job.id === 'a' && job.complete(stop.wait));
+    const jobs = holdfast.defineJob(JOB, (_, job) => job.id === 'a' && job.complete(stop.wait));
     await jobs.enqueueMany(keyed('ab'));
     await stop.reached;
     try {
       await jobs.enqueue(undefined, { id: 'x', ...OTHER_KEY });
-      await jobs.enqueueAndWait(undefined, { id: 'y', ...OTHER_KEY, wait: '20s' });
+      await jobs.enqueueAndWait(undefined, { id: 'y', ...OTHER_KEY, waitTimeout: '20s' });
       assert.equal((await readRow(own, 'b')).state, 'queued');
     } finally {
       stop.release();

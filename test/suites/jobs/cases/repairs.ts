@@ -22,13 +22,13 @@ async function readDaysLeft(
 
 export const REPAIR_CASES: Case[] = cases([], {
   async 'a doubt holds up only its own job, and each permission allows one more call'({
-    db,
+    holdfast,
     decide,
     untilJob,
     untilEffect,
   }) {
     let calls = 0;
-    const jobs = db.defineJob(
+    const jobs = holdfast.defineJob(
       JOB,
       (_, job) => job.effect(job.id, () => job.id === 'good' || (++calls && fail())),
       { concurrency: 1 },
@@ -37,18 +37,18 @@ export const REPAIR_CASES: Case[] = cases([], {
       fails(jobs.enqueueAndWait(undefined, { id: 'bad' }), 'in-doubt', 'unknown'),
       jobs.enqueueAndWait(undefined, { id: 'good' }),
     ]);
-    await db.jobs.retry(JOB, 'bad');
+    await holdfast.jobs.retry(JOB, 'bad');
     assert.deepEqual([(await untilJob('bad', 'in-doubt')).effect, calls], ['bad', 1]);
     const { version, needsIntervention, mayStillCall } = await untilEffect('bad', 'in-doubt');
     assert.deepEqual([needsIntervention, mayStillCall], [true, false]);
-    await db.effects.resolve('bad', 'call-again', { version });
+    await holdfast.effects.resolve('bad', 'call-again', { version });
     await untilJob('bad', 'in-doubt');
-    await fails(db.effects.resolve('bad', 'call-again', { version }), 'conflict');
+    await fails(holdfast.effects.resolve('bad', 'call-again', { version }), 'conflict');
     await decide('bad', { response: 'found' });
     assert.deepEqual([await jobs.enqueueAndWait(undefined, { id: 'bad' }), calls], ['found', 2]);
   },
   async 'a late response makes its in-doubt job go on'({
-    db,
+    holdfast,
     changeRow,
     writing,
     expectRows,
@@ -56,9 +56,9 @@ export const REPAIR_CASES: Case[] = cases([], {
     untilEffect,
   }) {
     const stop = new Stop();
-    await db
+    await holdfast
       .defineJob(JOB, (_, job) =>
-        job.effect('a', stop.wait, { payload: null, store: writing('paid'), timeLimit: '2s' }),
+        job.effect('a', stop.wait, { payload: null, store: writing('paid'), timeout: '2s' }),
       )
       .enqueue(undefined, { id: 'a' });
     await untilJob('a', 'in-doubt');
@@ -76,7 +76,7 @@ export const REPAIR_CASES: Case[] = cases([], {
     changeRow,
     untilJob,
   }) {
-    await (await open()).db
+    await (await open()).holdfast
       .defineJob(JOB, (_, job) => job.effect('a', fail))
       .enqueue(undefined, { id: 'a' });
     await untilJob('a', 'in-doubt');
@@ -86,87 +86,94 @@ export const REPAIR_CASES: Case[] = cases([], {
     await untilJob('a', 'completed');
   },
   async 'a mistyped response can be corrected until it is stored, and is kept'({
-    db,
+    holdfast,
     decide,
     untilJob,
   }) {
     const store = (_: unknown, response: unknown) => Object(response).id ?? fail();
-    const jobs = db.defineJob(JOB, (_, job) => job.effect('a', fail, { payload: null, store }), {
-      retries: 0,
-    });
+    const jobs = holdfast.defineJob(
+      JOB,
+      (_, job) => job.effect('a', fail, { payload: null, store }),
+      {
+        retries: 0,
+      },
+    );
     await fails(jobs.enqueueAndWait(undefined, { id: 'a' }), 'in-doubt', 'unknown');
     await decide('a', { response: 'ch_1' });
     await untilJob('a', 'failed');
     await decide('a', { response: { id: 'ch_1' } });
-    await db.jobs.retry(JOB, 'a');
+    await holdfast.jobs.retry(JOB, 'a');
     assert.deepEqual(
-      [await jobs.enqueueAndWait(undefined, { id: 'a' }), (await db.effects.get('a'))!.responses],
+      [
+        await jobs.enqueueAndWait(undefined, { id: 'a' }),
+        (await holdfast.effects.get('a'))!.responses,
+      ],
       ['ch_1', ['ch_1']],
     );
     await fails(decide('a', { response: { id: 'ch_2' } }), 'conflict');
   },
   async "a response finishes an effect without store, and replaces no provider's response"({
-    db,
+    holdfast,
     decide,
   }) {
-    await fails(db.effect('a', fail), 'in-doubt', 'unknown');
+    await fails(holdfast.effect('a', fail), 'in-doubt', 'unknown');
     await decide('a', { response: 'mistyped' });
-    assert.deepEqual((await db.effects.list()).items, []);
+    assert.deepEqual((await holdfast.effects.list()).items, []);
     await decide('a', { response: 'sent' });
-    assert.equal(await db.effect('a', fail), 'sent');
-    await db.effect('completed', () => 1);
+    assert.equal(await holdfast.effect('a', fail), 'sent');
+    await holdfast.effect('completed', () => 1);
     await assert.rejects(
-      db.effect('unstored', () => 1, { payload: null, store: fail }),
+      holdfast.effect('unstored', () => 1, { payload: null, store: fail }),
       /bad line/,
     );
     for (const id of ['completed', 'unstored'])
       await fails(decide(id, { response: 2 }), 'conflict');
   },
-  async 'a resolved tick goes on while its schedule is paused'({ db, decide, untilJob }) {
-    const schedule = db.defineJob(JOB, (_, job) => job.effect('a', fail), { cron: '0 0 1 1 *' });
+  async 'a resolved run goes on while its schedule is paused'({ holdfast, decide, untilJob }) {
+    const schedule = holdfast.defineJob(JOB, (_, job) => job.effect('a', fail), {
+      cron: '0 0 1 1 *',
+    });
     await fails(schedule.run({ extra: true }), 'in-doubt', 'unknown');
-    const { job } = (await db.effects.get('a'))!;
+    const { job } = (await holdfast.effects.get('a'))!;
     await sleep(10);
-    await db.schedules.pause(JOB);
+    await holdfast.schedules.pause(JOB);
     await decide('a', { response: 1 });
     await untilJob(job!.id, 'completed');
   },
-  async 'a later tick does not hide the failed items of an earlier one'({ db, untilJob }) {
-    const jobs = db.defineJob(JOB, fail, { retries: 0 });
-    const schedule = db.schedule('billing', '0 0 1 1 *', (tx) =>
+  async 'a later run does not hide the failed items of an earlier one'({ holdfast, untilJob }) {
+    const jobs = holdfast.defineJob(JOB, fail, { retries: 0 });
+    const schedule = holdfast.schedule('billing', '0 0 1 1 *', (tx) =>
       jobs.enqueue(undefined, { id: 'a', tx }),
     );
-    const readEarlier = async () => (await db.schedules.list())[0]!.earlierItems;
+    const readEarlier = async () => (await holdfast.schedules.list())[0]!.earlierItems;
     await schedule.run({ extra: true });
     await untilJob('a', 'failed');
     assert.deepEqual(await readEarlier(), {});
     await schedule.run({ extra: true });
     assert.deepEqual(await readEarlier(), { failed: 1 });
   },
-  async 'with idempotentFor, a job uses its retries before it is in doubt'({ db }) {
-    const jobs = db.defineJob(JOB, (_, job) =>
+  async 'with idempotentFor, a job uses its retries before it is in doubt'({ holdfast }) {
+    const jobs = holdfast.defineJob(JOB, (_, job) =>
       job.effect('a', () => job.attempt > 1 || fail(), { idempotentFor: '23h' }),
     );
     assert.equal(await jobs.enqueueAndWait(undefined, { id: 'a' }), true);
   },
   async 'a late error does not wake an in-doubt job, which could then go round for ever'({
-    db,
+    holdfast,
     untilJob,
   }) {
     const stop = new Stop();
-    await db
-      .defineJob(JOB, (_, job) =>
-        job.effect('a', () => stop.wait().then(fail), { timeLimit: '2s' }),
-      )
+    await holdfast
+      .defineJob(JOB, (_, job) => job.effect('a', () => stop.wait().then(fail), { timeout: '2s' }))
       .enqueue(undefined, { id: 'a' });
     await untilJob('a', 'in-doubt');
     stop.release();
-    await until('the error', async () => !(await db.effects.get('a'))!.mayStillCall);
+    await until('the error', async () => !(await holdfast.effects.get('a'))!.mayStillCall);
     await sleep(1_500);
     assert.equal((await untilJob('a', 'in-doubt')).attempts, 1);
   },
-  async 'abandon cancels the job, and can be undone'({ db, decide, untilJob }) {
-    await db
+  async 'abandon cancels the job, and can be undone'({ holdfast, decide, untilJob }) {
+    await holdfast
       .defineJob(JOB, (_, job) => job.effect('a', () => job.attempt > 1 || fail()))
       .enqueue(undefined, { id: 'a' });
     await untilJob('a', 'in-doubt');
@@ -179,7 +186,7 @@ export const REPAIR_CASES: Case[] = cases([], {
     await untilJob('a', 'completed');
   },
   async 'a job goes on if its effect is reopened just before the job is cancelled'({
-    db,
+    holdfast,
     decide,
     untilJob,
   }) {
@@ -190,17 +197,23 @@ export const REPAIR_CASES: Case[] = cases([], {
       }
       throw error;
     };
-    await db
+    await holdfast
       .defineJob(JOB, (_, job) => job.effect('a', fail).catch(reopen))
       .enqueue(undefined, { id: 'a' });
     await untilJob('a', 'in-doubt');
     await decide('a', 'abandon');
     await untilJob('a', 'completed');
   },
-  async 'a response resumes all jobs that share an abandoned effect'({ db, decide, untilJob }) {
+  async 'a response resumes all jobs that share an abandoned effect'({
+    holdfast,
+    decide,
+    untilJob,
+  }) {
     const untilBoth = (state: 'in-doubt' | 'cancelled' | 'completed') =>
       Promise.all([untilJob('a', state), untilJob('b', state)]);
-    await db.defineJob(JOB, (_, job) => job.effect('login', fail)).enqueueMany(jobsFor(['a', 'b']));
+    await holdfast
+      .defineJob(JOB, (_, job) => job.effect('login', fail))
+      .enqueueMany(jobsFor(['a', 'b']));
     await untilBoth('in-doubt');
     await decide('login', 'abandon');
     await untilBoth('cancelled');
@@ -208,32 +221,32 @@ export const REPAIR_CASES: Case[] = cases([], {
     await decide('login', { response: 1 });
     await untilBoth('completed');
   },
-  async 'a late copy of cancel or pause does not undo a later decision'({ db, own }) {
+  async 'a late copy of cancel or pause does not undo a later decision'({ holdfast, own }) {
     const copies: (() => Promise<unknown>)[] = [];
     const copy = (pattern: RegExp) =>
       own.once(pattern, (send) => send().finally(() => copies.push(send)));
-    await db.schedule('yearly', '0 0 1 1 *', nothing).stop();
-    await db.defineJob(JOB).enqueue(undefined, { id: 'a' });
-    await Promise.all([copy(/"set":\{"paused_at"/), db.schedules.pause('yearly')]);
-    await Promise.all([copy(/"set":\{"state":"cancelled"/), db.jobs.cancel(JOB, 'a')]);
-    await Promise.all([db.schedules.resume('yearly'), db.jobs.retry(JOB, 'a')]);
+    await holdfast.schedule('yearly', '0 0 1 1 *', nothing).stop();
+    await holdfast.defineJob(JOB).enqueue(undefined, { id: 'a' });
+    await Promise.all([copy(/"set":\{"paused_at"/), holdfast.schedules.pause('yearly')]);
+    await Promise.all([copy(/"set":\{"state":"cancelled"/), holdfast.jobs.cancel(JOB, 'a')]);
+    await Promise.all([holdfast.schedules.resume('yearly'), holdfast.jobs.retry(JOB, 'a')]);
     for (const send of copies) await send();
     assert.deepEqual(
-      [(await db.schedules.list())[0]!.isPaused, (await db.jobs.get(JOB, 'a'))!.state],
+      [(await holdfast.schedules.list())[0]!.isPaused, (await holdfast.jobs.get(JOB, 'a'))!.state],
       [false, 'waiting'],
     );
   },
   async 'abandon erases no response, whether that comes before or after it'({
-    db,
+    holdfast,
     decide,
     untilEffect,
   }) {
     const stop = new Stop();
     const pay = (id: string) =>
-      db.effect(id, () => stop.wait().then(() => 'paid'), {
+      holdfast.effect(id, () => stop.wait().then(() => 'paid'), {
         payload: null,
         store: (_, response) => response,
-        timeLimit: '2s',
+        timeout: '2s',
       });
     await Promise.all(['before', 'after'].map((id) => fails(pay(id), 'in-doubt', 'unknown')));
     const { version } = await untilEffect('before', 'in-doubt');
@@ -241,27 +254,27 @@ export const REPAIR_CASES: Case[] = cases([], {
     stop.release();
     assert.equal((await untilEffect('after', 'late-response')).needsIntervention, true);
     await untilEffect('before', 'responded');
-    await fails(db.effects.resolve('before', 'abandon', { version }), 'conflict');
+    await fails(holdfast.effects.resolve('before', 'abandon', { version }), 'conflict');
     await decide('before', 'abandon');
     for (const id of ['before', 'after']) {
       await fails(pay(id), 'cancelled', 'unknown');
-      assert.deepEqual((await db.effects.get(id))!.responses, ['paid']);
+      assert.deepEqual((await holdfast.effects.get(id))!.responses, ['paid']);
       await decide(id, 'reopen');
       assert.equal(await pay(id), 'paid');
     }
   },
   async 'finished rows are swept, but not a failed job or the effects that it has used'({ open }) {
-    const { db, tables } = await open({ rememberFor: '1s' });
+    const { holdfast, tables } = await open({ retention: '1s' });
     let calls = 0;
     const work = (_: undefined, job: Job<unknown>) =>
       job
         .effect(job.id, () => ++calls)
         .then(() => job.id === 'completed' || job.attempt > 1 || fail());
-    const jobs = db.defineJob(JOB, work, { retries: 0 });
+    const jobs = holdfast.defineJob(JOB, work, { retries: 0 });
     await fails(jobs.enqueueAndWait(undefined, { id: 'failed' }), 'job-failed', 'unknown');
     await Promise.all([
       jobs.enqueueAndWait(undefined, { id: 'completed' }),
-      db.withIdempotencyKey('completed', nothing),
+      holdfast.withIdempotencyKey('completed', nothing),
     ]);
     const rows = [
       ['jobs', tables.keyOfJob(JOB, 'completed')],
@@ -270,25 +283,25 @@ export const REPAIR_CASES: Case[] = cases([], {
     ] as const;
     for (const [table, key] of rows)
       await until(`the sweep of ${table}`, async () => !(await tables.read(table, key, {})));
-    await db.jobs.retry(JOB, 'failed');
+    await holdfast.jobs.retry(JOB, 'failed');
     await jobs.enqueueAndWait(undefined, { id: 'failed' });
     assert.equal(calls, 2);
   },
   async 'an effect keeps its retention, whichever process resolves, finishes, or reuses it'(scene) {
-    const { db, open, decide, untilEffect } = scene;
-    const app = (await open({ rememberFor: '400d' })).db;
+    const { holdfast, open, decide, untilEffect } = scene;
+    const app = (await open({ retention: '400d' })).holdfast;
     for (const id of ['responded', 'reopened'])
       await fails(app.effect(id, fail), 'in-doubt', 'unknown');
     await decide('responded', { response: 1 });
     await decide('reopened', 'abandon');
     await decide('reopened', 'reopen');
     await decide('reopened', 'call-again');
-    await db.effect('reopened', () => 1);
+    await holdfast.effect('reopened', () => 1);
 
     const late = new Stop();
     const call = () => late.wait().then(() => 'late');
     // The default timeout would only make the test longer.
-    await fails(app.effect('acknowledged', call, { timeLimit: '2s' }), 'in-doubt', 'unknown');
+    await fails(app.effect('acknowledged', call, { timeout: '2s' }), 'in-doubt', 'unknown');
     await decide('acknowledged', { response: 'found' });
     late.release();
     await untilEffect('acknowledged', 'late-response');
@@ -298,9 +311,9 @@ export const REPAIR_CASES: Case[] = cases([], {
       app.effect('stored', () => 1, { payload: null, store: fail }),
       /bad line/,
     );
-    await db.effect('stored', fail, { payload: null, store: nothing });
+    await holdfast.effect('stored', fail, { payload: null, store: nothing });
     await app.effect('reused', () => 1);
-    await db
+    await holdfast
       .defineJob(JOB, (_, job) => job.effect('reused', fail))
       .enqueueAndWait(undefined, { id: 'a' });
 
@@ -308,16 +321,16 @@ export const REPAIR_CASES: Case[] = cases([], {
       assert.deepEqual([id, await readDaysLeft(scene, 'effects', id)], [id, 400]);
   },
   async 'a job keeps its retention, whichever process cancels or finishes it'(scene) {
-    const { db, open, changeRow, untilJob } = scene;
-    const [long, short] = [await open({ rememberFor: '400d' }), await open({ rememberFor: '2d' })];
-    await long.db.defineJob(JOB).enqueueMany(jobsFor(['cancelled', 'failed', 'completed']));
-    await short.db.defineJob(JOB).enqueue(undefined, { id: 'failed and brief' });
-    await db.jobs.cancel(JOB, 'cancelled');
+    const { holdfast, open, changeRow, untilJob } = scene;
+    const [long, short] = [await open({ retention: '400d' }), await open({ retention: '2d' })];
+    await long.holdfast.defineJob(JOB).enqueueMany(jobsFor(['cancelled', 'failed', 'completed']));
+    await short.holdfast.defineJob(JOB).enqueue(undefined, { id: 'failed and brief' });
+    await holdfast.jobs.cancel(JOB, 'cancelled');
     for (const id of ['failed', 'failed and brief']) await changeRow(id, { state: 'failed' });
-    assert.equal(await db.jobs.cancelFailed({ name: JOB }), 2);
-    db.defineJob(JOB, nothing);
+    assert.equal(await holdfast.jobs.cancelFailed({ name: JOB }), 2);
+    holdfast.defineJob(JOB, nothing);
     // A worker with a longer retention than the process that enqueued the job applies its own.
-    await short.db.defineJob(JOB).enqueue(undefined, { id: 'completed and brief' });
+    await short.holdfast.defineJob(JOB).enqueue(undefined, { id: 'completed and brief' });
     for (const id of ['completed', 'completed and brief']) await untilJob(id, 'completed');
     const days = {
       cancelled: 400,
@@ -329,9 +342,9 @@ export const REPAIR_CASES: Case[] = cases([], {
     for (const [id, expected] of Object.entries(days))
       assert.deepEqual([id, await readDaysLeft(scene, 'jobs', id)], [id, expected]);
   },
-  async 'a page lists each job exactly once while the jobs change state'({ db, changeRow }) {
+  async 'a page lists each job exactly once while the jobs change state'({ holdfast, changeRow }) {
     const ids = range(4);
-    await db.defineJob(JOB).enqueueMany(jobsFor(ids));
+    await holdfast.defineJob(JOB).enqueueMany(jobsFor(ids));
     let isListing = true;
     const changing = ids.map(async (id) => {
       while (isListing)
@@ -340,14 +353,14 @@ export const REPAIR_CASES: Case[] = cases([], {
     });
     try {
       for (let round = 0; round < 40; round++)
-        assert.deepEqual((await db.jobs.list()).items.map(({ id }) => id).sort(), ids);
+        assert.deepEqual((await holdfast.jobs.list()).items.map(({ id }) => id).sort(), ids);
     } finally {
       isListing = false;
       await Promise.all(changing);
     }
   },
   async 'only get shows the error behind an in-doubt effect, until the effect is done'({
-    db,
+    holdfast,
     own,
     decide,
   }) {
@@ -355,30 +368,33 @@ export const REPAIR_CASES: Case[] = cases([], {
       throw new Error('secret hang up', { cause: new Error('connection reset') });
     };
     const detail = 'Error: secret hang up\ncaused by Error: connection reset';
-    const readDetail = async () => (await db.effects.get('a'))!.errorDetail;
-    const doubt = await db.effect('a', call).catch(String);
+    const readDetail = async () => (await holdfast.effects.get('a'))!.errorDetail;
+    const doubt = await holdfast.effect('a', call).catch(String);
     assert.equal(await readDetail(), detail);
-    const shown = JSON.stringify([doubt, await db.effects.list(), own.logs]);
+    const shown = JSON.stringify([doubt, await holdfast.effects.list(), own.logs]);
     assert.equal(shown.includes('secret'), false);
     await decide('a', 'call-again');
-    await assert.rejects(db.effect('a', fail, { hadNoEffect: () => true }), /bad line/);
+    await assert.rejects(holdfast.effect('a', fail, { hadNoEffect: () => true }), /bad line/);
     assert.equal(await readDetail(), detail);
     await decide('a', { response: 1 });
     assert.equal(await readDetail(), undefined);
   },
-  async 'an error that arrives after its effect is done is not stored in full'({ db, open }) {
+  async 'an error that arrives after its effect is done is not stored in full'({ holdfast, open }) {
     const [slow, stop] = [await open(), new Stop()];
     const call = (): Promise<string> => stop.wait().then(fail);
     // The default timeout would only make the test longer.
-    await slow.db.effect('a', call, { timeLimit: '2s', recover: () => ({ response: 'paid' }) });
+    await slow.holdfast.effect('a', call, { timeout: '2s', recover: () => ({ response: 'paid' }) });
     stop.release();
-    await until('the late error', async () => (await db.effects.get('a'))!.error === 'Error');
-    assert.equal((await db.effects.get('a'))!.errorDetail, undefined);
+    await until('the late error', async () => (await holdfast.effects.get('a'))!.error === 'Error');
+    assert.equal((await holdfast.effects.get('a'))!.errorDetail, undefined);
   },
-  async 'the failed jobs of a parent or a name are retried or cancelled at once'({ db, untilJob }) {
-    const jobs = db.defineJob(JOB, (_, job) => job.attempt > 1 || fail(), { retries: 0 });
+  async 'the failed jobs of a parent or a name are retried or cancelled at once'({
+    holdfast,
+    untilJob,
+  }) {
+    const jobs = holdfast.defineJob(JOB, (_, job) => job.attempt > 1 || fail(), { retries: 0 });
     const parent = { name: 'billing', id: 'may' };
-    await db
+    await holdfast
       .defineJob(parent.name, (_, job) =>
         job.complete((tx) => jobs.enqueueMany(jobsFor(['a', 'b']), { tx })),
       )
@@ -386,37 +402,37 @@ export const REPAIR_CASES: Case[] = cases([], {
     await jobs.enqueue(undefined, { id: 'c' });
     for (const id of ['a', 'b', 'c']) await untilJob(id, 'failed');
     assert.deepEqual(
-      (await db.jobs.list({ parent })).items.map((job) => job.parent),
+      (await holdfast.jobs.list({ parent })).items.map((job) => job.parent),
       [parent, parent],
     );
-    assert.equal(await db.jobs.retryFailed({ parent }), 2);
-    assert.equal(await db.jobs.cancelFailed({ name: JOB }), 1);
-    await db.jobs.retry(JOB, 'c');
+    assert.equal(await holdfast.jobs.retryFailed({ parent }), 2);
+    assert.equal(await holdfast.jobs.cancelFailed({ name: JOB }), 1);
+    await holdfast.jobs.retry(JOB, 'c');
     for (const id of ['a', 'b', 'c']) await untilJob(id, 'completed');
-    for (const action of [db.jobs.retry, db.jobs.restart, db.jobs.cancel]) {
+    for (const action of [holdfast.jobs.retry, holdfast.jobs.restart, holdfast.jobs.cancel]) {
       await fails(action(JOB, 'a'), 'conflict');
       await fails(action(JOB, 'unknown'), 'not-found');
     }
   },
-  async 'pages list each job once, those that need a person first'({ db, changeRow }) {
-    await db.defineJob(JOB).enqueueMany(jobsFor(range(1_100)));
+  async 'pages list each job once, those that need a person first'({ holdfast, changeRow }) {
+    await holdfast.defineJob(JOB).enqueueMany(jobsFor(range(1_100)));
     await changeRow('1099', { state: 'failed' });
     await changeRow('0000', { state: 'completed' });
     const ids: string[] = [];
     let after: string | undefined;
     do {
-      const page = await db.jobs.list({ after, limit: 366 });
+      const page = await holdfast.jobs.list({ after, limit: 366 });
       ids.push(...page.items.map(({ id }) => id));
       after = page.next;
     } while (after);
     assert.deepEqual(ids, ['1099', ...range(1_099).slice(1), '0000']);
-    await fails(db.jobs.list({ after: 'nonsense' }), 'invalid-argument');
+    await fails(holdfast.jobs.list({ after: 'nonsense' }), 'invalid-argument');
   },
-  async 'pages continue in order within every state'({ db, changeRow }) {
+  async 'pages continue in order within every state'({ holdfast, changeRow }) {
     const ids = ['a', 'á', 'ｚ', '😀'];
     const states = ['failed', 'in-doubt', 'completed'] as const;
     for (const state of states) {
-      await db.defineJob(JOB).enqueueMany(jobsFor(ids.map((id) => `${state} ${id}`)));
+      await holdfast.defineJob(JOB).enqueueMany(jobsFor(ids.map((id) => `${state} ${id}`)));
       for (const id of ids) await changeRow(`${state} ${id}`, { state });
     }
     await changeRow('failed 😀', { due_at: 9 });
@@ -424,7 +440,7 @@ export const REPAIR_CASES: Case[] = cases([], {
     const listed: string[] = [];
     let after: string | undefined;
     do {
-      const page = await db.jobs.list({ after, limit: 3 });
+      const page = await holdfast.jobs.list({ after, limit: 3 });
       listed.push(...page.items.map(({ id }) => id));
       after = page.next;
     } while (after);
@@ -434,7 +450,7 @@ export const REPAIR_CASES: Case[] = cases([], {
       ...ids.toReversed().map((id) => `completed ${id}`),
     ]);
   },
-  async 'lists and logs show no payloads, responses or parameters of queries'({ db, own }) {
+  async 'lists and logs show no payloads, responses or parameters of queries'({ holdfast, own }) {
     const error = Object.assign(new Error("insert into users values ('secret')"), {
       sql: '…',
       code: '23505',
@@ -442,16 +458,16 @@ export const REPAIR_CASES: Case[] = cases([], {
     const store = (): never => {
       throw error;
     };
-    const jobs = db.defineJob(
+    const jobs = holdfast.defineJob(
       JOB,
       (payload: string, job) => job.effect('a', () => 'secret', { payload, store }),
       { retries: 0 },
     );
     await fails(jobs.enqueueAndWait('secret', { id: 'a' }), 'job-failed', 'unknown');
     const shown = JSON.stringify([
-      await db.jobs.list(),
-      await db.effects.list(),
-      await db.jobs.overview(),
+      await holdfast.jobs.list(),
+      await holdfast.effects.list(),
+      await holdfast.jobs.overview(),
       own.logs,
     ]);
     assert.deepEqual([shown.includes('23505'), shown.includes('secret')], [true, false]);

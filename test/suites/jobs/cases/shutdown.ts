@@ -10,7 +10,7 @@ import { type Case, cases, fail, hang, JOB, jobsFor, Stop, until } from '../scen
 
 export const SHUTDOWN_CASES: Case[] = cases([], {
   async 'at a drain, a job hands over after its next commit, and no other job begins'({
-    db,
+    holdfast,
     open,
     writing,
     expectRows,
@@ -22,21 +22,21 @@ export const SHUTDOWN_CASES: Case[] = cases([], {
         for (let page = job.checkpoint; page < 2; page++)
           await job.saveCheckpoint(page + 1, writing(`${name} ${page}`, replica));
       };
-    await old.db
+    await old.holdfast
       .defineJob(JOB, importing('old', old), { initialCheckpoint: 0, retries: 0, concurrency: 1 })
       .enqueueMany(jobsFor(['a', 'b']));
     await stop.reached;
-    const closing = old.db.close({ drain: '1h' });
+    const closing = old.holdfast.close({ drain: '1h' });
     stop.release();
     await closing;
-    assert.equal((await db.jobs.get(JOB, 'b'))!.attempts, 0);
-    await db
+    assert.equal((await holdfast.jobs.get(JOB, 'b'))!.attempts, 0);
+    await holdfast
       .defineJob(JOB, importing('new'), { initialCheckpoint: 0, worker: false })
       .enqueueAndWait(undefined, { id: 'a' });
     await expectRows('old 0', 'new 1');
   },
   async 'a pending run settles only after the running call has saved its response, and no later call begins'({
-    db,
+    holdfast,
     open,
     locks,
     namespace,
@@ -58,51 +58,57 @@ export const SHUTDOWN_CASES: Case[] = cases([], {
             .catch(nothing);
       };
       const run = fails(
-        old.db.defineJob(way, work, { retries: 0 }).enqueueAndWait(undefined, { id: 'a' }),
+        old.holdfast.defineJob(way, work, { retries: 0 }).enqueueAndWait(undefined, { id: 'a' }),
         'closed',
         'unknown',
       );
       await stop.reached;
-      const closing = close(old.db);
+      const closing = close(old.holdfast);
       void sleep(300).then(stop.release);
       await run;
       assert.deepEqual(
-        [calls, (await db.effects.get(`${way}/first`))!.state],
+        [calls, (await holdfast.effects.get(`${way}/first`))!.state],
         [['first'], 'completed'],
       );
       await closing;
-      await db.defineJob(way, work).enqueueAndWait(undefined, { id: 'a' });
+      await holdfast.defineJob(way, work).enqueueAndWait(undefined, { id: 'a' });
       assert.deepEqual(calls, ['first', 'second']);
     }
   },
-  async 'work that swallows the refusals of a drain is handed over, and is not done'({ db, open }) {
+  async 'work that swallows the refusals of a drain is handed over, and is not done'({
+    holdfast,
+    open,
+  }) {
     const [old, stop] = [await open(), new Stop()];
-    const mails = old.db.defineJob('mail');
-    const jobs = old.db.defineJob(JOB, async (_, job) => {
+    const mails = old.holdfast.defineJob('mail');
+    const jobs = old.holdfast.defineJob(JOB, async (_, job) => {
       if (job.id === 'run')
         return void (await Promise.allSettled([
           mails.enqueueAndWait(undefined, { id: 'a' }),
           mails.enqueueAndWait(undefined, { id: 'b' }),
         ]));
       await stop.wait();
-      await old.db.effect('a', nothing).catch(nothing);
+      await old.holdfast.effect('a', nothing).catch(nothing);
     });
     await jobs.enqueueMany(jobsFor(['effect', 'run']));
     await Promise.all([
       stop.reached,
-      until('the mails', async () => (await db.jobs.list({ name: 'mail' })).items.length === 2),
+      until(
+        'the mails',
+        async () => (await holdfast.jobs.list({ name: 'mail' })).items.length === 2,
+      ),
     ]);
-    const closing = old.db.close({ drain: '1h' });
+    const closing = old.holdfast.close({ drain: '1h' });
     stop.release();
     await closing;
-    const { items } = await db.jobs.list({ name: JOB });
+    const { items } = await holdfast.jobs.list({ name: JOB });
     assert.deepEqual(
       items.map(({ state }) => state),
       ['waiting', 'waiting'],
     );
   },
-  async 'stop hands over a job that would never end'({ db, untilJob }) {
-    const jobs = db.defineJob(
+  async 'stop hands over a job that would never end'({ holdfast, untilJob }) {
+    const jobs = holdfast.defineJob(
       JOB,
       async (_, job) => {
         for (;;) await job.saveCheckpoint(await sleep(50, 1));
@@ -114,53 +120,60 @@ export const SHUTDOWN_CASES: Case[] = cases([], {
     await jobs.stop();
     await untilJob('a', 'waiting');
   },
-  async 'close lets a slow call save its response'({ db, open }) {
+  async 'close lets a slow call save its response'({ holdfast, open }) {
     const [old, stop] = [await open(), new Stop()];
-    old.db.effect('a', stop.wait).catch(nothing);
+    old.holdfast.effect('a', stop.wait).catch(nothing);
     await stop.reached;
     // This is longer than a closing guard waits for the database.
-    await Promise.all([old.db.close(), sleep(6_000).then(stop.release)]);
-    assert.equal((await db.effects.get('a'))!.state, 'completed');
+    await Promise.all([old.holdfast.close(), sleep(6_000).then(stop.release)]);
+    assert.equal((await holdfast.effects.get('a'))!.state, 'completed');
   },
   async 'an effect that a drain refuses fails only after the running call has saved its response'({
-    db,
+    holdfast,
     open,
   }) {
     const [old, stop] = [await open(), new Stop()];
-    const running = old.db.effect('a', stop.wait);
+    const running = old.holdfast.effect('a', stop.wait);
     await stop.reached;
-    const closing = old.db.close({ drain: '1h' });
+    const closing = old.holdfast.close({ drain: '1h' });
     void sleep(1_000).then(stop.release);
-    await fails(old.db.effect('b', fail), 'closed');
-    assert.equal((await db.effects.get('a'))!.state, 'completed');
+    await fails(old.holdfast.effect('b', fail), 'closed');
+    assert.equal((await holdfast.effects.get('a'))!.state, 'completed');
     await Promise.all([running, closing]);
   },
-  async 'an effect that a drain refuses waits for other calls only within its own limits'({ db }) {
+  async 'an effect that a drain refuses waits for other calls only within its own limits'({
+    holdfast,
+  }) {
     const stop = new Stop();
-    const running = db.effect('a', stop.wait, { timeLimit: '1h' });
+    const running = holdfast.effect('a', stop.wait, { timeout: '1h' });
     await stop.reached;
-    const closing = db.close({ drain: '1h' });
-    for (const limit of [{ wait: '100ms' }, { signal: AbortSignal.timeout(2_000) }] as const)
-      await fails(db.effect('b', fail, limit), 'closed');
+    const closing = holdfast.close({ drain: '1h' });
+    for (const limit of [{ waitTimeout: '100ms' }, { signal: AbortSignal.timeout(2_000) }] as const)
+      await fails(holdfast.effect('b', fail, limit), 'closed');
     stop.release();
     await Promise.all([running, closing]);
   },
-  async 'close hands over work that hangs or returns early, without counting it'({ db, open }) {
+  async 'close hands over work that hangs or returns early, without counting it'({
+    holdfast,
+    open,
+  }) {
     const old = await open();
     let begun = 0;
     const work = (_: undefined, job: Job<unknown>) =>
       ++begun && (job.id === 'hangs' ? hang() : once(job.signal, 'abort').then(nothing));
-    await old.db.defineJob(JOB, work, { retries: 0 }).enqueueMany(jobsFor(['hangs', 'returns']));
+    await old.holdfast
+      .defineJob(JOB, work, { retries: 0 })
+      .enqueueMany(jobsFor(['hangs', 'returns']));
     await until('both attempts', () => begun === 2);
-    await old.db.close();
-    const { items } = await db.jobs.list();
+    await old.holdfast.close();
+    const { items } = await holdfast.jobs.list();
     assert.deepEqual(
       items.map(({ state, crashes }) => `${state} ${crashes}`),
       ['waiting 0', 'waiting 0'],
     );
-    assert.equal((await db.jobs.overview()).names[0]!.workers, 0);
-    await fails(old.db.effect('a', fail), 'closed');
-    assert.throws(() => old.db.defineJob('late', nothing), { code: 'closed' });
+    assert.equal((await holdfast.jobs.overview()).names[0]!.workers, 0);
+    await fails(old.holdfast.effect('a', fail), 'closed');
+    assert.throws(() => old.holdfast.defineJob('late', nothing), { code: 'closed' });
   },
   async 'a job with atMostOnce works until the drain ends, and has failed after that'({
     open,
@@ -168,7 +181,7 @@ export const SHUTDOWN_CASES: Case[] = cases([], {
   }) {
     const [old, stop] = [await open(), new Stop()];
     let begun = 0;
-    const jobs = old.db.defineJob(
+    const jobs = old.holdfast.defineJob(
       JOB,
       async (_, job) => {
         begun++;
@@ -180,9 +193,9 @@ export const SHUTDOWN_CASES: Case[] = cases([], {
     );
     await jobs.enqueueMany(jobsFor(['hangs', 'ends']));
     await until('both attempts', () => begun === 2);
-    const draining = old.db.close({ drain: '1h' });
+    const draining = old.holdfast.close({ drain: '1h' });
     stop.release();
     await untilJob('ends', 'completed');
-    await Promise.all([old.db.close(), draining, untilJob('hangs', 'failed')]);
+    await Promise.all([old.holdfast.close(), draining, untilJob('hangs', 'failed')]);
   },
 });

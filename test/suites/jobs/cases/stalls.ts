@@ -10,15 +10,15 @@ const STALLED_AFTER_MS = 15 * 60_000;
 export const STALL_CASES: Case[] = [
   ...cases([], {
     async 'a stall is measured across attempts, until a commit or a manual retry'({
-      db,
+      holdfast,
       own,
       changeRow,
       untilJob,
     }) {
       const [second, third] = [new Stop(), new Stop()];
-      const isStalled = async () => (await db.jobs.get(JOB, 'a'))!.isStalled;
+      const isStalled = async () => (await holdfast.jobs.get(JOB, 'a'))!.isStalled;
       const stall = () => changeRow('a', { stalls_at: own.tables.now() - 1 });
-      const jobs = db.defineJob(
+      const jobs = holdfast.defineJob(
         JOB,
         async (_, job) => {
           if (job.attempt === 1) await stall().then(fail);
@@ -33,15 +33,15 @@ export const STALL_CASES: Case[] = [
       second.release();
       await until('the commit', async () => !(await isStalled()));
       await stall();
-      await db.jobs.restart(JOB, 'a');
+      await holdfast.jobs.restart(JOB, 'a');
       await third.reached;
       assert.equal(await isStalled(), false);
       third.release();
       await untilJob('a', 'completed');
     },
-    async "a job isn't done while one of its effects is pending"({ db }) {
+    async "a job isn't done while one of its effects is pending"({ holdfast }) {
       const calls: string[] = [];
-      const jobs = db.defineJob(
+      const jobs = holdfast.defineJob(
         JOB,
         async (_, job) => {
           void job.effect(job.id, () => calls.push(job.id)).catch(nothing);
@@ -56,39 +56,43 @@ export const STALL_CASES: Case[] = [
       assert.deepEqual(calls, ids);
     },
     async "a waiting job is stalled during its backoff, but not while it's only waiting for a worker"({
-      db,
+      holdfast,
       own,
       changeRow,
     }) {
-      await db.defineJob(JOB).enqueueMany(jobsFor(['backing off', 'queued']));
+      await holdfast.defineJob(JOB).enqueueMany(jobsFor(['backing off', 'queued']));
       const nowMs = own.tables.now();
       await changeRow('backing off', { stalls_at: nowMs - 1, due_at: nowMs + 3_600_000 });
       await changeRow('queued', { stalls_at: nowMs - 1, due_at: nowMs - 1_000 });
       const list = async (stalled: boolean) =>
-        (await db.jobs.list({ stalled })).items.map(({ id, isStalled }) => `${id} ${isStalled}`);
+        (await holdfast.jobs.list({ stalled })).items.map(
+          ({ id, isStalled }) => `${id} ${isStalled}`,
+        );
       assert.deepEqual(await list(false), ['queued false', 'backing off true']);
       assert.deepEqual(await list(true), ['backing off true']);
-      assert.equal((await db.jobs.overview()).names[0]!.stalled, 1);
+      assert.equal((await holdfast.jobs.overview()).names[0]!.stalled, 1);
     },
     async "a job that was taken but hasn't started at a shutdown is given back, even with atMostOnce"({
-      db,
+      holdfast,
       open,
     }) {
       const old = await open();
       const closed = deferred<unknown>();
       let runs = 0;
-      await db.defineJob(JOB).enqueueMany(jobsFor(range(3)));
-      old.db.defineJob(JOB, () => ++runs && closed.resolve(old.db.close()), { atMostOnce: true });
+      await holdfast.defineJob(JOB).enqueueMany(jobsFor(range(3)));
+      old.holdfast.defineJob(JOB, () => ++runs && closed.resolve(old.holdfast.close()), {
+        atMostOnce: true,
+      });
       await closed.promise;
-      const { items } = await db.jobs.list({ state: 'waiting' });
+      const { items } = await holdfast.jobs.list({ state: 'waiting' });
       assert.deepEqual([runs, items.map(({ attempts }) => attempts)], [1, [0, 0]]);
     },
     async "a plain effect in a handler warns once, and its errors don't leave the job in doubt or cancelled"({
-      db,
+      holdfast,
       own,
       decide,
     }) {
-      const jobs = db.defineJob(JOB, () => db.effect('charge', fail), { retries: 0 });
+      const jobs = holdfast.defineJob(JOB, () => holdfast.effect('charge', fail), { retries: 0 });
       await fails(jobs.enqueueAndWait(undefined, { id: 'in doubt' }), 'job-failed', 'unknown');
       await decide('charge', 'abandon');
       await fails(jobs.enqueueAndWait(undefined, { id: 'abandoned' }), 'job-failed', 'unknown');
@@ -104,8 +108,8 @@ export const STALL_CASES: Case[] = [
       changeRow,
       untilJob,
     }) {
-      // Without `repeat`, as with most ORMs, each conflict ends the attempt.
-      const { db, client } = await open({ repeat: false });
+      // Without `retryTransaction`, as with most ORMs, each conflict ends the attempt.
+      const { holdfast, client } = await open({ retryTransaction: false });
       // MySQL counts locks as well as changed rows, so the rival needs a wide margin to always win.
       const [mine, ...theirs] = range(20).map((name) => namespace + name);
       await server.addCounters([mine!, ...theirs]);
@@ -123,7 +127,7 @@ export const STALL_CASES: Case[] = [
         rivals.push(sleep(300).then(resume).catch(nothing));
         await client.raise(tx, theirs[0]!);
       };
-      const jobs = db.defineJob(JOB, (_, job) => job.saveCheckpoint(1, loseConflict), {
+      const jobs = holdfast.defineJob(JOB, (_, job) => job.saveCheckpoint(1, loseConflict), {
         retries: 0,
         initialCheckpoint: 0,
       });

@@ -13,8 +13,11 @@ function throwHostile(id: string): never {
 }
 
 export const THROWN_VALUE_CASES: Case[] = cases([], {
-  async 'a job fails normally, whatever its handler or its transaction throws'({ db, untilJob }) {
-    const jobs = db.defineJob(
+  async 'a job fails normally, whatever its handler or its transaction throws'({
+    holdfast,
+    untilJob,
+  }) {
+    const jobs = holdfast.defineJob(
       JOB,
       (id: string, job) =>
         job.id === id ? throwHostile(id) : job.complete(() => throwHostile(id)),
@@ -27,37 +30,45 @@ export const THROWN_VALUE_CASES: Case[] = cases([], {
     await jobs.enqueueMany(dues);
     for (const { id } of dues) assert.equal((await untilJob(id, 'failed')).attempts, 1);
   },
-  async 'a scheduled run fails normally, whatever it throws'({ db }) {
+  async 'a scheduled run fails normally, whatever it throws'({ holdfast }) {
     let current = '';
-    const yearly = db.schedule('yearly', '0 0 1 1 *', () => throwHostile(current), NO_RETRIES);
+    const yearly = holdfast.schedule(
+      'yearly',
+      '0 0 1 1 *',
+      () => throwHostile(current),
+      NO_RETRIES,
+    );
     for (current of IDS) await fails(yearly.run({ extra: true }), 'job-failed', 'unknown');
   },
-  async 'an effect is in doubt, whatever its call throws'({ db, untilEffect }) {
+  async 'an effect is in doubt, whatever its call throws'({ holdfast, untilEffect }) {
     for (const id of IDS) {
       await fails(
-        db.effect(id, () => throwHostile(id)),
+        holdfast.effect(id, () => throwHostile(id)),
         'in-doubt',
         'unknown',
       );
       assert.equal((await untilEffect(id, 'in-doubt')).mayStillCall, false);
     }
   },
-  async 'an effect is in doubt if hadNoEffect throws or rejects'({ db, own, untilEffect }) {
+  async 'an effect is in doubt if hadNoEffect throws or rejects'({ holdfast, own, untilEffect }) {
     const checks = { throws: fail, rejects: (async () => fail()) as never };
     for (const [id, hadNoEffect] of Object.entries(checks)) {
-      await fails(db.effect(id, fail, { hadNoEffect }), 'in-doubt', 'unknown');
+      await fails(holdfast.effect(id, fail, { hadNoEffect }), 'in-doubt', 'unknown');
       assert.equal((await untilEffect(id, 'in-doubt')).mayStillCall, false);
     }
     assert.equal(own.logs.filter((line) => line.includes('hadNoEffect')).length, 2);
   },
   async 'withLock and once reject with the very value that their callback threw'({ open, locks }) {
-    const { db } = await open({ locks });
+    const { holdfast } = await open({ locks });
     for (const [id, create] of Object.entries(HOSTILE_VALUES)) {
       const value = create();
       const work = (): never => {
         throw value;
       };
-      for (const call of [() => db.withLock(id, work), () => db.withIdempotencyKey(id, work)])
+      for (const call of [
+        () => holdfast.withLock(id, work),
+        () => holdfast.withIdempotencyKey(id, work),
+      ])
         assert.ok(await call().catch((thrown) => thrown === value), id);
     }
   },

@@ -19,9 +19,9 @@ export const WORKER_CASES: Case[] = [
       const signals: AbortSignal[] = [];
       const work = (_: undefined, job: Job<unknown>) =>
         job.attempt === 1 && signals.push(job.signal) && hang();
-      await first.db.defineJob(JOB, work, { retries: 0 }).enqueue(undefined, { id: 'a' });
+      await first.holdfast.defineJob(JOB, work, { retries: 0 }).enqueue(undefined, { id: 'a' });
       await until('the attempt', () => signals.length === 1);
-      second.db.defineJob(JOB, work, { retries: 0 });
+      second.holdfast.defineJob(JOB, work, { retries: 0 });
       const [healFirst, healSecond] = [first.refuse(), second.refuse()];
       await sleep(TTL_MS_DEFAULT * 1.25);
       assert.equal(signals[0]!.reason?.code, 'session-lost');
@@ -32,16 +32,16 @@ export const WORKER_CASES: Case[] = [
       assert.equal((await untilJob('a', 'completed')).crashes, 0);
     },
     async 'a job that kills its workers fails alone, and keeps its last error'({
-      db,
+      holdfast,
       open,
       loseWorker,
       untilJob,
     }) {
-      await db.defineJob(JOB).enqueueMany(jobsFor(['a', 'poison', 'z']));
+      await holdfast.defineJob(JOB).enqueueMany(jobsFor(['a', 'poison', 'z']));
       for (let crashes = 0; crashes < 5; crashes++) {
         const [replica, stop] = [await open({ poolSize: 2 }), new Stop()];
         let isDead = false;
-        replica.db.defineJob(
+        replica.holdfast.defineJob(
           JOB,
           async (_, job) => {
             if (job.id !== 'poison')
@@ -50,12 +50,12 @@ export const WORKER_CASES: Case[] = [
             isDead = true;
             return await stop.wait();
           },
-          { backOff: 0 },
+          { backoff: 0 },
         );
         await stop.reached;
         await loseWorker(replica, 'poison');
       }
-      db.defineJob(JOB, nothing);
+      holdfast.defineJob(JOB, nothing);
       const { error, crashes } = await untilJob('poison', 'failed');
       assert.deepEqual([error, crashes], ['Error: bad line', 5]);
       for (const id of ['a', 'z']) await untilJob(id, 'completed');
@@ -65,11 +65,11 @@ export const WORKER_CASES: Case[] = [
       open,
       changeRow,
     }) {
-      const { db } = await open(SHORT);
+      const { holdfast } = await open(SHORT);
       const stop = new Stop();
-      await db.defineJob(JOB).enqueue(undefined, { id: 'parent' });
+      await holdfast.defineJob(JOB).enqueue(undefined, { id: 'parent' });
       await changeRow('parent', { state: 'suspect', crashes: 2 });
-      const jobs = db.defineJob(JOB, async (_, job): Promise<string> => {
+      const jobs = holdfast.defineJob(JOB, async (_, job): Promise<string> => {
         if (job.id === 'child') return 'completed';
         await stop.wait();
         return await jobs.enqueueAndWait(undefined, { id: 'child' });
@@ -79,12 +79,12 @@ export const WORKER_CASES: Case[] = [
       await own.tables.run([insert('jobs', [{ ...child!, state: 'suspect', crashes: 2 }])], {});
       stop.release();
       assert.equal(
-        await jobs.enqueueAndWait(undefined, { id: 'parent', wait: '40s' }),
+        await jobs.enqueueAndWait(undefined, { id: 'parent', waitTimeout: '40s' }),
         'completed',
       );
     },
     async 'a crash uses up no retry, but atMostOnce forbids a second attempt'({
-      db,
+      holdfast,
       open,
       loseWorker,
       untilJob,
@@ -94,26 +94,26 @@ export const WORKER_CASES: Case[] = [
         once: { atMostOnce: true },
       })) {
         const [replica, stop] = [await open(), new Stop()];
-        replica.db
+        replica.holdfast
           .defineJob(JOB, stop.wait, { ...options, concurrency: 1, worker: false })
           .enqueueAndWait(undefined, { id })
           .catch(nothing);
         await stop.reached;
         await loseWorker(replica, id);
       }
-      db.defineJob(JOB, nothing, { retries: 0 });
+      holdfast.defineJob(JOB, nothing, { retries: 0 });
       await untilJob('plain', 'completed');
       await untilJob('once', 'failed');
-      assert.equal(await db.jobs.retryFailed({ name: JOB }), 0);
-      await fails(db.jobs.retry(JOB, 'once'), 'conflict');
-      await db.jobs.retry(JOB, 'once', { force: true });
+      assert.equal(await holdfast.jobs.retryFailed({ name: JOB }), 0);
+      await fails(holdfast.jobs.retry(JOB, 'once'), 'conflict');
+      await holdfast.jobs.retry(JOB, 'once', { force: true });
       await untilJob('once', 'completed');
     },
-    async 'each failed attempt is logged, and progress renews the retries'({ db, own }) {
-      const jobs = db.defineJob(
+    async 'each failed attempt is logged, and progress renews the retries'({ holdfast, own }) {
+      const jobs = holdfast.defineJob(
         JOB,
         (_, job) => job.saveCheckpoint(Math.min(job.attempt, 3)).then(fail),
-        { retries: 1, backOff: '10ms', initialCheckpoint: 0 },
+        { retries: 1, backoff: '10ms', initialCheckpoint: 0 },
       );
       await fails(jobs.enqueueAndWait(undefined, { id: 'a' }), 'job-failed', 'unknown');
       const logged = own.logs
@@ -121,24 +121,28 @@ export const WORKER_CASES: Case[] = [
         .map((text) => text.split(' ')[1]);
       assert.deepEqual(logged, ['1', '2', '3', '4']);
     },
-    async 'a worker runs the jobs whose taking was not confirmed'({ db, own, untilJob }) {
-      await db.defineJob(JOB).enqueue(undefined, { id: 'a' });
+    async 'a worker runs the jobs whose taking was not confirmed'({ holdfast, own, untilJob }) {
+      await holdfast.defineJob(JOB).enqueue(undefined, { id: 'a' });
       const lost = own.loseAnswer(TAKE);
-      db.defineJob(JOB, nothing, { atMostOnce: true });
+      holdfast.defineJob(JOB, nothing, { atMostOnce: true });
       await Promise.all([lost, untilJob('a', 'completed')]);
     },
-    async 'a live worker gives up a row for which it has no attempt'({ db, changeRow, untilJob }) {
-      await db.defineJob(JOB, nothing).enqueueAndWait(undefined, { id: 'a' });
+    async 'a live worker gives up a row for which it has no attempt'({
+      holdfast,
+      changeRow,
+      untilJob,
+    }) {
+      await holdfast.defineJob(JOB, nothing).enqueueAndWait(undefined, { id: 'a' });
       await changeRow('a', { state: 'running' });
       assert.equal((await untilJob('a', 'completed')).attempts, 2);
     },
-    async 'three workers run each job once, and keep to their concurrency'({ db, open }) {
+    async 'three workers run each job once, and keep to their concurrency'({ holdfast, open }) {
       const ran: string[] = [];
       let most = 0;
-      await db.defineJob(JOB).enqueueMany(jobsFor(range(90)));
-      for (const { db } of [await open(), await open(), await open()]) {
+      await holdfast.defineJob(JOB).enqueueMany(jobsFor(range(90)));
+      for (const { holdfast } of [await open(), await open(), await open()]) {
         let running = 0;
-        db.defineJob(
+        holdfast.defineJob(
           JOB,
           async (_, job) => {
             most = Math.max(most, ++running);
@@ -166,33 +170,35 @@ export const WORKER_CASES: Case[] = [
       let [row, newest] = [await read(), own];
       for (const cron of ['0 0 1 1 *', '0 0 2 1 *', '0 0 2 1 *']) {
         newest = await open();
-        newest.db.schedule(JOB, cron, nothing);
+        newest.holdfast.schedule(JOB, cron, nothing);
         row = await untilRedefined(row);
       }
-      await newest.db.close();
+      await newest.holdfast.close();
       assert.equal((await untilRedefined(row)).cron, '0 0 2 1 *');
     },
-    async 'a long backlog of one name hides no other'({ db, open, untilJob }) {
-      await db.defineJob('a backlog').enqueueMany(jobsFor(range(200)));
-      await db.defineJob(JOB).enqueue(undefined, { id: 'a' });
+    async 'a long backlog of one name hides no other'({ holdfast, open, untilJob }) {
+      await holdfast.defineJob('a backlog').enqueueMany(jobsFor(range(200)));
+      await holdfast.defineJob(JOB).enqueue(undefined, { id: 'a' });
       const worker = await open();
-      worker.db.defineJob('a backlog', hang);
-      worker.db.defineJob(JOB, nothing);
+      worker.holdfast.defineJob('a backlog', hang);
+      worker.holdfast.defineJob(JOB, nothing);
       await untilJob('a', 'completed');
     },
-    async 'a process whose clock is wrong uses that of the database'({ db, open, untilJob }) {
+    async 'a process whose clock is wrong uses that of the database'({ holdfast, open, untilJob }) {
       const [ahead, behind] = [
         await open({ skewMs: 3_600_000 }),
         await open({ skewMs: -3_600_000 }),
       ];
-      await ahead.db.defineJob(JOB).enqueue(undefined, { id: 'a' });
-      behind.db.defineJob(JOB, (_, job) =>
-        job.effect('a', async () => (await db.effects.get('a'))!.state),
+      await ahead.holdfast.defineJob(JOB).enqueue(undefined, { id: 'a' });
+      behind.holdfast.defineJob(JOB, (_, job) =>
+        job.effect('a', async () => (await holdfast.effects.get('a'))!.state),
       );
       assert.equal((await untilJob('a', 'completed')).result, 'calling');
     },
-    async 'an idle guard without jobs sends nothing'({ db, own }) {
-      await db.defineJob(JOB, nothing, { worker: false }).enqueueAndWait(undefined, { id: 'a' });
+    async 'an idle guard without jobs sends nothing'({ holdfast, own }) {
+      await holdfast
+        .defineJob(JOB, nothing, { worker: false })
+        .enqueueAndWait(undefined, { id: 'a' });
       const sent: string[] = [];
       own.intercept = (text, send) => {
         sent.push(text);
@@ -208,13 +214,13 @@ export const WORKER_CASES: Case[] = [
   }),
   ...cases(['work that awaits'], {
     async 'a job with atMostOnce does not repeat the work of a lost commit'({
-      db,
+      holdfast,
       own,
       namespace,
     }) {
       let runs = 0;
       const work = async (tx: unknown) => ++runs === 1 && (await own.client.cut(tx, namespace));
-      const jobs = db.defineJob(JOB, (_, job) => job.saveCheckpoint(1, work), {
+      const jobs = holdfast.defineJob(JOB, (_, job) => job.saveCheckpoint(1, work), {
         atMostOnce: true,
         initialCheckpoint: 0,
       });
@@ -222,9 +228,9 @@ export const WORKER_CASES: Case[] = [
       assert.equal(runs, 1);
     },
     async "a worker keeps its jobs while the application's transactions fill the pool"({ open }) {
-      const { db, client } = await open({ ...SHORT, poolSize: 2 });
+      const { holdfast, client } = await open({ ...SHORT, poolSize: 2 });
       const occupy = () => client.transact(() => sleep(SHORT.ttl * 1.5));
-      const jobs = db.defineJob(
+      const jobs = holdfast.defineJob(
         JOB,
         (_, job) => job.attempt === 1 && Promise.all([occupy(), occupy()]).then(() => 'kept'),
       );

@@ -69,7 +69,7 @@ async function churn(names: number, stepMs: number) {
     clock.advance(stepMs);
     await turn();
     if (used < ((records.length + 1) * names) / SAMPLES) continue;
-    records.push((await group.engines[0]!.records({ prefix: '', limit: Infinity })).items.length);
+    records.push((await group.backends[0]!.records({ prefix: '', limit: Infinity })).items.length);
     runInNewContext('gc')();
     heap.push(process.memoryUsage().heapUsed);
   }

@@ -1,5 +1,5 @@
 /** `holdfast server role`: roles, and the keys that they may read and write. */
-import { invalidArgument } from 'holdfast/engine';
+import { invalidArgument } from 'holdfast/backend';
 import { text, utf8 } from 'holdfast/internal';
 import { prefixRange } from '../../kv/model/range.ts';
 import { AuthService } from '../../wire/messages/methods.ts';

@@ -1,5 +1,5 @@
 /** `holdfast server tenant`: the tenants of a server. A user `acme/ann` belongs to the tenant `acme`. */
-import { invalidArgument } from 'holdfast/engine';
+import { invalidArgument } from 'holdfast/backend';
 import { AuthService } from '../../wire/messages/methods.ts';
 import { accountCommand, READ, readPassword, readUsers, type Verb, WRITE } from './accounts.ts';
 

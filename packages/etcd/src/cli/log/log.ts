@@ -3,7 +3,7 @@
  * slow, lines are dropped, and a later line contains their number. Secrets are removed.
  */
 import { hostname } from 'node:os';
-import { systemClock } from 'holdfast/engine';
+import { systemClock } from 'holdfast/backend';
 import { escapeControls, sleep } from 'holdfast/internal';
 import type { Log, LogLevel } from '../../server/serve.ts';
 import { redacted, scrubbed } from './redaction.ts';

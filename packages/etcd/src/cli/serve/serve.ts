@@ -1,6 +1,6 @@
 /** `holdfast server run`: serves the etcd v3 protocol on one port, on its own store or in front of etcd. */
 
-import { invalidArgument, parseDuration, systemClock } from 'holdfast/engine';
+import { invalidArgument, parseDuration, systemClock } from 'holdfast/backend';
 import {
   Command,
   databaseOf,

@@ -8,7 +8,7 @@
  */
 
 import { type Clock, HoldfastError } from 'holdfast';
-import { abortError, parseDuration } from 'holdfast/engine';
+import { abortError, parseDuration } from 'holdfast/backend';
 import { abortable, sleep } from 'holdfast/internal';
 import type { MessageType, Method } from '../../wire/messages/descriptor.ts';
 import { AuthService } from '../../wire/messages/methods.ts';

@@ -3,7 +3,7 @@
 import { unescape as decode } from 'node:querystring';
 import type { ConnectionOptions as TlsOptions } from 'node:tls';
 import type { Duration, EtcdOptions as UserOptions } from 'holdfast';
-import { invalidArgument } from 'holdfast/engine';
+import { invalidArgument } from 'holdfast/backend';
 import { clientTls, type OptionNames } from 'holdfast/internal';
 import { ensureUnixSockets } from '../../wire/net/unix-socket.ts';
 import type { OnRetry } from '../contract.ts';

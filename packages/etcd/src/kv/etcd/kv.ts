@@ -8,11 +8,11 @@
 import { type Clock, HoldfastError } from 'holdfast';
 import {
   abortError,
-  engineClosed,
+  backendClosed,
   invalidArgument,
   systemClock,
   withOutcome,
-} from 'holdfast/engine';
+} from 'holdfast/backend';
 import { abortable, compareBytes, inBackground, refProcess, unrefProcess } from 'holdfast/internal';
 import {
   rangeResultToModel,
@@ -248,7 +248,7 @@ export class EtcdKv implements Kv {
       return { header: this.#history.header(header), id, ttlMs: ttlToModel(TTL) };
     } catch (error) {
       if (signal?.aborted) throw abortError(signal, 'unknown');
-      if (this.#closed) throw engineClosed();
+      if (this.#closed) throw backendClosed();
       throw error;
     }
   }
@@ -297,7 +297,7 @@ export class EtcdKv implements Kv {
   }
 
   async raiseHistory(historyNumber: number, { signal, above }: RaiseOptions = {}): Promise<Header> {
-    if (this.#closed) throw engineClosed();
+    if (this.#closed) throw backendClosed();
     if (signal?.aborted) throw abortError(signal, 'rejected');
     try {
       return await abortable(this.#historyRequests.raise(historyNumber, { signal, above }), signal);
@@ -371,7 +371,7 @@ export class EtcdKv implements Kv {
   }
 
   #refusal(signal: AbortSignal | undefined): HoldfastError | undefined {
-    if (this.#closed) return engineClosed();
+    if (this.#closed) return backendClosed();
     if (signal?.aborted) return abortError(signal, 'rejected');
     const { regressed } = this.#history;
     if (regressed) this.#historyRequests.recheck();

@@ -1,6 +1,6 @@
 /** The format of a server's directory. Its records are described in `mvcc/layout.ts`. */
 
-import { invalidArgument } from 'holdfast/engine';
+import { invalidArgument } from 'holdfast/backend';
 import {
   type Bytes,
   type Format,

@@ -1,7 +1,7 @@
 /** The embedded kv on files: `mvcc` on a durable store that this process owns. */
 
 import { HoldfastError } from 'holdfast';
-import { systemClock, withOutcome } from 'holdfast/engine';
+import { systemClock, withOutcome } from 'holdfast/backend';
 import {
   checkRaise,
   defaultQuotaBytes,

@@ -1,5 +1,5 @@
 /** A store in memory. Its kv passes the same conformance suite as the others. */
-import { engineClosed } from 'holdfast/engine';
+import { backendClosed } from 'holdfast/backend';
 import {
   OrderedTable,
   type Snapshot,
@@ -18,7 +18,7 @@ export class MemoryStore implements Store {
   }
 
   async commit<T>(work: (table: Table) => T): Promise<T> {
-    if (this.#closed) throw engineClosed();
+    if (this.#closed) throw backendClosed();
     this.#dataVersion++;
     const result = work(this.#table);
     this.#table.defragment();

@@ -1,6 +1,6 @@
 /**
  * The error codes of etcd's data model. The server needs them to answer as etcd does. Users of the library never see them:
- * the engine translates each into a code of the library.
+ * the backend translates each into a code of the library.
  */
 import { HoldfastError } from 'holdfast';
 import type { PrivateErrorCodes } from 'holdfast/internal';

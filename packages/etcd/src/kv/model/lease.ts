@@ -3,7 +3,7 @@
  * stores decide that in `mvcc/lease-manager.ts`.
  */
 
-import type { Random } from 'holdfast/engine';
+import type { Random } from 'holdfast/backend';
 import type { Bytes } from 'holdfast/internal';
 import type { KeyRange } from './range.ts';
 import type { Header, LeaseId } from './transaction.ts';

@@ -4,7 +4,7 @@
  */
 
 import { HoldfastError } from 'holdfast';
-import { invalidArgument } from 'holdfast/engine';
+import { invalidArgument } from 'holdfast/backend';
 import { type Bytes, binaryString, fromBinaryString } from 'holdfast/internal';
 import { escapedLength, printable } from '../../base/keys.ts';
 import { includesKey, interval, isEmptyInterval, isSingle, type KeyRange } from '../model/range.ts';

@@ -1,7 +1,7 @@
 /** Grants, renews and revokes leases in a store, and ends them with their keys when they expire. */
 
 import { type Clock, HoldfastError } from 'holdfast';
-import { invalidArgument, type Random } from 'holdfast/engine';
+import { invalidArgument, type Random } from 'holdfast/backend';
 import { crc32c, type TableReader, utf8 } from 'holdfast/internal';
 import type { CallOptions } from '../contract.ts';
 import { LEASE_ID_MAX, LEASE_TTL_MS_MAX, randomLeaseId } from '../model/lease.ts';

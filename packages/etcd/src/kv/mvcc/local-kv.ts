@@ -7,7 +7,7 @@
  */
 
 import { type Clock, HoldfastError } from 'holdfast';
-import { abortError, engineClosed, type Random, withOutcome } from 'holdfast/engine';
+import { abortError, backendClosed, type Random, withOutcome } from 'holdfast/backend';
 import {
   backupTooSlow,
   checkRaise,
@@ -416,7 +416,7 @@ export class LocalKv {
 
   /** Ignores `#failure`, because reads still work after a failed commit. */
   #ensureOpen(signal: AbortSignal | undefined): void {
-    if (this.#closing) throw engineClosed();
+    if (this.#closing) throw backendClosed();
     if (signal?.aborted) throw abortError(signal, 'rejected');
   }
 
@@ -449,12 +449,12 @@ export class LocalKv {
 
   async #close(): Promise<void> {
     this.#cancelTick();
-    this.#committer.stopAccepting(engineClosed());
+    this.#committer.stopAccepting(backendClosed());
     await this.#leaseManager.close();
     await this.#committer.settled();
     await this.#compactor.stop();
-    this.#hub.failAll(engineClosed());
-    this.#runner.stop(engineClosed());
+    this.#hub.failAll(backendClosed());
+    this.#runner.stop(backendClosed());
     this.#past.clear();
     await this.#store.close();
   }

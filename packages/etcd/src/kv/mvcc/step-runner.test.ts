@@ -1,6 +1,6 @@
 import { setImmediate as nextTurn } from 'node:timers/promises';
 import { describe, expect, onTestFinished, test } from 'vitest';
-import { trackSettlement } from '../../../../../test/suites/recipes/world.ts';
+import { trackSettlement } from '../../../../../test/suites/primitives/world.ts';
 import { countingClock } from '../../../../../test/support/waiting.ts';
 import { utf8 } from '../../../../holdfast/src/base/bytes.ts';
 import { systemClock } from '../../../../holdfast/src/base/node/system.ts';

@@ -5,7 +5,7 @@
  */
 
 import { HoldfastError } from 'holdfast';
-import { abortError } from 'holdfast/engine';
+import { abortError } from 'holdfast/backend';
 import { IN_ORDER, RoundRobin } from 'holdfast/internal';
 import { type Steps, tryInOneStep } from './steps.ts';
 

@@ -6,8 +6,8 @@
 
 import { HoldfastError } from 'holdfast';
 import { type Bytes, compareBytes } from 'holdfast/internal';
+import { parseSessionKey } from '../../backend/data/keys.ts';
 import { IdMap } from '../../base/id-map.ts';
-import { parseSessionKey } from '../../engine/data/keys.ts';
 import { AUTHORITY_KEY } from '../../kv/model/own-keys.ts';
 import {
   contains,

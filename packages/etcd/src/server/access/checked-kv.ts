@@ -4,7 +4,7 @@
  * to its revision.
  */
 import { setImmediate as nextTurn } from 'node:timers/promises';
-import { abortError } from 'holdfast/engine';
+import { abortError } from 'holdfast/backend';
 import type { CallOptions, Kv } from '../../kv/contract.ts';
 import type { Compare, NestedResult, TxnRequest, TxnResult } from '../../kv/model/transaction.ts';
 import { countLongestPath, mayWrite } from '../../kv/model/txn-contents.ts';

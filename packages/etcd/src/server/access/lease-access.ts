@@ -5,7 +5,7 @@
 import { setImmediate as nextTurn } from 'node:timers/promises';
 import { HoldfastError } from 'holdfast';
 import { type Bytes, SharedReads, utf8 } from 'holdfast/internal';
-import { noteKey } from '../../engine/data/keys.ts';
+import { noteKey } from '../../backend/data/keys.ts';
 import type { Kv, LeaseKeys } from '../../kv/contract.ts';
 import type { LeaseInfo, LeaseKeysRequest } from '../../kv/model/lease.ts';
 import { isServerKey } from '../../kv/model/own-keys.ts';

@@ -1,6 +1,6 @@
 /** Serves the console with the permissions of the user who sends the request. */
 
-import { Client, type Clock, HoldfastError } from 'holdfast';
+import { type Clock, HoldfastError, LockClient } from 'holdfast';
 import {
   CONSOLE_HEADER,
   consoleSite,
@@ -9,7 +9,7 @@ import {
   findStores,
   utf8,
 } from 'holdfast/internal';
-import { etcdEngine } from '../../engine/engine.ts';
+import { etcdBackend } from '../../backend/backend.ts';
 import type { Kv } from '../../kv/contract.ts';
 import { type Exchange, type Page, page, respond } from './exchange.ts';
 
@@ -41,12 +41,18 @@ export async function serveConsole(
 ): Promise<void> {
   if (!METHODS.includes(exchange.method))
     return respond(exchange, page(405, 'text/plain', 'Method Not Allowed\n'));
-  await using engine = etcdEngine(kv, { clock });
-  let locks: Client | undefined;
+  await using backend = etcdBackend(kv, { clock });
+  let locks: LockClient | undefined;
   const handle = consoleSite(PATH, {
     storesFor(namespace) {
       // The session of an action ends before its first renewal.
-      locks = new Client(engine, { namespace, clock, holder: 'console', ttl: '1m', log: () => {} });
+      locks = new LockClient(backend, {
+        namespace,
+        clock,
+        holder: 'console',
+        ttl: '1m',
+        log: () => {},
+      });
       return findStores(locks);
     },
     about: { isServer: true, label: exchange.header('host') ?? 'server' },

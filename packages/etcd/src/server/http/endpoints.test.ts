@@ -82,7 +82,7 @@ test('a failure to read the seal keys is reported, and caches must not keep it',
 
 test.each([
   ['/console', '/console/'],
-  ['/console/lab', '/console/lab/'],
+  ['/console/simulator', '/console/simulator/'],
 ])('%s redirects to %s, where relative links work', async (path, location) => {
   const response = await fetch(`${fixture.server.url}${path}`, { redirect: 'manual' });
   await response.text();

@@ -7,7 +7,7 @@
 
 import { STATUS_CODES } from 'node:http';
 import { type Clock, HoldfastError } from 'holdfast';
-import { abortError } from 'holdfast/engine';
+import { abortError } from 'holdfast/backend';
 import { endOf, inBackground, linkAbort } from 'holdfast/internal';
 import type { Expiring } from '../../wire/grpc/deadlines.ts';
 import { parseTimeout } from '../../wire/grpc/timeout.ts';

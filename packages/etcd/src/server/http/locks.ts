@@ -2,7 +2,7 @@
 import { connect } from 'holdfast';
 import { lockApiHandler } from 'holdfast/http';
 import { toProblem } from 'holdfast/internal';
-import { etcdEngine } from '../../engine/engine.ts';
+import { etcdBackend } from '../../backend/backend.ts';
 import { rpcError } from '../../wire/messages/status.ts';
 import type { Backend } from '../backend.ts';
 import { callerKv } from './caller-kv.ts';
@@ -39,8 +39,8 @@ async function answer(exchange: Exchange, gateway: Gateway, backend: Backend): P
   if (!exchange.countRequestBytes(REQUEST_BYTES)) throw rpcError('tooManyRequests');
   const wait = backend.availability.link(exchange.signal);
   try {
-    await using engine = etcdEngine(callerKv(caller, backend.kv.capabilities), { clock });
-    await using locks = await connect(engine, {
+    await using lockBackend = etcdBackend(callerKv(caller, backend.kv.capabilities), { clock });
+    await using locks = await connect(lockBackend, {
       clock,
       log: (level, message) => level === 'error' && log?.(level, message, {}),
     });

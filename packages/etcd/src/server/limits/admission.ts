@@ -7,7 +7,7 @@
  */
 
 import type { Clock } from 'holdfast';
-import { abortError } from 'holdfast/engine';
+import { abortError } from 'holdfast/backend';
 import {
   abortable,
   ConcurrencyLimit,

@@ -1,7 +1,7 @@
-/** etcd's Lock and Election recipes on any store. The server waits on behalf of the client. */
+/** etcd's Lock and Election primitives on any store. The server waits on behalf of the client. */
 
 import { HoldfastError } from 'holdfast';
-import { invalidArgument } from 'holdfast/engine';
+import { invalidArgument } from 'holdfast/backend';
 import type { Bytes } from 'holdfast/internal';
 import { leaseHex } from '../../kv/model/lease.ts';
 import { prefixRange } from '../../kv/model/range.ts';

@@ -1,5 +1,5 @@
 /**
- * The line of claims under a name, in the format of etcd's own recipes: one key per lease, ordered
+ * The line of claims under a name, in the format of etcd's own primitives: one key per lease, ordered
  * by create revision. Each claim waits only for the one before it.
  *
  * After the wait, a claim reads its own key again. If its lease has ended, the claim fails. If the
@@ -10,7 +10,7 @@
  */
 
 import { HoldfastError } from 'holdfast';
-import { abortError } from 'holdfast/engine';
+import { abortError } from 'holdfast/backend';
 import { type Bytes, concatBytes, EMPTY, linkAbort, text, utf8 } from 'holdfast/internal';
 import type { CallOptions, Kv } from '../../kv/contract.ts';
 import { leaseHex } from '../../kv/model/lease.ts';
@@ -66,7 +66,7 @@ export function linePrefix(name: Bytes): Bytes {
 }
 
 /**
- * The lease that the key of a claim names, or undefined if it is not the key of a claim. Unlike the recipes, this
+ * The lease that the key of a claim names, or undefined if it is not the key of a claim. Unlike the primitives, this
  * accepts no suffix after the lease, because Unlock must not delete data such as `jobs/7-result`.
  */
 export function leaseOf(key: Bytes): LeaseId | undefined {

@@ -7,10 +7,10 @@
  */
 
 import { HoldfastError, type Token } from 'holdfast';
-import { abortError, invalidArgument } from 'holdfast/engine';
+import { abortError, invalidArgument } from 'holdfast/backend';
 import { type Bytes, equalBytes, NAME_LENGTH_MAX, text, utf8 } from 'holdfast/internal';
-import { parseClaimKey } from '../../engine/data/keys.ts';
-import { readOneClaim } from '../../engine/data/read-claims.ts';
+import { parseClaimKey } from '../../backend/data/keys.ts';
+import { readOneClaim } from '../../backend/data/read-claims.ts';
 import { leaseHex } from '../../kv/model/lease.ts';
 import { tokenAt } from '../../kv/model/token.ts';
 import type { Header, LeaseId, TxnRequest, TxnResult } from '../../kv/model/transaction.ts';

@@ -1,7 +1,7 @@
 /** The Auth service: users, roles and logins. The rules are in `access/users.ts`. */
 
 import { HoldfastError } from 'holdfast';
-import { invalidArgument } from 'holdfast/engine';
+import { invalidArgument } from 'holdfast/backend';
 import { LAST_TOKEN_HEADER } from '../../kv/model/login-header.ts';
 import type { Method } from '../../wire/messages/descriptor.ts';
 import type { Permission as WirePermission } from '../../wire/messages/gen/auth.ts';

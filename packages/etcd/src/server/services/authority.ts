@@ -1,5 +1,5 @@
 /** The Authority service: Holdfast's own methods, which etcd does not have. */
-import { invalidArgument } from 'holdfast/engine';
+import { invalidArgument } from 'holdfast/backend';
 import { AuthorityService } from '../../wire/messages/methods.ts';
 import type { Backend } from '../backend.ts';
 import { publicKeys } from '../sealing/keyring.ts';

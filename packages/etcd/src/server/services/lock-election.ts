@@ -1,7 +1,7 @@
 /** The Lock and Election services. */
 
 import { HoldfastError } from 'holdfast';
-import { invalidArgument } from 'holdfast/engine';
+import { invalidArgument } from 'holdfast/backend';
 import { type KeyRange, prefixRange } from '../../kv/model/range.ts';
 import type { LeaseId } from '../../kv/model/transaction.ts';
 import type { Method } from '../../wire/messages/descriptor.ts';

@@ -2,7 +2,7 @@
  * How services are written: one function per method, with decoded messages. The functions do not
  * depend on the transport, which is gRPC or the JSON gateway.
  */
-import { invalidArgument } from 'holdfast/engine';
+import { invalidArgument } from 'holdfast/backend';
 import type { MessageType, Method } from '../../wire/messages/descriptor.ts';
 import type { StreamCall } from '../../wire/net/server/grpc-server.ts';
 import type { Call } from '../call.ts';

@@ -6,7 +6,7 @@
  */
 
 import { HoldfastError } from 'holdfast';
-import { invalidArgument } from 'holdfast/engine';
+import { invalidArgument } from 'holdfast/backend';
 import { type Bytes, concatBytes } from 'holdfast/internal';
 import { escapedLength, startsWith } from '../../base/keys.ts';
 import type { CallOptions, Kv, LeaseKeys } from '../../kv/contract.ts';

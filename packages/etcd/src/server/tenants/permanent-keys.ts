@@ -5,7 +5,7 @@
  * A delete of a range that contains such a key becomes a nested transaction, which deletes the parts around it.
  */
 
-import { invalidArgument } from 'holdfast/engine';
+import { invalidArgument } from 'holdfast/backend';
 import { AUTHORITY_NAME_LENGTH_MAX, equalBytes } from 'holdfast/internal';
 import { AUTHORITY_KEY, HISTORY_KEY } from '../../kv/model/own-keys.ts';
 import { fromKey, includesKey, interval, isEmptyInterval, keyAfter } from '../../kv/model/range.ts';

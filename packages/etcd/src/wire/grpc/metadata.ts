@@ -1,5 +1,5 @@
 /** gRPC metadata: the custom headers of a call. Binary values (names that end in `-bin`) are not supported. */
-import { invalidArgument } from 'holdfast/engine';
+import { invalidArgument } from 'holdfast/backend';
 import type { Header } from '../http2/headers.ts';
 
 /** The values are printable ASCII. */

@@ -1,5 +1,5 @@
 /** The request headers of a gRPC call: parsed by the server, built by the client. */
-import { invalidArgument } from 'holdfast/engine';
+import { invalidArgument } from 'holdfast/backend';
 import { type Header, type HeaderList, headerValue } from '../http2/headers.ts';
 import { INTERNAL, type RpcStatus, UNIMPLEMENTED } from '../messages/status.ts';
 import { type Metadata, metadataFields } from './metadata.ts';

@@ -22,7 +22,7 @@
  */
 
 import { HoldfastError } from 'holdfast';
-import { invalidArgument } from 'holdfast/engine';
+import { invalidArgument } from 'holdfast/backend';
 import { type Bytes, EMPTY, utf8 } from 'holdfast/internal';
 import { EarlyFlush } from './early-flush.ts';
 import {

@@ -8,7 +8,7 @@
  */
 
 import { HoldfastError } from 'holdfast';
-import { invalidArgument } from 'holdfast/engine';
+import { invalidArgument } from 'holdfast/backend';
 import { EMPTY, REVISION_MAX } from 'holdfast/internal';
 import { LEASE_ID_MAX } from '../../kv/model/lease.ts';
 import type {

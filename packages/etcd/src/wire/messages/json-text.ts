@@ -6,7 +6,7 @@
  */
 
 import { HoldfastError } from 'holdfast';
-import { invalidArgument } from 'holdfast/engine';
+import { invalidArgument } from 'holdfast/backend';
 import type { Bytes } from 'holdfast/internal';
 import { GatheredBytes } from './gathered-bytes.ts';
 import { tooManyFields } from './reader.ts';

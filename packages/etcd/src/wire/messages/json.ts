@@ -8,7 +8,7 @@
  */
 
 import type { HoldfastError } from 'holdfast';
-import { invalidArgument } from 'holdfast/engine';
+import { invalidArgument } from 'holdfast/backend';
 import { type Bytes, binaryString, decodeBase64 } from 'holdfast/internal';
 import type { EnumType, Field, MessageType } from './descriptor.ts';
 import { JsonNumber, type JsonValue, parseJson } from './json-text.ts';

@@ -8,7 +8,7 @@
  */
 
 import { HoldfastError } from 'holdfast';
-import { invalidArgument } from 'holdfast/engine';
+import { invalidArgument } from 'holdfast/backend';
 import { type Bytes, copyBytes, EMPTY } from 'holdfast/internal';
 
 const DEPTH_MAX = 100;

@@ -6,7 +6,7 @@
  */
 
 import type { HoldfastError } from 'holdfast';
-import { invalidArgument } from 'holdfast/engine';
+import { invalidArgument } from 'holdfast/backend';
 import type { Bytes } from 'holdfast/internal';
 import { split, splitHigh, splitLow } from './reader.ts';
 

@@ -13,7 +13,7 @@ import { setTimeout as pause } from 'node:timers/promises';
 import type { Context, Experiment, Report } from '../../../../../scripts/experiment.ts';
 import { locate } from '../../../../../scripts/packages.mjs';
 import { startEtcd } from '../../../../../test/support/servers/etcd.ts';
-import { type Client, connect } from '../../../../holdfast/src/client/client.ts';
+import { connect, type LockClient } from '../../../../holdfast/src/client/client.ts';
 
 const SIDES = 2;
 const EACH = 50;
@@ -103,7 +103,7 @@ class Contest {
       await waitForExit(this.#etcdctl('lock', 'interop/lock', '--', ...this.#script()));
   }
 
-  ourLock(client: Client): Increment {
+  ourLock(client: LockClient): Increment {
     return async () => await client.withLock('interop/lock', () => this.#increment('ours'));
   }
 
@@ -111,7 +111,7 @@ class Contest {
    * `etcdctl elect` leads until it is interrupted. Meanwhile this process increments the number on
    * its behalf.
    */
-  theirElect(client: Client): Increment {
+  theirElect(client: LockClient): Increment {
     return async (side, round) => {
       const proposal = `etcdctl-${side}-${round}`;
       const child = this.#etcdctl('elect', 'interop/elect', proposal);
@@ -124,7 +124,7 @@ class Contest {
     };
   }
 
-  ourElect(client: Client): Increment {
+  ourElect(client: LockClient): Increment {
     return async () => {
       await client.election('interop/elect').run(() => this.#increment('ours'), { value: 'ours' });
     };

@@ -1,6 +1,6 @@
 /** `holdfast doctor`: looks for what keeps locks, guards and jobs from working, and says what to do. */
 import { existsSync } from 'node:fs';
-import type { Client } from '../../client/client.ts';
+import type { LockClient } from '../../client/client.ts';
 import { HoldfastError } from '../../model/errors.ts';
 import { VERSION } from '../../model/version.ts';
 import { pathOf } from '../../storage/directory-url.ts';
@@ -45,7 +45,7 @@ finds deadlocks, hot locks, long waits, refused writes, failing and overdue sche
   .option(...DATABASE_OPTION)
   .option(...URL_OPTION)
   .handle(async (values) => {
-    await using stores = new CommandStores({ ...values, wait: WAIT });
+    await using stores = new CommandStores({ ...values, waitTimeout: WAIT });
     const findings = await examine(stores);
     const rows = findings.map(({ state, check, text }) => [state, check, text]);
     printResult(values.json, [...table(rows), ...listSteps(findings)], findings);
@@ -64,20 +64,20 @@ function listSteps(findings: readonly Finding[]): string[] {
 
 async function examine(stores: CommandStores): Promise<Finding[]> {
   const version = ok('version', `holdfast ${VERSION}, Node.js ${process.versions.node}`);
-  const { locks, findings } = await checkEngine(stores);
+  const { locks, findings } = await checkBackend(stores);
   const troubles = await checkTrouble(stores, locks);
   if (findings.length > 0) return [version, ...findings, ...troubles];
   if (troubles.length === 0)
     return [version, fault('locks', stores.explainAbsence().message, ABSENCE_ADVICE)];
-  const why = stores.engineName ? `${stores.engineName} keeps none` : 'no engine is named';
+  const why = stores.backendName ? `${stores.backendName} keeps none` : 'no backend is named';
   return [version, ok('locks', `not checked, because ${why} (--url)`), ...troubles];
 }
 
-/** Has no findings if there is no engine. Returns the client if the engine works. */
-async function checkEngine(
+/** Has no findings if there is no backend. Returns the client if the backend works. */
+async function checkBackend(
   stores: CommandStores,
-): Promise<{ locks?: Client; findings: Finding[] }> {
-  const { engineUrl: url } = stores;
+): Promise<{ locks?: LockClient; findings: Finding[] }> {
+  const { backendUrl: url } = stores;
   const findings: Finding[] = [];
   if (url === undefined) return { findings };
   // Checks the disk and the file system first, because they may explain why the store cannot be opened.
@@ -85,11 +85,11 @@ async function checkEngine(
   try {
     const locks = await stores.findClient();
     if (!locks) return { findings };
-    findings.push(ok('locks', `read from ${stores.engineName}`));
+    findings.push(ok('locks', `read from ${stores.backendName}`));
     if (/^etcd\S*:/i.test(url))
       findings.push(...(await (await import('./server.ts')).checkServer(url)));
     // Before the first lock, because a full Redis grants none.
-    if (isRedis(url)) findings.push(...(await checkRedis(url, locks.engine.properties.warning)));
+    if (isRedis(url)) findings.push(...(await checkRedis(url, locks.backend.properties.warning)));
     const { latency, grant } = await measure(locks);
     findings.push(latency);
     if (isDirectory(url)) findings.push(checkClock(undefined));
@@ -104,7 +104,7 @@ async function checkEngine(
 }
 
 /** Acquires and releases a lock of its own. */
-async function measure(locks: Client): Promise<{ latency: Finding; grant: FreshGrant }> {
+async function measure(locks: LockClient): Promise<{ latency: Finding; grant: FreshGrant }> {
   const times: number[] = [];
   let grant: FreshGrant;
   do {

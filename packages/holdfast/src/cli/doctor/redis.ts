@@ -1,10 +1,11 @@
 /** Checks what a Redis can forget, and its clock. It reads only `INFO` and `TIME`: managed services forbid `CONFIG`. */
+
+import { INFO_WARNING } from '../../backend/redis/check-server.ts';
+import { createConnector } from '../../backend/redis/drivers/connector.ts';
+import type { Link } from '../../backend/redis/link.ts';
+import { parseSettings } from '../../backend/redis/open.ts';
 import { abortable } from '../../base/abort.ts';
 import { systemClock } from '../../base/node/system.ts';
-import { INFO_WARNING } from '../../engine/redis/check-server.ts';
-import { createConnector } from '../../engine/redis/drivers/connector.ts';
-import type { Link } from '../../engine/redis/link.ts';
-import { parseSettings } from '../../engine/redis/open.ts';
 import { EVICTION_WARNING, mayEvict, type RedisInfo, readInfo } from '../../model/redis/info.ts';
 import { checkClock } from './clock.ts';
 import { type Finding, fault, ok, warning } from './finding.ts';
@@ -14,7 +15,7 @@ const MEMORY_SHARE_MAX = 0.9;
 
 type Settings = ReturnType<typeof parseSettings>;
 
-/** `risks` is the warning of the open engine. */
+/** `risks` is the warning of the open backend. */
 export async function checkRedis(url: string, risks = ''): Promise<Finding[]> {
   const settings = parseSettings(url);
   const signal = AbortSignal.timeout(CHECK_MS_MAX);
@@ -30,7 +31,7 @@ export async function checkRedis(url: string, risks = ''): Promise<Finding[]> {
     : findings;
 }
 
-/** A warning of the engine has its remedy after a colon. */
+/** A warning of the backend has its remedy after a colon. */
 function toFinding(check: string, risk: string): Finding {
   const [text = '', advice = ''] = risk.split(': ');
   return warning(check, text, advice);

@@ -1,6 +1,6 @@
 /** What the first screen of the console shows. */
 
-import type { Client } from '../../client/client.ts';
+import type { LockClient } from '../../client/client.ts';
 import { type Diagnosis, diagnose, type Gap } from '../../operator/diagnosis/diagnose.ts';
 import { ADVICE, type FindingKind, PASSING_KINDS } from '../../operator/diagnosis/findings.ts';
 import { describeStore } from '../stores.ts';
@@ -15,7 +15,7 @@ const NAME_NAMESPACE = 'name the namespace of your application with --namespace'
 /** Without `locks`, it checks only the database. */
 export async function checkTrouble(
   stores: CommandStores,
-  locks: Client | undefined,
+  locks: LockClient | undefined,
 ): Promise<Finding[]> {
   const seen = await diagnose(stores.withClient(locks), WAIT_MS);
   const troubles = [...describeTroubles(seen, stores), ...seen.gaps.map(describeGap)];
@@ -51,7 +51,7 @@ function describeCalm({ locks, work }: Diagnosis, { namespace }: CommandStores):
 
 function describeGap({ store, text, error }: Gap): Finding {
   // A user may have the right to take some locks, but not to list all.
-  if (store === 'engine') return warning('activity', text, NAME_NAMESPACE);
+  if (store === 'backend') return warning('activity', text, NAME_NAMESPACE);
   return fault(
     'jobs',
     text,

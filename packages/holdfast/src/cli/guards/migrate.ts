@@ -24,9 +24,9 @@ This command is for your own migrations. For Holdfast's own schema, see holdfast
   .option('--env <name>', 'the variable with the URL of the database', 'DATABASE_URL')
   .option('--session-proxy', 'that URL is of a proxy that keeps each connection on one backend')
   .option('--url <url>', 'where the lock is (default: HOLDFAST_URL, or the database itself)')
-  .option('--wait <duration>', 'give up if another migration still runs after this time')
+  .option('--wait-timeout <duration>', 'give up if another migration still runs after this time')
   .option(...TTL_OPTION)
-  .handle(async ({ program, env, sessionProxy, url, wait, ttl }) => {
+  .handle(async ({ program, env, sessionProxy, url, waitTimeout, ttl }) => {
     if (program.length === 0)
       throw invalidArgument('name the tool after "--": holdfast migrate -- COMMAND');
     const database = { url: urlIn(env), hasSessionProxy: sessionProxy === true };
@@ -36,8 +36,15 @@ This command is for your own migrations. For Holdfast's own schema, see holdfast
     const signal = runner.stopping;
     try {
       const locks = url ?? process.env.HOLDFAST_URL ?? database.url;
-      await using lockClient = await openClient({ url: locks, wait, ttl }, { engine: { signal } });
-      return await migrate(database, await lockClient.acquire(name, { wait, signal }), runner);
+      await using lockClient = await openClient(
+        { url: locks, waitTimeout, ttl },
+        { backend: { signal } },
+      );
+      return await migrate(
+        database,
+        await lockClient.acquire(name, { waitTimeout, signal }),
+        runner,
+      );
     } catch (error) {
       if (signal.aborted && runner.exitCode) return runner.exitCode;
       throw error;

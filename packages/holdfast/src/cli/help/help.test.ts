@@ -10,7 +10,7 @@ async function help(...path: string[]): Promise<string> {
 test('there are 20 commands, and the help lists the stable ones apart', async () => {
   expect((await loadProgram()).commands).toHaveLength(20);
   expect(await help()).toMatch(
-    /Stable commands: run .*: who, break store .*Provisional commands.*: take, renew/,
+    /Stable commands: run .*: who, break store .*Experimental commands.*: take, renew/,
   );
 });
 
@@ -23,13 +23,13 @@ test.each([
   ['lock take', true],
   ['server run', true],
   ['witness keeper run', true],
-])('the help of %s says whether it is provisional: %s', async (line, isProvisional) => {
+])('the help of %s says whether it is experimental: %s', async (line, isExperimental) => {
   const text = await help(...line.split(' '));
   expect(text).toContain(`Usage: holdfast ${line} `);
-  expect(text.includes('This command is provisional')).toBe(isProvisional);
+  expect(text.includes('This command is experimental')).toBe(isExperimental);
 });
 
-test('stable commands mark their provisional options', async () => {
-  expect(await help('lead')).toMatch(/--address <address> [^-]*Provisional/);
-  expect(await help('store', 'copy')).toMatch(/--for-server [^-]*Provisional/);
+test('stable commands mark their experimental options', async () => {
+  expect(await help('lead')).toMatch(/--address <address> [^-]*Experimental/);
+  expect(await help('store', 'copy')).toMatch(/--for-server [^-]*Experimental/);
 });

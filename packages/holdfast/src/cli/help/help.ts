@@ -1,29 +1,29 @@
-/** The texts of the help, with the notes on provisional commands and options. */
+/** The texts of the help, with the notes on experimental commands and options. */
 import { type Command, Help, type HelpConfiguration } from 'commander';
-import { isProvisionalCommand, isProvisionalOption, PROVISIONAL_MEANING } from './stability.ts';
+import { EXPERIMENTAL_MEANING, isExperimentalCommand, isExperimentalOption } from './stability.ts';
 
 export function helpFor(command: Command): HelpConfiguration {
   return {
     boxWrap: wrapProse,
     commandDescription: () =>
-      isProvisional(command)
-        ? `${command.description()}\n\nThis command is provisional: it ${PROVISIONAL_MEANING}.`
+      isExperimental(command)
+        ? `${command.description()}\n\nThis command is experimental: it ${EXPERIMENTAL_MEANING}.`
         : command.description(),
     subcommandTerm: (verb) => verb.name(),
     subcommandDescription: (verb) =>
-      isProvisional(verb) && !isProvisional(command)
-        ? `${summarize(verb)} (provisional)`
+      isExperimental(verb) && !isExperimental(command)
+        ? `${summarize(verb)} (experimental)`
         : summarize(verb),
     optionDescription(option) {
       const text = new Help().optionDescription(option);
-      return isProvisionalOption(pathOf(command), option.long)
-        ? `${text}. Provisional: it ${PROVISIONAL_MEANING}`
+      return isExperimentalOption(pathOf(command), option.long)
+        ? `${text}. Experimental: it ${EXPERIMENTAL_MEANING}`
         : text;
     },
   };
 }
 
-/** The help of `holdfast` itself. A group with both stable and provisional commands is in both lists. */
+/** The help of `holdfast` itself. A group with both stable and experimental commands is in both lists. */
 export function formatTopHelp(program: Command, help: Help): string {
   const list = (isListed: (command: Command) => boolean): string =>
     program.commands
@@ -40,10 +40,10 @@ export function formatTopHelp(program: Command, help: Help): string {
 ${program.description()}
 
 Stable commands:
-${list((command) => !isProvisional(command))}
+${list((command) => !isExperimental(command))}
 
-Provisional commands, which ${PROVISIONAL_MEANING}:
-${list(isProvisional)}
+Experimental commands, which ${EXPERIMENTAL_MEANING}:
+${list(isExperimental)}
 
 --url or HOLDFAST_URL says where the locks are. --version prints the version.
 `;
@@ -59,8 +59,8 @@ function pathOf(command: Command | null): string[] {
   return [...pathOf(command.parent), command.name()];
 }
 
-function isProvisional(command: Command): boolean {
-  return command.name() !== 'help' && isProvisionalCommand(pathOf(command));
+function isExperimental(command: Command): boolean {
+  return command.name() !== 'help' && isExperimentalCommand(pathOf(command));
 }
 
 function summarize(command: Command): string {

@@ -1,6 +1,6 @@
 /** Which commands and options are stable. The help and the reference both take that from here. */
 
-/** Each includes its subcommands. All other commands are provisional. */
+/** Each includes its subcommands. All other commands are experimental. */
 const STABLE_COMMANDS = [
   'run',
   'lead',
@@ -16,13 +16,13 @@ const STABLE_COMMANDS = [
   'lock break',
 ];
 
-/** The options of stable commands that belong to provisional features. */
-const PROVISIONAL_OPTIONS = ['lead --address', 'store copy --for-server'];
+/** The options of stable commands that belong to experimental features. */
+const EXPERIMENTAL_OPTIONS = ['lead --address', 'store copy --for-server'];
 
-export const PROVISIONAL_MEANING = 'may change in a minor release';
+export const EXPERIMENTAL_MEANING = 'may change in a minor release';
 
 /** `path` is the words after `holdfast`. A group is stable if one of its commands is. */
-export function isProvisionalCommand(path: readonly string[]): boolean {
+export function isExperimentalCommand(path: readonly string[]): boolean {
   return !STABLE_COMMANDS.some((stable) =>
     stable
       .split(' ')
@@ -31,6 +31,6 @@ export function isProvisionalCommand(path: readonly string[]): boolean {
   );
 }
 
-export function isProvisionalOption(path: readonly string[], flag: string | undefined): boolean {
-  return PROVISIONAL_OPTIONS.includes([...path, flag].join(' '));
+export function isExperimentalOption(path: readonly string[], flag: string | undefined): boolean {
+  return EXPERIMENTAL_OPTIONS.includes([...path, flag].join(' '));
 }

@@ -1,6 +1,6 @@
 /** `holdfast kv del`: deletes keys. */
 import { withLimits } from '../../client/limits.ts';
-import { commit } from '../../client/recipes/transact.ts';
+import { commit } from '../../client/primitives/transact.ts';
 import { openToRead } from '../client-options.ts';
 import { EXIT } from '../exit-codes.ts';
 import { print, printMessage } from '../output.ts';
@@ -19,7 +19,7 @@ The exit code is ${EXIT.free} if there is no such key. To end a lock, use "holdf
     await using locks = await openToRead(values);
     let deleted = 0;
     for await (const page of readRecords(locks, key, prefix)) {
-      // `locks.transact` would refuse an engine that is not durable.
+      // `locks.transact` would refuse a backend that is not durable.
       await withLimits(locks.context, LIMIT, (signal) =>
         commit(
           locks.context,

@@ -1,6 +1,6 @@
-import type { Client } from '../../client/client.ts';
-import { LIMITS, type Query, type StoredRecord } from '../../engine/contract.ts';
-import { readPages } from '../../engine/pages.ts';
+import { LIMITS, type Query, type StoredRecord } from '../../backend/contract.ts';
+import { readPages } from '../../backend/pages.ts';
+import type { LockClient } from '../../client/client.ts';
 import { Command } from '../command.ts';
 import { URL_OPTION } from '../options.ts';
 import { request } from '../requests.ts';
@@ -15,11 +15,11 @@ export function keyCommand(name: string) {
 
 /** Yields the record of a key, or all with a prefix. A page is small enough to be deleted in one write. */
 export async function* readRecords(
-  locks: Client,
+  locks: LockClient,
   key: string,
   isPrefix = false,
 ): AsyncGenerator<readonly StoredRecord[]> {
-  const read = (query: Query) => request(locks, (signal) => locks.engine.records(query, signal));
+  const read = (query: Query) => request(locks, (signal) => locks.backend.records(query, signal));
   if (isPrefix) yield* readPages(read, key, LIMITS.items);
   else yield (await read({ exactly: [key] })).items;
 }

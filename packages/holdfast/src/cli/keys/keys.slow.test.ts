@@ -10,7 +10,7 @@ import { failed, printed, runCommand, serveMemory } from '../../../../../test/su
 import { MAIN } from '../../../../../test/support/servers/holdfast.ts';
 import { eventually } from '../../../../../test/support/waiting.ts';
 import { utf8 } from '../../base/bytes.ts';
-import { type Client, connect } from '../../client/client.ts';
+import { connect, type LockClient } from '../../client/client.ts';
 import { EXIT } from '../exit-codes.ts';
 import { command as del } from './del.ts';
 import { command as get } from './get.ts';
@@ -25,7 +25,7 @@ interface Ran {
 
 let directory = '';
 /** Owns the store, so that each command is quick. */
-let owner: Client;
+let owner: LockClient;
 
 beforeAll(async () => {
   directory = mkdtempSync(join(tmpdir(), 'holdfast-keys-'));

@@ -3,7 +3,7 @@
 import { isUtf8 } from 'node:buffer';
 import { buffer } from 'node:stream/consumers';
 import { withLimits } from '../../client/limits.ts';
-import { commit } from '../../client/recipes/transact.ts';
+import { commit } from '../../client/primitives/transact.ts';
 import { invalidArgument } from '../../model/errors.ts';
 import { openClient } from '../client-options.ts';
 import { Command } from '../command.ts';

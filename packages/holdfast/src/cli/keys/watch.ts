@@ -1,5 +1,5 @@
+import type { RecordUpdate, StoredRecord } from '../../backend/contract.ts';
 import { whileOpen } from '../../client/limits.ts';
-import type { RecordUpdate, StoredRecord } from '../../engine/contract.ts';
 import { openToRead } from '../client-options.ts';
 import { print, printFields } from '../output.ts';
 import { waitForStopSignal } from '../signals.ts';
@@ -32,7 +32,7 @@ type Change =
   | ({ readonly type: 'put' } & StoredRecord)
   | { readonly type: 'delete'; readonly key: string };
 
-/** After a gap the engine sends all records again, of which only the differences are news. */
+/** After a gap the backend sends all records again, of which only the differences are news. */
 async function* toChanges(updates: AsyncIterable<RecordUpdate>): AsyncGenerator<Change> {
   const versions = new Map<string, number>();
   for await (const { isWhole, records, deleted } of updates) {

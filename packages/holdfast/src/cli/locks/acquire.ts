@@ -1,5 +1,5 @@
 import type { AcquireOptions } from '../../client/acquire.ts';
-import type { Client } from '../../client/client.ts';
+import type { LockClient } from '../../client/client.ts';
 import type { Grant } from '../../client/grant.ts';
 import type { Duration } from '../../model/duration.ts';
 import { HoldfastError, invalidArgument } from '../../model/errors.ts';
@@ -12,7 +12,7 @@ import { readLocksNamed } from './list-locks.ts';
 
 export const TRY_OPTION = ['--try', 'give up at once if the lock is taken'] as const;
 export const WAIT_OPTION = [
-  '--wait <duration>',
+  '--wait-timeout <duration>',
   'give up if it is not free in this time, such as 30s or 5m',
 ] as const;
 
@@ -32,27 +32,29 @@ type LockValues = Partial<ReturnType<typeof lockCommand>['values']>;
 
 /** Acquires the kind of lock that the flags ask for. See `acquireWith`. */
 export async function acquire(
-  locks: Client,
+  locks: LockClient,
   name: string,
   values: LockValues,
   signal: AbortSignal,
 ): Promise<Grant | undefined> {
   const acquireKind = chooseKind(locks, name, values);
-  return await acquireWith(locks, name, values, (wait) => acquireKind({ wait, signal }));
+  return await acquireWith(locks, name, values, (waitTimeout) =>
+    acquireKind({ waitTimeout, signal }),
+  );
 }
 
-/** Calls `take` with the timeout from `--try` or `--wait`. If `--try` finds the lock held, prints the holder and returns `undefined`. */
+/** Calls `take` with the timeout from `--try` or `--wait-timeout`. If `--try` finds the lock held, prints the holder and returns `undefined`. */
 export async function acquireWith<T>(
-  locks: Client,
+  locks: LockClient,
   name: string,
   values: LockValues,
-  take: (wait: Duration | undefined) => Promise<T>,
+  take: (waitTimeout: Duration | undefined) => Promise<T>,
 ): Promise<T | undefined> {
-  if (values.try && values.wait !== undefined)
-    throw invalidArgument('use only one of --try and --wait');
+  if (values.try && values.waitTimeout !== undefined)
+    throw invalidArgument('use only one of --try and --wait-timeout');
   await refuseOwnLock(locks, name, values);
   try {
-    return await take(values.try ? 0 : values.wait);
+    return await take(values.try ? 0 : values.waitTimeout);
   } catch (error) {
     if (!values.try || !HoldfastError.is(error, 'not-acquired')) throw error;
     printMessage(`holdfast: ${error.message}`);
@@ -65,7 +67,7 @@ export async function acquireWith<T>(
  * `deadlock`.
  */
 export async function refuseOwnLock(
-  locks: Client,
+  locks: LockClient,
   name: string,
   { try: isTry, shared, permits }: LockValues = {},
 ): Promise<void> {
@@ -75,7 +77,7 @@ export async function refuseOwnLock(
     .filter(({ lock, mode }) => lock === name && !(shared && mode === 'read'))
     .filter(({ kind }) => !(kind === 'semaphore' && Number(permits) > 1));
   if (own.length === 0) return;
-  // The environment variables may have outlived the lock, or belong to another engine.
+  // The environment variables may have outlived the lock, or belong to another backend.
   const holders = (await readLocksNamed(locks, name)).flatMap((queue) => queue.holders);
   if (!holders.some((claim) => own.some(({ holder }) => holder === claim.holder))) return;
   const text = `"${name}" would wait for itself: this command already runs under it. Leave out the inner lock, or use another name`;
@@ -83,7 +85,7 @@ export async function refuseOwnLock(
 }
 
 function chooseKind(
-  locks: Client,
+  locks: LockClient,
   name: string,
   { shared, exclusive, permits }: LockValues,
 ): (options: AcquireOptions) => Promise<Grant> {

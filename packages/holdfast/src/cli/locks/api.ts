@@ -1,4 +1,4 @@
-/** `holdfast api`: serves the locks of any engine as plain JSON over HTTP. */
+/** `holdfast api`: serves the locks of any backend as plain JSON over HTTP. */
 import { createServer } from 'node:http';
 import { lockApiHandler } from '../../http/locks/handler.ts';
 import { loopbackServer } from '../../http/loopback-server.ts';

@@ -1,6 +1,6 @@
+import type { Claim } from '../../backend/contract.ts';
 import { breakHold } from '../../client/break-hold.ts';
 import { withLimits } from '../../client/limits.ts';
-import type { Claim } from '../../engine/contract.ts';
 import { invalidArgument } from '../../model/errors.ts';
 import { openToRead } from '../client-options.ts';
 import { Command } from '../command.ts';

@@ -189,7 +189,7 @@ test.each([
   ["'0x10' is invalid. It takes a whole number from 1", run, ['a', '--permits=0x10', '--', 'true']],
   ['use only one of', run, ['a', '--shared', '--exclusive', '--', 'true']],
   ['use only one of', run, ['a', '--shared', '--permits=2', '--', 'true']],
-  ['use only one of', take, ['a', '--try', '--wait=1s']],
+  ['use only one of', take, ['a', '--try', '--wait-timeout=1s']],
   ['Add --owner', release, ['a']],
   ['leave out --owner', release, ['{"lock":"a","token":1,"holder":"ann"}', '--owner=bob']],
   ["isn't from holdfast lock take", release, ['{"lock":"a","token":1}']],

@@ -1,6 +1,6 @@
 /** `holdfast lead`: runs a command and keeps IP addresses while leading an election. */
 
-import type { Leadership } from '../../client/recipes/election.ts';
+import type { Leadership } from '../../client/primitives/election.ts';
 import { invalidArgument } from '../../model/errors.ts';
 import {
   exportUrlToChildren,
@@ -53,7 +53,10 @@ started again in the next term. When the command ends by itself, holdfast ends w
     };
     const signal = runner.stopping;
     try {
-      await using locks = await openToLock(values, { engine: { signal }, wait: WAIT_FOREVER });
+      await using locks = await openToLock(values, {
+        backend: { signal },
+        waitTimeout: WAIT_FOREVER,
+      });
       exportUrlToChildren(values);
       warnIfLocal(values);
       await refuseOwnLock(locks, name);

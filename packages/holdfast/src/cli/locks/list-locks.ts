@@ -1,15 +1,16 @@
-/** Reads and prints the queues of an engine. */
+/** Reads and prints the queues of a backend. */
+
+import type { Claim, Page, Query, Queue } from '../../backend/contract.ts';
+import { readPages } from '../../backend/pages.ts';
 import { compareText, escapeControls } from '../../base/text.ts';
-import type { Client } from '../../client/client.ts';
+import type { LockClient } from '../../client/client.ts';
 import { claimantName, displayName, kindOf } from '../../client/report/describe-queue.ts';
-import type { Claim, Page, Query, Queue } from '../../engine/contract.ts';
-import { readPages } from '../../engine/pages.ts';
 import { HoldfastError } from '../../model/errors.ts';
 import { reservedKey } from '../../model/names.ts';
 import { request } from '../requests.ts';
 
 /** All locks, elections, semaphores and groups whose names begin with `prefix`, sorted by name. */
-export async function readLocks(locks: Client, prefix: string): Promise<Queue[]> {
+export async function readLocks(locks: LockClient, prefix: string): Promise<Queue[]> {
   const found = await readWithGroups(prefix, async (start) => {
     const queues: Queue[] = [];
     for await (const page of readPages((query) => readQueues(locks, query), start))
@@ -20,7 +21,7 @@ export async function readLocks(locks: Client, prefix: string): Promise<Queue[]>
 }
 
 /** A group may have the same name as a lock. */
-export function readLocksNamed(locks: Client, name: string): Promise<Queue[]> {
+export function readLocksNamed(locks: LockClient, name: string): Promise<Queue[]> {
   return readWithGroups(name, async (one) => (await readQueues(locks, { exactly: [one] })).items);
 }
 
@@ -39,8 +40,8 @@ async function readWithGroups(
   return (await Promise.all([read(name), ...groups])).flat();
 }
 
-function readQueues(locks: Client, query: Query): Promise<Page<Queue>> {
-  return request(locks, (signal) => locks.engine.queues(query, signal));
+function readQueues(locks: LockClient, query: Query): Promise<Page<Queue>> {
+  return request(locks, (signal) => locks.backend.queues(query, signal));
 }
 
 /** The form for `--json`. */

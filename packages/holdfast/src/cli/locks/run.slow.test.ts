@@ -87,14 +87,14 @@ describe('holdfast run', () => {
         process.execPath,
         MAIN,
         'run',
-        '--wait',
+        '--wait-timeout',
         '10s',
         'a',
         '--',
         'true',
       ],
       lost: ['lock', 'release', 'taken', '--owner', 'someone-else'],
-      timedOut: ['run', '--wait', '10s', 'taken', '--', 'true'],
+      timedOut: ['run', '--wait-timeout', '10s', 'taken', '--', 'true'],
       cannotStart: ['run', 'a', '--', '/'],
       notFound: ['run', 'b', '--', './missing'],
     };
@@ -123,7 +123,7 @@ describe('holdfast run', () => {
 
   test.concurrent('refuses to wait for a lock that a command two levels further out holds', async (context) => {
     const { holdfast } = workplace(context);
-    const run = [process.execPath, MAIN, 'run', '--wait', '10s'];
+    const run = [process.execPath, MAIN, 'run', '--wait-timeout', '10s'];
     // The URL is relative, and the inner commands run in another folder.
     const elsewhere = ['sh', '-c', 'mkdir sub && cd sub && exec "$@"', 'sh'];
     const inner = [...elsewhere, ...run, 'b', '--', ...run, 'a', '--', 'true'];
@@ -272,7 +272,7 @@ describe('holdfast run', () => {
       'run',
       '--url',
       'etcd://127.0.0.1:1',
-      '--wait',
+      '--wait-timeout',
       '1h',
       'a',
       '--',

@@ -29,7 +29,7 @@ With --url kubernetes://NAMESPACE, the lock is a Lease.`)
     }
     using runner = new CommandRunner(program);
     try {
-      await using locks = await openToLock(values, { engine: { signal: runner.stopping } });
+      await using locks = await openToLock(values, { backend: { signal: runner.stopping } });
       exportUrlToChildren(values);
       // On a very busy machine, the lock may be lost before the command has started.
       while (runner.exitCode === undefined) {

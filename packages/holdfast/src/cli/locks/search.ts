@@ -1,12 +1,12 @@
-/** Finds the engines in which `lock who` and `ls` look for locks. An empty answer from the wrong store would reassure falsely. */
+/** Finds the backends in which `lock who` and `ls` look for locks. An empty answer from the wrong store would reassure falsely. */
 import { existsSync } from 'node:fs';
-import type { Client } from '../../client/client.ts';
-import type { Queue } from '../../engine/contract.ts';
+import type { Queue } from '../../backend/contract.ts';
+import type { LockClient } from '../../client/client.ts';
 import { HoldfastError } from '../../model/errors.ts';
 import { type ClientValues, openExisting, urlOf } from '../client-options.ts';
 import { describeStore, findDatabaseUrl, isPostgres } from '../stores.ts';
 
-type Read = (locks: Client) => Promise<readonly Queue[]>;
+type Read = (locks: LockClient) => Promise<readonly Queue[]>;
 
 interface Found {
   readonly queues: readonly Queue[];

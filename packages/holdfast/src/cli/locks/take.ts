@@ -34,8 +34,8 @@ or with locks.ownedLocks.`)
     const stopping = new AbortController();
     const ending = waitForStopSignal().finally(() => stopping.abort());
     try {
-      const grants = await acquireWith(locks, name, values, (wait) =>
-        locks.ownedLocks.acquire(name, { owner, ttl, wait, signal: stopping.signal }),
+      const grants = await acquireWith(locks, name, values, (waitTimeout) =>
+        locks.ownedLocks.acquire(name, { owner, ttl, waitTimeout, signal: stopping.signal }),
       );
       if (!grants) return EXIT.notAcquired;
       if (await tryPrint(formatGrant(grants[0]!))) return 0;

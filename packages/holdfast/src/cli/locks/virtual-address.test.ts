@@ -7,9 +7,9 @@ import { setTimeout as pause } from 'node:timers/promises';
 import { afterEach, beforeEach, describe, expect, test, vi } from 'vitest';
 import { isStopped } from '../../../../../test/support/servers/daemon.ts';
 import { eventually } from '../../../../../test/support/waiting.ts';
+import { openMemoryBackend } from '../../backend/memory.ts';
 import { ManualClock } from '../../base/clock.ts';
-import { Client } from '../../client/client.ts';
-import { openMemoryEngine } from '../../engine/memory.ts';
+import { LockClient } from '../../client/client.ts';
 import { command as lead } from './lead.ts';
 import { parseVirtualAddress, runBefore, runWithAddresses } from './virtual-address.ts';
 
@@ -97,7 +97,7 @@ describe.skipIf(spawnSync('perl', ['-e1']).status !== 0 || !existsSync('/proc/up
       const reported = vi.spyOn(console, 'error').mockImplementation(() => {});
       const clock = new ManualClock();
       const options = { clock, ttl: 60_000 };
-      await using locks = new Client(openMemoryEngine(), options, { ownsEngine: true });
+      await using locks = new LockClient(openMemoryBackend(), options, { ownsBackend: true });
       const grant = await locks.election('gateway').campaign();
       let atEnd = '';
       const untilEnd = (): Promise<void> => {
@@ -123,7 +123,7 @@ describe.skipIf(spawnSync('perl', ['-e1']).status !== 0 || !existsSync('/proc/up
       vi.stubEnv('PATH', `${directory}${delimiter}${process.env.PATH}`);
       const reported = vi.spyOn(console, 'error').mockImplementation(() => {});
       const options = { clock: new ManualClock(), ttl: 60_000 };
-      await using locks = new Client(openMemoryEngine(), options, { ownsEngine: true });
+      await using locks = new LockClient(openMemoryBackend(), options, { ownsBackend: true });
       const grant = await locks.election('gateway').campaign();
       const addresses = [1, 2].map((host) => parseVirtualAddress(`10.0.0.${host}/24 dev eth0`));
       const untilReport = () => eventually(() => reported.mock.calls.length > 0, 'the report');

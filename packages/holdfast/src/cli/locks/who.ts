@@ -1,7 +1,7 @@
 /** `holdfast lock who`: shows the holder of a lock, and the clients that wait for it. */
 
+import type { Claim } from '../../backend/contract.ts';
 import { claimantName, displayToken } from '../../client/report/describe-queue.ts';
-import type { Claim } from '../../engine/contract.ts';
 import { Command } from '../command.ts';
 import { EXIT } from '../exit-codes.ts';
 import { URL_OPTION } from '../options.ts';

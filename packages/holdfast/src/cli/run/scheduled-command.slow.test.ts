@@ -4,7 +4,7 @@ import { join } from 'node:path';
 import { afterAll, beforeAll, expect, onTestFinished, test, vi } from 'vitest';
 import { runOnce } from '../../../../../test/support/schedules.ts';
 import { MAIN } from '../../../../../test/support/servers/holdfast.ts';
-import { type Client, connect } from '../../client/client.ts';
+import { connect, type LockClient } from '../../client/client.ts';
 import type { ScheduledRun } from '../../client/schedule/scheduled-run.ts';
 import { runScheduledCommand } from './scheduled-command.ts';
 
@@ -12,7 +12,7 @@ import { runScheduledCommand } from './scheduled-command.ts';
 vi.setConfig({ testTimeout: 300_000 });
 
 let directory = '';
-let locks: Client;
+let locks: LockClient;
 beforeAll(async () => {
   directory = mkdtempSync(join(tmpdir(), 'holdfast-cron-'));
   locks = await connect(join(directory, 'locks'), { ttl: '60s', log: () => {} });

@@ -1,7 +1,7 @@
 /** `holdfast cron`: runs commands on schedules, lists all schedules, and controls those in a database. */
 import { invalidArgument } from '../../model/errors.ts';
 import { describeLastRun, type LockSchedule } from '../../operator/lock-schedules.ts';
-import type { ScheduleRow, TickRow } from '../../operator/schedule-rows.ts';
+import type { RunRow, ScheduleRow } from '../../operator/schedule-rows.ts';
 import {
   findSchedule,
   listSchedules,
@@ -25,10 +25,10 @@ export const command = cronCommand
   holdfast cron ls                             shows each schedule's next run and last result
   holdfast cron rm billing
 
-Schedules in a database (db.schedule) also have a history and controls:
+Schedules in a database (holdfast.schedule) also have a history and controls:
 
   holdfast cron history billing
-  holdfast cron run billing --extra            without --extra, it only resumes the last tick
+  holdfast cron run billing --extra            without --extra, it only resumes the last run
   holdfast cron pause billing
   holdfast cron resume billing
 
@@ -37,7 +37,7 @@ Times are in UTC. In the file, a schedule can have the options timeZone, timeout
   {"billing": {"cron": "0 2 1 * *", "timeZone": "Europe/Berlin", "command": ["./bill.sh"]}}`)
   .handle(runSchedules);
 
-addStoreOptions(command.verb('ls', 'list the schedules in the engine and in the database')).handle(
+addStoreOptions(command.verb('ls', 'list the schedules in the backend and in the database')).handle(
   (values) =>
     withStores(values, async (stores) => {
       const list = await listSchedules(stores);
@@ -54,22 +54,22 @@ addStoreOptions(command.verb('ls', 'list the schedules in the engine and in the 
 
 verb(
   'history',
-  'show what became of the last ticks of a database schedule, and of the jobs that they have started',
+  'show what became of the last runs of a database schedule, and of the jobs that they have started',
 )
-  .option('--limit <n>', 'how many ticks', wholeNumber(1), 20)
+  .option('--limit <n>', 'how many runs', wholeNumber(1), 20)
   .handle(
     printing(async (schedule, { name, limit }, stores) => {
-      const ticks = await schedule.history(limit);
-      const rows = ticks.length > 0 ? table(ticks.map(formatTick)) : ['no tick was due yet'];
+      const runs = await schedule.history(limit);
+      const rows = runs.length > 0 ? table(runs.map(formatRun)) : ['no run was due yet'];
       return {
-        text: [...rows, ...explainItems(name, ticks, stores), '', stores.describe()!],
-        json: ticks,
+        text: [...rows, ...explainItems(name, runs, stores), '', stores.describe()!],
+        json: runs,
       };
     }),
   );
 
-verb('run', 'resume the last tick of a database schedule, and retry its failed items')
-  .option('--extra', 'confirm an extra tick, which does the work one more time')
+verb('run', 'resume the last run of a database schedule, and retry its failed items')
+  .option('--extra', 'confirm an extra run, which does the work one more time')
   .handle(
     printing(async (schedule, { extra = false }) => {
       const outcome = await schedule.run(extra);
@@ -77,11 +77,11 @@ verb('run', 'resume the last tick of a database schedule, and retry its failed i
     }),
   );
 
-verb('pause', 'skip the ticks of a database schedule').handle(
+verb('pause', 'skip the runs of a database schedule').handle(
   printing(async (schedule, { name }) => {
     await schedule.change('pause');
     return {
-      text: `${name} is paused; the jobs that its ticks have started go on`,
+      text: `${name} is paused; the jobs that its runs have started go on`,
       json: { name, paused: true },
     };
   }),
@@ -97,8 +97,8 @@ verb('resume', 'end the pause of a database schedule').handle(
 verb('rm', 'remove a schedule that no program defines anymore')
   .option(
     '--store <store>',
-    'engine or database, if both have this schedule',
-    oneOf(['engine', 'database']),
+    'backend or database, if both have this schedule',
+    oneOf(['backend', 'database']),
   )
   .handle((values) =>
     withStores(values, async (stores) => {
@@ -111,13 +111,13 @@ verb('rm', 'remove a schedule that no program defines anymore')
     }),
   );
 
-async function findStore(stores: CommandStores, name: string): Promise<'engine' | 'database'> {
+async function findStore(stores: CommandStores, name: string): Promise<'backend' | 'database'> {
   const inDatabase = await (await stores.findDatabase())?.schedules.list(LIMITS);
-  if (!inDatabase?.some((one) => one.name === name)) return 'engine';
+  if (!inDatabase?.some((one) => one.name === name)) return 'backend';
   const { lockSchedules } = await listSchedules(stores);
   if (!lockSchedules.some((one) => one.name === name)) return 'database';
   throw invalidArgument(
-    `the engine and the database both have a schedule "${name}": choose one with \`store\``,
+    `the backend and the database both have a schedule "${name}": choose one with \`store\``,
   );
 }
 
@@ -135,18 +135,18 @@ function printing<V extends ReturnType<typeof verb>['values']>(
 ): (values: V) => Promise<number> {
   return (values) =>
     withStores(values, async (stores) => {
-      if (!stores.engineUrl && !stores.databaseUrl) throw stores.explainAbsence();
+      if (!stores.backendUrl && !stores.databaseUrl) throw stores.explainAbsence();
       const { text, json } = await action(await findSchedule(stores, values.name), values, stores);
       printResult(values.json, text, json);
       return 0;
     });
 }
 
-/** The commands for the newest tick that has failed items. */
-function explainItems(name: string, ticks: readonly TickRow[], stores: CommandStores): string[] {
-  const tick = ticks.find(({ items }) => items.failed || items['in-doubt']);
-  if (!tick) return [];
-  const flags = ['--tick', `${name}/${tick.id}`];
+/** The commands for the newest run that has failed items. */
+function explainItems(name: string, runs: readonly RunRow[], stores: CommandStores): string[] {
+  const run = runs.find(({ items }) => items.failed || items['in-doubt']);
+  if (!run) return [];
+  const flags = ['--run', `${name}/${run.id}`];
   const commands = [
     formatCommand(stores, 'jobs', { flags }),
     formatCommand(stores, 'jobs retry --failed', { flags }),
@@ -155,7 +155,7 @@ function explainItems(name: string, ticks: readonly TickRow[], stores: CommandSt
 }
 
 function formatLockSchedule(schedule: LockSchedule): string[] {
-  return [...formatTiming(schedule), 'engine', describeLastRun(schedule)];
+  return [...formatTiming(schedule), 'backend', describeLastRun(schedule)];
 }
 
 function formatSchedule(schedule: ScheduleRow): string[] {
@@ -173,6 +173,6 @@ function formatTiming({
   return [name, state, next, `${cron} (${timeZone})`];
 }
 
-function formatTick({ id, state, tookMs, holder = '', notes }: TickRow): string[] {
+function formatRun({ id, state, tookMs, holder = '', notes }: RunRow): string[] {
   return [id, state, tookMs === undefined ? '' : `${tookMs} ms`, String(holder), notes];
 }

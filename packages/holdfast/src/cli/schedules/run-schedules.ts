@@ -68,8 +68,8 @@ export async function runSchedules(values: Values): Promise<number> {
     printMessage(`holdfast: metrics on ${await listenAt(page, values.metrics, 'metrics')}`);
   }
   const observer = metrics?.hooks.observer;
-  const engine = { signal: stopping.signal };
-  const opening = openClient(values, { namespace, observer, engine, wait: WAIT_FOREVER });
+  const backend = { signal: stopping.signal };
+  const opening = openClient(values, { namespace, observer, backend, waitTimeout: WAIT_FOREVER });
   await using locks = await opening.catch((error) =>
     stopping.signal.aborted ? undefined : Promise.reject(error),
   );

@@ -1,7 +1,7 @@
 /** `holdfast store backup`: saves a store at one revision to a file, while it is in use. */
 
 import { createReadStream } from 'node:fs';
-import { DirectoryEngine } from '../../engine/directory/engine.ts';
+import { DirectoryBackend } from '../../backend/directory/backend.ts';
 import { invalidArgument } from '../../model/errors.ts';
 import { readBackup } from '../../storage/backup.ts';
 import { pathOf } from '../../storage/directory-url.ts';
@@ -40,8 +40,8 @@ async function* source(from: string): AsyncGenerator<Uint8Array> {
     );
   if (!isDirectory(from) || isServerStore(from))
     return yield* (await loadServerStores()).backUp(from);
-  await using engine = await DirectoryEngine.open(pathOf(from), { create: false });
-  yield* engine.backup();
+  await using backend = await DirectoryBackend.open(pathOf(from), { create: false });
+  yield* backend.backup();
 }
 
 async function verify(path: string): Promise<void> {

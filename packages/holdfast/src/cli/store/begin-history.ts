@@ -1,7 +1,8 @@
 /** What `holdfast store advance` and `holdfast store adopt` share. */
+
+import type { HistoryRequest } from '../../backend/contract.ts';
 import { systemClock } from '../../base/node/system.ts';
 import { connect } from '../../client/client.ts';
-import type { HistoryRequest } from '../../engine/contract.ts';
 import { HoldfastError } from '../../model/errors.ts';
 import { checkRaise, revisionByClock } from '../../model/new-history.ts';
 import type { Token } from '../../model/token.ts';
@@ -14,12 +15,12 @@ export async function beginHistory(
   wanted: Omit<HistoryRequest, 'after'>,
 ): Promise<Token> {
   checkRaise(0, wanted.above);
-  await using engine = await openStore(url);
-  await using locks = await connect(engine);
+  await using backend = await openStore(url);
+  await using locks = await connect(backend);
   const above = Math.max(wanted.above, revisionByClock(systemClock.wall()));
-  const { history: after } = await request(locks, (signal) => engine.status(signal));
+  const { history: after } = await request(locks, (signal) => backend.status(signal));
   const { lastToken, authority } = await request(locks, (signal) =>
-    engine.beginHistory({ ...wanted, after, above }, signal),
+    backend.beginHistory({ ...wanted, after, above }, signal),
   );
   if (lastToken >= above && authority === (wanted.authority ?? authority)) return lastToken;
   throw new HoldfastError(

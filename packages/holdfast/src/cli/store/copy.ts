@@ -1,7 +1,7 @@
-/** `holdfast store copy`: copies a store to another one, with any engines. */
+/** `holdfast store copy`: copies a store to another one, with any backends. */
 
-import type { Engine } from '../../engine/contract.ts';
-import { type Copied, type CopyOptions, copy } from '../../engine/copy.ts';
+import type { Backend } from '../../backend/contract.ts';
+import { type Copied, type CopyOptions, copy } from '../../backend/copy.ts';
 import { Command } from '../command.ts';
 import { loadServerStores } from '../etcd-package.ts';
 import { printResult } from '../output.ts';
@@ -9,7 +9,7 @@ import { describeStore, isRedis } from '../stores.ts';
 import { adviseAuthority, isServerStore, openStore } from './open-store.ts';
 
 export const command = new Command('copy')
-  .description(`copy a store to another one, with any engines
+  .description(`copy a store to another one, with any backends
 
   holdfast store copy ./locks etcd://10.0.0.1:2379
   holdfast store copy ./locks redis://10.0.0.1                      prints what to add to this URL from then on
@@ -68,8 +68,8 @@ async function copyRecords(from: string, to: string, options: Options): Promise<
   return isRedis(to) ? { ...copied, authority: (await target.status()).authority } : copied;
 }
 
-async function openToFill(url: string, forServer: boolean): Promise<Engine> {
+async function openToFill(url: string, forServer: boolean): Promise<Backend> {
   return await (forServer
-    ? (await loadServerStores()).openAsEngine(url, CREATE)
+    ? (await loadServerStores()).openAsBackend(url, CREATE)
     : openStore(url, CREATE));
 }

@@ -1,7 +1,7 @@
 /** Restores and verifies both kinds of directories: those of a server, and those that programs share. */
 
+import { LOCKS_FORMAT } from '../../backend/directory/format.ts';
 import type { Bytes } from '../../base/bytes.ts';
-import { LOCKS_FORMAT } from '../../engine/directory/format.ts';
 import { readBackup } from '../../storage/backup.ts';
 import { readFormatName } from '../../storage/file/checkpoint/format.ts';
 import { type Restored, type RestoreOptions, restoreTable } from '../../storage/file/restore.ts';

@@ -3,15 +3,15 @@
  * The switch is one transaction and comes last, so the old backend stays in charge if the command is interrupted.
  */
 import { createHash } from 'node:crypto';
+import type { Backend, Status } from '../../backend/contract.ts';
+import { type Copied, type CopyOptions, copy } from '../../backend/copy.ts';
+import { openBackend } from '../../backend/open.ts';
 import { systemClock } from '../../base/node/system.ts';
 import { chooseDriver } from '../../database/postgres/clients/index.ts';
 import { findServerError } from '../../database/postgres/errors.ts';
 import { type Query, runStatements } from '../../database/postgres/gate.ts';
 import { literal } from '../../database/postgres/literal.ts';
 import { hasSchema } from '../../database/postgres/setup.ts';
-import type { Engine, Status } from '../../engine/contract.ts';
-import { type Copied, type CopyOptions, copy } from '../../engine/copy.ts';
-import { openEngine } from '../../engine/open.ts';
 import { HoldfastError, invalidArgument } from '../../model/errors.ts';
 import { importPeer } from '../../peer.ts';
 import { PIN_SEARCH_PATH } from '../../postgres/facts.ts';
@@ -25,7 +25,7 @@ const WAIT_MS_MAX = 30_000;
 interface Move extends CopyOptions {
   readonly from: string;
   readonly to: string;
-  readonly openTarget: () => Promise<Engine>;
+  readonly openTarget: () => Promise<Backend>;
 }
 
 /** Returns `undefined` if an earlier run has already finished the move. */
@@ -39,7 +39,7 @@ export async function move({
     throw invalidArgument(
       '--move only moves locks out of PostgreSQL. For other stores, leave it out',
     );
-  await using source = await openEngine(from, { create: false });
+  await using source = await openBackend(from, { create: false });
   await using target = await openTarget();
   const [old, next] = [await source.status(), await target.status()];
   if (old.authority === retiredName(next)) return undefined;
@@ -85,13 +85,13 @@ async function switchOver(connectionString: string, old: Status, next: Status): 
 
 async function switchGuard(query: Query, old: Status, next: Status): Promise<void> {
   const [oldName, newName] = [literal(old.authority), literal(next.authority)];
-  // Every transaction under a lock has read `engine`, so locking that table waits for all of them. Its rows then reject
+  // Every transaction under a lock has read `backend`, so locking that table waits for all of them. Its rows then reject
   // every token that the old backend issued, even one that's presented without a backend ID. The empty update of `floor`
   // fails the transactions whose snapshot is too old to see this change.
-  await query(`lock table holdfast_guard.engine in access exclusive mode;
-    insert into holdfast_guard.engine (authority, last_token)
+  await query(`lock table holdfast_guard.backend in access exclusive mode;
+    insert into holdfast_guard.backend (authority, last_token)
       select distinct unnest(array[${oldName}, ${newName}]), ${old.lastToken}
-      on conflict (authority) do update set schema = null, last_token = greatest(engine.last_token, excluded.last_token);
+      on conflict (authority) do update set schema = null, last_token = greatest(backend.last_token, excluded.last_token);
     update holdfast_guard.floor set token = token;
     update holdfast_guard.authority set name = ${newName} where name = ${oldName};
     insert into holdfast_guard.authority (namespace, name, at)

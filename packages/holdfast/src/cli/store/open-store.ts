@@ -1,7 +1,7 @@
 /** Opens stores for operators. Unlike programs, these may also name the directory of a server that is not running. */
 
-import type { Engine } from '../../engine/contract.ts';
-import { openEngine } from '../../engine/open.ts';
+import type { Backend } from '../../backend/contract.ts';
+import { openBackend } from '../../backend/open.ts';
 import { pathOf } from '../../storage/directory-url.ts';
 import { readFormatName } from '../../storage/file/checkpoint/format.ts';
 import { loadServerStores } from '../etcd-package.ts';
@@ -20,10 +20,10 @@ export function isServerStore(url: string): boolean {
 export async function openStore(
   url: string,
   { create = false }: OpenOptions = {},
-): Promise<Engine> {
+): Promise<Backend> {
   if (isServerStore(url))
-    return await (await loadServerStores()).openAsEngine(url, { create: false });
-  return await openEngine(url, isDirectory(url) ? { create } : {});
+    return await (await loadServerStores()).openAsBackend(url, { create: false });
+  return await openBackend(url, isDirectory(url) ? { create } : {});
 }
 
 /** Redis can lose its name with its data, so each of its clients must know the name. */

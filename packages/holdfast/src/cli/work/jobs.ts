@@ -25,10 +25,10 @@ import {
 } from './print.ts';
 import { addStoreOptions, LIMITS, type StoreValues, withDatabase } from './stores.ts';
 
-const TICK_OPTION = [
-  '--tick <schedule/moment>',
-  'only the jobs that this tick enqueued',
-  parseTick,
+const RUN_OPTION = [
+  '--run <schedule/moment>',
+  'only the jobs that this run enqueued',
+  parseRun,
 ] as const;
 const FORCE_OPTION = [
   '--force',
@@ -74,23 +74,23 @@ export const command = addStoreOptions(
   holdfast jobs show invoice 2027-01/ada
   holdfast jobs retry invoice 2027-01/ada
   holdfast jobs retry invoice --failed
-  holdfast jobs retry --failed --tick billing/2027-01-01T02:00:00.000Z
+  holdfast jobs retry --failed --run billing/2027-01-01T02:00:00.000Z
 
 A job always goes on from its checkpoint, and keeps the effects that it has had.`)
     .option('--name <name>', 'only the jobs of this name')
     .option('--state <state>', JOB_STATES.join(', '), oneOf(JOB_STATES))
     .option('--ordering-key <key>', 'only the jobs with this ordering key (requires --name)')
-    .option(...TICK_OPTION)
+    .option(...RUN_OPTION)
     .option(...LIMIT_OPTION)
     .option(...AFTER_OPTION),
-).handle(({ name, state, orderingKey, tick, limit, after, ...values }) =>
+).handle(({ name, state, orderingKey, run, limit, after, ...values }) =>
   withDatabase(values, async ({ jobs }, stores) => {
     const page = await jobs.list({
       ...LIMITS,
       name,
       state,
       orderingKey,
-      parent: tick,
+      parent: run,
       limit,
       after,
     });
@@ -165,8 +165,8 @@ function verbForMany(name: string, about: string, many: string) {
     .verb(name, about)
     .argument('[name]')
     .argument('[id]')
-    .option('--failed', `${many} of the name or the tick`)
-    .option(...TICK_OPTION);
+    .option('--failed', `${many} of the name or the run`)
+    .option(...RUN_OPTION);
 }
 
 interface RepairValues extends StoreValues {
@@ -178,19 +178,19 @@ interface Selection {
   readonly name: string | undefined;
   readonly id: string | undefined;
   readonly failed: boolean | undefined;
-  readonly tick: JobId | undefined;
+  readonly run: JobId | undefined;
 }
 
 async function repairSelected(
   repair: 'retry' | 'cancel',
-  { name, id, failed, tick, ...values }: RepairValues & Selection,
+  { name, id, failed, run, ...values }: RepairValues & Selection,
 ): Promise<number> {
-  if (name && id && !failed && !tick) return await repairOne(repair, { ...values, name, id });
-  if (!failed || id !== undefined || !(name ?? tick))
-    throw invalidArgument('give the name and the id of a job, or --failed with a name or --tick');
+  if (name && id && !failed && !run) return await repairOne(repair, { ...values, name, id });
+  if (!failed || id !== undefined || !(name ?? run))
+    throw invalidArgument('give the name and the id of a job, or --failed with a name or --run');
   if (values.force) throw invalidArgument('--force confirms one job: give its name and its id');
   return await withDatabase(values, async (database) => {
-    const outcome = await repairFailed(database, repair, { ...LIMITS, name, parent: tick });
+    const outcome = await repairFailed(database, repair, { ...LIMITS, name, parent: run });
     printResult(values.json, outcome.text, outcome);
   });
 }
@@ -207,7 +207,7 @@ function repairOne(
   });
 }
 
-function parseTick(text: string): JobId {
+function parseRun(text: string): JobId {
   const [, name, id] = /^(.+)\/(\d{4}-[\d-]{5}T[\d:.]{12}Z)$/s.exec(text) ?? [];
   if (name && id) return { name, id };
   throw new InvalidArgumentError(

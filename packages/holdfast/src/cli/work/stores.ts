@@ -2,7 +2,7 @@
 import { existsSync } from 'node:fs';
 import type { Clock } from '../../base/clock.ts';
 import { systemClock } from '../../base/node/system.ts';
-import type { Client } from '../../client/client.ts';
+import type { LockClient } from '../../client/client.ts';
 import { HoldfastError, invalidArgument } from '../../model/errors.ts';
 import type { DatabaseWaitOptions, JobOperations } from '../../model/work.ts';
 import { readWithin, type Stores } from '../../operator/stores.ts';
@@ -18,13 +18,13 @@ export const DATABASE_OPTION = [
 ] as const;
 
 const WAIT_MS = 30_000;
-export const LIMITS: DatabaseWaitOptions = { wait: WAIT_MS };
+export const LIMITS: DatabaseWaitOptions = { waitTimeout: WAIT_MS };
 
 export interface StoreValues {
   readonly database?: string | undefined;
   readonly url?: string | undefined;
   readonly namespace?: string | undefined;
-  readonly wait?: string | undefined;
+  readonly waitTimeout?: string | undefined;
 }
 
 export function addStoreOptions<C extends Command>(
@@ -69,13 +69,13 @@ export function withDatabase(
 export class CommandStores implements Stores, AsyncDisposable {
   readonly clock: Clock = systemClock;
   readonly namespace: string;
-  readonly engineUrl: string | undefined;
-  readonly engineName: string | undefined;
+  readonly backendUrl: string | undefined;
+  readonly backendName: string | undefined;
   readonly databaseUrl: string | undefined;
   readonly values: StoreValues;
   readonly #closing = new AbortController();
   readonly #opened = new Set<string>();
-  #client: Promise<Client> | undefined;
+  #client: Promise<LockClient> | undefined;
   #database: CommandDatabase | undefined;
 
   /** Errors: `invalid-argument`. */
@@ -83,17 +83,18 @@ export class CommandStores implements Stores, AsyncDisposable {
     this.values = values;
     this.namespace = values.namespace ?? '';
     this.databaseUrl = findDatabaseUrl(values);
-    this.engineUrl = values.url ?? process.env.HOLDFAST_URL ?? findDefaultEngine(this.databaseUrl);
-    this.engineName = this.engineUrl && describeStore(this.engineUrl);
+    this.backendUrl =
+      values.url ?? process.env.HOLDFAST_URL ?? findDefaultBackend(this.databaseUrl);
+    this.backendName = this.backendUrl && describeStore(this.backendUrl);
   }
 
-  async findClient(): Promise<Client | undefined> {
-    const { engineUrl: url, namespace } = this;
+  async findClient(): Promise<LockClient | undefined> {
+    const { backendUrl: url, namespace } = this;
     if (url === undefined) return undefined;
     try {
       this.#client ??= openExisting(
-        { url, wait: this.values.wait },
-        { namespace, engine: { signal: this.#closing.signal } },
+        { url, waitTimeout: this.values.waitTimeout },
+        { namespace, backend: { signal: this.#closing.signal } },
       );
       const locks = await this.#client;
       this.#opened.add(describeStore(url));
@@ -127,13 +128,13 @@ export class CommandStores implements Stores, AsyncDisposable {
     throw this.explainAbsence();
   }
 
-  /** The same database, with a client that is open already, or without an engine. */
-  withClient(locks: Client | undefined): Stores {
-    const { clock, namespace, engineName } = this;
+  /** The same database, with a client that is open already, or without a backend. */
+  withClient(locks: LockClient | undefined): Stores {
+    const { clock, namespace, backendName } = this;
     return {
       clock,
       namespace,
-      engineName,
+      backendName,
       findClient: async () => locks,
       findDatabase: () => this.findDatabase(),
     };
@@ -169,7 +170,7 @@ export class CommandStores implements Stores, AsyncDisposable {
 }
 
 /** An application with a database does not keep its locks in the default directory, so that would say nothing about it. */
-function findDefaultEngine(databaseUrl: string | undefined): string | undefined {
+function findDefaultBackend(databaseUrl: string | undefined): string | undefined {
   if (databaseUrl !== undefined) return isPostgres(databaseUrl) ? databaseUrl : undefined;
   return existsSync(urlOf({})) ? urlOf({}) : undefined;
 }

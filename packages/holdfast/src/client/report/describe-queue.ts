@@ -1,6 +1,7 @@
 /** Names queues and claims for people, in the commands and in the console. */
+
+import type { Claim, Queue } from '../../backend/contract.ts';
 import { decodeComponent } from '../../base/url.ts';
-import type { Claim, Queue } from '../../engine/contract.ts';
 
 export const KINDS = [
   'lock',
@@ -17,7 +18,7 @@ export const SPREAD_VALUE = '.holdfast/spread';
 
 const GROUP = /\.holdfast\/(?:group|spread)\/([^/]+)$/;
 
-/** The engine knows only modes. So a read-write lock without readers looks like a lock. */
+/** The backend knows only modes. So a read-write lock without readers looks like a lock. */
 export function kindOf({ name, holders, waiters }: Queue): QueueKind {
   const claims = [...holders, ...waiters];
   if (GROUP.test(name)) return 'group';

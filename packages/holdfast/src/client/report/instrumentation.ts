@@ -1,26 +1,27 @@
 /**
- * Reports acquires and holds to a tracer, as spans, and to an observer, as events. Recipes use it only if
+ * Reports acquires and holds to a tracer, as spans, and to an observer, as events. Primitives use it only if
  * the client has one of the two.
  */
+
+import { isTransient } from '../../backend/contract.ts';
 import type { Clock } from '../../base/clock.ts';
 import type { Span, Tracer } from '../../base/tracer.ts';
-import { isTransient } from '../../engine/contract.ts';
 import { type ErrorCode, HoldfastError, type LossReason } from '../../model/errors.ts';
 import type { Token } from '../../model/token.ts';
 import type { Renewal, Session } from '../session/session.ts';
 
 /** @beta */
-export type RecipeKind = 'lock' | 'read-write-lock' | 'semaphore' | 'multi-lock' | 'election';
+export type PrimitiveKind = 'lock' | 'read-write-lock' | 'semaphore' | 'multi-lock' | 'election';
 
 /** @beta */
-export interface RecipeEvent {
-  readonly recipe: RecipeKind;
+export interface PrimitiveEvent {
+  readonly primitive: PrimitiveKind;
   /** The name of the lock. Do not use it as a metric label: the number of names is unbounded. */
   readonly name: string;
 }
 
 /** @beta */
-export interface AcquireResult extends RecipeEvent {
+export interface AcquireResult extends PrimitiveEvent {
   /** `busy`: `tryAcquire` found the lock taken. */
   readonly result: 'acquired' | 'busy' | ErrorCode;
   readonly waitMs: number;
@@ -29,7 +30,7 @@ export interface AcquireResult extends RecipeEvent {
 }
 
 /** @beta */
-export interface HoldEnd extends RecipeEvent {
+export interface HoldEnd extends PrimitiveEvent {
   /** A transaction lock on PostgreSQL has none. */
   readonly token: Token | undefined;
   /** `released`, or why the grant was lost. */
@@ -60,13 +61,13 @@ export interface ScheduledRunEnd extends ScheduleEvent {
 /** Hooks for metrics. They must not block. Errors that they throw are ignored. */
 export interface Observer {
   /** An attempt to acquire begins. @beta */
-  onAcquireStart?(event: RecipeEvent): void;
+  onAcquireStart?(event: PrimitiveEvent): void;
   /** An attempt to acquire has succeeded or failed. @beta */
   onAcquireEnd?(event: AcquireResult): void;
   /** A grant was released or lost. @beta */
   onHoldEnd?(event: HoldEnd): void;
   /** The session of a held grant was renewed. Called for each grant. @beta */
-  onRenewal?(event: RecipeEvent & Renewal): void;
+  onRenewal?(event: PrimitiveEvent & Renewal): void;
   /** `locks.schedule` was called. @beta */
   onSchedule?(event: ScheduleEvent): void;
   /** This replica is starting a scheduled run, or taking one over. @beta */
@@ -77,7 +78,7 @@ export interface Observer {
 
 export interface InstrumentationOptions {
   readonly clock: Clock;
-  /** The name of the engine, as an attribute of spans. */
+  /** The name of the backend, as an attribute of spans. */
   readonly backend: string;
   readonly tracer?: Tracer | undefined;
   readonly observer?: Observer | undefined;
@@ -102,11 +103,11 @@ export class Instrumentation {
 
   /** Runs `acquire` in a span, and reports its result and the hold that follows. */
   async acquire<G extends ObservedGrant | undefined>(
-    event: RecipeEvent,
+    event: PrimitiveEvent,
     acquire: () => Promise<G>,
   ): Promise<G> {
     const { clock, tracer, observer, backend } = this.#options;
-    const attributes = { ...recipeAttributes(event), 'holdfast.backend': backend };
+    const attributes = { ...primitiveAttributes(event), 'holdfast.backend': backend };
     const span = tracer?.start('holdfast.acquire', { attributes });
     const sinceMs = clock.now();
     callHook(() => observer?.onAcquireStart?.(event));
@@ -130,11 +131,11 @@ export class Instrumentation {
     work: () => Promise<T>,
   ): Promise<T> {
     const { clock, tracer, observer } = this.#options;
-    const event = { recipe: 'lock', name } as const;
+    const event = { primitive: 'lock', name } as const;
     const sinceMs = clock.now();
     callHook(() => observer?.onAcquireStart?.(event));
     this.#reportAcquire(undefined, { ...event, result: 'acquired', waitMs });
-    const attributes = { ...recipeAttributes(event), 'holdfast.wait_ms': waitMs };
+    const attributes = { ...primitiveAttributes(event), 'holdfast.wait_ms': waitMs };
     const span = tracer?.start('holdfast.hold', { attributes });
     try {
       return await (span && tracer ? tracer.within(span, work) : work());
@@ -169,12 +170,12 @@ export class Instrumentation {
     callHook(() => this.#options.observer?.onAcquireEnd?.(event));
   }
 
-  #observeHold(event: RecipeEvent, grant: ObservedGrant): void {
+  #observeHold(event: PrimitiveEvent, grant: ObservedGrant): void {
     const { clock, tracer, observer } = this.#options;
     const sinceMs = clock.now();
     const { token, session } = grant;
     const span = tracer?.start('holdfast.hold', {
-      attributes: { ...recipeAttributes(event), ...tokenAttributes(token) },
+      attributes: { ...primitiveAttributes(event), ...tokenAttributes(token) },
     });
     if (span) this.#holdSpans.set(grant, span);
     const unsubscribe = session.onRenewal((renewal) => {
@@ -196,8 +197,8 @@ export class Instrumentation {
   }
 }
 
-function recipeAttributes({ recipe, name }: RecipeEvent): Record<string, string> {
-  return { 'holdfast.resource': name, 'holdfast.recipe': recipe };
+function primitiveAttributes({ primitive, name }: PrimitiveEvent): Record<string, string> {
+  return { 'holdfast.resource': name, 'holdfast.primitive': primitive };
 }
 
 function tokenAttributes(token: Token | undefined): Record<string, Token> {

@@ -10,7 +10,7 @@ async function setUpReports() {
     world.locks.reportRefusal({ guard: 'http', resource: 'orders', token, mark: 2 ** 40 });
   const recordsAfter = async (ms: number): Promise<number> => {
     await world.pass(ms);
-    return (await world.engine.records({ prefix: '.holdfast/refused/', limit: 1_000 })).items
+    return (await world.backend.records({ prefix: '.holdfast/refused/', limit: 1_000 })).items
       .length;
   };
   return { ...world, refuse, recordsAfter };
@@ -28,11 +28,11 @@ it('records are limited to 100 an hour, so that invented tokens cannot fill the 
 });
 
 it('after its session was ended, the reporter uses a new one', async () => {
-  const { engine, link, refuse, recordsAfter } = await setUpReports();
+  const { backend, link, refuse, recordsAfter } = await setUpReports();
   const apply = vi.spyOn(link, 'apply');
   refuse(7);
   expect(await recordsAfter(5_000)).toBe(1);
-  await engine.end(apply.mock.calls[0]![0].session);
+  await backend.end(apply.mock.calls[0]![0].session);
   refuse(7);
   expect(await recordsAfter(5_000)).toBe(0);
   refuse(7);

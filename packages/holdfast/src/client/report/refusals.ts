@@ -1,8 +1,8 @@
 /**
- * Reports the refusals of guards to the engine, so that operators can see which stale holders came back.
+ * Reports the refusals of guards to the backend, so that operators can see which stale holders came back.
  * Each token and resource has one record below `.holdfast/refused/`, which is kept for a day.
  *
- * Guards do not wait for the report. If the engine cannot be reached, the record is lost, but the
+ * Guards do not wait for the report. If the backend cannot be reached, the record is lost, but the
  * operation was refused all the same. Records are written at most once a second, however often a stale
  * holder tries.
  */
@@ -122,7 +122,7 @@ export class RefusalReporter {
       const records = [...this.#unsent];
       this.#unsent.clear();
       try {
-        await withLimits(this.#context, { wait: ANSWER_MS_MAX }, (limit) =>
+        await withLimits(this.#context, { waitTimeout: ANSWER_MS_MAX }, (limit) =>
           this.#write(records, limit),
         );
       } catch {

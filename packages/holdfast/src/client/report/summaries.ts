@@ -1,5 +1,5 @@
 /**
- * Tells the console which locks this client had to wait for, because the engine sees only the present. A free lock is
+ * Tells the console which locks this client had to wait for, because the backend sees only the present. A free lock is
  * not counted, and the summary is written on a session of its own, so no lock waits for it.
  */
 import { abortAfter, inBackground, sleep } from '../../base/clock.ts';

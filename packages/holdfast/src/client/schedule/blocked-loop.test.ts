@@ -1,8 +1,8 @@
 import { expect, test } from 'vitest';
 import { runOnce } from '../../../../../test/support/schedules.ts';
+import { openMemoryBackend } from '../../backend/memory.ts';
 import { ManualClock } from '../../base/clock.ts';
-import { openMemoryEngine } from '../../engine/memory.ts';
-import { Client } from '../client.ts';
+import { LockClient } from '../client.ts';
 import type { ScheduledRun } from './scheduled-run.ts';
 
 test.each([
@@ -15,10 +15,10 @@ test.each([
   ],
 ])('a run that blocks the event loop past the TTL %s', async (_, callback, attempt, errors) => {
   const clock = new ManualClock();
-  await using engine = openMemoryEngine({ clock });
+  await using backend = openMemoryBackend({ clock });
   const logged: string[] = [];
   const log = (level: string, line: string): unknown => level === 'error' && logged.push(line);
-  await using locks = new Client(engine, { clock, log });
+  await using locks = new LockClient(backend, { clock, log });
   const timer = setInterval(() => clock.advance(50), 1);
   const last = await runOnce(locks, 's', (run) => {
     if (run.attempt === 1) clock.skip(16_000);

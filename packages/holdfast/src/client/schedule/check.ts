@@ -1,4 +1,4 @@
-/** Validates when a schedule runs, for both `locks.schedule` and `db.schedule`. */
+/** Validates when a schedule runs, for both `locks.schedule` and `holdfast.schedule`. */
 import { invalidArgument } from '../../model/errors.ts';
 import type { Log } from '../log.ts';
 import { findDayWithoutRun } from './clock-changes.ts';

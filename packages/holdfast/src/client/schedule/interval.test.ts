@@ -11,7 +11,7 @@ test('the runs of an interval are its multiples, even if it does not divide an h
 
 test('two clients start each run of an interval once', async () => {
   await using first = await connect('memory:', { holder: 'first' });
-  await using second = await connect(first.engine, { holder: 'second' });
+  await using second = await connect(first.backend, { holder: 'second' });
   const runs: number[] = [];
   for (const locks of [first, second]) {
     locks.schedule('s', { every: 1_000 }, ({ scheduledAt }) => runs.push(+scheduledAt));

@@ -1,6 +1,7 @@
 /** The one record that the lock backend keeps for each schedule. The console and the view `holdfast.schedules` read it too. */
+
+import type { StoredRecord } from '../../backend/contract.ts';
 import { isFlatObject, parseObject } from '../../base/text.ts';
-import type { StoredRecord } from '../../engine/contract.ts';
 import { HoldfastError } from '../../model/errors.ts';
 import { reservedKey } from '../../model/names.ts';
 import type { Token } from '../../model/token.ts';

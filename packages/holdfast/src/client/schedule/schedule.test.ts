@@ -5,7 +5,7 @@ import { sleep } from '../../base/clock.ts';
 import { HoldfastError } from '../../model/errors.ts';
 import { removeLockSchedule } from '../../operator/schedules.ts';
 import { findStores } from '../../operator/stores.ts';
-import type { Client } from '../client.ts';
+import type { LockClient } from '../client.ts';
 import { scheduleKey } from './record.ts';
 import type { Schedule, ScheduleOptions } from './schedule.ts';
 import type { ScheduledRun } from './scheduled-run.ts';
@@ -14,8 +14,8 @@ const EACH_MINUTE = '* * * * *';
 const KEY = scheduleKey('', 's');
 
 let world: SimulatedWorld;
-let a: Client;
-let b: Client;
+let a: LockClient;
+let b: LockClient;
 let runs: ScheduledRun[];
 /** When the first run is due. All times in these tests are seconds since then. */
 let firstMs: number;
@@ -23,7 +23,7 @@ let firstMs: number;
 beforeEach(async () => {
   const conditions = GOOD_CONDITIONS;
   world = await SimulatedWorld.open({ seed: 1, ttlMs: 10_000, processes: 2, drift: 0, conditions });
-  [a, b] = world.processes.map(({ client }) => client) as [Client, Client];
+  [a, b] = world.processes.map(({ client }) => client) as [LockClient, LockClient];
   runs = [];
   firstMs = Math.floor(world.clock.wall() / 3_600_000) * 3_600_000 + 3_600_000;
   await until(-30);
@@ -53,7 +53,10 @@ interface Setup extends ScheduleOptions {
   readonly callback?: (run: ScheduledRun) => unknown;
 }
 
-function start(locks: Client, { cron = EACH_MINUTE, callback, ...options }: Setup = {}): Schedule {
+function start(
+  locks: LockClient,
+  { cron = EACH_MINUTE, callback, ...options }: Setup = {},
+): Schedule {
   const note = (run: ScheduledRun) => runs.push(run) && callback?.(run);
   return locks.schedule('s', cron, note, options);
 }
@@ -64,10 +67,10 @@ const takes =
   (seconds: number) =>
   ({ signal }: ScheduledRun) =>
     sleep(world.clock, seconds * 1_000, signal);
-const processOf = (locks: Client) => world.processes.find(({ client }) => client === locks)!;
+const processOf = (locks: LockClient) => world.processes.find(({ client }) => client === locks)!;
 
 /** Collects the errors that a client logs. */
-function errorsOf(locks: Client): string[] {
+function errorsOf(locks: LockClient): string[] {
   const errors: string[] = [];
   vi.spyOn(locks.context, 'log').mockImplementation((level, message) => {
     if (level === 'error') errors.push(message);
@@ -93,7 +96,7 @@ test('replicas send nothing between runs', async () => {
   for (const locks of [a, b]) start(locks, { cron: '0 * * * *' });
   await until(60);
   const methods = ['open', 'renew', 'apply', 'records', 'queues', 'followHolders'] as const;
-  const spies = [a, b].flatMap(({ engine }) => methods.map((name) => vi.spyOn(engine, name)));
+  const spies = [a, b].flatMap(({ backend }) => methods.map((name) => vi.spyOn(backend, name)));
   const count = () => spies.flatMap(({ mock }) => mock.calls as unknown[]).length;
   await until(3_590);
   expect([count(), a.stats().sessions, b.stats().sessions]).toEqual([0, 0, 0]);
@@ -344,7 +347,7 @@ test('a backend that rejects writes is reported once, and the schedule resumes a
   const errors = errorsOf(a);
   start(a);
   await until(-10);
-  const open = vi.spyOn(a.engine, 'open').mockRejectedValue(new HoldfastError('no-space', 'full'));
+  const open = vi.spyOn(a.backend, 'open').mockRejectedValue(new HoldfastError('no-space', 'full'));
   await until(30);
   expect(errors).toEqual([expect.stringContaining('full')]);
   open.mockRestore();

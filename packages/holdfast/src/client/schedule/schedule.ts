@@ -5,9 +5,10 @@
  * callback, and records the result. The others wait for the lock to be free, and read the record again. If it still says
  * `running`, the run was interrupted, and one of them takes it over.
  */
+
+import { isTransient } from '../../backend/contract.ts';
 import { abortable, type LinkedAbort, linkAbort, onAbort } from '../../base/abort.ts';
 import { inBackground, sleep } from '../../base/clock.ts';
-import { isTransient } from '../../engine/contract.ts';
 import { type Duration, parseDurationStrict } from '../../model/duration.ts';
 import { HoldfastError, invalidArgument } from '../../model/errors.ts';
 import { checkOptions } from '../../model/options.ts';
@@ -16,9 +17,9 @@ import type { ClientContext } from '../context.ts';
 import type { Grant } from '../grant.ts';
 import { type WaitOptions, withLimits } from '../limits.ts';
 import type { LogLevel } from '../log.ts';
-import { createLock } from '../recipes/lock.ts';
-import type { Lockable } from '../recipes/lockable.ts';
-import { type Transaction, transact } from '../recipes/transact.ts';
+import { createLock } from '../primitives/lock.ts';
+import type { Lockable } from '../primitives/lockable.ts';
+import { type Transaction, transact } from '../primitives/transact.ts';
 import type { ScheduledRunEnd } from '../report/instrumentation.ts';
 import { checkExpression } from './check.ts';
 import { describeError } from './describe-error.ts';
@@ -320,7 +321,8 @@ export class Schedule {
     };
     for (;;) {
       try {
-        if (!isThisAttempt(await this.#update(finish, { wait: sessions.ttlMs }))) return false;
+        if (!isThisAttempt(await this.#update(finish, { waitTimeout: sessions.ttlMs })))
+          return false;
         this.#reportEnd(run, result.state, result.error, cause);
         return true;
       } catch (error) {

@@ -17,7 +17,7 @@ export class Activity {
   }
 }
 
-/** For code that sends requests to the engine directly, and not through the client. */
+/** For code that sends requests to the backend directly, and not through the client. */
 export function asActivity<T>(activity: Activity | undefined, work: () => Promise<T>): Promise<T> {
   activity?.begin();
   return work().finally(() => activity?.end());

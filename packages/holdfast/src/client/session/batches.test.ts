@@ -1,7 +1,7 @@
 /** Numbered batches: what travels together, and what a late copy does. */
 import { expect, it, vi } from 'vitest';
 import { GRANTS, NEVER_ARRIVES, setUp, TTL_MS } from '../../../../../test/support/clients.ts';
-import { LIMITS } from '../../engine/contract.ts';
+import { LIMITS } from '../../backend/contract.ts';
 import { delay, onMethod } from '../../testing/verdicts.ts';
 
 it('concurrent calls share batches, within the limits of the contract', async () => {
@@ -22,7 +22,7 @@ it('an operation that is cancelled before it was sent is rejected, and never sen
   const first = locks.cell('first').compareAndSet(0, 'x');
   await pass();
   await expect(
-    finish(locks.cell('second').compareAndSet(0, 'x', { wait: 100 }), 100),
+    finish(locks.cell('second').compareAndSet(0, 'x', { waitTimeout: 100 }), 100),
   ).rejects.toMatchObject({ outcome: 'rejected' });
   await finish(first);
   await pass(1_000);
@@ -39,9 +39,9 @@ it('a session whose batch is never answered ends although its renewals succeed',
 });
 
 it.each(['goes on', 'has ended'])(
-  'no batch of any recipe has an effect when it arrives again, if its session %s',
+  'no batch of any primitive has an effect when it arrives again, if its session %s',
   async (what) => {
-    const { locks, other, engine, link, queues } = await setUp();
+    const { locks, other, backend, link, queues } = await setUp();
     const apply = vi.spyOn(link, 'apply');
     const held = await other.acquire('held');
     await other.cell('x').compareAndSet(0, 'theirs');
@@ -56,11 +56,11 @@ it.each(['goes on', 'has ended'])(
     await held.release();
     await other.transact((transaction) => transaction.delete('x'));
     if (what === 'has ended') await locks.close();
-    const readAll = () => Promise.all([queues(), engine.records({ prefix: '', limit: 100 })]);
+    const readAll = () => Promise.all([queues(), backend.records({ prefix: '', limit: 100 })]);
     const before = await readAll();
     expect(apply.mock.calls.length).toBeGreaterThan(15);
     for (const [batch] of apply.mock.calls) {
-      await engine.apply(batch).catch(() => {});
+      await backend.apply(batch).catch(() => {});
       expect(await readAll()).toEqual(before);
     }
   },

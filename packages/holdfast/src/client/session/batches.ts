@@ -1,16 +1,17 @@
 /**
- * A session sends its operations in numbered batches, one at a time. The engine applies each number once, so a batch
+ * A session sends its operations in numbered batches, one at a time. The backend applies each number once, so a batch
  * can be repeated until it is answered, and a late copy does nothing. Operations that arrive meanwhile go into the next
  * batch.
  */
+
+import { LIMITS, type OpenedSession, type Operation, type Result } from '../../backend/contract.ts';
 import { lastingController, onAbort } from '../../base/abort.ts';
 import { type Link, LinkedList } from '../../base/collections/linked-list.ts';
-import { LIMITS, type OpenedSession, type Operation, type Result } from '../../engine/contract.ts';
 import { HoldfastError, withOutcome } from '../../model/errors.ts';
 import type { SessionContext } from './context.ts';
 import { CONFIRMATION_MS } from './requests.ts';
 
-/** The result of an operation as its caller sees it. A refusal of the engine is thrown instead. */
+/** The result of an operation as its caller sees it. A refusal of the backend is thrown instead. */
 export type Answer = Exclude<Result, { type: 'refused' }>;
 
 interface Entry {
@@ -21,7 +22,7 @@ interface Entry {
   cleanUp: (() => void) | undefined;
 }
 
-type BatchContext = Pick<SessionContext, 'engine' | 'clock' | 'requests'>;
+type BatchContext = Pick<SessionContext, 'backend' | 'clock' | 'requests'>;
 
 // `nextTick` is read once, because the fake timers of a test may replace it later. A fake one, which has a
 // `clock`, would hold each batch until the test moves time.
@@ -73,7 +74,7 @@ export class Batches {
         cleanUp: undefined,
       };
       const link = this.#unsent.add(entry);
-      this.#sending ??= this.#context.requests.inEngineContext(() => this.#sendAll());
+      this.#sending ??= this.#context.requests.inBackendContext(() => this.#sendAll());
       if (signal) entry.cleanUp = onAbort(signal, () => this.#cancel(link, signal.reason));
     });
   }
@@ -126,14 +127,14 @@ export class Batches {
       if (sizeBytes > LIMITS.batchBytes || entries.length === LIMITS.operations) break;
       entries.push(link.value);
     }
-    const { batchLength } = this.#context.engine.properties;
+    const { batchLength } = this.#context.backend.properties;
     if (batchLength) entries.length = batchLength(entries.map(({ operation }) => operation));
     for (const _ of entries) this.#unsent.delete(this.#unsent.first!);
     return entries;
   }
 
   async #sendBatch(entries: readonly Entry[]): Promise<void> {
-    const { engine, requests, clock } = this.#context;
+    const { backend, requests, clock } = this.#context;
     const { id: session, ttlMs } = this.#session;
     const batch = {
       session,
@@ -149,7 +150,7 @@ export class Batches {
       if (clock.now() > overdueMs) this.#onFailure(error);
     };
     try {
-      const apply = (signal: AbortSignal) => engine.apply(batch, signal);
+      const apply = (signal: AbortSignal) => backend.apply(batch, signal);
       const results = await requests.retry(apply, this.#abandoned.signal, { ttlMs, onFailure });
       for (const [at, result] of results.entries()) {
         const entry = entries[at]!;

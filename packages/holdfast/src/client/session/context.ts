@@ -1,12 +1,13 @@
 /** What the sessions of one client share. */
+
+import type { Backend, Identity } from '../../backend/contract.ts';
 import type { Clock } from '../../base/clock.ts';
 import type { Random } from '../../base/random.ts';
-import type { Engine, Identity } from '../../engine/contract.ts';
 import type { Log } from '../log.ts';
 import type { Requests } from './requests.ts';
 
 export interface SessionContext {
-  readonly engine: Engine;
+  readonly backend: Backend;
   readonly clock: Clock;
   readonly random: Random;
   /** The prefix of every name and key. */

@@ -44,7 +44,7 @@ it('a process that has lost its lock as unhealthy can write, but takes no lock u
   const { locks, pass, finish } = await setUp({ health: { healthy: () => isHealthy } });
   await locks.acquire('x');
   await pass(TTL_MS);
-  await expect(finish(locks.acquire('x', { wait: '30s' }))).rejects.toThrow('health check');
+  await expect(finish(locks.acquire('x', { waitTimeout: '30s' }))).rejects.toThrow('health check');
   expect(await locks.counter('c').add(1)).toBe(1n);
   isHealthy = true;
   await finish(locks.acquire('x'), TTL_MS / 10);

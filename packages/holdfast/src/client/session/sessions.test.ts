@@ -1,6 +1,6 @@
 /** When sessions begin and end. */
 import { describe, expect, it, vi } from 'vitest';
-import { trackSettlement } from '../../../../../test/suites/recipes/world.ts';
+import { trackSettlement } from '../../../../../test/suites/primitives/world.ts';
 import { beginHistory, setUp, TTL_MS } from '../../../../../test/support/clients.ts';
 import { delay, dropRequest, onMethod } from '../../testing/verdicts.ts';
 
@@ -30,9 +30,9 @@ it('a session that cannot be opened does not affect others, and is given up with
   const { locks, link, pass, finish } = await setUp();
   const grant = await locks.acquire('x');
   const outage = link.inject(onMethod('open', dropRequest()));
-  await expect(finish(locks.acquire('y', { lockDelay: '10s', wait: '15s' }))).rejects.toMatchObject(
-    { code: 'unavailable' },
-  );
+  await expect(
+    finish(locks.acquire('y', { lockDelay: '10s', waitTimeout: '15s' })),
+  ).rejects.toMatchObject({ code: 'unavailable' });
   const { hits } = outage;
   await pass(TTL_MS);
   expect([grant.held, outage.hits]).toEqual([true, hits]);
@@ -47,17 +47,17 @@ it('`close` ends the session although the first request is lost', async () => {
 });
 
 it('in a new history, a holder has time to stop before its lock is free', async () => {
-  const { locks, other, engine, pass, finish } = await setUp();
+  const { locks, other, backend, pass, finish } = await setUp();
   const grant = await locks.acquire('x');
-  await beginHistory(engine);
+  await beginHistory(backend);
   await pass(TTL_MS / 2);
   expect([grant.lossReason, await other.tryAcquire('x')]).toEqual(['revoked', undefined]);
   await finish(other.acquire('x'), TTL_MS / 2);
 });
 
-describe('a lost session that the engine keeps, as after its restart,', () => {
+describe('a lost session that the backend keeps, as after its restart,', () => {
   it('does not keep its client from the lock', async () => {
-    const { locks, link, clock, finish } = await setUp({ isEngineTimeStopped: true });
+    const { locks, link, clock, finish } = await setUp({ isBackendTimeStopped: true });
     const { signal } = await locks.acquire('x');
     link.inject(onMethod('end', delay(50)));
     clock.skip(TTL_MS);
@@ -66,7 +66,7 @@ describe('a lost session that the engine keeps, as after its restart,', () => {
   });
 
   it('keeps its locks until the TTL has passed, so that its work can stop', async () => {
-    const { locks, other, clock, finish } = await setUp({ isEngineTimeStopped: true });
+    const { locks, other, clock, finish } = await setUp({ isBackendTimeStopped: true });
     const grant = await locks.acquire('x');
     clock.skip(TTL_MS - 100);
     expect([grant.held, await locks.tryAcquire('x')]).toEqual([false, undefined]);
@@ -97,9 +97,9 @@ it('a waiter that closes causes no lock-delay', async () => {
 });
 
 it('a lost session ends as soon as its last grant is released', async () => {
-  const { locks, other, engine, pass } = await setUp();
+  const { locks, other, backend, pass } = await setUp();
   const [first, last] = [await locks.acquire('x'), await locks.acquire('y')];
-  await beginHistory(engine);
+  await beginHistory(backend);
   await pass(TTL_MS / 2);
   await first.release();
   await pass();

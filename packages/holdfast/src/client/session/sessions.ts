@@ -3,10 +3,10 @@
  * it is idle, so a client that holds nothing sends nothing.
  */
 
+import type { Identity, OpenedSession, Operation, SessionRequest } from '../../backend/contract.ts';
 import { abortable, onAbort } from '../../base/abort.ts';
 import { abortAfter, inBackground, waitAtMost } from '../../base/clock.ts';
 import { SharedCalls } from '../../base/shared-calls.ts';
-import type { Identity, OpenedSession, Operation, SessionRequest } from '../../engine/contract.ts';
 import type { Certification } from '../../model/certification.ts';
 import { type Duration, parseDurationStrict } from '../../model/duration.ts';
 import { HoldfastError, invalidArgument } from '../../model/errors.ts';
@@ -19,7 +19,7 @@ import type { Watchdog } from './watchdog.ts';
 export interface SessionOptions {
   /** How long the locks of this client stay taken after it crashes or loses its connection. Default 10 s. */
   readonly ttl?: Duration | undefined;
-  /** The largest difference in speed between the clocks of this process and the engine. Default 0.05 (5 %). */
+  /** The largest difference in speed between the clocks of this process and the backend. Default 0.05 (5 %). */
   readonly drift?: number | undefined;
   /** The session is renewed only while this check succeeds. */
   readonly health?: HealthCheck | undefined;
@@ -30,7 +30,7 @@ export interface SessionOptions {
 export interface SessionTerms {
   /** The TTL of the session. Default: the client's TTL. */
   readonly ttl?: Duration | undefined;
-  /** The lock-delay: the engine keeps the session this much longer than its TTL. */
+  /** The lock-delay: the backend keeps the session this much longer than its TTL. */
   readonly delayMs?: number | undefined;
 }
 
@@ -68,7 +68,7 @@ export class Sessions {
   readonly #health: Health | undefined;
   readonly #live = new Map<string, Session>();
   readonly #opening = new SharedCalls<Session>();
-  /** Lost sessions that the engine may still have. */
+  /** Lost sessions that the backend may still have. */
   readonly #ending = new Map<Session, Promise<void>>();
   readonly #dropped = new WeakSet<Session>();
   readonly #closing = new AbortController();
@@ -95,7 +95,7 @@ export class Sessions {
     const ttlMs = ttl === undefined ? this.ttlMs : parseTtl(ttl);
     if (this.#health) await this.#health.waitUntilPassing(ttlMs, signal);
     // A claim with a lock-delay gets its own session, because the delay would apply to all claims of that session.
-    const isSeparate = delayMs > 0 || this.#context.engine.properties.hasSessionPerClaim;
+    const isSeparate = delayMs > 0 || this.#context.backend.properties.hasSessionPerClaim;
     const key = isSeparate ? `claim ${++this.#separateClaims}` : `${ttlMs}`;
     const session = this.#find(key) ?? (await this.#open({ key, ttlMs, delayMs }, signal));
     if (session.authority === undefined) this.#warnOfMissingName();
@@ -135,10 +135,10 @@ export class Sessions {
 
   /** Tries to end an unrenewed session until its TTL has passed, even if the client closes meanwhile. */
   endUnrenewed({ id, ttlMs }: Pick<OpenedSession, 'id' | 'ttlMs'>): Promise<void> {
-    const { engine, requests, clock } = this.#context;
+    const { backend, requests, clock } = this.#context;
     return requests.inClientContext(async () => {
       const limit = abortAfter(inBackground(clock), ttlMs, undefined);
-      await requests.retry((signal) => engine.end(id, signal), limit.signal).catch(() => {});
+      await requests.retry((signal) => backend.end(id, signal), limit.signal).catch(() => {});
       limit.unlink();
     });
   }
@@ -150,7 +150,7 @@ export class Sessions {
     onAbort(lease.ended, () => void lease.release().then(() => this.#leases.delete(lease)));
   }
 
-  /** Forgets the idle sessions without a request. They are empty, and expire at the engine. */
+  /** Forgets the idle sessions without a request. They are empty, and expire at the backend. */
   dropIdle(): void {
     for (const session of this.#live.values()) {
       if (!session.isIdle) continue;
@@ -159,7 +159,7 @@ export class Sessions {
     }
   }
 
-  /** Resolves when the engine has ended all sessions. */
+  /** Resolves when the backend has ended all sessions. */
   async close(): Promise<void> {
     this.#closing.abort(closedError());
     if (this.lastWrites.size > 0) {
@@ -248,16 +248,16 @@ export class Sessions {
     this.#context.log('warn', text, { key: '.holdfast/authority' });
   }
 
-  /** Asks the engine for a new session. `patienceMs` takes the place of the TTL in setting the pace of retries. */
+  /** Asks the backend for a new session. `patienceMs` takes the place of the TTL in setting the pace of retries. */
   #request(
     terms: Omit<SessionRequest, 'namespace'>,
     signal: AbortSignal,
     patienceMs: number,
   ): Promise<OpenedSession & { readonly sentAtMs: number }> {
-    const { engine, requests, clock, namespace } = this.#context;
+    const { backend, requests, clock, namespace } = this.#context;
     const open = async (limit: AbortSignal) => {
       const sentAtMs = clock.now();
-      return { ...(await engine.open({ ...terms, namespace }, limit)), sentAtMs };
+      return { ...(await backend.open({ ...terms, namespace }, limit)), sentAtMs };
     };
     return requests.retry(open, signal, { ttlMs: patienceMs });
   }
@@ -280,25 +280,25 @@ export class Sessions {
   }
 
   /**
-   * Ends a lost session at the engine. Its expiry could take longer, because a restart of the engine may have restarted
+   * Ends a lost session at the backend. Its expiry could take longer, because a restart of the backend may have restarted
    * the TTL.
    */
   async #end(session: Session, delayMs: number): Promise<void> {
-    const { engine, requests, clock, closed } = this.#context;
+    const { backend, requests, clock, closed } = this.#context;
     const { id, ttlMs } = session;
     try {
       // A lock-delay is never cut short.
       if (session.grants > 0 && delayMs > 0) return;
       if (!session.isReleased && clock.now() < session.expiresAtMs)
         await this.#waitForWork(session);
-      // The last batch gets time to finish, because the engine forgets its outcome when the session ends.
+      // The last batch gets time to finish, because the backend forgets its outcome when the session ends.
       const { sending } = session.batches;
       if (sending)
         await abortable(
           waitAtMost(inBackground(clock), ttlMs / 4, sending),
           this.#closing.signal,
         ).catch(() => {});
-      await requests.retry((signal) => engine.end(id, signal), closed, { ttlMs });
+      await requests.retry((signal) => backend.end(id, signal), closed, { ttlMs });
     } catch {
       // The session expires by itself.
     } finally {

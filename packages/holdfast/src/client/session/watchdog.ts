@@ -3,7 +3,7 @@
  * of the main thread is blocked, when no timer and no signal of the session can fire.
  *
  * A client has one such thread. The main thread writes the earliest deadline of its sessions into shared memory, and the
- * watchdog reads it. The watchdog waits for most of the margin between that deadline and the expiry at the engine, so that
+ * watchdog reads it. The watchdog waits for most of the margin between that deadline and the expiry at the backend, so that
  * a main thread that is only busy can end its session normally.
  */
 import { Worker } from 'node:worker_threads';
@@ -57,7 +57,7 @@ export interface DeadlineGuard {
 }
 
 export interface Watchdog {
-  /** For a session whose deadline is `marginMs` before its expiry at the engine. */
+  /** For a session whose deadline is `marginMs` before its expiry at the backend. */
   watch(marginMs: number): DeadlineGuard;
   close(): Promise<void>;
 }

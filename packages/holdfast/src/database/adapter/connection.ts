@@ -78,7 +78,7 @@ export class AdapterConnection<Tx> implements Connection {
     const mayBeSilent = this.#adapter.evicts || grants.every(({ ensureHeld }) => ensureHeld);
     if (mayBeSilent) void this.#sendKeepAlive();
     else if (!this.#adapter.keepAlive && silentMs >= idleMs) {
-      const text = `the work under a received grant has begun no statement for ${idleMs} ms, and was rolled back: await slow things before enter, or raise idleTimeout`;
+      const text = `the work under a received grant has begun no statement for ${idleMs} ms, and was rolled back: await slow things before withFence, or raise idleTimeout`;
       this.#transaction.abort(new HoldfastError('deadline-exceeded', text));
     }
   }

@@ -47,13 +47,13 @@ export interface DatabaseAdapter<Tx> {
   adopt?(transaction: unknown): Promise<Tx>;
   /** Makes the rest of the transaction read-only. Without it, the guard refuses the readers of a read-write lock. */
   refuseWrites?(tx: Tx): Promise<unknown>;
-  /** For `forgetAfter`: returns the first `limit` rows whose key is above `after`, in the order of their keys. */
+  /** For `markRetention`: returns the first `limit` rows whose key is above `after`, in the order of their keys. */
   listMarks?(
     tx: Tx,
     after: string,
     limit: number,
   ): Promise<readonly { readonly key: string; readonly mark: string }[]>;
-  /** For `forgetAfter`: deletes a key that this transaction has locked. */
+  /** For `markRetention`: deletes a key that this transaction has locked. */
   deleteMark?(tx: Tx, key: string): Promise<unknown>;
 }
 

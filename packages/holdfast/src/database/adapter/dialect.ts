@@ -43,12 +43,12 @@ class AdapterDialect<Tx> implements Dialect {
     const { name, listMarks, deleteMark } = this.#adapter;
     if (this.#database.forgetting && !(listMarks && deleteMark))
       throw invalidArgument(
-        `forgetAfter is not supported: the adapter ${name} lacks listMarks or deleteMark`,
+        `markRetention is not supported: the adapter ${name} lacks listMarks or deleteMark`,
       );
     await probeAdapter(this.#adapter, this.#database);
   }
 
-  async checkEngine(authority: string): Promise<void> {
+  async checkBackend(authority: string): Promise<void> {
     const pinned = await runStatements(this.#database, readAuthority, {});
     if (pinned && pinned !== authority) throw otherAuthorityError(authority, pinned);
   }
@@ -65,7 +65,7 @@ class AdapterDialect<Tx> implements Dialect {
     const adapter = this.#adapter;
     const { isReader } = admission.grants[0]!;
     if (!adapter.adopt || isReader) {
-      const text = `${adapter.name} cannot fence a transaction of yours${isReader ? ' for a reader' : ''}: call enter(grant, work)`;
+      const text = `${adapter.name} cannot fence a transaction of yours${isReader ? ' for a reader' : ''}: call withFence(grant, work)`;
       throw new HoldfastError('unsupported', text);
     }
     try {

@@ -15,16 +15,16 @@ import {
   postgresCommands,
   startPostgres,
 } from '../../../../../test/support/servers/postgres.ts';
+import { openMemoryBackend } from '../../backend/memory.ts';
 import { ManualClock } from '../../base/clock.ts';
 import { deferred } from '../../base/deferred.ts';
 import { connect } from '../../client/client.ts';
-import { openMemoryEngine } from '../../engine/memory.ts';
 import type { PresentedGrant } from '../../guard/index.ts';
-import type { DatabaseGuard, DatabaseGuardOptions } from '../../index.ts';
+import type { Holdfast, HoldfastOptions } from '../../index.ts';
 import { HoldfastError } from '../../model/errors.ts';
 import { eventually } from '../../testing/waiting.ts';
 import type { DatabaseAdapter } from './contract.ts';
-import { guardDatabase } from './guard.ts';
+import { createHoldfast } from './guard.ts';
 
 /** A grant whose holder never notices its loss. */
 const held = (token: number, lock: string | string[] = 'a') => ({
@@ -40,11 +40,11 @@ const fails = (call: Promise<unknown>, code: string, outcome = 'rejected') =>
 
 /** Keeps a transaction open. The returned function lets it write and commit. */
 async function stayInside(
-  guard: DatabaseGuard<Sql>,
+  guard: Holdfast<Sql>,
   grant: PresentedGrant = held(1),
 ): Promise<() => Promise<unknown>> {
   const [entered, wake] = [deferred<void>(), deferred<void>()];
-  const call = guard.enter(grant, async (tx) => {
+  const call = guard.withFence(grant, async (tx) => {
     entered.resolve();
     await wake.promise;
     await writeNote(tx, 'a', 'slow');
@@ -65,32 +65,37 @@ describe.skipIf(!installed(...postgresCommands))('a database adapter', () => {
 
   async function start(poolSize?: number) {
     const pool = await openEmptyDatabase(server.url, poolSize);
-    const engine = openMemoryEngine();
-    const locks = await connect(engine);
-    const guards: DatabaseGuard<Sql>[] = [];
+    const backend = openMemoryBackend();
+    const locks = await connect(backend);
+    const guards: Holdfast<Sql>[] = [];
     onTestFinished(async () => {
-      for (const part of [...guards, locks, engine]) await part.close();
+      for (const part of [...guards, locks, backend]) await part.close();
       await pool.end();
     });
     const good = pgAdapter(pool);
-    const open = (
-      options: DatabaseGuardOptions = {},
-      changes: Partial<DatabaseAdapter<Sql>> = {},
-    ) => {
+    const open = (options: HoldfastOptions = {}, changes: Partial<DatabaseAdapter<Sql>> = {}) => {
       guards.push(guardWithoutProbe({ ...good, ...changes }, { locks, ...options }));
       return guards.at(-1)!;
     };
     const countRows = async () => (await pool.query('select from marks')).rowCount;
-    return { pool, locks, good, open, db: open(), value: () => readNote(pool, 'a'), countRows };
+    return {
+      pool,
+      locks,
+      good,
+      open,
+      holdfast: open(),
+      value: () => readNote(pool, 'a'),
+      countRows,
+    };
   }
 
   test('tests on `memory:` and the application use one database in turn, each with its fence', async () => {
-    const { locks, db, open } = await start();
+    const { locks, holdfast, open } = await start();
     const takeTurn = async (client: typeof locks) => {
       const guard = open({ locks: client, lock: 'a' });
       const stale = await client.withLock('a', String);
       await guard.withLock('a', write('new'));
-      await fails(guard.enter(stale, write('old')), 'stale-token');
+      await fails(guard.withFence(stale, write('old')), 'stale-token');
       return stale;
     };
     await using first = await connect('memory:');
@@ -100,29 +105,32 @@ describe.skipIf(!installed(...postgresCommands))('a database adapter', () => {
     await takeTurn(locks);
     const stale = await takeTurn(locks);
     await takeTurn(second);
-    await fails(db.enter(stale, write('old'), { lock: 'a' }), 'stale-token');
+    await fails(holdfast.withFence(stale, write('old'), { lock: 'a' }), 'stale-token');
   });
 
   test('a wait that ends during the rollback of a conflict reports its own end', async () => {
     const { open, good } = await start();
-    const db = open(
+    const holdfast = open(
       {},
       {
         lockMark: () => Promise.reject(new HoldfastError('conflict', 'busy')),
         transaction: (body, scope) => good.transaction(body, scope).finally(() => pause(1_000)),
       },
     );
-    await fails(db.enter(held(1), nothing, { wait: '300ms' }), 'deadline-exceeded');
+    await fails(
+      holdfast.withFence(held(1), nothing, { waitTimeout: '300ms' }),
+      'deadline-exceeded',
+    );
   });
 
   test('withIdempotencyKey, effects, jobs and schedules are refused, with the databases that have them', async () => {
-    const { db } = await start();
+    const { holdfast } = await start();
     for (const call of [
-      () => db.withIdempotencyKey('a', never),
-      () => db.effect('a', never),
-      () => db.defineJob('a', never),
-      () => db.schedule('a', '0 0 1 1 *', never),
-      () => db.jobs.list(),
+      () => holdfast.withIdempotencyKey('a', never),
+      () => holdfast.effect('a', never),
+      () => holdfast.defineJob('a', never),
+      () => holdfast.schedule('a', '0 0 1 1 *', never),
+      () => holdfast.jobs.list(),
     ])
       await expect(async () => call()).rejects.toMatchObject({
         code: 'unsupported',
@@ -133,23 +141,23 @@ describe.skipIf(!installed(...postgresCommands))('a database adapter', () => {
   test('slow work outlasts the idle limit and its wait', async () => {
     const { open, value } = await start();
     const slow = (tx: Sql) => pause(2_500).then(() => writeNote(tx, 'a', 'slow'));
-    await open({ idleTimeout: '2s' }).withLock('a', slow, { wait: '2s' });
+    await open({ idleTimeout: '2s' }).withLock('a', slow, { waitTimeout: '2s' });
     expect(await value()).toBe('slow');
   });
 
   test('a paused process blocks the next holder only for the idle limit, and writes nothing', async () => {
-    const { db, open, value } = await start();
+    const { holdfast, open, value } = await start();
     const wake = await stayInside(open({ idleTimeout: '1s', clock: new ManualClock() }));
-    await db.enter(held(2), write('new'));
+    await holdfast.withFence(held(2), write('new'));
     await expect(wake()).rejects.toThrow();
     expect(await value()).toBe('new');
   });
 
   test('hung work under a received grant keeps its row and its connection only for the idle limit', async () => {
     const { locks, open, value } = await start(1);
-    const db = open({ idleTimeout: '500ms', lock: 'a' });
-    const wake = await stayInside(db, await locks.withLock('a', String));
-    await db.withLock('a', write('new'), { wait: '5s' });
+    const holdfast = open({ idleTimeout: '500ms', lock: 'a' });
+    const wake = await stayInside(holdfast, await locks.withLock('a', String));
+    await holdfast.withLock('a', write('new'), { waitTimeout: '5s' });
     await fails(wake(), 'unavailable');
     expect(await value()).toBe('new');
   });
@@ -157,23 +165,25 @@ describe.skipIf(!installed(...postgresCommands))('a database adapter', () => {
   test('two adapters on one pool together leave a connection free', async () => {
     const { open, pool } = await start(2);
     const work = () => pause(200).then(() => pool.totalCount - pool.idleCount);
-    const inUse = await Promise.all(['a', 'b'].map((lock) => open().enter(held(1, lock), work)));
+    const inUse = await Promise.all(
+      ['a', 'b'].map((lock) => open().withFence(held(1, lock), work)),
+    );
     expect(inUse).toEqual([1, 1]);
   });
 
   test('wait, signal and close end the wait for an earlier holder', async () => {
-    const { db, open, value } = await start();
+    const { holdfast, open, value } = await start();
     const wake = await stayInside(open());
     const controller = new AbortController();
     const aborted = fails(
-      db.enter(held(2), write('x'), { signal: controller.signal }),
+      holdfast.withFence(held(2), write('x'), { signal: controller.signal }),
       'cancelled',
     );
-    const closed = fails(db.enter(held(3), write('x')), 'closed');
-    await fails(db.enter(held(4), write('x'), { wait: 0 }), 'deadline-exceeded');
+    const closed = fails(holdfast.withFence(held(3), write('x')), 'closed');
+    await fails(holdfast.withFence(held(4), write('x'), { waitTimeout: 0 }), 'deadline-exceeded');
     controller.abort();
     await aborted;
-    await db.close();
+    await holdfast.close();
     await closed;
     await wake();
     expect(await value()).toBe('slow');
@@ -184,42 +194,45 @@ describe.skipIf(!installed(...postgresCommands))('a database adapter', () => {
     async (method) => {
       const { open } = await start();
       await fails(
-        open({}, { [method]: never }).withLock('a', nothing, { wait: 0 }),
+        open({}, { [method]: never }).withLock('a', nothing, { waitTimeout: 0 }),
         'deadline-exceeded',
       );
     },
   );
 
-  test('a call with `wait: 0` takes a free lock, and commits', async () => {
+  test('a call with `waitTimeout: 0` takes a free lock, and commits', async () => {
     const { open, value } = await start();
     // This clock stands still, because a busy machine may miss the two seconds that such a call has.
     const clock = new ManualClock();
-    await using locks = await connect(openMemoryEngine(), { clock });
-    await open({ locks, clock }).withLock('a', write('tried'), { wait: 0 });
+    await using locks = await connect(openMemoryBackend(), { clock });
+    await open({ locks, clock }).withLock('a', write('tried'), { waitTimeout: 0 });
     expect(await value()).toBe('tried');
   });
 
   test('close rolls back running work at once', async () => {
-    const { db, open, value } = await start();
-    const wake = await stayInside(db);
-    await db.close();
-    await open().enter(held(2), write('new'), { wait: '5s' });
+    const { holdfast, open, value } = await start();
+    const wake = await stayInside(holdfast);
+    await holdfast.close();
+    await open().withFence(held(2), write('new'), { waitTimeout: '5s' });
     await fails(wake(), 'closed');
     expect(await value()).toBe('new');
   });
 
   test('nested calls of more callers than connections all finish, also as the first calls', async () => {
-    const { db } = await start(3);
+    const { holdfast } = await start(3);
     const calls = [1, 2, 3, 4, 5].map((id) =>
-      db.withLock(`outer/${id}`, async () => await db.withLock(`inner/${id}`, () => id)),
+      holdfast.withLock(
+        `outer/${id}`,
+        async () => await holdfast.withLock(`inner/${id}`, () => id),
+      ),
     );
     expect(await Promise.all(calls)).toEqual([1, 2, 3, 4, 5]);
   });
 
   test('a nested call that waits for the row or the only connection of its caller fails', async () => {
-    const { db, open } = await start();
+    const { holdfast, open } = await start();
     await fails(
-      db.enter(held(1), async () => await db.enter(held(1), nothing)),
+      holdfast.withFence(held(1), async () => await holdfast.withFence(held(1), nothing)),
       'deadlock',
     );
     const single = open({}, { poolSize: 1 });
@@ -234,27 +247,27 @@ describe.skipIf(!installed(...postgresCommands))('a database adapter', () => {
     const reset = () => Promise.reject(new Error('connection reset'));
     const afterCommit = (then: () => Promise<never>) =>
       open({}, { transaction: (...args) => good.transaction(...args).then(then) });
-    await fails(open({}, { transaction: reset }).enter(held(1), write('x')), 'unavailable');
-    await fails(afterCommit(reset).enter(held(1), write('stored')), 'unavailable', 'unknown');
+    await fails(open({}, { transaction: reset }).withFence(held(1), write('x')), 'unavailable');
+    await fails(afterCommit(reset).withFence(held(1), write('stored')), 'unavailable', 'unknown');
     expect(await value()).toBe('stored');
-    const silent: DatabaseGuard<Sql> = afterCommit(() => silent.close().then(never));
-    await fails(silent.enter(held(1), write('x')), 'closed', 'unknown');
+    const silent: Holdfast<Sql> = afterCommit(() => silent.close().then(never));
+    await fails(silent.withFence(held(1), write('x')), 'closed', 'unknown');
   });
 
   test('a commit counts although the grant ends while it is on its way', async () => {
     const { good, locks, open, value } = await start();
     const grant = await locks.acquire('a');
     let beforeCommit = async () => {};
-    const db = open(
+    const holdfast = open(
       {},
       {
         transaction: (body, scope) =>
           good.transaction((tx) => body(tx).then(() => beforeCommit()), scope),
       },
     );
-    await db.fence(grant);
+    await holdfast.fence(grant);
     beforeCommit = () => grant.release();
-    await db.enter(grant, write('stored'));
+    await holdfast.withFence(grant, write('stored'));
     expect(await value()).toBe('stored');
   });
 
@@ -262,12 +275,12 @@ describe.skipIf(!installed(...postgresCommands))('a database adapter', () => {
     const { good, open } = await start();
     const busy = new HoldfastError('conflict', 'busy');
     let [attempts, runs] = [0, 0];
-    const db = open(
+    const holdfast = open(
       {},
       { lockMark: (...args) => (++attempts < 3 ? Promise.reject(busy) : good.lockMark(...args)) },
     );
     await fails(
-      db.enter(held(1), () => ++runs && Promise.reject(busy)),
+      holdfast.withFence(held(1), () => ++runs && Promise.reject(busy)),
       'conflict',
     );
     expect([attempts, runs]).toEqual([3, 1]);
@@ -278,7 +291,7 @@ describe.skipIf(!installed(...postgresCommands))('a database adapter', () => {
       },
     );
     await fails(
-      repeating.enter(held(1), () => runs++),
+      repeating.withFence(held(1), () => runs++),
       'unsupported',
       'unknown',
     );
@@ -286,38 +299,41 @@ describe.skipIf(!installed(...postgresCommands))('a database adapter', () => {
   });
 
   test('a refusal at one of several names raises no mark', async () => {
-    const { db } = await start();
-    await db.fence(held(9, 'b'));
-    await fails(db.enter(held(5, ['a', 'b', 'c']), nothing), 'stale-token');
-    await db.enter(held(1, ['c', 'a']), nothing);
+    const { holdfast } = await start();
+    await holdfast.fence(held(9, 'b'));
+    await fails(holdfast.withFence(held(5, ['a', 'b', 'c']), nothing), 'stale-token');
+    await holdfast.withFence(held(1, ['c', 'a']), nothing);
   });
 
   test('the first authority is pinned for all names, and its row blocks no other holder', async () => {
-    const { db, open } = await start();
+    const { holdfast, open } = await start();
     const of = (authorityName: string, lock: string) => ({ ...held(1, lock), authorityName });
-    const wake = await stayInside(db, of('first', 'a'));
+    const wake = await stayInside(holdfast, of('first', 'a'));
     const codes: string[] = [];
     const other = open({ onRefuse: ({ error }) => codes.push(error.code) });
-    await fails(other.enter(of('second', 'b'), nothing, { wait: '5s' }), 'backend-mismatch');
-    await other.enter(of('first', 'b'), nothing, { wait: '5s' });
+    await fails(
+      other.withFence(of('second', 'b'), nothing, { waitTimeout: '5s' }),
+      'backend-mismatch',
+    );
+    await other.withFence(of('first', 'b'), nothing, { waitTimeout: '5s' });
     expect(codes).toEqual(['backend-mismatch']);
     await wake();
   });
 
   test('a reader cannot write, and is refused if the adapter cannot ensure that', async () => {
-    const { db, open } = await start();
+    const { holdfast, open } = await start();
     const reader = { ...held(2), kind: 'read-write-lock', mode: 'read' } as const;
-    await db.enter(reader, (tx) => readNote(tx, 'a'));
-    await fails(db.enter({ ...reader, token: 1, mode: 'write' }, nothing), 'stale-token');
-    await expect(db.enter(reader, write('x'))).rejects.toThrow('read-only');
+    await holdfast.withFence(reader, (tx) => readNote(tx, 'a'));
+    await fails(holdfast.withFence({ ...reader, token: 1, mode: 'write' }, nothing), 'stale-token');
+    await expect(holdfast.withFence(reader, write('x'))).rejects.toThrow('read-only');
     await fails(
-      open({}, { refuseWrites: undefined as never }).enter(reader, nothing),
+      open({}, { refuseWrites: undefined as never }).withFence(reader, nothing),
       'unsupported',
     );
   });
 
   test('unused marks are forgotten, and every guard still refuses their tokens', async () => {
-    const { db, open, countRows } = await start();
+    const { holdfast, open, countRows } = await start();
     const clock = new ManualClock();
     await open({ clock }).fence(
       held(
@@ -327,23 +343,23 @@ describe.skipIf(!installed(...postgresCommands))('a database adapter', () => {
     );
     await open({ clock }).fence(held(3, 'used'));
     await clock.advance(7_200_000);
-    await open({ clock, forgetAfter: '1h' }).fence(held(3, 'used'));
+    await open({ clock, markRetention: '1h' }).fence(held(3, 'used'));
     await eventually(async () => (await countRows()) === 2, 'only the used mark and the floor');
-    await fails(db.fence(held(6, '0')), 'token-too-old');
-    await db.fence(held(8, '0'));
-    await db.fence(held(3, 'used'));
+    await fails(holdfast.fence(held(6, '0')), 'token-too-old');
+    await holdfast.fence(held(8, '0'));
+    await holdfast.fence(held(3, 'used'));
   });
 
   test('a sweep keeps a mark that was raised after it was listed', async () => {
-    const { db, good, open, countRows } = await start();
+    const { holdfast, good, open, countRows } = await start();
     const clock = new ManualClock();
     await open({ clock }).fence(held(1, ['a', 'b', 'c']));
     await clock.advance(7_200_000);
     const listMarks: typeof good.listMarks = (...args) =>
       good.listMarks!(...args).finally(() => open({ clock }).fence(held(9)));
-    await open({ clock, forgetAfter: '1h' }, { listMarks }).fence(held(2, 'd'));
+    await open({ clock, markRetention: '1h' }, { listMarks }).fence(held(2, 'd'));
     await eventually(async () => (await countRows())! < 4, 'the sweep');
-    await fails(db.fence(held(8)), 'stale-token');
+    await fails(holdfast.fence(held(8)), 'stale-token');
   });
 
   test('opening refuses an adapter that does not commit, or does not roll back', async () => {
@@ -354,16 +370,16 @@ describe.skipIf(!installed(...postgresCommands))('a database adapter', () => {
         good.transaction((tx) => body(tx).then(() => Promise.reject()), scope).catch(nothing),
     ];
     for (const transaction of faults) {
-      await Promise.all([1, 2, 3].map(() => guardDatabase(good)));
-      await fails(guardDatabase({ ...good, transaction }), 'unsupported');
+      await Promise.all([1, 2, 3].map(() => createHoldfast(good)));
+      await fails(createHoldfast({ ...good, transaction }), 'unsupported');
     }
   });
 
   test('a transaction cannot commit after a savepoint has undone a joined mark', async () => {
-    const { db, value } = await start();
-    const call = db.withLock('a', async (tx) => {
+    const { holdfast, value } = await start();
+    const call = holdfast.withLock('a', async (tx) => {
       await tx.query('savepoint s');
-      await db.withLock('b', nothing, { tx });
+      await holdfast.withLock('b', nothing, { tx });
       await tx.query('rollback to s');
       await writeNote(tx, 'a', 'x');
     });
@@ -372,16 +388,16 @@ describe.skipIf(!installed(...postgresCommands))('a database adapter', () => {
   });
 
   test('an incomplete adapter and a damaged mark are refused', async () => {
-    const { db, good, pool } = await start();
+    const { holdfast, good, pool } = await start();
     const missing = undefined as never;
-    await expect(guardDatabase({ ...good, lockMark: missing }, {})).rejects.toThrow('lockMark');
-    await expect(guardDatabase({ ...good, pool: missing }, {})).rejects.toThrow('pool:');
-    await expect(guardDatabase({ ...good, poolSize: missing }, {})).rejects.toThrow('poolSize');
+    await expect(createHoldfast({ ...good, lockMark: missing }, {})).rejects.toThrow('lockMark');
+    await expect(createHoldfast({ ...good, pool: missing }, {})).rejects.toThrow('pool:');
+    await expect(createHoldfast({ ...good, poolSize: missing }, {})).rejects.toThrow('poolSize');
     await expect(
-      guardDatabase({ ...good, listMarks: missing }, { forgetAfter: '1h' }),
+      createHoldfast({ ...good, listMarks: missing }, { markRetention: '1h' }),
     ).rejects.toThrow('lacks listMarks');
-    await db.fence(held(5));
+    await holdfast.fence(held(5));
     await pool.query('update marks set mark = left(mark, 10)');
-    await fails(db.fence(held(1)), 'corrupt');
+    await fails(holdfast.fence(held(1)), 'corrupt');
   });
 });

@@ -1,8 +1,8 @@
 /** Opens the guard for a database of the user's own. */
 import { checkImplementation } from '../../guard/contract.ts';
 import { invalidArgument } from '../../model/errors.ts';
-import { type DatabaseGuard, openGuard } from '../guard.ts';
-import { checkDatabaseOptions, type DatabaseGuardOptions } from '../options.ts';
+import { type Holdfast, openGuard } from '../guard.ts';
+import { checkDatabaseOptions, type HoldfastOptions } from '../options.ts';
 import type { DatabaseAdapter } from './contract.ts';
 import { adapterSource } from './dialect.ts';
 
@@ -11,10 +11,10 @@ import { adapterSource } from './dialect.ts';
  * `invalid-argument`, `unsupported`, `unavailable`, `wrong-lock`.
  * @beta
  */
-export async function guardDatabase<Tx>(
+export async function createHoldfast<Tx>(
   adapter: DatabaseAdapter<Tx>,
-  options: DatabaseGuardOptions = {},
-): Promise<DatabaseGuard<Tx>> {
+  options: HoldfastOptions = {},
+): Promise<Holdfast<Tx>> {
   checkImplementation(adapter, ['transaction', 'lockMark', 'saveMark', 'readMark']);
   if (Object(adapter.pool) !== adapter.pool)
     throw invalidArgument('pool: expected the object that owns the connections');

@@ -125,7 +125,7 @@ export class Marks<Tx> {
     else for (const [key, text] of texts) await this.#adapter.saveMark(tx, key, text);
   }
 
-  /** A guard without `forgetAfter` reads the floor too, because another guard may forget marks. */
+  /** A guard without `markRetention` reads the floor too, because another guard may forget marks. */
   async #readFloor(tx: Tx): Promise<Mark | undefined> {
     return parseFloor(await this.#adapter.readMark(tx, FLOOR));
   }

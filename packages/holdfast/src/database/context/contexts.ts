@@ -36,7 +36,7 @@ export class Contexts {
   refuseEnclosingTransaction(): void {
     if (findTransaction(this.#pool) || !this.#isInTransaction()) return;
     throw invalidArgument(
-      'this call was started within a transaction of yours, but would commit by itself, on a second connection. Take the lock first, and call your transactional code in its work. Or leave your transaction on purpose, with db.outside(() => …)',
+      'this call was started within a transaction of yours, but would commit by itself, on a second connection. Take the lock first, and call your transactional code in its work. Or leave your transaction on purpose, with holdfast.outside(() => …)',
     );
   }
 

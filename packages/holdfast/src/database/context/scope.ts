@@ -39,7 +39,7 @@ export function refuseExit(owner: object): void {
   const transaction = findTransaction(owner);
   if (!transaction || transaction.hasCommitted) return;
   throw invalidArgument(
-    'this would run outside the transaction of the work that has started it, where no lock protects it. Use tx or the current transaction, or leave it on purpose with db.outside(() => …)',
+    'this would run outside the transaction of the work that has started it, where no lock protects it. Use tx or the current transaction, or leave it on purpose with holdfast.outside(() => …)',
   );
 }
 

@@ -118,6 +118,6 @@ export async function chooseDriver(database: MongoDatabase): Promise<Driver> {
     return { db, mongoose: isMongoose ? given : undefined };
   throw new HoldfastError(
     'unsupported',
-    'guardMongo: expected `client.db(name)` of mongodb, or Mongoose after its `connect`',
+    'createHoldfast: expected `client.db(name)` of mongodb, or Mongoose after its `connect`',
   );
 }

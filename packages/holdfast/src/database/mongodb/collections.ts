@@ -44,7 +44,7 @@ export async function createCollections(db: Db): Promise<void> {
         const remedy = commands.map((one) => `db.runCommand(${JSON.stringify(one)})`).join('; ');
         throw new HoldfastError(
           'permission-denied',
-          `guardMongo needs the role readWrite, or an administrator must run: ${remedy}`,
+          `createHoldfast needs the role readWrite, or an administrator must run: ${remedy}`,
           { cause },
         );
       });

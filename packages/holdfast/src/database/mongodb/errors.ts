@@ -87,14 +87,14 @@ export function storeError(cause: unknown): HoldfastError {
 }
 
 export function versionError(library: string, problem: string): HoldfastError {
-  const text = `guardMongo: this version of ${library} ${problem}. Use mongodb 6 or 7, or Mongoose 8 or 9`;
+  const text = `createHoldfast: this version of ${library} ${problem}. Use mongodb 6 or 7, or Mongoose 8 or 9`;
   return new HoldfastError('unsupported', text);
 }
 
 export function failOpening(cause: unknown): never {
   if (HoldfastError.is(cause)) throw cause;
   if (!hasCode(cause, CODES.unauthorized))
-    throw new HoldfastError('unavailable', `guardMongo: ${errorMessage(cause)}`, { cause });
-  const text = 'guardMongo needs the role readWrite, for its collections holdfast_*';
+    throw new HoldfastError('unavailable', `createHoldfast: ${errorMessage(cause)}`, { cause });
+  const text = 'createHoldfast needs the role readWrite, for its collections holdfast_*';
   throw new HoldfastError('permission-denied', text, { cause });
 }

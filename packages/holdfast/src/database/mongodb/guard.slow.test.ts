@@ -17,28 +17,28 @@ import { installed } from '../../../../../test/support/servers/daemon.ts';
 import { type Mongo, startMongo } from '../../../../../test/support/servers/mongodb.ts';
 import { held } from '../../../../../test/support/stores/cases.ts';
 import { eventually } from '../../../../../test/support/waiting.ts';
+import { openMemoryBackend, openTestBackend } from '../../backend/memory.ts';
 import { ManualClock } from '../../base/clock.ts';
 import { deferred } from '../../base/deferred.ts';
-import { openMemoryEngine, openTestEngine } from '../../engine/memory.ts';
-import { type Client, connect } from '../../index.ts';
-import { guardMongo } from './index.ts';
+import { connect, type LockClient } from '../../index.ts';
+import { createHoldfast } from './index.ts';
 
 /** Far below the minute after which MongoDB itself ends a transaction. */
-const SOON = { wait: '10s' } as const;
-const BEYOND_GRACE = { wait: '2s' } as const;
+const SOON = { waitTimeout: '10s' } as const;
+const BEYOND_GRACE = { waitTimeout: '2s' } as const;
 const ENDLESS = { $where: 'sleep(50000) || true' };
 const nothing = (): void => {};
 
 let server: Mongo;
 let root: MongoClient;
-let locks: Client;
+let locks: LockClient;
 
 /** Opens a guard with a client of its own, as a process does. */
 async function open(options: object = {}, settings: MongoClientOptions = {}) {
   const client = new MongoClient(server.url, { monitorCommands: true, ...settings });
   onTestFinished(() => client.close());
-  const db = await guardMongo(client.db(), { locks, ...options });
-  onTestFinished(() => db.close());
+  const holdfast = await createHoldfast(client.db(), { locks, ...options });
+  onTestFinished(() => holdfast.close());
   const commands: string[] = [];
   client.on('commandStarted', ({ commandName }) => commands.push(commandName));
   const counters = client.db().collection<{ count: number }>('counters');
@@ -72,7 +72,7 @@ async function open(options: object = {}, settings: MongoClientOptions = {}) {
     });
   return {
     client,
-    db,
+    holdfast,
     commands,
     counters,
     stall,
@@ -117,18 +117,18 @@ describe.skipIf(!installed('mongod'))(
       await root.db('admin').command({ killAllSessions: [{ user: 'app', db: 'test' }] });
       for (const collection of await root.db().collections()) await collection.deleteMany();
       await root.db().collection('counters').insertOne({ count: 0 });
-      locks = await connect(openMemoryEngine());
+      locks = await connect(openMemoryBackend());
       onTestFinished(() => locks.close());
     });
     afterEach(() => void vi.restoreAllMocks());
 
     test('parallel first writes conflict over a missing collection, and the error names the fix', async () => {
-      const { db, client } = await open();
+      const { holdfast, client } = await open();
       const bookInParallel = async (name: string) => {
         const sales = client.db().collection(name);
         const [first, second] = [deferred<void>(), deferred<void>()];
         const book = (seat: number, own: typeof first, other: typeof first) =>
-          db.withLock(`seats/${seat}`, async (session) => {
+          holdfast.withLock(`seats/${seat}`, async (session) => {
             await sales.insertOne({ seat }, { session }).finally(own.resolve);
             await other.promise;
           });
@@ -153,63 +153,63 @@ describe.skipIf(!installed('mongod'))(
       ['other types of results', { promoteValues: false, promoteBuffers: true }],
     ])('a successor ends an older holder between operations, with %s', async (_, settings) => {
       const [old, next] = [await open({}, settings), await open({}, settings)];
-      const resume = await old.stall((work) => old.db.enter(held(1), work));
-      await next.db.enter(held(2), next.add, SOON);
+      const resume = await old.stall((work) => old.holdfast.withFence(held(1), work));
+      await next.holdfast.withFence(held(2), next.add, SOON);
       expect([await resume(), await readCount()]).toEqual(['failed', 1]);
     });
 
     test('a successor ends an older holder within an operation', async () => {
       const [old, next] = [await open(), await open()];
-      const ended = old.db
-        .enter(held(1), (session) => old.counters.findOne(ENDLESS, { session }))
+      const ended = old.holdfast
+        .withFence(held(1), (session) => old.counters.findOne(ENDLESS, { session }))
         .catch((error) => error);
       await waitForSlowOperation();
-      await next.db.enter(held(2), next.add, SOON);
+      await next.holdfast.withFence(held(2), next.add, SOON);
       expect(await ended).toMatchObject({ name: 'HoldfastError', outcome: 'rejected' });
     });
 
     test('a successor ends a holder whose lock has joined', async () => {
       const [old, next] = [await open(), await open()];
       const resume = await old.stall((work) =>
-        old.db.withLock('a', (tx) => old.db.withLock('b', work, { tx })),
+        old.holdfast.withLock('a', (tx) => old.holdfast.withLock('b', work, { tx })),
       );
-      await next.db.enter(held(Number.MAX_SAFE_INTEGER, 'b'), next.add, SOON);
+      await next.holdfast.withFence(held(Number.MAX_SAFE_INTEGER, 'b'), next.add, SOON);
       expect([await resume(), await readCount()]).toEqual(['failed', 1]);
     });
 
     test('a joining lock ends an older holder without losing its own transaction', async () => {
       const [old, next] = [await open(), await open()];
-      const resume = await old.stall((work) => old.db.enter(held(1, 'b'), work));
-      const work = vi.fn((tx: ClientSession) => next.db.withLock('b', next.add, { tx }));
-      await next.db.withLock('a', work, SOON);
+      const resume = await old.stall((work) => old.holdfast.withFence(held(1, 'b'), work));
+      const work = vi.fn((tx: ClientSession) => next.holdfast.withLock('b', next.add, { tx }));
+      await next.holdfast.withLock('a', work, SOON);
       expect([await resume(), await readCount(), work.mock.calls.length]).toEqual(['failed', 1, 1]);
     });
 
     test('fence ends an older holder, both in transactions of the application', async () => {
-      const { db, stall, add, inOwnTransaction } = await open();
+      const { holdfast, stall, add, inOwnTransaction } = await open();
       const fenced = (token: number, work: typeof add) =>
-        inOwnTransaction((tx) => db.fence(held(token), { tx }).then(() => work(tx)));
+        inOwnTransaction((tx) => holdfast.fence(held(token), { tx }).then(() => work(tx)));
       const resume = await stall((work) => fenced(1, work));
       await fenced(2, add);
       expect([await resume(), await readCount()]).toEqual(['failed', 1]);
     });
 
     test('its record is no retryable write, with which the next commit of that session could conflict', async () => {
-      const { db, client } = await open();
+      const { holdfast, client } = await open();
       const numbers: unknown[] = [];
       client.on('commandStarted', ({ command }) => {
         if (command.update === 'holdfast_sessions') numbers.push(command.txnNumber);
       });
-      await db.enter(held(5), nothing);
+      await holdfast.withFence(held(5), nothing);
       expect(new Set(numbers)).toEqual(new Set([undefined]));
     });
 
     test('a holder survives an equal token, an older token, and a newer token of another lock', async () => {
       const [holder, other] = [await open(), await open()];
-      const resume = await holder.stall((work) => holder.db.enter(held(5), work));
+      const resume = await holder.stall((work) => holder.holdfast.withFence(held(5), work));
       await Promise.all(
         [held(5), held(4), held(6, 'b')].map((grant) =>
-          expect(other.db.enter(grant, other.add, BEYOND_GRACE)).rejects.toThrow(),
+          expect(other.holdfast.withFence(grant, other.add, BEYOND_GRACE)).rejects.toThrow(),
         ),
       );
       expect([await resume(), await readCount()]).toEqual(['committed', 100]);
@@ -217,22 +217,22 @@ describe.skipIf(!installed('mongod'))(
 
     test('a holder survives a newer token of another authority', async () => {
       const holder = await open();
-      const resume = await holder.stall((work) => holder.db.withLock('a', work));
-      // Only the engine of a test gets past the pinned authority.
-      await using foreign = await connect(openTestEngine());
+      const resume = await holder.stall((work) => holder.holdfast.withLock('a', work));
+      // Only the backend of a test gets past the pinned authority.
+      await using foreign = await connect(openTestBackend());
       const other = await open({ locks: foreign });
       for (let count = 0; count < 5; count++) await foreign.withLock('a', nothing);
-      await expect(other.db.withLock('a', nothing, BEYOND_GRACE)).rejects.toThrow();
+      await expect(other.holdfast.withLock('a', nothing, BEYOND_GRACE)).rejects.toThrow();
       expect(await resume()).toBe('committed');
     });
 
     test('a stale grant does not end even an older one', async () => {
-      const { db, stall, inOwnTransaction } = await open();
-      await db.enter(held(9), nothing);
+      const { holdfast, stall, inOwnTransaction } = await open();
+      await holdfast.withFence(held(9), nothing);
       const resume = await stall((work) =>
-        inOwnTransaction((tx) => db.fence(held(1), { tx }).catch(() => work(tx))),
+        inOwnTransaction((tx) => holdfast.fence(held(1), { tx }).catch(() => work(tx))),
       );
-      await expect(db.enter(held(2), nothing, BEYOND_GRACE)).rejects.toThrow();
+      await expect(holdfast.withFence(held(2), nothing, BEYOND_GRACE)).rejects.toThrow();
       expect([await resume(), await readCount()]).toEqual(['committed', 100]);
     });
 
@@ -242,7 +242,7 @@ describe.skipIf(!installed('mongod'))(
         const [old, next] = [await open(), await open()];
         let id: unknown;
         const resume = await old.stall((work) =>
-          old.db.enter(held(1), (session) => {
+          old.holdfast.withFence(held(1), (session) => {
             id = session.id;
             return work(session);
           }),
@@ -257,7 +257,7 @@ describe.skipIf(!installed('mongod'))(
           await resumed.promise;
           return await command.apply(this, args);
         });
-        const entered = next.db.enter(held(2), nothing, SOON);
+        const entered = next.holdfast.withFence(held(2), nothing, SOON);
         await Promise.race([paused.promise, entered]);
         expect(await resume()).toBe('committed');
         const session = Array.from({ length: 5 }, () => old.client.startSession()).find(
@@ -282,32 +282,34 @@ describe.skipIf(!installed('mongod'))(
         await open({ clock: new ManualClock(), idleTimeout: '1s' }),
         await open(),
       ];
-      await frozen.stall((work) => frozen.db.withIdempotencyKey('a', work));
-      await next.db.withIdempotencyKey('a', next.add, SOON);
-      await frozen.stall((work) => frozen.db.withIdempotencyKey('b', work));
-      await next.db.withLock('c', next.add, { ...SOON, repeat: true });
+      await frozen.stall((work) => frozen.holdfast.withIdempotencyKey('a', work));
+      await next.holdfast.withIdempotencyKey('a', next.add, SOON);
+      await frozen.stall((work) => frozen.holdfast.withIdempotencyKey('b', work));
+      await next.holdfast.withLock('c', next.add, { ...SOON, retryTransaction: true });
       expect(await readCount()).toBe(2);
     });
 
     test('slow work of a healthy process outlasts its idle limit', async () => {
       const [slow, next] = [await open({ idleTimeout: '2s' }), await open()];
-      const resume = await slow.stall((work) => slow.db.withIdempotencyKey('a', work));
-      await expect(next.db.withIdempotencyKey('a', next.add, { wait: '4s' })).rejects.toThrow();
+      const resume = await slow.stall((work) => slow.holdfast.withIdempotencyKey('a', work));
+      await expect(
+        next.holdfast.withIdempotencyKey('a', next.add, { waitTimeout: '4s' }),
+      ).rejects.toThrow();
       expect([await resume(), await readCount()]).toEqual(['committed', 100]);
     });
 
     test('a call takes few commands, and leaves no record of its own', async () => {
-      const { db, commands } = await open({ idleTimeout: '1h' });
-      for (let index = 0; index < 30; index++) await db.withLock(`${index}`, nothing);
+      const { holdfast, commands } = await open({ idleTimeout: '1h' });
+      for (let index = 0; index < 30; index++) await holdfast.withLock(`${index}`, nothing);
       const sessions = root.db().collection('holdfast_sessions');
       expect(await sessions.countDocuments()).toBeLessThan(5);
       expect(await sessions.indexes()).toContainEqual(
         expect.objectContaining({ expireAfterSeconds: 3_600 }),
       );
       commands.length = 0;
-      await db.withLock('0', nothing);
+      await holdfast.withLock('0', nothing);
       expect(commands.splice(0)).toEqual(['update', 'findAndModify', 'commitTransaction']);
-      await db.withLock(
+      await holdfast.withLock(
         Array.from({ length: 1_000 }, (_, index) => `${index}`),
         nothing,
       );
@@ -315,19 +317,19 @@ describe.skipIf(!installed('mongod'))(
     });
 
     test('30 simultaneous effects that share a counter are all stored', async () => {
-      const { db, add } = await open();
+      const { holdfast, add } = await open();
       const store = (session: ClientSession) => add(session).then(() => pause(20));
       const results = await Promise.allSettled(
         Array.from({ length: 30 }, (_, index) =>
-          db.effect(`${index}`, nothing, { payload: null, store }),
+          holdfast.effect(`${index}`, nothing, { payload: null, store }),
         ),
       );
       expect(results.filter(({ status }) => status === 'rejected').length).toBe(0);
       expect(await readCount()).toBe(30);
     });
 
-    test('a tick runs again if the network fails while its operation waits for a connection', async () => {
-      const { db, counters, add } = await open({}, { maxPoolSize: 1 });
+    test('a run runs again if the network fails while its operation waits for a connection', async () => {
+      const { holdfast, counters, add } = await open({}, { maxPoolSize: 1 });
       let runs = 0;
       const work = async (session: ClientSession): Promise<void> => {
         if (++runs > 1) return await add(session);
@@ -341,7 +343,7 @@ describe.skipIf(!installed('mongod'))(
           pause(100, session).then(add),
         ]);
       };
-      await db.schedule('blip', '0 0 1 1 *', work).run({ extra: true });
+      await holdfast.schedule('blip', '0 0 1 1 *', work).run({ extra: true });
       expect(await readCount()).toBe(1);
     });
 
@@ -350,20 +352,20 @@ describe.skipIf(!installed('mongod'))(
       const collect = (message: unknown) => sockets.push(Object(message).socket);
       subscribe('net.client.socket', collect);
       onTestFinished(() => void unsubscribe('net.client.socket', collect));
-      const { db, add } = await open();
+      const { holdfast, add } = await open();
       let runs = 0;
-      const job = db.defineJob('a', (_, { complete }) =>
+      const job = holdfast.defineJob('a', (_, { complete }) =>
         complete((session) => {
           if (++runs === 1) for (const socket of sockets) socket.destroy();
           return add(session);
         }),
       );
-      await job.enqueueAndWait(undefined, { id: 'a', wait: '20s' });
+      await job.enqueueAndWait(undefined, { id: 'a', waitTimeout: '20s' });
       expect([runs, await readCount()]).toEqual([2, 1]);
     });
 
     test('a transaction that expires within an operation is reported as rolled back', async () => {
-      const { db, counters } = await open();
+      const { holdfast, counters } = await open();
       // This test is about the server's limit, and would otherwise take more than a minute.
       const setLimit = async (seconds: number) =>
         void (await root
@@ -372,7 +374,7 @@ describe.skipIf(!installed('mongod'))(
       await setLimit(2);
       onTestFinished(() => setLimit(60));
       await expect(
-        db.enter(held(1), (session) => counters.findOne(ENDLESS, { session })),
+        holdfast.withFence(held(1), (session) => counters.findOne(ENDLESS, { session })),
       ).rejects.toMatchObject({ code: 'unavailable', outcome: 'rejected' });
     });
 
@@ -382,10 +384,12 @@ describe.skipIf(!installed('mongod'))(
       ['commitTransaction', { errorCode: 251 }],
     ])('the guard repeats its own %s after %j', async (command, fault) => {
       await failNext(command, fault);
-      const { db } = await open();
+      const { holdfast } = await open();
       await failNext(command, fault);
-      await db.fence(held(2));
-      await expect(db.enter(held(1), nothing)).rejects.toMatchObject({ code: 'stale-token' });
+      await holdfast.fence(held(2));
+      await expect(holdfast.withFence(held(1), nothing)).rejects.toMatchObject({
+        code: 'stale-token',
+      });
     });
 
     test.each<[string, MongoClientOptions]>([
@@ -393,14 +397,14 @@ describe.skipIf(!installed('mongod'))(
       ['other types of results', { promoteValues: false, promoteBuffers: true }],
       ['the strict API', { serverApi: { version: '1', strict: true } }],
     ])('jobs rely only on what a majority has, and wait briefly, with %s', async (_, settings) => {
-      const { db, client, add } = await open({}, settings);
+      const { holdfast, client, add } = await open({}, settings);
       const concerns = new Set<string>();
       client.on('commandStarted', ({ command, commandName }) => {
         const { autocommit, readConcern, writeConcern, maxTimeMS } = command;
         if (autocommit === false || !/jobs|effects/.test(command[commandName])) return;
         concerns.add(JSON.stringify(writeConcern ? { ...writeConcern, maxTimeMS } : readConcern));
       });
-      const jobs = db.defineJob('a', (_, job) =>
+      const jobs = holdfast.defineJob('a', (_, job) =>
         job.effect('a', nothing, { payload: null, store: add }),
       );
       await jobs.enqueue(undefined, { id: 'a' });
@@ -422,9 +426,9 @@ describe.skipIf(!installed('mongod'))(
     test.each(['counters', 'holdfast_idempotency_keys'])(
       'withIdempotencyKey is repeated if its transaction expires during a write to %s',
       async (name) => {
-        const { db, add } = await open();
+        const { holdfast, add } = await open();
         await failNext('update', { errorCode: 290, namespace: `test.${name}` });
-        await db.withIdempotencyKey('a', add, SOON);
+        await holdfast.withIdempotencyKey('a', add, SOON);
         expect(await readCount()).toBe(1);
       },
     );
@@ -445,11 +449,13 @@ describe.skipIf(!installed('mongod'))(
         await root.db().command(JSON.parse(command));
       const [web, worker] = [await openWeb(), await open()];
       const resume = await worker.stall((work) =>
-        worker.db
+        worker.holdfast
           .defineJob('a', (_, job) => job.complete(work))
           .enqueueAndWait(undefined, { id: 'a' }),
       );
-      await expect(web.db.jobs.cancel('a', 'a', { wait: '5s' })).rejects.toThrow('may not end it');
+      await expect(web.holdfast.jobs.cancel('a', 'a', { waitTimeout: '5s' })).rejects.toThrow(
+        'may not end it',
+      );
       await resume();
     });
 

@@ -2,13 +2,13 @@ import { Mongoose } from 'mongoose';
 import { afterAll, beforeAll, describe, expect, onTestFinished, test } from 'vitest';
 import { installed } from '../../../../../test/support/servers/daemon.ts';
 import { type Mongo, startMongo } from '../../../../../test/support/servers/mongodb.ts';
+import { openMemoryBackend } from '../../backend/memory.ts';
 import { deferred } from '../../base/deferred.ts';
-import { openMemoryEngine } from '../../engine/memory.ts';
 import { connect } from '../../index.ts';
-import { guardMongo } from './index.ts';
+import { createHoldfast } from './index.ts';
 
 const FAILURE = new Error('the work has failed');
-const REFUSAL = { code: 'invalid-argument', message: expect.stringContaining('db.outside') };
+const REFUSAL = { code: 'invalid-argument', message: expect.stringContaining('holdfast.outside') };
 const PAID = { isPaid: true };
 const fail = () => Promise.reject(FAILURE);
 
@@ -28,10 +28,10 @@ async function open({ hasStorage = true } = {}) {
   for (const collection of await connection.db!.collections()) await collection.deleteMany();
   const order = await Order.create({ isPaid: false });
   const second = await mongoose.startSession();
-  const locks = await connect(openMemoryEngine());
+  const locks = await connect(openMemoryBackend());
   onTestFinished(() => locks.close());
-  const db = await guardMongo(mongoose, { locks });
-  onTestFinished(() => db.close());
+  const holdfast = await createHoldfast(mongoose, { locks });
+  onTestFinished(() => holdfast.close());
   return {
     mongoose,
     connection,
@@ -39,7 +39,7 @@ async function open({ hasStorage = true } = {}) {
     order,
     second,
     locks,
-    db,
+    holdfast,
     countPaid: () => Order.countDocuments(PAID),
   };
 }
@@ -85,7 +85,7 @@ describe.skipIf(!installed('mongod'))('Mongoose', { timeout: 30_000 }, () => {
         leftover = ended.promise.then(write);
         return write();
       };
-      await expect(scene.db.withLock('a', work)).rejects.toMatchObject(REFUSAL);
+      await expect(scene.holdfast.withLock('a', work)).rejects.toMatchObject(REFUSAL);
       ended.resolve();
       await expect(leftover).rejects.toMatchObject(REFUSAL);
       expect(await scene.countPaid()).toBe(0);
@@ -95,8 +95,8 @@ describe.skipIf(!installed('mongod'))('Mongoose', { timeout: 30_000 }, () => {
   );
 
   test('without the storage, a forgotten session is refused instead of waiting for its own transaction', async () => {
-    const { db, Order } = await open({ hasStorage: false });
-    const call = db.withLock('a', async (session) => {
+    const { holdfast, Order } = await open({ hasStorage: false });
+    const call = holdfast.withLock('a', async (session) => {
       await Order.updateOne({}, { count: 1 }, { session });
       await Order.updateOne({}, PAID, { maxTimeMS: 5_000 });
     });
@@ -106,10 +106,10 @@ describe.skipIf(!installed('mongod'))('Mongoose', { timeout: 30_000 }, () => {
   test.each([true, false])(
     'outside writes survive a rollback (storage: %s)',
     async (hasStorage) => {
-      const { db, Order, countPaid } = await open({ hasStorage });
-      const call = db.withLock('a', async (session) => {
-        await db.outside(() => Order.updateOne({}, PAID));
-        await db.outside(() => Order.create(PAID));
+      const { holdfast, Order, countPaid } = await open({ hasStorage });
+      const call = holdfast.withLock('a', async (session) => {
+        await holdfast.outside(() => Order.updateOne({}, PAID));
+        await holdfast.outside(() => Order.create(PAID));
         await Order.create([PAID], hasStorage ? {} : { session });
         await fail();
       });
@@ -119,13 +119,13 @@ describe.skipIf(!installed('mongod'))('Mongoose', { timeout: 30_000 }, () => {
   );
 
   test('other requests write freely during the work, and its own tasks after the commit', async () => {
-    const { db, Order, connection, countPaid } = await open();
+    const { holdfast, Order, connection, countPaid } = await open();
     const [started, ended] = [deferred<void>(), deferred<void>()];
     const request = started.promise
       .then(() => Order.create(PAID))
       .then(() => connection.transaction(() => Order.create(PAID)));
     let task: Promise<unknown> | undefined;
-    await db.withLock('a', async () => {
+    await holdfast.withLock('a', async () => {
       task = ended.promise.then(() => Order.create(PAID));
       started.resolve();
       await request;
@@ -138,8 +138,8 @@ describe.skipIf(!installed('mongod'))('Mongoose', { timeout: 30_000 }, () => {
   test.each([true, false])(
     'a returned document is usable after the commit (storage: %s)',
     async (hasStorage) => {
-      const { db, Order } = await open({ hasStorage });
-      const order = await db.withLock('a', (session) =>
+      const { holdfast, Order } = await open({ hasStorage });
+      const order = await holdfast.withLock('a', (session) =>
         Order.findOne({}, null, hasStorage ? {} : { session }).orFail(),
       );
       order.items = ['tea'];
@@ -150,9 +150,9 @@ describe.skipIf(!installed('mongod'))('Mongoose', { timeout: 30_000 }, () => {
   );
 
   test('a document of failed work is not saved without its session', async () => {
-    const { db, order, countPaid } = await open();
+    const { holdfast, order, countPaid } = await open();
     await expect(
-      db.withLock('a', (session) => order.set(PAID).save({ session }).then(fail)),
+      holdfast.withLock('a', (session) => order.set(PAID).save({ session }).then(fail)),
     ).rejects.toBe(FAILURE);
     await expect(order.save()).rejects.toMatchObject({
       code: 'closed',
@@ -162,7 +162,7 @@ describe.skipIf(!installed('mongod'))('Mongoose', { timeout: 30_000 }, () => {
   });
 
   test('of four simultaneous payments, none succeeds while its order stays unpaid', async () => {
-    const { db, Order, order: counter, countPaid } = await open();
+    const { holdfast, Order, order: counter, countPaid } = await open();
     const orders = await Order.create([{}, {}, {}, {}]);
     const allSaved = deferred<void>();
     let saves = 0;
@@ -175,7 +175,7 @@ describe.skipIf(!installed('mongod'))('Mongoose', { timeout: 30_000 }, () => {
         await allSaved.promise;
         await Order.updateOne({ _id: counter._id }, { $inc: { count: 1 } });
       };
-      await db.effect(id, () => ++charges, { payload: null, store });
+      await holdfast.effect(id, () => ++charges, { payload: null, store });
     };
     const outcomes = await Promise.all(
       orders.map((order) =>
@@ -194,20 +194,20 @@ describe.skipIf(!installed('mongod'))('Mongoose', { timeout: 30_000 }, () => {
   });
 
   test('after a write conflict in store, the error says to reload the documents', async () => {
-    const { db, Order, order, countPaid } = await open();
+    const { holdfast, Order, order, countPaid } = await open();
     const counter = await Order.create({ count: 0 });
     const raise = () => Order.updateOne({ _id: counter._id }, { $inc: { count: 1 } });
     const store = async () => {
       await order.set(PAID).save();
-      await db.outside(raise);
+      await holdfast.outside(raise);
       await raise();
     };
-    await expect(db.effect('pay', () => 1, { payload: null, store })).rejects.toMatchObject({
+    await expect(holdfast.effect('pay', () => 1, { payload: null, store })).rejects.toMatchObject({
       code: 'conflict',
       message: expect.stringContaining('Reload your documents before you try again'),
     });
     const reloaded = await Order.findById(order._id).orFail();
-    await db.effect('pay', fail, {
+    await holdfast.effect('pay', fail, {
       payload: null,
       store: async () => void (await reloaded.set(PAID).save()),
     });
@@ -233,6 +233,8 @@ describe.skipIf(!installed('mongod'))('Mongoose', { timeout: 30_000 }, () => {
   ])('a Mongoose that %s is refused', async (_, change) => {
     const { mongoose, locks } = await open();
     change(mongoose);
-    await expect(guardMongo(mongoose, { locks })).rejects.toMatchObject({ code: 'unsupported' });
+    await expect(createHoldfast(mongoose, { locks })).rejects.toMatchObject({
+      code: 'unsupported',
+    });
   });
 });

@@ -100,7 +100,7 @@ export function confineWrites(connection: Foreign): void {
     ensureOpen?.();
     if (ensureOpen || !findContext(({ client }) => client === connection.getClient())) return;
     throw invalidArgument(
-      `${name} lacks the session of the work, and would commit without the guard. Pass that session, and begin no other transaction. To write without the guard on purpose, use db.outside(fn)`,
+      `${name} lacks the session of the work, and would commit without the guard. Pass that session, and begin no other transaction. To write without the guard on purpose, use holdfast.outside(fn)`,
     );
   });
 }

@@ -5,7 +5,7 @@ import { installed } from '../../../../../test/support/servers/daemon.ts';
 import { startMongo } from '../../../../../test/support/servers/mongodb.ts';
 import { eventually } from '../../../../../test/support/waiting.ts';
 import { CODES } from './errors.ts';
-import { guardMongo } from './index.ts';
+import { createHoldfast } from './index.ts';
 
 test.skipIf(!installed('mongod'))(
   'an effect finishes although a majority needs more than a second for each write',
@@ -14,7 +14,7 @@ test.skipIf(!installed('mongod'))(
     await using primary = await startMongo();
     await using secondary = await startMongo({ isSecondary: true });
     await using client = new MongoClient(primary.url);
-    await using db = await guardMongo(client.db(), { log() {} });
+    await using holdfast = await createHoldfast(client.db(), { log() {} });
     const admin = client.db('admin');
     const { config } = await admin.command({ replSetGetConfig: 1 });
     const late = { _id: 1, host: new URL(secondary.url).host, priority: 0, secondaryDelaySecs: 2 };
@@ -33,7 +33,7 @@ test.skipIf(!installed('mongod'))(
     const timer = setInterval(() => traffic.insertOne({}).catch(() => {}), 50);
     onTestFinished(() => clearInterval(timer));
 
-    expect(await db.effect('a', () => 'paid')).toBe('paid');
+    expect(await holdfast.effect('a', () => 'paid')).toBe('paid');
   },
 );
 
@@ -43,7 +43,7 @@ test.skipIf(!installed('mongod'))(
   async () => {
     await using server = await startMongo();
     await using client = new MongoClient(server.url);
-    await using db = await guardMongo(client.db(), { log() {} });
+    await using holdfast = await createHoldfast(client.db(), { log() {} });
     // A busy server reaches the time limit of a write in its middle. Counting documents does that on any machine.
     const { bulkWrite } = Collection.prototype;
     const spy = vi.spyOn(Collection.prototype, 'bulkWrite');
@@ -55,7 +55,7 @@ test.skipIf(!installed('mongod'))(
     });
 
     const jobs = Array.from({ length: 250 }, (_, at) => ({ id: `${at}`, payload: at }));
-    expect((await db.defineJob<number>('import').enqueueMany(jobs)).created).toBe(250);
+    expect((await holdfast.defineJob<number>('import').enqueueMany(jobs)).created).toBe(250);
     expect(spy).toHaveBeenCalled();
   },
 );

@@ -16,15 +16,15 @@ import {
   takeGrants,
   useShop,
 } from '../../../../../test/support/orms/mysql-shop.ts';
+import { openMemoryBackend } from '../../backend/memory.ts';
 import { deferred } from '../../base/deferred.ts';
 import { connect } from '../../client/client.ts';
-import { openMemoryEngine } from '../../engine/memory.ts';
-import { guardMysql } from './index.ts';
+import { createHoldfast } from './index.ts';
 
 useShop();
 
 /** Shorter than the idle limit, so that the server does not end the holder by itself. */
-const wait = '8s';
+const waitTimeout = '8s';
 const BEYOND_GRACE = '1500ms';
 const KILL = /\bkill\b|^call /;
 
@@ -32,7 +32,7 @@ const KILL = /\bkill\b|^call /;
 async function open(name = 'mysql2', poolSize = 1, url = server.userUrl) {
   const orm = await MYSQL_ORMS[name]!(url, poolSize);
   onTestFinished(async () => void (await orm.close().catch(() => {})));
-  const db = await guardMysql(orm.client, { locks, poolSize });
+  const holdfast = await createHoldfast(orm.client, { locks, poolSize });
   const sell = (customer: string) => async (tx: unknown) =>
     void (await orm.sell(tx, { seat: '1', customer }));
 
@@ -60,11 +60,11 @@ async function open(name = 'mysql2', poolSize = 1, url = server.userUrl) {
     return finish;
   }
 
-  const enter = (grant: string, lock: string, work: (tx: unknown) => Promise<void>) =>
-    db.enter(grant, work, { lock, wait });
+  const withFence = (grant: string, lock: string, work: (tx: unknown) => Promise<void>) =>
+    holdfast.withFence(grant, work, { lock, waitTimeout });
   const fence = (grant: string, lock: string, work: (tx: unknown) => Promise<void>) =>
-    orm.transact((tx) => db.fence(grant, { tx, lock, wait }).then(() => work(tx)));
-  return { db, sell, hold, enter, fence };
+    orm.transact((tx) => holdfast.fence(grant, { tx, lock, waitTimeout }).then(() => work(tx)));
+  return { holdfast, sell, hold, withFence, fence };
 }
 
 /** Pauses a pool before each statement for which `isDue` holds. */
@@ -82,8 +82,8 @@ describe.skipIf(lacking).each(clients)('a successor with %s and a pool of one', 
   it('ends an older holder within a statement', async () => {
     const [holder, successor] = [await open(name), await open(name)];
     const { lock, old, next } = await takeGrants();
-    const finish = await holder.hold((work) => holder.enter(old, lock, work), 'do sleep(12)');
-    await successor.enter(next, lock, successor.sell('next'));
+    const finish = await holder.hold((work) => holder.withFence(old, lock, work), 'do sleep(12)');
+    await successor.withFence(next, lock, successor.sell('next'));
     expect([await finish(), await customers()]).toEqual([false, ['next']]);
   }, 60_000);
 
@@ -101,23 +101,23 @@ describe.skipIf(lacking).each(clients)('a successor with %s and a pool of one', 
     const [holder, successor] = [await open(), await open(name)];
     const { lock, old, next } = await takeGrants();
     const finish = await holder.hold((work) => holder.fence(old, lock, work));
-    await successor.enter(next, lock, successor.sell('next'));
+    await successor.withFence(next, lock, successor.sell('next'));
     expect([await finish(), await customers()]).toEqual([false, ['next']]);
   });
 });
 
 describe.skipIf(lacking)('a successor', () => {
-  it.each(['enter', 'fence', 'join'] as const)(
+  it.each(['withFence', 'fence', 'join'] as const)(
     'ends an idle holder when it wants to %s',
     async (way) => {
-      const [holder, { db, sell, ...successor }] = [await open(), await open('mysql2', 2)];
+      const [holder, { holdfast, sell, ...successor }] = [await open(), await open('mysql2', 2)];
       const { lock, old, next } = await takeGrants();
-      await db.fence(old, { lock });
-      const finish = await holder.hold((work) => holder.enter(old, lock, work));
+      await holdfast.fence(old, { lock });
+      const finish = await holder.hold((work) => holder.withFence(old, lock, work));
       if (way !== 'join') await successor[way](next, lock, sell('next'));
       else
-        await db.withLock('outer', (tx) => db.withLock(lock, sell('next'), { tx }), {
-          timeLimit: wait,
+        await holdfast.withLock('outer', (tx) => holdfast.withLock(lock, sell('next'), { tx }), {
+          holdTimeout: waitTimeout,
         });
       expect([await finish(), await customers()]).toEqual([false, ['next']]);
     },
@@ -126,17 +126,17 @@ describe.skipIf(lacking)('a successor', () => {
   it('ends a holder that has joined the lock', async () => {
     const pause = pauseWhen((text) => text.startsWith('commit') && hasWorked);
     let hasWorked = false;
-    const [{ db }, successor] = [await guardPool({}, pause.intercept), await open()];
-    const joining = db
+    const [{ holdfast }, successor] = [await guardPool({}, pause.intercept), await open()];
+    const joining = holdfast
       .withLock('outer', async (tx) => {
-        await db.withLock('joined', successor.sell('holder'), { tx });
+        await holdfast.withLock('joined', successor.sell('holder'), { tx });
         hasWorked = true;
       })
       .catch((error) => error);
     await pause.reached;
     await locks.forceRelease('joined', { reason: 'frozen' });
     const next = await locks.withLock('joined', String);
-    await successor.enter(next, 'joined', successor.sell('next')).finally(pause.resume);
+    await successor.withFence(next, 'joined', successor.sell('next')).finally(pause.resume);
     expect(await joining).toBeInstanceOf(Error);
     expect(await customers()).toEqual(['next']);
   });
@@ -144,15 +144,15 @@ describe.skipIf(lacking)('a successor', () => {
   it('ends a holder that is paused in the middle of `fence`', async () => {
     let isFencing = false;
     const pause = pauseWhen((text) => isFencing && text.endsWith('for update'));
-    const [{ db, pool }, successor] = [await guardPool({}, pause.intercept), await open()];
+    const [{ holdfast, pool }, successor] = [await guardPool({}, pause.intercept), await open()];
     const { lock, old, next } = await takeGrants();
-    await db.fence(old, { lock });
+    await holdfast.fence(old, { lock });
     const tx = await pool.getConnection();
     await tx.query('begin');
     isFencing = true;
-    const fencing = db.fence(old, { tx, lock }).catch((error) => error);
+    const fencing = holdfast.fence(old, { tx, lock }).catch((error) => error);
     await pause.reached;
-    await successor.enter(next, lock, successor.sell('next')).finally(pause.resume);
+    await successor.withFence(next, lock, successor.sell('next')).finally(pause.resume);
     expect(await fencing).toMatchObject({ code: 'unavailable' });
   });
 
@@ -161,46 +161,46 @@ describe.skipIf(lacking)('a successor', () => {
     await admin.query("create user guest@'127.0.0.1'; grant all on test.* to guest@'127.0.0.1'");
     const guest = await open('mysql2', 1, server.userUrl.replace('shop', 'guest'));
     const { lock, old, next, last } = await takeGrants();
-    await using other = await connect(openMemoryEngine());
+    await using other = await connect(openMemoryBackend());
     const token = await locks.withLock(lock, (grant) => grant.token);
     while ((await other.withLock(lock, (grant) => grant.token)) < token);
-    const finish = await holder.hold((work) => holder.enter(next, lock, work));
-    await rival.db.withLock('a', () => {});
+    const finish = await holder.hold((work) => holder.withFence(next, lock, work));
+    await rival.holdfast.withLock('a', () => {});
     // The rival remembers the pin. Without it in the table, the other authority gets as far as the mark too.
     const unpin = () =>
       admin.query("update holdfast_marks set mark = null where name = 'authority'");
     onTestFinished(async () => void (await unpin()));
     const { pool } = await guardPool();
     await unpin();
-    const foreign = await guardMysql(pool, { locks: other });
-    const options = { lock, wait: BEYOND_GRACE } as const;
+    const foreign = await createHoldfast(pool, { locks: other });
+    const options = { lock, waitTimeout: BEYOND_GRACE } as const;
     const calls = [
-      rival.db.fence(old, options),
-      rival.db.fence(next, options),
+      rival.holdfast.fence(old, options),
+      rival.holdfast.fence(next, options),
       foreign.fence(await other.withLock(lock, String), options),
     ];
     const codes = await Promise.all(calls.map((call) => call.catch((error) => error.code)));
     expect(codes).toEqual(calls.map(() => 'deadline-exceeded'));
     await unpin();
-    await expect(guest.db.fence(last, options)).rejects.toMatchObject({
+    await expect(guest.holdfast.fence(last, options)).rejects.toMatchObject({
       code: 'deadline-exceeded',
     });
     expect([await finish(), await customers()]).toEqual([true, ['holder']]);
   });
 
   it('ends no holder if its own grant is stale', async () => {
-    const { db, pool } = await guardPool();
+    const { holdfast, pool } = await guardPool();
     const { lock, old, next, last } = await takeGrants();
-    await db.fence(last, { lock });
+    await holdfast.fence(last, { lock });
     const tx = await pool.getConnection();
     await tx.query('begin');
-    await expect(db.fence(old, { tx, lock })).rejects.toMatchObject({ code: 'stale-token' });
-    await expect(db.fence(next, { lock, wait: BEYOND_GRACE })).rejects.toThrow();
+    await expect(holdfast.fence(old, { tx, lock })).rejects.toMatchObject({ code: 'stale-token' });
+    await expect(holdfast.fence(next, { lock, waitTimeout: BEYOND_GRACE })).rejects.toThrow();
     await tx.query('rollback');
   });
 
   it.each([
-    ['enter', 'commit'],
+    ['withFence', 'commit'],
     ['fence', 'commit'],
     ['fence', 'rollback'],
   ])(
@@ -208,18 +208,18 @@ describe.skipIf(lacking)('a successor', () => {
     async (way, end) => {
       const pause = pauseWhen((text) => KILL.test(text));
       const successor = await guardPool({ connectionLimit: 1 }, pause.intercept);
-      const { db, pool } = await guardPool({ connectionLimit: 1 });
+      const { holdfast, pool } = await guardPool({ connectionLimit: 1 });
       const { lock, old, next } = await takeGrants();
       let succeeding: Promise<unknown> | undefined;
       const block = () => {
-        succeeding = successor.db.fence(next, { lock, wait });
+        succeeding = successor.holdfast.fence(next, { lock, waitTimeout });
         return Promise.race([pause.reached, succeeding]);
       };
-      if (way === 'enter') await db.enter(old, block, { lock });
+      if (way === 'withFence') await holdfast.withFence(old, block, { lock });
       const tx = await pool.getConnection();
       if (way === 'fence') {
         await tx.query('begin');
-        await db.fence(old, { tx, lock }).then(block);
+        await holdfast.fence(old, { tx, lock }).then(block);
         await tx.query(end);
       }
       await tx.query('begin');
@@ -232,13 +232,13 @@ describe.skipIf(lacking)('a successor', () => {
   );
 
   it('spares the connection that has the id of the holder after a restart', async () => {
-    const { db, pool } = await guardPool({ connectionLimit: 1 });
+    const { holdfast, pool } = await guardPool({ connectionLimit: 1 });
     const { lock, old, next } = await takeGrants();
-    await db.fence(old, { lock });
+    await holdfast.fence(old, { lock });
     const tx = await pool.getConnection();
     // A prepared transaction keeps its uncommitted mark through the restart, as a long rollback does for a while.
     await tx.query("xa start 'holder'");
-    await db.fence(old, { tx, lock });
+    await holdfast.fence(old, { tx, lock });
     await tx.query("xa end 'holder'");
     await tx.query("xa prepare 'holder'");
     await crashServer();
@@ -249,9 +249,9 @@ describe.skipIf(lacking)('a successor', () => {
       innocent = await pool.getConnection();
     }
     expect(innocent.threadId).toBe(tx.threadId);
-    await expect((await open()).db.fence(next, { lock, wait: BEYOND_GRACE })).rejects.toMatchObject(
-      { code: 'deadline-exceeded' },
-    );
+    await expect(
+      (await open()).holdfast.fence(next, { lock, waitTimeout: BEYOND_GRACE }),
+    ).rejects.toMatchObject({ code: 'deadline-exceeded' });
     await innocent.query('do 0');
   }, 60_000);
 });

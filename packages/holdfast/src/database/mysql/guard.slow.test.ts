@@ -15,9 +15,9 @@ import {
   server,
   useShop,
 } from '../../../../../test/support/orms/mysql-shop.ts';
-import type { DatabaseGuard } from '../../index.ts';
+import type { Holdfast } from '../../index.ts';
 import type { Foreign } from '../orms/foreign.ts';
-import { guardMysql, type MysqlGuardOptions } from './index.ts';
+import { createHoldfast, type MysqlHoldfastOptions } from './index.ts';
 
 useShop();
 beforeAll(async () => {
@@ -28,15 +28,15 @@ beforeAll(async () => {
 
 describe.skipIf(lacking).each(clients)('a transaction of %s', (name) => {
   let orm: MysqlOrm;
-  let db: DatabaseGuard<unknown>;
+  let holdfast: Holdfast<unknown>;
   const sell = async (tx: unknown, customer = 'ann') => await orm.sell(tx, { seat: '1', customer });
   const record = (value: string) => `insert into sales (customer) values (${value})`;
-  const reopen = (options: MysqlGuardOptions) =>
-    guardMysql(orm.client, { locks, poolSize: 3, ...options });
+  const reopen = (options: MysqlHoldfastOptions) =>
+    createHoldfast(orm.client, { locks, poolSize: 3, ...options });
 
   beforeAll(async () => {
     orm = await MYSQL_ORMS[name]!(server.userUrl, 3);
-    db = await reopen({});
+    holdfast = await reopen({});
   }, 60_000);
   afterAll(() => orm.close());
 
@@ -50,7 +50,7 @@ describe.skipIf(lacking).each(clients)('a transaction of %s', (name) => {
       'do 1; commit',
       '/*! commit */',
     ]) {
-      const refused = db.withLock('a', (tx) => sell(tx).then(() => orm.raw(tx, text)));
+      const refused = holdfast.withLock('a', (tx) => sell(tx).then(() => orm.raw(tx, text)));
       await expect(refused, text).rejects.toThrow();
       expect(await customers(), text).toEqual([]);
     }
@@ -66,7 +66,7 @@ describe.skipIf(lacking).each(clients)('a transaction of %s', (name) => {
   it('goes on after a failed statement, and after a failed nested transaction', async () => {
     const failing = (inner: unknown) =>
       sell(inner, 'bob').then(() => Promise.reject(new Error('no')));
-    await db.withLock('a', async (tx) => {
+    await holdfast.withLock('a', async (tx) => {
       await expect(async () => orm.raw(tx, 'insert into stock values (1, 0)')).rejects.toThrow();
       if (orm.nest) await expect(orm.nest(tx, failing)).rejects.toThrow(/^no$/);
       await sell(tx, "it's; commit");
@@ -85,7 +85,7 @@ describe.skipIf(lacking).each(clients)('a transaction of %s', (name) => {
       await Promise.allSettled([victim, orm.raw(tx, record("'queued'")), waiting]);
       other.release();
     };
-    await expect(db.withLock('a', work)).rejects.toMatchObject({ code: 'conflict' });
+    await expect(holdfast.withLock('a', work)).rejects.toMatchObject({ code: 'conflict' });
     expect(await customers()).toEqual([]);
     if (name !== 'mysql2') return;
     await orm.transact(work);
@@ -93,7 +93,7 @@ describe.skipIf(lacking).each(clients)('a transaction of %s', (name) => {
   });
 
   it('stores nothing after its connection was killed, or after its end', async () => {
-    const killed = db.withLock('a', async (tx) => {
+    const killed = holdfast.withLock('a', async (tx) => {
       await sell(tx);
       await orm.raw(tx, `do get_lock('${name}', 0)`);
       const { id } = (await select(`select is_used_lock('${name}') as id`))[0]!;
@@ -101,13 +101,15 @@ describe.skipIf(lacking).each(clients)('a transaction of %s', (name) => {
       await sell(tx).catch(() => sell(tx));
     });
     await expect(killed).rejects.toMatchObject({ code: 'unavailable' });
-    const { ended } = await db.withLock('a', (tx) => ({ ended: tx }));
-    await db.withLock('a', () => expect(sell(ended)).rejects.toThrow());
+    const { ended } = await holdfast.withLock('a', (tx) => ({ ended: tx }));
+    await holdfast.withLock('a', () => expect(sell(ended)).rejects.toThrow());
     expect(await customers()).toEqual([]);
   });
 
   it('reports a lost connection as such, although the client wraps the error', async () => {
-    const killed = db.withLock('a', (tx) => orm.raw(tx, 'do sleep(40)')).catch((error) => error);
+    const killed = holdfast
+      .withLock('a', (tx) => orm.raw(tx, 'do sleep(40)'))
+      .catch((error) => error);
     const find = () =>
       select("select id from information_schema.processlist where info = 'do sleep(40)'");
     await expect.poll(find, { timeout: 10_000 }).toHaveLength(1);
@@ -116,11 +118,13 @@ describe.skipIf(lacking).each(clients)('a transaction of %s', (name) => {
   });
 
   it('ends the running statement at the time limit', async () => {
-    const hung = db.withLock('a', (tx) => sell(tx).then(() => orm.raw(tx, 'do sleep(50)')), {
-      timeLimit: '300ms',
+    const hung = holdfast.withLock('a', (tx) => sell(tx).then(() => orm.raw(tx, 'do sleep(50)')), {
+      holdTimeout: '300ms',
     });
     await expect(hung).rejects.toMatchObject({ code: 'deadline-exceeded' });
-    await locks.withLock('a', (grant) => db.enter(grant, (tx) => sell(tx, 'bob'), { wait: '3s' }));
+    await locks.withLock('a', (grant) =>
+      holdfast.withFence(grant, (tx) => sell(tx, 'bob'), { waitTimeout: '3s' }),
+    );
     expect(await customers()).toEqual(['bob']);
   });
 
@@ -147,7 +151,7 @@ describe.skipIf(lacking).each(clients)('a transaction of %s', (name) => {
     );
     await single.raw(single.client, 'set wait_timeout = 777');
     await single.raw(single.client, settings);
-    const own = await guardMysql(single.client, { locks, poolSize: 1 });
+    const own = await createHoldfast(single.client, { locks, poolSize: 1 });
     await own.defineJob('settings').enqueue(undefined, { id: name });
     await own.withLock('a', (tx) => single.raw(tx, settings));
     await expect(own.withLock('a', () => Promise.reject(new Error('no')))).rejects.toThrow(/^no$/);
@@ -161,15 +165,15 @@ describe.skipIf(lacking).each(clients)('a transaction of %s', (name) => {
   it.skipIf(name === 'MikroORM')(
     'sees the newest rows under a joined lock, and commits both or neither',
     async () => {
-      const failing = db.withLock('a', async (tx) => {
+      const failing = holdfast.withLock('a', async (tx) => {
         await orm.find(tx, '1');
-        await db.outside(() => sell(orm.client, 'meanwhile'));
+        await holdfast.outside(() => sell(orm.client, 'meanwhile'));
         expect(
-          await db.withLock('b', (same) => sell(same).then(() => orm.find(same, '1')), {
+          await holdfast.withLock('b', (same) => sell(same).then(() => orm.find(same, '1')), {
             tx,
           }),
         ).toHaveLength(2);
-        await db.withLock('a', () => {});
+        await holdfast.withLock('a', () => {});
       });
       await expect(failing).rejects.toMatchObject({ code: 'deadlock' });
       expect(await customers()).toEqual(['meanwhile']);
@@ -182,16 +186,18 @@ describe.skipIf(lacking).each(clients)('a transaction of %s', (name) => {
     const sellWith = (grant: string, before?: (tx: unknown) => PromiseLike<unknown>) =>
       orm.transact(async (tx) => {
         await before?.(tx);
-        await db.fence(grant, { tx, lock });
+        await holdfast.fence(grant, { tx, lock });
         await sell(tx, grant === old ? 'old' : 'next');
       });
     await sellWith(old);
     const readEarly = (tx: unknown) =>
-      orm.find(tx, '1').then(() => db.outside(() => db.enter(old, (tx) => sell(tx), { lock })));
+      orm
+        .find(tx, '1')
+        .then(() => holdfast.outside(() => holdfast.withFence(old, (tx) => sell(tx), { lock })));
     await expect(sellWith(next, readEarly)).rejects.toMatchObject({ code: 'conflict' });
     await sellWith(next);
     await expect(sellWith(old)).rejects.toMatchObject({ code: 'stale-token' });
-    await expect(db.fence(next, { tx: orm.client, lock })).rejects.toMatchObject({
+    await expect(holdfast.fence(next, { tx: orm.client, lock })).rejects.toMatchObject({
       code: 'invalid-argument',
     });
     expect(await customers()).toEqual(['old', 'ann', 'next']);
@@ -202,11 +208,11 @@ describe.skipIf(lacking)('the guard', () => {
   it('refuses a table without transactions, with the remedy', async () => {
     await admin.query('create table visits (id int) engine = MyISAM');
     onTestFinished(async () => void (await admin.query('drop table visits')));
-    await expect(guardMysql(admin)).rejects.toMatchObject({
+    await expect(createHoldfast(admin)).rejects.toMatchObject({
       code: 'unsupported',
       message: expect.stringContaining('alter table `visits` engine = InnoDB'),
     });
-    await guardMysql(admin, { unprotectedTables: ['visits'] });
+    await createHoldfast(admin, { unprotectedTables: ['visits'] });
   });
 
   it('needs no right to create tables once its own exist', async () => {
@@ -217,29 +223,29 @@ describe.skipIf(lacking)('the guard', () => {
     const app = createPool(url.replace('root', 'app'));
     const owner = createPool({ uri: url, multipleStatements: true });
     onTestFinished(() => owner.end().then(() => app.end()));
-    const { code, message } = await guardMysql(app).catch((error) => error);
+    const { code, message } = await createHoldfast(app).catch((error) => error);
     expect(code).toBe('permission-denied');
     await owner.query(message.split('"')[1]);
-    await using db = await guardMysql(app);
-    expect(await db.defineJob('a', () => 1).enqueueAndWait(undefined, { id: 'a' })).toBe(1);
+    await using holdfast = await createHoldfast(app);
+    expect(await holdfast.defineJob('a', () => 1).enqueueAndWait(undefined, { id: 'a' })).toBe(1);
   });
 
   it('forgets unused marks, and still refuses their tokens', async () => {
-    const db = await guardMysql(admin, { locks, forgetAfter: '200ms' });
-    onTestFinished(() => db.close());
+    const holdfast = await createHoldfast(admin, { locks, markRetention: '200ms' });
+    onTestFinished(() => holdfast.close());
     const old = await locks.withLock('unused', String);
-    await db.withLock('unused', () => {});
+    await holdfast.withLock('unused', () => {});
     const find = () => select("select 1 from holdfast_marks where mark like '%unused%'");
     expect(await find()).toHaveLength(1);
-    await expect.poll(() => db.withLock('a', find), { timeout: 10_000 }).toEqual([]);
-    await expect(db.enter(old, () => {}, { lock: 'unused' })).rejects.toMatchObject({
+    await expect.poll(() => holdfast.withLock('a', find), { timeout: 10_000 }).toEqual([]);
+    await expect(holdfast.withFence(old, () => {}, { lock: 'unused' })).rejects.toMatchObject({
       code: 'token-too-old',
     });
   });
 
   it('sends the values that a query had when it was called', async () => {
     const row = { customer: '' };
-    await (await guardMysql(admin, { locks })).withLock('a', (tx) =>
+    await (await createHoldfast(admin, { locks })).withLock('a', (tx) =>
       Promise.all(
         ['ann', 'bob'].flatMap((customer) => {
           row.customer = customer;
@@ -252,7 +258,7 @@ describe.skipIf(lacking)('the guard', () => {
   });
 
   it('keeps the connection from the work', async () => {
-    await (await guardMysql(admin, { locks })).withLock('a', async (tx) => {
+    await (await createHoldfast(admin, { locks })).withLock('a', async (tx) => {
       for (const method of [
         'commit',
         'rollback',
@@ -274,29 +280,32 @@ describe.skipIf(lacking)('the guard', () => {
   ])('refuses a stream of %s, which would block the transaction', async (name, stream) => {
     const orm = await MYSQL_ORMS[name]!(server.userUrl, 1);
     onTestFinished(async () => void (await orm.close()));
-    const db = await guardMysql(orm.client, { locks });
-    const streaming = db.withLock('a', async (tx) => {
+    const holdfast = await createHoldfast(orm.client, { locks });
+    const streaming = holdfast.withLock('a', async (tx) => {
       for await (const _ of await stream(tx)) await orm.raw(tx, 'do 1');
     });
     await expect(streaming).rejects.toThrow('in pages');
-    await db.withLock('a', (tx) => orm.raw(tx, 'do 1'));
+    await holdfast.withLock('a', (tx) => orm.raw(tx, 'do 1'));
   });
 
   it('runs `afterCommit` without the connection and the lock, and passes its error on', async () => {
     const orm = await MYSQL_ORMS.Sequelize!(server.userUrl, 1);
     onTestFinished(async () => void (await orm.close()));
-    const db = await guardMysql(orm.client, { locks });
-    const hook = () => db.withLock('a', () => Promise.reject(new Error('no')), { wait: '1s' });
+    const holdfast = await createHoldfast(orm.client, { locks });
+    const hook = () =>
+      holdfast.withLock('a', () => Promise.reject(new Error('no')), { waitTimeout: '1s' });
     const work = (tx: Foreign) => tx.afterCommit(hook);
-    await expect(db.withLock('a', work)).rejects.toThrow(/^no$/);
-    await expect(locks.withLock('b', (grant) => db.enter(grant, work))).rejects.toThrow(/^no$/);
+    await expect(holdfast.withLock('a', work)).rejects.toThrow(/^no$/);
+    await expect(locks.withLock('b', (grant) => holdfast.withFence(grant, work))).rejects.toThrow(
+      /^no$/,
+    );
   });
 
-  it('commits a tick once, although the server crashes during it', async () => {
-    const db = await guardMysql(admin, { locks });
-    onTestFinished(() => db.close());
+  it('commits a run once, although the server crashes during it', async () => {
+    const holdfast = await createHoldfast(admin, { locks });
+    onTestFinished(() => holdfast.close());
     let runs = 0;
-    const schedule = db.schedule('billing', '0 0 1 1 *', async (tx) => {
+    const schedule = holdfast.schedule('billing', '0 0 1 1 *', async (tx) => {
       await tx.query("insert into sales (customer) values ('ann')");
       if (++runs === 1) await crashServer();
     });

@@ -4,8 +4,8 @@ import { realClock, systemRandom } from '../../base/node/system.ts';
 import { HoldfastError, invalidArgument } from '../../model/errors.ts';
 import type { BuiltInAdapter } from '../adapter/built-in.ts';
 import { adapterSource } from '../adapter/dialect.ts';
-import { type DatabaseGuard, openGuard } from '../guard.ts';
-import { checkDatabaseOptions, type DatabaseGuardOptions } from '../options.ts';
+import { type Holdfast, openGuard } from '../guard.ts';
+import { checkDatabaseOptions, type HoldfastOptions } from '../options.ts';
 import type { Foreign } from '../orms/foreign.ts';
 import { describeClient } from '../orms/index.ts';
 import { adopt } from './adopted.ts';
@@ -19,7 +19,7 @@ import { mysqlStore } from './store.ts';
 import { deleteSql, listMarks, prepareTables } from './table.ts';
 import { Transaction } from './transaction.ts';
 
-export interface MysqlGuardOptions extends DatabaseGuardOptions {
+export interface MysqlHoldfastOptions extends HoldfastOptions {
   /**
    * The number of connections of the client's pool. The guard leaves one of them free. Kysely and Prisma hide it.
    * Default: what the client reveals, or 10.
@@ -36,10 +36,10 @@ const POOL_SIZE = 10;
  * Guards the MySQL or MariaDB database of a client: TypeORM, Sequelize, MikroORM, Prisma, Drizzle, Kysely, Knex, or a pool
  * of `mysql2/promise`. Creates its tables, `holdfast_*`, if they are missing. Errors: `unsupported`, `permission-denied`, `unavailable`.
  */
-export async function guardMysql<C extends MysqlClient>(
+export async function createHoldfast<C extends MysqlClient>(
   client: C,
-  options: MysqlGuardOptions = {},
-): Promise<DatabaseGuard<MysqlTransaction<C>>> {
+  options: MysqlHoldfastOptions = {},
+): Promise<Holdfast<MysqlTransaction<C>>> {
   checkDatabaseOptions(options, {
     poolSize: 'number',
     unprotectedTables: true,
@@ -82,7 +82,7 @@ function refuseLookalike(version: string): void {
   if (!name) return;
   throw new HoldfastError(
     'unsupported',
-    `this server is ${name}, on which the guard cannot find and end the transaction of a paused holder: use MySQL or MariaDB, or guard this database with an adapter for guardDatabase`,
+    `this server is ${name}, on which the guard cannot find and end the transaction of a paused holder: use MySQL or MariaDB, or guard this database with an adapter for createHoldfast`,
   );
 }
 
@@ -107,7 +107,7 @@ function createAdapter(server: Server, poolSize: number): BuiltInAdapter<Foreign
       try {
         return await work();
       } catch (error) {
-        // ORMs wrap the error of a deadlock or a lost connection, after which a tick must be repeated.
+        // ORMs wrap the error of a deadlock or a lost connection, after which a run must be repeated.
         const loss = open.get(tx)?.transaction.loss;
         // The copy tells the guard that the work has not failed of its own accord.
         throw loss ? new HoldfastError(loss.code, loss.message, { cause: loss.cause }) : error;

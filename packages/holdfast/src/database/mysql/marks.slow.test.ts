@@ -15,7 +15,7 @@ import {
   useShop,
 } from '../../../../../test/support/orms/mysql-shop.ts';
 import { deferred } from '../../base/deferred.ts';
-import { guardMysql } from './index.ts';
+import { createHoldfast } from './index.ts';
 
 useShop();
 
@@ -23,12 +23,14 @@ const sell = (tx: PoolConnection) => tx.query("insert into sales (customer) valu
 const newNames = (length: number) => Array.from({ length }, () => randomUUID());
 
 it.skipIf(lacking)(
-  'a short `wait` does not limit how long the work waits for its rows',
+  'a short `waitTimeout` does not limit how long the work waits for its rows',
   async () => {
-    const { db, pool } = await guardPool();
+    const { holdfast, pool } = await guardPool();
     const readLimit = async (from: Pick<PoolConnection, 'query'>) =>
       (await from.query('select @@innodb_lock_wait_timeout'))[0];
-    expect(await db.withLock('a', readLimit, { wait: '10s' })).toEqual(await readLimit(pool));
+    expect(await holdfast.withLock('a', readLimit, { waitTimeout: '10s' })).toEqual(
+      await readLimit(pool),
+    );
   },
 );
 
@@ -36,28 +38,28 @@ describe.skipIf(lacking)('other locks and ids are not blocked', () => {
   /** In an empty table, a gap covers many keys. */
   async function openEmpty() {
     await admin.query('drop table if exists holdfast_marks, holdfast_idempotency_keys');
-    const { db, pool } = await guardPool();
-    await db.withLock('a', () => {});
+    const { holdfast, pool } = await guardPool();
+    await holdfast.withLock('a', () => {});
     async function useOthers(): Promise<void> {
       for (const name of newNames(32)) {
-        await locks.withLock(name, (grant) => db.fence(grant, { wait: '5s' }));
-        await db.withIdempotencyKey(name, () => {}, { wait: '5s' });
+        await locks.withLock(name, (grant) => holdfast.fence(grant, { waitTimeout: '5s' }));
+        await holdfast.withIdempotencyKey(name, () => {}, { waitTimeout: '5s' });
       }
     }
-    return { db, pool, useOthers };
+    return { holdfast, pool, useOthers };
   }
 
   it('by a fenced transaction of the application', async () => {
-    const { db, pool, useOthers } = await openEmpty();
+    const { holdfast, pool, useOthers } = await openEmpty();
     const { lock, old } = await takeGrants();
     const tx = await pool.getConnection();
     await tx.query('start transaction');
-    await db.fence(old, { tx, lock });
+    await holdfast.fence(old, { tx, lock });
     await useOthers();
   });
 
   it('by a caller that has raced for a new row, whose insert was rolled back', async () => {
-    const { db, useOthers } = await openEmpty();
+    const { holdfast, useOthers } = await openEmpty();
     const { lock, old, next } = await takeGrants();
     const [missed, inserted, gaveWay] = [deferred<void>(), deferred<void>(), deferred<void>()];
     let phase = 'opening';
@@ -69,24 +71,24 @@ describe.skipIf(lacking)('other locks and ids are not blocked', () => {
       phase = 'inserting';
     });
     phase = 'racing';
-    const racing = racer.db.enter(next, useOthers, { lock });
+    const racing = racer.holdfast.withFence(next, useOthers, { lock });
     await missed.promise;
     const fail = async () => {
       inserted.resolve();
       await gaveWay.promise;
       throw new Error('no');
     };
-    await expect(db.enter(next, fail, { lock })).rejects.toThrow(/^no$/);
+    await expect(holdfast.withFence(next, fail, { lock })).rejects.toThrow(/^no$/);
     await racing;
-    await expect(db.fence(old, { lock })).rejects.toMatchObject({ code: 'stale-token' });
+    await expect(holdfast.fence(old, { lock })).rejects.toMatchObject({ code: 'stale-token' });
   });
 
   it('by a caller of once that has waited for another, which was rolled back', async () => {
-    const { db, useOthers } = await openEmpty();
+    const { holdfast, useOthers } = await openEmpty();
     const racer = await guardPool();
     let racing: Promise<unknown> | undefined;
-    const failing = db.withIdempotencyKey('raced', async () => {
-      racing = racer.db.withIdempotencyKey('raced', useOthers);
+    const failing = holdfast.withIdempotencyKey('raced', async () => {
+      racing = racer.holdfast.withIdempotencyKey('raced', useOthers);
       const waits = () =>
         select("select 1 from information_schema.processlist where state = 'User lock'");
       await expect.poll(waits, { timeout: 10_000 }).toHaveLength(1);
@@ -122,26 +124,26 @@ describe.skipIf(lacking).each<[string, PoolOptions, string?]>([
   }
 
   it('keeps ids and results intact', async () => {
-    const { db, pool } = await open();
+    const { holdfast, pool } = await open();
     const dialect = new MysqlDialect({ pool: pool.pool as never });
-    const kysely = await guardMysql(new Kysely({ dialect, plugins: [new CamelCasePlugin()] }), {
+    const kysely = await createHoldfast(new Kysely({ dialect, plugins: [new CamelCasePlugin()] }), {
       locks,
     });
     const id = `🎫 ${randomUUID()}`;
-    await db.withIdempotencyKey(id, (tx) => sell(tx).then(() => 'é 🎫'));
-    expect(await db.withIdempotencyKey(id, () => 'again')).toBe('é 🎫');
+    await holdfast.withIdempotencyKey(id, (tx) => sell(tx).then(() => 'é 🎫'));
+    expect(await holdfast.withIdempotencyKey(id, () => 'again')).toBe('é 🎫');
     expect(await kysely.withIdempotencyKey(id, () => 'again')).toBe('é 🎫');
-    for (let round = 0; round < 2; round++) await db.withLock([id, 'a'], () => {});
+    for (let round = 0; round < 2; round++) await holdfast.withLock([id, 'a'], () => {});
     expect(await customers()).toEqual(['ann']);
   });
 
   it('runs a job and its effect once, and stores its times in UTC', async () => {
-    const { db, pool } = await open();
+    const { holdfast, pool } = await open();
     const readSettings = async () =>
       (await pool.query('select connection_id(), @@autocommit, @@sql_safe_updates limit 1'))[0];
     const before = await readSettings();
     const id = `🎫 ${randomUUID()}`;
-    const jobs = db.defineJob(id, (text: string, job) =>
+    const jobs = holdfast.defineJob(id, (text: string, job) =>
       job.effect(id, () => text, {
         payload: null,
         store: (tx, answer) => sell(tx).then(() => answer),
@@ -165,14 +167,16 @@ describe.skipIf(lacking).each<[string, PoolOptions, string?]>([
   });
 
   it('refuses a stale grant, also in a transaction of the application', async () => {
-    const { db, pool } = await open();
+    const { holdfast, pool } = await open();
     const { lock, old, next, last } = await takeGrants();
-    await db.fence(next, { lock });
-    await expect(db.enter(old, sell, { lock })).rejects.toMatchObject({ code: 'stale-token' });
+    await holdfast.fence(next, { lock });
+    await expect(holdfast.withFence(old, sell, { lock })).rejects.toMatchObject({
+      code: 'stale-token',
+    });
     const tx = await pool.getConnection();
     await tx.query('start transaction');
-    await db.fence(last, { tx, lock });
-    await expect(db.fence(next, { tx, lock })).rejects.toMatchObject({ code: 'stale-token' });
+    await holdfast.fence(last, { tx, lock });
+    await expect(holdfast.fence(next, { tx, lock })).rejects.toMatchObject({ code: 'stale-token' });
   });
 });
 
@@ -192,30 +196,33 @@ describe.skipIf(lacking)('the guard', () => {
     ['NO_BACKSLASH_ESCAPES', String.raw`select '\'; commit; -- '`],
     ['ANSI_QUOTES', String.raw`select '\'' as "\"; commit; -- "`],
   ])('finds a commit that only a connection with %s would run', async (mode, text) => {
-    const { db, pool } = await guardPool({ connectionLimit: 1, multipleStatements: true });
-    await db.withLock('a', (tx) => tx.query(text));
+    const { holdfast, pool } = await guardPool({ connectionLimit: 1, multipleStatements: true });
+    await holdfast.withLock('a', (tx) => tx.query(text));
     await pool.query(`set sql_mode = '${mode}'`);
-    await expect(db.withLock('a', (tx) => tx.query(text))).rejects.toThrow('not allowed');
+    await expect(holdfast.withLock('a', (tx) => tx.query(text))).rejects.toThrow('not allowed');
   });
 
   it('leaves no named lock on its connection, and keeps those of the application', async () => {
-    const { db, pool } = await guardPool({ connectionLimit: 1, rowsAsArray: true });
+    const { holdfast, pool } = await guardPool({ connectionLimit: 1, rowsAsArray: true });
     await pool.query("do get_lock('own', 0)");
-    await db.withLock(newNames(1), sell);
+    await holdfast.withLock(newNames(1), sell);
     await expect(
-      db.withIdempotencyKey('failing', () => Promise.reject(new Error('no'))),
+      holdfast.withIdempotencyKey('failing', () => Promise.reject(new Error('no'))),
     ).rejects.toThrow();
     expect((await pool.query('select release_all_locks()'))[0]).toEqual([[1]]);
   });
 
   it.each([1, 1_000])('sends six statements for %i names, new or known', async (count) => {
     const sent: string[] = [];
-    const { db } = await guardPool({}, (text) => text !== 'do 0' && sent.push(text.slice(0, 40)));
-    await db.withLock('a', () => {});
+    const { holdfast } = await guardPool(
+      {},
+      (text) => text !== 'do 0' && sent.push(text.slice(0, 40)),
+    );
+    await holdfast.withLock('a', () => {});
     const names = newNames(count);
     for (const kind of ['new', 'known']) {
       sent.length = 0;
-      await db.withLock(names, () => {});
+      await holdfast.withLock(names, () => {});
       expect(sent, kind).toHaveLength(6);
     }
   });

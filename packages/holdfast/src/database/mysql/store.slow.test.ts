@@ -17,7 +17,7 @@ import { deferred } from '../../base/deferred.ts';
 import { evict, put, type Statement } from '../../jobs/store/statements.ts';
 import { chooseDriver } from './clients/index.ts';
 import { openAdapter } from './guard.ts';
-import { guardMysql } from './index.ts';
+import { createHoldfast } from './index.ts';
 import { lockNameSql } from './sql.ts';
 
 useShop();
@@ -37,11 +37,11 @@ describe.skipIf(lacking).each(clients)('the store of %s', (name) => {
   async function open() {
     const orm = await MYSQL_ORMS[name]!(server.userUrl, 3);
     onTestFinished(async () => void (await orm.close()));
-    const db = await guardMysql(orm.client, { poolSize: 3 });
-    onTestFinished(() => db.close());
+    const holdfast = await createHoldfast(orm.client, { poolSize: 3 });
+    onTestFinished(() => holdfast.close());
     const store = (await openAdapter(await chooseDriver(orm.client), 3)).store!;
     const run = (statement: Statement) => store.borrow((send) => send([statement]));
-    return { orm, db, store, run };
+    return { orm, holdfast, store, run };
   }
 
   it('has a connection for renewals, which commits each of them', async () => {
@@ -64,17 +64,17 @@ describe.skipIf(lacking).each(clients)('the store of %s', (name) => {
   });
 
   it('is unavailable while the server is read-only', async () => {
-    const { db, run } = await open();
+    const { holdfast, run } = await open();
     await admin.query('set global read_only = 1');
     const error = await run(renew('')).catch((thrown) => thrown);
     await admin.query('set global read_only = 0');
     expect(error).toMatchObject({ code: 'unavailable' });
-    expect(await db.effect(name, () => 1)).toBe(1);
+    expect(await holdfast.effect(name, () => 1)).toBe(1);
   });
 
   it('counts simultaneous starts, also in a nested transaction', async () => {
-    const { orm, db } = await open();
-    const jobs = db.defineJob(name);
+    const { orm, holdfast } = await open();
+    const jobs = holdfast.defineJob(name);
     await jobs.enqueue(undefined, { id: 'known' });
     const startAll = async (tx: unknown) => {
       const starts = [randomUUID(), 'known', randomUUID()].map((id) =>
@@ -87,7 +87,7 @@ describe.skipIf(lacking).each(clients)('the store of %s', (name) => {
       ]);
     };
     await orm.transact(startAll);
-    await db.withIdempotencyKey(
+    await holdfast.withIdempotencyKey(
       name,
       async (tx) => void (await (orm.nest ? orm.nest(tx, startAll) : startAll(tx))),
     );
@@ -97,39 +97,39 @@ describe.skipIf(lacking).each(clients)('the store of %s', (name) => {
 describe.skipIf(lacking)('the store', () => {
   it('neither joins nor commits a transaction that was left open in the pool', async () => {
     for (const begin of ['begin', 'set autocommit = 0']) {
-      const { db, pool } = await guardPool({ connectionLimit: 1 });
+      const { holdfast, pool } = await guardPool({ connectionLimit: 1 });
       await pool.query(begin);
       await pool.query("insert into sales (customer) values ('left')");
-      await db.defineJob('left').enqueue(undefined, { id: begin });
+      await holdfast.defineJob('left').enqueue(undefined, { id: begin });
       expect(await select(`select 1 from holdfast_jobs where id = '${begin}'`)).toHaveLength(1);
       expect(await customers()).toEqual([]);
     }
   });
 
   it('refuses a connection that is in no transaction', async () => {
-    const { db, pool } = await guardPool();
+    const { holdfast, pool } = await guardPool();
     await expect(
-      db.defineJob('a').enqueue(undefined, { id: 'a', tx: await pool.getConnection() }),
+      holdfast.defineJob('a').enqueue(undefined, { id: 'a', tx: await pool.getConnection() }),
     ).rejects.toMatchObject({ code: 'invalid-argument' });
   });
 });
 
 describe.skipIf(lacking)('ordering keys', () => {
   /** Far below the 50 seconds that the application's transactions wait for a lock. */
-  const SOON = { wait: '20s' } as const;
+  const SOON = { waitTimeout: '20s' } as const;
 
   async function open() {
-    const { db, pool } = await guardPool();
+    const { holdfast, pool } = await guardPool();
     const tx = await pool.getConnection();
     onTestFinished(() => tx.destroy());
     await tx.query('set transaction isolation level repeatable read');
     await tx.query('begin');
-    return { db, tx, name: randomUUID() };
+    return { holdfast, tx, name: randomUUID() };
   }
 
   it("a duplicate start in an open transaction doesn't block other keys", async () => {
-    const { db, tx, name } = await open();
-    const producer = db.defineJob(name);
+    const { holdfast, tx, name } = await open();
+    const producer = holdfast.defineJob(name);
     await tx.query('select * from sales');
     // The transaction's snapshot doesn't have this job, so its insert runs into the row and locks it.
     await producer.enqueue(undefined, { id: 'known', orderingKey: 'known' });
@@ -137,7 +137,7 @@ describe.skipIf(lacking)('ordering keys', () => {
       (await producer.enqueue(undefined, { id: 'known', tx, orderingKey: 'known' })).created,
     ).toBe(false);
     await producer.enqueue(undefined, { id: 'open', tx, orderingKey: '0' });
-    const jobs = db.defineJob(name, () => {});
+    const jobs = holdfast.defineJob(name, () => {});
     const ids = Array.from({ length: 12 }, (_, at) => at);
     await Promise.all(
       ids.map((at) =>
@@ -152,10 +152,10 @@ describe.skipIf(lacking)('ordering keys', () => {
   });
 
   it("a start that's waiting for an open duplicate doesn't block unrelated starts", async () => {
-    const { db, tx, name } = await open();
-    const jobs = db.defineJob(name);
+    const { holdfast, tx, name } = await open();
+    const jobs = holdfast.defineJob(name);
     await jobs.enqueue(undefined, { id: 'a', tx, orderingKey: 'a' });
-    const duplicate = db.withIdempotencyKey(name, (own) =>
+    const duplicate = holdfast.withIdempotencyKey(name, (own) =>
       jobs.enqueue(undefined, { id: 'a', tx: own, orderingKey: 'a' }),
     );
     const isWaiting = async () =>
@@ -170,7 +170,7 @@ describe.skipIf(lacking)('ordering keys', () => {
   });
 
   it("a job's open final commit doesn't block a neighboring key", async () => {
-    const { db, tx, name } = await open();
+    const { holdfast, tx, name } = await open();
     // InnoDB only checks a neighbor if the key's previous index entry is still there. This snapshot keeps it from being purged.
     await tx.query('select * from sales');
     const [entered, resume] = [deferred<void>(), deferred<void>()];
@@ -178,7 +178,7 @@ describe.skipIf(lacking)('ordering keys', () => {
       entered.resolve();
       return resume.promise;
     };
-    const jobs = db.defineJob(name, (_, job) => job.id === 'slow' && job.complete(stay));
+    const jobs = holdfast.defineJob(name, (_, job) => job.id === 'slow' && job.complete(stay));
     const runOn = (orderingKey: string) =>
       jobs.enqueueAndWait(undefined, { id: randomUUID(), ...SOON, orderingKey });
     await Promise.all([runOn('a'), runOn('b')]);

@@ -194,7 +194,7 @@ export class Transaction implements StatementGate {
     const idle = IDLE_LIMITS.map((name) => `${name} = ${toSeconds(idleMs)}`);
     // With `@@` and no scope, the level applies to the next transaction only.
     const isolation = `@@${this.#server.isolationSetting} = 'READ-COMMITTED'`;
-    // This limit also applies to the rows of the work, so a short `wait` must not lower it.
+    // This limit also applies to the rows of the work, so a short `waitTimeout` must not lower it.
     const rowWait = `innodb_lock_wait_timeout = greatest(@@session.innodb_lock_wait_timeout, cast(${toSeconds(waitMs)} as unsigned))`;
     const tag = `@holdfast_lock = ${this.getLockSql(literal(this.tag))}`;
     return `set ${saveSql(SETTINGS)}, ${idle}, ${rowWait}, autocommit = 0, ${isolation}, ${tag}`;

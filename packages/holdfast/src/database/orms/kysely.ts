@@ -28,7 +28,7 @@ export function kyselyBridge(db: Foreign): Bridge {
   };
 }
 
-/** Returns a copy of `db` that uses only this connection. */
+/** Returns a copy of `holdfast` that uses only this connection. */
 export function bindKysely(db: Foreign, connection: Foreign): Foreign {
   const own = db.withPlugin(NO_CHANGE);
   own.getExecutor().provideConnection = (use: Foreign) => use(connection);

@@ -11,9 +11,9 @@ import {
   openSequelize,
   openTypeorm,
 } from '../../../../../test/support/orms/libraries.ts';
-import { hasPostgres, usePostgres } from '../../../../../test/support/postgres-engine.ts';
-import { guardMysql } from '../mysql/index.ts';
-import { guardPostgres } from '../postgres/index.ts';
+import { hasPostgres, usePostgres } from '../../../../../test/support/postgres-backend.ts';
+import { createHoldfast as createMysqlHoldfast } from '../mysql/index.ts';
+import { createHoldfast as createPostgresHoldfast } from '../postgres/index.ts';
 import type { Foreign } from './foreign.ts';
 
 const ANN = { seat: '1', customer: 'ann' };
@@ -28,23 +28,23 @@ describe.skipIf(!hasPostgres)('the work', () => {
       'drop table if exists sales; create table sales (id serial primary key, seat text, customer text)',
     );
     const orm = await open(servers.direct.url, 3);
-    const db = await guardPostgres<L['client']>(orm.client);
+    const holdfast = await createPostgresHoldfast<L['client']>(orm.client);
     onTestFinished(() =>
-      db
+      holdfast
         .close()
         .then(orm.close)
         .then(() => pool.end()),
     );
-    await expect(guardMysql(orm.client)).rejects.toMatchObject({ code: 'unsupported' });
-    return { orm, db, pool, customers: () => customersOf(pool, '1') };
+    await expect(createMysqlHoldfast(orm.client)).rejects.toMatchObject({ code: 'unsupported' });
+    return { orm, holdfast, pool, customers: () => customersOf(pool, '1') };
   }
 
   it('of MikroORM is flushed before the commit, also through an injected manager, and never later', async () => {
-    const { orm, db, customers } = await setUp(openMikroOrm);
+    const { orm, holdfast, customers } = await setUp(openMikroOrm);
     await expect(
-      db.withLock('a', () => orm.client.em.insert(orm.sales, { ...ANN }).then(fail)),
+      holdfast.withLock('a', () => orm.client.em.insert(orm.sales, { ...ANN }).then(fail)),
     ).rejects.toThrow(/^no$/);
-    const { em, sale } = await db.withLock('a', (em) => ({
+    const { em, sale } = await holdfast.withLock('a', (em) => ({
       em,
       sale: orm.client.em.create(orm.sales, ANN),
     }));
@@ -54,7 +54,7 @@ describe.skipIf(!hasPostgres)('the work', () => {
   });
 
   it('of MikroORM sees no entity from before its lock', async () => {
-    const { orm, db, pool } = await setUp(openMikroOrm);
+    const { orm, holdfast, pool } = await setUp(openMikroOrm);
     const rename = (name: string) => pool.query('update sales set customer = $1', [name]);
     const request = orm.client.em.fork();
     const read = async (em: typeof request) => (await em.findOneOrFail(orm.sales, 1)).customer;
@@ -62,14 +62,14 @@ describe.skipIf(!hasPostgres)('the work', () => {
     await read(request);
     await rename('bob');
     expect(await read(request), 'control').toBe('ann');
-    const ofRequest = await guardPostgres(request);
+    const ofRequest = await createPostgresHoldfast(request);
     expect(await ofRequest.withLock('a', read).finally(ofRequest.close)).toBe('bob');
-    const joining = db.withLock('a', (em) => db.withLock('b', read, { tx: em }));
+    const joining = holdfast.withLock('a', (em) => holdfast.withLock('b', read, { tx: em }));
     await expect(joining).rejects.toThrow('withLock([a, b], work)');
   });
 
   it('of MikroORM cannot leave its transaction', async () => {
-    const { orm, db, customers } = await setUp(openMikroOrm);
+    const { orm, holdfast, customers } = await setUp(openMikroOrm);
     type Manager = typeof orm.client.em;
     const escapes: ((em: Manager) => Promise<unknown>)[] = [
       (em) => em.begin().then(() => em.commit()),
@@ -79,7 +79,7 @@ describe.skipIf(!hasPostgres)('the work', () => {
       (em) => em.transactional(() => {}, { propagation: 'requires_new' as never }),
     ];
     for (const leave of escapes) {
-      const failing = db.withLock('a', async (em) => {
+      const failing = holdfast.withLock('a', async (em) => {
         await expect(leave(em)).rejects.toThrow('not allowed');
         await orm.sell(em, ANN);
         await orm.sell(em.fork(), ANN);
@@ -91,29 +91,29 @@ describe.skipIf(!hasPostgres)('the work', () => {
   });
 
   it('of MikroORM includes raw statements on its connection', async () => {
-    const { db, customers } = await setUp(openMikroOrm);
+    const { holdfast, customers } = await setUp(openMikroOrm);
     const insert = "insert into sales (seat, customer) values ('1', 'ann')";
     await expect(
-      db.withLock('a', (em) => em.getConnection().execute(insert).then(fail)),
+      holdfast.withLock('a', (em) => em.getConnection().execute(insert).then(fail)),
     ).rejects.toThrow(/^no$/);
     expect(await customers()).toEqual([]);
   });
 
   it('of MikroORM fails if it changes an entity of its caller, which it would not save', async () => {
-    const { orm, db, customers } = await setUp(openMikroOrm);
+    const { orm, holdfast, customers } = await setUp(openMikroOrm);
     const { em } = orm.client;
     await orm.sell(em.fork(), ANN);
     await RequestContext.create(em, async () => {
       const sale = await em.findOneOrFail(orm.sales, 1);
-      const changing = db.withLock('a', async (tx) => {
+      const changing = holdfast.withLock('a', async (tx) => {
         await tx.refresh(sale);
         sale.customer = 'bob';
       });
       await expect(changing).rejects.toThrow('load the entity again');
-      await expect(db.withLock('a', fail)).rejects.toThrow('flush before the call');
+      await expect(holdfast.withLock('a', fail)).rejects.toThrow('flush before the call');
       await em.flush();
       em.getReference(orm.sales, 99 as never);
-      await db.withLock('a', (tx) => orm.sell(tx, ANN));
+      await holdfast.withLock('a', (tx) => orm.sell(tx, ANN));
     });
     expect(await customers()).toEqual(['bob', 'ann']);
   });
@@ -130,11 +130,11 @@ describe.skipIf(!hasPostgres)('the work', () => {
     onTestFinished(() => orm.close());
     await orm.em.execute(await orm.schema.getCreateSchemaSQL({ wrap: false }));
     await orm.em.execute('insert into piece values (1)');
-    await using db = await guardPostgres(orm);
+    await using holdfast = await createPostgresHoldfast(orm);
     await RequestContext.create(orm.em, async () => {
       const part = await orm.em.findOneOrFail(parts, 1, { populate: ['fits'] });
-      await db.withLock('a', (tx) => tx.count(parts));
-      await expect(db.withLock('a', () => part.fits.add(part))).rejects.toThrow(
+      await holdfast.withLock('a', (tx) => tx.count(parts));
+      await expect(holdfast.withLock('a', () => part.fits.add(part))).rejects.toThrow(
         'load the entity again',
       );
     });
@@ -160,9 +160,11 @@ describe.skipIf(!hasPostgres)('the work', () => {
       [source, readTypeorm],
       [orm, readMikroOrm],
     ] as const) {
-      await using db = await guardPostgres(client, { context: new AsyncLocalStorage() });
-      await expect(db.withLock('a', read)).rejects.toThrow('db.outside');
-      await db.withLock('a', () => db.outside(read));
+      await using holdfast = await createPostgresHoldfast(client, {
+        context: new AsyncLocalStorage(),
+      });
+      await expect(holdfast.withLock('a', read)).rejects.toThrow('holdfast.outside');
+      await holdfast.withLock('a', () => holdfast.outside(read));
     }
   });
 
@@ -183,10 +185,10 @@ describe.skipIf(!hasPostgres)('the work', () => {
       entities: [schema],
       synchronize: true,
     }).initialize();
-    const db = await guardPostgres(source);
-    onTestFinished(() => db.close().then(() => source.destroy()));
+    const holdfast = await createPostgresHoldfast(source);
+    onTestFinished(() => holdfast.close().then(() => source.destroy()));
     await source.query('insert into part values (1, null), (2, 1)');
-    const { tx, part } = await db.withLock('a', async (tx) => ({
+    const { tx, part } = await holdfast.withLock('a', async (tx) => ({
       tx,
       part: await tx.findOneByOrFail(Part, { id: 2 }),
     }));
@@ -196,47 +198,51 @@ describe.skipIf(!hasPostgres)('the work', () => {
   });
 
   it('has given up its connection when `afterCommit` runs, whose error stays its own', async () => {
-    const { db } = await setUp(openSequelize);
+    const { holdfast } = await setUp(openSequelize);
     const calls = ['a', 'b'].map((name) =>
-      db.withLock(name, (tx) => tx.afterCommit(() => db.withLock(name, fail, { wait: '2s' }))),
+      holdfast.withLock(name, (tx) =>
+        tx.afterCommit(() => holdfast.withLock(name, fail, { waitTimeout: '2s' })),
+      ),
     );
     await Promise.all(calls.map((call) => expect(call).rejects.toThrow(/^no$/)));
   });
 
   it('runs `afterCommit` once for once, a checkpoint and an effect', async () => {
-    const { db } = await setUp(openSequelize);
+    const { holdfast } = await setUp(openSequelize);
     let hooks = 0;
     const store = (tx: { afterCommit(hook: () => void): void }) =>
       void tx.afterCommit(() => hooks++);
-    const jobs = db.defineJob('j', (_, job) => job.saveCheckpoint(1, store), {
+    const jobs = holdfast.defineJob('j', (_, job) => job.saveCheckpoint(1, store), {
       initialCheckpoint: 0,
     });
     onTestFinished(() => jobs.stop());
     for (let round = 0; round < 2; round++) {
-      await db.withIdempotencyKey('o', store);
+      await holdfast.withIdempotencyKey('o', store);
       await jobs.enqueueAndWait(undefined, { id: 'a' });
-      await db.effect('e', () => 1, { payload: null, store });
+      await holdfast.effect('e', () => 1, { payload: null, store });
     }
     expect(hooks).toBe(3);
   });
 
   it('of TypeORM includes what subscribers write before the commit', async () => {
-    const { orm, db, customers } = await setUp(openTypeorm);
+    const { orm, holdfast, customers } = await setUp(openTypeorm);
     const seen: unknown[] = [];
     orm.client.subscribers.push({
       beforeTransactionCommit: async ({ manager }) => await orm.sell(manager, ANN),
       afterTransactionCommit: async () => seen.push(await customers()),
       afterTransactionRollback: () => void seen.push('rollback'),
     });
-    await db.withLock('a', () => {});
-    await expect(db.withLock('a', fail)).rejects.toThrow(/^no$/);
+    await holdfast.withLock('a', () => {});
+    await expect(holdfast.withLock('a', fail)).rejects.toThrow(/^no$/);
     expect(seen).toEqual([['ann'], 'rollback']);
   });
 
   it('of Sequelize needs no `transaction` under `useCLS`, and has `afterCommit`', async () => {
-    const { orm, db, customers } = await setUp(openSequelize);
+    const { orm, holdfast, customers } = await setUp(openSequelize);
     const sellAndFail = () =>
-      expect(db.withLock('a', () => orm.sell(orm.client, ANN).then(fail))).rejects.toThrow(/^no$/);
+      expect(holdfast.withLock('a', () => orm.sell(orm.client, ANN).then(fail))).rejects.toThrow(
+        /^no$/,
+      );
     await sellAndFail();
     expect(await customers(), 'control').toEqual(['ann']);
     const storage = new AsyncLocalStorage<Map<string, unknown>>();
@@ -249,7 +255,7 @@ describe.skipIf(!hasPostgres)('the work', () => {
     onTestFinished(() => void Object.assign(Sequelize, { _cls: undefined }));
     await sellAndFail();
     const seen: string[] = [];
-    await db.withLock('a', (tx) => {
+    await holdfast.withLock('a', (tx) => {
       tx.afterCommit(async () => void seen.push(...(await customers())));
       return orm.sell(tx, { ...ANN, customer: 'bob' });
     });

@@ -24,7 +24,7 @@ export function transactWithPrisma<T>(
 
 /**
  * Refuses what the work sends past its transaction, if the client has extensions or if transactions are implicit. An
- * extension can turn a call on `tx` into one on the base client, as the usual recipe for soft deletes does.
+ * extension can turn a call on `tx` into one on the base client, as the usual primitive for soft deletes does.
  */
 export function findPrismaContext(prisma: Foreign, isImplicit: boolean): Context | undefined {
   if (!prisma?.$extends) return undefined;

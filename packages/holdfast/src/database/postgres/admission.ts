@@ -18,7 +18,7 @@ export function admissionSql(admission: Admission, idleMs?: number): string {
   return `(array[${calls.map((one) => `${one}::text`)}])[${calls.length}]`;
 }
 
-/** The name of a grant's mark. The engine of a test has marks of its own (`sql/001e-tests.sql`). */
+/** The name of a grant's mark. The backend of a test has marks of its own (`sql/001e-tests.sql`). */
 export function markOf({ authority, resource }: LockGrant): string {
   return isTestAuthority(authority) ? `.holdfast/test//~${authority}/${resource}` : resource;
 }
@@ -50,7 +50,7 @@ function listCalls(
     ...(isTest ? [call('begin_test', lock, grant.resource, isWriter, waitMs ?? WAIT_MS)] : []),
     idleMs === undefined
       ? callByName('admit', presented)
-      : callByName('enter', { ...presented, idle_ms: idleMs }),
+      : callByName('begin_fenced', { ...presented, idle_ms: idleMs }),
   ];
 }
 
@@ -71,7 +71,7 @@ export function explainRefusal(
       token: mark,
       isFloor: state === STATES.tooOld,
     });
-  // The engine in this database does not list the grant as a holder.
+  // The backend in this database does not list the grant as a holder.
   grant.onRefuse?.(error);
   return error;
 }

@@ -84,7 +84,7 @@ class PostgresDialect implements Dialect, Server {
     this.#isReadCommitted = (this.isolation ?? usual.isolation) === 'read committed';
   }
 
-  async checkEngine(authority: string): Promise<void> {
+  async checkBackend(authority: string): Promise<void> {
     await this.#locks?.locate();
     const other = await this.#evaluate(call('find_other_authority', this.#namespace, authority));
     if (!other) return;
@@ -103,8 +103,8 @@ class PostgresDialect implements Dialect, Server {
     return own === authority;
   }
 
-  async hasEngine(schema = 'holdfast'): Promise<boolean> {
-    // No engine accepts another name, and the statement does not quote it.
+  async hasBackend(schema = 'holdfast'): Promise<boolean> {
+    // No backend accepts another name, and the statement does not quote it.
     return /^\w+$/.test(schema) && Boolean(await this.#evaluate(versionSql(schema)));
   }
 
@@ -153,6 +153,6 @@ function refuseVersion3(result: unknown): void {
   if (!Array.isArray(result) || !Object.hasOwn(result, 'statement')) return;
   throw new HoldfastError(
     'unsupported',
-    'a transaction of postgres.js 3 cannot be fenced: after the loss of its connection, its statements would commit on the next one. Call enter(grant, work), or use postgres.js 4',
+    'a transaction of postgres.js 3 cannot be fenced: after the loss of its connection, its statements would commit on the next one. Call withFence(grant, work), or use postgres.js 4',
   );
 }

@@ -37,7 +37,7 @@ export const STATES = {
   deadlock: '40P01',
   outOfMemory: '53200',
   writeWithoutLock: 'HF002',
-  otherEngine: 'HF005',
+  otherBackend: 'HF005',
   tooOld: 'HF008',
 } as const;
 
@@ -47,7 +47,7 @@ const CODES: Readonly<Record<string, ErrorCode>> = {
   [STATES.writeWithoutLock]: 'wrong-lock',
   HF003: 'invalid-token',
   HF004: 'invalid-argument',
-  [STATES.otherEngine]: 'backend-mismatch',
+  [STATES.otherBackend]: 'backend-mismatch',
   HF006: 'wrong-lock',
   HF007: 'unsupported',
   [STATES.tooOld]: 'token-too-old',
@@ -75,7 +75,7 @@ const CODES: Readonly<Record<string, ErrorCode>> = {
 export function databaseError(cause: unknown): HoldfastError {
   if (HoldfastError.is(cause)) return cause;
   const { state = '', message = describeCause(cause), detail } = findServerError(cause) ?? {};
-  // Prisma keeps only the code and the message of a refusal by `db.follow`.
+  // Prisma keeps only the code and the message of a refusal by `holdfast.follow`.
   if (readText(cause, 'code') === 'stale-token')
     return new HoldfastError('stale-token', message, { cause });
   if (state === STATES.outOfMemory) {

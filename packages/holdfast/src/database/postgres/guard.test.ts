@@ -16,7 +16,7 @@ import type { PresentedGrant } from '../../guard/grants/presented-grant.ts';
 import { generateSealKey, sealKeySet, sealToken } from '../../guard/seals/seal.ts';
 import type { GrantData } from '../../model/grant.ts';
 import { databaseError } from './errors.ts';
-import { type DatabaseGuard, guardPostgres, protectTable, unprotectTable } from './index.ts';
+import { createHoldfast, type Holdfast, protectTable, unprotectTable } from './index.ts';
 import { literal } from './literal.ts';
 import { installSql } from './sql/schema.ts';
 
@@ -47,13 +47,13 @@ describe.skipIf(lacking)('the PostgreSQL guard on a real server', () => {
   let server: Postgres;
   let pooler: PgBouncer;
   let pool: pg.Pool;
-  let guard: DatabaseGuard<pg.PoolClient>;
+  let guard: Holdfast<pg.PoolClient>;
 
   beforeAll(async () => {
     server = await startPostgres();
     if (hasPooler) pooler = await startPgBouncer(server);
     pool = new pg.Pool({ connectionString: server.url, max: 8 });
-    guard = await guardPostgres(pool);
+    guard = await createHoldfast(pool);
   });
 
   afterAll(async () => {
@@ -97,7 +97,7 @@ describe.skipIf(lacking)('the PostgreSQL guard on a real server', () => {
   it('can be opened by many processes at the same time if the default isolation is serializable', async () => {
     const options = '-c default_transaction_isolation=serializable';
     const strict = new pg.Pool({ connectionString: server.url, max: 8, options });
-    const open = (): Promise<unknown> => guardPostgres(strict);
+    const open = (): Promise<unknown> => createHoldfast(strict);
     await Promise.all(Array.from({ length: 40 }, open)).finally(() => strict.end());
   });
 
@@ -132,7 +132,7 @@ describe.skipIf(lacking)('the PostgreSQL guard on a real server', () => {
     const starting = new pg.Pool({ connectionString: server.url, max: 1, options });
     await transaction(async (tx) => {
       await tx.query('lock table event_1 in access exclusive mode');
-      await guardPostgres(starting);
+      await createHoldfast(starting);
       await protectTable(starting, 'event', { lock: 'events' });
     }).finally(() => starting.end());
   });
@@ -150,11 +150,14 @@ describe.skipIf(lacking)('the PostgreSQL guard on a real server', () => {
 
   it.each(RULE_CASES)('follows the rule: $name', async ({ floor = 0, steps }) => {
     await pool.query('update holdfast_guard.floor set token = $1', [floor]);
-    const db = await guardPostgres(pool, { lock: 'r', kind: 'read-write-lock' });
+    const holdfast = await createHoldfast(pool, { lock: 'r', kind: 'read-write-lock' });
     for (const step of steps) {
       const grant = grantOfStep('r', step);
       const rule = step.access === 'single-use' ? step.access : undefined;
-      const shown = step.access === 'fence' ? db.fence(grant) : db.enter(grant, () => {}, { rule });
+      const shown =
+        step.access === 'fence'
+          ? holdfast.fence(grant)
+          : holdfast.withFence(grant, () => {}, { rule });
       const verdict = await shown.then(
         () => 'admitted',
         (error) => error.code,
@@ -172,10 +175,10 @@ describe.skipIf(lacking)('the PostgreSQL guard on a real server', () => {
   it('needs the name of the lock for a received grant, and lets no reader write', async () => {
     const text = JSON.stringify(held('seat/1', 5));
     const clear = (tx: pg.PoolClient) => tx.query('delete from seat');
-    await expect(guard.enter(text, clear)).rejects.toThrow('say which one');
-    await guard.enter([text], clear, { lock: 'seat/1' });
+    await expect(guard.withFence(text, clear)).rejects.toThrow('say which one');
+    await guard.withFence([text], clear, { lock: 'seat/1' });
     const reader = { ...held('r', 5), kind: 'read-write-lock', mode: 'read' } as const;
-    await expect(guard.enter(reader, clear)).rejects.toThrow('read-only transaction');
+    await expect(guard.withFence(reader, clear)).rejects.toThrow('read-only transaction');
   });
 
   it('forgets unused marks, but none that is read, or ahead of the clock', async () => {
@@ -186,7 +189,7 @@ describe.skipIf(lacking)('the PostgreSQL guard on a real server', () => {
       `update holdfast_guard.mark set at = '2020-01-01'; update holdfast_guard.reader set at = '2020-01-01'`,
     );
     await transaction((tx) => admitRead(tx, held('read', 4)));
-    const forgetful = await guardPostgres(pool, { forgetAfter: '1h' });
+    const forgetful = await createHoldfast(pool, { markRetention: '1h' });
     const unaware = transaction(async (tx) => {
       await tx.query('set transaction isolation level repeatable read; select from seat');
       await forgetful.fence(held('used', 2));
@@ -205,7 +208,7 @@ describe.skipIf(lacking)('the PostgreSQL guard on a real server', () => {
     await pool.query(
       `insert into holdfast_guard.mark (resource, mark, at) select n, 1, '2020-01-01' from generate_series(1, 10001) n`,
     );
-    await using forgetful = await guardPostgres(pool, { forgetAfter: '1h' });
+    await using forgetful = await createHoldfast(pool, { markRetention: '1h' });
     const useAndCount = async () => {
       await forgetful.fence(held('used', 2));
       return (await pool.query('select from holdfast_guard.mark')).rowCount;
@@ -235,14 +238,14 @@ describe.skipIf(lacking)('the PostgreSQL guard on a real server', () => {
   });
 
   it('reports an unreachable database, and that nothing has changed', async () => {
-    const opening = guardPostgres(new pg.Pool({ host: '127.0.0.1', port: 1 }));
+    const opening = createHoldfast(new pg.Pool({ host: '127.0.0.1', port: 1 }));
     await expect(opening).rejects.toMatchObject({ code: 'unavailable', outcome: 'rejected' });
   });
 
   it.skipIf(!hasPooler)('reports a refused login, also behind PgBouncer', async () => {
     for (const { url } of [server, pooler]) {
       const stranger = new pg.Pool({ connectionString: url.replace('postgres@', 'nobody@') });
-      await expect(guardPostgres(stranger)).rejects.toMatchObject({ code: 'unauthenticated' });
+      await expect(createHoldfast(stranger)).rejects.toMatchObject({ code: 'unauthenticated' });
     }
   });
 
@@ -257,7 +260,7 @@ describe.skipIf(lacking)('the PostgreSQL guard on a real server', () => {
     await protectTable(pool, 'seat', { lock: 'seat/{id}' });
     await pool.query('alter table seat rename id to number');
     const write = (lock: string): Promise<unknown> =>
-      guard.enter(held(lock, 5), (tx) => tx.query(`update seat set owner = 'y'`));
+      guard.withFence(held(lock, 5), (tx) => tx.query(`update seat set owner = 'y'`));
     for (const lock of ['seat/1', 'seat/']) {
       await expect(write(lock)).rejects.toMatchObject({
         code: '42703',
@@ -456,7 +459,7 @@ describe.skipIf(lacking)('the PostgreSQL guard on a real server', () => {
         `protected by the lock '${lock}'`,
       );
     }
-    await guard.enter(held('lock/part', 1), (tx) =>
+    await guard.withFence(held('lock/part', 1), (tx) =>
       tx.query('update parent set id = 3 where day = 1'),
     );
   });
@@ -479,7 +482,7 @@ describe.skipIf(lacking)('the PostgreSQL guard on a real server', () => {
     ]) {
       await pool.query(`drop table if exists slot; create table slot (id ${type})`);
       await protectTable(pool, 'slot', { lock: 'slot/{id}' });
-      await guard.enter(held(`slot/${name}`, 1), async (tx) => {
+      await guard.withFence(held(`slot/${name}`, 1), async (tx) => {
         await tx.query(settings);
         await tx.query('insert into slot values ($1)', [value]);
       });
@@ -490,7 +493,7 @@ describe.skipIf(lacking)('the PostgreSQL guard on a real server', () => {
     await pool.query('drop table if exists event; create table event (id int, body json)');
     await protectTable(pool, 'event', { lock: 'event/{id}' });
     const body = String.raw`{"text": "a\u0000b"}`;
-    await guard.enter(held('event/1', 1), async (tx) => {
+    await guard.withFence(held('event/1', 1), async (tx) => {
       await tx.query('insert into event values (1, $1)', [body]);
       await tx.query(`update event set body = '{}'`);
       await tx.query('update event set body = $1', [body]);
@@ -501,7 +504,7 @@ describe.skipIf(lacking)('the PostgreSQL guard on a real server', () => {
       const bare = pool.query(statement);
       await expect(bare).rejects.toThrow("protected by the lock 'event/1'");
     }
-    const other = guard.enter(held('event/1', 1), (tx) => tx.query('update event set id = 2'));
+    const other = guard.withFence(held('event/1', 1), (tx) => tx.query('update event set id = 2'));
     await expect(other).rejects.toThrow("protected by the lock 'event/2'");
   });
 
@@ -515,7 +518,7 @@ describe.skipIf(lacking)('the PostgreSQL guard on a real server', () => {
       const other = new pg.Pool({ connectionString: server.url.replace(/postgres$/, name) });
       onTestFinished(() => other.end());
       for (const options of [{ locks: 'memory:', allowUnsafe: true }, {}]) {
-        await expect(guardPostgres(other, options)).rejects.toMatchObject({
+        await expect(createHoldfast(other, options)).rejects.toMatchObject({
           code: 'unsupported',
           message: expect.stringMatching(`${encoding}.*ENCODING 'UTF8' TEMPLATE template0`),
         });
@@ -599,7 +602,7 @@ describe.skipIf(lacking)('the PostgreSQL guard on a real server', () => {
     await protectTable(pool, 'seat', { lock: 'r' });
     const grant = held('r', 5);
     const read = () => transaction((tx) => admitRead(tx, grant));
-    const writeOnce = () => guard.enter(grant, async () => {}, { rule: 'single-use' });
+    const writeOnce = () => guard.withFence(grant, async () => {}, { rule: 'single-use' });
     const writeAsReader = transaction(async (tx) => {
       await admitRead(tx, grant);
       await tx.query('delete from seat');
@@ -613,7 +616,7 @@ describe.skipIf(lacking)('the PostgreSQL guard on a real server', () => {
 
   it('does not compare the tokens of two authorities', async () => {
     const show = (authorityName: string): Promise<unknown> =>
-      guard.enter({ ...held('r', 5), authorityName }, async () => {});
+      guard.withFence({ ...held('r', 5), authorityName }, async () => {});
     await show('a');
     await expect(show('b')).rejects.toMatchObject({ code: 'backend-mismatch' });
     const read = (authorityName: string): Promise<unknown> =>
@@ -691,12 +694,12 @@ describe.skipIf(lacking)('the PostgreSQL guard on a real server', () => {
 
   it('has one mark for each lock, whatever options the guard has', async () => {
     const shared = { ...held('orders', 9), kind: 'read-write-lock', mode: 'write' } as const;
-    const readWrite = await guardPostgres(pool, { kind: 'read-write-lock' });
+    const readWrite = await createHoldfast(pool, { kind: 'read-write-lock' });
     const write = (
-      by: DatabaseGuard<pg.PoolClient>,
+      by: Holdfast<pg.PoolClient>,
       grant: PresentedGrant,
       options = {},
-    ): Promise<unknown> => by.enter(grant, (tx) => tx.query('delete from seat'), options);
+    ): Promise<unknown> => by.withFence(grant, (tx) => tx.query('delete from seat'), options);
     await write(readWrite, shared);
     const stale = write(readWrite, { ...shared, token: 5 }, { lock: 'orders' });
     await expect(stale).rejects.toThrow('5 < mark 9');
@@ -710,28 +713,24 @@ describe.skipIf(lacking)('the PostgreSQL guard on a real server', () => {
   });
 
   it('refuses grants of another lock or kind than it was opened for', async () => {
-    const orders = await guardPostgres(pool, { lock: 'orders' });
-    const permits = await guardPostgres(pool, { kind: 'semaphore' });
-    const pass = (
-      by: DatabaseGuard<pg.PoolClient>,
-      lock: string,
-      expected?: string,
-    ): Promise<unknown> =>
-      by.enter(held(lock, 5), async () => {}, expected ? { lock: expected } : {});
+    const orders = await createHoldfast(pool, { lock: 'orders' });
+    const permits = await createHoldfast(pool, { kind: 'semaphore' });
+    const pass = (by: Holdfast<pg.PoolClient>, lock: string, expected?: string): Promise<unknown> =>
+      by.withFence(held(lock, 5), async () => {}, expected ? { lock: expected } : {});
     await pass(orders, 'orders');
     const wrong = { code: 'wrong-lock' };
     await expect(pass(orders, 'seats')).rejects.toMatchObject(wrong);
     await expect(pass(orders, 'orders', 'seats')).rejects.toMatchObject(wrong);
     await expect(pass(permits, 'orders')).rejects.toThrow('protected by a semaphore');
     await expect(orders.fence(held('seats', 5))).rejects.toMatchObject(wrong);
-    const long = guard.enter(held('x'.repeat(513), 5), async () => {});
+    const long = guard.withFence(held('x'.repeat(513), 5), async () => {});
     await expect(long).rejects.toMatchObject({ code: 'invalid-argument' });
   });
 
   it('admits a permit whose name has the greatest length', async () => {
-    const permits = await guardPostgres(pool, { kind: 'semaphore' });
+    const permits = await createHoldfast(pool, { kind: 'semaphore' });
     const permit = { ...held('x'.repeat(512), 5), kind: 'semaphore', slot: 7 } as const;
-    await permits.enter(permit, async () => {});
+    await permits.withFence(permit, async () => {});
     await expect(permits.fence({ ...permit, token: 4 })).rejects.toThrow('4 < mark 5');
     await permits.fence({ ...permit, token: 4, slot: 6 });
   });
@@ -823,15 +822,15 @@ describe.skipIf(lacking)('the PostgreSQL guard on a real server', () => {
 
   it('admits only sealed tokens if they are required', async () => {
     const keys = sealKeySet([generateSealKey('k')]);
-    const open = (): Promise<DatabaseGuard<pg.PoolClient>> =>
-      guardPostgres(pool, { seal: { keys: lateKeys(keys).keys, required: true } });
+    const open = (): Promise<Holdfast<pg.PoolClient>> =>
+      createHoldfast(pool, { seal: { keys: lateKeys(keys).keys, required: true } });
     const strict = await open();
     await expect(strict.fence({ lock: 'r', token: 2 ** 52 })).rejects.toMatchObject({
       code: 'token-unsealed',
     });
     const claims = { tenant: '', resource: 'r', holder: 'h', expiresAtMs: Date.now() + 60_000 };
     const sealed = sealToken(keys, { ...claims, token: 7 });
-    await strict.enter(sealed, () => {}, { lock: 'r' });
+    await strict.withFence(sealed, () => {}, { lock: 'r' });
     expect(await markOf(pool, 'r')).toBe(7);
   });
 
@@ -846,11 +845,11 @@ describe.skipIf(lacking)('the PostgreSQL guard on a real server', () => {
       await stranger.query(`
         select pg_advisory_lock(hashtextextended('holdfast_guard install', 0));
         select pg_advisory_lock(hashtextextended('holdfast_guard protect', 0))`);
-      await Promise.all(Array.from({ length: 6 }, () => guardPostgres(fresh)));
+      await Promise.all(Array.from({ length: 6 }, () => createHoldfast(fresh)));
       await stranger.query(`begin; select holdfast_guard.mark_of('a')`);
       await fresh.query('create table seat (id text)');
       const protect = (): Promise<void> => protectTable(fresh, 'seat', { lock: 'seats' });
-      await Promise.all([guardPostgres(fresh), protect(), protect()]);
+      await Promise.all([createHoldfast(fresh), protect(), protect()]);
     } finally {
       await stranger.end();
       await fresh.end();
@@ -862,7 +861,7 @@ describe.skipIf(lacking)('the PostgreSQL guard on a real server', () => {
     await pool.query('create database bare');
     const bare = new pg.Pool({ connectionString: server.url.replace(/postgres$/, 'bare'), max: 2 });
     try {
-      await guardPostgres(bare);
+      await createHoldfast(bare);
       await bare.query(
         `create or replace function holdfast_guard.admit(lock text, token bigint,
            rule text default 'reusable', holder text default null,
@@ -870,7 +869,7 @@ describe.skipIf(lacking)('the PostgreSQL guard on a real server', () => {
            is_permanent boolean default false, wait_ms integer default null) returns bigint
          language sql as 'select token'`,
       );
-      await expect(guardPostgres(bare)).rejects.toThrow('cannot be guarded: it admitted');
+      await expect(createHoldfast(bare)).rejects.toThrow('cannot be guarded: it admitted');
     } finally {
       await bare.end();
     }

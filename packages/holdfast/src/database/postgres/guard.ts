@@ -1,17 +1,17 @@
 /** Opens the guard for PostgreSQL. */
-import { schemeOf } from '../../engine/open.ts';
+import { schemeOf } from '../../backend/open.ts';
 import { isLockProvider } from '../../guard/grants/guard-options.ts';
 import { invalidArgument } from '../../model/errors.ts';
 import type { CanFollow, FollowPlugin } from '../follow-hook.ts';
-import { type DatabaseGuard, openGuard } from '../guard.ts';
-import { checkDatabaseOptions, type DatabaseGuardOptions } from '../options.ts';
+import { type Holdfast, openGuard } from '../guard.ts';
+import { checkDatabaseOptions, type HoldfastOptions } from '../options.ts';
 import { describeClient } from '../orms/index.ts';
 import { chooseDriver, type PostgresClient, type TransactionOf } from './clients/index.ts';
 import { postgresSource } from './dialect.ts';
 
 const ISOLATIONS = ['read committed', 'repeatable read', 'serializable'] as const;
 
-export interface PostgresGuardOptions extends DatabaseGuardOptions {
+export interface PostgresHoldfastOptions extends HoldfastOptions {
   /** The isolation level of the guard's transactions. Default: the level of the database. */
   readonly isolation?: 'read committed' | 'repeatable read' | 'serializable' | undefined;
   /**
@@ -21,28 +21,28 @@ export interface PostgresGuardOptions extends DatabaseGuardOptions {
   readonly poolSize?: number | undefined;
   /** Accept a server with `fsync` off, which can lose acknowledged changes. For development and tests. */
   readonly allowUnsafe?: boolean | undefined;
-  /** Adds `db.follow`, which fences code that doesn't pass a `tx`. Pass `followQueries()` from `holdfast/follow`. @beta */
+  /** Adds `holdfast.follow`, which fences code that doesn't pass a `tx`. Pass `followQueries()` from `holdfast/follow`. @beta */
   readonly follow?: FollowPlugin | undefined;
 }
 
-/** Guards the database of a client, and adds `db.follow` for code that doesn't pass a `tx`. @beta */
-export function guardPostgres<C extends PostgresClient>(
+/** Guards the database of a client, and adds `holdfast.follow` for code that doesn't pass a `tx`. @beta */
+export function createHoldfast<C extends PostgresClient>(
   client: C,
-  options: PostgresGuardOptions & { readonly follow: FollowPlugin },
-): Promise<DatabaseGuard<TransactionOf<C>> & CanFollow>;
+  options: PostgresHoldfastOptions & { readonly follow: FollowPlugin },
+): Promise<Holdfast<TransactionOf<C>> & CanFollow>;
 /**
  * Guards the database of a client: Prisma, TypeORM, Sequelize, MikroORM, Drizzle, Kysely, Knex, a pool of `pg`, or
  * postgres.js. Installs the guard's schema if it is missing. Without `locks`, the locks are kept in the same
  * database. Errors: `permission-denied`, `unsupported`, `unavailable`, `wrong-lock`.
  */
-export function guardPostgres<C extends PostgresClient>(
+export function createHoldfast<C extends PostgresClient>(
   client: C,
-  options?: PostgresGuardOptions,
-): Promise<DatabaseGuard<TransactionOf<C>>>;
-export async function guardPostgres<C extends PostgresClient>(
+  options?: PostgresHoldfastOptions,
+): Promise<Holdfast<TransactionOf<C>>>;
+export async function createHoldfast<C extends PostgresClient>(
   client: C,
-  options: PostgresGuardOptions = {},
-): Promise<DatabaseGuard<TransactionOf<C>>> {
+  options: PostgresHoldfastOptions = {},
+): Promise<Holdfast<TransactionOf<C>>> {
   checkDatabaseOptions(options, {
     isolation: true,
     poolSize: 'number',
@@ -61,11 +61,11 @@ export async function guardPostgres<C extends PostgresClient>(
   const source = postgresSource(driver, { ...options, following });
   const { allowUnsafe, locks } = options;
   // The one option also covers the PostgreSQL that keeps the locks.
-  const isForEngine =
+  const isForBackend =
     allowUnsafe &&
     !isLockProvider(locks) &&
     (locks === undefined || schemeOf(locks).startsWith('postgres'));
-  const engine = isForEngine ? { allowUnsafe, ...options.engine } : options.engine;
+  const backend = isForBackend ? { allowUnsafe, ...options.backend } : options.backend;
   const sql = await describeClient(client);
-  return await openGuard({ ...source, sql }, { ...options, engine }, following);
+  return await openGuard({ ...source, sql }, { ...options, backend }, following);
 }

@@ -18,7 +18,7 @@ import { systemClock } from '../../base/node/system.ts';
 import type { EffectCall } from '../../jobs/calls.ts';
 import { hold, insert, type Statement, update } from '../../jobs/store/statements.ts';
 import { TAKEN_COLUMNS } from '../../jobs/worker/endings.ts';
-import { guardPostgres, type PostgresGuardOptions } from './index.ts';
+import { createHoldfast, type PostgresHoldfastOptions } from './index.ts';
 import { isRowWrite, openingSql } from './job-routines.ts';
 import { runCall } from './job-statements.ts';
 
@@ -62,11 +62,11 @@ describe.skipIf(!installed(...postgresCommands))('jobs on PostgreSQL', () => {
   async function open({
     url = asRole(server.url, 'app'),
     ...options
-  }: PostgresGuardOptions & { url?: string } = {}) {
+  }: PostgresHoldfastOptions & { url?: string } = {}) {
     const pool = openPool(url);
-    const db = await guardPostgres(pool, { log() {}, ...options });
-    onTestFinished(() => db.close().then(() => pool.end()));
-    return { db, pool };
+    const holdfast = await createHoldfast(pool, { log() {}, ...options });
+    onTestFinished(() => holdfast.close().then(() => pool.end()));
+    return { holdfast, pool };
   }
 
   async function openBouncer(): Promise<string> {
@@ -99,7 +99,7 @@ describe.skipIf(!installed(...postgresCommands))('jobs on PostgreSQL', () => {
 
   describe('group commit', () => {
     it('commits concurrent enqueues together, and tells each caller whether its ID was new', async () => {
-      const jobs = (await open()).db.defineJob('shared');
+      const jobs = (await open()).holdfast.defineJob('shared');
       await jobs.enqueue(undefined, { id: 'b' });
       const results = await Promise.all(
         ['a', 'b', 'c', 'a'].map((id) => jobs.enqueue(undefined, { id })),
@@ -109,7 +109,7 @@ describe.skipIf(!installed(...postgresCommands))('jobs on PostgreSQL', () => {
     });
 
     it('makes one call for an effect that two callers in the same group request', async () => {
-      const { db } = await open();
+      const { holdfast } = await open();
       const seen: unknown[] = [];
       const call = async ({ idempotencyKey }: EffectCall) => {
         const { rows } = await owner.query(
@@ -118,7 +118,9 @@ describe.skipIf(!installed(...postgresCommands))('jobs on PostgreSQL', () => {
         );
         seen.push(rows);
       };
-      await Promise.all([...ids('twice', 3), ...ids('twice', 3)].map((id) => db.effect(id, call)));
+      await Promise.all(
+        [...ids('twice', 3), ...ids('twice', 3)].map((id) => holdfast.effect(id, call)),
+      );
       expect(seen).toEqual(Array(3).fill([{ state: 'called' }]));
     });
 
@@ -129,7 +131,7 @@ describe.skipIf(!installed(...postgresCommands))('jobs on PostgreSQL', () => {
       onTestFinished(
         async () => void (await owner.query('alter table holdfast_guard.jobs drop constraint bad')),
       );
-      const jobs = (await open()).db.defineJob('rejected');
+      const jobs = (await open()).holdfast.defineJob('rejected');
       const [bad, ...others] = await Promise.allSettled(
         ids('bad').map((id) => jobs.enqueue(undefined, { id })),
       );
@@ -140,8 +142,8 @@ describe.skipIf(!installed(...postgresCommands))('jobs on PostgreSQL', () => {
     });
 
     it('holds up only the caller whose row is locked', async () => {
-      const { db, pool } = await open();
-      const jobs = db.defineJob('locked');
+      const { holdfast, pool } = await open();
+      const jobs = holdfast.defineJob('locked');
       const tx = await pool.connect();
       await tx.query('begin');
       await jobs.enqueue(undefined, { id: 'locked0', tx });
@@ -152,7 +154,7 @@ describe.skipIf(!installed(...postgresCommands))('jobs on PostgreSQL', () => {
     });
 
     it('writes nothing for a caller that aborts before its group is sent', async () => {
-      const jobs = (await open()).db.defineJob('aborted');
+      const jobs = (await open()).holdfast.defineJob('aborted');
       const abort = new AbortController();
       const [aborted, other] = [
         jobs.enqueue(undefined, { id: 'a', signal: abort.signal }),
@@ -165,12 +167,12 @@ describe.skipIf(!installed(...postgresCommands))('jobs on PostgreSQL', () => {
     });
 
     it("honors a short wait, although the others in the caller's group would wait longer", async () => {
-      const { db, pool } = await open();
-      const jobs = db.defineJob('impatient');
+      const { holdfast, pool } = await open();
+      const jobs = holdfast.defineJob('impatient');
       const thaw = freezeAfter(pool, /impatient/);
       const patient = jobs.enqueue(undefined, { id: 'a' });
       const settled = jobs
-        .enqueue(undefined, { id: 'b', wait: '200ms' })
+        .enqueue(undefined, { id: 'b', waitTimeout: '200ms' })
         .catch(({ outcome }) => outcome);
       const timeout = new Promise((resolve) => setTimeout(resolve, 8_000, 'still waiting').unref());
       expect(await Promise.race([settled, timeout])).toMatch(/unknown|rejected/);
@@ -179,9 +181,11 @@ describe.skipIf(!installed(...postgresCommands))('jobs on PostgreSQL', () => {
     });
 
     it('commits a group even if its process freezes right after sending it', async () => {
-      const { db, pool } = await open();
+      const { holdfast, pool } = await open();
       const thaw = freezeAfter(pool, /frozen group/);
-      const starts = ids('').map((id) => db.defineJob('frozen group').enqueue(undefined, { id }));
+      const starts = ids('').map((id) =>
+        holdfast.defineJob('frozen group').enqueue(undefined, { id }),
+      );
       await eventually(async () => (await countJobs(`name = 'frozen group'`)) === 7, 'the commit');
       thaw();
       await Promise.all(starts);
@@ -191,15 +195,17 @@ describe.skipIf(!installed(...postgresCommands))('jobs on PostgreSQL', () => {
       'stores odd and large values %s',
       async (way, { skip }) => {
         skip(way !== 'directly' && !installed('pgbouncer'));
-        const { db } = await open(way === 'directly' ? {} : { url: await openBouncer() });
+        const { holdfast } = await open(way === 'directly' ? {} : { url: await openBouncer() });
         const odd = `'$hf$ ? \\ \\u0041 "\n ü 😀 :a`;
         const payloads = [odd, `${odd}\0`, 'x'.repeat(60_000)];
         const forEach = <T>(call: (id: string, payload: string) => Promise<T>) =>
           Promise.all(payloads.map((payload, at) => call(`${way}${odd}${at}`, payload)));
-        expect(await forEach((id, payload) => db.effect(id, () => payload))).toEqual(payloads);
-        expect(await forEach((id) => db.effect(id, () => ''))).toEqual(payloads);
-        await forEach((id, payload) => db.defineJob<string>(way).enqueue(payload, { id }));
-        const jobs = db.defineJob<string, unknown, string>(
+        expect(await forEach((id, payload) => holdfast.effect(id, () => payload))).toEqual(
+          payloads,
+        );
+        expect(await forEach((id) => holdfast.effect(id, () => ''))).toEqual(payloads);
+        await forEach((id, payload) => holdfast.defineJob<string>(way).enqueue(payload, { id }));
+        const jobs = holdfast.defineJob<string, unknown, string>(
           way,
           async (payload: string, job) => {
             await job.saveCheckpoint(payload);
@@ -216,13 +222,13 @@ describe.skipIf(!installed(...postgresCommands))('jobs on PostgreSQL', () => {
   });
 
   it('a worker that freezes while it takes jobs with large payloads leaves no row locked', async () => {
-    const { db, pool } = await open();
+    const { holdfast, pool } = await open();
     // Together, these are larger than the socket buffers on both sides.
     const jobs = ids('', 300).map((id) => ({ id, payload: 'x'.repeat(60_000) }));
-    await db.defineJob<string>('large').enqueueMany(jobs);
+    await holdfast.defineJob<string>('large').enqueueMany(jobs);
     const thaw = freezeAfter(pool, /take jobs/);
     const lengths = new Set<number>();
-    db.defineJob('large', (payload: string) => void lengths.add(payload.length), {
+    holdfast.defineJob('large', (payload: string) => void lengths.add(payload.length), {
       concurrency: 300,
     });
     const countIn = (state: string) => countJobs(`name = 'large' and state = '${state}'`);
@@ -234,13 +240,13 @@ describe.skipIf(!installed(...postgresCommands))('jobs on PostgreSQL', () => {
 
   it("a worker's cached plan for taking jobs doesn't scan a table that has grown", async () => {
     await owner.query('truncate holdfast_guard.jobs; analyze holdfast_guard.jobs');
-    const { db, pool } = await open();
+    const { holdfast, pool } = await open();
     let take = '';
     watchQueries(pool, (text) => {
       if (text.includes('take jobs')) take = text.slice(text.indexOf('select'));
     });
-    await db.defineJob('taken').enqueue(undefined, { id: 'first' });
-    const worker = db.defineJob('taken', () => {});
+    await holdfast.defineJob('taken').enqueue(undefined, { id: 'first' });
+    const worker = holdfast.defineJob('taken', () => {});
     await eventually(async () => (await countJobs(`state = 'completed'`)) === 1, 'the job');
     await worker.stop();
     expect(take).not.toBe('');
@@ -293,9 +299,9 @@ describe.skipIf(!installed(...postgresCommands))('jobs on PostgreSQL', () => {
       handler: (job: { id: string }) => unknown,
       concurrency = 5,
     ) {
-      const { db } = await open({ clock: withoutPolls });
-      await db.defineJob(name).enqueue(undefined, { id: 'first' });
-      const jobs = db.defineJob(name, (_, job) => job.id === 'first' || handler(job), {
+      const { holdfast } = await open({ clock: withoutPolls });
+      await holdfast.defineJob(name).enqueue(undefined, { id: 'first' });
+      const jobs = holdfast.defineJob(name, (_, job) => job.id === 'first' || handler(job), {
         concurrency,
       });
       await eventually(
@@ -323,7 +329,7 @@ describe.skipIf(!installed(...postgresCommands))('jobs on PostgreSQL', () => {
       'wake a worker for %s, and the caller of run for its result',
       async ([name, options]) => {
         await openIdleWorker(name, ({ id }) => id);
-        const jobs = (await open({ clock: withoutPolls })).db.defineJob(name);
+        const jobs = (await open({ clock: withoutPolls })).holdfast.defineJob(name);
         for (const id of ids('', 3))
           expect(await jobs.enqueueAndWait(undefined, { id, ...options })).toBe(id);
       },
@@ -334,9 +340,9 @@ describe.skipIf(!installed(...postgresCommands))('jobs on PostgreSQL', () => {
       const local = await openIdleWorker('overflow', () => busy.promise, 1);
       await local.enqueue(undefined, { id: 'slow' });
       await eventually(async () => (await local.get('slow'))?.state === 'running', 'the slow job');
-      const { db } = await open({ clock: withoutPolls });
-      await db.defineJob('overflow').enqueue(undefined, { id: 'probe' });
-      await db
+      const { holdfast } = await open({ clock: withoutPolls });
+      await holdfast.defineJob('overflow').enqueue(undefined, { id: 'probe' });
+      await holdfast
         .defineJob('overflow', (_, { id }) => id === 'next' && ran.resolve())
         .enqueueAndWait(undefined, { id: 'probe' });
       await local.enqueue(undefined, { id: 'next' });
@@ -346,9 +352,9 @@ describe.skipIf(!installed(...postgresCommands))('jobs on PostgreSQL', () => {
     it("aren't sent from inside the transaction that enqueues the job", async () => {
       const ran = deferred<void>();
       await openIdleWorker('in a transaction', () => ran.resolve());
-      const { db, pool } = await open();
+      const { holdfast, pool } = await open();
       const messages = await listen();
-      const jobs = db.defineJob('in a transaction');
+      const jobs = holdfast.defineJob('in a transaction');
       const tx = await pool.connect();
       await tx.query('begin');
       await jobs.enqueue(undefined, { id: 'own', tx });
@@ -356,7 +362,7 @@ describe.skipIf(!installed(...postgresCommands))('jobs on PostgreSQL', () => {
       await eventually(() => messages.length > 0, 'the marker');
       expect(messages).toEqual(['end']);
       // Holdfast knows when its own transactions end.
-      await db.withIdempotencyKey('in a transaction', (tx) =>
+      await holdfast.withIdempotencyKey('in a transaction', (tx) =>
         jobs.enqueue(undefined, { id: 'ours', tx }),
       );
       await ran.promise;
@@ -364,10 +370,12 @@ describe.skipIf(!installed(...postgresCommands))('jobs on PostgreSQL', () => {
 
     it('are coalesced, and are still sent if the process closes right away', async () => {
       const messages = await listen();
-      const { db } = await open();
-      await Promise.all(ids('', 60).map((id) => db.defineJob('burst').enqueue(undefined, { id })));
-      await db.defineJob('last').enqueue(undefined, { id: 'a' });
-      await db.close();
+      const { holdfast } = await open();
+      await Promise.all(
+        ids('', 60).map((id) => holdfast.defineJob('burst').enqueue(undefined, { id })),
+      );
+      await holdfast.defineJob('last').enqueue(undefined, { id: 'a' });
+      await holdfast.close();
       await eventually(() => messages.some((one) => one.includes('last')), 'the last notification');
       expect(messages.length).toBeLessThan(10);
     });
@@ -383,7 +391,7 @@ describe.skipIf(!installed(...postgresCommands))('jobs on PostgreSQL', () => {
       ])
         await owner.query(`select pg_notify('holdfast_jobs', $1)`, [message]);
       expect(
-        await (await open({ clock: withoutPolls })).db
+        await (await open({ clock: withoutPolls })).holdfast
           .defineJob('malformed')
           .enqueueAndWait(undefined, { id: 'a' }),
       ).toBe('a');
@@ -392,7 +400,7 @@ describe.skipIf(!installed(...postgresCommands))('jobs on PostgreSQL', () => {
     it('resume after the listening connection is lost', async () => {
       const url = `${asRole(server.url, 'app')}?application_name=listener`;
       // A shorter TTL just means that the lease, whose connection listens, is renewed sooner.
-      const { db, pool } = await open({ url, ttl: '3s' });
+      const { holdfast, pool } = await open({ url, ttl: '3s' });
       let listens = 0;
       const { query } = Object(pool).Client.prototype;
       Object(pool).Client.prototype.query = function (text: unknown, ...rest: unknown[]) {
@@ -400,7 +408,7 @@ describe.skipIf(!installed(...postgresCommands))('jobs on PostgreSQL', () => {
         return query.call(this, text, ...rest);
       };
       onTestFinished(() => void Object.assign(Object(pool).Client.prototype, { query }));
-      db.defineJob('reconnected', () => {});
+      holdfast.defineJob('reconnected', () => {});
       await eventually(() => listens === 1, 'the first connection');
       await server.psql(
         `select pg_terminate_backend(pid) from pg_stat_activity where application_name = 'listener'`,
@@ -413,9 +421,9 @@ describe.skipIf(!installed(...postgresCommands))('jobs on PostgreSQL', () => {
       async () => {
         const url = await openBouncer();
         const [worker, web] = [await open({ url }), await open({ url })];
-        worker.db.defineJob('pooled', (_, { id }) => id);
+        worker.holdfast.defineJob('pooled', (_, { id }) => id);
         for (const id of ids('', 2))
-          expect(await web.db.defineJob('pooled').enqueueAndWait(undefined, { id })).toBe(id);
+          expect(await web.holdfast.defineJob('pooled').enqueueAndWait(undefined, { id })).toBe(id);
         const channels = ids('', 8).map(() =>
           web.pool.query('select pg_listening_channels() from pg_sleep(0.2)'),
         );

@@ -19,7 +19,7 @@ import {
 import { eventually } from '../../../../../test/support/waiting.ts';
 import { deferred } from '../../base/deferred.ts';
 import { COLUMNS } from '../../jobs/store/schema.ts';
-import { guardPostgres, type PostgresGuardOptions } from './index.ts';
+import { createHoldfast, type PostgresHoldfastOptions } from './index.ts';
 
 setFlagsFromString('--expose-gc');
 const collectGarbage = runInNewContext('gc');
@@ -40,18 +40,18 @@ describe.skipIf(!installed(...postgresCommands))('jobs on PostgreSQL', () => {
     url = asRole(server.url, 'app'),
     settings = {},
     ...options
-  }: PostgresGuardOptions & { url?: string; settings?: pg.PoolConfig } = {}) {
+  }: PostgresHoldfastOptions & { url?: string; settings?: pg.PoolConfig } = {}) {
     const pool = openPool(url, settings);
-    const db = await guardPostgres(pool, { log() {}, ...options });
-    onTestFinished(() => db.close().then(() => pool.end()));
-    return { db, pool };
+    const holdfast = await createHoldfast(pool, { log() {}, ...options });
+    onTestFinished(() => holdfast.close().then(() => pool.end()));
+    return { holdfast, pool };
   }
 
   /** Starts a job, and resolves when its commit hangs. */
   async function hangInCommit(name: string, url?: string) {
-    const { db } = await open(url ? { url } : {});
+    const { holdfast } = await open(url ? { url } : {});
     const entered = deferred<void>();
-    await db
+    await holdfast
       .defineJob(
         name,
         (_, job) => job.saveCheckpoint(1, () => new Promise(() => entered.resolve())),
@@ -59,7 +59,7 @@ describe.skipIf(!installed(...postgresCommands))('jobs on PostgreSQL', () => {
       )
       .enqueue(undefined, { id: 'a' });
     await entered.promise;
-    return db;
+    return holdfast;
   }
 
   it('the tables have the columns that the statements use', async () => {
@@ -70,21 +70,21 @@ describe.skipIf(!installed(...postgresCommands))('jobs on PostgreSQL', () => {
   });
 
   it('a worker keeps to its concurrency, although the planner expects one row', async () => {
-    const { db } = await open();
-    await db.defineJob('planned').enqueue(undefined, { id: 'first' });
+    const { holdfast } = await open();
+    await holdfast.defineJob('planned').enqueue(undefined, { id: 'first' });
     await owner.query('analyze holdfast_guard.jobs');
-    await db.defineJob('planned').enqueueMany(IDS.map((id) => ({ id })));
+    await holdfast.defineJob('planned').enqueueMany(IDS.map((id) => ({ id })));
     let begun = 0;
-    db.defineJob('planned', () => new Promise(() => begun++), { concurrency: 2 });
+    holdfast.defineJob('planned', () => new Promise(() => begun++), { concurrency: 2 });
     await eventually(() => begun >= 2, 'the attempts');
     // Handlers start one at a time, so only the rows show how many jobs the worker took.
-    expect((await db.jobs.list({ name: 'planned', state: 'running' })).items).toHaveLength(2);
+    expect((await holdfast.jobs.list({ name: 'planned', state: 'running' })).items).toHaveLength(2);
   });
 
   it('a worker keeps its jobs while starts that wait for a row occupy the spare connection', async () => {
     // The default TTL would only make the test longer.
-    const { db, pool } = await open({ ttl: '4s', settings: { max: 1 } });
-    const mails = db.defineJob('mail');
+    const { holdfast, pool } = await open({ ttl: '4s', settings: { max: 1 } });
+    const mails = holdfast.defineJob('mail');
     const startOften = async () => {
       const tx = await pool.connect();
       await tx.query('begin');
@@ -93,7 +93,7 @@ describe.skipIf(!installed(...postgresCommands))('jobs on PostgreSQL', () => {
       await tx.query('select pg_sleep(6); commit').finally(() => tx.release());
       await Promise.all(duplicates);
     };
-    const jobs = db.defineJob(
+    const jobs = holdfast.defineJob(
       'crowded',
       (_, job) => job.attempt === 1 && startOften().then(() => 'kept'),
     );
@@ -101,16 +101,16 @@ describe.skipIf(!installed(...postgresCommands))('jobs on PostgreSQL', () => {
   });
 
   it('work may set a role without rights, and keeps it after starting a job', async () => {
-    const { db } = await open();
+    const { holdfast } = await open();
     const work = async (tx: pg.PoolClient) => {
       await tx.query('set local role tenant');
-      await db.defineJob('of a tenant').enqueue(undefined, { id: 'a', tx });
+      await holdfast.defineJob('of a tenant').enqueue(undefined, { id: 'a', tx });
       return (await tx.query('select current_user')).rows[0].current_user;
     };
-    expect(await db.withIdempotencyKey('role', work)).toBe('tenant');
-    expect(await db.effect('role', () => {}, { payload: null, store: work })).toBe('tenant');
+    expect(await holdfast.withIdempotencyKey('role', work)).toBe('tenant');
+    expect(await holdfast.effect('role', () => {}, { payload: null, store: work })).toBe('tenant');
     expect(
-      await db
+      await holdfast
         .defineJob('role', (_, job) => job.complete(work))
         .enqueueAndWait(undefined, { id: 'a' }),
     ).toBe('tenant');
@@ -121,21 +121,23 @@ describe.skipIf(!installed(...postgresCommands))('jobs on PostgreSQL', () => {
     async (level) => {
       const options = {
         settings: { options: `-c default_transaction_isolation=${level}` },
-        repeat: false,
+        retryTransaction: false,
       };
       const guards = [await open(options), await open(options), await open(options)];
       const sell = (tx: pg.PoolClient) =>
         tx
           .query(`insert into sales (seat, customer) select $1, '' from pg_sleep(0.2)`, [level])
           .then(() => 1);
-      expect(await Promise.all(guards.map(({ db }) => db.withIdempotencyKey(level, sell)))).toEqual(
-        [1, 1, 1],
-      );
+      expect(
+        await Promise.all(guards.map(({ holdfast }) => holdfast.withIdempotencyKey(level, sell))),
+      ).toEqual([1, 1, 1]);
       const add = (tx: pg.PoolClient) =>
         tx
           .query(`update sales set customer = customer || 'x' where seat = $1`, [level])
           .then(() => 1);
-      const jobs = guards[0]!.db.defineJob(level, (_, job) => job.complete(add), { retries: 0 });
+      const jobs = guards[0]!.holdfast.defineJob(level, (_, job) => job.complete(add), {
+        retries: 0,
+      });
       await Promise.all(IDS.map((id) => jobs.enqueueAndWait(undefined, { id })));
       expect(
         (await owner.query('select length(customer) from sales where seat = $1', [level])).rows,
@@ -144,41 +146,48 @@ describe.skipIf(!installed(...postgresCommands))('jobs on PostgreSQL', () => {
   );
 
   it('a response and its store outlast a database that is read-only for a moment', async () => {
-    const { db, pool } = await open({ settings: { max: 1 } });
+    const { holdfast, pool } = await open({ settings: { max: 1 } });
     const call = () => pool.query('set default_transaction_read_only = on').then(() => 'paid');
     expect(
-      await db.effect('read-only', call, { payload: null, store: (_, response) => response }),
+      await holdfast.effect('read-only', call, { payload: null, store: (_, response) => response }),
     ).toBe('paid');
   });
 
   it('a start outlasts a database that is read-only for a moment', async () => {
-    const { db, pool } = await open({ settings: { max: 1 } });
+    const { holdfast, pool } = await open({ settings: { max: 1 } });
     await pool.query('set default_transaction_read_only = on');
-    expect((await db.defineJob('read-only').enqueue(undefined, { id: 'a' })).created).toBe(true);
+    expect((await holdfast.defineJob('read-only').enqueue(undefined, { id: 'a' })).created).toBe(
+      true,
+    );
   });
 
   it('commits are durable, although the connection has turned that off', async () => {
-    const { db } = await open({ settings: { options: '-c synchronous_commit=off' } });
+    const { holdfast } = await open({ settings: { options: '-c synchronous_commit=off' } });
     await owner.query(
       `alter table holdfast_guard.effects add check (current_setting('synchronous_commit') = 'on')`,
     );
     const store = async (tx: pg.PoolClient) =>
       (await tx.query('show synchronous_commit')).rows[0].synchronous_commit;
-    expect(await db.effect('durable', () => {}, { payload: null, store, wait: '10s' })).toBe('on');
+    expect(
+      await holdfast.effect('durable', () => {}, { payload: null, store, waitTimeout: '10s' }),
+    ).toBe('on');
   });
 
   it.skipIf(!installed('pgbouncer'))('cancel ends a hung commit behind PgBouncer', async () => {
     const bouncer = await startPgBouncer(server, { poolMode: 'transaction' });
     onTestFinished(() => bouncer.stop());
-    const db = await hangInCommit('pooled', bouncer.url);
-    await db.jobs.cancel('pooled', 'a');
-    expect(await db.jobs.get('pooled', 'a')).toMatchObject({ state: 'cancelled', commits: 0 });
+    const holdfast = await hangInCommit('pooled', bouncer.url);
+    await holdfast.jobs.cancel('pooled', 'a');
+    expect(await holdfast.jobs.get('pooled', 'a')).toMatchObject({
+      state: 'cancelled',
+      commits: 0,
+    });
   });
 
   it('a role that may not end the commit of a worker is told so', async () => {
     await hangInCommit('foreign');
-    const { db } = await open({ url: asRole(server.url, 'migrator') });
-    await expect(db.jobs.cancel('foreign', 'a', { wait: '5s' })).rejects.toThrow(
+    const { holdfast } = await open({ url: asRole(server.url, 'migrator') });
+    await expect(holdfast.jobs.cancel('foreign', 'a', { waitTimeout: '5s' })).rejects.toThrow(
       'use the same user',
     );
   });
@@ -186,11 +195,11 @@ describe.skipIf(!installed(...postgresCommands))('jobs on PostgreSQL', () => {
   it('a worker that may not end the commit of a lost one says so in its log', async () => {
     await hangInCommit('lost');
     const logs: string[] = [];
-    const { db } = await open({
+    const { holdfast } = await open({
       url: asRole(server.url, 'migrator'),
       log: (_, text) => logs.push(text),
     });
-    db.defineJob('lost', () => {});
+    holdfast.defineJob('lost', () => {});
     const expireAndReadLogs = async () => {
       await owner.query('delete from holdfast_guard.workers');
       return logs.join();
@@ -200,14 +209,14 @@ describe.skipIf(!installed(...postgresCommands))('jobs on PostgreSQL', () => {
 
   it('a hook that fails after a commit costs the job neither a page nor its attempt', async () => {
     const sequelize = new Sequelize(server.url, { logging: false });
-    const db = await guardPostgres(sequelize, { log() {} });
-    onTestFinished(() => db.close().then(() => sequelize.close()));
+    const holdfast = await createHoldfast(sequelize, { log() {} });
+    onTestFinished(() => holdfast.close().then(() => sequelize.close()));
     let runs = 0;
     const work = (tx: Transaction) => {
       tx.afterCommit(() => Promise.reject(new Error('the cache is down')));
       return ++runs;
     };
-    const jobs = db.defineJob(
+    const jobs = holdfast.defineJob(
       'hooks',
       async (_, job) => {
         for (const page of [1, 2]) await job.saveCheckpoint(page, work).catch(() => {});
@@ -220,8 +229,8 @@ describe.skipIf(!installed(...postgresCommands))('jobs on PostgreSQL', () => {
   });
 
   it('a run that has stopped waiting leaves nothing in memory', async () => {
-    const { db } = await open();
-    const jobs = db.defineJob('unworked');
+    const { holdfast } = await open();
+    const jobs = holdfast.defineJob('unworked');
     const giveUp = async (): Promise<WeakRef<object>> => {
       const abort = new AbortController();
       const run = jobs.enqueueAndWait(undefined, { id: 'a', signal: abort.signal }).catch(() => {});
@@ -235,10 +244,10 @@ describe.skipIf(!installed(...postgresCommands))('jobs on PostgreSQL', () => {
   });
 
   it('a transaction that has ended leaves nothing in memory, and no listener on its connection', async () => {
-    const { db, pool } = await open({ settings: { max: 1 } });
+    const { holdfast, pool } = await open({ settings: { max: 1 } });
     const used: WeakRef<object>[] = [];
     for (const id of IDS)
-      await db.withIdempotencyKey(`memory/${id}`, (tx) => void used.push(new WeakRef(tx)));
+      await holdfast.withIdempotencyKey(`memory/${id}`, (tx) => void used.push(new WeakRef(tx)));
     const client = await pool.connect();
     const listeners = client.listenerCount('error') + client.listenerCount('notice');
     client.release();
@@ -246,22 +255,22 @@ describe.skipIf(!installed(...postgresCommands))('jobs on PostgreSQL', () => {
     await eventually(() => collectGarbage() ?? !used[1]!.deref(), 'the release of the transaction');
   });
 
-  it('the client of a guard without `locks` accepts recipes that keep data', async () => {
-    const { db } = await open();
-    expect(() => db.locks.counter('a')).not.toThrow();
+  it('the client of a guard without `locks` accepts primitives that keep data', async () => {
+    const { holdfast } = await open();
+    expect(() => holdfast.locks.counter('a')).not.toThrow();
   });
 
   it('start refuses the pool in place of a transaction', async () => {
-    const { db, pool } = await open();
+    const { holdfast, pool } = await open();
     await expect(
-      db.defineJob('pool').enqueue(undefined, { id: 'a', tx: pool as never }),
+      holdfast.defineJob('pool').enqueue(undefined, { id: 'a', tx: pool as never }),
     ).rejects.toMatchObject({ code: 'invalid-argument' });
   });
 
-  it('a script that runs its own job ends by itself, and installs no engine', async () => {
-    const script = `import pg from 'pg'; import { guardPostgres } from 'holdfast/guard/postgres';
-      const db = await guardPostgres(new pg.Pool({ connectionString: '${server.url}', allowExitOnIdle: true }));
-      console.log(await db.defineJob('script', (_, job) => job.complete(() => 'done'), { worker: false }).enqueueAndWait());`;
+  it('a script that runs its own job ends by itself, and installs no backend', async () => {
+    const script = `import pg from 'pg'; import { createHoldfast } from 'holdfast/postgres';
+      const holdfast = await createHoldfast(new pg.Pool({ connectionString: '${server.url}', allowExitOnIdle: true }));
+      console.log(await holdfast.defineJob('script', (_, job) => job.complete(() => 'done'), { worker: false }).enqueueAndWait());`;
     const args = [...SOURCE_FLAGS, '--input-type=module', '--eval', script];
     expect((await promisify(execFile)(process.execPath, args, { timeout: 40_000 })).stdout).toBe(
       'done\n',

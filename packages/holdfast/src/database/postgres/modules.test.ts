@@ -1,7 +1,7 @@
 /** A program only loads the code for the features that it uses. */
 import { describe, expect, test } from 'vitest';
 import { listModulesOf } from '../../../../../test/support/loaded-modules.ts';
-import { hasPostgres, usePostgres } from '../../../../../test/support/postgres-engine.ts';
+import { hasPostgres, usePostgres } from '../../../../../test/support/postgres-backend.ts';
 
 const OPTIONAL = [
   /^follow\//,
@@ -17,15 +17,15 @@ describe.skipIf(!hasPostgres)('a program that uses locks, jobs, and schedules on
   async function listOptionalModules(extraCode = ''): Promise<string[]> {
     const loaded = await listModulesOf(`
       import pg from 'pg';
-      import { guardPostgres } from 'holdfast/guard/postgres';
+      import { createHoldfast } from 'holdfast/postgres';
       const pool = new pg.Pool({ connectionString: '${servers.direct.url}' });
-      const db = await guardPostgres(pool);
-      await db.withLock('a', (tx) => tx.query('select'));
-      await db.locks.withLock('a', () => {});
-      await db.effect(String(process.pid), () => 'sent');
-      await db.defineJob('import', (_, job) => job.saveCheckpoint(1), { initialCheckpoint: 0 }).enqueueAndWait();
-      db.schedule('billing', '0 2 1 1 *', () => {});
-      const serveConsole = db.console({ path: '/console', authorize: () => true });
+      const holdfast = await createHoldfast(pool);
+      await holdfast.withLock('a', (tx) => tx.query('select'));
+      await holdfast.locks.withLock('a', () => {});
+      await holdfast.effect(String(process.pid), () => 'sent');
+      await holdfast.defineJob('import', (_, job) => job.saveCheckpoint(1), { initialCheckpoint: 0 }).enqueueAndWait();
+      holdfast.schedule('billing', '0 2 1 1 *', () => {});
+      const serveConsole = holdfast.console({ path: '/console', authorize: () => true });
       ${extraCode}
       await db.close();
       await pool.end();`);
@@ -40,7 +40,7 @@ describe.skipIf(!hasPostgres)('a program that uses locks, jobs, and schedules on
   test('loads follow and the operator tools once it uses them', async () => {
     const loaded = await listOptionalModules(`
       await import('holdfast/follow');
-      await db.jobs.list();
+      await holdfast.jobs.list();
       await serveConsole(new Request('http://localhost/console/'));`);
     expect(loaded).toEqual(
       expect.arrayContaining([

@@ -14,7 +14,7 @@ import {
   startPostgres,
 } from '../../../../../test/support/servers/postgres.ts';
 import { connect } from '../../client/client.ts';
-import { guardPostgres, protectTable } from './index.ts';
+import { createHoldfast, protectTable } from './index.ts';
 import { installSql } from './sql/schema.ts';
 
 const lacking = !installed(...postgresCommands);
@@ -44,7 +44,7 @@ describe.skipIf(lacking)('roles and the PostgreSQL guard', () => {
     const [admin, application] = [openPool(url), openPool(asRole(url, 'app'))];
     onTestFinished(async () => void (await Promise.all([admin.end(), application.end()])));
     const refused = { code: 'permission-denied', message: expect.stringContaining('holdfast sql') };
-    await expect(guardPostgres(application)).rejects.toMatchObject(refused);
+    await expect(createHoldfast(application)).rejects.toMatchObject(refused);
     const migration = installSql({ owner: 'migrator', apps: ['app'] });
     await admin.query(migration);
     for (const open of Object.values(ORMS)) {
@@ -53,10 +53,10 @@ describe.skipIf(lacking)('roles and the PostgreSQL guard', () => {
       );
       const { client, raw, close } = await open(asRole(url, 'migrator'), 1);
       onTestFinished(async () => void (await close()));
-      await guardPostgres(client);
-      await expect(guardPostgres(application)).rejects.toMatchObject(refused);
+      await createHoldfast(client);
+      await expect(createHoldfast(application)).rejects.toMatchObject(refused);
       await raw(client, migration);
-      await guardPostgres(application);
+      await createHoldfast(application);
     }
   });
 
@@ -78,8 +78,8 @@ describe.skipIf(lacking)('roles and the PostgreSQL guard', () => {
       await raw(client, migration);
       await raw(client, migration);
       await using locks = await connect(asRole(url, 'app'));
-      const db = await guardPostgres(application, { locks });
-      const { rows } = await db.withLock('a', (tx) =>
+      const holdfast = await createHoldfast(application, { locks });
+      const { rows } = await holdfast.withLock('a', (tx) =>
         tx.query('select authority from holdfast.meta'),
       );
       identities.add(rows[0].authority);
@@ -108,8 +108,8 @@ describe.skipIf(lacking)('roles and the PostgreSQL guard', () => {
     for (const text of [change, 'delete from sales', 'delete from seats']) {
       await expect(app.query(text), text).rejects.toMatchObject({ code: 'HF002' });
     }
-    const db = await guardPostgres(app, { lock: 'sales/1' });
-    await db.enter({ lock: 'sales/1', token: 5 }, (tx) => tx.query(change));
+    const holdfast = await createHoldfast(app, { lock: 'sales/1' });
+    await holdfast.withFence({ lock: 'sales/1', token: 5 }, (tx) => tx.query(change));
     await app.query(`insert into sales (seat) values ('1')`);
     await migrator.query(`${change}; truncate sales`);
     const weaker = protectTable(app, 'sales', { ...protection, bypassRoles: ['app'] });
@@ -138,9 +138,9 @@ describe.skipIf(lacking)('roles and the PostgreSQL guard', () => {
       await planted.query(installSql({ apps: ['stranger'] }));
       // The transaction of the caller keeps its search path.
       await planted.query('create table seat (id int primary key); commit');
-      const guard = await guardPostgres(planted);
+      const guard = await createHoldfast(planted);
       await protectTable(planted, 'public.seat', { lock: 'seats/{id}' });
-      await guard.enter({ lock: 'seats/1', token: 1, ensureHeld() {} }, async (tx) => {
+      await guard.withFence({ lock: 'seats/1', token: 1, ensureHeld() {} }, async (tx) => {
         await tx.query('insert into seat values (1)');
       });
       expect((await planted.query('select from seat')).rowCount).toBe(1);
@@ -165,9 +165,9 @@ describe.skipIf(lacking)('roles and the PostgreSQL guard', () => {
     onTestFinished(async () => void (await pool.query('drop table parted')));
     await protectTable(pool, 'parted', { lock: 'parted/{id}' });
     await pool.query('alter table part disable trigger holdfast_guard');
-    await expect(guardPostgres(pool)).rejects.toThrow('disabled');
+    await expect(createHoldfast(pool)).rejects.toThrow('disabled');
     await protectTable(pool, 'parted', { lock: 'parted/{id}' });
-    await guardPostgres(pool);
+    await createHoldfast(pool);
   });
 
   it('install repairs the rights after a restore without privileges', async () => {
@@ -179,9 +179,9 @@ describe.skipIf(lacking)('roles and the PostgreSQL guard', () => {
     const other = new pg.Pool({ connectionString: url.replace('postgres@', 'stranger@') });
     const grant = { lock: 'restored', token: 1 };
     try {
-      await expect(guardPostgres(other)).rejects.toThrow('rights differ');
-      await guardPostgres(owner);
-      const write = async () => await (await guardPostgres(other)).fence(grant);
+      await expect(createHoldfast(other)).rejects.toThrow('rights differ');
+      await createHoldfast(owner);
+      const write = async () => await (await createHoldfast(other)).fence(grant);
       await expect(write()).rejects.toMatchObject({ code: 'permission-denied' });
       await owner.query(installSql({ apps: ['stranger'] }));
       await write();
@@ -198,7 +198,7 @@ describe.skipIf(lacking)('roles and the PostgreSQL guard', () => {
     const other = new pg.Pool({ connectionString: url.replace('postgres@', 'stranger@') });
     const overload = `create function holdfast_guard.tables_of(oid) returns int language sql as 'select 1'`;
     const expectNoRights = async (): Promise<void> => {
-      await guardPostgres(owner);
+      await createHoldfast(owner);
       const admit = `select holdfast_guard.admit('a', 1)`;
       for (const sql of [overload, admit, 'update holdfast_guard.mark set mark = 0']) {
         await expect(other.query(sql), sql).rejects.toMatchObject({ code: '42501' });
@@ -222,7 +222,7 @@ describe.skipIf(lacking)('roles and the PostgreSQL guard', () => {
       ];
       for (const change of changes) {
         await change();
-        await expect(guardPostgres(other)).rejects.toThrow('holdfast sql');
+        await expect(createHoldfast(other)).rejects.toThrow('holdfast sql');
         await owner.query(installSql());
         await expectNoRights();
       }

@@ -84,7 +84,7 @@ export async function checkServer(
     await query(PIN_SEARCH_PATH);
     requireUtf8((await query(`select ${ENCODING} as answer`))!);
     if (!allowUnsafe && (await query(`select ${IS_DURABLE}::text as answer`)) === 'false')
-      throw notDurableError('{ allowUnsafe: true } to guardPostgres');
+      throw notDurableError('{ allowUnsafe: true } to createHoldfast');
   }).catch((error) => Promise.reject(databaseError(error)));
 }
 

@@ -1,10 +1,11 @@
 /**
- * Transaction locks. Where the engine is in the guarded database, a transaction holds names by itself: one commit, and
+ * Transaction locks. Where the backend is in the guarded database, a transaction holds names by itself: one commit, and
  * no lease or token. It yields to each name's queue, so it still excludes leases (`sql/001d-transaction-locks.sql`).
  */
+
+import type { BackendLocation } from '../../backend/contract.ts';
 import type { ClientContext } from '../../client/context.ts';
 import { asActivity } from '../../client/session/activity.ts';
-import type { EngineLocation } from '../../engine/contract.ts';
 import { SERVER_ID } from '../../postgres/facts.ts';
 import type { TransactionLocks } from '../dialect.ts';
 import type { Plan } from '../transaction.ts';
@@ -14,9 +15,9 @@ import { call, literal } from './literal.ts';
 export class PostgresLocks implements TransactionLocks {
   readonly #context: ClientContext;
   readonly #evaluate: (expression: string) => Promise<Answer>;
-  /** All calls share one search for the engine. */
+  /** All calls share one search for the backend. */
   #locating: Promise<unknown> | undefined;
-  #engine: EngineLocation | undefined;
+  #backend: BackendLocation | undefined;
 
   constructor(context: ClientContext, evaluate: (expression: string) => Promise<Answer>) {
     this.#context = context;
@@ -24,52 +25,52 @@ export class PostgresLocks implements TransactionLocks {
   }
 
   get authority(): string | undefined {
-    return this.#engine?.authority;
+    return this.#backend?.authority;
   }
 
-  /** Tells the guard's SQL that the engine is in its database, if that is so. Errors: `unsupported` for a copy of it. */
+  /** Tells the guard's SQL that the backend is in its database, if that is so. Errors: `unsupported` for a copy of it. */
   locate(): Promise<unknown> {
     this.#locating ??= asActivity(this.#context.requests.activity, () => this.#pin()).catch(
       (error) => {
-        this.forgetEngine();
+        this.forgetBackend();
         throw error;
       },
     );
     return this.#locating;
   }
 
-  /** Makes the next call search for the engine again. */
-  forgetEngine(): void {
-    this.#engine = undefined;
+  /** Makes the next call search for the backend again. */
+  forgetBackend(): void {
+    this.#backend = undefined;
     this.#locating = undefined;
   }
 
   /** An SQL expression that takes all names, or none. In that case it is null. */
   holdSql({ names, waitMs }: NonNullable<Plan['hold']>, idleMs: number): string {
-    if (!this.#engine) return 'null::text';
-    const { schema } = this.#engine;
+    if (!this.#backend) return 'null::text';
+    const { schema } = this.#backend;
     const list = literal(names);
     return `holdfast_guard.hold(${list}, '${schema}', "${schema}".hold_names(${list}, ${Math.ceil(waitMs)}, ${idleMs}), ${idleMs})`;
   }
 
   async #pin(): Promise<void> {
-    const { engine, namespace } = this.#context;
-    const location = await engine.locate?.();
-    if (!location) return await this.#refuseCopy((await engine.status()).authority);
+    const { backend, namespace } = this.#context;
+    const location = await backend.locate?.();
+    if (!location) return await this.#refuseCopy((await backend.status()).authority);
     const { schema, authority, role, server } = location;
     // A copy of a database has the same authority, so only the running server can tell the two apart.
     if ((await this.#evaluate(SERVER_ID)) !== server) {
-      const hasRestarted = (await engine.locate!())!.server !== server;
+      const hasRestarted = (await backend.locate!())!.server !== server;
       return await (hasRestarted ? this.#pin() : this.#refuseCopy(authority));
     }
-    // The engine must be able to end a transaction whose process is paused within a statement. For that, it needs the
+    // The backend must be able to end a transaction whose process is paused within a statement. For that, it needs the
     // rights of the guard's role.
     const mayEnd = `pg_catalog.pg_has_role(${literal(role)}::pg_catalog.regrole::pg_catalog.oid, session_user::pg_catalog.text, 'usage')`;
-    const pin = call('pin_engine', namespace, schema, authority);
-    if ((await this.#evaluate(`${pin} and ${mayEnd}`)) === 'true') this.#engine = location;
+    const pin = call('pin_backend', namespace, schema, authority);
+    if ((await this.#evaluate(`${pin} and ${mayEnd}`)) === 'true') this.#backend = location;
   }
 
-  /** Fails if the guarded database has another engine with the same authority, as after a restore or `holdfast store copy`. */
+  /** Fails if the guarded database has another backend with the same authority, as after a restore or `holdfast store copy`. */
   async #refuseCopy(authority: string | undefined): Promise<void> {
     await this.#evaluate(call('refuse_copy', authority));
   }

@@ -36,10 +36,10 @@ import type { PresentedGrant } from '../../guard/grants/presented-grant.ts';
 import { HoldfastError } from '../../model/errors.ts';
 import type { Foreign } from '../orms/foreign.ts';
 import {
-  type DatabaseGuard,
-  guardPostgres,
+  createHoldfast,
+  type Holdfast,
   type PostgresClient,
-  type PostgresGuardOptions,
+  type PostgresHoldfastOptions,
   protectTable,
   type TransactionOf,
 } from './index.ts';
@@ -65,7 +65,7 @@ let pooler: PgBouncer;
 let owner: pg.Pool;
 let pool: pg.Pool;
 let url: string;
-let guard: DatabaseGuard<pg.PoolClient>;
+let guard: Holdfast<pg.PoolClient>;
 
 beforeAll(async () => {
   if (lacking) return;
@@ -74,7 +74,7 @@ beforeAll(async () => {
   if (hasPooler) pooler = await startPgBouncer(server, { role: 'app' });
   url = asRole(server.url, 'app');
   pool = openPool(url);
-  guard = await guardPostgres(pool);
+  guard = await createHoldfast(pool);
 });
 
 afterAll(async () => {
@@ -100,9 +100,9 @@ async function enterOn<C extends PostgresClient, T>(
   client: C,
   grant: PresentedGrant,
   work: (tx: TransactionOf<C>) => Promise<T>,
-  options?: PostgresGuardOptions,
+  options?: PostgresHoldfastOptions,
 ): Promise<T> {
-  return await (await guardPostgres(client, options)).enter(grant, work);
+  return await (await createHoldfast(client, options)).withFence(grant, work);
 }
 
 /** A proxy that can cut the connection of the next commit, before or after the database gets it. */
@@ -128,36 +128,38 @@ async function startCutter() {
 
 describe.skipIf(lacking).each(Object.entries(ORMS))('a transaction of %s', (_, open) => {
   let orm: Orm;
-  let db: DatabaseGuard<unknown>;
+  let holdfast: Holdfast<unknown>;
   const refusals: string[] = [];
   const grant = held('r', 5);
   const sell = (tx: unknown, customer = 'ann') => orm.sell(tx, { seat: '1', customer });
-  const openAt = async (at: string, options?: PostgresGuardOptions) => {
+  const openAt = async (at: string, options?: PostgresHoldfastOptions) => {
     const own = await open(at, 1);
     onTestFinished(async () => void (await own.close()));
-    return await guardPostgres(own.client, options);
+    return await createHoldfast(own.client, options);
   };
 
   // With one connection, a stray statement would reach the next transaction.
   beforeAll(async () => {
     orm = await open(url, 1);
-    db = await guardPostgres(orm.client, { onRefuse: ({ error }) => refusals.push(error.code) });
+    holdfast = await createHoldfast(orm.client, {
+      onRefuse: ({ error }) => refusals.push(error.code),
+    });
   });
   afterAll(() => orm.close());
 
   it('commits, and reports the refusals of the mark and of a protected table', async () => {
     await protectTable(owner, 'seat', { lock: 'seats' });
-    await db.enter(grant, (tx) => sell(tx));
+    await holdfast.withFence(grant, (tx) => sell(tx));
     const stale = { code: 'stale-token', outcome: 'rejected', details: { token: 4, mark: 5 } };
-    await expect(db.enter(held('r', 4), (tx) => sell(tx))).rejects.toMatchObject(stale);
-    const wrong = db.enter(grant, (tx) => orm.raw(tx, 'delete from seat'));
+    await expect(holdfast.withFence(held('r', 4), (tx) => sell(tx))).rejects.toMatchObject(stale);
+    const wrong = holdfast.withFence(grant, (tx) => orm.raw(tx, 'delete from seat'));
     await expect(wrong).rejects.toMatchObject({ code: 'wrong-lock', outcome: 'rejected' });
     expect(refusals).toEqual(['stale-token', 'wrong-lock']);
     expect(await customers()).toEqual(['ann']);
   });
 
   it('reports the rollback after a failed statement whose error the work has caught', async () => {
-    const swallowing = db.enter(grant, async (tx) => {
+    const swallowing = holdfast.withFence(grant, async (tx) => {
       await sell(tx);
       await orm.raw(tx, 'select 1 / 0').then(null, () => {});
     });
@@ -171,7 +173,7 @@ describe.skipIf(lacking).each(Object.entries(ORMS))('a transaction of %s', (_, o
       await sell(inner, 'bob');
       throw new Error('no');
     };
-    await db.enter(grant, async (tx) => {
+    await holdfast.withFence(grant, async (tx) => {
       if (orm.nest) await expect(orm.nest(tx, failing)).rejects.toThrow(/^no$/);
       await sell(tx);
     });
@@ -179,10 +181,14 @@ describe.skipIf(lacking).each(Object.entries(ORMS))('a transaction of %s', (_, o
   });
 
   it('stores no statement that waits while another one fails, or that comes after the work', async () => {
-    const failing = db.enter(grant, (tx) => [orm.raw(tx, 'select 1 / 0'), sell(tx), sell(tx)]);
+    const failing = holdfast.withFence(grant, (tx) => [
+      orm.raw(tx, 'select 1 / 0'),
+      sell(tx),
+      sell(tx),
+    ]);
     await expect(failing).rejects.toThrow();
     const own = new Error('no');
-    const forgetful = db.enter(grant, async (tx) => {
+    const forgetful = holdfast.withFence(grant, async (tx) => {
       const sellAll = async (): Promise<void> => {
         for (let i = 0; i < 20; i++) await sell(tx);
       };
@@ -190,14 +196,14 @@ describe.skipIf(lacking).each(Object.entries(ORMS))('a transaction of %s', (_, o
       throw own;
     });
     await expect(forgetful).rejects.toBe(own);
-    const { ended } = await db.enter(grant, (tx) => ({ ended: tx }));
-    await db.enter(grant, () => expect(async () => await sell(ended)).rejects.toThrow());
+    const { ended } = await holdfast.withFence(grant, (tx) => ({ ended: tx }));
+    await holdfast.withFence(grant, () => expect(async () => await sell(ended)).rejects.toThrow());
     expect(await customers()).toEqual([]);
   });
 
   it('refuses a commit of the work, also within a longer text', async () => {
     for (const text of ['commit', '/* trace */ commit', 'select 1; commit; begin']) {
-      const open = db.enter(grant, (tx) => sell(tx).then(() => orm.raw(tx, text)));
+      const open = holdfast.withFence(grant, (tx) => sell(tx).then(() => orm.raw(tx, text)));
       await expect(open, text).rejects.toThrow();
       expect(await customers(), text).toEqual([]);
     }
@@ -206,7 +212,7 @@ describe.skipIf(lacking).each(Object.entries(ORMS))('a transaction of %s', (_, o
   it('reports a commit that is hidden by the old syntax of strings', async () => {
     const message = expect.stringContaining('has ended the transaction');
     for (const end of ['commit', 'rollback', 'commit; begin', 'commit and chain']) {
-      const hidden = db.enter(grant, async (tx) => {
+      const hidden = holdfast.withFence(grant, async (tx) => {
         await orm.raw(tx, 'set local standard_conforming_strings = off');
         await orm.raw(tx, String.raw`select '\''; ${end} -- '`);
       });
@@ -217,7 +223,7 @@ describe.skipIf(lacking).each(Object.entries(ORMS))('a transaction of %s', (_, o
   it('keeps the error of a constraint that is checked at the commit', async () => {
     await owner.query('alter table seat add unique (owner) deferrable initially deferred');
     const insert = `insert into seat values ('1', 'ann'), ('2', 'ann')`;
-    const error = await db.enter(grant, (tx) => orm.raw(tx, insert)).catch((one) => one);
+    const error = await holdfast.withFence(grant, (tx) => orm.raw(tx, insert)).catch((one) => one);
     expect(String(error)).toMatch(/unique/i);
     expect(HoldfastError.is(error)).toBe(false);
   });
@@ -226,23 +232,23 @@ describe.skipIf(lacking).each(Object.entries(ORMS))('a transaction of %s', (_, o
     await owner.query(`
       create or replace function conflict() returns trigger language plpgsql as $$ begin raise serialization_failure; end $$;
       create constraint trigger conflict after insert on seat initially deferred for each row execute function conflict()`);
-    const write = db.enter(grant, (tx) => orm.raw(tx, `insert into seat values ('1')`));
+    const write = holdfast.withFence(grant, (tx) => orm.raw(tx, `insert into seat values ('1')`));
     await expect(write).rejects.toMatchObject({ code: 'conflict', outcome: 'rejected' });
   });
 
   it.each(WAYS)('explains a closed connection %s', async (way) => {
     const hasty = await openAt(way === 'directly' ? url : pooler.url, { idleTimeout: '250ms' });
-    const paused = hasty.enter(grant, async (tx) => {
+    const paused = hasty.withFence(grant, async (tx) => {
       await sell(tx);
       // psql waits for the lock of the mark, and the event loop waits for psql.
       execFileSync(locate('psql')!, [url, '-c', `select holdfast_guard.admit('r', 6, 'fence')`]);
     });
     await expect(paused).rejects.toMatchObject({ code: 'deadline-exceeded', outcome: 'rejected' });
-    const patient = way === 'directly' ? db : await openAt(pooler.url);
+    const patient = way === 'directly' ? holdfast : await openAt(pooler.url);
     const end = (tx: unknown) => orm.raw(tx, 'select pg_terminate_backend(pg_backend_pid())');
-    const ended = patient.enter(held('r', 6), (tx) => [end(tx), sell(tx), sell(tx)]);
+    const ended = patient.withFence(held('r', 6), (tx) => [end(tx), sell(tx), sell(tx)]);
     await expect(ended).rejects.toMatchObject({ code: 'unavailable', outcome: 'rejected' });
-    await patient.enter(held('r', 7), (tx) => sell(tx, 'bob'));
+    await patient.withFence(held('r', 7), (tx) => sell(tx, 'bob'));
     expect(await customers()).toEqual(['bob']);
   });
 
@@ -253,16 +259,16 @@ describe.skipIf(lacking).each(Object.entries(ORMS))('a transaction of %s', (_, o
       await sell(tx);
       if (++runs === 1) await pool.query(end).then(() => pause(100));
     };
-    await db.withIdempotencyKey('a', work, { fence: grant, repeat: true });
+    await holdfast.withIdempotencyKey('a', work, { fence: grant, retryTransaction: true });
     expect([runs, await customers()]).toEqual([2, ['ann']]);
   });
 
   it('has an unknown outcome after a lost commit, and one effect with `withIdempotencyKey`', async () => {
     const cutter = await startCutter();
-    const cut = await openAt(cutter.url, { repeat: true });
+    const cut = await openAt(cutter.url, { retryTransaction: true });
     cutter.when = 'after';
     const unknown = { code: 'unavailable', outcome: 'unknown' };
-    await expect(cut.enter(grant, (tx) => sell(tx))).rejects.toMatchObject(unknown);
+    await expect(cut.withFence(grant, (tx) => sell(tx))).rejects.toMatchObject(unknown);
     for (const when of ['before', 'after']) {
       cutter.when = when;
       const work = (tx: unknown) => sell(tx, when).then(() => 'sold');
@@ -292,21 +298,25 @@ describe.skipIf(lacking).each(Object.entries(ORMS))('a transaction of %s', (_, o
     ]);
   });
 
-  it('stops waiting for an earlier holder after `wait`, and at its signal', async () => {
-    await guard.enter(grant, async () => {
+  it('stops waiting for an earlier holder after `waitTimeout`, and at its signal', async () => {
+    await guard.withFence(grant, async () => {
       const late = { code: 'deadline-exceeded', outcome: 'rejected' };
-      await expect(db.enter(grant, (tx) => sell(tx), { wait: 0 })).rejects.toMatchObject(late);
+      await expect(
+        holdfast.withFence(grant, (tx) => sell(tx), { waitTimeout: 0 }),
+      ).rejects.toMatchObject(late);
       const signal = AbortSignal.timeout(30);
-      await expect(db.enter(grant, (tx) => sell(tx), { signal })).rejects.toMatchObject(late);
+      await expect(holdfast.withFence(grant, (tx) => sell(tx), { signal })).rejects.toMatchObject(
+        late,
+      );
     });
-    await db.enter(grant, (tx) => sell(tx, 'bob'));
+    await holdfast.withFence(grant, (tx) => sell(tx, 'bob'));
     expect(await customers()).toEqual(['bob']);
   });
 
   it('has the isolation of its guard, and is not accepted in place of the client', async () => {
-    const strict = await guardPostgres(orm.client, { isolation: 'serializable' });
-    await strict.enter(grant, async (tx) => {
-      await expect(guardPostgres(tx as never)).rejects.toThrow('takes no open transaction');
+    const strict = await createHoldfast(orm.client, { isolation: 'serializable' });
+    await strict.withFence(grant, async (tx) => {
+      await expect(createHoldfast(tx as never)).rejects.toThrow('takes no open transaction');
       await orm.raw(
         tx,
         `insert into sales values (0, '1', current_setting('transaction_isolation'))`,
@@ -330,13 +340,13 @@ describe.skipIf(lacking)('work that takes effect once', () => {
     expect(await customers()).toHaveLength(2);
   });
 
-  it('keeps ids for `rememberFor`', async () => {
-    const brief = await guardPostgres(pool, { rememberFor: '1ms' });
+  it('keeps ids for `retention`', async () => {
+    const brief = await createHoldfast(pool, { retention: '1ms' });
     await guard.withIdempotencyKey('kept', sell);
     await brief.withIdempotencyKey('expired', () => pause(3));
     await brief.close();
     await pause(3);
-    const sweeper = await guardPostgres(pool);
+    const sweeper = await createHoldfast(pool);
     await sweeper.withIdempotencyKey('kept', sell);
     await sweeper.close();
     const { rows } = await owner.query('select id from holdfast_guard.idempotency_keys');
@@ -349,13 +359,15 @@ describe.skipIf(lacking)('work that takes effect once', () => {
       await using locks = await connect('memory:', { log: () => {} });
       const single = new pg.Pool({ connectionString: pooler.url, max: 1 });
       await using _ = { [Symbol.asyncDispose]: () => single.end() };
-      await using a = await guardPostgres(single, { locks, isolation });
-      await using b = await guardPostgres(pool, { locks, isolation });
+      await using a = await createHoldfast(single, { locks, isolation });
+      await using b = await createHoldfast(pool, { locks, isolation });
       const store = async (tx: pg.PoolClient) => void (await sell(tx));
-      const calls = [a, b].flatMap((db) => [
-        db.withIdempotencyKey('o', store),
-        db.defineJob('j', (_, job) => job.complete(store)).enqueueAndWait(undefined, { id: 'one' }),
-        db.effect('e', () => 1, { payload: null, store }),
+      const calls = [a, b].flatMap((holdfast) => [
+        holdfast.withIdempotencyKey('o', store),
+        holdfast
+          .defineJob('j', (_, job) => job.complete(store))
+          .enqueueAndWait(undefined, { id: 'one' }),
+        holdfast.effect('e', () => 1, { payload: null, store }),
       ]);
       await Promise.all(calls);
       const nested = a.withIdempotencyKey(
@@ -368,7 +380,7 @@ describe.skipIf(lacking)('work that takes effect once', () => {
   );
 
   it('is not repeated after `idleTimeout`', async () => {
-    const hasty = await guardPostgres(pool, { idleTimeout: '250ms' });
+    const hasty = await createHoldfast(pool, { idleTimeout: '250ms' });
     let runs = 0;
     const slow = hasty.withIdempotencyKey('a', () => ++runs && block(600));
     await expect(slow).rejects.toMatchObject({ code: 'deadline-exceeded' });
@@ -378,15 +390,17 @@ describe.skipIf(lacking)('work that takes effect once', () => {
   it('reports no success for an object that Sequelize has saved before a rollback', async () => {
     const orm = await ORMS.Sequelize!(url, 2);
     onTestFinished(async () => void (await orm.close()));
-    await using db = await guardPostgres(orm.client);
+    await using holdfast = await createHoldfast(orm.client);
     const sale: Foreign = await orm.sell(orm.client, { seat: '1', customer: 'unpaid' });
     let runs = 0;
-    const paying = db.withIdempotencyKey('pay', async (transaction) => {
+    const paying = holdfast.withIdempotencyKey('pay', async (transaction) => {
       await sale.set({ customer: 'paid' }).save({ transaction });
       if (++runs === 1) await orm.raw(transaction, 'select pg_terminate_backend(pg_backend_pid())');
     });
     await expect(paying).rejects.toMatchObject({ code: 'unavailable', outcome: 'rejected' });
-    expect(await db.withIdempotencyKey('pay', () => 'not done before')).toBe('not done before');
+    expect(await holdfast.withIdempotencyKey('pay', () => 'not done before')).toBe(
+      'not done before',
+    );
   });
 
   it.each([
@@ -395,7 +409,7 @@ describe.skipIf(lacking)('work that takes effect once', () => {
   ])('goes to the $winner caller if the first $holder', async ({ rowMs, winner }) => {
     const client = postgres(url, { max: 1 });
     onTestFinished(() => client.end({ timeout: 0 }));
-    await using db = await guardPostgres(client, { idleTimeout: '2s' });
+    await using holdfast = await createHoldfast(client, { idleTimeout: '2s' });
     const reading = deferred<void>();
     const read = async (tx: postgres.TransactionSql) => {
       await tx`select generate_series(1, 50)`.cursor(() => {
@@ -404,27 +418,29 @@ describe.skipIf(lacking)('work that takes effect once', () => {
       });
       return 'first';
     };
-    db.withIdempotencyKey('a', read, { repeat: false }).catch(() => {});
+    holdfast.withIdempotencyKey('a', read, { retryTransaction: false }).catch(() => {});
     await reading.promise;
-    expect(await guard.withIdempotencyKey('a', () => 'second', { wait: '20s' })).toBe(winner);
+    expect(await guard.withIdempotencyKey('a', () => 'second', { waitTimeout: '20s' })).toBe(
+      winner,
+    );
   });
 
   it('stores an answer for the second caller if the first is paused within a statement', async () => {
     const client = postgres(url, { max: 1 });
     onTestFinished(() => client.end({ timeout: 0 }));
-    await using db = await guardPostgres(client, { idleTimeout: '2s' });
+    await using holdfast = await createHoldfast(client, { idleTimeout: '2s' });
     const reading = deferred<void>();
     const read = async (tx: postgres.TransactionSql) =>
       await tx`select generate_series(1, 3)`.cursor(() => new Promise(() => reading.resolve()));
-    db.effect('paused', () => 'paid', { payload: null, store: read, repeat: false }).catch(
-      () => {},
-    );
+    holdfast
+      .effect('paused', () => 'paid', { payload: null, store: read, retryTransaction: false })
+      .catch(() => {});
     await reading.promise;
     expect(
       await guard.effect('paused', () => 'again', {
         payload: null,
         store: (_, saved) => saved,
-        wait: '20s',
+        waitTimeout: '20s',
       }),
     ).toBe('paid');
   });
@@ -441,7 +457,7 @@ describe.skipIf(lacking)('work that takes effect once', () => {
   });
 
   it('does not conflict with serializable work under other locks', async () => {
-    await using strict = await guardPostgres(pool, { isolation: 'serializable' });
+    await using strict = await createHoldfast(pool, { isolation: 'serializable' });
     let runs = 0;
     const enter = (lock: string) =>
       strict.withIdempotencyKey(lock, () => pause(300, ++runs), { fence: held(lock, 5) });
@@ -449,9 +465,9 @@ describe.skipIf(lacking)('work that takes effect once', () => {
     expect(runs).toBe(4);
   });
 
-  it('loses no tick to a serialization failure', async () => {
+  it('loses no run to a serialization failure', async () => {
     await using locks = await connect('memory:', { log: () => {} });
-    await using strict = await guardPostgres(pool, { locks, isolation: 'serializable' });
+    await using strict = await createHoldfast(pool, { locks, isolation: 'serializable' });
     const haveRead = deferred<void>();
     let runs = 0;
     const job = async (tx: pg.PoolClient) => {
@@ -473,15 +489,15 @@ describe.skipIf(lacking)('work that takes effect once', () => {
     await expect(failing).rejects.toMatchObject({ code: 'unavailable', outcome: 'rejected' });
   });
 
-  it('is rolled back at the time limit of its tick, and done if the limit ends during the commit', async () => {
+  it('is rolled back at the time limit of its run, and done if the limit ends during the commit', async () => {
     await using locks = await connect('memory:', { log: () => {} });
-    const db = await guardPostgres(pool, { locks });
+    const holdfast = await createHoldfast(pool, { locks });
     const start = (name: string, statement: string) => {
       const job = (tx: pg.PoolClient) =>
         sell(tx)
           .then(() => tx.query(statement))
           .then(() => 1n);
-      return db.schedule(name, '0 0 1 1 *', job, { timeLimit: '300ms' }).run({ extra: true });
+      return holdfast.schedule(name, '0 0 1 1 *', job, { timeout: '300ms' }).run({ extra: true });
     };
     await expect(start('slow', 'select pg_sleep(0.6)')).rejects.toMatchObject({
       code: 'job-failed',
@@ -490,7 +506,9 @@ describe.skipIf(lacking)('work that takes effect once', () => {
     // PostgreSQL reads the rows of such a cursor during the commit.
     const late = start('late', 'declare c cursor with hold for select pg_sleep(0.6)::text');
     await late;
-    expect((await db.schedules.history('late')).items).toMatchObject([{ state: 'completed' }]);
+    expect((await holdfast.schedules.history('late')).items).toMatchObject([
+      { state: 'completed' },
+    ]);
     expect(await customers()).toEqual(['ann']);
   });
 });
@@ -498,7 +516,7 @@ describe.skipIf(lacking)('work that takes effect once', () => {
 describe.skipIf(lacking)('the particular cases of each client', () => {
   it('ends a holder that is paused within a statement, but only for a newer grant', async () => {
     const sqlClient = postgres(url, { max: 1 });
-    const next = await guardPostgres(pool, { idleTimeout: '300ms' });
+    const next = await createHoldfast(pool, { idleTimeout: '300ms' });
     const reading = deferred<void>();
     const read = async (tx: postgres.TransactionSql) =>
       await tx`select generate_series(1, 3)`.cursor(() => new Promise(() => reading.resolve()));
@@ -507,10 +525,10 @@ describe.skipIf(lacking)('the particular cases of each client', () => {
     );
     await reading.promise;
     for (const token of [4, 5]) {
-      const late = next.fence(held('r', token), { wait: '1500ms' });
+      const late = next.fence(held('r', token), { waitTimeout: '1500ms' });
       await expect(late).rejects.toMatchObject({ code: 'deadline-exceeded' });
     }
-    await next.fence(held('r', 6), { wait: '10s' });
+    await next.fence(held('r', 6), { waitTimeout: '10s' });
     expect(await paused).toMatchObject({ code: 'unavailable', outcome: 'rejected' });
     await sqlClient.end({ timeout: 0 });
   });
@@ -518,11 +536,11 @@ describe.skipIf(lacking)('the particular cases of each client', () => {
   it('ends no holder for a stale grant, although its other advisory locks look like older tokens', async () => {
     // Below such a token lies an eighth of all keys.
     const token = Number.MAX_SAFE_INTEGER;
-    await guard.enter(held('r', token), async (tx) => {
+    await guard.withFence(held('r', token), async (tx) => {
       await tx.query(
         'select pg_advisory_xact_lock(hashint8extended(n, 0)) from generate_series(1, 200) n',
       );
-      const stale = guard.fence(held('r', token - 1), { wait: 0 });
+      const stale = guard.fence(held('r', token - 1), { waitTimeout: 0 });
       await expect(stale).rejects.toMatchObject({ code: 'deadline-exceeded' });
     });
     expect(await markOf('r')).toBe(token);
@@ -560,7 +578,7 @@ describe.skipIf(lacking)('the particular cases of each client', () => {
   });
 
   it('reports a connection that fails between two queries, and the process continues', async () => {
-    const work = guard.enter(held('seats', 5), async (tx) => {
+    const work = guard.withFence(held('seats', 5), async (tx) => {
       const { rows } = await tx.query('select pg_backend_pid() as pid');
       await pool.query('select pg_terminate_backend($1)', [rows[0].pid]);
       await new Promise((resolve) => setTimeout(resolve, 100));
@@ -581,9 +599,9 @@ describe.skipIf(lacking)('the particular cases of each client', () => {
     const { port } = proxy.address() as AddressInfo;
     const far = openPool(url.replace(`:${server.port}`, `:${port}`));
     onTestFinished(() => far.end().then(() => void proxy.close()));
-    const db = await guardPostgres(far, { idleTimeout: '500ms' });
+    const holdfast = await createHoldfast(far, { idleTimeout: '500ms' });
     const end = (tx: pg.PoolClient) => tx.query('select pg_terminate_backend(pg_backend_pid())');
-    const ended = db.enter(held('r', 5), end);
+    const ended = holdfast.withFence(held('r', 5), end);
     await expect(ended).rejects.toMatchObject({ code: 'unavailable', outcome: 'rejected' });
   });
 
@@ -594,7 +612,7 @@ describe.skipIf(lacking)('the particular cases of each client', () => {
       id: string,
       then = async (): Promise<void> => {},
     ): Promise<number> =>
-      guard.enter(held('seats', token), async (tx) => {
+      guard.withFence(held('seats', token), async (tx) => {
         const { rowCount } = await tx.query('insert into seat values ($1)', [id]);
         await then();
         return rowCount ?? 0;
@@ -606,10 +624,10 @@ describe.skipIf(lacking)('the particular cases of each client', () => {
     });
     await expect(failing).rejects.toThrow('no');
     await expect(
-      guard.enter(held('tables', 9), (tx) => tx.query('delete from seat')),
+      guard.withFence(held('tables', 9), (tx) => tx.query('delete from seat')),
     ).rejects.toMatchObject({ code: 'wrong-lock', message: expect.stringContaining("'seats'") });
     // The work ignores a failed statement. Then the database rolls back even if the client commits.
-    const unseen = guard.enter(held('seats', 7), async (tx) => {
+    const unseen = guard.withFence(held('seats', 7), async (tx) => {
       await tx.query('select 1 / 0').catch(() => {});
     });
     await expect(unseen).rejects.toThrow('rolled the transaction back');
@@ -681,7 +699,7 @@ describe.skipIf(lacking)('the particular cases of each client', () => {
     const ensureHeld = (): void => {
       if (!isHeld) throw new HoldfastError('lock-lost', 'it was released');
     };
-    const late = guard.enter({ ...held('seats', 5), ensureHeld }, async (tx) => {
+    const late = guard.withFence({ ...held('seats', 5), ensureHeld }, async (tx) => {
       await tx.query(`insert into seat values ('late')`);
       isHeld = false;
     });
@@ -703,7 +721,7 @@ describe.skipIf(lacking)('the particular cases of each client', () => {
       for (const text of control) await expect(send(text), text).rejects.toMatchObject(refused);
       for (const text of allowed) await send(text);
     };
-    await guard.enter(held('r', 5), async (tx) => {
+    await guard.withFence(held('r', 5), async (tx) => {
       await tryAll((text) => tx.query(text));
       await tryAll((text) => tx.query({ text }));
     });
@@ -716,7 +734,7 @@ describe.skipIf(lacking)('the particular cases of each client', () => {
 
   it('reports a refused statement to the callback or the query object that pg would use', async () => {
     const refused = { code: 'invalid-argument' };
-    await guard.enter(held('r', 5), async (tx) => {
+    await guard.withFence(held('r', 5), async (tx) => {
       const reports = await Promise.all([
         new Promise((report) => tx.query('begin', report)),
         new Promise((report) => tx.query('begin', [], report)),
@@ -745,7 +763,7 @@ describe.skipIf(lacking)('the particular cases of each client', () => {
   });
 
   it('refuses a nested transaction of the same grant, which would wait for itself', async () => {
-    const outer = guard.enter(held('r', 5), () => guard.enter(held('r', 5), () => {}));
+    const outer = guard.withFence(held('r', 5), () => guard.withFence(held('r', 5), () => {}));
     await expect(outer).rejects.toMatchObject({ code: 'deadlock' });
   });
 
@@ -835,7 +853,7 @@ describe.skipIf(lacking)('the particular cases of each client', () => {
   });
 
   /** Admits a newer holder that does not wait for long. */
-  const admitNext = (wait: number) => guard.fence({ lock: 'r', token: 6 }, { wait });
+  const admitNext = (waitTimeout: number) => guard.fence({ lock: 'r', token: 6 }, { waitTimeout });
 
   it('does not wait for a holder that is paused within its transaction', async () => {
     // psql waits for the lock of the mark, and the event loop waits for psql.
@@ -848,12 +866,12 @@ describe.skipIf(lacking)('the particular cases of each client', () => {
       outcome: 'rejected',
     });
     expect(await markOf('r')).toBe(6);
-    const setting = await guard.enter(held('r', 7), (tx) =>
+    const setting = await guard.withFence(held('r', 7), (tx) =>
       tx.query(`select current_setting('idle_in_transaction_session_timeout') as text`),
     );
     expect(setting.rows).toEqual([{ text: '10s' }]);
     for (const idleTimeout of [-1, 10, 'long']) {
-      await expect(guardPostgres(pool, { idleTimeout })).rejects.toMatchObject({
+      await expect(createHoldfast(pool, { idleTimeout })).rejects.toMatchObject({
         code: 'invalid-argument',
       });
     }
@@ -915,7 +933,7 @@ describe.skipIf(lacking)('the particular cases of each client', () => {
   });
 
   it('keeps the reason for which a statement of the work was refused', async () => {
-    const admitOlder = guard.enter(held('r', 6), (tx) =>
+    const admitOlder = guard.withFence(held('r', 6), (tx) =>
       tx.query(`select holdfast_guard.admit('r', 2)`),
     );
     await expect(admitOlder).rejects.toMatchObject({
@@ -927,10 +945,10 @@ describe.skipIf(lacking)('the particular cases of each client', () => {
   it('does not wait for ever for an answer when the network is lost', async () => {
     const clock = new ManualClock();
     const own = new pg.Pool({ connectionString: url, max: 1 });
-    const timed = await guardPostgres(own, { clock });
+    const timed = await createHoldfast(own, { clock });
     const runLost = async (token: number, work: () => void, waitMs: number): Promise<unknown> => {
       let isLost = false;
-      const run = timed.enter(held('r', token), async (tx) => {
+      const run = timed.withFence(held('r', token), async (tx) => {
         (tx as unknown as Wired).connection.stream.pause();
         isLost = true;
         work();
@@ -949,7 +967,7 @@ describe.skipIf(lacking)('the particular cases of each client', () => {
     await expect.poll(() => clock.pending).toBe(0);
     const unknown = { code: 'unavailable', outcome: 'unknown' };
     expect(await runLost(6, () => {}, 60_000)).toMatchObject(unknown);
-    await timed.enter(held('r', 7), async () => {});
+    await timed.withFence(held('r', 7), async () => {});
     expect(clock.pending).toBe(0);
     await own.end();
   });
@@ -962,9 +980,9 @@ it.skipIf(lacking).each(['pg', 'Kysely'])(
     const pool = new pg.Pool({ connectionString: server.url }).on('error', () => {});
     onTestFinished(() => pool.end().finally(() => server.stop()));
     const client = name === 'pg' ? pool : new Kysely({ dialect: new PostgresDialect({ pool }) });
-    const guard = await guardPostgres(client);
+    const guard = await createHoldfast(client);
     await loseStandby(server);
-    const entered = guard.enter(held('a', 1), () => {});
+    const entered = guard.withFence(held('a', 1), () => {});
     await expect(whileCancellingWaits(server, entered)).rejects.toMatchObject({
       outcome: 'unknown',
       message: expect.stringContaining('synchronous standby'),

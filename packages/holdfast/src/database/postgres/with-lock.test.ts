@@ -5,22 +5,22 @@ import type pg from 'pg';
 import { afterAll, beforeAll, beforeEach, describe, expect, it, onTestFinished } from 'vitest';
 import { ORMS, type Orm } from '../../../../../test/support/orms/clients.ts';
 import { customersOf, openPool } from '../../../../../test/support/orms/database.ts';
-import { hasPostgres, startClient } from '../../../../../test/support/postgres-engine.ts';
+import { hasPostgres, startClient } from '../../../../../test/support/postgres-backend.ts';
 import { type Postgres, startPostgres } from '../../../../../test/support/servers/postgres.ts';
 import { deferred } from '../../base/deferred.ts';
-import { type Client, connect } from '../../client/client.ts';
+import { connect, type LockClient } from '../../client/client.ts';
 import {
-  type DatabaseGuard,
-  guardPostgres,
+  createHoldfast,
+  type Holdfast,
   type PostgresClient,
-  type PostgresGuardOptions,
+  type PostgresHoldfastOptions,
   protectTable,
 } from './index.ts';
 
 const DEADLOCK = { code: 'deadlock' };
 let server: Postgres;
 let admin: pg.Pool;
-let locks: Client;
+let locks: LockClient;
 
 beforeAll(async () => {
   if (!hasPostgres) return;
@@ -43,18 +43,21 @@ const insert = (tx: Pick<pg.Pool, 'query'>, customer = 'ann') =>
   tx.query(`insert into sales (seat, customer) values ('1', $1)`, [customer]);
 const insertAnn = (tx: pg.PoolClient) => insert(tx);
 
-async function openGuard<C extends PostgresClient>(client: C, options?: PostgresGuardOptions) {
-  const db = await guardPostgres(client, options);
-  onTestFinished(() => db.close());
-  return db;
+async function openGuard<C extends PostgresClient>(client: C, options?: PostgresHoldfastOptions) {
+  const holdfast = await createHoldfast(client, options);
+  onTestFinished(() => holdfast.close());
+  return holdfast;
 }
 
 /** The guard of another process: it shares neither pool nor client with the others. */
-async function openProcess({ max = 10, ...options }: PostgresGuardOptions & { max?: number } = {}) {
+async function openProcess({
+  max = 10,
+  ...options
+}: PostgresHoldfastOptions & { max?: number } = {}) {
   const pool = openPool(server.url, { max });
   onTestFinished(() => pool.end());
   const own = await startClient(server.url);
-  return { pool, locks: own, db: await openGuard(pool, { locks: own, ...options }) };
+  return { pool, locks: own, holdfast: await openGuard(pool, { locks: own, ...options }) };
 }
 
 async function countStatements(text: string): Promise<number> {
@@ -67,21 +70,21 @@ const WAYS = { 'a transaction lock': {}, 'a lease': { ttl: '10s' } };
 
 describe.skipIf(!hasPostgres).each(Object.entries(ORMS))('withLock with %s', (name, open) => {
   let orm: Orm;
-  let db: DatabaseGuard<unknown>;
+  let holdfast: Holdfast<unknown>;
   const sell = (tx: unknown, customer = 'ann') => orm.sell(tx, { seat: '1', customer });
 
   beforeAll(async () => {
     orm = await open(server.url, 3);
-    db = await guardPostgres(orm.client, { locks, poolSize: 3 });
+    holdfast = await createHoldfast(orm.client, { locks, poolSize: 3 });
   });
   afterAll(() => orm.close());
 
   it('holds free names with the transaction alone, also for an observer', async () => {
-    const { lastToken } = await locks.engine.status();
-    await db.withLock('free', (tx) => sell(tx), { onWait() {} });
-    await db.withLock(['from', 'to'], (tx) => sell(tx, 'bob'));
+    const { lastToken } = await locks.backend.status();
+    await holdfast.withLock('free', (tx) => sell(tx), { onWait() {} });
+    await holdfast.withLock(['from', 'to'], (tx) => sell(tx, 'bob'));
     expect(await customers()).toEqual(['ann', 'bob']);
-    expect((await locks.engine.status()).lastToken).toBe(lastToken);
+    expect((await locks.backend.status()).lastToken).toBe(lastToken);
   });
 
   if (name !== 'Kysely')
@@ -103,25 +106,27 @@ describe.skipIf(!hasPostgres).each(Object.entries(ORMS))('withLock with %s', (na
     async () => {
       const alone = await openGuard(orm.client);
       if (name === 'Kysely')
-        return await expect(alone.withLock('alone', (tx) => sell(tx))).rejects.toThrow('the `locks` option');
+        return await expect(alone.withLock('alone', (tx) => sell(tx))).rejects.toThrow(
+          'the `locks` option',
+        );
       const grant = await locks.acquire('alone');
       const waiting = alone.withLock('alone', (tx) => sell(tx));
       await expect.poll(async () => (await locks.inspect('alone')).waiters).toHaveLength(1);
       await insert(admin, 'lease').then(grant.release);
       await waiting;
       await alone
-        .schedule(`alone ${name}`, '0 0 1 1 *', (tx) => sell(tx, 'tick'))
+        .schedule(`alone ${name}`, '0 0 1 1 *', (tx) => sell(tx, 'run'))
         .run({ extra: true });
-      expect(await customers()).toEqual(['lease', 'ann', 'tick']);
+      expect(await customers()).toEqual(['lease', 'ann', 'run']);
     },
   );
 });
 
 describe.skipIf(!hasPostgres).each(Object.entries(WAYS))('work under %s', (_, way) => {
   it('keeps the lock after a failed statement, and after its signal, until it settles', async () => {
-    const { db } = await openProcess();
+    const { holdfast } = await openProcess();
     const controller = new AbortController();
-    const stopped = db.withLock(
+    const stopped = holdfast.withLock(
       'a',
       async (tx, { signal }) => {
         await tx.query('select 1 / 0').catch(() => {});
@@ -136,9 +141,9 @@ describe.skipIf(!hasPostgres).each(Object.entries(WAYS))('work under %s', (_, wa
   });
 
   it('settles after its work when the connection is lost, with an unknown outcome', async () => {
-    const { db } = await openProcess();
+    const { holdfast } = await openProcess();
     let hasEnded = false;
-    const lost = db.withLock(
+    const lost = holdfast.withLock(
       'a',
       async (tx, { signal }) => {
         await tx.query('select pg_terminate_backend(pg_backend_pid())').catch(() => {});
@@ -152,40 +157,43 @@ describe.skipIf(!hasPostgres).each(Object.entries(WAYS))('work under %s', (_, wa
   });
 
   it('ends at its time limit, and frees lock and connection, although it hangs', async () => {
-    const { db } = await openProcess({ max: 1 });
+    const { holdfast } = await openProcess({ max: 1 });
     let late!: () => Promise<unknown>;
     const hang = (tx: pg.PoolClient) => new Promise(() => (late = () => insert(tx, 'late')));
-    const hung = db.withLock('a', hang, { ...way, timeLimit: '200ms' });
+    const hung = holdfast.withLock('a', hang, { ...way, holdTimeout: '200ms' });
     await expect(hung).rejects.toMatchObject({ code: 'deadline-exceeded', outcome: 'unknown' });
-    await db.withLock(
+    await holdfast.withLock(
       'a',
       (tx) =>
         expect(late())
           .rejects.toThrow()
           .then(() => insert(tx)),
-      { wait: '5s' },
+      { waitTimeout: '5s' },
     );
     expect(await customers()).toEqual(['ann']);
   });
 
   it('sends no statement after its lock was broken, and does not hold up the next holder', async () => {
-    const [{ db }, { db: next }] = await Promise.all([openProcess(), openProcess()]);
+    const [{ holdfast }, { holdfast: next }] = await Promise.all([openProcess(), openProcess()]);
     const hasBegun = deferred<void>();
     const loop = async (tx: pg.PoolClient): Promise<void> => {
       hasBegun.resolve();
       for (;;) await tx.query('select pg_sleep(0.02)');
     };
-    const broken = expect(db.withLock('a', loop, way)).rejects.toMatchObject({
+    const broken = expect(holdfast.withLock('a', loop, way)).rejects.toMatchObject({
       outcome: 'unknown',
     });
     await hasBegun.promise;
     expect(await locks.forceRelease('a', { reason: 'test' })).toBe(true);
-    await next.withLock('a', insertAnn, { wait: '5s' });
+    await next.withLock('a', insertAnn, { waitTimeout: '5s' });
     await broken;
   });
 
   it('does not hold up the next holder when its process dies during a long statement', async () => {
-    const [{ db, pool }, { db: next }] = await Promise.all([openProcess(), openProcess()]);
+    const [{ holdfast, pool }, { holdfast: next }] = await Promise.all([
+      openProcess(),
+      openProcess(),
+    ]);
     const sleep = 'select pg_sleep(51)';
     const die = async (tx: pg.PoolClient): Promise<void> => {
       const running = tx.query(sleep).catch(() => {});
@@ -195,13 +203,13 @@ describe.skipIf(!hasPostgres).each(Object.entries(WAYS))('work under %s', (_, wa
       (tx as unknown as pg.Client).connection.stream.destroy();
       await running;
     };
-    await expect(db.withLock('a', die, way)).rejects.toThrow();
-    await next.withLock('a', insertAnn, { wait: '5s' });
+    await expect(holdfast.withLock('a', die, way)).rejects.toThrow();
+    await next.withLock('a', insertAnn, { waitTimeout: '5s' });
   });
 
   it('refuses a nested call for which a pool of one has no connection', async () => {
-    const { db } = await openProcess({ max: 1 });
-    const nested = db.withLock('a', () => db.withLock('b', insertAnn, way), way);
+    const { holdfast } = await openProcess({ max: 1 });
+    const nested = holdfast.withLock('a', () => holdfast.withLock('b', insertAnn, way), way);
     await expect(nested).rejects.toMatchObject({
       ...DEADLOCK,
       message: expect.stringContaining('{ tx }'),
@@ -209,23 +217,23 @@ describe.skipIf(!hasPostgres).each(Object.entries(WAYS))('work under %s', (_, wa
   });
 
   it('does not block a full pool by querying it, or by nested calls', async () => {
-    const { db, pool } = await openProcess({ max: 3 });
+    const { holdfast, pool } = await openProcess({ max: 3 });
     const all = (work: (at: number) => Promise<unknown>) =>
       Promise.all(
         Array.from({ length: 8 }, (_, at) =>
-          db.withLock(`n/${at}`, () => pause(50).then(() => work(at)), way),
+          holdfast.withLock(`n/${at}`, () => pause(50).then(() => work(at)), way),
         ),
       );
     await all(() => insert(pool));
-    await all((at) => db.withLock(`inner/${at}`, insertAnn, way));
-    await all(() => db.withLock('shared', insertAnn, way));
+    await all((at) => holdfast.withLock(`inner/${at}`, insertAnn, way));
+    await all(() => holdfast.withLock('shared', insertAnn, way));
     expect(await customers()).toHaveLength(24);
   });
 
   it('ends calls that nest so deeply that the pool is used up, and lets the others finish', async () => {
-    const { db } = await openProcess({ max: 4 });
+    const { holdfast } = await openProcess({ max: 4 });
     const nest = (at: number, depth: number): Promise<unknown> =>
-      db.withLock(
+      holdfast.withLock(
         `${depth}/${at}`,
         () => pause(50).then(() => depth > 1 && nest(at, depth - 1)),
         way,
@@ -242,31 +250,31 @@ describe.skipIf(!hasPostgres).each(Object.entries(WAYS))('work under %s', (_, wa
   }, 20_000);
 
   it('ends a nested transaction that waits for a row of the enclosing one', async () => {
-    const { db } = await openProcess({ max: 2 });
+    const { holdfast } = await openProcess({ max: 2 });
     await insert(admin);
     const update = (tx: pg.PoolClient) => tx.query(`update sales set customer = 'bob'`);
-    const nested = db.withLock(
+    const nested = holdfast.withLock(
       'a',
-      (tx) => update(tx).then(() => db.withLock('b', update, way)),
+      (tx) => update(tx).then(() => holdfast.withLock('b', update, way)),
       way,
     );
     await expect(nested).rejects.toMatchObject({ code: '55P03' });
   });
 
-  it('gives up after `wait`, behind this or another process', async () => {
-    const [{ db }, { db: other }] = await Promise.all([openProcess(), openProcess()]);
+  it('gives up after `waitTimeout`, behind this or another process', async () => {
+    const [{ holdfast }, { holdfast: other }] = await Promise.all([openProcess(), openProcess()]);
     const mayEnd = deferred<void>();
     const hasBegun = deferred<void>();
-    const holding = db.withLock(
+    const holding = holdfast.withLock(
       'a',
       () => Promise.resolve(hasBegun.resolve()).then(() => mayEnd.promise),
       way,
     );
     await hasBegun.promise;
-    for (const guard of [db, other]) {
-      for (const wait of [0, '50ms', '400ms']) {
-        const late = guard.withLock('a', insertAnn, { wait });
-        await expect(late, `${wait}`).rejects.toMatchObject({
+    for (const guard of [holdfast, other]) {
+      for (const waitTimeout of [0, '50ms', '400ms']) {
+        const late = guard.withLock('a', insertAnn, { waitTimeout });
+        await expect(late, `${waitTimeout}`).rejects.toMatchObject({
           code: 'not-acquired',
           outcome: 'rejected',
         });
@@ -277,17 +285,17 @@ describe.skipIf(!hasPostgres).each(Object.entries(WAYS))('work under %s', (_, wa
   });
 
   it('may write to a table that its lock protects, and to no other', async () => {
-    const { db } = await openProcess();
+    const { holdfast } = await openProcess();
     await admin.query('drop table if exists seat; create table seat (id text)');
     await protectTable(admin, 'seat', { lock: 'seat/{id}' });
     const sit = (id: string) => (tx: pg.PoolClient) =>
       tx.query('insert into seat values ($1)', [id]);
-    await db.withLock(
+    await holdfast.withLock(
       'seat/1',
-      (tx) => sit('1')(tx).then(() => db.withLock('seat/2', sit('2'), { tx })),
+      (tx) => sit('1')(tx).then(() => holdfast.withLock('seat/2', sit('2'), { tx })),
       way,
     );
-    await expect(db.withLock('seat/1', sit('2'), way)).rejects.toMatchObject({
+    await expect(holdfast.withLock('seat/1', sit('2'), way)).rejects.toMatchObject({
       code: 'wrong-lock',
     });
     await expect(admin.query('delete from seat')).rejects.toMatchObject({ code: 'HF002' });
@@ -296,12 +304,12 @@ describe.skipIf(!hasPostgres).each(Object.entries(WAYS))('work under %s', (_, wa
 
 describe.skipIf(!hasPostgres)('a second lock within a transaction', () => {
   it('waits for a lease, and keeps its own until the transaction has ended', async () => {
-    const { db } = await openProcess();
+    const { holdfast } = await openProcess();
     const grant = await locks.acquire('b');
     void pause(300).then(grant.release);
-    await db.withLock('a', async (outer) => {
-      await db.withLock('b', insertAnn, { tx: outer });
-      await db.withLock('b', insertAnn, { tx: outer });
+    await holdfast.withLock('a', async (outer) => {
+      await holdfast.withLock('b', insertAnn, { tx: outer });
+      await holdfast.withLock('b', insertAnn, { tx: outer });
       expect((await locks.inspect('b')).holder?.token).toBeGreaterThan(grant.token);
     });
     expect((await locks.inspect('b')).holders).toEqual([]);
@@ -309,81 +317,81 @@ describe.skipIf(!hasPostgres)('a second lock within a transaction', () => {
   });
 
   it('is kept after an error of its work', async () => {
-    const { db } = await openProcess();
+    const { holdfast } = await openProcess();
     const isFree = async () => (await locks.tryWithLock('b', () => {})).ran;
     let wasFree: boolean | undefined;
-    const failing = db.withLock('a', async (outer) => {
+    const failing = holdfast.withLock('a', async (outer) => {
       const fail = async (): Promise<void> => {
         await outer.query('select 1 / 0').catch(() => {});
         wasFree = await isFree();
       };
-      await db.withLock('b', fail, { tx: outer });
+      await holdfast.withLock('b', fail, { tx: outer });
     });
     await expect(failing).rejects.toThrow('rolled the transaction back');
     expect(wasFree).toBe(false);
   });
 
   it('prevents the commit if a rollback to an earlier savepoint has released it', async () => {
-    const { db } = await openProcess();
-    const careless = db.withLock('a', async (outer) => {
+    const { holdfast } = await openProcess();
+    const careless = holdfast.withLock('a', async (outer) => {
       await outer.query('savepoint s');
-      await db.withLock('b', (tx) => tx.query('rollback to s').then(() => insert(tx)), {
+      await holdfast.withLock('b', (tx) => tx.query('rollback to s').then(() => insert(tx)), {
         tx: outer,
       });
     });
     await expect(careless).rejects.toThrow('has released "b"');
-    const again = db.withLock('a', async (outer) => {
+    const again = holdfast.withLock('a', async (outer) => {
       await outer.query('savepoint s');
-      await db.withLock('b', insertAnn, { tx: outer });
+      await holdfast.withLock('b', insertAnn, { tx: outer });
       await outer.query('rollback to s');
-      await db.withLock('b', () => insert(admin, 'without the lock'), { tx: outer });
+      await holdfast.withLock('b', () => insert(admin, 'without the lock'), { tx: outer });
     });
     await expect(again).rejects.toThrow('has released "b"');
     expect(await customers()).toEqual([]);
   });
 
   it('is still held after the work has changed its role', async () => {
-    const { db } = await openProcess();
-    await db.withLock('a', (outer) =>
-      db
+    const { holdfast } = await openProcess();
+    await holdfast.withLock('a', (outer) =>
+      holdfast
         .withLock('b', insertAnn, { tx: outer })
         .then(() => outer.query('set local role pg_monitor')),
     );
     expect(await customers()).toEqual(['ann']);
   });
 
-  it('commits no half of a call that the work of `enter` has not awaited', async () => {
-    const { db, locks: own } = await openProcess();
+  it('commits no half of a call that the work of `withFence` has not awaited', async () => {
+    const { holdfast, locks: own } = await openProcess();
     const transfer = (tx: pg.PoolClient) =>
       insert(tx, 'debit')
         .then(() => pause(300))
         .then(() => insert(tx, 'credit'));
     const forgetful = (outer: pg.PoolClient) =>
-      pause(150, void db.withLock('b', transfer, { tx: outer }).catch(() => {}));
-    await expect(own.withLock('a', (grant) => db.enter(grant, forgetful))).rejects.toThrow(
-      'await it',
-    );
+      pause(150, void holdfast.withLock('b', transfer, { tx: outer }).catch(() => {}));
+    await expect(
+      own.withLock('a', (grant) => holdfast.withFence(grant, forgetful)),
+    ).rejects.toThrow('await it');
     expect(await customers()).toEqual([]);
   });
 
   it('takes no further locks in the server when it is joined again', async () => {
-    const { db } = await openProcess();
+    const { holdfast } = await openProcess();
     const count = 'select from pg_locks where pid = pg_backend_pid()';
-    await db.withLock('a', async (outer) => {
-      for (let at = 0; at < 100; at++) await db.withLock('b', insertAnn, { tx: outer });
+    await holdfast.withLock('a', async (outer) => {
+      for (let at = 0; at < 100; at++) await holdfast.withLock('b', insertAnn, { tx: outer });
       expect((await outer.query(count)).rowCount).toBeLessThan(50);
     });
   });
 
   it('ends one of two processes that wait for each other', async () => {
     const transfer = async (
-      { db }: Awaited<ReturnType<typeof openProcess>>,
+      { holdfast }: Awaited<ReturnType<typeof openProcess>>,
       from: string,
       to: string,
     ) =>
-      db.withLock(from, async (outer) => {
+      holdfast.withLock(from, async (outer) => {
         await insert(outer, 'debit').then(() => pause(300));
-        await db.withLock(to, (tx) => insert(tx, 'credit'), { tx: outer });
+        await holdfast.withLock(to, (tx) => insert(tx, 'credit'), { tx: outer });
       });
     const [one, other] = await Promise.all([openProcess(), openProcess()]);
     const outcomes = await Promise.allSettled([transfer(one, 'a', 'b'), transfer(other, 'b', 'a')]);
@@ -394,7 +402,7 @@ describe.skipIf(!hasPostgres)('a second lock within a transaction', () => {
   });
 
   it('is refused above `read committed`, in a foreign transaction, and beyond 1,000 names', async () => {
-    const [{ db }, { db: strict }] = await Promise.all([
+    const [{ holdfast }, { holdfast: strict }] = await Promise.all([
       openProcess(),
       openProcess({ isolation: 'serializable' }),
     ]);
@@ -402,10 +410,11 @@ describe.skipIf(!hasPostgres)('a second lock within a transaction', () => {
       strict.withLock('a', (outer) => strict.withLock('b', insertAnn, { tx: outer })),
     ).rejects.toThrow('all locks at once');
     await expect(
-      strict.withLock('a', (outer) => db.withLock('b', insertAnn, { tx: outer })),
+      strict.withLock('a', (outer) => holdfast.withLock('b', insertAnn, { tx: outer })),
     ).rejects.toThrow('fence(grant');
-    const many = db.withLock('a', async (outer) => {
-      for (let at = 0; at < 1_000; at++) await db.withLock(`row/${at}`, () => {}, { tx: outer });
+    const many = holdfast.withLock('a', async (outer) => {
+      for (let at = 0; at < 1_000; at++)
+        await holdfast.withLock(`row/${at}`, () => {}, { tx: outer });
     });
     await expect(many).rejects.toMatchObject({ code: 'resource-exhausted' });
   });
@@ -416,48 +425,48 @@ describe.skipIf(!hasPostgres)('the settings of a transaction', () => {
     (await tx.query(`show ${name}`)).rows[0][name];
 
   it('let a process be paused for the TTL of its guard or of its call', async () => {
-    const db = await openGuard(admin, { ttl: '20s' });
+    const holdfast = await openGuard(admin, { ttl: '20s' });
     const read = (tx: pg.PoolClient) => show(tx, 'idle_in_transaction_session_timeout');
-    expect(await db.withLock('a', read)).toBe('20s');
-    expect(await db.withLock('a', read, { ttl: '30s' })).toBe('30s');
+    expect(await holdfast.withLock('a', read)).toBe('20s');
+    expect(await holdfast.withLock('a', read, { ttl: '30s' })).toBe('30s');
   });
 
   it('keep a role that the work has set, and that has no right to call the guard', async () => {
-    const { db } = await openProcess();
+    const { holdfast } = await openProcess();
     const setRole = (tx: pg.PoolClient) => tx.query('set local role pg_monitor');
     const readRole = (tx: pg.PoolClient) => show(tx, 'role');
     expect(
-      await db.withIdempotencyKey('tenant', (tx) => setRole(tx).then(() => readRole(tx))),
+      await holdfast.withIdempotencyKey('tenant', (tx) => setRole(tx).then(() => readRole(tx))),
     ).toBe('pg_monitor');
     for (const way of Object.values(WAYS)) {
       const work = (tx: pg.PoolClient) =>
-        setRole(tx).then(() => db.withLock('b', readRole, { tx, ...way }));
-      expect(await db.withLock('a', work)).toBe('pg_monitor');
+        setRole(tx).then(() => holdfast.withLock('b', readRole, { tx, ...way }));
+      expect(await holdfast.withLock('a', work)).toBe('pg_monitor');
     }
   });
 });
 
 describe.skipIf(!hasPostgres)('honest mistakes', () => {
   it('`fence` refuses a function that does not run its statement', async () => {
-    const { db, pool } = await openProcess();
+    const { holdfast, pool } = await openProcess();
     const tx = await pool.connect();
     onTestFinished(() => tx.release(true));
     await tx.query('begin');
     await locks.withLock('a', async (grant) => {
-      await expect(db.fence(grant, { tx: (sql) => ({ sql }) })).rejects.toThrow('must run');
-      await db.fence(grant, { tx: (sql) => tx.query(sql) });
+      await expect(holdfast.fence(grant, { tx: (sql) => ({ sql }) })).rejects.toThrow('must run');
+      await holdfast.fence(grant, { tx: (sql) => tx.query(sql) });
     });
   });
 
   it.each(Object.keys(ORMS).filter((name) => name.includes('postgres.js 3')))(
     '`fence` refuses a transaction of %s, which would outlive its connection',
     async (name) => {
-      const { db } = await openProcess();
+      const { holdfast } = await openProcess();
       const orm = await ORMS[name]!(server.url, 1);
       const fencing = locks.withLock('a', (grant) =>
-        orm.transact((tx) => db.fence(grant, { tx: tx as never })),
+        orm.transact((tx) => holdfast.fence(grant, { tx: tx as never })),
       );
-      await expect(fencing.finally(orm.close)).rejects.toThrow('Call enter(grant, work)');
+      await expect(fencing.finally(orm.close)).rejects.toThrow('Call withFence(grant, work)');
     },
   );
 
@@ -466,79 +475,86 @@ describe.skipIf(!hasPostgres)('honest mistakes', () => {
     onTestFinished(() => pool.end());
     const controller = new AbortController();
     const own = await startClient(server.url, { log: (_, message) => controller.abort(message) });
-    const db = await openGuard(pool, { locks: own, idleTimeout: '1s' });
-    await db.withLock('a', () => once(controller.signal, 'abort'));
+    const holdfast = await openGuard(pool, { locks: own, idleTimeout: '1s' });
+    await holdfast.withLock('a', () => once(controller.signal, 'abort'));
     expect(controller.signal.reason).toContain('in place of tx');
   });
 });
 
 describe.skipIf(!hasPostgres)('the next holder', () => {
   it('ends the backend of a holder that has lost its lease, whatever that does', async () => {
-    const [{ db }, { db: next }] = await Promise.all([openProcess(), openProcess()]);
+    const [{ holdfast }, { holdfast: next }] = await Promise.all([openProcess(), openProcess()]);
     const sleep = 'select pg_sleep(52)';
     // A grant in text form never notices its loss, like that of a paused process.
     const grant = await locks.acquire('a');
-    const stale = db
-      .enter(String(grant), (tx) => tx.query(sleep), { lock: 'a' })
+    const stale = holdfast
+      .withFence(String(grant), (tx) => tx.query(sleep), { lock: 'a' })
       .catch((error) => error);
     await expect.poll(() => countStatements(sleep)).toBe(1);
     await grant.release();
-    await next.withLock('a', insertAnn, { wait: '5s' });
+    await next.withLock('a', insertAnn, { waitTimeout: '5s' });
     expect(await stale).toMatchObject({ code: 'unavailable' });
   });
 
-  it('ends that backend with a short `wait`, too, but not for the grant of another engine', async () => {
-    const [{ db, pool }, { db: next }] = await Promise.all([openProcess(), openProcess()]);
+  it('ends that backend with a short `waitTimeout`, too, but not for the grant of another backend', async () => {
+    const [{ holdfast, pool }, { holdfast: next }] = await Promise.all([
+      openProcess(),
+      openProcess(),
+    ]);
     const paused = await pool.connect();
     onTestFinished(() => paused.release(true));
     await paused.query('begin');
     await locks.withLock('a', async (grant) => {
-      await db.fence(grant, { tx: paused });
+      await holdfast.fence(grant, { tx: paused });
       const foreign = { lock: 'a', token: grant.token + 1, authorityName: 'other' };
-      await expect(next.fence(foreign, { wait: '300ms' })).rejects.toThrow();
+      await expect(next.fence(foreign, { waitTimeout: '300ms' })).rejects.toThrow();
       await paused.query('select 1');
     });
-    await next.withLock('a', insertAnn, { wait: '900ms' });
+    await next.withLock('a', insertAnn, { waitTimeout: '900ms' });
   });
 
   it('gets a connection for its lease while all other transactions wait for locks', async () => {
     const [one, other] = await Promise.all([openProcess({ max: 3 }), openProcess({ max: 3 })]);
     // In separate processes, neither could see who holds the lock that it waits for.
-    const run = async ({ db, locks: own }: typeof one, mine: string, theirs: string) => {
+    const run = async ({ holdfast, locks: own }: typeof one, mine: string, theirs: string) => {
       const grant = await own.acquire(mine);
       await pause(200);
       const outers = [1, 2].map((at) =>
-        db.withLock(`${mine}/${at}`, () => db.withLock(theirs, insertAnn)),
+        holdfast.withLock(`${mine}/${at}`, () => holdfast.withLock(theirs, insertAnn)),
       );
       await pause(300);
-      await db.enter(grant, insertAnn, { wait: '8s' }).finally(grant.release);
+      await holdfast.withFence(grant, insertAnn, { waitTimeout: '8s' }).finally(grant.release);
       await Promise.all(outers);
     };
     await Promise.all([run(one, 'x', 'y'), run(other, 'y', 'x')]);
   });
 
-  it('is the next attempt of a tick that has run past its time limit', async () => {
-    const { db } = await openProcess();
+  it('is the next attempt of a run that has run past its time limit', async () => {
+    const { holdfast } = await openProcess();
     let runs = 0;
     const job = (tx: pg.PoolClient) =>
       ++runs === 1 ? tx.query('select pg_sleep(53)') : insert(tx);
-    const schedule = db.schedule('runaway', '0 0 1 1 *', job, { timeLimit: '1s' });
-    await expect(schedule.run({ wait: '8s', extra: true })).rejects.toMatchObject({
+    const schedule = holdfast.schedule('runaway', '0 0 1 1 *', job, { timeout: '1s' });
+    await expect(schedule.run({ waitTimeout: '8s', extra: true })).rejects.toMatchObject({
       code: 'job-failed',
     });
-    await schedule.run({ wait: '8s' });
+    await schedule.run({ waitTimeout: '8s' });
     expect(await customers()).toEqual(['ann']);
   });
 
   it('is not a parallel call of the same grant', async () => {
-    const [{ db }, { db: other }] = await Promise.all([
+    const [{ holdfast }, { holdfast: other }] = await Promise.all([
       openProcess({ idleTimeout: '1s' }),
       openProcess(),
     ]);
     await locks.withLock('a', async (grant) => {
-      const slow = db.enter(grant, (tx) => pause(1_600).then(() => insert(tx)));
+      const slow = holdfast.withFence(grant, (tx) => pause(1_600).then(() => insert(tx)));
       await pause(100);
-      await Promise.all([slow, db.enter(grant, insertAnn), other.enter(grant, insertAnn)]);
+      await Promise.all([
+        slow,
+        holdfast.withFence(grant, insertAnn),
+        other.withFence(grant, insertAnn),
+      ]);
     });
     expect(await customers()).toHaveLength(3);
   });

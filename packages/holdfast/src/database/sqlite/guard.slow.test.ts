@@ -8,7 +8,7 @@ import { SOURCE_FLAGS } from '../../../../../scripts/source.mjs';
 import { temporaryDirectory } from '../../../../../test/support/directory.ts';
 import { installed } from '../../../../../test/support/servers/daemon.ts';
 import { loadSqlite } from '../../../../../test/support/stores/sqlite.ts';
-import { guardSqlite } from './index.ts';
+import { createHoldfast } from './index.ts';
 
 const PROGRAM = fileURLToPath(
   new URL('../../../../../test/support/stores/sqlite-effect.ts', import.meta.url),
@@ -38,9 +38,9 @@ describe.skipIf(!installed('g++', 'make'))('SQLite (needs g++ and make)', () => 
 
   test('a worker renews its lease while its job commits back to back', async () => {
     const path = join(temporaryDirectory(), 'shop.db');
-    await using db = await guardSqlite(() => connect(path));
+    await using holdfast = await createHoldfast(() => connect(path));
     const expiries = new Set<string>();
-    const jobs = db.defineJob(
+    const jobs = holdfast.defineJob(
       'import',
       async (_, job) => {
         while (job.attempt === 1 && expiries.size < 2)
@@ -54,32 +54,32 @@ describe.skipIf(!installed('g++', 'make'))('SQLite (needs g++ and make)', () => 
     expect(await jobs.enqueueAndWait(undefined, { id: 'a' })).toBe(1);
   });
 
-  test('an async store is refused before the call of its effect, and an async tick at its definition', async () => {
-    await using db = await guardSqlite(() => connect(':memory:'));
+  test('an async store is refused before the call of its effect, and an async run at its definition', async () => {
+    await using holdfast = await createHoldfast(() => connect(':memory:'));
     const work = (async () => {}) as never;
     let calls = 0;
-    await expect(db.effect('a', () => ++calls, { payload: null, store: work })).rejects.toThrow(
-      'synchronous',
-    );
+    await expect(
+      holdfast.effect('a', () => ++calls, { payload: null, store: work }),
+    ).rejects.toThrow('synchronous');
     expect(calls).toBe(0);
-    expect(() => db.schedule('a', '0 0 1 1 *', work)).toThrow('synchronous');
+    expect(() => holdfast.schedule('a', '0 0 1 1 *', work)).toThrow('synchronous');
   });
 
   test('the guard closes each connection that it has opened', async () => {
     const opened: ReturnType<typeof connect>[] = [];
-    const db = await guardSqlite(() => {
+    const holdfast = await createHoldfast(() => {
       opened.push(connect(':memory:'));
       return opened.at(-1)!;
     });
-    await db.close();
+    await holdfast.close();
     expect(opened).toMatchObject([{ open: false }, { open: false }]);
   });
 
   test('a database in memory needs no journal on the disk', async () => {
-    await using db = await guardSqlite(() => connect(':memory:'));
+    await using holdfast = await createHoldfast(() => connect(':memory:'));
     expect([
-      await db.withIdempotencyKey('a', () => 1),
-      await db.withIdempotencyKey('a', () => 2),
+      await holdfast.withIdempotencyKey('a', () => 1),
+      await holdfast.withIdempotencyKey('a', () => 2),
     ]).toEqual([1, 1]);
   });
 });

@@ -4,19 +4,19 @@ import type { PresentedGrant } from '../../guard/grants/presented-grant.ts';
 import type {
   AsJson,
   DatabaseSchedule,
-  DatabaseTick,
+  DatabaseScheduledRun,
   IdempotencyOptions,
 } from '../../jobs/calls.ts';
-import type { DatabaseScheduleOptions } from '../../jobs/ticks/options.ts';
+import type { DatabaseScheduleOptions } from '../../jobs/schedules/options.ts';
 import { HoldfastError, invalidArgument } from '../../model/errors.ts';
 import { checkPeer } from '../../peer.ts';
 import { adapterSource } from '../adapter/dialect.ts';
-import { type DatabaseGuard, openGuard } from '../guard.ts';
+import { type Holdfast, openGuard } from '../guard.ts';
 import {
   checkDatabaseOptions,
-  type DatabaseEnterOptions,
-  type DatabaseGuardOptions,
   type DatabaseLockOptions,
+  type DatabaseWithFenceOptions,
+  type HoldfastOptions,
 } from '../options.ts';
 import type { WorkContext } from '../transaction.ts';
 import { SCHEMA, SqliteAdapter } from './adapter.ts';
@@ -24,17 +24,17 @@ import { isDatabase, type SqliteDatabase } from './connection.ts';
 import type { Synchronous } from './synchronous.ts';
 
 /** A database guard whose work is synchronous. For `job.saveCheckpoint` and `store`, that is checked only at run time. */
-export interface SqliteGuard<D>
-  extends Omit<DatabaseGuard<D>, 'withLock' | 'enter' | 'withIdempotencyKey' | 'schedule'> {
+export interface SqliteHoldfast<D>
+  extends Omit<Holdfast<D>, 'withLock' | 'withFence' | 'withIdempotencyKey' | 'schedule'> {
   withLock<T>(
     names: string | readonly string[],
     work: (tx: D, context: WorkContext) => Synchronous<T>,
     options?: Omit<DatabaseLockOptions<D>, 'tx'>,
   ): Promise<T>;
-  enter<T>(
+  withFence<T>(
     grant: PresentedGrant,
     work: (tx: D, context: WorkContext) => Synchronous<T>,
-    options?: DatabaseEnterOptions,
+    options?: DatabaseWithFenceOptions,
   ): Promise<T>;
   withIdempotencyKey<T>(
     key: string,
@@ -44,7 +44,7 @@ export interface SqliteGuard<D>
   schedule<T>(
     name: string,
     when: Recurrence,
-    work: (tx: D, tick: DatabaseTick) => Synchronous<T>,
+    work: (tx: D, run: DatabaseScheduledRun) => Synchronous<T>,
     options?: DatabaseScheduleOptions,
   ): DatabaseSchedule;
 }
@@ -53,14 +53,14 @@ export interface SqliteGuard<D>
  * Guards an SQLite database, and creates its tables, `holdfast_*`, in it. Each call of `open` must return a new
  * connection, which the guard owns and closes. Errors: `invalid-argument`, `unsupported`, `unavailable`, `wrong-lock`.
  */
-export async function guardSqlite<D extends SqliteDatabase>(
+export async function createHoldfast<D extends SqliteDatabase>(
   open: () => D,
-  options: DatabaseGuardOptions = {},
-): Promise<SqliteGuard<D>> {
+  options: HoldfastOptions = {},
+): Promise<SqliteHoldfast<D>> {
   checkDatabaseOptions(options, {});
   const adapter = new SqliteAdapter(openOwnConnection(open), SCHEMA);
   try {
-    return refuseJoins(await openGuard<D>(adapterSource(adapter), options)) as SqliteGuard<D>;
+    return refuseJoins(await openGuard<D>(adapterSource(adapter), options)) as SqliteHoldfast<D>;
   } catch (error) {
     adapter.close();
     throw error;
@@ -74,7 +74,7 @@ function openOwnConnection<D extends SqliteDatabase>(open: () => D): D {
   if (!isDatabase(first)) {
     throw new HoldfastError(
       'unsupported',
-      'guardSqlite: return a Database of better-sqlite3, or a DatabaseSync of node:sqlite (Node.js 22.16 or newer)',
+      'createHoldfast: return a Database of better-sqlite3, or a DatabaseSync of node:sqlite (Node.js 22.16 or newer)',
     );
   }
   if ('inTransaction' in first) checkPeer('better-sqlite3');
@@ -86,12 +86,12 @@ function openOwnConnection<D extends SqliteDatabase>(open: () => D): D {
 
 function sharedError(): HoldfastError {
   return invalidArgument(
-    'the guard needs a connection of its own: call guardSqlite(() => new Database(path))',
+    'the guard needs a connection of its own: call createHoldfast(() => new Database(path))',
   );
 }
 
 /** The error is thrown, and not returned as a promise. The enclosing work could not await that, and would commit. */
-function refuseJoins<D>(guard: DatabaseGuard<D>): DatabaseGuard<D> {
+function refuseJoins<D>(guard: Holdfast<D>): Holdfast<D> {
   const { withLock } = guard;
   guard.withLock = (names, work, options) => {
     if (options?.tx === undefined) return withLock(names, work, options);

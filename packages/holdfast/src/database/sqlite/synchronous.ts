@@ -20,6 +20,6 @@ export function refusePromises<T>(result: T): T {
 
 function asyncWorkError(): HoldfastError {
   return invalidArgument(
-    'on SQLite, a callback that gets tx must be synchronous, because it locks the whole file: remove `async`, and return no promise. To await under a lock, use db.locks.withLock, and call db.enter(grant, work) in it',
+    'on SQLite, a callback that gets tx must be synchronous, because it locks the whole file: remove `async`, and return no promise. To await under a lock, use holdfast.locks.withLock, and call holdfast.withFence(grant, work) in it',
   );
 }

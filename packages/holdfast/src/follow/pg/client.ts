@@ -324,13 +324,13 @@ function wrap(query: Foreign, method: string, replacement: (...args: Foreign[]) 
 
 function cannotCheck(reasonAndRemedy: string): Error {
   return invalidArgument(
-    `Holdfast cannot check this statement: ${reasonAndRemedy}, or run it unfenced with db.outside(() => …)`,
+    `Holdfast cannot check this statement: ${reasonAndRemedy}, or run it unfenced with holdfast.outside(() => …)`,
   );
 }
 
 function outlivesError(rule: Rule): Error {
   if (rule.kind === 'bypass') return rule.createRefusal();
   return invalidArgument(
-    'this write belongs to a transaction that began before db.follow, and would commit after the lock is released. Begin the transaction within the work',
+    'this write belongs to a transaction that began before holdfast.follow, and would commit after the lock is released. Begin the transaction within the work',
   );
 }

@@ -68,7 +68,7 @@ function pushWithScope(this: object[], waiter: Foreign): number {
   return Array.prototype.push.call(this, waiter);
 }
 
-/** Prisma collects the requests of one tick, and would send them all in the context of the first. Errors: `unsupported`. */
+/** Prisma collects the requests of one run, and would send them all in the context of the first. Errors: `unsupported`. */
 export function hookPrisma(prisma: Foreign): void {
   const loaders = ['singleLoader', 'batchLoader'];
   const paths = loaders.map((name) => `_requestHandler.dataloader.options.${name}`);

@@ -74,7 +74,7 @@ export interface CacheTarget {
 }
 
 /** @beta */
-export interface CacheGuardOptions extends Omit<GuardOptions, 'forgetAfter'> {
+export interface CacheGuardOptions extends Omit<GuardOptions, 'markRetention'> {
   /** The directory of the marks. */
   readonly marks: string | URL;
   readonly caches: readonly CacheTarget[];

@@ -15,7 +15,7 @@ import {
 } from './regions.ts';
 
 /** @beta */
-export interface RepeatPurgesOptions extends Omit<PurgeRegionsOptions, 'floor'> {
+export interface RetryPurgesOptions extends Omit<PurgeRegionsOptions, 'floor'> {
   /**
    * Acquires the lock that protects a page, and returns the new grant as text. `page` is the `{name}` in its lock. Called when
    * an agent refuses the stored grant, as after its seal has expired.
@@ -43,7 +43,7 @@ export async function openPurgeOutbox(
   directory: string | URL,
   regions: readonly CacheRegion[],
 ): Promise<PurgeOutbox> {
-  // Without regions, `repeat` would take all stored purges for confirmed.
+  // Without regions, `retryTransaction` would take all stored purges for confirmed.
   if (!regions?.length) throw invalidArgument('regions: expected a list with at least one region');
   return new PurgeOutbox(MarkTable.openStandalone(directory), regions);
 }
@@ -80,7 +80,7 @@ export class PurgeOutbox {
    * Resends all unconfirmed purges, including those of an earlier process. Resolves with the caches that have still not
    * confirmed them. Errors: those of `renew`, and `storage-failed`.
    */
-  async repeat(options: RepeatPurgesOptions = {}): Promise<readonly UnconfirmedCache[]> {
+  async retry(options: RetryPurgesOptions = {}): Promise<readonly UnconfirmedCache[]> {
     const entries = await this.#table.entries();
     const purges = entries.filter(([key]) => key.startsWith(PREFIX)).values();
     const unconfirmed: UnconfirmedCache[] = [];
@@ -103,7 +103,7 @@ export class PurgeOutbox {
 
   async #send(
     purge: Purge,
-    { renew, ...options }: RepeatPurgesOptions,
+    { renew, ...options }: RetryPurgesOptions,
   ): Promise<readonly UnconfirmedCache[]> {
     const { target, floor } = purge;
     const send = (grant: string): Promise<readonly UnconfirmedCache[]> =>

@@ -75,7 +75,7 @@ it.each([null, 1.5, 'abc', 0])('refuses the floor %s before it stores anything',
     () => outbox.close(),
   );
   await expect(outbox.purge(GRANT, '/page', { floor })).rejects.toMatchObject(refusal);
-  expect(await outbox.repeat()).toEqual([]);
+  expect(await outbox.retry()).toEqual([]);
 });
 
 it.each([5, '5'])('takes the floor %j for a token, as a database returns it', async (floor) => {
@@ -90,7 +90,7 @@ it('does not take the 204 of another service for a confirmation', async () => {
     closing,
   );
   const region = { name: 'east', url, caches: ['a'] };
-  expect(await purgeRegions(GRANT, '/page', [region], { wait: 100 })).toMatchObject([
+  expect(await purgeRegions(GRANT, '/page', [region], { waitTimeout: 100 })).toMatchObject([
     { cache: 'a' },
   ]);
 });
@@ -101,8 +101,8 @@ it('an outbox needs a region, or it would drop its purges', () => {
 
 it('repeats a purge until all caches have confirmed it', async () => {
   const { region } = await startRegion('east', [2, 1]);
-  const wait = Number.POSITIVE_INFINITY;
-  expect(await purgeRegions(GRANT, '/page', [region], { wait })).toEqual([]);
+  const waitTimeout = Number.POSITIVE_INFINITY;
+  expect(await purgeRegions(GRANT, '/page', [region], { waitTimeout })).toEqual([]);
 });
 
 it('reports a region in which a newer purge came first', async () => {
@@ -139,7 +139,7 @@ it('takes only the answer of an agent for a confirmation or a refusal', async ()
     else response.writeHead(403).end('Forbidden');
   });
   const region = { name: 'east', url: await listening(login, closing), caches: ['a'] };
-  const purge = (target: string) => purgeRegions(GRANT, target, [region], { wait: 50 });
+  const purge = (target: string) => purgeRegions(GRANT, target, [region], { waitTimeout: 50 });
   expect(await purge('/page')).toMatchObject([{ error: { code: 'unavailable' } }]);
   expect(await purge('/other')).toMatchObject([{ error: { code: 'unavailable' } }]);
 });
@@ -147,7 +147,7 @@ it('takes only the answer of an agent for a confirmation or a refusal', async ()
 it('ends while an agent does not answer', async () => {
   const url = await listening(createServer(), closing);
   const region = { name: 'east', url, caches: ['a'] };
-  expect(await purgeRegions(GRANT, '/page', [region], { wait: 50 })).toHaveLength(1);
+  expect(await purgeRegions(GRANT, '/page', [region], { waitTimeout: 50 })).toHaveLength(1);
 });
 
 /** Returns a function that opens outboxes in one shared directory, as separate processes would. */
@@ -165,10 +165,10 @@ it('a stored purge is not replaced by one with a lower floor', async () => {
   const { agent, region } = await startRegion('east', [0]);
   const open = outboxes();
   const cutOff = open([{ ...region, url: 'http://127.0.0.1:1' }]);
-  await cutOff.purge(GRANT, '/page', { wait: 50 });
-  await cutOff.purge(GRANT, '/page', { wait: 50, floor: 5 });
+  await cutOff.purge(GRANT, '/page', { waitTimeout: 50 });
+  await cutOff.purge(GRANT, '/page', { waitTimeout: 50, floor: 5 });
   await cutOff.close();
-  await open([region]).repeat();
+  await open([region]).retry();
   expect(await agent.floor('/page')).toBe(7);
 });
 
@@ -187,11 +187,11 @@ it('the next sender repeats the purges that an earlier one has not finished', as
   await failed.close();
 
   const next = open([region]);
-  expect(await next.repeat()).toEqual([]);
+  expect(await next.retry()).toEqual([]);
   expect(await agent.floor('/page')).toBe(7);
   await agent.purge({ lock: 'page', token: 8 }, '/page');
   // The confirmed purge is not sent again. The agent would refuse it now.
-  expect(await next.repeat()).toEqual([]);
+  expect(await next.retry()).toEqual([]);
 });
 
 it('an outbox keeps a purge when an earlier one of the same page and grant is confirmed', async () => {
@@ -203,12 +203,12 @@ it('an outbox keeps a purge when an earlier one of the same page and grant is co
   const outbox = outboxes()([{ ...region, url: await listening(slow, closing) }]);
   const first = outbox.purge(GRANT, '/page');
   await expect.poll(() => asked.length).toBe(1);
-  const second = outbox.purge(GRANT, '/page', { wait: 1 });
+  const second = outbox.purge(GRANT, '/page', { waitTimeout: 1 });
   expect(await second).toHaveLength(1);
   asked[0]!();
   expect(await first).toEqual([]);
   const before = asked.length;
-  const again = outbox.repeat();
+  const again = outbox.retry();
   await expect.poll(() => asked.length).toBeGreaterThan(before);
   asked.at(-1)!();
   expect(await again).toEqual([]);
@@ -219,13 +219,13 @@ it('an outbox keeps a purge only while a repetition can help', async () => {
   const open = outboxes();
   const cutOff = open([{ ...region, url: 'http://127.0.0.1:1' }]);
   await expect(cutOff.purge(GRANT, '/a/../page')).rejects.toThrow(/needs no purge/);
-  expect(await cutOff.repeat()).toEqual([]);
-  const unconfirmed = await cutOff.purge(GRANT, '/page', { wait: 1 });
+  expect(await cutOff.retry()).toEqual([]);
+  const unconfirmed = await cutOff.purge(GRANT, '/page', { waitTimeout: 1 });
   expect(unconfirmed).toMatchObject([{ error: { code: 'unavailable' } }]);
   await agent.purge({ lock: 'page', token: 8 }, '/page');
   const connected = open([region]);
-  expect(await connected.repeat()).toMatchObject([{ error: { code: 'stale-token' } }]);
-  expect(await connected.repeat()).toEqual([]);
+  expect(await connected.retry()).toMatchObject([{ error: { code: 'stale-token' } }]);
+  expect(await connected.retry()).toEqual([]);
 });
 
 it('an outbox keeps a purge after its seal has expired, until a later holder repeats it', async () => {
@@ -238,17 +238,17 @@ it('an outbox keeps a purge after its seal has expired, until a later holder rep
   const outbox = outboxes()([region]);
   const refused = [{ error: { message: expect.stringContaining('the seal does not hold') } }];
   expect(await outbox.purge(seal(7, -1), '/page')).toMatchObject(refused);
-  expect(await outbox.repeat()).toMatchObject(refused);
-  expect(await outbox.repeat()).toMatchObject(refused);
+  expect(await outbox.retry()).toMatchObject(refused);
+  expect(await outbox.retry()).toMatchObject(refused);
   const renewed: string[] = [];
   const renew = async (path: string): Promise<string> => {
     renewed.push(path);
     return seal(9, 60_000);
   };
-  expect(await outbox.repeat({ renew })).toEqual([]);
+  expect(await outbox.retry({ renew })).toEqual([]);
   // The origin has no content of the later holder, so the floor must not rise to its token.
   expect(await agent.floor('/page')).toBe(7);
-  expect(await outbox.repeat({ renew })).toEqual([]);
+  expect(await outbox.retry({ renew })).toEqual([]);
   expect(renewed).toEqual(['page']);
 });
 
@@ -263,11 +263,11 @@ it('an outbox keeps an unconfirmed purge that it has sent with a new grant', asy
   const east = await startRegion('east', [0], { keys: sealKeySet([second]), required: true });
   const west = await startRegion('west', [Infinity], { keys, required: true });
   const open = outboxes();
-  const options = { wait: 300, renew: async () => seal(second, 9) };
-  await open([east.region, west.region]).purge(seal(first, 5), '/page', { wait: 300 });
-  await open([east.region, west.region]).repeat(options);
+  const options = { waitTimeout: 300, renew: async () => seal(second, 9) };
+  await open([east.region, west.region]).purge(seal(first, 5), '/page', { waitTimeout: 300 });
+  await open([east.region, west.region]).retry(options);
   for (let i = 0; i < 2; i++) {
-    const unconfirmed = await open([west.region]).repeat(options);
+    const unconfirmed = await open([west.region]).retry(options);
     expect(unconfirmed).toMatchObject([{ region: 'west', error: { code: 'unavailable' } }]);
   }
 });

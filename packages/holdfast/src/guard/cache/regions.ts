@@ -34,7 +34,7 @@ export interface UnconfirmedCache {
 /** @beta */
 export interface PurgeRegionsOptions {
   /** How long the purge is repeated in a region that has not confirmed it. @default '30s' */
-  readonly wait?: Duration | undefined;
+  readonly waitTimeout?: Duration | undefined;
   /** The token of the original purge, when a later holder repeats it. @default the token of the grant */
   readonly floor?: Token | string | undefined;
   /** @internal */
@@ -57,9 +57,12 @@ export async function purgeRegions(
   regions: readonly CacheRegion[],
   options: PurgeRegionsOptions = {},
 ): Promise<readonly UnconfirmedCache[]> {
-  checkOptions(options, { wait: true, floor: true, clock: true });
-  const { wait = '30s' } = options;
-  const withinMs = wait === Number.POSITIVE_INFINITY ? wait : parseDuration(wait, 'wait');
+  checkOptions(options, { waitTimeout: true, floor: true, clock: true });
+  const { waitTimeout = '30s' } = options;
+  const withinMs =
+    waitTimeout === Number.POSITIVE_INFINITY
+      ? waitTimeout
+      : parseDuration(waitTimeout, 'waitTimeout');
   if (typeof grant !== 'string' || !/^[\x20-\x7e]+$/.test(grant)) {
     throw invalidArgument('grant: expected the text String(grant)');
   }

@@ -62,7 +62,7 @@ export type FileStep = 'staged' | 'marked' | 'applying' | 'applied' | 'cleared';
 interface DirectoryOptions {
   readonly declared: DeclaredLock;
   readonly verifier: GrantVerifier;
-  readonly forgetAfter?: Duration | undefined;
+  readonly markRetention?: Duration | undefined;
   readonly onStep?: ((step: FileStep) => void) | undefined;
 }
 

@@ -47,7 +47,7 @@ describe('a fenced directory', () => {
     const guard = await guardFiles(root, { lock: 'r', kind });
     await guard.fence({ lock: 'r', kind, mode: 'read', token: 8 });
     await guard.fence({ lock: 'r', kind, mode: 'read', token: 7 });
-    const late = guard.enter({ lock: 'r', kind, mode: 'write', token: 6 }, (dir) =>
+    const late = guard.withFence({ lock: 'r', kind, mode: 'write', token: 6 }, (dir) =>
       dir.write('f', 'late'),
     );
     await expect(late).rejects.toMatchObject({ code: 'stale-token' });
@@ -57,15 +57,15 @@ describe('a fenced directory', () => {
   it('refuses the late write of a client that was paused while its lease expired', async () => {
     const one = await guardFiles(root, { lock: 'r' });
     const two = await guardFiles(root, { lock: 'r' });
-    await one.enter(held(33), (dir) => dir.write('file', 'from client 1'));
+    await one.withFence(held(33), (dir) => dir.write('file', 'from client 1'));
     // Client 1 pauses; its lease runs out; client 2 gets token 34 and writes.
-    await two.enter({ lock: 'r', token: 34, holder: 'client 2' }, (dir) =>
+    await two.withFence({ lock: 'r', token: 34, holder: 'client 2' }, (dir) =>
       dir.write('file', 'from client 2'),
     );
     for (const late of [
-      () => one.enter(held(33), (dir) => dir.write('file', 'late')),
-      () => one.enter(held(33), (dir) => dir.append('file', 'late')),
-      () => one.enter(held(33), (dir) => dir.delete('file')),
+      () => one.withFence(held(33), (dir) => dir.write('file', 'late')),
+      () => one.withFence(held(33), (dir) => dir.append('file', 'late')),
+      () => one.withFence(held(33), (dir) => dir.delete('file')),
     ]) {
       await expect(late()).rejects.toThrow(/^stale: token 33 < mark 34 \(raised by client 2 at/);
     }
@@ -77,7 +77,7 @@ describe('a fenced directory', () => {
 
   it('refuses every call of a handle once a newer holder has entered', async () => {
     await using guard = await guardFiles(root, { lock: 'r' });
-    await guard.enter(held(33), async (dir) => {
+    await guard.withFence(held(33), async (dir) => {
       await dir.write('f', 'mine');
       await guard.fence(held(34));
       for (const call of [
@@ -93,7 +93,7 @@ describe('a fenced directory', () => {
     expect(await readdir(join(root, '.holdfast/stage'))).toHaveLength(1);
   });
 
-  it('waits for a paused writer of another file only until a limit, `wait` or `signal`', async () => {
+  it('waits for a paused writer of another file only until a limit, `waitTimeout` or `signal`', async () => {
     const clock = new ManualClock();
     await using guard = await guardFiles(root, { lock: '{name}', clock });
     await guard.fence(held(1, 'known'));
@@ -108,10 +108,10 @@ describe('a fenced directory', () => {
       const caller = new AbortController();
       for (const [options, timers, end, code] of [
         [{}, 1, () => clock.advance(10_000), 'unavailable'],
-        [{ wait: '2s' }, 2, () => clock.advance(2_000), 'unavailable'],
+        [{ waitTimeout: '2s' }, 2, () => clock.advance(2_000), 'unavailable'],
         [{ signal: caller.signal }, 1, () => caller.abort(), 'cancelled'],
       ] as const) {
-        const write = guard.enter(held(1, name), (dir) => dir.write(name, 'x'), options);
+        const write = guard.withFence(held(1, name), (dir) => dir.write(name, 'x'), options);
         await expect.poll(() => clock.pending, { interval: 5 }).toBe(timers);
         end();
         await expect(write).rejects.toMatchObject({ code, outcome: 'rejected' });
@@ -119,14 +119,14 @@ describe('a fenced directory', () => {
     }
     paused.resolve();
     await holding;
-    await guard.enter(held(1, 'later'), (dir) => dir.write('later', 'x'));
+    await guard.withFence(held(1, 'later'), (dir) => dir.write('later', 'x'));
     expect(await files()).toEqual(['later']);
   });
 
   it('writes a large content whole', async () => {
     await using guard = await guardFiles(root, { lock: 'r' });
     const data = 'é'.repeat(100_000);
-    await guard.enter(held(1), (dir) => dir.write('f', data));
+    await guard.withFence(held(1), (dir) => dir.write('f', data));
     expect(await content('f')).toBe(data);
   });
 
@@ -139,7 +139,7 @@ describe('a fenced directory', () => {
 
   it('has a mark for each permit of a semaphore', async () => {
     const directory = await guardFiles(root, { lock: 'r', kind: 'semaphore' });
-    await directory.enter({ lock: 'r', kind: 'semaphore', slot: 1, token: 7 }, (dir) =>
+    await directory.withFence({ lock: 'r', kind: 'semaphore', slot: 1, token: 7 }, (dir) =>
       dir.write('a', 'x'),
     );
     const marks = [0, 1].map((slot) => markOf(directory.fence, { kind: 'semaphore', slot }));
@@ -149,25 +149,27 @@ describe('a fenced directory', () => {
 
   it('reserves the names with which a process tests the directory', async () => {
     await using directory = await guardFiles(root, { lock: 'r' });
-    await expect(directory.enter(held(1), (dir) => dir.write('.holdfast-2', ''))).rejects.toThrow(
-      'is not the name',
-    );
+    await expect(
+      directory.withFence(held(1), (dir) => dir.write('.holdfast-2', '')),
+    ).rejects.toThrow('is not the name');
   });
 
   it('is the same when it is named by a URL', async () => {
     const path = join(root, 'my dir');
     await using one = await guardFiles(path, { lock: 'r' });
     await using two = await guardFiles(pathToFileURL(path).href, { lock: 'r' });
-    await one.enter(held(34), (dir) => dir.write('file', 'new'));
-    await expect(two.enter(held(33), (dir) => dir.write('file', 'late'))).rejects.toThrow(/^stale/);
+    await one.withFence(held(34), (dir) => dir.write('file', 'new'));
+    await expect(two.withFence(held(33), (dir) => dir.write('file', 'late'))).rejects.toThrow(
+      /^stale/,
+    );
   });
 
   it('writes, appends and deletes, also several files together', async () => {
     await using directory = await guardFiles(root, { lock: 'r' });
-    await directory.enter(held(1), (dir) => dir.write('draft', 'one'));
-    await directory.enter(held(1), (dir) => dir.append('draft', ' two'));
-    await directory.enter(held(1), (dir) => dir.append('log', 'x'));
-    await directory.enter(held(2), (dir) =>
+    await directory.withFence(held(1), (dir) => dir.write('draft', 'one'));
+    await directory.withFence(held(1), (dir) => dir.append('draft', ' two'));
+    await directory.withFence(held(1), (dir) => dir.append('log', 'x'));
+    await directory.withFence(held(2), (dir) =>
       dir.commit([
         { type: 'write', path: 'final', data: readFileSync(join(root, 'draft')) },
         { type: 'delete', path: 'draft' },
@@ -182,14 +184,20 @@ describe('a fenced directory', () => {
   it.each<[string, (directory: FileGuard, options: WriteOptions) => Promise<void>]>([
     [
       'write',
-      (directory, options) => directory.enter(held(1), (dir) => dir.write('a', 'x', options)),
+      (directory, options) => directory.withFence(held(1), (dir) => dir.write('a', 'x', options)),
     ],
     [
       'append',
-      (directory, options) => directory.enter(held(1), (dir) => dir.append('a', 'x', options)),
+      (directory, options) => directory.withFence(held(1), (dir) => dir.append('a', 'x', options)),
     ],
-    ['delete', (directory, options) => directory.enter(held(1), (dir) => dir.delete('a', options))],
-    ['commit', (directory, options) => directory.enter(held(1), (dir) => dir.commit([], options))],
+    [
+      'delete',
+      (directory, options) => directory.withFence(held(1), (dir) => dir.delete('a', options)),
+    ],
+    [
+      'commit',
+      (directory, options) => directory.withFence(held(1), (dir) => dir.commit([], options)),
+    ],
   ])('admits a token once with the rule `single-use`: %s', async (_, change) => {
     await using directory = await guardFiles(root, { lock: 'r' });
     await change(directory, { rule: 'single-use' });
@@ -205,12 +213,12 @@ describe('a fenced directory', () => {
     const invalid = { code: 'invalid-argument', outcome: 'rejected' };
     const rule = 'single_use' as never;
     await expect(
-      directory.enter(held(1), (dir) => dir.commit([change], { rule })),
+      directory.withFence(held(1), (dir) => dir.commit([change], { rule })),
     ).rejects.toMatchObject(invalid);
     await expect(
-      directory.enter(held(1), (dir) => dir.commit(change as never)),
+      directory.withFence(held(1), (dir) => dir.commit(change as never)),
     ).rejects.toMatchObject(invalid);
-    await directory.enter(held(1), (dir) => dir.commit([change], { rule: 'single-use' }));
+    await directory.withFence(held(1), (dir) => dir.commit([change], { rule: 'single-use' }));
   });
 
   it('finishes a commit after a crash at any step, or leaves no trace of it', async () => {
@@ -219,8 +227,8 @@ describe('a fenced directory', () => {
       for (const nth of step === 'applying' ? [1, 2, 3] : [1]) {
         const path = join(root, `${i}-${nth}`);
         const base = await guardFiles(path, { lock: 'r' });
-        await base.enter(held(10), (dir) => dir.write('a', 'old'));
-        await base.enter(held(10), (dir) => dir.write('log', 'first\n'));
+        await base.withFence(held(10), (dir) => dir.write('a', 'old'));
+        await base.withFence(held(10), (dir) => dir.write('log', 'first\n'));
         await base.close();
         let seen = 0;
         const crashing = await guardFiles(path, {
@@ -229,7 +237,7 @@ describe('a fenced directory', () => {
             if (at === step && ++seen === nth) throw new Error('crash');
           },
         });
-        const cut = crashing.enter(held(11), (dir) =>
+        const cut = crashing.withFence(held(11), (dir) =>
           dir.commit([
             { type: 'write', path: 'a', data: 'new' },
             { type: 'append', path: 'log', data: 'second\n' },
@@ -246,10 +254,10 @@ describe('a fenced directory', () => {
           happened ? 'first\nsecond\n' : 'first\n',
         );
         expect(await markOf(after.fence)).toBe(11);
-        await expect(after.enter(held(10), (dir) => dir.write('a', 'late'))).rejects.toThrow(
+        await expect(after.withFence(held(10), (dir) => dir.write('a', 'late'))).rejects.toThrow(
           'stale',
         );
-        await after.enter(held(12), (dir) => dir.write('a', 'next'));
+        await after.withFence(held(12), (dir) => dir.write('a', 'next'));
         await after.close();
       }
     }
@@ -267,12 +275,12 @@ describe('a fenced directory', () => {
       rmSync(join(data, '.holdfast/stage'), { recursive: true });
     };
     await using old = await guardFiles(data, { lock: 'r', onStep });
-    await old.enter(held(1), (dir) => dir.write('file', 'before'));
+    await old.withFence(held(1), (dir) => dir.write('file', 'before'));
     rmSync(link);
     symlinkSync('two', link);
     const other = await guardFiles(data, { lock: 'r' });
     await other.close();
-    await old.enter(held(1), (dir) => dir.write('file', 'after'));
+    await old.withFence(held(1), (dir) => dir.write('file', 'after'));
     expect(await content('one/data/file')).toBe('after');
     expect(await files()).toEqual(['one/data/file']);
   });
@@ -283,7 +291,7 @@ describe('a fenced directory', () => {
     );
     const tokens = Array.from({ length: 32 }, (_, i) => ((i * 7) % 32) + 1);
     await Promise.allSettled(
-      tokens.map((t, i) => open[i % 4]!.enter(held(t), (dir) => dir.write('f', String(t)))),
+      tokens.map((t, i) => open[i % 4]!.withFence(held(t), (dir) => dir.write('f', String(t)))),
     );
     expect(await content('f')).toBe('32');
     expect(await markOf(open[0]!.fence)).toBe(32);
@@ -296,8 +304,8 @@ describe('a fenced directory', () => {
     );
     await Promise.all(
       all.flatMap((each) => [
-        each.enter(held(1), (dir) => dir.write('f', 'x')),
-        each.enter(held(1), (dir) => dir.append('g', 'y')),
+        each.withFence(held(1), (dir) => dir.write('f', 'x')),
+        each.withFence(held(1), (dir) => dir.append('g', 'y')),
       ]),
     );
     for (const each of all) await each.close();
@@ -316,35 +324,37 @@ describe('a fenced directory', () => {
     const [one, other] = await Promise.all([1, 2].map(() => guardFiles(root, { lock: 'r' })));
     await one!.close();
     await one!.close();
-    await other!.enter(held(1), (dir) => dir.write('f', 'x'));
+    await other!.withFence(held(1), (dir) => dir.write('f', 'x'));
     expect(await content('f')).toBe('x');
     await other!.close();
   });
 
   it('fails a read with a grant when a newer holder has written', async () => {
     await using directory = await guardFiles(root, { lock: 'r' });
-    await directory.enter(held(5), (dir) => dir.write('f', 'x'));
-    await directory.enter(held(5), (dir) => dir.read('f'));
-    await directory.enter(held(6), (dir) => dir.write('f', 'y'));
-    await expect(directory.enter(held(5), (dir) => dir.read('f'))).rejects.toMatchObject({
+    await directory.withFence(held(5), (dir) => dir.write('f', 'x'));
+    await directory.withFence(held(5), (dir) => dir.read('f'));
+    await directory.withFence(held(6), (dir) => dir.write('f', 'y'));
+    await expect(directory.withFence(held(5), (dir) => dir.read('f'))).rejects.toMatchObject({
       code: 'stale-token',
     });
   });
 
   it('admits a grant without a write, and then refuses older holders', async () => {
     await using directory = await guardFiles(root, { lock: 'r' });
-    await directory.enter(held(5), (dir) => dir.write('f', 'x'));
+    await directory.withFence(held(5), (dir) => dir.write('f', 'x'));
     await directory.fence(held(6));
-    await expect(directory.enter(held(5), (dir) => dir.write('f', 'late'))).rejects.toMatchObject({
+    await expect(
+      directory.withFence(held(5), (dir) => dir.write('f', 'late')),
+    ).rejects.toMatchObject({
       code: 'stale-token',
     });
     await expect(directory.fence(held(5))).rejects.toMatchObject({ code: 'stale-token' });
-    expect(String(await directory.enter(held(6), (dir) => dir.read('f')))).toBe('x');
+    expect(String(await directory.withFence(held(6), (dir) => dir.read('f')))).toBe('x');
     const once = { rule: 'single-use' } as const;
-    await directory.enter(held(6), (dir) => dir.write('f', 'y', once));
+    await directory.withFence(held(6), (dir) => dir.write('f', 'y', once));
     await directory.fence(held(6));
     await expect(
-      directory.enter(held(6), (dir) => dir.write('f', 'z', once)),
+      directory.withFence(held(6), (dir) => dir.write('f', 'z', once)),
     ).rejects.toMatchObject({
       code: 'stale-token',
     });
@@ -352,15 +362,15 @@ describe('a fenced directory', () => {
 
   it('checks the grant of a commit without changes', async () => {
     await using directory = await guardFiles(root, { lock: 'r' });
-    await directory.enter(held(34), (dir) => dir.commit([]));
-    await expect(directory.enter(held(33), (dir) => dir.commit([]))).rejects.toMatchObject({
+    await directory.withFence(held(34), (dir) => dir.commit([]));
+    await expect(directory.withFence(held(33), (dir) => dir.commit([]))).rejects.toMatchObject({
       code: 'stale-token',
     });
   });
 
   it('refuses paths outside of it, in its own folder, and ones that cannot be written', async () => {
     await using directory = await guardFiles(root, { lock: 'r' });
-    await directory.enter(held(1), (dir) => dir.write('file', 'x'));
+    await directory.withFence(held(1), (dir) => dir.write('file', 'x'));
     mkdirSync(join(root, 'folder'));
     symlinkSync('/tmp', join(root, 'out'));
     symlinkSync('/tmp/holdfast-elsewhere', join(root, 'link'));
@@ -383,13 +393,15 @@ describe('a fenced directory', () => {
       // The disk stores this name as a\ufffd.
       'a\ud800',
     ]) {
-      await expect(directory.enter(held(2), (dir) => dir.append(path, 'x'))).rejects.toMatchObject({
+      await expect(
+        directory.withFence(held(2), (dir) => dir.append(path, 'x')),
+      ).rejects.toMatchObject({
         code: 'invalid-argument',
         outcome: 'rejected',
       });
     }
-    expect(await directory.enter(held(2), (dir) => dir.read('absent'))).toBeUndefined();
-    const tooLong = directory.enter(held(2), (dir) => dir.write('x'.repeat(256), 'x'));
+    expect(await directory.withFence(held(2), (dir) => dir.read('absent'))).toBeUndefined();
+    const tooLong = directory.withFence(held(2), (dir) => dir.write('x'.repeat(256), 'x'));
     await expect(tooLong).rejects.toMatchObject({ code: 'storage-failed', outcome: 'rejected' });
     // Changes with wrong types, which callers without TypeScript can pass.
     for (const change of [
@@ -398,12 +410,14 @@ describe('a fenced directory', () => {
       { type: 'delete' },
       { type: 'wipe', path: 'a' },
     ] as unknown as FileChange[]) {
-      await expect(directory.enter(held(2), (dir) => dir.commit([change]))).rejects.toMatchObject({
+      await expect(
+        directory.withFence(held(2), (dir) => dir.commit([change])),
+      ).rejects.toMatchObject({
         code: 'invalid-argument',
         outcome: 'rejected',
       });
     }
-    await directory.enter(held(2), (dir) => dir.write('still', 'works'));
+    await directory.withFence(held(2), (dir) => dir.write('still', 'works'));
   });
 
   it('undoes a commit that cannot be applied, at whichever change and crash, and blocks no other', async () => {
@@ -419,7 +433,7 @@ describe('a fenced directory', () => {
       const path = join(root, `${crashAt}`);
       const base = await guardFiles(path, { lock: 'r' });
       for (const name of ['old', 'log', 'gone'])
-        await base.enter(held(1), (dir) => dir.write(name, name));
+        await base.withFence(held(1), (dir) => dir.write(name, name));
       let steps = 0;
       const onStep = (step: FileStep): void => {
         // No file can replace this folder.
@@ -428,11 +442,11 @@ describe('a fenced directory', () => {
       };
       const directory = await guardFiles(path, { lock: 'r', onStep });
       const failing: FileChange = { type: 'write', path: 'folder', data: 'x' };
-      const failed = directory.enter(held(2), (dir) => dir.commit([...changes, failing]));
+      const failed = directory.withFence(held(2), (dir) => dir.commit([...changes, failing]));
       const outcome = crashAt === undefined ? 'rejected' : 'unknown';
       await expect(failed).rejects.toMatchObject({ code: 'storage-failed', outcome });
       await directory.close();
-      await base.enter(held(2), (dir) => dir.write('next', 'next'));
+      await base.withFence(held(2), (dir) => dir.write('next', 'next'));
       expect((await readdir(path)).sort()).toEqual([
         '.holdfast',
         'folder',
@@ -456,16 +470,18 @@ describe('a fenced directory', () => {
     };
     const once = { rule: 'single-use' } as const;
     await using directory = await guardFiles(root, { lock: 'r', onStep });
-    await directory.enter(held(1), (dir) => dir.write('a', 'one'));
+    await directory.withFence(held(1), (dir) => dir.write('a', 'one'));
     isBlocked = true;
-    const failed = directory.enter(held(3), (dir) => dir.write('folder', 'x', once));
+    const failed = directory.withFence(held(3), (dir) => dir.write('folder', 'x', once));
     await expect(failed).rejects.toMatchObject({ code: 'storage-failed', outcome: 'rejected' });
-    await expect(directory.enter(held(2), (dir) => dir.write('a', 'two'))).rejects.toMatchObject({
+    await expect(
+      directory.withFence(held(2), (dir) => dir.write('a', 'two')),
+    ).rejects.toMatchObject({
       code: 'stale-token',
     });
-    await directory.enter(held(3), (dir) => dir.write('a', 'three', once));
+    await directory.withFence(held(3), (dir) => dir.write('a', 'three', once));
     await expect(
-      directory.enter(held(3), (dir) => dir.write('a', 'four', once)),
+      directory.withFence(held(3), (dir) => dir.write('a', 'four', once)),
     ).rejects.toMatchObject({
       code: 'stale-token',
     });
@@ -477,7 +493,7 @@ describe('a fenced directory', () => {
       if (step === 'marked') throw new Error('killed');
     };
     const crashing = await guardFiles(root, { lock: 'r', onStep });
-    const failed = crashing.enter(held(5), (dir) =>
+    const failed = crashing.withFence(held(5), (dir) =>
       dir.write('folder', 'x', { rule: 'single-use' }),
     );
     await expect(failed).rejects.toMatchObject({ outcome: 'unknown' });
@@ -486,8 +502,8 @@ describe('a fenced directory', () => {
     mkdirSync(join(root, 'folder'));
     writeFileSync(join(root, 'balance'), '100');
     await using directory = await guardFiles(root, { lock: 'r' });
-    expect(String(await directory.enter(held(6), (dir) => dir.read('balance')))).toBe('100');
-    const late = directory.enter(held(5), (dir) => dir.write('balance', '150'));
+    expect(String(await directory.withFence(held(6), (dir) => dir.read('balance')))).toBe('100');
+    const late = directory.withFence(held(5), (dir) => dir.write('balance', '150'));
     await expect(late).rejects.toMatchObject({ code: 'stale-token' });
   });
 
@@ -500,17 +516,17 @@ describe('a fenced directory', () => {
     };
     await using directory = await guardFiles(root, { lock: 'r', onStep });
     const changes = ['a', 'b'].map((path) => ({ type: 'write', path, data: 'x' }) as const);
-    await directory.enter(held(1), (dir) => dir.commit(changes));
-    await expect(directory.enter(held(1), (dir) => dir.commit(changes))).rejects.toMatchObject({
+    await directory.withFence(held(1), (dir) => dir.commit(changes));
+    await expect(directory.withFence(held(1), (dir) => dir.commit(changes))).rejects.toMatchObject({
       outcome: 'unknown',
     });
-    await expect(directory.enter(held(2), (dir) => dir.write('c', 'y'))).rejects.toMatchObject({
+    await expect(directory.withFence(held(2), (dir) => dir.write('c', 'y'))).rejects.toMatchObject({
       code: 'storage-failed',
       outcome: 'rejected',
       message: expect.stringMatching(/b could not be changed.*tries again.*delete .*\.holdfast$/),
     });
     rmdirSync(join(root, 'b'));
-    await directory.enter(held(2), (dir) => dir.write('c', 'y'));
+    await directory.withFence(held(2), (dir) => dir.write('c', 'y'));
     expect(await files()).toEqual(['a', 'b', 'c']);
   });
 
@@ -521,25 +537,27 @@ describe('a fenced directory', () => {
     };
     await using reader = await guardFiles(root, { lock: 'r' });
     const writer = await guardFiles(root, { lock: 'r', onStep });
-    await writer.enter(held(5), (dir) => dir.write('f', 'one'));
+    await writer.withFence(held(5), (dir) => dir.write('f', 'one'));
     isCrashing = true;
-    await expect(writer.enter(held(5), (dir) => dir.append('f', ' two'))).rejects.toMatchObject({
-      outcome: 'unknown',
-    });
+    await expect(writer.withFence(held(5), (dir) => dir.append('f', ' two'))).rejects.toMatchObject(
+      {
+        outcome: 'unknown',
+      },
+    );
     await writer.close();
-    expect(String(await reader.enter(held(9), (dir) => dir.read('f')))).toBe('one two');
+    expect(String(await reader.withFence(held(9), (dir) => dir.read('f')))).toBe('one two');
   });
 
   it('refuses links to files, which may have another lock', async () => {
     await using directory = await guardFiles(root, { lock: 'd/{name}' });
-    await directory.enter({ lock: 'd/conf', token: 5 }, (dir) => dir.write('conf.json', 'x'));
+    await directory.withFence({ lock: 'd/conf', token: 5 }, (dir) => dir.write('conf.json', 'x'));
     symlinkSync('conf.json', join(root, 'latest.json'));
     symlinkSync('/etc/hostname', join(root, 'out.json'));
     for (const name of ['latest', 'out']) {
       const grant = { lock: `d/${name}`, token: 9 };
       for (const attempt of [
-        () => directory.enter(grant, (dir) => dir.read(`${name}.json`)),
-        () => directory.enter(grant, (dir) => dir.write(`${name}.json`, 'x')),
+        () => directory.withFence(grant, (dir) => dir.read(`${name}.json`)),
+        () => directory.withFence(grant, (dir) => dir.write(`${name}.json`, 'x')),
       ]) {
         await expect(attempt()).rejects.toThrow('is a link');
       }
@@ -551,11 +569,13 @@ describe('a fenced directory', () => {
     mkdirSync(join(root, '.HOLDFAST'));
     await using directory = await guardFiles(root, { lock: 'd/{name}' });
     for (const name of ['A', 'οδοσ', 'ſ', 'ß']) {
-      const write = directory.enter({ lock: `d/${name}`, token: 1 }, (dir) => dir.write(name, 'x'));
+      const write = directory.withFence({ lock: `d/${name}`, token: 1 }, (dir) =>
+        dir.write(name, 'x'),
+      );
       await expect(write, name).rejects.toThrow('this disk ignores case');
     }
     for (const name of ['a', 'οδος', 's', 'ss', 'é']) {
-      await directory.enter({ lock: `d/${name}`, token: 1 }, (dir) => dir.write(name, 'x'));
+      await directory.withFence({ lock: `d/${name}`, token: 1 }, (dir) => dir.write(name, 'x'));
     }
   });
 
@@ -570,7 +590,7 @@ describe('a fenced directory', () => {
         { type: 'write', path: to, data: 'x' },
         { type: 'delete', path: from },
       ] as const;
-      await expect(directory.enter(held(1), (dir) => dir.commit(changes))).rejects.toThrow(
+      await expect(directory.withFence(held(1), (dir) => dir.commit(changes))).rejects.toThrow(
         'more than once',
       );
     }
@@ -579,7 +599,7 @@ describe('a fenced directory', () => {
   it('commits the changes as they were at the call', async () => {
     await using directory = await guardFiles(root, { lock: 'r' });
     const batch: FileChange[] = [{ type: 'write', path: 'a', data: '1' }];
-    await directory.enter(held(1), (dir) => {
+    await directory.withFence(held(1), (dir) => {
       const committed = dir.commit(batch);
       batch.length = 0;
       return committed;
@@ -590,14 +610,14 @@ describe('a fenced directory', () => {
   it('leaves the files of a folder in it to the guard of that folder', async () => {
     await using outer = await guardFiles(root, { lock: 'data' });
     await using inner = await guardFiles(join(root, 'eu'), { lock: 'data' });
-    await inner.enter(held(6, 'data'), (dir) => dir.write('42', 'from 6'));
+    await inner.withFence(held(6, 'data'), (dir) => dir.write('42', 'from 6'));
     // A container that mounts only `eu` has no other guard than this one.
-    await expect(outer.enter(held(7, 'data'), (dir) => dir.write('eu/42', 'x'))).rejects.toThrow(
-      'a guard of its own',
-    );
-    await expect(inner.enter(held(5, 'data'), (dir) => dir.write('42', 'from 5'))).rejects.toThrow(
-      'stale',
-    );
+    await expect(
+      outer.withFence(held(7, 'data'), (dir) => dir.write('eu/42', 'x')),
+    ).rejects.toThrow('a guard of its own');
+    await expect(
+      inner.withFence(held(5, 'data'), (dir) => dir.write('42', 'from 5')),
+    ).rejects.toThrow('stale');
     expect(await content('eu/42')).toBe('from 6');
   });
 
@@ -625,7 +645,7 @@ describe('a fenced directory', () => {
     writeFileSync(join(root, 'secret'), 'old', { mode: 0o600 });
     writeFileSync(join(root, 'public'), 'old', { mode: 0o644 });
     for (const name of ['secret', 'public'])
-      await directory.enter(held(1), (dir) => dir.write(name, 'new'));
+      await directory.withFence(held(1), (dir) => dir.write(name, 'new'));
     expect(modeOf('secret')).toBe(0o600);
     expect(modeOf('public')).toBe(0o644);
     expect(modeOf('.holdfast/stage')).toBe(0o700);
@@ -635,7 +655,7 @@ describe('a fenced directory', () => {
     await using directory = await guardFiles(root, { lock: 'r' });
     writeFileSync(join(root, 'f'), 'old', { mode: 0o640 });
     chownSync(join(root, 'f'), -1, 2_000);
-    await directory.enter(held(1), (dir) => dir.write('f', 'new'));
+    await directory.withFence(held(1), (dir) => dir.write('f', 'new'));
     expect(statSync(join(root, 'f'))).toMatchObject({ gid: 2_000, mode: 0o100640 });
   });
 
@@ -653,7 +673,9 @@ describe('a fenced directory', () => {
         if (step === 'marked') throw new Error('crash');
       },
     });
-    await expect(crashing.enter(held(1), (dir) => dir.append('f', 'x'))).rejects.toThrow('crash');
+    await expect(crashing.withFence(held(1), (dir) => dir.append('f', 'x'))).rejects.toThrow(
+      'crash',
+    );
     await crashing.close();
     const stage = join(root, '.holdfast/stage');
     for (const name of readdirSync(stage)) rmSync(join(stage, name));
@@ -671,7 +693,7 @@ describe('a fenced directory', () => {
         for (const name of readdirSync(stage)) rmSync(join(stage, name));
       },
     });
-    const write = directory.enter(held(1), (dir) => dir.write('f', 'x'));
+    const write = directory.withFence(held(1), (dir) => dir.write('f', 'x'));
     await expect(write).rejects.toMatchObject({ code: 'unavailable', outcome: 'rejected' });
     expect(await files()).toEqual([]);
   });
@@ -681,12 +703,12 @@ describe('a fenced directory', () => {
     const seal = { keys, required: true };
     await using directory = await guardFiles(root, { seal, lock: 'disk' });
     await expect(
-      directory.enter(held(2 ** 52), (dir) => dir.write('f', 'x')),
+      directory.withFence(held(2 ** 52), (dir) => dir.write('f', 'x')),
     ).rejects.toMatchObject({
       code: 'token-unsealed',
     });
     const claims = { tenant: '', resource: 'disk', holder: 'h', expiresAtMs: Date.now() + 60_000 };
-    await directory.enter(sealToken(keys, { ...claims, token: 3 }), (dir) =>
+    await directory.withFence(sealToken(keys, { ...claims, token: 3 }), (dir) =>
       dir.write('f', 'sealed'),
     );
     expect(await content('f')).toBe('sealed');
@@ -699,9 +721,9 @@ const [, guard, directory] = process.argv;
 const { guardFiles } = await import(guard);
 const fenced = await guardFiles(directory, { lock: 'r' });
 const changes = ['a', 'b'].map((path) => ({ type: 'write', path, data: 'new' }));
-await fenced.enter({ lock: 'r', token: 1 }, (dir) => dir.commit(changes)).catch(({ code }) => console.log(code));
-await fenced.enter({ lock: 'r', token: 1 }, (dir) => dir.write('b', 'new')).catch(({ code }) => console.log(code));
-await fenced.enter({ lock: 'r', token: 2 }, (dir) => dir.write('a', 'next'));
+await fenced.withFence({ lock: 'r', token: 1 }, (dir) => dir.commit(changes)).catch(({ code }) => console.log(code));
+await fenced.withFence({ lock: 'r', token: 1 }, (dir) => dir.write('b', 'new')).catch(({ code }) => console.log(code));
+await fenced.withFence({ lock: 'r', token: 2 }, (dir) => dir.write('a', 'next'));
 await fenced.close();
 `;
 
@@ -727,7 +749,7 @@ const { guardFiles } = await import(guard);
 for (let i = 0; i < 12; i++) {
   const fenced = await guardFiles(directory, { lock: 'r' });
   const files = Array.from({ length: 4 }, (_, k) => [name, i, k].join('-'));
-  await Promise.all(files.map((file) => fenced.enter({ lock: 'r', token: 1 }, (dir) => dir.write(file, file))));
+  await Promise.all(files.map((file) => fenced.withFence({ lock: 'r', token: 1 }, (dir) => dir.write(file, file))));
   console.log(files.join('\\n'));
   await fenced.close();
 }

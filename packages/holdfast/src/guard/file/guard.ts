@@ -16,13 +16,13 @@ import {
   type WitnessOption,
 } from '../grants/guard-options.ts';
 import type { LockGrant } from '../grants/verified-grant.ts';
-import type { EnterOptions, Guard } from '../guard.ts';
+import type { FenceOptions, Guard } from '../guard.ts';
 import { createGuard, ruleOf, type WorkScope, type WriteOptions } from '../handle.ts';
 import { stillLocked } from '../marks/mark-table.ts';
 import { checkChanges, type FileChange } from './changes.ts';
 import { type FileStep, GuardedDirectory } from './directory.ts';
 
-/** A shorter `wait`, such as 0, would fail behind the commits of healthy processes. */
+/** A shorter `waitTimeout`, such as 0, would fail behind the commits of healthy processes. */
 const WAIT_MS_MIN = 1_000;
 
 export interface FileGuardOptions extends GuardOptions, WitnessOption {
@@ -75,14 +75,14 @@ export async function guardFiles(
   });
   return {
     ...guard,
-    fence: (grant, entry) => guard.enter(grant, () => {}, entry),
+    fence: (grant, entry) => guard.withFence(grant, () => {}, entry),
   };
 }
 
 function createHandle(
   directory: GuardedDirectory,
   grants: readonly LockGrant[],
-  { scope, entry }: { readonly scope: WorkScope; readonly entry: EnterOptions },
+  { scope, entry }: { readonly scope: WorkScope; readonly entry: FenceOptions },
 ): Files {
   const grantFor = (path: string): LockGrant => pickGrant(grants, directory.lockOf(path));
   const commit: Files['commit'] = (wanted, options) =>
@@ -116,11 +116,13 @@ function createHandle(
 /** Gives `call` a signal for the caller's limits. The marks have a limit of their own. */
 async function withinLimits<T>(
   { clock, root }: GuardedDirectory,
-  { wait, signal }: EnterOptions,
+  { waitTimeout, signal }: FenceOptions,
   call: (signal: AbortSignal | undefined) => Promise<T>,
 ): Promise<T> {
   const waitMs =
-    wait === undefined ? undefined : Math.max(WAIT_MS_MIN, parseDuration(wait, 'wait'));
+    waitTimeout === undefined
+      ? undefined
+      : Math.max(WAIT_MS_MIN, parseDuration(waitTimeout, 'waitTimeout'));
   const limit =
     waitMs === undefined ? undefined : abortAfter(clock, waitMs, stillLocked(root, waitMs), signal);
   try {

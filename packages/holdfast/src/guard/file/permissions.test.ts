@@ -39,7 +39,7 @@ test('the permissions of a replaced file are durable before the content is', asy
   const { uid, gid } = statSync(path);
   const directory = await guardFiles(root, { lock: 'r' });
   // After a power cut, a file has the permissions with which it was last synced.
-  await directory.enter({ lock: 'r', token: 1 }, (dir) => dir.write('secret', 'new'));
+  await directory.withFence({ lock: 'r', token: 1 }, (dir) => dir.write('secret', 'new'));
   expect(synced.get(statSync(path).ino)).toEqual([0o600, uid, gid]);
   await directory.close();
   rmSync(root, { recursive: true });

@@ -8,7 +8,8 @@ const held = (token: number) => ({ lock: resource, token });
 
 test('a fence leaves a single-use token unused', async () => {
   await using gate = await openGate(temporaryDirectory());
-  const enter = (rule: 'fence' | 'single-use') => gate.enter(held(5), () => {}, { resource, rule });
+  const enter = (rule: 'fence' | 'single-use') =>
+    gate.withFence(held(5), () => {}, { resource, rule });
   await enter('fence');
   await enter('single-use');
   await expect(enter('single-use')).rejects.toMatchObject({ code: 'stale-token' });
@@ -19,11 +20,11 @@ test('a newer holder stops older work between its effects, and cuts none short',
   let newer: Promise<number> | undefined;
   const work = async (handle: GateHandle) => {
     expect(handle).not.toHaveProperty('signal');
-    newer = gate.enter(held(6), ({ token }) => token, { resource });
+    newer = gate.withFence(held(6), ({ token }) => token, { resource });
     await vi.waitFor(() => expect(handle.ensure).toThrow(), 10_000);
     handle.ensure();
   };
-  await expect(gate.enter(held(5), work, { resource })).rejects.toMatchObject({
+  await expect(gate.withFence(held(5), work, { resource })).rejects.toMatchObject({
     code: 'stale-token',
     outcome: 'unknown',
   });

@@ -22,7 +22,7 @@ export interface GateOptions extends TurnstileOptions {
 }
 
 /** @beta */
-export interface GateEnterOptions {
+export interface GateFenceOptions {
   /** What the work reads or changes. By default its lock has the same name. */
   readonly resource: string;
   /** `fence` is for work that only reads: it admits readers, and leaves a single-use token unused. @default 'reusable' */
@@ -42,10 +42,10 @@ export interface Gate extends AsyncDisposable {
    * Raises the mark durably, waits for the work of older holders, and runs this work. The work must await all its
    * effects. Errors: `stale-token`, `token-too-old`, `wrong-lock`, `invalid-token`; `conflict` if older work does not end.
    */
-  enter<T>(
+  withFence<T>(
     grant: PresentedGrant,
     work: (handle: GateHandle) => T | PromiseLike<T>,
-    options: GateEnterOptions,
+    options: GateFenceOptions,
   ): Promise<T>;
   /** Refuses new calls, and waits for those that have begun. Await it before the process ends. */
   close(): Promise<void>;
@@ -59,9 +59,9 @@ export interface Gate extends AsyncDisposable {
 export async function openGate(marks: string | URL, options: GateOptions = {}): Promise<Gate> {
   checkGuardOptions(options, { ...TURNSTILE_OPTIONS, name: 'string' });
   const turnstile = new Turnstile(FileMarks.open(marks, options), options, options.name ?? 'gate');
-  const enter: Gate['enter'] = async (grant, work, entry) => {
+  const withFence: Gate['withFence'] = async (grant, work, entry) => {
     if (typeof work !== 'function')
-      throw invalidArgument('expected enter(grant, work, { resource })');
+      throw invalidArgument('expected withFence(grant, work, { resource })');
     checkOptions(entry, { resource: 'string', rule: true });
     const use = entry.rule === 'fence' ? entry.rule : checkRule(entry.rule);
     const {
@@ -81,5 +81,5 @@ export async function openGate(marks: string | URL, options: GateOptions = {}): 
     }
   };
   const close = () => turnstile.close();
-  return { enter, close, [Symbol.asyncDispose]: close };
+  return { withFence, close, [Symbol.asyncDispose]: close };
 }

@@ -137,5 +137,9 @@ export function lockKey({ lockMark, resource }: VerifiedGrant): string {
 
 function staleError(token: Token, mark: Token): HoldfastError {
   // The older operation may have changed something before.
-  return new HoldfastError('stale-token', refusalText(token, mark), { token, mark, outcome: 'unknown' });
+  return new HoldfastError('stale-token', refusalText(token, mark), {
+    token,
+    mark,
+    outcome: 'unknown',
+  });
 }

@@ -8,7 +8,7 @@ import { turn } from '../../../../../test/support/waiting.ts';
 import { startLocalGroup } from '../../../../../test/support/witnesses.ts';
 import { ManualClock } from '../../base/clock.ts';
 import { connect } from '../../client/client.ts';
-import { guardPostgres } from '../../database/postgres/index.ts';
+import { createHoldfast } from '../../database/postgres/index.ts';
 import { guardCache } from '../cache/index.ts';
 import { type FileGuardOptions, type Files, guardFiles } from '../file/index.ts';
 import { guardProxy } from '../http/index.ts';
@@ -68,7 +68,7 @@ test('withLock certifies, and its handle works across renewals until they fail',
 test('only the certified grant itself opens the guard', async () => {
   const { guard, locks, witnesses, open, group } = await start();
   const refuse = (shown: unknown, code = 'invalid-proof') =>
-    expect(guard.enter(shown as string, write)).rejects.toMatchObject({ code });
+    expect(guard.withFence(shown as string, write)).rejects.toMatchObject({ code });
   await locks.withLock('a', (plain) => refuse(plain));
   const grant = await locks.acquire('a', { witnesses });
   const other = await locks.acquire('b', { witnesses });
@@ -88,8 +88,10 @@ test('only the certified grant itself opens the guard', async () => {
   const revoking = await open({
     witnesses: group.open(undefined, group.policy.replace(/holder alice.*/, '')),
   });
-  await expect(revoking.enter(grant, write)).rejects.toMatchObject({ code: 'permission-denied' });
-  await guard.enter(grant, write);
+  await expect(revoking.withFence(grant, write)).rejects.toMatchObject({
+    code: 'permission-denied',
+  });
+  await guard.withFence(grant, write);
 });
 
 test('a certificate that expires in the middle of a commit changes nothing', async () => {
@@ -122,7 +124,7 @@ test('all other guards refuse the option', async () => {
     () => guardStream(new PassThrough(), options),
     () => guardRedis(client, options),
     () => guardObjects(client, options),
-    () => guardPostgres(client, options),
+    () => createHoldfast(client, options),
   ]) {
     await expect(open(), `${open}`).rejects.toMatchObject({
       code: 'unsupported',

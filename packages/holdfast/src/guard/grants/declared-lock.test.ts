@@ -29,7 +29,7 @@ afterEach(async () => {
 type Act = (options: GuardOptions, grant: object) => Promise<unknown>;
 
 const enter = async (guard: HttpGuard, resource: string, grant: object): Promise<void> => {
-  await guard.enter({ headers: { 'holdfast-token': JSON.stringify(grant) } }, async () => {}, {
+  await guard.withFence({ headers: { 'holdfast-token': JSON.stringify(grant) } }, async () => {}, {
     resource,
   });
 };
@@ -134,7 +134,7 @@ it('a guard of another process is refused, too, if it declares another lock', as
   const program = `
     const { guardHttp } = await import(${JSON.stringify(bundled('packages/holdfast/src/guard/http/index.ts'))});
     const guard = await guardHttp(${JSON.stringify(root)}, { lock: 'theirs' });
-    await guard.enter({ headers: { 'holdfast-token': '5' } }, async () => {}, { resource: 'r' });
+    await guard.withFence({ headers: { 'holdfast-token': '5' } }, async () => {}, { resource: 'r' });
     await guard.close();`;
   execFileSync(process.execPath, ['--input-type=module', '--eval', program]);
   const marks = FileMarks.open(root);

@@ -2,7 +2,7 @@
 import { Duplex, Writable } from 'node:stream';
 import { expect, test } from 'vitest';
 import { freshDirectory } from '../../../../../test/support/servers/daemon.ts';
-import { guardPostgres } from '../../database/postgres/guard.ts';
+import { createHoldfast } from '../../database/postgres/guard.ts';
 import { guardCache } from '../cache/agent.ts';
 import { nginxCache } from '../cache/targets.ts';
 import { guardFiles } from '../file/guard.ts';
@@ -21,7 +21,7 @@ const store = { url: 'http://127.0.0.1:1/bucket', fetch: unreachable };
 
 /** Opens each guard with these options beside its own. */
 const GUARDS: Readonly<Record<string, (options: object) => unknown>> = {
-  postgres: (options) => guardPostgres({ begin: unreachable, unsafe: unreachable }, options),
+  postgres: (options) => createHoldfast({ begin: unreachable, unsafe: unreachable }, options),
   file: (options) => guardFiles('/nowhere/at/all', { lock: 'a', ...options }),
   object: (options) => guardObjects(store, { lock: 'a', ...options }),
   redis: (options) => guardRedis(unreachable, options),
@@ -71,8 +71,8 @@ test.each<[string, () => unknown]>([
   ['marks:', () => GUARDS.proxy!({ marks: undefined })],
   ['marks:', () => GUARDS.stream!({ marks: undefined })],
   ['marks:', () => GUARDS.cache!({ marks: undefined })],
-  ['forgetAfter is not', () => GUARDS.stream!({ forgetAfter: '30d' })],
-  ['forgetAfter is not', () => GUARDS.cache!({ forgetAfter: '30d' })],
+  ['markRetention is not', () => GUARDS.stream!({ markRetention: '30d' })],
+  ['markRetention is not', () => GUARDS.cache!({ markRetention: '30d' })],
   ['resource:', () => GUARDS.stream!({ resource: undefined })],
   ['device:', () => guardStream(new Writable() as never, { marks, resource: 'a' })],
   ['caches:', () => GUARDS.cache!({ caches: ['http://a'] })],
@@ -81,8 +81,8 @@ test.each<[string, () => unknown]>([
     'secretAccessKey',
     () => guardObjects({ ...store, accessKeyId: 'a', region: 'b' }, { lock: 'a' }),
   ],
-  ['leave out forgetAfter', () => GUARDS.object!({ forgetAfter: '1d' })],
-  ['a lock for each name', () => GUARDS.file!({ forgetAfter: '1d' })],
+  ['leave out markRetention', () => GUARDS.object!({ markRetention: '1d' })],
+  ['a lock for each name', () => GUARDS.file!({ markRetention: '1d' })],
 ])('a wrong argument is refused when the guard is made: %s', async (problem, open) => {
   const refusal = { code: 'invalid-argument', message: expect.stringContaining(problem) };
   await expect((async () => open())()).rejects.toMatchObject(refusal);

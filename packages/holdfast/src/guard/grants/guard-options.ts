@@ -2,7 +2,7 @@
 
 import type { Clock } from '../../base/clock.ts';
 import type { Tracer } from '../../base/tracer.ts';
-import type { Client } from '../../client/client.ts';
+import type { LockClient } from '../../client/client.ts';
 import { checkWitnesses, type Witnesses } from '../../model/certification.ts';
 import { type Duration, parseDuration } from '../../model/duration.ts';
 import { HoldfastError, invalidArgument } from '../../model/errors.ts';
@@ -53,13 +53,13 @@ export interface WitnessOption {
 }
 
 /** A client from `connect` or `connectKubernetes`. */
-export interface LockProvider extends Pick<Client, 'identity' | 'election' | 'close'> {
+export interface LockProvider extends Pick<LockClient, 'identity' | 'election' | 'close'> {
   /** @internal */
-  readonly engine?: Client['engine'];
+  readonly backend?: LockClient['backend'];
   /** @internal */
-  readonly reportRefusal?: Client['reportRefusal'];
+  readonly reportRefusal?: LockClient['reportRefusal'];
   /** @internal */
-  readonly createLock: Client['createLock'];
+  readonly createLock: LockClient['createLock'];
 }
 
 export interface GuardOptions {
@@ -80,7 +80,7 @@ export interface GuardOptions {
    * Forgets the marks that were not used for this time. A token that is not newer than all of them is then refused
    * with `token-too-old` where it finds no mark. Choose much more than the longest life of a grant. Default: keep all marks.
    */
-  readonly forgetAfter?: Duration | undefined;
+  readonly markRetention?: Duration | undefined;
   /** Checks the signatures of sealed tokens, against clients that invent a token. @beta */
   readonly seal?: SealRule | undefined;
   readonly clock?: Clock | undefined;
@@ -94,7 +94,7 @@ const GUARD_OPTIONS: OptionNames<GuardOptions> = {
   kind: true,
   onAdmit: 'function',
   onRefuse: 'function',
-  forgetAfter: true,
+  markRetention: true,
   seal: true,
   clock: true,
   tracer: true,
@@ -122,9 +122,9 @@ export function checkGuardOptions<T extends GuardOptions>(
   if (options.locks !== undefined && !isLockProvider(options.locks)) {
     throw invalidArgument('locks: expected the result of `await connect(…)`');
   }
-  if (Forgetting.after(options.forgetAfter) && !hasLockForEach(options)) {
+  if (Forgetting.after(options.markRetention) && !hasLockForEach(options)) {
     throw invalidArgument(
-      `forgetAfter needs a lock for each name, such as '${options.lock}/{name}': a long-lived holder of one lock for all would be refused`,
+      `markRetention needs a lock for each name, such as '${options.lock}/{name}': a long-lived holder of one lock for all would be refused`,
     );
   }
   const { kind = 'lock' } = options;
@@ -172,8 +172,9 @@ export function refuseSemaphore({ kind }: Pick<GuardOptions, 'kind'>, resources:
 }
 
 /** Errors: `invalid-argument`. */
-export function refuseForgetting({ forgetAfter }: GuardOptions, reason: string): void {
-  if (forgetAfter !== undefined) throw invalidArgument(`forgetAfter is not supported: ${reason}`);
+export function refuseForgetting({ markRetention }: GuardOptions, reason: string): void {
+  if (markRetention !== undefined)
+    throw invalidArgument(`markRetention is not supported: ${reason}`);
 }
 
 const NAME = '{name}';

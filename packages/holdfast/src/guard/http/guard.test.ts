@@ -1,4 +1,4 @@
-/** Handlers of the real frameworks that make their changes in `guard.enter`. */
+/** Handlers of the real frameworks that make their changes in `guard.withFence`. */
 import { once } from 'node:events';
 import { createWriteStream } from 'node:fs';
 import { mkdtemp, rm } from 'node:fs/promises';
@@ -38,7 +38,7 @@ const startNode: Start = (guard, work) =>
   listen(
     createServer(async (request, response) => {
       try {
-        response.end(await guard.enter(request, work, { resource: 'r', response }));
+        response.end(await guard.withFence(request, work, { resource: 'r', response }));
       } catch (error) {
         const { status, headers, body } = problemOf(error);
         response.writeHead(status, headers).end(body);
@@ -51,7 +51,7 @@ const startExpress =
   (guard, work) => {
     const app = express().set('env', 'test');
     app.put('/', async (request, response) => {
-      response.send(await guard.enter(request, work, { resource: 'r', response }));
+      response.send(await guard.withFence(request, work, { resource: 'r', response }));
     });
     if (onError) app.use(onError);
     return listen(createServer(app));
@@ -62,7 +62,7 @@ const startFastify =
   async (guard, work) => {
     const app = fastify();
     app.put('/', (request, reply) =>
-      guard.enter(request, work, { resource: 'r', response: reply }),
+      guard.withFence(request, work, { resource: 'r', response: reply }),
     );
     if (hasProblems) {
       app.setErrorHandler((error, _request, reply) => {
@@ -77,7 +77,7 @@ const startFastify =
 
 const startHono: Start = (guard, work) => {
   const app = new Hono().put('/', async (c) =>
-    c.text(await guard.enter(c.req.raw, work, { resource: 'r', response: c })),
+    c.text(await guard.withFence(c.req.raw, work, { resource: 'r', response: c })),
   );
   return listen(serveHono({ fetch: app.fetch, port: 0, hostname: '127.0.0.1' }) as Server);
 };
@@ -120,7 +120,9 @@ describe.each(Object.entries(KINDS))('a handler of %s', (_kind, start) => {
   it('acknowledges a grant to its holder, or tells it the reason of the refusal', async () => {
     await using service = await guardedService(await start(newGuard(), async () => 'done'));
     const send = (lock: string, token: number) =>
-      service.enter({ lock, token }, async (fetch) => (await fetch('/', { method: 'PUT' })).text());
+      service.withFence({ lock, token }, async (fetch) =>
+        (await fetch('/', { method: 'PUT' })).text(),
+      );
     expect(await send('r', 34)).toBe('done');
     await expect(send('r', 33)).rejects.toMatchObject({ code: 'stale-token', outcome: 'rejected' });
     await expect(send('q', 35)).rejects.toMatchObject({ code: 'wrong-lock', outcome: 'rejected' });
@@ -192,7 +194,7 @@ async function leaveDuring(handle: Handle) {
   const guard = newGuard();
   const app = express().set('env', 'test');
   app.put('/', async (request, response) => {
-    await guard.enter(
+    await guard.withFence(
       request,
       ({ token, ensure }) => {
         const save = async (): Promise<void> => {
@@ -289,7 +291,7 @@ it('an upload that passes the signal on ends when a newer holder comes, although
   const statuses: number[] = [];
   const server = createServer(async (request, response) => {
     const file = createWriteStream(join(directory, 'upload'));
-    const upload = guard.enter(request, ({ signal }) => pipeline(request, file, { signal }), {
+    const upload = guard.withFence(request, ({ signal }) => pipeline(request, file, { signal }), {
       resource: 'r',
     });
     const status = await upload.then(
@@ -307,18 +309,18 @@ it('an upload that passes the signal on ends when a newer holder comes, although
   expect(statuses).toEqual([409, 200]);
 });
 
-describe('a call of enter', () => {
+describe('withFence', () => {
   const request = { headers: { 'holdfast-token': '5' } };
 
   it('says what to write if it would protect nothing', async () => {
     const run = (...args: unknown[]): Promise<unknown> =>
-      Reflect.apply(HttpGuard.prototype.enter, newGuard(), args);
+      Reflect.apply(HttpGuard.prototype.withFence, newGuard(), args);
     const work = async (): Promise<void> => {};
     for (const [args, problem] of [
-      [[request], 'expected a function, got undefined: write guard.enter('],
+      [[request], 'expected a function, got undefined: write guard.withFence('],
       [
         [request, () => {}, { resource: 'r' }],
-        'the function returned no promise: write guard.enter(',
+        'the function returned no promise: write guard.withFence(',
       ],
       [[{ raw: request }, work, { resource: 'r' }], 'with Hono, write `c.req.raw`'],
       [[request, work, { resource: 'releases/undefined' }], 'a route parameter is missing'],
@@ -335,7 +337,7 @@ describe('a call of enter', () => {
   it('with the rule "single-use" runs once for each token', async () => {
     const guard = newGuard();
     const buy = () =>
-      guard.enter(request, async () => 'sold', { resource: 'tickets', rule: 'single-use' });
+      guard.withFence(request, async () => 'sold', { resource: 'tickets', rule: 'single-use' });
     expect(await buy()).toBe('sold');
     await expect(buy()).rejects.toMatchObject({ code: 'stale-token', status: 409 });
   });
@@ -347,7 +349,9 @@ describe('a call of enter', () => {
     const keys = sealKeySet([generateSealKey('k')]);
     const guard = new HttpGuard(marks, { seal: { keys } });
     const run = (token: string, name: string): Promise<string> =>
-      guard.enter({ headers: { 'holdfast-token': token } }, async () => 'done', { resource: name });
+      guard.withFence({ headers: { 'holdfast-token': token } }, async () => 'done', {
+        resource: name,
+      });
     await run('1', 'known');
     const size = vi.spyOn(MarkTable.prototype, 'sizeBytes', 'get').mockReturnValue(2 ** 28);
     closing.push(() => size.mockRestore());
@@ -363,7 +367,7 @@ describe('a call of enter', () => {
     const guard = newGuard();
     const within = newGuard({ drain: 0, abortTimeout: 0 });
     const finish = deferred<void>();
-    const older = within.enter({ headers: { 'holdfast-token': '4' } }, () => finish.promise, {
+    const older = within.withFence({ headers: { 'holdfast-token': '4' } }, () => finish.promise, {
       resource: 'q',
     });
     const failures: [string, () => Promise<unknown>][] = [
@@ -372,17 +376,19 @@ describe('a call of enter', () => {
         () => Promise.reject(new HoldfastError('unavailable', 'a', { outcome: 'unknown' })),
       ],
       ['rejected', () => Promise.reject(new HoldfastError('conflict', 'a'))],
-      ['refused within', () => within.enter(request, async () => {}, { resource: 'q' })],
+      ['refused within', () => within.withFence(request, async () => {}, { resource: 'q' })],
     ];
     for (const [name, work] of failures) {
-      const error = await guard.enter(request, work, { resource: 'r' }).catch((thrown) => thrown);
+      const error = await guard
+        .withFence(request, work, { resource: 'r' })
+        .catch((thrown) => thrown);
       expect(error, name).not.toHaveProperty('status');
       const { status, headers, body } = problemOf(error);
       expect([status, headers['retry-after']], name).toEqual([500, undefined]);
       expect(JSON.parse(body), name).toMatchObject({ status: 500, outcome: 'unknown' });
     }
     const refused = await within
-      .enter(request, async () => {}, { resource: 'q' })
+      .withFence(request, async () => {}, { resource: 'q' })
       .catch((thrown) => thrown);
     expect(problemOf(refused)).toMatchObject({ status: 503, headers: { 'retry-after': '1' } });
     finish.resolve();
@@ -393,29 +399,33 @@ describe('a call of enter', () => {
     const guard = newGuard({ drain: 0 });
     const marks = new MemoryMarks();
     const other = new HttpGuard(marks);
-    await other.enter({ headers: { 'holdfast-token': '9' } }, async () => {}, { resource: 'q' });
+    await other.withFence({ headers: { 'holdfast-token': '9' } }, async () => {}, {
+      resource: 'q',
+    });
     const newer = { headers: { 'holdfast-token': '6' } };
     const steps: [string, (admitted: RequestHandle) => Promise<unknown>][] = [
-      ['another guard', () => other.enter(request, async () => {}, { resource: 'q' })],
+      ['another guard', () => other.withFence(request, async () => {}, { resource: 'q' })],
       ['a guard without HTTP', () => new Turnstile(marks).enter({ lock: 'q', token: 5 }, 'q')],
       [
         'ensure()',
         async ({ signal, ensure }) => {
-          void guard.enter(newer, async () => {}, { resource: 'r' });
+          void guard.withFence(newer, async () => {}, { resource: 'r' });
           await once(signal, 'abort');
           ensure();
         },
       ],
     ];
     for (const [name, step] of steps) {
-      const error = await guard.enter(request, step, { resource: 'r' }).catch((thrown) => thrown);
+      const error = await guard
+        .withFence(request, step, { resource: 'r' })
+        .catch((thrown) => thrown);
       const refused = { code: 'stale-token', outcome: 'unknown' };
       expect(error, name).toMatchObject(refused);
       const { status, body } = problemOf(error);
       expect(refusalOf(status, body), name).toMatchObject(refused);
     }
     const late = await guard
-      .enter(request, async () => {}, { resource: 'r' })
+      .withFence(request, async () => {}, { resource: 'r' })
       .catch((thrown) => thrown);
     expect(refusalOf(409, problemOf(late).body)).toMatchObject({ outcome: 'rejected' });
   });
@@ -433,8 +443,8 @@ describe('a call of enter', () => {
       };
       await Promise.all([save(), Promise.reject(broken)]);
     };
-    await expect(guard.enter(request, work, { resource: 'r' })).rejects.toBe(broken);
-    await guard.enter({ headers: { 'holdfast-token': '6' } }, async () => stored.push('6'), {
+    await expect(guard.withFence(request, work, { resource: 'r' })).rejects.toBe(broken);
+    await guard.withFence({ headers: { 'holdfast-token': '6' } }, async () => stored.push('6'), {
       resource: 'r',
     });
     late.resolve();
@@ -443,7 +453,7 @@ describe('a call of enter', () => {
   });
 
   it('leaves the signal to a stream that it has returned', async () => {
-    const { signal } = await newGuard().enter(request, async (admitted) => admitted, {
+    const { signal } = await newGuard().withFence(request, async (admitted) => admitted, {
       resource: 'r',
     });
     expect(signal.aborted).toBe(false);
@@ -453,9 +463,9 @@ describe('a call of enter', () => {
     const guard = newGuard({ drain: 60_000 });
     const broken = new Error('broken');
     await expect(
-      guard.enter(request, () => Promise.reject(broken), { resource: 'r' }),
+      guard.withFence(request, () => Promise.reject(broken), { resource: 'r' }),
     ).rejects.toBe(broken);
     const newer = new Request('http://a', { headers: { 'Holdfast-Token': '6' } });
-    expect(await guard.enter(newer, async ({ token }) => token, { resource: 'r' })).toBe(6);
+    expect(await guard.withFence(newer, async ({ token }) => token, { resource: 'r' })).toBe(6);
   });
 });

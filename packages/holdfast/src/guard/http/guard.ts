@@ -34,7 +34,7 @@ export interface RequestHandle extends Omit<Admission, 'cancel' | 'leave'> {
 }
 
 /** @beta */
-export interface HttpEnterOptions {
+export interface HttpFenceOptions {
   /** What the request reads or changes. By default its lock has the same name. */
   readonly resource: string;
   /**
@@ -81,10 +81,10 @@ export class HttpGuard {
    * the promise of `work` has settled, even if the client has disconnected. Changes that `work` has not awaited are not
    * protected. A refusal is an error that frameworks answer with the right status; see `problemOf`.
    */
-  async enter<T>(
+  async withFence<T>(
     request: AnyRequest,
     work: (handle: RequestHandle) => PromiseLike<T>,
-    options: HttpEnterOptions,
+    options: HttpFenceOptions,
   ): Promise<T> {
     if (typeof work !== 'function')
       throw invalidWorkError(`expected a function, got ${typeof work}`);
@@ -143,7 +143,7 @@ export class HttpGuard {
   }
 }
 
-/** A target without a rule is only fenced, whatever the method. Errors: those of `Turnstile.enter`, as a `refusal`. */
+/** A target without a rule is only fenced, whatever the method. Errors: those of `Turnstile.withFence`, as a `refusal`. */
 export async function admitRequest(
   turnstile: Turnstile,
   request: AnyRequest<IncomingHttpHeaders> & { readonly use?: SignedUse },
@@ -176,7 +176,7 @@ function headerSetter(response: AnyResponse): SetHeader {
 }
 
 function invalidWorkError(problem: string, outcome: Outcome = 'rejected'): HoldfastError {
-  const text = `${problem}: write guard.enter(request, async () => { … }, { resource, response }), and await each change in it`;
+  const text = `${problem}: write guard.withFence(request, async () => { … }, { resource, response }), and await each change in it`;
   return new HoldfastError('invalid-argument', text, { outcome });
 }
 

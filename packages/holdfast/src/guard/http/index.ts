@@ -1,6 +1,6 @@
 export {
   guardHttp,
-  type HttpEnterOptions,
+  type HttpFenceOptions,
   type HttpGuard,
   type HttpGuardOptions,
   type RequestHandle,

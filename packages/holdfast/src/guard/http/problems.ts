@@ -72,7 +72,7 @@ const INTERNAL: Problem = {
 };
 
 /**
- * Converts a refusal of `enter`, or `stale-token` from any guard, to an answer. Other errors become a bare `500`, because their
+ * Converts a refusal of `withFence`, or `stale-token` from any guard, to an answer. Other errors become a bare `500`, because their
  * details may be secret.
  * @beta
  */

@@ -48,7 +48,7 @@ async function inHandler(handle: Handler, options?: HttpGuardOptions): Promise<s
   return await serve(async (request, response) => {
     try {
       const options = { resource: request.url!.slice(1), response, publicReads: true };
-      response.end(await guard.enter(request, () => handle(request), options));
+      response.end(await guard.withFence(request, () => handle(request), options));
     } catch (error) {
       const { status, headers, body } = problemOf(error);
       response.writeHead(status, headers).end(body);
@@ -94,7 +94,7 @@ describe.each<[string, typeof inHandler]>([
     }));
     await service.withLock('list', async (send) => {
       const list = await read(isFenced ? send : plain);
-      const late = service.enter(old.grant, write(`${old.list}A`));
+      const late = service.withFence(old.grant, write(`${old.list}A`));
       expect(
         await late.then(
           () => 'acknowledged',
@@ -113,9 +113,9 @@ describe.each<[string, typeof inHandler]>([
       return pause(100);
     });
     const service = await guardedService(await start(slow));
-    const older = service.enter(held(1), write('A'));
+    const older = service.withFence(held(1), write('A'));
     await begun.promise;
-    expect(await service.enter({ lock: ['a', 'list'], token: 2 }, read)).toBe('A');
+    expect(await service.withFence({ lock: ['a', 'list'], token: 2 }, read)).toBe('A');
     await older;
   });
 
@@ -123,7 +123,9 @@ describe.each<[string, typeof inHandler]>([
     const url = await start(storage());
     const { headers } = await fetch(`${url}/list`, { headers: { 'holdfast-token': '2' } });
     expect(headers.get('holdfast-fenced')).toBe('2');
-    await expect((await guardedService(url)).enter(held(1), write('A'))).rejects.toThrow('stale');
+    await expect((await guardedService(url)).withFence(held(1), write('A'))).rejects.toThrow(
+      'stale',
+    );
   });
 
   it('reports each refusal once, and pins one authority for all resources', async () => {
@@ -160,14 +162,14 @@ describe.each<[string, typeof inHandler]>([
 
   it('refuses a token whose mark it has forgotten', async () => {
     const clock = new ManualClock();
-    const service = await guardedService(await start(storage(), { clock, forgetAfter: '1d' }));
-    await service.enter(held(5), write('A'));
+    const service = await guardedService(await start(storage(), { clock, markRetention: '1d' }));
+    await service.withFence(held(5), write('A'));
     clock.advance(3 * 86_400_000);
-    await service.enter(held(6, 'other'), (send) => send('/other'));
-    await expect(service.enter(held(4), write('B'))).rejects.toMatchObject({
+    await service.withFence(held(6, 'other'), (send) => send('/other'));
+    await expect(service.withFence(held(4), write('B'))).rejects.toMatchObject({
       code: 'token-too-old',
     });
-    expect(await service.enter(held(7), read)).toBe('A');
+    expect(await service.withFence(held(7), read)).toBe('A');
   });
 
   it('gets a sealed token from a holder with the option `sealed`', async () => {
@@ -177,19 +179,19 @@ describe.each<[string, typeof inHandler]>([
     const seal = sealToken(keys, { ...claims, token: 3 });
     const grant = { ...held(3), ensureHeld: () => {}, sealedToken: async () => ({ seal }) };
     const plain = await guardedService(url);
-    await expect(plain.enter(grant, read)).rejects.toMatchObject({ code: 'token-unsealed' });
-    await (await guardedService(url, { sealed: true })).enter(grant, write('A'));
-    expect(await plain.enter(seal, read)).toBe('A');
+    await expect(plain.withFence(grant, read)).rejects.toMatchObject({ code: 'token-unsealed' });
+    await (await guardedService(url, { sealed: true })).withFence(grant, write('A'));
+    expect(await plain.withFence(seal, read)).toBe('A');
   });
 });
 
 it('a read on any path of a proxy fences, and leaves a single-use token unused', async () => {
   const routes = [{ path: /^\/list$/, resource: 'list', rule: 'single-use' }] as const;
   const service = await guardedService(await behindProxy(storage(), { routes }));
-  await service.enter(held(2), (send) => send('/search?q=milk'));
-  await expect(service.enter(held(1), write('A'))).rejects.toThrow('stale');
-  await service.enter(held(2), write('B'));
-  await expect(service.enter(held(2), write('B'))).rejects.toThrow('only once');
+  await service.withFence(held(2), (send) => send('/search?q=milk'));
+  await expect(service.withFence(held(1), write('A'))).rejects.toThrow('stale');
+  await service.withFence(held(2), write('B'));
+  await expect(service.withFence(held(2), write('B'))).rejects.toThrow('only once');
 });
 
 it('a proxy with `reuseConnections` sends uploads over one connection', async () => {
@@ -200,7 +202,7 @@ it('a proxy with `reuseConnections` sends uploads over one connection', async ()
   };
   const service = await guardedService(await behindProxy(echo, { reuseConnections: true }));
   for (const body of ['a', 'b'.repeat(200_000), '', 'c']) {
-    expect(await (await service.enter(held(1), write(body))).text()).toBe(body);
+    expect(await (await service.withFence(held(1), write(body))).text()).toBe(body);
   }
   expect(sockets.size).toBe(1);
 });
@@ -213,7 +215,7 @@ describe("a holder's fetch", () => {
     ['of a gateway', 502, {}, 'unavailable'],
   ])('throws on an answer %s', async (_name, status, headers, code) => {
     const url = await serve((_request, response) => response.writeHead(status, headers).end());
-    const sent = (await guardedService(url)).enter(held(2), write('A'));
+    const sent = (await guardedService(url)).withFence(held(2), write('A'));
     await expect(sent).rejects.toMatchObject({ code, outcome: 'unknown' });
   });
 
@@ -229,9 +231,9 @@ describe("a holder's fetch", () => {
       await write('A')(send);
     };
     for (const [code, call] of Object.entries({
-      'invalid-argument': () => service.enter(held(1), (send) => send('//127.0.0.1:2/list')),
-      'wrong-lock': () => service.enter(held(1), read, { lock: 'other' }),
-      closed: () => service.enter(held(1), (send) => send).then(write('A')),
+      'invalid-argument': () => service.withFence(held(1), (send) => send('//127.0.0.1:2/list')),
+      'wrong-lock': () => service.withFence(held(1), read, { lock: 'other' }),
+      closed: () => service.withFence(held(1), (send) => send).then(write('A')),
       'lock-lost': () => service.withLock('list', released),
     })) {
       const outcome = code === 'lock-lost' ? 'unknown' : 'rejected';
@@ -245,9 +247,9 @@ describe("a holder's fetch", () => {
     ['unknown', write('A')],
   ])('has the outcome %s after a refusal, by what the work did before', async (outcome, first) => {
     const service = await guardedService(await inHandler(storage()));
-    const work = service.enter(held(1), async (send) => {
+    const work = service.withFence(held(1), async (send) => {
       await first(send);
-      await service.enter(held(2), read);
+      await service.withFence(held(2), read);
       await write('B')(send);
     });
     await expect(work).rejects.toMatchObject({ code: 'stale-token', outcome });
@@ -267,16 +269,16 @@ describe("a holder's fetch", () => {
   it('compares only the name of the lock, not its kind', async () => {
     const service = await guardedService('http://127.0.0.1:1');
     const grant = { ...held(5), kind: 'read-write-lock', mode: 'write' } as const;
-    expect(await service.enter(grant, () => 'ran', { lock: 'list' })).toBe('ran');
+    expect(await service.withFence(grant, () => 'ran', { lock: 'list' })).toBe('ran');
   });
 
   it('ends with the signal of the call or of the request, and when the guard closes', async () => {
     const service = await guardedService(await serve(() => {}));
     const signal = AbortSignal.timeout(20);
     const calls = [
-      service.enter(held(1), read, { signal }),
-      service.enter(held(1), (send) => send('/', { signal })),
-      service.enter(held(1), read),
+      service.withFence(held(1), read, { signal }),
+      service.withFence(held(1), (send) => send('/', { signal })),
+      service.withFence(held(1), read),
     ].map((call) => call.catch(({ code }) => code));
     await calls[0];
     await service.close();

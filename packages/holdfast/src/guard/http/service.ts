@@ -59,8 +59,8 @@ export async function guardedService(
   const service = { ...options, verifier, url: new URL(url) };
   if (checkWitnesses(options.witnesses)) checkSignedService(service);
   const closing = new AbortController();
-  const enter: Guard<typeof fetch>['enter'] = async (presented, work, more = {}) => {
-    checkOptions(more, { lock: 'string', wait: true, signal: true });
+  const withFence: Guard<typeof fetch>['withFence'] = async (presented, work, more = {}) => {
+    checkOptions(more, { lock: 'string', waitTimeout: true, signal: true });
     const grant = parsePresented(presented);
     if (options.witnesses) certificationOf(grant);
     if (more.lock !== undefined) {
@@ -81,7 +81,12 @@ export async function guardedService(
   };
   const close = async (): Promise<void> =>
     closing.abort(new HoldfastError('closed', 'the guard has been closed'));
-  return { enter, withLock: withLockOf(options, enter), close, [Symbol.asyncDispose]: close };
+  return {
+    withFence,
+    withLock: withLockOf(options, withFence),
+    close,
+    [Symbol.asyncDispose]: close,
+  };
 }
 
 function checkSignedService({ url, sealed }: Service): void {
@@ -92,7 +97,7 @@ function checkSignedService({ url, sealed }: Service): void {
   );
 }
 
-/** The requests of one call of `enter`. */
+/** The requests of one call of `withFence`. */
 class Requests {
   readonly #service: Service;
   readonly #grant: ParsedGrant;
@@ -195,7 +200,7 @@ const REDIRECTS = [301, 302, 303, 307, 308];
 function unusableAnswer(request: string, status: number): HoldfastError {
   const problem = REDIRECTS.includes(status)
     ? 'a grant follows no redirect: use the final address'
-    : 'no guard has acknowledged the grant: the request must pass guardProxy, or guard.enter with the option `response`';
+    : 'no guard has acknowledged the grant: the request must pass guardProxy, or guard.withFence with the option `response`';
   const text = `${request} was answered with ${status}, and ${problem}`;
   const code = status >= 500 ? 'unavailable' : 'unsupported';
   return new HoldfastError(code, text, { outcome: 'unknown' });

@@ -41,7 +41,7 @@ const echo = async ({ body }: RequestHandle) => `${body}`;
 /** Returns the body that the work got, or the refusal. */
 function send(guard: HttpGuard, request: Request, resource = 'a'): Promise<string> {
   return guard
-    .enter(request.clone(), echo, { resource })
+    .withFence(request.clone(), echo, { resource })
     .catch((error) => `${error.code} ${error.outcome}`);
 }
 
@@ -200,7 +200,7 @@ test('a replay is refused after a renewal, at another resource, and after the ne
 
 test('a replay is refused after its mark was forgotten', async () => {
   const { open, sign, guardClock, acquire } = await start();
-  const guard = await open({ forgetAfter: '1s' });
+  const guard = await open({ markRetention: '1s' });
   const request = await sign();
   expect(await send(guard, request)).toBe('paid');
   guardClock.advance(5_000);
@@ -223,7 +223,7 @@ test('parallel requests pass in any order, each once in two processes', async ()
     const witnesses = await openWitnesses(marks + '/policy');
     const guard = await guardHttp(marks, { witnesses, origin: '${ORIGIN}', clock: new ManualClock() });
     const send = (headers, i) =>
-      guard.enter({ method: 'PUT', url: '/a?n=1', body: 'paid', headers }, async () => console.log(i), { resource: 'a' });
+      guard.withFence({ method: 'PUT', url: '/a?n=1', body: 'paid', headers }, async () => console.log(i), { resource: 'a' });
     await Promise.allSettled([...all.map(send), ...all.map(send)]);
     await guard.close();`;
   const run = () =>
@@ -259,7 +259,7 @@ test('a request that waits for an earlier holder has used its number, and no lon
   const guard = await open({ drain: '1m' });
   const [begun, finish] = [deferred<void>(), deferred<void>()];
   closing.push(finish.resolve);
-  const earlier = guard.enter(
+  const earlier = guard.withFence(
     await sign(),
     () => {
       begun.resolve();
@@ -291,9 +291,13 @@ test('a guard without witnesses admits replays, but nothing once its marks were 
   const { guard, open, sign, grant } = await start();
   const plain = await open({ witnesses: undefined, origin: undefined });
   const show = (text: unknown) =>
-    plain.enter({ method: 'PUT', headers: { 'holdfast-token': `${text}` } }, async () => 'done', {
-      resource: 'a',
-    });
+    plain.withFence(
+      { method: 'PUT', headers: { 'holdfast-token': `${text}` } },
+      async () => 'done',
+      {
+        resource: 'a',
+      },
+    );
   expect([await show(grant), await show(grant)]).toEqual(['done', 'done']);
   expect(await send(guard, await sign())).toBe('paid');
   for (const text of [grant, grant.token + 1])
@@ -308,7 +312,7 @@ test('unsafe options are refused', async () => {
   await expect(open({ kind: 'semaphore' })).rejects.toThrow('plain locks');
   await expect(guardedService('http://127.0.0.1.example', { witnesses })).rejects.toThrow('https');
   const service = await guardedService(ORIGIN, { witnesses });
-  await expect(service.enter(`${grant}`, () => {})).rejects.toThrow('not its text');
+  await expect(service.withFence(`${grant}`, () => {})).rejects.toThrow('not its text');
 });
 
 type Framework = (guard: HttpGuard) => Promise<RequestListener>;
@@ -317,12 +321,12 @@ const inExpress =
   (...parsers: express.RequestHandler[]): Framework =>
   async (guard) =>
     express().use('/shop', ...parsers, async (request, response) => {
-      response.send(await guard.enter(request, echo, { resource, response }));
+      response.send(await guard.withFence(request, echo, { resource, response }));
     });
 const FRAMEWORKS: Record<string, Framework> = {
   'node:http': async (guard) => async (request, response) => {
     try {
-      response.end(await guard.enter(request, echo, { resource, response }));
+      response.end(await guard.withFence(request, echo, { resource, response }));
     } catch (error) {
       const { status, headers, body } = problemOf(error);
       response.writeHead(status, headers).end(body);
@@ -336,13 +340,13 @@ const FRAMEWORKS: Record<string, Framework> = {
       done(null, body),
     );
     await app
-      .all('/*', (request, response) => guard.enter(request, echo, { resource, response }))
+      .all('/*', (request, response) => guard.withFence(request, echo, { resource, response }))
       .ready();
     return app.routing;
   },
   Hono: async (guard) => {
     const app = new Hono().all('*', async (c) =>
-      c.text(await guard.enter(c.req.raw, echo, { resource, response: c })),
+      c.text(await guard.withFence(c.req.raw, echo, { resource, response: c })),
     );
     return getRequestListener(app.fetch);
   },

@@ -22,10 +22,10 @@ export class Forgetting {
   }
 
   /** Returns undefined for a guard that keeps all marks. Errors: `invalid-argument`. */
-  static after(forgetAfter: Duration | undefined): Forgetting | undefined {
-    if (forgetAfter === undefined) return undefined;
-    const afterMs = parseDurationStrict(forgetAfter, 'forgetAfter');
-    if (afterMs === 0) throw invalidArgument('forgetAfter: expected more than 0');
+  static after(markRetention: Duration | undefined): Forgetting | undefined {
+    if (markRetention === undefined) return undefined;
+    const afterMs = parseDurationStrict(markRetention, 'markRetention');
+    if (afterMs === 0) throw invalidArgument('markRetention: expected more than 0');
     return new Forgetting(afterMs);
   }
 

@@ -140,7 +140,7 @@ describe('stored marks', () => {
 
   it('are folded into a floor, unless they are in use or ahead of the clock', async () => {
     const root = fresh();
-    const marks = FileMarks.open(root, { forgetAfter: '4d' });
+    const marks = FileMarks.open(root, { markRetention: '4d' });
     const raise = (token: number, name: string, day: number) =>
       marks.raise(grant(token, name), 'reusable', Date.UTC(2026, 0, day));
     for (const [name, token] of Object.entries({ busy: 3, idle: 9, lower: 7, invented: 2 ** 52 }))
@@ -159,7 +159,7 @@ describe('stored marks', () => {
   });
 
   it('are folded into a floor although they are ahead of the clock, if witnesses have certified them', async () => {
-    const marks = FileMarks.open(fresh(), { forgetAfter: '4d' });
+    const marks = FileMarks.open(fresh(), { markRetention: '4d' });
     const raise = (token: number, name: string, day: number) =>
       marks.raise(
         { ...grant(token, name), certifiedBy: 'all' },

@@ -45,7 +45,7 @@ const SWEPT_MARKS_MAX = 1_000;
 
 type Marks = Pick<TableAccess, 'get' | 'put'>;
 
-/** A mark may be forgotten only if a guard with `forgetAfter` has stored it. */
+/** A mark may be forgotten only if a guard with `markRetention` has stored it. */
 type Entry = Mark & { readonly isForgettable?: true };
 
 interface Use {
@@ -136,13 +136,13 @@ export class FileMarks implements MarkStore {
   readonly #table: MarkTable;
   readonly #forgetting: Forgetting | undefined;
 
-  constructor(table: MarkTable, { forgetAfter }: Pick<GuardOptions, 'forgetAfter'> = {}) {
-    this.#forgetting = Forgetting.after(forgetAfter);
+  constructor(table: MarkTable, { markRetention }: Pick<GuardOptions, 'markRetention'> = {}) {
+    this.#forgetting = Forgetting.after(markRetention);
     this.#table = table;
   }
 
   /** Creates the directory if it is missing. Errors: `unsupported`, `storage-failed`. */
-  static open(directory: string | URL, options?: Pick<GuardOptions, 'forgetAfter'>): FileMarks {
+  static open(directory: string | URL, options?: Pick<GuardOptions, 'markRetention'>): FileMarks {
     if (!directory || (typeof directory !== 'string' && !(directory instanceof URL))) {
       throw invalidArgument("marks: expected a directory, such as '/var/lib/marks'");
     }
@@ -221,7 +221,7 @@ export class FileMarks implements MarkStore {
   #ensureKnown(table: TableAccess, grant: VerifiedGrant): void {
     const { resource, isSealed, ensureHeld } = grant;
     if (isSealed || ensureHeld || table.get(MARK + resource) !== undefined) return;
-    const text = `the marks in ${this.directory} are too large for new names such as ${JSON.stringify(resource)}, which a client may have invented: use sealed tokens (docs/guides/sealed-tokens.md), or new marks with forgetAfter`;
+    const text = `the marks in ${this.directory} are too large for new names such as ${JSON.stringify(resource)}, which a client may have invented: use sealed tokens (docs/guides/sealed-tokens.md), or new marks with markRetention`;
     refuse(grant, new HoldfastError('resource-exhausted', text));
   }
 

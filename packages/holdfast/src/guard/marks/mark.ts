@@ -115,7 +115,7 @@ export function highestToken({ token, readers = token }: Mark): Token {
 export function refusalBy(mark: Mark, grant: VerifiedGrant): HoldfastError {
   const details = { token: grant.token, mark: highestToken(mark), holder: mark.holder };
   if (!mark.isFloor) return new HoldfastError('stale-token', staleText(mark, grant), details);
-  const text = `token ${grant.token} is too old, because the guard has forgotten marks up to ${mark.token} (forgetAfter): acquire the lock again`;
+  const text = `token ${grant.token} is too old, because the guard has forgotten marks up to ${mark.token} (markRetention): acquire the lock again`;
   return new HoldfastError('token-too-old', text, details);
 }
 
@@ -147,7 +147,7 @@ export function otherAuthorityError(granted: string, known: string): HoldfastErr
   return new HoldfastError(
     'backend-mismatch',
     `the grant is of the authority ${granted}, and ${known} was here before: their tokens cannot be compared. ` +
-      'Does this process use another directory or URL for its locks than the others? Then connect to theirs, and pass that client to the guard as `locks`. In tests, give each engine in memory a fresh resource. ' +
+      'Does this process use another directory or URL for its locks than the others? Then connect to theirs, and pass that client to the guard as `locks`. In tests, give each backend in memory a fresh resource. ' +
       `Has a client invented the name ${known}? Then remove it (docs/reference/guards.md, "Removing a mark"). ` +
       'To move to another store, copy the old one: holdfast store copy OLD NEW. ' +
       `Only if the store of ${known} is lost for good, let the new one take its place: holdfast store adopt STORE ${known}`,

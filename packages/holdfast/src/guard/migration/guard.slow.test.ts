@@ -128,7 +128,7 @@ describe.skipIf(!installed(...postgresCommands, 'pgbouncer', 'openssl'))(
       expect((await Promise.all(answers)).filter(Boolean)).toEqual([]);
     });
 
-    test('an older token, an equal one, and another engine cannot take over', async () => {
+    test('an older token, an equal one, and another backend cannot take over', async () => {
       await nextMigrator();
       const mark = token;
       await expect(nextMigrator({ token: mark - 1 })).rejects.toMatchObject({

@@ -20,23 +20,23 @@ const open = (): Promise<ObjectGuard> => guardObjects({ url: server.url }, { loc
 const text = async (guard: ObjectGuard, name: string): Promise<string | undefined> =>
   (await guard.peek(name))?.toString();
 const mark = (guard: ObjectGuard, name: string): Promise<number> =>
-  markOf((grant) => guard.enter(grant, (objects) => objects.read(name)));
+  markOf((grant) => guard.withFence(grant, (objects) => objects.read(name)));
 
 describe('the object store guard', () => {
   it('refuses writes and deletes with an older token, also after the content was deleted', async () => {
     const guard = await open();
-    await guard.enter(held(33), (objects) => objects.write('reports/a', 'one'));
-    await guard.enter({ lock: 'r', token: 34, holder: 'worker-2' }, (objects) =>
+    await guard.withFence(held(33), (objects) => objects.write('reports/a', 'one'));
+    await guard.withFence({ lock: 'r', token: 34, holder: 'worker-2' }, (objects) =>
       objects.write('reports/a', 'two'),
     );
     await expect(
-      guard.enter(held(33), (objects) => objects.write('reports/a', 'late')),
+      guard.withFence(held(33), (objects) => objects.write('reports/a', 'late')),
     ).rejects.toThrow(/^stale: token 33 < mark 34 \(raised by worker-2 at/);
     expect(await text(guard, 'reports/a')).toBe('two');
-    await guard.enter(held(34), (objects) => objects.delete('reports/a'));
+    await guard.withFence(held(34), (objects) => objects.delete('reports/a'));
     expect(await guard.peek('reports/a')).toBeUndefined();
     await expect(
-      guard.enter(held(33), (objects) => objects.write('reports/a', 'late')),
+      guard.withFence(held(33), (objects) => objects.write('reports/a', 'late')),
     ).rejects.toMatchObject({
       code: 'stale-token',
     });
@@ -45,52 +45,58 @@ describe('the object store guard', () => {
 
   it('refuses older holders after a read with a grant', async () => {
     const guard = await open();
-    await guard.enter(held(33), (objects) => objects.write('f', 'one'));
-    expect(await guard.enter(held(34), (objects) => objects.read('f'))).toEqual(Buffer.from('one'));
+    await guard.withFence(held(33), (objects) => objects.write('f', 'one'));
+    expect(await guard.withFence(held(34), (objects) => objects.read('f'))).toEqual(
+      Buffer.from('one'),
+    );
     await expect(
-      guard.enter(held(33), (objects) => objects.write('f', 'late')),
+      guard.withFence(held(33), (objects) => objects.write('f', 'late')),
     ).rejects.toMatchObject({ code: 'stale-token' });
   });
 
   it('admits a grant without a write, and then refuses older holders', async () => {
     const guard = await open();
-    await guard.enter(held(33), (objects) => objects.write('f', 'one'));
-    await guard.enter(held(34), (objects) => objects.read('f'));
+    await guard.withFence(held(33), (objects) => objects.write('f', 'one'));
+    await guard.withFence(held(34), (objects) => objects.read('f'));
     await expect(
-      guard.enter(held(33), (objects) => objects.write('f', 'late')),
+      guard.withFence(held(33), (objects) => objects.write('f', 'late')),
     ).rejects.toMatchObject({ code: 'stale-token' });
-    await expect(guard.enter(held(33), (objects) => objects.read('f'))).rejects.toMatchObject({
+    await expect(guard.withFence(held(33), (objects) => objects.read('f'))).rejects.toMatchObject({
       code: 'stale-token',
     });
     expect(await text(guard, 'f')).toBe('one');
     const once = { rule: 'single-use' } as const;
-    await guard.enter(held(34), (objects) => objects.write('f', 'two', once));
-    await guard.enter(held(34), (objects) => objects.read('f'));
+    await guard.withFence(held(34), (objects) => objects.write('f', 'two', once));
+    await guard.withFence(held(34), (objects) => objects.read('f'));
     await expect(
-      guard.enter(held(34), (objects) => objects.write('f', 'x', once)),
+      guard.withFence(held(34), (objects) => objects.write('f', 'x', once)),
     ).rejects.toMatchObject({ code: 'stale-token' });
     expect(await text(guard, 'f')).toBe('two');
     // A read also fences a name without content.
-    await guard.enter(held(7), (objects) => objects.read('new'));
+    await guard.withFence(held(7), (objects) => objects.read('new'));
     expect(await guard.peek('new')).toBeUndefined();
-    await guard.enter(held(7), (objects) => objects.write('new', 'x'));
-    await guard.enter(held(8), (objects) => objects.read('new'));
+    await guard.withFence(held(7), (objects) => objects.write('new', 'x'));
+    await guard.withFence(held(8), (objects) => objects.read('new'));
     expect(await guard.peek('new')).toEqual(Buffer.from('x'));
     expect(await mark(guard, 'new')).toBe(8);
     await expect(
-      guard.enter(held(6), (objects) => objects.write('new', 'late')),
+      guard.withFence(held(6), (objects) => objects.write('new', 'late')),
     ).rejects.toMatchObject({ code: 'stale-token' });
   });
 
   it('admits a reader of a read-write lock, which keeps older writers out', async () => {
     const kind = 'read-write-lock';
     const guard = await guardObjects({ url: server.url }, { lock: 'r', kind });
-    await guard.enter({ lock: 'r', kind, mode: 'read', token: 8 }, (objects) => objects.read('f'));
+    await guard.withFence({ lock: 'r', kind, mode: 'read', token: 8 }, (objects) =>
+      objects.read('f'),
+    );
     const pointer = server.objects.get('f');
-    await guard.enter({ lock: 'r', kind, mode: 'read', token: 7 }, (objects) => objects.read('f'));
+    await guard.withFence({ lock: 'r', kind, mode: 'read', token: 7 }, (objects) =>
+      objects.read('f'),
+    );
     // Otherwise many readers would compete for the pointer.
     expect(server.objects.get('f')).toBe(pointer);
-    const late = guard.enter({ lock: 'r', kind, mode: 'write', token: 6 }, (objects) =>
+    const late = guard.withFence({ lock: 'r', kind, mode: 'write', token: 6 }, (objects) =>
       objects.write('f', 'late'),
     );
     await expect(late).rejects.toMatchObject({ code: 'stale-token' });
@@ -115,11 +121,11 @@ describe('the object store guard', () => {
     ]) {
       const invalid = { code: 'invalid-argument' };
       await expect(
-        guard.enter(held(1), (objects) => objects.write(name, 'x')),
+        guard.withFence(held(1), (objects) => objects.write(name, 'x')),
         name,
       ).rejects.toMatchObject(invalid);
       await expect(
-        guard.enter(held(1), (objects) => objects.delete(name)),
+        guard.withFence(held(1), (objects) => objects.delete(name)),
         name,
       ).rejects.toMatchObject(invalid);
     }
@@ -129,14 +135,14 @@ describe('the object store guard', () => {
   it('detects a change even if a former content returns (ABA), because the ETags of pointers never repeat', async () => {
     const guard = await open();
     for (const content of ['A', 'B', 'A'])
-      await guard.enter(held(5), (objects) => objects.write('f', content));
+      await guard.withFence(held(5), (objects) => objects.write('f', content));
     const tags = server.writes.filter(({ key }) => key === 'f').map(({ etag }) => etag);
     expect(new Set(tags).size).toBe(3);
   });
 
   it('reports a content that was deleted without the guard', async () => {
     const guard = await open();
-    await guard.enter(held(1), (objects) => objects.write('f', 'one'));
+    await guard.withFence(held(1), (objects) => objects.write('f', 'one'));
     const { content } = (await (await fetch(`${server.url}/f`)).json()) as { content: string };
     await fetch(`${server.url}/${content}`, { method: 'DELETE' });
     await expect(guard.peek('f')).rejects.toMatchObject({ code: 'corrupt' });
@@ -145,8 +151,10 @@ describe('the object store guard', () => {
   it('deletes contents that have been replaced', async () => {
     const guard = await open();
     for (let i = 1; i < 5; i++)
-      await guard.enter(held(i), (objects) => objects.write('f', String(i)));
-    await expect(guard.enter(held(1), (objects) => objects.write('f', 'x'))).rejects.toMatchObject({
+      await guard.withFence(held(i), (objects) => objects.write('f', String(i)));
+    await expect(
+      guard.withFence(held(1), (objects) => objects.write('f', 'x')),
+    ).rejects.toMatchObject({
       code: 'stale-token',
     });
     expect([...server.objects.keys()]).toHaveLength(3);
@@ -157,7 +165,7 @@ describe('the object store guard', () => {
     const tokens = Array.from({ length: 24 }, (_, i) => ((i * 5) % 24) + 1);
     await Promise.allSettled(
       tokens.map((token) =>
-        guard.enter(held(token), (objects) => objects.write('f', String(token))),
+        guard.withFence(held(token), (objects) => objects.write('f', String(token))),
       ),
     );
     expect(await text(guard, 'f')).toBe('24');
@@ -190,7 +198,7 @@ describe('the object store guard', () => {
       return isRefused ? new Response('', { status }) : await fetch(request);
     };
     const guard = await guardObjects({ url: server.url, fetch: send }, { lock: 'r' });
-    await guard.enter(held(1), (objects) => objects.write('f', 'one'));
+    await guard.withFence(held(1), (objects) => objects.write('f', 'one'));
     expect(await text(guard, 'f')).toBe('one');
   });
 
@@ -209,16 +217,16 @@ describe('the object store guard', () => {
       ({ headers }) => headers.get('accept-encoding') !== 'identity',
     );
     for (const token of [1, 2])
-      await guard.enter(held(token), (objects) => objects.write('f', String(token)));
+      await guard.withFence(held(token), (objects) => objects.write('f', String(token)));
     expect(await text(guard, 'f')).toBe('2');
   });
 
   it.each(['', 'W/"1"'])('never replaces a pointer whose ETag is %j', async (etag) => {
     const guard = await behindGateway(etag, ({ url }) => url.endsWith('/f'));
-    await guard.enter(held(1), (objects) => objects.write('f', 'one'));
+    await guard.withFence(held(1), (objects) => objects.write('f', 'one'));
     const unsuitable = { code: 'unsupported', outcome: 'rejected' };
     await expect(
-      guard.enter(held(2), (objects) => objects.write('f', 'two')),
+      guard.withFence(held(2), (objects) => objects.write('f', 'two')),
     ).rejects.toMatchObject(unsuitable);
     expect(await text(guard, 'f')).toBe('one');
     await expect(behindGateway(etag, () => true)).rejects.toMatchObject(unsuitable);
@@ -232,14 +240,14 @@ describe('the object store guard', () => {
     };
     const store = { url: server.url, fetch: slow, timeout: 5_000 };
     const guard = await guardObjects(store, { lock: 'r' });
-    await guard.enter(held(5), (objects) => objects.write('f', 'x'.repeat(1_000_000)));
+    await guard.withFence(held(5), (objects) => objects.write('f', 'x'.repeat(1_000_000)));
   });
 
   it('writes once when answers are lost or the store asks to repeat', async () => {
     const guard = await open();
     server.faults.loseAnswers = 3;
     server.faults.conflicts = 2;
-    await guard.enter(held(7), (objects) => objects.write('f', 'x', { rule: 'single-use' }));
+    await guard.withFence(held(7), (objects) => objects.write('f', 'x', { rule: 'single-use' }));
     expect(await text(guard, 'f')).toBe('x');
     const moves = server.writes.filter(({ key }) => key === 'f');
     expect(moves.length).toBe(1);
@@ -259,16 +267,16 @@ describe('the object store guard', () => {
 
     it('stores the content and the pointer', async () => {
       const guard = await openBehindGateway('PUT');
-      await guard.enter(held(5), (objects) => objects.write('f', 'one'));
+      await guard.withFence(held(5), (objects) => objects.write('f', 'one'));
       failures.push(/f\/5-/, /f$/);
-      await guard.enter(held(5), (objects) => objects.write('f', 'two'));
+      await guard.withFence(held(5), (objects) => objects.write('f', 'two'));
       expect(failures).toEqual([]);
       expect(await text(guard, 'f')).toBe('two');
     });
 
     it('does not report that an object is missing', async () => {
       const guard = await openBehindGateway('GET');
-      await guard.enter(held(5), (objects) => objects.write('f', 'one'));
+      await guard.withFence(held(5), (objects) => objects.write('f', 'one'));
       failures.push(/f$/, /f\/5-/);
       expect(await text(guard, 'f')).toBe('one');
       expect(failures).toEqual([]);
@@ -311,8 +319,8 @@ describe('the object store guard', () => {
       const random = { ...systemRandom, next: () => 0 };
       const guard = await guardObjects(store, { lock: 'r', clock: quick, random });
       for (const [work, outcome] of [
-        [() => guard.enter(held(5), (objects) => objects.write('f', 'x')), 'rejected'],
-        [() => guard.enter(held(5), (objects) => objects.read('f')), 'unknown'],
+        [() => guard.withFence(held(5), (objects) => objects.write('f', 'x')), 'rejected'],
+        [() => guard.withFence(held(5), (objects) => objects.read('f')), 'unknown'],
       ] as const) {
         writes = 0;
         const message = expect.stringContaining(reason);
@@ -345,17 +353,17 @@ describe('the object store guard', () => {
         await fetch(request);
         if (trouble !== 'a newer holder') return new Response('', { status: 500 });
         // The transport retries the request without the guard's knowledge.
-        await newer.enter(held(9), (objects) => objects.read('f'));
+        await newer.withFence(held(9), (objects) => objects.read('f'));
         return await fetch(again);
       };
       const guard = await guardObjects({ url: server.url, fetch: send }, { lock: 'r' });
-      await guard.enter(held(5), (objects) => objects.write('f', 'old'));
+      await guard.withFence(held(5), (objects) => objects.write('f', 'old'));
       isOn = true;
       const ensureHeld = (): void => {
         if (isOver && trouble === 'a late request') throw new HoldfastError('lock-lost', 'lost');
       };
       const outcome = await guard
-        .enter({ ...held(5), ensureHeld }, (objects) => objects.write('f', 'new'))
+        .withFence({ ...held(5), ensureHeld }, (objects) => objects.write('f', 'new'))
         .then(
           () => 'done',
           (error) => error.outcome,
@@ -387,8 +395,9 @@ describe('the object store guard', () => {
     it('keeps the newer content when another write has replaced it meanwhile', async () => {
       const [guard, other] = [await openBehindProxy(), await open()];
       for (const [i, token] of [5, 5, 9].entries()) {
-        meanwhile = () => other.enter(held(token), (objects) => objects.write('f', `newer ${i}`));
-        await guard.enter(held(5), (objects) => objects.write('f', 'older'));
+        meanwhile = () =>
+          other.withFence(held(token), (objects) => objects.write('f', `newer ${i}`));
+        await guard.withFence(held(5), (objects) => objects.write('f', 'older'));
         expect(await text(guard, 'f')).toBe(`newer ${i}`);
       }
       // The lock, the pointer and the newest content.
@@ -398,11 +407,12 @@ describe('the object store guard', () => {
     it('reports an unknown outcome after more other writes than a pointer remembers', async () => {
       const [guard, other] = [await openBehindProxy(), await open()];
       meanwhile = async () => {
-        for (let i = 0; i < 65; i++) await other.enter(held(6 + i), (objects) => objects.read('f'));
+        for (let i = 0; i < 65; i++)
+          await other.withFence(held(6 + i), (objects) => objects.read('f'));
       };
       const unknown = { code: 'conflict', outcome: 'unknown' };
       await expect(
-        guard.enter(held(5), (objects) => objects.write('f', 'mine')),
+        guard.withFence(held(5), (objects) => objects.write('f', 'mine')),
       ).rejects.toMatchObject(unknown);
       expect(await text(guard, 'f')).toBe('mine');
     });
@@ -445,10 +455,12 @@ describe('the object store guard', () => {
 
   it('stores bytes unchanged, and refuses data that is neither text nor bytes', async () => {
     const guard = await open();
-    const parsed = guard.enter(held(9), (objects) => objects.write('f', { paid: true } as never));
+    const parsed = guard.withFence(held(9), (objects) =>
+      objects.write('f', { paid: true } as never),
+    );
     await expect(parsed).rejects.toMatchObject({ code: 'invalid-argument' });
     expect(await mark(guard, 'f')).toBe(0);
-    await guard.enter(held(5), (objects) =>
+    await guard.withFence(held(5), (objects) =>
       objects.write('f', Uint8Array.of(1, 0xff, 0, 2).subarray(1, 3)),
     );
     expect(await guard.peek('f')).toEqual(Buffer.of(0xff, 0));
@@ -464,17 +476,19 @@ describe('the object store guard', () => {
     };
     const guard = await guardObjects({ url: server.url, fetch: send }, { lock: 'r' });
     for (const content of ['one', 'two'])
-      await guard.enter(held(5), (objects) => objects.write('f', content));
+      await guard.withFence(held(5), (objects) => objects.write('f', content));
     expect(await text(guard, 'f')).toBe('two');
-    await expect(guard.enter(held(5), (objects) => objects.write('secret', 'x'))).rejects.toThrow(
-      'answered PUT with 403',
-    );
+    await expect(
+      guard.withFence(held(5), (objects) => objects.write('secret', 'x')),
+    ).rejects.toThrow('answered PUT with 403');
     expect(forbidden).toBe(1);
   });
 
   it('pins one authority for all names', async () => {
     const write = async (authorityName: string, name: string) =>
-      (await open()).enter({ ...held(5), authorityName }, (objects) => objects.write(name, 'x'));
+      (await open()).withFence({ ...held(5), authorityName }, (objects) =>
+        objects.write(name, 'x'),
+      );
     await write('real', 'old');
     await expect(write('other', 'new')).rejects.toMatchObject({ code: 'backend-mismatch' });
     await write('real', 'new');
@@ -489,7 +503,7 @@ describe('the object store guard', () => {
     const guard = await open();
     await fetch(`${server.url}/plain`, { method: 'PUT', body: 'mine' });
     await expect(
-      guard.enter(held(1), (objects) => objects.write('plain', 'x')),
+      guard.withFence(held(1), (objects) => objects.write('plain', 'x')),
     ).rejects.toMatchObject({
       code: 'unsupported',
     });
@@ -498,12 +512,16 @@ describe('the object store guard', () => {
   it('refuses another lock for an object, also with another prefix or address', async () => {
     const url = server.url;
     const first = await guardObjects({ url }, { lock: 'a/{name}' });
-    await first.enter({ lock: 'a/eu/f', token: 5 }, (objects) => objects.write('eu/f', 'first'));
+    await first.withFence({ lock: 'a/eu/f', token: 5 }, (objects) =>
+      objects.write('eu/f', 'first'),
+    );
     const prefixed = await guardObjects({ url }, { lock: 'b/{name}', prefix: '.b/' });
     const below = await guardObjects({ url: `${url}/eu` }, { lock: '{name}' });
     for (const late of [
-      prefixed.enter({ lock: 'b/eu/f', token: 6 }, (objects) => objects.write('eu/f', 'second')),
-      below.enter({ lock: 'f', token: 6 }, (objects) => objects.write('f', 'third')),
+      prefixed.withFence({ lock: 'b/eu/f', token: 6 }, (objects) =>
+        objects.write('eu/f', 'second'),
+      ),
+      below.withFence({ lock: 'f', token: 6 }, (objects) => objects.write('f', 'third')),
     ]) {
       await expect(late).rejects.toMatchObject({ code: 'wrong-lock', outcome: 'rejected' });
     }
@@ -517,12 +535,12 @@ describe('the object store guard', () => {
       { lock: 'r', seal: { keys, required: true } },
     );
     await expect(
-      guard.enter(held(2 ** 52), (objects) => objects.write('f', 'x')),
+      guard.withFence(held(2 ** 52), (objects) => objects.write('f', 'x')),
     ).rejects.toMatchObject({
       code: 'token-unsealed',
     });
     const claims = { tenant: '', resource: 'r', holder: 'h', expiresAtMs: Date.now() + 60_000 };
-    await guard.enter(sealToken(keys, { ...claims, token: 3 }), (objects) =>
+    await guard.withFence(sealToken(keys, { ...claims, token: 3 }), (objects) =>
       objects.write('f', 'sealed'),
     );
     expect(await text(guard, 'f')).toBe('sealed');

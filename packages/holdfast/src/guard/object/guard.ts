@@ -25,7 +25,7 @@ export interface ObjectGuardOptions extends GuardOptions {
   readonly lock: string;
   readonly kind?: 'lock' | 'read-write-lock' | undefined;
   /** A store cannot delete a mark and raise a floor in one step. */
-  readonly forgetAfter?: undefined;
+  readonly markRetention?: undefined;
   /** @internal */
   readonly random?: Random | undefined;
   /** The prefix of the keys of contents. @default .holdfast/ */
@@ -60,8 +60,8 @@ export async function guardObjects(
   options: ObjectGuardOptions,
 ): Promise<ObjectGuard> {
   const declared = declaredLock(options ?? {}, 'this bucket');
-  if (options.forgetAfter !== undefined) {
-    throw invalidArgument('an object store cannot forget marks safely: leave out forgetAfter');
+  if (options.markRetention !== undefined) {
+    throw invalidArgument('an object store cannot forget marks safely: leave out markRetention');
   }
   checkGuardOptions(options, { random: true, prefix: 'string' });
   refuseSemaphore(options, 'objects');

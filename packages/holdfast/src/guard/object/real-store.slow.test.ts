@@ -32,15 +32,15 @@ describe.skipIf(!given && !installed('weed'))('on a real object store', () => {
   afterAll(() => seaweedfs?.stop());
 
   it('refuses a stale token, also after the content was deleted', async () => {
-    await guard.enter(held(34), (objects) => objects.write(name, 'new'));
+    await guard.withFence(held(34), (objects) => objects.write(name, 'new'));
     await expect(
-      guard.enter(held(33), (objects) => objects.write(name, 'late')),
+      guard.withFence(held(33), (objects) => objects.write(name, 'late')),
     ).rejects.toMatchObject({ code: 'stale-token' });
     expect(await guard.peek(name)).toEqual(Buffer.from('new'));
-    await guard.enter(held(34), (objects) => objects.delete(name));
+    await guard.withFence(held(34), (objects) => objects.delete(name));
     expect(await guard.peek(name)).toBeUndefined();
     await expect(
-      guard.enter(held(33), (objects) => objects.write(name, 'late')),
+      guard.withFence(held(33), (objects) => objects.write(name, 'late')),
     ).rejects.toMatchObject({ code: 'stale-token' });
   });
 
@@ -49,7 +49,7 @@ describe.skipIf(!given && !installed('weed'))('on a real object store', () => {
     const tokens = [1, 2, 3, 4, 5, 6, 7, 8];
     const writes = await Promise.allSettled(
       tokens.map((token) =>
-        guard.enter(held(token), (objects) => objects.write(object, String(token))),
+        guard.withFence(held(token), (objects) => objects.write(object, String(token))),
       ),
     );
     expect(writes.at(-1)!.status).toBe('fulfilled');
@@ -57,6 +57,6 @@ describe.skipIf(!given && !installed('weed'))('on a real object store', () => {
       if (write.status === 'rejected') expect(write.reason).toMatchObject({ code: 'stale-token' });
     }
     expect(String(await guard.peek(object))).toBe('8');
-    await guard.enter(held(8), (objects) => objects.delete(object));
+    await guard.withFence(held(8), (objects) => objects.delete(object));
   });
 });

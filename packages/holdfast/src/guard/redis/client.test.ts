@@ -54,7 +54,7 @@ it('numbers in a command are sent as exact decimal text', async () => {
   const { send, sent } = prepared(CORRECT);
   const guard = await guardRedis(send);
   const commands = [['HSET', '{r}', 7, 2n ** 53n + 1n]] as never;
-  await guard.enter({ lock: 'r', token: 5 }, (redis) => redis.run(commands), { lock: 'r' });
+  await guard.withFence({ lock: 'r', token: 5 }, (redis) => redis.run(commands), { lock: 'r' });
   expect(sent.at(-1)!.slice(-5)).toEqual(['4', 'HSET', '{r}', '7', '9007199254740993']);
 });
 

@@ -22,7 +22,7 @@ function runWith(
   { commands, ...options }: RedisRunOptions & { commands: RedisWord[][] },
 ): Promise<readonly unknown[]> {
   const lock = typeof grant === 'string' ? 'r' : String(grant.lock);
-  return guard.enter(grant, (redis) => redis.run(commands, options), { lock });
+  return guard.withFence(grant, (redis) => redis.run(commands, options), { lock });
 }
 
 describe.skipIf(!installed('redis-server'))('the Redis guard on a real server (Debian)', () => {
@@ -85,7 +85,7 @@ describe.skipIf(!installed('redis-server'))('the Redis guard on a real server (D
 
   it('runs the commands as they were at the call', async () => {
     const [commands, keys] = [[['SET', '{r}', 'paid']], ['{r}']];
-    const run = guard.enter(
+    const run = guard.withFence(
       held(7),
       (redis) => {
         const answers = redis.run(commands, { keys });
@@ -101,7 +101,7 @@ describe.skipIf(!installed('redis-server'))('the Redis guard on a real server (D
   });
 
   it('does not take the answer within a MULTI of the same connection for success', async () => {
-    const entering = guard.enter(
+    const entering = guard.withFence(
       held(7),
       async (redis) => {
         await client.multi({ pipeline: false });
@@ -356,7 +356,7 @@ describe.skipIf(!installed('redis-server'))('the Redis guard on a real server (D
 
   it('folds marks into a floor, unless they are in use or ahead of the clock', async () => {
     const clock = new ManualClock({ wallMs: Date.now() });
-    const { fence } = await guardRedis(client, { forgetAfter: '4s', clock });
+    const { fence } = await guardRedis(client, { markRetention: '4s', clock });
     for (const [lock, token] of Object.entries({ busy: 3, idle: 9, lower: 7, invented: 2 ** 52 }))
       await fence({ lock, token });
     clock.advance(3_000);
@@ -372,9 +372,9 @@ describe.skipIf(!installed('redis-server'))('the Redis guard on a real server (D
     await fence({ lock: 'idle', token: 10 });
   });
 
-  it('keeps a mark that a guard without `forgetAfter` uses', async () => {
+  it('keeps a mark that a guard without `markRetention` uses', async () => {
     const clock = new ManualClock({ wallMs: Date.now() });
-    const { fence } = await guardRedis(client, { forgetAfter: '4s', clock });
+    const { fence } = await guardRedis(client, { markRetention: '4s', clock });
     await fence(held(5));
     await guard.fence(held(5));
     clock.advance(6_000);
@@ -393,7 +393,7 @@ describe.skipIf(!installed('redis-server'))('the Redis guard on a real server (D
       },
       { lock: 'r' },
     );
-    await slow.enter(held(5), async (redis) => {
+    await slow.withFence(held(5), async (redis) => {
       await redis.run([['INCRBY', 'n', 100]]).catch(() => {});
       expect(await redis.run([['GET', 'n']])).toEqual([null]);
       await late!();
@@ -402,13 +402,13 @@ describe.skipIf(!installed('redis-server'))('the Redis guard on a real server (D
     expect(await client.get('n')).toBe('100');
   });
 
-  it('gives up a fence after `wait`', async () => {
+  it('gives up a fence after `waitTimeout`', async () => {
     let hangs = false;
     const silent = await guardRedis(([name, ...words]) =>
       hangs ? new Promise(() => {}) : client.call(String(name), words),
     );
     hangs = true;
-    const entry = silent.enter(held(5), () => {}, { lock: 'r', wait: '1s' });
+    const entry = silent.withFence(held(5), () => {}, { lock: 'r', waitTimeout: '1s' });
     await expect(entry).rejects.toMatchObject({ code: 'deadline-exceeded', outcome: 'rejected' });
   });
 
@@ -424,7 +424,7 @@ describe.skipIf(!installed('redis-server'))('the Redis guard on a real server (D
   });
 
   it('refuses the handle of several locks once a newer holder of one has entered', async () => {
-    const late = guard.enter(
+    const late = guard.withFence(
       { lock: ['a', 'b'], token: 5 },
       async (redis) => {
         await guard.fence({ lock: 'b', token: 9 });
@@ -488,7 +488,7 @@ describe.skipIf(!installed('redis-server'))('the Redis guard on a real server (D
         await expect(write(4, 'a')).rejects.toMatchObject({ code: 'stale-token' });
         await expect(write(6, 'b')).rejects.toMatchObject({ code: 'backend-mismatch' });
       }
-      await expect(guardRedis(member, { forgetAfter: '1d' })).rejects.toThrow('a cluster cannot');
+      await expect(guardRedis(member, { markRetention: '1d' })).rejects.toThrow('a cluster cannot');
     } finally {
       member.disconnect();
     }
@@ -503,10 +503,10 @@ describe.skipIf(!installed('redis-server'))('the Redis guard on a real server (D
   });
 
   it('refuses another lock, and another authority', async () => {
-    await expect(guard.enter({ lock: 'x', token: 9 }, () => {}, { lock: 'r' })).rejects.toThrow(
+    await expect(guard.withFence({ lock: 'x', token: 9 }, () => {}, { lock: 'r' })).rejects.toThrow(
       'lock "r"',
     );
-    await expect(guard.enter(held(9), () => {})).rejects.toThrow('say which one');
+    await expect(guard.withFence(held(9), () => {})).rejects.toThrow('say which one');
     await runWith(guard, { ...held(6), authorityName: 'a' }, set('a'));
     const other = runWith(guard, { ...held(7), authorityName: 'b' }, set('b'));
     await expect(other).rejects.toMatchObject({ code: 'backend-mismatch' });

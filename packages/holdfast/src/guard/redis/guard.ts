@@ -12,7 +12,7 @@ import { checkRule } from '../fence.ts';
 import { GrantVerifier } from '../grants/grant-verifier.ts';
 import { checkGuardOptions, type GuardOptions } from '../grants/guard-options.ts';
 import type { VerifiedGrant } from '../grants/verified-grant.ts';
-import type { EnterOptions, Guard } from '../guard.ts';
+import type { FenceOptions, Guard } from '../guard.ts';
 import { createGuard, type WriteOptions } from '../handle.ts';
 import {
   copyCommands,
@@ -26,7 +26,7 @@ import {
 } from './client.ts';
 import { RedisMarks } from './marks.ts';
 
-/** Even with `wait: 0`, Redis needs time to answer. */
+/** Even with `waitTimeout: 0`, Redis needs time to answer. */
 const WAIT_MS_MIN = 1_000;
 
 export interface RedisGuardOptions extends GuardOptions {
@@ -80,10 +80,12 @@ export async function guardRedis(
   warnOfSharedLoss(options);
   const fence = async (
     grants: readonly VerifiedGrant[],
-    { wait, signal }: EnterOptions,
+    { waitTimeout, signal }: FenceOptions,
   ): Promise<void> => {
     const waitMs =
-      wait === undefined ? Infinity : Math.max(parseDuration(wait, 'wait'), WAIT_MS_MIN);
+      waitTimeout === undefined
+        ? Infinity
+        : Math.max(parseDuration(waitTimeout, 'waitTimeout'), WAIT_MS_MIN);
     const limit =
       waitMs < Infinity ? abortAfter(verifier.clock, waitMs, 'time up', signal) : undefined;
     try {
@@ -126,7 +128,7 @@ export async function guardRedis(
 
 /** Proxies, Sentinel and clusters hide whether two clients use the same server, so the text leaves that open. */
 function warnOfSharedLoss({ locks }: GuardOptions): void {
-  if (locks?.engine?.properties.name !== 'redis') return;
+  if (locks?.backend?.properties.name !== 'redis') return;
   warnOnce(
     'HOLDFAST_REDIS_MARKS',
     'guardRedis: if the locks are in this same Redis, a flush, restart or failover can lose the marks with them, and a stale holder can then write; see docs/guides/redis.md',

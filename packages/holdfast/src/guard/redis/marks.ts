@@ -46,7 +46,7 @@ interface RedisMarksOptions {
   /** For the keys in commands. `send` adds it to the marks. */
   readonly keyPrefix: string;
   readonly markKey?: ((lock: string) => string) | undefined;
-  readonly forgetAfter?: Duration | undefined;
+  readonly markRetention?: Duration | undefined;
 }
 
 /** A list of `grants` is one grant, once for each of its locks. */
@@ -69,7 +69,7 @@ export class RedisMarks {
   constructor(
     send: Send,
     verifier: GrantVerifier,
-    { markKey = defaultMarkKey, forgetAfter, keyPrefix }: RedisMarksOptions,
+    { markKey = defaultMarkKey, markRetention, keyPrefix }: RedisMarksOptions,
   ) {
     this.#send = send;
     this.#verifier = verifier;
@@ -77,7 +77,7 @@ export class RedisMarks {
     this.#keyPrefix = keyPrefix;
     const guardKey = markKey('.holdfast/guard');
     this.#guardKeys = [guardKey, `${guardKey}:uses`];
-    this.#forgetting = Forgetting.after(forgetAfter);
+    this.#forgetting = Forgetting.after(markRetention);
   }
 
   async probe(): Promise<void> {
@@ -88,7 +88,7 @@ export class RedisMarks {
       if (!/CROSSSLOT|same slot/.test(String(error))) throw error;
       if (this.#forgetting) {
         throw invalidArgument(
-          'a cluster cannot compare a mark and the floor in one step: leave out forgetAfter',
+          'a cluster cannot compare a mark and the floor in one step: leave out markRetention',
         );
       }
       this.#isCluster = true;

@@ -2,8 +2,8 @@
 
 import { expect, test } from 'vitest';
 import { temporaryDirectory } from '../../../../../test/support/directory.ts';
+import { openMemoryBackend } from '../../backend/memory.ts';
 import { connect } from '../../client/client.ts';
-import { openMemoryEngine } from '../../engine/memory.ts';
 import { guardResource, type MarkCheck } from './guard.ts';
 
 const grant = { lock: 'a', token: 5, ensureHeld: () => {} };
@@ -15,16 +15,16 @@ test('a single-use token writes once, and a reader never', async () => {
   };
   const guard = guardResource({ name: 'map', fence, createHandle: (scope) => scope });
   await guard.fence(grant);
-  const useOnce = () => guard.enter(grant, (scope) => scope.write(fence, 'single-use'));
+  const useOnce = () => guard.withFence(grant, (scope) => scope.write(fence, 'single-use'));
   await useOnce();
   await expect(useOnce()).rejects.toMatchObject({ code: 'stale-token' });
-  await guard.enter({ ...grant, kind: 'read-write-lock', mode: 'read' }, async (scope) => {
+  await guard.withFence({ ...grant, kind: 'read-write-lock', mode: 'read' }, async (scope) => {
     await scope.read(fence);
     await expect(scope.write(fence)).rejects.toMatchObject({ code: 'wrong-lock' });
   });
 });
 
-test('the grant of another engine is refused, also for a name without a mark', async () => {
+test('the grant of another backend is refused, also for a name without a mark', async () => {
   const store = new Map<string, string>();
   const fence = async (marks: readonly MarkCheck[]) => {
     for (const { key, raise } of marks) store.set(key, raise(store.get(key)));
@@ -51,7 +51,7 @@ test('wait and close end a fence that gets no answer', async () => {
     createHandle: () => {},
   });
   const closed = expect(guard.fence(grant)).rejects.toMatchObject({ code: 'closed' });
-  await expect(guard.enter(grant, () => {}, { wait: 0 })).rejects.toMatchObject({
+  await expect(guard.withFence(grant, () => {}, { waitTimeout: 0 })).rejects.toMatchObject({
     code: 'deadline-exceeded',
   });
   await guard.close();
@@ -72,7 +72,7 @@ test.each([
     await guard.fence({ ...grant, token: 6 });
     await fence(marks);
   };
-  await expect(guard.enter(grant, (scope) => scope.write(step))).rejects.toMatchObject({
+  await expect(guard.withFence(grant, (scope) => scope.write(step))).rejects.toMatchObject({
     code: 'stale-token',
     outcome,
   });
@@ -85,8 +85,8 @@ test.each([
 ])(
   'a name gets the check of its lock, with the namespace $namespace and the lock $lock',
   async ({ namespace, lock, taken, resource }) => {
-    await using engine = openMemoryEngine();
-    await using locks = await connect(engine, { namespace });
+    await using backend = openMemoryBackend();
+    await using locks = await connect(backend, { namespace });
     const guard = guardResource(
       { name: 'none', fence: async () => {}, createHandle: (scope) => scope },
       { locks, lock },

@@ -1,7 +1,7 @@
 /** The contract for a resource that stores marks beside its data, and can change both in one atomic step. */
 import { abortable } from '../../base/abort.ts';
 import { abortAfter } from '../../base/clock.ts';
-import type { Client } from '../../client/client.ts';
+import type { LockClient } from '../../client/client.ts';
 import { abortError, HoldfastError, withOutcome } from '../../model/errors.ts';
 import type { Fenceable } from '../../model/grant.ts';
 import { checkImplementation, notFencedInTime, parseWait } from '../contract.ts';
@@ -16,7 +16,7 @@ import {
   resourceOf,
 } from '../grants/guard-options.ts';
 import type { LockGrant } from '../grants/verified-grant.ts';
-import type { EnterOptions, Guard } from '../guard.ts';
+import type { FenceOptions, Guard } from '../guard.ts';
 import { createGuard } from '../handle.ts';
 import { type Access, ensureComparable, fenceAccess } from '../marks/mark.ts';
 import { markKey, parseMark, raiseMark } from '../marks/mark-text.ts';
@@ -67,7 +67,7 @@ export interface ResourceScope {
 /** @beta */
 export interface ResourceGuard<Handle> extends Guard<Handle>, Fenceable {}
 
-/** The name of the engine is stored like a mark, under a key that no lock has. */
+/** The name of the backend is stored like a mark, under a key that no lock has. */
 const AUTHORITY_KEY = '0'.repeat(64);
 
 /** Makes a guard of a resource. Errors: `invalid-argument`. @beta */
@@ -83,7 +83,7 @@ export function guardResource<Handle>(
   const closing = new AbortController();
   let pinned: string | undefined;
 
-  const namespace = (options.locks as Partial<Client> | undefined)?.context?.namespace ?? '';
+  const namespace = (options.locks as Partial<LockClient> | undefined)?.context?.namespace ?? '';
   const declared = { ...options, lock: options.lock ?? `${namespace}{name}` };
 
   function toChecks(
@@ -122,7 +122,7 @@ export function guardResource<Handle>(
     }
   }
 
-  /** Without one pin for the whole resource, a process with the wrong engine would take every name that has no mark yet. */
+  /** Without one pin for the whole resource, a process with the wrong backend would take every name that has no mark yet. */
   async function pinAuthority(grant: LockGrant, signal: AbortSignal): Promise<void> {
     const { authority } = grant;
     if (!authority || authority === pinned) return;
@@ -134,7 +134,7 @@ export function guardResource<Handle>(
     pinned = authority;
   }
 
-  async function fence(grants: readonly LockGrant[], entry: EnterOptions): Promise<void> {
+  async function fence(grants: readonly LockGrant[], entry: FenceOptions): Promise<void> {
     const late = notFencedInTime(resource.name);
     const { signal, unlink } = abortAfter(
       verifier.clock,

@@ -38,7 +38,7 @@ import { refuse, type VerifiedGrant } from '../grants/verified-grant.ts';
 import { FileMarks, type MarkStore } from '../marks/mark-store.ts';
 
 /** @beta */
-export interface StreamGuardOptions extends Omit<GuardOptions, 'forgetAfter'> {
+export interface StreamGuardOptions extends Omit<GuardOptions, 'markRetention'> {
   /** The directory of the marks. */
   readonly marks: string | URL;
   /** The name of the device. By default its lock has the same name. */

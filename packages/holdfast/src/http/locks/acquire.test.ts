@@ -5,10 +5,10 @@ import { sleep } from '../../base/clock.ts';
 import { acquire } from './acquire.ts';
 
 async function setUpSlowClaims(delayMs: number) {
-  const { locks, other, engine, clock, finish } = await setUp();
+  const { locks, other, backend, clock, finish } = await setUp();
   await other.acquire('taken');
-  const apply = engine.apply.bind(engine);
-  engine.apply = async (batch) => {
+  const apply = backend.apply.bind(backend);
+  backend.apply = async (batch) => {
     const results = await apply(batch);
     if (batch.operations.some(({ type }) => type === 'claim')) await sleep(clock, delayMs);
     return results;
@@ -19,7 +19,7 @@ async function setUpSlowClaims(delayMs: number) {
   return { take, clock };
 }
 
-test.each([0, 1, 1_000])('a slow engine grants a free lock with waitMs %i', async (waitMs) => {
+test.each([0, 1, 1_000])('a slow backend grants a free lock with waitMs %i', async (waitMs) => {
   const { take } = await setUpSlowClaims(4_000);
   expect(await take('free', waitMs)).toMatchObject({ holder: 'ada' });
 });
@@ -37,7 +37,7 @@ test.each([
   },
 );
 
-test('an engine that does not answer a claim is unavailable after 5 s', async () => {
+test('a backend that does not answer a claim is unavailable after 5 s', async () => {
   const { take, clock } = await setUpSlowClaims(60_000);
   await expect(take('free', 0)).rejects.toMatchObject({ code: 'unavailable' });
   expect(Math.floor(clock.now() / 1_000)).toBe(5);

@@ -3,13 +3,14 @@
  * newest waits for the lock and commits the record, and all answer with the grant in it. An earlier copy tries again
  * only after the newest has left, so copies cannot end each other for ever.
  */
+
+import type { Hold } from '../../backend/contract.ts';
 import { sleep, waitAtMost } from '../../base/clock.ts';
 import { acquireOn } from '../../client/acquire.ts';
 import type { ClientContext } from '../../client/context.ts';
 import { hasTimedOut, withLimits } from '../../client/limits.ts';
 import { ANSWER_MS_MAX, TRY_TIMEOUT_MS } from '../../client/session/requests.ts';
 import { notAcquiredError } from '../../client/waiting.ts';
-import type { Hold } from '../../engine/contract.ts';
 import { HoldfastError } from '../../model/errors.ts';
 import { type AcquireRequest, RequestCopy } from './copy.ts';
 import { type AcquireRecord, readRecord } from './records.ts';
@@ -61,7 +62,7 @@ function inTime<T>(
   { context, request }: Pick<RequestCopy, 'context' | 'request'>,
   work: (signal: AbortSignal) => Promise<T>,
 ): Promise<T> {
-  return withLimits(context, { wait: ANSWER_MS_MAX, signal: request.signal }, work);
+  return withLimits(context, { waitTimeout: ANSWER_MS_MAX, signal: request.signal }, work);
 }
 
 async function attempt(copy: RequestCopy, waitMs: number): Promise<Outcome> {
@@ -92,7 +93,7 @@ async function attempt(copy: RequestCopy, waitMs: number): Promise<Outcome> {
 
 /**
  * Returns `undefined` if the lock is taken and `waitMs` is 0. A short `waitMs` ends only a wait for other holders: the
- * engine has as much time for the claim as for every other step. Errors: `not-acquired`.
+ * backend has as much time for the claim as for every other step. Errors: `not-acquired`.
  */
 async function waitForLock(
   { context, request: { name, signal }, session }: RequestCopy,
@@ -109,7 +110,7 @@ async function waitForLock(
   const terms = { name, names, mode: 'exclusive', wait: waitMs > 0, onQueued } as const;
   const claim = await withLimits(
     context,
-    { wait: Math.max(waitMs, ANSWER_MS_MAX), signal },
+    { waitTimeout: Math.max(waitMs, ANSWER_MS_MAX), signal },
     (limit) => acquireOn(context, session, terms, limit),
     { until: waiting.signal },
   ).finally(() => cancelTimer());
@@ -121,16 +122,20 @@ async function waitForRetry(copy: RequestCopy, untilMs: number): Promise<boolean
   const { context, request } = copy;
   const wait = untilMs - context.clock.now();
   if (wait <= 0) return false;
-  return await withLimits(context, { wait, signal: request.signal }, async (signal) => {
-    try {
-      await sleep(context.clock, PAUSE_MS, signal);
-      await copy.waitForLaterCopies(signal);
-      return true;
-    } catch (error) {
-      if (hasTimedOut(signal)) return false;
-      throw error;
-    }
-  });
+  return await withLimits(
+    context,
+    { waitTimeout: wait, signal: request.signal },
+    async (signal) => {
+      try {
+        await sleep(context.clock, PAUSE_MS, signal);
+        await copy.waitForLaterCopies(signal);
+        return true;
+      } catch (error) {
+        if (hasTimedOut(signal)) return false;
+        throw error;
+      }
+    },
+  );
 }
 
 /** Reads only the holder, because the queue may have thousands of waiters that all give up. */

@@ -7,11 +7,12 @@
  * - The key `newest` is the same for all copies. A commit expects its version, so no earlier copy can commit any more.
  * - The *ticket* is the copy's own key. It lasts as long as the session, so that every later copy finds that session.
  */
+
+import type { Hold } from '../../backend/contract.ts';
 import type { ClientContext } from '../../client/context.ts';
 import { withLimits } from '../../client/limits.ts';
 import { ANSWER_MS_MAX } from '../../client/session/requests.ts';
 import { Session } from '../../client/session/session.ts';
-import type { Hold } from '../../engine/contract.ts';
 import { HoldfastError } from '../../model/errors.ts';
 import { reservedKey } from '../../model/names.ts';
 import type { Token } from '../../model/token.ts';
@@ -45,19 +46,19 @@ export class RequestCopy {
   /** The version of the ticket and of `newest`, as this copy has written them. */
   #version: Token = 0;
 
-  /** Unlike the client's own sessions, that of a copy stays at the engine when this process stops renewing it. */
+  /** Unlike the client's own sessions, that of a copy stays at the backend when this process stops renewing it. */
   static async open(
     context: ClientContext,
     request: AcquireRequest,
     signal: AbortSignal,
   ): Promise<RequestCopy> {
-    const { engine, requests, clock, namespace } = context;
+    const { backend, requests, clock, namespace } = context;
     const { holder, ttlMs } = request;
     // With the pid of this process, all callers would look like one process that waits for itself.
     const by = { holder, host: requestTag(request), pid: 0 };
     const open = async (limit: AbortSignal) => ({
       sentAtMs: clock.now(),
-      ...(await engine.open({ ttlMs, life: 'ttl', by, namespace }, limit)),
+      ...(await backend.open({ ttlMs, life: 'ttl', by, namespace }, limit)),
     });
     const opened = await requests.retry(open, signal);
     const init = { ...opened, drift: DRIFT, health: undefined, watchdog: undefined };
@@ -86,10 +87,10 @@ export class RequestCopy {
 
   /** Ends the sessions, and so the claims, of all copies whose tickets are older than that of this copy. */
   async endEarlierCopies(signal: AbortSignal): Promise<void> {
-    const { engine, reader, requests } = this.context;
+    const { backend, reader, requests } = this.context;
     for (const ticket of await reader.list(this.#ticketPrefix, signal)) {
       const earlier = ticket.version < this.#version && readSigned(this.request, ticket);
-      if (earlier) await requests.retry((limit) => engine.end(earlier, limit), signal);
+      if (earlier) await requests.retry((limit) => backend.end(earlier, limit), signal);
     }
   }
 
@@ -125,7 +126,7 @@ export class RequestCopy {
     const changes = [putRecord(context, request, record), ...deletes];
     this.mayBeCommitted = true;
     try {
-      const { type } = await withLimits(context, { wait: ANSWER_MS_MAX }, (signal) =>
+      const { type } = await withLimits(context, { waitTimeout: ANSWER_MS_MAX }, (signal) =>
         session.send({ type: 'write', expect, holds: [hold], changes }, signal),
       );
       this.mayBeCommitted = type === 'written';
@@ -141,7 +142,7 @@ export class RequestCopy {
   }
 }
 
-/** The same for all copies of a request. A reader of the engine sees the tag, but cannot make a request that has it. */
+/** The same for all copies of a request. A reader of the backend sees the tag, but cannot make a request that has it. */
 function requestTag({ secret, holder, ttlMs }: AcquireRequest): string {
   return `http-${hash(`${secret} ${ttlMs} ${holder}`).slice(0, 22)}`;
 }

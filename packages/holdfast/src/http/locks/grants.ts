@@ -5,14 +5,14 @@ import { TRY_TIMEOUT_MS } from '../../client/session/requests.ts';
 import { HoldfastError } from '../../model/errors.ts';
 import { type AcquireRecord, type Handle, putRecord, readRecord, recordKey } from './records.ts';
 
-/** The largest difference in speed between the clocks of a caller and the engine. */
+/** The largest difference in speed between the clocks of a caller and the backend. */
 export const DRIFT = 0.05;
 /** For so long after a release, a late copy of its acquire is refused. */
 const TOMBSTONE_MS = 60_000;
 
 /** Returns for how long the caller may work, from the moment at which it sent its request. Errors: `lock-lost`. */
 export async function renew(
-  { engine, requests, reader, namespace }: ClientContext,
+  { backend, requests, reader, namespace }: ClientContext,
   { name, token, record }: Handle & { readonly record: AcquireRecord | undefined },
   signal: AbortSignal,
 ): Promise<number> {
@@ -23,7 +23,7 @@ export async function renew(
     );
   if (record?.token !== token || record.isReleased) throw lost();
   await requests
-    .retry((attempt) => engine.renew(record.sessionId, attempt), signal, { ttlMs: record.ttlMs })
+    .retry((attempt) => backend.renew(record.sessionId, attempt), signal, { ttlMs: record.ttlMs })
     .catch((error) => {
       throw HoldfastError.is(error, 'session-lost') ? lost() : error;
     });
@@ -39,7 +39,7 @@ export async function release(
   handle: Handle,
   signal: AbortSignal,
 ): Promise<void> {
-  const { engine, requests, sessions } = context;
+  const { backend, requests, sessions } = context;
   const found = await readRecord(context, handle, signal);
   if (found?.token !== handle.token) return;
   const { version, ...record } = found;
@@ -51,6 +51,8 @@ export async function release(
   };
   // A full store must not keep the lock taken. Without a tombstone, a late copy blocks the lock for one TTL at worst.
   if (!record.isReleased)
-    await withLimits(context, { wait: TRY_TIMEOUT_MS, signal }, writeTombstone).catch(() => {});
-  await requests.retry((attempt) => engine.end(record.sessionId, attempt), signal);
+    await withLimits(context, { waitTimeout: TRY_TIMEOUT_MS, signal }, writeTombstone).catch(
+      () => {},
+    );
+  await requests.retry((attempt) => backend.end(record.sessionId, attempt), signal);
 }

@@ -1,17 +1,17 @@
-/** Locks as plain JSON over HTTP, as `docs/openapi.json` describes them. All state is in the engine. */
+/** Locks as plain JSON over HTTP, as `docs/openapi.json` describes them. All state is in the backend. */
 
 import { isUtf8 } from 'node:buffer';
+import type { Claim } from '../../backend/contract.ts';
 import { text } from '../../base/bytes.ts';
 import { abortAfter } from '../../base/clock.ts';
 import { readBody } from '../../base/read-body.ts';
 import { parseObject } from '../../base/text.ts';
-import type { Client } from '../../client/client.ts';
+import type { LockClient } from '../../client/client.ts';
 import type { ClientContext } from '../../client/context.ts';
 import { withLimits } from '../../client/limits.ts';
 import { claimantName } from '../../client/report/describe-queue.ts';
 import { ANSWER_MS_MAX } from '../../client/session/requests.ts';
 import { TTL_MS_DEFAULT } from '../../client/session/sessions.ts';
-import type { Claim } from '../../engine/contract.ts';
 import { errorMessage, HoldfastError, invalidArgument } from '../../model/errors.ts';
 import { checkName, checkText } from '../../model/names.ts';
 import { checkOptions, type OptionNames } from '../../model/options.ts';
@@ -46,7 +46,7 @@ const ACQUIRE_FIELDS: OptionNames<AcquireBody> = {
 
 /** Serves `/v1/locks` below `options.path`, with the namespace and the rights of `locks`. @beta */
 export function lockApiHandler(
-  locks: Client,
+  locks: LockClient,
   options: LockApiOptions,
 ): (request: Request) => Promise<Response> {
   if (!locks?.context)
@@ -147,7 +147,7 @@ class LockApi {
   }
 
   #inTime<T>(work: (limit: AbortSignal) => Promise<T>, signal?: AbortSignal): Promise<T> {
-    return withLimits(this.#context, { wait: ANSWER_MS_MAX, signal }, work);
+    return withLimits(this.#context, { waitTimeout: ANSWER_MS_MAX, signal }, work);
   }
 }
 

@@ -2,12 +2,12 @@
  * The record of an acquire, through which any replica finds its grant. It ends with the session of the grant.
  *
  * The handle contains a hash of the idempotency key, and the key of the record contains a hash of that hash. So a
- * reader of the engine learns neither. The record is signed with the first hash, because on a server other users may write its key.
+ * reader of the backend learns neither. The record is signed with the first hash, because on a server other users may write its key.
  */
 
 import { createHash, createHmac } from 'node:crypto';
+import type { Change, StoredRecord } from '../../backend/contract.ts';
 import type { ClientContext } from '../../client/context.ts';
-import type { Change, StoredRecord } from '../../engine/contract.ts';
 import { invalidArgument } from '../../model/errors.ts';
 import { checkName, reservedKey } from '../../model/names.ts';
 import type { Token } from '../../model/token.ts';
@@ -29,7 +29,7 @@ export interface AcquireRecord {
   readonly sessionId: string;
   readonly authorityName: string | undefined;
   readonly holder: string;
-  /** As requested. The engine may have rounded it up. */
+  /** As requested. The backend may have rounded it up. */
   readonly ttlMs: number;
   readonly isReleased?: boolean;
 }

@@ -1,14 +1,13 @@
 /**
- * The part of the engine contract that locks and elections need. A session exists only in this process and has one
+ * The part of the backend contract that locks and elections need. A session exists only in this process and has one
  * claim, so each Lease has its own deadline.
  */
-import { abortAfter, inBackground, sleep } from '../../base/clock.ts';
-import type { Random } from '../../base/random.ts';
+
 import {
+  type Backend,
   type Batch,
   type Claim,
   type ClaimOperation,
-  type Engine,
   isTransient,
   type Notice,
   type OpenedSession,
@@ -20,8 +19,10 @@ import {
   type Result,
   type SessionRequest,
   sessionEnded,
-} from '../../engine/contract.ts';
-import { Mailbox } from '../../engine/mailbox.ts';
+} from '../../backend/contract.ts';
+import { Mailbox } from '../../backend/mailbox.ts';
+import { abortAfter, inBackground, sleep } from '../../base/clock.ts';
+import type { Random } from '../../base/random.ts';
 import { HoldfastError } from '../../model/errors.ts';
 import { TOKEN_MAX } from '../../model/token.ts';
 import { Candidate, type CandidateContext } from './candidate.ts';
@@ -45,7 +46,7 @@ const POLL_MS_MAX = 1_000;
 const READ_MS_MAX = 5_000;
 const HISTORY = 'kubernetes';
 
-export class LeaseAdapter implements Engine {
+export class LeaseAdapter implements Backend {
   readonly properties: Properties = {
     name: 'kubernetes',
     allowsPermanentRecords: true,

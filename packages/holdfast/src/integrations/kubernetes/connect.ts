@@ -1,7 +1,7 @@
 /** Opens a client on the Leases of a namespace, from options or from the URL of a command. */
 import { abortAfter } from '../../base/clock.ts';
 import { systemClock, systemRandom } from '../../base/node/system.ts';
-import { type Client, type ClientOptions, connectWith } from '../../client/client.ts';
+import { connectWith, type LockClient, type LockClientOptions } from '../../client/client.ts';
 import { errorMessage, HoldfastError, invalidArgument } from '../../model/errors.ts';
 import { AUTHORITY_NAME_LENGTH_MAX } from '../../model/grant.ts';
 import { checkOptions } from '../../model/options.ts';
@@ -24,7 +24,9 @@ export interface ClusterOptions {
 
 const CONNECT_MS_MAX = 10_000;
 
-export async function connectCluster(options: ClusterOptions & ClientOptions): Promise<Client> {
+export async function connectCluster(
+  options: ClusterOptions & LockClientOptions,
+): Promise<LockClient> {
   const {
     kubeConfig = await loadKubeConfig(),
     namespace: given,

@@ -1,10 +1,10 @@
 /** `holdfast/kubernetes`: elections and locks on Lease objects, with grants that all guards accept. */
 
 import type { AcquireOptions, TryOptions } from '../../client/acquire.ts';
-import type { Client, ClientOptions } from '../../client/client.ts';
+import type { LockClient, LockClientOptions } from '../../client/client.ts';
 import type { Grant } from '../../client/grant.ts';
-import type { LockNames, LockOptions } from '../../client/recipes/lock.ts';
-import type { RunOptions, TryResult, TryRunOptions } from '../../client/recipes/lockable.ts';
+import type { LockNames, LockOptions } from '../../client/primitives/lock.ts';
+import type { RunOptions, TryResult, TryRunOptions } from '../../client/primitives/lockable.ts';
 import type { LockProvider } from '../../guard/grants/guard-options.ts';
 import { HoldfastError } from '../../model/errors.ts';
 import { type ClusterOptions, connectCluster } from './connect.ts';
@@ -15,10 +15,13 @@ export type { ClusterOptions };
 /** @beta */
 export interface KubernetesOptions
   extends ClusterOptions,
-    Omit<ClientOptions, 'namespace' | 'engine'> {}
+    Omit<LockClientOptions, 'namespace' | 'backend'> {}
 
 /** @beta */
-export interface KubernetesClient extends AsyncDisposable, LockProvider, Pick<Client, 'inspect'> {
+export interface KubernetesLockClient
+  extends AsyncDisposable,
+    LockProvider,
+    Pick<LockClient, 'inspect'> {
   /** Runs `callback` while holding a lock. Waiters poll, and get the lock in no particular order. */
   withLock<T>(name: string, callback: Callback<T>, options?: RunOptions & LockOptions): Promise<T>;
   /** Like `withLock`, but skips the callback instead of waiting if the lock is taken. */
@@ -38,7 +41,7 @@ type Callback<T> = (grant: Grant) => T | Promise<T>;
 /** Errors: `permission-denied` with the missing rights, `unauthenticated`, `unavailable`. @beta */
 export async function connectKubernetes(
   options: KubernetesOptions = {},
-): Promise<KubernetesClient> {
+): Promise<KubernetesLockClient> {
   const client = await connectCluster(options);
   return {
     identity: client.identity,

@@ -1,6 +1,6 @@
 /** The content of a Lease. Its `spec` means the same as in client-go's leader election; the rest is in an annotation. */
 import { createHash } from 'node:crypto';
-import type { Claim } from '../../engine/contract.ts';
+import type { Claim } from '../../backend/contract.ts';
 import { HoldfastError } from '../../model/errors.ts';
 import type { Token } from '../../model/token.ts';
 

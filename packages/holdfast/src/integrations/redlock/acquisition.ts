@@ -2,10 +2,11 @@
  * One call of `acquire`. It tries to take its names, and then waits in the queue if it has only one. A call with several
  * names prefers to try again: in the queues it keeps the free names, which a nested lock may need.
  */
+
+import { isTransient } from '../../backend/contract.ts';
 import { onAbort } from '../../base/abort.ts';
 import { sleep, waitAtMost } from '../../base/clock.ts';
 import { ANSWER_MS_MAX } from '../../client/session/requests.ts';
-import { isTransient } from '../../engine/contract.ts';
 import { HoldfastError } from '../../model/errors.ts';
 import type { Token } from '../../model/token.ts';
 import type { Context } from './context.ts';
@@ -108,9 +109,9 @@ export class Acquisition {
 
   /** A name with waiters passes from one to the next, so that a retry would never find it free. */
   async #hasWaiters(): Promise<boolean> {
-    const { engine, silence } = this.#context;
+    const { backend, silence } = this.#context;
     const query = { exactly: this.#request.names };
-    const { items } = await silence.run((signal) => engine.queues(query, signal));
+    const { items } = await silence.run((signal) => backend.queues(query, signal));
     return items.some(({ waiters }) => waiters.length > 0);
   }
 

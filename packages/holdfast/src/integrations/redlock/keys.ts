@@ -1,7 +1,8 @@
 /** The keys by which redlock itself holds a lock: one for each resource, with a random value and an expiry. */
+
+import { toHoldfastError } from '../../backend/redis/faults.ts';
 import { abortAfter, type Clock } from '../../base/clock.ts';
 import { ANSWER_MS_MAX, type Requests } from '../../client/session/requests.ts';
-import { toHoldfastError } from '../../engine/redis/faults.ts';
 import { ensureConnected, type RedisClient, senderOf } from '../../guard/redis/client.ts';
 import { readKeyPrefix } from '../../model/redis/client.ts';
 
@@ -55,7 +56,7 @@ export function bindKeys(
   };
 }
 
-/** The client of the user may hang while the engine answers, so a change of keys has its own retries and time limit. */
+/** The client of the user may hang while the backend answers, so a change of keys has its own retries and time limit. */
 export async function limitKeys(
   { clock, requests, closed }: { clock: Clock; requests: Requests; closed: AbortSignal },
   change: () => Promise<boolean>,

@@ -2,10 +2,11 @@
  * A lock as its holder sees it: its claims in a shift, and its deadline. An extension moves the claims to a later shift.
  * Nothing but the `Lock` refers to a lease, and it has a timer only while `using` watches it.
  */
+
+import type { ClaimId } from '../../backend/contract.ts';
 import { abortable } from '../../base/abort.ts';
 import { abortAfter, waitAtMost } from '../../base/clock.ts';
 import { ANSWER_MS_MAX } from '../../client/session/requests.ts';
-import type { ClaimId } from '../../engine/contract.ts';
 import { HoldfastError } from '../../model/errors.ts';
 import type { GrantData } from '../../model/grant.ts';
 import type { Token } from '../../model/token.ts';

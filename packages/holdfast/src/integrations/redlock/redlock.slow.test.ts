@@ -231,11 +231,13 @@ describe.skipIf(!installed('redis-server')).concurrent('holdfast/redlock', () =>
     const lock = await redlock.acquire(['guarded'], LONG_MS);
     const text = String(lock);
     await guard.fence(lock);
-    await guard.enter(text, () => {}, { lock: 'guarded' });
+    await guard.withFence(text, () => {}, { lock: 'guarded' });
     await lock.release();
-    await redlock.using(['guarded', 'other'], LONG_MS, (signal) => guard.enter(signal, () => {}));
-    await expect(guard.enter(lock, () => {})).rejects.toMatchObject({ code: 'lock-lost' });
-    await expect(guard.enter(text, () => {}, { lock: 'guarded' })).rejects.toMatchObject({
+    await redlock.using(['guarded', 'other'], LONG_MS, (signal) =>
+      guard.withFence(signal, () => {}),
+    );
+    await expect(guard.withFence(lock, () => {})).rejects.toMatchObject({ code: 'lock-lost' });
+    await expect(guard.withFence(text, () => {}, { lock: 'guarded' })).rejects.toMatchObject({
       code: 'stale-token',
     });
   });
@@ -410,7 +412,7 @@ describe.skipIf(!installed('redis-server')).concurrent('holdfast/redlock', () =>
     await expect(b!.extend(LONG_MS)).rejects.toMatchObject(FAILED);
     await expect(d!.release()).rejects.toMatchObject(FAILED);
     await (await c!.extend(LONG_MS)).release();
-    expect((await locks.engine.queues({ prefix: '', limit: 9 })).items).toEqual([]);
+    expect((await locks.backend.queues({ prefix: '', limit: 9 })).items).toEqual([]);
   });
 
   test('in a new history a release fails, but frees its lock and not the neighbour', async () => {
@@ -418,9 +420,9 @@ describe.skipIf(!installed('redis-server')).concurrent('holdfast/redlock', () =>
     const redlock = new Redlock([client]);
     await using locks = await connect(client);
     const [a] = await Promise.all(['a', 'b'].map((name) => redlock.acquire([name], LONG_MS)));
-    await locks.engine.beginHistory({ after: (await locks.engine.status()).history, above: 0 });
+    await locks.backend.beginHistory({ after: (await locks.backend.status()).history, above: 0 });
     await expect(a!.release()).rejects.toMatchObject(FAILED);
-    expect((await locks.engine.queues({ prefix: '', limit: 9 })).items).toMatchObject([
+    expect((await locks.backend.queues({ prefix: '', limit: 9 })).items).toMatchObject([
       { name: 'b' },
     ]);
   });
@@ -443,7 +445,7 @@ describe.skipIf(!installed('redis-server')).concurrent('holdfast/redlock', () =>
   });
 
   test('the pause after a loss is not reported as another holder', async () => {
-    const redlock = new Redlock([newClient(server.port, '')], { engine: { prefix: 'lost' } });
+    const redlock = new Redlock([newClient(server.port, '')], { backend: { prefix: 'lost' } });
     await redlock.acquire(['a'], LONG_MS);
     await server.command('DEL', '{lost}:data');
     for (const retryCount of [0, 1]) {
@@ -456,7 +458,7 @@ describe.skipIf(!installed('redis-server')).concurrent('holdfast/redlock', () =>
   test('the pause after a loss covers the duration of an extension', async () => {
     const redlock = new Redlock([newClient(server.port, '')], {
       ...TRY,
-      engine: { prefix: 'long' },
+      backend: { prefix: 'long' },
     });
     // A busy machine needs this long to connect, acquire and extend.
     const firstMs = 4_000;

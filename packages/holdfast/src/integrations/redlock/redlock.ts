@@ -1,6 +1,8 @@
-/** The interface of redlock 5 on the Redis engine. Its locks have tokens, and guards accept them. */
+/** The interface of redlock 5 on the Redis backend. Its locks have tokens, and guards accept them. */
 import { EventEmitter } from 'node:events';
 import { hostname } from 'node:os';
+import { isTransient, LIMITS } from '../../backend/contract.ts';
+import { open, type RedisOptions, URL_OPTIONS } from '../../backend/redis/open.ts';
 import { abortable, lastingController } from '../../base/abort.ts';
 import { toHex } from '../../base/bytes.ts';
 import { sleep, waitAtMost } from '../../base/clock.ts';
@@ -15,8 +17,6 @@ import { warnOnce } from '../../base/node/warn-once.ts';
 import { isServerless } from '../../client/serverless.ts';
 import { Activity } from '../../client/session/activity.ts';
 import { Requests } from '../../client/session/requests.ts';
-import { isTransient, LIMITS } from '../../engine/contract.ts';
-import { open, type RedisOptions, URL_OPTIONS } from '../../engine/redis/open.ts';
 import { ConcurrencyLimit } from '../../model/concurrency-limit.ts';
 import { type ErrorCode, HoldfastError, invalidArgument } from '../../model/errors.ts';
 import { formatGrant, type GrantData } from '../../model/grant.ts';
@@ -135,7 +135,7 @@ export class Redlock extends EventEmitter {
   readonly settings: Settings;
   readonly #client: RedlockClient;
   readonly #isChangingOver: boolean;
-  readonly #engineOptions: RedisOptions;
+  readonly #backendOptions: RedisOptions;
   readonly #requests = new Requests(systemClock, systemRandom, () => {});
   readonly #closed = lastingController();
   readonly #silence = new SilenceLimit(backgroundClock, this.#requests, this.#closed.signal);
@@ -150,23 +150,23 @@ export class Redlock extends EventEmitter {
 
   constructor(clients: Iterable<RedlockClient>, options: RedlockOptions = {}, ...scripts: []) {
     super();
-    const { changeOver = false, engine = {}, serverless, ...settings } = options;
+    const { changeOver = false, backend = {}, serverless, ...settings } = options;
     if (scripts.some(Boolean)) throw invalidArgument('custom scripts of redlock are not supported');
     checkOptions<object>(options, {
       ...SETTING_NAMES,
       changeOver: 'boolean',
       serverless: 'boolean',
-      engine: true,
+      backend: true,
     });
-    checkOptions<object>(engine, URL_OPTIONS);
+    checkOptions<object>(backend, URL_OPTIONS);
     this.#client = checkClients(clients);
     this.clients = new Set([this.#client]);
     this.settings = mergeSettings(DEFAULT_SETTINGS, settings);
     this.#isChangingOver = changeOver;
-    this.#engineOptions = engine;
+    this.#backendOptions = backend;
     this.#success = describeAttempt(this.#client);
     if (isServerless({ serverless }))
-      this.#requests.activity = new Activity(() => this.#context?.engine.disconnect?.());
+      this.#requests.activity = new Activity(() => this.#context?.backend.disconnect?.());
   }
 
   /** The lock expires after `duration` ms, unless it is extended. */
@@ -306,12 +306,12 @@ export class Redlock extends EventEmitter {
 
   async #open(): Promise<Context> {
     const [closed, silence] = [this.#closed.signal, this.#silence];
-    const engine = await open(this.#client, { ...this.#engineOptions, signal: closed });
-    const { warning, warningCode } = engine.properties;
+    const backend = await open(this.#client, { ...this.#backendOptions, signal: closed });
+    const { warning, warningCode } = backend.properties;
     if (warning && warningCode) warnOnce(warningCode, warning);
     const [host, pid] = [hostname(), process.pid];
     const identity = { holder: `${host}:${pid}`, host, pid };
-    const parts = { engine, identity, requests: this.#requests, clock: backgroundClock };
+    const parts = { backend, identity, requests: this.#requests, clock: backgroundClock };
     this.#context = {
       ...parts,
       closed,
@@ -352,10 +352,10 @@ export class Redlock extends EventEmitter {
   }
 }
 
-async function closeContext({ engine, newShifts, movedShifts, waiters }: Context): Promise<void> {
+async function closeContext({ backend, newShifts, movedShifts, waiters }: Context): Promise<void> {
   const ends = [newShifts.close(), movedShifts.close(), waiters.close()];
   await waitAtMost(systemClock, CLEAN_UP_MS, Promise.all(ends));
-  await engine.close();
+  await backend.close();
 }
 
 function leaseOf(lock: Lock): Lease {

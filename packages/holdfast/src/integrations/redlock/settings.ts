@@ -1,7 +1,7 @@
 /** The settings of redlock, and the checks of its arguments. All errors are `invalid-argument`. */
 
-import { LIMITS } from '../../engine/contract.ts';
-import type { RedisOptions } from '../../engine/redis/open.ts';
+import { LIMITS } from '../../backend/contract.ts';
+import type { RedisOptions } from '../../backend/redis/open.ts';
 import { invalidArgument } from '../../model/errors.ts';
 import { checkText } from '../../model/names.ts';
 import { checkOptions } from '../../model/options.ts';
@@ -29,7 +29,7 @@ export interface RedlockOptions extends Partial<Settings> {
   readonly changeOver?: boolean | undefined;
   /** Closes the connections after each call, as the option of `connect` does. Default: true on AWS Lambda and Vercel. */
   readonly serverless?: boolean | undefined;
-  readonly engine?: RedisOptions | undefined;
+  readonly backend?: RedisOptions | undefined;
 }
 
 /** About 250,000 years. The time of expiry must be a safe integer. */

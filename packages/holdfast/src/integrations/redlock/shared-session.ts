@@ -1,16 +1,23 @@
 /** A session for the claims of many calls, which travel in common batches. It ends when it is retired and empty. */
+
+import type {
+  Backend,
+  ClaimId,
+  Identity,
+  OpenedSession,
+  Operation,
+} from '../../backend/contract.ts';
 import { abortable } from '../../base/abort.ts';
 import { abortAfter, type Clock } from '../../base/clock.ts';
 import { type Answer, Batches } from '../../client/session/batches.ts';
 import { ANSWER_MS_MAX, type Requests } from '../../client/session/requests.ts';
-import type { ClaimId, Engine, Identity, OpenedSession, Operation } from '../../engine/contract.ts';
 import { HoldfastError } from '../../model/errors.ts';
 
 /** A batch is repeated after a part of the TTL. With a very short one, that would be before any answer can arrive. */
 const PATIENCE_MS_MIN = 1_000;
 
 export interface SessionContext {
-  readonly engine: Engine;
+  readonly backend: Backend;
   readonly requests: Requests;
   /** The timers of this clock do not keep the process running. */
   readonly clock: Clock;
@@ -81,20 +88,20 @@ export class SharedSession {
     this.#batches?.abandon(error);
     const { session } = this;
     if (!session) return;
-    const { engine, requests, clock } = this.#context;
+    const { backend, requests, clock } = this.#context;
     // A serverless function lets an empty session expire, because it could be frozen during the request.
     if (requests.activity && this.#claims === 0) return;
     const { signal, unlink } = abortAfter(clock, ANSWER_MS_MAX, error);
-    await requests.retry((limit) => engine.end(session.id, limit), signal).then(unlink, unlink);
+    await requests.retry((limit) => backend.end(session.id, limit), signal).then(unlink, unlink);
   }
 
   async #open(ttlMs: number): Promise<OpenedSession> {
-    const { engine, requests, clock, identity: by } = this.#context;
-    // Only the Redis engine knows `isStrict`: the release of a claim that was broken is then `not-held`.
+    const { backend, requests, clock, identity: by } = this.#context;
+    // Only the Redis backend knows `isStrict`: the release of a claim that was broken is then `not-held`.
     const terms = { ttlMs, life: 'ttl', by, namespace: '', isStrict: true } as const;
     const session = await requests.retry((limit) => {
       this.sentMs = clock.now();
-      return engine.open(terms, limit);
+      return backend.open(terms, limit);
     }, this.ended);
     const patience = { id: session.id, ttlMs: Math.max(ttlMs, PATIENCE_MS_MIN) };
     this.#batches = new Batches(this.#context, patience, (error) => {

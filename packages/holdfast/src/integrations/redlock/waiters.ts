@@ -2,9 +2,10 @@
  * The calls that wait in queues share one session with a short TTL, which is renewed while any of them waits. A call
  * whose turn has come moves its claim to a shift.
  */
+
+import type { ClaimId } from '../../backend/contract.ts';
 import { sleep, waitAtMost } from '../../base/clock.ts';
 import { type Deferred, deferred } from '../../base/deferred.ts';
-import type { ClaimId } from '../../engine/contract.ts';
 import type { Token } from '../../model/token.ts';
 import { type SessionContext, SharedSession } from './shared-session.ts';
 import type { SilenceLimit } from './silence-limit.ts';
@@ -112,8 +113,8 @@ class WaitingSession extends SharedSession {
 
   /** A claim that was broken also gets its turn. Its move then fails. */
   async #follow(session: string): Promise<void> {
-    const { engine, requests } = this.#context;
-    const open = (limit: AbortSignal) => engine.notices(session, limit);
+    const { backend, requests } = this.#context;
+    const open = (limit: AbortSignal) => backend.notices(session, limit);
     for await (const notices of requests.follow(open, this.ended, { isOfSession: true })) {
       for (const { id, name } of notices) {
         const turn = this.#turns.get(id);
@@ -123,13 +124,13 @@ class WaitingSession extends SharedSession {
   }
 
   async #renew(session: string): Promise<void> {
-    const { engine, requests, clock } = this.#context;
+    const { backend, requests, clock } = this.#context;
     for (;;) {
       await sleep(clock, TTL_MS / 3, this.ended);
       this.contended.clear();
       if (this.#turns.size === 0) return await this.end();
       this.#releaseMoved();
-      await requests.retry((limit) => engine.renew(session, limit), this.ended);
+      await requests.retry((limit) => backend.renew(session, limit), this.ended);
     }
   }
 

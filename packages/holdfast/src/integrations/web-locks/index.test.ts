@@ -62,7 +62,7 @@ test('a query shows only the locks of its namespace', async () => {
   });
 });
 
-test('a query fails in time if the engine does not answer, also behind a request', async () => {
+test('a query fails in time if the backend does not answer, also behind a request', async () => {
   const { locks, link, finish } = await setUp();
   const { request, query } = webLocks(locks);
   link.inject(() => NEVER_ARRIVES);

@@ -1,13 +1,14 @@
 /** The Web Locks API (`navigator.locks`) across processes and machines. Its errors are those that the standard names. */
+
+import type { Claim, PrefixQuery } from '../../backend/contract.ts';
+import { readPages } from '../../backend/pages.ts';
 import { abortable, onAbort } from '../../base/abort.ts';
 import { deferred } from '../../base/deferred.ts';
 import { refProcess, unrefProcess } from '../../base/node/system.ts';
-import type { Client } from '../../client/client.ts';
+import type { LockClient } from '../../client/client.ts';
 import type { ClientContext } from '../../client/context.ts';
 import type { Grant } from '../../client/grant.ts';
 import { withLimits } from '../../client/limits.ts';
-import type { Claim, PrefixQuery } from '../../engine/contract.ts';
-import { readPages } from '../../engine/pages.ts';
 import { withOutcome } from '../../model/errors.ts';
 import type { Token } from '../../model/token.ts';
 import { checkClient } from '../check-client.ts';
@@ -35,7 +36,7 @@ export interface WebLock {
   readonly token: Token;
   /** Aborts when the lock is stolen, lost or released. */
   readonly signal: AbortSignal;
-  /** The argument for `enter` of a guard with `kind: 'read-write-lock'`. */
+  /** The argument for `withFence` of a guard with `kind: 'read-write-lock'`. */
   readonly grant: Grant;
 }
 
@@ -68,9 +69,9 @@ export interface LockManager {
 const QUERY_MS_MAX = 10_000;
 
 /** Returns a lock manager. A name means the same lock as in `locks.withLock(name)` and `locks.readWriteLock(name)`. @beta */
-export function webLocks(locks: Client): LockManager {
+export function webLocks(locks: LockClient): LockManager {
   checkClient(locks);
-  // A query must show all earlier requests, so it waits for those that have not reached the engine.
+  // A query must show all earlier requests, so it waits for those that have not reached the backend.
   const arrivals = new Set<Promise<void>>();
   return {
     async request(name: string, ...rest: unknown[]) {
@@ -85,7 +86,7 @@ export function webLocks(locks: Client): LockManager {
       return await (grant ? hold(grant, request, (lock) => callback(lock)) : callback(null));
     },
     query: () =>
-      withLimits(locks.context, { wait: QUERY_MS_MAX }, async (signal) => {
+      withLimits(locks.context, { waitTimeout: QUERY_MS_MAX }, async (signal) => {
         await abortable(Promise.all(arrivals), signal);
         return await listLocks(locks.context, signal);
       }),
@@ -131,12 +132,12 @@ async function hold(
 }
 
 async function listLocks(
-  { engine, requests, namespace }: ClientContext,
+  { backend, requests, namespace }: ClientContext,
   signal: AbortSignal,
 ): ReturnType<LockManager['query']> {
   const [held, pending]: [WebLockInfo[], WebLockInfo[]] = [[], []];
   const read = (query: PrefixQuery) =>
-    requests.retry((limit) => engine.queues(query, limit), signal);
+    requests.retry((limit) => backend.queues(query, limit), signal);
   for await (const queues of readPages(read, namespace)) {
     for (const { name, holders, waiters } of queues) {
       if (name.includes('.holdfast/')) continue;

@@ -7,7 +7,7 @@ import { breakHold } from '../../client/break-hold.ts';
 import type { ClientContext } from '../../client/context.ts';
 import { Grant } from '../../client/grant.ts';
 import { withLimits } from '../../client/limits.ts';
-import { Lockable } from '../../client/recipes/lockable.ts';
+import { Lockable } from '../../client/primitives/lockable.ts';
 import type { OwnClaim } from '../../client/session/session.ts';
 import { HoldfastError } from '../../model/errors.ts';
 import { checkName } from '../../model/names.ts';

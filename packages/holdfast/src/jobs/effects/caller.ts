@@ -148,7 +148,7 @@ export class Caller {
     const { attempt, limits, options, draining, key } = this.#request;
     draining.throwIfAborted();
     if (this.#lateIntents === LATE_INTENTS_MAX) {
-      const text = `the timeLimit of "${this.#request.id}" keeps ending before its call can begin: raise it`;
+      const text = `the timeout of "${this.#request.id}" keeps ending before its call can begin: raise it`;
       throw new HoldfastError('deadline-exceeded', text);
     }
     const intent = this.#prepareIntent(before);
@@ -189,11 +189,11 @@ export class Caller {
       error_detail: null,
       first_called_at,
       // A repeat must have ended before the provider forgets the key.
-      repeatable_until: idempotentMs > 0 ? first_called_at + idempotentMs - limitMs : null,
+      retryable_until: idempotentMs > 0 ? first_called_at + idempotentMs - limitMs : null,
       has_store: options.store !== undefined,
       called_at: nowMs,
       deadline_at: nowMs + limitMs,
-      retention_ms: Math.max(before?.retention_ms ?? 0, tables.host.rememberMs),
+      retention_ms: Math.max(before?.retention_ms ?? 0, tables.host.retentionMs),
       expires_at: null,
     } as const;
     if (before) return updateEffect(tables, before, intent);
@@ -219,9 +219,7 @@ export class Caller {
     const deadline = new AbortController();
     const abort = (): void => {
       isInTime.resolve(false);
-      deadline.abort(
-        new HoldfastError('deadline-exceeded', 'the timeLimit of the effect has ended'),
-      );
+      deadline.abort(new HoldfastError('deadline-exceeded', 'the timeout of the effect has ended'));
     };
     const cancelTimer = setResponseTimeout(clock, { atMs: clock.now() + ms, extensions: 1 }, abort);
     const call = {
@@ -287,7 +285,7 @@ export class Caller {
         has_happened: true,
         error,
         error_detail: describeFailure(problem).error_detail,
-        repeatable_until: null,
+        retryable_until: null,
         expires_at: null,
       } as const;
       const saved = await this.#save(seen, (row) =>
@@ -352,7 +350,7 @@ export class Caller {
     }
   }
 
-  /** `wait` and `signal` end the caller's wait, but not the saving. */
+  /** `waitTimeout` and `signal` end the caller's wait, but not the saving. */
   async #awaitSave(saving: Promise<EffectRow>): Promise<EffectRow> {
     const { id, limits } = this.#request;
     this.#saving = saving;

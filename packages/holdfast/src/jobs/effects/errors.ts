@@ -12,7 +12,7 @@ export interface Obstacle {
 const obstacles = new WeakMap<object, Obstacle>();
 const errorsOfJobs = new WeakSet<object>();
 
-/** Marks an error as coming from `job.effect`. To a job, an error from a plain `db.effect` is like any other error. */
+/** Marks an error as coming from `job.effect`. To a job, an error from a plain `holdfast.effect` is like any other error. */
 export function tieToJob<E>(error: E): E {
   errorsOfJobs.add(Object(error));
   return error;

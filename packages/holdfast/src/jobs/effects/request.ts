@@ -1,4 +1,4 @@
-/** The checked arguments of `db.effect` and `job.effect`. */
+/** The checked arguments of `holdfast.effect` and `job.effect`. */
 import type { ConcurrencyLimit } from '../../model/concurrency-limit.ts';
 import { parseDurationStrict } from '../../model/duration.ts';
 import { invalidArgument } from '../../model/errors.ts';
@@ -55,7 +55,7 @@ const OPTIONS = {
   store: 'function',
   recover: 'function',
   hadNoEffect: 'function',
-  timeLimit: true,
+  timeout: true,
   idempotentFor: true,
 } as const;
 
@@ -76,11 +76,11 @@ export function parseEffect(
   if (!options.store && (options.lock ?? options.fence) !== undefined)
     throw invalidArgument('`lock` and `fence` cover only `store`, which this effect lacks');
   tables.host.checkWork(options.store);
-  const limitMs = Math.ceil(parseDurationStrict(options.timeLimit ?? '30s', 'timeLimit'));
-  if (limitMs === 0) throw invalidArgument('timeLimit: expected more than 0');
+  const limitMs = Math.ceil(parseDurationStrict(options.timeout ?? '30s', 'timeout'));
+  if (limitMs === 0) throw invalidArgument('timeout: expected more than 0');
   const idempotentMs = Math.floor(parseDurationStrict(options.idempotentFor ?? 0, 'idempotentFor'));
   if (idempotentMs > 0 && idempotentMs <= limitMs)
-    throw invalidArgument('idempotentFor: expected more than the timeLimit of one call');
+    throw invalidArgument('idempotentFor: expected more than the timeout of one call');
   const payload = encodePayload(options.payload, id);
   return {
     id,

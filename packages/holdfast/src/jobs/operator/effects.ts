@@ -4,7 +4,7 @@ import type { EffectReport, Effects } from '../../model/work.ts';
 import {
   findState,
   hasResponse,
-  isRepeatable,
+  isRetryable,
   listActions,
   listLateResponses,
   resolve,
@@ -102,8 +102,8 @@ function reportEffect(row: EffectRow, job: LinkedJob | undefined, nowMs: number)
     needsIntervention: needsIntervention(row, job, nowMs),
     actions: listActions(row, nowMs),
     mayStillCall: row.error === null && row.state !== 'unused' && !hasResponse(row),
-    repeatableUntilMs:
-      row.state === 'called' && isRepeatable(row, nowMs) ? row.repeatable_until! : undefined,
+    retryableUntilMs:
+      row.state === 'called' && isRetryable(row, nowMs) ? row.retryable_until! : undefined,
     calls,
     holder,
     error: row.error ?? undefined,

@@ -1,4 +1,4 @@
-/** `db.jobs`, `db.effects`, and `db.schedules`. Most programs never call them, so each loads its code on first use. */
+/** `holdfast.jobs`, `holdfast.effects`, and `holdfast.schedules`. Most programs never call them, so each loads its code on first use. */
 import type { JobOperations } from '../../model/work.ts';
 import type { Tables } from '../store/tables.ts';
 

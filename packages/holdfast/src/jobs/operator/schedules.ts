@@ -1,17 +1,19 @@
-/** The calls with which operators see and control the schedules in a database. The state of a tick is that of its job. */
+/** The calls with which operators see and control the schedules in a database. The state of a run is that of its job. */
 import { LATE_MS_MAX } from '../../client/schedule/expression.ts';
 import { HoldfastError } from '../../model/errors.ts';
 import type {
   DatabaseScheduleReport,
   DatabaseSchedules,
   DatabaseWaitOptions,
-  TickJobReport,
+  ScheduledRunReport,
   TriggerOptions,
 } from '../../model/work.ts';
 import { isResumable } from '../../model/work.ts';
 import type { Limits } from '../host.ts';
 import { selectLiveWorkers, UNFINISHED } from '../job-rows.ts';
 import { parseLimits } from '../limits.ts';
+import { findExtraMoment } from '../schedules/rules.ts';
+import { newRun, runsOf } from '../schedules/run-rows.ts';
 import type { JobRow, ScheduleRow } from '../store/schema.ts';
 import {
   count,
@@ -23,8 +25,6 @@ import {
   update,
 } from '../store/statements.ts';
 import { BATCH_ROWS, type Tables } from '../store/tables.ts';
-import { findExtraMoment } from '../ticks/rules.ts';
-import { newTick, ticksOf } from '../ticks/tick-rows.ts';
 import { resumeJob, retryFailed } from './jobs.ts';
 import { cutPage, PAGE_OPTIONS, parsePage } from './pages.ts';
 import { ALL_STATES, REPORT_COLUMNS, type ReportedRow, reportJob, sumByState } from './reports.ts';
@@ -52,11 +52,11 @@ export function operateSchedules(tables: Tables): DatabaseSchedules {
       const { limit, after } = parsePage(options, ['string']);
       await readSchedule(tables, name, limits);
       const [found] = await tables.run(
-        [selectNewest({ where: ticksOf(tables, name, ALL_STATES), after, limit: limit + 1 })],
+        [selectNewest({ where: runsOf(tables, name, ALL_STATES), after, limit: limit + 1 })],
         limits,
       );
       const { rows, next } = cutPage(found, limit, (last) => [last.id]);
-      return { items: await reportTicks(tables, rows, limits), next };
+      return { items: await reportRuns(tables, rows, limits), next };
     },
     trigger: (name, options = {}) => trigger(tables, name, options),
     pause: (name, options = {}) => setPause(name, tables.now(), options),
@@ -74,28 +74,28 @@ export async function trigger(
   const { extra, ...waits } = options;
   await readSchedule(tables, name, limits);
   const [rows] = await tables.run(
-    [selectNewest({ where: ticksOf(tables, name, NOT_SKIPPED), limit: 1 })],
+    [selectNewest({ where: runsOf(tables, name, NOT_SKIPPED), limit: 1 })],
     limits,
   );
-  const [tick] = await reportTicks(tables, rows, limits);
-  if (tick && (extra ? UNFINISHED.includes(tick.state) : isResumable(tick))) {
-    if (tick.isAtMostOnce && tick.attempts > 0 && ['failed', 'cancelled'].includes(tick.state)) {
-      const text = `the last tick has atMostOnce, and has begun. If its work may happen twice, retry the job "${name}" "${tick.id}" with \`force\``;
+  const [run] = await reportRuns(tables, rows, limits);
+  if (run && (extra ? UNFINISHED.includes(run.state) : isResumable(run))) {
+    if (run.isAtMostOnce && run.attempts > 0 && ['failed', 'cancelled'].includes(run.state)) {
+      const text = `the last run has atMostOnce, and has begun. If its work may happen twice, retry the job "${name}" "${run.id}" with \`force\``;
       throw new HoldfastError('conflict', text);
     }
-    if (tick.state !== 'completed') await resumeJob(tables, tick, waits);
-    await retryFailed(tables, { ...waits, parent: { name, id: tick.id } });
-    return { id: tick.id, isExtra: false };
+    if (run.state !== 'completed') await resumeJob(tables, run, waits);
+    await retryFailed(tables, { ...waits, parent: { name, id: run.id } });
+    return { id: run.id, isExtra: false };
   }
   if (!extra) {
-    const text = `"${name}" has no last tick to resume. For failed jobs of earlier ticks, see holdfast cron history. An extra tick would do its work one more time: confirm that with \`extra\``;
+    const text = `"${name}" has no last run to resume. For failed jobs of earlier runs, see holdfast cron history. An extra run would do its work one more time: confirm that with \`extra\``;
     throw new HoldfastError('conflict', text);
   }
   const atMs = findExtraMoment(
     tables.calendarNow(),
     rows.map(({ id }) => Date.parse(id)),
   );
-  const row = { ...newTick(tables, name, atMs), requested_at: tables.now() };
+  const row = { ...newRun(tables, name, atMs), requested_at: tables.now() };
   await tables.run([insert('jobs', [row])], limits);
   return { id: row.id, isExtra: true };
 }
@@ -108,11 +108,11 @@ async function listSchedules(tables: Tables, limits: Limits): Promise<DatabaseSc
   if (schedules.length === 0) return [];
   const readNewest = async (states: readonly JobRow['state'][]) => {
     const statements = schedules.map(({ name }) =>
-      selectNewest({ where: ticksOf(tables, name, states), limit: 1 }),
+      selectNewest({ where: runsOf(tables, name, states), limit: 1 }),
     );
     return (await tables.run(statements, limits)).flat();
   };
-  const last = await reportTicks(tables, await readNewest(NOT_SKIPPED), limits);
+  const last = await reportRuns(tables, await readNewest(NOT_SKIPPED), limits);
   const completed = await readNewest(['completed']);
   const stopped = {
     state: ['failed', 'in-doubt'],
@@ -133,8 +133,8 @@ async function listSchedules(tables: Tables, limits: Limits): Promise<DatabaseSc
     nextMs: next_at ?? undefined,
     isPaused: paused_at !== null,
     isLate: paused_at === null && next_at !== null && next_at < tables.calendarNow() - LATE_MS_MAX,
-    last: last.find((tick) => tick.name === name),
-    lastCompletedMs: completed.find((tick) => tick.name === name)?.updated_at,
+    last: last.find((run) => run.name === name),
+    lastCompletedMs: completed.find((run) => run.name === name)?.updated_at,
     earlierItems: sumByState(earlier.filter(({ parent_name }) => parent_name === name)),
   }));
 }
@@ -147,8 +147,8 @@ async function removeSchedule(tables: Tables, name: string, limits: Limits): Pro
       'conflict',
       `a live process defines "${name}", and would create it again: pause it, or remove it from the code first`,
     );
-  const ticks = remove('jobs', { where: ticksOf(tables, name, ALL_STATES), limit: BATCH_ROWS });
-  while ((await tables.run([ticks], limits))[0] > 0);
+  const runs = remove('jobs', { where: runsOf(tables, name, ALL_STATES), limit: BATCH_ROWS });
+  while ((await tables.run([runs], limits))[0] > 0);
   await tables.run([remove('schedules', { where: { key } })], limits);
 }
 
@@ -164,11 +164,11 @@ function selectNewest(
   return select('jobs', { ...page, columns: REPORT_COLUMNS, orderBy: ['id'], isDescending: true });
 }
 
-async function reportTicks(
+async function reportRuns(
   tables: Tables,
   rows: readonly ReportedRow[],
   limits: Limits,
-): Promise<TickJobReport[]> {
+): Promise<ScheduledRunReport[]> {
   if (rows.length === 0) return [];
   const where = {
     parent: rows.map(({ key }) => key),

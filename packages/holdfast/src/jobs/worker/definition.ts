@@ -1,4 +1,4 @@
-/** The checked arguments of `db.defineJob`. */
+/** The checked arguments of `holdfast.defineJob`. */
 import { type Duration, parseDurationStrict } from '../../model/duration.ts';
 import { invalidArgument } from '../../model/errors.ts';
 import { checkOptions, type OptionNames } from '../../model/options.ts';
@@ -12,8 +12,8 @@ export interface Definition {
   readonly initialCheckpoint: string | null;
   readonly concurrency: number;
   readonly retries: number;
-  readonly backOffMs: number;
-  readonly timeLimit: Duration | undefined;
+  readonly backoffMs: number;
+  readonly timeout: Duration | undefined;
   readonly stalledMs: number;
   readonly atMostOnce: boolean;
   readonly coalesce: boolean;
@@ -24,8 +24,8 @@ const OPTIONS: OptionNames<JobOptions> = {
   initialCheckpoint: true,
   concurrency: 'number',
   retries: 'number',
-  backOff: true,
-  timeLimit: true,
+  backoff: true,
+  timeout: true,
   stalledAfter: true,
   atMostOnce: 'boolean',
   coalesce: 'boolean',
@@ -41,24 +41,24 @@ export function parseDefinition(
   if (typeof handler !== 'function')
     throw invalidArgument('expected defineJob(name, (payload, job) => …, options)');
   checkOptions(options, OPTIONS);
-  const { concurrency = 5, atMostOnce = false, retries = atMostOnce ? 0 : 3, timeLimit } = options;
+  const { concurrency = 5, atMostOnce = false, retries = atMostOnce ? 0 : 3, timeout } = options;
   if (!Number.isInteger(concurrency) || concurrency < 1)
     throw invalidArgument('concurrency: expected a whole number from 1');
   if (!Number.isInteger(retries) && retries !== Infinity)
     throw invalidArgument('retries: expected a whole number');
   if (atMostOnce && retries > 0)
     throw invalidArgument('retries: a job with atMostOnce is never repeated');
-  if (timeLimit !== undefined && parseDurationStrict(timeLimit, 'timeLimit') === 0)
-    throw invalidArgument('timeLimit: expected more than 0');
+  if (timeout !== undefined && parseDurationStrict(timeout, 'timeout') === 0)
+    throw invalidArgument('timeout: expected more than 0');
   return {
     name,
     handler,
     initialCheckpoint: encodeValue(options.initialCheckpoint, 'initialCheckpoint'),
     concurrency,
     retries,
-    timeLimit,
+    timeout,
     atMostOnce,
-    backOffMs: parseDurationStrict(options.backOff ?? '1s', 'backOff'),
+    backoffMs: parseDurationStrict(options.backoff ?? '1s', 'backoff'),
     stalledMs: Math.ceil(parseDurationStrict(options.stalledAfter ?? '15m', 'stalledAfter')),
     coalesce: options.coalesce ?? false,
     isWorker: options.worker ?? true,

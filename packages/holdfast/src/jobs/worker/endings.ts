@@ -5,9 +5,9 @@ import { isNonRetryable } from '../../model/non-retryable.ts';
 import { findObstacle } from '../effects/errors.ts';
 import { describeFailure } from '../error-texts.ts';
 import { afterCrash, afterHandOver, type JobChange, toCancelled, toWaiting } from '../job-rows.ts';
+import { findRetryPauseMs } from '../schedules/rules.ts';
 import type { JobRow } from '../store/schema.ts';
 import type { Tables } from '../store/tables.ts';
-import { findRetryPauseMs } from '../ticks/rules.ts';
 import type { Definition } from './definition.ts';
 
 export const TAKEN_COLUMNS = [
@@ -74,9 +74,9 @@ export function toJobChange(subject: Subject, ending: Ending): JobChange {
   const { tables, row } = subject;
   switch (ending.kind) {
     case 'completed': {
-      // A process that only enqueues jobs may not have the worker's `rememberFor`, so the longer one applies.
-      const retentionMs = Math.max(row.retention_ms, tables.host.rememberMs);
-      // The option `historyMax` limits the ticks of a schedule.
+      // A process that only enqueues jobs may not have the worker's `retention`, so the longer one applies.
+      const retentionMs = Math.max(row.retention_ms, tables.host.retentionMs);
+      // The option `historyMax` limits the runs of a schedule.
       const expires_at = row.scheduled_at === null ? tables.now() + retentionMs : null;
       return {
         state: 'completed',
@@ -130,7 +130,7 @@ function afterError({ tables, definition, row }: Subject, error: unknown): JobCh
   );
   const canRetryHelp = obstacle ? obstacle.mayRetry : !isMistake;
   if (canRetryHelp && !isNonRetryable(error) && row.failures < definition.retries) {
-    const pauseMs = findRetryPauseMs(definition.backOffMs, row.failures);
+    const pauseMs = findRetryPauseMs(definition.backoffMs, row.failures);
     return { ...toWaiting(row), due_at: tables.calendarNow() + Math.floor(pauseMs) };
   }
   if (!obstacle || row.at_most_once) return { state: 'failed' };

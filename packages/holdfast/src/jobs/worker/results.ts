@@ -207,7 +207,7 @@ export function readResult<T>(
   const options = { outcome: 'unknown', cause } as const;
   const job = `the job "${name}" "${id}"`;
   const remedy =
-    'To go on from its checkpoint, call db.jobs.retry(name, id), or run `holdfast jobs retry`';
+    'To go on from its checkpoint, call holdfast.jobs.retry(name, id), or run `holdfast jobs retry`';
   if (state === 'in-doubt')
     throw new HoldfastError('in-doubt', `${job} is in doubt: ${error}`, options);
   if (state === 'failed')

@@ -1,4 +1,4 @@
-/** What the engine and the guard read from the user's client of Redis. */
+/** What the backend and the guard read from the user's client of Redis. */
 import { HoldfastError, invalidArgument } from '../errors.ts';
 
 type KeyPrefix = string | Uint8Array | undefined;

@@ -1,4 +1,4 @@
-/** What the engine, the guard and `holdfast doctor` learn from `INFO`. Managed services forbid it, or leave out fields. */
+/** What the backend, the guard and `holdfast doctor` learn from `INFO`. Managed services forbid it, or leave out fields. */
 import { errorMessage, HoldfastError } from '../errors.ts';
 
 export type RedisInfo = Readonly<Record<string, string | undefined>>;

@@ -24,7 +24,7 @@ import { WORK_ACTIONS, WORK_READS } from './jobs.ts';
 import { forgetSurvey, readOverview } from './overview.ts';
 import type { Action, Reads } from './protocol.ts';
 
-const TICKS_DEFAULT = 20;
+const RUNS_DEFAULT = 20;
 /** The page then asks again, so a stream does not long outlive a login. */
 const STREAM_MS_MAX = 60_000;
 
@@ -37,12 +37,12 @@ const READS: ReadRoutes<Reads> = {
   }),
   overview: ({ stores, query }) => readOverview(stores, query.has('queues')),
   queue: (call) =>
-    askEngine(call, ({ reader }, signal) =>
+    askBackend(call, ({ reader }, signal) =>
       reader.queue(checkLockName(call), signal).then(shortenQueue),
     ),
   schedules: ({ stores }) => listSchedules(stores),
-  ticks: async (call) =>
-    (await requireSchedule(call)).history(Number(call.query.get('limit')) || TICKS_DEFAULT),
+  runs: async (call) =>
+    (await requireSchedule(call)).history(Number(call.query.get('limit')) || RUNS_DEFAULT),
   'may-change': (call) => mayChange(call, call.query.get('kind') === 'lock'),
 };
 
@@ -63,7 +63,7 @@ const ACTIONS: Readonly<Record<Action, Route>> = {
       token: query.get('token') === '0' ? 0 : parseToken(query.get('token')),
       generation: Number(generation),
     };
-    return askEngine(call, (context, signal) =>
+    return askBackend(call, (context, signal) =>
       breakHold(context, { ...hold, reason, by: 'the console' }, signal),
     );
   },
@@ -93,7 +93,7 @@ export async function serveApi(
   };
   // On a server, the page watches the keys instead, which also have a past.
   if (request.method === 'GET' && path === 'holders' && !source.about.isServer)
-    return streamHolders(call, await requireEngine(call));
+    return streamHolders(call, await requireBackend(call));
   const answer = await findRoute(request.method, path)(call);
   return Response.json(answer ?? null);
 }
@@ -114,18 +114,18 @@ function requireSchedule({ stores, name }: Call): Promise<ScheduleControl> {
   return findSchedule(stores, name);
 }
 
-async function requireEngine({ stores }: Call): Promise<ClientContext> {
+async function requireBackend({ stores }: Call): Promise<ClientContext> {
   const locks = await readWithin(stores, WAIT_MS, () => stores.findClient());
   if (locks) return locks.context;
-  throw new HoldfastError('not-found', 'this console has no engine, and so no locks');
+  throw new HoldfastError('not-found', 'this console has no backend, and so no locks');
 }
 
-async function askEngine<T>(
+async function askBackend<T>(
   call: Call,
   ask: (context: ClientContext, signal: AbortSignal) => Promise<T>,
 ): Promise<T> {
-  const context = await requireEngine(call);
-  return await withLimits(context, { wait: WAIT_MS, signal: call.signal }, (signal) =>
+  const context = await requireBackend(call);
+  return await withLimits(context, { waitTimeout: WAIT_MS, signal: call.signal }, (signal) =>
     ask(context, signal),
   );
 }
@@ -136,10 +136,10 @@ function checkLockName({ stores: { namespace }, name }: Call): string {
 }
 
 /** One line of JSON for each state. */
-function streamHolders(call: Call, { engine, clock }: ClientContext): Response {
+function streamHolders(call: Call, { backend, clock }: ClientContext): Response {
   const name = checkLockName(call);
   const stop = abortAfter(inBackground(clock), STREAM_MS_MAX, undefined, call.signal);
-  const states = engine.followHolders(name, stop.signal)[Symbol.asyncIterator]();
+  const states = backend.followHolders(name, stop.signal)[Symbol.asyncIterator]();
   const body = new ReadableStream<Uint8Array>({
     async pull(controller) {
       const { done, value } = await states.next();

@@ -1,5 +1,5 @@
 /**
- * Reads the static files of the console and the laboratory, which hold no data. In the package, `scripts/bundle.mjs`
+ * Reads the static files of the console and the simulator, which hold no data. In the package, `scripts/bundle.mjs`
  * replaces this module with the text of the files, so that the bundlers of applications keep them.
  */
 import { readFile } from 'node:fs/promises';

@@ -1,5 +1,5 @@
 /** Shortens the values of claims for display. A value can be megabytes long, and JSON can make it six times longer. */
-import type { Claim, Queue } from '../../engine/contract.ts';
+import type { Claim, Queue } from '../../backend/contract.ts';
 
 const VALUE_LENGTH_MAX = 300;
 

@@ -1,6 +1,6 @@
-/** The console for any engine, as a function from a request to its response. It refuses the requests of other sites. */
+/** The console for any backend, as a function from a request to its response. It refuses the requests of other sites. */
 
-import type { Client } from '../../client/client.ts';
+import type { LockClient } from '../../client/client.ts';
 import { type ConsoleOptions, checkConsoleOptions } from '../../http/console-options.ts';
 import { checkAccess } from '../../http/mount.ts';
 import type { Handler } from '../../http/node-handler.ts';
@@ -40,7 +40,7 @@ const STATUSES: Partial<Record<ErrorCode, number>> = {
 };
 
 /** Serves the console for the namespace of `locks`. All its requests go to `options.path`, so it needs one route. The handler never rejects. @beta */
-export function consoleHandler(locks: Client, options: ConsoleOptions): Handler {
+export function consoleHandler(locks: LockClient, options: ConsoleOptions): Handler {
   const stores = findStores(locks);
   checkConsoleOptions(options);
   return serveConsole(stores, options);

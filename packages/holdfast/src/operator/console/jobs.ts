@@ -81,13 +81,13 @@ function withDatabase<T>(route: (call: WorkCall) => Promise<T>): (call: Call) =>
     if (!database)
       throw new HoldfastError(
         'not-found',
-        'this console has no database with jobs and effects: use db.console(…), or --database',
+        'this console has no database with jobs and effects: use holdfast.console(…), or --database',
       );
     return await route({
       ...call,
       database,
       id: query.get('id') ?? '',
-      limits: { wait: WAIT_MS, signal },
+      limits: { waitTimeout: WAIT_MS, signal },
     });
   };
 }

@@ -7,7 +7,7 @@ import type { Stores } from '../stores.ts';
 import { shortenQueue } from './claims.ts';
 import type { Overview } from './protocol.ts';
 
-/** The pause between surveys grows with their cost, so that an open console takes little of the engine's time. */
+/** The pause between surveys grows with their cost, so that an open console takes little of the backend's time. */
 const PAUSE_MS = { min: 1_000, perLock: 1, perSurveyMs: 4 };
 const TOP = 5;
 const ROWS_MAX = 1_000;
@@ -28,7 +28,7 @@ export async function readOverview(stores: Stores, hasQueues: boolean): Promise<
   return {
     ageMs: clock.wall() - atMs,
     nextInMs: Math.ceil(shared.untilMs - clock.now()),
-    engine: locks && stores.engineName,
+    backend: locks && stores.backendName,
     database: work && toOverview(work),
     troubles: Object.keys(ADVICE)
       .map((kind) => findings.filter((one) => one.kind === kind))

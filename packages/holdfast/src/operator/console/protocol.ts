@@ -1,6 +1,6 @@
 /** What the console's page and its handler agree on. Responses are JSON. Arguments are in the query, except for the response of an effect. */
 
-import type { Queue } from '../../engine/contract.ts';
+import type { Queue } from '../../backend/contract.ts';
 import type {
   EffectDetails,
   EffectReport,
@@ -10,7 +10,7 @@ import type {
   ReportPage,
 } from '../../model/work.ts';
 import type { Contention, Finding, Lasting, Observations } from '../diagnosis/findings.ts';
-import type { TickRow } from '../schedule-rows.ts';
+import type { RunRow } from '../schedule-rows.ts';
 import type { ScheduleList } from '../schedules.ts';
 
 /** Each request with `?api` must have it. A page of another site cannot send it without a preflight, which fails. */
@@ -19,7 +19,7 @@ export const CONSOLE_HEADER = 'holdfast-console';
 export interface About {
   /** Whether the console is that of `holdfast server run`, whose JSON gateway adds keys, leases and the past. */
   readonly isServer: boolean;
-  /** The engine, for the commands that pages suggest. It has no credentials. */
+  /** The backend, for the commands that pages suggest. It has no credentials. */
   readonly url?: string | undefined;
   /** The first words of those commands. Default: `holdfast`. */
   readonly program?: string;
@@ -28,7 +28,7 @@ export interface About {
   /** Shown on every page in place of the names of the stores. */
   readonly label?: string | undefined;
   readonly namespace: string;
-  readonly hasLaboratory?: boolean;
+  readonly hasSimulator?: boolean;
   readonly demoButtons: readonly string[];
 }
 
@@ -44,8 +44,8 @@ export interface Overview {
   readonly ageMs: number;
   /** When the page should ask again. */
   readonly nextInMs: number;
-  /** The name of the engine, and the overview of the database. Each is absent if that store was not read. */
-  readonly engine: string | undefined;
+  /** The name of the backend, and the overview of the database. Each is absent if that store was not read. */
+  readonly backend: string | undefined;
   readonly database: JobsOverview | undefined;
   readonly troubles: readonly Trouble[];
   readonly gaps: readonly string[];
@@ -64,7 +64,7 @@ export interface Overview {
 
 /** A job is named by `name` and `id`, an effect by `id`. Lists take `after` and `limit`. */
 export interface WorkReads {
-  /** Filters: `name`, `state`, `orderingKey` (with `name`), and `parentName` with `parentId` for the items of a tick. */
+  /** Filters: `name`, `state`, `orderingKey` (with `name`), and `parentName` with `parentId` for the items of a run. */
   readonly jobs: ReportPage<JobReport>;
   readonly job: JobReport & Pick<JobDetails, 'keyHolder' | 'waitingForKey'>;
   readonly effects: ReportPage<EffectReport>;
@@ -82,7 +82,7 @@ export interface Reads extends WorkReads {
   readonly queue: Queue;
   readonly schedules: ScheduleList;
   /** The newest first. `name` is a schedule in the database. */
-  readonly ticks: readonly TickRow[];
+  readonly runs: readonly RunRow[];
   readonly 'may-change': boolean;
 }
 
@@ -98,5 +98,5 @@ export type WorkAction =
   | 'cancel-failed'
   | 'resolve-effect';
 
-/** `POST ?api=NAME`. With `extra=true`, `run` may add a tick. */
+/** `POST ?api=NAME`. With `extra=true`, `run` may add a run. */
 export type Action = WorkAction | 'run' | 'pause' | 'resume' | 'break' | 'demo';

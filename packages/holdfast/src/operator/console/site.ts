@@ -1,11 +1,11 @@
-/** The console with the laboratory beside it, as the commands serve them. */
+/** The console with the simulator beside it, as the commands serve them. */
 import { programName } from '../../base/node/program-name.ts';
 import type { Handler } from '../../http/node-handler.ts';
 import { HoldfastError } from '../../model/errors.ts';
 import type { ConsoleSource } from './call.ts';
 import { routeConsole, secure, serveFile } from './handler.ts';
 
-const LAB_FILES = ['', 'lab.js', 'worker.js', 'lab.css', 'icon.svg'];
+const SIMULATOR_FILES = ['', 'simulator.js', 'worker.js', 'simulator.css', 'icon.svg'];
 
 /** `path` has a slash at both ends. */
 export function consoleSite(path: string, source: ConsoleSource): Handler {
@@ -14,13 +14,13 @@ export function consoleSite(path: string, source: ConsoleSource): Handler {
     if (pathname === path)
       return await routeConsole(request, {
         ...source,
-        about: { ...source.about, hasLaboratory: true, program: programName() },
+        about: { ...source.about, hasSimulator: true, program: programName() },
       });
     const location = `${pathname}/`;
-    if (location === path || location === `${path}lab/`)
+    if (location === path || location === `${path}simulator/`)
       return new Response(`this page is at ${location}\n`, { status: 302, headers: { location } });
-    const file = LAB_FILES.find((name) => pathname === `${path}lab/${name}`);
+    const file = SIMULATOR_FILES.find((name) => pathname === `${path}simulator/${name}`);
     if (file === undefined) throw new HoldfastError('not-found', `the console is at ${path}`);
-    return await serveFile(request, `lab/${file || 'index.html'}`);
+    return await serveFile(request, `simulator/${file || 'index.html'}`);
   });
 }

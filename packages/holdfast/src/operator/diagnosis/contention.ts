@@ -2,9 +2,10 @@
  * Adds up the summaries of all clients to the rate and the mean wait of each lock. It compares no clocks, because those of
  * the clients may differ.
  */
+
+import type { StoredRecord } from '../../backend/contract.ts';
 import { parseObject } from '../../base/text.ts';
 import { REPORTED_MAX, type Summary, type Waits } from '../../client/report/summaries.ts';
-import type { StoredRecord } from '../../engine/contract.ts';
 import type { Contention } from './findings.ts';
 
 /** Any client may have written the records, so damaged ones are left out. The lock with the most waiting comes first. */

@@ -1,10 +1,10 @@
 /**
- * Finds cycles of locks whose holders wait for each other. The engine knows processes but not their tasks, so a cycle is
+ * Finds cycles of locks whose holders wait for each other. The backend knows processes but not their tasks, so a cycle is
  * only a suspicion.
  */
 
+import type { Claim, Queue } from '../../backend/contract.ts';
 import { claimantName } from '../../client/report/describe-queue.ts';
-import type { Claim, Queue } from '../../engine/contract.ts';
 
 const STUCK_MS = 5_000;
 /** Limits the depth of the search. */

@@ -8,7 +8,7 @@ import { type Survey, survey } from './locks.ts';
 
 /** Something that could not be looked at. Only without gaps does a lack of findings mean that all is well. */
 export interface Gap {
-  readonly store: 'engine' | 'database';
+  readonly store: 'backend' | 'database';
   readonly text: string;
   /** Present if nothing of the store was read. */
   readonly error?: unknown;
@@ -32,13 +32,13 @@ export async function diagnose(stores: Stores, waitMs = 10_000): Promise<Diagnos
   const [locks, work] = await Promise.all([
     readWithin(stores, waitMs, () => stores.findClient())
       .then((locks) => locks && survey(locks.context, waitMs))
-      .catch(leaveGap('engine', 'locks')),
+      .catch(leaveGap('backend', 'locks')),
     readWithin(stores, waitMs, async (limits) => {
       const database = await stores.findDatabase();
       return database && (await readWork(database, limits));
     }).catch(leaveGap('database', 'jobs and effects')),
   ]);
-  for (const text of locks?.gaps ?? []) gaps.push({ store: 'engine', text });
+  for (const text of locks?.gaps ?? []) gaps.push({ store: 'backend', text });
   if (work?.effects.length === EFFECTS_MAX)
     gaps.push({
       store: 'database',

@@ -1,9 +1,9 @@
 /** What needs attention. The console, `holdfast doctor` and the metrics all show these findings. Pure, also for browsers. */
 
+import type { Queue } from '../../backend/contract.ts';
 import { claimantName } from '../../client/report/describe-queue.ts';
 import type { RefusalRecord } from '../../client/report/refusal-record.ts';
 import { LATE_MS_MAX } from '../../client/schedule/expression.ts';
-import type { Queue } from '../../engine/contract.ts';
 import type { Token } from '../../model/token.ts';
 import type { JobState } from '../../model/work.ts';
 import type { LockSchedule } from '../lock-schedules.ts';

@@ -1,4 +1,4 @@
-/** The findings in a database. Each cause appears once, however many jobs, effects and ticks it has stopped. Pure. */
+/** The findings in a database. Each cause appears once, however many jobs, effects and runs it has stopped. Pure. */
 import type {
   DatabaseScheduleReport,
   EffectReport,
@@ -113,8 +113,8 @@ function describeJobs(example: JobReport, work: Work): Finding[] {
   const { name, id, state, parent, error } = example;
   const { counts, stalled, lacksWorker } = work.names.find((one) => one.name === name)!;
   const schedule = work.schedules.find((one) => one.name === name);
-  const noun = schedule ? 'tick' : 'job';
-  // Only a person knows whether an old tick may still run after a newer one.
+  const noun = schedule ? 'run' : 'job';
+  // Only a person knows whether an old run may still run after a newer one.
   const isOvertaken = state === 'failed' && (schedule?.lastCompletedMs ?? 0) > example.updatedAtMs;
   const describe = (count: number, what: string): string =>
     (count > 1

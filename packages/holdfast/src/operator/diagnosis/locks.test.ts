@@ -2,14 +2,14 @@ import { expect, test } from 'vitest';
 import { setUp } from '../../../../../test/support/clients.ts';
 import { makeOverdue, YEARLY } from '../../../../../test/support/schedules.ts';
 import { type Clock, sleep } from '../../base/clock.ts';
-import { type Client, connect } from '../../client/client.ts';
+import { connect, type LockClient } from '../../client/client.ts';
 import { write } from '../../client/write.ts';
 import { findStores } from '../stores.ts';
 import { findCycles } from './deadlocks.ts';
 import { diagnose } from './diagnose.ts';
 import { survey } from './locks.ts';
 
-const texts = async ({ context }: Client) =>
+const texts = async ({ context }: LockClient) =>
   (await survey(context)).findings.map(({ text }) => text);
 const leave = (waiting: Promise<unknown>): void => void waiting.catch(() => {});
 
@@ -60,8 +60,8 @@ test('candidates, a permit that will be freed, and a wait from before the hold m
 });
 
 test('the waits of all clients make a lock hot, free locks do not, and idle clients report nothing', async () => {
-  const { locks, other, pass, clock, engine } = await setUp();
-  const work = async (client: Client, name: string): Promise<void> => {
+  const { locks, other, pass, clock, backend } = await setUp();
+  const work = async (client: LockClient, name: string): Promise<void> => {
     while (clock.now() < 7_000) await client.withLock(name, () => sleep(clock, 100));
   };
   for (const client of [locks, locks, other, other]) leave(work(client, 'hot'));
@@ -71,16 +71,16 @@ test('the waits of all clients make a lock hot, free locks do not, and idle clie
     expect.stringMatching(/"hot" changes hands 10 times a second, and callers wait 300 ms/),
   ]);
   await pass(4_000);
-  const { lastToken } = await engine.status();
+  const { lastToken } = await backend.status();
   await pass(10_000);
-  expect((await engine.status()).lastToken).toBe(lastToken);
-  expect((await engine.records({ prefix: '', limit: 1 })).items).toEqual([]);
+  expect((await backend.status()).lastToken).toBe(lastToken);
+  expect((await backend.records({ prefix: '', limit: 1 })).items).toEqual([]);
 });
 
 test('the rate of a lock is true if each of its clients reports only now and then', async () => {
-  const { locks, pass, clock, engine } = await setUp();
+  const { locks, pass, clock, backend } = await setUp();
   for (let count = 0; count < 10; count++) {
-    const client = await connect(engine, { clock, log: () => {} });
+    const client = await connect(backend, { clock, log: () => {} });
     const work = async (): Promise<void> => {
       while (clock.now() < 30_000) await client.withLock('slow', () => sleep(clock, 1_000));
     };
@@ -98,14 +98,14 @@ test('the rate of a lock is true if each of its clients reports only now and the
 test.each([-60_000, 6_000])(
   'a hot lock shows if the clocks of its clients are %d ms off',
   async (skewMs) => {
-    const { locks, pass, clock, engine } = await setUp();
+    const { locks, pass, clock, backend } = await setUp();
     const skewed: Clock = {
       now: () => clock.now(),
       uptime: () => clock.uptime(),
       wall: () => clock.wall() + skewMs,
       wakeAt: (atMs, wake) => clock.wakeAt(atMs, wake),
     };
-    const client = await connect(engine, { clock: skewed, log: () => {} });
+    const client = await connect(backend, { clock: skewed, log: () => {} });
     const work = async (): Promise<void> => {
       while (clock.now() < 8_000) await client.withLock('hot', () => sleep(clock, 100));
     };
@@ -172,7 +172,7 @@ test('a holder that hangs is found although each caller gives up early', async (
   await other.acquire('a');
   await pass(31_000);
   expect(await texts(locks)).toEqual([]);
-  leave(locks.acquire('a', { wait: '2s' }));
+  leave(locks.acquire('a', { waitTimeout: '2s' }));
   await pass(1_000);
   expect(await texts(locks)).toEqual([expect.stringMatching(/^other .*has held "a" for 32 s/)]);
 });
@@ -251,11 +251,11 @@ test('the newest refusal comes first', async () => {
 });
 
 test('a slow list of locks may take the whole time of a survey, but no more', async () => {
-  const { locks, other, engine, clock, finish } = await setUp();
+  const { locks, other, backend, clock, finish } = await setUp();
   await other.acquire('a');
-  const queues = engine.queues.bind(engine);
+  const queues = backend.queues.bind(backend);
   const surveyWith = (delayMs: number) => {
-    engine.queues = (query) => sleep(clock, delayMs).then(() => queues(query));
+    backend.queues = (query) => sleep(clock, delayMs).then(() => queues(query));
     return finish(survey(locks.context), 10_000);
   };
   expect((await surveyWith(9_000)).queues).toMatchObject([{ name: 'a' }]);

@@ -1,10 +1,11 @@
 /** Reads what is going on in the namespace of a client. It opens no session and writes nothing. */
+
+import type { Page, PrefixQuery, Queue, StoredRecord } from '../../backend/contract.ts';
+import { readPages } from '../../backend/pages.ts';
 import { isFlatObject, parseObject } from '../../base/text.ts';
 import type { ClientContext } from '../../client/context.ts';
 import { withLimits } from '../../client/limits.ts';
 import { scheduleKey } from '../../client/schedule/record.ts';
-import type { Page, PrefixQuery, Queue, StoredRecord } from '../../engine/contract.ts';
-import { readPages } from '../../engine/pages.ts';
 import { errorMessage } from '../../model/errors.ts';
 import { reservedKey } from '../../model/names.ts';
 import { parseSchedules, withState } from '../lock-schedules.ts';
@@ -22,10 +23,10 @@ export interface Survey extends Observations {
 
 /** Errors: those of reading the locks. */
 export function survey(context: ClientContext, waitMs = 10_000): Promise<Survey> {
-  const { engine, requests, reader, namespace, clock } = context;
+  const { backend, requests, reader, namespace, clock } = context;
   const gaps: string[] = [];
   // For each page of queues, etcd reads all keys that follow it.
-  const pageLength = engine.properties.name === 'etcd' ? ITEMS_MAX + 1 : undefined;
+  const pageLength = backend.properties.name === 'etcd' ? ITEMS_MAX + 1 : undefined;
   const readAll = async <T extends Queue | StoredRecord>(
     what: string,
     prefix: string,
@@ -39,7 +40,7 @@ export function survey(context: ClientContext, waitMs = 10_000): Promise<Survey>
     }
     return items;
   };
-  return withLimits(context, { wait: waitMs }, async (signal) => {
+  return withLimits(context, { waitTimeout: waitMs }, async (signal) => {
     const readRecords = <T>(
       what: string,
       prefix: string,
@@ -55,8 +56,8 @@ export function survey(context: ClientContext, waitMs = 10_000): Promise<Survey>
     const atMs = clock.wall();
     const [queues, contention, records, refusals] = await Promise.all([
       readAll('locks', namespace, (query) =>
-        // A long list takes seconds on a busy engine. If it began again halfway, neither attempt would end in time.
-        requests.retry((limit) => engine.queues(query, limit), signal, { answerMs: waitMs }),
+        // A long list takes seconds on a busy backend. If it began again halfway, neither attempt would end in time.
+        requests.retry((limit) => backend.queues(query, limit), signal, { answerMs: waitMs }),
       ),
       readRecords('summaries', namespace + reservedKey('summary', ''), addUpSummaries),
       readRecords('schedules', scheduleKey(namespace, ''), (records) =>

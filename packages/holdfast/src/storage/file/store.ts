@@ -8,7 +8,7 @@
 import { fdatasync, fdatasyncSync } from 'node:fs';
 import type { Bytes } from '../../base/bytes.ts';
 import type { Clock } from '../../base/clock.ts';
-import { engineClosed, type HoldfastError, withOutcome } from '../../model/errors.ts';
+import { backendClosed, type HoldfastError, withOutcome } from '../../model/errors.ts';
 import { storeStoppedError } from '../stopped.ts';
 import type { OrderedTable } from '../table/ordered-table.ts';
 import type { Snapshot, Store, Table, TableReader } from '../table.ts';
@@ -120,7 +120,7 @@ export class FileStore implements Store {
   /** Throws when another process has taken over. The check is cached, so it is cheap. */
   ensureReadable(): void {
     if (this.#isEvaluating) throw new Error('a commit must read the table that it gets');
-    if (this.#closing) throw engineClosed();
+    if (this.#closing) throw backendClosed();
     try {
       this.#options.ownership.ensureReadable();
     } catch (error) {
@@ -159,7 +159,7 @@ export class FileStore implements Store {
   /** Reserves disk space for a request of `requestBytes` first. If that fails, `work` sees `isDiskFull`. */
   commit<T>(work: (table: Table) => T, requestBytes = 0): Promise<T> {
     if (this.#failure) return Promise.reject(withOutcome(this.#failure, 'rejected'));
-    if (this.#closing) return Promise.reject(engineClosed());
+    if (this.#closing) return Promise.reject(backendClosed());
     this.#reserve.expect(requestBytes);
     return new Promise<T>((resolve, reject) => {
       let result: T;

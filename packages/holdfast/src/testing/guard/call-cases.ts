@@ -81,7 +81,10 @@ export const CALL_CASES: readonly Case[] = [
     needs: ['rollback'],
     async run(scene) {
       const work = (handle: unknown) => andThen(scene.append(handle, 'x'), fail);
-      await assert.rejects(scene.guard.enter(await scene.grant(), work, { lock: LOCK }), FAILURE);
+      await assert.rejects(
+        scene.guard.withFence(await scene.grant(), work, { lock: LOCK }),
+        FAILURE,
+      );
       assert.equal(await scene.value(), undefined);
     },
   },
@@ -89,7 +92,7 @@ export const CALL_CASES: readonly Case[] = [
     name: 'a handle fails after its work has ended',
     needs: ['lifetime'],
     async run(scene) {
-      const [handle] = await scene.guard.enter(await scene.grant(), (given) => [given], {
+      const [handle] = await scene.guard.withFence(await scene.grant(), (given) => [given], {
         lock: LOCK,
       });
       await assert.rejects(async () => scene.fixture.write(handle, 'a', 'late'));
@@ -102,7 +105,7 @@ export const CALL_CASES: readonly Case[] = [
     async run(scene) {
       const { guard } = scene;
       await scene.closeGuards();
-      const call = guard.enter(await scene.grant(), () => assert.fail('the work has run'), {
+      const call = guard.withFence(await scene.grant(), () => assert.fail('the work has run'), {
         lock: LOCK,
       });
       await assert.rejects(call, { code: 'closed' });
@@ -113,7 +116,7 @@ export const CALL_CASES: readonly Case[] = [
     needs: ['signal'],
     async run(scene) {
       const options = { lock: LOCK, signal: AbortSignal.abort() };
-      const call = scene.guard.enter(
+      const call = scene.guard.withFence(
         await scene.grant(),
         () => assert.fail('the work has run'),
         options,
@@ -133,7 +136,7 @@ export const CALL_CASES: readonly Case[] = [
         hasWoken = true;
       };
       const options = { lock: LOCK, signal: controller.signal };
-      const call: Promise<unknown> = scene.guard.enter(
+      const call: Promise<unknown> = scene.guard.withFence(
         await scene.grant(),
         (handle) => scene.append(handle, 'x', pause),
         options,

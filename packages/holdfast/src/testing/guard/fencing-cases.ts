@@ -60,7 +60,9 @@ export const FENCING_CASES: readonly Case[] = [
       const [older, newer] = await scene.olderAndNewer();
       await scene.write(older, 'old');
       const other = await scene.open();
-      await other.enter(newer, (handle) => scene.fixture.write(handle, 'a', 'new'), { lock: LOCK });
+      await other.withFence(newer, (handle) => scene.fixture.write(handle, 'a', 'new'), {
+        lock: LOCK,
+      });
       await scene.expectRefusal(older);
       assert.equal(await scene.value(), 'new');
     },
@@ -123,7 +125,7 @@ export const FENCING_CASES: readonly Case[] = [
       const guards = [scene.guard, await scene.open()];
       const grants = [...(await scene.olderAndNewer()), ...(await scene.olderAndNewer())];
       const calls = grants.map((grant, index) =>
-        guards[index % 2]!.enter(grant, (handle) => scene.append(handle, `${index}`), {
+        guards[index % 2]!.withFence(grant, (handle) => scene.append(handle, `${index}`), {
           lock: LOCK,
         }),
       );
@@ -152,7 +154,7 @@ export const FENCING_CASES: readonly Case[] = [
       const other = await scene.open();
       const hasRead = deferred<void>();
       const second = hasRead.promise.then(() =>
-        other.enter(newer, (handle) => scene.append(handle, '1'), { lock: LOCK }),
+        other.withFence(newer, (handle) => scene.append(handle, '1'), { lock: LOCK }),
       );
       const work = async (handle: unknown): Promise<void> => {
         await commit(handle).catch(() => {});
@@ -161,7 +163,7 @@ export const FENCING_CASES: readonly Case[] = [
           return allowTimeFor(second);
         });
       };
-      const first = scene.guard.enter(older, work, { lock: LOCK }).finally(hasRead.resolve);
+      const first = scene.guard.withFence(older, work, { lock: LOCK }).finally(hasRead.resolve);
       await expectOrder(scene, [first, second]);
     },
   },
@@ -182,7 +184,7 @@ async function takeOver(
       await fixture.write(handle, 'a', `${round}.${index}`);
       writeMs.resolve(systemClock.now() - startMs);
     });
-  const writing = scene.guard.enter(older, keepWriting, { lock: LOCK });
+  const writing = scene.guard.withFence(older, keepWriting, { lock: LOCK });
   await Promise.race([writing, writeMs.promise]);
   await waitForOffset(round, await writeMs.promise);
   const readTwice = async (handle: unknown) => {
@@ -190,7 +192,7 @@ async function takeOver(
     await allowTimeFor(writing);
     return [first, await fixture.read(handle, 'a')];
   };
-  const [first, second] = await other.enter(newer, readTwice, { lock: LOCK });
+  const [first, second] = await other.withFence(newer, readTwice, { lock: LOCK });
   await Promise.allSettled([writing]);
   assert.equal(second, first, 'an older holder has written after a newer one has read');
 }
@@ -225,7 +227,7 @@ async function overlap(scene: Scene, first: 'older' | 'newer', hasMark: boolean)
       hasRead[holder].resolve();
       return allowTimeFor(hasRead[holder === 'older' ? 'newer' : 'older'].promise);
     };
-    calls[index] = guard.enter(grant, (handle) => scene.append(handle, `${index}`, pause), {
+    calls[index] = guard.withFence(grant, (handle) => scene.append(handle, `${index}`, pause), {
       lock: LOCK,
     });
     return calls[index];

@@ -2,7 +2,7 @@
 import assert from 'node:assert/strict';
 import { waitAtMost } from '../../base/clock.ts';
 import { systemClock } from '../../base/node/system.ts';
-import type { Client } from '../../client/client.ts';
+import type { LockClient } from '../../client/client.ts';
 import type { AdmissionEvent, RefusalEvent } from '../../guard/grants/guard-options.ts';
 import type { PresentedGrant } from '../../guard/grants/presented-grant.ts';
 import type { GrantData } from '../../model/grant.ts';
@@ -24,14 +24,14 @@ export async function allowTimeFor(step: Promise<unknown>): Promise<void> {
 }
 
 export class Scene {
-  readonly locks: Client;
+  readonly locks: LockClient;
   readonly fixture: GuardFixture<unknown>;
   readonly admissions: AdmissionEvent[] = [];
   readonly refusals: RefusalEvent[] = [];
   readonly #guards: GuardUnderTest<unknown>[] = [];
   readonly #canShare: boolean;
 
-  constructor(locks: Client, fixture: GuardFixture<unknown>, canShare: boolean) {
+  constructor(locks: LockClient, fixture: GuardFixture<unknown>, canShare: boolean) {
     this.locks = locks;
     this.fixture = fixture;
     this.#canShare = canShare;
@@ -75,13 +75,13 @@ export class Scene {
   }
 
   read(grant: PresentedGrant, name = 'a'): Promise<string | undefined> {
-    return this.guard.enter(grant, (handle) => this.fixture.read(handle, name), {
+    return this.guard.withFence(grant, (handle) => this.fixture.read(handle, name), {
       lock: `orders/${name}`,
     });
   }
 
   write(grant: PresentedGrant, value: string, name = 'a'): Promise<unknown> {
-    return this.guard.enter(grant, (handle) => this.fixture.write(handle, name, value), {
+    return this.guard.withFence(grant, (handle) => this.fixture.write(handle, name, value), {
       lock: `orders/${name}`,
     });
   }

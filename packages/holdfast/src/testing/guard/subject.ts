@@ -1,5 +1,5 @@
 /** What the guard suite needs to know about a guard. */
-import type { Client } from '../../client/client.ts';
+import type { LockClient } from '../../client/client.ts';
 import type { GuardOptions } from '../../guard/grants/guard-options.ts';
 import type { PresentedGrant } from '../../guard/grants/presented-grant.ts';
 import type { Guard } from '../../guard/guard.ts';
@@ -26,19 +26,19 @@ export interface GuardFixture<Handle> {
    * Takes and releases a lock, and returns a grant whose holder has not noticed the release. Only a guard that does not
    * accept `String(grant)` needs it.
    */
-  acquire?(locks: Client, lock: string): Promise<PresentedGrant>;
+  acquire?(locks: LockClient, lock: string): Promise<PresentedGrant>;
   /** Removes the resource. The suite has closed the guards before. */
   close?(): Promise<unknown>;
 }
 
 /** @beta */
 export interface GuardSuiteOptions extends Pick<GuardOptions, 'onAdmit' | 'onRefuse'> {
-  readonly locks: Client;
+  readonly locks: LockClient;
   readonly lock: string;
 }
 
 /** @beta */
-export interface GuardUnderTest<Handle> extends Pick<Guard<Handle>, 'enter' | 'close'> {
+export interface GuardUnderTest<Handle> extends Pick<Guard<Handle>, 'withFence' | 'close'> {
   withLock?<T>(
     name: string | readonly string[],
     work: (handle: Handle) => T | PromiseLike<T>,
@@ -65,7 +65,7 @@ export type GuardFeature =
   | 'transactionControl'
   /** A handle fails after its work has ended, and the guard after `close`. */
   | 'lifetime'
-  /** `enter` takes a signal. */
+  /** `withFence` takes a signal. */
   | 'signal'
   /** A handle fails after that signal has aborted. */
   | 'interruption'

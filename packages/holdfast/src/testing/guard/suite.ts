@@ -1,7 +1,7 @@
 /** The suite that every guard runs, for any test runner. It does not test what survives a crash of the resource. */
 
+import { openMemoryBackend } from '../../backend/memory.ts';
 import { connect } from '../../client/client.ts';
-import { openMemoryEngine } from '../../engine/memory.ts';
 import { invalidArgument } from '../../model/errors.ts';
 import type { SuiteCase } from '../suite-case.ts';
 import { within } from '../waiting.ts';
@@ -37,9 +37,9 @@ function checkSubject<Handle>(subject: GuardSubject<Handle>): void {
 
 async function runCase<Handle>({ run }: Case, subject: GuardSubject<Handle>): Promise<void> {
   const fixture = await inTime(subject.create());
-  const engine = openMemoryEngine();
+  const backend = openMemoryBackend();
   const scene = new Scene(
-    await connect(engine),
+    await connect(backend),
     fixture as Scene['fixture'],
     !subject.lacks?.sharing,
   );
@@ -47,7 +47,7 @@ async function runCase<Handle>({ run }: Case, subject: GuardSubject<Handle>): Pr
     () => scene.open().then(() => run(scene)),
     () => scene.closeGuards(),
     () => scene.locks.close(),
-    () => engine.close(),
+    () => backend.close(),
     async () => fixture.close?.(),
   ];
   const errors: unknown[] = [];

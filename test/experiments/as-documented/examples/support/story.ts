@@ -50,9 +50,10 @@ export function defineStory(plot: Plot): ExampleStory {
 
 /** The usual control: the same locks, but the guard of one file comes from `unguarded.ts`. */
 export function withoutGuard(file: string, guard: string, harm: Results): Control {
+  const isDatabase = guard === 'postgres' || guard === 'sqlite';
   return {
     change: `${file} has no guard; the locks are the same`,
-    edits: [[file, `'holdfast/guard/${guard}'`, "'./unguarded.ts'"]],
+    edits: [[file, `'holdfast/${isDatabase ? '' : 'guard/'}${guard}'`, "'./unguarded.ts'"]],
     harm,
   };
 }

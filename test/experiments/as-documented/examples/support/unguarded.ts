@@ -10,7 +10,7 @@ import { createServer as createSocketServer } from 'node:net';
 import { join } from 'node:path';
 import { createInterface } from 'node:readline';
 import type { Duplex } from 'node:stream';
-import { type Client, type ClientOptions, connect, type Grant } from 'holdfast';
+import { connect, type Grant, type LockClient, type LockClientOptions } from 'holdfast';
 import type { CacheGuardOptions } from 'holdfast/guard/cache';
 import { type ConsoleOptions, consoleHandler } from 'holdfast/http';
 import type { Context } from 'hono';
@@ -21,12 +21,12 @@ export { varnishCache } from 'holdfast/guard/cache';
 
 type Work = (handle: unknown, grant?: Grant | { scheduledAt: Date }) => Promise<unknown>;
 type Enter = (work: Work) => Promise<unknown>;
-type Options = { readonly locks: Client };
+type Options = { readonly locks: LockClient };
 
 function lockOnly({ locks }: Options, enter: Enter): object {
   const nothing = async (): Promise<void> => {};
   return {
-    enter: (_grant: Grant, work: Work) => enter(work),
+    withFence: (_grant: Grant, work: Work) => enter(work),
     async withLock(name: string, work: Work) {
       await using grant = await locks.acquire(name);
       return await enter((handle) => work(handle, grant));
@@ -44,7 +44,12 @@ export async function guardFiles(folder: string, options: Options): Promise<obje
   return lockOnly(options, (work) => work({ read, write }));
 }
 
-export function guardSqlite(_open: unknown, options: Options): object {
+/** On SQLite, the first argument is a function that opens the database. */
+export function createHoldfast(client: Pool | (() => unknown), options: Options): object {
+  return typeof client === 'function' ? onSqlite(options) : onPostgres(client, options);
+}
+
+function onSqlite(options: Options): object {
   async function effect(id: string, call: Call): Promise<void> {
     if (existsSync(id)) return;
     await call({ idempotencyKey: id });
@@ -53,9 +58,9 @@ export function guardSqlite(_open: unknown, options: Options): object {
   return { ...lockOnly(options, (work) => work({})), effect };
 }
 
-export async function guardPostgres(
+async function onPostgres(
   client: Pool | { transaction: Enter },
-  { lock: _unchecked, ...options }: (Options | ClientOptions) & { readonly lock?: string },
+  { lock: _unchecked, ...options }: (Options | LockClientOptions) & { readonly lock?: string },
 ): Promise<object> {
   const locks =
     'locks' in options ? options.locks : await connect(process.env.DATABASE_URL, options);
@@ -112,7 +117,7 @@ const tokenOf = (grant: unknown): string => String(JSON.parse(String(grant)).tok
 
 export function guardHttp(): object {
   return {
-    enter({ headers }: Request, work: Work, { response }: { response: Context }) {
+    withFence({ headers }: Request, work: Work, { response }: { response: Context }) {
       response.header('holdfast-fenced', tokenOf(headers.get('holdfast-token')));
       return work({});
     },

@@ -1,7 +1,7 @@
-/** `clients.mjs ENGINE_URL DATABASE_URL`: three clients count in PostgreSQL under the engine's locks, and run a job. */
+/** `clients.mjs BACKEND_URL DATABASE_URL`: three clients count in PostgreSQL under the backend's locks, and run a job. */
 import assert from 'node:assert/strict';
 import { connect } from 'holdfast';
-import { guardPostgres } from 'holdfast/guard/postgres';
+import { createHoldfast } from 'holdfast/postgres';
 import pg from 'pg';
 
 const [url, connectionString] = process.argv.slice(2);
@@ -13,16 +13,16 @@ const add = async (tx) =>
 
 async function count() {
   const locks = await connect(url);
-  const db = await guardPostgres(pool, { locks });
+  const holdfast = await createHoldfast(pool, { locks });
   const old = await locks.withLock('counter', (grant) => String(grant));
-  for (let i = 0; i < 20; i++) await db.withLock('counter', add);
-  await locks.withLock('counter', (grant) => db.enter(grant, add));
-  await assert.rejects(db.enter(old, add, { lock: 'counter' }), { code: 'stale-token' });
+  for (let i = 0; i < 20; i++) await holdfast.withLock('counter', add);
+  await locks.withLock('counter', (grant) => holdfast.withFence(grant, add));
+  await assert.rejects(holdfast.withFence(old, add, { lock: 'counter' }), { code: 'stale-token' });
   assert.equal(
-    await db.defineJob('answer', async () => 42).enqueueAndWait(undefined, { id: 'one' }),
+    await holdfast.defineJob('answer', async () => 42).enqueueAndWait(undefined, { id: 'one' }),
     42,
   );
-  await db.close();
+  await holdfast.close();
   await locks.close();
 }
 

@@ -35,7 +35,7 @@ async function count(dir, isKilled) {
   ]);
 }
 
-// The engine gets a path with a drive letter and backslashes.
+// The backend gets a path with a drive letter and backslashes.
 const locks = await connect(`${folder}-locks`);
 const onStep = (step) => step === 'applying' && beforeChange();
 mkdirSync(folder, { recursive: true });

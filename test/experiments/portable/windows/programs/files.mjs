@@ -60,7 +60,7 @@ const CASES = {
     };
     const before = inode();
     await locks.withLock('data', (grant) =>
-      Promise.all(guards.map((one) => one.enter(grant, append))),
+      Promise.all(guards.map((one) => one.withFence(grant, append))),
     );
     assert.equal(read('log').length, 600);
     assert.notEqual(inode(), before, 'the marks were replaced while they were open');
@@ -73,7 +73,7 @@ const CASES = {
     fs.renameSync(`${name}/.holdfast/marks/marks`, `${name}/.holdfast/marks/marks.ready`);
     const files = await open();
     await assert.rejects(
-      files.enter(old, (dir) => dir.write('a', 'old')),
+      files.withFence(old, (dir) => dir.write('a', 'old')),
       { code: 'stale-token' },
     );
     await files.close();

@@ -5,7 +5,7 @@
  *
  * - The liar signs everything, so it needs no state: it counts toward every quorum.
  * - A grant stands for a holder and a fresh key. Its request, with any expiry, and its release may
- *   reach any witness at any time, often or never. That includes all that holders, the engine and
+ *   reach any witness at any time, often or never. That includes all that holders, the backend and
  *   the network can do. A certificate exists as soon as its signatures do.
  * - A signature also counts for every earlier expiry of its grant, which only adds certificates.
  * - Each reading of a clock is between `time` and `time + SKEW`, so clocks also step back.

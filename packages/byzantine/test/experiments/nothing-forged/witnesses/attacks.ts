@@ -2,8 +2,8 @@
 import assert from 'node:assert/strict';
 import { setTimeout as pause } from 'node:timers/promises';
 import { draftLease } from '../../../../../../test/support/servers/witnesses.ts';
+import { openBackend } from '../../../../../holdfast/src/backend/open.ts';
 import { systemClock } from '../../../../../holdfast/src/base/node/system.ts';
-import { openEngine } from '../../../../../holdfast/src/engine/open.ts';
 import { revisionByClock } from '../../../../../holdfast/src/model/new-history.ts';
 import { writeRelease } from '../../../../src/admission/messages.ts';
 import { imitateGrant, type Scene } from './scene.ts';
@@ -60,7 +60,7 @@ export async function shareToken({ adversary, guards }: Scene, lock: string): Pr
   return writes;
 }
 
-/** The engine grants a held lock again, half of the witnesses know no holder, and a liar forges the release. Returns the writes of the second. */
+/** The backend grants a held lock again, half of the witnesses know no holder, and a liar forges the release. Returns the writes of the second. */
 export async function grantTwice(
   { adversary, guards, lock, group }: Scene,
   name: string,
@@ -134,7 +134,7 @@ export async function exploitForgetting({ adversary, guards, lock }: Scene): Pro
 }
 
 async function readFloor(directory: string): Promise<number> {
-  await using store = await openEngine(directory);
+  await using store = await openBackend(directory);
   const { items } = await store.records({ exactly: ['witness/floor'] });
   return Number(items[0]?.value ?? 0);
 }

@@ -94,7 +94,7 @@ export class Replays {
     });
     const serial = this.#requests.length;
     const init = { method: 'PUT', body: `pay ${serial}`, headers: { 'x-account': `${serial}` } };
-    await service.enter(grant, (send) => send(`/${this.#lock}/${serial}`, init));
+    await service.withFence(grant, (send) => send(`/${this.#lock}/${serial}`, init));
   }
 
   async #intercept(request: Request): Promise<void> {

@@ -1,4 +1,4 @@
-/** What the adversary attacks: holders on an engine that lies, and the file and HTTP guards. */
+/** What the adversary attacks: holders on a backend that lies, and the file and HTTP guards. */
 import { existsSync, mkdtempSync } from 'node:fs';
 import { createServer } from 'node:http';
 import { join } from 'node:path';
@@ -8,11 +8,11 @@ import type {
   LeaseDraft,
   WitnessProcesses,
 } from '../../../../../../test/support/servers/witnesses.ts';
+import { openMemoryBackend } from '../../../../../holdfast/src/backend/memory.ts';
 import { seededRandom } from '../../../../../holdfast/src/base/random.ts';
-import { type Client, connect } from '../../../../../holdfast/src/client/client.ts';
+import { connect, type LockClient } from '../../../../../holdfast/src/client/client.ts';
 import type { Grant } from '../../../../../holdfast/src/client/grant.ts';
-import type { Lockable } from '../../../../../holdfast/src/client/recipes/lockable.ts';
-import { openMemoryEngine } from '../../../../../holdfast/src/engine/memory.ts';
+import type { Lockable } from '../../../../../holdfast/src/client/primitives/lockable.ts';
 import { guardFiles } from '../../../../../holdfast/src/guard/file/index.ts';
 import type { PresentedGrant } from '../../../../../holdfast/src/guard/grants/presented-grant.ts';
 import {
@@ -71,9 +71,9 @@ export async function openScene(
   liars: number,
 ): Promise<Scene> {
   const adversary = new Adversary(group, liars, seededRandom(context.seed));
-  // The engine shows each holder a state of its own, so it grants every lock to both, with the same tokens.
-  const openClient = async (): Promise<Client> => {
-    const locks = await connect(openMemoryEngine(), { log: () => {} });
+  // The backend shows each holder a state of its own, so it grants every lock to both, with the same tokens.
+  const openClient = async (): Promise<LockClient> => {
+    const locks = await connect(openMemoryBackend(), { log: () => {} });
     context.cleanup(() => locks.close());
     return locks;
   };
@@ -133,7 +133,7 @@ async function openGuards(context: Context, witnesses: Witnesses): Promise<Guard
   const writeFile = async (lock: string, grant: PresentedGrant): Promise<number> => {
     const name = `${++serial}`;
     await using files = await guardFiles(join(root, lock), { lock, witnesses });
-    await files.enter(grant, (directory) => directory.write(name, 'x')).catch(ignoreRefusal);
+    await files.withFence(grant, (directory) => directory.write(name, 'x')).catch(ignoreRefusal);
     return Number(existsSync(join(root, lock, name)));
   };
   const countEffects = async (send: (init: RequestInit) => Promise<Response>): Promise<number> => {
@@ -142,7 +142,7 @@ async function openGuards(context: Context, witnesses: Witnesses): Promise<Guard
     return effects.filter((one) => one.endsWith(body)).length;
   };
   const writeHttp = (grant: NamedGrant) =>
-    countEffects((init) => service.enter(grant, (send) => send(`/${grant.name}`, init)));
+    countEffects((init) => service.withFence(grant, (send) => send(`/${grant.name}`, init)));
   return {
     origins,
     effects,
@@ -184,7 +184,7 @@ async function startService(
     const { method = '', url: path = '' } = request;
     const headers = request.headers as Record<string, string>;
     try {
-      await guard.enter(
+      await guard.withFence(
         request,
         async ({ body }) =>
           effects.push(

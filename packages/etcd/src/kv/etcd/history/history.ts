@@ -11,7 +11,7 @@
  */
 
 import { HoldfastError, type Token } from 'holdfast';
-import { withOutcome } from 'holdfast/engine';
+import { withOutcome } from 'holdfast/backend';
 import { type Bytes, text } from 'holdfast/internal';
 import { headerToModel } from '../../../wire/messages/convert.ts';
 import type { ResponseHeader } from '../../../wire/messages/gen/rpc.ts';

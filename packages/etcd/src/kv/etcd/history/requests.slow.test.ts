@@ -9,12 +9,12 @@ import { startProxy } from '../../../../../../test/support/servers/proxy.ts';
 import { turn } from '../../../../../../test/support/waiting.ts';
 import { utf8 } from '../../../../../holdfast/src/base/bytes.ts';
 import {
-  type Client,
-  type ClientOptions,
   connect,
+  type LockClient,
+  type LockClientOptions,
 } from '../../../../../holdfast/src/client/client.ts';
 import type { Token } from '../../../../../holdfast/src/model/token.ts';
-import { etcdEngine } from '../../../engine/engine.ts';
+import { etcdBackend } from '../../../backend/backend.ts';
 import type { Kv } from '../../contract.ts';
 import { leaseHex } from '../../model/lease.ts';
 import { tokenAt } from '../../model/token.ts';
@@ -33,7 +33,7 @@ async function kvAt(port: number): Promise<Kv> {
   return kv;
 }
 
-async function clientAt(port: number, options?: ClientOptions): Promise<Client> {
+async function clientAt(port: number, options?: LockClientOptions): Promise<LockClient> {
   const client = await connect(`etcd://127.0.0.1:${port}`, options);
   onTestFinished(() => client.close());
   return client;
@@ -95,7 +95,7 @@ describe.skipIf(!installed('etcd'))('with a real etcd', () => {
     // A lock of another etcd client, which stores no history number.
     await kv.txn({ success: [{ type: 'put', key: utf8(`l/${leaseHex(id)}`), lease: id }] });
     const newest = await b!.acquire('orders');
-    expect((await idle[0]!.engine.status()).lastToken).toBeGreaterThanOrEqual(newest.token);
+    expect((await idle[0]!.backend.status()).lastToken).toBeGreaterThanOrEqual(newest.token);
     expect((await idle[1]!.unique('invoice').owner())?.token).toBe(claim.token);
     expect((await idle[2]!.inspect('l')).holder!.token).toBeGreaterThan(claim.token);
     newest.ensureHeld();
@@ -242,12 +242,12 @@ describe.skipIf(!installed('etcd'))('with a real etcd', () => {
     const proxy = await startProxy(one.port);
     onTestFinished(() => proxy.close());
     const kv = await kvAt(proxy.port);
-    await using client = await connect(etcdEngine(kv), { log: () => {} });
+    await using client = await connect(etcdBackend(kv), { log: () => {} });
     await (await kvAt(restored.port)).raiseHistory(1);
     proxy.target = restored.port;
     proxy.cut();
     await expect.poll(() => kv.leaseInfo(1n).catch(({ code }) => code)).toBe('lease-not-found');
-    expect((await client.acquire('a', { wait: '20s' })).session.history).toBe('1');
+    expect((await client.acquire('a', { waitTimeout: '20s' })).session.history).toBe('1');
   });
 
   it('a history number that rises while a candidate waits ends the term, and the next ones have higher tokens', async () => {

@@ -1,6 +1,6 @@
 /** Finds the oldest readable revision of etcd, which its error for a compacted revision does not name. */
 import type { Clock } from 'holdfast';
-import { engineClosed } from 'holdfast/engine';
+import { backendClosed } from 'holdfast/backend';
 import { deferred } from 'holdfast/internal';
 import { KVService, WatchService } from '../../../wire/messages/methods.ts';
 import { HISTORY_KEY } from '../../model/own-keys.ts';
@@ -20,7 +20,7 @@ export async function findCompactRevision(channel: Channel, clock: Clock): Promi
     onMessage: ({ canceled, compactRevision }) => {
       if (canceled) found.resolve(compactRevision);
     },
-    onEnd: (error) => found.reject(error ?? engineClosed()),
+    onEnd: (error) => found.reject(error ?? backendClosed()),
   });
   const cancel = clock.wakeAt(clock.now() + COMPACT_REVISION_MS, () => found.resolve(0));
   try {

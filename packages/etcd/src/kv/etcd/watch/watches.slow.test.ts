@@ -8,7 +8,7 @@ import { text, utf8 } from '../../../../../holdfast/src/base/bytes.ts';
 import { deferred } from '../../../../../holdfast/src/base/deferred.ts';
 import { connect } from '../../../../../holdfast/src/client/client.ts';
 import { ServerFixture } from '../../../../test/security/server-fixture.ts';
-import { etcdEngine } from '../../../engine/engine.ts';
+import { etcdBackend } from '../../../backend/backend.ts';
 import type { Kv } from '../../contract.ts';
 import { prefixRange } from '../../model/range.ts';
 import { QueueMemory } from '../../model/watch/queue.ts';
@@ -233,7 +233,7 @@ describe.skipIf(!installed('etcd'))('with a real etcd', () => {
   });
 
   it('a view whose connection broke is refreshed when it has all keys', async () => {
-    const client = await connect(etcdEngine(await behindProxy()));
+    const client = await connect(etcdBackend(await behindProxy()));
     const view = client.view('cut-off/');
     await view.refresh();
     proxy.target = undefined;

@@ -7,7 +7,7 @@
  * reader is cancelled at the server and created again later.
  */
 import { type Clock, HoldfastError } from 'holdfast';
-import { engineClosed } from 'holdfast/engine';
+import { backendClosed } from 'holdfast/backend';
 import { eventToModel, watchToWire } from '../../../wire/messages/convert.ts';
 import type {
   ResponseHeader,
@@ -104,7 +104,7 @@ export class Watches {
     this.#closed = true;
     this.#cancelRetry();
     this.#cancelProgress?.();
-    const error = engineClosed();
+    const error = backendClosed();
     for (const watch of [...this.#watches]) watch.queue.fail(error);
     this.#drop();
   }

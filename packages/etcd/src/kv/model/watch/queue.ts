@@ -6,7 +6,7 @@
  */
 
 import { HoldfastError } from 'holdfast';
-import { abortError } from 'holdfast/engine';
+import { abortError } from 'holdfast/backend';
 import { type Deferred, deferred, onAbort } from 'holdfast/internal';
 import { AsyncQueue } from '../../../base/queue.ts';
 import type { Header } from '../transaction.ts';

@@ -1,6 +1,6 @@
 /** Watches: events in the order of their revisions. The events of one revision always come together. */
 import type { HoldfastError } from 'holdfast';
-import { invalidArgument } from 'holdfast/engine';
+import { invalidArgument } from 'holdfast/backend';
 import { type Interval, interval, isEmptyInterval, type KeyRange } from '../range.ts';
 import type { Header, KeyValue, Revision } from '../transaction.ts';
 

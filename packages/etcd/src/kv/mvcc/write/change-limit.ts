@@ -1,7 +1,7 @@
 /** Limits how much one request changes, because all other requests wait for it. */
 
 import type { HoldfastError } from 'holdfast';
-import { invalidArgument } from 'holdfast/engine';
+import { invalidArgument } from 'holdfast/backend';
 import type { Bytes } from 'holdfast/internal';
 
 /** The largest change in one revision, including the former values. The log stores it in one record. */

@@ -8,7 +8,7 @@
  */
 
 import { type Clock, HoldfastError } from 'holdfast';
-import { abortError, withOutcome } from 'holdfast/engine';
+import { abortError, withOutcome } from 'holdfast/backend';
 import {
   type Link,
   LinkedList,

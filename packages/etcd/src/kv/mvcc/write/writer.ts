@@ -6,7 +6,7 @@
  */
 
 import { HoldfastError } from 'holdfast';
-import { invalidArgument } from 'holdfast/engine';
+import { invalidArgument } from 'holdfast/backend';
 import { type Bytes, copyBytes, EMPTY, equalBytes, type Table } from 'holdfast/internal';
 import type { LeaseKeys } from '../../contract.ts';
 import {

@@ -6,7 +6,7 @@
 import type { Socket } from 'node:net';
 import type { TLSSocket, ConnectionOptions as TlsConnectOptions } from 'node:tls';
 import { type Clock, HoldfastError } from 'holdfast';
-import { invalidArgument } from 'holdfast/engine';
+import { invalidArgument } from 'holdfast/backend';
 import { type Bytes, type Deferred, deferred, tlsAdvice } from 'holdfast/internal';
 import { AsyncQueue } from '../../../base/queue.ts';
 import { Connection } from '../../http2/connection.ts';

@@ -16,7 +16,7 @@
 import { connect as connectTcp, type Socket } from 'node:net';
 import { connect as connectTls, type TLSSocket } from 'node:tls';
 import { HoldfastError } from 'holdfast';
-import { systemClock } from 'holdfast/engine';
+import { systemClock } from 'holdfast/backend';
 import { CLIENT_CERTIFICATE_ADVICE, inBackground } from 'holdfast/internal';
 import { type ClientOptions, ClientSession } from './client-session.ts';
 

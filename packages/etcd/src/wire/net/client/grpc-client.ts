@@ -14,7 +14,7 @@
  */
 
 import { type Clock, HoldfastError } from 'holdfast';
-import { abortError, systemClock } from 'holdfast/engine';
+import { abortError, systemClock } from 'holdfast/backend';
 import { type Bytes, inBackground, refProcess, unrefProcess } from 'holdfast/internal';
 import type { Metadata } from '../../grpc/metadata.ts';
 import { clientHeaders } from '../../grpc/request.ts';

@@ -17,7 +17,7 @@
  * cancellations abort `call.signal`.
  */
 import type { Clock } from 'holdfast';
-import { systemClock } from 'holdfast/engine';
+import { systemClock } from 'holdfast/backend';
 import {
   type RequestHead,
   type RequestRefusal,

@@ -21,7 +21,7 @@ import {
 } from 'node:tls';
 import { isDeepStrictEqual } from 'node:util';
 import { type Clock, HoldfastError } from 'holdfast';
-import { systemClock } from 'holdfast/engine';
+import { systemClock } from 'holdfast/backend';
 import { removeDeadSocket } from 'holdfast/internal';
 import type { Limits } from '../../http2/limits.ts';
 import { BufferPool } from '../../http2/output.ts';

@@ -2,8 +2,8 @@
 import type pg from 'pg';
 import { describe, expect, it, onTestFinished } from 'vitest';
 import { openPool } from '../../../../../../test/support/orms/database.ts';
-import { hasPostgres, usePostgres } from '../../../../../../test/support/postgres-engine.ts';
-import { guardPostgres } from '../index.ts';
+import { hasPostgres, usePostgres } from '../../../../../../test/support/postgres-backend.ts';
+import { createHoldfast } from '../index.ts';
 
 type Send = (text: string) => Promise<unknown>;
 
@@ -12,15 +12,15 @@ const UNSUPPORTED = { code: 'unsupported' };
 it('refuses a client that only has the members of a known one', async () => {
   const entityManager = { begin: async () => {}, commit: async () => {} };
   // @ts-expect-error
-  await expect(guardPostgres(entityManager)).rejects.toMatchObject(UNSUPPORTED);
+  await expect(createHoldfast(entityManager)).rejects.toMatchObject(UNSUPPORTED);
   const idle = { $connect() {}, $transaction: async () => {}, $extends: () => idle };
-  await expect(guardPostgres(idle)).rejects.toThrow('Prisma has no');
+  await expect(createHoldfast(idle)).rejects.toThrow('Prisma has no');
   Object.assign(idle, {
     _extensions: { isEmpty: () => true },
     _engine: { transaction() {} },
     _requestHandler: { request() {} },
   });
-  await expect(guardPostgres(idle)).rejects.toThrow("didn't finish the transaction");
+  await expect(createHoldfast(idle)).rejects.toThrow("didn't finish the transaction");
 });
 
 describe.skipIf(!hasPostgres)('a faulty client', () => {
@@ -42,12 +42,12 @@ describe.skipIf(!hasPostgres)('a faulty client', () => {
   ])('is refused with "%s"', async (message, fault) => {
     const [healthy, faulty] = [openPool(servers.direct.url), openPool(servers.direct.url)];
     onTestFinished(() => healthy.end().then(() => faulty.end()));
-    await guardPostgres(healthy);
+    await createHoldfast(healthy);
     faulty.on('connect', (client: pg.PoolClient) => {
       const send: Send = client.query.bind(client);
       Object.assign(client, { query: (text: string) => fault(text, send) });
     });
     const refusal = { ...UNSUPPORTED, message: expect.stringContaining(message) };
-    await expect(guardPostgres(faulty)).rejects.toMatchObject(refusal);
+    await expect(createHoldfast(faulty)).rejects.toMatchObject(refusal);
   });
 });

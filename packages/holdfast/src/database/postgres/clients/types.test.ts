@@ -6,7 +6,7 @@ import type { Kysely, Transaction } from 'kysely';
 import type pg from 'pg';
 import type postgres from 'postgres';
 import { expectTypeOf, it } from 'vitest';
-import type { DatabaseGuard, PostgresClient, TransactionOf } from '../index.ts';
+import type { Holdfast, PostgresClient, TransactionOf } from '../index.ts';
 
 type Tables = { sales: { seat: string } };
 type OfDrizzle<D extends NodePgDatabase<Tables> | PostgresJsDatabase<Tables>> = Parameters<
@@ -26,9 +26,10 @@ it("the work gets the client's own type of transaction", () => {
 });
 
 it('the result of `withIdempotencyKey` has the type of its JSON', () => {
-  const always = (db: DatabaseGuard<unknown>) => db.withLock('a', async () => 1, { wait: '1s' });
-  const once = (db: DatabaseGuard<unknown>) =>
-    db.withIdempotencyKey('a', async () => ({ at: new Date() }));
+  const always = (holdfast: Holdfast<unknown>) =>
+    holdfast.withLock('a', async () => 1, { waitTimeout: '1s' });
+  const once = (holdfast: Holdfast<unknown>) =>
+    holdfast.withIdempotencyKey('a', async () => ({ at: new Date() }));
   expectTypeOf(always).returns.toEqualTypeOf<Promise<number>>();
   expectTypeOf(once).returns.toEqualTypeOf<Promise<{ at: string }>>();
 });

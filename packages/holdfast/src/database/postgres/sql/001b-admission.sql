@@ -106,7 +106,7 @@ $body$;
 -- ends, so a newer token waits for the writes of this one, and an older one then finds the mark raised.
 -- Assignments are used in place of "perform", which is slower. A scan of a small table would conflict with the
 -- serializable transactions of all other locks.
-create function holdfast_guard.enter(
+create function holdfast_guard.begin_fenced(
   lock text, token bigint, rule text, holder text, session text, authority text,
   namespace text, is_permanent boolean, wait_ms integer, idle_ms integer
 ) returns text
@@ -133,13 +133,13 @@ begin
     -- An upsert is used, because a search for the row would conflict with serializable writers of other locks.
     insert into holdfast_guard.mark as m (resource, mark, session, holder, at, writer, passed_in, passed_at, is_permanent)
     values (lock, token, session, holder, clock_timestamp(), writer, case when is_write then pg_current_xact_id() end, now(),
-      enter.is_permanent)
+      begin_fenced.is_permanent)
     on conflict on constraint mark_pkey do update
       set mark = token, at = excluded.at, writer = greatest(m.writer, excluded.writer),
-        holder = enter.holder, passed_in = excluded.passed_in, passed_at = excluded.passed_at, is_permanent = enter.is_permanent,
-        session = coalesce(enter.session, case when m.mark = token then m.session end)
+        holder = begin_fenced.holder, passed_in = excluded.passed_in, passed_at = excluded.passed_at, is_permanent = begin_fenced.is_permanent,
+        session = coalesce(begin_fenced.session, case when m.mark = token then m.session end)
       where m.mark < token
-        or m.mark = token and (m.session = enter.session) is not false
+        or m.mark = token and (m.session = begin_fenced.session) is not false
           and (rule <> 'single-use' or m.writer < excluded.writer)
     returning m.ctid, m.xmax = 0 into place, is_new;
     if is_new then
@@ -182,7 +182,7 @@ begin
   then
     raise exception using errcode = 'HF005', detail = json_build_object('authority', known.name)::text,
       message = format('the grant is of the authority %s, and %s was here before: their tokens cannot be compared. '
-        'Keep all locks in one engine, and pass its client to the guard as `locks`', authority, known.name);
+        'Keep all locks in one backend, and pass its client to the guard as `locks`', authority, known.name);
   end if;
   if (length(known.namespace) >= length(namespace)) is not true then
     insert into holdfast_guard.authority values (namespace, authority, clock_timestamp());
@@ -323,7 +323,7 @@ begin
   elsif lock is null or length(lock) not between 1 and 600 then
     raise exception using errcode = 'HF004', message = format('%L is not the name of a lock', lock);
   end if;
-  perform holdfast_guard.enter(lock, token, rule, holder, nullif(session, ''),
+  perform holdfast_guard.begin_fenced(lock, token, rule, holder, nullif(session, ''),
     nullif(authority, ''), coalesce(namespace, ''), is_permanent is true, wait_ms, 0);
   -- If this call may be alone in its transaction, a row in `alone` arms the trigger `refuse_alone`. It is not alone if
   -- a function has called it, or if the query has several statements, which form one transaction even without "begin".

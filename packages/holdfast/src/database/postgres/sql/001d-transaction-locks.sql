@@ -1,38 +1,38 @@
--- Transaction locks. Where the engine is in this database, a transaction can hold a name without a lease: it has the
--- name's advisory lock in exclusive mode, and has found no claim (`hold_names` of the engine). It raises no mark, so a
+-- Transaction locks. Where the backend is in this database, a transaction can hold a name without a lease: it has the
+-- name's advisory lock in exclusive mode, and has found no claim (`hold_names` of the backend). It raises no mark, so a
 -- mark cannot refuse the lease holder before it. That holder is refused because its claim is gone.
 
--- Returns whether this schema contains the engine of an authority.
-create function holdfast_guard.is_engine_of(engine text, authority text) returns boolean
+-- Returns whether this schema contains the backend of an authority.
+create function holdfast_guard.is_backend_of(backend text, authority text) returns boolean
 language plpgsql set search_path = pg_catalog, pg_temp as $body$
 declare
   is_same boolean;
 begin
-  -- The guard's owner will read the engine's tables, so it must own them. Another owner could replace a table by a view
+  -- The guard's owner will read the backend's tables, so it must own them. Another owner could replace a table by a view
   -- that runs code with the guard's rights.
-  if (select count(*) from pg_class c join pg_namespace n on n.oid = c.relnamespace where n.nspname = engine
+  if (select count(*) from pg_class c join pg_namespace n on n.oid = c.relnamespace where n.nspname = backend
     and c.relname in ('claim', 'meta', 'stripe') and c.relkind = 'r' and pg_get_userbyid(c.relowner) = current_user) < 3
   then
     return false;
   end if;
-  execute format('select authority = $1 from %I.meta', engine) into is_same using authority;
+  execute format('select authority = $1 from %I.meta', backend) into is_same using authority;
   return is_same is true;
 end
 $body$;
 
--- Notes that the engine of an authority is in this database. Returns whether transaction locks may be used.
-create function holdfast_guard.pin_engine(namespace text, engine text, authority text) returns boolean
+-- Notes that the backend of an authority is in this database. Returns whether transaction locks may be used.
+create function holdfast_guard.pin_backend(namespace text, backend text, authority text) returns boolean
 language plpgsql security definer set search_path = pg_catalog, pg_temp set lock_timeout = '10s' as $body$
 declare
-  known text := (select e.schema from holdfast_guard.engine e where e.authority = pin_engine.authority);
+  known text := (select e.schema from holdfast_guard.backend e where e.authority = pin_backend.authority);
 begin
-  if not holdfast_guard.is_engine_of(engine, authority) then return false; end if;
-  if known <> engine then perform holdfast_guard.refuse_copy(authority); end if;
+  if not holdfast_guard.is_backend_of(backend, authority) then return false; end if;
+  if known <> backend then perform holdfast_guard.refuse_copy(authority); end if;
   perform holdfast_guard.pin(namespace, namespace, authority);
   if known is null then
-    -- Older snapshots lack the new row of `engine`. This empty update makes their transactions fail in require_claim.
+    -- Older snapshots lack the new row of `backend`. This empty update makes their transactions fail in require_claim.
     update holdfast_guard.floor set token = token;
-    insert into holdfast_guard.engine values (authority, engine) on conflict on constraint engine_pkey do update set schema = excluded.schema;
+    insert into holdfast_guard.backend values (authority, backend) on conflict on constraint backend_pkey do update set schema = excluded.schema;
   end if;
   return true;
 exception when sqlstate 'HF005' then
@@ -41,28 +41,28 @@ exception when sqlstate 'HF005' then
 end
 $body$;
 
--- Fails if an engine in this database has the same authority as the caller's engine, which is elsewhere. The guard
--- would look for the caller's claims in the wrong engine, and refuse all its grants.
+-- Fails if a backend in this database has the same authority as the caller's backend, which is elsewhere. The guard
+-- would look for the caller's claims in the wrong backend, and refuse all its grants.
 create function holdfast_guard.refuse_copy(authority text) returns boolean
 language plpgsql security definer set search_path = pg_catalog, pg_temp as $body$
 declare
-  known text := (select e.schema from holdfast_guard.engine e where e.authority = refuse_copy.authority);
+  known text := (select e.schema from holdfast_guard.backend e where e.authority = refuse_copy.authority);
 begin
   if known is null then return true; end if;
   raise exception using errcode = 'HF007', message = format('the schema %s of this database has the same authority as your '
-    'engine, so one is a copy of the other. Connect to this one. %s', known, holdfast_guard.advice_to_move(known));
+    'backend, so one is a copy of the other. Connect to this one. %s', known, holdfast_guard.advice_to_move(known));
 end
 $body$;
 
-create function holdfast_guard.advice_to_move(engine text) returns text language sql immutable as $body$
+create function holdfast_guard.advice_to_move(backend text) returns text language sql immutable as $body$
   select pg_catalog.format('To move the locks out of this database, stop the processes that use it, then run '
     '`holdfast store copy --move POSTGRES_URL LOCKS_URL`. If this database is a copy whose locks stay in the original, '
     'stop all processes that take locks here, and run: '
-    'update holdfast_guard.engine set schema = null, last_token = %I.last_token() where schema = %L', engine, engine)
+    'update holdfast_guard.backend set schema = null, last_token = %I.last_token() where schema = %L', backend, backend)
 $body$;
 
--- Completes transaction locks. `authority` is the result of the engine's hold_names: null if the names were not taken.
-create function holdfast_guard.hold(names text[], engine text, authority text, idle_ms integer) returns text
+-- Completes transaction locks. `authority` is the result of the backend's hold_names: null if the names were not taken.
+create function holdfast_guard.hold(names text[], backend text, authority text, idle_ms integer) returns text
 language plpgsql strict security definer set search_path = pg_catalog, pg_temp set enable_seqscan = off set jit = off as $body$
 declare
   held text := current_setting('holdfast.held', true);
@@ -70,12 +70,12 @@ declare
   setting text;
 begin
   foreach wanted in array names loop
-    if not exists (select from holdfast_guard.engine e where e.authority = hold.authority and e.schema = engine
+    if not exists (select from holdfast_guard.backend e where e.authority = hold.authority and e.schema = backend
       and e.authority = (select a.name from holdfast_guard.authority a
         where a.namespace <= wanted collate "C" and starts_with(wanted, a.namespace) order by a.namespace desc, a.at limit 1)
       and not exists (select from holdfast_guard.mark m where m.resource = wanted and m.is_permanent))
     then
-      raise exception using errcode = 'HF005', message = format('the lock %L belongs to another engine, or to a permanent token', wanted);
+      raise exception using errcode = 'HF005', message = format('the lock %L belongs to another backend, or to a permanent token', wanted);
     end if;
     held := concat(held, '<', hashtextextended(wanted, 1214), '>');
   end loop;
@@ -104,31 +104,31 @@ begin
 end
 $body$;
 
--- Refuses a grant of an engine in this database that no longer holds its name. The caller has the name's advisory lock,
+-- Refuses a grant of a backend in this database that no longer holds its name. The caller has the name's advisory lock,
 -- so no transaction lock can begin afterwards.
 create function holdfast_guard.require_claim(lock text, name text, token bigint, authority text)
 returns boolean language plpgsql set search_path = pg_catalog, pg_temp as $body$
 declare
-  known holdfast_guard.engine;
+  known holdfast_guard.backend;
   search text;
   is_held boolean;
   is_pinned boolean;
 begin
-  select * into known from holdfast_guard.engine e where e.authority = require_claim.authority;
+  select * into known from holdfast_guard.backend e where e.authority = require_claim.authority;
   is_pinned := found;
   if known.schema is null then perform holdfast_guard.require_fresh_floor(); end if;
-  -- With default options, nothing calls pin_engine before the first withLock, so look in the default schema.
+  -- With default options, nothing calls pin_backend before the first withLock, so look in the default schema.
   if not is_pinned and to_regnamespace('holdfast') is not null then
-    if holdfast_guard.is_engine_of('holdfast', authority) then known.schema := 'holdfast'; end if;
+    if holdfast_guard.is_backend_of('holdfast', authority) then known.schema := 'holdfast'; end if;
   end if;
   if known.schema is null then
     if (token <= known.last_token) is not true then return true; end if;
     raise exception using errcode = 'HF001', detail = json_build_object('resource', lock, 'token', token)::text,
-      message = format('stale: token %s was granted before the locks moved to another engine', token);
+      message = format('stale: token %s was granted before the locks moved to another backend', token);
   elsif to_regclass(format('%I.claim', known.schema)) is null then
-    raise exception using errcode = 'HF007', message = format('the engine in the schema %s is gone, so its holders are unknown. '
+    raise exception using errcode = 'HF007', message = format('the backend in the schema %s is gone, so its holders are unknown. '
       'Restore it, or let a new one take its place: holdfast store adopt STORE %s. If that is elsewhere, also run: update '
-      'holdfast_guard.engine set schema = null, last_token = TOKEN, where no token of the lost engine was higher', known.schema, authority);
+      'holdfast_guard.backend set schema = null, last_token = TOKEN, where no token of the lost backend was higher', known.schema, authority);
   end if;
   -- A claim that has moved has held its name all along, as the lock of an owner does across renewals.
   search := format('select true from %I.claim where name = $1 and state = ''held'' and token = $2', known.schema);
@@ -147,7 +147,7 @@ begin
   end if;
   if is_held then return true; end if;
   if not is_pinned then
-    -- The schema may be an unused copy of an engine that runs elsewhere. It can only judge the tokens it has issued.
+    -- The schema may be an unused copy of a backend that runs elsewhere. It can only judge the tokens it has issued.
     if not exists (select from holdfast.stripe s where s.last >= token) then return true; end if;
   end if;
   raise exception using errcode = 'HF001', detail = json_build_object('resource', lock, 'token', token)::text,

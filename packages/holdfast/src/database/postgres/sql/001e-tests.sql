@@ -1,4 +1,4 @@
--- The grants of a test's engine in memory have marks of their own (`test-authority.ts`), in a namespace that begins with
+-- The grants of a test's backend in memory have marks of their own (`test-authority.ts`), in a namespace that begins with
 -- "~memory-". This function runs before the admission of such a grant.
 create function holdfast_guard.begin_test(mark text, lock text, is_writer boolean, wait_ms integer) returns boolean
 language plpgsql security definer set search_path = pg_catalog, pg_temp as $body$

@@ -1,4 +1,4 @@
--- The tables for jobs, ticks, effects, and idempotency keys. `jobs/store/schema.ts` explains their columns.
+-- The tables for jobs, runs, effects, and idempotency keys. `jobs/store/schema.ts` explains their columns.
 
 create table holdfast_guard.jobs (
   key uuid primary key,
@@ -86,7 +86,7 @@ create table holdfast_guard.effects (
   call_id uuid,
   calls bigint,
   holder text,
-  repeatable_until timestamptz,
+  retryable_until timestamptz,
   has_store boolean,
   error text,
   error_detail text,

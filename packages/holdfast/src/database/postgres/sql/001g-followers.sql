@@ -1,4 +1,4 @@
--- Followers: holders whose work writes in transactions of the application (`db.follow`). These transactions write no mark,
+-- Followers: holders whose work writes in transactions of the application (`holdfast.follow`). These transactions write no mark,
 -- so any number of them can run at once. Each shares the advisory lock of its follower, and checks that the follower's row
 -- exists. A newer holder takes that lock exclusively, and deletes the row. The same holder and older ones touch neither.
 

@@ -23,7 +23,7 @@ for i = 1, call.marks do
   if call.refreshMs and tonumber(redis.call('ZSCORE', uses, KEYS[i]) or 0) + call.refreshMs < tonumber(call.atMs) then
     redis.call('ZADD', uses, call.atMs, KEYS[i])
   elseif call.hasGuardKeys and not call.refreshMs then
-    -- Otherwise another guard, with forgetAfter, would forget a mark that this one still uses.
+    -- Otherwise another guard, with markRetention, would forget a mark that this one still uses.
     redis.call('ZREM', uses, KEYS[i])
   end
   -- A script that cleans up may have set an expiry on all keys.

@@ -1,0 +1,85 @@
+/** The fields that choose a run. */
+import type { ComponentChildren, JSX } from 'preact';
+import { findChoice, findSystem, SYSTEMS } from './choices.ts';
+import type { RunState } from './run-state.ts';
+
+export function ChoiceFields(props: {
+  readonly state: RunState;
+  readonly chooseRun: (changes: Partial<RunState>) => void;
+}): JSX.Element {
+  const {
+    state: { scenario, choice, members, seed },
+    chooseRun,
+  } = props;
+  const { statement, choices } = findSystem(scenario);
+  const { sizes } = findChoice(scenario, choice);
+  return (
+    <div class="choice">
+      <div class="tools">
+        <Select
+          label="System"
+          value={scenario}
+          options={SYSTEMS.map(({ name, title }) => [name, title])}
+          onChoose={(name) => chooseRun({ scenario: name, isGuarded: true })}
+        />
+        <Select
+          label="Algorithm"
+          value={choice}
+          options={choices.map(({ name }) => [name, name])}
+          onChoose={(name) => chooseRun({ choice: name })}
+        />
+        {sizes.length > 1 && (
+          <Select
+            label="Members"
+            value={`${members}`}
+            options={sizes.map((size) => [`${size}`, `${size}`])}
+            onChoose={(size) => chooseRun({ members: Number(size) })}
+          />
+        )}
+        <button type="button" onClick={() => chooseRun({ seed: seed + 1 })}>
+          Another run
+        </button>
+      </div>
+      <p class="faint">{statement}</p>
+    </div>
+  );
+}
+
+interface SelectProps {
+  readonly label: ComponentChildren;
+  readonly value: string;
+  readonly options: readonly (readonly [value: string, title: string])[];
+  readonly onChoose: (value: string) => void;
+}
+
+export function Select({ label, value, options, onChoose }: SelectProps): JSX.Element {
+  return (
+    <label>
+      {label}{' '}
+      <select value={value} onChange={({ currentTarget }) => onChoose(currentTarget.value)}>
+        {options.map(([name, title]) => (
+          <option key={name} value={name}>
+            {title}
+          </option>
+        ))}
+      </select>
+    </label>
+  );
+}
+
+export function Check(props: {
+  readonly label: string;
+  readonly isChecked: boolean;
+  readonly onChange: (isChecked: boolean) => void;
+}): JSX.Element {
+  return (
+    <label>
+      <input
+        type="checkbox"
+        checked={props.isChecked}
+        onChange={({ currentTarget }) => props.onChange(currentTarget.checked)}
+      />{' '}
+      {props.label}
+    </label>
+  );
+}

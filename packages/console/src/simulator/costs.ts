@@ -1,0 +1,11 @@
+/** What the comparison of costs covers. */
+import type { KnownAlgorithm } from '../../../simulator/src/catalogue.ts';
+import type { Load } from '../../../simulator/src/theory/costs.ts';
+
+/** The numbers of members. */
+export const SIZES = [4, 9, 16, 25, 36];
+
+/** An idle token ring sends messages without end, so it has a cost only while all members ask. */
+export function loadOf({ costs }: KnownAlgorithm): Load {
+  return costs.light ? 'light' : 'saturated';
+}

@@ -1,0 +1,147 @@
+/** Where members and the resource stand on the stage, so that none covers another. All lengths are pixels. */
+import type { Area } from '../../../simulator/src/world/places.ts';
+
+export type Point = readonly [x: number, y: number];
+
+export interface Size {
+  readonly width: number;
+  readonly height: number;
+}
+
+export interface Layout {
+  /** `full`: three lines beside each member. `compact`: its letter, and one line below. `dense`: only its letter. */
+  readonly detail: 'full' | 'compact' | 'dense';
+  /** On a wide stage, members have room for their icons. */
+  readonly isWide: boolean;
+  readonly radius: number;
+  readonly places: readonly Point[];
+  readonly resource: Point;
+  readonly resourceSize: Size;
+}
+
+const WIDE = 720;
+/** From this width on, labels beside the members leave enough room for the writes. */
+const FULL = 860;
+const LABEL_WIDTH = 184;
+const MARGIN = 14;
+
+/** The members stand in a ring around the resource, which leaves each a free way to it. */
+export function layOutRing(count: number, { width, height }: Size): Layout {
+  const isWide = width >= WIDE;
+  const [fullMax, compactMax] = [width >= FULL ? 9 : 0, isWide ? 16 : 9];
+  const detail = count <= fullMax ? 'full' : count <= compactMax ? 'compact' : 'dense';
+  const radius = {
+    full: 32,
+    compact: isWide ? 26 : 22,
+    dense: isWide ? Math.min(24, width / 36) : 13,
+  }[detail];
+  const [besides, below] = { full: [LABEL_WIDTH, 0], compact: [16, 18], dense: [0, 0] }[detail];
+  const radiusX = Math.min(width / 2 - radius - MARGIN - besides!, 1.1 * height);
+  const radiusY = (height - below!) / 2 - radius - MARGIN;
+  const ring = detail === 'full' ? spreadRows(count) : spreadEvenly(count, radiusX / radiusY);
+  // A ring with an odd number has no member at the bottom, so it is stretched to fill the stage.
+  const stretch = 2 / (1 + Math.max(0.5, ...ring.map(([, y]) => y)));
+  const toStage = ([x, y]: Point): Point => [
+    width / 2 + radiusX * x,
+    radius + MARGIN + radiusY * (y + 1) * stretch,
+  ];
+  const [, middle] = toStage([0, count > 6 ? 1 / stretch - 1 : 0]);
+  const resourceSize = sizeResource(isWide);
+  return {
+    detail,
+    isWide,
+    radius,
+    places: ring.map(toStage),
+    resource: [width / 2, middle],
+    resourceSize,
+  };
+}
+
+function sizeResource(isWide: boolean): Size {
+  return isWide ? { width: 152, height: 96 } : { width: 112, height: 80 };
+}
+
+/** Points on the unit circle. Larger groups get rows of equal height, because each label needs a row. */
+function spreadRows(count: number): Point[] {
+  if (count === 2)
+    return [
+      [-0.9, -0.7],
+      [0.9, -0.7],
+    ];
+  return Array.from({ length: count }, (_, member) => {
+    const turn = member / count;
+    const y = count > 6 ? 1 - 4 * Math.abs(turn - 0.5) : -Math.cos(2 * Math.PI * turn);
+    return [Math.sin(2 * Math.PI * turn), y];
+  });
+}
+
+const STEPS = 720;
+
+/** Points on the unit circle that have equal distances after the circle is widened by `aspect`. */
+function spreadEvenly(count: number, aspect: number): Point[] {
+  let length = 0;
+  const lengths = Array.from({ length: STEPS }, (_, step) => {
+    const angle = (2 * Math.PI * step) / STEPS;
+    length += Math.hypot(aspect * Math.cos(angle), Math.sin(angle));
+    return length;
+  });
+  return Array.from({ length: count }, (_, member) => {
+    const step = lengths.findIndex((sum) => sum > (length * member) / count);
+    return [Math.sin((2 * Math.PI * step) / STEPS), -Math.cos((2 * Math.PI * step) / STEPS)];
+  });
+}
+
+/** The members are where the simulation has them, and the resource stands beside or below their area. */
+export function layOutArea(
+  count: number,
+  { width, height }: Size,
+  { area, atMs }: { readonly area: Area; readonly atMs: number },
+): Layout {
+  const isWide = width >= WIDE;
+  const resourceSize = sizeResource(isWide);
+  const radius = isWide ? 24 : 13;
+  const edge = radius + MARGIN;
+  const resource: Point = isWide
+    ? [width - resourceSize.width / 2 - 2 * MARGIN, height / 2]
+    : [width / 2, height - resourceSize.height / 2 - MARGIN];
+  const right = width - edge - (isWide ? resourceSize.width + 6 * MARGIN : 0);
+  const bottom = height - edge - (isWide ? 0 : resourceSize.height + MARGIN);
+  let places = Array.from({ length: count }, (_, member): Point => {
+    const [x, y] = area.places(member, atMs).map((metres) => metres / area.sideMetres);
+    return [edge + (right - edge) * x!, edge + (bottom - edge) * y!];
+  });
+  for (let round = 0; round < 16; round++) places = stepAside(places, 2 * radius + 8);
+  return { detail: 'dense', isWide, radius, places, resource, resourceSize };
+}
+
+/** Moves each member away from those that cover it. */
+function stepAside(places: readonly Point[], distanceMin: number): Point[] {
+  return places.map(([x, y]) =>
+    places.reduce<Point>(
+      (moved, [otherX, otherY]) => {
+        const distance = Math.hypot(x - otherX, y - otherY) || distanceMin;
+        const push = Math.max(0, distanceMin / distance - 1) / 2;
+        return [moved[0] + push * (x - otherX), moved[1] + push * (y - otherY)];
+      },
+      [x, y],
+    ),
+  );
+}
+
+export function between([x, y]: Point, [toX, toY]: Point, part: number): Point {
+  return [x + part * (toX - x), y + part * (toY - y)];
+}
+
+/** The way of a write: from the rim of a member to just before the resource. */
+export function findWay(layout: Layout, member: number): readonly [from: Point, to: Point] {
+  const { resource, resourceSize, radius, detail } = layout;
+  const place = layout.places[member]!;
+  const [x, y] = [Math.abs(place[0] - resource[0]), Math.abs(place[1] - resource[1])];
+  // Half of the room that a write takes, with or without its token.
+  const [roomX, roomY] = detail === 'full' ? [44, 15] : [9, 9];
+  const clear = (width: number, height: number): number =>
+    Math.min((width / 2 + roomX) / x, (height / 2 + roomY) / y);
+  const end = 1 - clear(resourceSize.width, resourceSize.height);
+  const start = Math.min(end, clear(2 * radius, 2 * radius));
+  return [between(place, resource, start), between(place, resource, end)];
+}

@@ -1,0 +1,45 @@
+/** The entry point of the simulator's page. It needs no server but one for static files. */
+import { signal } from '@preact/signals';
+import { type JSX, render } from 'preact';
+import { Advise } from './advise.tsx';
+import { Compare } from './compare.tsx';
+import { Run } from './run.tsx';
+import { Story } from './story.tsx';
+
+const PAGES = [
+  ['#/run', 'Simulator', Run],
+  ['#/story', 'Step by step', Story],
+  ['#/compare', 'Compare', Compare],
+  ['#/advise', 'Advice', Advise],
+] as const;
+
+const address = signal(location.hash);
+addEventListener('hashchange', () => {
+  address.value = location.hash;
+});
+
+function Frame(): JSX.Element {
+  const [wanted, query] = address.value.split('?');
+  const [current, , View] = PAGES.find(([path]) => path === wanted) ?? PAGES[0];
+  return (
+    <>
+      <header>
+        <a class="brand" href="#/run">
+          <img src="icon.svg" alt="" /> Holdfast
+        </a>
+        <nav>
+          {PAGES.map(([path, title]) => (
+            <a key={path} href={path} aria-current={path === current ? 'page' : undefined}>
+              {title}
+            </a>
+          ))}
+        </nav>
+      </header>
+      <main key={current}>
+        <View query={new URLSearchParams(query)} />
+      </main>
+    </>
+  );
+}
+
+render(<Frame />, document.body);

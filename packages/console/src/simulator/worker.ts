@@ -1,0 +1,69 @@
+/** Simulations that take too long for the thread of the page. Each task has a worker of its own, and may send several results. */
+import {
+  type Advice,
+  advise,
+  type Damage,
+  runWithFaults,
+  type Situation,
+  TROUBLES,
+  type Trouble,
+  USUAL,
+} from '../../../simulator/src/advisor/index.ts';
+import { CATALOGUE, findAlgorithm } from '../../../simulator/src/catalogue.ts';
+import { measureCost } from '../../../simulator/src/measure.ts';
+import { compareScenario, type Figure, SCENARIOS } from '../../../simulator/src/scenarios/index.ts';
+import { loadOf, SIZES } from './costs.ts';
+import { type Recording, record } from './recording.ts';
+import type { RunState } from './run-state.ts';
+
+/** By name: what a task gets, and what it sends. */
+export interface Tasks {
+  readonly run: readonly [RunState, Recording];
+  readonly figures: readonly [scenario: string, readonly Figure[]];
+  readonly costs: readonly [algorithm: string, { readonly members: number; messages: number }];
+  /** What one kind of fault does to one algorithm. */
+  readonly safety: readonly [undefined, SafetyResult];
+  readonly advice: readonly [Situation, Advice];
+}
+
+export interface SafetyResult extends Damage {
+  readonly algorithm: string;
+  readonly trouble: Trouble;
+}
+
+type Perform<Name extends keyof Tasks> = (input: Tasks[Name][0]) => Generator<Tasks[Name][1]>;
+
+const TASKS: { readonly [Name in keyof Tasks]: Perform<Name> } = {
+  *run(state) {
+    yield record(state);
+  },
+  *figures(name) {
+    const scenario = SCENARIOS.find((known) => known.name === name);
+    if (scenario) yield compareScenario(scenario);
+  },
+  *costs(algorithm) {
+    const entry = findAlgorithm(algorithm);
+    for (const members of SIZES.filter((size) => entry.sizes?.includes(size) ?? true)) {
+      const group = { members, delayMs: 8, writeMs: 0 };
+      yield { members, messages: measureCost(entry, loadOf(entry), group).messages };
+    }
+  },
+  *safety() {
+    for (const entry of CATALOGUE.filter(({ purpose }) => purpose === 'lock')) {
+      const members = entry.sizes?.find((size) => size >= USUAL.members) ?? USUAL.members;
+      for (const trouble of TROUBLES) {
+        const damage = runWithFaults(entry, { ...USUAL, members, troubles: [trouble] });
+        yield { algorithm: entry.name, trouble, ...damage };
+      }
+    }
+  },
+  *advice(situation) {
+    yield advise(situation);
+  },
+};
+
+addEventListener('message', ({ data }: MessageEvent<{ name: keyof Tasks; input: unknown }>) => {
+  const perform = TASKS[data.name] as (input: unknown) => Generator<unknown>;
+  for (const result of perform(data.input)) postMessage(result);
+  close();
+});

@@ -1,0 +1,254 @@
+/** Faults between the adapter and its store, which the conformance suite cannot make, and the cost of its requests. */
+
+import { describe, expect, onTestFinished, test } from 'vitest';
+import { turn } from '../../../../test/support/waiting.ts';
+import {
+  isTransient,
+  type Mode,
+  type Operation,
+  type Result,
+} from '../../../holdfast/src/backend/contract.ts';
+import { utf8 } from '../../../holdfast/src/base/bytes.ts';
+import { ManualClock } from '../../../holdfast/src/base/clock.ts';
+import { LockClient } from '../../../holdfast/src/client/client.ts';
+import { HoldfastError } from '../../../holdfast/src/model/errors.ts';
+import { fillAtNextWrite } from '../../test/kv/full-store.ts';
+import type { Kv } from '../kv/contract.ts';
+import { openMemoryKv } from '../kv/memory/kv.ts';
+import { prefixRange } from '../kv/model/range.ts';
+import type { TxnRequest } from '../kv/model/transaction.ts';
+import { flattenTxn, mayWrite } from '../kv/model/txn-contents.ts';
+import { etcdBackend } from './backend.ts';
+
+type Fault = 'lose the request' | 'lose the answer' | undefined;
+
+const claim = (id: number, name: string, mode: Mode = 'exclusive', wait = true): Operation => ({
+  type: 'claim',
+  id,
+  names: [name],
+  mode,
+  wait,
+});
+const release = (id: number): Operation => ({ type: 'release', id });
+const write = (key: string, value: string | null, version?: number): Operation => ({
+  type: 'write',
+  expect: version === undefined ? [] : [{ key, version }],
+  holds: [],
+  changes: [{ key, value }],
+});
+
+async function setUp() {
+  const store = await openMemoryKv();
+  const sent: TxnRequest[] = [];
+  /** For the next transactions, in order. */
+  const faults: Fault[] = [];
+  const txn: Kv['txn'] = async (request, options) => {
+    sent.push(request);
+    const fault = faults.shift();
+    if (!fault) return await store.txn(request, options);
+    if (fault === 'lose the answer') await store.txn(request, options).catch(() => {});
+    throw new HoldfastError('unavailable', fault, { outcome: 'unknown' });
+  };
+  const backend = etcdBackend({ ...store, txn });
+  onTestFinished(() => backend.close());
+  const open = async () => {
+    const by = { holder: 'one', host: 'here', pid: 1 };
+    const { id: session } = await backend.open({ ttlMs: 60_000, life: 'ttl', by, namespace: '' });
+    let number = 0;
+    const repeat = (operations: Operation[]): Promise<readonly Result[]> =>
+      backend
+        .apply({ session, number, operations })
+        .catch((error) => (isTransient(error) ? repeat(operations) : Promise.reject(error)));
+    return async (...operations: Operation[]): Promise<string[]> => {
+      number++;
+      return (await repeat(operations)).map((result) =>
+        result.type === 'refused' ? result.code : result.type,
+      );
+    };
+  };
+  const contents = async () => (await store.range(prefixRange(utf8('')))).kvs;
+  const expectLateCopiesToDoNothing = async (): Promise<void> => {
+    const before = await contents();
+    for (const request of sent) await store.txn(request).catch(() => {});
+    expect(await contents()).toEqual(before);
+  };
+  return { store, backend, sent, faults, open, apply: await open(), expectLateCopiesToDoNothing };
+}
+
+describe.each(['lose the request', 'lose the answer'] as const)('if faults %s', (fault) => {
+  test.each([0, 1, 2, 3, 4, 5, 6, 7])(
+    'of transaction %i, the results are the same, and late copies do nothing',
+    async (at) => {
+      const { apply, faults, backend, expectLateCopiesToDoNothing } = await setUp();
+      await apply(write('taken', 'x'), claim(1, 'held'));
+      faults[at] = fault;
+      const results = await apply(
+        write('new', 'a', 0),
+        write('taken', 'b', 0),
+        claim(2, 'free'),
+        claim(3, 'held', 'exclusive', false),
+        write('new', 'c', 0),
+        write('new', null),
+        release(1),
+        claim(4, 'held', { permits: 2 }, false),
+        write('taken', null),
+      );
+      expect(faults).toEqual([]);
+      expect(results).toEqual([
+        'written',
+        'conflict',
+        'claimed',
+        'busy',
+        'conflict',
+        'written',
+        'done',
+        'claimed',
+        'written',
+      ]);
+      await apply(release(2), release(4), claim(5, 'free'));
+      expect((await backend.queues({ prefix: '', limit: 9 })).items).toMatchObject([
+        { name: 'free', waiters: [] },
+      ]);
+      expect((await backend.records({ prefix: '', limit: 9 })).items).toEqual([]);
+      await expectLateCopiesToDoNothing();
+    },
+  );
+});
+
+test('a refused operation spares the others of its transaction', async () => {
+  const { apply, faults, expectLateCopiesToDoNothing } = await setUp();
+  faults.push('lose the request');
+  expect(await apply(claim(1, 'a'), write('k'.repeat(100_000), 'x'), write('b', 'x'))).toEqual([
+    'claimed',
+    'request-too-large',
+    'written',
+  ]);
+  await expectLateCopiesToDoNothing();
+});
+
+describe('a full store', () => {
+  test('reports the write that fills it as written, although etcd answers with an error', async () => {
+    const { store, apply } = await setUp();
+    const makeRoom = fillAtNextWrite(store, 'last');
+    expect(await apply(claim(1, 'a'), write('last', 'x'))).toEqual(['claimed', 'written']);
+    expect(await apply(write('more', 'x'), release(1))).toEqual(['no-space', 'done']);
+    makeRoom();
+    expect(await apply(claim(2, 'a', 'exclusive', false))).toEqual(['claimed']);
+  });
+
+  test('costs the session if a write may still arrive', async () => {
+    const { store, apply, faults } = await setUp();
+    await store.operator.arm('no-space');
+    faults.push('lose the request');
+    await expect(apply(write('a', 'x'))).rejects.toMatchObject({
+      code: 'session-lost',
+      outcome: 'unknown',
+    });
+  });
+
+  test('takes deletes, whose late copies spare newer keys', async () => {
+    const { store, apply, expectLateCopiesToDoNothing } = await setUp();
+    await apply(claim(1, 'a'), write('b', 'x'));
+    await store.operator.arm('no-space');
+    expect(await apply(release(1), write('b', null))).toEqual(['done', 'written']);
+    await store.operator.disarm('no-space');
+    await apply(claim(2, 'a'), write('b', 'y'));
+    await expectLateCopiesToDoNothing();
+  });
+
+  test('gives a session for deletes, which ends when it could do more', async () => {
+    const { store, apply, open } = await setUp();
+    await apply(write('a', 'x'));
+    await store.operator.arm('no-space');
+    const withoutLease = await open();
+    expect(await withoutLease(claim(1, 'b'), write('a', null))).toEqual(['no-space', 'written']);
+    await store.operator.disarm('no-space');
+    await expect(withoutLease(claim(2, 'b'))).rejects.toMatchObject({
+      code: 'session-lost',
+      outcome: 'rejected',
+    });
+  });
+});
+
+test('64 cycles at once take two transactions, and use the same keys each time', async () => {
+  const { apply, sent } = await setUp();
+  const ids = Array.from({ length: 64 }, (_, id) => id);
+  const cycle = async (first: number) => {
+    sent.length = 0;
+    await apply(...ids.map((id) => claim(first + id, `lock-${id}`)));
+    await apply(...ids.map((id) => release(first + id)));
+    expect(sent).toHaveLength(2);
+    return flattenTxn(sent[0]!).operations.map(({ key }) => key);
+  };
+  expect(await cycle(1)).toEqual(await cycle(101));
+});
+
+test.each([8, 200])(
+  'a hand-over among %i waiters is two writes, and reads no queue',
+  async (length) => {
+    const { backend, sent } = await setUp();
+    // With a running clock, the log of a long wait would read the queue.
+    await using locks = new LockClient(backend, { clock: new ManualClock() });
+    let grant = await locks.acquire('a');
+    const waiters = Array.from({ length }, () => locks.acquire('a'));
+    await expect
+      .poll(async () => (await locks.inspect('a')).waiters.length, { timeout: 10_000 })
+      .toBe(length);
+    await turn();
+    sent.length = 0;
+    for (const waiter of waiters) {
+      await grant.release();
+      grant = await waiter;
+    }
+    expect(sent.filter(mayWrite)).toHaveLength(2 * length);
+    expect(
+      sent.flatMap(({ success = [] }) => success).filter((one) => one.type === 'range' && one.end),
+    ).toEqual([]);
+  },
+);
+
+describe('a crowd of waiters in one session', () => {
+  const CROWD = 100;
+  const ids = Array.from({ length: CROWD }, (_, at) => at + 1);
+
+  test('joins without reading the queue', async () => {
+    const { apply, sent } = await setUp();
+    await apply(...ids.map((id) => claim(id, 'a')));
+    sent.length = 0;
+    await apply(...ids.map((id) => claim(CROWD + id, 'a')));
+    await turn();
+    const operations = sent.flatMap((request) => flattenTxn(request).operations);
+    expect(operations.filter((one) => one.type === 'range' && one.sortTarget)).toEqual([]);
+  });
+
+  test('does not overtake a claim of another session in its midst', async () => {
+    const { store, backend } = await setUp();
+    await using own = new LockClient(backend, { clock: new ManualClock() });
+    await using other = new LockClient(etcdBackend({ ...store, close: async () => {} }), {});
+    const waiters = [];
+    for (const client of [...ids.map(() => own), other, own, own]) {
+      waiters.push(client.acquire('a'));
+      // Operations keep their order, so the waiter has joined after this one.
+      if (waiters.length >= CROWD) await client.withLock('b', () => {});
+    }
+    let holders = 0;
+    for (const waiter of waiters) void waiter.then(() => holders++);
+    for (const waiter of waiters) {
+      const grant = await waiter;
+      for (let turns = 0; turns < 10; turns++) await turn();
+      expect(holders--).toBe(1);
+      await grant.release();
+    }
+  });
+});
+
+test('a TTL that the store refuses fails with a code of the library', async () => {
+  await using backend = etcdBackend(await openMemoryKv());
+  const by = { holder: 'a', host: 'a', pid: 1 };
+  await expect(backend.open({ by, life: 'ttl', namespace: '', ttlMs: 1e15 })).rejects.toMatchObject(
+    {
+      code: 'invalid-argument',
+      cause: { code: 'lease-ttl-too-large' },
+    },
+  );
+});

@@ -1,0 +1,235 @@
+/**
+ * The backend for etcd and Holdfast servers: an adapter from the contract to keys, leases and watches. A session is a lease,
+ * a queue is the keys below its name (`data/keys.ts`), a token is a revision, and a history has a number.
+ */
+
+import {
+  type Backend,
+  type Claim,
+  type Clock,
+  HoldfastError,
+  type SealedToken,
+  type StoredRecord,
+} from 'holdfast';
+import {
+  abortError,
+  type Batch,
+  backendClosed,
+  type HistoryRequest,
+  type Hold,
+  type Notice,
+  type OpenedSession,
+  type Page,
+  type Properties,
+  type Query,
+  type Queue,
+  type Random,
+  type RecordUpdate,
+  type Result,
+  type SessionId,
+  type SessionRequest,
+  type Status,
+  sessionEnded,
+  systemClock,
+  systemRandom,
+} from 'holdfast/backend';
+import { inBackground, toHex } from 'holdfast/internal';
+import { advanceFrom } from '../kv/advance.ts';
+import { readOrCreateAuthorityName, writeAuthorityName } from '../kv/authority-name.ts';
+import type { Kv } from '../kv/contract.ts';
+import { toLibraryError } from '../kv/model/errors.ts';
+import { tokenAt } from '../kv/model/token.ts';
+import { formatSessionId, parseSessionId } from './data/keys.ts';
+import { readHolder } from './data/read-claims.ts';
+import { followHolders, followRecords, historyOf, readQueues, readRecords } from './data/reads.ts';
+import { ignore, read, Store } from './data/store.ts';
+import { batchLength } from './session/batch.ts';
+import { SessionRunner } from './session/runner.ts';
+import { Session, type Time } from './session/session.ts';
+
+export interface EtcdBackendOptions {
+  readonly clock?: Clock | undefined;
+  readonly random?: Random | undefined;
+}
+
+/** With fewer sessions, the backend does not look for those that have ended without it. */
+const SWEEP_SESSIONS_MIN = 64;
+
+/** Closing the backend closes `kv`. */
+export function etcdBackend(
+  kv: Kv,
+  { clock = systemClock, random = systemRandom }: EtcdBackendOptions = {},
+): Backend {
+  return new EtcdBackend(new Store(kv), { clock: inBackground(clock), random });
+}
+
+class EtcdBackend implements Backend {
+  readonly properties: Properties = {
+    name: 'etcd',
+    allowsPermanentRecords: true,
+    canSendTraces: true,
+    batchLength,
+  };
+  readonly #store: Store;
+  readonly #time: Time;
+  readonly #sessions = new Map<SessionId, SessionRunner>();
+  #sweepAtSize = SWEEP_SESSIONS_MIN;
+
+  constructor(store: Store, time: Time) {
+    this.#store = store;
+    this.#time = time;
+  }
+
+  async open(request: SessionRequest, signal?: AbortSignal): Promise<OpenedSession> {
+    const store = this.#store;
+    const [grant, { header }, authority] = await Promise.all([
+      store.kv.grantLease({ ttlMs: request.ttlMs }, { signal }).catch(ignore('no-space')),
+      read(store.reader(signal)),
+      this.#readAuthority(),
+    ]).catch(throwTranslated);
+    const { id: lease = 0n, ttlMs = request.ttlMs } = grant ?? {};
+    const id = grant
+      ? formatSessionId(lease, header.historyNumber)
+      : `full-${toHex(this.#time.random.bytes(8))}`;
+    const sessions = this.#sessions;
+    if (sessions.size >= this.#sweepAtSize) void this.#sweep();
+    sessions.set(
+      id,
+      new SessionRunner(
+        new Session({ ...request, id, lease, ttlMs, header, store, time: this.#time, sessions }),
+      ),
+    );
+    return { id, ttlMs, authority, history: historyOf(header) };
+  }
+
+  async renew(id: SessionId, signal?: AbortSignal): Promise<void> {
+    const store = this.#store;
+    store.signal.throwIfAborted();
+    const { lease, historyNumber } = parseSessionId(id);
+    if (lease === 0n) return this.#runner(id).session.ensureLive();
+    const renewal =
+      historyNumber < store.historyNumber
+        ? undefined
+        : await store.kv.keepAlive(lease, { signal }).catch(ignore('lease-not-found'));
+    if (renewal) store.observe(renewal.header);
+    if (renewal?.header.historyNumber !== historyNumber) throw sessionEnded(id);
+    void this.#sessions.get(id)?.checkClaims();
+  }
+
+  async end(id: SessionId, signal?: AbortSignal): Promise<void> {
+    this.#store.signal.throwIfAborted();
+    const { lease } = parseSessionId(id);
+    if (lease !== 0n)
+      await this.#store.kv.revokeLease(lease, { signal }).catch(ignore('lease-not-found'));
+    this.#sessions.get(id)?.session.lose();
+  }
+
+  async apply(batch: Batch, signal?: AbortSignal): Promise<readonly Result[]> {
+    if (signal?.aborted) throw abortError(signal, 'rejected');
+    return await this.#runner(batch.session).apply(batch, signal).catch(throwTranslated);
+  }
+
+  async *notices(id: SessionId, signal: AbortSignal): AsyncIterable<readonly Notice[]> {
+    yield* untilAborted(this.#runner(id).notices(signal), signal);
+  }
+
+  queues(query: Query, signal?: AbortSignal): Promise<Page<Queue>> {
+    return readQueues(this.#store, query, signal).catch(throwTranslated);
+  }
+
+  records(query: Query, signal?: AbortSignal): Promise<Page<StoredRecord>> {
+    return readRecords(this.#store, query, signal).catch(throwTranslated);
+  }
+
+  followHolders(name: string, signal: AbortSignal): AsyncIterable<readonly Claim[]> {
+    return untilAborted(followHolders(this.#store, name, signal), signal);
+  }
+
+  followRecords(prefix: string, signal: AbortSignal): AsyncIterable<RecordUpdate> {
+    return untilAborted(followRecords(this.#store, prefix, signal), signal);
+  }
+
+  async status(signal?: AbortSignal): Promise<Status> {
+    const authority = await this.#readAuthority();
+    const { header } = await read(this.#store.reader(signal));
+    return { authority, history: historyOf(header), lastToken: tokenAt(header, header.revision) };
+  }
+
+  async beginHistory(
+    { after, above, authority }: HistoryRequest,
+    signal?: AbortSignal,
+  ): Promise<Status> {
+    const { kv } = this.#store;
+    const { header } = await read(this.#store.reader(signal));
+    if (historyOf(header) === after) {
+      // The name comes first, because a repeated call does nothing once the history number has risen.
+      if (authority !== undefined) await writeAuthorityName(kv, authority);
+      await advanceFrom(kv, header, { wallMs: this.#time.clock.wall(), above });
+    }
+    return await this.status(signal);
+  }
+
+  async seal(id: SessionId, hold: Hold, signal?: AbortSignal): Promise<SealedToken> {
+    const { sealer } = this.#store.kv;
+    const { name, token } = hold;
+    if (!sealer)
+      throw new HoldfastError(
+        'unsupported',
+        `"${name}": etcd cannot seal tokens; use a Holdfast server`,
+      );
+    const key =
+      this.#sessions.get(id)?.session.findHeld(hold)?.key ??
+      (await readHolder(this.#store.reader(signal), hold))?.kv.key;
+    const request = key && { key, token, lease: parseSessionId(id).lease };
+    const sealed =
+      request && (await sealer.seal(request, { signal }).catch(ignore('lease-not-found')));
+    if (!sealed) throw new HoldfastError('lock-lost', `"${name}" is not held with token ${token}`);
+    return sealed;
+  }
+
+  close(): Promise<void> {
+    for (const { session } of this.#sessions.values()) session.lose(backendClosed());
+    return this.#store.close();
+  }
+
+  [Symbol.asyncDispose](): Promise<void> {
+    return this.close();
+  }
+
+  #runner(id: SessionId): SessionRunner {
+    this.#store.signal.throwIfAborted();
+    const runner = this.#sessions.get(id);
+    if (!runner) throw sessionEnded(id);
+    return runner;
+  }
+
+  /** Undefined if the user may not read the name, or if a full store has none yet. */
+  #readAuthority(): Promise<string | undefined> {
+    return readOrCreateAuthorityName({ kv: this.#store.kv, random: this.#time.random })
+      .catch(ignore('permission-denied'))
+      .catch(ignore('no-space'));
+  }
+
+  /** Forgets sessions that have expired, or that another process has ended, such as the sessions of owned locks. */
+  async #sweep(): Promise<void> {
+    this.#sweepAtSize = 2 * this.#sessions.size;
+    for (const { session } of [...this.#sessions.values()]) {
+      await this.#store.kv.leaseInfo(session.lease).catch((error) => {
+        if (HoldfastError.is(error, 'lease-not-found')) session.lose();
+      });
+    }
+    this.#sweepAtSize = Math.max(SWEEP_SESSIONS_MIN, 2 * this.#sessions.size);
+  }
+}
+
+async function* untilAborted<T>(stream: AsyncIterable<T>, signal: AbortSignal): AsyncGenerator<T> {
+  try {
+    yield* stream;
+  } catch (error) {
+    if (!signal.aborted) throwTranslated(error);
+  }
+}
+
+function throwTranslated(error: unknown): never {
+  throw toLibraryError(error);
+}

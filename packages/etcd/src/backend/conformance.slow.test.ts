@@ -1,0 +1,86 @@
+/** The conformance suite on the adapter: over a store in memory, a Holdfast server, and a real etcd. */
+
+import { ManualClock } from 'holdfast/testing';
+import { type BackendFixture, backendSuite } from 'holdfast/testing/suites';
+import { afterAll, beforeAll, describe, it } from 'vitest';
+import { installed } from '../../../../test/support/servers/daemon.ts';
+import { type Etcd, startEtcd } from '../../../../test/support/servers/etcd.ts';
+import type { OpenBackendFixture } from '../../../holdfast/src/testing/backend/fixture.ts';
+import { openMemoryKv } from '../kv/memory/kv.ts';
+import { serve } from '../server/serve.ts';
+import { MaintenanceService } from '../wire/messages/methods.ts';
+import { GrpcClient } from '../wire/net/client/grpc-client.ts';
+import { etcdBackend } from './backend.ts';
+import { open } from './open.ts';
+
+let fixtures = 0;
+
+function inMemory(skipsNestedPermissions: boolean): OpenBackendFixture {
+  return async () => {
+    const clock = new ManualClock();
+    const store = await openMemoryKv({ clock });
+    const kv = { ...store, capabilities: { ...store.capabilities, skipsNestedPermissions } };
+    const [backend, other] = [
+      etcdBackend({ ...kv, close: async () => {} }, { clock }),
+      etcdBackend(kv, { clock }),
+    ];
+    const dispose = () => backend.close().then(() => other.close());
+    return {
+      backend,
+      other,
+      clock,
+      namespace: 'suite/',
+      ttlMs: 1_000,
+      fill: () => store.operator.arm('no-space'),
+      dispose,
+    };
+  };
+}
+
+async function connectTo(port: number, stop?: () => Promise<void>): Promise<BackendFixture> {
+  const url = `etcd://127.0.0.1:${port}`;
+  const [backend, other] = await Promise.all([open(url), open(url)]);
+  const fill = async (): Promise<void> => {
+    const client = new GrpcClient({ port });
+    await client
+      .unary(MaintenanceService.Alarm, { action: 1, alarm: 1 })
+      .finally(() => client.destroy());
+  };
+  const dispose = () => Promise.all([backend.close(), other.close()]).then(() => stop?.());
+  return { backend, other, namespace: `case-${++fixtures}/`, ttlMs: 2_000, fill, dispose };
+}
+
+async function onServer(): Promise<BackendFixture> {
+  const kv = await openMemoryKv();
+  const server = await serve({ kv, listen: { port: 0 } });
+  return await connectTo(server.port, () => server.close().then(() => kv.close()));
+}
+
+describe('the adapter in memory keeps the backend contract', () => {
+  for (const { name, run } of backendSuite({ open: inMemory(false) })) it(name, run);
+});
+describe('the adapter of a restricted user keeps the backend contract', () => {
+  for (const { name, run } of backendSuite({ open: inMemory(true) })) it(name, run);
+});
+
+describe.concurrent('over the network', () => {
+  describe('a Holdfast server keeps the backend contract', () => {
+    for (const { name, run } of backendSuite({ open: onServer, histories: 5 })) it(name, run);
+  });
+});
+
+describe.skipIf(!installed('etcd')).concurrent('with a real etcd', () => {
+  let shared: Etcd;
+  beforeAll(async () => {
+    shared = await startEtcd();
+  });
+  afterAll(() => shared?.stop());
+  const onEtcd: OpenBackendFixture = async ({ isAlone }) => {
+    if (!isAlone) return await connectTo(shared.port);
+    const own = await startEtcd();
+    return await connectTo(own.port, () => own.stop());
+  };
+  describe('etcd keeps the backend contract', () => {
+    for (const { name, run } of backendSuite({ open: onEtcd, histories: 5 })) it(name, run);
+  });
+});

@@ -1,0 +1,102 @@
+/**
+ * The layout of keys. Queues use that of etcd, so that `etcdctl lock` and Go's `concurrency` package wait in them too.
+ *
+ *   orders/42/7a3f                         a claim of an etcd client, named after its lease
+ *   orders/42/51c0-1                       a claim of ours; its value describes it (`claim.ts`)
+ *   orders/42/51c0-c2                      a candidate; its value is what it proclaims, as etcd's clients expect
+ *   orders/42.holdfast/candidate/51c0-c2   the description of that candidate
+ *   <namespace>.holdfast/session/51c0/…    the sequence of a session (`session/sequence.ts`), and the notes of forced releases
+ *
+ * All of these end with their lease. A record is stored under its own key, with its own value.
+ */
+
+import type { SessionId } from 'holdfast/backend';
+import { type Bytes, binaryString, utf8 } from 'holdfast/internal';
+import { leaseHex } from '../../kv/model/lease.ts';
+import { type KeyRange, prefixRange } from '../../kv/model/range.ts';
+import type { LeaseId } from '../../kv/model/transaction.ts';
+
+const CLAIM_PART = /^([0-9a-f]{1,16})(?:-(c?)\d+)?$/;
+const SESSION_KEY = /^(.*?)\.holdfast\/session\/([1-9a-f][0-9a-f]{0,15})\//s;
+/** Long enough for any namespace. The limit is needed because a server passes keys of any length. */
+const SESSION_PREFIX_BYTES_MAX = 4_096;
+
+export interface ClaimKey {
+  readonly name: string;
+  /** The lease that made the claim. A moved claim keeps its key, and has another lease. */
+  readonly lease: LeaseId;
+  readonly isCandidate: boolean;
+}
+
+/** Contains the claims on a name, but also those on names below it, and any other data. */
+export function queueRange(name: string): KeyRange {
+  return prefixRange(utf8(`${name}/`));
+}
+
+export function claimKey({ name, lease, isCandidate }: ClaimKey, number: number): string {
+  return `${name}/${leaseHex(lease)}-${isCandidate ? 'c' : ''}${number}`;
+}
+
+/** Returns `undefined` if no claim can have this key. */
+export function parseClaimKey(key: string): ClaimKey | undefined {
+  const slash = key.lastIndexOf('/');
+  const match = slash > 0 && CLAIM_PART.exec(key.slice(slash + 1));
+  if (!match || isInternalKey(key)) return undefined;
+  return {
+    name: key.slice(0, slash),
+    lease: BigInt(`0x${match[1]}`),
+    isCandidate: match[2] === 'c',
+  };
+}
+
+/** The key that describes the candidate with this claim. */
+export function candidateKey(claim: string): string {
+  const slash = claim.lastIndexOf('/');
+  return `${claim.slice(0, slash)}.holdfast/candidate${claim.slice(slash)}`;
+}
+
+/** Whether a key is neither a claim nor a record. */
+export function isInternalKey(key: string): boolean {
+  return /\.holdfast\/(session|candidate)\/|^\.holdfast\/(era|authority)$|\0/.test(key);
+}
+
+export function sessionKey(namespace: string, lease: LeaseId, rest: string): Bytes {
+  return utf8(`${namespace}.holdfast/session/${leaseHex(lease)}/${rest}`);
+}
+
+/** The key of a note about a forced release, or the prefix of all notes for one lease. */
+export function noteKey(namespace: string, lease: LeaseId, note = ''): Bytes {
+  return sessionKey(namespace, lease, `broken/${note}`);
+}
+
+/** All keys that `sessionKey` makes for one session. A Holdfast server lets the owner of the lease use them. */
+export interface SessionKeys {
+  readonly lease: LeaseId;
+  readonly namespace: Bytes;
+  readonly range: KeyRange;
+}
+
+export function parseSessionKey(key: Bytes): SessionKeys | undefined {
+  const match = SESSION_KEY.exec(binaryString(key.subarray(0, SESSION_PREFIX_BYTES_MAX)));
+  if (!match) return undefined;
+  const [{ length }, namespace, hex] = match;
+  return {
+    lease: BigInt(`0x${hex}`),
+    namespace: key.subarray(0, namespace!.length),
+    range: prefixRange(key.subarray(0, length)),
+  };
+}
+
+/** The id contains the history number, so that any process can recognize a session of an older history. */
+export function formatSessionId(lease: LeaseId, historyNumber: number): SessionId {
+  return historyNumber === 0 ? leaseHex(lease) : `${leaseHex(lease)}-${historyNumber}`;
+}
+
+/** The lease is 0 if the id names none. */
+export function parseSessionId(id: SessionId): {
+  readonly lease: LeaseId;
+  readonly historyNumber: number;
+} {
+  const [, hex = '0', historyNumber = '0'] = /^([0-7]?[0-9a-f]{1,15})(?:-(\d+))?$/.exec(id) ?? [];
+  return { lease: BigInt(`0x${hex}`), historyNumber: Number(historyNumber) };
+}

@@ -1,0 +1,151 @@
+/**
+ * Reads claims. Other locks and any other data may share their prefix. So a long range is first read without values, and
+ * then only the values of claims are fetched.
+ */
+
+import type { Hold } from 'holdfast/backend';
+import { type Bytes, text, utf8 } from 'holdfast/internal';
+import { type KeyRange, keyAfter } from '../../kv/model/range.ts';
+import type { Header, KeyValue, RangeRequest, Revision } from '../../kv/model/transaction.ts';
+import { parseClaim, type StoredClaim, toClaim } from './claim.ts';
+import { candidateKey, parseClaimKey, queueRange } from './keys.ts';
+import { describeCandidates, findClaims, findHolders } from './queues.ts';
+import { ignore, inChunks, isOutdated, read, type Txn } from './store.ts';
+
+/** A range with more keys is read in pages. */
+const WHOLE_KEYS_MAX = 64;
+const PAGE_KEYS = 4_096;
+
+export interface Snapshot {
+  readonly header: Header;
+  /** Oldest first. */
+  readonly claims: readonly StoredClaim[];
+  /** The range has many keys, of claims or not. */
+  readonly isLong: boolean;
+}
+
+type IsWanted = (name: string) => boolean;
+
+export function readQueue(txn: Txn, name: string): Promise<Snapshot> {
+  return readClaims(txn, queueRange(name), (other) => other === name);
+}
+
+export async function readClaims(txn: Txn, range: KeyRange, isWanted: IsWanted): Promise<Snapshot> {
+  for (;;) {
+    const { header, kvs, more } = await read(txn, { ...range, limit: WHOLE_KEYS_MAX });
+    const { revision } = header;
+    try {
+      const all = more ? await readLongRange(txn, { ...range, revision }, isWanted) : kvs;
+      const claims = findClaims(all).filter(({ name }) => isWanted(name));
+      const keys = claims
+        .filter(({ isCandidate }) => isCandidate)
+        .map(({ key }) => utf8(candidateKey(key)));
+      // A user with rights only for the queue sees candidates as etcd's clients do.
+      const descriptions = await readKeys(txn, keys, revision).catch(ignore('permission-denied'));
+      return { header, claims: describeCandidates(claims, descriptions ?? []), isLong: more };
+    } catch (error) {
+      if (!isOutdated(error)) throw error;
+    }
+  }
+}
+
+/** Also finds a holder of an older history. */
+export async function readHolder(txn: Txn, hold: Hold): Promise<StoredClaim | undefined> {
+  const { header, claims } = await readQueue(txn, hold.name);
+  return findHolders(claims).find((claim) => {
+    const { token, generation } = toClaim(claim, header);
+    return token === hold.token && generation === hold.generation;
+  });
+}
+
+/** Reads one claim, and whether an older one exists. For servers: it keeps only a page of keys and one other value in memory. */
+export async function readOneClaim(
+  txn: Txn,
+  name: string,
+  key: Bytes,
+): Promise<{ readonly header: Header; readonly claim?: StoredClaim; readonly hasOlder?: boolean }> {
+  const range = queueRange(name);
+  const oldest = {
+    ...range,
+    sortTarget: 'create',
+    sortOrder: 'ascend',
+    keysOnly: true,
+    limit: 1,
+  } as const;
+  const {
+    header,
+    kvs: [kv, first],
+  } = await read(txn, { key }, oldest);
+  const claim = kv && first && parseClaim(kv);
+  if (!claim) return { header };
+  if (first.createRevision === kv.createRevision) return { header, claim };
+  for await (const page of listPossibleClaims(txn, range, (other) => other === name)) {
+    for (const other of page) {
+      if (other.createRevision >= kv.createRevision) continue;
+      const [found] = (await read(txn, { key: other.key })).kvs;
+      if (found?.createRevision === other.createRevision && parseClaim(found))
+        return { header, claim, hasOlder: true };
+    }
+  }
+  // The claim may have left the queue before the older ones did.
+  const [again] = (await read(txn, { key })).kvs;
+  return again?.createRevision === kv.createRevision && again.lease === kv.lease
+    ? { header, claim }
+    : { header };
+}
+
+async function readLongRange(
+  txn: Txn,
+  range: KeyRange & { readonly revision: Revision },
+  isWanted: IsWanted,
+): Promise<KeyValue[]> {
+  const kvs: KeyValue[] = [];
+  for await (const page of listPossibleClaims(txn, range, isWanted)) {
+    const found = await readKeys(
+      txn,
+      page.map(({ key }) => key),
+      range.revision,
+    );
+    kvs.push(...found.filter(({ lease }) => lease !== 0n));
+  }
+  return kvs;
+}
+
+async function readKeys(txn: Txn, keys: readonly Bytes[], revision: Revision): Promise<KeyValue[]> {
+  const kvs: KeyValue[] = [];
+  for (const chunk of inChunks(keys))
+    kvs.push(...(await read(txn, ...chunk.map((key) => ({ key, revision })))).kvs);
+  return kvs;
+}
+
+/** Yields pages of keys without their values. */
+async function* listPossibleClaims(
+  txn: Txn,
+  range: RangeRequest,
+  isWanted: IsWanted,
+): AsyncGenerator<readonly KeyValue[]> {
+  for (let { key } = range, more = true; more; ) {
+    const page = await read(txn, { ...range, key, keysOnly: true, limit: PAGE_KEYS });
+    more = page.more;
+    if (more) key = keyAfter(page.kvs.at(-1)!.key);
+    const named = page.kvs.filter((kv) => {
+      const parsed = parseClaimKey(text(kv.key));
+      return parsed && isWanted(parsed.name);
+    });
+    yield await mayHaveLeases(txn, named);
+  }
+}
+
+/**
+ * Leaves out the keys that are known to have no lease. etcd 3.7 omits leases with `keysOnly`, so a comparison checks
+ * whether any key has a lease.
+ */
+async function mayHaveLeases(txn: Txn, kvs: readonly KeyValue[]): Promise<readonly KeyValue[]> {
+  const leased = kvs.filter(({ lease }) => lease !== 0n);
+  if (leased.length > 0 || kvs.length === 0) return leased;
+  const range = { key: kvs[0]!.key, end: keyAfter(kvs.at(-1)!.key) };
+  const { succeeded } = await txn({
+    compare: [{ ...range, target: 'lease', result: '=', value: 0n }],
+  });
+  return succeeded ? [] : kvs;
+}

@@ -1,0 +1,170 @@
+/** The reads and streams of the contract that need no session. */
+import { isUtf8 } from 'node:buffer';
+import type { Claim, StoredRecord } from 'holdfast';
+import type { Queue } from 'holdfast/backend';
+import {
+  compareText,
+  type Page,
+  type PrefixQuery,
+  type Query,
+  type RecordUpdate,
+} from 'holdfast/backend';
+import { text, utf8 } from 'holdfast/internal';
+import { type KeyRange, keyAfter, prefixRange } from '../../kv/model/range.ts';
+import { tokenAt } from '../../kv/model/token.ts';
+import type { Header, KeyValue } from '../../kv/model/transaction.ts';
+import { parseClaim } from './claim.ts';
+import { isInternalKey, parseClaimKey, parseSessionId, queueRange } from './keys.ts';
+import { toQueues } from './queues.ts';
+import { readClaims, readQueue } from './read-claims.ts';
+import { ignore, inChunks, read, type Store, type Txn } from './store.ts';
+
+const PAGE_KEYS_MAX = 1_000;
+
+export async function readQueues(
+  store: Store,
+  query: Query,
+  signal?: AbortSignal,
+): Promise<Page<Queue>> {
+  const txn = store.reader(signal);
+  if ('prefix' in query) {
+    // The keys of `a-b` come before those of `a`, so a page of names is no page of keys.
+    const isWanted = (name: string): boolean =>
+      name.startsWith(query.prefix) && compareText(name, query.after ?? '') > 0;
+    const { header, claims } = await readClaims(txn, rangeOf(query), isWanted);
+    return toPage(header, toQueues(claims, header), query.limit);
+  }
+  const snapshots = await Promise.all(query.exactly.map((name) => readQueue(txn, name)));
+  const { header } = snapshots[0] ?? (await read(txn));
+  const queues = snapshots.flatMap(({ claims }) => toQueues(claims, header));
+  return toPage(header, await addTtls(store, queues, signal));
+}
+
+export async function readRecords(
+  store: Store,
+  query: Query,
+  signal?: AbortSignal,
+): Promise<Page<StoredRecord>> {
+  const txn = store.reader(signal);
+  if ('prefix' in query) {
+    const { header, records } = await listRecords(txn, rangeOf(query), query.limit + 1);
+    return toPage(header, records, query.limit);
+  }
+  const { header, kvs } = await read(txn, ...query.exactly.map((key) => ({ key: utf8(key) })));
+  return toPage(header, toRecords(kvs, header));
+}
+
+export async function* followHolders(
+  store: Store,
+  name: string,
+  signal: AbortSignal,
+): AsyncGenerator<readonly Claim[]> {
+  const txn = store.reader(signal);
+  let last = await readQueue(txn, name);
+  const holders = (): readonly Claim[] => toQueues(last.claims, last.header)[0]?.holders ?? [];
+  const isNews = ({ key, modRevision }: KeyValue): boolean =>
+    modRevision > last.header.revision && parseClaimKey(text(key))?.name === name;
+  yield holders();
+  const request = { ...queueRange(name), startRevision: last.header.revision + 1 };
+  for await (const { events } of store.watch(request, last.header.historyNumber, signal)) {
+    if (!events.some(({ kv }) => isNews(kv))) continue;
+    last = await readQueue(txn, name);
+    yield holders();
+  }
+}
+
+export async function* followRecords(
+  store: Store,
+  prefix: string,
+  signal: AbortSignal,
+): AsyncGenerator<RecordUpdate> {
+  const range = prefixRange(utf8(prefix));
+  const { header, records: all } = await listRecords(
+    store.reader(signal),
+    range,
+    Number.POSITIVE_INFINITY,
+  );
+  const history = historyOf(header);
+  // The event of a delete does not show whether the key was a record or a claim.
+  const known = new Set(all.map(({ key }) => key));
+  yield { history, isWhole: true, records: all, deleted: [] };
+  for await (const { events } of store.watch(
+    { ...range, startRevision: header.revision + 1 },
+    header.historyNumber,
+    signal,
+  )) {
+    const records: StoredRecord[] = [];
+    const deleted: string[] = [];
+    for (const [key, { type, kv }] of new Map(events.map((event) => [text(event.kv.key), event]))) {
+      const [record] = type === 'put' ? toRecords([kv], header) : [];
+      if (record) {
+        known.add(key);
+        records.push(record);
+      } else if (known.delete(key)) deleted.push(key);
+    }
+    if (records.length + deleted.length > 0) yield { history, isWhole: false, records, deleted };
+  }
+}
+
+export function historyOf({ historyNumber }: Header): string {
+  return String(historyNumber);
+}
+
+/** Reads at one revision, until it has `count` records or more. */
+async function listRecords(txn: Txn, range: KeyRange, count: number) {
+  let limit = Math.min(count, PAGE_KEYS_MAX);
+  let page = await read(txn, { ...range, limit });
+  const { header } = page;
+  const records = toRecords(page.kvs, header);
+  while (page.more && records.length < count) {
+    limit = Math.min(2 * limit, PAGE_KEYS_MAX);
+    page = await read(txn, {
+      ...range,
+      key: keyAfter(page.kvs.at(-1)!.key),
+      limit,
+      revision: header.revision,
+    });
+    records.push(...toRecords(page.kvs, header));
+  }
+  return { header, records };
+}
+
+function toRecords(kvs: readonly KeyValue[], header: Header): StoredRecord[] {
+  return kvs.flatMap((kv) => {
+    const key = text(kv.key);
+    if (!isUtf8(kv.key) || isInternalKey(key) || parseClaim(kv)) return [];
+    return { key, value: text(kv.value), version: tokenAt(header, kv.modRevision) };
+  });
+}
+
+async function addTtls(
+  { kv }: Store,
+  queues: readonly Queue[],
+  signal: AbortSignal | undefined,
+): Promise<Queue[]> {
+  const ttls = new Map(queues.flatMap(({ holders }) => holders.map(({ session }) => [session, 0])));
+  const readTtl = async (session: string): Promise<void> => {
+    const lease = await kv
+      .leaseInfo(parseSessionId(session).lease, { signal })
+      .catch(ignore('lease-not-found'));
+    if (lease) ttls.set(session, Math.round(lease.remainingTtlMs));
+  };
+  for (const sessions of inChunks([...ttls.keys()])) await Promise.all(sessions.map(readTtl));
+  const withTtl = (claim: Claim): Claim => ({ ...claim, ttlLeftMs: ttls.get(claim.session) });
+  return queues.map((queue) => ({ ...queue, holders: queue.holders.map(withTtl) }));
+}
+
+function rangeOf({ prefix, after }: PrefixQuery): KeyRange {
+  const range = prefixRange(utf8(prefix));
+  return after && compareText(after, prefix) >= 0
+    ? { ...range, key: keyAfter(utf8(after)) }
+    : range;
+}
+
+function toPage<T>(header: Header, found: readonly T[], limit = found.length): Page<T> {
+  return {
+    history: historyOf(header),
+    items: found.slice(0, limit),
+    hasMore: found.length > limit,
+  };
+}

@@ -1,0 +1,154 @@
+/** The key-value store as the adapter uses it. It numbers the histories of the contract. */
+
+import { type ErrorCode, HoldfastError } from 'holdfast';
+import { backendClosed, isTransient } from 'holdfast/backend';
+import { abortable, linkAbort } from 'holdfast/internal';
+import type { Kv, TxnOptions } from '../../kv/contract.ts';
+import type {
+  Header,
+  KeyValue,
+  OperationResult,
+  RangeRequest,
+  TxnRequest,
+  TxnResult,
+} from '../../kv/model/transaction.ts';
+import type { WatchBatch, WatchRequest } from '../../kv/model/watch/watch.ts';
+
+/** Sends a transaction. The caller decides about time limits and retries. */
+export type Txn = (request: TxnRequest) => Promise<TxnResult>;
+
+export interface Found {
+  readonly header: Header;
+  readonly kvs: readonly KeyValue[];
+  readonly more: boolean;
+}
+
+/** etcd accepts 128 operations in a transaction. */
+const KEYS_PER_TXN = 100;
+/** After these errors, a read or a watch succeeds if it starts again from the present. */
+const OUTDATED: ReadonlySet<ErrorCode> = new Set(['compacted', 'future-revision']);
+
+export class Store {
+  readonly kv: Kv;
+  #historyNumber: number | undefined;
+  #history = new AbortController();
+
+  constructor(kv: Kv) {
+    this.kv = kv;
+  }
+
+  /** The newest history number that an answer has shown. */
+  get historyNumber(): number {
+    return this.#historyNumber ?? 0;
+  }
+
+  /** Aborts when a newer history shows, and when the store closes. */
+  get signal(): AbortSignal {
+    return this.#history.signal;
+  }
+
+  observe({ historyNumber }: Header): void {
+    this.#historyNumber ??= historyNumber;
+    if (historyNumber <= this.#historyNumber || this.signal.aborted) return;
+    const ended = this.#history;
+    this.#historyNumber = historyNumber;
+    this.#history = new AbortController();
+    ended.abort(newHistory());
+  }
+
+  async txn(request: TxnRequest, options?: TxnOptions): Promise<TxnResult> {
+    this.signal.throwIfAborted();
+    const answer = await this.kv.txn(request, options);
+    this.observe(answer.header);
+    return answer;
+  }
+
+  /** For reads that belong together: it fails if their answers are of different histories. */
+  reader(signal: AbortSignal | undefined): Txn {
+    let historyNumber: number | undefined;
+    return async (request) => {
+      const answer = await this.txn(request, { signal }).catch((error) =>
+        Promise.reject(asTransient(error)),
+      );
+      historyNumber ??= answer.header.historyNumber;
+      if (answer.header.historyNumber !== historyNumber) throw newHistory();
+      return answer;
+    };
+  }
+
+  /** Yields an empty batch when the watch is created, and then the changes within that history. It only ends by throwing. */
+  async *watch(
+    request: WatchRequest,
+    historyNumber: number,
+    signal: AbortSignal,
+  ): AsyncGenerator<WatchBatch, never> {
+    const stop = linkAbort(signal, this.signal);
+    const watch = this.kv.watch(request);
+    try {
+      const batches = watch[Symbol.asyncIterator]();
+      let batch: WatchBatch = { header: await abortable(watch.created, stop.signal), events: [] };
+      for (;;) {
+        this.observe(batch.header);
+        if (this.historyNumber !== historyNumber) throw newHistory();
+        yield batch;
+        const next = await abortable(batches.next(), stop.signal);
+        if (next.done) throw new HoldfastError('unavailable', 'a watch has ended');
+        batch = next.value;
+      }
+    } catch (error) {
+      throw asTransient(error);
+    } finally {
+      stop.unlink();
+      watch.close().catch(() => {});
+    }
+  }
+
+  close(): Promise<void> {
+    this.#history.abort(backendClosed());
+    return this.kv.close();
+  }
+}
+
+/** Uses a transaction, because on etcd only that also reads the present history number. */
+export async function read(txn: Txn, ...ranges: readonly RangeRequest[]): Promise<Found> {
+  const { header, results } = await txn({
+    success: ranges.map((range) => ({ type: 'range', ...range })),
+  });
+  return foundIn(header, results);
+}
+
+export function foundIn(header: Header, results: readonly OperationResult[]): Found {
+  const ranges = results.filter((result) => result.type === 'range');
+  return { header, kvs: ranges.flatMap(({ kvs }) => kvs), more: ranges.some(({ more }) => more) };
+}
+
+export function* inChunks<T>(items: readonly T[], size: number = KEYS_PER_TXN): Generator<T[]> {
+  for (let at = 0; at < items.length; at += size) yield items.slice(at, at + size);
+}
+
+/** Whether the same request may succeed later. An operator ends `history-regressed`, and a server that stops cancels calls. */
+export function mayPass(error: unknown): boolean {
+  return isTransient(error) || HoldfastError.is(error, 'history-regressed', 'cancelled');
+}
+
+export function isOutdated(error: unknown): boolean {
+  return HoldfastError.is(error) && OUTDATED.has(error.code);
+}
+
+/** Gives errors that a new call can overcome a code that the client knows as transient. */
+export function asTransient(error: unknown): unknown {
+  if (!isOutdated(error) && !HoldfastError.is(error, 'cancelled')) return error;
+  const { message, outcome } = HoldfastError.from(error);
+  return new HoldfastError('unavailable', message, { outcome, cause: error });
+}
+
+/** For `catch`: turns the errors with this code into `undefined`. */
+export function ignore(code: ErrorCode): (error: unknown) => undefined {
+  return (error) => {
+    if (!HoldfastError.is(error, code)) throw error;
+  };
+}
+
+function newHistory(): HoldfastError {
+  return new HoldfastError('unavailable', 'a new history has begun');
+}

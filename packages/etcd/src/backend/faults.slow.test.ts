@@ -1,0 +1,97 @@
+/** Primitives on a real etcd over a network that loses, duplicates and delays messages. */
+
+import { once } from 'node:events';
+import { setTimeout as pause } from 'node:timers/promises';
+import { afterAll, beforeAll, describe, expect, it } from 'vitest';
+import { installed } from '../../../../test/support/servers/daemon.ts';
+import { type Etcd, startEtcd } from '../../../../test/support/servers/etcd.ts';
+import { startProxy } from '../../../../test/support/servers/proxy.ts';
+import { within } from '../../../../test/support/waiting.ts';
+import { ManualClock } from '../../../holdfast/src/base/clock.ts';
+import { systemRandom } from '../../../holdfast/src/base/node/system.ts';
+import { seededRandom } from '../../../holdfast/src/base/random.ts';
+import { connect, LockClient } from '../../../holdfast/src/client/client.ts';
+import { faultyKv } from '../../test/kv/faults.ts';
+import {
+  delayAnswer,
+  dropAnswer,
+  dropRequest,
+  duplicate,
+  sometimes,
+} from '../../test/kv/verdicts.ts';
+import { open } from '../kv/etcd/open.ts';
+import { etcdBackend } from './backend.ts';
+
+const seed = Date.now() % 2 ** 31;
+const CLIENTS = 4;
+const TURNS = 12;
+
+function urlOf(server: Etcd): string {
+  return `etcd://${new URL(server.url).host}`;
+}
+
+describe.skipIf(!installed('etcd'))('with a real etcd', () => {
+  let server: Etcd;
+
+  beforeAll(async () => {
+    server = await startEtcd();
+  });
+
+  afterAll(() => server?.stop());
+
+  it('`lead` resolves if the client closes while its claim is on the way', async () => {
+    for (let round = 0; round < 60; round++) {
+      const client = await connect(urlOf(server), { log: () => {} });
+      const leading = client.election('closing').lead(({ signal }) => once(signal, 'abort'));
+      await pause(round % 10);
+      await Promise.all([leading, client.close()]);
+    }
+  });
+
+  it('a connection that was dropped while the process was frozen is not used again', async () => {
+    await using proxy = await startProxy(server.port);
+    const clock = new ManualClock();
+    await using backend = etcdBackend(await open(`etcd://127.0.0.1:${proxy.port}`, { clock }));
+    await backend.status();
+    proxy.silence();
+    clock.skip(25_000);
+    await within(backend.status(), 'the answer');
+  });
+
+  it(`locks exclude, tokens rise and nothing counts twice on a bad network (seed ${seed})`, async () => {
+    const tokens: number[] = [];
+    let inside = 0;
+    let most = 0;
+    let struck = 0;
+    const work = async (n: number): Promise<void> => {
+      const inner = await open(urlOf(server));
+      const kv = faultyKv(inner, { random: seededRandom(seed + n) });
+      const guards = [dropRequest(20), dropAnswer(20), duplicate(), delayAnswer(30)].map(
+        (verdict) => kv.inject(sometimes(0.05, verdict)),
+      );
+      const client = new LockClient(etcdBackend(kv), { ttl: 10_000, random: systemRandom });
+      for (let turn = 0; turn < TURNS; turn++) {
+        await client.withLock('bad-network', async ({ token }) => {
+          most = Math.max(most, ++inside);
+          tokens.push(token);
+          await client.counter('bad-network').add(1);
+          inside--;
+        });
+      }
+      struck += guards.reduce((sum, { hits }) => sum + hits, 0);
+      for (const guard of guards) guard.uninstall();
+      await client.close();
+      await inner.close();
+    };
+    await Promise.all(Array.from({ length: CLIENTS }, (_, n) => work(n)));
+    const reader = await open(urlOf(server));
+    const client = new LockClient(etcdBackend(reader), {});
+    const counted = await client.counter('bad-network').get();
+    await client.close();
+    await reader.close();
+    expect(struck).toBeGreaterThan(0);
+    expect(most).toBe(1);
+    expect(tokens).toEqual([...new Set(tokens)].sort((a, b) => Number(a - b)));
+    expect(Number(counted)).toBe(CLIENTS * TURNS);
+  });
+});

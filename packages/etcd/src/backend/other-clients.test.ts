@@ -1,0 +1,46 @@
+import { expect, test } from 'vitest';
+import { utf8 } from '../../../holdfast/src/base/bytes.ts';
+import { withStore } from '../../../holdfast/src/testing/backend/test-store.ts';
+import { openMemoryKv } from '../kv/memory/kv.ts';
+import { leaseHex } from '../kv/model/lease.ts';
+import { prefixRange } from '../kv/model/range.ts';
+import { tokenAt } from '../kv/model/token.ts';
+import { etcdBackend } from './backend.ts';
+
+async function setUp() {
+  const kv = await openMemoryKv();
+  const backend = etcdBackend(kv);
+  return {
+    kv,
+    fixture: { backend, namespace: 'app/', ttlMs: 1_000, dispose: () => backend.close() },
+  };
+}
+
+test('a claim is one key below its name, with its lease, and its token is the creation of that key', async () => {
+  const { kv, fixture } = await setUp();
+  await withStore(fixture, async (store) => {
+    const { token, session } = await store.claim(store.a);
+    const { kvs, header } = await kv.range(prefixRange(utf8('app/a/')));
+    expect(
+      kvs.map(({ lease, createRevision }) => [leaseHex(lease), tokenAt(header, createRevision)]),
+    ).toEqual([[session.id, token]]);
+  });
+});
+
+test('a claim waits for the holder and the waiters of other etcd clients', async () => {
+  const { kv, fixture } = await setUp();
+  const claimAsEtcdctl = async (): Promise<bigint> => {
+    const { id } = await kv.grantLease({ ttlMs: 60_000 });
+    await kv.txn({ success: [{ type: 'put', key: utf8(`app/a/${leaseHex(id)}`), lease: id }] });
+    return id;
+  };
+  await withStore(fixture, async (store) => {
+    const [holder, waiter] = [await claimAsEtcdctl(), await claimAsEtcdctl()];
+    const own = await store.claim(store.a);
+    await kv.revokeLease(waiter);
+    await store.advance(50);
+    expect(own.session.notices).toEqual([]);
+    await kv.revokeLease(holder);
+    await store.held(own);
+  });
+});

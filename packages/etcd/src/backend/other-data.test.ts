@@ -1,0 +1,130 @@
+/** Locks whose name is also the beginning of the keys of other data. */
+
+import { expect, it, onTestFinished } from 'vitest';
+import { clockWithoutTimeouts } from '../../../../test/support/waiting.ts';
+import { utf8 } from '../../../holdfast/src/base/bytes.ts';
+import { LockClient, type LockClientOptions } from '../../../holdfast/src/client/client.ts';
+import { KvWrapper } from '../../test/kv/kv-wrapper.ts';
+import type { Kv } from '../kv/contract.ts';
+import { openMemoryKv } from '../kv/memory/kv.ts';
+import type { KeyValue, OperationResult } from '../kv/model/transaction.ts';
+import { etcdBackend } from './backend.ts';
+import { parseSessionId } from './data/keys.ts';
+
+/** Counts the bytes of the values that it returns. */
+class CountingKv extends KvWrapper {
+  bytes = 0;
+  /** As etcd 3.7 does. */
+  hidesLeasesOfKeys = false;
+  override range: Kv['range'] = async (...given) => {
+    const answer = await this.inner.range(...given);
+    this.#count(answer.kvs);
+    return answer;
+  };
+  override txn: Kv['txn'] = async (...given) => {
+    const answer = await this.inner.txn(...given);
+    for (const result of answer.results) this.#countResult(result);
+    const [[operation] = [], [result]] = [given[0].success, answer.results];
+    const isHidden = this.hidesLeasesOfKeys && operation?.type === 'range' && operation.keysOnly;
+    if (!isHidden || result?.type !== 'range') return answer;
+    const kvs = result.kvs.map((kv) => ({ ...kv, lease: 0n }));
+    return { ...answer, results: [{ ...result, kvs }] };
+  };
+
+  #countResult(result: OperationResult): void {
+    if (result.type === 'range') this.#count(result.kvs);
+    if (result.type === 'txn') for (const each of result.results) this.#countResult(each);
+  }
+
+  #count(kvs: readonly KeyValue[]): void {
+    for (const { value } of kvs) this.bytes += value.length;
+  }
+}
+
+async function setUp(options: LockClientOptions = {}) {
+  const kv = new CountingKv(await openMemoryKv());
+  const connect = (holder: string): LockClient => {
+    const client = new LockClient(etcdBackend(kv), { ...options, holder });
+    onTestFinished(() => client.close());
+    return client;
+  };
+  onTestFinished(() => kv.close());
+  return { kv, connect };
+}
+
+it('data with a lease is no claim, and no force releases it', async () => {
+  const { kv, connect } = await setUp();
+  const other = connect('b');
+  const { id: lease } = await kv.grantLease({ ttlMs: 60_000 });
+  const key = 'services/api-1';
+  await kv.txn({ success: [{ type: 'put', key: utf8(key), lease }] });
+  expect((await other.inspect('services')).holder).toBeUndefined();
+  expect(await other.election('services').leader()).toBeUndefined();
+  expect(await other.forceRelease('services', { reason: 'test' })).toBe(false);
+  await other.withLock('services', () => {}, { waitTimeout: 0 });
+  expect((await kv.range({ key: utf8(key) })).count).toBe(1);
+});
+
+it('a holder can store data with its lease below the name of its lock', async () => {
+  const { kv, connect } = await setUp();
+  const [locks, other] = [connect('a'), connect('b')];
+  await locks.withLock('orders/42', async ({ session }) => {
+    await kv.txn({
+      success: [
+        { type: 'put', key: utf8('orders/42/status'), lease: parseSessionId(session.id).lease },
+      ],
+    });
+  });
+  await other.withLock('orders/42', () => {}, { waitTimeout: 0 });
+});
+
+it('the values of other data are not read', async () => {
+  const { kv, connect } = await setUp();
+  const value = new Uint8Array(1_000);
+  for (let i = 0; i < 50; i++) {
+    const put = (_: unknown, j: number) =>
+      ({ type: 'put', key: utf8(`orders/${i}x${j}`), value }) as const;
+    await kv.txn({ success: Array.from({ length: 100 }, put) });
+  }
+  const [locks, other] = [connect('a'), connect('b')];
+  kv.bytes = 0;
+  const grant = await locks.acquire('orders');
+  const waiting = other.acquire('orders');
+  await expect.poll(async () => (await locks.inspect('orders')).waiters.length).toBe(1);
+  await grant.release();
+  await (await waiting).release();
+  expect(kv.bytes).toBeLessThan(1_000_000);
+});
+
+it('a long queue is found on a backend that shows no leases with keysOnly', async () => {
+  const { kv, connect } = await setUp();
+  kv.hidesLeasesOfKeys = true;
+  const [locks, other] = [connect('a'), connect('b')];
+  const { token } = await locks.acquire('orders');
+  for (let i = 0; i < 70; i++) await locks.acquire(`orders/${i}`);
+  expect(await other.tryAcquire('orders')).toBeUndefined();
+  expect((await other.inspect('orders')).holder).toMatchObject({ token });
+});
+
+it('the values of data whose keys look like claims are not read', async () => {
+  const { kv, connect } = await setUp();
+  const value = new Uint8Array(1_000);
+  for (let i = 0; i < 1_000; i++) {
+    await kv.txn({ success: [{ type: 'put', key: utf8(`orders/${i}`), value }] });
+  }
+  kv.bytes = 0;
+  expect((await connect('a').inspect('orders')).holder).toBeUndefined();
+  expect(kv.bytes).toBeLessThan(200_000);
+});
+
+it('a try succeeds above more keys than a comparison may visit', async () => {
+  // On a busy machine, reading thousands of keys takes longer than a try may.
+  const { kv, connect } = await setUp({ clock: clockWithoutTimeouts });
+  for (let i = 0; i < 110; i++) {
+    const put = (_: unknown, j: number) =>
+      ({ type: 'put', key: utf8(`orders/${i}x${j}`) }) as const;
+    await kv.txn({ success: Array.from({ length: 100 }, put) });
+  }
+  expect(await connect('a').tryAcquire('orders')).toBeDefined();
+  expect(await connect('b').tryAcquire('orders')).toBeUndefined();
+});

@@ -1,0 +1,100 @@
+/**
+ * Keeps the progress of a batch, which may take several requests. When one of them fails, so does the call of `apply`, but
+ * the work only pauses. The next copy of the batch sends that request again. So the client alone decides about retries.
+ */
+
+import { HoldfastError } from 'holdfast';
+import { abortError, type Result, withOutcome } from 'holdfast/backend';
+import { onAbort } from 'holdfast/internal';
+import { asTransient, mayPass } from '../data/store.ts';
+
+interface Caller {
+  readonly signal: AbortSignal | undefined;
+  readonly resolve: (results: readonly Result[]) => void;
+  readonly reject: (error: unknown) => void;
+}
+
+export class BatchRun {
+  /** Counts the requests that have failed with an unknown outcome. They may still arrive. */
+  unanswered = 0;
+  /** Counts the writes that may have been applied. */
+  #writes = 0;
+  #callers: Caller[] = [];
+  #results: readonly Result[] | undefined;
+  #resume: (() => void) | undefined;
+  #giveUp: ((error: unknown) => void) | undefined;
+
+  get mayHaveWritten(): boolean {
+    return this.#writes > 0;
+  }
+
+  /** One call of `apply`. */
+  async join(signal: AbortSignal | undefined): Promise<readonly Result[]> {
+    if (this.#results) return this.#results;
+    let stopListening: (() => void) | undefined;
+    try {
+      return await new Promise((resolve, reject) => {
+        const caller = { signal, resolve, reject };
+        this.#callers.push(caller);
+        stopListening =
+          signal && onAbort(signal, () => this.#dismiss([caller], abortError(signal, 'unknown')));
+        this.#resume?.();
+      });
+    } finally {
+      stopListening?.();
+    }
+  }
+
+  /** Sends one request at a time. Throws only errors that a repetition would not overcome. */
+  async send<T>(
+    request: (signal?: AbortSignal) => Promise<T>,
+    effect: 'read' | 'write',
+  ): Promise<T> {
+    const writes = effect === 'write' ? 1 : 0;
+    for (;;) {
+      while (this.#callers.length === 0) {
+        await new Promise<void>((resolve) => {
+          this.#resume = resolve;
+        });
+      }
+      const callers = this.#callers;
+      this.#writes += writes;
+      try {
+        return await new Promise<T>((resolve, reject) => {
+          this.#giveUp = reject;
+          request(callers[0]!.signal).then(resolve, reject);
+        });
+      } catch (error) {
+        const isGivenUp = callers !== this.#callers;
+        const isRejected = !isGivenUp && HoldfastError.from(error).outcome === 'rejected';
+        if (isRejected) this.#writes -= writes;
+        if (!isGivenUp && !mayPass(error)) throw error;
+        if (!isRejected) this.unanswered += writes;
+        if (!isGivenUp) this.pause(asTransient(error));
+      }
+    }
+  }
+
+  /** An answer has shown that the last write changed nothing. */
+  discountWrite(): void {
+    this.#writes--;
+  }
+
+  finish(results: readonly Result[]): void {
+    this.#results = results;
+    for (const { resolve } of this.#callers.splice(0)) resolve(results);
+  }
+
+  /** Fails the calls that wait. */
+  pause(error: unknown): void {
+    this.#dismiss(this.#callers, error);
+  }
+
+  /** The request in flight may be lost, so it is sent again for the callers that remain. */
+  #dismiss(callers: readonly Caller[], error: unknown): void {
+    for (const { reject } of callers)
+      reject(withOutcome(error, this.mayHaveWritten ? 'unknown' : 'rejected'));
+    this.#callers = this.#callers.filter((caller) => !callers.includes(caller));
+    this.#giveUp?.(error);
+  }
+}

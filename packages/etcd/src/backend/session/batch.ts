@@ -1,0 +1,131 @@
+/**
+ * Applies the operations of a batch in as few transactions as their order allows. A transaction has one revision, and all
+ * its comparisons see the state before it. So operations on the same name or key go into different ones.
+ */
+
+import { HoldfastError } from 'holdfast';
+import type { Operation, Result } from 'holdfast/backend';
+import { toLibraryError } from '../../kv/model/errors.ts';
+import { planOperation } from './operations.ts';
+import { isFatal, type Outcome, type Plan, TxnSize } from './sequence.ts';
+import type { Session } from './session.ts';
+
+/** A batch that takes longer than the TTL costs the client its session. */
+const SEPARATE_OPERATIONS_MAX = 16;
+
+/** Limits the operations that may need requests of their own. */
+export function batchLength(operations: readonly Operation[]): number {
+  const touched = new Set<string>();
+  let separate = 0;
+  for (const [at, operation] of operations.entries()) {
+    if (operation.type === 'release') continue;
+    const isClaim = operation.type === 'claim';
+    const isPlain = isClaim
+      ? operation.wait && typeof operation.mode === 'string'
+      : operation.type === 'write';
+    const targets = isClaim ? operation.names : keysOf(operation);
+    if (!isPlain || targets.some((target) => touched.has(target))) separate++;
+    if (separate > SEPARATE_OPERATIONS_MAX) return at;
+    for (const target of targets) touched.add(target);
+  }
+  return operations.length;
+}
+
+/** The operations of one transaction. */
+class Group {
+  readonly plans: Plan[] = [];
+  readonly size = new TxnSize();
+  readonly #names = new Map<string, Operation['type']>();
+  readonly #keys = new Set<string>();
+  #hasTry = false;
+
+  /** Releases on one name do not affect each other, nor do writes that check its holder. */
+  admits(operation: Operation, names: readonly string[]): boolean {
+    const { type } = operation;
+    // A try may need a second transaction, which releases and writes must not overtake.
+    if (this.#hasTry && type !== 'claim') return false;
+    const isShareable = (name: string): boolean =>
+      type !== 'claim' && this.#names.get(name) === type;
+    return (
+      names.every((name) => !this.#names.has(name) || isShareable(name)) &&
+      !keysOf(operation).some((key) => this.#keys.has(key))
+    );
+  }
+
+  add(operation: Operation, names: readonly string[], plan: Plan): void {
+    this.plans.push(plan);
+    this.#hasTry ||= operation.type === 'claim' && !operation.wait;
+    for (const name of names) this.#names.set(name, operation.type);
+    for (const key of keysOf(operation)) this.#keys.add(key);
+  }
+}
+
+export async function applyBatch(
+  session: Session,
+  operations: readonly Operation[],
+): Promise<Result[]> {
+  const { capabilities } = session.store.kv;
+  const results: Result[] = [];
+  let group = new Group();
+  const flush = async (): Promise<void> => {
+    if (group.plans.length > 0) results.push(...(await commitPlans(session, group.plans)));
+    group = new Group();
+  };
+  for (const operation of operations) {
+    const names = namesOf(session, operation);
+    if (!group.admits(operation, names)) await flush();
+    const plan = planOperation(session, operation);
+    if (typeof plan === 'function') {
+      await flush();
+      results.push(await plan().catch(toRefusal));
+      continue;
+    }
+    if (!group.size.add(plan, capabilities)) {
+      await flush();
+      group.size.add(plan, capabilities);
+    }
+    group.add(operation, names, plan);
+  }
+  await flush();
+  return results;
+}
+
+async function commitPlans(session: Session, plans: readonly Plan[]): Promise<Result[]> {
+  const results: Result[] = [];
+  let outcomes: readonly Outcome[];
+  try {
+    outcomes = await session.sequence.commit(plans);
+  } catch (error) {
+    const refusal = toRefusal(error);
+    if (plans.length === 1) {
+      plans[0]!.cancel?.();
+      return [refusal];
+    }
+    // The store does not say which of them it refuses.
+    for (const plan of plans) results.push(...(await commitPlans(session, [plan])));
+    return results;
+  }
+  for (const [at, plan] of plans.entries()) {
+    const result = plan.finish(outcomes[at]!);
+    results.push(result instanceof Promise ? await result.catch(toRefusal) : result);
+  }
+  return results;
+}
+
+function toRefusal(error: unknown): Result {
+  if (isFatal(error)) throw error;
+  const { code, message } = HoldfastError.from(toLibraryError(error));
+  return { type: 'refused', code, message };
+}
+
+function namesOf({ claims }: Session, operation: Operation): readonly string[] {
+  if (operation.type === 'claim') return operation.names;
+  if (operation.type === 'write') return operation.holds.map(({ name }) => name);
+  return operation.type === 'release' ? claims.placesOf(operation.id).map(({ name }) => name) : [];
+}
+
+function keysOf(operation: Operation): readonly string[] {
+  return operation.type === 'write'
+    ? [...operation.expect, ...operation.changes].map(({ key }) => key)
+    : [];
+}

@@ -1,0 +1,83 @@
+/**
+ * Finds the claims that a session has lost while it lives. A forced release leaves a note, which the session watches for.
+ * Other programs just delete a key, so each renewal also checks the keys.
+ */
+
+import { sessionEnded } from 'holdfast/backend';
+import { parseObject, text } from 'holdfast/internal';
+import { prefixRange } from '../../kv/model/range.ts';
+import type { Compare, KeyValue, Revision } from '../../kv/model/transaction.ts';
+import { noteKey } from '../data/keys.ts';
+import { foundIn, inChunks, read, type Txn } from '../data/store.ts';
+import { hasEnded, type Place } from './own-claims.ts';
+import type { Session } from './session.ts';
+
+/** Handles the notes that exist, and returns the revision of the read. Errors: `session-lost`. */
+export async function readNotes(session: Session, txn: Txn): Promise<Revision> {
+  const { key, hasBegun } = session.sequence;
+  const { header, succeeded, results } = await txn({
+    compare: hasBegun ? [{ key, target: 'version', result: '>', value: 0 }] : [],
+    success: [{ type: 'range', ...prefixRange(noteKey(session.namespace, session.lease)) }],
+  });
+  if (!succeeded) throw sessionEnded(session.id);
+  for (const note of foundIn(header, results).kvs) takeNote(session, note);
+  return header.revision;
+}
+
+/** Handles the notes after a revision. It only ends by throwing: `session-lost` as soon as the lease has ended. */
+export async function watchNotes(
+  session: Session,
+  revision: Revision,
+  signal: AbortSignal,
+): Promise<void> {
+  const { store, historyNumber, namespace, lease, sequence } = session;
+  const startRevision = revision + 1;
+  const notes = { ...prefixRange(noteKey(namespace, lease)), startRevision, noDelete: true };
+  const end = { key: sequence.key, startRevision, noPut: true };
+  await Promise.all(
+    [notes, end].map(async (request) => {
+      for await (const { events } of store.watch(request, historyNumber, signal)) {
+        if (request === end && events.length > 0) throw sessionEnded(session.id);
+        for (const { kv } of events) takeNote(session, kv);
+      }
+    }),
+  );
+}
+
+export async function detectEndedClaims(session: Session): Promise<void> {
+  const { lease, claims, sendOnce } = session;
+  for (const places of inChunks(
+    claims.places.filter((place) => place.revision > 0 && !hasEnded(place)),
+  )) {
+    const compare = places.map(
+      ({ key }): Compare => ({ key, target: 'lease', result: '=', value: lease }),
+    );
+    if ((await sendOnce({ compare })).succeeded) continue;
+    const { kvs } = await read(sendOnce, ...places.map(({ key }) => ({ key })));
+    const present = new Set(kvs.filter((kv) => kv.lease === lease).map(({ key }) => text(key)));
+    await explainLoss(
+      session,
+      sendOnce,
+      places.filter(({ key }) => !present.has(text(key))),
+    );
+  }
+}
+
+/** Ends places whose keys are gone, with their notes if they have any. Errors: `session-lost` if that is the reason. */
+export async function explainLoss(
+  session: Session,
+  txn: Txn,
+  places: readonly Place[],
+): Promise<void> {
+  await readNotes(session, txn);
+  for (const place of places) session.claims.markLost(place);
+}
+
+function takeNote({ claims, sendOnce }: Session, { key, value }: KeyValue): void {
+  const { name, revision, note } = parseObject(text(value)) ?? {};
+  if (typeof name === 'string' && typeof revision === 'number' && typeof note === 'string') {
+    claims.markEnded({ name, revision, note });
+  }
+  // If this fails, the note ends with the session.
+  sendOnce({ success: [{ type: 'delete', key }] }).catch(() => {});
+}

@@ -1,0 +1,154 @@
+/** The operations `claim` and `release`. The token of a claim is the revision that creates its keys. */
+import { type ClaimId, type ClaimOperation, type Result, sessionEnded } from 'holdfast/backend';
+import { utf8 } from 'holdfast/internal';
+import type { Compare, PlainOperation } from '../../kv/model/transaction.ts';
+import { encodeDescription } from '../data/claim.ts';
+import { queueRange } from '../data/keys.ts';
+import { isFree } from '../data/queues.ts';
+import { readQueue } from '../data/read-claims.ts';
+import { hasEnded, type Place } from './own-claims.ts';
+import { isFatal, type Outcome, type Plan } from './sequence.ts';
+import type { Session } from './session.ts';
+import { type Ahead, behindOwn, findAhead, newestKeys, takeTurn, waitForTurn } from './turn.ts';
+
+/** How often a try reads its queues again because a key was added meanwhile. */
+const RACES_MAX = 8;
+
+/** An exclusive try first assumes that no key has the prefix of its queues, which saves a read. */
+export function planClaim(
+  session: Session,
+  operation: ClaimOperation,
+): Plan | (() => Promise<Result>) {
+  if (operation.wait) return planJoin(session, operation, []);
+  if (operation.mode !== 'exclusive') return () => tryClaim(session, operation);
+  const plan = planJoin(
+    session,
+    operation,
+    operation.names.map((name) => noKeyAfter(name, 0)),
+  );
+  const finish = (outcome: Outcome) => {
+    if (outcome.succeeded) return plan.finish(outcome);
+    plan.cancel?.();
+    return tryClaim(session, operation);
+  };
+  return { ...plan, finish };
+}
+
+export function planRelease({ claims, lease }: Session, id: ClaimId): Plan {
+  const places = claims.placesOf(id);
+  const success: PlainOperation[] = [];
+  for (const place of places) {
+    place.waiting?.abort();
+    if (!hasEnded(place)) success.push({ type: 'delete', key: place.key });
+    if (place.candidateKey) success.push({ type: 'delete', key: place.candidateKey });
+  }
+  const mayHaveMoved = places.length === 1 && !places[0]!.candidateKey;
+  return {
+    compare: mayHaveMoved
+      ? [{ key: places[0]!.key, target: 'lease', result: '=', value: lease }]
+      : [],
+    success,
+    isOutcomeOptional: true,
+    finish({ succeeded }) {
+      claims.remove(id, succeeded && !places.some(hasEnded));
+      return { type: 'done' };
+    },
+  };
+}
+
+function planJoin(session: Session, operation: ClaimOperation, compare: readonly Compare[]): Plan {
+  const { claims, lease } = session;
+  const { id, names, mode, value, wait } = operation;
+  const description = session.describe(mode, value);
+  const previous =
+    wait && mode === 'exclusive' && names.length === 1
+      ? claims.findEndOfCrowd(names[0]!)
+      : undefined;
+  const places = claims.create(id, names, description);
+  const success: PlainOperation[] = previous ? [] : places.map(newestKeys);
+  for (const { key, candidateKey } of places) {
+    if (candidateKey) success.push({ type: 'put', key, value: utf8(value!), lease });
+    const stored = candidateKey ? { ...description, value: undefined } : description;
+    success.push({
+      type: 'put',
+      key: candidateKey ?? key,
+      value: encodeDescription(stored),
+      lease,
+    });
+  }
+  const cancel = (): void => claims.remove(id, true);
+  const finish = (outcome: Outcome) => finishJoin(session, operation, outcome, previous);
+  return { compare, success, cancel, finish };
+}
+
+/**
+ * Reads the queues, and joins them if they are free and no key was added since. Other keys with the same prefix can make
+ * that comparison too costly, or fail it for ever. The try then joins without it, and leaves again if it has lost a race.
+ */
+async function tryClaim(session: Session, operation: ClaimOperation): Promise<Result> {
+  for (let races = 0; ; races++) {
+    const compare: Compare[] = [];
+    for (const name of operation.names) {
+      const { header, claims, isLong } = await readQueue(session.read, name);
+      if (!isFree(operation.mode, claims)) return { type: 'busy' };
+      if (!isLong && races < RACES_MAX) compare.push(noKeyAfter(name, header.revision));
+    }
+    const plan = planJoin(session, operation, compare);
+    const outcome = await commitPlan(session, plan);
+    if (outcome.succeeded) return await plan.finish(outcome);
+    plan.cancel?.();
+  }
+}
+
+async function finishJoin(
+  session: Session,
+  { id, mode, wait }: ClaimOperation,
+  { revision, results }: Outcome,
+  previous: Place | undefined,
+): Promise<Result> {
+  const places = session.claims.placesOf(id);
+  for (const [at, place] of places.entries()) {
+    session.claims.markStored(place, revision);
+    const newest = results?.[at];
+    const ahead =
+      newest?.type === 'range'
+        ? findAhead(place, revision, newest)
+        : previous && behindOwn(place, previous, session.lease);
+    if (ahead && typeof mode === 'string' && isFree(mode, ahead.claims))
+      place.notice ??= { id, name: place.name, state: 'held' };
+    else if (!place.notice) await takeTurnOrWait(session, place, ahead);
+  }
+  const notices = places.flatMap(({ notice }) => notice ?? []);
+  if (wait || notices.length === places.length)
+    return { type: 'claimed', token: revision + session.tokenOffset, notices };
+  const release = planRelease(session, id);
+  await commitPlan(session, release).then(release.finish, () =>
+    Promise.reject(sessionEnded(session.id)),
+  );
+  return { type: 'busy' };
+}
+
+/** The claim exists now, so an error must not become a refusal. The waiter deals with it. */
+async function takeTurnOrWait(
+  session: Session,
+  place: Place,
+  known: Ahead | undefined,
+): Promise<void> {
+  const ahead = await takeTurn(session, place, session.read, known).catch((error): undefined => {
+    if (isFatal(error)) throw error;
+  });
+  session.ensureLive();
+  if (!place.notice) void waitForTurn(session, place, ahead);
+}
+
+async function commitPlan({ sequence }: Session, plan: Plan): Promise<Outcome> {
+  const [outcome] = await sequence.commit([plan]).catch((error) => {
+    plan.cancel?.();
+    throw error;
+  });
+  return outcome!;
+}
+
+function noKeyAfter(name: string, revision: number): Compare {
+  return { ...queueRange(name), target: 'create', result: '<', value: revision + 1 };
+}

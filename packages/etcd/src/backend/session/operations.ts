@@ -1,0 +1,227 @@
+/** Translates the operations of the contract into steps of transactions. Claims and releases are in `join.ts`. */
+
+import { HoldfastError } from 'holdfast';
+import type { ClaimId, Hold, Operation, Result, WriteOperation } from 'holdfast/backend';
+import { crc32c, utf8 } from 'holdfast/internal';
+import type { Compare, PlainOperation } from '../../kv/model/transaction.ts';
+import {
+  createdAt,
+  type Description,
+  encodeDescription,
+  parseClaim,
+  type StoredClaim,
+  unchanged,
+} from '../data/claim.ts';
+import { candidateKey, formatSessionId, noteKey } from '../data/keys.ts';
+import { lacksSlot } from '../data/queues.ts';
+import { readHolder, readQueue } from '../data/read-claims.ts';
+import { planClaim, planRelease } from './join.ts';
+import type { End, Place } from './own-claims.ts';
+import type { Plan, Step } from './sequence.ts';
+import type { Session } from './session.ts';
+import { storeSlots } from './turn.ts';
+
+const DONE: Result = { type: 'done' };
+const NOT_HELD: Result = { type: 'not-held' };
+const CONFLICT: Result = { type: 'conflict' };
+
+/** Returns a function for an operation that must read first. It runs alone, and starts again if what it read has changed. */
+export function planOperation(
+  session: Session,
+  operation: Operation,
+): Plan | (() => Promise<Result>) {
+  switch (operation.type) {
+    case 'claim':
+      return planClaim(session, operation);
+    case 'release':
+      return planRelease(session, operation.id);
+    case 'proclaim':
+      return () => proclaim(session, operation.id, operation.value);
+    case 'move':
+      return () => move(session, operation.id, operation.hold);
+    case 'break':
+      return () => breakHold(session, operation.hold, operation.note);
+    case 'write':
+      return planWrite(session, operation) ?? (() => readAndWrite(session, operation));
+  }
+}
+
+/** Returns `undefined` unless all holds are claims of this session, whose keys it knows. */
+function planWrite(session: Session, operation: WriteOperation): Plan | undefined {
+  const areHeld: Compare[] = [];
+  for (const hold of operation.holds) {
+    const place = session.findHeld(hold);
+    if (!place) return undefined;
+    const { key, revision } = place;
+    areHeld.push(createdAt(key, revision), {
+      key,
+      target: 'lease',
+      result: '=',
+      value: session.lease,
+    });
+  }
+  return {
+    ...writeStep(session, operation, areHeld),
+    async finish({ succeeded, revision }) {
+      if (succeeded) return { type: 'written', version: revision + session.tokenOffset };
+      return (await areStillTrue(session, areHeld)) ? CONFLICT : NOT_HELD;
+    },
+  };
+}
+
+async function readAndWrite(session: Session, operation: WriteOperation): Promise<Result> {
+  for (;;) {
+    const areHeld: Compare[] = [];
+    for (const hold of operation.holds) {
+      const holder = await readLiveHolder(session, hold);
+      if (!holder) return NOT_HELD;
+      areHeld.push(unchanged(holder.kv));
+    }
+    const [outcome] = await session.sequence.commit([writeStep(session, operation, areHeld)]);
+    if (outcome!.succeeded)
+      return { type: 'written', version: outcome!.revision + session.tokenOffset };
+    if (await areStillTrue(session, areHeld)) return CONFLICT;
+  }
+}
+
+function writeStep(
+  { lease, tokenOffset }: Session,
+  { expect, changes }: WriteOperation,
+  areHeld: readonly Compare[],
+): Step {
+  const areExpected = expect.map(({ key, version }): Compare => {
+    // No record of this history has such a version, and no revision is below 0.
+    if (version > 0 && version <= tokenOffset)
+      return { key: utf8(key), target: 'mod', result: '<', value: 0 };
+    return unchanged({ key: utf8(key), modRevision: version === 0 ? 0 : version - tokenOffset });
+  });
+  const success = changes.map(({ key, value, isEphemeral }): PlainOperation => {
+    if (value === null) return { type: 'delete', key: utf8(key) };
+    return { type: 'put', key: utf8(key), value: utf8(value), lease: isEphemeral ? lease : 0n };
+  });
+  return { compare: [...areHeld, ...areExpected], success };
+}
+
+/** A hold never comes back. If it is there after a write has failed, the reason was a version. */
+async function areStillTrue(session: Session, compare: readonly Compare[]): Promise<boolean> {
+  return compare.length === 0 || (await session.read({ compare })).succeeded;
+}
+
+async function proclaim(session: Session, id: ClaimId, value: string): Promise<Result> {
+  const [place] = session.claims.placesOf(id);
+  if (!place) return NOT_HELD;
+  const hold = { name: place.name, token: place.revision + session.tokenOffset, generation: 0 };
+  for (;;) {
+    const holder = await readForRewrite(session, hold);
+    if (!holder) return NOT_HELD;
+    const stored = holder.isCandidate
+      ? utf8(value)
+      : encodeDescription({ ...asHeld(holder), value });
+    if (
+      await change(session, holder, [
+        { type: 'put', key: place.key, value: stored, lease: session.lease },
+      ])
+    )
+      return DONE;
+  }
+}
+
+/** The claim keeps its key, and so its place and token. Only its lease and description change. */
+async function move(session: Session, id: ClaimId, hold: Hold): Promise<Result> {
+  const { claims, lease, namespace, by, historyNumber } = session;
+  for (;;) {
+    const holder = await readForRewrite(session, hold);
+    if (!holder) return NOT_HELD;
+    const { key, createRevision } = holder.kv;
+    const description = {
+      ...asHeld(holder),
+      ...by,
+      namespace,
+      historyNumber,
+      tokenOffset: session.tokenOffset,
+      generation: hold.generation + 1,
+    };
+    const place: Place = { id, name: hold.name, key, description, revision: 0 };
+    const former = session.sibling(formatSessionId(holder.kv.lease, historyNumber));
+    const formerPlace = former?.claims.find(hold.name, createRevision);
+    let isMoved = false;
+    claims.add(id, { places: [place] });
+    try {
+      isMoved = await change(session, holder, [
+        { type: 'put', key, value: encodeDescription(description), lease },
+      ]);
+    } finally {
+      if (!isMoved) claims.remove(id, false);
+    }
+    if (!isMoved) continue;
+    // This session may have had the claim before, without noticing that it left.
+    claims.markLost(claims.find(hold.name, createRevision));
+    former?.claims.markLost(formerPlace);
+    claims.markStored(place, createRevision);
+    claims.markHeld(place, description.slot);
+    return DONE;
+  }
+}
+
+async function breakHold(session: Session, hold: Hold, note: string): Promise<Result> {
+  // A note is attached to the lease of the holder, which needs more rights than the delete.
+  for (let hasNote = note !== ''; ; ) {
+    const holder = await readHolder(session.read, hold);
+    if (!holder) return NOT_HELD;
+    const { key, lease, createRevision: revision } = holder.kv;
+    const end: End = { name: hold.name, revision, note };
+    const writes: PlainOperation[] = [{ type: 'delete', key }];
+    if (holder.isCandidate) writes.push({ type: 'delete', key: utf8(candidateKey(holder.key)) });
+    if (hasNote) {
+      // One revision may create claims on several names.
+      const where = noteKey(
+        holder.description.namespace ?? session.namespace,
+        lease,
+        `${revision}-${crc32c(key)}`,
+      );
+      writes.push({ type: 'put', key: where, value: utf8(JSON.stringify(end)), lease });
+    }
+    try {
+      if (await change(session, holder, writes)) return DONE;
+    } catch (error) {
+      const isNoteRefused = HoldfastError.is(error, 'no-space', 'lease-not-found');
+      if (!hasNote || !isNoteRefused) throw error;
+      hasNote = false;
+    }
+  }
+}
+
+/** Returns false if the claim has changed since it was read. */
+async function change(
+  { sequence }: Session,
+  { kv }: StoredClaim,
+  success: readonly PlainOperation[],
+): Promise<boolean> {
+  const [outcome] = await sequence.commit([{ compare: [unchanged(kv)], success }]);
+  return outcome!.succeeded;
+}
+
+/** A holder of an older history may have been replaced in the part that was lost. */
+async function readLiveHolder(
+  { read, historyNumber }: Session,
+  hold: Hold,
+): Promise<StoredClaim | undefined> {
+  const holder = await readHolder(read, hold);
+  return (holder?.description.historyNumber ?? historyNumber) === historyNumber
+    ? holder
+    : undefined;
+}
+
+/** Rewriting a permit must not store its slot before those of older permits. */
+async function readForRewrite(session: Session, hold: Hold): Promise<StoredClaim | undefined> {
+  for (;;) {
+    const holder = await readLiveHolder(session, hold);
+    if (holder?.description.slot === undefined || !lacksSlot(parseClaim(holder.kv)!)) return holder;
+    const { claims } = await readQueue(session.read, hold.name);
+    await storeSlots(session, session.read, claims);
+  }
+}
+
+function asHeld({ description }: StoredClaim): Description {
+  return { ...description, heldSinceMs: description.heldSinceMs ?? description.sinceMs };
+}

@@ -1,0 +1,94 @@
+import { type Batch, Mailbox, type Notice, type Result, sessionEnded } from 'holdfast/backend';
+import { linkAbort } from 'holdfast/internal';
+import { ignore } from '../data/store.ts';
+import { applyBatch } from './batch.ts';
+import { BatchRun } from './batch-run.ts';
+import { detectEndedClaims, readNotes, watchNotes } from './ended-claims.ts';
+import type { Session } from './session.ts';
+
+export class SessionRunner {
+  readonly session: Session;
+  #number = 0;
+  #isApplying = false;
+  #isChecking = false;
+
+  constructor(session: Session) {
+    this.session = session;
+  }
+
+  async apply(
+    { number, operations }: Batch,
+    signal: AbortSignal | undefined,
+  ): Promise<readonly Result[]> {
+    const { session } = this;
+    if (number === this.#number && number > 0) {
+      if (!this.#isApplying) await this.#ensureLease(signal);
+      if (number === this.#number) return await session.run.join(signal);
+    }
+    if (number !== this.#number + 1 || this.#isApplying) throw sessionEnded(session.id);
+    this.#number = number;
+    session.run = new BatchRun();
+    const results = session.run.join(signal);
+    void this.#applyAll(operations);
+    return await results;
+  }
+
+  async *notices(signal: AbortSignal): AsyncGenerator<readonly Notice[]> {
+    const { session } = this;
+    const mailbox = new Mailbox<Notice>();
+    const watching = linkAbort(signal);
+    session.claims.followers.add(mailbox);
+    try {
+      session.ensureLive();
+      for (const { notice } of session.claims.places) if (notice) mailbox.add(notice);
+      this.#followNotes(watching.signal).catch((error) => mailbox.fail(session.explain(error)));
+      do yield mailbox.take();
+      while (await mailbox.wait(signal));
+    } finally {
+      session.claims.followers.delete(mailbox);
+      watching.unlink();
+      watching.controller.abort();
+    }
+  }
+
+  /** Never fails: the next renewal checks again. */
+  async checkClaims(): Promise<void> {
+    if (this.#isChecking) return;
+    this.#isChecking = true;
+    await detectEndedClaims(this.session).catch(() => {});
+    this.#isChecking = false;
+  }
+
+  async #applyAll(operations: Batch['operations']): Promise<void> {
+    const { session } = this;
+    const { run } = session;
+    this.#isApplying = true;
+    try {
+      const results = await applyBatch(session, operations);
+      // Only a write shows that the lease still exists.
+      if (!run.mayHaveWritten) await run.send((signal) => this.#ensureLease(signal), 'read');
+      this.#isApplying = false;
+      run.finish(results);
+    } catch (error) {
+      session.lose(error);
+    }
+  }
+
+  async #followNotes(signal: AbortSignal): Promise<void> {
+    const { session } = this;
+    if (session.lease === 0n) return;
+    if (!session.sequence.hasBegun) await this.#ensureLease(signal);
+    // The claims of a user without session permission are refused, with a better message.
+    const revision = await readNotes(session, session.sendOnce).catch(ignore('permission-denied'));
+    if (revision !== undefined) await watchNotes(session, revision, signal);
+  }
+
+  async #ensureLease(signal: AbortSignal | undefined): Promise<void> {
+    const { session } = this;
+    if (session.lease === 0n) return;
+    const found = await session.store.kv
+      .leaseInfo(session.lease, { signal })
+      .catch(ignore('lease-not-found'));
+    if (found?.header.historyNumber !== session.historyNumber) throw sessionEnded(session.id);
+  }
+}

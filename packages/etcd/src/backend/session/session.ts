@@ -1,0 +1,149 @@
+/** A session in the process that opened it: a lease, the progress of its last batch, and its claims. */
+
+import { type Clock, HoldfastError, type Identity, type Mode } from 'holdfast';
+import {
+  type Hold,
+  type Random,
+  type SessionId,
+  type SessionRequest,
+  sessionEnded,
+  withOutcome,
+} from 'holdfast/backend';
+import { waitAtMost } from 'holdfast/internal';
+import type { Header, LeaseId, TxnRequest, TxnResult } from '../../kv/model/transaction.ts';
+import { attachesLease } from '../../kv/model/txn-contents.ts';
+import type { Description } from '../data/claim.ts';
+import { asTransient, type Store, type Txn } from '../data/store.ts';
+import { BatchRun } from './batch-run.ts';
+import { OwnClaims, type Place } from './own-claims.ts';
+import { Sequence } from './sequence.ts';
+
+export interface Time {
+  readonly clock: Clock;
+  readonly random: Random;
+}
+
+export interface SessionInit extends SessionRequest {
+  readonly id: SessionId;
+  /** 0 if the store was too full to grant one. */
+  readonly lease: LeaseId;
+  readonly header: Header;
+  readonly store: Store;
+  readonly time: Time;
+  /** The live sessions of the backend. A session removes itself. */
+  readonly sessions: Map<SessionId, { readonly session: Session }>;
+}
+
+/** A request outside of a batch is given up after this time. */
+const ANSWER_MS_MAX = 5_000;
+
+export class Session {
+  readonly id: SessionId;
+  readonly lease: LeaseId;
+  readonly historyNumber: number;
+  readonly tokenOffset: number;
+  readonly namespace: string;
+  readonly by: Identity;
+  readonly store: Store;
+  readonly time: Time;
+  readonly claims: OwnClaims;
+  readonly sequence: Sequence;
+  /** The progress of the last batch. */
+  run: BatchRun = new BatchRun();
+  readonly #sessions: Map<SessionId, { readonly session: Session }>;
+  readonly #answerMsMax: number;
+  #lost: HoldfastError | undefined;
+
+  constructor(init: SessionInit) {
+    this.id = init.id;
+    this.lease = init.lease;
+    this.historyNumber = init.header.historyNumber;
+    this.tokenOffset = init.header.tokenOffset ?? 0;
+    this.namespace = init.namespace;
+    this.by = init.by;
+    this.store = init.store;
+    this.time = init.time;
+    this.claims = new OwnClaims(init.lease);
+    this.sequence = new Sequence(this);
+    this.#sessions = init.sessions;
+    this.#answerMsMax = Math.min(ANSWER_MS_MAX, init.ttlMs / 2);
+  }
+
+  /** Sends a request of the present batch that may apply its operations. */
+  readonly write: Txn = (request) => this.run.send((signal) => this.#txn(request, signal), 'write');
+
+  /** Sends any other request of the present batch. */
+  readonly read: Txn = (request) => this.run.send((signal) => this.#txn(request, signal), 'read');
+
+  /** Sends a request that belongs to no batch. */
+  readonly sendOnce: Txn = async (request) => {
+    const answer = await waitAtMost(this.time.clock, this.#answerMsMax, this.#txn(request));
+    if (!answer)
+      throw new HoldfastError('unavailable', 'no answer in time', { outcome: 'unknown' });
+    return answer;
+  };
+
+  describe(mode: Mode, value: string | undefined): Description {
+    const {
+      by: { holder, host, pid },
+      namespace,
+      historyNumber,
+      tokenOffset,
+    } = this;
+    return {
+      mode,
+      value,
+      holder,
+      host,
+      pid,
+      namespace,
+      historyNumber,
+      tokenOffset,
+      sinceMs: this.time.clock.wall(),
+    };
+  }
+
+  findHeld({ name, token, generation }: Hold): Place | undefined {
+    const place = this.claims.find(name, token - this.tokenOffset);
+    return place?.notice && (place.description.generation ?? 0) === generation ? place : undefined;
+  }
+
+  /** Another session of the same backend. */
+  sibling(id: SessionId): Session | undefined {
+    return this.#sessions.get(id)?.session;
+  }
+
+  ensureLive(): void {
+    if (this.#lost) throw this.#lost;
+    if (this.store.historyNumber > this.historyNumber) throw sessionEnded(this.id);
+  }
+
+  /** Stops all work for the session. Its lease stays, so that its holders stop first. */
+  lose(error: unknown = sessionEnded(this.id)): void {
+    this.#lost ??= withOutcome(this.explain(error), 'rejected');
+    this.#sessions.delete(this.id);
+    this.run.pause(this.#lost);
+    for (const { waiting } of this.claims.places) waiting?.abort();
+    for (const mailbox of this.claims.followers) mailbox.fail(this.#lost);
+  }
+
+  /** Returns the error that the client should get for a failure of the store. */
+  explain(error: unknown): HoldfastError {
+    const hasEnded =
+      this.store.historyNumber > this.historyNumber || HoldfastError.is(error, 'lease-not-found');
+    return hasEnded ? sessionEnded(this.id) : HoldfastError.from(asTransient(error));
+  }
+
+  async #txn(request: TxnRequest, signal?: AbortSignal): Promise<TxnResult> {
+    this.ensureLive();
+    const readInHistory = attachesLease(request) ? this.historyNumber : undefined;
+    const answer = await this.store.txn(request, { signal, readInHistory }).catch((error) => {
+      throw readInHistory !== undefined && HoldfastError.is(error, 'compacted')
+        ? sessionEnded(this.id)
+        : error;
+    });
+    if (answer.header.historyNumber !== this.historyNumber)
+      throw withOutcome(sessionEnded(this.id), 'unknown');
+    return answer;
+  }
+}

@@ -1,0 +1,276 @@
+/**
+ * Waits until a claim holds its name. etcd grants nothing, so each waiter watches the claim before it, and a release wakes
+ * one waiter. That waiter then confirms its claim by writing the time into it, which also proves that it still exists.
+ *
+ * The next waiter sees this write. When a confirmed exclusive claim is gone, no older claim can be left, so the queue
+ * is not read again, and a hand-over does not depend on its length. etcd's clients and candidates show no such write.
+ *
+ * etcd reads and sorts a whole queue to find its newest keys. So a session with many waiters in one queue does not ask:
+ * its next waiter watches its previous one (`behindOwn`).
+ */
+
+import { HoldfastError, type Mode } from 'holdfast';
+import { backoff, EMPTY, text } from 'holdfast/internal';
+import type { KeyRange } from '../../kv/model/range.ts';
+import type {
+  Compare,
+  LeaseId,
+  PutOperation,
+  RangeOperation,
+  Revision,
+} from '../../kv/model/transaction.ts';
+import {
+  createdAt,
+  encodeDescription,
+  parseClaim,
+  type StoredClaim,
+  unchanged,
+} from '../data/claim.ts';
+import { queueRange } from '../data/keys.ts';
+import {
+  countHolders,
+  findClaims,
+  findHolders,
+  freeSlots,
+  isFree,
+  lacksSlot,
+} from '../data/queues.ts';
+import { readQueue } from '../data/read-claims.ts';
+import { type Found, inChunks, mayPass, read, type Txn } from '../data/store.ts';
+import { explainLoss } from './ended-claims.ts';
+import type { Place } from './own-claims.ts';
+import type { Session } from './session.ts';
+
+/** The claim to wait for is nearly always among this many of the newest keys. */
+const NEWEST_KEYS = 4;
+
+/** The claims before a place at one revision, oldest first: all of them, or as many of the newest as decide its turn. */
+export interface Ahead {
+  readonly revision: Revision;
+  readonly claims: readonly StoredClaim[];
+  readonly isWhole: boolean;
+  /** Unknown claims may stand between these and the place, so the queue must be read when these are gone. */
+  readonly hasGap?: boolean;
+}
+
+export function newestKeys({ name, description: { mode } }: Place): RangeOperation {
+  const { key, end } = queueRange(name);
+  const limit = NEWEST_KEYS + (typeof mode === 'object' ? mode.permits : 0);
+  return { type: 'range', key, end, sortTarget: 'create', sortOrder: 'descend', limit };
+}
+
+/** Interprets the answer to `newestKeys`. Returns `undefined` if more of the queue must be read. */
+export function findAhead(
+  place: Place,
+  revision: Revision,
+  { kvs, more }: Omit<Found, 'header'>,
+): Ahead | undefined {
+  const claims = olderClaims(place, findClaims(kvs));
+  return !more || decidesTurn(place.description.mode, claims)
+    ? { revision, claims, isWhole: !more }
+    : undefined;
+}
+
+/** What an exclusive place knows without a read if `previous` was waiting when it joined. */
+export function behindOwn(place: Place, previous: Place, lease: LeaseId): Ahead {
+  const { name, key, revision, description } = previous;
+  const kv = {
+    key,
+    value: EMPTY,
+    lease,
+    createRevision: revision,
+    modRevision: revision,
+    version: 1,
+  };
+  const isCandidate = previous.candidateKey !== undefined;
+  return {
+    revision,
+    claims: [{ name, isCandidate, key: text(key), kv, description }],
+    isWhole: false,
+    hasGap: place.revision > revision + 1,
+  };
+}
+
+/** Gives the place its notice, or returns the claims for which it must wait. */
+export async function takeTurn(
+  session: Session,
+  place: Place,
+  txn: Txn,
+  known?: Ahead,
+): Promise<Ahead | undefined> {
+  for (let ahead = known; ; ahead = undefined) {
+    ahead ??= await readAhead(txn, place);
+    if (!isFree(place.description.mode, ahead.claims)) return ahead;
+    if (!(await storeSlots(session, txn, ahead.claims))) continue;
+    const isPermit = typeof place.description.mode === 'object';
+    await confirm(
+      session,
+      place,
+      txn,
+      isPermit ? freeSlots(findHolders(ahead.claims)).next().value : undefined,
+    );
+    return undefined;
+  }
+}
+
+/** Runs in the background until the place has a notice, or is released. */
+export async function waitForTurn(
+  session: Session,
+  place: Place,
+  first: Ahead | undefined,
+): Promise<void> {
+  place.waiting = new AbortController();
+  const { signal } = place.waiting;
+  for (let known = first, failures = 0; !signal.aborted; ) {
+    try {
+      const ahead = await takeTurn(session, place, session.sendOnce, known);
+      if (!ahead) return;
+      known = await waitForProgress(session, place, ahead, signal);
+      failures = 0;
+    } catch (error) {
+      if (signal.aborted) return;
+      // A permit must store its slot, so it waits until a full store has room.
+      if (!mayPass(error) && !HoldfastError.is(error, 'no-space')) return session.lose(error);
+      known = undefined;
+      await backoff(session.time, failures++, undefined, signal).catch(() => {});
+    }
+  }
+}
+
+/**
+ * Stores the slots of holders that have none yet, whichever session they belong to. No permit gets its slot before all older
+ * ones, so tokens rise in each slot. Returns false if one of the claims has changed.
+ */
+export async function storeSlots(
+  { time }: Session,
+  txn: Txn,
+  queue: readonly StoredClaim[],
+): Promise<boolean> {
+  const heldSinceMs = time.clock.wall();
+  for (const claims of inChunks(findHolders(queue).filter((_, at) => lacksSlot(queue[at]!)))) {
+    const success = claims.map(({ kv: { key }, description }): PutOperation => {
+      return {
+        type: 'put',
+        key,
+        value: encodeDescription({ ...description, heldSinceMs }),
+        ignoreLease: true,
+      };
+    });
+    const { succeeded } = await txn({ compare: claims.map(({ kv }) => unchanged(kv)), success });
+    if (!succeeded) return false;
+  }
+  return true;
+}
+
+async function readAhead(txn: Txn, place: Place): Promise<Ahead> {
+  const newest = await read(txn, { ...newestKeys(place), maxCreateRevision: place.revision - 1 });
+  const ahead = findAhead(place, newest.header.revision, newest);
+  if (ahead) return ahead;
+  const { header, claims } = await readQueue(txn, place.name);
+  return { revision: header.revision, claims: olderClaims(place, claims), isWhole: true };
+}
+
+function olderClaims({ name, revision }: Place, claims: readonly StoredClaim[]): StoredClaim[] {
+  return claims.filter((claim) => claim.name === name && claim.kv.createRevision < revision);
+}
+
+function decidesTurn(mode: Mode, newest: readonly StoredClaim[]): boolean {
+  if (mode === 'exclusive') return newest.length > 0;
+  if (mode === 'shared')
+    return newest.some((claim) => claim.description.mode !== 'shared' || isConfirmed(claim));
+  return countHolders(newest) < newest.length;
+}
+
+function isConfirmed({ description }: StoredClaim): boolean {
+  return description.heldSinceMs !== undefined;
+}
+
+/** It needs no number of the sequence, because it only changes a description that is still as it was created. */
+async function confirm(
+  session: Session,
+  place: Place,
+  txn: Txn,
+  slot: number | undefined,
+): Promise<void> {
+  const { lease, time, claims } = session;
+  const { key, candidateKey, revision, description } = place;
+  const heldSinceMs = time.clock.wall();
+  const value = encodeDescription({
+    ...description,
+    slot,
+    heldSinceMs,
+    ...(candidateKey && { value: undefined }),
+  });
+  const put: PutOperation = { type: 'put', key: candidateKey ?? key, value, lease };
+  const compare: Compare[] = [
+    createdAt(key, revision),
+    unchanged({ key: put.key, modRevision: revision }),
+  ];
+  const answer = await txn({ compare, success: [put] }).catch((error) => {
+    if (slot !== undefined || !HoldfastError.is(error, 'no-space')) throw error;
+  });
+  if (answer?.succeeded) return claims.markHeld(place, slot);
+  const [kv] = (await read(txn, { key })).kvs;
+  if (kv?.createRevision !== revision || kv.lease !== lease)
+    await explainLoss(session, txn, [place]);
+  else claims.markHeld(place, parseClaim(kv)?.description.slot);
+}
+
+/** Waits until the turn may have come. Returns the claims that are ahead then, if they are known without a read. */
+async function waitForProgress(
+  session: Session,
+  place: Place,
+  ahead: Ahead,
+  signal: AbortSignal,
+): Promise<Ahead | undefined> {
+  const { claims, revision } = ahead;
+  const { mode } = place.description;
+  if (typeof mode === 'object') {
+    // Any holder can free a permit, so the first waiter watches them all.
+    const watched = countHolders(claims) === claims.length ? claims : claims.slice(-1);
+    for await (const _ of watchClaims(session, { claims: watched, revision }, signal)) break;
+    return undefined;
+  }
+  const blocker = claims.findLast(
+    ({ description }) => mode === 'exclusive' || description.mode !== 'shared',
+  )!;
+  const showsConfirmation =
+    blocker.description.mode === 'exclusive' &&
+    blocker.description.value === undefined &&
+    blocker.description.historyNumber !== undefined;
+  let isOldest =
+    (ahead.isWhole && blocker === claims[0]) || (showsConfirmation && isConfirmed(blocker));
+  for await (const change of watchClaims(session, { claims: [blocker], revision }, signal)) {
+    if (change === 'delete') break;
+    isOldest ||= showsConfirmation;
+  }
+  return isOldest && !ahead.hasGap ? { revision, claims: [], isWhole: true } : undefined;
+}
+
+/** Yields the changes of claims of one queue since a revision. */
+async function* watchClaims(
+  { store, historyNumber, sendOnce }: Session,
+  { claims, revision }: Omit<Ahead, 'isWhole'>,
+  signal: AbortSignal,
+): AsyncGenerator<'put' | 'delete'> {
+  const newest = claims.at(-1)!;
+  const range: KeyRange = claims.length === 1 ? { key: newest.kv.key } : queueRange(newest.name);
+  const keys = new Set(claims.map(({ key }) => key));
+  let isNew = true;
+  // etcd serves a watch that starts in the past only every 100 ms. So this one starts now, and a read covers the gap.
+  for await (const { header, events } of store.watch(range, historyNumber, signal)) {
+    if (isNew && header.revision > revision) {
+      const { kvs } = await read(sendOnce, {
+        ...range,
+        keysOnly: true,
+        maxCreateRevision: newest.kv.createRevision,
+      });
+      const present = kvs.filter(({ key }) => keys.has(text(key)));
+      if (present.length < claims.length) yield 'delete';
+      else if (present.some(({ modRevision }) => modRevision > revision)) yield 'put';
+    }
+    isNew = false;
+    for (const { type, kv } of events)
+      if (kv.modRevision > revision && keys.has(text(kv.key))) yield type;
+  }
+}

@@ -1,0 +1,234 @@
+/**
+ * Copies records and holders from one backend to another, whose tokens then go on above those of the first.
+ *
+ * A grant of the source is not valid at the target. But its lock stays taken there for the rest of its session, so a
+ * cooldown lasts, and the holder stops before the next one starts. Waiters are not copied.
+ */
+import { HoldfastError, invalidArgument } from '../model/errors.ts';
+import { REVISIONS_PER_MS } from '../model/new-history.ts';
+import { SIGNER_KEY } from '../model/signer-key.ts';
+import {
+  type Backend,
+  type Batch,
+  type Change,
+  type Claim,
+  LIMITS,
+  type Operation,
+  type SessionRequest,
+  type Status,
+  type StoredRecord,
+} from './contract.ts';
+import { readPages } from './pages.ts';
+
+export interface CopyOptions {
+  /** Allow a target that has data. Records with the same key are overwritten. */
+  readonly intoNonEmpty?: boolean | undefined;
+  /** Allow a target that contains what an earlier copy of the same source has left there. */
+  readonly resumes?: boolean | undefined;
+  /** Let the target keep its own backend ID instead of taking the source's. */
+  readonly keepsAuthority?: boolean | undefined;
+}
+
+export interface Copied {
+  readonly records: number;
+  readonly holders: number;
+}
+
+/** The client's records that end with a session: refusals, summaries, farewells, acquires over HTTP and running ticks. A copy would never end. */
+const EPHEMERAL = /\.holdfast\/(refused|summary|farewell|http|schedule\/[^/]+)\//;
+const SESSION: SessionRequest = {
+  ttlMs: 60_000,
+  life: 'ttl',
+  by: { holder: 'holdfast store copy', host: '', pid: 0 },
+  namespace: '',
+};
+/** Long enough to make the claim. */
+const TTL_MS_MIN = 5_000;
+/** A directory lifts its tokens to the clock at each opening. This leaves an hour for the next attempt. */
+const ADVICE_MARGIN = 3_600_000 * REVISIONS_PER_MS;
+
+/** After a failure the target may hold a part of the data. Errors: `conflict` if the source changes meanwhile. */
+export async function copy(
+  from: Backend,
+  to: Backend,
+  { intoNonEmpty, resumes = false, keepsAuthority }: CopyOptions = {},
+): Promise<Copied> {
+  const before = await from.status();
+  const wanted = keepsAuthority ? { ...before, authority: undefined } : before;
+  if (!intoNonEmpty && !(await (resumes ? canResume(from, to, wanted) : isEmpty(to))))
+    throw invalidArgument(
+      'the target has records or locks: copy into an empty one, or pass --into-non-empty',
+    );
+  await continueTokens(to, wanted);
+  const records = await copyRecords(from, to);
+  const holders = await copyHolders(from, to, resumes);
+  if (await isUnchanged(from, before, records)) return { records, holders };
+  const fix = resumes
+    ? 'stop its users and try again'
+    : 'stop its users, empty the target, and begin again';
+  throw new HoldfastError('conflict', `the source changed while it was copied: ${fix}`, {
+    outcome: 'unknown',
+  });
+}
+
+async function isEmpty(backend: Backend): Promise<boolean> {
+  const first = { prefix: '', limit: 1 };
+  const pages = await Promise.all([backend.records(first), backend.queues(first)]);
+  return pages.every(({ items }) => items.length === 0);
+}
+
+/** Returns whether copying would neither end someone else's lock nor mix the source's records with someone else's. */
+async function canResume(from: Backend, to: Backend, wanted: Status): Promise<boolean> {
+  // Raising the target's tokens ends all of its sessions.
+  if (!continues(await to.status(), wanted)) {
+    for await (const page of readPages((query) => to.queues(query), '', LIMITS.items)) {
+      const { items } = await from.queues({ exactly: page.map(({ name }) => name) });
+      if (items.filter(({ holders }) => holders.length > 0).length < page.length) return false;
+    }
+  }
+  const unmatched = new Map<string, StoredRecord>();
+  for await (const record of lastingRecords(to)) unmatched.set(record.key, record);
+  for await (const { key, value, version } of lastingRecords(from)) {
+    const found = unmatched.get(key);
+    if (found && (found.value === value || found.version < version)) unmatched.delete(key);
+  }
+  return unmatched.size === 0;
+}
+
+function continues(target: Status, { lastToken, authority }: Status): boolean {
+  return target.lastToken >= lastToken && (!authority || target.authority === authority);
+}
+
+async function continueTokens(to: Backend, source: Status): Promise<void> {
+  const { lastToken, authority } = source;
+  const target = await to.status();
+  if (continues(target, source)) return;
+  const request = { after: target.history, above: lastToken, authority };
+  const begun = await to.beginHistory(request).catch(async (error) => {
+    // A tenant may take the name, but not raise the tokens. An administrator can do that before the copy.
+    if (!HoldfastError.is(error, 'permission-denied')) throw error;
+    const present = await to.status();
+    if (continues(present, source)) return present;
+    const text = `this user may not raise the tokens of the target, or rename it: as root, run holdfast store advance --above ${lastToken + ADVICE_MARGIN} there, and copy again as a user that may write all keys`;
+    throw new HoldfastError('permission-denied', text, { cause: error });
+  });
+  if (continues(begun, source)) return;
+  throw new HoldfastError(
+    'conflict',
+    'another process has raised the tokens of the target: try again',
+  );
+}
+
+async function copyRecords(from: Backend, to: Backend): Promise<number> {
+  const { id: session } = await to.open(SESSION);
+  let [number, count] = [0, 0];
+  for await (const changes of toWrites(lastingRecords(from))) {
+    await to.renew(session);
+    await apply(
+      to,
+      { session, number: ++number },
+      { type: 'write', expect: [], holds: [], changes },
+    );
+    count += changes.length;
+  }
+  await to.end(session);
+  return count;
+}
+
+async function* lastingRecords(backend: Backend): AsyncGenerator<StoredRecord> {
+  for await (const page of readPages((query) => backend.records(query), '')) {
+    for (const record of page) {
+      // Other clients of etcd may have stored bytes that are no text.
+      if (backend.properties.name === 'etcd' && /[\0\ufffd]/.test(record.value)) {
+        throw invalidArgument(
+          `the value of ${JSON.stringify(record.key)} is not text: it can be copied only to a server`,
+        );
+      }
+      if (!EPHEMERAL.test(record.key) && record.key !== SIGNER_KEY) yield record;
+    }
+  }
+}
+
+async function* toWrites(records: AsyncIterable<StoredRecord>): AsyncGenerator<Change[]> {
+  let changes: Change[] = [];
+  let bytes = 0;
+  for await (const { key, value } of records) {
+    const size = Buffer.byteLength(key + value);
+    if (size > LIMITS.batchBytes || Buffer.byteLength(key) > LIMITS.keyBytes) {
+      throw invalidArgument(
+        `${JSON.stringify(key)} is too large for a record: it can be copied only to a server`,
+      );
+    }
+    if (changes.length === LIMITS.items || bytes + size > LIMITS.batchBytes) {
+      yield changes;
+      [changes, bytes] = [[], 0];
+    }
+    changes.push({ key, value });
+    bytes += size;
+  }
+  if (changes.length > 0) yield changes;
+}
+
+async function copyHolders(from: Backend, to: Backend, resumes: boolean): Promise<number> {
+  let count = 0;
+  for await (const page of readPages((query) => from.queues(query), '', LIMITS.items)) {
+    // Only this kind of query tells how long the sessions last.
+    const query = { exactly: page.map(({ name }) => name) };
+    const { items } = await from.queues(query);
+    const earlier = resumes ? (await to.queues(query)).items : [];
+    for (const { name, holders } of items) {
+      // A transaction that holds a name has no token, and no session to copy.
+      const claims = holders.filter(({ token }) => token > 0);
+      const copied = earlier.find((queue) => queue.name === name)?.holders ?? [];
+      for (const holder of withoutCopies(claims, copied)) await copyHolder(to, name, holder);
+      count += claims.length;
+    }
+  }
+  return count;
+}
+
+/** A copied claim gets a new token, so only its holder identifies it. One holder may have several permits. */
+function withoutCopies(claims: readonly Claim[], copies: readonly Claim[]): Claim[] {
+  const missing = [...claims];
+  for (const { holder, host, pid } of copies) {
+    const at = missing.findIndex(
+      (one) => one.holder === holder && one.host === host && one.pid === pid,
+    );
+    if (at >= 0) missing.splice(at, 1);
+  }
+  return missing;
+}
+
+async function copyHolder(to: Backend, name: string, claim: Claim): Promise<void> {
+  const { holder = SESSION.by.holder, host = '', pid = 0, mode, value, ttlLeftMs = 0 } = claim;
+  const ttlMs = Math.max(Math.ceil(ttlLeftMs), TTL_MS_MIN);
+  const { id: session } = await to.open({ ...SESSION, ttlMs, by: { holder, host, pid } });
+  await apply(
+    to,
+    { session, number: 1 },
+    { type: 'claim', id: 1, names: [name], mode, value, wait: false },
+  );
+}
+
+async function apply(
+  to: Backend,
+  batch: Omit<Batch, 'operations'>,
+  operation: Operation,
+): Promise<void> {
+  const [result] = await to.apply({ ...batch, operations: [operation] });
+  if (result?.type === 'refused')
+    throw new HoldfastError(result.code, result.message, { outcome: 'unknown' });
+  if (result?.type === 'busy' && operation.type === 'claim') {
+    throw new HoldfastError('conflict', `"${operation.names[0]}" is held in both stores`, {
+      outcome: 'unknown',
+    });
+  }
+}
+
+/** Claims and puts draw tokens. Deletes may not, so the records are counted again. */
+async function isUnchanged(from: Backend, before: Status, records: number): Promise<boolean> {
+  let count = 0;
+  for await (const _ of lastingRecords(from)) count++;
+  const { history, lastToken } = await from.status();
+  return count === records && history === before.history && lastToken === before.lastToken;
+}

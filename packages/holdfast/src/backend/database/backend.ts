@@ -1,0 +1,163 @@
+/** The backend on PostgreSQL and on Redis. The rules run in the database, and each method is one request. */
+import { refProcess, unrefProcess } from '../../base/node/system.ts';
+import { HoldfastError } from '../../model/errors.ts';
+import { checkRaise } from '../../model/new-history.ts';
+import type {
+  Backend,
+  BackendLocation,
+  Batch,
+  Claim,
+  ClaimId,
+  HistoryRequest,
+  Notice,
+  OpenedSession,
+  Operation,
+  Page,
+  Properties,
+  Query,
+  Queue,
+  RecordUpdate,
+  Result,
+  SessionId,
+  SessionRequest,
+  Status,
+  StoredRecord,
+} from '../contract.ts';
+import type { Database } from './database.ts';
+import { followHolders, followRecords } from './follow.ts';
+import { Listener } from './listener.ts';
+import { followNotices } from './notices.ts';
+import type { Calls, ClaimState, Reply } from './protocol.ts';
+import type { Event } from './subscriptions.ts';
+
+/** The time limit of a request. It is longer than the client's longest attempt, so that the client gives up first. */
+const CALL_MS_MAX = 15_000;
+
+export class DatabaseBackend implements Backend {
+  readonly properties: Properties;
+  readonly #database: Database;
+  readonly #listener: Listener;
+
+  constructor(database: Database) {
+    this.properties = database.properties;
+    this.#database = database;
+    this.#listener = new Listener(database);
+  }
+
+  async open(request: SessionRequest, signal?: AbortSignal): Promise<OpenedSession> {
+    const { channel } = this.#database;
+    return (await this.#call('open', { channel, ...request }, signal)).answer;
+  }
+
+  async renew(session: SessionId, signal?: AbortSignal): Promise<void> {
+    try {
+      const { answer } = await this.#call('renew', { session }, signal);
+      this.#tell(session, answer);
+      // Each renewal wakes the stream of notices. Even without notifications, a waiter thus learns of its grant within
+      // a third of its TTL, and a holder learns of a forced release.
+      this.#tell(session, this.#listener.isDown ? 'stale' : 'due');
+    } catch (error) {
+      if (HoldfastError.is(error, 'session-lost')) this.#tell(session, 'stale');
+      throw error;
+    }
+  }
+
+  async end(session: SessionId, signal?: AbortSignal): Promise<void> {
+    await this.#call('end', { session }, signal);
+    this.#tell(session, 'stale');
+  }
+
+  async apply(batch: Batch, signal?: AbortSignal): Promise<readonly Result[]> {
+    const { session, operations } = batch;
+    const { answer, dueMs } = await this.#call('apply', batch, signal);
+    const notices: ClaimState[] = [];
+    const released: ClaimId[] = [];
+    for (const [at, operation] of operations.entries()) {
+      if (operation.type === 'release') released.push(operation.id);
+      else notices.push(...findWaiting(operation, answer.results[at]));
+    }
+    for (const notice of answer.notices) notices.push(notice);
+    if (notices.length + released.length > 0) this.#tell(session, { notices, released, dueMs });
+    return answer.results;
+  }
+
+  notices(session: SessionId, signal: AbortSignal): AsyncIterable<readonly Notice[]> {
+    return followNotices(this.#listener, session, signal);
+  }
+
+  async queues(query: Query, signal?: AbortSignal): Promise<Page<Queue>> {
+    const { answer } = await this.#call('queues', query, signal);
+    // A waiting call reads the holders shortly before its `waitTimeout` ends. If a notification was lost, that call may
+    // already be a holder, so the streams of the holders are woken.
+    if ('exactly' in query && query.needsWaiters === false)
+      for (const { holders } of answer.items)
+        for (const { session } of holders) this.#tell(session, 'due');
+    return answer;
+  }
+
+  async records(query: Query, signal?: AbortSignal): Promise<Page<StoredRecord>> {
+    return (await this.#call('records', query, signal)).answer;
+  }
+
+  followHolders(name: string, signal: AbortSignal): AsyncIterable<readonly Claim[]> {
+    return followHolders(this.#listener, name, signal);
+  }
+
+  followRecords(prefix: string, signal: AbortSignal): AsyncIterable<RecordUpdate> {
+    return followRecords(this.#listener, prefix, signal);
+  }
+
+  async status(signal?: AbortSignal): Promise<Status> {
+    return (await this.#call('status', {}, signal)).answer;
+  }
+
+  async beginHistory(request: HistoryRequest, signal?: AbortSignal): Promise<Status> {
+    checkRaise(0, request.above);
+    const { answer } = await this.#call('history', request, signal);
+    this.#database.subscriptions.markAllStale();
+    return answer;
+  }
+
+  async locate(): Promise<BackendLocation | undefined> {
+    if (!this.#database.locate) return undefined;
+    const { authority } = await this.status();
+    refProcess();
+    return { ...(await this.#database.locate().finally(unrefProcess)), authority: authority! };
+  }
+
+  disconnect(): void {
+    this.#database.disconnect();
+  }
+
+  async close(): Promise<void> {
+    this.#database.close();
+  }
+
+  [Symbol.asyncDispose](): Promise<void> {
+    return this.close();
+  }
+
+  #call<T extends keyof Calls>(
+    type: T,
+    request: Calls[T][0],
+    signal?: AbortSignal,
+  ): Promise<Reply<Calls[T][1]>> {
+    const reply = this.#database.call(type, request, { signal, limitMs: CALL_MS_MAX });
+    if (signal) return reply;
+    // The client always passes a signal. A program that uses the backend directly must not end before the answer.
+    refProcess();
+    return reply.finally(unrefProcess);
+  }
+
+  /** Passes an event to the session's stream of notices, if this process has one. */
+  #tell(session: SessionId, event: Event): void {
+    this.#database.subscriptions.tell({ kind: 'session', topic: session }, event);
+  }
+}
+
+function findWaiting(operation: Operation, result: Result | undefined): ClaimState[] {
+  if (operation.type !== 'claim' || result?.type !== 'claimed') return [];
+  return operation.names
+    .filter((name) => !result.notices.some((notice) => notice.name === name))
+    .map((name) => ({ id: operation.id, name, state: 'waiting' }));
+}

@@ -1,0 +1,92 @@
+/** Waiters and followers make progress without notifications, and stay idle without changes. */
+import { setTimeout as pause } from 'node:timers/promises';
+import { describe, expect, test } from 'vitest';
+import {
+  countingPool,
+  hasPostgres,
+  startClient,
+  usePostgres,
+} from '../../../../../test/support/postgres-backend.ts';
+import { startProxy } from '../../../../../test/support/servers/proxy.ts';
+import { clockWithoutTimeouts, eventually, within } from '../../../../../test/support/waiting.ts';
+import { poolWithoutListen } from '../../../../../test/support/without-listen.ts';
+import { ManualClock } from '../../base/clock.ts';
+import { deferred } from '../../base/deferred.ts';
+import { LockClient } from '../../client/client.ts';
+import { open } from '../postgres/open.ts';
+
+describe.skipIf(!hasPostgres)('on PostgreSQL', () => {
+  const { servers } = usePostgres();
+
+  test.each(['refused', 'ignored'] as const)(
+    'a waiter learns of its grant if LISTEN is %s',
+    async (fault) => {
+      const { pool, hits } = poolWithoutListen(servers.direct.url, fault);
+      const [holder, waiter] = [
+        await startClient(servers.direct.url),
+        await startClient(pool, { clock: clockWithoutTimeouts }),
+      ];
+      const grant = await holder.acquire('a', { ttl: '1m' });
+      const waiting = waiter.withLock('a', () => {});
+      await eventually(() => hits() > 0, 'the attempt to listen');
+      await pause(50);
+      await grant.release();
+      await within(waiting, 'the hand-over');
+    },
+  );
+
+  test('a waiter learns of its grant if its wait ends before its next poll', async () => {
+    const { pool } = poolWithoutListen(servers.direct.url, 'ignored');
+    const clock = new ManualClock();
+    const holder = await startClient(servers.direct.url);
+    // The clock of the backend stands still, so it never polls.
+    await using backend = await open(pool, { clock: new ManualClock() });
+    await using waiter = new LockClient(backend, { clock, ttl: '1m' });
+    const grant = await holder.acquire('c', { ttl: '1m' });
+    const queued = deferred<unknown>();
+    const waiting = waiter.withLock('c', () => {}, { waitTimeout: 600, onWait: queued.resolve });
+    await within(queued.promise, 'the place in the queue');
+    await grant.release();
+    clock.advance(599);
+    await within(waiting, 'the hand-over');
+  });
+
+  test('a view and a holder learn of changes if LISTEN is refused', async () => {
+    const { pool, hits } = poolWithoutListen(servers.direct.url, 'refused');
+    const [other, client] = [
+      await startClient(servers.direct.url),
+      await startClient(pool, { clock: clockWithoutTimeouts }),
+    ];
+    const grant = await client.acquire('b', { ttl: '1500ms' });
+    const view = client.view('config/');
+    await within(view.ready(), 'the first read');
+    await other.cell('config/a').compareAndSet(0, 'x');
+    await eventually(() => view.size === 1, 'the change');
+    await other.forceRelease('b', { reason: 'a test' });
+    await eventually(() => grant.lossReason === 'broken', 'the loss');
+    expect(hits()).toBeLessThanOrEqual(3);
+  });
+
+  test('a follower stays idle while other sessions expire', async () => {
+    const { pool, queries } = countingPool(servers.direct.url);
+    const other = await startClient(servers.direct.url);
+    const by = { holder: 'test', host: 'here', pid: 1 };
+    for (let i = 0; i < 100; i++)
+      await other.backend.open({ ttlMs: 500 + 20 * i, life: 'ttl', by, namespace: '' });
+    await (await startClient(pool)).view('idle/').ready();
+    queries.length = 0;
+    await pause(2_000);
+    expect(queries.length).toBeLessThanOrEqual(8);
+  });
+
+  test('a connection that was dropped while the process was frozen is not used again', async () => {
+    await using proxy = await startProxy(servers.direct.port);
+    const clock = new ManualClock();
+    await using backend = await open(`postgres://postgres@127.0.0.1:${proxy.port}/postgres`, {
+      clock,
+    });
+    proxy.silence();
+    clock.skip(25_000);
+    await within(backend.status(), 'the answer');
+  });
+});

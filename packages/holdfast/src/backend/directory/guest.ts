@@ -1,0 +1,180 @@
+/** A process that uses a directory through the socket of its owner, and notices when the owner stops answering. */
+
+import { connect, type Socket } from 'node:net';
+import { abortable } from '../../base/abort.ts';
+import { sleep } from '../../base/clock.ts';
+import { type Deferred, deferred } from '../../base/deferred.ts';
+import { socketAddress } from '../../base/node/local-socket.ts';
+import { backgroundClock } from '../../base/node/system.ts';
+import { HoldfastError } from '../../model/errors.ts';
+import { type Owner, ownerText } from '../../storage/file/owner.ts';
+import type { SessionId } from '../contract.ts';
+import { startHeartbeat } from './heartbeat.ts';
+import { isStopped, processorWaitMs } from './owner-process.ts';
+import {
+  type Answer,
+  type Argument,
+  type Calls,
+  type Item,
+  type Membership,
+  type Request,
+  receive,
+  type Streams,
+  send,
+  type Value,
+} from './protocol.ts';
+
+export interface GuestOptions {
+  readonly ownerTimeoutMs: number;
+  /** For each session, the renewals without an answer. The backend counts them, and each new owner starts at none. */
+  readonly renewals: Map<SessionId, number>;
+}
+
+/**
+ * A client renews after a third of its TTL, and again after each further tenth. At the third renewal without an answer,
+ * almost half of the TTL is left for a takeover. A guest cannot tell that from `ttlMs`, which includes a lock delay.
+ */
+const URGENT_RENEWALS = 3;
+/** An owner that is opening the store blocks in its syncs. On a slow disk, owners must not replace each other for ever. */
+const FIRST_ANSWER_FACTOR = 5;
+/** The owner is watched only while a call is this late. Hundreds of guests that always watch would starve it. */
+const LATE_MS = 50;
+const PING_EVERY_MS = 1_000;
+
+export class Guest implements Membership {
+  readonly role = 'guest';
+  unresponsiveSocket: string | undefined;
+  readonly #socket: Socket;
+  readonly #owner: Owner;
+  readonly #lost = new AbortController();
+  readonly #pending = new Map<number, Deferred<unknown>>();
+  readonly #options: GuestOptions;
+  #lastId = 0;
+  #openCalls = 0;
+  #hasAnswered = false;
+  #stopWatching = (): void => {};
+
+  /** Calls can be made at once. They fail if the connection does. */
+  static connect(path: string, owner: Owner, options: GuestOptions): Guest {
+    const address = socketAddress(path, owner.socket);
+    const guest = new Guest(
+      connect(address.path).unref().once('close', address.release),
+      owner,
+      options,
+    );
+    guest.#listen();
+    options.renewals.clear();
+    void guest.#pingForStreams();
+    return guest;
+  }
+
+  private constructor(socket: Socket, owner: Owner, options: GuestOptions) {
+    this.#options = options;
+    this.#socket = socket;
+    this.#owner = owner;
+  }
+
+  get lost(): AbortSignal {
+    return this.#lost.signal;
+  }
+
+  async call<M extends keyof Calls>(method: M, argument: Argument<M>): Promise<Value<M>> {
+    if (this.#openCalls++ === 0) {
+      this.#stopWatching = backgroundClock.wakeAt(backgroundClock.now() + LATE_MS, () =>
+        this.#watchOwner(),
+      );
+    }
+    try {
+      return await this.#ask({ id: ++this.#lastId, type: 'call', method, argument });
+    } finally {
+      this.#hasAnswered = true;
+      if (--this.#openCalls === 0) this.#stopWatching();
+    }
+  }
+
+  async *follow<M extends keyof Streams>(
+    method: M,
+    topic: string,
+    signal: AbortSignal,
+  ): AsyncIterable<Item<M>> {
+    const id = ++this.#lastId;
+    try {
+      while (!signal.aborted) {
+        const next = this.#ask<IteratorResult<Item<M>>>({ id, type: 'next', method, topic });
+        const step = await abortable(next, signal);
+        if (step.done) return;
+        yield step.value;
+      }
+    } finally {
+      this.#pending.delete(id);
+      send(this.#socket, { id, type: 'cancel' });
+    }
+  }
+
+  async close(): Promise<void> {
+    this.#lose('is no longer asked');
+  }
+
+  #ask<T>(request: Request): Promise<T> {
+    if (this.lost.aborted) return Promise.reject(this.lost.reason);
+    const answer = deferred<unknown>();
+    send(this.#socket, request);
+    this.#pending.set(request.id, answer);
+    return answer.promise as Promise<T>;
+  }
+
+  #listen(): void {
+    receive<Answer>(this.#socket, ({ id, value, error }) => {
+      const answer = this.#pending.get(id);
+      this.#pending.delete(id);
+      if (error)
+        answer?.reject(new HoldfastError(error.code, error.message, { outcome: error.outcome }));
+      else answer?.resolve(value);
+    });
+    this.#socket.on('close', () => this.#lose('has closed the connection'));
+    this.#socket.on('error', (error) => {
+      // A stopped owner refuses connections once its listen backlog is full, so the heartbeat cannot detect it.
+      if (isStopped(this.#owner)) this.#giveUp();
+      else this.#lose('refuses connections', error);
+    });
+  }
+
+  /** A silent stream shows nothing about the owner. A guest that waits for nothing sends nothing. */
+  async #pingForStreams(): Promise<void> {
+    try {
+      for (;;) {
+        await sleep(backgroundClock, PING_EVERY_MS, this.lost);
+        if (this.#pending.size > 0) await this.call('hello', null);
+      }
+    } catch {
+      this.#lose('refuses requests');
+    }
+  }
+
+  #watchOwner(): void {
+    const { ownerTimeoutMs, renewals } = this.#options;
+    this.#stopWatching = startHeartbeat({
+      clock: backgroundClock,
+      timeoutMs: this.#hasAnswered ? ownerTimeoutMs : FIRST_ANSWER_FACTOR * ownerTimeoutMs,
+      isUrgent: () => [...renewals.values()].some((count) => count >= URGENT_RENEWALS),
+      isStopped: () => isStopped(this.#owner),
+      processorWaitMs: () => processorWaitMs(this.#owner),
+      ask: () => this.#ask({ id: ++this.#lastId, type: 'call', method: 'hello', argument: null }),
+      failed: (reason) =>
+        reason === 'unresponsive' ? this.#giveUp() : this.#lose('refuses requests'),
+    });
+  }
+
+  #giveUp(): void {
+    this.unresponsiveSocket = this.#owner.socket;
+    this.#lose('does not answer');
+  }
+
+  #lose(problem: string, cause?: Error): void {
+    const text = `the owner of the directory, ${ownerText(this.#owner)}, ${problem}`;
+    this.#lost.abort(new HoldfastError('unavailable', text, { outcome: 'unknown', cause }));
+    this.#socket.destroy();
+    for (const answer of this.#pending.values()) answer.reject(this.lost.reason);
+    this.#pending.clear();
+  }
+}

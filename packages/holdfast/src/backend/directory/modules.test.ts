@@ -1,0 +1,9 @@
+import { expect, test } from 'vitest';
+import { temporaryDirectory } from '../../../../../test/support/directory.ts';
+import { listLoadedModules } from '../../../../../test/support/loaded-modules.ts';
+
+test('an owner and a guest load nothing from the etcd package', async () => {
+  const loaded = await listLoadedModules(temporaryDirectory());
+  expect(loaded).toContain('backend/directory/guest.ts');
+  expect(loaded.filter((name) => name.includes('/packages/etcd/'))).toEqual([]);
+}, 60_000);

@@ -1,0 +1,213 @@
+/** What a directory keeps from one owner to the next, and what it costs on the disk. */
+import { cpSync, lstatSync, readdirSync } from 'node:fs';
+import { join } from 'node:path';
+import { buffer } from 'node:stream/consumers';
+import { describe, expect, test, vi } from 'vitest';
+import {
+  claim,
+  member,
+  put,
+  SESSION,
+  temporaryDirectory,
+  versions,
+} from '../../../../../test/support/directory.ts';
+import { openFileKv } from '../../../../etcd/src/kv/file/kv.ts';
+import { ManualClock } from '../../base/clock.ts';
+import { restore, verifyStore } from '../../cli/store/formats.ts';
+import { connect } from '../../client/client.ts';
+import { HoldfastError } from '../../model/errors.ts';
+import { Journal } from '../../storage/file/journal/journal.ts';
+import { ownerOf } from '../../storage/file/owner.ts';
+import type { SessionRequest } from '../contract.ts';
+import { Mailbox } from '../mailbox.ts';
+import { parseOptions } from './options.ts';
+import { becomeOwner } from './owner.ts';
+
+describe('a session of 10 s', () => {
+  const WALL_MS = 1_750_000_000_000;
+
+  /** Returns a function that opens the store at a later time, and tells whether the session still has its lock. */
+  async function hold(life: SessionRequest['life']) {
+    const path = temporaryDirectory();
+    const at = (wallS: number, uptimeS: number) =>
+      member(path, {
+        clock: new ManualClock({ nowMs: uptimeS * 1_000, wallMs: WALL_MS + wallS * 1_000 }),
+      });
+    await using first = await at(0, 100);
+    const { id: session } = await first.open({ ...SESSION, ttlMs: 10_000, life });
+    await first.apply({ session, number: 1, operations: [claim('a')] });
+    return async (wallS: number, { uptimeS = 100 + wallS, renews = false } = {}) => {
+      await using backend = await at(wallS, uptimeS);
+      if (renews) await backend.renew(session);
+      return (await backend.queues({ exactly: ['a'] })).items.length === 1;
+    };
+  }
+
+  test('gets its whole TTL from the next owner, and no more from short-lived later ones', async () => {
+    const isHeld = await hold('process');
+    for (const seconds of [50, 54, 59]) expect(await isHeld(seconds)).toBe(true);
+    expect(await isHeld(60)).toBe(false);
+  });
+
+  test('does not end by a countdown from before its last renewal', async () => {
+    const isHeld = await hold('process');
+    await isHeld(1);
+    await isHeld(9, { renews: true });
+    expect(await isHeld(18)).toBe(true);
+  });
+
+  test('that outlives processes counts from its last renewal, and only if both clocks agree', async () => {
+    const isHeld = await hold('ttl');
+    await isHeld(9, { renews: true });
+    expect(await isHeld(18)).toBe(true);
+    expect(await isHeld(900, { uptimeS: 118 })).toBe(true);
+    expect(await isHeld(18, { uptimeS: 900 })).toBe(true);
+    // The machine has restarted.
+    expect(await isHeld(900, { uptimeS: 1 })).toBe(false);
+  });
+
+  test('ends although the clock was set back', async () => {
+    const isHeld = await hold('ttl');
+    expect(await isHeld(-1_000, { uptimeS: 101 })).toBe(true);
+    expect(await isHeld(-990, { uptimeS: 111 })).toBe(false);
+  });
+});
+
+test('reads, notices, renewals and repeated batches write nothing', async () => {
+  const backend = await member(temporaryDirectory());
+  const { id: session } = await backend.open(SESSION);
+  const batch = { session, number: 1, operations: [claim('a')] };
+  using writes = vi.spyOn(Journal.prototype, 'write');
+  await backend.apply(batch);
+  await Promise.all([
+    backend.apply(batch),
+    backend.renew(session),
+    backend.status(),
+    versions(backend),
+  ]);
+  for await (const _ of backend.notices(session, new AbortController().signal)) break;
+  expect(writes).toHaveBeenCalledTimes(1);
+});
+
+test.each(['renew', 'status'] as const)('a former owner does not answer %s', async (method) => {
+  const path = temporaryDirectory();
+  const former = await becomeOwner(path, parseOptions({}));
+  const { id } = await former.call('open', SESSION);
+  const next = await becomeOwner(path, parseOptions({}), ownerOf(path)!.socket);
+  await expect(former.call(method, id)).rejects.toMatchObject({ code: 'unavailable' });
+  await next.call(method, id);
+  await Promise.all([former.close(), next.close()]);
+});
+
+test('a follower that has failed does not stop the store', async () => {
+  const path = temporaryDirectory();
+  const backend = await member(path);
+  const updates = backend.followRecords('', new AbortController().signal)[Symbol.asyncIterator]();
+  await updates.next();
+  using add = vi.spyOn(Mailbox.prototype, 'add');
+  await put(backend, 'a');
+  (add.mock.contexts[0] as Mailbox<string>).fail(
+    new HoldfastError('resource-exhausted', 'too far behind'),
+  );
+  await expect(updates.next()).rejects.toMatchObject({ code: 'resource-exhausted' });
+  await put(backend, 'b');
+  expect(ownerOf(path)?.term).toBe(1);
+});
+
+test('a full store refuses puts, allows deletes, and bounds its empty sessions', async () => {
+  const backend = await member(temporaryDirectory(), { quotaBytes: 100_000 });
+  await put(backend, 'large', 'x'.repeat(100_000));
+  expect(await put(backend, 'a')).toMatchObject({ type: 'refused', code: 'no-space' });
+  const sessions = await Promise.all(Array.from({ length: 128 }, () => backend.open(SESSION)));
+  await expect(backend.open(SESSION)).rejects.toMatchObject({ code: 'no-space' });
+  await backend.end(sessions[0]!.id);
+  await put(backend, 'large', null);
+  expect(await put(backend, 'a')).toMatchObject({ type: 'written' });
+});
+
+test('jobs that take one lock and exit never leave more than 2 MB, and no rows', async () => {
+  const path = temporaryDirectory();
+  for (let job = 0; job < 20; job++) {
+    const locks = await connect(path);
+    await locks.withLock(`job/${job}`, () => {});
+    await locks.close();
+    const sizes = readdirSync(path).map((name) => lstatSync(join(path, name)).size);
+    expect(sizes.reduce((sum, size) => sum + size)).toBeLessThan(2e6);
+  }
+  expect(await verifyStore(path)).toMatchObject({ format: 'locks', records: 2 });
+});
+
+test('each format refuses the directory and the backup of the other, and changes nothing', async () => {
+  const [shared, served] = [temporaryDirectory(), temporaryDirectory()];
+  const [backend, kv] = [await member(shared), await openFileKv(served)];
+  const backups = [await buffer(backend.backup()), await buffer(kv.operator.backup())] as const;
+  await expect(member(served)).rejects.toMatchObject({ code: 'unsupported' });
+  await Promise.all([backend.close(), kv.close()]);
+  const files = () =>
+    [shared, served].flatMap((path) =>
+      ['.', ...readdirSync(path)].map((name) => [name, lstatSync(join(path, name)).ctimeMs]),
+    );
+  const before = files();
+  await expect(member(served)).rejects.toThrow('connect to its etcd:// URL');
+  await expect(openFileKv(shared)).rejects.toThrow('connect to the directory itself');
+  await expect(restore([backups[0]], served)).rejects.toMatchObject({ code: 'unsupported' });
+  await expect(restore([backups[1]], shared)).rejects.toMatchObject({ code: 'unsupported' });
+  expect(files()).toEqual(before);
+});
+
+test.each(['restore', 'copy'])(
+  'after a %s, a lock stays taken for a whole TTL, but cannot be renewed',
+  async (how) => {
+    const [path, target] = [temporaryDirectory(), temporaryDirectory()];
+    const clock = new ManualClock();
+    const backend = await member(path, { clock });
+    const { id: session, authority, history } = await backend.open({ ...SESSION, life: 'ttl' });
+    await backend.apply({ session, number: 1, operations: [claim('held')] });
+    const before = await connect(backend);
+    const terms = { owner: 'ann', ttl: '5m' };
+    await before.ownedLocks.acquire('owned', terms);
+    await before.close();
+    const backup = await buffer(backend.backup());
+    await backend.close();
+    clock.advance(50_000);
+    if (how === 'restore') await restore([backup], target, { clock });
+    else cpSync(path, target, { recursive: true, verbatimSymlinks: true });
+
+    await using control = await connect(await member(path, { clock }));
+    await control.ownedLocks.renew('owned', terms);
+    await using after = await connect(await member(target, { clock }));
+    await expect(after.ownedLocks.renew('owned', terms)).rejects.toMatchObject({
+      code: 'lock-lost',
+    });
+    await expect(after.backend.renew(session)).rejects.toMatchObject({ code: 'session-lost' });
+    expect(await after.tryAcquire('owned')).toBeUndefined();
+    const page = await after.backend.queues({ exactly: ['held'] });
+    expect(page.items[0]?.holders[0]?.ttlLeftMs).toBe(SESSION.ttlMs);
+    expect(page.history).not.toBe(history);
+    expect(await after.backend.status()).toMatchObject({ authority });
+  },
+);
+
+test('a restore stays above tokens that were ahead of the clock', async () => {
+  const path = temporaryDirectory();
+  const backend = await member(path);
+  const backup = await buffer(backend.backup());
+  await backend.beginHistory({ after: (await backend.status()).history, above: 2 ** 47 });
+  await backend.close();
+  await restore([backup], path);
+  expect((await (await member(path)).status()).lastToken).toBeGreaterThan(2 ** 47);
+});
+
+test('a lock that was handed to a waiter is still held after a restart', async () => {
+  const path = temporaryDirectory();
+  const first = await member(path);
+  const sessions = [await first.open(SESSION), await first.open(SESSION)];
+  for (const { id } of sessions)
+    await first.apply({ session: id, number: 1, operations: [claim('a')] });
+  const [waiter] = (await first.queues({ exactly: ['a'] })).items[0]!.waiters;
+  await first.end(sessions[0]!.id);
+  await first.close();
+  expect((await (await member(path)).queues({ exactly: ['a'] })).items).toMatchObject([
+    { holders: [{ token: waiter!.token }], waiters: [] },
+  ]);
+});

@@ -1,0 +1,42 @@
+/** `holdfast/backend`: the contract of a backend, and helpers to implement it. `backendSuite` of `holdfast/testing/suites` checks it. */
+export { systemClock, systemRandom } from '../base/node/system.ts';
+export type { Random } from '../base/random.ts';
+export { compareText } from '../base/text.ts';
+export { parseDuration } from '../model/duration.ts';
+export { abortError, backendClosed, invalidArgument, withOutcome } from '../model/errors.ts';
+export {
+  type Backend,
+  type BackendLocation,
+  type Batch,
+  type Change,
+  type Claim,
+  type ClaimId,
+  type ClaimOperation,
+  type ExactQuery,
+  type HistoryRequest,
+  type Hold,
+  type Identity,
+  isTransient,
+  LIMITS,
+  type Mode,
+  type Notice,
+  type OnRetry,
+  type OpenedSession,
+  type Operation,
+  type Origin,
+  type Page,
+  type PrefixQuery,
+  type Properties,
+  type Query,
+  type Queue,
+  type RecordUpdate,
+  type Result,
+  type SessionId,
+  type SessionRequest,
+  type Status,
+  type StoredRecord,
+  sessionEnded,
+  type WriteOperation,
+} from './contract.ts';
+export { Mailbox } from './mailbox.ts';
+export { readPages } from './pages.ts';

@@ -1,0 +1,401 @@
+/**
+ * The rules of the contract as a pure machine: no promises, timers or I/O. `memory:` and directories run it, and every
+ * other backend is compared with it. Its owner decides when a session has expired.
+ */
+import { utf8 } from '../../base/bytes.ts';
+import { compareText } from '../../base/text.ts';
+import type {
+  Batch,
+  Claim,
+  ClaimId,
+  ClaimOperation,
+  HistoryRequest,
+  Hold,
+  Mode,
+  Notice,
+  OpenedSession,
+  Operation,
+  Page,
+  Query,
+  Queue,
+  Result,
+  SessionId,
+  Status,
+  StoredRecord,
+  WriteOperation,
+} from '../contract.ts';
+import type { Counters, LocalSessionRequest, Place, Saved, SessionRow, Tables } from './tables.ts';
+
+/** What followers must hear of, once it is durable. */
+export type Event =
+  | { readonly type: 'notice'; readonly session: SessionId; readonly notice: Notice }
+  | { readonly type: 'holders'; readonly name: string }
+  | { readonly type: 'record'; readonly key: string };
+
+interface SessionState {
+  readonly row: SessionRow;
+  readonly claims: Map<ClaimId, Place[]>;
+  readonly ephemeralKeys: Set<string>;
+}
+
+/** Both maps are by token, oldest first. All holders are older than all waiters. */
+interface QueueState {
+  readonly holders: Map<number, Place>;
+  readonly waiters: Map<number, Place>;
+}
+
+const DONE: Result = { type: 'done' };
+const NOT_HELD: Result = { type: 'not-held' };
+export const NO_SPACE = {
+  type: 'refused',
+  code: 'no-space',
+  message: 'the store is full: release locks, delete records, or make room on the disk',
+} as const;
+/** A full store still opens sessions, because deletes need one. This bounds the room that they take. */
+const EMPTY_SESSIONS_MAX = 128;
+
+export class Machine {
+  readonly #tables: Tables;
+  readonly #counters: Counters;
+  readonly #onEvent: (event: Event) => void;
+  readonly #sessions = new Map<SessionId, SessionState>();
+  readonly #queues = new Map<string, QueueState>();
+
+  constructor(tables: Tables, saved: Saved, onEvent: (event: Event) => void) {
+    this.#tables = tables;
+    this.#counters = { ...saved.counters };
+    this.#onEvent = onEvent;
+    for (const row of saved.sessions) this.#addSession(row);
+    for (const place of saved.places.toSorted((a, b) => a.token - b.token)) this.#addPlace(place);
+    for (const { session, key } of saved.ephemeral) this.#session(session).ephemeralKeys.add(key);
+  }
+
+  get canOpen(): boolean {
+    if (!this.#tables.isFull) return true;
+    const empty = [...this.#sessions.values()].filter(
+      ({ claims, ephemeralKeys }) => claims.size + ephemeralKeys.size === 0,
+    );
+    return empty.length < EMPTY_SESSIONS_MAX;
+  }
+
+  open({ ttlMs, life, by, opener }: LocalSessionRequest): OpenedSession {
+    const { authority, history } = this.#counters;
+    const id = `${history}-${++this.#counters.lastSession}`;
+    const row = { id, history, ttlMs, life, by, opener, number: 0, results: [] };
+    this.#addSession(row);
+    this.#tables.saveSession(row);
+    this.#tables.saveCounters(this.#counters);
+    return { id, ttlMs, authority, history };
+  }
+
+  isLive(id: SessionId): boolean {
+    return this.#sessions.get(id)?.row.history === this.#counters.history;
+  }
+
+  end(id: SessionId, wallMs: number): void {
+    const session = this.#sessions.get(id);
+    if (!session) return;
+    for (const claim of session.claims.keys()) this.#release(session, claim, wallMs);
+    for (const key of session.ephemeralKeys) this.#deleteRecord(key);
+    this.#sessions.delete(id);
+    this.#tables.deleteSession(id);
+  }
+
+  /** Returns `undefined` for a session that has ended, and for an unexpected number. */
+  apply({ session: id, number, operations }: Batch, wallMs: number): readonly Result[] | undefined {
+    if (!this.isLive(id)) return undefined;
+    const session = this.#session(id);
+    const { row } = session;
+    if (number === row.number) return row.results;
+    if (number !== row.number + 1) return undefined;
+    row.number = number;
+    row.results = operations.map((operation) => this.#applyOne(session, operation, wallMs));
+    this.#tables.saveSession(row);
+    this.#tables.saveCounters(this.#counters);
+    return row.results;
+  }
+
+  /** Returns `undefined` for a session that has ended. */
+  notices(id: SessionId): Notice[] | undefined {
+    return this.isLive(id) ? noticesOf([...this.#session(id).claims.values()].flat()) : undefined;
+  }
+
+  holders(name: string): Claim[] {
+    return this.#describe(this.#queues.get(name)?.holders);
+  }
+
+  queues(query: Query): Page<Queue> {
+    const names =
+      'exactly' in query
+        ? query.exactly.filter((name) => this.#queues.has(name))
+        : [...this.#queues.keys()]
+            .filter(
+              (name) => name.startsWith(query.prefix) && compareText(name, query.after ?? '') > 0,
+            )
+            .sort(compareText);
+    return this.#page(query, names, (name) => ({
+      name,
+      holders: this.holders(name),
+      waiters: this.#describe(this.#queues.get(name)?.waiters),
+    }));
+  }
+
+  records(query: Query): Page<StoredRecord> {
+    const rows =
+      'exactly' in query
+        ? query.exactly.flatMap((key) => this.#tables.getRecord(key) ?? [])
+        : this.#tables.listRecords({ ...query, limit: query.limit + 1 });
+    return this.#page(query, rows, ({ key, value, version }) => ({ key, value, version }));
+  }
+
+  status(): Status {
+    const { authority, history, lastToken } = this.#counters;
+    return { authority, history, lastToken };
+  }
+
+  /** Returns whether it has begun. */
+  beginHistory({ after, above, authority }: HistoryRequest, history: string): boolean {
+    const counters = this.#counters;
+    if (after !== counters.history) return false;
+    counters.history = history;
+    counters.authority = authority ?? counters.authority;
+    counters.lastToken = Math.max(counters.lastToken, above);
+    this.#tables.saveCounters(counters);
+    for (const { waiters } of this.#queues.values()) {
+      for (const place of waiters.values()) this.#markEnded(place);
+      waiters.clear();
+    }
+    return true;
+  }
+
+  /** A record may also become shorter. Unlike a change of equal length, that cannot go on until the disk's reserve is used up. */
+  #needsRoom(operation: Operation): boolean {
+    if (operation.type !== 'write')
+      return operation.type !== 'release' && operation.type !== 'break';
+    const sizeOf = (text = '') => utf8(text).length;
+    return operation.changes.some(
+      ({ key, value }) =>
+        value !== null && sizeOf(value) >= sizeOf(this.#tables.getRecord(key)?.value),
+    );
+  }
+
+  #applyOne(session: SessionState, operation: Operation, wallMs: number): Result {
+    if (this.#tables.isFull && this.#needsRoom(operation)) return NO_SPACE;
+    switch (operation.type) {
+      case 'claim':
+        return this.#claim(session, operation, wallMs);
+      case 'release':
+        return this.#release(session, operation.id, wallMs);
+      case 'proclaim':
+        return this.#proclaim(session, operation.id, operation.value);
+      case 'move':
+        return this.#move(session, operation.id, operation.hold);
+      case 'break':
+        return this.#break(operation.hold, operation.note, wallMs);
+      case 'write':
+        return this.#write(session, operation);
+    }
+  }
+
+  #claim(
+    { row }: SessionState,
+    { id, names, mode, wait, value }: ClaimOperation,
+    wallMs: number,
+  ): Result {
+    if (!wait && !names.every((name) => this.#isFree(name, mode))) return { type: 'busy' };
+    const token = ++this.#counters.lastToken;
+    const places = names.map((name) => {
+      const place: Place = {
+        session: row.id,
+        id,
+        name,
+        token,
+        generation: 0,
+        mode,
+        value,
+        sinceMs: wallMs,
+        state: 'waiting',
+      };
+      if (this.#isFree(name, mode)) this.#markHeld(place, wallMs);
+      else this.#tables.savePlace(place);
+      this.#addPlace(place);
+      if (this.#queues.get(name)!.waiters.size === 1) this.#onEvent({ type: 'holders', name });
+      return place;
+    });
+    return { type: 'claimed', token, notices: noticesOf(places) };
+  }
+
+  #release({ claims }: SessionState, id: ClaimId, wallMs: number): Result {
+    for (const place of claims.get(id) ?? []) {
+      if (place.state !== 'ended') this.#leaveQueue(place, wallMs);
+      this.#tables.deletePlace(place);
+    }
+    claims.delete(id);
+    return DONE;
+  }
+
+  #proclaim({ claims }: SessionState, id: ClaimId, value: string): Result {
+    const place = claims.get(id)?.[0];
+    if (place?.state !== 'held') return NOT_HELD;
+    place.value = value;
+    this.#tables.savePlace(place);
+    this.#onEvent({ type: 'holders', name: place.name });
+    return DONE;
+  }
+
+  #move({ row }: SessionState, id: ClaimId, hold: Hold): Result {
+    const place = this.#findLive(hold);
+    if (!place) return NOT_HELD;
+    const moved = { ...place, session: row.id, id, generation: place.generation + 1 };
+    this.#markEnded(place);
+    this.#addPlace(moved);
+    this.#tables.savePlace(moved);
+    this.#onEvent({ type: 'holders', name: place.name });
+    return DONE;
+  }
+
+  #break(hold: Hold, note: string, wallMs: number): Result {
+    const place = this.#find(hold);
+    if (!place) return NOT_HELD;
+    this.#markEnded(place, this.#tables.isFull ? undefined : note);
+    this.#leaveQueue(place, wallMs);
+    return DONE;
+  }
+
+  #write({ row, ephemeralKeys }: SessionState, { expect, holds, changes }: WriteOperation): Result {
+    if (!holds.every((hold) => this.#findLive(hold))) return NOT_HELD;
+    const isUnchanged = expect.every(
+      ({ key, version }) => (this.#tables.getRecord(key)?.version ?? 0) === version,
+    );
+    if (!isUnchanged) return { type: 'conflict' };
+    const version = ++this.#counters.lastToken;
+    for (const { key, value, isEphemeral } of changes) {
+      if (value === null) {
+        this.#deleteRecord(key);
+        continue;
+      }
+      this.#beforeChange(key);
+      if (isEphemeral) ephemeralKeys.add(key);
+      this.#tables.saveRecord({ key, value, version, session: isEphemeral ? row.id : undefined });
+    }
+    return { type: 'written', version };
+  }
+
+  #deleteRecord(key: string): void {
+    this.#beforeChange(key);
+    this.#tables.deleteRecord(key);
+  }
+
+  /** A record that is replaced no longer ends with the session that wrote it. */
+  #beforeChange(key: string): void {
+    const owner = this.#tables.getRecord(key)?.session;
+    if (owner !== undefined) this.#session(owner).ephemeralKeys.delete(key);
+    this.#onEvent({ type: 'record', key });
+  }
+
+  #isFree(name: string, mode: Mode): boolean {
+    const queue = this.#queues.get(name);
+    return !queue || (queue.waiters.size === 0 && fits(mode, queue));
+  }
+
+  /** Grants the name to the oldest waiters, as far as they fit. */
+  #leaveQueue({ name, token }: Place, wallMs: number): void {
+    const queue = this.#queues.get(name)!;
+    if (queue.holders.delete(token)) this.#onEvent({ type: 'holders', name });
+    queue.waiters.delete(token);
+    for (const next of queue.waiters.values()) {
+      if (!fits(next.mode, queue)) break;
+      this.#markHeld(next, wallMs);
+      queue.waiters.delete(next.token);
+      queue.holders.set(next.token, next);
+      this.#notify(next);
+    }
+    if (queue.holders.size === 0) this.#queues.delete(name);
+  }
+
+  #markHeld(place: Place, wallMs: number): void {
+    place.state = 'held';
+    place.heldSinceMs = wallMs;
+    if (typeof place.mode === 'object') place.slot = freeSlot(this.#queues.get(place.name));
+    this.#tables.savePlace(place);
+    this.#onEvent({ type: 'holders', name: place.name });
+  }
+
+  #markEnded(place: Place, note?: string): void {
+    place.state = 'ended';
+    place.note = note;
+    this.#tables.savePlace(place);
+    this.#notify(place);
+  }
+
+  #notify(place: Place): void {
+    this.#onEvent({ type: 'notice', session: place.session, notice: noticeOf(place) });
+  }
+
+  #find({ name, token, generation }: Hold): Place | undefined {
+    const place = this.#queues.get(name)?.holders.get(token);
+    return place?.generation === generation ? place : undefined;
+  }
+
+  /** A holder of an older history may have been replaced in the part that was lost. */
+  #findLive(hold: Hold): Place | undefined {
+    const place = this.#find(hold);
+    return place && this.isLive(place.session) ? place : undefined;
+  }
+
+  #session(id: SessionId): SessionState {
+    return this.#sessions.get(id)!;
+  }
+
+  #addSession(row: SessionRow): void {
+    this.#sessions.set(row.id, { row, claims: new Map(), ephemeralKeys: new Set() });
+  }
+
+  #addPlace(place: Place): void {
+    const { claims } = this.#session(place.session);
+    claims.set(place.id, [...(claims.get(place.id) ?? []), place]);
+    if (place.state === 'ended') return;
+    const queue = this.#queues.get(place.name) ?? { holders: new Map(), waiters: new Map() };
+    this.#queues.set(place.name, queue);
+    (place.state === 'held' ? queue.holders : queue.waiters).set(place.token, place);
+  }
+
+  #describe(places: ReadonlyMap<number, Place> | undefined): Claim[] {
+    return Array.from(places?.values() ?? [], (place) => {
+      const { token, generation, session, mode, slot, value, sinceMs, heldSinceMs } = place;
+      const { by } = this.#session(session).row;
+      // A spread at the start would be many times slower on Node.js 20.
+      return { token, generation, session, mode, slot, value, sinceMs, heldSinceMs, ...by };
+    });
+  }
+
+  #page<F, T>(query: Query, found: readonly F[], toItem: (one: F) => T): Page<T> {
+    const limit = 'limit' in query ? query.limit : found.length;
+    const items = found.slice(0, limit).map(toItem);
+    return { history: this.#counters.history, items, hasMore: found.length > limit };
+  }
+}
+
+/** Whether a claim can hold the name beside its holders, which all have the same kind of mode. */
+function fits(mode: Mode, { holders }: QueueState): boolean {
+  const [first] = holders.values();
+  if (!first) return true;
+  if (typeof mode === 'object')
+    return typeof first.mode === 'object' && holders.size < mode.permits;
+  return mode === 'shared' && first.mode === 'shared';
+}
+
+function freeSlot(queue: QueueState | undefined): number {
+  const taken = new Set(Array.from(queue?.holders.values() ?? [], ({ slot }) => slot));
+  let slot = 0;
+  while (taken.has(slot)) slot++;
+  return slot;
+}
+
+function noticesOf(places: readonly Place[]): Notice[] {
+  return places.filter(({ state }) => state !== 'waiting').map(noticeOf);
+}
+
+function noticeOf({ id, name, state, slot, note }: Place): Notice {
+  return state === 'held' ? { id, name, state, slot } : { id, name, state: 'ended', note };
+}

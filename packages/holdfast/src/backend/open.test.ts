@@ -1,0 +1,23 @@
+import { inspect } from 'node:util';
+import { expect, test } from 'vitest';
+import { parseEtcdUrl } from '../../../etcd/src/kv/etcd/config.ts';
+import { openBackend } from './open.ts';
+
+test.each([
+  'etcd://u:sec/ret@127.0.0.1:1',
+  'postgres://u:sec/ret@127.0.0.1:1/db',
+  'postgres://u:secret@127.0.0.1:1/db?sslrootcert=/no/such/file',
+])('%s is refused as a mistake, without its password', async (url) => {
+  const error = await openBackend(url).catch((caught: unknown) => caught);
+  expect(error).toMatchObject({ code: 'invalid-argument' });
+  expect(inspect(error)).not.toMatch(/sec\/?ret/);
+});
+
+test.each([
+  ['a:b', 'a:b'],
+  ['a@b', 'a@b'],
+  ['100%', '100%'],
+  ['a%2Fb', 'a/b'],
+])('the password %s of an etcd URL is read whole', (written, password) => {
+  expect(parseEtcdUrl(`etcd://u:${written}@host`)).toMatchObject({ user: 'u', password });
+});

@@ -1,0 +1,167 @@
+/** Failovers, dumps and snapshots: a new history begins, and tokens keep rising. */
+import { execFileSync } from 'node:child_process';
+import { describe, expect, onTestFinished, test } from 'vitest';
+import { locate } from '../../../../../scripts/packages.mjs';
+import {
+  hasPostgres,
+  openSession,
+  put,
+  startClient,
+  usePostgres,
+} from '../../../../../test/support/postgres-backend.ts';
+import {
+  startPostgres,
+  startStandby,
+  stopReplication,
+} from '../../../../../test/support/servers/postgres.ts';
+import { startProxy } from '../../../../../test/support/servers/proxy.ts';
+import { eventually } from '../../../../../test/support/waiting.ts';
+import { connect } from '../../client/client.ts';
+import { open } from './open.ts';
+
+describe.skipIf(!hasPostgres)('PostgreSQL after a loss of data', () => {
+  const { servers, sql, urlFor } = usePostgres();
+  const run = (command: string, args: string[], input = ''): string =>
+    execFileSync(locate(command)!, ['-d', servers.direct.url, ...args], {
+      input,
+      encoding: 'utf8',
+      stdio: 'pipe',
+      timeout: 30_000,
+    });
+  const dump = (): string => run('pg_dump', ['-n', 'holdfast']);
+  const runScript = (text: string): string =>
+    run('psql', ['-X', '-q', '-v', 'ON_ERROR_STOP=1'], text);
+  const restore = (text: string): string => runScript(`drop schema holdfast cascade;\n${text}`);
+
+  /** A grant of a process that has no earlier state. */
+  async function grantOnce(url = servers.direct.url) {
+    await using client = await connect(url);
+    return await client.withLock('printer', ({ token, session }) => ({
+      token,
+      history: session.history,
+    }));
+  }
+
+  function expectNewHistories(grants: readonly { token: number; history: string }[]): void {
+    for (const [at, { token }] of grants.entries())
+      expect(token).toBeGreaterThan(grants[at - 1]?.token ?? 0);
+    expect(new Set(grants.map(({ history }) => history)).size).toBe(grants.length);
+  }
+
+  test('after failovers to standbys that lag, every new token is above every lost one', async () => {
+    const primary = await startPostgres();
+    onTestFinished(() => primary.stop());
+    await using proxy = await startProxy(primary.port);
+    const url = `postgres://postgres@127.0.0.1:${proxy.port}/postgres`;
+    await using client = await connect(url, { ttl: '10m', log: () => {} });
+    const held = await client.acquire('kept');
+    const standbys = [await startStandby(primary), await startStandby(primary)];
+    for (const standby of standbys) onTestFinished(() => standby.stop());
+    await Promise.all(standbys.map(stopReplication));
+    await client.cell('k/lost').compareAndSet(0, 'x');
+    const view = client.view('k/');
+    await eventually(() => view.size === 1, 'the write');
+    const grants = [await grantOnce(url)];
+
+    await primary.kill();
+    for (const standby of standbys) {
+      await standby.psql('select pg_promote()');
+      proxy.target = standby.port;
+      proxy.cut();
+      grants.push(await grantOnce(url));
+    }
+    expectNewHistories(grants);
+    await eventually(() => view.size === 0 && !held.held, 'the client to notice');
+    expect(await client.tryAcquire('kept')).toBeFalsy();
+  });
+
+  test('tokens rise, whichever dump is restored how often', async () => {
+    const grants = [await grantOnce()];
+    const dumps = [dump()];
+    for (const at of [0, 0, 1]) {
+      restore(dumps[at]!);
+      grants.push(await grantOnce());
+      dumps.push(dump());
+    }
+    expectNewHistories(grants);
+  });
+
+  test('a waiting call and a view go on after a restore', async () => {
+    const start = () => startClient(servers.direct.url, { ttl: '3s' });
+    const [holder, other] = [await start(), await start()];
+    const held = await holder.acquire('a');
+    const view = other.view('config/');
+    const waiting = other.acquire('a');
+    await eventually(
+      async () => (await sql('select name from holdfast.waiters')) === 'a',
+      'the claim',
+    );
+    restore(dump());
+    await waiting;
+    expect(held.held).toBe(false);
+    await other.cell('config/a').compareAndSet(0, 'new');
+    await eventually(() => view.size === 1, 'the view');
+  });
+
+  test('a client goes on after a restore has replaced the procedure that it had prepared', async () => {
+    const client = await startClient(servers.direct.url);
+    await client.withLock('prepared', () => {});
+    restore(dump());
+    for (let cycle = 0; cycle < 2; cycle++)
+      await client.withLock('prepared', () => {}, { waitTimeout: '2s' });
+  });
+
+  test('it is only unavailable while a dump is restored piece by piece', async () => {
+    await grantOnce();
+    await sql(
+      'create role app login; grant usage on schema holdfast to app; grant all on all tables in schema holdfast to app',
+    );
+    await using owner = await open(servers.direct.url);
+    await using app = await open(urlFor('app'));
+    const [head, ...pieces] = dump().split(/^(?=-- Name: |-- Data for Name: )/m);
+    const typeOf = (piece: string) => /Type: ([A-Z ]+);/.exec(piece)![1];
+    const parts: string[] = [];
+    for (const piece of pieces)
+      parts.push((parts[0] && typeOf(parts.at(-1)!) === typeOf(piece) ? parts.pop() : '') + piece);
+    await sql('drop schema holdfast cascade');
+    let hasKeys = false;
+    for (const part of parts) {
+      for (const backend of hasKeys ? [app] : [app, owner])
+        await expect(openSession(backend)).rejects.toMatchObject({ code: 'unavailable' });
+      runScript(head + part);
+      hasKeys ||= typeOf(part) === 'CONSTRAINT';
+    }
+    await openSession(app);
+  });
+
+  test('a snapshot begins a new history if a client misses a batch, or the operator says so', async () => {
+    const grants = [await grantOnce()];
+    await using backend = await open(servers.direct.url);
+    const session = await openSession(backend);
+    await session.apply(put('k', ''));
+    await sql('update holdfast.session set batch = 0; delete from holdfast.stripe');
+    await expect(backend.renew(session.id)).rejects.toMatchObject({ code: 'session-lost' });
+    grants.push(await grantOnce());
+    await sql(`delete from holdfast.stripe; update holdfast.meta set incarnation = ''`);
+    expectNewHistories([...grants, await grantOnce()]);
+  });
+
+  test('a lock whose renewals were lost stays taken for a TTL', async () => {
+    await (await startClient(servers.direct.url, { ttl: '10m' })).acquire('renewed');
+    await sql(
+      `update holdfast.deadline set expires = now(); update holdfast.meta set incarnation = ''`,
+    );
+    const other = await startClient(servers.direct.url);
+    expect(await other.tryAcquire('renewed')).toBeUndefined();
+  });
+
+  test('a restart is no loss: history and sessions continue', async () => {
+    await using before = await open(servers.direct.url);
+    const { id } = await openSession(before);
+    await before.close();
+    await servers.direct.kill();
+    servers.direct = await servers.direct.restart();
+    await using after = await open(servers.direct.url);
+    await after.renew(id);
+  });
+});

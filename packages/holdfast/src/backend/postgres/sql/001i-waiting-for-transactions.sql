@@ -1,0 +1,145 @@
+-- Claims that wait for a transaction lock. Their queue has waiters and no holder. Only a new queue can get into that
+-- state, because a claim that leaves promotes its successor. A commit sends no notification, so the waiters poll.
+
+-- The backends that hold an awaited name and seem stalled: each check has found them waiting for their client within a
+-- statement.
+create unlogged table holdfast.stall (
+  pid int primary key,
+  -- This text changes whenever the backend makes progress.
+  progress text not null,
+  since timestamptz not null,
+  seen timestamptz not null
+) with (vacuum_truncate = off);
+
+-- Returns the `names` of a request that have waiters and no holder. Without `names`, it checks all names that the
+-- session waits for.
+create function holdfast.find_unheld(request jsonb) returns text[] language plpgsql stable
+set search_path = pg_catalog, pg_temp as $$
+declare
+  names text[];
+begin
+  if request -> 'names' is null then
+    names := array(select distinct name from (select * from holdfast.claim where session = request ->> 'session' offset 0) c
+      where state = 'waiting');
+  elsif request -> 'names' <> '[]' then
+    names := holdfast.texts(request -> 'names');
+  else
+    return null;
+  end if;
+  return array(select queue from unnest(names) queue
+    where (select state from holdfast.claim where name = queue and state >= 'held' order by state limit 1) = 'waiting');
+end $$;
+
+-- Returns the time of the next poll. The pause between two polls grows with the wait.
+create function holdfast.next_poll(names text[]) returns timestamptz language plpgsql
+set search_path = pg_catalog, pg_temp as $$
+begin
+  return clock_timestamp() + (select least(greatest((clock_timestamp() - max(since)) / 4, '5 ms'), '250 ms')
+    from unnest(names) queue,
+      lateral (select since from holdfast.claim where name = queue and state = 'waiting' order by token limit 1) head);
+end $$;
+
+-- The transaction that holds a name, if any. `id` tells it from later transactions of its backend.
+create function holdfast.find_transaction(queue text, out pid int, out id int, out idle_limit interval) language plpgsql
+set search_path = pg_catalog, pg_temp as $$
+declare
+  key bigint := holdfast.advisory_key(queue);
+begin
+  -- The try comes first, because reading pg_locks stops all locking in the server for a moment.
+  if pg_try_advisory_xact_lock_shared(key) then return; end if;
+  with advisory as materialized (select l.* from pg_locks l where locktype = 'advisory' and granted
+    and database = (select oid from pg_database where datname = current_database()))
+  select held.pid, hashtext(held.pid || '/' || held.virtualtransaction) & 536870911,
+    (select max(objid::bigint) * interval '1 ms' from advisory a where a.pid = held.pid and objsubid = 2 and classid = 1215)
+  into pid, id, idle_limit
+  from advisory held where objsubid = 1 and mode = 'ExclusiveLock' and (classid::bigint << 32 | objid::bigint) = key;
+end $$;
+
+-- Returns the transaction that holds a name, as a list of holders. It has the token 0, and its id as the generation.
+create function holdfast.read_transaction(queue text) returns jsonb language plpgsql
+set search_path = pg_catalog, pg_temp as $$
+declare
+  held record := holdfast.find_transaction(queue);
+begin
+  if held.pid is null then return '[]'; end if;
+  return to_jsonb(array(select jsonb_strip_nulls(jsonb_build_object('token', 0, 'generation', held.id, 'mode', 'exclusive',
+    'session', 'backend-' || pid, 'heldSinceMs', holdfast.ms(xact_start),
+    'holder', format('a transaction (%s)', concat_ws(', ', 'backend ' || pid, nullif(application_name, ''), host(client_addr)))))
+    from pg_stat_get_activity(held.pid)));
+end $$;
+
+create function holdfast.break_transaction(hold jsonb) returns boolean language plpgsql
+set search_path = pg_catalog, pg_temp as $$
+declare
+  held record := holdfast.find_transaction(hold ->> 'name');
+begin
+  if held.id is distinct from (hold -> 'generation')::bigint then return false; end if;
+  return pg_terminate_backend(held.pid);
+end $$;
+
+-- Ends the transaction that holds a name if its client is paused within a statement. PostgreSQL does that only between
+-- statements. It does not show how long a backend has waited, so the blocked claims record their observations in
+-- `stall`.
+create function holdfast.end_if_stalled(queue text) returns void language plpgsql
+set search_path = pg_catalog, pg_temp as $$
+declare
+  held record := holdfast.find_transaction(queue);
+  reached text;
+  gap_max interval;
+  first_seen timestamptz;
+begin
+  -- If another batch is checking this backend, this one skips the check and does not wait.
+  if held.idle_limit is null or not pg_try_advisory_xact_lock(1216, held.pid) then return; end if;
+  select concat_ws('/', held.id, date_part('epoch', query_start), case
+      -- The progress of COPY is the number of bytes moved. PostgreSQL 13 does not report it, so there a COPY never
+      -- counts as stalled.
+      when current_setting('server_version_num')::int >= 140000
+        then (select param1::text from pg_stat_get_progress_info('COPY') p where p.pid = a.pid)
+      when query ~* 'copy' then clock_timestamp()::text end),
+    -- PostgreSQL does not show how much of a large result was sent. Such a backend counts as stalled only over checks
+    -- without a long gap.
+    case when wait_event = 'ClientWrite' then interval '2 s' end
+  into reached, gap_max
+  from pg_stat_get_activity(held.pid) a where state = 'active' and wait_event in ('ClientRead', 'ClientWrite');
+  if not found then
+    delete from holdfast.stall where pid = held.pid;
+    return;
+  end if;
+  insert into holdfast.stall as s values (held.pid, reached, now(), now())
+  on conflict (pid) do update set progress = reached, seen = now(),
+    since = case when s.progress <> reached or now() - s.seen > gap_max then now() else s.since end
+  returning since into first_seen;
+  if now() - first_seen > held.idle_limit then perform pg_terminate_backend(held.pid); end if;
+exception when insufficient_privilege then
+  -- The backend's role may not end the holder's backend, so the claims go on waiting.
+  null;
+end $$;
+
+-- Returns false if a transaction holds the name. Otherwise none can take it before the caller has committed.
+create function holdfast.exclude_transactions(queue text) returns boolean language plpgsql
+set search_path = pg_catalog, pg_temp as $$
+begin
+  if pg_try_advisory_xact_lock_shared(holdfast.advisory_key(queue)) then return true; end if;
+  perform holdfast.end_if_stalled(queue);
+  return false;
+end $$;
+
+-- Grants the names whose transaction locks have ended. One call takes at most 64 names, to spare the server's shared
+-- lock table.
+create function holdfast.follow_transactions(names text[]) returns holdfast.outcome language plpgsql
+set search_path = pg_catalog, pg_temp as $$
+declare
+  done holdfast.outcome;
+  queue text;
+begin
+  foreach queue in array names loop
+    if holdfast.exclude_transactions(queue) then done.names := done.names || queue; end if;
+    exit when cardinality(done.names) = 64;
+  end loop;
+  if done.names is null then return done; end if;
+  -- This table lock keeps a new history from beginning before the commit.
+  lock table holdfast.session in row share mode;
+  perform holdfast.lock_stripes(done.names, 0, 0);
+  foreach queue in array done.names loop done.messages := done.messages || holdfast.promote(queue, true); end loop;
+  return done;
+end $$;

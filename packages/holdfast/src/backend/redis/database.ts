@@ -1,0 +1,277 @@
+/**
+ * Sends requests to the script in `lua/`. The script limits its work in each call, so one request may take several
+ * calls.
+ */
+import { onAbort } from '../../base/abort.ts';
+import type { Clock } from '../../base/clock.ts';
+import { warnOnce } from '../../base/node/warn-once.ts';
+import { compareText } from '../../base/text.ts';
+import { backendClosed, HoldfastError } from '../../model/errors.ts';
+import { WARNING_CODE } from '../../model/redis/info.ts';
+import {
+  type Batch,
+  type Page,
+  type PrefixQuery,
+  type Properties,
+  type Queue,
+  type SessionId,
+  type Status,
+  type StoredRecord,
+  sessionEnded,
+} from '../contract.ts';
+import type { CallOptions, Database } from '../database/database.ts';
+import type { Calls, ClaimState, Reply } from '../database/protocol.ts';
+import { Subscriptions } from '../database/subscriptions.ts';
+import { checkServer, INFO_WARNING } from './check-server.ts';
+import { RedisConnection } from './connection.ts';
+import type { Connector } from './link.ts';
+import type { Names } from './names.ts';
+import { runScript } from './script.ts';
+import { toResults, toShortBatch } from './short-batch.ts';
+
+export interface RedisSettings {
+  readonly connector: Connector;
+  readonly clock: Clock;
+  readonly channel: string;
+  readonly names: Names;
+  readonly authority: string;
+  readonly replicas: number;
+  readonly acceptLoss: boolean;
+}
+
+/** The state of Redis in its last reply. Each request sends it back, so that the script can detect a loss of data. */
+interface Seen {
+  readonly authority: string;
+  readonly history?: string;
+  token?: number;
+  /** The time of the reply, by the clock of Redis. */
+  readonly atMs?: number;
+  readonly ttlMs?: number;
+}
+
+/** A poll lists at most this many names. With more, it reads all claims of its session, page by page. */
+const POLLED_NAMES_MAX = 100;
+/** The requests that wait until the configured number of replicas has their changes. */
+const REPLICATED: ReadonlySet<keyof Calls> = new Set(['open', 'renew', 'apply', 'history']);
+/** After `INFO` has failed, the script does without it for this long, because Redis logs each refusal. */
+const INFO_RETRY_MS = 3_600_000;
+/** Sessions can expire without a call, so only this many are remembered: those with the latest batches. */
+const SESSIONS_MAX = 4_096;
+
+export class RedisDatabase implements Database {
+  properties: Properties;
+  readonly subscriptions: Subscriptions = new Subscriptions();
+  readonly clock: Clock;
+  readonly channel: string;
+  readonly #settings: RedisSettings;
+  #connection: RedisConnection | undefined;
+  /** A second connection, for notifications. Each of the two survives a failure of the other. */
+  #subscriber:
+    | { readonly connection: RedisConnection; readonly listening: Promise<void> }
+    | undefined;
+  #seen: Seen;
+  /** The number of the last answered batch of each session. A renewal fails if Redis has lost that batch. */
+  readonly #lastBatches = new Map<SessionId, number>();
+  /** Undefined as long as `INFO` has never failed. */
+  #retryInfoAtMs: number | undefined;
+  #isChecked = false;
+  #isClosed = false;
+
+  constructor(settings: RedisSettings) {
+    this.properties = { name: 'redis', allowsPermanentRecords: settings.acceptLoss };
+    this.clock = settings.clock;
+    this.channel = settings.channel;
+    this.#settings = settings;
+    this.#seen = { authority: settings.authority };
+  }
+
+  call<T extends keyof Calls>(
+    type: T,
+    request: Calls[T][0],
+    { signal }: CallOptions = {},
+  ): Promise<Reply<Calls[T][1]>> {
+    if (type === 'notices') return this.#readNotices(request as Calls['notices'][0]);
+    if (type === 'changes') return this.#readChanges(request as Calls['changes'][0]);
+    if (!('prefix' in request)) return this.#send(type, request, signal);
+    // The client compares `after` with the prefix, because Lua would compare them by the locale of the server.
+    const { prefix, after = '', limit } = request as PrefixQuery;
+    const query = { prefix, after: compareText(after, prefix) < 0 ? undefined : after, limit };
+    return type === 'queues' ? this.#readQueues(query, signal) : this.#send(type, query, signal);
+  }
+
+  /**
+   * Checks that the server is suitable for locks, and adds its risks to `properties`. Errors: `unsupported`,
+   * `permission-denied`, and the errors of the server.
+   */
+  async check(signal?: AbortSignal): Promise<Status> {
+    const eviction = await this.#connect().use((link) => checkServer(link, this.#settings), signal);
+    const { answer } = await this.call('status', {}, { signal });
+    const warning = [this.#retryInfoAtMs && INFO_WARNING, eviction]
+      .filter(Boolean)
+      .join('. Also, ');
+    if (warning) this.properties = { ...this.properties, warning, warningCode: WARNING_CODE };
+    this.#isChecked = true;
+    return answer;
+  }
+
+  listen(): Promise<unknown> {
+    if (this.#subscriber?.connection.checkOpen()) return this.#subscriber.listening;
+    const connection = this.#createConnection();
+    this.#subscriber = { connection, listening: this.#subscribe(connection) };
+    return this.#subscriber.listening;
+  }
+
+  disconnect(): void {
+    for (const connection of [this.#connection, this.#subscriber?.connection])
+      connection?.end(new Error('the connection was idle'));
+  }
+
+  close(): void {
+    this.#isClosed = true;
+    this.subscriptions.fail(backendClosed());
+    this.#connection?.end(backendClosed());
+    this.#subscriber?.connection.end(backendClosed());
+  }
+
+  #connect(): RedisConnection {
+    if (!this.#connection?.checkOpen()) this.#connection = this.#createConnection();
+    return this.#connection;
+  }
+
+  #createConnection(): RedisConnection {
+    if (this.#isClosed) throw backendClosed();
+    return new RedisConnection({ ...this.#settings, isNeeded: () => !this.subscriptions.isEmpty });
+  }
+
+  async #subscribe(connection: RedisConnection): Promise<void> {
+    const { channel, subscriptions } = this;
+    // The main connection comes first, because the server may have room for only one.
+    await this.#connect()
+      .use(async () => {})
+      .catch((error) => {
+        connection.end(error);
+        throw error;
+      });
+    await connection.use((link) =>
+      link.subscribe(channel, (text) => subscriptions.onNotification(text)),
+    );
+    // When this connection ends, the streams must read again, because they may have missed a notification.
+    if (connection.ended.aborted) subscriptions.markAllStale();
+    else onAbort(connection.ended, () => subscriptions.markAllStale());
+  }
+
+  async #send<T>(type: keyof Calls, request: object, signal?: AbortSignal): Promise<Reply<T>> {
+    const replicas = REPLICATED.has(type) ? this.#settings.replicas : 0;
+    for (;;) {
+      const words = this.#encode(type, request);
+      const callsInfo = !this.#retryInfoAtMs || this.clock.now() >= this.#retryInfoAtMs;
+      const answer = await this.#connect().use(
+        (link) => runScript(link, words, { replicas, callsInfo }),
+        signal,
+      );
+      if (answer instanceof HoldfastError) throw answer;
+      if (typeof answer === 'number') {
+        this.#seen.token = Math.max(this.#seen.token ?? 0, answer);
+        this.#rememberBatch(request as Batch);
+        return toShortReply(request as Batch, answer) as Reply<T>;
+      }
+      const reply = JSON.parse(answer);
+      this.#remember(reply.seen);
+      if (reply.hasInfoFailed) this.#suspendInfo();
+      if (type === 'apply' && reply.answer) this.#rememberBatch(request as Batch);
+      // The script has used up this call for work that was due, such as expiry, and has not served the request.
+      if (reply.answer === false) continue;
+      // A repeated batch gets only a token as its answer if its first copy took the short path.
+      if (typeof reply.answer === 'number')
+        return toShortReply(request as Batch, reply.answer) as Reply<T>;
+      if (reply.answer === null) throw sessionEnded((request as { session: SessionId }).session);
+      // The script ran out of steps before it had served all waiters. They do not know that, so this client makes the
+      // next call.
+      if (type === 'apply' && reply.dueMs === 0) this.#send('status', {}).catch(() => {});
+      return reply;
+    }
+  }
+
+  #encode(type: keyof Calls, request: object): string[] {
+    const [seen, { keys }] = [this.#seen, this.#settings.names];
+    const { lagMs } = this.#settings.connector;
+    const short = type === 'apply' && toShortBatch(request as Batch, seen.token);
+    if (short)
+      return [...keys, JSON.stringify({ type, seen, lagMs, wait: short.wait }), ...short.words];
+    const lastBatch =
+      type === 'renew' ? this.#lastBatches.get((request as Calls['renew'][0]).session) : undefined;
+    return [...keys, JSON.stringify({ type, seen, lagMs, lastBatch, ...request })];
+  }
+
+  #suspendInfo(): void {
+    if (this.#isChecked && !this.#retryInfoAtMs) warnOnce(WARNING_CODE, INFO_WARNING);
+    this.#retryInfoAtMs = this.clock.now() + INFO_RETRY_MS;
+  }
+
+  #rememberBatch({ session, number }: Batch): void {
+    const batches = this.#lastBatches;
+    batches.delete(session);
+    batches.set(session, number);
+    if (batches.size > SESSIONS_MAX) batches.delete(batches.keys().next().value!);
+  }
+
+  #remember(seen: Seen): void {
+    const { history } = this.#seen;
+    this.#seen = seen;
+    if (!history || history === seen.history) return;
+    // The subscriber must reconnect. It may still be on the earlier primary, which goes on answering its pings.
+    this.#subscriber?.connection.end(new Error('a new history has begun'));
+    this.subscriptions.markAllStale();
+  }
+
+  async #readNotices({ session, names }: Calls['notices'][0]): Promise<Reply<Calls['notices'][1]>> {
+    const notices: ClaimState[] = [];
+    for (let after: string | undefined; ; ) {
+      const reply: Reply<{ notices: ClaimState[]; after?: string }> = await this.#send('notices', {
+        session,
+        after,
+        names: names && names.length <= POLLED_NAMES_MAX ? names : undefined,
+      });
+      notices.push(...reply.answer.notices);
+      after = reply.answer.after;
+      if (!after) return { answer: { notices, ahead: 0 }, dueMs: reply.dueMs };
+    }
+  }
+
+  async #readQueues(
+    { prefix, after, limit }: PrefixQuery,
+    signal?: AbortSignal,
+  ): Promise<Reply<Page<Queue>>> {
+    const items: Queue[] = [];
+    for (;;) {
+      const rest = { prefix, after: items.at(-1)?.name ?? after, limit: limit - items.length };
+      const { answer, dueMs } = await this.#send<Page<Queue>>('queues', rest, signal);
+      items.push(...answer.items);
+      if (!answer.hasMore || items.length >= limit) return { answer: { ...answer, items }, dueMs };
+    }
+  }
+
+  /** Reads and merges all pages of changes, because a single page is no consistent snapshot. */
+  async #readChanges({ prefix, cursor }: Calls['changes'][0]): Promise<Reply<Calls['changes'][1]>> {
+    const changes = new Map<string, StoredRecord | undefined>();
+    for (let isWhole = false; ; ) {
+      const { answer, dueMs } = await this.#send<Calls['changes'][1] & { hasMore: boolean }>(
+        'changes',
+        { prefix, cursor },
+      );
+      if (answer.isWhole) changes.clear();
+      for (const key of answer.deleted) changes.set(key, undefined);
+      for (const record of answer.records) changes.set(record.key, record);
+      isWhole ||= answer.isWhole;
+      cursor = answer.cursor;
+      if (answer.hasMore) continue;
+      const records = [...changes.values()].filter((record) => record !== undefined);
+      const deleted = isWhole ? [] : [...changes.keys()].filter((key) => !changes.get(key));
+      return { answer: { history: answer.history, cursor, isWhole, records, deleted }, dueMs };
+    }
+  }
+}
+
+function toShortReply(batch: Batch, token: number): Reply<Calls['apply'][1]> {
+  return { answer: { results: toResults(batch, token), notices: [] }, dueMs: null };
+}

@@ -1,0 +1,160 @@
+/** Connects to Redis through the package `ioredis`. */
+import type { Socket } from 'node:net';
+import { type Clock, waitAtMost } from '../../../base/clock.ts';
+import { deferred } from '../../../base/deferred.ts';
+import { HoldfastError } from '../../../model/errors.ts';
+import { checkPeer } from '../../../peer.ts';
+import {
+  type AddressMap,
+  type DriverSettings,
+  type Endpoint,
+  loadPackage,
+  mapAddress,
+  type Topology,
+} from './driver.ts';
+
+interface Options {
+  readonly [name: string]: unknown;
+  readonly name?: string;
+  readonly sentinels?: readonly object[];
+  readonly redisOptions?: object;
+  readonly natMap?: AddressMap;
+}
+
+interface Client {
+  readonly isCluster: false;
+  readonly options: Options;
+  /** The database that the client has selected. The command `select` changes this field, but not the options. */
+  readonly condition?: { readonly select: number } | null;
+  readonly status: string;
+  readonly stream?: Socket;
+  duplicate(options: object): Client;
+  /** Replaces the options. It takes URLs, ports and objects, and the earlier arguments take precedence. */
+  parseOptions(...options: readonly unknown[]): void;
+  connect(): Promise<void>;
+  disconnect(): void;
+  call(command: string, args: readonly string[]): Promise<unknown>;
+  subscribe(channel: string): Promise<unknown>;
+  off(event: string, listener: () => void): unknown;
+  on(event: 'error' | 'end' | 'ready' | 'close', listener: (error?: Error) => void): unknown;
+  on(event: 'message', listener: (channel: string, text: string) => void): unknown;
+}
+
+interface Cluster {
+  readonly isCluster: true;
+  readonly options: Options;
+  readonly startupNodes: readonly unknown[];
+  nodes(): readonly Client[];
+}
+
+const READY_MS_MAX = 10_000;
+
+/** These options turn off every feature that would repeat, delay or rewrite a command or its reply. */
+const PLAIN = {
+  lazyConnect: true,
+  retryStrategy: null,
+  reconnectOnError: null,
+  enableReadyCheck: false,
+  enableAutoPipelining: false,
+  disableClientInfo: true,
+  disconnectTimeout: 0,
+  commandTimeout: undefined,
+  socketTimeout: undefined,
+  sentinels: null,
+  readOnly: false,
+  // The backend's keys already begin with the client's prefix.
+  keyPrefix: '',
+  stringNumbers: false,
+  protocol: 2,
+  replyMapping: 'legacy',
+};
+
+export async function load(): Promise<(settings: DriverSettings) => Endpoint> {
+  const template = await createClient();
+  return (settings) => endpoint(template, settings);
+}
+
+async function createClient(): Promise<Client> {
+  const Redis = await loadPackage<new (options: object) => Client>('ioredis');
+  return new Redis(PLAIN);
+}
+
+export async function readTopology(target: object, clock: Clock): Promise<Topology> {
+  checkPeer('ioredis');
+  const client = target as Client | Cluster;
+  if (client.isCluster) return await readCluster(client);
+  if (client.status.includes('connect')) await waitForAttempt(client, clock);
+  const { sentinels, natMap, name, ...options } = client.options;
+  const tls = sentinels && !options.enableTLSForSentinelMode ? undefined : options.tls;
+  const db = client.condition?.select ?? options.db;
+  const sentinel = {
+    port: 26_379,
+    db: 0,
+    username: options.sentinelUsername,
+    password: options.sentinelPassword,
+    tls: options.sentinelTLS,
+  };
+  const seeds = sentinels?.map((address) => ({ ...sentinel, ...address })) ?? [{ db }];
+  return {
+    seeds: seeds.map((seed) => endpoint(client, seed)),
+    primaryName: sentinels ? name : undefined,
+    locate: (address) => endpoint(client, { ...mapAddress(address, natMap), tls, db }),
+  };
+}
+
+/** Waits until the client has connected or failed, because a program may select its database when the client is ready. */
+async function waitForAttempt(client: Client, clock: Clock): Promise<void> {
+  const events = ['ready', 'close', 'end', 'error'] as const;
+  const ended = deferred<true>();
+  const end = (): void => ended.resolve(true);
+  for (const event of events) client.on(event, end);
+  const hasEnded = await waitAtMost(clock, READY_MS_MAX, ended.promise);
+  for (const event of events) client.off(event, end);
+  if (hasEnded) return;
+  throw new HoldfastError(
+    'unavailable',
+    `the Redis client has not become ready in ${READY_MS_MAX} ms: Redis does not answer it, or is still loading its data`,
+  );
+}
+
+async function readCluster(cluster: Cluster): Promise<Topology> {
+  const { redisOptions, natMap } = cluster.options;
+  // A node of the cluster is preferred to the package, which a bundled program cannot load.
+  const sample = cluster.nodes()[0] ?? (await createClient());
+  const template = (node: unknown): Client => {
+    const client = sample.duplicate(PLAIN);
+    client.parseOptions({ ...PLAIN, db: 0 }, node, redisOptions);
+    return client;
+  };
+  const first = template(cluster.startupNodes[0]);
+  return {
+    seeds: cluster.startupNodes.map((node) => endpoint(template(node), {})),
+    locate: (address) => endpoint(first, mapAddress(address, natMap)),
+  };
+}
+
+function endpoint(template: Client, options: object): Endpoint {
+  return (onError) => {
+    const client = template.duplicate({ ...options, ...PLAIN });
+    client.on('error', onError);
+    client.on('end', () => onError(new Error('the connection was closed')));
+    const unref = (): unknown => client.stream?.unref();
+    return {
+      connect() {
+        // An attempt that hangs must not keep the process running. No event announces the socket, so this waits one
+        // turn for it.
+        setImmediate(unref);
+        return client.connect().then(unref);
+      },
+      send: (words) => client.call(words[0] as string, words.slice(1)),
+      async subscribe(channel, onMessage) {
+        client.on('message', (_, text) => onMessage(text));
+        await client.subscribe(channel);
+      },
+      close() {
+        client.disconnect();
+        client.stream?.destroy();
+      },
+    };
+  };
+}

@@ -1,0 +1,221 @@
+/** Holdfast on servers that restrict `INFO` or scripts, as managed services do. */
+import { execFile } from 'node:child_process';
+import { promisify } from 'node:util';
+import { Redis as IoRedis } from 'ioredis';
+import { describe, expect, onTestFinished, test } from 'vitest';
+import { SOURCE_FLAGS } from '../../../../../scripts/source.mjs';
+import { runCommand } from '../../../../../test/support/commands.ts';
+import { claim, SESSION } from '../../../../../test/support/directory.ts';
+import { freePort, installed } from '../../../../../test/support/servers/daemon.ts';
+import { countPaths, type Redis, startRedis } from '../../../../../test/support/servers/redis.ts';
+import {
+  REDIS_PLATFORMS,
+  type Restrictions,
+  startRestricted,
+} from '../../../../../test/support/servers/redis-platforms.ts';
+import type { Clock } from '../../base/clock.ts';
+import { systemClock } from '../../base/node/system.ts';
+import { loadProgram } from '../../cli/program.ts';
+import { connect } from '../../client/client.ts';
+import { guardRedis } from '../../guard/redis/index.ts';
+import Redlock from '../../integrations/redlock/index.ts';
+import { open } from './open.ts';
+
+const restricted = (name: string, restrictions: Restrictions, refusal?: RegExp) => ({
+  name,
+  refusal,
+  start: () => startRestricted(restrictions),
+});
+const SERVERS = [
+  ...REDIS_PLATFORMS,
+  restricted('no INFO', { without: 'INFO' }),
+  restricted('no run_id', { changeInfo: `text = text:gsub('run_id', 'other')` }),
+  restricted('no EVAL', { without: 'EVAL EVALSHA' }, /EVAL.*enable it|must allow EVAL/),
+];
+const WITHOUT_ID = ['Redis Cloud', 'Upstash', 'no INFO'];
+/** The user `limited` may do everything except `INFO`, also after a restart. */
+const TWO_USERS = { args: '--user limited on >secret ~* &* +@all -info'.split(' ') };
+
+const limitedUrl = ({ url }: Redis): string => url.replace('//', '//limited:secret@');
+const refused = (text: RegExp) => ({ code: 'unsupported', message: expect.stringMatching(text) });
+
+function createClient(url: string): IoRedis {
+  // The ready check of ioredis itself fails on a server that does not know INFO.
+  const client = new IoRedis(url, { enableReadyCheck: false }).on('error', () => {});
+  onTestFinished(() => client.disconnect());
+  return client;
+}
+
+async function countRefusals(server: Redis): Promise<number> {
+  const entries = (await server.command('ACL', 'LOG')) as [string, number][];
+  return entries.reduce((sum, [, count]) => sum + count, 0);
+}
+
+test('a client or URL for HTTP is refused by name', async () => {
+  const client = { eval() {}, evalsha() {} } as never;
+  const text = /@upstash\/redis.*rediss:/;
+  await expect(connect(client)).rejects.toMatchObject(refused(text));
+  await expect(guardRedis(client)).rejects.toMatchObject(refused(text));
+  expect(() => new Redlock([client])).toThrow(text);
+  await expect(connect('https://shop.upstash.io')).rejects.toThrow('rediss://');
+});
+
+describe.skipIf(!installed('redis-server'))('a restricted Redis', () => {
+  test.for(SERVERS.filter(({ refusal }) => !refusal))(
+    '$name: locks, guard, redlock and doctor work',
+    async ({ name, start }) => {
+      await using server = await start();
+      const warnings: string[] = [];
+      await using locks = await connect(server.url, {
+        log: (_, text, { isAboutSetup }) => isAboutSetup && warnings.push(text),
+      });
+      const client = createClient(server.url);
+      const [guard, redlock] = [await guardRedis(client, { lock: 'a' }), new Redlock([client])];
+      const write = (grant: unknown) =>
+        guard.withFence(String(grant), (redis) => redis.run([['INCR', '{a}']]));
+      const old = await redlock.acquire(['a'], 60_000);
+      const oldText = String(old);
+      await locks.withLock('a', write, { onWait: () => void old.release() });
+      await expect(write(oldText)).rejects.toMatchObject({ code: 'stale-token' });
+      await redlock.quit();
+
+      const risk = /two holders.*guards still refuse/;
+      expect(warnings).toEqual(WITHOUT_ID.includes(name) ? [expect.stringMatching(risk)] : []);
+      expect(warnings.join().includes('maxmemory-policy')).toBe(name === 'no INFO');
+      const { code, out } = await runCommand(await loadProgram(['doctor']), [
+        'doctor',
+        '--url',
+        server.url,
+      ]);
+      expect(code, out).toBe(0);
+      expect(out).not.toContain('undefined');
+      expect(risk.test(out)).toBe(WITHOUT_ID.includes(name));
+    },
+  );
+
+  test.for(SERVERS.filter(({ refusal }) => refusal))(
+    '$name: opening fails with the remedy',
+    async ({ refusal, start }) => {
+      await using server = await start();
+      const [client, error] = [createClient(server.url), refused(refusal!)];
+      await expect(connect(server.url)).rejects.toMatchObject(error);
+      await expect(guardRedis(client)).rejects.toMatchObject(error);
+      await expect(new Redlock([client]).acquire(['a'], 1_000)).rejects.toMatchObject(error);
+    },
+  );
+
+  test('scripts without cmsgpack are refused', async () => {
+    await using server = await startRestricted({ prelude: 'local cmsgpack' });
+    await expect(connect(server.url)).rejects.toMatchObject(refused(/cmsgpack.*Valkey/));
+  });
+
+  test('clients with and without INFO share one history and the short path, and add nothing to the ACL log', async () => {
+    await using server = await startRedis(TWO_USERS);
+    await using limited = await connect(limitedUrl(server));
+    const { history } = await limited.backend.status();
+    await using full = await connect(server.url);
+    const refusals = await countRefusals(server);
+    for (let round = 0; round < 50; round++)
+      for (const locks of [limited, full]) await locks.withLock('a', () => {});
+    expect((await countPaths(server)).short).toBeGreaterThan(150);
+    expect(await countRefusals(server)).toBe(refusals);
+    expect((await full.backend.status()).history).toBe(history);
+  });
+
+  test('a client without INFO hides no restart from one that has it', async () => {
+    await using server = await startRedis({ ...TWO_USERS, appendFsync: 'always' });
+    const readHistory = async (url: string) => {
+      await using backend = await open(url);
+      return (await backend.status()).history;
+    };
+    const history = await readHistory(server.url);
+    await using _restarted = await server.kill().then(server.restart);
+    expect(await readHistory(limitedUrl(server))).toBe(history);
+    expect(await readHistory(server.url)).not.toBe(history);
+  });
+
+  test('a session outlasts the loss of the right to INFO, which is tried again after an hour', async () => {
+    await using server = await startRedis();
+    let skippedMs = 0;
+    const clock: Clock = {
+      ...systemClock,
+      now: () => systemClock.now() + skippedMs,
+      wakeAt: (atMs, ...rest) => systemClock.wakeAt(atMs - skippedMs, ...rest),
+    };
+    await using backend = await open(server.url, { clock });
+    const { id } = await backend.open(SESSION);
+    await server.command('ACL', 'SETUSER', 'default', '-info');
+    for (let round = 0; round < 5; round++) await backend.renew(id);
+    expect(await countRefusals(server)).toBe(1);
+    await server.command('ACL', 'SETUSER', 'default', '+info');
+    await server.command('CONFIG', 'RESETSTAT');
+    skippedMs = 3_600_000;
+    for (let round = 0; round < 5; round++) await backend.renew(id);
+    expect(await server.command('INFO', 'commandstats')).toContain('_info:calls=5,');
+  });
+
+  test('clients with default settings warn once for their process', async () => {
+    await using server = await startRedis(TWO_USERS);
+    const program = `import { connect } from 'holdfast';
+      for (const _ of [1, 2]) await connect('${limitedUrl(server)}');`;
+    const args = [...SOURCE_FLAGS, '--input-type=module', '-e', program];
+    const { stderr } = await promisify(execFile)(process.execPath, args, { timeout: 30_000 });
+    expect(stderr.match(/HOLDFAST_REDIS_INFO.*two holders/g)).toHaveLength(1);
+  });
+
+  test('a process warns once where there is no log: of a lost right, in redlock, and in the guard', async () => {
+    await using server = await startRedis();
+    const program = `
+      import { Redis } from 'ioredis';
+      import { connect } from 'holdfast';
+      import { guardRedis } from 'holdfast/guard/redis';
+      import Redlock from 'holdfast/redlock';
+      const [locks, client] = [await connect('${server.url}'), new Redis('${server.url}')];
+      await client.acl('SETUSER', 'default', '-info');
+      for (const name of ['a', 'b']) {
+        await locks.withLock(name, () => {});
+        await new Redlock([client]).using([name], 60000, async () => {});
+        await guardRedis(client);
+      }
+      client.disconnect();`;
+    const args = [...SOURCE_FLAGS, '--input-type=module', '-e', program];
+    const { stderr } = await promisify(execFile)(process.execPath, args, { timeout: 30_000 });
+    expect(stderr.match(/HOLDFAST_REDIS_INFO.*/g)).toEqual(
+      [
+        /two holders.*allow INFO$/,
+        /two holders.*maxmemory-policy/,
+        /: this Redis does not tell/,
+      ].map((text) => expect.stringMatching(text)),
+    );
+  });
+
+  test.for([{ ...claim('b'), id: 2 }, { type: 'release', id: 1 } as const])(
+    'a session whose $type was lost unnoticed cannot be renewed',
+    async (operation) => {
+      await using server = await startRedis(TWO_USERS);
+      await using backend = await open(limitedUrl(server));
+      const [{ id: session }, control] = [await backend.open(SESSION), await backend.open(SESSION)];
+      await backend.apply({ session, number: 1, operations: [claim('a')] });
+      await backend.apply({ session: control.id, number: 1, operations: [claim('c')] });
+      await server.command('SAVE');
+      await backend.apply({ session, number: 2, operations: [operation] });
+      await using _restarted = await server.kill().then(server.restart);
+      // The token of a new process hides that Redis is behind.
+      await using rival = await connect(limitedUrl(server));
+      expect(await rival.tryAcquire('b')).toBeDefined();
+      await backend.renew(control.id);
+      await expect(backend.renew(session)).rejects.toMatchObject({ code: 'session-lost' });
+    },
+  );
+
+  test('without INFO, a primary that has become a replica grants and renews nothing', async () => {
+    await using server = await startRedis(TWO_USERS);
+    await using backend = await open(limitedUrl(server));
+    const { id: session } = await backend.open(SESSION);
+    await backend.apply({ session, number: 1, operations: [claim('a')] });
+    await server.command('REPLICAOF', '127.0.0.1', await freePort());
+    const operations = [{ ...claim('b'), id: 2 }];
+    await expect(backend.apply({ session, number: 2, operations })).rejects.toThrow('READONLY');
+    await expect(backend.renew(session)).rejects.toMatchObject({ code: 'unavailable' });
+  });
+});

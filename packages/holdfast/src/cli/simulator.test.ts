@@ -1,0 +1,44 @@
+import { afterEach, expect, test, vi } from 'vitest';
+import { command } from './simulator.ts';
+
+afterEach(() => void vi.restoreAllMocks());
+
+async function print(...args: readonly string[]): Promise<string> {
+  const log = vi.spyOn(console, 'log').mockImplementation(() => {});
+  expect(await command.run(args)).toBe(0);
+  return String(log.mock.lastCall);
+}
+
+test('a system is printed as a table and as JSON', async () => {
+  expect(await print('run', 'printer')).toMatch(
+    /checks nothing +late pages in the next job +1 +1$/,
+  );
+  const [{ name, figures }] = JSON.parse(await print('run', 'printer', '--json'));
+  expect(name).toBe('printer');
+  expect(figures[0]).toMatchObject({ theory: 0, measured: 0, agrees: true });
+});
+
+test('advice is printed for programs, too', async () => {
+  const { options } = JSON.parse(
+    await print('advise', '--members', '3', '--faults', 'none', '--json'),
+  );
+  expect(options[0]).toMatchObject({ name: 'Coordinator', unsafe: 0, stuck: 0 });
+});
+
+test('advice ends with something to use', async () => {
+  expect(await print('advise', '--faults', 'none', '--resource', 'redis')).toMatch(
+    /Use Redis, with a guard.*TTL: 10 s.*withLock.*;$/s,
+  );
+});
+
+test.each([
+  [['run', 'printr'], 'name one system: headsets'],
+  [['run'], "missing required argument 'system'"],
+  [['advise', '--members', '10001'], 'takes a whole number from 2 to 10000'],
+  [['advise', '--faults', 'crash,fire'], 'takes crash, pause'],
+  [['advise', '--faults', 'fire', '--faults', 'crash'], "'fire' is invalid"],
+  [['advise', '--delay', '0s'], '--delay must be above 0'],
+  [['advise', '--medium', 'smoke'], 'takes links, radio, antenna'],
+])('holdfast simulator %j is refused', async (args, message) => {
+  await expect(async () => command.run(args)).rejects.toThrow(message);
+});

@@ -1,0 +1,57 @@
+/** Barriers that are open only for a moment, and waiting during an outage. */
+import { expect, it, vi } from 'vitest';
+import { trackSettlement } from '../../../../../test/suites/primitives/world.ts';
+import { NEVER_ARRIVES, setUp, TTL_MS } from '../../../../../test/support/clients.ts';
+import { delayAnswer, onMethod } from '../../testing/verdicts.ts';
+
+it.each([true, false])(
+  'a waiter that has missed updates continues only if the barrier was open: %s',
+  async (wasOpen) => {
+    const { locks, other, link, pass } = await setUp();
+    await other.barrier('x').hold();
+    link.inject(onMethod('followRecords', delayAnswer(100)));
+    const waiting = trackSettlement(locks.barrier('x').wait());
+    // The stream is open, and its first update is on its way.
+    await pass(150);
+    if (wasOpen) await other.barrier('x').release();
+    await other.barrier('x').hold();
+    await pass(1_000);
+    expect(waiting).toMatchObject({ settled: wasOpen, error: undefined });
+  },
+);
+
+it('a stream that never begins is opened again', async () => {
+  const { locks, link, pass, finish } = await setUp();
+  await locks.barrier('x').hold();
+  const loss = link.inject(onMethod('followRecords', NEVER_ARRIVES, 1));
+  const waiting = locks.barrier('x').wait();
+  await pass();
+  await locks.barrier('x').release();
+  await finish(waiting, TTL_MS);
+  expect(loss.hits).toBe(1);
+});
+
+it.each([0, 600])(
+  'a closed barrier is not reported as an outage after %d ms',
+  async (waitTimeout) => {
+    const { locks, finish } = await setUp();
+    await locks.barrier('x').hold();
+    await expect(
+      finish(locks.barrier('x').wait({ waitTimeout }), waitTimeout),
+    ).rejects.toMatchObject({
+      code: 'deadline-exceeded',
+    });
+  },
+);
+
+it('waiters share one stream, which outlasts the first of them', async () => {
+  const { locks, link, pass, finish } = await setUp();
+  await locks.barrier('x').hold();
+  const streams = vi.spyOn(link, 'followRecords');
+  trackSettlement(locks.barrier('x').wait({ waitTimeout: 100 }));
+  const waits = Array.from({ length: 50 }, () => locks.barrier('x').wait());
+  await pass(200);
+  await locks.barrier('x').release();
+  await finish(Promise.all(waits));
+  expect(streams).toHaveBeenCalledOnce();
+});

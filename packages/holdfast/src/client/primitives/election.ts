@@ -1,0 +1,278 @@
+/** Leader election: a lock whose holder shows a value to observers. Tokens rise with each term. */
+
+import type { Claim } from '../../backend/contract.ts';
+import { linkAbort } from '../../base/abort.ts';
+import { sleep } from '../../base/clock.ts';
+import { toText } from '../../base/thrown.ts';
+import { checkWitnesses } from '../../model/certification.ts';
+import { HoldfastError } from '../../model/errors.ts';
+import { checkName, checkText } from '../../model/names.ts';
+import { checkOptions, checkWork, type OptionNames } from '../../model/options.ts';
+import type { HoldTimeoutOption } from '../../model/timeout.ts';
+import type { Token } from '../../model/token.ts';
+import type { AcquireOptions } from '../acquire.ts';
+import type { ClientContext } from '../context.ts';
+import { Grant } from '../grant.ts';
+import {
+  checkSignal,
+  type FollowOptions,
+  WAIT_OPTIONS,
+  type WaitOptions,
+  whileOpen,
+  withLimits,
+} from '../limits.ts';
+import { isAbort, isStopError, LATE_WORK_MS } from '../stopping.ts';
+import {
+  type ExclusiveOptions,
+  type GuardsOption,
+  type LockTerms,
+  runWithLock,
+  takeLock,
+} from './lockable.ts';
+
+export interface CampaignOptions extends WaitOptions, Pick<AcquireOptions, 'within'> {
+  /** The value that observers see. `proclaim` changes it. */
+  readonly value?: string | undefined;
+}
+
+export interface LeadOptions extends CampaignOptions, GuardsOption {}
+
+const CAMPAIGN_OPTIONS: OptionNames<CampaignOptions> = {
+  ...WAIT_OPTIONS,
+  value: 'string',
+  within: true,
+};
+
+const LEAD_OPTIONS: OptionNames<LeadOptions> = { ...CAMPAIGN_OPTIONS, guards: true };
+
+export interface Leader {
+  readonly value: string;
+  /** Absent for the candidates of etcd's own clients. */
+  readonly holder: string | undefined;
+  /** The token of the leader. It is higher in each term. */
+  readonly token: Token;
+}
+
+const PASSING_FENCE_CODES: readonly string[] = ['unavailable', 'deadline-exceeded', 'stale-token'];
+const FENCE_RETRY_MS = 1_000;
+
+export class Election {
+  readonly name: string;
+  readonly #context: ClientContext;
+  readonly #options: ExclusiveOptions;
+
+  /** @internal */
+  constructor(name: string, context: ClientContext, options: ExclusiveOptions = {}) {
+    checkOptions(options, { ttl: true, witnesses: true });
+    checkWitnesses(options.witnesses);
+    this.#options = options;
+    this.name = checkName(name, context.namespace);
+    this.#context = context;
+  }
+
+  /** Waits until this candidate leads. */
+  async campaign(options: CampaignOptions = {}): Promise<Leadership> {
+    checkOptions(options, CAMPAIGN_OPTIONS);
+    const { value, ...rest } = options;
+    return (await takeLock(this.#context, this.#toTerms(value), { options: rest }))!;
+  }
+
+  /** Leads while `work` runs; see `withLock`. */
+  async run<T>(
+    work: (leadership: Leadership) => T | Promise<T>,
+    options: LeadOptions & HoldTimeoutOption = {},
+  ): Promise<T> {
+    checkOptions(options, { ...LEAD_OPTIONS, holdTimeout: true });
+    checkWork(work);
+    const result = await this.#untilDrain(options, ({ value, ...rest }) =>
+      runWithLock(this.#context, this.#toTerms(value), { task: { work }, options: rest }),
+    );
+    return result.value as T;
+  }
+
+  /**
+   * Leads while `work` runs, and campaigns again if the leadership is lost before the work ends. The work
+   * should stop when the signal of its leadership aborts. Resolves when the work ends during its leadership or
+   * after `resign`, when `signal` aborts, or when the client closes. Rejects with other errors of the work, or
+   * logs them if `signal` has aborted.
+   */
+  async lead(work: (leadership: Leadership) => unknown, options: LeadOptions = {}): Promise<void> {
+    checkWork(work);
+    checkOptions(options, LEAD_OPTIONS);
+    await this.#untilDrain(options, (linked) => this.#lead(work, linked));
+  }
+
+  #toTerms(value = ''): LockTerms<Leadership> {
+    return {
+      kind: 'election',
+      names: [this.name],
+      mode: 'exclusive',
+      value: checkText(value, 'value'),
+      ...this.#options,
+      toGrant: (init) => new Leadership(init),
+    };
+  }
+
+  /** A leader works until it is told to stop, so a client that drains aborts its signal. */
+  async #untilDrain<T>(
+    options: LeadOptions,
+    call: (options: LeadOptions) => Promise<T>,
+  ): Promise<T> {
+    checkSignal(options.signal);
+    const { drain } = this.#context;
+    const { signal, unlink } = linkAbort(options.signal, drain.signal);
+    try {
+      return await call({ ...options, signal });
+    } finally {
+      unlink();
+      // The end of this call often ends the program, which must not cut off the work that still drains.
+      // Within another grant, the caller is such work itself.
+      const isDrained = drain.signal.aborted && signal.reason === drain.signal.reason;
+      if (isDrained && !options.within) await drain.ended.promise;
+    }
+  }
+
+  async #lead(
+    work: (leadership: Leadership) => unknown,
+    { value, ...options }: LeadOptions,
+  ): Promise<void> {
+    for (;;) {
+      let hasFenceFailed = false;
+      const onFenceFailure = (): void => {
+        hasFenceFailed = true;
+      };
+      /** Set if the work fails. The error code is ignored, because it may concern another grant or client. */
+      let failure: { readonly wasLost: boolean } | undefined;
+      let hasResigned: boolean | undefined;
+      const leadOnce = async (leadership: Leadership): Promise<void> => {
+        const cancelWarning = this.#warnIfWorkGoesOn(leadership);
+        try {
+          await work(leadership);
+          hasResigned = leadership.lossReason === 'released';
+        } catch (error) {
+          hasResigned = leadership.lossReason === 'released' && isAbort(error, leadership.signal);
+          failure = { wasLost: await wasLost(leadership, options.signal) };
+          throw error;
+        } finally {
+          cancelWarning();
+        }
+      };
+      try {
+        const call = { task: { work: leadOnce }, options, onFenceFailure };
+        await runWithLock(this.#context, this.#toTerms(value), call);
+        return;
+      } catch (error) {
+        if (hasResigned) return;
+        if (options.signal?.aborted) {
+          if (failure && !failure.wasLost) this.#logUnlessAbort(error, options.signal);
+          return;
+        }
+        if (!failure && HoldfastError.is(error, 'closed')) return;
+        if (hasFenceFailed && (await this.#pauseAfterFence(error, options))) continue;
+        // An error after the leadership was lost is a consequence of the loss.
+        const isLost = failure?.wasLost ?? HoldfastError.is(error, 'lock-lost');
+        if (!isLost) throw error;
+        if (this.#context.closing()) return this.#logUnlessAbort(error);
+        if (options.within?.held === false) throw error;
+        this.#context.log('warn', `"${this.name}": lost the leadership: ${toText(error)}`, {
+          error,
+        });
+      }
+    }
+  }
+
+  /** If all candidates gave up while a resource restarts, there would be no leader. Returns false for a lasting error. */
+  async #pauseAfterFence(error: unknown, { signal }: LeadOptions): Promise<boolean> {
+    if (!HoldfastError.is(error) || !PASSING_FENCE_CODES.includes(error.code)) return false;
+    const { clock, log } = this.#context;
+    const text = `"${this.name}": cannot raise the mark of a guard, campaigning again: ${error}`;
+    log('error', text, { election: this.name, error });
+    await sleep(clock, FENCE_RETRY_MS, signal).catch(() => {});
+    return true;
+  }
+
+  /** This process does not campaign again until the work ends. Returns a function that cancels the warning. */
+  #warnIfWorkGoesOn(leadership: Leadership): () => void {
+    const { clock, log } = this.#context;
+    const text = `"${this.name}": the leadership was lost, but the work goes on, so this process does not campaign; stop the work when its signal aborts`;
+    const warn = (): void => log('error', text, { election: this.name });
+    let isCancelled = false;
+    let cancelTimer = (): void => {};
+    leadership.onEnd(() => {
+      if (isCancelled || leadership.lossReason === 'released' || leadership.lossReason === 'closed')
+        return;
+      cancelTimer = clock.wakeAt(clock.now() + LATE_WORK_MS, warn, true);
+    });
+    return () => {
+      isCancelled = true;
+      cancelTimer();
+    };
+  }
+
+  /** The work was told to stop, so `lead` resolves. An error of its clean-up must still be visible. */
+  #logUnlessAbort(error: unknown, signal?: AbortSignal): void {
+    if (isStopError(error, signal)) return;
+    const text = `"${this.name}": the work failed while it stopped: ${toText(error)}`;
+    this.#context.log('error', text, { election: this.name, error });
+  }
+
+  async leader(options: WaitOptions = {}): Promise<Leader | undefined> {
+    const { reader, namespace } = this.#context;
+    const { holders } = await withLimits(this.#context, options, (signal) =>
+      reader.queue(namespace + this.name, signal),
+    );
+    return leaderOf(holders);
+  }
+
+  /**
+   * Yields the current leader, then each new leader or proclamation, and `undefined` while there is no leader. It may
+   * skip what is replaced quickly, and never yields an older term after a newer one. Ends when `signal` aborts or the
+   * client closes.
+   */
+  async *observe(options: FollowOptions = {}): AsyncGenerator<Leader | undefined, void, undefined> {
+    const { reader, namespace } = this.#context;
+    const follow = (signal: AbortSignal) => reader.followHolders(namespace + this.name, signal);
+    let newest: Token = 0;
+    let last: Leader | undefined | null = null;
+    for await (const holders of whileOpen(this.#context, options, follow)) {
+      const leader = leaderOf(holders);
+      // A restore can bring an earlier leader back.
+      if (leader && leader.token < newest) continue;
+      if (last !== null && last?.token === leader?.token && last?.value === leader?.value) continue;
+      newest = leader?.token ?? newest;
+      last = leader;
+      yield leader;
+    }
+  }
+}
+
+function leaderOf([first]: readonly Claim[]): Leader | undefined {
+  return first && { value: first.value ?? '', holder: first.holder, token: first.token };
+}
+
+/** The grant of a leader, which can also proclaim a value. */
+export class Leadership extends Grant {
+  /** Changes the value that observers see. @beta */
+  readonly proclaim = (value: string, options: WaitOptions = {}): Promise<void> =>
+    this.setValue(value, options);
+
+  /** Ends the leadership. The next candidate in the queue leads. Idempotent. */
+  readonly resign = (): Promise<void> => this.release();
+}
+
+/**
+ * Whether the leadership was lost. If it still seems to be held, this asks the backend, because a guard may refuse
+ * the work before the session notices that an operator has deleted the claim.
+ */
+async function wasLost(leadership: Leadership, signal: AbortSignal | undefined): Promise<boolean> {
+  if (leadership.held) {
+    const { context, session, claim } = leadership;
+    const check = (limit: AbortSignal) =>
+      session.send({ type: 'write', expect: [], holds: claim.holds, changes: [] }, limit);
+    const answer = await withLimits(context, { waitTimeout: 0, signal }, check).catch(
+      () => undefined,
+    );
+    if (leadership.held) return answer?.type === 'not-held';
+  }
+  return leadership.lossReason !== 'released';
+}

@@ -1,0 +1,392 @@
+/**
+ * The four ways to take a lock, which all kinds of locks share. The functions follow the order of a `run`:
+ *
+ *     runWithLock
+ *       takeLock ─▶ claimLock ─▶ acquire.ts
+ *       holdAndRelease ─▶ fenceAndWork ─▶ the user's work
+ */
+
+import type { Mode } from '../../backend/contract.ts';
+import { abortable } from '../../base/abort.ts';
+import { waitAtMost } from '../../base/clock.ts';
+import { refProcess, unrefProcess } from '../../base/node/system.ts';
+import type { Witnesses } from '../../model/certification.ts';
+import { type Duration, parseDuration } from '../../model/duration.ts';
+import { HoldfastError, invalidArgument, withOutcome } from '../../model/errors.ts';
+import type { Fenceable } from '../../model/grant.ts';
+import { checkWork, type OptionNames } from '../../model/options.ts';
+import { type HoldTimeoutOption, Timeout } from '../../model/timeout.ts';
+import {
+  type AcquireOptions,
+  acquire,
+  type ClaimRequest,
+  IS_DEFAULT_WAIT,
+  type TryOptions,
+} from '../acquire.ts';
+import type { ClientContext } from '../context.ts';
+import { Grant, type GrantInit } from '../grant.ts';
+import {
+  beginCall,
+  hasTimedOut,
+  mayWait,
+  WAIT_OPTIONS,
+  type WaitOptions,
+  withLimits,
+} from '../limits.ts';
+import { RunningWork } from '../nesting.ts';
+import type { PrimitiveKind } from '../report/instrumentation.ts';
+import { TRY_TIMEOUT_MS } from '../session/requests.ts';
+import { findPosition, notAcquiredError } from '../waiting.ts';
+import { acquireCertified } from './certified.ts';
+
+export interface TtlOptions {
+  /** How long the lock stays taken after its holder crashes or loses its connection. Default: the client's TTL. */
+  readonly ttl?: Duration | undefined;
+}
+
+export interface ExclusiveOptions extends TtlOptions {
+  /** Witnesses that certify each grant, so that the backend need not be trusted; see `@holdfast/byzantine`. @beta */
+  readonly witnesses?: Witnesses | undefined;
+}
+
+export interface GuardsOption {
+  /**
+   * Guards whose marks are raised durably before the work starts, so that no earlier holder changes what the work
+   * reads. `waitTimeout` also limits this step. In `tryWithLock`, its limit is 10 s.
+   */
+  readonly guards?: readonly Fenceable[] | undefined;
+}
+
+export type TryResult<T> =
+  | { readonly ran: true; readonly value: T }
+  | { readonly ran: false; readonly value?: undefined };
+
+export interface RunOptions extends AcquireOptions, GuardsOption, HoldTimeoutOption {}
+
+export interface TryRunOptions extends TryOptions, GuardsOption, HoldTimeoutOption {}
+
+/** Describes one lock: what to claim from the backend, and which class of grant to return. @internal */
+export interface LockTerms<G extends Grant>
+  extends ExclusiveOptions,
+    Pick<ClaimRequest, 'value' | 'onQueued'> {
+  readonly kind: PrimitiveKind;
+  /** The names as the user gave them, without the client's namespace. */
+  readonly names: readonly string[];
+  readonly mode: Mode;
+  readonly delayMs?: number;
+  readonly toGrant: (init: GrantInit) => G;
+}
+
+/**
+ * The function that a guard runs while the lock is held. It calls `begin` right before the user's work. Until then
+ * nothing has changed, so the client may repeat the function with a newer token. Its result stands even if the lock
+ * was lost, because the resource has accepted the effect.
+ */
+type Use<G, T> = (grant: G, begin: () => void) => Promise<T>;
+
+/** The code that runs under a lock: the plain work of `run`, or the function of a guard. */
+type Task<G, T> = { readonly work: (grant: G) => T | Promise<T> } | { readonly use: Use<G, T> };
+
+interface LockCall {
+  readonly options: RunOptions;
+  /** The call ends without a grant, instead of an error, if the lock is not free. */
+  readonly isTry?: boolean;
+}
+
+interface RunCall<G, T> extends LockCall {
+  readonly task: Task<G, T>;
+  /** Called if the run fails after it has got the lock, and before the user's work has begun. */
+  readonly onFenceFailure?: () => void;
+}
+
+/** One attempt to run a task, under one grant. */
+interface Attempt<G, T> extends WaitOptions, GuardsOption {
+  readonly task: Task<G, T>;
+  readonly limit?: Timeout | undefined;
+  /** Whether the user's work has begun, and may have had effects. */
+  hasBegun: boolean;
+}
+
+const ACQUIRE_OPTIONS: OptionNames<AcquireOptions> = {
+  ...WAIT_OPTIONS,
+  ttl: true,
+  within: true,
+  onWait: 'function',
+};
+
+/**
+ * The time that `tryRun` gives its guards to fence. It is long, because a guard may first have to evict a paused
+ * holder.
+ */
+const TRY_FENCE_MS = 10_000;
+/** How often a lock is acquired again after `token-too-old`. If new tokens stay too old, the backend has lost its history. */
+const TOO_OLD_RETRIES = 2;
+
+export class Lockable<G extends Grant> {
+  readonly #context: ClientContext;
+  readonly #terms: LockTerms<G>;
+
+  /** @internal */
+  constructor(context: ClientContext, terms: LockTerms<G>) {
+    this.#context = context;
+    this.#terms = terms;
+  }
+
+  /** Waits until the lock is free. */
+  acquire(options: AcquireOptions = {}): Promise<G> {
+    // Only a try ends without a grant or an error.
+    return this.#acquire({ options }) as Promise<G>;
+  }
+
+  /** Returns `undefined` if the lock is not free. */
+  async tryAcquire(options: TryOptions = {}): Promise<G | undefined> {
+    return await this.#acquire(toTryCall(options));
+  }
+
+  /**
+   * Acquires the lock, runs `work`, and releases the lock. Rejects with `lock-lost` if the grant was lost
+   * before the work ended, because another holder may have run at the same time. `signal` ends the wait.
+   * While the callback runs, it aborts the signal of the grant. A nested call that waits for this lock fails with `deadlock`
+   * after 10 seconds, unless it sets `waitTimeout`.
+   */
+  async run<T>(work: (grant: G) => T | Promise<T>, options: RunOptions = {}): Promise<T> {
+    checkWork(work);
+    return (await runWithLock(this.#context, this.#terms, { task: { work }, options })).value as T;
+  }
+
+  /** Like `run`, but does nothing if the lock is not free. */
+  async tryRun<T>(
+    work: (grant: G) => T | Promise<T>,
+    options: TryRunOptions = {},
+  ): Promise<TryResult<T>> {
+    checkWork(work);
+    return await runWithLock(this.#context, this.#terms, { ...toTryCall(options), task: { work } });
+  }
+
+  /**
+   * Runs the function of a guard under the lock. `run` rejects after a loss of the lock, but here a committed result
+   * stands. @internal
+   */
+  async use<T>(use: Use<G, T>, options: RunOptions): Promise<T> {
+    return (await runWithLock(this.#context, this.#terms, { task: { use }, options })).value as T;
+  }
+
+  /** Takes the lock, and makes `close({ drain })` wait until the grant has ended. */
+  async #acquire(call: LockCall): Promise<G | undefined> {
+    const endWork = this.#context.drain.beginWork();
+    let grant: G | undefined;
+    try {
+      grant = await takeLock(this.#context, this.#terms, call);
+      return grant;
+    } finally {
+      if (grant) grant.onEnd(endWork);
+      else endWork();
+    }
+  }
+}
+
+/** Takes the lock, runs the task, and releases the lock. `run` and the `withLock` of the guards that are no database end up here. @internal */
+export async function runWithLock<G extends Grant, T>(
+  context: ClientContext,
+  terms: LockTerms<G>,
+  { task, options, isTry = false, onFenceFailure }: RunCall<G, T>,
+): Promise<TryResult<T>> {
+  const guards = options?.guards === undefined ? undefined : checkGuards(options.guards);
+  const limit = Timeout.of(context.clock, options?.holdTimeout, 'holdTimeout');
+  const acquireOptions =
+    guards || limit ? { ...options, guards: undefined, holdTimeout: undefined } : options;
+  const endWork = context.drain.beginWork();
+  try {
+    for (let retries = TOO_OLD_RETRIES; ; retries--) {
+      const grant = await takeLock(context, terms, { options: acquireOptions, isTry });
+      if (!grant) return { ran: false };
+      const waitTimeout = isTry ? TRY_FENCE_MS : options.waitTimeout;
+      const attempt = { task, guards, waitTimeout, signal: options.signal, limit, hasBegun: false };
+      try {
+        return { ran: true, value: await holdAndRelease(grant, attempt) };
+      } catch (error) {
+        const { hasBegun } = attempt;
+        if (!hasBegun && retries > 0 && HoldfastError.is(error, 'token-too-old')) continue;
+        if (!hasBegun) onFenceFailure?.();
+        await context.closing();
+        // The work may have had effects before the loss, which a second call would repeat.
+        const isLoss = HoldfastError.is(error, 'lock-lost', 'stale-token');
+        throw hasBegun && isLoss ? withOutcome(error, 'unknown') : error;
+      }
+    }
+  } finally {
+    endWork();
+  }
+}
+
+/** Acquires a lock, and reports the result to the observer and the tracer. @internal */
+export async function takeLock<G extends Grant>(
+  context: ClientContext,
+  terms: LockTerms<G>,
+  call: LockCall,
+): Promise<G | undefined> {
+  checkWithin(call.options?.within);
+  const { instrumentation } = context;
+  try {
+    if (!instrumentation) return await claimLock(context, terms, call);
+    const event = { primitive: terms.kind, name: terms.names.join(' ') };
+    return await instrumentation.acquire(event, () => claimLock(context, terms, call));
+  } catch (error) {
+    // A try gets this error if its claim had no answer in time, but a read has shown a holder.
+    if (call.isTry && HoldfastError.is(error, 'not-acquired')) return undefined;
+    if (!HoldfastError.is(error, 'closed')) throw error;
+    throw new HoldfastError('closed', `"${joinNames(terms)}": ${error.message}`, {
+      outcome: error.outcome,
+    });
+  }
+}
+
+/** Claims the lock within the limits of the call, and turns the claim into a grant. */
+async function claimLock<G extends Grant>(
+  context: ClientContext,
+  terms: LockTerms<G>,
+  { options, isTry }: LockCall,
+): Promise<G | undefined> {
+  const { kind, witnesses } = terms;
+  const within = options?.within;
+  const { signal, end } = beginCall(context, options, {
+    names: ACQUIRE_OPTIONS,
+    until: within?.endSignal,
+  });
+  try {
+    signal.throwIfAborted();
+    const request = toClaimRequest(context, terms, options);
+    const { name, names } = request;
+    const { claim, certification } = witnesses
+      ? await acquireCertified(context, { ...request, witnesses }, signal)
+      : { claim: await acquire(context, request, signal) };
+    if (!claim) {
+      if (isTry) return undefined;
+      const position = await waitAtMost(
+        context.clock,
+        TRY_TIMEOUT_MS / 4,
+        findPosition(context, { names, token: 0 }),
+      );
+      throw notAcquiredError(name, position?.holder);
+    }
+    return terms.toGrant({ context, claim, kind, name, within, certification });
+  } catch (error) {
+    await context.closing();
+    throw error;
+  } finally {
+    end();
+  }
+}
+
+/** Keeps the grant while the task runs, and then releases it. The caller's signal also aborts the signal of the grant. */
+async function holdAndRelease<G extends Grant, T>(grant: G, attempt: Attempt<G, T>): Promise<T> {
+  const { signal, limit } = attempt;
+  const { instrumentation } = grant.context;
+  const running = new RunningWork();
+  // The process must keep running, because the work may be waiting for nothing but its signal.
+  refProcess();
+  grant.onEnd(unrefProcess);
+  grant.onEnd(running.end);
+  const unlink = grant.abortWith(signal);
+  grant.abortWith(limit?.signal);
+  try {
+    grant.ensureHeld();
+    const work = () => fenceAndWork(grant, attempt);
+    const inSpan = instrumentation ? () => instrumentation.runInHoldSpan(grant, work) : work;
+    return await abortable(running.run(grant.claim.keys, inSpan), limit?.signal);
+  } finally {
+    limit?.cancel();
+    unlink();
+    await grant.releaseAfterWork(signal);
+  }
+}
+
+async function fenceAndWork<G extends Grant, T>(grant: G, attempt: Attempt<G, T>): Promise<T> {
+  const { task, guards, waitTimeout, signal, limit } = attempt;
+  if (guards)
+    await withLimits(grant.context, { waitTimeout, signal }, (call) =>
+      fenceAll(guards, grant, call),
+    );
+  const begin = (): void => {
+    attempt.hasBegun = true;
+    limit?.start(grant.name);
+  };
+  if ('use' in task) return await task.use(grant, begin);
+  const { work } = task;
+  grant.ensureHeld();
+  begin();
+  const result = await work(grant);
+  // No guard has checked the effects of plain work, so its result stands only if the lock is still held.
+  grant.ensureHeld();
+  return result;
+}
+
+/** Raises the marks of all guards. A raised mark is no effect of the work, so every failure has the outcome `rejected`. @internal */
+export async function fenceAll(
+  guards: readonly Fenceable[],
+  grant: Grant,
+  call: AbortSignal,
+): Promise<void> {
+  const { signal } = grant;
+  try {
+    await abortable(Promise.all(guards.map((guard) => guard.fence(grant, { signal }))), call);
+  } catch (error) {
+    if (!hasTimedOut(call)) throw withOutcome(error, 'rejected');
+    throw new HoldfastError(
+      'deadline-exceeded',
+      `"${grant.name}": a guard did not raise its mark in time`,
+    );
+  }
+}
+
+function toClaimRequest(
+  { namespace, clock }: ClientContext,
+  terms: LockTerms<Grant>,
+  options: AcquireOptions,
+): ClaimRequest {
+  const { mode, value, delayMs, onQueued } = terms;
+  const { ttl = terms.ttl, within, onWait, waitTimeout } = options;
+  return {
+    name: joinNames(terms),
+    names: terms.names.map((name) => namespace + name),
+    mode,
+    value,
+    delayMs,
+    ttl,
+    within,
+    onWait,
+    onQueued,
+    isDefaultWait: Object(options)[IS_DEFAULT_WAIT],
+    wait: mayWait(options),
+    untilMs: waitTimeout ? clock.now() + parseDuration(waitTimeout, 'waitTimeout') : undefined,
+  };
+}
+
+/** Joins the names of a multi-lock for a message, which adds the outer quotes. */
+function joinNames({ names }: LockTerms<Grant>): string {
+  return names.join('", "');
+}
+
+function toTryCall(options: RunOptions): LockCall {
+  if (options?.waitTimeout === undefined)
+    return { options: { ...options, waitTimeout: 0 }, isTry: true };
+  throw invalidArgument(
+    'waitTimeout: this call never waits for the lock; to wait for a limited time, use the call without `try`',
+  );
+}
+
+/** @internal */
+export function checkGuards(guards: GuardsOption['guards']): readonly Fenceable[] {
+  if (Array.isArray(guards) && guards.every((one) => typeof one?.fence === 'function'))
+    return guards;
+  throw invalidArgument(
+    'guards: expected a list of open guards of PostgreSQL, Redis or files; other guards fence inside `guard.withFence(grant, work)`',
+  );
+}
+
+function checkWithin(within: Grant | undefined): void {
+  if (within !== undefined && !(within instanceof Grant)) {
+    throw invalidArgument('within: expected a grant; for a scheduled run, pass `run.grant`');
+  }
+  within?.ensureHeld();
+}

@@ -1,0 +1,49 @@
+/** Several locks at once, all or nothing. Single locks of the same names wait in the same queues. */
+import { LIMITS } from '../../backend/contract.ts';
+import { invalidArgument } from '../../model/errors.ts';
+import { checkName } from '../../model/names.ts';
+import type { SealedToken } from '../../model/seal.ts';
+import type { Token } from '../../model/token.ts';
+import type { ClientContext } from '../context.ts';
+import { Grant, type GrantInit } from '../grant.ts';
+import type { SealOptions } from '../seals.ts';
+import { Lockable } from './lockable.ts';
+
+/** The grant for several locks that were acquired together. */
+export class MultiGrant extends Grant {
+  /** The token of each lock, by name. They are equal. */
+  readonly tokens: ReadonlyMap<string, Token>;
+
+  /** @internal */
+  constructor(init: GrantInit, names: readonly string[]) {
+    super(init);
+    this.tokens = new Map(names.map((name) => [name, this.token]));
+  }
+
+  override get lock(): readonly string[] {
+    return this.claim.names;
+  }
+
+  /** Like `sealedToken` of a single lock, for each name. A guard accepts only the seal of its own resource. @beta */
+  async sealedTokens(options?: SealOptions): Promise<ReadonlyMap<string, SealedToken>> {
+    const sealed = [...this.tokens.keys()].map(
+      async (name, at) => [name, await this.sealAt(at, options)] as const,
+    );
+    return new Map(await Promise.all(sealed));
+  }
+}
+
+export function createMultiLock(
+  context: ClientContext,
+  given: readonly string[],
+): Lockable<MultiGrant> {
+  const names = [...new Set(given.map((name) => checkName(name, context.namespace)))].sort();
+  if (names.length === 0 || names.length > LIMITS.names)
+    throw invalidArgument(`expected 1 to ${LIMITS.names} names`);
+  return new Lockable(context, {
+    kind: 'multi-lock',
+    names,
+    mode: 'exclusive',
+    toGrant: (init) => new MultiGrant(init, names),
+  });
+}

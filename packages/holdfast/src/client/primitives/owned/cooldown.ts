@@ -1,0 +1,39 @@
+/** A cooldown is an owned lock that's left to expire. */
+import { HoldfastError, withOutcome } from '../../../model/errors.ts';
+import type { Grant } from '../../grant.ts';
+import { withLimits } from '../../limits.ts';
+import { ANSWER_MS_MAX } from '../../session/requests.ts';
+import { passToOwner } from './holds.ts';
+
+/** Keeps the grant's lock held for `ttlMs`, and ends the grant. After an error, the lock is released. */
+export async function startCooldown(
+  grant: Grant,
+  ttlMs: number,
+  signal: AbortSignal | undefined,
+): Promise<void> {
+  const { context, session, claim, name, token } = grant;
+  const untilMs = context.clock.now() + ttlMs;
+  const endWork = context.drain.beginWork();
+  try {
+    const moved = await withLimits(
+      context,
+      { signal, waitTimeout: ANSWER_MS_MAX },
+      (limit) => passToOwner(context, claim.holds[0]!, { owner: 'cooldown', ttlMs }, limit),
+      { until: session.signal },
+    );
+    if (!moved) {
+      const text = `The lock "${name}" was lost before its cooldown started. Try again.`;
+      throw new HoldfastError('lock-lost', text, { token });
+    }
+  } catch (error) {
+    // A very short cooldown may be over before the backend has stored it.
+    const isOver =
+      HoldfastError.is(error, 'session-lost') && session.alive && context.clock.now() >= untilMs;
+    if (!isOver) throw withOutcome(error, 'unknown');
+  } finally {
+    // If the claim has moved, this only lets the backend forget the old one. Otherwise it frees the lock.
+    const releasing = grant.release();
+    if (context.isServerless) await releasing;
+    endWork();
+  }
+}

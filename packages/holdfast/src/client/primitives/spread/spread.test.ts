@@ -1,0 +1,249 @@
+/** The times, limits and errors of a spread, with default settings. The primitive suite has the cases for all backends. */
+import { once } from 'node:events';
+import { expect, onTestFinished, test, vi } from 'vitest';
+import { beginHistory, setUp, TTL_MS } from '../../../../../../test/support/clients.ts';
+import { faultyBackend } from '../../../testing/faults.ts';
+import {
+  dropAnswer,
+  failWith,
+  onMethod,
+  repeatLate,
+  sometimes,
+} from '../../../testing/verdicts.ts';
+import { breakHold } from '../../break-hold.ts';
+import { LockClient } from '../../client.ts';
+import type { Grant } from '../../grant.ts';
+import type { SpreadOptions } from './spread.ts';
+
+/** The default pause with its largest jitter. */
+const PAUSE_MS_MAX = 6_250;
+
+const untilSignal = (grant: Grant): unknown => once(grant.signal, 'abort');
+const hang = (): unknown => new Promise(() => {});
+
+interface Options extends SpreadOptions {
+  readonly names?: readonly string[];
+  readonly work?: (grant: Grant) => unknown;
+}
+
+function start(
+  client: LockClient,
+  { names = ['a', 'b'], work = untilSignal, ...options }: Options = {},
+) {
+  const grants: Grant[] = [];
+  const record = (_name: string, grant: Grant): unknown => {
+    grants.push(grant);
+    return work(grant);
+  };
+  const spread = client.spread('s', names, record, options);
+  return { spread, grants, countHeld: () => grants.filter(({ held }) => held).length };
+}
+
+test.each([
+  ['returns', () => {}, []],
+  ['throws', () => Promise.reject(new Error('no feed')), ['"s/a": the work failed: no feed']],
+])('work that %s starts again after the pause, with a higher token', async (_, work, lines) => {
+  const { locks, pass, logged } = await setUp();
+  const { grants } = start(locks, { names: ['a'], work });
+  await pass(4_999);
+  expect([grants.length, logged]).toEqual([1, lines]);
+  await pass(PAUSE_MS_MAX - 4_999);
+  expect(grants[1]!.token).toBeGreaterThan(grants[0]!.token);
+});
+
+test('work starts only when its guards have fenced', async () => {
+  const { locks, pass, logged } = await setUp();
+  let isDown = true;
+  const fence = async (): Promise<void> => {
+    if (isDown) throw new Error('down');
+  };
+  const { grants } = start(locks, { names: ['a'], guards: [{ fence }], pause: '1s' });
+  await pass(1);
+  expect([grants, logged]).toEqual([[], ['"s/a": cannot start: down']]);
+  isDown = false;
+  await pass(1_250);
+  expect(grants).toHaveLength(1);
+});
+
+test.each([
+  [undefined, [2, 0], /keeps its lock; set `stopWithin`/],
+  ['3s', [1, 1], /has no lock/],
+])(
+  'work ignores its signal while it should move, with stopWithin %s',
+  async (stopWithin, held, line) => {
+    const { locks, other, pass, logged } = await setUp();
+    const first = start(locks, { work: hang, stopWithin });
+    await pass(1);
+    const second = start(other);
+    await pass(2_999);
+    expect(second.grants).toEqual([]);
+    await pass(3 * TTL_MS);
+    expect([first.countHeld(), second.countHeld()]).toEqual(held);
+    expect(logged).toEqual([expect.stringMatching(line)]);
+  },
+);
+
+type Scene = Awaited<ReturnType<typeof setUp>>;
+
+test.each<[string, (scene: Scene) => unknown]>([
+  ['a pause of the process', ({ clock }) => clock.skip(2 * TTL_MS)],
+  ['a restore', ({ backend }) => beginHistory(backend)],
+  ['a forced release', ({ other }) => other.forceRelease('s/a', { reason: 'a test' })],
+])('after %s, hung work does not keep its name from running again', async (_, lose) => {
+  const scene = await setUp();
+  const { grants } = start(scene.locks, { names: ['a'], work: hang });
+  await scene.pass(1);
+  await lose(scene);
+  await scene.pass(TTL_MS + 1);
+  expect(grants.map(({ held }) => held)).toEqual([false, true]);
+});
+
+test('a replica that keeps crashing takes only one share from the others', async () => {
+  const { locks, other, backend, clock, pass, finish } = await setUp();
+  const names = Array.from({ length: 60 }, (_, at) => String(at));
+  const healthy = [start(locks, { names }), start(other, { names })];
+  const countHeld = () => healthy[0]!.countHeld() + healthy[1]!.countHeld();
+  for (let restarts = 0; restarts < 15; restarts++) {
+    const link = faultyBackend(backend, { clock });
+    const crashing = new LockClient(link, { clock, log() {} });
+    onTestFinished(() => finish(crashing.close()));
+    start(crashing, { names });
+    await pass(900);
+    link.partition();
+    expect(countHeld()).toBeGreaterThanOrEqual(40);
+  }
+  await pass(2 * TTL_MS);
+  expect(countHeld()).toBe(60);
+});
+
+test('a replica that cannot read the lists gets no share', async () => {
+  const { locks, other, link, pass } = await setUp();
+  const healthy = start(other);
+  link.inject(onMethod('followRecords', failWith('resource-exhausted')));
+  start(locks);
+  await pass(TTL_MS);
+  expect([healthy.countHeld(), healthy.grants.length]).toEqual([2, 2]);
+});
+
+test('without a log, a failure of the work is a warning of the process', async () => {
+  using warn = vi.spyOn(process, 'emitWarning').mockImplementation(() => {});
+  const { locks, pass } = await setUp({ log: undefined });
+  start(locks, { names: ['a'], work: () => Promise.reject(new Error('no feed')) });
+  await pass(1);
+  expect(warn).toHaveBeenCalledWith('"s/a": the work failed: no feed', 'HoldfastWarning');
+});
+
+test('a replica joins again after an operator has broken its membership', async () => {
+  const { locks, other, pass, queues } = await setUp();
+  const { grants } = start(locks);
+  await pass(1);
+  const { name, holders } = (await queues())[0]!;
+  await breakHold(other.context, { ...holders[0]!, name, reason: 'a test' }, other.context.closed);
+  await pass(1_001);
+  expect(grants.map(({ held }) => held)).toEqual([false, false, true, true]);
+});
+
+test.each([{}, { drain: '1m' }])(
+  'close(%o) hands over at once, and logs nothing',
+  async (options) => {
+    const { locks, other, pass, finish, logged } = await setUp();
+    const work = async (grant: Grant): Promise<void> => {
+      await untilSignal(grant);
+      grant.signal.throwIfAborted();
+    };
+    const [first, second] = [start(locks, { work }), start(other)];
+    await pass(1);
+    expect(second.countHeld()).toBe(1);
+    await finish(locks.close(options), 1);
+    await finish(first.spread.stop(), 1);
+    expect([second.countHeld(), logged]).toEqual([2, []]);
+    expect(() => start(locks)).toThrow(/closed/);
+  },
+);
+
+test.each(['before', 'after'])(
+  'stop ends during an outage that began %s the join, and leaves nothing',
+  async (when) => {
+    const { locks, link, backend, pass, finish, queues } = await setUp();
+    const { spread } = start(locks);
+    if (when === 'after') await pass(1);
+    const outage = link.partition();
+    await pass(100);
+    await finish(spread.stop(), 2_000);
+    outage.uninstall();
+    await pass(1_000);
+    expect([await queues(), (await backend.records({ prefix: '', limit: 9 })).items]).toEqual([
+      [],
+      [],
+    ]);
+  },
+);
+
+test('lost answers and late copies of requests leave no former list in force', async () => {
+  const { locks, other, link, pass } = await setUp();
+  link.inject(sometimes(0.3, dropAnswer()));
+  link.inject(sometimes(0.5, repeatLate(TTL_MS)));
+  const names = [...'abcdefgh'];
+  const [first, second] = [start(locks, { names }), start(other, { names })];
+  for (let length = names.length; length > 0; length--) {
+    first.spread.update(names.slice(0, length));
+    await pass(20);
+  }
+  await pass(3 * TTL_MS);
+  expect([first.countHeld(), second.countHeld()]).toEqual([1, 7]);
+});
+
+test('on a full store the work goes on, and new names start when there is room', async () => {
+  const { locks, tables, pass } = await setUp();
+  const { spread, grants, countHeld } = start(locks);
+  await pass(1);
+  tables.isFull = true;
+  spread.update(['a', 'b', 'c']);
+  await pass(TTL_MS);
+  expect(countHeld()).toBe(2);
+  tables.isFull = false;
+  await pass(1_001);
+  expect([countHeld(), grants.length]).toEqual([3, 3]);
+});
+
+test('an equal list sends nothing, and an invalid one changes nothing', async () => {
+  const { locks, link, pass } = await setUp();
+  const { spread, countHeld } = start(locks);
+  await pass(1);
+  const calls = link.calls();
+  spread.update(['b', 'a', 'b']);
+  expect(() => spread.update(['a', ''])).toThrow(/not a name/);
+  await pass(1);
+  expect([link.calls(), countHeld()]).toEqual([calls, 2]);
+});
+
+test('one session runs the longest list of long names', async () => {
+  const { locks, pass } = await setUp();
+  const names = Array.from({ length: 10_000 }, (_, at) => String(at).padEnd(500, 'x'));
+  const { spread } = start(locks, { names });
+  await pass(1);
+  expect(locks.stats()).toEqual({ sessions: 1, grants: names.length });
+  expect(() => spread.update([...names, 'a'])).toThrow(/at most 10000/);
+});
+
+test.each<unknown[]>([
+  ['', [], hang],
+  ['s', 'abc', hang],
+  ['s', Promise.resolve([]), hang],
+  ['s', [7], hang],
+  ['s', ['\0'], hang],
+  ['s', ['x'.repeat(512)], hang],
+  ['s', []],
+  ...[
+    { pause: 0 },
+    { ttl: 'soon' },
+    { stopWithin: 5 },
+    { guards: [{}] },
+    { waitTimeout: '1s' },
+  ].map((options) => ['s', [], hang, options]),
+])('bad input is refused at once: %#', async (...input) => {
+  const { locks } = await setUp();
+  expect(() => Reflect.apply(locks.spread, locks, input)).toThrow(
+    expect.objectContaining({ code: 'invalid-argument' }),
+  );
+});

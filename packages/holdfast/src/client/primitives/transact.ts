@@ -1,0 +1,197 @@
+/**
+ * Optimistic transactions as a function. Reads are recorded and writes are buffered. At the end, all writes
+ * are applied atomically if no key that was read has changed. On a conflict the function runs again, so it
+ * should have no other effects. The transaction is applied once, even if an answer is lost.
+ */
+
+import type { Change, StoredRecord } from '../../backend/contract.ts';
+import { abortable } from '../../base/abort.ts';
+import { backoff } from '../../base/backoff.ts';
+import { HoldfastError, invalidArgument } from '../../model/errors.ts';
+import { checkText } from '../../model/names.ts';
+import { checkWork } from '../../model/options.ts';
+import type { Token } from '../../model/token.ts';
+import type { ClientContext } from '../context.ts';
+import { Grant } from '../grant.ts';
+import { hasTimedOut, type WaitOptions, withLimits } from '../limits.ts';
+import { write } from '../write.ts';
+
+/** Keys are relative to the namespace of the client. A transaction has at most 100 reads and writes. @beta */
+export interface Transaction {
+  /** All reads of one run are from the same moment. */
+  get(key: string): Promise<StoredRecord | undefined>;
+  put(key: string, value: string): void;
+  delete(key: string): void;
+  /** The transaction fails with `lock-lost` unless the grant is held at its end. */
+  require(grant: Grant): void;
+  /** The history of the reads. @internal */
+  readonly history: string | undefined;
+}
+
+type Work<T> = (transaction: Transaction) => T | Promise<T>;
+
+export interface Commit<T> {
+  readonly result: T;
+  /** The version of the records that were put. */
+  readonly version: Token;
+}
+
+/** The number of runs before a call fails with `conflict`. */
+const RUNS_MAX = 1_000;
+
+export function transact<T>(
+  context: ClientContext,
+  work: Work<T>,
+  options: WaitOptions = {},
+): Promise<T> {
+  return withLimits(
+    context,
+    options,
+    async (signal) => (await commit(context, work, signal)).result,
+  );
+}
+
+export async function commit<T>(
+  context: ClientContext,
+  work: Work<T>,
+  signal: AbortSignal,
+): Promise<Commit<T>> {
+  checkWork(work);
+  for (let runs = 1; runs <= RUNS_MAX; runs++) {
+    const committed = await new Run(context, signal).attempt(work);
+    if (committed) return committed;
+    // The backoff grows quickly, because with many writers most runs conflict until they no longer overlap.
+    await backoff(context, 2 * runs - 1, undefined, signal).catch((error) => {
+      throw hasTimedOut(signal) ? conflictError(runs) : error;
+    });
+  }
+  throw conflictError(RUNS_MAX);
+}
+
+class Run implements Transaction {
+  history: string | undefined;
+  readonly #context: ClientContext;
+  readonly #signal: AbortSignal;
+  readonly #wanted = new Set<string>();
+  readonly #reads = new Map<string, StoredRecord | undefined>();
+  readonly #changes = new Map<string, Change>();
+  readonly #grants: Grant[] = [];
+  #lastRead: Promise<void> = Promise.resolve();
+  #openGets = 0;
+  #hasConflict = false;
+  #hasEnded = false;
+
+  constructor(context: ClientContext, signal: AbortSignal) {
+    this.#context = context;
+    this.#signal = signal;
+  }
+
+  /** Returns `undefined` after a conflict. */
+  async attempt<T>(work: Work<T>): Promise<Commit<T> | undefined> {
+    let result: T;
+    try {
+      result = await abortable((async () => work(this))(), this.#signal);
+    } catch (error) {
+      if (this.#hasConflict) return undefined;
+      if (!hasTimedOut(this.#signal) || this.#openGets > 0) throw error;
+      throw new HoldfastError('deadline-exceeded', 'the work of the transaction took too long');
+    } finally {
+      this.#hasEnded = true;
+    }
+    const version = this.#hasConflict ? undefined : await this.#commit();
+    return version === undefined ? undefined : { result, version };
+  }
+
+  async get(given: string): Promise<StoredRecord | undefined> {
+    const key = this.#fullKey(given);
+    const change = this.#changes.get(key);
+    this.#wanted.add(key);
+    this.#lastRead = this.#lastRead.then(() => this.#readWanted());
+    this.#openGets++;
+    await this.#lastRead.finally(() => this.#openGets--);
+    const stored = this.#reads.get(key);
+    const value = change ? change.value : stored?.value;
+    return typeof value === 'string'
+      ? { key: given, value, version: stored?.version ?? 0 }
+      : undefined;
+  }
+
+  put(key: string, value: string): void {
+    this.#change(key, { value: checkText(value, 'value') });
+  }
+
+  delete(key: string): void {
+    this.#change(key, { value: null });
+  }
+
+  require(grant: Grant): void {
+    if (this.#hasEnded) throw endedError();
+    if (!(grant instanceof Grant))
+      throw invalidArgument('require: expected a grant; for a scheduled run, pass `run.grant`');
+    this.#grants.push(grant);
+  }
+
+  #change(given: string, change: Omit<Change, 'key'>): void {
+    const key = this.#fullKey(given);
+    this.#changes.set(key, { key, ...change });
+  }
+
+  #fullKey(key: string): string {
+    if (this.#hasEnded) throw endedError();
+    return this.#context.namespace + checkKey(key);
+  }
+
+  /** Reads the earlier keys again with the new ones, so that the work never sees a state that did not exist. */
+  async #readWanted(): Promise<void> {
+    if (this.#reads.size === this.#wanted.size) return;
+    const exactly = [...this.#wanted];
+    const { history, items } = await this.#context.reader.records({ exactly }, this.#signal);
+    const found = new Map(items.map((record) => [record.key, record]));
+    this.history ??= history;
+    this.#hasConflict =
+      history !== this.history ||
+      [...this.#reads].some(([key, read]) => read?.version !== found.get(key)?.version);
+    if (this.#hasConflict)
+      throw new HoldfastError('conflict', 'a key has changed, so the transaction runs again');
+    for (const key of exactly) this.#reads.set(key, found.get(key));
+  }
+
+  async #commit(): Promise<Token | undefined> {
+    // The writes that depend on this read would be missing.
+    if (this.#openGets > 0) throw endedError();
+    for (const grant of this.#grants) grant.ensureHeld();
+    const holds = this.#grants.flatMap(({ claim }) => claim.holds);
+    const expect = [...this.#reads].map(([key, read]) => ({ key, version: read?.version ?? 0 }));
+    const changes = [...this.#changes.values()];
+    // Reads alone are committed too: that orders them after the earlier writes of this client, even abandoned ones.
+    if (holds.length + expect.length + changes.length === 0) return 0;
+    const request = { expect, holds, changes, history: this.history };
+    const answer = await write(this.#context, request, this.#signal);
+    if (answer.type === 'not-held')
+      throw new HoldfastError(
+        'lock-lost',
+        'a grant that the transaction requires is no longer held',
+      );
+    return answer.type === 'written' ? answer.version : undefined;
+  }
+}
+
+/** Errors: `invalid-argument`. */
+export function checkKey(key: string): string {
+  if (checkText(key, 'key') !== '') return key;
+  throw invalidArgument('key: expected at least one character');
+}
+
+function conflictError(runs: number): HoldfastError {
+  return new HoldfastError(
+    'conflict',
+    `other writers changed the keys in each of ${runs} attempts`,
+  );
+}
+
+function endedError(): HoldfastError {
+  return new HoldfastError(
+    'closed',
+    'the transaction has ended: await each of its calls before the work returns',
+  );
+}

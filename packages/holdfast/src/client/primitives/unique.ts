@@ -1,0 +1,93 @@
+/**
+ * Permanent unique claims, such as user names or invoice numbers. The first claimant keeps the name until it releases
+ * it. The token is the version of the record. In a restored or copied store it may be below the marks of guards, so in a
+ * new history the record is written again.
+ */
+
+import type { StoredRecord } from '../../backend/contract.ts';
+import { parseObject } from '../../base/text.ts';
+import { HoldfastError, invalidArgument, withOutcome } from '../../model/errors.ts';
+import { checkName, reservedKey } from '../../model/names.ts';
+import type { Token } from '../../model/token.ts';
+import type { ClientContext } from '../context.ts';
+import { type WaitOptions, withLimits } from '../limits.ts';
+import { commit, type Transaction, transact } from './transact.ts';
+
+/** @beta */
+export interface UniqueClaim {
+  readonly by: string;
+  readonly token: Token;
+}
+
+/** @beta */
+export class Unique {
+  readonly name: string;
+  readonly #context: ClientContext;
+  readonly #key: string;
+
+  /** @internal */
+  constructor(name: string, context: ClientContext) {
+    this.name = checkName(name, context.namespace);
+    this.#context = context;
+    this.#key = reservedKey('unique', name);
+  }
+
+  /** Claims the name for `by`, or returns the same token again. Throws `already-exists` if it belongs to another claimant. */
+  async claim(by: string, options: WaitOptions = {}): Promise<UniqueClaim> {
+    checkClaimant(by);
+    const work = async (transaction: Transaction): Promise<Token | undefined> => {
+      const present = await transaction.get(this.#key);
+      if (present && ownerOf(present) !== by)
+        throw new HoldfastError('already-exists', `"${this.name}" belongs to ${ownerOf(present)}`);
+      const value = JSON.stringify({ by, history: transaction.history });
+      if (present?.value === value) return present.version;
+      transaction.put(this.#key, value);
+      return undefined;
+    };
+    return await withLimits(this.#context, options, async (signal) => {
+      // Claiming twice has the effect of once, so this is repeated also after an unknown outcome.
+      for (let isRepeated = false; ; isRepeated = true) {
+        try {
+          const { result, version } = await commit(this.#context, work, signal);
+          return { by, token: result ?? version };
+        } catch (error) {
+          if (!signal.aborted && HoldfastError.is(error, 'session-lost')) continue;
+          throw isRepeated && !HoldfastError.is(error, 'already-exists')
+            ? withOutcome(error, 'unknown')
+            : error;
+        }
+      }
+    });
+  }
+
+  async owner(options: WaitOptions = {}): Promise<UniqueClaim | undefined> {
+    const { reader, namespace } = this.#context;
+    const record = await withLimits(this.#context, options, (signal) =>
+      reader.record(namespace + this.#key, signal),
+    );
+    return record && { by: ownerOf(record), token: record.version };
+  }
+
+  /** Releases the name. Returns false if it does not belong to this claimant. */
+  async release(by: string, options: WaitOptions = {}): Promise<boolean> {
+    checkClaimant(by);
+    const work = async (transaction: Transaction): Promise<boolean> => {
+      const present = await transaction.get(this.#key);
+      if (!present || ownerOf(present) !== by) return false;
+      transaction.delete(this.#key);
+      return true;
+    };
+    return await transact(this.#context, work, options);
+  }
+}
+
+function checkClaimant(by: string): void {
+  if (typeof by === 'string' && by !== '') return;
+  throw invalidArgument(
+    `by: expected the name of the claimant as text, got ${by === '' ? '""' : by}`,
+  );
+}
+
+function ownerOf({ value }: StoredRecord): string {
+  return String(parseObject(value)?.by);
+}

@@ -1,0 +1,50 @@
+/** How a view catches up, fails and ends. */
+import { expect, it } from 'vitest';
+import { beginHistory, NEVER_ARRIVES, setUp } from '../../../../../test/support/clients.ts';
+import { failWith } from '../../testing/verdicts.ts';
+
+it('a view has the keys of its namespace in byte order, whatever the order of their writes', async () => {
+  const { locks, other } = await setUp({ namespace: 'app/' });
+  const [own, all] = [locks.view('k/'), other.view('')];
+  for (const key of ['k/\u{1f600}', 'k/\ufffd', 'k/a']) await locks.cell(key).compareAndSet(0, '');
+  await Promise.all([own.refresh(), own.refresh(), all.refresh()]);
+  expect(own.entries().map(({ key }) => key)).toEqual(['k/a', 'k/\ufffd', 'k/\u{1f600}']);
+  expect(all.get('app/k/a')).toBeDefined();
+});
+
+it('a view reads the records again in a new history', async () => {
+  const { locks, backend, tables, finish } = await setUp();
+  await locks.cell('a').compareAndSet(0, 'lost');
+  const changes = locks.view('').changes();
+  expect((await changes.next()).value!.size).toBe(1);
+  tables.deleteRecord('a');
+  await beginHistory(backend);
+  expect((await finish(changes.next())).value!.size).toBe(0);
+});
+
+it('closing a view ends a waiting call with an error, and a loop over its changes without one', async () => {
+  const { locks, link } = await setUp();
+  link.inject(() => NEVER_ARRIVES);
+  const view = locks.view('k/');
+  const [waiting, next] = [view.ready(), view.changes().next()];
+  await view.close();
+  await expect(waiting).rejects.toMatchObject({ code: 'closed' });
+  expect((await next).done).toBe(true);
+});
+
+it('a view whose updates have ended with an error gives no old data', async () => {
+  const { locks, link } = await setUp();
+  const view = locks.view('k/');
+  const stop = new AbortController();
+  const [stopped, failed] = [view.changes({ signal: stop.signal }), view.changes()];
+  await Promise.all([stopped.next(), failed.next()]);
+  const stopping = stopped.next();
+  stop.abort();
+  expect((await stopping).done).toBe(true);
+  link.inject(() => failWith('permission-denied'));
+  await expect(view.refresh()).rejects.toMatchObject({ code: 'permission-denied' });
+  await expect(failed.next()).rejects.toMatchObject({ code: 'permission-denied' });
+  expect(() => view.entries()).toThrow('permission-denied');
+  await view.close();
+  expect(view.size).toBe(0);
+});

@@ -1,0 +1,45 @@
+/** Tests with `memory:` share a database with the application. `prove test-runners` has the usual cases. */
+import { describe, expect, it, onTestFinished, vi } from 'vitest';
+import { temporaryDirectory } from '../../../../../test/support/directory.ts';
+import { asRole, openPool, prepareShop } from '../../../../../test/support/orms/database.ts';
+import {
+  hasPostgres,
+  startClient,
+  usePostgres,
+} from '../../../../../test/support/postgres-backend.ts';
+import { createHoldfast } from './index.ts';
+
+describe.skipIf(!hasPostgres)('a backend in memory', () => {
+  const { servers, sql } = usePostgres();
+
+  async function open(url: string) {
+    const pool = openPool(asRole(servers.direct.url, 'app'));
+    const locks = await startClient(url);
+    const holdfast = await createHoldfast(pool, { locks });
+    onTestFinished(() => holdfast.close().then(() => pool.end()));
+    return { locks, holdfast };
+  }
+
+  it("passes the application's floor and protected tables, and leaves its fence intact", async () => {
+    await (await prepareShop(servers.direct)).end();
+    const [app, test] = [await open(temporaryDirectory()), await open('memory:')];
+    const stale = await app.locks.withLock('a', String);
+    await app.holdfast.withLock('a', () => {});
+    await sql(
+      `update holdfast_guard.floor set token = 1000; select holdfast_guard.protect('sales', 'a')`,
+    );
+
+    await test.holdfast.withLock('a', async (tx) => {
+      await tx.query("insert into sales (seat) values ('7')");
+      const meanwhile = app.holdfast.withLock('a', () => {}, { waitTimeout: '1s' });
+      await expect(meanwhile).rejects.toMatchObject({ code: 'deadline-exceeded' });
+    });
+    await expect(app.holdfast.withFence(stale, () => {}, { lock: 'a' })).rejects.toMatchObject({
+      code: 'stale-token',
+    });
+
+    for (const name of ['NODE_ENV', 'VITEST']) vi.stubEnv(name, undefined);
+    onTestFinished(() => void vi.unstubAllEnvs());
+    await expect(open('memory:')).rejects.toMatchObject({ code: 'backend-mismatch' });
+  });
+});

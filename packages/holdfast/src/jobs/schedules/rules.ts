@@ -1,0 +1,160 @@
+/**
+ * The rules for definitions, missed runs, overlap and pause. They are pure.
+ *
+ * A due moment is *decided*: it is either opened or skipped. `decidedMs` only rises, so no moment becomes due twice.
+ */
+import {
+  type Expression,
+  LATE_MS_MAX,
+  newestMoments,
+  nextMoment,
+} from '../../client/schedule/expression.ts';
+
+/** The rules of a schedule. Each process uses its own. */
+export interface Rules {
+  readonly missed: 'skip' | 'once' | 'all';
+  /** With `all`: the number of missed runs that run at most. */
+  readonly missedMax: number;
+  readonly overlap: 'skip' | 'one-more' | 'cancel' | 'allow';
+  /** The number of reports that the history keeps. */
+  readonly historyMax: number;
+}
+
+/** How far a schedule has come. */
+export interface Moments extends Expression {
+  /** The first moment that is not decided. Absent if the expression has no further one. */
+  readonly nextMs?: number | undefined;
+  /** The newest moment that was decided, or the time of the definition if that is later. */
+  readonly decidedMs: number;
+  readonly paused?: boolean | undefined;
+}
+
+export interface Situation {
+  /** The moments up to this time are due. */
+  readonly dueMs: number;
+  /** The number of runs that run or wait. */
+  readonly openCount: number;
+  /** Whether the moments have become due while the previous run ran. */
+  readonly isOverlapping: boolean;
+}
+
+/** A run, and how long its attempt has run. */
+interface AwaitedRun {
+  readonly run: { atMs: number; failures: number; isRequested?: boolean | undefined };
+  readonly ranMs: number;
+}
+
+interface Decision<M> {
+  readonly moments: M;
+  readonly opened: readonly number[];
+  /** The first and the last skipped moment. */
+  readonly skipped?: {
+    readonly atMs: number;
+    readonly untilMs: number | undefined;
+    readonly why: string;
+  };
+}
+
+/** With this many open runs, due runs are skipped. */
+export const OPEN_MAX = 100;
+/** Reasons for skipping a run. */
+const MISSED = 'missed';
+export const REPLACED = 'a newer run was due';
+const OVERLAPPED = 'the previous run still ran';
+const BACK_OFF_MS_MAX = 3_600_000;
+
+/** A new expression applies from now on. Runs that are due already stay due. Returns `present` if nothing changes. */
+export function redefine(
+  present: Moments | undefined,
+  { cron, timeZone }: Expression,
+  nowMs: number,
+): Moments {
+  if (present?.cron === cron && present.timeZone === timeZone && present.nextMs !== undefined)
+    return present;
+  const isDue = present?.nextMs !== undefined && present.nextMs <= nowMs;
+  // `decidedMs` includes the time of the definition, so that other processes notice if this clock was ahead.
+  const decidedMs = Math.max(present?.decidedMs ?? 0, isDue ? 0 : nowMs);
+  return {
+    cron,
+    timeZone,
+    decidedMs,
+    nextMs: isDue ? present.nextMs : nextMoment({ cron, timeZone }, decidedMs),
+  };
+}
+
+/** Opens the newest due moments that the rules let run, and skips the others. */
+export function decideRuns<M extends Moments>(
+  present: M,
+  rules: Rules,
+  situation: Situation,
+): Decision<M> {
+  const { nextMs, paused } = present;
+  const { dueMs, isOverlapping } = situation;
+  if (nextMs === undefined || nextMs > dueMs) return { moments: present, opened: [] };
+  const count = countToRun(present, rules, situation);
+  // Searching backwards takes a millisecond for each moment, and usually none was missed.
+  const hasMissed = (nextMoment(present, nextMs) ?? Infinity) <= dueMs;
+  const newest = hasMissed ? newestMoments(present, dueMs, count + 1) : [];
+  const due = [nextMs, ...newest.filter((atMs) => atMs > nextMs)];
+  const decidedMs = due.at(-1)!;
+  const moments = { ...present, nextMs: nextMoment(present, decidedMs), decidedMs };
+  const opened = count === 0 ? [] : due.slice(-count);
+  const lastSkippedMs = due.at(-count - 1);
+  if (lastSkippedMs === undefined) return { moments, opened };
+  const unlessPaused = isOverlapping ? OVERLAPPED : MISSED;
+  const why = paused ? 'paused' : unlessPaused;
+  return {
+    moments,
+    opened,
+    skipped: { atMs: nextMs, untilMs: lastSkippedMs === nextMs ? undefined : lastSkippedMs, why },
+  };
+}
+
+/** How many of the newest due moments may become runs. */
+function countToRun(
+  present: Moments,
+  rules: Rules,
+  { dueMs, openCount, isOverlapping }: Situation,
+): number {
+  if (present.paused || openCount >= OPEN_MAX) return 0;
+  if (isOverlapping) return rules.overlap === 'skip' ? 0 : 1;
+  if (rules.missed === 'all') return Math.min(rules.missedMax, OPEN_MAX - openCount);
+  if (rules.missed === 'once') return 1;
+  // With `skip`, the newest moment runs only if it is on time. Usually the first one is, which saves the search.
+  const isOnTime = (atMs = 0): boolean => atMs >= dueMs - LATE_MS_MAX;
+  return isOnTime(present.nextMs) || isOnTime(newestMoments(present, dueMs, 1)[0]) ? 1 : 0;
+}
+
+/** With `missed: 'all'`, a run does not overlap the next one if it would have ended before that, had it started on time. */
+export function isCatchingUp(present: Moments, rules: Rules, { run, ranMs }: AwaitedRun): boolean {
+  if (rules.missed !== 'all' || present.paused || run.failures > 0 || run.isRequested) return false;
+  return run.atMs + ranMs < (nextMoment(present, run.atMs) ?? Infinity);
+}
+
+/** Returns the waiting scheduled runs that a newer one replaces. `open` has the oldest first. */
+export function findReplaced<T extends { readonly atMs: number; readonly attempts: number }>(
+  open: readonly T[],
+  { overlap, missed }: Rules,
+): T[] {
+  if (missed === 'all' || overlap === 'allow') return [];
+  return open.filter(({ atMs, attempts }) => attempts === 0 && isScheduled(atMs)).slice(0, -1);
+}
+
+/** The moment for a run that a person adds now. */
+export function findExtraMoment(nowMs: number, taken: readonly number[]): number {
+  let atMs = Math.floor(nowMs);
+  while (isScheduled(atMs) || taken.includes(atMs)) atMs++;
+  return atMs;
+}
+
+/** The pause before a retry. It doubles with each of the earlier `failures`. */
+export function findRetryPauseMs(backoffMs: number, failures: number): number {
+  // After very many failures the factor is infinite, and its product with 0 would be NaN.
+  if (backoffMs === 0) return 0;
+  return Math.min(backoffMs * 2 ** failures, Math.max(backoffMs, BACK_OFF_MS_MAX));
+}
+
+/** The moments of an expression are whole seconds, and those of extra runs are not. */
+function isScheduled(atMs: number): boolean {
+  return atMs % 1_000 === 0;
+}

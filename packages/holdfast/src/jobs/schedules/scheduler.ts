@@ -1,0 +1,138 @@
+/** The schedules of one guard. Each has a timer for its next moment, and one poll finds what other processes have changed. */
+
+import { checkExpression } from '../../client/schedule/check.ts';
+import type { Recurrence } from '../../client/schedule/expression.ts';
+import { serverlessScheduleError } from '../../client/serverless.ts';
+import { invalidArgument } from '../../model/errors.ts';
+import type { CronJobOptions, DatabaseSchedule, DatabaseScheduledRun, Job } from '../calls.ts';
+import { selectLiveWorkers } from '../job-rows.ts';
+import { parseLimits } from '../limits.ts';
+import { Loop } from '../loop.ts';
+import { select } from '../store/statements.ts';
+import type { Tables } from '../store/tables.ts';
+import { type Definition, parseDefinition } from '../worker/definition.ts';
+import { waitForResult } from '../worker/enqueue-and-wait.ts';
+import type { Queue } from '../worker/queue.ts';
+import type { Worker } from '../worker/worker.ts';
+import { type DatabaseScheduleOptions, parseRules } from './options.ts';
+import { OPEN_MAX } from './rules.ts';
+import { Timetable } from './timetable.ts';
+
+interface ScheduleArguments {
+  readonly name: string;
+  readonly when: Recurrence;
+  readonly work: (tx: never, run: DatabaseScheduledRun) => unknown;
+}
+
+export class Scheduler {
+  readonly #worker: Worker;
+  readonly #tables: Tables;
+  readonly #timetables = new Set<Timetable>();
+  readonly #loop: Loop;
+
+  constructor(worker: Worker) {
+    this.#worker = worker;
+    this.#tables = worker.services.tables;
+    this.#loop = new Loop(this.#tables, 'read the schedules', () => this.#poll());
+  }
+
+  /** Defines a job with one commit, which isn't retried by default. */
+  addSchedule(
+    { name, when, work }: ScheduleArguments,
+    options: DatabaseScheduleOptions,
+  ): DatabaseSchedule {
+    this.#tables.checkJobName(name);
+    if (typeof work !== 'function')
+      throw invalidArgument('expected schedule(name, when, work, options)');
+    this.#tables.host.checkWork(work);
+    const { retries = 0, backoff = '10s' } = options;
+    const handler = (run: DatabaseScheduledRun, job: Job<never, unknown>) =>
+      job.complete((tx) => work(tx, run));
+    return this.addCronJob(name, handler, { ...options, cron: when, retries, backoff });
+  }
+
+  /** Errors: `invalid-argument`, `closed`. */
+  addCronJob(
+    name: string,
+    handler: Definition['handler'],
+    options: CronJobOptions,
+  ): DatabaseSchedule {
+    const { host } = this.#tables;
+    if (host.isServerless) throw serverlessScheduleError(name);
+    const { cron, concurrency = OPEN_MAX, stalledAfter, initialCheckpoint, ...rest } = options;
+    const { retries, backoff, timeout, atMostOnce } = rest;
+    const rules = parseRules(rest);
+    const timing = { name, when: cron, timeZone: rest.timeZone };
+    const settings = { ...rules, ...checkExpression(timing, this.#tables.calendarNow(), host.log) };
+    const definition = parseDefinition(name, handler, {
+      initialCheckpoint,
+      concurrency,
+      stalledAfter,
+      atMostOnce,
+      retries,
+      backoff,
+      timeout,
+    });
+    const timetable = new Timetable(this.#worker, name, settings);
+    const queue = this.#worker.add(
+      {
+        ...definition,
+        ...(timetable.isExclusive && { concurrency: 1 }),
+        handler: (_, job) => handler(toRun(job) as never, job),
+      },
+      timetable,
+    );
+    this.#timetables.add(timetable);
+    void timetable.catchUp();
+    this.#loop.wake(host.ttlMs);
+    return this.#createHandle(timetable, queue);
+  }
+
+  drain(): void {
+    for (const timetable of this.#timetables) timetable.stop();
+    this.#timetables.clear();
+  }
+
+  #createHandle(timetable: Timetable, queue: Queue): DatabaseSchedule {
+    const { name } = timetable;
+    return {
+      name,
+      run: async (options = {}) =>
+        await waitForResult(
+          this.#worker,
+          { ...parseLimits(options, { extra: 'boolean' }), name },
+          async () => {
+            const { trigger } = await import('../operator/schedules.ts');
+            await timetable.catchUp();
+            const { id } = await trigger(this.#tables, name, options);
+            return { name, id, key: this.#tables.keyOfJob(name, id), isNew: false };
+          },
+        ),
+      stop: async () => {
+        await timetable.catchUp();
+        timetable.stop();
+        this.#timetables.delete(timetable);
+        await queue.takeDue();
+        await this.#worker.remove(queue);
+      },
+    };
+  }
+
+  async #poll(): Promise<number | undefined> {
+    const tables = this.#tables;
+    if (this.#timetables.size === 0) return undefined;
+    const all = select('schedules', { where: { namespace: tables.namespace } });
+    const [rows, workers] = await tables.send([all, selectLiveWorkers(tables)]);
+    const byName = new Map(rows.map((row) => [row.name, row]));
+    const live = workers.map(({ key, names }) => ({ key, names: new Set(JSON.parse(names)) }));
+    for (const timetable of this.#timetables) {
+      const definers = live.filter(({ names }) => names.has(timetable.name));
+      timetable.onPoll(byName.get(timetable.name), new Set(definers.map(({ key }) => key)));
+    }
+    return tables.host.ttlMs;
+  }
+}
+
+function toRun({ id, attempt, signal }: Job<never, unknown>): DatabaseScheduledRun {
+  return { id, attempt, signal, scheduledAt: new Date(id) };
+}

@@ -1,0 +1,113 @@
+/** Conformance cases for the largest requests that every backend must accept, and for a store without room. */
+import assert from 'node:assert/strict';
+import { randomBytes } from 'node:crypto';
+import { LIMITS } from '../../../backend/contract.ts';
+import { type Cases, put, type TestStore, typesOf, write } from '../test-store.ts';
+import { replay } from './records.ts';
+
+/** Random, because a database compresses what it indexes. */
+function longestNames(store: TestStore, count: number): string[] {
+  return Array.from({ length: count }, () =>
+    store.name(randomBytes(LIMITS.keyBytes).toString('base64url')).slice(0, LIMITS.keyBytes),
+  );
+}
+
+export const LARGEST: Cases = {
+  async 'a claim has the most names, of the greatest length'(store) {
+    const names = longestNames(store, LIMITS.names);
+    const holder = await store.claim(names, { wait: false });
+    const next = await store.claim(names);
+    await store.release(holder);
+    for (const name of names) await store.held(next, name);
+  },
+
+  async 'a write and a query have the most keys, of the greatest length'(store) {
+    const keys = longestNames(store, LIMITS.items);
+    const session = await store.session();
+    const { items: updates } = store.follow((signal) =>
+      store.other.followRecords(store.name(''), signal),
+    );
+    await store.until(() => updates.length > 0, 'the first update');
+    const { version } = await session.expect(
+      write({ changes: keys.map((key) => ({ key, value: '' })) }),
+      'written',
+    );
+    await session.expect(write({ expect: keys.map((key) => ({ key, version })) }), 'written');
+    assert.equal((await store.other.records({ exactly: keys })).items.length, keys.length);
+    await store.until(() => replay(updates).size === keys.length, 'the write');
+  },
+
+  async 'a write has the most holds, and a query the most queues'(store) {
+    const names = longestNames(store, LIMITS.items);
+    const session = await store.session();
+    await session.apply(...names.map((name) => session.claiming(name)));
+    const { items } = await store.other.queues({ exactly: names });
+    assert.equal(items.length, names.length);
+    const holds = items
+      .slice(LIMITS.items / 2)
+      .map(({ name, holders }) => ({ name, token: holders[0]!.token, generation: 0 }));
+    await session.expect(write({ holds }), 'written');
+  },
+
+  async 'a batch has the most operations'(store) {
+    const session = await store.session();
+    const names = longestNames(store, LIMITS.operations);
+    const claims = names.map((name) => session.claiming(name, { wait: false }));
+    const releases = claims.map(({ id }) => ({ type: 'release', id }) as const);
+    const writes = names.map((key) => put(key, '', { expect: [{ key, version: 0 }] }));
+    for (const [type, operations] of Object.entries({
+      claimed: claims,
+      done: releases,
+      written: writes,
+    })) {
+      assert.deepEqual(new Set(typesOf(await session.apply(...operations))), new Set([type]));
+    }
+  },
+
+  async 'a batch has the most text, even if JSON makes it six times as long'(store) {
+    const session = await store.session();
+    const value = '\u0001'.repeat(LIMITS.batchBytes - store.a.length);
+    await session.put(store.a, value);
+    assert((await store.record(store.a))?.value === value);
+    await session.claim(store.b, { value });
+    assert((await store.queue(store.b)).holders[0]?.value === value);
+  },
+};
+
+function fill({ fixture }: TestStore): unknown {
+  assert(fixture.fill, 'give the fixture a `fill`, or leave out the cases of "a full store"');
+  return fixture.fill();
+}
+
+export const FULL_STORE: Cases = {
+  async 'what needs room is refused, and the session can still renew, release and delete'(store) {
+    const holder = await store.claim(store.a);
+    const next = await store.claim(store.a);
+    const { session } = holder;
+    const expect = [{ key: store.b, version: await session.put(store.b, '') }];
+    await fill(store);
+    const results = await session.apply(
+      put(store.c, ''),
+      { type: 'release', id: holder.id },
+      session.claiming(store.c),
+      put(store.b, null, { expect }),
+    );
+    assert.deepEqual(
+      results.map((result) => (result.type === 'refused' ? result.code : result.type)),
+      ['no-space', 'done', 'no-space', 'written'],
+    );
+    await session.renew();
+    await store.held(next);
+    assert.deepEqual((await store.other.records({ exactly: [store.b, store.c] })).items, []);
+  },
+
+  async 'a new session can break a lock and delete a record'(store) {
+    const holder = await store.claim(store.a);
+    const expect = [{ key: store.b, version: await holder.session.put(store.b, '') }];
+    await fill(store);
+    const session = await store.session();
+    await session.expect({ type: 'break', hold: holder.hold, note: 'make room' }, 'done');
+    await session.expect(put(store.b, null, { expect }), 'written');
+    await store.ended(holder);
+  },
+};

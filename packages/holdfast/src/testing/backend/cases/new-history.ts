@@ -1,0 +1,103 @@
+/** Conformance cases for a new history, and for what the sessions of an older one may still do. */
+import assert from 'node:assert/strict';
+import type { Status } from '../../../backend/contract.ts';
+import { type Cases, expectLost, put, retry, type TestStore, write } from '../test-store.ts';
+import { replay } from './records.ts';
+
+async function begin({ other }: TestStore): Promise<Status> {
+  const { history } = await retry(() => other.status());
+  return await retry(() => other.beginHistory({ after: history, above: 1 }));
+}
+
+export const NEW_HISTORY: Cases = {
+  async 'tokens and versions go on above the given token'(store) {
+    const before = await retry(() => store.backend.status());
+    const above = before.lastToken + 1e9;
+    const status = await retry(() => store.other.beginHistory({ after: before.history, above }));
+    assert(status.history !== before.history && status.lastToken >= above);
+    assert.equal(status.authority, before.authority);
+    const { token, session } = await store.claim(store.a);
+    assert(token > above && (await session.put(store.b, '')) > above);
+    assert.equal(session.opened.history, status.history);
+  },
+
+  async 'a low token lowers nothing, and records stay'(store) {
+    const old = await store.claim(store.a);
+    const before = await old.session.put(store.b, 'kept');
+    await begin(store);
+    const { token, session } = await store.claim(store.a);
+    const { key, value, version } = (await store.record(store.b))!;
+    assert(token > old.token && version >= before && value === 'kept');
+    await session.expect(put(key, 'new', { expect: [{ key, version }] }), 'written');
+  },
+
+  async 'a request can name the authority, and its late copy does nothing'(store) {
+    const request = {
+      after: (await retry(() => store.backend.status())).history,
+      above: 1,
+      authority: '0123456789abcdef',
+    };
+    const { history } = await retry(() => store.backend.beginHistory(request));
+    const session = await store.session();
+    const status = await retry(() =>
+      store.other.beginHistory({ ...request, authority: 'fedcba9876543210' }),
+    );
+    assert.deepEqual([status.history, status.authority], [history, request.authority]);
+    await session.renew();
+  },
+
+  async 'an older session can only end, and its names stay taken until then'(store) {
+    const [old, renewing] = [await store.claim(store.a), await store.session()];
+    await begin(store);
+    await expectLost(old.session.apply(put(store.b, 'late')));
+    await expectLost(retry(() => store.backend.renew(renewing.id)));
+    await expectLost(old.session.renew());
+    assert.equal(await store.record(store.b), undefined);
+    const session = await store.session();
+    await session.expect(session.claiming(store.a, { wait: false }), 'busy');
+    const next = await session.claim(store.a);
+    assert.deepEqual(session.notices, []);
+    await old.session.end();
+    await store.held(next);
+  },
+
+  async 'an older session expires'(store) {
+    const old = await store.session(store.fixture.ttlMs);
+    await old.claim(store.a);
+    await begin(store);
+    const next = await store.claim(store.a);
+    await store.advance(old.opened.ttlMs + 1);
+    await store.held(next);
+  },
+
+  async 'an older waiter gets no grant'(store) {
+    const [holder, waiter] = [await store.claim(store.a), await store.claim(store.a)];
+    await begin(store);
+    await holder.session.end();
+    await expectLost(waiter.session.renew());
+    await store.until(() => waiter.session.listen().error !== undefined, 'the notices to fail');
+    assert(waiter.session.notices.every(({ state }) => state !== 'held'));
+  },
+
+  async 'an older hold is good only for a break'(store) {
+    const old = await store.claim(store.a);
+    await begin(store);
+    const session = await store.session();
+    const shown = { ...old.hold, token: (await store.queue(store.a)).holders[0]!.token };
+    for (const hold of [old.hold, shown]) {
+      await session.expect(write({ holds: [hold] }), 'not-held');
+      await session.expect({ type: 'move', id: session.nextId(), hold }, 'not-held');
+    }
+    await session.expect({ type: 'break', hold: shown, note: '' }, 'done');
+    await session.claim(store.a, { wait: false });
+  },
+
+  async 'a follower gets all records again'(store) {
+    const { items } = store.follow((signal) => store.backend.followRecords(store.a, signal));
+    await store.until(() => items.length > 0, 'the first update');
+    const { history } = await begin(store);
+    const version = await (await store.session()).put(store.a, '');
+    await store.until(() => replay(items).get(store.a)?.version === version, 'the record');
+    assert(items.find((update) => update.history === history)?.isWhole);
+  },
+};

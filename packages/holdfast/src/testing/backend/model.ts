@@ -1,0 +1,199 @@
+/**
+ * Checks the answers of a backend against the machine. A backend chooses its own session ids, tokens and slots, so the model
+ * translates them: tokens must only rise for each name, and slots must only be free and in range.
+ */
+import assert from 'node:assert/strict';
+import type {
+  Claim,
+  Hold,
+  Notice,
+  Operation,
+  Queue,
+  Result,
+  SessionId,
+  StoredRecord,
+} from '../../backend/contract.ts';
+import { Machine } from '../../backend/local/machine.ts';
+import { MemoryTables } from '../../backend/memory.ts';
+import type { Token } from '../../model/token.ts';
+import { IDENTITY } from './test-store.ts';
+
+/** The tokens of a backend and of the machine, for each name or key. */
+class TokenMap {
+  readonly #toMachine = new Map<string, Map<Token, Token>>();
+  readonly #toBackend = new Map<Token, Token>();
+
+  add(name: string, token: Token, machineToken: Token): void {
+    const known = this.#toMachine.get(name) ?? new Map<Token, Token>();
+    assert(
+      Number.isSafeInteger(token) && token > Math.max(0, ...known.keys()),
+      `${name}: ${token} does not rise`,
+    );
+    this.#toMachine.set(name, known.set(token, machineToken));
+    this.#toBackend.set(machineToken, token);
+  }
+
+  /** An unknown token matches nothing. */
+  toMachine(name: string, token: Token): Token {
+    return token === 0 ? 0 : (this.#toMachine.get(name)?.get(token) ?? -1);
+  }
+
+  toBackend(machineToken: Token): Token {
+    return this.#toBackend.get(machineToken)!;
+  }
+}
+
+export class Model {
+  readonly #machine: Machine;
+  readonly #numbers = new Map<SessionId, number>();
+  readonly #tokens = new TokenMap();
+  readonly #versions = new TokenMap();
+  /** All notices that have been true at some time. */
+  readonly #trueNotices = new Set<string>();
+
+  constructor(ids: readonly SessionId[]) {
+    const counters = { authority: '', history: '', lastToken: 0, lastSession: 0 };
+    const sessions = ids.map((id) => ({
+      id,
+      history: '',
+      ttlMs: 0,
+      life: 'ttl' as const,
+      by: IDENTITY,
+      number: 0,
+      results: [],
+    }));
+    this.#machine = new Machine(
+      new MemoryTables(),
+      { counters, sessions, places: [], ephemeral: [] },
+      (event) => {
+        if (event.type === 'notice') this.#trueNotices.add(noticeKey(event.session, event.notice));
+      },
+    );
+  }
+
+  /** Applies an operation. Throws unless the backend may answer it with `result`. */
+  apply(session: SessionId, operation: Operation, result: Result): void {
+    const number = (this.#numbers.get(session) ?? 0) + 1;
+    this.#numbers.set(session, number);
+    const expected = this.#machine.apply(
+      { session, number, operations: [this.#translate(operation)] },
+      0,
+    )?.[0];
+    assert(
+      result.type === expected?.type,
+      `${operation.type}: expected ${expected?.type}, got ${result.type}`,
+    );
+    if (operation.type === 'claim' && result.type === 'claimed' && expected.type === 'claimed') {
+      for (const name of operation.names) this.#tokens.add(name, result.token, expected.token);
+    }
+    if (operation.type === 'write' && result.type === 'written' && expected.type === 'written') {
+      for (const { key, value } of operation.changes)
+        if (value !== null) this.#versions.add(key, result.version, expected.version);
+    }
+    for (const notice of this.notices(session)) this.#trueNotices.add(noticeKey(session, notice));
+  }
+
+  end(session: SessionId): void {
+    this.#machine.end(session, 0);
+  }
+
+  /** Those that the session must get eventually. */
+  notices(session: SessionId): Notice[] {
+    return this.#machine.notices(session) ?? [];
+  }
+
+  checkNotice(session: SessionId, notice: Notice): void {
+    const key = noticeKey(session, notice);
+    assert(this.#trueNotices.has(key), `the notice "${key}" was never true`);
+  }
+
+  checkQueues(names: readonly string[], queues: readonly Queue[]): void {
+    expectSame(queues.map(describeQueue), this.queues(names).map(describeQueue));
+    for (const { holders } of queues) checkSlots(holders);
+  }
+
+  checkRecords(keys: readonly string[], records: readonly StoredRecord[]): void {
+    expectSame(
+      records.map(({ key, value, version }) => ({ key, value, version })),
+      this.records(keys),
+    );
+  }
+
+  queues(exactly: readonly string[]): Queue[] {
+    const translate = (claim: Claim): Claim => ({
+      ...claim,
+      token: this.#tokens.toBackend(claim.token),
+    });
+    return this.#machine.queues({ exactly }).items.map(({ name, holders, waiters }) => ({
+      name,
+      holders: holders.map(translate),
+      waiters: waiters.map(translate),
+    }));
+  }
+
+  records(exactly: readonly string[]): StoredRecord[] {
+    return this.#machine
+      .records({ exactly })
+      .items.map((record) => ({ ...record, version: this.#versions.toBackend(record.version) }));
+  }
+
+  /** Equal for two orders of the same operations, if no later answer can tell them apart. */
+  fingerprint(names: readonly string[]): string {
+    return JSON.stringify([
+      this.queues(names).map(describeQueue),
+      this.records(names),
+      [...this.#trueNotices].sort(),
+    ]);
+  }
+
+  #translate(operation: Operation): Operation {
+    const translate = (hold: Hold): Hold => ({
+      ...hold,
+      token: this.#tokens.toMachine(hold.name, hold.token),
+    });
+    if ('hold' in operation) return { ...operation, hold: translate(operation.hold) };
+    if (operation.type !== 'write') return operation;
+    const expect = operation.expect.map(({ key, version }) => ({
+      key,
+      version: this.#versions.toMachine(key, version),
+    }));
+    return { ...operation, expect, holds: operation.holds.map(translate) };
+  }
+}
+
+/** Without what a backend may choose, or only displays. */
+export function describeClaims(claims: readonly Claim[]): unknown[] {
+  return claims.map(({ token, generation, session, mode, value }) => ({
+    token,
+    generation,
+    session,
+    mode,
+    value,
+  }));
+}
+
+function describeQueue({ name, holders, waiters }: Queue): unknown {
+  return { name, holders: describeClaims(holders), waiters: describeClaims(waiters) };
+}
+
+function checkSlots(holders: readonly Claim[]): void {
+  const taken = new Set<number>();
+  for (const { mode, slot } of holders) {
+    if (slot === undefined) continue;
+    assert(
+      typeof mode === 'object' && slot >= 0 && slot < mode.permits && !taken.has(slot),
+      `the slot ${slot} is taken or out of range`,
+    );
+    taken.add(slot);
+  }
+}
+
+function noticeKey(session: SessionId, { id, name, state }: Notice): string {
+  return `${session} ${id} ${name} ${state}`;
+}
+
+/** Cheaper than `assert.deepEqual`, whose message a search for an order would build thousands of times. */
+function expectSame(actual: unknown, expected: unknown): void {
+  const [got, wanted] = [JSON.stringify(actual), JSON.stringify(expected)];
+  assert(got === wanted, `expected ${wanted}\n     got ${got}`);
+}

@@ -1,0 +1,70 @@
+/** The conformance suite of the backend contract: named cases, random histories, and concurrent histories. */
+import { randomInt } from 'node:crypto';
+import { invalidArgument } from '../../model/errors.ts';
+import type { SuiteCase } from '../suite-case.ts';
+import { CLAIMS } from './cases/claims.ts';
+import { FULL_STORE, LARGEST } from './cases/limits.ts';
+import { NEW_HISTORY } from './cases/new-history.ts';
+import { READS, RECORDS } from './cases/records.ts';
+import { BATCHES, CLOSING, SESSIONS } from './cases/sessions.ts';
+import { checkConcurrentHistories } from './concurrent.ts';
+import type { OpenBackendFixture } from './fixture.ts';
+import { compareWithMachine } from './histories.ts';
+import { type Cases, withStore } from './test-store.ts';
+
+/** @beta */
+export interface BackendSubject {
+  /** Called for each case and each random history. */
+  readonly open: OpenBackendFixture;
+  /** The number of random histories, and of concurrent ones. Default 20. */
+  readonly histories?: number | undefined;
+  /** Repeats the history whose failure has named this seed. Default: HOLDFAST_TEST_SEED, or a random one. */
+  readonly seed?: number | undefined;
+}
+
+/** The tests that every backend must pass. Some wait for sessions to expire, so allow a minute for each. @beta */
+export function backendSuite({
+  open,
+  histories = 20,
+  seed = Number(process.env.HOLDFAST_TEST_SEED ?? randomInt(2 ** 30)),
+}: BackendSubject): SuiteCase[] {
+  if (typeof open !== 'function')
+    throw invalidArgument('backendSuite needs `open`, a function that returns a fixture');
+  // With other values no history would run, and the tests would pass.
+  if (!Number.isSafeInteger(histories) || histories < 1)
+    throw invalidArgument(`histories must be a whole number from 1, not ${histories}`);
+  if (!Number.isSafeInteger(seed))
+    throw invalidArgument(`seed must be a whole number, not ${seed}`);
+  const options = { open, histories, seed };
+  return [
+    ...namedCases(open),
+    {
+      name: 'random histories agree with the machine',
+      run: async () => void (await compareWithMachine(options)),
+    },
+    {
+      name: 'concurrent histories are linearizable',
+      run: async () => void (await checkConcurrentHistories(options)),
+    },
+  ];
+}
+
+/** One case for each rule of the contract. */
+export function namedCases(open: OpenBackendFixture): SuiteCase[] {
+  const list = (group: string, cases: Cases, { isAlone = false } = {}): SuiteCase[] =>
+    Object.entries(cases).map(([name, check]) => ({
+      name: `${group}: ${name}`,
+      run: async () => withStore(await open({ isAlone }), check),
+    }));
+  return [
+    ...list('sessions', SESSIONS),
+    ...list('batches', BATCHES),
+    ...list('claims', CLAIMS),
+    ...list('records', RECORDS),
+    ...list('reads', READS),
+    ...list('limits', LARGEST),
+    ...list('a new history', NEW_HISTORY, { isAlone: true }),
+    ...list('a full store', FULL_STORE, { isAlone: true }),
+    ...list('closing', CLOSING, { isAlone: true }),
+  ];
+}

@@ -1,0 +1,141 @@
+/** Makes random operations on a few names. They refer to recent claims and versions, which may have ended meanwhile. */
+
+import type { ClaimId, Hold, Mode, Operation, Result } from '../../backend/contract.ts';
+import type { Random } from '../../base/random.ts';
+import type { Token } from '../../model/token.ts';
+import { type TestSession, type TestStore, write } from './test-store.ts';
+
+export interface KnownClaim {
+  readonly session: TestSession;
+  readonly id: ClaimId;
+  readonly holds: readonly Hold[];
+  readonly hasValue: boolean;
+  isReleased?: boolean;
+}
+
+const PERMITS: readonly Mode[] = [{ permits: 1 }, { permits: 2 }, { permits: 2 }, { permits: 3 }];
+/** A history keeps to one of these, because with all modes mixed, few claims would hold together. */
+const MIXES: readonly (readonly Mode[])[] = [
+  ['exclusive'],
+  ['exclusive', 'shared', 'shared'],
+  PERMITS,
+  ['exclusive', 'shared', ...PERMITS],
+];
+
+export class Workload {
+  /** Also the keys of the records. */
+  readonly names: readonly string[];
+  readonly claims: KnownClaim[] = [];
+  readonly #versions: { readonly key: string; readonly version: Token }[] = [];
+  readonly #modes: readonly Mode[];
+  readonly #random: Random;
+  #texts = 0;
+
+  constructor(store: TestStore, random: Random) {
+    this.names = ['a', 'a/x', 'b'].slice(0, random.integer(1, 4)).map((name) => store.name(name));
+    this.#modes = random.pick(MIXES);
+    this.#random = random;
+  }
+
+  next(session: TestSession): Operation {
+    const random = this.#random;
+    const own = this.claims.filter((claim) => claim.session === session && !claim.isReleased);
+    const leaders = own.filter(({ hasValue }) => hasValue);
+    const movable = this.claims.filter(
+      (claim) => claim.session !== session && claim.holds.length === 1 && !claim.hasValue,
+    );
+    const type = random.pick([
+      'claim',
+      'claim',
+      'release',
+      'release',
+      'release',
+      'write',
+      'write',
+      'proclaim',
+      'move',
+      'break',
+    ] as const);
+    if (type === 'write') return this.#write();
+    if (type === 'release' && own.length > 0) return { type, id: random.pick(own).id };
+    if (type === 'proclaim' && leaders.length > 0)
+      return { type, id: random.pick(leaders).id, value: this.#text() };
+    if (type === 'move' && movable.length > 0)
+      return { type, id: session.nextId(), hold: this.#hold(movable) };
+    if (type === 'break' && this.claims.length > 0)
+      return { type, hold: this.#hold(this.claims), note: this.#text() };
+    return this.#claim(session);
+  }
+
+  learn(session: TestSession, operation: Operation, result: Result): void {
+    if (operation.type === 'claim' && result.type === 'claimed') {
+      const holds = operation.names.map((name) => ({ name, token: result.token, generation: 0 }));
+      this.claims.push({
+        session,
+        id: operation.id,
+        holds,
+        hasValue: operation.value !== undefined,
+      });
+    } else if (operation.type === 'move' && result.type === 'done') {
+      const { id, hold } = operation;
+      this.claims.push({
+        session,
+        id,
+        holds: [{ ...hold, generation: hold.generation + 1 }],
+        hasValue: false,
+      });
+    } else if (operation.type === 'release') {
+      this.find(session, operation.id)!.isReleased = true;
+    } else if (operation.type === 'write' && result.type === 'written') {
+      for (const { key, value } of operation.changes)
+        if (value !== null) this.#versions.push({ key, version: result.version });
+    }
+  }
+
+  find(session: TestSession, id: ClaimId): KnownClaim | undefined {
+    return this.claims.find((claim) => claim.session === session && claim.id === id);
+  }
+
+  #claim(session: TestSession): Operation {
+    const random = this.#random;
+    const mode = random.pick(this.#modes);
+    const names = this.#someNames(mode === 'exclusive' ? 2 : 1);
+    const hasValue = names.length === 1 && typeof mode === 'string' && random.chance(0.3);
+    return session.claiming(names, {
+      mode,
+      wait: random.chance(0.6),
+      value: hasValue ? this.#text() : undefined,
+    });
+  }
+
+  #write(): Operation {
+    const random = this.#random;
+    const versions = [...this.#versions.slice(-3), { key: random.pick(this.names), version: 0 }];
+    return write({
+      expect: random.chance(0.6) ? [random.pick(versions)] : [],
+      holds: this.claims.length > 0 && random.chance(0.3) ? [this.#hold(this.claims)] : [],
+      changes: this.#someNames(2).map((key) =>
+        random.chance(0.25)
+          ? { key, value: null }
+          : { key, value: this.#text(), isEphemeral: random.chance(0.3) },
+      ),
+    });
+  }
+
+  #hold(claims: readonly KnownClaim[]): Hold {
+    const present = claims.filter(({ isReleased }) => !isReleased);
+    const random = this.#random;
+    return random.pick(
+      random.pick(present.length > 0 && random.chance(0.8) ? present : claims).holds,
+    );
+  }
+
+  #someNames(max: number): string[] {
+    const length = this.#random.integer(1, max + 1);
+    return [...new Set(Array.from({ length }, () => this.#random.pick(this.names)))];
+  }
+
+  #text(): string {
+    return `text ${++this.#texts}`;
+  }
+}

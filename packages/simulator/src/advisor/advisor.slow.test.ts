@@ -1,0 +1,112 @@
+import { describe, expect, test } from 'vitest';
+import { type Advice, advise, type Situation, USUAL } from './index.ts';
+
+function failuresOf({ options }: Advice): string[] {
+  return options.filter(({ unsafe, stuck }) => unsafe + stuck > 0).map(({ name }) => name);
+}
+
+test('members that fail need an algorithm that goes on without them', () => {
+  const advice = advise(USUAL);
+  expect(advice.options[0]!.name).toBe('Coordinator with backup');
+  expect(failuresOf(advice)).toEqual(
+    expect.arrayContaining(['Lamport', 'Ricart-Agrawala', 'Suzuki-Kasami', 'Coordinator']),
+  );
+  const lease = advice.options.find(({ name }) => name === 'Majority lease')!;
+  expect(lease).toMatchObject({ unsafe: 0, stuck: 0, theory: lease.measured });
+});
+
+test('on a shared radio, a large token takes longer than short messages', () => {
+  const { options } = advise({ ...USUAL, members: 9, medium: 'radio', troubles: [] });
+  const [short, large] = ['Coordinator', 'Suzuki-Kasami'].map(
+    (wanted) => options.find(({ name }) => name === wanted)!.measured,
+  );
+  expect(large!.transmissions).toBeLessThan(short!.transmissions);
+  expect(large!.delayMs / short!.delayMs).toBeCloseTo((17 + 8 + 17 + 72) / (2 * (17 + 16)));
+});
+
+test('an antenna that reaches one member needs one partner', () => {
+  const advice = advise({ ...USUAL, delayMs: 600_000, medium: 'antenna', troubles: [] });
+  const waits = advice.options.map(({ name, measured }) => [name, measured.delayMs]);
+  expect(waits[0]).toEqual(['Coordinator', expect.closeTo(960_000, 3)]);
+  expect(waits).toContainEqual(['Ricart-Agrawala', expect.closeTo(4_800_000, 3)]);
+});
+
+test('control: without checks of tokens no lease is safe against pauses', () => {
+  const troubles = ['pause'] as const;
+  expect(failuresOf(advise({ ...USUAL, troubles, checksTokens: false }))).toEqual(
+    expect.arrayContaining(['Coordinator', 'Coordinator with backup', 'Majority lease']),
+  );
+  const checked = advise({ ...USUAL, troubles }).options;
+  expect(checked.filter(({ unsafe }) => unsafe > 0)).toEqual([]);
+});
+
+/** Also checks that the faults do not rule out the first algorithm. */
+function ask(changes: Partial<Situation>) {
+  const { plan, options, notes } = advise({ ...USUAL, ...changes });
+  // Without a guard, no lease survives every pause, and the advice must say so.
+  const untolerated = changes.checksTokens === false ? ['pause'] : [];
+  expect(options[0]).toMatchObject({ untolerated, stuck: 0, halted: 0 });
+  if (changes.checksTokens !== false) expect(options[0]!.unsafe).toBe(0);
+  const reasons = Object.fromEntries(options.map(({ name, reason }) => [name, reason]));
+  return { ...plan, steps: Object.fromEntries(plan.steps), reasons, notes: notes.join('\n') };
+}
+
+describe('advice that an engineer can follow', () => {
+  test('12 pods get a cluster, or the database that has their data', () => {
+    const pods = { members: 12, delayMs: 1, troubles: [...USUAL.troubles, 'leave'] } as const;
+    expect(ask(pods).code).toMatch(/etcd:.*ttl: '10s'.*guardedService/s);
+    expect(ask({ ...pods, resource: 'postgres' }).code).toMatch(/postgres:.*createHoldfast/s);
+  });
+
+  test('2 servers get a third machine', () => {
+    const { steps, notes } = ask({ members: 2, troubles: ['crash', 'partition'] });
+    expect(steps.Backend).toContain('a third machine');
+    expect(notes).toContain('the runs have a third one');
+  });
+
+  test('3 regions without a guard get a lockDelay, and wait for the replication', () => {
+    const { steps, code } = ask({ members: 3, delayMs: 80, checksTokens: false });
+    expect(steps.Wait).toMatch(/^320 ms.*replication/);
+    expect(steps.TTL).toContain('70 s');
+    expect(steps['Late writes']).toContain('A longer pause still does damage');
+    expect(code).toContain("lockDelay: '60s'");
+  });
+
+  test('30 radio sensors get an algorithm that survives crashes, and no backend', () => {
+    const { use, title } = ask({ members: 30, medium: 'radio', troubles: ['crash', 'loss'] });
+    expect([use, title]).toEqual(['algorithm', 'Build "Coordinator with backup" into the members']);
+  });
+
+  test('8 busy workers that pause get one server, and no ring', () => {
+    const { title, steps, reasons } = ask({ members: 8, load: 'saturated', troubles: ['pause'] });
+    expect(title).toBe('Use PostgreSQL, with a guard');
+    expect(steps.Wait).toContain('140 ms plus their work');
+    expect(reasons['Token ring']).toBe('not made for: pause');
+    expect(reasons.Coordinator).toContain('theory does not count');
+  });
+
+  test('8 members with partitions get no single server', () => {
+    const { use, reasons } = ask({ members: 8, troubles: ['partition'] });
+    expect(use).toBe('etcd');
+    expect(reasons.Coordinator).toContain('stood still during a partition in 4 of 12');
+  });
+
+  test('4 members with 2 liars get 7 witnesses', () => {
+    const { title, code, notes } = ask({ members: 4, liars: 2 });
+    expect(title).toContain('7 witnesses');
+    expect(code).toContain('{ locks, witnesses }');
+    expect(notes).toContain('no member lies in the runs');
+  });
+
+  test('5 rovers get an algorithm with a TTL of many round trips', () => {
+    const { use, steps } = ask({ delayMs: 600_000 });
+    expect([use, steps.TTL]).toEqual([
+      'algorithm',
+      expect.stringMatching(/^12,000 s, as in the runs/),
+    ]);
+  });
+
+  test('rows of one database need no lock', () => {
+    expect(ask({ resource: 'rows' }).title).toBe('A plain transaction is enough');
+  });
+});

@@ -1,0 +1,170 @@
+/**
+ * Recommends a way of coordinating. It runs every algorithm for locks in the described situation, and ranks them: first those
+ * that are made for its faults and safe, then those that go on after a fault, then by cost.
+ */
+import { CATALOGUE, findAlgorithm, type KnownAlgorithm } from '../catalogue.ts';
+import { formatFigure } from '../scenarios/format.ts';
+import type { Cost } from '../theory/costs.ts';
+import { type Damage, measureEntry, runWithFaults } from './measure.ts';
+import { makePlan, type Plan } from './plan.ts';
+import { needsThirdMember, type Situation, type Trouble } from './situation.ts';
+
+export { type Damage, RUNS, runWithFaults } from './measure.ts';
+export {
+  LOADS,
+  MEDIA,
+  MEMBERS_MAX,
+  RESOURCES,
+  type Situation,
+  TROUBLES,
+  type Trouble,
+  USUAL,
+} from './situation.ts';
+
+export interface Option extends Damage {
+  readonly name: string;
+  /** What one entry costs. Theory covers waits only on links, and not every load. */
+  readonly theory: Partial<Cost>;
+  readonly measured: Cost;
+  /** Why to choose it, or why not. */
+  readonly reason: string;
+  /** The troubles of the situation that the algorithm is not made for, whatever a few runs show. */
+  readonly untolerated: readonly Trouble[];
+}
+
+export interface Advice {
+  /** How the runs differ from the situation, and what no algorithm can solve. */
+  readonly notes: readonly string[];
+  /** The best one first. */
+  readonly options: readonly Option[];
+  readonly plan: Plan;
+}
+
+type Candidate = Omit<Option, 'reason'>;
+
+const SIMULATED_MEMBERS_MAX = 64;
+
+export function advise(situation: Situation): Advice {
+  const members = needsThirdMember(situation)
+    ? 3
+    : Math.min(situation.members, SIMULATED_MEMBERS_MAX);
+  const options = rankAlgorithms({ ...situation, members });
+  const best = options[0]!;
+  const winner = { ...findAlgorithm(best.name), waitMs: best.measured.delayMs };
+  return { notes: notesFor(situation, !failure(best)), options, plan: makePlan(situation, winner) };
+}
+
+function rankAlgorithms(situation: Situation): Option[] {
+  const candidates = CATALOGUE.filter((entry) => isPossible(entry, situation)).map((entry) =>
+    examine(entry, situation),
+  );
+  const sound = candidates.filter((candidate) => !failure(candidate));
+  const score = costOf(sound.length > 0 ? sound : candidates, situation);
+  candidates.sort(
+    (a, b) =>
+      a.untolerated.length - b.untolerated.length ||
+      Math.sign(a.unsafe) - Math.sign(b.unsafe) ||
+      a.stuck - b.stuck ||
+      a.halted - b.halted ||
+      score(a) - score(b),
+  );
+  return candidates.map((candidate, i) => {
+    const verdict =
+      failure(candidate) ??
+      (i === 0 ? praise(candidate) : compare(candidate, candidates[0]!, situation));
+    return { ...candidate, reason: verdict + explainExcess(candidate) };
+  });
+}
+
+function explainExcess({ name, theory, measured }: Candidate): string {
+  const isAbove = measured.messages > 1.1 * (theory.messages ?? measured.messages);
+  return isAbove && findAlgorithm(name).hasDeadline
+    ? '; theory does not count its renewals and repeated requests'
+    : '';
+}
+
+/** The backup needs a third member that votes, and some quorums need a square number. */
+function isPossible({ name, purpose, sizes }: KnownAlgorithm, { members }: Situation): boolean {
+  if (purpose !== 'lock' || (name === 'Coordinator with backup' && members < 3)) return false;
+  return sizes?.includes(members) ?? true;
+}
+
+function examine(entry: KnownAlgorithm, situation: Situation): Candidate {
+  const { members, delayMs, load, medium } = situation;
+  const form = entry.costs[load]?.({ members, delayMs, writeMs: 0 });
+  const { delayMs: waitMs, ...traffic } = form ?? {};
+  return {
+    name: entry.name,
+    theory: { ...traffic, ...(medium === 'links' && waitMs !== undefined && { delayMs: waitMs }) },
+    measured: measureEntry(entry, situation),
+    untolerated: situation.troubles.filter((trouble) => !tolerates(entry, trouble, situation)),
+    ...runWithFaults(entry, situation),
+  };
+}
+
+function tolerates(entry: KnownAlgorithm, trouble: Trouble, { checksTokens }: Situation): boolean {
+  if (trouble === 'pause' && entry.hasDeadline && !checksTokens) return false;
+  return entry.tolerates.includes(
+    trouble === 'loss' ? 'lost' : trouble === 'leave' ? 'crash' : trouble,
+  );
+}
+
+/** Adds how many times as long an entry takes, and how many times as much it sends, as with the best of each. */
+function costOf(
+  candidates: readonly Candidate[],
+  { medium }: Situation,
+): (candidate: Candidate) => number {
+  const sent = sentOn(medium);
+  const least = (name: keyof Cost): number =>
+    Math.min(...candidates.map(({ measured }) => measured[name]));
+  const [leastMs, leastSent] = [least('delayMs'), least(sent)];
+  return ({ measured }) => measured.delayMs / leastMs + measured[sent] / leastSent;
+}
+
+function failure({ runs, unsafe, stuck, halted, untolerated }: Candidate): string | undefined {
+  if (unsafe) return `unsafe: the resource accepted a late write in ${unsafe} of ${runs} runs`;
+  if (stuck) return `members still waited long after the last fault in ${stuck} of ${runs} runs`;
+  if (halted) return `the majority stood still during a partition in ${halted} of ${runs} runs`;
+  return untolerated.length > 0 ? `not made for: ${untolerated.join(', ')}` : undefined;
+}
+
+function praise({ runs }: Candidate): string {
+  return `no late write and no endless wait in ${runs} runs, and it costs least`;
+}
+
+/** Names what costs more than with the best one. */
+function compare(
+  { measured }: Candidate,
+  { measured: best }: Candidate,
+  { medium }: Situation,
+): string {
+  const sent = sentOn(medium);
+  const parts: string[] = [];
+  const add = (name: keyof Cost, write: (value: number) => string): void => {
+    if (measured[name] <= 1.05 * best[name]) return;
+    parts.push(
+      `${write(measured[name])} instead of ${formatFigure(best[name], name === 'delayMs' ? 'ms' : 'count')}`,
+    );
+  };
+  add('delayMs', (value) => `waits ${formatFigure(value, 'ms')}`);
+  add(sent, (value) => `needs ${formatFigure(value, 'count')} ${sent}`);
+  return parts.join(', and ') || 'costs about the same';
+}
+
+/** What costs energy and time on a medium. */
+function sentOn(medium: Situation['medium']): 'messages' | 'transmissions' {
+  return medium === 'radio' ? 'transmissions' : 'messages';
+}
+
+function notesFor(situation: Situation, isSolved: boolean): string[] {
+  const notes: string[] = [];
+  if (!isSolved) notes.push('No algorithm is both safe and able to go on here.');
+  if (needsThirdMember(situation)) {
+    notes.push('Two members cannot know which of them should go on, so the runs have a third one.');
+  }
+  if (situation.members > SIMULATED_MEMBERS_MAX)
+    notes.push(`The costs of the algorithms are those of ${SIMULATED_MEMBERS_MAX} members.`);
+  if (situation.liars > 0)
+    notes.push('None of these algorithms survives a lie, and no member lies in the runs.');
+  return notes;
+}

@@ -1,0 +1,39 @@
+/**
+ * The late write in an election: the leader writes to the resource with its term as the token. It is paused, the others elect a
+ * new one, and it writes once more when it wakes up.
+ */
+import { termAndVote } from '../algorithms/term-and-vote.ts';
+import { simulate } from '../simulate.ts';
+import { constant, uniform } from '../world/laws.ts';
+import { links } from '../world/network.ts';
+import type { Setup } from '../world/setup.ts';
+
+const PAUSE = { atMs: 3_600, forMs: 3_400 };
+
+interface Options {
+  readonly members: number;
+  readonly checksTokens: boolean;
+  readonly seed: number;
+}
+
+export function pausedLeader({ members, checksTokens, seed }: Options): Setup {
+  const healthy: Setup = {
+    algorithm: termAndVote({ timeoutMs: 1_200, heartbeatEveryMs: 600 }),
+    members,
+    medium: links({ delayMs: uniform(140, 180) }),
+    workload: {
+      requests: 'each-member',
+      requesters: [],
+      thinkMs: constant(0),
+      holdMs: constant(Number.POSITIVE_INFINITY),
+    },
+    resource: { delayMs: constant(400), checksTokens, writeEveryMs: 1_100 },
+    seed,
+  };
+  // The seed decides which member leads, so a run without the pause finds it.
+  const { holders } = simulate(healthy, { untilMs: PAUSE.atMs });
+  return {
+    ...healthy,
+    faults: holders.map((member) => ({ ...PAUSE, type: 'pause', member, clock: 'runs' })),
+  };
+}

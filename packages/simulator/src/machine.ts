@@ -1,0 +1,106 @@
+/**
+ * The form of every algorithm in the simulator: a machine that takes an input and returns outputs. It reads no clock,
+ * sends nothing itself and has no randomness of its own, so the simulator, a test and a browser run the same code.
+ */
+import type { Random } from '../../holdfast/src/base/random.ts';
+
+export type Link = readonly [from: number, to: number];
+
+export interface Message {
+  readonly type: string;
+  /** The ring or tree, if the algorithm sends it along. The page draws it. */
+  readonly links?: readonly Link[];
+}
+
+/** What a member of the group knows about itself when it starts. Members are numbered from 0. */
+export interface Member {
+  readonly id: number;
+  readonly members: number;
+  readonly random: Random;
+  /** The number of earlier starts of this member. A real process would keep it on its disk. */
+  readonly incarnation: number;
+  /** The members that it can reach now, as the beacons of a radio tell it. Beacons are not counted as messages. */
+  findNeighbours(): number[];
+}
+
+export type Input<M extends Message = Message> =
+  /** The first input after every start. */
+  | { readonly type: 'start' }
+  /** The application wants the lock, or an election is needed. */
+  | { readonly type: 'request' }
+  /** The application has finished. Comes only between `withFence` and `exit`. */
+  | { readonly type: 'release' }
+  | { readonly type: 'message'; readonly from: number; readonly message: M }
+  | { readonly type: 'timer'; readonly name: string };
+
+export type Output<M extends Message = Message, Durable = unknown> =
+  /** One transmission. A message that a member sends to itself arrives at once and is not counted. */
+  | { readonly type: 'send'; readonly to: number | readonly number[]; readonly message: M }
+  /** Replaces the durable record of the member. The outputs after it wait until the write is complete. */
+  | { readonly type: 'write'; readonly record: Durable }
+  /** Sets the timer `name` to a time on the member's clock, or clears it. */
+  | { readonly type: 'timer'; readonly name: string; readonly at: number | undefined }
+  /** From this moment the member believes that it holds the lock, or that it leads. */
+  | { readonly type: 'enter'; readonly token: number | undefined }
+  /** The member stops believing so. */
+  | { readonly type: 'exit' };
+
+/** What a member knows about its part in an election. The page shows it beside the member. */
+export interface Standing {
+  readonly role?: 'follower' | 'candidate' | 'leader' | 'coordinator' | undefined;
+  readonly term?: number;
+  /** The highest ballot that the member has promised to respect. */
+  readonly ballot?: number;
+  readonly votedFor?: number | undefined;
+  /** When the vote ends, on the member's clock. A vote in a term does not end. */
+  readonly voteEndsAt?: number;
+  /** The number of votes that a candidate or leader has received. */
+  readonly votes?: number;
+}
+
+/**
+ * `Durable` is the record that survives a crash. `step` may change `state`, and nothing else. Its argument `now` is the
+ * member's own clock in milliseconds, which may run fast or slow.
+ */
+export interface Algorithm<State = unknown, M extends Message = Message, Durable = unknown> {
+  start(self: Member, record: Durable | undefined): State;
+  step(state: State, input: Input<M>, now: number): readonly Output<M, Durable>[];
+  /** The size of a message without headers. The default is 16 bytes. */
+  sizeBytes?(message: M): number;
+  describe?(state: State): Standing;
+}
+
+export const NOTHING: readonly never[] = [];
+
+export function send<M extends Message>(
+  to: number | readonly number[],
+  message: M,
+): Output<M, never> {
+  return { type: 'send', to, message };
+}
+
+export function write<Durable>(record: Durable): Output<never, Durable> {
+  return { type: 'write', record };
+}
+
+export function setTimer(name: string, at: number): Output<never, never> {
+  return { type: 'timer', name, at };
+}
+
+export function clearTimer(name: string): Output<never, never> {
+  return { type: 'timer', name, at: undefined };
+}
+
+export function enter(token?: number): Output<never, never> {
+  return { type: 'enter', token };
+}
+
+export const EXIT: Output<never, never> = { type: 'exit' };
+
+export function allMembers({ members }: Pick<Member, 'members'>): number[] {
+  return Array.from({ length: members }, (_, id) => id);
+}
+
+export function otherMembers({ id, members }: Pick<Member, 'id' | 'members'>): number[] {
+  return allMembers({ members }).filter((other) => other !== id);
+}

@@ -1,0 +1,99 @@
+/** Robots that share one charging pad, when the radio network between them splits while a robot charges. */
+import { bully } from '../algorithms/bully.ts';
+import { majorityLease } from '../algorithms/majority-lease.ts';
+import type { Algorithm } from '../machine.ts';
+import { worstFailoverMs } from '../theory/forms.ts';
+import { constant, type Law, uniform } from '../world/laws.ts';
+import { links } from '../world/network.ts';
+import { type Choice, holdersAtOnce, type Scenario } from './scenario.ts';
+
+const DELAY_MS = 10;
+const WRITE_MS = 5;
+const TTL_MS = 10_000;
+const RETRY_MS = 500;
+const SPLIT_MS = 20_000;
+const REPAIR_MS = 60_000;
+
+/** `firstMs` is when robots 0 and 2 first need the pad. They charge for ten minutes. */
+function pad(algorithm: Algorithm, firstMs: Law): Choice['setup'] {
+  return (seed) => ({
+    algorithm,
+    members: 5,
+    medium: links({ delayMs: constant(DELAY_MS) }),
+    workload: {
+      requests: 'each-member',
+      requesters: [0, 2],
+      thinkMs: firstMs,
+      holdMs: constant(600_000),
+    },
+    writeMs: WRITE_MS,
+    seed,
+    faults: [
+      {
+        atMs: SPLIT_MS,
+        type: 'partition',
+        groups: [
+          [0, 1],
+          [2, 3, 4],
+        ],
+      },
+      { atMs: REPAIR_MS, type: 'partition', groups: [] },
+    ],
+  });
+}
+
+const lease = {
+  name: 'Majority lease',
+  setup: pad(majorityLease({ ttlMs: TTL_MS, retryAfterMs: RETRY_MS }), uniform(0, 5_000)),
+  untilMs: REPAIR_MS,
+  isTraced: true,
+  runs: 20,
+};
+
+export const robots: Scenario = {
+  name: 'robots',
+  title: 'Robots at one charging pad',
+  statement:
+    'Two of five robots lose their connection to the others. Only the side with a majority may use the pad. With a coordinator that is elected by a timeout, both sides use it until the network is repaired.',
+  choices: [
+    {
+      ...lease,
+      predictions: [
+        { what: 'robots on the pad', unit: 'count', theory: 1, measure: holdersAtOnce },
+        {
+          what: 'new grants to the two robots',
+          unit: 'count',
+          theory: 0,
+          measure: ({ trace }) =>
+            trace.filter(
+              (event) => event.type === 'enter' && event.atMs > SPLIT_MS && event.member < 2,
+            ).length,
+        },
+        {
+          what: 'longest time until the majority uses the pad',
+          unit: 'ms',
+          isLimit: true,
+          theory: worstFailoverMs({
+            ttlMs: TTL_MS,
+            renewEveryMs: TTL_MS / 3,
+            pollEveryMs: 2 * RETRY_MS,
+            acquireMs: 4 * DELAY_MS + 2 * WRITE_MS,
+          }),
+          measure: ({ trace }) => {
+            const next = trace.find(({ type, atMs }) => type === 'enter' && atMs > SPLIT_MS);
+            // The holder may already be on the side of the majority.
+            return next ? next.atMs - SPLIT_MS : 0;
+          },
+        },
+      ],
+    },
+    {
+      name: 'Election by timeout (bully)',
+      setup: pad(bully({ answerWithinMs: 100, announceEveryMs: 1_000 }), constant(0)),
+      untilMs: REPAIR_MS,
+      predictions: [
+        { what: 'robots on the pad', unit: 'count', theory: 2, measure: holdersAtOnce },
+      ],
+    },
+  ],
+};

@@ -1,0 +1,72 @@
+/** Streetlights that share one radio channel, and power for one bright lamp: every transmission reaches all lights. */
+import { coordinator } from '../algorithms/coordinator.ts';
+import { lamport } from '../algorithms/lamport.ts';
+import { ricartAgrawala } from '../algorithms/ricart-agrawala.ts';
+import { suzukiKasami } from '../algorithms/suzuki-kasami.ts';
+import { type Algorithm, allMembers } from '../machine.ts';
+import { constant } from '../world/laws.ts';
+import { airTimeMs, sharedChannel } from '../world/radio.ts';
+import type { Choice, Scenario } from './scenario.ts';
+
+const LIGHTS = 32;
+const channel = { kilobitsPerSecond: 250 };
+
+interface EntryCost {
+  readonly transmissions: number;
+  readonly meanBytes?: number;
+}
+
+function light(
+  name: string,
+  algorithm: Algorithm,
+  { transmissions, meanBytes = 16 }: EntryCost,
+): Choice {
+  return {
+    name,
+    setup: (seed) => ({
+      algorithm,
+      members: LIGHTS,
+      medium: sharedChannel(channel),
+      workload: {
+        // Each light once, and member 0 last, because it has the token at first.
+        requests: 'in-turn',
+        requesters: [...allMembers({ members: LIGHTS }).slice(1), 0],
+        requestsEach: 1,
+        thinkMs: constant(900),
+        holdMs: constant(100),
+      },
+      resource: { delayMs: constant(1), checksTokens: true },
+      seed,
+    }),
+    untilMs: LIGHTS * 1_100,
+    predictions: [
+      {
+        what: 'transmissions for each entry',
+        unit: 'count',
+        theory: transmissions,
+        measure: ({ traffic, entries }) => traffic.transmissions / entries,
+      },
+      {
+        what: 'time on the channel for each entry',
+        unit: 'ms',
+        theory: transmissions * airTimeMs(channel, meanBytes),
+        measure: ({ channelMs, entries }) => channelMs / entries,
+      },
+    ],
+  };
+}
+
+export const streetlights: Scenario = {
+  name: 'streetlights',
+  title: 'Streetlights on one radio channel',
+  statement:
+    'One transmission reaches all lights, so Suzuki-Kasami needs only two. But its token has a number for every light, and takes the channel for longer than the three short messages of a coordinator. Algorithms that wait for an answer of every light cost most.',
+  choices: [
+    light('Coordinator', coordinator({ ttlMs: 10_000 }), {
+      transmissions: (3 * (LIGHTS - 1)) / LIGHTS,
+    }),
+    light('Suzuki-Kasami', suzukiKasami, { transmissions: 2, meanBytes: (8 + 8 * LIGHTS) / 2 }),
+    light('Ricart-Agrawala', ricartAgrawala, { transmissions: LIGHTS }),
+    light('Lamport', lamport, { transmissions: LIGHTS + 1 }),
+  ],
+};

@@ -1,0 +1,111 @@
+/** Two tenants elect their leaders among the same servers, and one of them does so all the time. */
+import { seededRandom } from '../../../holdfast/src/base/random.ts';
+import { termAndVote, type VoteMessage } from '../algorithms/term-and-vote.ts';
+import type { Algorithm, Output } from '../machine.ts';
+import { type Outcome, simulate } from '../simulate.ts';
+import type { GroupEvent } from '../world/events.ts';
+import { constant } from '../world/laws.ts';
+import { links } from '../world/network.ts';
+import type { Choice, Prediction, Scenario } from './scenario.ts';
+
+interface TenantMessage extends VoteMessage {
+  readonly tenant: number;
+}
+
+const quiet = termAndVote({ timeoutMs: 1_000, heartbeatEveryMs: 200 });
+/** Its timeout is below the interval of the signs of life. */
+const restless = termAndVote({ timeoutMs: 100, heartbeatEveryMs: 1_000 });
+
+type State = ReturnType<typeof quiet.start>;
+type Record = Parameters<typeof quiet.start>[1];
+
+/**
+ * Runs the election of each tenant in every server. Only the leaders of tenant 0 are shown. Without `separates`, servers do not
+ * look at the tenant of a message.
+ */
+function elections(
+  tenants: readonly (typeof quiet)[],
+  separates: boolean,
+): Algorithm<readonly State[], TenantMessage, readonly Record[]> {
+  return {
+    start: (self, records) =>
+      tenants.map((election, tenant) => {
+        const random = tenant === 0 ? self.random : seededRandom(self.id);
+        return election.start({ ...self, random }, records?.[tenant]);
+      }),
+    describe: (states) => quiet.describe!(states[0]!),
+    step: (states, input, now) =>
+      tenants.flatMap((election, tenant): Output<TenantMessage, readonly Record[]>[] => {
+        if (input.type === 'message' && separates && input.message.tenant !== tenant) return [];
+        const [owner, name = ''] = input.type === 'timer' ? input.name.split(': ') : [];
+        if (input.type === 'timer' && owner !== `${tenant}`) return [];
+        const own = input.type === 'timer' ? { ...input, name } : input;
+        return election.step(states[tenant]!, own, now).flatMap((output) => {
+          if (output.type === 'send') return { ...output, message: { ...output.message, tenant } };
+          if (output.type === 'timer') return { ...output, name: `${tenant}: ${output.name}` };
+          if (output.type === 'write') return { type: 'write', record: states.map(recordOf) };
+          return tenant === 0 ? output : [];
+        });
+      }),
+  };
+}
+
+const recordOf = ({ term, votedFor }: State): Record => ({ term, votedFor });
+
+function servers(tenants: readonly (typeof quiet)[], separates: boolean): Choice['setup'] {
+  return (seed) => ({
+    algorithm: elections(tenants, separates),
+    members: 3,
+    medium: links({ delayMs: constant(10) }),
+    workload: {
+      requests: 'each-member',
+      requesters: [],
+      thinkMs: constant(0),
+      holdMs: constant(Number.POSITIVE_INFINITY),
+    },
+    seed,
+    faults: [{ atMs: 4_000, type: 'pause', member: 0, forMs: 3_000, clock: 'runs' }],
+  });
+}
+
+const UNTIL_MS = 10_000;
+
+function leadersOf({ trace }: Outcome): readonly GroupEvent[] {
+  return trace.filter((event) => event.type === 'enter' || event.type === 'exit');
+}
+
+const undisturbed = (theory: number): Prediction => ({
+  what: 'runs in which the quiet tenant notices nothing',
+  unit: 'share',
+  theory,
+  measure: (outcome, seed) => {
+    const limits = { untilMs: UNTIL_MS, isTraced: true };
+    const alone = simulate(servers([quiet], true)(seed), limits);
+    return JSON.stringify(leadersOf(alone)) === JSON.stringify(leadersOf(outcome)) ? 1 : 0;
+  },
+});
+
+export const tenants: Scenario = {
+  name: 'tenants',
+  title: 'Tenants on the same servers',
+  statement:
+    'Every message names its tenant, and each tenant has its own terms and votes. Then one tenant has exactly the leaders that it would have alone, whatever the others do.',
+  choices: [
+    {
+      name: 'Messages name their tenant',
+      setup: servers([quiet, restless], true),
+      untilMs: UNTIL_MS,
+      isTraced: true,
+      runs: 10,
+      predictions: [undisturbed(1)],
+    },
+    {
+      name: 'Messages without a tenant',
+      setup: servers([quiet, restless], false),
+      untilMs: UNTIL_MS,
+      isTraced: true,
+      runs: 10,
+      predictions: [undisturbed(0)],
+    },
+  ],
+};

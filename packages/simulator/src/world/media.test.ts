@@ -1,0 +1,86 @@
+import { describe, expect, test } from 'vitest';
+import { seededRandom } from '../../../holdfast/src/base/random.ts';
+import { ricartAgrawala } from '../algorithms/ricart-agrawala.ts';
+import { simulate } from '../simulate.ts';
+import { constant } from './laws.ts';
+import { isInRange, lightTime, randomWalks } from './places.ts';
+import { directedAntennas, sharedChannel } from './radio.ts';
+import type { Setup } from './setup.ts';
+import { frameMs, type Switch, switched } from './switch.ts';
+
+describe('a switch with frames of 9 KB', () => {
+  const options: Switch = {
+    gigabitsPerSecond: 1,
+    discipline: 'strict-priority',
+    queueFrames: 64,
+    background: { load: 0.6, bytes: 9_000 },
+  };
+  const frame = frameMs(options, 9_000);
+  const waits = (changes: Partial<Switch>, count: number): number[] => {
+    const port = switched({ ...options, ...changes })(1, seededRandom(7));
+    // Far enough apart that no message waits for the one before.
+    return Array.from({ length: count }, (_, i) => {
+      const nowMs = i * 0.7301;
+      return port.arrivalMs({ from: 0, to: 0, bytes: 16 }, nowMs) - nowMs - frameMs(options, 16);
+    });
+  };
+  const mean = (values: readonly number[]): number =>
+    values.reduce((sum, value) => sum + value, 0) / values.length;
+
+  test('delays a message with priority by at most one frame', () => {
+    expect(frame).toBeCloseTo(0.072_304, 9);
+    const all = waits({}, 20_000);
+    expect(Math.max(...all)).toBeLessThanOrEqual(frame + 1e-9);
+    expect(mean(all) / ((0.6 * frame) / 2)).toBeCloseTo(1, 1);
+  });
+
+  test('control: delays it by the whole queue without priority', () => {
+    const all = waits({ discipline: 'fifo' }, 20_000);
+    expect(Math.max(...all)).toBeGreaterThan(3 * frame);
+    expect(mean(all) / ((0.6 * frame) / (2 * (1 - 0.6)))).toBeCloseTo(1, 1);
+  });
+
+  test('loses messages when the queue is full', () => {
+    const background = { load: 3, bytes: 9_000 };
+    expect(waits({ discipline: 'fifo', background, queueFrames: 4 }, 500)).toContain(Infinity);
+    expect(waits({ background, queueFrames: 4 }, 500)).not.toContain(Infinity);
+  });
+});
+
+const setup: Omit<Setup, 'medium'> = {
+  algorithm: ricartAgrawala,
+  members: 5,
+  workload: { requests: 'in-turn', requesters: [0], thinkMs: constant(1), holdMs: constant(1) },
+  seed: 1,
+};
+
+test('on a shared channel, one transmission follows the other', () => {
+  const medium = sharedChannel({ kilobitsPerSecond: 250 });
+  const { progress, traffic } = simulate({ ...setup, medium }, { entries: 1 });
+  expect(traffic).toMatchObject({ transmissions: 5, messages: 8 });
+  expect(progress.acquire.sumMs).toBeCloseTo((5 * (17 + 16) * 8) / 250, 9);
+});
+
+test.each([
+  [1, 4_800],
+  [2, 2_400],
+  [4, 1_200],
+])('with %i antennas, a member asks four others in %i s', (antennas, seconds) => {
+  const medium = directedAntennas({ delayMs: 600_000, antennas });
+  const { progress } = simulate({ ...setup, medium }, { entries: 1 });
+  expect(progress.acquire.sumMs).toBe(seconds * 1_000);
+});
+
+test('light needs 3.3 µs for a kilometre', () => {
+  const delay = lightTime((member) => [member * 1_000, 0]);
+  const ms = delay(seededRandom(1), { from: 0, to: 1, bytes: 1 }, 0);
+  expect(ms).toBeCloseTo(0.003_335_6, 6);
+});
+
+test('members that walk lose their connections and find others', () => {
+  const places = randomWalks({ members: 2, sideMetres: 100, metresPerSecond: 1, seed: 3 });
+  const area = { places, sideMetres: 100, rangeMetres: 50 };
+  const isConnected = Array.from({ length: 100 }, (_, i) => isInRange(area, [0, 1], i * 10_000));
+  expect(new Set(isConnected)).toEqual(new Set([true, false]));
+  expect(places(0, 5_000)).toEqual(places(0, 5_000));
+});

@@ -1,0 +1,46 @@
+/** Random faults of chosen kinds, which have all ended at a given time. */
+import type { Random } from '../../../holdfast/src/base/random.ts';
+import type { Fault } from './setup.ts';
+
+/** `sleep` is a pause during which the clock stands still. */
+export type FaultKind = 'crash' | 'pause' | 'sleep' | 'partition';
+
+export interface FaultPlan {
+  readonly kinds: readonly FaultKind[];
+  readonly members: number;
+  /** Faults begin after 0 and have ended at this time. */
+  readonly untilMs: number;
+  readonly count: number;
+}
+
+export function randomFaults(plan: FaultPlan, random: Random): Fault[] {
+  if (plan.kinds.length === 0) return [];
+  return Array.from({ length: plan.count }, () => randomFault(plan, random)).flat();
+}
+
+function randomFault({ kinds, members, untilMs }: FaultPlan, random: Random): Fault[] {
+  const [atMs, endMs] = [random.next() * untilMs, random.next() * untilMs].sort(
+    (a, b) => a - b,
+  ) as [number, number];
+  const member = random.integer(0, members);
+  const kind = random.pick(kinds);
+  switch (kind) {
+    case 'crash':
+      return [
+        { atMs, type: 'crash', member },
+        { atMs: endMs, type: 'restart', member, memory: 'kept' },
+      ];
+    case 'partition': {
+      const sides: number[][] = [[], []];
+      for (let id = 0; id < members; id++) random.pick(sides).push(id);
+      return [
+        { atMs, type: 'partition', groups: sides },
+        { atMs: endMs, type: 'partition', groups: [] },
+      ];
+    }
+    default: {
+      const clock = kind === 'sleep' ? 'stops' : 'runs';
+      return [{ atMs, type: 'pause', member, forMs: endMs - atMs, clock }];
+    }
+  }
+}

@@ -1,0 +1,26 @@
+/** Checks that ring and tree stay safe under churn, and serve every phone afterwards. */
+import type { Topology } from '../../../../packages/simulator/src/algorithms/mobile-token.ts';
+import { findProblems, type Problem } from '../../../../packages/simulator/src/checks/problems.ts';
+import { CHURN_MS, churn } from '../../../../packages/simulator/src/scenarios/ad-hoc-network.ts';
+import { simulate } from '../../../../packages/simulator/src/simulate.ts';
+
+/** The phones walk on, so one may be out of everyone's range for a while. */
+const RECOVERY_MS = 60_000;
+
+/** Two holders are allowed: each part of a split network may have a token, and the guard decides. */
+export function runChurn(topology: Topology, seed: number): Problem[] {
+  const outcome = simulate(churn(topology, seed), { untilMs: CHURN_MS + RECOVERY_MS });
+  return findProblems(outcome, CHURN_MS).filter(({ kind }) => kind !== 'two holders');
+}
+
+/** The control, for one run: each phone is linked once, and never again. */
+export function withoutRepair(topology: Topology): Topology {
+  const linked = new Set<number>();
+  return {
+    canLink: (links, link) => !linked.has(link[1]) && topology.canLink(links, link),
+    add(links, link) {
+      linked.add(link[1]);
+      return topology.add(links, link);
+    },
+  };
+}

@@ -1,0 +1,87 @@
+/** Measures the simulator, in processor time, because other programs may run at the same time. */
+
+import { seededRandom } from '../../../../packages/holdfast/src/base/random.ts';
+import { CATALOGUE, findAlgorithm } from '../../../../packages/simulator/src/catalogue.ts';
+import { simulate } from '../../../../packages/simulator/src/simulate.ts';
+import { constant, exponential, uniform } from '../../../../packages/simulator/src/world/laws.ts';
+import { links } from '../../../../packages/simulator/src/world/network.ts';
+import { randomFaults } from '../../../../packages/simulator/src/world/random-faults.ts';
+import type { Setup } from '../../../../packages/simulator/src/world/setup.ts';
+import { World } from '../../../../packages/simulator/src/world/world.ts';
+
+const EVENTS_PER_S_MIN = 1_000_000;
+const CHECKED_EVENTS_PER_S_MIN = 300_000;
+const MINUTES_S_MAX = 10;
+
+const MEMBERS = 5;
+const EVENTS = 300_000;
+const MINUTES = 1_000;
+
+export interface Speed {
+  /** Of all algorithms together. */
+  readonly eventsPerSecond: number;
+  readonly checkedEventsPerSecond: number;
+  /** For 1,000 seeds of five members during a simulated minute. */
+  readonly minutesSeconds: number;
+}
+
+export function isFastEnough(speed: Speed): boolean {
+  return (
+    speed.eventsPerSecond >= EVENTS_PER_S_MIN &&
+    speed.checkedEventsPerSecond >= CHECKED_EVENTS_PER_S_MIN &&
+    speed.minutesSeconds <= MINUTES_S_MAX
+  );
+}
+
+export function measureSpeed(): Speed {
+  const busy = CATALOGUE.filter(({ sizes, purpose }) => !sizes && purpose === 'lock').map(
+    ({ make }): Setup => ({
+      algorithm: make(100, MEMBERS),
+      members: MEMBERS,
+      medium: links({ delayMs: exponential(1, 1) }),
+      workload: { requests: 'each-member', thinkMs: exponential(50), holdMs: constant(2) },
+      resource: { delayMs: constant(1), checksTokens: true },
+      seed: 1,
+    }),
+  );
+  const perSecond = (run: (setup: Setup) => number): number => {
+    // The first run compiles the code.
+    for (const setup of busy) run(setup);
+    let events = 0;
+    const seconds = secondsOf(() => {
+      for (const setup of busy) events += run(setup);
+    });
+    return Math.round(events / seconds);
+  };
+  return {
+    eventsPerSecond: perSecond((setup) => {
+      const world = new World(setup, { group() {} });
+      while (world.events < EVENTS && world.step());
+      return world.events;
+    }),
+    checkedEventsPerSecond: perSecond((setup) => simulate(setup, { entries: EVENTS / 50 }).events),
+    minutesSeconds: secondsOf(() => {
+      for (let seed = 1; seed <= MINUTES; seed++) simulate(minuteOf(seed), { untilMs: 60_000 });
+    }),
+  };
+}
+
+/** Five members with a majority lease, of which each one works for a moment about every second, and some faults. */
+function minuteOf(seed: number): Setup {
+  const plan = { kinds: ['crash', 'pause', 'partition'], members: MEMBERS, count: 3 } as const;
+  return {
+    algorithm: findAlgorithm('Majority lease').make(200, MEMBERS),
+    members: MEMBERS,
+    medium: links({ delayMs: uniform(1, 10) }),
+    workload: { requests: 'each-member', thinkMs: exponential(1_000), holdMs: uniform(50, 150) },
+    resource: { delayMs: constant(1), checksTokens: true },
+    faults: randomFaults({ ...plan, untilMs: 50_000 }, seededRandom(seed)),
+    seed,
+  };
+}
+
+function secondsOf(work: () => void): number {
+  const before = process.cpuUsage().user;
+  work();
+  return (process.cpuUsage().user - before) / 1e6;
+}

@@ -1,0 +1,126 @@
+/** Tokens rise from one store to the next, and all tools agree on them, on real servers. */
+import { mkdtempSync, rmSync } from 'node:fs';
+import { tmpdir } from 'node:os';
+import { join } from 'node:path';
+import { describe, expect, onTestFinished, test } from 'vitest';
+import type { Kv } from '../../packages/etcd/src/kv/contract.ts';
+import { HISTORY_KEY } from '../../packages/etcd/src/kv/model/own-keys.ts';
+import { openKv } from '../../packages/etcd/src/kv/open.ts';
+import { serve } from '../../packages/etcd/src/server/serve.ts';
+import type { Backend } from '../../packages/holdfast/src/backend/contract.ts';
+import { copy } from '../../packages/holdfast/src/backend/copy.ts';
+import { openBackend } from '../../packages/holdfast/src/backend/open.ts';
+import { text } from '../../packages/holdfast/src/base/bytes.ts';
+import { command as ls } from '../../packages/holdfast/src/cli/locks/ls.ts';
+import { command as token } from '../../packages/holdfast/src/cli/locks/token.ts';
+import { command as advance } from '../../packages/holdfast/src/cli/store/advance.ts';
+import { connect } from '../../packages/holdfast/src/client/client.ts';
+import { revisionByClock } from '../../packages/holdfast/src/model/new-history.ts';
+import type { Token } from '../../packages/holdfast/src/model/token.ts';
+import { printed, runCommand } from '../support/commands.ts';
+import { installed } from '../support/servers/daemon.ts';
+import { startEtcd } from '../support/servers/etcd.ts';
+import { postgresCommands, startPostgres } from '../support/servers/postgres.ts';
+
+const URLS = {
+  memory: async () => 'memory:',
+  async directory() {
+    const path = mkdtempSync(join(tmpdir(), 'holdfast-tokens-'));
+    onTestFinished(() => rmSync(path, { recursive: true, force: true }));
+    return path;
+  },
+  async postgres() {
+    const server = await startPostgres();
+    onTestFinished(() => server.stop());
+    return server.url;
+  },
+  async etcd() {
+    const server = await startEtcd();
+    onTestFinished(() => server.stop());
+    return `etcd://127.0.0.1:${server.port}`;
+  },
+  gateway: async (): Promise<string> => serveOn(await openKv(await URLS.etcd())),
+};
+
+async function open(url: string): Promise<Backend> {
+  const backend = await openBackend(url);
+  onTestFinished(() => backend.close());
+  return backend;
+}
+
+async function serveOn(kv: Kv): Promise<string> {
+  const server = await serve({ kv, listen: { port: 0 } });
+  onTestFinished(() => server.close().then(() => kv.close()));
+  return `etcd://127.0.0.1:${server.port}`;
+}
+
+/** One token of each primitive that computes its own. */
+async function tokensOf(backend: Backend): Promise<Token[]> {
+  await using locks = await connect(backend);
+  const grants = [
+    await locks.unique('once').claim('me'),
+    ...(await locks.ownedLocks.acquire('lock', { owner: 'me', ttl: '1m' })),
+    await locks.semaphore('semaphore', 1).acquire(),
+    await locks.group('group').join({ value: 'me' }),
+  ];
+  return grants.map((grant) => grant.token);
+}
+
+describe.skipIf(!installed('etcd', ...postgresCommands))('with real servers', () => {
+  test.each(['directory', 'postgres'] as const)(
+    'a new store begins at the clock: %s',
+    async (kind) => {
+      const byClock = revisionByClock(Date.now());
+      expect(Math.min(...(await tokensOf(await open(await URLS[kind]()))))).toBeGreaterThan(
+        byClock,
+      );
+    },
+  );
+
+  test('tokens rise across a copy between any two backends, also ahead of the clock', async () => {
+    const backends: Backend[] = [];
+    for (const create of Object.values(URLS)) backends.push(await open(await create()));
+    let highest = 2 ** 47;
+    for (const from of backends) {
+      for (const to of backends.filter((other) => other !== from)) {
+        await from.beginHistory({
+          after: (await from.status()).history,
+          above: highest + 1_000_000,
+        });
+        const before = await tokensOf(from);
+        await copy(from, to, { intoNonEmpty: true });
+        const after = await tokensOf(to);
+        expect(Math.min(...after)).toBeGreaterThan(Math.max(...before));
+        highest = Math.max(...after);
+      }
+    }
+  }, 120_000);
+
+  test.each(['directory', 'etcd'] as const)(
+    'the lock of an etcd client has one token everywhere: a server on %s',
+    async (kind) => {
+      const store = await openKv(await URLS[kind]());
+      const url = await serveOn(store);
+      const { above } = JSON.parse((await runCommand(advance, ['--url', url, '--json'])).out);
+      const post = async (path: string, body: object) => {
+        const request = { method: 'POST', body: JSON.stringify(body) };
+        return JSON.parse(
+          await (await fetch(`${url.replace('etcd', 'http')}/v3/${path}`, request)).text(),
+        );
+      };
+      const { ID: lease } = await post('lease/grant', { TTL: 60 });
+      const { key } = await post('lock/lock', { name: btoa('py/1'), lease });
+      const { header, kvs } = await post('kv/range', { key });
+      const offset = Number(header.token_offset ?? 0);
+      const [stored] = (await store.range({ key: HISTORY_KEY })).kvs;
+      expect(offset).toBe(kind === 'etcd' ? Number(text(stored!.value).split(' ')[1]) : 0);
+      const expected = Number(kvs[0].create_revision) + offset;
+      expect(expected).toBeGreaterThan(above);
+      expect((await post('authority/seal', { key })).token).toBe(String(expected));
+      expect(await runCommand(token, ['py/1', '--url', url])).toEqual(printed(`${expected}\n`));
+      expect((await runCommand(ls, ['--url', url])).out).toContain(` ${expected} `);
+      await using locks = await connect(url);
+      expect((await locks.inspect('py/1')).holder?.token).toBe(expected);
+    },
+  );
+});

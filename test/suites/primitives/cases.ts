@@ -1,0 +1,23 @@
+/** All cases of the primitive suite, which tests every primitive on any backend. */
+import { electionCases } from './elections.ts';
+import { lockCases } from './locks.ts';
+import { otherCases } from './others.ts';
+import { ownedCases } from './owned.ts';
+import { scheduleCases } from './schedules.ts';
+import { sessionCases } from './sessions.ts';
+import { sharedLockCases } from './shared-locks.ts';
+import { spreadCases } from './spreads.ts';
+import type { PrimitiveCase } from './world.ts';
+
+export function primitiveCases(): readonly PrimitiveCase[] {
+  return [
+    ...sessionCases(),
+    ...lockCases(),
+    ...sharedLockCases(),
+    ...ownedCases(),
+    ...electionCases(),
+    ...spreadCases(),
+    ...otherCases(),
+    ...scheduleCases(),
+  ];
+}

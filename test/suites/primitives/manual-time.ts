@@ -1,0 +1,21 @@
+/**
+ * Lets time pass by a manual clock, for primitive cases. Fires timers one by one, and settles their
+ * effects in between.
+ */
+import type { ManualClock } from '../../../packages/holdfast/src/base/clock.ts';
+import type { Fixture } from './world.ts';
+
+export function advanceManualClock(clock: ManualClock): Fixture['advance'] {
+  return async (ms, settle) => {
+    const target = clock.now() + ms;
+    await settle();
+    let next = clock.nextAlarmAt();
+    while (next !== undefined && next <= target) {
+      clock.advanceTo(next);
+      await settle();
+      next = clock.nextAlarmAt();
+    }
+    clock.advanceTo(target);
+    await settle();
+  };
+}

@@ -1,0 +1,161 @@
+/** Primitive cases for spreads: each listed name runs on one replica, also after faults and changes. */
+import { once } from 'node:events';
+import { deferred } from '../../../packages/holdfast/src/base/deferred.ts';
+import type { Grant } from '../../../packages/holdfast/src/client/grant.ts';
+import { expectEqual, expectTrue } from '../expect.ts';
+import { type PrimitiveCase, trackSettlement, type World } from './world.ts';
+
+export function spreadCases(): readonly PrimitiveCase[] {
+  return SPREADS.map((one) => ({ group: 'spread', ...one }));
+}
+
+const NAMES = [...'abcdef'];
+
+interface ReplicaOptions {
+  readonly spreadName?: string;
+  /** The work ends only when this has resolved. */
+  readonly cleanUp?: Promise<void>;
+}
+
+function startReplica(world: World, names: readonly string[], options: ReplicaOptions = {}) {
+  const { client, connection } = world.connect('replica');
+  const runs: { name: string; grant: Grant }[] = [];
+  const spread = client.spread(options.spreadName ?? 's', names, async (name, grant) => {
+    runs.push({ name, grant });
+    await once(grant.signal, 'abort');
+    await options.cleanUp;
+  });
+  const held = (): string[] =>
+    runs
+      .filter(({ grant }) => grant.held)
+      .map(({ name }) => name)
+      .sort();
+  return { client, connection, spread, runs, held };
+}
+
+type Replica = ReturnType<typeof startReplica>;
+
+/** Waits until each replica holds `count` names. No name may have two holders meanwhile. */
+function untilEachHolds(world: World, replicas: readonly Replica[], count: number): Promise<void> {
+  return world.until(() => {
+    const all = replicas.flatMap(({ held }) => held());
+    expectEqual(new Set(all).size, all.length);
+    return replicas.every(({ held }) => held().length === count);
+  }, `each replica to hold ${count} names`);
+}
+
+async function startPair(world: World): Promise<[Replica, Replica]> {
+  const pair: [Replica, Replica] = [startReplica(world, NAMES), startReplica(world, NAMES)];
+  await untilEachHolds(world, pair, 3);
+  return pair;
+}
+
+const SPREADS: readonly Omit<PrimitiveCase, 'group'>[] = [
+  {
+    name: 'three replicas run one of three names each, and then send only renewals',
+    async run(world) {
+      const replicas = [1, 2, 3].map(() => startReplica(world, ['a', 'b', 'c']));
+      await untilEachHolds(world, replicas, 1);
+      await world.advance(world.ttlMs / 2);
+      const count = () =>
+        replicas.map(({ connection }) => connection.calls() - connection.calls('renew'));
+      const before = count();
+      await world.advance(world.ttlMs);
+      expectEqual(count(), before);
+    },
+  },
+  {
+    name: 'replicas with different lists run all names, and each only its own',
+    async run(world) {
+      const lists = [[...'abcd'], [...'cdef'], [...'cd']];
+      const replicas = lists.map((list) => startReplica(world, list));
+      await untilEachHolds(world, replicas, 2);
+      expectEqual(
+        replicas.map(({ held }) => held().join('')),
+        ['ab', 'ef', 'cd'],
+      );
+      for (const [at, { runs }] of replicas.entries())
+        expectEqual(runs.filter(({ name }) => !lists[at]!.includes(name)).length, 0);
+    },
+  },
+  {
+    name: 'a name runs from its first listing until the last replica has removed it',
+    async run(world) {
+      const [first, second] = await startPair(world);
+      first.spread.update([...'uvwxyz']);
+      await untilEachHolds(world, [first, second], 6);
+      expectEqual([first.held(), second.held()], [[...'uvwxyz'], NAMES]);
+      second.spread.update([]);
+      await untilEachHolds(world, [second], 0);
+    },
+  },
+  {
+    name: 'a name that is removed and added again at once runs again',
+    async run(world) {
+      const replica = startReplica(world, ['a']);
+      await untilEachHolds(world, [replica], 1);
+      replica.spread.update([]);
+      replica.spread.update(['a']);
+      await world.until(() => replica.runs.length === 2, 'the second run');
+    },
+  },
+  {
+    name: 'a replica that is cut off loses its names, and gets a share when it is back',
+    async run(world) {
+      const [first, second] = await startPair(world);
+      first.connection.cut = true;
+      await untilEachHolds(world, [second], 6);
+      expectEqual(first.held(), []);
+      first.connection.cut = false;
+      await untilEachHolds(world, [first, second], 3);
+    },
+  },
+  {
+    name: 'all names run again after an outage, with the list that was set during it',
+    async run(world) {
+      const pair = await startPair(world);
+      for (const { connection } of pair) connection.cut = true;
+      await untilEachHolds(world, pair, 0);
+      for (const { spread } of pair) spread.update([...NAMES, 'g', 'h']);
+      for (const { connection } of pair) connection.cut = false;
+      await untilEachHolds(world, pair, 4);
+    },
+  },
+  {
+    name: 'work that is slow to stop keeps its name, and a drain waits for it',
+    async run(world) {
+      const cleanUp = deferred<void>();
+      const slow = startReplica(world, NAMES, { cleanUp: cleanUp.promise });
+      await untilEachHolds(world, [slow], 6);
+      const next = startReplica(world, NAMES);
+      const closing = trackSettlement(slow.client.close({ drain: '1h' }));
+      await world.advance(world.ttlMs / 2);
+      expectTrue(
+        slow.runs.every(({ grant }) => grant.signal.aborted),
+        'the work has its signal',
+      );
+      expectEqual([slow.held(), next.held(), closing.settled], [NAMES, [], false]);
+      cleanUp.resolve();
+      await untilEachHolds(world, [next], 6);
+      await world.until(() => closing.settled, 'the end of the drain');
+    },
+  },
+  {
+    name: 'stop hands over, although the session goes on',
+    async run(world) {
+      const [first, second] = await startPair(world);
+      await first.client.acquire('other');
+      await world.finish(first.spread.stop(), 'the stop');
+      await untilEachHolds(world, [second], 6);
+    },
+  },
+  {
+    name: 'odd names run, and two spreads with the same names do not meet',
+    async run(world) {
+      const names = ['a', 'a/a', 'a%2Fa', '/', ' ', '..', '.holdfast', '.holdfast/a', '{ü}*\n🦊'];
+      const replicas = ['s', 's/a'].map((spreadName) => startReplica(world, names, { spreadName }));
+      for (const replica of replicas) await untilEachHolds(world, [replica], names.length);
+      for (const { held } of replicas) expectEqual(held(), [...names].sort());
+    },
+  },
+];

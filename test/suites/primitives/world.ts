@@ -1,0 +1,194 @@
+/**
+ * The environment of a primitive case: several clients of one store, connections that can be cut, and
+ * control over time. On a real server time is real, so a case takes as long as its leases.
+ */
+
+import type { Backend } from '../../../packages/holdfast/src/backend/contract.ts';
+import type { Clock } from '../../../packages/holdfast/src/base/clock.ts';
+import { seededRandom } from '../../../packages/holdfast/src/base/random.ts';
+import {
+  LockClient,
+  type LockClientOptions,
+} from '../../../packages/holdfast/src/client/client.ts';
+import type { Grant } from '../../../packages/holdfast/src/client/grant.ts';
+import type { Message, Send } from '../../../packages/holdfast/src/testing/backend-wrapper.ts';
+import { FaultyWrapper } from '../../../packages/holdfast/src/testing/faults.ts';
+import { type InstalledFault, lost } from '../../../packages/holdfast/src/testing/injector.ts';
+import { turn } from '../../support/waiting.ts';
+import { fail } from '../expect.ts';
+
+/** A store for one case. */
+export interface Fixture {
+  readonly backend: Backend;
+  readonly clock: Clock;
+  /** The namespace of the case, because cases may share a store. */
+  readonly namespace: string;
+  /** A short TTL that the backend supports. */
+  readonly ttlMs: number;
+  /**
+   * Lets time pass. With a manual clock, calls `settle` after each timer. `isIdle` returns true if
+   * no request waits for its answer.
+   */
+  advance(ms: number, settle: () => Promise<void>, isIdle: () => boolean): Promise<void>;
+  dispose(): Promise<void>;
+}
+
+export type OpenFixture = () => Promise<Fixture>;
+
+export interface PrimitiveCase {
+  readonly group: string;
+  readonly name: string;
+  run(world: World): Promise<void>;
+}
+
+/** The connection between a client and the store. It can be cut, and it can lose answers. */
+export class FaultyConnection extends FaultyWrapper {
+  #partition: InstalledFault | undefined;
+  /** How many of the next answers are lost. Their requests are still executed. */
+  loseAnswers = 0;
+  /** The number of requests that wait for their answer. */
+  inflight = 0;
+
+  set cut(isCut: boolean) {
+    this.#partition?.uninstall();
+    this.#partition = isCut ? this.partition() : undefined;
+  }
+
+  override async close(): Promise<void> {}
+
+  protected override async call<T>(
+    message: Message,
+    send: Send<T>,
+    signal?: AbortSignal,
+  ): Promise<T> {
+    this.inflight++;
+    const answer = await super.call(message, send, signal).finally(() => this.inflight--);
+    if (this.loseAnswers === 0) return answer;
+    this.loseAnswers--;
+    throw lost('the answer was lost');
+  }
+}
+
+/** Some requests are meant to wait, or are never answered, so the wait for answers is limited. */
+const IDLE_TURNS_MAX = 1_000;
+
+export class World {
+  readonly fixture: Fixture;
+  readonly #clients: { readonly client: LockClient; readonly connection: FaultyConnection }[] = [];
+
+  constructor(fixture: Fixture) {
+    this.fixture = fixture;
+  }
+
+  get ttlMs(): number {
+    return this.fixture.ttlMs;
+  }
+
+  /** Creates a client like that of another process, with its own connection and sessions. */
+  connect(
+    holder: string,
+    options: LockClientOptions = {},
+  ): { client: LockClient; connection: FaultyConnection } {
+    const { backend, clock, namespace, ttlMs } = this.fixture;
+    const connection = new FaultyConnection(backend);
+    const random = seededRandom(this.#clients.length + 1_000 * holder.length);
+    const client = new LockClient(connection, {
+      clock,
+      random,
+      log: () => {},
+      namespace,
+      ttl: ttlMs,
+      holder,
+      ...options,
+    });
+    this.#clients.push({ client, connection });
+    return { client, connection };
+  }
+
+  client(holder = 'someone', options: LockClientOptions = {}): LockClient {
+    return this.connect(holder, options).client;
+  }
+
+  /** Lets time pass, and waits for the answers to all requests that are due by then. */
+  advance(ms: number): Promise<void> {
+    return this.fixture.advance(
+      ms,
+      () => this.#settle(),
+      () => this.#isIdle,
+    );
+  }
+
+  get #isIdle(): boolean {
+    return this.#clients.every(({ connection }) => connection.inflight === 0);
+  }
+
+  async #settle(): Promise<void> {
+    for (let idle = 0, turns = 0; idle < 2 && turns < IDLE_TURNS_MAX; turns++) {
+      idle = this.#isIdle ? idle + 1 : 0;
+      await turn();
+    }
+  }
+
+  /** Lets time pass in small steps until the condition is true. Fails after `withinMs`. */
+  async until(
+    condition: () => boolean,
+    what: string,
+    withinMs: number = this.ttlMs * 5,
+  ): Promise<void> {
+    const step = this.ttlMs / 20;
+    for (let passed = 0; !condition(); passed += step) {
+      if (passed > withinMs) fail(`waited ${withinMs} ms of the clock for: ${what}`);
+      await this.advance(step);
+    }
+  }
+
+  /** Lets time pass until `work` settles, and returns its result. */
+  async finish<T>(work: Promise<T>, what: string, withinMs?: number): Promise<T> {
+    let settled = false;
+    const done = (): void => {
+      settled = true;
+    };
+    work.then(done, done);
+    await this.until(() => settled, what, withinMs);
+    return await work;
+  }
+
+  async dispose(): Promise<void> {
+    for (const { connection } of this.#clients) {
+      connection.cut = false;
+      connection.loseAnswers = 0;
+    }
+    const closing = Promise.all(this.#clients.map(({ client }) => client.close()));
+    await this.finish(closing, 'the clients to close', this.ttlMs * 20);
+    await this.fixture.dispose();
+  }
+}
+
+/** Makes the client open its session, and keep it while the returned grant is held. */
+export function keepSession(client: LockClient): Promise<Grant> {
+  return client.acquire(`kept by ${client.identity.holder}`);
+}
+
+/** Records whether and how a promise settles, without waiting for it. */
+export function trackSettlement<T>(work: Promise<T>): {
+  settled: boolean;
+  value: T | undefined;
+  error: unknown;
+} {
+  const seen: { settled: boolean; value: T | undefined; error: unknown } = {
+    settled: false,
+    value: undefined,
+    error: undefined,
+  };
+  work.then(
+    (value) => {
+      seen.settled = true;
+      seen.value = value;
+    },
+    (error: unknown) => {
+      seen.settled = true;
+      seen.error = error;
+    },
+  );
+  return seen;
+}

@@ -1,0 +1,104 @@
+/** Helpers for the tests of the PostgreSQL backend. */
+import pg from 'pg';
+import { afterAll, beforeAll, onTestFinished } from 'vitest';
+import type {
+  Backend,
+  ClaimOperation,
+  Operation,
+} from '../../packages/holdfast/src/backend/contract.ts';
+import type { BackendTarget } from '../../packages/holdfast/src/backend/open.ts';
+import {
+  connect,
+  type LockClient,
+  type LockClientOptions,
+} from '../../packages/holdfast/src/client/client.ts';
+import { installed } from './servers/daemon.ts';
+import {
+  type PgBouncer,
+  type Postgres,
+  postgresCommands,
+  startPgBouncer,
+  startPostgres,
+} from './servers/postgres.ts';
+
+export const hasPostgres = installed(...postgresCommands, 'pg_dump', 'pg_basebackup');
+export const hasPooler = installed('pgbouncer');
+export const ROUTES: readonly ('direct' | 'pooled')[] = hasPooler
+  ? ['direct', 'pooled']
+  : ['direct'];
+
+/** Starts a server for the tests of the enclosing suite, and a pooler if `hasPooler`. */
+export function usePostgres() {
+  const servers = {} as { direct: Postgres; pooled: PgBouncer };
+  beforeAll(async () => {
+    servers.direct = await startPostgres();
+    if (hasPooler) servers.pooled = await startPgBouncer(servers.direct, { poolSize: 4 });
+  });
+  afterAll(async () => {
+    await servers.pooled?.stop();
+    await servers.direct?.stop();
+  });
+  const sql = async (text: string): Promise<string> => {
+    const { code, stdout, stderr } = await servers.direct.psql(text);
+    if (code !== 0) throw new Error(stderr);
+    return stdout;
+  };
+  const urlFor = (role: string): string => servers.direct.url.replace('postgres@', `${role}@`);
+  return { servers, sql, urlFor };
+}
+
+export async function startClient(
+  target: BackendTarget,
+  options?: LockClientOptions,
+): Promise<LockClient> {
+  const client = await connect(target, { log: () => {}, ...options });
+  onTestFinished(() => client.close());
+  return client;
+}
+
+/** A pool that lists the queries of all connections that are made like its own. */
+export function countingPool(connectionString: string) {
+  const queries: string[] = [];
+  const pool = new pg.Pool({ connectionString }).on('connect', (client) => {
+    const query = client.query.bind(client);
+    const count = (sql: string | { text: string }, values: string[]) => {
+      const text = typeof sql === 'string' ? sql : sql.text;
+      const routine = /"\.(\w+)\(\$1/.exec(text)?.[1];
+      queries.push(routine === 'serve' ? JSON.parse(values[0]!).type : (routine ?? text));
+      return query(sql, values);
+    };
+    Object.assign(client, { query: count });
+  });
+  return { pool, queries };
+}
+
+export async function openSession(backend: Backend, ttlMs = 60_000) {
+  const by = { holder: 'test', host: 'here', pid: 1 };
+  const { id } = await backend.open({ ttlMs, life: 'ttl', by, namespace: '' });
+  let answered = 0;
+  const apply = async (...operations: Operation[]) => {
+    const results = await backend.apply({ session: id, number: answered + 1, operations });
+    answered++;
+    return results;
+  };
+  /** Sends a copy of the last batch, as after a lost answer. */
+  const repeat = (...operations: Operation[]) =>
+    backend.apply({ session: id, number: answered, operations });
+  return { id, apply, repeat };
+}
+
+export function claim(id: number, name: string, more?: Partial<ClaimOperation>): Operation {
+  return { type: 'claim', id, names: [name], mode: 'exclusive', wait: true, ...more };
+}
+
+/** A connection that ends with the test. */
+export async function connectPg(url: string): Promise<pg.Client> {
+  const client = new pg.Client(url).on('error', () => {});
+  await client.connect();
+  onTestFinished(() => client.end());
+  return client;
+}
+
+export function put(key: string, value: string | null): Operation {
+  return { type: 'write', expect: [], holds: [], changes: [{ key, value }] };
+}
