@@ -17,7 +17,7 @@ export function refuseLookalike(product: string): void {
     if (!pattern.test(product)) continue;
     throw new HoldfastError(
       'unsupported',
-      `this server is ${name}, and Holdfast relies on the locks and transaction ids of PostgreSQL itself: keep the locks in PostgreSQL, Redis or etcd, and guard this database with an adapter for createHoldfast`,
+      `this server is ${name}, and Holdfast relies on the locks and transaction ids of PostgreSQL itself: keep the locks in PostgreSQL, Redis or etcd, and write an adapter for this database with holdfast/guard/custom`,
     );
   }
 }

@@ -97,8 +97,8 @@ export const ENQUEUE_CASES: Case[] = [
       writing,
       expectRows,
     }) {
-      // @ts-expect-error: the job has no initialCheckpoint
       const lacking = holdfast.defineJob('lacking', (_, job) =>
+        // @ts-expect-error: the job has no initialCheckpoint
         job.saveCheckpoint(1, writing('no')),
       );
       await assert.rejects(lacking.enqueueAndWait(), { message: /initialCheckpoint: 0/ });

@@ -82,7 +82,7 @@ function refuseLookalike(version: string): void {
   if (!name) return;
   throw new HoldfastError(
     'unsupported',
-    `this server is ${name}, on which the guard cannot find and end the transaction of a paused holder: use MySQL or MariaDB, or guard this database with an adapter for createHoldfast`,
+    `this server is ${name}, on which the guard cannot find and end the transaction of a paused holder: use MySQL or MariaDB, or write an adapter for this database with holdfast/guard/custom`,
   );
 }
 
