@@ -111,7 +111,7 @@ test('a provider can await its leader in its last hook', async () => {
   await expect(leading).resolves.toBeUndefined();
 }, 10_000);
 
-test('control: with the decorator of @nestjs/schedule, each instance runs each run', async () => {
+test('control: with the decorator of @nestjs/schedule, every instance executes every run', async () => {
   const theirs = EXAMPLE.replace(
     "{ Cron, HoldfastModule } from 'holdfast/nestjs'",
     "{ Cron, ScheduleModule } from '@nestjs/schedule'",

@@ -328,7 +328,7 @@ describe.skipIf(!installed('mongod'))(
       expect(await readCount()).toBe(30);
     });
 
-    test('a run runs again if the network fails while its operation waits for a connection', async () => {
+    test('a scheduled run is retried if the network fails while its operation waits for a connection', async () => {
       const { holdfast, counters, add } = await open({}, { maxPoolSize: 1 });
       let runs = 0;
       const work = async (session: ClientSession): Promise<void> => {

@@ -246,7 +246,7 @@ export class Timetable implements Selector {
     });
   }
 
-  /** Going back could run a run twice, so the schedule waits for the clock. */
+  /** Going back could repeat a run, so the schedule waits for the clock. */
   #reportWrongClock({ decided_at }: ScheduleRow): void {
     if (decided_at < this.#tables.calendarNow() + LATE_MS_MAX || decided_at === this.#reportedMs)
       return;
