@@ -419,7 +419,7 @@ describe.skipIf(!installed('chromium'))('the console', () => {
 
       await page.goto(waiting);
       await click('link', 'coalesced into "second"');
-      await facts().toMatch(/statedone/);
+      await facts().toMatch(/statecompleted/);
     });
 
     test('shows when a delayed job is due, and runs it early only after a confirmation', async () => {
@@ -434,7 +434,7 @@ describe.skipIf(!installed('chromium'))('the console', () => {
       await page.getByText("This skips the rest of the job's delay").waitFor();
       expect((await reminders.get('welcome/ada'))?.state).toBe('delayed');
       await click('button', 'Confirm');
-      await facts().toMatch(/statedone/);
+      await facts().toMatch(/statecompleted/);
     });
   });
 

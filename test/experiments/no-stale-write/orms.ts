@@ -59,15 +59,15 @@ const PARTS: Readonly<Record<string, { run(world: World): Promise<Seen[]>; expec
   },
   'stale holder, after a lease': {
     run: (world) => writeLate(world, 'lease'),
-    expected: ['stale, rejected by the mark: new', 'sold: new,old'],
+    expected: ['stale-token, rejected by the mark: new', 'sold: new,old'],
   },
   'stale holder, after a transaction lock': {
     run: (world) => writeLate(world, 'transaction'),
-    expected: ['stale, rejected by the queue: new', 'sold: new,old'],
+    expected: ['stale-token, rejected by the queue: new', 'sold: new,old'],
   },
   'paused holder': {
     run: pauseHolder,
-    expected: ['deadline-exceeded, unknown; then taken: new', 'sold: new,old'],
+    expected: ['lock-lost, unknown; then taken: new', 'sold: new,old'],
   },
   'scheduled transaction': { run: restartDuringRun, expected: ['done: ann', 'failed: no sale'] },
 };

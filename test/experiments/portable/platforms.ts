@@ -87,7 +87,6 @@ function withLeases(page: string): string {
   const changes = [
     ["return 'booked';\n  }", "return 'booked';\n  }, { ttl: '10s' }"],
     ['createHoldfast(orm)', "createHoldfast(orm, { idleTimeout: '10m' })"],
-    ['refused: deadline-exceeded', 'refused: lock-lost'],
   ] as const;
   const [locking] = page.split('## Run a job once');
   return changes.reduce((text, [from, to]) => replaceOnce(text, from, to), locking!);

@@ -62,7 +62,8 @@ export class Scene {
     ...options
   }: ReplicaOptions = {}): Promise<Replica> => {
     const replica = new Replica(await this.server.openDriver(url, poolSize), skewMs);
-    await replica.open(options.locks ? options : { namespace: this.namespace, ...options });
+    const hasClient = typeof options.locks === 'object';
+    await replica.open(hasClient ? options : { namespace: this.namespace, ...options });
     this.#cleanUps.push(async () => {
       replica.intercept = (_, send) => send();
       replica.thaw();

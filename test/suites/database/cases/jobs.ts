@@ -29,11 +29,11 @@ export const JOB_CASES: Case[] = [
         },
         { initialCheckpoint: 0 },
       );
-      assert.equal(
+      assert.deepEqual(
         await holdfast
           .schedule(b, YEARLY, (tx) => jobs.enqueue(payload, { id: 'one', tx }))
           .run({ extra: true }),
-        true,
+        { id: 'one', created: true },
       );
       assert.deepEqual(await jobs.enqueueAndWait(payload, { id: 'one', ...SOON }), payload);
       assert.equal((await jobs.get('one'))!.parent!.name, b);

@@ -114,7 +114,7 @@ test.each([false, true])(
   async (isThreshold) => {
     const { guard, open, sign } = await start({ isThreshold });
     const [first, second] = [await sign(), await sign()];
-    expect([await send(guard, second), await send(guard, second)]).toEqual([REPEATED, 'paid']);
+    expect([await send(guard, second), await send(guard, second)]).toEqual(['paid', REPEATED]);
     await guard.close();
     const restarted = await open();
     expect([await send(restarted, second), await send(restarted, first)]).toEqual([

@@ -76,7 +76,7 @@ describe('the stream guard', () => {
     for (const greeting of ['hello', 'holdfast 33', 'holdfast 34', 'holdfast 32']) {
       await expect.poll((await connect(`${greeting}\n`)).heard).not.toBe('');
     }
-    expect(refused).toEqual(['invalid-argument undefined', 'stale 33', 'stale 32']);
+    expect(refused).toEqual(['invalid-argument undefined', 'stale-token 33', 'stale-token 32']);
   });
 
   it('refuses a delimiter of more than one byte', async () => {
