@@ -8,7 +8,7 @@ const ticket = `tickets/${process.argv[2] ?? 42}`;
 await using locks = await connect(HOLDFAST_URL, { ttl: '3s' });
 const office = await guardedService(OFFICE_URL, { locks });
 
-const isAdmitted = await office.withLock(ticket, async (fetch) => {
+const isAccepted = await office.withLock(ticket, async (fetch) => {
   if ((await (await fetch(ticket)).text()) !== 'valid') return false;
   const use = () => fetch(ticket, { method: 'PUT' });
   const answer = await use().catch((error) => {
@@ -19,4 +19,4 @@ const isAdmitted = await office.withLock(ticket, async (fetch) => {
   });
   return answer.ok;
 });
-console.log(isAdmitted ? `opens for ${ticket}` : `stays closed for ${ticket}`);
+console.log(isAccepted ? `opens for ${ticket}` : `stays closed for ${ticket}`);

@@ -42,7 +42,7 @@ const CLIENT_METRICS = new Set([
   'holdfast_schedule_takeovers_total',
   'holdfast_schedule_late_seconds_bucket',
   'holdfast_guard_rejected_total',
-  'holdfast_guard_admitted_total',
+  'holdfast_guard_accepted_total',
 ]);
 
 /** Name of a series → names of its labels. */

@@ -238,7 +238,7 @@ describe('holdfast guard', () => {
     expect(await metrics()).toMatch(/^holdfast_guard_rejected_total\{guard="http"\} 0$/m);
     expect([await post('34'), await post('33'), await post('35')]).toEqual([200, 409, 200]);
     expect(await metrics()).toMatch(/^holdfast_guard_rejected_total\{guard="http"\} 1$/m);
-    expect(await metrics()).toMatch(/^holdfast_guard_admitted_total\{guard="http"\} 2$/m);
+    expect(await metrics()).toMatch(/^holdfast_guard_accepted_total\{guard="http"\} 2$/m);
     service.close();
     service.closeAllConnections();
   });

@@ -8,7 +8,7 @@ import { createGuard } from '../../../packages/holdfast/src/database/guard.ts';
 import { createHoldfast } from '../../../packages/holdfast/src/database/postgres/index.ts';
 import { refuseTransactionControl } from '../../../packages/holdfast/src/database/postgres/transaction-control.ts';
 import { withConnection } from '../../../packages/holdfast/src/guard/migration/database.ts';
-import { admitBackend, takeOver } from '../../../packages/holdfast/src/guard/migration/mark.ts';
+import { acceptBackend, takeOver } from '../../../packages/holdfast/src/guard/migration/mark.ts';
 import type { Holdfast, HoldfastOptions } from '../../../packages/holdfast/src/index.ts';
 import type {
   GuardFixture,
@@ -134,7 +134,7 @@ export function migrationSubject(url: () => string): GuardSubject<Sql> {
       withConnection({ url: url(), hasSessionProxy: false }, async (connection) => {
         const migrator = JSON.parse(`${grant}`);
         await takeOver(connection.client, migrator);
-        await admitBackend(connection, migrator);
+        await acceptBackend(connection, migrator);
         return await work(connection.client);
       }),
     close: async () => {},

@@ -10,7 +10,7 @@ import type { LockGrant } from '../guard/grants/verified-grant.ts';
 import type { Forgetting, Sweep } from '../guard/marks/forgetting.ts';
 import type { Store } from '../jobs/store/contract.ts';
 import type { Statement } from '../jobs/store/statements.ts';
-import type { Admission, Transaction, TransactionDriver } from './transaction.ts';
+import type { TokenCheck, Transaction, TransactionDriver } from './transaction.ts';
 
 export interface Dialect {
   /** The object that owns the connections. Guards with the same one share `poolSize`. */
@@ -32,7 +32,7 @@ export interface Dialect {
   /** Runs before a grant's transaction, and records the grant's authority if that hasn't happened yet. */
   pinAuthority?(grant: LockGrant, limits: Limits): Promise<void>;
   /** Admits grants in a transaction that the application has begun. */
-  admitForeign(tx: unknown, admission: Admission): Promise<void>;
+  checkForeignToken(tx: unknown, tokenCheck: TokenCheck): Promise<void>;
   /** Forgets unused marks. Returns false if more are left. */
   forget(sweep: Sweep): Promise<boolean>;
   /** Throws if this database, as it is set up, cannot join a lock to a transaction. */
@@ -52,7 +52,7 @@ export interface Connection extends TransactionDriver {
   /** Like `runOnTables`, but the statements may travel with the commit. */
   runBeforeCommit(statements: readonly Statement[]): unknown;
   /** Admits further grants during the work. */
-  admit(admission: Admission): Promise<void>;
+  checkToken(tokenCheck: TokenCheck): Promise<void>;
   /** Takes further transaction locks, in this order. Returns false, and takes none, if one of them needs a lease. */
   tryHold?(names: readonly string[], waitMs: number): Promise<boolean>;
   /** Returns one of these joined names that a rollback to a savepoint has released. */

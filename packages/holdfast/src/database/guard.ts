@@ -19,7 +19,7 @@ import type { JobOperations } from '../model/work.ts';
 import type { Stores } from '../operator/stores.ts';
 import { isTestAuthority } from '../test-authority.ts';
 import { Call } from './call.ts';
-import { Database, type DialectSource, type OpenTransaction, toAdmission } from './database.ts';
+import { Database, type DialectSource, type OpenTransaction, toTokenCheck } from './database.ts';
 import type { CanFollow, Following } from './follow-hook.ts';
 import type {
   DatabaseFenceOptions,
@@ -232,14 +232,14 @@ async function fence(
       return unwrap(await transact(call, { verifyGrants, rule: 'fence' }, async () => {}));
     const { waitMs, signal } = call;
     const grants = await verifyGrants();
-    const admission = toAdmission({ grants }, waitMs);
+    const tokenCheck = toTokenCheck({ grants }, waitMs);
     const timeoutError = () => notFencedInTime('fence');
-    const limits = { waitMs: admission.waitMs ?? WAIT_MS, signal, timeoutError };
+    const limits = { waitMs: tokenCheck.waitMs ?? WAIT_MS, signal, timeoutError };
     await limitWait(clock, limits, (limit) => {
       limit?.throwIfAborted();
-      return abortable(dialect.admitForeign(tx, admission), limit);
+      return abortable(dialect.checkForeignToken(tx, tokenCheck), limit);
     });
-    for (const grant of grants) verifier.reportAdmitted(grant);
+    for (const grant of grants) verifier.reportAccepted(grant);
   });
 }
 

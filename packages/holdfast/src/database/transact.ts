@@ -234,7 +234,7 @@ class Round {
       database.register(transaction);
       // A callback that hangs after its transaction has ended must not hold up other calls.
       transaction.onAborted(() => this.#endTurns());
-      for (const grant of grants) verifier.reportAdmitted(grant);
+      for (const grant of grants) verifier.reportAccepted(grant);
       return await body(transaction);
     }, [pool.key]);
     if (result.kind === 'committed' && grants.length > 0) database.sweepIfDue();

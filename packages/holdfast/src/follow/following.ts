@@ -9,7 +9,7 @@ import type { CanFollow, Following } from '../database/follow-hook.ts';
 import type { SqlClient } from '../database/orms/bridge.ts';
 import { unsuitableLibrary } from '../database/orms/foreign.ts';
 import { chooseSender } from '../database/orms/senders.ts';
-import { markOf } from '../database/postgres/admission.ts';
+import { markOf } from '../database/postgres/token-check.ts';
 import { evaluateUrgently } from '../database/postgres/clients/beside-pool.ts';
 import { findServerError, idleError, STATES } from '../database/postgres/errors.ts';
 import { registerExits } from '../database/postgres/follow-exits.ts';

@@ -11,7 +11,7 @@ const attempts = fc.array(fc.record({ token, rule }), { maxLength: 40 });
 
 function admit(before: number, token: number, rule: TokenRule) {
   const grant = { resource: 'r', token, holder: undefined };
-  const { admitted, mark } = compareWithMark({ token: before }, grant, rule, 0);
+  const { accepted: admitted, mark } = compareWithMark({ token: before }, grant, rule, 0);
   return { admitted, mark: mark.token };
 }
 
@@ -106,7 +106,7 @@ describe('the rule of every guard', () => {
       const grant = { ...step, resource: 'r', holder: undefined };
       const verdict = compareWithMark(mark, grant, step.access, 0);
       if (verdict.raised) mark = verdict.mark;
-      return verdict.admitted ? 'admitted' : refusalBy(verdict.mark, grant).code;
+      return verdict.accepted ? 'admitted' : refusalBy(verdict.mark, grant).code;
     });
     expect(results).toEqual(steps.map(({ expected }) => expected));
   });
@@ -129,14 +129,14 @@ describe('the rule with readers', () => {
         for (const each of list) {
           const grant = { resource: 'r', token: each.token, holder: undefined };
           const verdict = compareWithMark(mark, grant, each.reads ? 'read' : each.rule, 0);
-          if (each.reads) expect(verdict.admitted).toBe(each.token >= newestWriter);
-          else if (verdict.admitted) {
+          if (each.reads) expect(verdict.accepted).toBe(each.token >= newestWriter);
+          else if (verdict.accepted) {
             expect(each.token >= newestWriter && each.token >= newestReader).toBe(true);
           }
-          if (verdict.admitted && each.reads && each.token > newestReader) {
+          if (verdict.accepted && each.reads && each.token > newestReader) {
             newestReader = each.token;
           }
-          if (verdict.admitted && !each.reads) newestWriter = each.token;
+          if (verdict.accepted && !each.reads) newestWriter = each.token;
           mark = verdict.mark;
           expect(mark.token).toBe(newestWriter);
           expect(highestToken(mark)).toBe(Math.max(newestReader, newestWriter));

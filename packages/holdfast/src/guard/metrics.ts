@@ -1,8 +1,8 @@
 /** The metrics of guards: how many operations they admitted and refused. */
 import { Counter, type Registry } from 'prom-client';
-import type { AdmissionEvent, GuardOptions, RefusalEvent } from './grants/guard-options.ts';
+import type { AcceptEvent, GuardOptions, RefusalEvent } from './grants/guard-options.ts';
 
-export type GuardHooks = Required<Pick<GuardOptions, 'onAdmit' | 'onRefuse'>>;
+export type GuardHooks = Required<Pick<GuardOptions, 'onAccept' | 'onRefuse'>>;
 
 /** All kinds of guards, so that each has a value of 0 from the start. */
 const GUARDS = ['cache', 'file', 'http', 'job', 'object', 'postgres', 'redis', 'stream'];
@@ -12,10 +12,10 @@ export function guardMetrics(registry: Registry): GuardHooks {
   const counting = (name: string, help: string) => {
     const counter = new Counter({ name, help, labelNames: ['guard'], registers: [registry] });
     for (const guard of GUARDS) counter.inc({ guard }, 0);
-    return ({ guard }: AdmissionEvent | RefusalEvent) => counter.inc({ guard });
+    return ({ guard }: AcceptEvent | RefusalEvent) => counter.inc({ guard });
   };
   return {
-    onAdmit: counting('holdfast_guard_admitted_total', 'Operations that a guard admitted.'),
+    onAccept: counting('holdfast_guard_accepted_total', 'Operations that a guard admitted.'),
     onRefuse: counting(
       'holdfast_guard_rejected_total',
       'Operations that a guard refused: stale, invalid, or without a required seal.',

@@ -96,7 +96,7 @@ test('a guard counts what it admits and refuses', async () => {
   await guard.withFence(held(34), (dir) => dir.write('a', 'new'));
   await guard.withFence(held(33), (dir) => dir.write('a', 'old')).catch(() => {});
   await guard.withFence('nonsense', (dir) => dir.write('a', 'x')).catch(() => {});
-  expect(await value('holdfast_guard_admitted_total{guard="file"}')).toBe(1);
+  expect(await value('holdfast_guard_accepted_total{guard="file"}')).toBe(1);
   expect(await value('holdfast_guard_rejected_total{guard="file"}')).toBe(2);
   await guard.close();
   rmSync(path, { recursive: true, force: true });

@@ -272,7 +272,7 @@ test('a guard makes a span of each check, with the mark that refused', async () 
     expect(admitted?.attributes).toMatchObject({
       'holdfast.guard': 'file',
       'holdfast.token': 34,
-      'holdfast.result': 'admitted',
+      'holdfast.result': 'accepted',
     });
     expect(refused?.attributes).toMatchObject({
       'holdfast.token': 33,
@@ -290,11 +290,11 @@ test('a guard makes a span of each check, with the mark that refused', async () 
 test('a guard that finds the lock in the grant makes a span for each lock', async () => {
   const verifier = new GrantVerifier('postgres', { tracer });
   const [first, second] = await verifier.verify({ lock: ['b', 'a'], token: 5 });
-  verifier.reportAdmitted(first!);
+  verifier.reportAccepted(first!);
   verifier.reportRefused(second!, { token: 9 });
   const found = spans.named('holdfast.guard.check').map(({ attributes }) => attributes);
   expect(found).toMatchObject([
-    { 'holdfast.resource': 'a', 'holdfast.result': 'admitted' },
+    { 'holdfast.resource': 'a', 'holdfast.result': 'accepted' },
     { 'holdfast.resource': 'b', 'holdfast.result': 'stale-token' },
   ]);
 });

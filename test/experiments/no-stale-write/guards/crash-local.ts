@@ -77,7 +77,7 @@ export const LOCAL: Readonly<Record<string, LocalGuard>> = {
     steps: ['marked', 'effect', 'answered'],
     write: async (directory, token, step) => {
       const marks = `${directory}/marks`;
-      const guard = await guardHttp(marks, { onAdmit: () => step('marked') });
+      const guard = await guardHttp(marks, { onAccept: () => step('marked') });
       const server = createServer(async (request, response) => {
         try {
           await guard.withFence(
@@ -124,8 +124,8 @@ export const LOCAL: Readonly<Record<string, LocalGuard>> = {
           device.push('done\n');
         },
       });
-      const onAdmit = (): void => step('marked');
-      const guard = await guardStream(device, { marks, resource: 'r', delimiter: 10, onAdmit });
+      const onAccept = (): void => step('marked');
+      const guard = await guardStream(device, { marks, resource: 'r', delimiter: 10, onAccept });
       guard.server.listen(0, '127.0.0.1');
       await once(guard.server, 'listening');
       try {

@@ -4,7 +4,7 @@ import type { LockGrant } from '../../guard/grants/verified-grant.ts';
 import type { Store } from '../../jobs/store/contract.ts';
 import type { Statement } from '../../jobs/store/statements.ts';
 import type { Dialect, Text } from '../dialect.ts';
-import type { Admission } from '../transaction.ts';
+import type { TokenCheck } from '../transaction.ts';
 import type { WorkHooks } from '../work-hooks.ts';
 import type { DatabaseAdapter, TransactionScope } from './contract.ts';
 
@@ -35,7 +35,7 @@ export interface BuiltInAdapter<Tx>
   saveMarks?(tx: Tx, texts: ReadonlyMap<string, string>): Promise<unknown>;
 }
 
-interface BuiltInScope extends TransactionScope, Pick<Admission, 'grants' | 'graceMs'> {}
+interface BuiltInScope extends TransactionScope, Pick<TokenCheck, 'grants' | 'graceMs'> {}
 
 export interface WantedMark {
   readonly key: string;

@@ -5,7 +5,7 @@ import { matchedNoRow, type Statement } from '../../jobs/store/statements.ts';
 import { errorMessage, HoldfastError } from '../../model/errors.ts';
 import type { Connection, Text, Texts } from '../dialect.ts';
 import { lostCommitError } from '../errors.ts';
-import type { Admission, Obstacle, Transaction } from '../transaction.ts';
+import type { TokenCheck, Obstacle, Transaction } from '../transaction.ts';
 import type { WorkHooks } from '../work-hooks.ts';
 import type { BuiltInAdapter } from './built-in.ts';
 import type { Marks } from './marks.ts';
@@ -41,7 +41,7 @@ export class AdapterConnection<Tx> implements Connection {
       }
       transaction.noteConnected();
       transaction.ensureUsable();
-      if (grants.length > 0) await transaction.unlessAborted(this.#admitFirst(tx));
+      if (grants.length > 0) await transaction.unlessAborted(this.#checkTokenFirst(tx));
       const obstacle = opening && (await transaction.unlessAborted(this.#open(tx, opening)));
       await transaction.lend(tx, hooks, obstacle);
     };
@@ -97,9 +97,9 @@ export class AdapterConnection<Tx> implements Connection {
     this.#transaction.abort(this.#transaction.signal.reason);
   }
 
-  async admit(admission: Admission): Promise<void> {
-    const { grants } = admission;
-    await this.#run((tx) => this.#marks.raiseLate(tx, admission));
+  async checkToken(tokenCheck: TokenCheck): Promise<void> {
+    const { grants } = tokenCheck;
+    await this.#run((tx) => this.#marks.raiseLate(tx, tokenCheck));
     for (const { lockName } of grants) this.#joined.set(lockName, grants[0]!);
   }
 
@@ -130,7 +130,7 @@ export class AdapterConnection<Tx> implements Connection {
     return undefined;
   }
 
-  async #admitFirst(tx: Tx): Promise<void> {
+  async #checkTokenFirst(tx: Tx): Promise<void> {
     const { grants, rule } = this.#transaction.plan;
     const grant = grants[0]!;
     await this.#marks.raiseFirst(tx, this.#transaction.plan, grant.isReader ? 'read' : rule);

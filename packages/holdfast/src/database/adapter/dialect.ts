@@ -5,7 +5,7 @@ import { ensureComparable, otherAuthorityError } from '../../guard/marks/mark.ts
 import { HoldfastError, invalidArgument, withOutcome } from '../../model/errors.ts';
 import type { Database, DialectSource } from '../database.ts';
 import type { Connection, Dialect, Limits } from '../dialect.ts';
-import type { Admission, Transaction } from '../transaction.ts';
+import type { TokenCheck, Transaction } from '../transaction.ts';
 import type { BuiltInAdapter } from './built-in.ts';
 import { AdapterConnection, adapterError } from './connection.ts';
 import { findUnused, forgetMarks, Marks, pinAuthority, readAuthority } from './marks.ts';
@@ -61,15 +61,15 @@ class AdapterDialect<Tx> implements Dialect {
     if (this.#marks.needsPin(grant)) await this.#pin(grant, limits);
   }
 
-  async admitForeign(tx: unknown, admission: Admission): Promise<void> {
+  async checkForeignToken(tx: unknown, tokenCheck: TokenCheck): Promise<void> {
     const adapter = this.#adapter;
-    const { isReader } = admission.grants[0]!;
+    const { isReader } = tokenCheck.grants[0]!;
     if (!adapter.adopt || isReader) {
       const text = `${adapter.name} cannot fence a transaction of yours${isReader ? ' for a reader' : ''}: call withFence(grant, work)`;
       throw new HoldfastError('unsupported', text);
     }
     try {
-      await this.#marks.raiseLate(await adapter.adopt(tx), admission);
+      await this.#marks.raiseLate(await adapter.adopt(tx), tokenCheck);
     } catch (error) {
       throw adapterError(adapter.name, error);
     }

@@ -13,7 +13,7 @@ import { markKey, parseMark, raiseMark } from '../../guard/marks/mark-text.ts';
 import { parseToken } from '../../model/token.ts';
 import { isTestAuthority } from '../../test-authority.ts';
 import type { DialectHost, Text, Texts } from '../dialect.ts';
-import type { Admission } from '../transaction.ts';
+import type { TokenCheck } from '../transaction.ts';
 import type { BuiltInAdapter, WantedMark } from './built-in.ts';
 import { createTexts } from './texts.ts';
 
@@ -44,20 +44,20 @@ export class Marks<Tx> {
    * Raises the marks at the beginning of a transaction of the guard. That is rolled back after a refusal, so the usual
    * mark can be stored before it is compared. Errors: `stale-token`, `token-too-old`, `wrong-lock`, `lock-lost`, `corrupt`.
    */
-  raiseFirst(tx: Tx, admission: Admission, access: Access): Promise<void> {
-    const isUsual = access === 'reusable' && !isTestAuthority(admission.grants[0]!.authority);
+  raiseFirst(tx: Tx, tokenCheck: TokenCheck, access: Access): Promise<void> {
+    const isUsual = access === 'reusable' && !isTestAuthority(tokenCheck.grants[0]!.authority);
     const canSwap = this.#adapter.lockMarks !== undefined;
-    return this.#raise(tx, admission, { access, isEager: isUsual && canSwap });
+    return this.#raise(tx, tokenCheck, { access, isEager: isUsual && canSwap });
   }
 
   /** Raises the marks in a transaction that has begun earlier. A second one for the pin could wait for this one. */
-  async raiseLate(tx: Tx, admission: Admission): Promise<void> {
-    const grant = admission.grants[0]!;
+  async raiseLate(tx: Tx, tokenCheck: TokenCheck): Promise<void> {
+    const grant = tokenCheck.grants[0]!;
     if (this.needsPin(grant)) {
       const texts = createTexts(this.#adapter, (request) => request(tx));
       ensureComparable({ authority: await pinAuthority(texts, grant.authority!) }, grant);
     }
-    await this.#raise(tx, admission, { access: 'reusable', isEager: false });
+    await this.#raise(tx, tokenCheck, { access: 'reusable', isEager: false });
   }
 
   /** Whether this grant is the newest writer. */
@@ -68,7 +68,7 @@ export class Marks<Tx> {
 
   async #raise(
     tx: Tx,
-    { grants, graceMs }: Admission,
+    { grants, graceMs }: TokenCheck,
     { access, isEager }: { readonly access: Access; readonly isEager: boolean },
   ): Promise<void> {
     const verifier = this.#verifier;

@@ -83,7 +83,7 @@ export async function endOlderHolders(
   ]);
   const newest = await readAlone(query, READ_UNCOMMITTED, places);
   const committed = await readAlone(query, READ_COMMITTED, [...requests, { key: FLOOR }]);
-  if (!requests.every((request) => wouldBeAdmitted(request, committed))) return;
+  if (!requests.every((request) => wouldBeAccepted(request, committed))) return;
   const ended = new Set<string>();
   for (const { key, grant } of places) {
     const row = newest.get(key);
@@ -118,12 +118,12 @@ async function readAlone(
   return await readRows(query, rows).finally(() => query(ROLLBACK));
 }
 
-function wouldBeAdmitted(
+function wouldBeAccepted(
   { key, grant }: LockRequest,
   committed: ReadonlyMap<string, Row>,
 ): boolean {
   const mark = parseMark(committed.get(key)?.mark) ?? parseFloor(committed.get(FLOOR)?.mark);
-  return compareWithMark(mark, grant!, fenceAccess(grant!), 0).admitted;
+  return compareWithMark(mark, grant!, fenceAccess(grant!), 0).accepted;
 }
 
 /** `kill` takes no subquery, so this needs a block of statements. MySQL runs those only in a stored procedure. */

@@ -11,8 +11,8 @@ import type { DialectSource } from '../database.ts';
 import type { Connection, Dialect, DialectHost } from '../dialect.ts';
 import type { Following } from '../follow-hook.ts';
 import { chooseSender } from '../orms/index.ts';
-import type { Admission, Transaction } from '../transaction.ts';
-import { admissionSql, explainRefusal } from './admission.ts';
+import type { TokenCheck, Transaction } from '../transaction.ts';
+import { tokenCheckSql, explainRejection } from './token-check.ts';
 import { probeClient } from './clients/probe.ts';
 import { PostgresConnection, type Server } from './connection.ts';
 import { databaseError } from './errors.ts';
@@ -112,18 +112,18 @@ class PostgresDialect implements Dialect, Server {
     return new PostgresConnection(this, transaction);
   }
 
-  async admitForeign(tx: unknown, admission: Admission): Promise<void> {
+  async checkForeignToken(tx: unknown, tokenCheck: TokenCheck): Promise<void> {
     const send = chooseSender(tx);
-    const { token } = admission.grants[0]!;
+    const { token } = tokenCheck.grants[0]!;
     try {
       // Only the database joins the two parts of this proof. So a query that was built but never run does not pass.
       const result = await send(
-        `select pg_catalog.concat('admitted', ${admissionSql(admission)}) as proof`,
+        `select pg_catalog.concat('accepted', ${tokenCheckSql(tokenCheck)}) as proof`,
       );
       refuseVersion3(result);
-      if (inspect(result, { depth: 4 }).includes(`admitted${token}`)) return;
+      if (inspect(result, { depth: 4 }).includes(`accepted${token}`)) return;
     } catch (error) {
-      throw explainRefusal(databaseError(error), admission.grants, this.verifier);
+      throw explainRefusal(databaseError(error), tokenCheck.grants, this.verifier);
     }
     throw invalidArgument('tx: the function must run the statement, and return its rows');
   }

@@ -203,8 +203,8 @@ export async function runScript<T>(
   { clock, opening }: { readonly clock: Clock; readonly opening: readonly string[] },
   body: (connection: OpenConnection) => Promise<T>,
 ): Promise<T> {
-  const admission = { grants: [], rule: 'reusable', waitMs: undefined, graceMs: 0 } as const;
-  const plan = { ...admission, clock, idleMs: OWN_IDLE_MS, isInternal: true };
+  const tokenCheck = { grants: [], rule: 'reusable', waitMs: undefined, graceMs: 0 } as const;
+  const plan = { ...tokenCheck, clock, idleMs: OWN_IDLE_MS, isInternal: true };
   const transaction = new Transaction(
     plan,
     (made) => new StatementGate(driver, made, { opening, closing: [] }),

@@ -1,4 +1,4 @@
-/** The guard's SQL: the rule, the function `admit`, and protected tables. */
+/** The guard's SQL: the rule, the function `holdfast_guard.fence`, and protected tables. */
 import fc from 'fast-check';
 import pg from 'pg';
 import { afterAll, beforeAll, beforeEach, describe, expect, it, onTestFinished } from 'vitest';
@@ -26,7 +26,7 @@ const held = (lock: string, token: number) => ({ lock, token, ensureHeld: () => 
 /** Calls the SQL function, as a program in another language does. */
 async function admit(tx: pg.PoolClient, grant: GrantData, rule = 'reusable'): Promise<void> {
   const { lock, token, sessionId, authorityName } = grant;
-  const text = 'select holdfast_guard.admit($1, $2, $3, session => $4, authority => $5)';
+  const text = 'select holdfast_guard.fence($1, $2, $3, session => $4, authority => $5)';
   await tx.query(text, [lock, token, rule, sessionId, authorityName]).catch((error) => {
     throw databaseError(error);
   });
@@ -251,7 +251,7 @@ describe.skipIf(lacking)('the PostgreSQL guard on a real server', () => {
 
   it('admits a holder that has written as a reader in plain SQL', async () => {
     await transaction((tx) => admit(tx, held('r', 5)));
-    const read = `begin; select holdfast_guard.admit('r', 5, 'read'); commit`;
+    const read = `begin; select holdfast_guard.fence('r', 5, 'read'); commit`;
     await expect(pool.query(read)).resolves.toBeDefined();
   });
 
@@ -336,15 +336,15 @@ describe.skipIf(lacking)('the PostgreSQL guard on a real server', () => {
       const { code, stderr } = await server.psql(statement);
       expect(code).not.toBe(0);
       expect(stderr).toContain("table public.seat is protected by the lock 'seats'");
-      expect(stderr).toContain(`select holdfast_guard.admit('seats', TOKEN)`);
+      expect(stderr).toContain(`select holdfast_guard.fence('seats', TOKEN)`);
     }
     const passing = await server.psql(
-      `begin; select holdfast_guard.admit('seats', 34); insert into seat values ('1', 'p'); commit`,
+      `begin; select holdfast_guard.fence('seats', 34); insert into seat values ('1', 'p'); commit`,
     );
     expect(passing).toMatchObject({ code: 0 });
     expect((await server.psql(`update seat set owner = 'ghost'`)).code).not.toBe(0);
     const stale = await server.psql(
-      `begin; select holdfast_guard.admit('seats', 33); update seat set owner = 'x'; commit`,
+      `begin; select holdfast_guard.fence('seats', 33); update seat set owner = 'x'; commit`,
     );
     expect(stale.stderr).toContain('stale: token 33 < mark 34');
     expect((await server.psql('select owner from seat')).stdout).toBe('p');
@@ -357,7 +357,7 @@ describe.skipIf(lacking)('the PostgreSQL guard on a real server', () => {
         code: 'invalid-argument',
         message: expect.stringContaining('outside of a transaction'),
       });
-      expect((await server.psql(`select holdfast_guard.admit('r', 5)`)).stderr).toContain(
+      expect((await server.psql(`select holdfast_guard.fence('r', 5)`)).stderr).toContain(
         'outside',
       );
       await expect(admitRead(bare, held('r', 5))).rejects.toThrow('outside');
@@ -372,26 +372,26 @@ describe.skipIf(lacking)('the PostgreSQL guard on a real server', () => {
       // Statements that are sent in one text.
       await bare.query('begin');
       for (const text of [
-        `select holdfast_guard.admit('r', 5); insert into account values ('a', 1); commit`,
-        `/* trace */ begin; select holdfast_guard.admit('r', 5); delete from account; commit`,
-        `select holdfast_guard.admit('r', 5); delete from account`,
-        `select '/* --', holdfast_guard.admit('r', 5); /* trace */ delete from account`,
+        `select holdfast_guard.fence('r', 5); insert into account values ('a', 1); commit`,
+        `/* trace */ begin; select holdfast_guard.fence('r', 5); delete from account; commit`,
+        `select holdfast_guard.fence('r', 5); delete from account`,
+        `select '/* --', holdfast_guard.fence('r', 5); /* trace */ delete from account`,
       ]) {
         await bare.query(text);
       }
       for (const text of [
-        `/* trace */ select holdfast_guard.admit('r', 5); -- trace`,
-        `select holdfast_guard.admit('r', 5) /* a; b */`,
-        `select holdfast_guard.admit('r; s', 5) -- a; b`,
-        `select holdfast_guard.admit('r', 5), $$; it's$$, $a$; b$a$ as "; c"`,
+        `/* trace */ select holdfast_guard.fence('r', 5); -- trace`,
+        `select holdfast_guard.fence('r', 5) /* a; b */`,
+        `select holdfast_guard.fence('r; s', 5) -- a; b`,
+        `select holdfast_guard.fence('r', 5), $$; it's$$, $a$; b$a$ as "; c"`,
       ]) {
         await expect(bare.query(text), text).rejects.toMatchObject({ code: 'HF004' });
       }
       await bare.query('set standard_conforming_strings = off');
-      await bare.query(`begin; select holdfast_guard.admit('r', 5); delete from account; commit`);
+      await bare.query(`begin; select holdfast_guard.fence('r', 5); delete from account; commit`);
       await bare.query('reset standard_conforming_strings');
       // One statement that admits and writes.
-      await bare.query(`do $$ begin perform holdfast_guard.admit('r', 6); end $$`);
+      await bare.query(`do $$ begin perform holdfast_guard.fence('r', 6); end $$`);
       expect(await markOf(pool, 'r')).toBe(6);
     } finally {
       bare.release();
@@ -541,7 +541,7 @@ describe.skipIf(lacking)('the PostgreSQL guard on a real server', () => {
       create operator evil.|| (leftarg = text, rightarg = text, function = evil.mine);
       set search_path = evil, public, pg_catalog;
       begin;
-      select holdfast_guard.admit('seat/2', 1);
+      select holdfast_guard.fence('seat/2', 1);
       update public.seat set owner = 'ghost';
       commit`);
     expect(stderr).toContain("protected by the lock 'seat/1'");
@@ -649,7 +649,7 @@ describe.skipIf(lacking)('the PostgreSQL guard on a real server', () => {
     await pool.query(createApp);
     await pool.query('grant all on seat to app');
     await protectTable(pool, 'seat', { lock: 'seats' });
-    const flood = `set role app; begin; select holdfast_guard.admit('seats', 9007199254740991); commit`;
+    const flood = `set role app; begin; select holdfast_guard.fence('seats', 9007199254740991); commit`;
     expect((await server.psql(flood)).stderr).toContain('permission denied');
     await pool.query(installSql({ apps: ['app'] }));
     const { stderr } = await server.psql(`set role app; update holdfast_guard.mark set mark = 0`);
@@ -660,7 +660,7 @@ describe.skipIf(lacking)('the PostgreSQL guard on a real server', () => {
     );
     expect(forged.stderr).toContain('is protected');
     const allowed = await server.psql(
-      `set role app; begin; select holdfast_guard.admit('seats', 5); insert into seat values ('1', 'a'); commit`,
+      `set role app; begin; select holdfast_guard.fence('seats', 5); insert into seat values ('1', 'a'); commit`,
     );
     expect(allowed.code).toBe(0);
   });
@@ -863,7 +863,7 @@ describe.skipIf(lacking)('the PostgreSQL guard on a real server', () => {
     try {
       await createHoldfast(bare);
       await bare.query(
-        `create or replace function holdfast_guard.admit(lock text, token bigint,
+        `create or replace function holdfast_guard.fence(lock text, token bigint,
            rule text default 'reusable', holder text default null,
            session text default null, authority text default null, namespace text default null,
            is_permanent boolean default false, wait_ms integer default null) returns bigint
@@ -886,7 +886,7 @@ describe.skipIf(lacking)('the PostgreSQL guard on a real server', () => {
       await generous.query(installSql());
       for (const text of [
         'update holdfast_guard.mark set mark = 0',
-        `select holdfast_guard.admit('r', 5)`,
+        `select holdfast_guard.fence('r', 5)`,
       ]) {
         const use = generous.query(`set role app; ${text}`);
         await expect(use, text).rejects.toThrow('permission denied');

@@ -153,7 +153,7 @@ describe.skipIf(lacking)('roles and the PostgreSQL guard', () => {
     await pool.query('create role "Sales"; create role sales; create role "a@b.c"');
     await pool.query(installSql({ apps: ['Sales', 'a@b.c'] }));
     const { rows } = await pool.query(`select rolname as name from pg_roles
-      where rolname ~* 'sales|@' and has_function_privilege(oid, 'holdfast_guard.admit'::regproc, 'execute') order by 1`);
+      where rolname ~* 'sales|@' and has_function_privilege(oid, 'holdfast_guard.fence'::regproc, 'execute') order by 1`);
     expect(rows).toEqual([{ name: 'Sales' }, { name: 'a@b.c' }]);
     const missing = pool.query(installSql({ apps: ['public'] }));
     await expect(missing).rejects.toThrow('does not exist');
@@ -199,12 +199,12 @@ describe.skipIf(lacking)('roles and the PostgreSQL guard', () => {
     const overload = `create function holdfast_guard.tables_of(oid) returns int language sql as 'select 1'`;
     const expectNoRights = async (): Promise<void> => {
       await createHoldfast(owner);
-      const admit = `select holdfast_guard.admit('a', 1)`;
+      const admit = `select holdfast_guard.fence('a', 1)`;
       for (const sql of [overload, admit, 'update holdfast_guard.mark set mark = 0']) {
         await expect(other.query(sql), sql).rejects.toMatchObject({ code: '42501' });
       }
       const { rows } = await owner.query(
-        `select has_function_privilege('holder', 'holdfast_guard.admit'::regproc, 'execute') as may`,
+        `select has_function_privilege('holder', 'holdfast_guard.fence'::regproc, 'execute') as may`,
       );
       expect(rows).toEqual([{ may: true }]);
     };

@@ -51,7 +51,7 @@ describe.skipIf(!hasPostgres)('transaction locks', () => {
     const stale = await locks.withLock('a', String, { guards: [holdfast] });
     await holdfast.withLock('a', nothing);
     await expect(holdfast.withFence(stale, nothing, { lock: 'a' })).rejects.toMatchObject(STALE);
-    const plainSql = `begin; select holdfast_guard.admit('a', ${JSON.parse(stale).token}); commit`;
+    const plainSql = `begin; select holdfast_guard.fence('a', ${JSON.parse(stale).token}); commit`;
     await expect(pool.query(plainSql)).rejects.toMatchObject({ code: 'HF001' });
   });
 

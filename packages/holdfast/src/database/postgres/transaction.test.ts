@@ -241,7 +241,7 @@ describe.skipIf(lacking).each(Object.entries(ORMS))('a transaction of %s', (_, o
     const paused = hasty.withFence(grant, async (tx) => {
       await sell(tx);
       // psql waits for the lock of the mark, and the event loop waits for psql.
-      execFileSync(locate('psql')!, [url, '-c', `select holdfast_guard.admit('r', 6, 'fence')`]);
+      execFileSync(locate('psql')!, [url, '-c', `select holdfast_guard.fence('r', 6, 'fence')`]);
     });
     await expect(paused).rejects.toMatchObject({ code: 'deadline-exceeded', outcome: 'rejected' });
     const patient = way === 'directly' ? holdfast : await openAt(pooler.url);
@@ -858,7 +858,7 @@ describe.skipIf(lacking)('the particular cases of each client', () => {
   it('does not wait for a holder that is paused within its transaction', async () => {
     // psql waits for the lock of the mark, and the event loop waits for psql.
     const wait = async () =>
-      execFileSync(locate('psql')!, [url, '-c', `select holdfast_guard.admit('r', 6, 'fence')`]);
+      execFileSync(locate('psql')!, [url, '-c', `select holdfast_guard.fence('r', 6, 'fence')`]);
     const paused = enterOn(pool, held('r', 5), wait, { idleTimeout: '400ms' });
     await expect(paused).rejects.toMatchObject({
       code: 'deadline-exceeded',
@@ -902,7 +902,7 @@ describe.skipIf(lacking)('the particular cases of each client', () => {
         // This can fail before it's awaited.
         reading.catch(() => {});
         await pool
-          .query(`select holdfast_guard.admit('r', 6, 'fence')`)
+          .query(`select holdfast_guard.fence('r', 6, 'fence')`)
           .finally(() => stream.resume());
         await reading;
       },
@@ -934,7 +934,7 @@ describe.skipIf(lacking)('the particular cases of each client', () => {
 
   it('keeps the reason for which a statement of the work was refused', async () => {
     const admitOlder = guard.withFence(held('r', 6), (tx) =>
-      tx.query(`select holdfast_guard.admit('r', 2)`),
+      tx.query(`select holdfast_guard.fence('r', 2)`),
     );
     await expect(admitOlder).rejects.toMatchObject({
       code: 'stale-token',

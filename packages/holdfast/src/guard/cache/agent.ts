@@ -156,12 +156,12 @@ export class CacheAgent {
     });
     const grant = floor === undefined ? verified : withFloor(verified, parseToken(floor));
     const atMs = this.#verifier.clock.wall();
-    const { admitted, mark } = await this.#marks.raise(grant, 'reusable', atMs);
-    if (!admitted) throw this.#verifier.reportRefused(grant, mark);
+    const { accepted, mark } = await this.#marks.raise(grant, 'reusable', atMs);
+    if (!accepted) throw this.#verifier.reportRefused(grant, mark);
     this.#raiseFloor(path, grant.token);
     this.#purges.set(path, toHex(systemRandom.bytes(16)));
     await this.#removeOld(path, grant.token);
-    this.#verifier.reportAdmitted(grant);
+    this.#verifier.reportAccepted(grant);
   }
 
   async floor(target: string): Promise<Token> {

@@ -233,11 +233,11 @@ export class GuardedDirectory {
 
   async #fenceOne(grant: VerifiedGrant): Promise<void> {
     const verdict = await this.#marks.raise(grant, fenceAccess(grant), this.clock.wall());
-    this.#ensureAdmitted(verdict, grant);
+    this.#ensureAccepted(verdict, grant);
   }
 
-  #ensureAdmitted({ admitted, mark }: MarkVerdict, grant: VerifiedGrant): void {
-    if (!admitted) throw this.#verifier.reportRefused(grant, mark);
+  #ensureAccepted({ accepted, mark }: MarkVerdict, grant: VerifiedGrant): void {
+    if (!accepted) throw this.#verifier.reportRefused(grant, mark);
   }
 
   /** Returns the raised marks. */
@@ -248,7 +248,7 @@ export class GuardedDirectory {
   ): readonly StoredMark[] {
     return grants.map((grant) => {
       const verdict = this.#marks.raiseIn(table, grant, { access, atMs: this.clock.wall() });
-      this.#ensureAdmitted(verdict, grant);
+      this.#ensureAccepted(verdict, grant);
       return storedMark(grant.resource, verdict.mark);
     });
   }

@@ -68,7 +68,7 @@ export async function guardFiles(
       const all = await verifier.verify(presented, { lock: entry.lock });
       const grants = all.filter(({ lockName }) => matchesLock(declared.lock, lockName));
       await withinLimits(directory, entry, (signal) => abortable(directory.fence(grants), signal));
-      for (const grant of grants) verifier.reportAdmitted(grant);
+      for (const grant of grants) verifier.reportAccepted(grant);
       return createHandle(directory, grants, { scope, entry });
     },
     close: () => directory.close(),

@@ -9,7 +9,7 @@ import { checkGuardOptions } from '../grants/guard-options.ts';
 import type { PresentedGrant } from '../grants/presented-grant.ts';
 import { FileMarks } from '../marks/mark-store.ts';
 import {
-  type Admission,
+  type Acceptance,
   TURNSTILE_OPTIONS,
   Turnstile,
   type TurnstileOptions,
@@ -34,7 +34,7 @@ export interface GateFenceOptions {
  * has let the next holder in.
  * @beta
  */
-export type GateHandle = Omit<Admission, 'cancel' | 'leave' | 'signal'>;
+export type GateHandle = Omit<Acceptance, 'cancel' | 'leave' | 'signal'>;
 
 /** @beta */
 export interface Gate extends AsyncDisposable {

@@ -6,7 +6,7 @@ import { describe, expect, it, vi } from 'vitest';
 import { ManualClock } from '../../base/clock.ts';
 import { FileMarks, MemoryMarks } from '../marks/mark-store.ts';
 import type { Operation } from './operations.ts';
-import { type Admission, Turnstile, type TurnstileOptions } from './turnstile.ts';
+import { type Acceptance, Turnstile, type TurnstileOptions } from './turnstile.ts';
 
 const held = (token: number) => ({ lock: 'r', token });
 
@@ -21,7 +21,7 @@ function setUp(options?: TurnstileOptions): { clock: ManualClock; turnstile: Tur
 }
 
 /** Lets a newer operation give up, because an older one does not end. */
-async function giveUp(newer: Promise<Admission>, clock: ManualClock): Promise<void> {
+async function giveUp(newer: Promise<Acceptance>, clock: ManualClock): Promise<void> {
   newer.catch(() => {});
   for (const ms of [DRAIN_MS, ABORT_MS]) {
     await settle();
@@ -237,7 +237,7 @@ describe('the turnstile', () => {
         }),
         async (list) => {
           const { turnstile } = setUp();
-          const inside: Admission[] = [];
+          const inside: Acceptance[] = [];
           let newest = 0;
           await Promise.allSettled(
             list.map(async ({ token, turns }) => {

@@ -36,7 +36,7 @@ export interface TurnstileOptions extends GuardOptions {
 export const TURNSTILE_OPTIONS = { drain: true, abortTimeout: true } as const;
 
 /** An operation that was admitted and has not ended. @beta */
-export interface Admission {
+export interface Acceptance {
   readonly resource: string;
   readonly token: Token;
   readonly holder: string | undefined;
@@ -84,12 +84,12 @@ export class Turnstile {
    * Errors: `stale-token`, `invalid-token`, `token-unsealed`; `conflict` when an older operation does not end even after its
    * abort. Then nothing was done, and the caller can try again.
    */
-  enter(presented: PresentedGrant, name: string, use: Use = 'reusable'): Promise<Admission> {
+  enter(presented: PresentedGrant, name: string, use: Use = 'reusable'): Promise<Acceptance> {
     return this.#enter(() => this.verifier.verify(presented, { resource: name }), use);
   }
 
   /** For an operation whose resource is unknown: fences all resources under the locks of the grant. */
-  enterLocks(presented: PresentedGrant): Promise<Admission> {
+  enterLocks(presented: PresentedGrant): Promise<Acceptance> {
     return this.#enter(
       () => this.verifier.verify(presented, { coversAllResources: true }),
       'fence',
@@ -116,7 +116,7 @@ export class Turnstile {
     return placeOf(this.#marks);
   }
 
-  async #enter(verify: () => Promise<readonly VerifiedGrant[]>, use: Use): Promise<Admission> {
+  async #enter(verify: () => Promise<readonly VerifiedGrant[]>, use: Use): Promise<Acceptance> {
     if (this.#isClosed) throw new HoldfastError('closed', 'the guard has been closed');
     const abort = new AbortController();
     // `close` must find the first one while the grant is verified.
@@ -125,39 +125,39 @@ export class Turnstile {
       const grants = await verify();
       for (const [at, grant] of grants.entries()) {
         operations[at] ??= new Operation(this.#place, abort);
-        await this.#admit(operations[at], grant, use === 'fence' ? fenceAccess(grant) : use);
+        await this.#accept(operations[at], grant, use === 'fence' ? fenceAccess(grant) : use);
       }
-      for (const grant of grants) this.verifier.reportAdmitted(grant);
-      return admission(operations, abort, grants[0]!);
+      for (const grant of grants) this.verifier.reportAccepted(grant);
+      return acceptance(operations, abort, grants[0]!);
     } catch (error) {
       endAll(operations);
       throw error;
     }
   }
 
-  async #admit(operation: Operation, grant: VerifiedGrant, access: Access): Promise<void> {
+  async #accept(operation: Operation, grant: VerifiedGrant, access: Access): Promise<void> {
     // The mark keeps older operations out for good, so only the first request of a writer must look for them.
     const writer = grant.lockMark && !grant.isReader && `${grant.token} ${grant.lockMark}`;
-    let admitted = grant;
+    let accepted = grant;
     if (!writer || !this.#writersAlone.has(writer)) {
       // A single-use token is not used yet, because this operation may have to give up.
       await this.#raise(grant, access === 'single-use' ? 'fence' : access);
       // The number is used up even then, or a replay could revive a refused request. The certificate was valid when
       // the request came, and may expire while it waits.
-      if (grant.useNumber) admitted = { ...grant, useNumber: undefined, ensureHeld: undefined };
+      if (grant.useNumber) accepted = { ...grant, useNumber: undefined, ensureHeld: undefined };
       await this.#endOlder(grant);
       if (this.#writersAlone.size === WRITERS_MAX) this.#writersAlone.clear();
       if (writer) this.#writersAlone.add(writer);
     }
     // This operation must be visible to newer ones before it reads the mark again, or neither would notice the other.
     await publishOperation(operation, grant, this.verifier.clock.wall(), this.#marks);
-    await this.#raise(admitted, access);
+    await this.#raise(accepted, access);
   }
 
   /** Errors: `stale-token`, and those of `MarkStore.raise`. */
   async #raise(grant: VerifiedGrant, access: Access): Promise<void> {
-    const { admitted, mark } = await this.#marks.raise(grant, access, this.verifier.clock.wall());
-    if (!admitted) throw this.verifier.reportRefused(grant, mark);
+    const { accepted, mark } = await this.#marks.raise(grant, access, this.verifier.clock.wall());
+    if (!accepted) throw this.verifier.reportRefused(grant, mark);
   }
 
   /** Waits for the end of all older operations, and aborts them after `drain`. Errors: `conflict`. */
@@ -200,11 +200,11 @@ function endAll(operations: readonly Operation[]): void {
   for (const operation of operations) operation.end();
 }
 
-function admission(
+function acceptance(
   operations: readonly Operation[],
   abort: AbortController,
   { resource, token, holder }: VerifiedGrant,
-): Admission {
+): Acceptance {
   const { signal } = abort;
   return {
     resource,

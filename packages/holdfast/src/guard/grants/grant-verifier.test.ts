@@ -134,9 +134,9 @@ describe('a verifier', () => {
       throw new Error('metrics are down');
     };
     // An unhandled rejection would end the process, and fails the test.
-    for (const onAdmit of [fail, async () => fail()]) {
-      const verifier = new GrantVerifier('test', { onAdmit });
-      verifier.reportAdmitted((await verifier.verify(held(1), { resource: 'r' }))[0]);
+    for (const onAccept of [fail, async () => fail()]) {
+      const verifier = new GrantVerifier('test', { onAccept });
+      verifier.reportAccepted((await verifier.verify(held(1), { resource: 'r' }))[0]);
     }
   });
 

@@ -149,17 +149,17 @@ export class GrantVerifier {
     return verified as VerifiedGrants;
   }
 
-  reportAdmitted(grant: VerifiedGrant): void {
+  reportAccepted(grant: VerifiedGrant): void {
     const span = this.#takeSpan(grant);
-    span?.set({ 'holdfast.result': 'admitted' });
+    span?.set({ 'holdfast.result': 'accepted' });
     span?.end();
     const { resource, token, holder } = grant;
-    callHook(this.#options.onAdmit, { guard: this.#guard, resource, token, holder });
+    callHook(this.#options.onAccept, { guard: this.#guard, resource, token, holder });
   }
 
   /** Reports the admission of a transaction lock, which has no token. */
   reportHeld(resource: string): void {
-    callHook(this.#options.onAdmit, {
+    callHook(this.#options.onAccept, {
       guard: this.#guard,
       resource,
       token: undefined,

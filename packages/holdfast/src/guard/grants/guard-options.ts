@@ -12,7 +12,7 @@ import type { Token } from '../../model/token.ts';
 import { Forgetting } from '../marks/forgetting.ts';
 import type { SealKeySet } from '../seals/seal.ts';
 
-export interface AdmissionEvent {
+export interface AcceptEvent {
   /** The kind of guard, such as `file`. */
   readonly guard: string;
   readonly resource: string;
@@ -21,7 +21,7 @@ export interface AdmissionEvent {
   readonly holder: string | undefined;
 }
 
-export interface RefusalEvent extends Omit<AdmissionEvent, 'token'> {
+export interface RefusalEvent extends Omit<AcceptEvent, 'token'> {
   readonly error: HoldfastError;
   /** Absent if no token could be read. */
   readonly token?: Token | undefined;
@@ -73,7 +73,7 @@ export interface GuardOptions {
   /** The kind of grants that the guard admits. `lock` includes elections. @default 'lock' */
   readonly kind?: LockKind | undefined;
   /** For metrics. Errors that a hook throws are ignored, because the guard has already decided. */
-  readonly onAdmit?: ((event: AdmissionEvent) => void) | undefined;
+  readonly onAccept?: ((event: AcceptEvent) => void) | undefined;
   /** Called for each refusal, for example to log a stale holder. */
   readonly onRefuse?: ((event: RefusalEvent) => void) | undefined;
   /**
@@ -92,7 +92,7 @@ const GUARD_OPTIONS: OptionNames<GuardOptions> = {
   locks: true,
   lock: 'string',
   kind: true,
-  onAdmit: 'function',
+  onAccept: 'function',
   onRefuse: 'function',
   markRetention: true,
   seal: true,

@@ -4,7 +4,7 @@ import { HoldfastError, invalidArgument, type Outcome } from '../../model/errors
 import { checkOptions } from '../../model/options.ts';
 import { checkRule, NO_MARK, type TokenRule } from '../fence.ts';
 import {
-  type Admission,
+  type Acceptance,
   TURNSTILE_OPTIONS,
   Turnstile,
   type TurnstileOptions,
@@ -28,7 +28,7 @@ export type SetHeader = (name: string, value: string) => unknown;
 export type AnyResponse = { setHeader: SetHeader } | { header: SetHeader } | Headers;
 
 /** What the work of an admitted request can use. @beta */
-export interface RequestHandle extends Omit<Admission, 'cancel' | 'leave'> {
+export interface RequestHandle extends Omit<Acceptance, 'cancel' | 'leave'> {
   /** Only with `witnesses`: the body that the holder has signed. */
   readonly body?: Buffer | undefined;
 }
@@ -107,19 +107,19 @@ export class HttpGuard {
       (await this.#signatures.verify(request).catch((error) => {
         throw refusal(this.#turnstile.verifier.reportError({ resource, holder: undefined }, error));
       }));
-    const { cancel, leave, ...admitted } = await admitRequest(
+    const { cancel, leave, ...accepted } = await acceptRequest(
       this.#turnstile,
       { ...parts, ...signed },
       target,
     );
     try {
-      setHeader?.(FENCED_HEADER, `${admitted.token}`);
-      const working = work(signed ? { ...admitted, body: signed.body } : admitted);
+      setHeader?.(FENCED_HEADER, `${accepted.token}`);
+      const working = work(signed ? { ...accepted, body: signed.body } : accepted);
       if (typeof working?.then !== 'function')
         throw invalidWorkError('the function returned no promise', 'unknown');
       return await working;
     } catch (error) {
-      const { signal } = admitted;
+      const { signal } = accepted;
       const thrown = isAbort(error, signal) ? refusal(signal.reason) : withUnknownOutcome(error);
       // Aborts the steps that still run: `Promise.all` does not wait for them when one has failed. After a success the
       // signal is not aborted, because a returned stream may need it.
@@ -144,11 +144,11 @@ export class HttpGuard {
 }
 
 /** A target without a rule is only fenced, whatever the method. Errors: those of `Turnstile.withFence`, as a `refusal`. */
-export async function admitRequest(
+export async function acceptRequest(
   turnstile: Turnstile,
   request: AnyRequest<IncomingHttpHeaders> & { readonly use?: SignedUse },
   { resource, rule }: Pick<Target, 'resource'> & Partial<Target>,
-): Promise<Admission> {
+): Promise<Acceptance> {
   try {
     const presented = turnstile.verifier.reporting(resource, () => {
       checkResource(resource);

@@ -23,7 +23,7 @@ import { sleep, waitAtMost } from '../../base/clock.ts';
 import { type Duration, parseDuration } from '../../model/duration.ts';
 import type { Token } from '../../model/token.ts';
 import {
-  type Admission,
+  type Acceptance,
   TURNSTILE_OPTIONS,
   Turnstile,
   type TurnstileOptions,
@@ -31,7 +31,7 @@ import {
 import { checkGuardOptions } from '../grants/guard-options.ts';
 import { FileMarks } from '../marks/mark-store.ts';
 import { answer, cutOffWhenStalled, waitForPipeline } from './connection.ts';
-import { admitRequest } from './guard.ts';
+import { acceptRequest } from './guard.ts';
 import {
   addClientAddress,
   endToEndHeaders,
@@ -169,37 +169,37 @@ async function serve(
   response.on('error', () => {});
   if (!(await waitForPipeline(response))) return;
   const { turnstile, workMsMax } = service;
-  let admission: Admission | undefined;
+  let acceptance: Acceptance | undefined;
   try {
     if (isUpgrade(request)) return answer(request, response, NOT_IMPLEMENTED);
     const parts = reporting(service, request, () => forwardedRequest(request));
-    admission = await admit(service, request);
+    acceptance = await accept(service, request);
     // The client may have disconnected while it waited. Then nothing is forwarded.
     if (request.destroyed) return;
     const out = openRequest(service, request, parts);
-    if (admission) keepAlive(out, workMsMax);
-    const limit = admission && { token: admission.token, signal: admission.signal, turnstile };
+    if (acceptance) keepAlive(out, workMsMax);
+    const limit = acceptance && { token: acceptance.token, signal: acceptance.signal, turnstile };
     const isLost = await exchange(out, request, response, parts.hasBody, limit);
-    if (admission && isLost) await sleep(turnstile.verifier.clock, workMsMax);
+    if (acceptance && isLost) await sleep(turnstile.verifier.clock, workMsMax);
   } catch (error) {
     // The service has received nothing.
     answer(request, response, refusal(error).problem);
   } finally {
-    admission?.leave();
+    acceptance?.leave();
   }
 }
 
 /** A request that needs no grant is fenced all the same if it has one: a write may depend on its answer. */
-function admit(service: Service, request: IncomingMessage): Promise<Admission> | undefined {
+function accept(service: Service, request: IncomingMessage): Promise<Acceptance> | undefined {
   const { turnstile, routes } = service;
   const target = reporting(service, request, () => routes.find(request));
-  if (target) return admitRequest(turnstile, request, target);
+  if (target) return acceptRequest(turnstile, request, target);
   const grant = request.headers[TOKEN_HEADER];
   if (!grant) return undefined;
   if (!/^\d+$/.test(`${grant}`)) return turnstile.enterLocks(grant);
   // A bare number does not name its lock.
   const resource = reporting(service, request, () => routes.resourceAt(request.url ?? '/'));
-  return admitRequest(turnstile, request, { resource });
+  return acceptRequest(turnstile, request, { resource });
 }
 
 /** Reports a refusal under the path, because the resource is not known yet. */

@@ -57,8 +57,8 @@ describe('stored marks', () => {
     await raise(grant(1));
     vi.spyOn(table, 'sizeBytes', 'get').mockReturnValue(2 ** 28);
     await expect(raise(grant(2, 'new'))).rejects.toMatchObject({ code: 'resource-exhausted' });
-    expect((await raise(grant(2))).admitted).toBe(true);
-    expect((await raise({ ...grant(2, 'new'), isSealed: true })).admitted).toBe(true);
+    expect((await raise(grant(2))).accepted).toBe(true);
+    expect((await raise({ ...grant(2, 'new'), isSealed: true })).accepted).toBe(true);
     await marks.close();
   });
 
@@ -99,7 +99,7 @@ describe('stored marks', () => {
       throw new Error('no');
     });
     await expect(failed).rejects.toThrow('no');
-    expect((await Promise.all(raised)).every(({ admitted }) => admitted)).toBe(true);
+    expect((await Promise.all(raised)).every(({ accepted: admitted }) => admitted)).toBe(true);
     expect(await repeated).toMatchObject({ admitted: false });
     await marks.close();
     expect(readFileSync(join(root, 'marks'), 'utf8').split('\n').length).toBeLessThan(10);
@@ -112,7 +112,7 @@ describe('stored marks', () => {
   it('of a lock that protects many resources apply to all of them', async () => {
     for (const store of [new MemoryMarks(), FileMarks.open(fresh())]) {
       const raise = async (token: number, resource: string, rule: TokenRule = 'reusable') =>
-        (await store.raise({ ...grant(token, resource), lockMark: 'all' }, rule, 1)).admitted;
+        (await store.raise({ ...grant(token, resource), lockMark: 'all' }, rule, 1)).accepted;
       expect(await raise(9, 'a')).toBe(true);
       expect(await raise(5, 'b')).toBe(false);
       // The rule applies to each resource, not to the whole lock.
@@ -201,7 +201,7 @@ describe('stored marks', () => {
             const admitted = rule === 'reusable' ? token >= before : token > before;
             const expected = { admitted, mark: Math.max(before, token) };
             const verdict = await store.raise(grant(token, resource), rule, 1);
-            expect(verdict.admitted).toBe(expected.admitted);
+            expect(verdict.accepted).toBe(expected.admitted);
             expect(verdict.mark.token).toBe(expected.mark);
             marks[resource as 'a'] = expected.mark;
           }
@@ -220,7 +220,7 @@ describe('stored marks', () => {
     await first.close();
     const second = FileMarks.open(root);
     expect(await second.mark('r')).toEqual({ token: 34, holder: 'h', atMs: 7 });
-    expect((await second.raise(grant(33), 'reusable', 8)).admitted).toBe(false);
+    expect((await second.raise(grant(33), 'reusable', 8)).accepted).toBe(false);
     await second.close();
   });
 
@@ -228,9 +228,9 @@ describe('stored marks', () => {
     const root = join(fresh(), 'my dir');
     const [one, two] = [FileMarks.open(root), FileMarks.open(pathToFileURL(root).href)];
     await one.raise(grant(34), 'reusable', 7);
-    expect((await two.raise(grant(33), 'reusable', 8)).admitted).toBe(false);
+    expect((await two.raise(grant(33), 'reusable', 8)).accepted).toBe(false);
     await two.raise(grant(35), 'reusable', 8);
-    expect((await one.raise(grant(34), 'reusable', 9)).admitted).toBe(false);
+    expect((await one.raise(grant(34), 'reusable', 9)).accepted).toBe(false);
     await one.close();
     await one.close();
     await expect(one.mark('r')).rejects.toMatchObject({ code: 'closed' });

@@ -74,14 +74,14 @@ function raiseMarks(marks: Marks, grant: VerifiedGrant, use: Use): MarkVerdict {
     access,
     atMs,
   );
-  if (!verdict.admitted) return verdict;
+  if (!verdict.accepted) return verdict;
   if (lockMark !== undefined) {
     // The rule `single-use` applies to one resource, not to the whole lock. `lock` is left out,
     // because the name of this mark contains it.
     const ofLock = { ...grant, lock: undefined };
     const lockAccess = access === 'read' ? 'read' : 'reusable';
     const whole = compareWithMark(markIn(marks, lockMark), ofLock, lockAccess, atMs);
-    if (!whole.admitted) return whole;
+    if (!whole.accepted) return whole;
     const used = useNumber && addNumber(grant, useNumber, whole.mark.used);
     const changed = used ? { mark: { ...whole.mark, used }, raised: true } : whole;
     store(marks, lockMark, { ...changed, ...use });
@@ -190,7 +190,7 @@ export class FileMarks implements MarkStore {
     const isFull = this.#table.sizeBytes >= NEW_NAMES_BYTES_MAX;
     if (isFull && this.#sweep(table, grant, use.atMs) === 0) this.#ensureKnown(table, grant);
     const verdict = raiseMarks(table, grant, { ...use, forgetting: this.#forgetting });
-    if (verdict.admitted) this.#sweep(table, grant, use.atMs);
+    if (verdict.accepted) this.#sweep(table, grant, use.atMs);
     return verdict;
   }
 

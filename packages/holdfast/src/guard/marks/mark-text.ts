@@ -42,8 +42,8 @@ export function raiseMark(
   { verifier, access, refreshMs = Infinity, atMs = verifier.clock.wall() }: Use,
 ): string | undefined {
   ensureComparable(stored ?? {}, grant);
-  const { admitted, raised, mark } = compareWithMark(stored, grant, access, atMs);
-  if (!admitted) throw verifier.reportRefused(grant, mark);
+  const { accepted, raised, mark } = compareWithMark(stored, grant, access, atMs);
+  if (!accepted) throw verifier.reportRefused(grant, mark);
   if (!raised && atMs - (mark.atMs ?? 0) <= refreshMs) return undefined;
   const authority = stored?.authority ?? grant.authority;
   return JSON.stringify({ name: grant.resource, ...mark, atMs, authority });

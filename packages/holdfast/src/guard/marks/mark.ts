@@ -37,7 +37,7 @@ export interface Mark {
 }
 
 export interface MarkVerdict {
-  readonly admitted: boolean;
+  readonly accepted: boolean;
   readonly mark: Mark;
 }
 
@@ -72,17 +72,17 @@ export function compareWithMark(
   // The mark is checked before `ensureHeld`, because `stale-token` names the newer holder, and `lock-lost` does not.
   const isWritingReader = grant.isReader && access !== 'read';
   if (!isWritingReader && isRefused(mark, grant, access))
-    return { admitted: false, raised: false, mark };
+    return { accepted: false, raised: false, mark };
   if (access === 'read') grant.ensureHeld?.();
   else ensureCanWrite(grant);
   const isWrite = access !== 'read' && access !== 'fence';
   const { token, holder, lock = mark.lock } = grant;
   const isNewest = token > highestToken(mark);
-  if (!(isWrite ? token > mark.token : isNewest)) return { admitted: true, raised: false, mark };
+  if (!(isWrite ? token > mark.token : isNewest)) return { accepted: true, raised: false, mark };
   const session = grant.session ?? (isNewest ? undefined : mark.session);
   // A floor becomes the writer of the new mark, so that the readers before a forgotten writer stay refused.
   const places = isWrite ? { token } : { token: mark.token, readers: token };
-  return { admitted: true, raised: true, mark: { ...places, session, lock, holder, atMs } };
+  return { accepted: true, raised: true, mark: { ...places, session, lock, holder, atMs } };
 }
 
 function isRefused(mark: Mark, grant: VerifiedGrant, access: Access): boolean {

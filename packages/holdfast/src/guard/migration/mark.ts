@@ -37,7 +37,7 @@ export async function takeOver(client: Client, migrator: Migrator): Promise<bool
 }
 
 /** Errors: `stale-token`. */
-export async function admitBackend(
+export async function acceptBackend(
   { client, backend }: MigrationConnection,
   migrator: Migrator,
 ): Promise<void> {

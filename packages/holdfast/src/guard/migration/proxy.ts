@@ -15,7 +15,7 @@ import {
   withConnection,
 } from './database.ts';
 import { readGreeting, refusal, welcome } from './greeting.ts';
-import { admitBackend, type Migrator } from './mark.ts';
+import { acceptBackend, type Migrator } from './mark.ts';
 
 export class MigrationProxy implements Disposable {
   /** Keeps other users of the machine out. */
@@ -93,7 +93,7 @@ export class MigrationProxy implements Disposable {
           `this migration is of the database "${client.database}", as "${client.user}": to use another URL, pass --env NAME`,
         );
       }
-      await admitBackend(connection, this.#migrator);
+      await acceptBackend(connection, this.#migrator);
       for (const setting of Object.entries(settings))
         await client.query('select pg_catalog.set_config($1, $2, false)', setting);
       if (socket.destroyed) return;

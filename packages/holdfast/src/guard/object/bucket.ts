@@ -90,7 +90,7 @@ export class GuardedBucket {
     if (typeof data !== 'string' && !ArrayBuffer.isView(data)) {
       throw invalidArgument('data: expected text or bytes');
     }
-    await this.#ensureAdmitted(grant, rule);
+    await this.#ensureAccepted(grant, rule);
     const nonce = this.#nonce();
     const content = `${this.#prefix}${grant.resource}/${grant.token}-${nonce}`;
     const body = typeof data === 'string' ? Buffer.from(data) : data;
@@ -160,7 +160,7 @@ export class GuardedBucket {
         if (isStored) return await this.#concludeSwap(grant, pending?.replaced, content);
         if (isStored === false) pending = undefined;
         const verdict = compareWithMark(present?.mark, grant, access, this.#verifier.clock.wall());
-        if (!verdict.admitted) throw this.#verifier.reportRefused(grant, verdict.mark);
+        if (!verdict.accepted) throw this.#verifier.reportRefused(grant, verdict.mark);
         // Skips the write, because concurrent readers would compete for a pointer that need not change.
         if (content === KEEP && !verdict.raised)
           return await this.#concludeSwap(grant, present, KEEP);
@@ -186,21 +186,21 @@ export class GuardedBucket {
     replaced: Pointer | undefined,
     content: string | typeof KEEP | undefined,
   ): Promise<Pointer | undefined> {
-    this.#verifier.reportAdmitted(grant);
+    this.#verifier.reportAccepted(grant);
     if (replaced?.content && content !== KEEP) await this.#discard(replaced.content);
     return replaced;
   }
 
   /** Refuses most stale tokens before the content is sent. */
-  async #ensureAdmitted(grant: VerifiedGrant, rule: TokenRule): Promise<void> {
+  async #ensureAccepted(grant: VerifiedGrant, rule: TokenRule): Promise<void> {
     const present = await this.#pointer(grant.resource);
-    const { admitted, mark } = compareWithMark(
+    const { accepted, mark } = compareWithMark(
       present?.mark,
       grant,
       rule,
       this.#verifier.clock.wall(),
     );
-    if (!admitted) throw this.#verifier.reportRefused(grant, mark);
+    if (!accepted) throw this.#verifier.reportRefused(grant, mark);
   }
 
   async #putContent(key: string, body: Uint8Array): Promise<void> {

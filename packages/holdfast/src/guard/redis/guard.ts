@@ -99,7 +99,7 @@ export async function guardRedis(
     } finally {
       limit?.unlink();
     }
-    for (const grant of grants) verifier.reportAdmitted(grant);
+    for (const grant of grants) verifier.reportAccepted(grant);
   };
   const guard = createGuard<RedisHandle>(options, {
     async open(presented, scope, entry) {

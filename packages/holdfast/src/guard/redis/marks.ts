@@ -10,7 +10,7 @@ import { ensureCanWrite, type VerifiedGrant } from '../grants/verified-grant.ts'
 import { Forgetting } from '../marks/forgetting.ts';
 import { type Access, ensureComparable, fenceAccess, type Mark } from '../marks/mark.ts';
 import { evaluate, type RedisWord, type Send, unsuitable } from './client.ts';
-import { ADMIT, ANSWER, COUNT_KEYS, SWEEP, SWEPT_MARKS_MAX } from './scripts.ts';
+import { CHECK_TOKEN, ANSWER, COUNT_KEYS, SWEEP, SWEPT_MARKS_MAX } from './scripts.ts';
 
 /** The most unanswered runs that one guard may have for one mark. */
 const RUNS_OPEN_MAX = 32;
@@ -100,7 +100,7 @@ export class RedisMarks {
   async fence(grants: readonly VerifiedGrant[]): Promise<void> {
     const grant = grants[0]!;
     if (this.#isCluster && grant.authority) {
-      this.#ensureAdmitted(grants, await this.#admit(grant, [], { access: 'read' }));
+      this.#ensureAccepted(grants, await this.#checkToken(grant, [], { access: 'read' }));
     }
     await this.read(grants, {});
     // The next fence repeats a sweep that has failed.
@@ -115,9 +115,9 @@ export class RedisMarks {
     const lowestOpen = Math.min(oldest?.number ?? Infinity, this.#lastLost + 1);
     const run = this.#lastLost ? { field: this.#runsField, lowestOpen } : undefined;
     try {
-      return this.#ensureAdmitted(
+      return this.#ensureAccepted(
         grants,
-        await this.#admit(grant, grants, { ...effect, access: fenceAccess(grant), run }),
+        await this.#checkToken(grant, grants, { ...effect, access: fenceAccess(grant), run }),
       );
     } catch (error) {
       throw withOutcome(error, 'rejected');
@@ -132,13 +132,13 @@ export class RedisMarks {
     const grant = grants[0]!;
     const answer = await this.#runNumbered(this.#markKey(grant.resource), (run) => {
       ensureCanWrite(grant);
-      return this.#admit(grant, grants, { ...effect, access: rule, run });
+      return this.#checkToken(grant, grants, { ...effect, access: rule, run });
     });
-    return this.#ensureAdmitted(grants, answer);
+    return this.#ensureAccepted(grants, answer);
   }
 
   /** Without `marks`, it only pins the authority. */
-  #admit(
+  #checkToken(
     grant: VerifiedGrant,
     marks: readonly VerifiedGrant[],
     { access, run, commands = [], keys = [] }: Call,
@@ -158,7 +158,7 @@ export class RedisMarks {
       access,
       run,
     };
-    return evaluate(this.#send, ADMIT, {
+    return evaluate(this.#send, CHECK_TOKEN, {
       keys: [
         ...marks.map(({ resource }) => this.#markKey(resource)),
         ...(hasGuardKeys ? this.#guardKeys : []),
@@ -172,12 +172,12 @@ export class RedisMarks {
   }
 
   /** Returns the answers of the commands. */
-  #ensureAdmitted(
+  #ensureAccepted(
     grants: readonly VerifiedGrant[],
     answer: readonly unknown[],
   ): readonly unknown[] {
     const kind = Number(answer[0]);
-    if (kind === ANSWER.admitted) return answer.slice(1);
+    if (kind === ANSWER.accepted) return answer.slice(1);
     const [, first, second = ''] = answer.map(String);
     if (kind === ANSWER.refused)
       throw this.#verifier.reportRefused(grants[Number(first) - 1]!, parseMark(second));
@@ -234,18 +234,18 @@ export class RedisMarks {
     // With a fixed hash tag, the probe cannot fall into the slot of the guard's keys by chance and hide a cluster.
     const resource = `.holdfast/probe/${systemRandom.integer(0, 2 ** 30)}/holdfast-probe`;
     let number = 0;
-    const admits = async (token: Token, access: TokenRule): Promise<boolean> => {
+    const accepts = async (token: Token, access: TokenRule): Promise<boolean> => {
       const grant = { resource, token, holder: undefined };
       // Only a numbered run calls TIME.
       const run = { field: this.#runsField, number: ++number, lowestOpen: number };
-      return Number((await this.#admit(grant, [grant], { access, run }))[0]) === ANSWER.admitted;
+      return Number((await this.#checkToken(grant, [grant], { access, run }))[0]) === ANSWER.accepted;
     };
     try {
-      if (!(await admits(TOKEN_MAX, 'reusable'))) throw unsuitable('it refused the first token');
-      if (await admits(TOKEN_MAX - 1, 'reusable')) throw unsuitable('it admitted an older token');
-      if (await admits(TOKEN_MAX, 'single-use')) throw unsuitable('it admitted a token twice');
-      if (await admits(99, 'reusable')) throw unsuitable('it compares tokens as text');
-      if (!(await admits(TOKEN_MAX, 'reusable'))) throw unsuitable('it forgot the mark');
+      if (!(await accepts(TOKEN_MAX, 'reusable'))) throw unsuitable('it refused the first token');
+      if (await accepts(TOKEN_MAX - 1, 'reusable')) throw unsuitable('it admitted an older token');
+      if (await accepts(TOKEN_MAX, 'single-use')) throw unsuitable('it admitted a token twice');
+      if (await accepts(99, 'reusable')) throw unsuitable('it compares tokens as text');
+      if (!(await accepts(TOKEN_MAX, 'reusable'))) throw unsuitable('it forgot the mark');
     } catch (error) {
       if (!FORBIDDEN.test(errorMessage(error))) throw error;
       throw unsuitable(

@@ -16,7 +16,7 @@ export const ANSWER = {
   /** The number of the mark, and the mark as JSON. */
   refused: 0,
   /** The answers of the commands. */
-  admitted: 1,
+  accepted: 1,
   /** The pinned authority. */
   otherAuthority: 2,
   /** Nothing: this run was already carried out. */
@@ -35,6 +35,6 @@ function script(...files: readonly (keyof typeof SOURCES)[]): Script {
   return { source, sha: createHash('sha1').update(source).digest('hex') };
 }
 
-export const ADMIT: Script = script('1-rule.lua', '2-runs.lua', '3-key-prefix.lua', '4-serve.lua');
+export const CHECK_TOKEN: Script = script('1-rule.lua', '2-runs.lua', '3-key-prefix.lua', '4-serve.lua');
 export const COUNT_KEYS: Script = script('count-keys.lua');
 export const SWEEP: Script = script('sweep.lua');

@@ -152,7 +152,7 @@ export function guardResource<Handle>(
     } finally {
       unlink();
     }
-    for (const grant of grants) verifier.reportAdmitted(grant);
+    for (const grant of grants) verifier.reportAccepted(grant);
   }
 
   const guard = createGuard<Handle>(options, {

@@ -241,7 +241,7 @@ export class StreamGuard {
   async #raiseMark(grant: VerifiedGrant): Promise<void> {
     if (this.#failure) throw new HoldfastError('unavailable', this.#failure.message);
     const verdict = await this.#marks.raise(grant, 'reusable', this.#verifier.clock.wall());
-    if (!verdict.admitted) throw this.#verifier.reportRefused(grant, verdict.mark);
+    if (!verdict.accepted) throw this.#verifier.reportRefused(grant, verdict.mark);
   }
 
   async #replaceClient(socket: Socket, grant: VerifiedGrant, rest: Uint8Array): Promise<void> {
@@ -257,7 +257,7 @@ export class StreamGuard {
     if (preamble && this.#resetFor !== grant.token) await this.#sendPreamble(preamble, grant);
     this.#resetFor = grant.token;
     if (socket.destroyed) return;
-    this.#verifier.reportAdmitted(grant);
+    this.#verifier.reportAccepted(grant);
     this.#startClient(socket, grant, rest);
   }
 

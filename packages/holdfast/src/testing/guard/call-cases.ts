@@ -153,7 +153,7 @@ export const CALL_CASES: readonly Case[] = [
       const grant = await scene.variants();
       await scene.write(grant({ token: 34 }), 'new');
       await scene.expectRefusal(grant({ token: 33 }));
-      assert.deepEqual([...new Set(scene.admissions.map(({ token }) => token))], [34]);
+      assert.deepEqual([...new Set(scene.acceptances.map(({ token }) => token))], [34]);
       const refusals = scene.refusals.map(({ token, mark, error }) => [
         token,
         mark,

@@ -3,7 +3,7 @@ import assert from 'node:assert/strict';
 import { waitAtMost } from '../../base/clock.ts';
 import { systemClock } from '../../base/node/system.ts';
 import type { LockClient } from '../../client/client.ts';
-import type { AdmissionEvent, RefusalEvent } from '../../guard/grants/guard-options.ts';
+import type { AcceptEvent, RefusalEvent } from '../../guard/grants/guard-options.ts';
 import type { PresentedGrant } from '../../guard/grants/presented-grant.ts';
 import type { GrantData } from '../../model/grant.ts';
 import { andThen } from './and-then.ts';
@@ -26,7 +26,7 @@ export async function allowTimeFor(step: Promise<unknown>): Promise<void> {
 export class Scene {
   readonly locks: LockClient;
   readonly fixture: GuardFixture<unknown>;
-  readonly admissions: AdmissionEvent[] = [];
+  readonly acceptances: AcceptEvent[] = [];
   readonly refusals: RefusalEvent[] = [];
   readonly #guards: GuardUnderTest<unknown>[] = [];
   readonly #canShare: boolean;
@@ -48,7 +48,7 @@ export class Scene {
     const guard = await this.fixture.open({
       locks: this.locks,
       lock: 'orders/{name}',
-      onAdmit: (event) => this.admissions.push(event),
+      onAccept: (event) => this.acceptances.push(event),
       onRefuse: (event) => this.refusals.push(event),
     });
     this.#guards.push(guard);

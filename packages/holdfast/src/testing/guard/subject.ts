@@ -32,7 +32,7 @@ export interface GuardFixture<Handle> {
 }
 
 /** @beta */
-export interface GuardSuiteOptions extends Pick<GuardOptions, 'onAdmit' | 'onRefuse'> {
+export interface GuardSuiteOptions extends Pick<GuardOptions, 'onAccept' | 'onRefuse'> {
   readonly locks: LockClient;
   readonly lock: string;
 }
@@ -69,7 +69,7 @@ export type GuardFeature =
   | 'signal'
   /** A handle fails after that signal has aborted. */
   | 'interruption'
-  /** The guard calls `onAdmit` and `onRefuse`. */
+  /** The guard calls `onAccept` and `onRefuse`. */
   | 'reports'
   /** The guard reads grants as data, so the suite can change their token, session and authority. */
   | 'grantData'

@@ -15,7 +15,7 @@ test.each([
   ['a second ChangeCipherSpec before it', [...HANDSHAKE, record(20, 1), record(22, 28)], false],
   ['messages behind Finished in its record', [...KEY_EXCHANGE, record(22, 129)], false],
   ['a first record of SSL 2', [Uint8Array.of(0x80, 0x2e, 1, 3, 3)], false],
-])('%s, however the bytes are split', (_, records, isAdmitted) => {
+])('%s, however the bytes are split', (_, records, isAccepted) => {
   const bytes = concatBytes(...records);
   for (const size of [1, 2, 3, 7, 302, bytes.length]) {
     const filter = new RenegotiationFilter();
@@ -23,6 +23,6 @@ test.each([
     for (let at = 0; admits && at < bytes.length; at += size) {
       admits = filter.admits(bytes.subarray(at, at + size));
     }
-    expect(admits, `in parts of ${size}`).toBe(isAdmitted);
+    expect(admits, `in parts of ${size}`).toBe(isAccepted);
   }
 });

@@ -11,7 +11,7 @@ export class Roster {
   readonly #own: Token;
   readonly #members = new Map<Token, { readonly seen: Token; readonly list: readonly NameId[] }>();
   #seen: Token;
-  #isAdmitted = false;
+  #isAccepted = false;
 
   constructor(own: Token) {
     this.#own = own;
@@ -31,15 +31,15 @@ export class Roster {
       const [seen, ...list] = value.split(' ');
       this.#members.set(toToken(key), { seen: Number(seen), list });
     }
-    const [seenBefore, wasAdmitted] = [this.#seen, this.#isAdmitted];
+    const [seenBefore, wasAccepted] = [this.#seen, this.#isAccepted];
     this.#seen = Math.max(this.#seen, ...this.#members.keys());
-    this.#isAdmitted ||= [...this.#members.values()].every(
+    this.#isAccepted ||= [...this.#members.values()].every(
       ({ seen, list }) => seen >= this.#own || list.length === 0,
     );
-    return this.#seen !== seenBefore || this.#isAdmitted !== wasAdmitted;
+    return this.#seen !== seenBefore || this.#isAccepted !== wasAccepted;
   }
 
   toRecord(list: Iterable<NameId>): string {
-    return [this.#seen, ...(this.#isAdmitted ? list : [])].join(' ');
+    return [this.#seen, ...(this.#isAccepted ? list : [])].join(' ');
   }
 }

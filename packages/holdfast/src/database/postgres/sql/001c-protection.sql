@@ -18,7 +18,7 @@ begin
   end if;
   raise exception using errcode = 'HF002', message = problem,
     hint = format('Write through the transaction that withLock passes to its work, or begin yours with '
-      '"select holdfast_guard.admit(%L, TOKEN)". If the database generates the ids, protect only updates and deletes.', lock);
+      '"select holdfast_guard.fence(%L, TOKEN)". If the database generates the ids, protect only updates and deletes.', lock);
 end
 $body$;
 

@@ -2,7 +2,7 @@
 -- `call.hasGuardKeys`, and the user's. ARGV: `call` as JSON, and each command as its length and words.
 
 -- `ANSWER` of `scripts.ts` explains these.
-local REFUSED, ADMITTED, OTHER_AUTHORITY, REPEATED, COMMAND_FAILED = 0, 1, 2, 3, 4
+local REFUSED, ACCEPTED, OTHER_AUTHORITY, REPEATED, COMMAND_FAILED = 0, 1, 2, 3, 4
 
 local runs = call.run and withRun(redis.call('HGET', KEYS[1], call.run.field), call.run)
 if call.run and call.run.number and not runs then return {REPEATED} end
@@ -30,7 +30,7 @@ for i = 1, call.marks do
   redis.call('PERSIST', KEYS[i])
 end
 if authority or floor then redis.call('PERSIST', guard) end
-local answers, at = {ADMITTED}, 2
+local answers, at = {ACCEPTED}, 2
 while at <= #ARGV do
   local count = tonumber(ARGV[at])
   local command = {unpack(ARGV, at + 1, at + count)}

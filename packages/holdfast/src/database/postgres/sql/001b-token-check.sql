@@ -307,7 +307,7 @@ end
 $body$;
 
 -- Admits a token in a transaction of the caller. The rule is 'reusable', 'single-use', 'read' or 'fence'.
-create function holdfast_guard.admit(
+create function holdfast_guard.fence(
   lock text, token bigint, rule text default 'reusable', holder text default null,
   session text default null, authority text default null,
   namespace text default null, is_permanent boolean default false, wait_ms integer default null
@@ -344,20 +344,20 @@ begin
 end
 $body$;
 
--- Runs at the end of a transaction that has called admit. If the present statement is still the one that called it, the
+-- Runs at the end of a transaction that has called fence. If the present statement is still the one that called it, the
 -- transaction contains nothing else, and the writes of the caller would not be protected.
 create function holdfast_guard.refuse_alone() returns trigger
 language plpgsql set search_path = pg_catalog, pg_temp as $body$
 declare
   stack text;
 begin
-  -- With "set constraints all immediate", the trigger runs within admit. That case passes, because the setting needs a
+  -- With "set constraints all immediate", the trigger runs within fence. That case passes, because the setting needs a
   -- transaction.
   get diagnostics stack = pg_context;
   if new.at = statement_timestamp() and strpos(stack, chr(10)) = 0 then
     raise exception using errcode = 'HF004',
-      message = 'admit was called outside of a transaction, where it protects nothing',
-      hint = 'Send "begin" first, then admit, your writes and "commit".';
+      message = 'holdfast_guard.fence was called outside of a transaction, where it protects nothing',
+      hint = 'Send "begin" first, then holdfast_guard.fence, your writes and "commit".';
   end if;
   return null;
 end
@@ -415,8 +415,8 @@ language plpgsql set search_path = pg_catalog, pg_temp as $body$
 declare
   name text := 'holdfast probe ' || pg_current_xact_id()::text;
 begin
-  perform holdfast_guard.admit(name, 9007199254740991, is_permanent => true);
-  perform holdfast_guard.admit(name, 9007199254740990, is_permanent => true);
+  perform holdfast_guard.fence(name, 9007199254740991, is_permanent => true);
+  perform holdfast_guard.fence(name, 9007199254740990, is_permanent => true);
   raise exception using errcode = 'HF007', message = 'this database cannot be guarded: it admitted an older token';
 exception when sqlstate 'HF001' then
   return (select format('a trigger of the protected table %s is disabled: call protectTable again', t.tgrelid::regclass)

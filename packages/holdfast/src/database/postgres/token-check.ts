@@ -1,10 +1,10 @@
-/** The statement that admits grants (`sql/001b-admission.sql`), and the meaning of its refusals. */
+/** The statement that admits grants (`sql/001b-token-check.sql`), and the meaning of its refusals. */
 import type { GrantVerifier } from '../../guard/grants/grant-verifier.ts';
 import type { LockGrant } from '../../guard/grants/verified-grant.ts';
 import { ensureComparable } from '../../guard/marks/mark.ts';
 import type { HoldfastError } from '../../model/errors.ts';
 import { isTestAuthority } from '../../test-authority.ts';
-import { type Admission, WAIT_MS } from '../transaction.ts';
+import { type TokenCheck, WAIT_MS } from '../transaction.ts';
 import { findServerError, STATES } from './errors.ts';
 import { call, callByName } from './literal.ts';
 
@@ -12,8 +12,8 @@ import { call, callByName } from './literal.ts';
  * Returns an SQL expression that admits all grants, in order. With `idleMs`, it is for a transaction of the guard, and its
  * value identifies that transaction. Without, it also makes sure that the application has begun one.
  */
-export function admissionSql(admission: Admission, idleMs?: number): string {
-  const calls = admission.grants.flatMap((grant) => listCalls(grant, admission, idleMs));
+export function tokenCheckSql(tokenCheck: TokenCheck, idleMs?: number): string {
+  const calls = tokenCheck.grants.flatMap((grant) => listCalls(grant, tokenCheck, idleMs));
   // The array evaluates all calls, and its last element is the value. A select list would hold only 1,664 calls.
   return `(array[${calls.map((one) => `${one}::text`)}])[${calls.length}]`;
 }
@@ -26,7 +26,7 @@ export function markOf({ authority, resource }: LockGrant): string {
 /** The calls for one grant: they end the transactions of older holders, and then compare the token with the mark. */
 function listCalls(
   grant: LockGrant,
-  { rule, waitMs, graceMs }: Admission,
+  { rule, waitMs, graceMs }: TokenCheck,
   idleMs: number | undefined,
 ): string[] {
   const { token, holder, session, authority, isReader = false } = grant;
@@ -49,7 +49,7 @@ function listCalls(
     callByName('evict_follower', { ...position, grace_ms: graceMs }),
     ...(isTest ? [call('begin_test', lock, grant.resource, isWriter, waitMs ?? WAIT_MS)] : []),
     idleMs === undefined
-      ? callByName('admit', presented)
+      ? callByName('fence', presented)
       : callByName('begin_fenced', { ...presented, idle_ms: idleMs }),
   ];
 }
