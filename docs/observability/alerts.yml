@@ -19,7 +19,7 @@ groups:
           summary: "{{ $labels.instance }}: alarm {{ $labels.alarm }}"
           description: With no-space, puts and grants are refused while renewals and releases go on. With corrupt, restore a backup.
 
-      - alert: HoldfastGuardRefuses
+      - alert: HoldfastGuardRejects
         expr: sum by (guard) (increase(holdfast_guard_rejected_total[10m])) > 10
         labels:
           severity: warning

@@ -24,8 +24,8 @@ export function IfAllowed(props: {
   }, [kind, name]);
   if (isAllowed.value) return <>{props.children}</>;
   const option = about.value?.isCommand ? '--allow-actions' : 'allowActions';
-  const refusal = `You may not change this ${kind}${isServer.value ? '' : `: that needs ${option}`}.`;
-  return <p class="faint">{isAllowed.value === false && refusal}</p>;
+  const rejection = `You may not change this ${kind}${isServer.value ? '' : `: that needs ${option}`}.`;
+  return <p class="faint">{isAllowed.value === false && rejection}</p>;
 }
 
 /** Returns the outcome of the last action as text, and the function that starts one. */

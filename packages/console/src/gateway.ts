@@ -20,18 +20,18 @@ type ResponseOf<M extends Method> = M['response'] extends MessageType<infer T, n
 export interface GatewayOptions {
   readonly token?: string | undefined;
   /** Called with the error of every refused call. A token can expire while its watches stay open. */
-  readonly onRefused?: (error: HoldfastError) => void;
+  readonly onRejected?: (error: HoldfastError) => void;
 }
 
 export class Gateway {
   readonly #base: string;
-  readonly #onRefused: (error: HoldfastError) => void;
+  readonly #onRejected: (error: HoldfastError) => void;
   #token: string | undefined;
 
-  constructor(base: string, { token, onRefused = () => {} }: GatewayOptions = {}) {
+  constructor(base: string, { token, onRejected = () => {} }: GatewayOptions = {}) {
     this.#base = base;
     this.#token = token;
-    this.#onRefused = onRefused;
+    this.#onRejected = onRejected;
   }
 
   get headers(): Record<string, string> {
@@ -80,7 +80,7 @@ export class Gateway {
     );
     if (response.ok) return response;
     const error = parseError(await response.text());
-    this.#onRefused(error);
+    this.#onRejected(error);
     throw error;
   }
 }

@@ -17,7 +17,7 @@ import { Leases } from './views/leases.tsx';
 import { Locks } from './views/locks.tsx';
 import { Overview } from './views/overview.tsx';
 import { QueuePage } from './views/queue.tsx';
-import { Refusals } from './views/refusals.tsx';
+import { Rejections } from './views/rejections.tsx';
 import { Schedules } from './views/schedules.tsx';
 import { Server } from './views/server.tsx';
 import { SignIn } from './views/sign-in.tsx';
@@ -30,7 +30,7 @@ const TITLES: Partial<Record<Page, string>> = {
   schedules: 'Schedules',
   jobs: 'Jobs',
   effects: 'Effects',
-  refusals: 'Refused writes',
+  rejections: 'Rejected writes',
   leases: 'Leases',
   keys: 'Keys',
   changes: 'Changes',
@@ -45,7 +45,7 @@ const VIEWS: Readonly<Record<Page, () => JSX.Element>> = {
   schedules: Schedules,
   jobs: Jobs,
   effects: Effects,
-  refusals: Refusals,
+  rejections: Rejections,
   leases: Leases,
   keys: Keys,
   changes: ChangesPage,
@@ -56,7 +56,7 @@ const SERVER_PAGES: readonly string[] = ['leases', 'keys', 'changes', 'server'] 
 /** A server does not know the databases of its clients. */
 const DATABASE_PAGES: readonly string[] = ['jobs', 'effects'] satisfies Page[];
 
-const BACKEND_PAGES: readonly string[] = ['locks', 'queue', 'spreads', 'refusals'] satisfies Page[];
+const BACKEND_PAGES: readonly string[] = ['locks', 'queue', 'spreads', 'rejections'] satisfies Page[];
 /** Without a backend, an empty list of locks would say nothing about the application. */
 const lacksBackend = computed(() => survey.value !== undefined && !survey.value.backend);
 

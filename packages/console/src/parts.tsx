@@ -55,7 +55,7 @@ const BAD = ['late', 'failed', 'in-doubt', 'stalled'];
 
 /** The state of a schedule, a run or a job. */
 export function State({ of }: { readonly of: string }): JSX.Element {
-  return <span class={GOOD.includes(of) ? 'done' : BAD.includes(of) ? 'refused' : ''}>{of}</span>;
+  return <span class={GOOD.includes(of) ? 'done' : BAD.includes(of) ? 'rejected' : ''}>{of}</span>;
 }
 
 /** `in 3 h`, `5 min ago`. */

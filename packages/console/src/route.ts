@@ -12,7 +12,7 @@ const PAGES = [
   'schedules',
   'jobs',
   'effects',
-  'refusals',
+  'rejections',
   'leases',
   'keys',
   'changes',

@@ -14,7 +14,7 @@ export const loginRequired = signal(false);
 
 export const gateway = new Gateway('..', {
   token: sessionStorage.getItem(TOKEN_KEY) ?? undefined,
-  onRefused: (error) => {
+  onRejected: (error) => {
     if (error.code === 'unauthenticated') loginRequired.value = true;
   },
 });

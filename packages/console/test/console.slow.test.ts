@@ -138,14 +138,14 @@ describe.skipIf(!installed('chromium'))('the console', () => {
     await late.release();
     const next = await locks.acquire('printer');
     await page.locator('.tenure.past').waitFor();
-    expect(await page.locator('.refusal').count()).toBe(0);
+    expect(await page.locator('.rejection').count()).toBe(0);
     const refused = { guard: 'file', resource: 'pages', holder: 'api-7' };
-    locks.reportRefusal({ ...refused, token: late.token, mark: next.token });
-    const title = page.locator('.refusal title');
+    locks.reportRejection({ ...refused, token: late.token, mark: next.token });
+    const title = page.locator('.rejection title');
     await title.waitFor({ state: 'attached' });
-    const told = `refused: token ${late.token} < ${next.token}, .* after its end, by api-7, at file pages`;
+    const told = `rejected: token ${late.token} < ${next.token}, .* after its end, by api-7, at file pages`;
     expect(await title.textContent()).toMatch(new RegExp(told));
-    await page.getByRole('link', { name: 'Refused writes' }).click();
+    await page.getByRole('link', { name: 'Rejected writes' }).click();
     await page.getByText(`${late.token} < ${next.token}`).waitFor();
   });
 
@@ -179,8 +179,8 @@ describe.skipIf(!installed('chromium'))('the console', () => {
       await late.release();
       const next = await app.acquire('printer');
       await page.locator('.tenure.past').waitFor();
-      app.reportRefusal({ guard: 'file', resource: 'pages', token: late.token, mark: next.token });
-      await page.locator('.refusal title').waitFor({ state: 'attached' });
+      app.reportRejection({ guard: 'file', resource: 'pages', token: late.token, mark: next.token });
+      await page.locator('.rejection title').waitFor({ state: 'attached' });
       await page.getByRole('link', { name: 'Schedules' }).click();
       await page.locator('.row', { hasText: 'billing' }).getByText('completed on api-9').waitFor();
       await page.close();
@@ -448,7 +448,7 @@ describe.skipIf(!installed('chromium'))('the console', () => {
     expect(await page.getByText('Europe/Berlin').count()).toBe(0);
     expect(await page.evaluate(BRIGHTNESS)).toBeLessThan(150);
     expect(await page.evaluate(OVERFLOW)).toBeLessThanOrEqual(0);
-    for (const title of ['Locks', 'Refused writes', 'Leases', 'Keys', 'Server']) {
+    for (const title of ['Locks', 'Rejected writes', 'Leases', 'Keys', 'Server']) {
       await page.getByRole('link', { name: title }).click();
       await page.locator(`nav [aria-current]:text('${title}')`).waitFor();
       expect({ title, overflow: await page.evaluate(OVERFLOW) }).toEqual({ title, overflow: 0 });

@@ -2,7 +2,7 @@
 
 export type { DatabaseAdapter, TransactionScope } from './database/adapter/contract.ts';
 export { createHoldfast } from './database/adapter/guard.ts';
-export { refuseTransactionControl } from './database/postgres/transaction-control.ts';
+export { rejectTransactionControl } from './database/postgres/transaction-control.ts';
 export {
   type Gate,
   type GateFenceOptions,

@@ -10,7 +10,7 @@ import { connect, type LockClient } from '../src/client/client.ts';
 import { type FileGuard, guardFiles } from '../src/guard/file/index.ts';
 import { HttpGuard } from '../src/guard/http/guard.ts';
 import { guardHttp } from '../src/guard/http/index.ts';
-import type { RefusalEvent } from '../src/guard/index.ts';
+import type { RejectEvent } from '../src/guard/index.ts';
 import { MemoryMarks } from '../src/guard/marks/mark-store.ts';
 import { guardObjects } from '../src/guard/object/index.ts';
 
@@ -195,7 +195,7 @@ describe('a grant at a guard', () => {
     const marks: number[] = [];
     await using directory = await guardFiles(root, {
       lock: 'file',
-      onRefuse: ({ mark }) => marks.push(mark!),
+      onReject: ({ mark }) => marks.push(mark!),
     });
     // A token of the authority from before it was restored from an old backup.
     await directory.withFence({ lock: 'file', token: 900_000 }, (dir) =>
@@ -247,10 +247,10 @@ describe('withLock', () => {
     });
   });
 
-  it('passes every refusal once to onRefuse and to the client, with its token', async () => {
-    const events: RefusalEvent[] = [];
-    const reported = vi.spyOn(client, 'reportRefusal');
-    await using files = await open({ onRefuse: (event: RefusalEvent) => events.push(event) });
+  it('passes every refusal once to onReject and to the client, with its token', async () => {
+    const events: RejectEvent[] = [];
+    const reported = vi.spyOn(client, 'reportRejection');
+    await using files = await open({ onReject: (event: RejectEvent) => events.push(event) });
     const token = await files.withLock('a', async (dir, grant) => {
       await dir.write('b', 'x').catch(() => {});
       await files.fence({ lock: 'b', token: grant.token, authorityName: 'other' }).catch(() => {});
@@ -289,7 +289,7 @@ describe('withLock', () => {
     await using files = await open({
       clock,
       markRetention: '1s',
-      onRefuse: ({ error }: RefusalEvent) => codes.push(error.code),
+      onReject: ({ error }: RejectEvent) => codes.push(error.code),
     });
     const holder = await client.acquire('a');
     const waiter = files.withLock('a', (_, { token }) => token);

@@ -1,5 +1,5 @@
 /** The model behind the late write. Each action reaches two copies of one account, of which one has a guard. */
-import { refusalText } from '../../../packages/holdfast/src/guard/fence.ts';
+import { rejectionText } from '../../../packages/holdfast/src/guard/fence.ts';
 
 export type Name = 'A' | 'B';
 export type Action = 'acquire' | 'freeze' | 'expire' | 'write';
@@ -102,7 +102,7 @@ function store(
   { token = 0, deposit }: Process,
 ): Account['log'][number]['kind'] {
   if (account.mark !== undefined && token < account.mark) {
-    account.log.push({ text: refusalText(token, account.mark), kind: 'refused' });
+    account.log.push({ text: rejectionText(token, account.mark), kind: 'refused' });
     return 'refused';
   }
   const kind = account.reads[name] === account.balance ? 'fine' : 'lost';

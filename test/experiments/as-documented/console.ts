@@ -46,7 +46,7 @@ const VIEWS = {
   spreads: '.rows details',
   schedules: '.rows .row',
   'schedules/billing': '.rows .row',
-  refusals: '.rows .row',
+  rejections: '.rows .row',
   leases: 'a.row',
   'leases/1': 'main > p',
   keys: 'a.row',

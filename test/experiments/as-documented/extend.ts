@@ -96,7 +96,7 @@ test('statements take turns', async (t) => {
 const FAULTS = {
   [SUITES['database guard']]: [
     ['sql(LOCK,', 'sql(READ,', 'holder pauses', /the update \d is lost/],
-    ['refuseTransactionControl(text);', '', 'tries to commit', /the update \d is lost/],
+    ['rejectTransactionControl(text);', '', 'tries to commit', /the update \d is lost/],
   ],
   [SUITES['database connection']]: [
     ['.catch(rolledBack)', '', 'certain rollback', /outcome: 'unknown'/],

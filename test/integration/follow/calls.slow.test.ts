@@ -56,7 +56,7 @@ describe.skipIf(!hasPostgres).each(['a directory', 'the same database'] as const
     test('the call fails although the work swallows a refusal, and the refusal is reported once', async () => {
       const refusals: string[] = [];
       const { holdfast, sell } = await shop.open({
-        onRefuse: ({ resource }) => refusals.push(resource),
+        onReject: ({ resource }) => refusals.push(resource),
       });
       const work = () => Promise.allSettled([sell('old'), sell('old')]);
       await expect(shop.followReplaced(holdfast, work)).rejects.toMatchObject(STALE);
@@ -75,7 +75,7 @@ describe.skipIf(!hasPostgres).each(['a directory', 'the same database'] as const
     test('a received grant fails as stale even if the callback swallows the failed commit', async () => {
       const refusals: string[] = [];
       const { holdfast, pool, sell } = await shop.open({
-        onRefuse: ({ resource }) => refusals.push(resource),
+        onReject: ({ resource }) => refusals.push(resource),
       });
       const late = shop.followUnaware(holdfast, (replace) =>
         transact(pool, (tx) => sell('old', tx).then(replace)).catch(() => {}),

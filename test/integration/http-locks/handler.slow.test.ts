@@ -242,7 +242,7 @@ test('a forged ticket does not make a repeat end the claim of another caller', a
 test('if records are refused, a release works and an acquire leaves the lock free', async () => {
   const { locks, api } = await start();
   const held = await api.acquire({ name });
-  intercept(locks, isWrite, async () => [{ type: 'refused', code: 'no-space', message: 'full' }]);
+  intercept(locks, isWrite, async () => [{ type: 'rejected', code: 'no-space', message: 'full' }]);
   expect(await api.release(held)).toEqual({ status: 200 });
   expect(await api.acquire({ name })).toMatchObject({ status: 507 });
   expect((await api.inspect(name)).holders).toEqual([]);

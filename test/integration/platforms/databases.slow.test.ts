@@ -40,7 +40,7 @@ async function expectToWork(holdfast: Holdfast<pg.PoolClient>): Promise<void> {
   });
 }
 
-function expectRefusal(opening: Promise<unknown>, message: RegExp): Promise<void> {
+function expectRejection(opening: Promise<unknown>, message: RegExp): Promise<void> {
   const refusal = { code: 'unsupported', message: expect.stringMatching(message) };
   return expect(opening).rejects.toMatchObject(refusal);
 }
@@ -50,8 +50,8 @@ describe.skipIf(!installed(...postgresCommands, 'pgbouncer'))('managed PostgreSQ
     if (refusal)
       test(`${name} is refused at the opening, and gets no tables`, async () => {
         await using imitation = await imitate(platform);
-        await expectRefusal(connect(imitation.url), refusal);
-        await expectRefusal(createPostgresHoldfast(openPool(imitation.url)), refusal);
+        await expectRejection(connect(imitation.url), refusal);
+        await expectRejection(createPostgresHoldfast(openPool(imitation.url)), refusal);
         const schemas = "select count(*) from pg_namespace where nspname like 'holdfast%'";
         expect((await imitation.server.psql(schemas)).stdout).toBe('0');
       });
@@ -67,13 +67,13 @@ describe.skipIf(!installed(...postgresCommands, 'pgbouncer'))('managed PostgreSQ
   test('with fsync off, each call names the option that it takes', async () => {
     await using imitation = await imitate(POSTGRES_PLATFORMS['fsync off']!);
     const pool = openPool(imitation.url);
-    await expectRefusal(
+    await expectRejection(
       createPostgresHoldfast(pool, { locks: 'memory:' }),
       /pass { allowUnsafe: true }/,
     );
     await using holdfast = await createPostgresHoldfast(pool, { allowUnsafe: true });
     await expectToWork(holdfast);
-    await expectRefusal(connect(pool), /pass { backend: { allowUnsafe: true } }/);
+    await expectRejection(connect(pool), /pass { backend: { allowUnsafe: true } }/);
     await (await connect(pool, { backend: { allowUnsafe: true } })).close();
     await (await createPostgresHoldfast(pool, { allowUnsafe: true, locks: imitation.url })).close();
     const args = ['doctor', '--url', `${imitation.url}?allowUnsafe=true`];
@@ -84,7 +84,7 @@ describe.skipIf(!installed(...postgresCommands, 'pgbouncer'))('managed PostgreSQ
   test('Neon is refused if commits do not wait for its storage', async () => {
     await using neon = await imitate(POSTGRES_PLATFORMS.Neon!);
     await neon.server.psql('alter role app set synchronous_commit = local');
-    await expectRefusal(createPostgresHoldfast(openPool(neon.url)), /synchronous_commit/);
+    await expectRejection(createPostgresHoldfast(openPool(neon.url)), /synchronous_commit/);
   });
 
   test.each([
@@ -119,12 +119,12 @@ test('PGlite can be guarded, but keeps no locks', PGLITE, async () => {
     max: 1,
   });
   try {
-    await expectRefusal(
+    await expectRejection(
       createPostgresHoldfast(pool, { allowUnsafe: true }),
       /PGlite.*locks: 'memory:'/,
     );
-    await expectRefusal(connect(pool), /PGlite/);
-    await expectRefusal(createPostgresHoldfast(lite as never), /PGlite.*socket server/);
+    await expectRejection(connect(pool), /PGlite/);
+    await expectRejection(createPostgresHoldfast(lite as never), /PGlite.*socket server/);
     await using holdfast = await createPostgresHoldfast(pool, {
       locks: 'memory:',
       allowUnsafe: true,
@@ -142,5 +142,5 @@ test.skipIf(!installed('mariadbd')).each([
 ])('a MySQL of the version %s is refused by name', async (version, refusal) => {
   await using server = await startMysql('MariaDB', [`--version=${version}`]);
   const pool = mysql.createPool(server.url);
-  await expectRefusal(createMysqlHoldfast(pool), refusal).finally(() => pool.end());
+  await expectRejection(createMysqlHoldfast(pool), refusal).finally(() => pool.end());
 });

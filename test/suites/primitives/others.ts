@@ -319,10 +319,10 @@ const REFUSALS = [
         return undefined;
       });
       const refusal = { guard: 'file', resource: 'orders', token: 33, mark: 34 };
-      for (let i = 0; i < 50; i++) locks.reportRefusal(refusal);
+      for (let i = 0; i < 50; i++) locks.reportRejection(refusal);
       await world.finish(locks.close(), 'the client to close');
       const { backend } = world.client('other');
-      const query = { prefix: `${world.fixture.namespace}.holdfast/refused/33/`, limit: 10 };
+      const query = { prefix: `${world.fixture.namespace}.holdfast/rejected/33/`, limit: 10 };
       const { items } = await backend.records(query);
       expectEqual(items.length, 1);
       const { mark, times } = JSON.parse(items[0]!.value) as { mark: number; times: number };
@@ -336,7 +336,7 @@ const REFUSALS = [
     run: async (world: World) => {
       const { client, connection } = world.connect('guard');
       connection.cut = true;
-      client.reportRefusal({ guard: 'file', resource: 'orders', token: 33, mark: 34 });
+      client.reportRejection({ guard: 'file', resource: 'orders', token: 33, mark: 34 });
       await world.finish(client.close(), 'the client to close');
     },
   },

@@ -6,7 +6,7 @@ import { adapterSource } from '../../../packages/holdfast/src/database/adapter/d
 import { Database } from '../../../packages/holdfast/src/database/database.ts';
 import { createGuard } from '../../../packages/holdfast/src/database/guard.ts';
 import { createHoldfast } from '../../../packages/holdfast/src/database/postgres/index.ts';
-import { refuseTransactionControl } from '../../../packages/holdfast/src/database/postgres/transaction-control.ts';
+import { rejectTransactionControl } from '../../../packages/holdfast/src/database/postgres/transaction-control.ts';
 import { withConnection } from '../../../packages/holdfast/src/guard/migration/database.ts';
 import { acceptBackend, takeOver } from '../../../packages/holdfast/src/guard/migration/mark.ts';
 import type { Holdfast, HoldfastOptions } from '../../../packages/holdfast/src/index.ts';
@@ -43,7 +43,7 @@ export function pgAdapter(pool: pg.Pool): DatabaseAdapter<Sql> {
         const working = body({
           async query(text, values) {
             ensureOpen();
-            refuseTransactionControl(text);
+            rejectTransactionControl(text);
             return await client.query(text, values);
           },
         });
@@ -62,7 +62,7 @@ export function pgAdapter(pool: pg.Pool): DatabaseAdapter<Sql> {
     readMark: async (tx, key) =>
       (await tx.query('select mark from marks where key = $1', [key])).rows[0]?.mark,
     keepAlive: (tx) => tx.query(''),
-    refuseWrites: (tx) => tx.query('set transaction read only'),
+    rejectWrites: (tx) => tx.query('set transaction read only'),
     listMarks: async (tx, after, limit) => (await tx.query(list, [after, limit])).rows,
     deleteMark: (tx, key) => tx.query('delete from marks where key = $1', [key]),
   };

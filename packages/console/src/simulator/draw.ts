@@ -207,7 +207,7 @@ function drawWrites(canvas: Canvas): void {
   for (const { atMs } of seen) context.fillRect(x(atMs) - 1, middle - 6, 2, 12);
   context.font = `bold ${FONT}`;
   for (const { atMs, result } of seen.filter((write) => write.result !== 'accepted')) {
-    const text = result === 'stale' ? 'harm' : 'refused';
+    const text = result === 'stale' ? 'harm' : 'rejected';
     const length = context.measureText(text).width + 10;
     const left = Math.min(x(atMs) - 1, width - length);
     const hasRoom = canvas.reserve(text, left + 5, middle);

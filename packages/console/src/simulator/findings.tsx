@@ -33,8 +33,8 @@ function findAll({ overlaps, writes, periods, endMs }: Picture): Finding[] {
       .map(({ atMs, member, result }) => {
         const isDamage = result === 'stale';
         const accepted = `A late write of ${formatMember(member)} is accepted. It replaces newer data.`;
-        const refused = `The guard refuses a late write of ${formatMember(member)}.`;
-        return { atMs, isDamage, text: isDamage ? accepted : refused };
+        const rejected = `The guard refuses a late write of ${formatMember(member)}.`;
+        return { atMs, isDamage, text: isDamage ? accepted : rejected };
       }),
   ].sort((a, b) => a.atMs - b.atMs);
 }
@@ -56,7 +56,7 @@ export function Findings(props: {
       </p>
       <ul class="plain">
         {findings.slice(0, SHOWN_MAX).map(({ atMs, text, isDamage }) => (
-          <li key={`${atMs} ${text}`} class={isDamage ? 'refused' : ''}>
+          <li key={`${atMs} ${text}`} class={isDamage ? 'rejected' : ''}>
             <button type="button" onClick={() => moveTo(atMs)}>
               {formatMs(+atMs.toPrecision(4))}
             </button>{' '}

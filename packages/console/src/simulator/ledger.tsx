@@ -8,7 +8,7 @@ import { formatMember, formatToken } from './words.ts';
 import { summarizeWrites } from './write-summary.ts';
 
 const ROWS_MAX = 5;
-const RESULTS = { accepted: 'accepted', refused: 'refused', stale: 'did harm' };
+const RESULTS = { accepted: 'accepted', rejected: 'rejected', stale: 'did harm' };
 
 const arrived = computed(() =>
   countUntil(recording.value?.writes ?? [], nowMs.value, ({ atMs }) => atMs),
@@ -29,7 +29,7 @@ export function Ledger(): JSX.Element {
               {count > 1 && `${count} `}
               {RESULTS[result]}
             </span>
-            {result === 'refused' && (
+            {result === 'rejected' && (
               <span class="why">The mark was already {formatToken(mark!)}.</span>
             )}
             {result === 'stale' && <span class="why">It overwrote newer data.</span>}

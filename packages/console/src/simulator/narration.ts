@@ -11,7 +11,7 @@ const READ_MS = {
   healthy: 2_400,
   fault: 2_200,
   late: 2_200,
-  refused: 4_000,
+  rejected: 4_000,
   harm: 4_000,
 };
 
@@ -240,10 +240,10 @@ function tellLateWrite(run: Run, write: Write, newest: Write): Draft[] {
   const withToken = token === undefined ? '' : ` with its old token ${formatToken(token)}`;
   const text = `${name} ${hasWoken ? 'wakes up and writes late' : 'still writes'}${withToken}`;
   const sent: Draft = { atMs: sentAtMs, tone: 'late', text, write };
-  if (result === 'refused') {
+  if (result === 'rejected') {
     const why = `token ${formatToken(token!)} is below its mark ${formatToken(mark!)}`;
     const text = `The ${resource} refuses the late write: ${why}`;
-    return [sent, { atMs, tone: 'refused', text, write }];
+    return [sent, { atMs, tone: 'rejected', text, write }];
   }
   const cause =
     token === undefined

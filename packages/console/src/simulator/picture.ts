@@ -31,7 +31,7 @@ export interface Write {
   /** The highest token that the resource has seen, including this one. */
   readonly mark: number | undefined;
   /** `stale` means that the resource accepted it after a write of a later holder. */
-  readonly result: 'accepted' | 'refused' | 'stale';
+  readonly result: 'accepted' | 'rejected' | 'stale';
 }
 
 interface Sent {
@@ -115,7 +115,7 @@ export function drawTrace(
       case 'effect': {
         const { member, entry, token, mark, sentAtMs, isAccepted } = event;
         const isStale = staleEffects.some((stale) => stale.atMs === atMs && stale.entry === entry);
-        const result = isStale ? 'stale' : isAccepted ? 'accepted' : 'refused';
+        const result = isStale ? 'stale' : isAccepted ? 'accepted' : 'rejected';
         writes.push({ atMs, sentAtMs, member, entry, token, mark, result });
         break;
       }

@@ -19,7 +19,7 @@ export function Resource(props: Props): JSX.Element {
   const { writes, isGuarded } = shown;
   const arrived = countUntil(writes, atMs, (write) => write.atMs);
   const mark = writes[arrived - 1]?.mark;
-  const stored = writes.findLast((write, i) => i < arrived && write.result !== 'refused');
+  const stored = writes.findLast((write, i) => i < arrived && write.result !== 'rejected');
   const isStale = stored?.result === 'stale';
   const [x, y] = layout.resource;
   const { width, height } = layout.resourceSize;

@@ -40,8 +40,8 @@ function makeLanes({ periods, writes }: Pick<Picture, 'periods' | 'writes'>): La
   const changes = writes.filter(({ member }, i) => member !== writes[i - 1]?.member);
   const contents = changes.map(({ atMs: fromMs, member, result }) => {
     const name = nameOf(member);
-    const text = { accepted: `text of ${name}`, stale: 'old text', refused: `refuses ${name}` };
-    const kind = result === 'refused' ? result : `by-${name} ${result}`;
+    const text = { accepted: `text of ${name}`, stale: 'old text', rejected: `refuses ${name}` };
+    const kind = result === 'rejected' ? result : `by-${name} ${result}`;
     return { kind, fromMs, toMs: LENGTH_MS, text: text[result] };
   });
   return [...workers, { about: 'The', name: 'file', bars: contents }];

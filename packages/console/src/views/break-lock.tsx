@@ -52,7 +52,7 @@ export function BreakLock({ name, holders }: Omit<Queue, 'waiters'>): JSX.Elemen
       <label>
         Reason <input name="reason" required maxLength={200} />
       </label>
-      <button type="submit" class="refused">
+      <button type="submit" class="rejected">
         Break
       </button>
       <button type="button" onClick={() => offer([])}>

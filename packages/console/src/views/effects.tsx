@@ -14,7 +14,7 @@ const SUMMARY: readonly Column<EffectReport>[] = [
   {
     title: 'state',
     cell: ({ state, needsIntervention }) => (
-      <span class={needsIntervention ? 'refused' : ''}>{state}</span>
+      <span class={needsIntervention ? 'rejected' : ''}>{state}</span>
     ),
     width: '6rem',
   },

@@ -18,7 +18,7 @@ export function TimelineLegend(): JSX.Element {
       <li class="is-past">has held</li>
       <li class="is-estimated">beginning or end unknown</li>
       <li class="is-waited">waited</li>
-      <li class="is-refused">refused write</li>
+      <li class="is-rejected">rejected write</li>
     </ul>
   );
 }

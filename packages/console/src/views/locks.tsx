@@ -113,6 +113,6 @@ function holdersCell({ holders }: Queue): ComponentChildren {
 export function TokenText({ claim }: { readonly claim: Claim }): JSX.Element {
   if (claim.token === 0) return <code title="a transaction needs no token">-</code>;
   return (
-    <code title="guards refuse every lower token once this one has been used">{claim.token}</code>
+    <code title="guards reject every lower token once this one has been used">{claim.token}</code>
   );
 }

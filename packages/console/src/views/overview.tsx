@@ -68,7 +68,7 @@ function LockTotals({
   held,
   waiting,
   schedules,
-  refusals,
+  rejections,
   waits,
   holds,
   contention,
@@ -84,9 +84,9 @@ function LockTotals({
           page="schedules"
         />
         <Stat
-          name="refused, last day"
-          value={refusals.reduce((sum, { times }) => sum + times, 0)}
-          page="refusals"
+          name="rejected, last day"
+          value={rejections.reduce((sum, { times }) => sum + times, 0)}
+          page="rejections"
         />
       </section>
       {held + waiting + contention.length === 0 ? (
@@ -115,7 +115,7 @@ function describeScope(): string {
     : about.value?.isCommand
       ? ' For others, pass --namespace.'
       : '';
-  return `Jobs, schedules, hot locks and refused writes are those of clients ${clients}.${others}`;
+  return `Jobs, schedules, hot locks and rejected writes are those of clients ${clients}.${others}`;
 }
 
 function describeLasting({ holder, ms }: Lasting): string {

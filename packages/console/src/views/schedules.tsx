@@ -87,7 +87,7 @@ const COLUMNS: readonly Column<ScheduleRow>[] = [
   ...TIMING,
   {
     title: 'latest',
-    cell: ({ latest, hasFailures }) => (hasFailures ? <b class="refused">{latest}</b> : latest),
+    cell: ({ latest, hasFailures }) => (hasFailures ? <b class="rejected">{latest}</b> : latest),
     width: '3fr',
   },
   {
@@ -105,7 +105,7 @@ const LOCK_COLUMNS: readonly Column<LockSchedule>[] = [
     title: 'last run',
     cell: (row) =>
       row.lastRun?.state === 'failed' ? (
-        <b class="refused">{describeLastRun(row)}</b>
+        <b class="rejected">{describeLastRun(row)}</b>
       ) : (
         describeLastRun(row)
       ),
@@ -134,7 +134,7 @@ const HISTORY: readonly Column<RunRow>[] = [
   {
     title: 'notes',
     cell: ({ notes, items }) =>
-      items.failed || items['in-doubt'] ? <b class="refused">{notes}</b> : notes,
+      items.failed || items['in-doubt'] ? <b class="rejected">{notes}</b> : notes,
     width: 'minmax(4rem, 2fr)',
   },
 ];

@@ -35,9 +35,9 @@ export function Server(): JSX.Element {
       {error && <p role="alert">{error.message}</p>}
       <dl class="facts">
         <dt>ready</dt>
-        <dd class={ready.answer?.ok ? 'done' : 'refused'}>{ready.answer?.text ?? NOT_KNOWN}</dd>
+        <dd class={ready.answer?.ok ? 'done' : 'rejected'}>{ready.answer?.text ?? NOT_KNOWN}</dd>
         <dt>alarms</dt>
-        <dd class={answer?.errors.length ? 'refused' : 'done'}>
+        <dd class={answer?.errors.length ? 'rejected' : 'done'}>
           {answer ? answer.errors.join(', ') || 'none' : NOT_KNOWN}
         </dd>
         <dt>compatible with etcd</dt>

@@ -5,14 +5,14 @@ import { HoldfastError } from '../../../holdfast/src/model/errors.ts';
 import { signIn } from '../session.ts';
 
 export function SignIn(): JSX.Element {
-  const refused = useSignal('');
+  const rejected = useSignal('');
   const submit = async (event: Event): Promise<void> => {
     event.preventDefault();
     const given = new FormData(event.target as HTMLFormElement);
     try {
       await signIn(String(given.get('name')), String(given.get('password')));
     } catch (error) {
-      refused.value = HoldfastError.from(error).message;
+      rejected.value = HoldfastError.from(error).message;
     }
   };
   return (
@@ -25,7 +25,7 @@ export function SignIn(): JSX.Element {
         Password <input name="password" type="password" autocomplete="current-password" required />
       </label>
       <button type="submit">Sign in</button>
-      {refused.value !== '' && <p role="alert">{refused.value}</p>}
+      {rejected.value !== '' && <p role="alert">{rejected.value}</p>}
       <p class="faint">The console shows what this user may read.</p>
     </form>
   );

@@ -1,7 +1,7 @@
 /** Tenures over time, one row for each client. A gap is a time without a holder. */
 import { useSignal } from '@preact/signals';
 import type { JSX } from 'preact';
-import type { RefusedWrite } from '../../../holdfast/src/operator/console/protocol.ts';
+import type { RejectedWrite } from '../../../holdfast/src/operator/console/protocol.ts';
 import { formatDuration, formatTime, now } from '../clock.ts';
 import { survey } from '../survey.ts';
 import { type Bar, bars, type Extent, layOut, type Tenure } from '../tenures.ts';
@@ -30,7 +30,7 @@ interface Scale {
 
 interface Row {
   readonly bar: Bar;
-  readonly refusals: readonly RefusedWrite[];
+  readonly rejections: readonly RejectedWrite[];
 }
 
 export function Timeline({ tenures }: { readonly tenures: readonly Tenure[] }): JSX.Element {
@@ -40,7 +40,7 @@ export function Timeline({ tenures }: { readonly tenures: readonly Tenure[] }): 
   const isCut = span.value !== 'all' && tenures.length > room;
   const all = bars(tenures, toMs)
     .filter(({ tenure }, i) => !isCut || !tenure.ended || i >= tenures.length - room)
-    .map((bar): Row => ({ bar, refusals: refusalsOf(bar.tenure) }));
+    .map((bar): Row => ({ bar, rejections: rejectionsOf(bar.tenure) }));
   const first = all.find(({ bar }) => Number.isFinite(bar.fromMs));
   const sinceFirstMs = toMs - (first?.bar.fromMs ?? toMs);
   const fromMs =
@@ -97,10 +97,10 @@ export function Timeline({ tenures }: { readonly tenures: readonly Tenure[] }): 
                   aria-hidden="true"
                 >
                   <TenureBar {...extents[i]!} bar={row.bar} at={at} />
-                  {row.refusals.map((refusal) => (
-                    <RefusalMark
-                      key={JSON.stringify(refusal)}
-                      refusal={refusal}
+                  {row.rejections.map((rejection) => (
+                    <RejectionMark
+                      key={JSON.stringify(rejection)}
+                      rejection={rejection}
                       bar={row.bar}
                       at={at}
                     />
@@ -116,9 +116,9 @@ export function Timeline({ tenures }: { readonly tenures: readonly Tenure[] }): 
         <ul class="plain">
           {seen
             .toReversed()
-            .flatMap(({ bar, refusals }) => [
-              ...refusals.map((refusal) => (
-                <li key={JSON.stringify(refusal)}>{describeRefusal(refusal, bar)}</li>
+            .flatMap(({ bar, rejections }) => [
+              ...rejections.map((rejection) => (
+                <li key={JSON.stringify(rejection)}>{describeRejection(rejection, bar)}</li>
               )),
               <li key={bar.tenure.token}>{describeTenure(bar)}</li>,
             ])}
@@ -128,12 +128,12 @@ export function Timeline({ tenures }: { readonly tenures: readonly Tenure[] }): 
   );
 }
 
-function refusalsOf({ token }: Tenure): RefusedWrite[] {
-  return (survey.value?.refusals ?? []).filter((refusal) => refusal.token === token);
+function rejectionsOf({ token }: Tenure): RejectedWrite[] {
+  return (survey.value?.rejections ?? []).filter((rejection) => rejection.token === token);
 }
 
-function lastSeenMs({ bar, refusals }: Row): number {
-  return Math.max(bar.toMs, ...refusals.map(({ lastMs }) => lastMs));
+function lastSeenMs({ bar, rejections }: Row): number {
+  return Math.max(bar.toMs, ...rejections.map(({ lastMs }) => lastMs));
 }
 
 function Ticks(props: {
@@ -178,14 +178,14 @@ function TenureBar({ bar, at, left, right }: Scale & Extent & { readonly bar: Ba
 }
 
 /** A cross where the holder was refused, and a thin line to it from the end of its tenure. */
-function RefusalMark(
-  props: Scale & { readonly refusal: RefusedWrite; readonly bar: Bar },
+function RejectionMark(
+  props: Scale & { readonly rejection: RejectedWrite; readonly bar: Bar },
 ): JSX.Element {
-  const { refusal, bar, at } = props;
-  const { lastMs } = refusal;
+  const { rejection, bar, at } = props;
+  const { lastMs } = rejection;
   return (
-    <g class="refusal">
-      <title>{describeRefusal(refusal, bar)}</title>
+    <g class="rejection">
+      <title>{describeRejection(rejection, bar)}</title>
       <line x1={`${at(bar.toMs)}%`} x2={`${at(lastMs)}%`} y1={ROW_HEIGHT / 2} y2={ROW_HEIGHT / 2} />
       <text x={`${at(lastMs)}%`} y="20" text-anchor="middle">
         ✕
@@ -194,14 +194,14 @@ function RefusalMark(
   );
 }
 
-function describeRefusal(
-  { token, mark, guard, resource, holder, times, lastMs }: RefusedWrite,
+function describeRejection(
+  { token, mark, guard, resource, holder, times, lastMs }: RejectedWrite,
   bar: Bar,
 ): string {
   const late = formatDuration(Math.max(0, lastMs - bar.toMs));
   const client = holder ?? bar.tenure.holder;
   const often = times > 1 ? `, ${times} times` : '';
-  return `refused: token ${token}${mark ? ` < ${mark}` : ''}, ${late} after its end, by ${client}, at ${guard} ${resource}${often}`;
+  return `rejected: token ${token}${mark ? ` < ${mark}` : ''}, ${late} after its end, by ${client}, at ${guard} ${resource}${often}`;
 }
 
 function describeTenure({ tenure, fromMs, toMs }: Bar): string {

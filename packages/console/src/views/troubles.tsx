@@ -24,7 +24,7 @@ const KINDS: Readonly<Record<FindingKind, readonly [title: string, page?: Page]>
   'in-doubt-job': ['Jobs in doubt'],
   'stalled-job': ['Stalled jobs'],
   'no-worker': ['Jobs without a worker'],
-  'refused-write': ['Refused write', 'refusals'],
+  'rejected-write': ['Rejected write', 'rejections'],
   'failing-schedule': ['Failing schedule', 'schedules'],
   'overdue-schedule': ['Overdue schedule', 'schedules'],
   'long-wait': ['Long wait', 'queue'],
@@ -61,7 +61,7 @@ function LinkedFinding({
   page,
 }: Finding & { readonly page: Page }): JSX.Element {
   if (cycle) return <Cycle steps={cycle} text={text} />;
-  return <a href={linkTo(page, page === 'refusals' ? '' : name)}>{text}</a>;
+  return <a href={linkTo(page, page === 'rejections' ? '' : name)}>{text}</a>;
 }
 
 function WorkFinding({ text, error, remedies = [] }: Finding): JSX.Element {

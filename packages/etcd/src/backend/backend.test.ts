@@ -62,7 +62,7 @@ async function setUp() {
     return async (...operations: Operation[]): Promise<string[]> => {
       number++;
       return (await repeat(operations)).map((result) =>
-        result.type === 'refused' ? result.code : result.type,
+        result.type === 'rejected' ? result.code : result.type,
       );
     };
   };

@@ -42,7 +42,7 @@ import {
 interface Sample {
   readonly altered: readonly Bytes[];
   readonly meanings: readonly string[];
-  readonly mayRefuse: boolean;
+  readonly mayReject: boolean;
 }
 
 export interface RecordsTarget {
@@ -59,10 +59,10 @@ function sampleJournal(random: Random): Sample {
   const sound = soundJournal(random);
   if (random.chance(0.3)) {
     const before = sound.batches.slice(0, -1).map(({ changes }) => changes);
-    return { altered: tear(sound, random), meanings: [meaningOf(before)], mayRefuse: false };
+    return { altered: tear(sound, random), meanings: [meaningOf(before)], mayReject: false };
   }
   const altered = damage(sound, random);
-  return { altered, meanings: allowedMeanings(sound, altered), mayRefuse: true };
+  return { altered, meanings: allowedMeanings(sound, altered), mayReject: true };
 }
 
 /** Makes a reader from `recover`, in which the control may plant a fault. */
@@ -147,7 +147,7 @@ async function readChanges([changes]: readonly Bytes[]): Promise<string> {
 function sampleChanges(batches: readonly Bytes[]): (random: Random) => Sample {
   return (random) => {
     const altered = alter(random.pick(batches), random);
-    return { altered: [altered], meanings: ['applied'], mayRefuse: true };
+    return { altered: [altered], meanings: ['applied'], mayReject: true };
   };
 }
 
@@ -218,7 +218,7 @@ export async function recordsTargets(scratch: string): Promise<readonly RecordsT
     (random: Random): Sample => ({
       altered: [alter(bytes, random)],
       meanings: [meaning],
-      mayRefuse: true,
+      mayReject: true,
     });
   return [
     {
@@ -305,12 +305,12 @@ function alter(bytes: Bytes, random: Random): Bytes {
 /** Returns `accepted`, undefined for a permitted refusal, or the failure. */
 async function checkRead(
   read: RecordsTarget['read'],
-  { altered, meanings, mayRefuse }: Sample,
+  { altered, meanings, mayReject }: Sample,
 ): Promise<string | undefined> {
   try {
     return meanings.includes(await read(altered)) ? 'accepted' : 'something else was read';
   } catch (error) {
     if (!HoldfastError.is(error)) return `an error that is not ours: ${String(error)}`;
-    return mayRefuse ? undefined : `what a crash may leave was refused: ${error.message}`;
+    return mayReject ? undefined : `what a crash may leave was refused: ${error.message}`;
   }
 }

@@ -89,7 +89,7 @@ function contentOf(directory: string): string {
 }
 
 /** Three attempts have the same error, change no file, and leave none open. */
-async function expectRefusal(
+async function expectRejection(
   expected: { readonly code: string; readonly message: RegExp },
   options: InternalFileOptions = {},
 ): Promise<void> {
@@ -118,7 +118,7 @@ describe('a directory that is no store', () => {
   test('holds other files', async () => {
     mkdirSync(path);
     writeFileSync(join(path, 'notes.txt'), 'mine');
-    await expectRefusal({ code: 'invalid-argument', message: /notes\.txt.*empty directory/ });
+    await expectRejection({ code: 'invalid-argument', message: /notes\.txt.*empty directory/ });
   });
 
   test.each(['127.0.0.1:2379', 'db.internal:2379', '[::1]:2379', '~/locks'])(
@@ -162,7 +162,7 @@ describe('a store of a newer format', () => {
     bytes[3] = 2;
     putUint32(bytes, 39, crc32(bytes.subarray(0, 39)));
     writeFileSync(newestCheckpoint(), bytes);
-    await expectRefusal(newer);
+    await expectRejection(newer);
   });
 
   test('in its journal', async () => {
@@ -172,7 +172,7 @@ describe('a store of a newer format', () => {
     putUint32(bytes, BATCH_HEAD - 4, crc32(bytes.subarray(4, BATCH_HEAD - 4)));
     putUint32(bytes, 0, crc32(bytes.subarray(4, BATCH_HEAD)));
     writeFileSync(newestSegment(), bytes);
-    await expectRefusal(newer);
+    await expectRejection(newer);
   });
 });
 
@@ -185,42 +185,42 @@ describe('a file that is', () => {
 
   test('altered: the checkpoint', async () => {
     flip(newestCheckpoint(), 2_000);
-    await expectRefusal(damaged);
+    await expectRejection(damaged);
   });
 
   test('altered: the journal, in its first batch and in its last one', async () => {
     flip(newestSegment(), 20);
-    await expectRefusal(damaged);
+    await expectRejection(damaged);
     flip(newestSegment(), 20);
     flip(newestSegment(), 5 * 512 + 60);
-    await expectRefusal(damaged);
+    await expectRejection(damaged);
   });
 
   test('altered: the progress file', async () => {
     flip(join(path, 'era'), 4);
-    await expectRefusal({ code: 'corrupt', message: /era is damaged/ });
+    await expectRejection({ code: 'corrupt', message: /era is damaged/ });
   });
 
   test('missing: the checkpoint', async () => {
     rmSync(newestCheckpoint());
-    await expectRefusal(missing);
+    await expectRejection(missing);
   });
 
   test('missing: the journal of the newest owner', async () => {
     rmSync(newestSegment());
-    await expectRefusal({ code: 'corrupt', message: /come from an older copy/ });
+    await expectRejection({ code: 'corrupt', message: /come from an older copy/ });
   });
 
   test('missing: the journal of the owner before', async () => {
     rmSync(join(path, segmentFile(segmentsIn(path).at(-2)!)));
-    await expectRefusal(missing);
+    await expectRejection(missing);
   });
 
   test('missing: all but the progress file', async () => {
     for (const name of readdirSync(path)) {
       if (name !== 'era') rmSync(join(path, name));
     }
-    await expectRefusal({ code: 'corrupt', message: /restore a backup/ });
+    await expectRejection({ code: 'corrupt', message: /restore a backup/ });
   });
 
   test('missing: the progress file alone, which is made again', async () => {
@@ -274,14 +274,14 @@ describe('a file that is', () => {
 
   test('cut off: the journal, also within its blank end', async () => {
     truncateSync(newestSegment(), 100_000);
-    await expectRefusal(cutOff);
+    await expectRejection(cutOff);
     truncateSync(newestSegment(), 0);
-    await expectRefusal(cutOff);
+    await expectRejection(cutOff);
   });
 
   test('cut off: the checkpoint', async () => {
     truncateSync(newestCheckpoint(), 1_000);
-    await expectRefusal(damaged);
+    await expectRejection(damaged);
   });
 
   test('older than the others', async () => {
@@ -294,7 +294,7 @@ describe('a file that is', () => {
     rmSync(path, { recursive: true });
     renameSync(copy, path);
     writeFileSync(join(path, 'era'), progress);
-    await expectRefusal({
+    await expectRejection({
       code: 'corrupt',
       message: /older.*restore a backup.*no token is granted twice/s,
     });
@@ -320,7 +320,7 @@ test('a store beyond its quota of memory', async () => {
   for (let i = 0; i < 36; i++) await put(kv, `large/${i}`, 2 ** 20);
   await kv.close();
   const message = /holds \d+ MiB, and its quota is 1 MiB.*raise quotaBytes/;
-  await expectRefusal({ code: 'no-space', message }, { quotaBytes: 2 ** 20 });
+  await expectRejection({ code: 'no-space', message }, { quotaBytes: 2 ** 20 });
 });
 
 test('a store opens again after requests that change many large values with few bytes', async () => {

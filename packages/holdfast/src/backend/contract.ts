@@ -53,7 +53,7 @@ export interface Backend extends AsyncDisposable {
    *
    * Errors: `session-lost` if the session has ended, and for a batch with any other number, which changes nothing.
    * The outcome is `rejected` only if this call has applied nothing. An error that is not transient costs the client its
-   * session, so the fault of one operation is a result: `refused`.
+   * session, so the fault of one operation is a result: `rejected`.
    * @beta
    */
   apply(batch: Batch, signal?: AbortSignal): Promise<readonly Result[]>;
@@ -338,12 +338,12 @@ export type Result =
   | { readonly type: 'written'; readonly version: Token }
   | { readonly type: 'done' }
   /**
-   * After these results and after `refused`, nothing has changed, and no late copy of the operation will change
+   * After these results and after `rejected`, nothing has changed, and no late copy of the operation will change
    * anything.
    */
   | { readonly type: 'busy' | 'not-held' | 'conflict' }
   /** The backend has refused this one operation, for example with `no-space` or `permission-denied`. */
-  | { readonly type: 'refused'; readonly code: ErrorCode; readonly message: string };
+  | { readonly type: 'rejected'; readonly code: ErrorCode; readonly message: string };
 
 /**
  * Tells a session that one of its claims holds a name, or has ended. For each name, a claim goes from waiting to `held`

@@ -39,7 +39,7 @@ test('a lock stays taken for the rest of its time, and the next token is higher'
 
 test('records that end with a session are left out', async () => {
   const [from, to] = [await open(), await open()];
-  from.reportRefusal({ guard: 'file', resource: 'a', token: 1 });
+  from.reportRejection({ guard: 'file', resource: 'a', token: 1 });
   await (await from.group('g').join()).release();
   await runOnce(from, 'a/b');
   await expect.poll(() => keysOf(from)).toHaveLength(3);

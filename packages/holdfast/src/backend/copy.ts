@@ -216,7 +216,7 @@ async function apply(
   operation: Operation,
 ): Promise<void> {
   const [result] = await to.apply({ ...batch, operations: [operation] });
-  if (result?.type === 'refused')
+  if (result?.type === 'rejected')
     throw new HoldfastError(result.code, result.message, { outcome: 'unknown' });
   if (result?.type === 'busy' && operation.type === 'claim') {
     throw new HoldfastError('conflict', `"${operation.names[0]}" is held in both stores`, {

@@ -2,7 +2,7 @@
 import { withoutCredentials } from '../base/url.ts';
 import { invalidArgument } from '../model/errors.ts';
 import { checkOptions } from '../model/options.ts';
-import { refuseHttpClient } from '../model/redis/client.ts';
+import { ensureNotHttpClient } from '../model/redis/client.ts';
 import { importPeer } from '../peer.ts';
 import type { PgPool } from '../postgres/driver.ts';
 import type { Backend, OnRetry } from './contract.ts';
@@ -99,7 +99,7 @@ function isRedisClient(target: BackendTarget): target is RedisTarget {
 function urlOf(target: BackendTarget): string {
   if (isPool(target)) return 'postgres:';
   if (isRedisClient(target)) return 'redis:';
-  refuseHttpClient(target);
+  ensureNotHttpClient(target);
   const url = (target as URL)?.href ?? target;
   if (typeof url === 'string' && url !== '') return url;
   throw invalidArgument(

@@ -9,7 +9,7 @@ import { keepOutputBlocking } from './run/shared-output.ts';
 
 async function main(args: readonly string[]): Promise<number> {
   // Arguments after `--` belong to another program.
-  refusePasswords(args.includes('--') ? args.slice(0, args.indexOf('--')) : args);
+  ensureNoPasswords(args.includes('--') ? args.slice(0, args.indexOf('--')) : args);
   if (/^--(?!help$|version$)/.test(args[0] ?? '')) {
     throw invalidArgument(`options follow the command: holdfast COMMAND ${args[0]} …`);
   }
@@ -25,7 +25,7 @@ async function main(args: readonly string[]): Promise<number> {
   }
 }
 
-function refusePasswords(args: readonly string[]): void {
+function ensureNoPasswords(args: readonly string[]): void {
   if (!args.some((arg) => /^(--[\w-]+=)?[a-z+]+:\/\/[^/?]*:[^/?]*@/i.test(arg))) return;
   const text =
     'other users can see a password in an argument: write the URL without it, and set HOLDFAST_PASSWORD (for PostgreSQL PGPASSWORD; for Redis without users, write redis://default@HOST). The whole URL of --database can be in HOLDFAST_DATABASE';

@@ -72,7 +72,7 @@ export async function runProgram(args: readonly string[]): Promise<number> {
     return await runProgram([...names, '--help']);
   }
   const program = await loadProgram(args);
-  refuseMisplaced(program, args);
+  ensureNoMisplacedOptions(program, args);
   return await program.run(args);
 }
 
@@ -105,7 +105,7 @@ async function addCommands(
 }
 
 /** Names the right command if the user has left out its group, or looks for `ls` or `run` in the group `lock`. */
-function refuseMisplaced(program: Command, [name, verb, ...rest]: readonly string[]): void {
+function ensureNoMisplacedOptions(program: Command, [name, verb, ...rest]: readonly string[]): void {
   const command = program.commands.find((one) => one.name() === name);
   if (!command) {
     const meant = program.commands

@@ -34,7 +34,7 @@ const REQUESTS: Record<string, (locks: LockClient) => unknown> = {
     await locks.withLock('a', () => {});
   },
   'is refused by a guard': (locks) =>
-    locks.reportRefusal({ guard: 'file', resource: 'a', token: 1 }),
+    locks.reportRejection({ guard: 'file', resource: 'a', token: 1 }),
   'opens a view': (locks) => locks.view('a/').ready(),
   'defines a schedule': (locks) => locks.schedule('s', '0 0 1 1 *', () => {}),
 };

@@ -27,7 +27,7 @@ import type { Tracer } from '../base/tracer.ts';
 import { type Duration, parseDuration, parseDurationStrict } from '../model/duration.ts';
 import { HoldfastError, invalidArgument } from '../model/errors.ts';
 import { checkName, checkText } from '../model/names.ts';
-import { checkOptions, type OptionNames, refuseOptions } from '../model/options.ts';
+import { checkOptions, type OptionNames, ensureNoOptions } from '../model/options.ts';
 import type { AcquireOptions, TryOptions } from './acquire.ts';
 import { BackgroundReleases } from './background-releases.ts';
 import type { ClientContext } from './context.ts';
@@ -72,7 +72,7 @@ import { Unique } from './primitives/unique.ts';
 import { View } from './primitives/view.ts';
 import { Reader } from './reader.ts';
 import { Instrumentation, type Observer } from './report/instrumentation.ts';
-import { type Refusal, RefusalReporter } from './report/refusals.ts';
+import { type Rejection, RejectionReporter } from './report/rejections.ts';
 import { SummaryReporter } from './report/summaries.ts';
 import type { Recurrence } from './schedule/expression.ts';
 import { Schedule, type ScheduleOptions } from './schedule/schedule.ts';
@@ -270,7 +270,7 @@ export class LockClient implements AsyncDisposable {
   readonly ownedLocks: OwnedLocks;
   readonly #schedules = new Map<string, Schedule>();
   readonly #ownsBackend: boolean;
-  readonly #refusals: RefusalReporter;
+  readonly #rejections: RejectionReporter;
   readonly #context: ClientContext;
   readonly #calls = lastingController();
   #closing: Promise<void> | undefined;
@@ -315,7 +315,7 @@ export class LockClient implements AsyncDisposable {
     };
     const sessions = new Sessions(shared, options);
     this.#context = { ...shared, sessions, summaries: new SummaryReporter(shared, sessions) };
-    this.#refusals = new RefusalReporter(this.#context);
+    this.#rejections = new RejectionReporter(this.#context);
     this.ownedLocks = new OwnedLocks(this.#context);
     if (shared.isServerless && ownsBackend && backend.disconnect) {
       requests.activity = new Activity(() => this.#disconnectIfUnused());
@@ -459,7 +459,7 @@ export class LockClient implements AsyncDisposable {
 
   /** A barrier that one process closes and opens for all others. @beta */
   barrier(name: string, ...none: []): Barrier {
-    refuseOptions('barrier', none);
+    ensureNoOptions('barrier', none);
     return new Barrier(name, this.#context);
   }
 
@@ -564,7 +564,7 @@ export class LockClient implements AsyncDisposable {
    * day, so that the console can show them. The guard does not wait for it.
    * @internal
    */
-  readonly reportRefusal = (refusal: Refusal): void => this.#refusals.report(refusal);
+  readonly reportRejection = (rejection: Rejection): void => this.#rejections.report(rejection);
 
   /**
    * Releases all grants, ends the sessions, and closes the backend if `connect` opened it. Takes at most 2 s
@@ -618,7 +618,7 @@ export class LockClient implements AsyncDisposable {
     await waitAtMost(
       clock,
       untilMs - clock.now(),
-      Promise.allSettled([this.#refusals.close(), sessions.close()]),
+      Promise.allSettled([this.#rejections.close(), sessions.close()]),
     );
     this.#calls.abort(closedError());
     if (this.#ownsBackend) await waitAtMost(clock, untilMs - clock.now(), this.backend.close());

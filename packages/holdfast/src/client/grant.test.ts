@@ -58,7 +58,7 @@ it.each(GRANTS)('%s whose release is refused ends with its session', async (_, t
   const { locks, link, pass, queues } = await setUp();
   const grant = await take(locks);
   link.apply = async () => [
-    { type: 'refused', code: 'permission-denied', message: 'no longer yours' },
+    { type: 'rejected', code: 'permission-denied', message: 'no longer yours' },
   ];
   await grant.release();
   await pass();

@@ -155,7 +155,7 @@ export function createGuard<Tx>(
         throw invalidArgument('expected withFence(grant, work, options)');
       const { lock, retryTransaction } = options;
       const rule = checkRule(options.rule);
-      database.contexts.refuseEnclosingTransaction();
+      database.contexts.ensureNoEnclosingTransaction();
       const call = new Call(database, options);
       const verifyGrants = () => verifier.verify(presented, { lock, mustKnowLock: true });
       const body = (open: OpenTransaction) => call.runCallback(open, work);
@@ -224,7 +224,7 @@ async function fence(
   checkOptions(options, { ...FENCE_OPTIONS, tx: true });
   const { verifier, dialect, clock } = database;
   const { lock, tx } = options;
-  if (tx === undefined) database.contexts.refuseEnclosingTransaction();
+  if (tx === undefined) database.contexts.ensureNoEnclosingTransaction();
   const call = new Call(database, options);
   await call.run(async () => {
     const verifyGrants = () => verifier.verify(presented, { lock, mustKnowLock: tx !== undefined });

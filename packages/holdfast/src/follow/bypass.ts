@@ -42,7 +42,7 @@ export class Bypasses {
       observe: (statements, traces) => {
         if (statements.some((statement) => WRITE.test(statement))) void this.#report(traces);
       },
-      createRefusal: () => invalidArgument(PROBLEM),
+      createRejection: () => invalidArgument(PROBLEM),
     };
   }
 

@@ -59,7 +59,7 @@ export async function follow<T>(
     typeof given === 'string' || Array.isArray(given) ? sortNames(database, given) : undefined;
   checkOptions<object>(options, names ? LEASE_OPTIONS : GRANT_OPTIONS);
   checkSignal(options.signal);
-  database.contexts.refuseEnclosingTransaction();
+  database.contexts.ensureNoEnclosingTransaction();
 
   const subjectSignal: AbortSignal | undefined = Object(subject).signal;
   const { signal, unlink } = linkAbort(options.signal, attempt && subjectSignal);

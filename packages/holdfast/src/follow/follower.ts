@@ -117,11 +117,11 @@ export class Follower {
     const { token, lockName } = grant;
     const text = `stale: token ${token} no longer holds "${lockName}"`;
     return mark > token
-      ? this.#verifier.reportRefused(grant, { token: mark })
+      ? this.#verifier.reportRejected(grant, { token: mark })
       : this.#verifier.reportError(grant, new HoldfastError('stale-token', text, { token }));
   }
 
-  createRefusal(): HoldfastError {
+  createRejection(): HoldfastError {
     const { aborted, reason } = this.stopped;
     const why = aborted ? errorMessage(reason) : 'it has failed, or was replaced';
     const text = `the work of "${this.grants[0]!.lockName}" may no longer write: ${why}. Start a task that should outlive the work with holdfast.outside(() => …). If this write is another request's, a shared queue has mixed up async contexts: give it AsyncResource.bind(task)`;

@@ -28,7 +28,7 @@ import { Bypasses } from './bypass.ts';
 import { follow } from './follow.ts';
 import type { Follower, Replacement } from './follower.ts';
 import { BACKEND_ENDED, DATABASE_ID } from './pg/client.ts';
-import { hookPg, hookPrisma, refuseUnhookedPrisma } from './pg/patch.ts';
+import { hookPg, hookPrisma, ensureNoUnhookedPrisma } from './pg/patch.ts';
 import { Predecessors } from './predecessors.ts';
 import {
   type Check,
@@ -65,7 +65,7 @@ export class PostgresFollowing implements Following {
     this.#database.id = (await evaluate(this.#driver, database.clock, DATABASE_ID))!;
     hookPg(await this.#driver.findPg!());
     if (client.$transaction) hookPrisma(client);
-    refuseUnhookedPrisma();
+    ensureNoUnhookedPrisma();
     await probe(this.#database, bridge?.sendToPool ?? chooseSender(client));
     const predecessors = new Predecessors(database.clock, database.log);
     return (subject, work, options) =>
@@ -82,11 +82,11 @@ export class PostgresFollowing implements Following {
 
   run<T>(follower: Follower, work: () => T): T {
     // Prisma may have been loaded since the opening.
-    refuseUnhookedPrisma();
+    ensureNoUnhookedPrisma();
     const outer = listRules(currentScope());
     // A timer that failed work has left would otherwise collect one more rule with each call.
     const stopped = outer.find((rule) => rule.isStopped?.());
-    if (stopped) throw stopped.createRefusal();
+    if (stopped) throw stopped.createRejection();
     return runInScope({ rules: [...outer, this.#createFence(follower)] }, work);
   }
 
@@ -112,7 +112,7 @@ export class PostgresFollowing implements Following {
       if (answer !== undefined) return answer;
       // The missing row doesn't say which follower was replaced. That one must fail even if it swallows this error.
       await Promise.all(checks.map(async (check) => check.settle?.(await this.#ask(check.sql))));
-      throw (rules.find((rule) => rule.isStopped?.()) ?? rules.at(-1)!).createRefusal();
+      throw (rules.find((rule) => rule.isStopped?.()) ?? rules.at(-1)!).createRejection();
     } catch (error) {
       if (BACKEND_ENDED.includes(findServerError(Object(error).cause)?.state ?? ''))
         for (const rule of rules) rule.loseTransaction?.(error);
@@ -133,17 +133,17 @@ export class PostgresFollowing implements Following {
       follower.noteCheck(answered.promise);
       return {
         sql,
-        settle(refusal) {
+        settle(rejection) {
           answered.resolve();
-          if (refusal) follower.noteReplaced(JSON.parse(refusal));
+          if (rejection) follower.noteReplaced(JSON.parse(rejection));
         },
       };
     };
     const findReplacement = async (): Promise<Replacement | undefined> => {
       // A successor kills our backend a moment before it replaces the follower, and it locks the mark before either step.
       await this.#ask(awaitMarksSql(follower.grants));
-      const refusal = await this.#ask(sql);
-      return refusal ? JSON.parse(refusal) : undefined;
+      const rejection = await this.#ask(sql);
+      return rejection ? JSON.parse(rejection) : undefined;
     };
     return {
       kind: 'fence',
@@ -155,7 +155,7 @@ export class PostgresFollowing implements Following {
       createCheck,
       isStopped: () => !follower.mayWrite(),
       loseTransaction: (cause) => follower.noteLoss(lostTransactionError(cause), findReplacement),
-      createRefusal: () => follower.createRefusal(),
+      createRejection: () => follower.createRejection(),
     };
   }
 
@@ -198,7 +198,7 @@ async function probe(database: GuardedDatabase, send: (text: string) => unknown)
         rule.isLifted = answer === null;
       },
     }),
-    createRefusal: () => unsuitableLibrary(reason),
+    createRejection: () => unsuitableLibrary(reason),
   };
   const cause = await runInScope(
     { rules: [rule] },

@@ -34,7 +34,7 @@ export interface Rule {
   /** Sees the statements of each text, without their comments and quoted parts. */
   observe?(statements: readonly string[], traces: Scope['traces']): void;
   /** Returns the error for a write that the check has prevented. It is a new one, because ORMs change errors. */
-  createRefusal(): Error;
+  createRejection(): Error;
 }
 
 export interface Scope {

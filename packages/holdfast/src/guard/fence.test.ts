@@ -2,8 +2,8 @@ import fc from 'fast-check';
 import { describe, expect, it } from 'vitest';
 import { RULE_CASES } from '../../../../test/support/rule-cases.ts';
 import { TOKEN_MAX } from '../model/token.ts';
-import { NO_MARK, refusalText, type TokenRule } from './fence.ts';
-import { compareWithMark, highestToken, type Mark, refusalBy } from './marks/mark.ts';
+import { NO_MARK, rejectionText, type TokenRule } from './fence.ts';
+import { compareWithMark, highestToken, type Mark, rejectionBy } from './marks/mark.ts';
 
 const token = fc.oneof(fc.integer({ min: 1, max: 20 }), fc.integer({ min: 1, max: TOKEN_MAX }));
 const rule = fc.constantFrom<TokenRule>('reusable', 'single-use');
@@ -106,14 +106,14 @@ describe('the rule of every guard', () => {
       const grant = { ...step, resource: 'r', holder: undefined };
       const verdict = compareWithMark(mark, grant, step.access, 0);
       if (verdict.raised) mark = verdict.mark;
-      return verdict.accepted ? 'admitted' : refusalBy(verdict.mark, grant).code;
+      return verdict.accepted ? 'admitted' : rejectionBy(verdict.mark, grant).code;
     });
     expect(results).toEqual(steps.map(({ expected }) => expected));
   });
 
   it('names the refused token and the mark', () => {
-    expect(refusalText(33, 34)).toBe('stale: token 33 < mark 34');
-    expect(refusalText(34, 34)).toContain('only once');
+    expect(rejectionText(33, 34)).toBe('stale: token 33 < mark 34');
+    expect(rejectionText(34, 34)).toContain('only once');
   });
 });
 

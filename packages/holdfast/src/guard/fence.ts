@@ -26,7 +26,7 @@ export function checkRule(rule: TokenRule = 'reusable'): TokenRule {
 export const NO_MARK: Token = 0;
 
 /** The message of a refusal. The rule `single-use` also refuses a token that equals the mark. */
-export function refusalText(token: Token, mark: Token): string {
+export function rejectionText(token: Token, mark: Token): string {
   if (token === mark) return `stale: token ${token} = mark ${mark}, and each token acts only once`;
   return `stale: token ${token} < mark ${mark}`;
 }

@@ -1,6 +1,6 @@
 /** `holdfast/guard`: the types that all guards share. Each guard is an entry point of its own. */
 
 export type { GrantData } from '../model/grant.ts';
-export type { AcceptEvent, GuardOptions, RefusalEvent } from './grants/guard-options.ts';
+export type { AcceptEvent, GuardOptions, RejectEvent } from './grants/guard-options.ts';
 export type { PresentedGrant } from './grants/presented-grant.ts';
 export type { Guard } from './guard.ts';

@@ -291,7 +291,7 @@ test('a guard that finds the lock in the grant makes a span for each lock', asyn
   const verifier = new GrantVerifier('postgres', { tracer });
   const [first, second] = await verifier.verify({ lock: ['b', 'a'], token: 5 });
   verifier.reportAccepted(first!);
-  verifier.reportRefused(second!, { token: 9 });
+  verifier.reportRejected(second!, { token: 9 });
   const found = spans.named('holdfast.guard.check').map(({ attributes }) => attributes);
   expect(found).toMatchObject([
     { 'holdfast.resource': 'a', 'holdfast.result': 'accepted' },

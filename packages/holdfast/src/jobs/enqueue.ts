@@ -90,8 +90,8 @@ export async function storeJobs(
       return result;
     });
   } catch (error) {
-    const isRefused = rows.length === 1 && HoldfastError.is(error, 'idempotency-conflict');
-    throw hasStored && !isRefused ? withOutcome(error, 'unknown') : error;
+    const isRejected = rows.length === 1 && HoldfastError.is(error, 'idempotency-conflict');
+    throw hasStored && !isRejected ? withOutcome(error, 'unknown') : error;
   }
 }
 

@@ -39,8 +39,8 @@ export function createHandle(
 
   async function enqueueAlone(jobs: JobList, options: CallOptions): Promise<EnqueueManyResult> {
     const limits = parseLimits(options, { tx: true });
-    host.refuseImplicitTransaction();
-    host.refuseOwnImplicitTransaction();
+    host.ensureNoImplicitTransaction();
+    host.ensureNoOwnImplicitTransaction();
     const { ids, rows } = prepareJobs(tables, { name }, jobs);
     const endWork = host.beginWork();
     try {

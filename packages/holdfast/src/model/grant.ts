@@ -122,7 +122,7 @@ export function validateGrant(
   const { seal, resource, lock = resource, kind, slot } = grant as HeldGrant & Partial<SealedToken>;
   const { token, authorityName, mode, sessionId, namespace, isPermanent } = grant as HeldGrant;
   // A live grant has its own `ensureHeld`. A grant parsed from text only records whether it was held.
-  const { ensureHeld = (grant as HeldGrant).held === false ? refuseEnded : undefined } =
+  const { ensureHeld = (grant as HeldGrant).held === false ? throwEnded : undefined } =
     grant as HeldGrant;
   const { holder = grant.holder } = more;
   const locks = typeof lock === 'string' ? [lock] : lock;
@@ -158,7 +158,7 @@ export function validateGrant(
   };
 }
 
-function refuseEnded(): never {
+function throwEnded(): never {
   const text =
     'the grant had ended before it was shown: acquire the lock again, and await all work under it';
   throw new HoldfastError('lock-lost', text);

@@ -64,7 +64,7 @@ function invalidOptions(
 }
 
 /** Refuses options for a primitive that takes none. In plain JavaScript, an option such as `ttl` would be ignored. */
-export function refuseOptions(primitive: string, extra: readonly unknown[]): void {
+export function ensureNoOptions(primitive: string, extra: readonly unknown[]): void {
   if (extra.every((argument) => argument === undefined)) return;
   const text = `locks.${primitive}() takes no options: pass them to its calls, or to connect()`;
   throw invalidArgument(text);

@@ -12,7 +12,7 @@ const LOOKALIKES = {
 };
 
 /** `product` is the value of `PRODUCT`. Errors: `unsupported`. */
-export function refuseLookalike(product: string): void {
+export function ensureNotLookalike(product: string): void {
   for (const [name, pattern] of Object.entries(LOOKALIKES)) {
     if (!pattern.test(product)) continue;
     throw new HoldfastError(
@@ -23,7 +23,7 @@ export function refuseLookalike(product: string): void {
 }
 
 /** For the server that is to keep the locks. Errors: `unsupported`. */
-export function refusePglite(product: string): void {
+export function ensureNotPglite(product: string): void {
   if (!product.includes('PGlite')) return;
   throw new HoldfastError(
     'unsupported',

@@ -171,7 +171,7 @@ export class SmallBackend implements Backend {
 
   #applyOne(session: Session, operation: Operation): Result {
     if (this.isFull && needsRoom(operation))
-      return { type: 'refused', code: 'no-space', message: 'the store is full' };
+      return { type: 'rejected', code: 'no-space', message: 'the store is full' };
     switch (operation.type) {
       case 'claim':
         return this.#claim(session, operation);

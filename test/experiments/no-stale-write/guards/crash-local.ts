@@ -15,7 +15,7 @@ import { pathToFileURL } from 'node:url';
 import { guardCache } from '../../../../packages/holdfast/src/guard/cache/index.ts';
 import { guardFiles } from '../../../../packages/holdfast/src/guard/file/index.ts';
 import { guardHttp, problemOf } from '../../../../packages/holdfast/src/guard/http/index.ts';
-import { refusalOf } from '../../../../packages/holdfast/src/guard/http/problems.ts';
+import { rejectionOf } from '../../../../packages/holdfast/src/guard/http/problems.ts';
 import { FileMarks } from '../../../../packages/holdfast/src/guard/marks/mark-store.ts';
 import { guardStream } from '../../../../packages/holdfast/src/guard/stream/index.ts';
 import { HoldfastError } from '../../../../packages/holdfast/src/model/errors.ts';
@@ -99,7 +99,7 @@ export const LOCAL: Readonly<Record<string, LocalGuard>> = {
         const { port } = server.address() as AddressInfo;
         const headers = { 'holdfast-token': String(token) };
         const response = await fetch(`http://127.0.0.1:${port}`, { method: 'POST', headers });
-        const refusal = refusalOf(response.status, await response.text());
+        const refusal = rejectionOf(response.status, await response.text());
         if (refusal) throw refusal;
         step('answered');
       } finally {

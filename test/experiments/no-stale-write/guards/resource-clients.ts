@@ -11,7 +11,7 @@ import { Redis } from 'ioredis';
 import pg from 'pg';
 import { createHoldfast } from '../../../../packages/holdfast/src/database/postgres/index.ts';
 import { guardFiles } from '../../../../packages/holdfast/src/guard/file/index.ts';
-import { refusalOf } from '../../../../packages/holdfast/src/guard/http/problems.ts';
+import { rejectionOf } from '../../../../packages/holdfast/src/guard/http/problems.ts';
 import { guardObjects } from '../../../../packages/holdfast/src/guard/object/index.ts';
 import { guardRedis } from '../../../../packages/holdfast/src/guard/redis/index.ts';
 import { HoldfastError } from '../../../../packages/holdfast/src/model/errors.ts';
@@ -130,7 +130,7 @@ const OPENERS: Readonly<Record<GuardName, (address: ResourceAddress) => Promise<
         const response = await fetch(at, { headers: { 'holdfast-token': current.grant } });
         if (response.ok) return (await response.json()) as Entry;
         const body = await response.text();
-        throw refusalOf(response.status, body) ?? new Error(body);
+        throw rejectionOf(response.status, body) ?? new Error(body);
       },
       write: (entry) => put(at, entry),
       close: async () => {},
@@ -185,7 +185,7 @@ const OPENERS: Readonly<Record<GuardName, (address: ResourceAddress) => Promise<
         const response = await fetch(`${at}/now`, { headers });
         if (response.ok) return (await response.json()) as Entry;
         const body = await response.text();
-        throw refusalOf(response.status, body) ?? new Error(body);
+        throw rejectionOf(response.status, body) ?? new Error(body);
       },
       write: async (entry) => {
         await put(`${at}/page`, entry);
@@ -193,7 +193,7 @@ const OPENERS: Readonly<Record<GuardName, (address: ResourceAddress) => Promise<
         const method = guarded ? 'POST' : 'PURGE';
         const response = await fetch(`${control}/page`, { method, headers });
         const body = await response.text();
-        if (!response.ok) throw refusalOf(response.status, body) ?? new Error(body);
+        if (!response.ok) throw rejectionOf(response.status, body) ?? new Error(body);
       },
       close: async () => {},
     }),
@@ -218,7 +218,7 @@ async function put(url: string, entry: Entry): Promise<void> {
     headers: { 'holdfast-token': current.grant },
   });
   const body = await response.text();
-  if (!response.ok) throw refusalOf(response.status, body) ?? new Error(body);
+  if (!response.ok) throw rejectionOf(response.status, body) ?? new Error(body);
 }
 
 interface DeviceConnection {

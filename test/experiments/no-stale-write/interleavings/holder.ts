@@ -20,7 +20,7 @@ let beforeFence = async (): Promise<void> => {};
 
 /** Its grants always claim to be held, so that only the resource can refuse them. */
 const unaware = {
-  reportRefusal() {},
+  reportRejection() {},
   lock: () => ({
     use: (work: (grant: object, begin: () => void) => Promise<unknown>) =>
       locks.createLock(LOCK).use(async (grant, begin) => {

@@ -47,7 +47,7 @@ export class LocksWriter {
     ];
     const [result] = await this.owner.call('apply', { session, number, operations });
     this.#idle.push({ session, number: number + 1 });
-    if (result?.type === 'refused') throw new HoldfastError(result.code, result.message);
+    if (result?.type === 'rejected') throw new HoldfastError(result.code, result.message);
     if (result?.type !== 'written') throw new Error(`a write was answered with ${result?.type}`);
     return result.version;
   }

@@ -1,6 +1,6 @@
 /** Several names in one call, and the order of waiters. */
 import assert from 'node:assert/strict';
-import type { RefusalEvent } from '../../../../packages/holdfast/src/guard/index.ts';
+import type { RejectEvent } from '../../../../packages/holdfast/src/guard/index.ts';
 import {
   type Case,
   cases,
@@ -27,8 +27,8 @@ export const NAME_CASES: Case[] = [
       await expectSales('none', 'all');
     },
     async 'the refusal of several names tells which one is stale'({ holdfast, open, locks, a, b }) {
-      const refusals: RefusalEvent[] = [];
-      const guard = await open({ locks, onRefuse: (refusal) => void refusals.push(refusal) });
+      const refusals: RejectEvent[] = [];
+      const guard = await open({ locks, onReject: (refusal) => void refusals.push(refusal) });
       const older = await locks.withLock([a, b], String);
       await holdfast.withLock(b, nothing);
       await fails(guard.withFence(older, nothing, { lock: a }), 'stale-token');

@@ -77,7 +77,7 @@ export async function applyBatch(
     const plan = planOperation(session, operation);
     if (typeof plan === 'function') {
       await flush();
-      results.push(await plan().catch(toRefusal));
+      results.push(await plan().catch(toRejection));
       continue;
     }
     if (!group.size.add(plan, capabilities)) {
@@ -96,7 +96,7 @@ async function commitPlans(session: Session, plans: readonly Plan[]): Promise<Re
   try {
     outcomes = await session.sequence.commit(plans);
   } catch (error) {
-    const refusal = toRefusal(error);
+    const refusal = toRejection(error);
     if (plans.length === 1) {
       plans[0]!.cancel?.();
       return [refusal];
@@ -107,15 +107,15 @@ async function commitPlans(session: Session, plans: readonly Plan[]): Promise<Re
   }
   for (const [at, plan] of plans.entries()) {
     const result = plan.finish(outcomes[at]!);
-    results.push(result instanceof Promise ? await result.catch(toRefusal) : result);
+    results.push(result instanceof Promise ? await result.catch(toRejection) : result);
   }
   return results;
 }
 
-function toRefusal(error: unknown): Result {
+function toRejection(error: unknown): Result {
   if (isFatal(error)) throw error;
   const { code, message } = HoldfastError.from(toLibraryError(error));
-  return { type: 'refused', code, message };
+  return { type: 'rejected', code, message };
 }
 
 function namesOf({ claims }: Session, operation: Operation): readonly string[] {

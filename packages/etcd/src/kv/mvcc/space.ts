@@ -35,10 +35,10 @@ export class Space {
    */
   require(writer: Writer, request?: TxnRequest): void {
     const { noSpace, isNoSpaceForced } = writer.alarm;
-    const isRefused = isNoSpaceForced || !this.#tryMakeSpace(writer);
-    if (isRefused !== noSpace) writer.updateState({ noSpace: isRefused });
+    const isRejected = isNoSpaceForced || !this.#tryMakeSpace(writer);
+    if (isRejected !== noSpace) writer.updateState({ noSpace: isRejected });
     if (
-      !isRefused ||
+      !isRejected ||
       (request && putsOnlyServerKeys(request) && this.#hasRoomForServerKeys(writer))
     )
       return;

@@ -604,11 +604,11 @@ describe('the client driver', () => {
       socket.write(SETTINGS);
       socket.write(encodeFrame({ type: 'settings', ack: true, entries: [] }));
       let seen = 0;
-      let isRefused = false;
+      let isRejected = false;
       socket.on('data', (chunk) => {
         seen += chunk.length;
-        if (isRefused || seen <= 100) return;
-        isRefused = true;
+        if (isRejected || seen <= 100) return;
+        isRejected = true;
         socket.write(encodeFrame({ type: 'rst-stream', stream: 1, code: 7 }));
       });
     });

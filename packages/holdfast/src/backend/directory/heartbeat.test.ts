@@ -47,7 +47,7 @@ describe('a heartbeat', () => {
   test('fails at once when a question is refused', async () => {
     const { ends, clock } = watched(() => Promise.reject(new Error('gone')));
     await settled();
-    expect(ends).toEqual(['refused']);
+    expect(ends).toEqual(['rejected']);
     expect(clock.pending).toBe(0);
   });
 

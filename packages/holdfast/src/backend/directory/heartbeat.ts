@@ -30,7 +30,7 @@ export interface HeartbeatOptions {
   /** Sends a request. */
   ask(): Promise<unknown>;
   /** Called once, when a request was refused or had no answer. */
-  failed(reason: 'refused' | 'unresponsive'): void;
+  failed(reason: 'rejected' | 'unresponsive'): void;
 }
 
 /** Starts the heartbeat. Returns a function that stops it. */
@@ -48,7 +48,7 @@ export function startHeartbeat(options: HeartbeatOptions): () => void {
     isOver = true;
     cancel();
   };
-  const end = (reason: 'refused' | 'unresponsive'): void => {
+  const end = (reason: 'rejected' | 'unresponsive'): void => {
     if (isOver) return;
     stop();
     failed(reason);
@@ -62,7 +62,7 @@ export function startHeartbeat(options: HeartbeatOptions): () => void {
         isWaiting = false;
         quietMs = 0;
       },
-      () => end('refused'),
+      () => end('rejected'),
     );
   };
   const tick = (): void => {

@@ -117,7 +117,7 @@ test('a follower that has failed does not stop the store', async () => {
 test('a full store refuses puts, allows deletes, and bounds its empty sessions', async () => {
   const backend = await member(temporaryDirectory(), { quotaBytes: 100_000 });
   await put(backend, 'large', 'x'.repeat(100_000));
-  expect(await put(backend, 'a')).toMatchObject({ type: 'refused', code: 'no-space' });
+  expect(await put(backend, 'a')).toMatchObject({ type: 'rejected', code: 'no-space' });
   const sessions = await Promise.all(Array.from({ length: 128 }, () => backend.open(SESSION)));
   await expect(backend.open(SESSION)).rejects.toMatchObject({ code: 'no-space' });
   await backend.end(sessions[0]!.id);

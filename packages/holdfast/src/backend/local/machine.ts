@@ -47,7 +47,7 @@ interface QueueState {
 const DONE: Result = { type: 'done' };
 const NOT_HELD: Result = { type: 'not-held' };
 export const NO_SPACE = {
-  type: 'refused',
+  type: 'rejected',
   code: 'no-space',
   message: 'the store is full: release locks, delete records, or make room on the disk',
 } as const;

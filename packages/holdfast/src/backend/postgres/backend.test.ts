@@ -73,7 +73,7 @@ describe.skipIf(!hasPostgres)('the PostgreSQL backend', () => {
       put('bad', ''),
       put('b', ''),
     );
-    expect(results.map(({ type }) => type)).toEqual(['written', 'refused', 'written']);
+    expect(results.map(({ type }) => type)).toEqual(['written', 'rejected', 'written']);
   });
 
   test.skipIf(!hasPooler)('a follower gets a write that commits after a later one', async () => {

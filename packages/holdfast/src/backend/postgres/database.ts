@@ -162,8 +162,8 @@ export class PostgresDatabase implements Database {
   async #apply(batch: Batch, options?: CallOptions): Promise<Applied> {
     const { session, number, operations } = batch;
     const own = this.#use(session);
-    const send = (mayRefuse: boolean): Promise<Applied> => {
-      const request = { session, number, operations, mayRefuse, ...own?.fields };
+    const send = (mayReject: boolean): Promise<Applied> => {
+      const request = { session, number, operations, mayReject, ...own?.fields };
       return this.#send('apply', { ...request, ...findFootprint(operations) }, options);
     };
     let reply: Applied;

@@ -37,7 +37,7 @@ export function explainShortage(error: HoldfastError): HoldfastError {
   return new HoldfastError(code, `${message}. ${advice}`, { cause, outcome: 'rejected' });
 }
 
-/** The errors that `apply_or_refuse` catches. */
+/** The errors that `apply_or_reject` catches. */
 export function mayConcernOneOperation({ cause }: HoldfastError): boolean {
   return /^(22|23|54|P0|53100|42501)/.test(sqlState(cause) ?? '');
 }

@@ -8,8 +8,8 @@ import {
   IS_DURABLE,
   notDurableError,
   PRODUCT,
-  refuseLookalike,
-  refusePglite,
+  ensureNotLookalike,
+  ensureNotPglite,
   requireUtf8,
 } from '../../postgres/platforms.ts';
 import { type Schema, stepsSql, toSteps, versionSql } from '../../postgres/steps.ts';
@@ -113,8 +113,8 @@ async function tryPrepare(
   const run = (sql: string, limitMs?: number) =>
     connection.query(`${settings}; ${sql}`, { signal, limitMs });
   const product = (await connection.query(`select ${PRODUCT} as reply`, { signal }))!;
-  refuseLookalike(product);
-  refusePglite(product);
+  ensureNotLookalike(product);
+  ensureNotPglite(product);
   const facts: Facts = JSON.parse((await run(factsSql(schema)))!);
   // A pooler makes up the process id that it reports at the login.
   const isDirect = facts.pid === connection.reportedPid;

@@ -21,7 +21,7 @@ local canPack = pcall(function() assert(select(2, cmsgpack.unpack(cmsgpack.pack(
 local lacking = not pcall(redis.call, 'TIME') and 'TIME' or not canPack and 'cmsgpack' or ''
 return { table.concat(denied, ', '), lacking }`;
 
-const REFUSALS: Readonly<Record<string, string>> = {
+const REJECTIONS: Readonly<Record<string, string>> = {
   TIME: 'scripts on this Redis cannot call TIME, so locks could not expire: allow it, or keep the locks in PostgreSQL. In place of ElastiCache Serverless, use a node-based cluster',
   cmsgpack:
     'scripts on this server lack the library cmsgpack of Redis: keep the locks in Redis, Valkey or PostgreSQL',
@@ -41,7 +41,7 @@ export async function checkServer(link: Link, use: Use): Promise<string | undefi
   const words = ['EVAL', CHECK, '2', ...use.names.keys, JSON.stringify(listCommands(use))];
   const [denied, lacking] = (await link.send(words)) as [string, string];
   if (denied) throw new Error(`NOPERM this user may not run ${denied} on the names of Holdfast`);
-  if (lacking) throw new HoldfastError('unsupported', REFUSALS[lacking]!);
+  if (lacking) throw new HoldfastError('unsupported', REJECTIONS[lacking]!);
   return await checkInfo(link.send);
 }
 

@@ -30,7 +30,7 @@ This command is for your own migrations. For Holdfast's own schema, see holdfast
     if (program.length === 0)
       throw invalidArgument('name the tool after "--": holdfast migrate -- COMMAND');
     const database = { url: urlIn(env), hasSessionProxy: sessionProxy === true };
-    refuseUrlArgument(program);
+    ensureNoUrlArgument(program);
     const name = `migrations/${await checkDatabase(database)}`;
     using runner = new CommandRunner(program);
     const signal = runner.stopping;
@@ -65,7 +65,7 @@ function migrate(database: Database, grant: Grant, runner: CommandRunner): Promi
       printMessage(
         'holdfast: the previous migration did not finish. If the tool now stops, undo what the last step has done outside a transaction, then follow the advice of the tool',
       ),
-    onRefused: ({ message }) => printInBackground(`holdfast: ${message}`),
+    onRejected: ({ message }) => printInBackground(`holdfast: ${message}`),
   });
 }
 
@@ -78,7 +78,7 @@ function urlIn(variable: string): string {
 }
 
 /** The shell has expanded `$DATABASE_URL` before it pointed at the proxy. */
-function refuseUrlArgument(program: readonly string[]): void {
+function ensureNoUrlArgument(program: readonly string[]): void {
   if (!program.some((word) => /postgres(ql)?:\/\//.test(word))) return;
   throw invalidArgument(
     `a URL in the command would bypass the fence: write sh -c 'TOOL "$DATABASE_URL"', in single quotes`,

@@ -52,7 +52,7 @@ export async function acquireWith<T>(
 ): Promise<T | undefined> {
   if (values.try && values.waitTimeout !== undefined)
     throw invalidArgument('use only one of --try and --wait-timeout');
-  await refuseOwnLock(locks, name, values);
+  await ensureNotOwnLock(locks, name, values);
   try {
     return await take(values.try ? 0 : values.waitTimeout);
   } catch (error) {
@@ -66,7 +66,7 @@ export async function acquireWith<T>(
  * `holdfast run` keeps its lock until its command ends. So a command that waits for the same lock would never end. Errors:
  * `deadlock`.
  */
-export async function refuseOwnLock(
+export async function ensureNotOwnLock(
   locks: LockClient,
   name: string,
   { try: isTry, shared, permits }: LockValues = {},

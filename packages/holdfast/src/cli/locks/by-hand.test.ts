@@ -11,7 +11,7 @@ import { eventually } from '../../../../../test/support/waiting.ts';
 import { utf8 } from '../../base/bytes.ts';
 import type { Command } from '../command.ts';
 import { EXIT } from '../exit-codes.ts';
-import { acquire, refuseOwnLock } from './acquire.ts';
+import { acquire, ensureNotOwnLock } from './acquire.ts';
 import { command as breakLock } from './break.ts';
 import { command as cooldown } from './cooldown.ts';
 import { readLocksNamed, table } from './list-locks.ts';
@@ -173,16 +173,16 @@ test('a command is refused only if it would wait for the lock that it runs under
   const grant = await ann.readWriteLock('a').acquire('read');
   vi.stubEnv('HOLDFAST_GRANT', String(grant));
   for (const values of [{ exclusive: true }, { permits: 1 }, { permits: 2 }]) {
-    await expect(refuseOwnLock(ann, 'a', values)).rejects.toMatchObject({ code: 'deadlock' });
+    await expect(ensureNotOwnLock(ann, 'a', values)).rejects.toMatchObject({ code: 'deadlock' });
   }
   for (const values of [{ shared: true }, { try: true }]) {
-    await expect(refuseOwnLock(ann, 'a', values)).resolves.toBeUndefined();
+    await expect(ensureNotOwnLock(ann, 'a', values)).resolves.toBeUndefined();
   }
   await ann.acquire('b');
-  await expect(refuseOwnLock(ann, 'b')).resolves.toBeUndefined();
+  await expect(ensureNotOwnLock(ann, 'b')).resolves.toBeUndefined();
   await grant.release();
   await (await server.connectAs('bob')).readWriteLock('a').acquire('write');
-  await expect(refuseOwnLock(ann, 'a', { exclusive: true })).resolves.toBeUndefined();
+  await expect(ensureNotOwnLock(ann, 'a', { exclusive: true })).resolves.toBeUndefined();
 });
 
 test.each([

@@ -11,7 +11,7 @@ import {
 } from '../client-options.ts';
 import { Command } from '../command.ts';
 import { repeated, URL_OPTION } from '../options.ts';
-import { refuseOwnLock } from './acquire.ts';
+import { ensureNotOwnLock } from './acquire.ts';
 import { CommandRunner } from './command-runner.ts';
 import { parseVirtualAddress, runWithAddresses } from './virtual-address.ts';
 
@@ -59,7 +59,7 @@ started again in the next term. When the command ends by itself, holdfast ends w
       });
       exportUrlToChildren(values);
       warnIfLocal(values);
-      await refuseOwnLock(locks, name);
+      await ensureNotOwnLock(locks, name);
       while (!hasEnded && !signal.aborted) await locks.election(name).lead(work, { value, signal });
     } catch (error) {
       if (runner.exitCode === undefined) throw error;

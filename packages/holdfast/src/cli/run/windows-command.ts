@@ -29,11 +29,11 @@ export function windowsInvocation([program = '', ...args]: readonly string[]):
   if (file === undefined) return undefined;
   if (!/\.(bat|cmd)$/i.test(file)) return { file, args };
   // cmd.exe would run the file in the folder of Windows instead.
-  if (process.cwd().startsWith('\\\\')) refuse(file, 'cannot start in a network folder');
+  if (process.cwd().startsWith('\\\\')) fail(file, 'cannot start in a network folder');
   const line = [quotePath(file), ...args.map((arg, at) => quoteArgument(file, arg, at + 1))].join(
     ' ',
   );
-  if (line.length > LINE_LENGTH_MAX) refuse(file, `takes at most ${LINE_LENGTH_MAX} characters`);
+  if (line.length > LINE_LENGTH_MAX) fail(file, `takes at most ${LINE_LENGTH_MAX} characters`);
   // `/d` skips the AutoRun commands of the registry, and `/s` removes only the outer quotes.
   const flags = ['/d', '/e:on', '/v:off', '/s', '/c'];
   return { file: systemProgram('cmd.exe'), args: [...flags, `"${line}"`], isVerbatim: true };
@@ -62,26 +62,26 @@ function isFile(path: string): boolean {
 }
 
 function quotePath(file: string): string {
-  refuseSpecial(file, file, 'its path');
+  ensureNoSpecialCharacters(file, file, 'its path');
   return `"${file}"`;
 }
 
 /** Errors name the position only, because an argument may be a secret. */
 function quoteArgument(file: string, arg: string, position: number): string {
   if (NEEDS_NO_QUOTES.test(arg)) return arg;
-  refuseSpecial(file, arg, `argument ${position}`);
-  if (PARENTHESIS.test(arg)) refuse(file, `may interpret a parenthesis in argument ${position}`);
+  ensureNoSpecialCharacters(file, arg, `argument ${position}`);
+  if (PARENTHESIS.test(arg)) fail(file, `may interpret a parenthesis in argument ${position}`);
   // Most programs read a backslash before the closing quote as an escape, but cmd.exe does not.
-  if (arg.endsWith('\\')) refuse(file, `may misread the last backslash of argument ${position}`);
+  if (arg.endsWith('\\')) fail(file, `may misread the last backslash of argument ${position}`);
   return `"${arg}"`;
 }
 
-function refuseSpecial(file: string, text: string, place: string): void {
+function ensureNoSpecialCharacters(file: string, text: string, place: string): void {
   const [found] = SPECIAL.exec(text) ?? [];
-  if (found) refuse(file, `may interpret the ${JSON.stringify(found)} in ${place}`);
+  if (found) fail(file, `may interpret the ${JSON.stringify(found)} in ${place}`);
 }
 
-function refuse(file: string, problem: string): never {
+function fail(file: string, problem: string): never {
   const advice = 'change that, or start the program without its batch file, as in "node script.js"';
   throw invalidArgument(`${file} runs in cmd.exe, which ${problem}: ${advice}`);
 }

@@ -124,21 +124,21 @@ function readEntries(
   file: string,
   { expression, program }: Values,
 ): Readonly<Record<string, Entry>> {
-  const refuse = (why: string): never => {
+  const fail = (why: string): never => {
     const example = '{"nightly": {"cron": "0 3 * * *", "command": ["./job.sh"]}}';
     throw invalidArgument(`${file}: ${why}. Expected, for example, ${example}`);
   };
   if (expression.length + program.length > 0)
-    refuse('with --file, the expressions and commands are in the file');
+    fail('with --file, the expressions and commands are in the file');
   let entries: Readonly<Record<string, Entry>>;
   try {
     entries = JSON.parse(readFileSync(file, 'utf8'));
   } catch (error) {
-    return refuse((error as Error).message);
+    return fail((error as Error).message);
   }
   const isObject = typeof entries === 'object' && entries !== null && !Array.isArray(entries);
   if (!isObject || Object.keys(entries).length === 0) {
-    return refuse('expected a JSON object that maps names to schedules, with at least one entry');
+    return fail('expected a JSON object that maps names to schedules, with at least one entry');
   }
   for (const [name, entry] of Object.entries(entries)) {
     const { cron, command } = entry ?? {};
@@ -147,7 +147,7 @@ function readEntries(
       command.length > 0 &&
       command.every((one) => typeof one === 'string');
     if (typeof cron === 'string' && isCommand) continue;
-    refuse(`"${name}" needs "cron" (a string) and "command" (a non-empty array of strings)`);
+    fail(`"${name}" needs "cron" (a string) and "command" (a non-empty array of strings)`);
   }
   return entries;
 }

@@ -18,9 +18,9 @@ export async function acquireCertified(
   const { clock, log } = context;
   const { name, names, wait } = request;
   const logRetry = retryLogger(clock, log, `waiting for the witnesses of "${name}"`);
-  let refusal: HoldfastError | undefined;
+  let rejection: HoldfastError | undefined;
   const onRetry = (error: HoldfastError): void => {
-    refusal = error;
+    rejection = error;
     logRetry(error);
   };
   const onAttempt = (lease: Certification): void => context.sessions.releaseAtClose(lease);
@@ -33,7 +33,7 @@ export async function acquireCertified(
       .certify({ lock: names[0]!, ttlMs: session.ttlMs, wait, onAttempt, onRetry }, signal)
       .catch(async (error) => {
         await giveBack();
-        throw hasTimedOut(signal) ? notCertifiedError(name, refusal) : error;
+        throw hasTimedOut(signal) ? notCertifiedError(name, rejection) : error;
       });
     // The process may have been paused meanwhile.
     if (certification?.isLive && session.alive && !claim.loss) return { claim, certification };

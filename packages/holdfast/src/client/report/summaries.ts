@@ -38,7 +38,7 @@ export class SummaryReporter {
   readonly #waits = new Map<string, Waits>();
   #key: string | undefined;
   #previousAtMs = Number.NEGATIVE_INFINITY;
-  #isRefused = false;
+  #isRejected = false;
 
   constructor(context: SessionContext, sessions: Sessions) {
     this.#context = context;
@@ -47,7 +47,7 @@ export class SummaryReporter {
 
   /** `name` includes the namespace. */
   countWait(name: string, waitedMs: number): void {
-    if (this.#isRefused || this.#context.isServerless) return;
+    if (this.#isRejected || this.#context.isServerless) return;
     // A summary only informs, so it may be lost.
     if (this.#waits.size === 0)
       this.#context.requests.inClientContext(() => this.#reportLater()).catch(() => {});
@@ -80,7 +80,7 @@ export class SummaryReporter {
       const changes = [{ key: this.#key, value: JSON.stringify(summary), isEphemeral: true }];
       await session.send({ type: 'write', expect: [], holds: [], changes }, signal);
     } catch (error) {
-      this.#isRefused = HoldfastError.is(error, 'permission-denied', 'unsupported');
+      this.#isRejected = HoldfastError.is(error, 'permission-denied', 'unsupported');
     }
   }
 }

@@ -12,7 +12,7 @@ import type { SessionContext } from './context.ts';
 import { CONFIRMATION_MS } from './requests.ts';
 
 /** The result of an operation as its caller sees it. A refusal of the backend is thrown instead. */
-export type Answer = Exclude<Result, { type: 'refused' }>;
+export type Answer = Exclude<Result, { type: 'rejected' }>;
 
 interface Entry {
   readonly operation: Operation;
@@ -155,7 +155,7 @@ export class Batches {
       for (const [at, result] of results.entries()) {
         const entry = entries[at]!;
         entry.cleanUp?.();
-        if (result.type === 'refused') entry.reject(new HoldfastError(result.code, result.message));
+        if (result.type === 'rejected') entry.reject(new HoldfastError(result.code, result.message));
         else entry.resolve(result);
       }
     } catch (thrown) {

@@ -1,6 +1,6 @@
 /** Runs one transaction of the guard through an adapter. It begins by locking and raising the marks. */
 
-import { type LockGrant, refuse } from '../../guard/grants/verified-grant.ts';
+import { type LockGrant, rejectGrant } from '../../guard/grants/verified-grant.ts';
 import { matchedNoRow, type Statement } from '../../jobs/store/statements.ts';
 import { errorMessage, HoldfastError } from '../../model/errors.ts';
 import type { Connection, Text, Texts } from '../dialect.ts';
@@ -46,8 +46,8 @@ export class AdapterConnection<Tx> implements Connection {
       await transaction.lend(tx, hooks, obstacle);
     };
     const ensureOpen = (): void => {
-      const refusal = this.#keepAlive !== 'sending' && transaction.checkStatement();
-      if (refusal) throw refusal;
+      const rejection = this.#keepAlive !== 'sending' && transaction.checkStatement();
+      if (rejection) throw rejection;
     };
     try {
       const { signal, openingMs: waitMs } = transaction;
@@ -135,9 +135,9 @@ export class AdapterConnection<Tx> implements Connection {
     const grant = grants[0]!;
     await this.#marks.raiseFirst(tx, this.#transaction.plan, grant.isReader ? 'read' : rule);
     if (rule === 'fence' || !grant.isReader) return;
-    if (this.#adapter.refuseWrites) return void (await this.#adapter.refuseWrites(tx));
+    if (this.#adapter.rejectWrites) return void (await this.#adapter.rejectWrites(tx));
     const text = `${this.#adapter.name} cannot keep a reader from writing: acquire the lock for writing`;
-    refuse(grant, new HoldfastError('unsupported', text));
+    rejectGrant(grant, new HoldfastError('unsupported', text));
   }
 
   async #sendKeepAlive(): Promise<void> {

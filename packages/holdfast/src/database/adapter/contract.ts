@@ -46,7 +46,7 @@ export interface DatabaseAdapter<Tx> {
    */
   adopt?(transaction: unknown): Promise<Tx>;
   /** Makes the rest of the transaction read-only. Without it, the guard refuses the readers of a read-write lock. */
-  refuseWrites?(tx: Tx): Promise<unknown>;
+  rejectWrites?(tx: Tx): Promise<unknown>;
   /** For `markRetention`: returns the first `limit` rows whose key is above `after`, in the order of their keys. */
   listMarks?(
     tx: Tx,

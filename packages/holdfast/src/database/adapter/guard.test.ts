@@ -310,7 +310,7 @@ describe.skipIf(!installed(...postgresCommands))('a database adapter', () => {
     const of = (authorityName: string, lock: string) => ({ ...held(1, lock), authorityName });
     const wake = await stayInside(holdfast, of('first', 'a'));
     const codes: string[] = [];
-    const other = open({ onRefuse: ({ error }) => codes.push(error.code) });
+    const other = open({ onReject: ({ error }) => codes.push(error.code) });
     await fails(
       other.withFence(of('second', 'b'), nothing, { waitTimeout: '5s' }),
       'backend-mismatch',
@@ -327,7 +327,7 @@ describe.skipIf(!installed(...postgresCommands))('a database adapter', () => {
     await fails(holdfast.withFence({ ...reader, token: 1, mode: 'write' }, nothing), 'stale-token');
     await expect(holdfast.withFence(reader, write('x'))).rejects.toThrow('read-only');
     await fails(
-      open({}, { refuseWrites: undefined as never }).withFence(reader, nothing),
+      open({}, { rejectWrites: undefined as never }).withFence(reader, nothing),
       'unsupported',
     );
   });

@@ -33,7 +33,7 @@ export class Contexts {
    * A call needs a connection of its own. If each request held one already, a burst of them would wait for each other.
    * The guard counts its own transactions to prevent that, but cannot count those of the application.
    */
-  refuseEnclosingTransaction(): void {
+  ensureNoEnclosingTransaction(): void {
     if (findTransaction(this.#pool) || !this.#isInTransaction()) return;
     throw invalidArgument(
       'this call was started within a transaction of yours, but would commit by itself, on a second connection. Take the lock first, and call your transactional code in its work. Or leave your transaction on purpose, with holdfast.outside(() => …)',

@@ -23,6 +23,6 @@ export interface Context {
 export interface ContextSupport {
   /** Returns the ORM's own context, if the application uses it. */
   readonly findContext?: () => Context | undefined;
-  /** Makes the ORM call `refuseExit` before it borrows a connection. It is called once for each pool. */
+  /** Makes the ORM call `ensureNoExit` before it borrows a connection. It is called once for each pool. */
   closeExits(): void;
 }

@@ -35,7 +35,7 @@ export function runInScope<T>(
 }
 
 /** Errors: `invalid-argument`, if the running code belongs to work that has not committed. */
-export function refuseExit(owner: object): void {
+export function ensureNoExit(owner: object): void {
   const transaction = findTransaction(owner);
   if (!transaction || transaction.hasCommitted) return;
   throw invalidArgument(
@@ -43,7 +43,7 @@ export function refuseExit(owner: object): void {
   );
 }
 
-/** Puts `refuseExit` before an async method of one object, or only before the calls that `isExit` selects. */
+/** Puts `ensureNoExit` before an async method of one object, or only before the calls that `isExit` selects. */
 export function closeExit(
   owner: object,
   target: object,
@@ -52,7 +52,7 @@ export function closeExit(
 ): void {
   const original = Reflect.get(target, method);
   Reflect.set(target, method, async function (this: unknown, ...args: unknown[]) {
-    if (isExit(args)) refuseExit(owner);
+    if (isExit(args)) ensureNoExit(owner);
     // The library may batch this call with those of other requests, which must not inherit the scope.
     return await runInScope(owner, undefined, () => original.apply(this, args));
   });

@@ -116,9 +116,9 @@ const PROBES: Readonly<Record<string, (connection: Foreign) => Promise<boolean>>
   async 'has collections of an unknown shape'(connection) {
     const context = { client: connection.getClient(), outer: undefined, session: {} as Session };
     const write = async () => await connection.collection(MARKS).deleteOne({ _id: '' });
-    const refusal = await contexts.run(context, write).catch((error) => error);
+    const rejection = await contexts.run(context, write).catch((error) => error);
     return (
-      HoldfastError.is(refusal, 'invalid-argument') &&
+      HoldfastError.is(rejection, 'invalid-argument') &&
       MARKS in connection.collections &&
       Array.isArray(connection.otherDbs)
     );

@@ -36,7 +36,7 @@ export function lendSession(session: Session, check: () => unknown): Session {
   return new Proxy(session, {
     get(target, key) {
       if (key === 'hasEnded' && check() === 'ended') return true;
-      return CONTROL.includes(key) ? () => refuseControl(key) : Reflect.get(target, key);
+      return CONTROL.includes(key) ? () => throwControlError(key) : Reflect.get(target, key);
     },
   });
 }
@@ -48,7 +48,7 @@ export function requireTransaction(tx: unknown): Session {
   throw invalidArgument('tx: expected a session whose transaction has begun');
 }
 
-function refuseControl(method: PropertyKey): never {
+function throwControlError(method: PropertyKey): never {
   throw invalidArgument(
     `session.${String(method)} is not allowed here: the guard commits when the work returns, and rolls back when it throws`,
   );

@@ -62,7 +62,7 @@ export async function openAdapter(
 ): Promise<BuiltInAdapter<Foreign>> {
   const preparing = driver.borrow(async ({ query }) => {
     const version = await selectValue(query, 'version()');
-    refuseLookalike(version);
+    ensureNotLookalike(version);
     await prepare?.(query);
     return version;
   });
@@ -77,7 +77,7 @@ export async function openAdapter(
 }
 
 /** Errors: `unsupported`. */
-function refuseLookalike(version: string): void {
+function ensureNotLookalike(version: string): void {
   const name = /vitess|planetscale|tidb/i.exec(version)?.[0];
   if (!name) return;
   throw new HoldfastError(

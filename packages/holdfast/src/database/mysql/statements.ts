@@ -22,16 +22,16 @@ const SKIPPED_BY_MODE = Object.entries({
 /** Whether the text is allowed in some modes and refused in others. Only then must the guard ask the connection for its mode. */
 export function dependsOnMode(text: string): boolean {
   if (!text.includes('\\')) return false;
-  return new Set(SKIPPED_BY_MODE.map(({ mode }) => !findRefused(text, mode))).size > 1;
+  return new Set(SKIPPED_BY_MODE.map(({ mode }) => !findRejected(text, mode))).size > 1;
 }
 
 /** Errors: `invalid-argument`. */
 export function checkStatements(text: string, sqlMode = ''): void {
-  const refused = findRefused(text, sqlMode);
-  if (refused) throw controlError(refused);
+  const rejected = findRejected(text, sqlMode);
+  if (rejected) throw controlError(rejected);
 }
 
-function findRefused(text: string, sqlMode: string): string | undefined {
+function findRejected(text: string, sqlMode: string): string | undefined {
   const { pattern } = SKIPPED_BY_MODE.find(({ mode }) => sqlMode.includes(mode))!;
   // An executable comment counts as a statement of its own, which is not a known one.
   const code = text.replace(pattern, (skipped) =>

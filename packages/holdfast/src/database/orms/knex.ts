@@ -2,7 +2,7 @@
 import { closeExit } from '../context/scope.ts';
 import type { Bridge } from './bridge.ts';
 import { type Foreign, requireMembers } from './foreign.ts';
-import { refuseEnd } from './work.ts';
+import { forbidEnd } from './work.ts';
 
 export function knexBridge(knex: Foreign): Bridge {
   const { client } = knex;
@@ -33,7 +33,7 @@ export function knexBridge(knex: Foreign): Bridge {
         (tx: Foreign) =>
           transact(
             tx,
-            refuseEnd(() => tx.isCompleted()),
+            forbidEnd(() => tx.isCompleted()),
           ),
         { connection },
       ),

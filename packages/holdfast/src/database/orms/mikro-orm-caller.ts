@@ -6,7 +6,7 @@ import { invalidArgument } from '../../model/errors.ts';
 import type { Foreign } from './foreign.ts';
 
 /** Errors: `invalid-argument`. */
-export function refuseUnsavedEntities(caller: Foreign): void {
+export function ensureNoUnsavedEntities(caller: Foreign): void {
   const uow = caller.getUnitOfWork(false);
   const known = [...uow.getIdentityMap().values(), ...uow.getPersistStack()];
   const [removed] = uow.getRemoveStack();

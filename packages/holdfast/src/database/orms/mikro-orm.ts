@@ -12,7 +12,7 @@ import type { Bridge, Transact } from './bridge.ts';
 import { type Foreign, requireMembers, unsuitableLibrary } from './foreign.ts';
 import { knexBridge } from './knex.ts';
 import { bindKysely, kyselyBridge } from './kysely.ts';
-import { refuseUnsavedEntities } from './mikro-orm-caller.ts';
+import { ensureNoUnsavedEntities } from './mikro-orm-caller.ts';
 import { transactWithEvents } from './work.ts';
 
 const CONTROL: readonly PropertyKey[] = ['begin', 'commit', 'rollback'];
@@ -99,12 +99,12 @@ function transactOnFork(
   const transaction = em.getTransactionContext();
   const uow = em.getUnitOfWork();
   const events = em.getEventManager();
-  events.registerSubscriber({ beforeFlush: () => refuseUnsavedEntities(caller) });
+  events.registerSubscriber({ beforeFlush: () => ensureNoUnsavedEntities(caller) });
   return transactWithEvents(em, transact, {
     notify: async (moment, step) =>
       events.dispatchEvent(`${moment.toLowerCase()}Transaction${step}`, { em, uow, transaction }),
     async around(work) {
-      refuseUnsavedEntities(caller);
+      ensureNoUnsavedEntities(caller);
       // Version 7 sets a role and variables for row-level security in each transaction.
       const session = em.getTransactionSessionContext?.();
       if (session) await em.getConnection().applySessionContext(transaction, session);
@@ -121,11 +121,11 @@ function transactOnFork(
  */
 function confine(em: Foreign): Foreign {
   const { fork, getConnection } = em;
-  const refuse = (name: string) => (): never => {
+  const forbid = (name: string) => (): never => {
     throw controlError(name);
   };
   const get = (connection: Foreign, key: PropertyKey): unknown => {
-    if (CONTROL.includes(key)) return refuse(`em.${String(key)}()`);
+    if (CONTROL.includes(key)) return forbid(`em.${String(key)}()`);
     // Without a transaction as its fourth argument, `execute` would use the pool.
     if (key === 'execute')
       return (...[query, values, method, transaction, ...rest]: unknown[]) =>
@@ -141,7 +141,7 @@ function confine(em: Foreign): Foreign {
     return typeof value === 'function' ? value.bind(connection) : value;
   };
   em.getConnection = (type: unknown) => new Proxy(getConnection.call(em, type), { get });
-  em.resetTransactionContext = refuse('suspending the transaction');
+  em.resetTransactionContext = forbid('suspending the transaction');
   em.fork = (options: object) =>
     confine(fork.call(em, { ...options, keepTransactionContext: true }));
   return em;

@@ -47,9 +47,9 @@ function listExits(sql: SqlClient | undefined): (() => PromiseLike<unknown>)[] {
 }
 
 async function probeExit(exit: () => PromiseLike<unknown>): Promise<void> {
-  const isRefused = await exit().then(
+  const isRejected = await exit().then(
     () => false,
     (error) => HoldfastError.is(error, 'invalid-argument'),
   );
-  if (!isRefused) throw unsuitableLibrary('its pool cannot be closed to the work');
+  if (!isRejected) throw unsuitableLibrary('its pool cannot be closed to the work');
 }

@@ -4,7 +4,7 @@
  */
 import { invalidArgument } from '../../model/errors.ts';
 import type { Context } from '../context/contract.ts';
-import { findTransaction, refuseExit, setUntilCommit } from '../context/scope.ts';
+import { findTransaction, ensureNoExit, setUntilCommit } from '../context/scope.ts';
 import type { Transaction } from '../transaction.ts';
 import type { Foreign } from './foreign.ts';
 
@@ -32,7 +32,7 @@ export function findContext(sequelize: Foreign): Context | undefined {
 
 export function closeExits(sequelize: Foreign): void {
   const { connectionManager: pool, transaction: begin } = sequelize;
-  sequelize.addHook('beforePoolAcquire', () => refuseExit(pool));
+  sequelize.addHook('beforePoolAcquire', () => ensureNoExit(pool));
   sequelize.addHook('beforeQuery', countStatement);
   sequelize.transaction = async function (this: unknown, ...args: Foreign[]) {
     const open = findTransaction(pool);

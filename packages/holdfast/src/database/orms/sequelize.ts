@@ -3,7 +3,7 @@
 import type { Bridge } from './bridge.ts';
 import { type Foreign, requireMembers } from './foreign.ts';
 import { closeExits, findContext } from './sequelize-cls.ts';
-import { refuseEnd } from './work.ts';
+import { forbidEnd } from './work.ts';
 
 const DRIVERS: Readonly<Record<string, Bridge['driver']>> = {
   postgres: 'pg',
@@ -44,7 +44,7 @@ export function sequelizeBridge(sequelize: Foreign): Bridge {
         // The guard skips the statement of `commit`, so only the hooks run.
         await transact(
           tx,
-          refuseEnd(() => tx.finished, { afterCommit: () => tx.commit() }),
+          forbidEnd(() => tx.finished, { afterCommit: () => tx.commit() }),
         );
       } catch (error) {
         if (!tx.finished) await tx.rollback();

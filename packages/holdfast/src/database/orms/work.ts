@@ -37,7 +37,7 @@ export async function transactWithEvents(
 }
 
 /** Fails work that has called `commit` or `rollback` of a library which may hide that the guard has refused it. */
-export function refuseEnd(hasTriedToEnd: () => unknown, hooks: WorkHooks = {}): WorkHooks {
+export function forbidEnd(hasTriedToEnd: () => unknown, hooks: WorkHooks = {}): WorkHooks {
   return {
     ...hooks,
     async around(work) {

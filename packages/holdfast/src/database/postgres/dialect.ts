@@ -120,10 +120,10 @@ class PostgresDialect implements Dialect, Server {
       const result = await send(
         `select pg_catalog.concat('accepted', ${tokenCheckSql(tokenCheck)}) as proof`,
       );
-      refuseVersion3(result);
+      ensureNotVersion3(result);
       if (inspect(result, { depth: 4 }).includes(`accepted${token}`)) return;
     } catch (error) {
-      throw explainRefusal(databaseError(error), tokenCheck.grants, this.verifier);
+      throw explainRejection(databaseError(error), tokenCheck.grants, this.verifier);
     }
     throw invalidArgument('tx: the function must run the statement, and return its rows');
   }
@@ -149,7 +149,7 @@ class PostgresDialect implements Dialect, Server {
  * The guard cannot stop the statements of a transaction that the application has begun. postgres.js 3 is recognized by its
  * result, because Drizzle or a function may hide the client. Errors: `unsupported`.
  */
-function refuseVersion3(result: unknown): void {
+function ensureNotVersion3(result: unknown): void {
   if (!Array.isArray(result) || !Object.hasOwn(result, 'statement')) return;
   throw new HoldfastError(
     'unsupported',

@@ -118,8 +118,8 @@ export class StatementGate implements TransactionDriver {
 
   /** Returns an error if the driver must not send this statement. A `commit` would leave the later ones unprotected. */
   checkStatement(text: unknown): Error | undefined {
-    const refusal = this.connection ? this.transaction.checkStatement() : endedError();
-    if (refusal) return refusal;
+    const rejection = this.connection ? this.transaction.checkStatement() : endedError();
+    if (rejection) return rejection;
     const control = findTransactionControl(String(text));
     return control ? controlError(control) : undefined;
   }

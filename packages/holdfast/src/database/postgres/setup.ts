@@ -9,8 +9,8 @@ import {
   IS_DURABLE,
   notDurableError,
   PRODUCT,
-  refuseLookalike,
-  refusePglite,
+  ensureNotLookalike,
+  ensureNotPglite,
   requireUtf8,
 } from '../../postgres/platforms.ts';
 import { versionSql } from '../../postgres/steps.ts';
@@ -79,8 +79,8 @@ export async function checkServer(
   // Other products may not know the settings with which `runStatements` begins.
   const opening = [`select ${PRODUCT} as answer`];
   await runScript(driver, { clock, opening }, async ({ answer, query }) => {
-    refuseLookalike(answer ?? '');
-    if (!locks) refusePglite(answer ?? '');
+    ensureNotLookalike(answer ?? '');
+    if (!locks) ensureNotPglite(answer ?? '');
     await query(PIN_SEARCH_PATH);
     requireUtf8((await query(`select ${ENCODING} as answer`))!);
     if (!allowUnsafe && (await query(`select ${IS_DURABLE}::text as answer`)) === 'false')

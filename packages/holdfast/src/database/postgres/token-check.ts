@@ -55,7 +55,7 @@ function listCalls(
 }
 
 /** Converts a refusal by the SQL functions into the error that all guards use, and reports it. */
-export function explainRefusal(
+export function explainRejection(
   error: HoldfastError,
   grants: readonly LockGrant[],
   verifier: GrantVerifier,
@@ -66,12 +66,12 @@ export function explainRefusal(
   const grant = grants.find((one) => one.resource === resource) ?? grants[0]!;
   ensureComparable({ authority }, grant);
   if (mark !== undefined)
-    return verifier.reportRefused(grant, {
+    return verifier.reportRejected(grant, {
       ...rest,
       token: mark,
       isFloor: state === STATES.tooOld,
     });
   // The backend in this database does not list the grant as a holder.
-  grant.onRefuse?.(error);
+  grant.onReject?.(error);
   return error;
 }

@@ -56,12 +56,12 @@ export class PostgresLocks implements TransactionLocks {
   async #pin(): Promise<void> {
     const { backend, namespace } = this.#context;
     const location = await backend.locate?.();
-    if (!location) return await this.#refuseCopy((await backend.status()).authority);
+    if (!location) return await this.#rejectCopy((await backend.status()).authority);
     const { schema, authority, role, server } = location;
     // A copy of a database has the same authority, so only the running server can tell the two apart.
     if ((await this.#evaluate(SERVER_ID)) !== server) {
       const hasRestarted = (await backend.locate!())!.server !== server;
-      return await (hasRestarted ? this.#pin() : this.#refuseCopy(authority));
+      return await (hasRestarted ? this.#pin() : this.#rejectCopy(authority));
     }
     // The backend must be able to end a transaction whose process is paused within a statement. For that, it needs the
     // rights of the guard's role.
@@ -71,7 +71,7 @@ export class PostgresLocks implements TransactionLocks {
   }
 
   /** Fails if the guarded database has another backend with the same authority, as after a restore or `holdfast store copy`. */
-  async #refuseCopy(authority: string | undefined): Promise<void> {
-    await this.#evaluate(call('refuse_copy', authority));
+  async #rejectCopy(authority: string | undefined): Promise<void> {
+    await this.#evaluate(call('reject_copy', authority));
   }
 }

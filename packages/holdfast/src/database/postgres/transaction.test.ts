@@ -142,7 +142,7 @@ describe.skipIf(lacking).each(Object.entries(ORMS))('a transaction of %s', (_, o
   beforeAll(async () => {
     orm = await open(url, 1);
     holdfast = await createHoldfast(orm.client, {
-      onRefuse: ({ error }) => refusals.push(error.code),
+      onReject: ({ error }) => refusals.push(error.code),
     });
   });
   afterAll(() => orm.close());

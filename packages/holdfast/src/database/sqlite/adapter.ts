@@ -15,7 +15,7 @@ import { Handle } from './handle.ts';
 import { createTableSql, runStatement } from './job-statements.ts';
 import { OwnConnection } from './own-connection.ts';
 import { sqliteStore } from './store.ts';
-import { refuseAsyncFunction, refusePromises } from './synchronous.ts';
+import { ensureNotAsync, forbidPromises } from './synchronous.ts';
 
 /** Without `main`, a temporary table could hide this one. */
 const TABLE = 'main.holdfast_marks';
@@ -27,7 +27,7 @@ export class SqliteAdapter<D extends SqliteDatabase> implements BuiltInAdapter<D
   readonly pool: object;
   readonly poolSize = 1;
   readonly tracksChanges = false;
-  readonly checkWork: (work: unknown) => void = refuseAsyncFunction;
+  readonly checkWork: (work: unknown) => void = ensureNotAsync;
   readonly store: Store;
   readonly #connection: OwnConnection;
   readonly #open = new WeakMap<D, { connection: Connection; ensureOpen(): void }>();
@@ -103,7 +103,7 @@ export class SqliteAdapter<D extends SqliteDatabase> implements BuiltInAdapter<D
     this.#use(tx).run(`delete from ${TABLE} where key = ?`, key);
   }
 
-  async refuseWrites(tx: D): Promise<void> {
+  async rejectWrites(tx: D): Promise<void> {
     this.#use(tx).database.exec('pragma query_only = on');
     this.#isReadOnly = true;
   }
@@ -138,7 +138,7 @@ export class SqliteAdapter<D extends SqliteDatabase> implements BuiltInAdapter<D
 
   #call<T>(handle: Handle<D>, work: () => T): T {
     try {
-      return refusePromises(work());
+      return forbidPromises(work());
     } catch (error) {
       // Refused work continues after its first `await`, before the guard could roll back.
       this.#reset(handle);

@@ -60,7 +60,7 @@ export async function createHoldfast<D extends SqliteDatabase>(
   checkDatabaseOptions(options, {});
   const adapter = new SqliteAdapter(openOwnConnection(open), SCHEMA);
   try {
-    return refuseJoins(await openGuard<D>(adapterSource(adapter), options)) as SqliteHoldfast<D>;
+    return forbidJoins(await openGuard<D>(adapterSource(adapter), options)) as SqliteHoldfast<D>;
   } catch (error) {
     adapter.close();
     throw error;
@@ -91,7 +91,7 @@ function sharedError(): HoldfastError {
 }
 
 /** The error is thrown, and not returned as a promise. The enclosing work could not await that, and would commit. */
-function refuseJoins<D>(guard: Holdfast<D>): Holdfast<D> {
+function forbidJoins<D>(guard: Holdfast<D>): Holdfast<D> {
   const { withLock } = guard;
   guard.withLock = (names, work, options) => {
     if (options?.tx === undefined) return withLock(names, work, options);

@@ -5,12 +5,12 @@ import { type HoldfastError, invalidArgument } from '../../model/errors.ts';
 /** The result of work on SQLite, which cannot be a promise. */
 export type Synchronous<T> = T extends PromiseLike<unknown> ? never : T;
 
-export function refuseAsyncFunction(work: unknown): void {
+export function ensureNotAsync(work: unknown): void {
   if (isAsyncFunction(work)) throw asyncWorkError();
 }
 
 /** Returns the result of work, unless it is a promise, or an array with one. */
-export function refusePromises<T>(result: T): T {
+export function forbidPromises<T>(result: T): T {
   const values: unknown[] = Array.isArray(result) ? result : [result];
   if (!values.some((value) => typeof Object(value).then === 'function')) return result;
   // The rest of the work fails at its next statement. Query builders are left alone, because `then` would start them.

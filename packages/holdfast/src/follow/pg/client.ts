@@ -45,7 +45,7 @@ export const DATABASE_ID = `(select pg_catalog.concat(system_identifier, '/', pg
 /** The errors of that expression on servers that only speak the protocol of PostgreSQL. */
 const NOT_POSTGRES = /^(42(?!501)|0A|3F|XX)/;
 /** A refused query fails at the server, so that every library cleans up as after any other error. */
-const REFUSE = `select 'holdfast has refused this statement'::integer`;
+const REJECT = `select 'holdfast has refused this statement'::integer`;
 /** A newer holder, or the idle limit, has ended the backend. */
 export const BACKEND_ENDED: readonly string[] = ['57P01', '25P03'];
 const IDLE_LIMIT = 'idle_in_transaction_session_timeout';
@@ -61,7 +61,7 @@ interface OpenTransaction {
   /** Whether it is a lone query, which runs read-only unless it names a volatile function. */
   isLoneQuery?: boolean;
   /** The rule whose check has made the transaction read-only. */
-  refusedBy?: Rule | undefined;
+  rejectedBy?: Rule | undefined;
 }
 
 export class WatchedClient {
@@ -147,17 +147,17 @@ export class WatchedClient {
     if (![...own, ...newer].some(isEnforced)) return undefined;
 
     const stopped = statements.some(isCommit) && this.#findStopped(own);
-    if (stopped) return refuse(query, stopped.createRefusal(), ['rollback']);
+    if (stopped) return rejectQuery(query, stopped.createRejection(), ['rollback']);
 
     const due = !transaction.isChecked && statements.some(needsCheck) ? own.filter(isEnforced) : [];
     const mayWrite = statements.some((one) => needsCheck(one) && !isControl(one));
     const forbidding = mayWrite ? newer.find(isEnforced) : undefined;
-    if (forbidding && statements.some(isControl)) return refuse(query, outlivesError(forbidding));
+    if (forbidding && statements.some(isControl)) return rejectQuery(query, outlivesError(forbidding));
     const carriesCheck = due.length > 0 || forbidding !== undefined;
     // PostgreSQL forbids a procedure to commit if its text has other statements, such as the check.
     const mayCommit = this.#status === 'I' && !isSimple;
     const obstacle = findObstacle(statements, { carriesCheck, mayCommit });
-    if (obstacle) return refuse(query, cannotCheck(obstacle));
+    if (obstacle) return rejectQuery(query, cannotCheck(obstacle));
 
     const check =
       due.length > 0 ? this.#check(query, due, { text, statements }) : { statements: [] };
@@ -171,8 +171,8 @@ export class WatchedClient {
 
   /** No newer holder may have come yet, so the database would let an admitted transaction of failed work commit. */
   #findStopped(rules: readonly Rule[]): Rule | undefined {
-    const { isChecked, refusedBy } = this.#transaction;
-    return isChecked && !refusedBy ? rules.find((rule) => rule.isStopped?.()) : undefined;
+    const { isChecked, rejectedBy } = this.#transaction;
+    return isChecked && !rejectedBy ? rules.find((rule) => rule.isStopped?.()) : undefined;
   }
 
   /** Returns the statement that admits the present transaction, or makes it read-only. */
@@ -198,7 +198,7 @@ export class WatchedClient {
       statements: [`select ${columns}`],
       onRow: (answers) => {
         if (answers[checks.length]) this.#keepAlive(transaction, idleMs!);
-        transaction.refusedBy = rules.find((_, at) => answers[at]);
+        transaction.rejectedBy = rules.find((_, at) => answers[at]);
         for (const [at, check] of checks.entries()) check.settle?.(answers[at]);
       },
     };
@@ -262,8 +262,8 @@ export class WatchedClient {
     replaceErrors(query, (error) => {
       // The socket of an ended backend closes later, when the pool may have lent it to another request.
       if (BACKEND_ENDED.includes(error.code)) this.#client.connection.emit('error', error);
-      if (error.code === '25006' && transaction.refusedBy)
-        return transaction.refusedBy.createRefusal();
+      if (error.code === '25006' && transaction.rejectedBy)
+        return transaction.rejectedBy.createRejection();
       if (error.code === '25006' && transaction.isLoneQuery)
         return cannotCheck(
           `${error.message}. If a view hides this write, send it within a transaction`,
@@ -308,9 +308,9 @@ function isEnforced(rule: Rule): boolean {
   return rule.createCheck !== undefined;
 }
 
-function refuse(query: Foreign, error: Error, before: readonly string[] = []): Insertion {
+function rejectQuery(query: Foreign, error: Error, before: readonly string[] = []): Insertion {
   replaceErrors(query, (given) => (BACKEND_ENDED.includes(given.code) ? given : error));
-  return { statements: [...before, REFUSE] };
+  return { statements: [...before, REJECT] };
 }
 
 function replaceErrors(query: Foreign, replace: (error: Foreign) => unknown): void {
@@ -329,7 +329,7 @@ function cannotCheck(reasonAndRemedy: string): Error {
 }
 
 function outlivesError(rule: Rule): Error {
-  if (rule.kind === 'bypass') return rule.createRefusal();
+  if (rule.kind === 'bypass') return rule.createRejection();
   return invalidArgument(
     'this write belongs to a transaction that began before holdfast.follow, and would commit after the lock is released. Begin the transaction within the work',
   );

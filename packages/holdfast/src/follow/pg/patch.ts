@@ -91,7 +91,7 @@ export function hookPrisma(prisma: Foreign): void {
 }
 
 /** Only a client of Prisma leads to its batches, so a guard on its pool cannot hook them. Errors: `unsupported`. */
-export function refuseUnhookedPrisma(): void {
+export function ensureNoUnhookedPrisma(): void {
   if (IS_PRISMA_HOOKED in globalThis || !PRISMA_GLOBALS.every((name) => name in globalThis)) return;
   const text =
     'this process uses Prisma, which would send the writes of one caller in the context of another. Open the first guard with { follow: followQueries() } on the PrismaClient, and not on its pool';

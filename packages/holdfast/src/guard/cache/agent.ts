@@ -32,11 +32,11 @@ import {
   checkGuardOptions,
   type GuardOptions,
   lockOf,
-  refuseForgetting,
-  refuseSemaphore,
+  ensureNoPruning,
+  ensureNotSemaphore,
 } from '../grants/guard-options.ts';
 import type { PresentedGrant } from '../grants/presented-grant.ts';
-import { refuse, type VerifiedGrant } from '../grants/verified-grant.ts';
+import { rejectGrant, type VerifiedGrant } from '../grants/verified-grant.ts';
 import { answer, waitForPipeline } from '../http/connection.ts';
 import {
   endToEndHeaders,
@@ -46,7 +46,7 @@ import {
   SAFE_METHODS,
   toHeaderList,
 } from '../http/headers.ts';
-import { refusal } from '../http/problems.ts';
+import { rejection } from '../http/problems.ts';
 import { onAnswer } from '../http/proxy.ts';
 import {
   isPlain,
@@ -106,8 +106,8 @@ const TIMEOUT_MS = 10_000;
  */
 export async function guardCache(origin: string, options: CacheGuardOptions): Promise<CacheAgent> {
   checkGuardOptions(options, { marks: true, caches: true, purgeTimeout: true });
-  refuseSemaphore(options, 'pages');
-  refuseForgetting(options, 'a page keeps its old token for as long as it is not changed');
+  ensureNotSemaphore(options, 'pages');
+  ensureNoPruning(options, 'a page keeps its old token for as long as it is not changed');
   checkCaches(options.caches);
   if (serviceAddress(origin).protocol !== 'http:') {
     throw invalidArgument('origin: expected an address with http://');
@@ -157,7 +157,7 @@ export class CacheAgent {
     const grant = floor === undefined ? verified : withFloor(verified, parseToken(floor));
     const atMs = this.#verifier.clock.wall();
     const { accepted, mark } = await this.#marks.raise(grant, 'reusable', atMs);
-    if (!accepted) throw this.#verifier.reportRefused(grant, mark);
+    if (!accepted) throw this.#verifier.reportRejected(grant, mark);
     this.#raiseFloor(path, grant.token);
     this.#purges.set(path, toHex(systemRandom.bytes(16)));
     await this.#removeOld(path, grant.token);
@@ -183,7 +183,7 @@ export class CacheAgent {
       if (!request.socket.writable) return void request.socket.destroy();
       this.#refill(path, request, response, parts);
     } catch (error) {
-      answer(request, response, refusal(error).problem);
+      answer(request, response, rejection(error).problem);
     }
   }
 
@@ -201,7 +201,7 @@ export class CacheAgent {
       answer(request, response, { status: 204, headers: { [CONFIRMED_HEADER]: '1' }, body: '' });
     } catch (error) {
       // A purge can be repeated at any time.
-      answer(request, response, refusal(error).problem);
+      answer(request, response, rejection(error).problem);
     }
   }
 
@@ -402,7 +402,7 @@ function withFloor(grant: VerifiedGrant, floor: Token): VerifiedGrant {
   // Several later holders may repeat the purge, so their sessions are not compared.
   if (floor < grant.token) return Object.assign(grant, { token: floor, session: undefined });
   const text = `a grant with token ${grant.token} cannot purge content up to token ${floor}`;
-  return refuse(grant, invalidArgument(text));
+  return rejectGrant(grant, invalidArgument(text));
 }
 
 /**

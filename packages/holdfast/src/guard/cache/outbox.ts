@@ -109,7 +109,7 @@ export class PurgeOutbox {
     const send = (grant: string): Promise<readonly UnconfirmedCache[]> =>
       purgeRegions(grant, target, this.#regions, { ...options, floor });
     let unconfirmed = await send(purge.renewed ?? purge.grant);
-    if (renew && unconfirmed.some(isGrantRefused)) {
+    if (renew && unconfirmed.some(isGrantRejected)) {
       const renewed = await renew(lockNameOfPage(target));
       await this.#replace(purge, { ...purge, renewed });
       unconfirmed = await send(renewed);
@@ -130,7 +130,7 @@ export class PurgeOutbox {
   }
 }
 
-function isGrantRefused({ error }: UnconfirmedCache): boolean {
+function isGrantRejected({ error }: UnconfirmedCache): boolean {
   return error.code !== 'unavailable' && error.code !== 'stale-token';
 }
 

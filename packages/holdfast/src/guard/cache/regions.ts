@@ -6,7 +6,7 @@ import { HoldfastError, invalidArgument } from '../../model/errors.ts';
 import { checkOptions } from '../../model/options.ts';
 import { parseToken, type Token } from '../../model/token.ts';
 import { attempts } from '../attempts.ts';
-import { refusalOf } from '../http/problems.ts';
+import { rejectionOf } from '../http/problems.ts';
 import { serviceAddress } from '../http/target.ts';
 import { TOKEN_HEADER } from '../http/tokens.ts';
 import { CONFIRMED_HEADER, FLOOR_HEADER, purgeablePath } from './agent.ts';
@@ -129,8 +129,8 @@ async function purgeOnce(
     const body = await response.text();
     if (response.status === CONFIRMED && response.headers.has(CONFIRMED_HEADER))
       return { caches: [] };
-    const refusal = refusalOf(response.status, body);
-    if (refusal) return { caches, error: refusal };
+    const rejection = rejectionOf(response.status, body);
+    if (rejection) return { caches, error: rejection };
     const { type, caches: named = caches } = readProblem(body);
     // Only the agent's own refusal is final. Other answers may come from a proxy, and a retry may reach the agent.
     const isFinal = response.status < 500 && type?.startsWith('urn:holdfast:');

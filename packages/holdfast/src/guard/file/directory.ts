@@ -237,7 +237,7 @@ export class GuardedDirectory {
   }
 
   #ensureAccepted({ accepted, mark }: MarkVerdict, grant: VerifiedGrant): void {
-    if (!accepted) throw this.#verifier.reportRefused(grant, mark);
+    if (!accepted) throw this.#verifier.reportRejected(grant, mark);
   }
 
   /** Returns the raised marks. */

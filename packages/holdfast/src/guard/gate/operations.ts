@@ -2,7 +2,7 @@
 import { type Deferred, deferred } from '../../base/deferred.ts';
 import { HoldfastError } from '../../model/errors.ts';
 import type { Token } from '../../model/token.ts';
-import { refusalText } from '../fence.ts';
+import { rejectionText } from '../fence.ts';
 import type { VerifiedGrant } from '../grants/verified-grant.ts';
 import type { MarkStore } from '../marks/mark-store.ts';
 
@@ -100,7 +100,7 @@ export class Operation implements Unfinished {
     if (this.signal.aborted) return;
     const error = staleError(this.#grant!.token, newer);
     this.#abort.abort(error);
-    this.#grant!.onRefuse?.(error);
+    this.#grant!.onReject?.(error);
   }
 
   /** Idempotent. */
@@ -137,7 +137,7 @@ export function lockKey({ lockMark, resource }: VerifiedGrant): string {
 
 function staleError(token: Token, mark: Token): HoldfastError {
   // The older operation may have changed something before.
-  return new HoldfastError('stale-token', refusalText(token, mark), {
+  return new HoldfastError('stale-token', rejectionText(token, mark), {
     token,
     mark,
     outcome: 'unknown',

@@ -11,7 +11,7 @@ import type { TokenRule } from '../fence.ts';
 import { GrantVerifier } from '../grants/grant-verifier.ts';
 import { type GuardOptions, lockOf } from '../grants/guard-options.ts';
 import type { PresentedGrant } from '../grants/presented-grant.ts';
-import { refuse, type VerifiedGrant } from '../grants/verified-grant.ts';
+import { rejectGrant, type VerifiedGrant } from '../grants/verified-grant.ts';
 import { type Access, fenceAccess } from '../marks/mark.ts';
 import type { MarkStore } from '../marks/mark-store.ts';
 import {
@@ -157,7 +157,7 @@ export class Turnstile {
   /** Errors: `stale-token`, and those of `MarkStore.raise`. */
   async #raise(grant: VerifiedGrant, access: Access): Promise<void> {
     const { accepted, mark } = await this.#marks.raise(grant, access, this.verifier.clock.wall());
-    if (!accepted) throw this.verifier.reportRefused(grant, mark);
+    if (!accepted) throw this.verifier.reportRejected(grant, mark);
   }
 
   /** Waits for the end of all older operations, and aborts them after `drain`. Errors: `conflict`. */
@@ -177,7 +177,7 @@ export class Turnstile {
       if (await this.#endsWithin(all, this.#drainMs)) return;
       for (const each of older) each.abort(grant.token);
       if (await this.#endsWithin(all, this.#abortMs)) return;
-      refuse(grant, stillRunning([...older][0]!));
+      rejectGrant(grant, stillRunning([...older][0]!));
     } finally {
       for (const remove of removeListeners) remove();
       for (const each of elsewhere) each.close();

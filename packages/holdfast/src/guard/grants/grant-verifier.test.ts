@@ -22,7 +22,7 @@ describe('a verifier that requires seals', () => {
   const verifier = new GrantVerifier('test', {
     clock,
     seal: { keys, required: true, tenant: 'shop' },
-    onRefuse: ({ error }) => refused.push(error.code),
+    onReject: ({ error }) => refused.push(error.code),
   });
 
   it('refuses an invented token of 2^52, and still admits real ones', async () => {
@@ -118,7 +118,7 @@ describe('a verifier', () => {
     const verifier = new GrantVerifier('test', {});
     const stale = (await verifier.verify(held(33), { resource: 'r' }))[0];
     const mark = { token: 34, holder: 'worker-2', atMs: Date.UTC(2026, 10, 20) };
-    const error = verifier.reportRefused(stale, mark);
+    const error = verifier.reportRejected(stale, mark);
     expect(error.message).toBe(
       'stale: token 33 < mark 34 (raised by worker-2 at 2026-11-20T00:00:00.000Z)',
     );

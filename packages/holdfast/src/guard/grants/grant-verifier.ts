@@ -9,7 +9,7 @@ import { parseDuration } from '../../model/duration.ts';
 import { HoldfastError, invalidArgument } from '../../model/errors.ts';
 import { ACCEPTED_LIFE_MS_MAX, NAME_LENGTH_MAX } from '../../model/seal.ts';
 import type { Token } from '../../model/token.ts';
-import { type Mark, refusalBy } from '../marks/mark.ts';
+import { type Mark, rejectionBy } from '../marks/mark.ts';
 import { verifySeal } from '../seals/seal.ts';
 import { parseCertified } from './certified-grant.ts';
 import type { DeclaredLock } from './declared-lock.ts';
@@ -19,11 +19,11 @@ import {
   hasLockForEach,
   lockOf,
   matchesLock,
-  type RefusalEvent,
+  type RejectEvent,
   type WitnessOption,
 } from './guard-options.ts';
 import { type ParsedGrant, type PresentedGrant, parsePresented } from './presented-grant.ts';
-import { type LockGrant, refuse, type VerifiedGrant } from './verified-grant.ts';
+import { type LockGrant, rejectGrant, type VerifiedGrant } from './verified-grant.ts';
 
 const HOLDER_LENGTH_MAX = 200;
 /** The name prefix of marks that belong to no resource. No lock name begins with it. */
@@ -85,7 +85,7 @@ export class GrantVerifier {
   readonly #guard: string;
   readonly #options: GuardOptions & WitnessOption;
   /**
-   * The open spans, if there is a tracer. The key is a grant's `onRefuse`, because all copies of the grant share that
+   * The open spans, if there is a tracer. The key is a grant's `onReject`, because all copies of the grant share that
    * function.
    */
   readonly #spans: WeakMap<object, Span> | undefined;
@@ -168,19 +168,19 @@ export class GrantVerifier {
   }
 
   /** Reports that the mark has refused the grant. Returns the error, `stale-token` or `token-too-old`, for the caller to throw. */
-  reportRefused(grant: VerifiedGrant, mark: Mark): HoldfastError {
-    const error = refusalBy(mark, grant);
+  reportRejected(grant: VerifiedGrant, mark: Mark): HoldfastError {
+    const error = rejectionBy(mark, grant);
     this.#report(grant, error, this.#takeSpan(grant));
     return error;
   }
 
   /** Reports a refusal for which there is no verified grant, and returns its error. */
   reportError(
-    refused: Pick<RefusalEvent, 'resource' | 'token' | 'holder'>,
+    rejected: Pick<RejectEvent, 'resource' | 'token' | 'holder'>,
     reason: unknown,
   ): HoldfastError {
     const error = HoldfastError.from(reason);
-    this.#report(refused, error, this.#startSpan(refused.resource));
+    this.#report(rejected, error, this.#startSpan(rejected.resource));
     return error;
   }
 
@@ -194,7 +194,7 @@ export class GrantVerifier {
   }
 
   #report(
-    { resource, token, holder }: Pick<RefusalEvent, 'resource' | 'token' | 'holder'>,
+    { resource, token, holder }: Pick<RejectEvent, 'resource' | 'token' | 'holder'>,
     error: HoldfastError,
     span: Span | undefined,
   ): void {
@@ -203,27 +203,27 @@ export class GrantVerifier {
     span?.fail(error);
     span?.end();
     const event = { guard: this.#guard, resource, token, holder, mark, error };
-    const { onRefuse, locks } = this.#options;
-    callHook(onRefuse, event);
-    locks?.reportRefusal?.(event);
+    const { onReject, locks } = this.#options;
+    callHook(onReject, event);
+    locks?.reportRejection?.(event);
   }
 
   /** Makes later refusals of the grant reach the hooks, and starts a span that ends with the guard's decision. */
   #observed<G extends VerifiedGrant>(checked: G): G {
-    const onRefuse = (error: HoldfastError): void =>
+    const onReject = (error: HoldfastError): void =>
       this.#report(grant, error, this.#takeSpan(grant));
     const ensureHeld = (): void => {
       try {
         checked.ensureHeld?.();
       } catch (error) {
-        onRefuse(HoldfastError.from(error));
+        onReject(HoldfastError.from(error));
         throw error;
       }
     };
-    const grant: G = { ...checked, onRefuse, ensureHeld: checked.ensureHeld && ensureHeld };
+    const grant: G = { ...checked, onReject, ensureHeld: checked.ensureHeld && ensureHeld };
     const span = this.#startSpan(grant.resource);
     span?.set({ 'holdfast.token': grant.token });
-    if (span) this.#spans?.set(onRefuse, span);
+    if (span) this.#spans?.set(onReject, span);
     return grant;
   }
 
@@ -233,10 +233,10 @@ export class GrantVerifier {
   }
 
   /** A guard may decide about one grant several times. Only the first decision has a span. */
-  #takeSpan({ onRefuse }: VerifiedGrant): Span | undefined {
-    if (!onRefuse) return undefined;
-    const span = this.#spans?.get(onRefuse);
-    this.#spans?.delete(onRefuse);
+  #takeSpan({ onReject }: VerifiedGrant): Span | undefined {
+    if (!onReject) return undefined;
+    const span = this.#spans?.get(onReject);
+    this.#spans?.delete(onReject);
     return span;
   }
 
@@ -273,8 +273,8 @@ export class GrantVerifier {
       return { locks, kind, slot, grant };
     } catch (error) {
       const resource = expected.resource ?? expected.lock ?? shorten(parsed?.locks?.[0]) ?? 'grant';
-      const refused = { resource, token: parsed?.token, holder: shorten(parsed?.holder) };
-      this.reportError(refused, error);
+      const rejected = { resource, token: parsed?.token, holder: shorten(parsed?.holder) };
+      this.reportError(rejected, error);
       throw error;
     }
   }
@@ -357,7 +357,7 @@ function checkLength(resource: string): void {
 export function pickGrant(grants: readonly LockGrant[], needed: DeclaredLock): LockGrant {
   const held = grants.map(({ lockName }) => lockName);
   return (
-    grants[held.indexOf(needed.lock)] ?? refuse(grants[0]!, wrongLock(needed, needed.kind, held))
+    grants[held.indexOf(needed.lock)] ?? rejectGrant(grants[0]!, wrongLock(needed, needed.kind, held))
   );
 }
 

@@ -31,15 +31,15 @@ const GUARDS: Readonly<Record<string, (options: object) => unknown>> = {
   cache: (options) => guardCache('http://a', { marks, caches: [], ...options }),
 };
 
-const refusalOf = (name: string): object => ({
+const rejectionOf = (name: string): object => ({
   code: 'invalid-argument',
   message: expect.stringContaining(`there is no option "${name}"`),
 });
 
 test.each(Object.entries(GUARDS))('%s: an unknown option is refused', async (_name, open) => {
   const rule = { keys: sealKeySet([]), require: true };
-  await expect((async () => open({ lok: 'a' }))()).rejects.toMatchObject(refusalOf('lok'));
-  await expect((async () => open({ seal: rule }))()).rejects.toMatchObject(refusalOf('require'));
+  await expect((async () => open({ lok: 'a' }))()).rejects.toMatchObject(rejectionOf('lok'));
+  await expect((async () => open({ seal: rule }))()).rejects.toMatchObject(rejectionOf('require'));
 });
 
 test.each<[string, string, () => unknown]>([
@@ -48,7 +48,7 @@ test.each<[string, string, () => unknown]>([
   ['nginx', 'level', () => nginxCache({ url: 'http://a', directory: 'a', level: '1' } as never)],
   ['keys', 'secure', () => fetchSealKeys('http://127.0.0.1:1', { secure: true } as never)],
 ])('%s: an unknown option is refused', async (_name, option, open) => {
-  await expect((async () => open())()).rejects.toMatchObject(refusalOf(option));
+  await expect((async () => open())()).rejects.toMatchObject(rejectionOf(option));
 });
 
 test.each(Object.entries(GUARDS))('%s: an unknown kind of lock is refused', async (_name, open) => {

@@ -21,7 +21,7 @@ export interface AcceptEvent {
   readonly holder: string | undefined;
 }
 
-export interface RefusalEvent extends Omit<AcceptEvent, 'token'> {
+export interface RejectEvent extends Omit<AcceptEvent, 'token'> {
   readonly error: HoldfastError;
   /** Absent if no token could be read. */
   readonly token?: Token | undefined;
@@ -57,7 +57,7 @@ export interface LockProvider extends Pick<LockClient, 'identity' | 'election' |
   /** @internal */
   readonly backend?: LockClient['backend'];
   /** @internal */
-  readonly reportRefusal?: LockClient['reportRefusal'];
+  readonly reportRejection?: LockClient['reportRejection'];
   /** @internal */
   readonly createLock: LockClient['createLock'];
 }
@@ -75,7 +75,7 @@ export interface GuardOptions {
   /** For metrics. Errors that a hook throws are ignored, because the guard has already decided. */
   readonly onAccept?: ((event: AcceptEvent) => void) | undefined;
   /** Called for each refusal, for example to log a stale holder. */
-  readonly onRefuse?: ((event: RefusalEvent) => void) | undefined;
+  readonly onReject?: ((event: RejectEvent) => void) | undefined;
   /**
    * Forgets the marks that were not used for this time. A token that is not newer than all of them is then refused
    * with `token-too-old` where it finds no mark. Choose much more than the longest life of a grant. Default: keep all marks.
@@ -93,7 +93,7 @@ const GUARD_OPTIONS: OptionNames<GuardOptions> = {
   lock: 'string',
   kind: true,
   onAccept: 'function',
-  onRefuse: 'function',
+  onReject: 'function',
   markRetention: true,
   seal: true,
   clock: true,
@@ -165,14 +165,14 @@ function checkSealRule(rule: SealRule): void {
  * For guards with one mark for each resource. They cannot support semaphores, which need a mark for each permit.
  * Errors: `invalid-argument`.
  */
-export function refuseSemaphore({ kind }: Pick<GuardOptions, 'kind'>, resources: string): void {
+export function ensureNotSemaphore({ kind }: Pick<GuardOptions, 'kind'>, resources: string): void {
   if (kind !== 'semaphore') return;
   const text = `a semaphore cannot protect ${resources}, because its holders overwrite each other: use a lock`;
   throw invalidArgument(text);
 }
 
 /** Errors: `invalid-argument`. */
-export function refuseForgetting({ markRetention }: GuardOptions, reason: string): void {
+export function ensureNoPruning({ markRetention }: GuardOptions, reason: string): void {
   if (markRetention !== undefined)
     throw invalidArgument(`markRetention is not supported: ${reason}`);
 }

@@ -36,7 +36,7 @@ export interface VerifiedGrant {
   /** Calls `listener` when a grant of this process ends. Returns a function that removes it. */
   readonly onEnd?: ((listener: () => void) => () => void) | undefined;
   /** Passes a refusal to the guard's hooks. */
-  readonly onRefuse?: (error: HoldfastError) => void;
+  readonly onReject?: (error: HoldfastError) => void;
 }
 
 /** A verified grant for one lock. A grant of several locks gives one of these for each. */
@@ -45,8 +45,8 @@ export interface LockGrant extends VerifiedGrant {
 }
 
 /** Reports the refusal, and throws it. */
-export function refuse(grant: VerifiedGrant, error: HoldfastError): never {
-  grant.onRefuse?.(error);
+export function rejectGrant(grant: VerifiedGrant, error: HoldfastError): never {
+  grant.onReject?.(error);
   throw error;
 }
 
@@ -58,5 +58,5 @@ export function ensureCanWrite(grant: VerifiedGrant): void {
   grant.ensureHeld?.();
   if (!grant.isReader) return;
   const text = 'this grant is for reading: acquire the lock for writing first';
-  refuse(grant, new HoldfastError('wrong-lock', text));
+  rejectGrant(grant, new HoldfastError('wrong-lock', text));
 }

@@ -21,7 +21,7 @@ import { FileMarks, MemoryMarks } from '../marks/mark-store.ts';
 import { MarkTable } from '../marks/mark-table.ts';
 import { generateSealKey, sealKeySet, sealToken } from '../seals/seal.ts';
 import { HttpGuard, type RequestHandle } from './guard.ts';
-import { problemOf, refusalOf } from './problems.ts';
+import { problemOf, rejectionOf } from './problems.ts';
 import { guardedService } from './service.ts';
 
 const closing: (() => unknown)[] = [];
@@ -170,10 +170,10 @@ it.each(Object.entries(PROBLEMS))('%s can send the problem document', async (_ki
   await put(url, '34');
   const stale = await put(url, '33');
   expect(stale.headers.get('content-type')).toContain('application/problem+json');
-  const refusal = refusalOf(stale.status, await stale.text());
+  const refusal = rejectionOf(stale.status, await stale.text());
   expect(refusal).toMatchObject({ code: 'stale-token', details: { token: 33, mark: 34 } });
   const ended = await put(url, '{"lock":"r","token":"35","held":false}');
-  expect(refusalOf(ended.status, await ended.text())).toMatchObject({ code: 'lock-lost' });
+  expect(rejectionOf(ended.status, await ended.text())).toMatchObject({ code: 'lock-lost' });
 });
 
 it.each(['Express', 'Fastify'])('%s answers other errors as before', async (kind) => {
@@ -422,12 +422,12 @@ describe('withFence', () => {
       const refused = { code: 'stale-token', outcome: 'unknown' };
       expect(error, name).toMatchObject(refused);
       const { status, body } = problemOf(error);
-      expect(refusalOf(status, body), name).toMatchObject(refused);
+      expect(rejectionOf(status, body), name).toMatchObject(refused);
     }
     const late = await guard
       .withFence(request, async () => {}, { resource: 'r' })
       .catch((thrown) => thrown);
-    expect(refusalOf(409, problemOf(late).body)).toMatchObject({ outcome: 'rejected' });
+    expect(rejectionOf(409, problemOf(late).body)).toMatchObject({ outcome: 'rejected' });
   });
 
   it('aborts the other steps when one has failed, before newer holders enter', async () => {

@@ -13,7 +13,7 @@ import type { SignedUse } from '../grants/certified-grant.ts';
 import { checkGuardOptions } from '../grants/guard-options.ts';
 import { FileMarks, type MarkStore } from '../marks/mark-store.ts';
 import { SAFE_METHODS } from './headers.ts';
-import { refusal, withUnknownOutcome } from './problems.ts';
+import { rejection, withUnknownOutcome } from './problems.ts';
 import { type AnyRequest, headersOf } from './request.ts';
 import { checkResource, type Target } from './routes.ts';
 import { RequestVerifier, SIGNATURE_OPTIONS, type SignatureOptions } from './signatures.ts';
@@ -105,7 +105,7 @@ export class HttpGuard {
     const signed =
       this.#signatures &&
       (await this.#signatures.verify(request).catch((error) => {
-        throw refusal(this.#turnstile.verifier.reportError({ resource, holder: undefined }, error));
+        throw rejection(this.#turnstile.verifier.reportError({ resource, holder: undefined }, error));
       }));
     const { cancel, leave, ...accepted } = await acceptRequest(
       this.#turnstile,
@@ -120,7 +120,7 @@ export class HttpGuard {
       return await working;
     } catch (error) {
       const { signal } = accepted;
-      const thrown = isAbort(error, signal) ? refusal(signal.reason) : withUnknownOutcome(error);
+      const thrown = isAbort(error, signal) ? rejection(signal.reason) : withUnknownOutcome(error);
       // Aborts the steps that still run: `Promise.all` does not wait for them when one has failed. After a success the
       // signal is not aborted, because a returned stream may need it.
       cancel();
@@ -143,7 +143,7 @@ export class HttpGuard {
   }
 }
 
-/** A target without a rule is only fenced, whatever the method. Errors: those of `Turnstile.withFence`, as a `refusal`. */
+/** A target without a rule is only fenced, whatever the method. Errors: those of `Turnstile.withFence`, as a `rejection`. */
 export async function acceptRequest(
   turnstile: Turnstile,
   request: AnyRequest<IncomingHttpHeaders> & { readonly use?: SignedUse },
@@ -158,7 +158,7 @@ export async function acceptRequest(
     const isFence = !rule || (rule === 'reusable' && isRead(request));
     return await turnstile.enter(presented, resource, isFence ? 'fence' : rule);
   } catch (error) {
-    throw refusal(error);
+    throw rejection(error);
   }
 }
 

@@ -1,7 +1,7 @@
 /** The conversion between errors and HTTP answers, for errors and answers that are not the guard's. */
 import { expect, it } from 'vitest';
 import { HoldfastError } from '../../model/errors.ts';
-import { problemOf, refusalOf } from './problems.ts';
+import { problemOf, rejectionOf } from './problems.ts';
 
 it('an error of the work becomes a bare 500 with an unknown outcome', () => {
   const secret = 'password=secret';
@@ -16,9 +16,9 @@ it('only a 409 with a complete problem of the guard is taken for a refusal', () 
   const stale = { type: 'urn:holdfast:stale-token', detail: 'stale', token: 5, mark: 7 };
   const body = (more: object): string => JSON.stringify({ ...stale, ...more });
   // An answer that names no outcome may follow a change.
-  expect(refusalOf(409, body({}))).toMatchObject({ code: 'stale-token', outcome: 'unknown' });
-  expect(refusalOf(200, body({}))).toBeUndefined();
+  expect(rejectionOf(409, body({}))).toMatchObject({ code: 'stale-token', outcome: 'unknown' });
+  expect(rejectionOf(200, body({}))).toBeUndefined();
   for (const other of ['Conflict', 'null', body({ type: 'about:blank' }), body({ mark: 'x' })]) {
-    expect(refusalOf(409, other), other).toBeUndefined();
+    expect(rejectionOf(409, other), other).toBeUndefined();
   }
 });

@@ -4,7 +4,7 @@ import { parseToken } from '../../model/token.ts';
 import { TokenMissing } from './tokens.ts';
 
 /** The code and outcome of a refusal: `stale-token rejected`. Frameworks send the headers of an error, but not its document. */
-const REFUSED_HEADER = 'holdfast-refused';
+const REJECTED_HEADER = 'holdfast-rejected';
 
 /** @beta */
 export interface Problem {
@@ -13,7 +13,7 @@ export interface Problem {
   readonly body: string;
 }
 
-interface Refusal extends HoldfastError {
+interface Rejection extends HoldfastError {
   readonly problem: Problem;
 }
 
@@ -22,9 +22,9 @@ interface Refusal extends HoldfastError {
  * and Fastify, `getResponse` for Hono. Do not use it for a 503 after work has begun, because that answer asks the
  * client to repeat the request.
  */
-export function refusal(reason: unknown): Refusal {
+export function rejection(reason: unknown): Rejection {
   const error = HoldfastError.from(reason);
-  const problem = describeRefusal(error);
+  const problem = describeRejection(error);
   const { status, headers, body } = problem;
   const getResponse = (): Response => new Response(body, { status, headers });
   return Object.assign(error, { problem, status, statusCode: status, headers, getResponse });
@@ -36,10 +36,10 @@ export function refusal(reason: unknown): Refusal {
  */
 export function withUnknownOutcome(error: unknown): unknown {
   if (!HoldfastError.is(error)) return error;
-  const { code, message, problem } = error as HoldfastError & Partial<Refusal>;
+  const { code, message, problem } = error as HoldfastError & Partial<Rejection>;
   const more = { ...error.details, outcome: 'unknown', cause: error } as const;
   const failure = new HoldfastError(code, message, more);
-  return problem && problem.status !== 503 ? refusal(failure) : failure;
+  return problem && problem.status !== 503 ? rejection(failure) : failure;
 }
 
 /** Status and title by the code of the error. */
@@ -78,11 +78,11 @@ const INTERNAL: Problem = {
  */
 export function problemOf(error: unknown): Problem {
   if (!HoldfastError.is(error)) return INTERNAL;
-  const { problem } = error as Partial<Refusal>;
-  return problem ?? (error.code === 'stale-token' ? describeRefusal(error) : INTERNAL);
+  const { problem } = error as Partial<Rejection>;
+  return problem ?? (error.code === 'stale-token' ? describeRejection(error) : INTERNAL);
 }
 
-function describeRefusal(error: HoldfastError): Problem {
+function describeRejection(error: HoldfastError): Problem {
   const code = error instanceof TokenMissing ? 'token-missing' : error.code;
   const [status, title] = PROBLEMS[code] ?? [503, 'The guard cannot decide now'];
   const { message, details, outcome } = error;
@@ -93,7 +93,7 @@ function describeRefusal(error: HoldfastError): Problem {
     headers: {
       'content-type': 'application/problem+json',
       'cache-control': 'no-store',
-      [REFUSED_HEADER]: `${error.code} ${outcome}`,
+      [REJECTED_HEADER]: `${error.code} ${outcome}`,
       ...(status === 503 && { 'retry-after': '1' }),
     },
     body: JSON.stringify({
@@ -110,7 +110,7 @@ function describeRefusal(error: HoldfastError): Problem {
 }
 
 /** For clients: converts an answer of status 409 back to the error of the guard. Returns undefined for other answers. */
-export function refusalOf(status: number, body: string): HoldfastError | undefined {
+export function rejectionOf(status: number, body: string): HoldfastError | undefined {
   if (status !== 409) return undefined;
   try {
     const { type, detail, token, mark, ...problem } = JSON.parse(body) as Record<string, unknown>;
@@ -126,11 +126,11 @@ export function refusalOf(status: number, body: string): HoldfastError | undefin
 }
 
 /** Returns the error of a guard that has refused the request. Reads the body only in that case. */
-export async function readRefusal(response: Response): Promise<HoldfastError | undefined> {
-  const [code = '', outcome] = response.headers.get(REFUSED_HEADER)?.split(' ') ?? [];
+export async function readRejection(response: Response): Promise<HoldfastError | undefined> {
+  const [code = '', outcome] = response.headers.get(REJECTED_HEADER)?.split(' ') ?? [];
   if (!Object.hasOwn(ERROR_CODES, code)) return undefined;
   const body = await response.text().catch(() => '');
   const text = `${code}: the service answered ${response.status} ${body.slice(0, 500)}`;
   const more = { outcome: outcome === 'rejected' ? outcome : 'unknown' } as const;
-  return refusalOf(response.status, body) ?? new HoldfastError(code as ErrorCode, text, more);
+  return rejectionOf(response.status, body) ?? new HoldfastError(code as ErrorCode, text, more);
 }

@@ -18,7 +18,7 @@ import type { TurnstileOptions } from '../gate/turnstile.ts';
 import { Turnstile } from '../gate/turnstile.ts';
 import { MemoryMarks } from '../marks/mark-store.ts';
 import { generateSealKey, sealKeySet, sealToken } from '../seals/seal.ts';
-import { refusalOf } from './problems.ts';
+import { rejectionOf } from './problems.ts';
 import { proxyServer } from './proxy.ts';
 
 const closing: (() => unknown)[] = [];
@@ -103,7 +103,7 @@ describe('the reverse proxy', () => {
       token: 33,
       mark: 34,
     });
-    expect(refusalOf(409, body)).toMatchObject({ code: 'stale-token', details: { mark: 34 } });
+    expect(rejectionOf(409, body)).toMatchObject({ code: 'stale-token', details: { mark: 34 } });
     expect((await post(url, undefined, 'none')).status).toBe(428);
     expect((await post(url, '33x', 'bad')).status).toBe(400);
     for (const grant of [
@@ -210,7 +210,7 @@ describe('requests under way when a newer token comes', () => {
     connection.destroy();
     const answer = await older;
     const refused = { code: 'stale-token', outcome: 'unknown' };
-    expect(refusalOf(answer.status, await answer.text())).toMatchObject(refused);
+    expect(rejectionOf(answer.status, await answer.text())).toMatchObject(refused);
     expect((await newer).status).toBe(200);
   });
 

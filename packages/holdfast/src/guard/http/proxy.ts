@@ -39,7 +39,7 @@ import {
   forwardedRequest,
   toHeaderList,
 } from './headers.ts';
-import { problemOf, refusal } from './problems.ts';
+import { problemOf, rejection } from './problems.ts';
 import { type HttpRoute, RouteTable } from './routes.ts';
 import { originForm, pathAsSent, serviceAddress } from './target.ts';
 import { FENCED_HEADER, HOLDER_HEADER, TOKEN_HEADER } from './tokens.ts';
@@ -183,7 +183,7 @@ async function serve(
     if (acceptance && isLost) await sleep(turnstile.verifier.clock, workMsMax);
   } catch (error) {
     // The service has received nothing.
-    answer(request, response, refusal(error).problem);
+    answer(request, response, rejection(error).problem);
   } finally {
     acceptance?.leave();
   }

@@ -51,7 +51,7 @@ export class RouteTable {
   constructor(routes: readonly HttpRoute[], resource?: string) {
     const own = routes.map(checkRoute);
     const hasPaths = own.some((route) => route.path && route.resource !== false);
-    const rest = checkRoute({ resource: resource ?? (hasPaths ? refuse : 'http') });
+    const rest = checkRoute({ resource: resource ?? (hasPaths ? rejectPath : 'http') });
     const checked = [...own, SAFE, rest];
     this.#tables = (['', 'i'] as const).map((flag) => checked.map((one) => withFlag(one, flag)));
   }
@@ -98,7 +98,7 @@ export class RouteTable {
   }
 }
 
-function refuse({ input }: RegExpExecArray): never {
+function rejectPath({ input }: RegExpExecArray): never {
   const text = `no route is for this method and the path ${JSON.stringify(input)}: add one, or the option \`resource\` for all other paths`;
   throw invalidArgument(text);
 }

@@ -138,7 +138,7 @@ describe.each<[string, typeof inHandler]>([
     const url = await start(hanging, {
       drain: '1ms',
       abortTimeout: '1ms',
-      onRefuse: ({ error }) => refused.push(error.code),
+      onReject: ({ error }) => refused.push(error.code),
     });
     const put = async (path: string, grant?: object) => {
       const headers = { 'holdfast-token': JSON.stringify(grant) ?? '' };
@@ -224,7 +224,7 @@ describe("a holder's fetch", () => {
     await using locks = await connect('memory:');
     const service = await guardedService('http://127.0.0.1:1', {
       locks,
-      onRefuse: ({ error }) => refused.push(error.code),
+      onReject: ({ error }) => refused.push(error.code),
     });
     const released = async (send: typeof fetch, grant: AsyncDisposable) => {
       await grant[Symbol.asyncDispose]();

@@ -17,13 +17,13 @@ import type { GuardOptions, WitnessOption } from '../grants/guard-options.ts';
 import { type ParsedGrant, parsePresented } from '../grants/presented-grant.ts';
 import { type Guard, withLockOf } from '../guard.ts';
 import { SAFE_METHODS } from './headers.ts';
-import { readRefusal } from './problems.ts';
+import { readRejection } from './problems.ts';
 import { signRequest } from './signatures.ts';
 import { FENCED_HEADER, TOKEN_HEADER } from './tokens.ts';
 
 /** @beta */
 export interface GuardedServiceOptions
-  extends Pick<GuardOptions, 'locks' | 'onRefuse'>,
+  extends Pick<GuardOptions, 'locks' | 'onReject'>,
     WitnessOption {
   /** Sends a sealed token, for a guard that requires one. @default false */
   readonly sealed?: boolean | undefined;
@@ -47,7 +47,7 @@ export async function guardedService(
 ): Promise<Guard<typeof fetch>> {
   checkOptions(options, {
     locks: true,
-    onRefuse: 'function',
+    onReject: 'function',
     sealed: 'boolean',
     fetch: 'function',
     witnesses: true,
@@ -151,10 +151,10 @@ class Requests {
     }
     this.ensureOpen();
     const { locks, holder, seal, token = tokenInSeal(seal!) } = this.#grant;
-    const refuse = (error: unknown): never => {
+    const fail = (error: unknown): never => {
       throw verifier.reportError({ resource: locks?.[0] ?? pathname, token, holder }, error);
     };
-    const outgoing = await this.#addGrant(request, signal).catch(refuse);
+    const outgoing = await this.#addGrant(request, signal).catch(fail);
     // A cached answer was not fenced, and a redirect could take the grant to another service.
     const init = { signal, cache: 'no-store', redirect: 'manual' } as const;
     const response = await send(outgoing, init).catch((cause) => {
@@ -162,10 +162,10 @@ class Requests {
       const text = `${origin} did not answer: ${errorMessage(cause)}`;
       throw new HoldfastError('unavailable', text, { outcome: 'unknown', cause });
     });
-    const refusal = await readRefusal(response);
+    const rejection = await readRejection(response);
     // The guard may refuse one copy of a signed request, and admit another.
     const isInDoubt = witnesses && !SAFE_METHODS.includes(request.method);
-    if (refusal) refuse(isInDoubt ? withOutcome(refusal, 'unknown') : refusal);
+    if (rejection) fail(isInDoubt ? withOutcome(rejection, 'unknown') : rejection);
     const isFenced = response.headers.get(FENCED_HEADER) === `${token}`;
     if (isFenced && !REDIRECTS.includes(response.status)) return response;
     await response.body?.cancel().catch(() => {});

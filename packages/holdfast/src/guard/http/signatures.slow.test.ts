@@ -282,7 +282,7 @@ test('a revoked holder is refused, and the refusal is reported', async () => {
   const { open, sign, group } = await start();
   const reported: string[] = [];
   const witnesses = group.open(undefined, group.policy.replace(/holder alice.*/, ''));
-  const guard = await open({ witnesses, onRefuse: ({ error }) => reported.push(error.code) });
+  const guard = await open({ witnesses, onReject: ({ error }) => reported.push(error.code) });
   expect(await send(guard, await sign())).toBe('permission-denied rejected');
   expect(reported).toEqual(['permission-denied']);
 });

@@ -84,7 +84,7 @@ function readAnswerAfterUpload(out: ClientRequest, socket: Socket): void {
     if (hasEnded) socket.destroy();
     else Object.assign(socket, { _write: write, _writev: writeAll });
   });
-  const endOnRefusal = (written: Written): Written => {
+  const endOnRejection = (written: Written): Written => {
     return (error) => {
       if (!NO_LONGER_READ.has((error as NodeJS.ErrnoException | undefined)?.code)) {
         return written(error);
@@ -96,10 +96,10 @@ function readAnswerAfterUpload(out: ClientRequest, socket: Socket): void {
   };
   socket._write = (chunk, encoding, written) => {
     if (hasEnded) written();
-    else write.call(socket, chunk, encoding, endOnRefusal(written));
+    else write.call(socket, chunk, encoding, endOnRejection(written));
   };
   socket._writev = (chunks, written) => {
     if (hasEnded) written();
-    else writeAll!.call(socket, chunks, endOnRefusal(written));
+    else writeAll!.call(socket, chunks, endOnRejection(written));
   };
 }

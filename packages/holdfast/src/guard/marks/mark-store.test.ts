@@ -127,12 +127,12 @@ describe('stored marks', () => {
 
   it('pin one authority, also for new names', async () => {
     for (const store of [new MemoryMarks(), FileMarks.open(fresh())]) {
-      const onRefuse = vi.fn();
+      const onReject = vi.fn();
       const raise = (authority: string, name: string) =>
-        store.raise({ ...grant(5, name), authority, onRefuse }, 'reusable', 1);
+        store.raise({ ...grant(5, name), authority, onReject }, 'reusable', 1);
       await raise('real', 'old');
       await expect(raise('other', 'new')).rejects.toMatchObject({ code: 'backend-mismatch' });
-      expect(onRefuse).toHaveBeenCalledOnce();
+      expect(onReject).toHaveBeenCalledOnce();
       expect(await raise('real', 'new')).toMatchObject({ admitted: true });
       await store.close();
     }

@@ -6,7 +6,7 @@ import { HoldfastError, invalidArgument } from '../../model/errors.ts';
 import type { Token } from '../../model/token.ts';
 import { NO_MARK } from '../fence.ts';
 import type { GuardOptions } from '../grants/guard-options.ts';
-import { refuse, type VerifiedGrant } from '../grants/verified-grant.ts';
+import { rejectGrant, type VerifiedGrant } from '../grants/verified-grant.ts';
 import { Forgetting } from './forgetting.ts';
 import {
   type Access,
@@ -61,7 +61,7 @@ function raiseMarks(marks: Marks, grant: VerifiedGrant, use: Use): MarkVerdict {
   const witnesses = marks.get(WITNESSES);
   if (witnesses && witnesses !== certifiedBy) {
     const text = `these marks admit only grants that ${witnesses} has certified: open all their guards with the same option \`witnesses\``;
-    refuse(grant, new HoldfastError('wrong-lock', text));
+    rejectGrant(grant, new HoldfastError('wrong-lock', text));
   }
   const authority = marks.get(AUTHORITY) as string | undefined;
   // Each permit has a mark of its own, so the declared lock is stored in the mark of the resource.
@@ -222,7 +222,7 @@ export class FileMarks implements MarkStore {
     const { resource, isSealed, ensureHeld } = grant;
     if (isSealed || ensureHeld || table.get(MARK + resource) !== undefined) return;
     const text = `the marks in ${this.directory} are too large for new names such as ${JSON.stringify(resource)}, which a client may have invented: use sealed tokens (docs/guides/sealed-tokens.md), or new marks with markRetention`;
-    refuse(grant, new HoldfastError('resource-exhausted', text));
+    rejectGrant(grant, new HoldfastError('resource-exhausted', text));
   }
 
   async mark(resource: string): Promise<Mark> {

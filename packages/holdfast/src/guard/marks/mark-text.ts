@@ -43,7 +43,7 @@ export function raiseMark(
 ): string | undefined {
   ensureComparable(stored ?? {}, grant);
   const { accepted, raised, mark } = compareWithMark(stored, grant, access, atMs);
-  if (!accepted) throw verifier.reportRefused(grant, mark);
+  if (!accepted) throw verifier.reportRejected(grant, mark);
   if (!raised && atMs - (mark.atMs ?? 0) <= refreshMs) return undefined;
   const authority = stored?.authority ?? grant.authority;
   return JSON.stringify({ name: grant.resource, ...mark, atMs, authority });

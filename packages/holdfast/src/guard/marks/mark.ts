@@ -4,8 +4,8 @@
  */
 import { HoldfastError } from '../../model/errors.ts';
 import { parseToken, type Token } from '../../model/token.ts';
-import { NO_MARK, refusalText, type TokenRule } from '../fence.ts';
-import { ensureCanWrite, refuse, type VerifiedGrant } from '../grants/verified-grant.ts';
+import { NO_MARK, rejectionText, type TokenRule } from '../fence.ts';
+import { ensureCanWrite, rejectGrant, type VerifiedGrant } from '../grants/verified-grant.ts';
 import type { UsedNumbers } from './used-numbers.ts';
 
 /**
@@ -71,7 +71,7 @@ export function compareWithMark(
   ensureComparable(mark, grant);
   // The mark is checked before `ensureHeld`, because `stale-token` names the newer holder, and `lock-lost` does not.
   const isWritingReader = grant.isReader && access !== 'read';
-  if (!isWritingReader && isRefused(mark, grant, access))
+  if (!isWritingReader && isRejected(mark, grant, access))
     return { accepted: false, raised: false, mark };
   if (access === 'read') grant.ensureHeld?.();
   else ensureCanWrite(grant);
@@ -85,7 +85,7 @@ export function compareWithMark(
   return { accepted: true, raised: true, mark: { ...places, session, lock, holder, atMs } };
 }
 
-function isRefused(mark: Mark, grant: VerifiedGrant, access: Access): boolean {
+function isRejected(mark: Mark, grant: VerifiedGrant, access: Access): boolean {
   if (mark.isFloor) return grant.token <= mark.token;
   const newest = highestToken(mark);
   // Readers never refuse each other. A writer must pass them, so that data does not change after a newer holder has read it.
@@ -112,7 +112,7 @@ export function highestToken({ token, readers = token }: Mark): Token {
 }
 
 /** The error for a grant that this mark has refused: `stale-token`, or `token-too-old` for a floor. */
-export function refusalBy(mark: Mark, grant: VerifiedGrant): HoldfastError {
+export function rejectionBy(mark: Mark, grant: VerifiedGrant): HoldfastError {
   const details = { token: grant.token, mark: highestToken(mark), holder: mark.holder };
   if (!mark.isFloor) return new HoldfastError('stale-token', staleText(mark, grant), details);
   const text = `token ${grant.token} is too old, because the guard has forgotten marks up to ${mark.token} (markRetention): acquire the lock again`;
@@ -123,7 +123,7 @@ function staleText(mark: Mark, grant: VerifiedGrant): string {
   const { token } = grant;
   const text = isRival(grant, mark)
     ? `stale: another session has used the same token ${token}`
-    : refusalText(token, highestToken(mark));
+    : rejectionText(token, highestToken(mark));
   const by = mark.holder ? ` by ${mark.holder}` : '';
   const at = mark.atMs === undefined ? '' : ` at ${new Date(mark.atMs).toISOString()}`;
   return by || at ? `${text} (raised${by}${at})` : text;
@@ -137,10 +137,10 @@ export function ensureComparable(
   const { authority, lock, resource, permitOf = resource } = grant;
   if (lock && known.lock && lock !== known.lock) {
     const text = `${permitOf} is protected by the ${quoted(known.lock)}, and this guard was opened for the ${quoted(lock)}: open all guards of it with the same lock`;
-    refuse(grant, new HoldfastError('wrong-lock', text));
+    rejectGrant(grant, new HoldfastError('wrong-lock', text));
   }
   if (!authority || !known.authority || authority === known.authority) return;
-  refuse(grant, otherAuthorityError(authority, known.authority));
+  rejectGrant(grant, otherAuthorityError(authority, known.authority));
 }
 
 export function otherAuthorityError(granted: string, known: string): HoldfastError {

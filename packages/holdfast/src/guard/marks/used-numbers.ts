@@ -1,6 +1,6 @@
 /** Refuses replayed requests with a sliding window, as in IPsec (RFC 4303, 3.4.3). Requests may overtake each other. */
 import { HoldfastError } from '../../model/errors.ts';
-import { refuse, type VerifiedGrant } from '../grants/verified-grant.ts';
+import { rejectGrant, type VerifiedGrant } from '../grants/verified-grant.ts';
 
 const WINDOW = 1_024;
 
@@ -22,5 +22,5 @@ export function addNumber(
   if (age < WINDOW && ((bits >> age) & 1n) === 0n)
     return [highest, (bits | (1n << age)).toString(16)];
   const text = `request ${number} of this grant has come before, or ${WINDOW} later ones have overtaken it`;
-  return refuse(grant, new HoldfastError('invalid-proof', text, { outcome: 'unknown' }));
+  return rejectGrant(grant, new HoldfastError('invalid-proof', text, { outcome: 'unknown' }));
 }

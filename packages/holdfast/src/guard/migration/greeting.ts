@@ -48,7 +48,7 @@ export function welcome({ client, settings }: MigrationConnection): Buffer {
 }
 
 /** The state 08004 means that the server has rejected the connection. */
-export function refusal(text: string): Buffer {
+export function rejection(text: string): Buffer {
   return message('E', `SFATAL\0VFATAL\0C08004\0Mholdfast: ${text}\0\0`);
 }
 

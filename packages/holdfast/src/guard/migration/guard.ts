@@ -14,7 +14,7 @@ interface Tool {
   /** Called before `run` if the previous migration did not finish. */
   onUnfinished(): void;
   /** Called for each connection that the proxy refuses. Some tools fail without showing why. */
-  onRefused(error: HoldfastError): void;
+  onRejected(error: HoldfastError): void;
 }
 
 /** Returns the exit code of the tool. With any code but 0, the migration counts as unfinished. */
@@ -25,7 +25,7 @@ export async function guardMigration(
 ): Promise<number> {
   if (await withConnection(database, ({ client }) => takeOver(client, migrator)))
     tool.onUnfinished();
-  using proxy = new MigrationProxy(database, migrator, tool.onRefused);
+  using proxy = new MigrationProxy(database, migrator, tool.onRejected);
   const address = { port: await proxy.listen(), password: proxy.password };
   const exitCode = await tool.run(
     environmentThroughProxy(process.env, new URL(database.url), address),

@@ -31,7 +31,7 @@ export async function takeOver(client: Client, migrator: Migrator): Promise<bool
   const backends = await raiseMark(client, migrator);
   if (backends.length === 0) return false;
   await endBackends(client, backends);
-  await refuseInvalidIndexes(client);
+  await ensureNoInvalidIndexes(client);
   await forgetBackends(client, migrator);
   return true;
 }
@@ -125,7 +125,7 @@ async function endBackends(client: Client, backends: readonly Backend[]): Promis
 }
 
 /** A repeated `CREATE INDEX CONCURRENTLY IF NOT EXISTS` would report success, and leave the index unusable. */
-async function refuseInvalidIndexes(client: Client): Promise<void> {
+async function ensureNoInvalidIndexes(client: Client): Promise<void> {
   const repairs = await execute<{ statement: string }>(
     client,
     `select format('DROP INDEX CONCURRENTLY %s.%I;', relnamespace::regnamespace, relname) as statement

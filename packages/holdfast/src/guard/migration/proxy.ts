@@ -14,7 +14,7 @@ import {
   openConnection,
   withConnection,
 } from './database.ts';
-import { readGreeting, refusal, welcome } from './greeting.ts';
+import { readGreeting, rejection, welcome } from './greeting.ts';
 import { acceptBackend, type Migrator } from './mark.ts';
 
 export class MigrationProxy implements Disposable {
@@ -22,17 +22,17 @@ export class MigrationProxy implements Disposable {
   readonly password: string = randomBytes(16).toString('hex');
   readonly #database: Database;
   readonly #migrator: Migrator;
-  readonly #onRefused: ((error: HoldfastError) => void) | undefined;
+  readonly #onRejected: ((error: HoldfastError) => void) | undefined;
   readonly #server = createServer({ noDelay: true }, (socket) => void this.#accept(socket));
   readonly #sockets = new Set<Socket>();
   /** Each promise resolves when the database has closed the connection. */
   readonly #connections = new Map<MigrationConnection, Promise<void>>();
   #wasUsed = false;
 
-  constructor(database: Database, migrator: Migrator, onRefused?: (error: HoldfastError) => void) {
+  constructor(database: Database, migrator: Migrator, onRejected?: (error: HoldfastError) => void) {
     this.#database = database;
     this.#migrator = migrator;
-    this.#onRefused = onRefused;
+    this.#onRejected = onRejected;
   }
 
   /** Returns the port. */
@@ -78,8 +78,8 @@ export class MigrationProxy implements Disposable {
       else throw invalidArgument('wrong password: read the whole URL from the environment');
       socket.end();
     } catch (error) {
-      if (HoldfastError.is(error)) this.#onRefused?.(error);
-      socket.end(refusal(errorMessage(error)));
+      if (HoldfastError.is(error)) this.#onRejected?.(error);
+      socket.end(rejection(errorMessage(error)));
     }
   }
 

@@ -160,7 +160,7 @@ export class GuardedBucket {
         if (isStored) return await this.#concludeSwap(grant, pending?.replaced, content);
         if (isStored === false) pending = undefined;
         const verdict = compareWithMark(present?.mark, grant, access, this.#verifier.clock.wall());
-        if (!verdict.accepted) throw this.#verifier.reportRefused(grant, verdict.mark);
+        if (!verdict.accepted) throw this.#verifier.reportRejected(grant, verdict.mark);
         // Skips the write, because concurrent readers would compete for a pointer that need not change.
         if (content === KEEP && !verdict.raised)
           return await this.#concludeSwap(grant, present, KEEP);
@@ -200,15 +200,15 @@ export class GuardedBucket {
       rule,
       this.#verifier.clock.wall(),
     );
-    if (!accepted) throw this.#verifier.reportRefused(grant, mark);
+    if (!accepted) throw this.#verifier.reportRejected(grant, mark);
   }
 
   async #putContent(key: string, body: Uint8Array): Promise<void> {
     let cause: HoldfastError | undefined;
     for await (const _ of this.#attempts()) {
       const outcome = await this.#attempt(key, body, ABSENT);
-      // No other writer uses this key, so `refused` means that an attempt without an answer has succeeded.
-      if (outcome === 'done' || outcome === 'refused') return;
+      // No other writer uses this key, so `rejected` means that an attempt without an answer has succeeded.
+      if (outcome === 'done' || outcome === 'rejected') return;
       cause = HoldfastError.is(outcome) ? outcome : undefined;
     }
     const reason = cause?.message ?? 'the object store asked to repeat the request each time';

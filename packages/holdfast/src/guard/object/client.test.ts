@@ -24,7 +24,7 @@ describe('the client of an object store', () => {
 
   it('tells a failed condition from a request to repeat the write', async () => {
     const outcomes = await Promise.all([200, 412, 408, 409, 429].map(put));
-    expect(outcomes).toEqual(['done', 'refused', 'again', 'again', 'again']);
+    expect(outcomes).toEqual(['done', 'rejected', 'again', 'again', 'again']);
   });
 
   it('reports a failed delete, unless the object is missing', async () => {

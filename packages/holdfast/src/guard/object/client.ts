@@ -32,8 +32,8 @@ export interface StoredObject {
 }
 
 export type PutCondition = { readonly ifMatch: string } | { readonly ifNoneMatch: '*' };
-/** `refused`: the condition is not met. `again`: the store asks to repeat the request. */
-export type PutOutcome = 'done' | 'refused' | 'again';
+/** `rejected`: the condition is not met. `again`: the store asks to repeat the request. */
+export type PutOutcome = 'done' | 'rejected' | 'again';
 
 /** Slower transfers are cut off. */
 const BYTES_PER_MS_MIN = 100;
@@ -86,7 +86,7 @@ export class ObjectStore {
   async get(key: string): Promise<StoredObject | undefined> {
     const answer = await this.#exchange('GET', key);
     if (answer.code === NO_SUCH_KEY) return undefined;
-    if (answer.status !== 200) throw refused('GET', answer, 'rejected');
+    if (answer.status !== 200) throw statusError('GET', answer, 'rejected');
     return { etag: answer.etag, body: answer.body };
   }
 
@@ -98,16 +98,16 @@ export class ObjectStore {
     const answer = await this.#exchange('PUT', key, { headers, body });
     const { status, code } = answer;
     if (status >= 200 && status < 300) return 'done';
-    if (status === 412 || ('ifMatch' in condition && code === NO_SUCH_KEY)) return 'refused';
+    if (status === 412 || ('ifMatch' in condition && code === NO_SUCH_KEY)) return 'rejected';
     if (ASKS_TO_REPEAT.has(status)) return 'again';
     // Any other 404 comes from a gateway or a bucket that is not ready, and says nothing about the object.
     const isRejected = status >= 400 && status < 500 && status !== 404;
-    throw refused('PUT', answer, isRejected ? 'rejected' : 'unknown');
+    throw statusError('PUT', answer, isRejected ? 'rejected' : 'unknown');
   }
 
   async delete(key: string): Promise<void> {
     const answer = await this.#exchange('DELETE', key);
-    if (answer.status >= 300 && answer.status !== 404) throw refused('DELETE', answer, 'unknown');
+    if (answer.status >= 300 && answer.status !== 404) throw statusError('DELETE', answer, 'unknown');
   }
 
   async #exchange(method: string, key: string, content: Content = {}): Promise<Answer> {
@@ -201,7 +201,7 @@ class TransferLimit {
   }
 }
 
-function refused(
+function statusError(
   method: string,
   { status, code }: Answer,
   outcome: 'rejected' | 'unknown',

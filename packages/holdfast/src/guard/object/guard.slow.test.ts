@@ -194,8 +194,8 @@ describe('the object store guard', () => {
   ])('repeats a %s that a busy store answers with %i', async (method, status) => {
     let refusals = 0;
     const send = async (request: Request): Promise<Response> => {
-      const isRefused = request.method === method && request.url.endsWith('/f') && refusals++ < 2;
-      return isRefused ? new Response('', { status }) : await fetch(request);
+      const isRejected = request.method === method && request.url.endsWith('/f') && refusals++ < 2;
+      return isRejected ? new Response('', { status }) : await fetch(request);
     };
     const guard = await guardObjects({ url: server.url, fetch: send }, { lock: 'r' });
     await guard.withFence(held(1), (objects) => objects.write('f', 'one'));

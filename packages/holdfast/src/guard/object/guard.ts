@@ -8,7 +8,7 @@ import { invalidArgument } from '../../model/errors.ts';
 import { NAME_LENGTH_MAX } from '../../model/seal.ts';
 import { declaredLock, lockOfPath } from '../grants/declared-lock.ts';
 import { GrantVerifier, pickGrant } from '../grants/grant-verifier.ts';
-import { checkGuardOptions, type GuardOptions, refuseSemaphore } from '../grants/guard-options.ts';
+import { checkGuardOptions, type GuardOptions, ensureNotSemaphore } from '../grants/guard-options.ts';
 import type { VerifiedGrant } from '../grants/verified-grant.ts';
 import type { Guard } from '../guard.ts';
 import { createGuard, ruleOf, type WriteOptions } from '../handle.ts';
@@ -64,7 +64,7 @@ export async function guardObjects(
     throw invalidArgument('an object store cannot forget marks safely: leave out markRetention');
   }
   checkGuardOptions(options, { random: true, prefix: 'string' });
-  refuseSemaphore(options, 'objects');
+  ensureNotSemaphore(options, 'objects');
   const { random = systemRandom, prefix = '.holdfast/' } = options;
   const verifier = new GrantVerifier('object', options);
   const bucket = new GuardedBucket(new ObjectStore(store), verifier, { random, prefix });

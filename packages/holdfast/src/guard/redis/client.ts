@@ -1,6 +1,6 @@
 /** Sends commands and scripts through the user's client of Redis. */
 import { errorMessage, HoldfastError, invalidArgument, type Outcome } from '../../model/errors.ts';
-import { refuseHttpClient } from '../../model/redis/client.ts';
+import { ensureNotHttpClient } from '../../model/redis/client.ts';
 import { checkInfo } from '../../model/redis/info.ts';
 import type { Script } from './scripts.ts';
 
@@ -63,7 +63,7 @@ export function copyWords(list: unknown, what: string): RedisWord[] {
 /** The function puts `keyPrefix` before the keys of `EVAL`, `EVALSHA` and `DEL`, which is all that the guard needs. */
 export function senderOf(client: RedisClient, keyPrefix: string): Send {
   if (typeof client === 'function') return client;
-  refuseHttpClient(client);
+  ensureNotHttpClient(client);
   // ioredis also has a `sendCommand`, with other arguments, so `call` is checked first.
   const { call, sendCommand } = (client ?? {}) as Partial<IoRedis & NodeRedis>;
   // ioredis adds the prefix itself. Some versions do so only for commands in lower case.

@@ -179,8 +179,8 @@ export class RedisMarks {
     const kind = Number(answer[0]);
     if (kind === ANSWER.accepted) return answer.slice(1);
     const [, first, second = ''] = answer.map(String);
-    if (kind === ANSWER.refused)
-      throw this.#verifier.reportRefused(grants[Number(first) - 1]!, parseMark(second));
+    if (kind === ANSWER.rejected)
+      throw this.#verifier.reportRejected(grants[Number(first) - 1]!, parseMark(second));
     if (kind === ANSWER.commandFailed) throw commandError(Number(first), second);
     if (kind === ANSWER.otherAuthority) ensureComparable({ authority: first }, grants[0]!);
     const text = `the commands for ${grants[0]!.resource} were carried out, and their answers were lost`;

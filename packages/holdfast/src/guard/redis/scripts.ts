@@ -14,7 +14,7 @@ export const SWEPT_MARKS_MAX = 100;
 /** The first item of the answer of `ADMIT`, and what follows it. */
 export const ANSWER = {
   /** The number of the mark, and the mark as JSON. */
-  refused: 0,
+  rejected: 0,
   /** The answers of the commands. */
   accepted: 1,
   /** The pinned authority. */

@@ -11,8 +11,8 @@ import {
   checkGuardOptions,
   type GuardOptions,
   lockOf,
-  refuseForgetting,
-  refuseSemaphore,
+  ensureNoPruning,
+  ensureNotSemaphore,
   resourceOf,
 } from '../grants/guard-options.ts';
 import type { LockGrant } from '../grants/verified-grant.ts';
@@ -77,8 +77,8 @@ export function guardResource<Handle>(
 ): ResourceGuard<Handle> {
   checkImplementation(resource, ['fence', 'createHandle']);
   checkGuardOptions(options, {});
-  refuseForgetting(options, `${resource.name} cannot list its marks`);
-  refuseSemaphore(options, resource.name);
+  ensureNoPruning(options, `${resource.name} cannot list its marks`);
+  ensureNotSemaphore(options, resource.name);
   const verifier = new GrantVerifier(resource.name, options);
   const closing = new AbortController();
   let pinned: string | undefined;

@@ -71,7 +71,7 @@ describe('the stream guard', () => {
     const refused: string[] = [];
     const { connect } = await start(new SlowDevice(), {
       onNewer: 'abort',
-      onRefuse: ({ error, token }) => refused.push(`${error.code} ${token}`),
+      onReject: ({ error, token }) => refused.push(`${error.code} ${token}`),
     });
     for (const greeting of ['hello', 'holdfast 33', 'holdfast 34', 'holdfast 32']) {
       await expect.poll((await connect(`${greeting}\n`)).heard).not.toBe('');

@@ -24,17 +24,17 @@ import { type Duration, parseDuration } from '../../model/duration.ts';
 import { HoldfastError, invalidArgument } from '../../model/errors.ts';
 import type { OptionNames } from '../../model/options.ts';
 import type { Token } from '../../model/token.ts';
-import { refusalText } from '../fence.ts';
+import { rejectionText } from '../fence.ts';
 import { GrantVerifier } from '../grants/grant-verifier.ts';
 import {
   checkGuardOptions,
   type GuardOptions,
   lockOf,
-  refuseForgetting,
-  refuseSemaphore,
+  ensureNoPruning,
+  ensureNotSemaphore,
 } from '../grants/guard-options.ts';
 import { presentedFromText } from '../grants/presented-grant.ts';
-import { refuse, type VerifiedGrant } from '../grants/verified-grant.ts';
+import { rejectGrant, type VerifiedGrant } from '../grants/verified-grant.ts';
 import { FileMarks, type MarkStore } from '../marks/mark-store.ts';
 
 /** @beta */
@@ -106,8 +106,8 @@ export async function guardStream(
   options: StreamGuardOptions,
 ): Promise<StreamGuard> {
   checkGuardOptions(options, STREAM_OPTIONS);
-  refuseSemaphore(options, 'a stream');
-  refuseForgetting(options, 'a device has only one mark');
+  ensureNotSemaphore(options, 'a stream');
+  ensureNoPruning(options, 'a device has only one mark');
   if (!options.resource) {
     throw invalidArgument('resource: expected the name of the device');
   }
@@ -241,7 +241,7 @@ export class StreamGuard {
   async #raiseMark(grant: VerifiedGrant): Promise<void> {
     if (this.#failure) throw new HoldfastError('unavailable', this.#failure.message);
     const verdict = await this.#marks.raise(grant, 'reusable', this.#verifier.clock.wall());
-    if (!verdict.accepted) throw this.#verifier.reportRefused(grant, verdict.mark);
+    if (!verdict.accepted) throw this.#verifier.reportRejected(grant, verdict.mark);
   }
 
   async #replaceClient(socket: Socket, grant: VerifiedGrant, rest: Uint8Array): Promise<void> {
@@ -265,7 +265,7 @@ export class StreamGuard {
     this.#preamble ??= this.#write(preamble).finally(() => {
       this.#preamble = undefined;
     });
-    if (!(await this.#isAccepted(this.#preamble))) refuse(grant, deviceStuck());
+    if (!(await this.#isAccepted(this.#preamble))) rejectGrant(grant, deviceStuck());
   }
 
   #startClient(socket: Socket, grant: VerifiedGrant, rest: Uint8Array): void {
@@ -356,15 +356,15 @@ export class StreamGuard {
     const { token } = client.grant;
     const text =
       next.token > token
-        ? refusalText(token, next.token)
+        ? rejectionText(token, next.token)
         : 'replaced by a newer connection of the same token';
     // A client that was stopped before has already been reported.
     if (socket.writable && client.grant.token < next.token) {
       const details = { token, mark: next.token, outcome: 'unknown' } as const;
-      client.grant.onRefuse?.(new HoldfastError('stale-token', text, details));
+      client.grant.onReject?.(new HoldfastError('stale-token', text, details));
     }
     this.#hangUp(socket, `\n${text}\n`);
-    if (!isAccepted) refuse(next, deviceStuck());
+    if (!isAccepted) rejectGrant(next, deviceStuck());
   }
 
   /** Waits until the device has accepted all that the client sent before it ended or became silent. */

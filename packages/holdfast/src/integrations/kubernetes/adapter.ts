@@ -53,10 +53,10 @@ export class LeaseAdapter implements Backend {
     hasSessionPerClaim: true,
     hasHiddenWaiters: true,
   };
-  readonly records: () => Promise<never> = async () => refuse();
+  readonly records: () => Promise<never> = async () => throwUnsupported();
   readonly status: () => Promise<never> = this.records;
   readonly beginHistory: () => Promise<never> = this.records;
-  readonly followRecords: () => never = refuse;
+  readonly followRecords: () => never = throwUnsupported;
   readonly #context: AdapterContext;
   readonly #sessions = new Map<string, Session>();
 
@@ -95,7 +95,7 @@ export class LeaseAdapter implements Backend {
   async apply({ session, operations }: Batch, signal: AbortSignal): Promise<Result[]> {
     const results: Result[] = [];
     for (const operation of operations) {
-      results.push(await this.#apply(this.#find(session), operation, signal).catch(toRefusal));
+      results.push(await this.#apply(this.#find(session), operation, signal).catch(toRejection));
     }
     return results;
   }
@@ -107,7 +107,7 @@ export class LeaseAdapter implements Backend {
 
   async queues(query: Query, signal?: AbortSignal): Promise<Page<Queue>> {
     const items: Queue[] = [];
-    for (const name of 'exactly' in query ? query.exactly : refuse()) {
+    for (const name of 'exactly' in query ? query.exactly : throwUnsupported()) {
       const holder = await this.#readHolder(name, signal);
       if (holder) items.push({ name, holders: [holder], waiters: [] });
     }
@@ -150,18 +150,18 @@ export class LeaseAdapter implements Backend {
         return { type: (await candidate?.renew(signal, operation.value)) ? 'done' : 'not-held' };
       case 'write':
         // With an empty write, an election asks whether it still leads.
-        if (!candidate || operation.changes.length > 0) refuse();
+        if (!candidate || operation.changes.length > 0) throwUnsupported();
         return (await candidate.renew(signal))
           ? { type: 'written', version: 0 }
           : { type: 'not-held' };
       default:
-        return refuse();
+        return throwUnsupported();
     }
   }
 
   async #claim(session: Session, operation: ClaimOperation, signal: AbortSignal): Promise<Result> {
     const { id, names, mode, value, wait } = operation;
-    if (mode !== 'exclusive' || names.length > 1) refuse();
+    if (mode !== 'exclusive' || names.length > 1) throwUnsupported();
     const { by, ttlMs } = session;
     const held = { id, name: names[0]!, state: 'held' } as const;
     const holder = { identity: `${by.holder}_${session.id}`, holder: by.holder, ttlMs, value };
@@ -212,12 +212,12 @@ async function release({ released, claim }: Session, signal: AbortSignal): Promi
   await claim?.candidate.release(signal);
 }
 
-function toRefusal(error: unknown): Result {
+function toRejection(error: unknown): Result {
   if (isTransient(error) || !HoldfastError.is(error)) throw error;
-  return { type: 'refused', code: error.code, message: error.message };
+  return { type: 'rejected', code: error.code, message: error.message };
 }
 
-function refuse(): never {
+function throwUnsupported(): never {
   const text =
     'Kubernetes Leases support only elections, and exclusive locks that end with their process: use PostgreSQL, Redis or etcd for this';
   throw new HoldfastError('unsupported', text);

@@ -5,7 +5,7 @@ import type { RedisOptions } from '../../backend/redis/open.ts';
 import { invalidArgument } from '../../model/errors.ts';
 import { checkText } from '../../model/names.ts';
 import { checkOptions } from '../../model/options.ts';
-import { refuseHttpClient } from '../../model/redis/client.ts';
+import { ensureNotHttpClient } from '../../model/redis/client.ts';
 import { NAME_LENGTH_MAX } from '../../model/seal.ts';
 import type { RedlockClient } from './keys.ts';
 
@@ -81,7 +81,7 @@ export function checkClients(clients: Iterable<RedlockClient>): RedlockClient {
   }
   if (!client)
     throw invalidArgument('Redlock must be instantiated with at least one redis client.');
-  refuseHttpClient(client);
+  ensureNotHttpClient(client);
   if (typeof client.duplicate === 'function') return client;
   throw invalidArgument(
     'expected a list with one client of ioredis or node-redis (no pool, and for Sentinel version 6): new Redlock([client])',

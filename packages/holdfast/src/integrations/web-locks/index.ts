@@ -95,15 +95,15 @@ export function webLocks(locks: LockClient): LockManager {
 
 function parseRequest(name: string, options: WebLockOptions): LockRequest {
   const { mode = 'exclusive', ifAvailable = false, steal = false, signal } = options;
-  const refuse = (text: string) => new DOMException(text, 'NotSupportedError');
+  const notSupported = (text: string) => new DOMException(text, 'NotSupportedError');
   if (mode !== 'exclusive' && mode !== 'shared')
     throw new TypeError("mode: expected 'exclusive' or 'shared'");
   if (signal !== undefined && !(signal instanceof AbortSignal))
     throw new TypeError('signal: expected an AbortSignal');
-  if (name.startsWith('-')) throw refuse('names that begin with "-" are reserved');
-  if (steal && mode === 'shared') throw refuse('steal needs the mode "exclusive"');
+  if (name.startsWith('-')) throw notSupported('names that begin with "-" are reserved');
+  if (steal && mode === 'shared') throw notSupported('steal needs the mode "exclusive"');
   if ([steal, ifAvailable, signal].filter(Boolean).length > 1)
-    throw refuse('use only one of steal, ifAvailable and signal');
+    throw notSupported('use only one of steal, ifAvailable and signal');
   return { name, mode, ifAvailable, steal, signal };
 }
 

@@ -103,7 +103,7 @@ export async function resumeJob(
       (row.state === 'running' || !ACTIVE.includes(row.state)) &&
       !options.force
     )
-      throw refusal(
+      throw rejection(
         job,
         'has atMostOnce, and its work has begun. If that work may happen twice, confirm it with `force`',
       );
@@ -235,7 +235,7 @@ async function decideJob(
     if (!row || tables.hasExpired(row))
       throw new HoldfastError('not-found', `there is no job "${job.name}" "${job.id}"`);
     if (row.state === 'completed' || row.state === 'skipped')
-      throw refusal(job, `is ${row.state}, and cannot be changed`);
+      throw rejection(job, `is ${row.state}, and cannot be changed`);
     const change = job.decide(row);
     if (!change || (await changeJob(tables, { row, change }, limits))) return;
   }
@@ -270,6 +270,6 @@ function toWhere(tables: Tables, { name, parent }: JobFilter): Where<JobRow> {
   };
 }
 
-function refusal({ name, id }: JobId, why: string): HoldfastError {
+function rejection({ name, id }: JobId, why: string): HoldfastError {
   return new HoldfastError('conflict', `the job "${name}" "${id}" ${why}`);
 }

@@ -37,7 +37,7 @@ export async function waitForResult<T>(
 ): Promise<T> {
   const { tables, shutdown } = worker.services;
   const { host } = tables;
-  host.refuseImplicitTransaction();
+  host.ensureNoImplicitTransaction();
   if (limits.signal?.aborted) throw abortError(limits.signal, 'rejected');
   const { signal, unlink } = abortAfter(
     host.clock,

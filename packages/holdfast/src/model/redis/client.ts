@@ -10,7 +10,7 @@ interface Client {
 }
 
 /** Refuses a client that has the commands of Redis, but no connection. Errors: `unsupported`. */
-export function refuseHttpClient(client: unknown): void {
+export function ensureNotHttpClient(client: unknown): void {
   const { evalsha, sendCommand } = Object(client);
   if (!evalsha || sendCommand) return;
   throw new HoldfastError(

@@ -86,7 +86,7 @@ export function secure(route: Handler): Handler {
 export async function routeConsole(request: Request, source: ConsoleSource): Promise<Response> {
   const { api, asset = 'index.html' } = Object.fromEntries(new URL(request.url).searchParams);
   if (api !== undefined) {
-    refuseOtherSites(request);
+    ensureSameSite(request);
     return await serveApi(api, request, source);
   }
   if (!ASSETS.includes(asset)) throw new HoldfastError('not-found', 'the console has no such file');
@@ -102,7 +102,7 @@ export async function serveFile({ method }: Request, file: string): Promise<Resp
 }
 
 /** Another origin can only send our header after a preflight. The other checks hold even if a CORS layer allows that preflight. */
-function refuseOtherSites({ headers, url }: Request): void {
+function ensureSameSite({ headers, url }: Request): void {
   const site = headers.get('sec-fetch-site');
   if (!headers.has(CONSOLE_HEADER) || (site ?? 'same-origin') !== 'same-origin')
     throw new HoldfastError(

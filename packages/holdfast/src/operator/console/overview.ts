@@ -12,7 +12,7 @@ const PAUSE_MS = { min: 1_000, perLock: 1, perSurveyMs: 4 };
 const TOP = 5;
 const ROWS_MAX = 1_000;
 
-const NO_LOCKS = { atMs: 0, queues: [], contention: [], schedules: [], refusals: [] };
+const NO_LOCKS = { atMs: 0, queues: [], contention: [], schedules: [], rejections: [] };
 
 const latest = new WeakMap<Stores, { readonly result: Promise<Diagnosis>; untilMs: number }>();
 
@@ -41,7 +41,7 @@ export async function readOverview(stores: Stores, hasQueues: boolean): Promise<
     waits: listLongest(seen, 'waiters').slice(0, TOP),
     holds: listLongest(seen, 'holders').slice(0, TOP),
     contention: seen.contention.slice(0, TOP),
-    refusals: seen.refusals.slice(0, ROWS_MAX),
+    rejections: seen.rejections.slice(0, ROWS_MAX),
     queues: hasQueues ? queues.map(shortenQueue) : undefined,
     deadlocked: findings.flatMap(({ cycle = [] }) => cycle.map(({ name }) => name)),
   };

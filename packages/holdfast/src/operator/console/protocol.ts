@@ -32,7 +32,7 @@ export interface About {
   readonly demoButtons: readonly string[];
 }
 
-export type RefusedWrite = Observations['refusals'][number];
+export type RejectedWrite = Observations['rejections'][number];
 
 /** The findings of one kind. */
 export interface Trouble {
@@ -55,7 +55,7 @@ export interface Overview {
   readonly waits: readonly Lasting[];
   readonly holds: readonly Lasting[];
   readonly contention: readonly Contention[];
-  readonly refusals: readonly RefusedWrite[];
+  readonly rejections: readonly RejectedWrite[];
   /** Only if the query has `queues`. */
   readonly queues: readonly Queue[] | undefined;
   /** The locks of all possible deadlocks, also of those that `troubles` leaves out. */

@@ -2,7 +2,7 @@
 
 import type { Queue } from '../../backend/contract.ts';
 import { claimantName } from '../../client/report/describe-queue.ts';
-import type { RefusalRecord } from '../../client/report/refusal-record.ts';
+import type { RejectionRecord } from '../../client/report/rejection-record.ts';
 import { LATE_MS_MAX } from '../../client/schedule/expression.ts';
 import type { Token } from '../../model/token.ts';
 import type { JobState } from '../../model/work.ts';
@@ -29,7 +29,7 @@ export const ADVICE = {
     "If the job keeps failing, fix its error. If it keeps snoozing, check what it's waiting for. If it hangs, restart it, and it resumes from its checkpoint.",
   'no-worker':
     'Start a process that defines this name in this namespace. The jobs are kept until then. If the name is a mistake, cancel them.',
-  'refused-write':
+  'rejected-write':
     'The data is safe. Look for long pauses of that process, and for a TTL that is too short.',
   'failing-schedule':
     "Fix the cause of the error. A failed run isn't retried, but the next one starts as scheduled.",
@@ -44,7 +44,7 @@ export type FindingKind = keyof typeof ADVICE;
 /** These kinds may pass by themselves. All others need a person. */
 export const PASSING_KINDS: readonly FindingKind[] = [
   'deadlock',
-  'refused-write',
+  'rejected-write',
   'failing-schedule',
   'long-wait',
   'hot-lock',
@@ -84,7 +84,7 @@ export interface Observations {
   readonly contention: readonly Contention[];
   readonly schedules: readonly LockSchedule[];
   /** The newest first. */
-  readonly refusals: readonly (RefusalRecord & { readonly token: Token })[];
+  readonly rejections: readonly (RejectionRecord & { readonly token: Token })[];
 }
 
 export interface Lasting {
@@ -94,16 +94,16 @@ export interface Lasting {
 }
 
 const LONG_WAIT_MS = 30_000;
-const RECENT_REFUSAL_MS = 15 * 60_000;
+const RECENT_REJECTION_MS = 15 * 60_000;
 const HOT = { grantsPerSecond: 2, meanWaiters: 2 };
 
 export function listFindings(seen: Observations): Finding[] {
-  const { atMs, queues, contention, schedules, refusals } = seen;
+  const { atMs, queues, contention, schedules, rejections } = seen;
   const cycles = findCycles(findStuck(queues, atMs));
   const inCycles = new Set(cycles.flat().map(({ name }) => name));
   return [
     ...cycles.map(describeCycle),
-    ...refusals.filter(({ lastMs }) => atMs - lastMs < RECENT_REFUSAL_MS).map(describeRefusal),
+    ...rejections.filter(({ lastMs }) => atMs - lastMs < RECENT_REJECTION_MS).map(describeRejection),
     ...schedules.flatMap(checkFailure),
     ...schedules.flatMap((one) => checkOverdue(one, atMs)),
     ...findLongWaits(seen).filter(({ name }) => !inCycles.has(name)),
@@ -137,17 +137,17 @@ function describeCycle(cycle: readonly CycleStep[]): Finding {
   };
 }
 
-function describeRefusal({
+function describeRejection({
   resource,
   holder,
   newerHolder,
   token,
   times,
-}: Observations['refusals'][number]): Finding {
+}: Observations['rejections'][number]): Finding {
   const who = `${holder ?? 'an unnamed holder'} with token ${token}`;
   const after = newerHolder ? `, after ${newerHolder} had taken over` : '';
   return {
-    kind: 'refused-write',
+    kind: 'rejected-write',
     name: resource,
     text: `"${resource}" refused ${who}${times > 1 ? ` ${times} times` : ''}${after}`,
   };

@@ -190,7 +190,7 @@ test('a holder that is refused by its own deadline is shown with its successor, 
   const { locks, other, pass } = await setUp({ holder: 'late' });
   const { token } = await locks.withLock('a', (grant) => grant);
   await other.acquire('a', { ttl: '1h' });
-  locks.reportRefusal({ guard: 'file', resource: 'a', holder: 'late', token });
+  locks.reportRejection({ guard: 'file', resource: 'a', holder: 'late', token });
   await pass(1_000);
   expect(await texts(locks)).toEqual([
     `"a" refused late with token ${token}, after other had taken over`,
@@ -201,7 +201,7 @@ test('a holder that is refused by its own deadline is shown with its successor, 
 
 test('damaged records are left out or named as a gap', async () => {
   const { locks } = await setUp();
-  for (const key of ['summary/a', 'refused/1/a', 'schedule/a'])
+  for (const key of ['summary/a', 'rejected/1/a', 'schedule/a'])
     await locks.cell(`.holdfast/${key}`).update(() => '{"waits":[null,1]}');
   for (const [at, summary] of [
     { durationMs: 3_000, waits: [null, 1, { name: 'a', count: {} }] },
@@ -244,10 +244,10 @@ test('a silent database is a gap, and the locks are shown all the same', async (
 test('the newest refusal comes first', async () => {
   const { locks, pass } = await setUp();
   for (const token of [2, 3, 1]) {
-    locks.reportRefusal({ guard: 'http', resource: 'orders', token, mark: 9 });
+    locks.reportRejection({ guard: 'http', resource: 'orders', token, mark: 9 });
     await pass(2_000);
   }
-  expect((await survey(locks.context)).refusals.map(({ token }) => token)).toEqual([1, 3, 2]);
+  expect((await survey(locks.context)).rejections.map(({ token }) => token)).toEqual([1, 3, 2]);
 });
 
 test('a slow list of locks may take the whole time of a survey, but no more', async () => {

@@ -54,7 +54,7 @@ export function survey(context: ClientContext, waitMs = 10_000): Promise<Survey>
         });
     // Before the reads, so that a slow survey makes no lock seem stuck.
     const atMs = clock.wall();
-    const [queues, contention, records, refusals] = await Promise.all([
+    const [queues, contention, records, rejections] = await Promise.all([
       readAll('locks', namespace, (query) =>
         // A long list takes seconds on a busy backend. If it began again halfway, neither attempt would end in time.
         requests.retry((limit) => backend.queues(query, limit), signal, { answerMs: waitMs }),
@@ -63,25 +63,25 @@ export function survey(context: ClientContext, waitMs = 10_000): Promise<Survey>
       readRecords('schedules', scheduleKey(namespace, ''), (records) =>
         parseSchedules(records, namespace),
       ),
-      readRecords('refused writes', namespace + reservedKey('refused', ''), parseRefusals),
+      readRecords('rejected writes', namespace + reservedKey('rejected', ''), parseRejections),
     ]);
     if (findStuck(queues, atMs).length > STUCK_QUEUES_MAX)
       gaps.push(`only ${STUCK_QUEUES_MAX} locks were searched for deadlocks`);
     const locks = new Map(queues.map((queue) => [queue.name, queue]));
     const schedules = records.map((one) => withState(one, locks.get(namespace + one.name), atMs));
-    const seen = { atMs, queues, contention, schedules, refusals };
+    const seen = { atMs, queues, contention, schedules, rejections };
     return { ...seen, findings: listFindings(seen), gaps };
   });
 }
 
-function parseRefusals(records: readonly StoredRecord[]): Observations['refusals'][number][] {
+function parseRejections(records: readonly StoredRecord[]): Observations['rejections'][number][] {
   return records
     .map(
       ({ key, value }) =>
         ({
           ...parseObject(value),
           token: Number(key.split('/').at(-2)),
-        }) as Observations['refusals'][number],
+        }) as Observations['rejections'][number],
     )
     .filter(isFlatObject)
     .filter(

@@ -45,7 +45,7 @@ export function prepareDirectory(
 }
 
 /** Refuses to let root take over the store of another user, who could not open the new files afterwards. */
-export function refuseRoot(path: string): void {
+export function ensureNotRoot(path: string): void {
   if (process.geteuid?.() !== 0) return;
   const file = statSync(join(path, PROGRESS_FILE), { throwIfNoEntry: false });
   if (!file?.uid || isOwnerInGroup(file, statSync(path))) return;

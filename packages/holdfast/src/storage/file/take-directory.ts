@@ -17,7 +17,7 @@ import {
 import { systemClock } from '../../base/node/system.ts';
 import { HoldfastError } from '../../model/errors.ts';
 import { readFormatName } from './checkpoint/format.ts';
-import { type DirectoryOptions, prepareDirectory, refuseRoot } from './directory.ts';
+import { type DirectoryOptions, prepareDirectory, ensureNotRoot } from './directory.ts';
 import { checkFormat, openingFailed, ownedElsewhere } from './errors.ts';
 import type { Format } from './format.ts';
 import {
@@ -73,7 +73,7 @@ export async function takeDirectory(
     const term = nextTerm(directory);
     const former = ownerOf(directory);
     if (former) await ensureReplaceable(directory, former, options.unresponsiveSocket);
-    refuseRoot(directory);
+    ensureNotRoot(directory);
     settleDirectoryId(directory);
     return await takeOver(directory, term, options.role ?? 'exclusive');
   } catch (error) {

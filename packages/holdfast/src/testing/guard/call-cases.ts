@@ -53,7 +53,7 @@ export const CALL_CASES: readonly Case[] = [
         ),
       );
       for (const [name, grant] of Object.entries(older)) {
-        await assert.rejects(scene.write(grant, 'refused', name), { code: 'stale-token' });
+        await assert.rejects(scene.write(grant, 'rejected', name), { code: 'stale-token' });
         assert.equal(await scene.value(name), 'new');
       }
     },
@@ -152,15 +152,15 @@ export const CALL_CASES: readonly Case[] = [
     async run(scene) {
       const grant = await scene.variants();
       await scene.write(grant({ token: 34 }), 'new');
-      await scene.expectRefusal(grant({ token: 33 }));
+      await scene.expectRejection(grant({ token: 33 }));
       assert.deepEqual([...new Set(scene.acceptances.map(({ token }) => token))], [34]);
-      const refusals = scene.refusals.map(({ token, mark, error }) => [
+      const rejections = scene.rejections.map(({ token, mark, error }) => [
         token,
         mark,
         error.code,
         error.outcome,
       ]);
-      assert.deepEqual(refusals, [[33, 34, 'stale-token', 'rejected']]);
+      assert.deepEqual(rejections, [[33, 34, 'stale-token', 'rejected']]);
     },
   },
 ];

@@ -28,8 +28,8 @@ export const FENCING_CASES: readonly Case[] = [
       const [older, newer] = await scene.olderAndNewer();
       await scene.write(oldest, 'old');
       await scene.write(newer, 'new');
-      await scene.expectRefusal(oldest);
-      await scene.expectRefusal(older);
+      await scene.expectRejection(oldest);
+      await scene.expectRejection(older);
       assert.equal(await scene.value(), 'new');
     },
   },
@@ -38,7 +38,7 @@ export const FENCING_CASES: readonly Case[] = [
     async run(scene) {
       const [older, newer] = await scene.olderAndNewer();
       await scene.read(newer);
-      await scene.expectRefusal(older);
+      await scene.expectRejection(older);
       assert.equal(await scene.value(), undefined);
     },
   },
@@ -49,7 +49,7 @@ export const FENCING_CASES: readonly Case[] = [
       await scene.write(newer, 'new');
       await scene.closeGuards();
       await scene.open();
-      await scene.expectRefusal(older);
+      await scene.expectRejection(older);
       assert.equal(await scene.value(), 'new');
     },
   },
@@ -63,7 +63,7 @@ export const FENCING_CASES: readonly Case[] = [
       await other.withFence(newer, (handle) => scene.fixture.write(handle, 'a', 'new'), {
         lock: LOCK,
       });
-      await scene.expectRefusal(older);
+      await scene.expectRejection(older);
       assert.equal(await scene.value(), 'new');
     },
   },
@@ -81,8 +81,8 @@ export const FENCING_CASES: readonly Case[] = [
     name: 'a grant of another lock, and a text that is no grant, are refused',
     needs: ['verification'],
     async run(scene) {
-      await scene.expectRefusal(await scene.grant(OTHER_LOCK), 'wrong-lock');
-      await scene.expectRefusal('nonsense', 'invalid-token');
+      await scene.expectRejection(await scene.grant(OTHER_LOCK), 'wrong-lock');
+      await scene.expectRejection('nonsense', 'invalid-token');
       assert.equal(await scene.value(), undefined);
     },
   },
@@ -92,7 +92,7 @@ export const FENCING_CASES: readonly Case[] = [
     async run(scene) {
       const grant = await scene.variants();
       for (const token of [9, 10, TOKEN_MAX]) await scene.write(grant({ token }), 'new');
-      await scene.expectRefusal(grant({ token: TOKEN_MAX - 1 }));
+      await scene.expectRejection(grant({ token: TOKEN_MAX - 1 }));
     },
   },
   {
@@ -101,8 +101,8 @@ export const FENCING_CASES: readonly Case[] = [
     async run(scene) {
       const grant = await scene.variants();
       await scene.write(grant(), 'first');
-      await scene.expectRefusal(grant({ sessionId: 'other' }));
-      await scene.expectRefusal(
+      await scene.expectRejection(grant({ sessionId: 'other' }));
+      await scene.expectRejection(
         grant({ authorityName: 'other', token: TOKEN_MAX }),
         'backend-mismatch',
       );
@@ -235,7 +235,7 @@ async function overlap(scene: Scene, first: 'older' | 'newer', hasMark: boolean)
   await Promise.race([start(first), hasRead[first].promise]);
   void start(first === 'older' ? 'newer' : 'older');
   await expectOrder(scene, calls);
-  await scene.expectRefusal(older);
+  await scene.expectRejection(older);
 }
 
 /** Each call appends its index, and has a newer token than the calls before it. */

@@ -3,7 +3,7 @@ import assert from 'node:assert/strict';
 import { waitAtMost } from '../../base/clock.ts';
 import { systemClock } from '../../base/node/system.ts';
 import type { LockClient } from '../../client/client.ts';
-import type { AcceptEvent, RefusalEvent } from '../../guard/grants/guard-options.ts';
+import type { AcceptEvent, RejectEvent } from '../../guard/grants/guard-options.ts';
 import type { PresentedGrant } from '../../guard/grants/presented-grant.ts';
 import type { GrantData } from '../../model/grant.ts';
 import { andThen } from './and-then.ts';
@@ -27,7 +27,7 @@ export class Scene {
   readonly locks: LockClient;
   readonly fixture: GuardFixture<unknown>;
   readonly acceptances: AcceptEvent[] = [];
-  readonly refusals: RefusalEvent[] = [];
+  readonly rejections: RejectEvent[] = [];
   readonly #guards: GuardUnderTest<unknown>[] = [];
   readonly #canShare: boolean;
 
@@ -49,7 +49,7 @@ export class Scene {
       locks: this.locks,
       lock: 'orders/{name}',
       onAccept: (event) => this.acceptances.push(event),
-      onRefuse: (event) => this.refusals.push(event),
+      onReject: (event) => this.rejections.push(event),
     });
     this.#guards.push(guard);
     return guard;
@@ -98,7 +98,7 @@ export class Scene {
     return await this.read(await this.grant(`orders/${name}`), name);
   }
 
-  async expectRefusal(grant: PresentedGrant, code = 'stale-token'): Promise<void> {
-    await assert.rejects(this.write(grant, 'refused'), { code });
+  async expectRejection(grant: PresentedGrant, code = 'stale-token'): Promise<void> {
+    await assert.rejects(this.write(grant, 'rejected'), { code });
   }
 }

@@ -32,7 +32,7 @@ export interface GuardFixture<Handle> {
 }
 
 /** @beta */
-export interface GuardSuiteOptions extends Pick<GuardOptions, 'onAccept' | 'onRefuse'> {
+export interface GuardSuiteOptions extends Pick<GuardOptions, 'onAccept' | 'onReject'> {
   readonly locks: LockClient;
   readonly lock: string;
 }
@@ -69,7 +69,7 @@ export type GuardFeature =
   | 'signal'
   /** A handle fails after that signal has aborted. */
   | 'interruption'
-  /** The guard calls `onAccept` and `onRefuse`. */
+  /** The guard calls `onAccept` and `onReject`. */
   | 'reports'
   /** The guard reads grants as data, so the suite can change their token, session and authority. */
   | 'grantData'

@@ -215,20 +215,20 @@ begin
   return done;
 end $$;
 
--- Applies one operation, and turns its error into the result `refused`. That costs a subtransaction, so the client asks
+-- Applies one operation, and turns its error into the result `rejected`. That costs a subtransaction, so the client asks
 -- for it only after a batch has failed.
-create function holdfast.apply_or_refuse(me text, operation jsonb, drawn bigint) returns holdfast.outcome language plpgsql
+create function holdfast.apply_or_reject(me text, operation jsonb, drawn bigint) returns holdfast.outcome language plpgsql
 set search_path = pg_catalog, pg_temp as $$
 declare
-  refused holdfast.outcome;
+  rejected holdfast.outcome;
 begin
   return holdfast.apply_one(me, operation, drawn);
 exception when data_exception or integrity_constraint_violation or program_limit_exceeded or plpgsql_error or disk_full
     or insufficient_privilege then
-  refused.answer := jsonb_build_object('type', 'refused', 'message', 'the database refused it: ' || sqlerrm, 'code', case
+  rejected.answer := jsonb_build_object('type', 'rejected', 'message', 'the database refused it: ' || sqlerrm, 'code', case
     when sqlstate = '53100' then 'no-space'
     when sqlstate = '42501' then 'permission-denied'
     when sqlstate like '54%' then 'request-too-large'
     else 'invalid-argument' end);
-  return refused;
+  return rejected;
 end $$;

@@ -129,8 +129,8 @@ begin
   base := holdfast.lock_stripes(done.names || done.keys, jsonb_array_length(operations), floor);
 
   for i in 1 .. jsonb_array_length(operations) loop
-    if request -> 'mayRefuse' = 'true' then
-      one := holdfast.apply_or_refuse(me, operations -> (i - 1), base + i);
+    if request -> 'mayReject' = 'true' then
+      one := holdfast.apply_or_reject(me, operations -> (i - 1), base + i);
     else
       one := holdfast.apply_one(me, operations -> (i - 1), base + i);
     end if;

@@ -102,7 +102,7 @@ local function applyClaim(session, operation)
     -- During the pause after a loss, a try gets an error. "busy" would make a job believe that another process does its
     -- work.
     if now < meta.graceUntil then
-      return format('{"type":"refused","code":"unavailable","message":"Redis may have lost locks in a restart, flush or '
+      return format('{"type":"rejected","code":"unavailable","message":"Redis may have lost locks in a restart, flush or '
         .. 'failover, so nothing is granted for another %d ms"}', meta.graceUntil - now)
     end
     for _, name in ipairs(operation.names) do

@@ -4,7 +4,7 @@
 -- The log keeps the changed keys for this time, up to this number. A follower that is further behind reads all its
 -- records again.
 local LOG_MS, LOG_LENGTH_MAX = 60000, 10000
-local NO_SPACE = '{"type":"refused","code":"no-space","message":"Redis is full: delete keys, or raise maxmemory"}'
+local NO_SPACE = '{"type":"rejected","code":"no-space","message":"Redis is full: delete keys, or raise maxmemory"}'
 
 -- The log has the changes after `meta.forgotten`, up to `meta.changes`. Each new entry removes up to two old ones, so the
 -- log shrinks after a burst.

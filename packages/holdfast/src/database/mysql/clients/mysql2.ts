@@ -11,7 +11,7 @@ import type { Connection, Driver, Query, StatementGate } from '../driver.ts';
 import { controlError, streamError } from '../statements.ts';
 
 /** These end the transaction or give its connection away. A statement of `prepare` would outlive it; `execute` prepares, too. */
-const REFUSED = new Set<unknown>([
+const FORBIDDEN = new Set<unknown>([
   'release',
   'end',
   'close',
@@ -114,7 +114,7 @@ function checkedConnection(connection: Foreign, gate: StatementGate, send: Send)
   };
   const call = (method: string, args: Foreign[]): EventEmitter => {
     const at = args.findIndex((one) => typeof one === 'function');
-    if (at < 0) return refuseStream(gate);
+    if (at < 0) return rejectStream(gate);
     const given = args
       .slice(0, at)
       .map((one, index) =>
@@ -129,7 +129,7 @@ function checkedConnection(connection: Foreign, gate: StatementGate, send: Send)
   return new Proxy(connection, {
     get(_, name) {
       if (name === 'query' || name === 'execute') return (...args: Foreign[]) => call(name, args);
-      if (!REFUSED.has(name)) return connection[name];
+      if (!FORBIDDEN.has(name)) return connection[name];
       return () => {
         throw controlError(`${String(name)}()`);
       };
@@ -149,13 +149,13 @@ function copy(value: Foreign): Foreign {
 }
 
 /** Knex would swallow a thrown error, and wait for rows. So the transaction fails, and the stream when it is read. */
-function refuseStream(gate: StatementGate): EventEmitter {
+function rejectStream(gate: StatementGate): EventEmitter {
   gate.lose(streamError());
-  const refuse = (): never => {
+  const throwNotAllowed = (): never => {
     throw streamError();
   };
   return Object.assign(new EventEmitter(), {
-    stream: () => new Readable({ read: refuse }),
-    on: refuse,
+    stream: () => new Readable({ read: throwNotAllowed }),
+    on: throwNotAllowed,
   });
 }

@@ -115,8 +115,8 @@ function listen(
 
 function checkedConnection(connection: Foreign, gate: StatementGate): object {
   const check = ({ sql }: Foreign): void => {
-    const refusal = gate.checkStatement(sql);
-    if (refusal) throw refusal;
+    const rejection = gate.checkStatement(sql);
+    if (rejection) throw rejection;
   };
   return {
     async executeQuery(query: Foreign, ...rest: unknown[]) {

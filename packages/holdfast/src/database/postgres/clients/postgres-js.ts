@@ -143,12 +143,12 @@ class Connection {
       unsafe: (...args: Foreign[]) => check(tx.unsafe(...args)),
       file: (...args: Foreign[]) => readFirst(tx.file(...args), args[0], own.unsafe('').handler),
       savepoint: (...args: Foreign[]) => this.#savepoint(tx, args),
-      prepare: () => this.#refuse('prepare transaction'),
+      prepare: () => this.#forbid('prepare transaction'),
       // Version 4 has these, too.
       ...(tx.batch && {
         batch: (queries: Foreign[]) => check(tx.batch(queries)),
         begin: (...args: Foreign[]) => this.#savepoint(tx, args),
-        rollback: () => this.#refuse('rollback'),
+        rollback: () => this.#forbid('rollback'),
       }),
     };
     return new Proxy(tx, {
@@ -157,14 +157,14 @@ class Connection {
     });
   }
 
-  #refuse(statement: string): never {
+  #forbid(statement: string): never {
     throw this.#gate.checkStatement(statement);
   }
 
   /** The work of a savepoint gets a separate `sql`. */
   async #savepoint(tx: Foreign, args: Foreign[]): Promise<unknown> {
-    const refusal = this.#gate.checkStatement('savepoint');
-    if (refusal) throw refusal;
+    const rejection = this.#gate.checkStatement('savepoint');
+    if (rejection) throw rejection;
     const work = args[0]?.raw ? (sql: Foreign) => sql(...args) : args.at(-1);
     const run = async (inner: Foreign) => await awaitEach(work(this.#checked(inner)));
     const savepoint = tx.savepoint((inner: Foreign) =>
@@ -180,12 +180,12 @@ class Connection {
     if (typeof query?.handler !== 'function') return query;
     const apply = (send: Foreign, _: unknown, [sent]: Foreign[]): void => {
       const reject = sent.reject.bind(sent);
-      const refusal = this.#isClosed ? endedError() : check(textOf(sent));
+      const rejection = this.#isClosed ? endedError() : check(textOf(sent));
       sent.reject = (error: unknown): void => {
         this.#noticeLoss(error);
         reject(error);
       };
-      if (refusal) reject(refusal);
+      if (rejection) reject(rejection);
       else send(sent);
       this.#gate.running.add(sent).catch(reject);
       if (sent.streaming) void this.#watchCopy(sent);

@@ -14,8 +14,8 @@ export async function prismaDriver(prisma: Foreign): Promise<Driver> {
     const ownTexts = new Set<unknown>();
     const running = new Set<Promise<unknown>>();
     const intercept = async (text: unknown, send: () => Promise<unknown>): Promise<unknown> => {
-      const refusal = !ownTexts.has(text) && gate.checkStatement(text);
-      if (refusal) throw refusal;
+      const rejection = !ownTexts.has(text) && gate.checkStatement(text);
+      if (rejection) throw rejection;
       const operation = send();
       running.add(operation);
       return await gate.running.add(operation.finally(() => running.delete(operation)));

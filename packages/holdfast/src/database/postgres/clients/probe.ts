@@ -12,7 +12,7 @@ import { literal } from '../literal.ts';
 const TRANSACTION_ID = 'select pg_catalog.pg_current_xact_id()::text as answer';
 const SETTINGS = `select pg_catalog.json_build_object('role', pg_catalog.current_setting('role'),
   'isolation', pg_catalog.current_setting('transaction_isolation'))::text as answer`;
-const REFUSAL = `do $$ begin raise exception using errcode = 'HF001', detail = '{}',
+const REJECTION = `do $$ begin raise exception using errcode = 'HF001', detail = '{}',
   message = 'holdfast checks that its client reports errors; nothing is wrong'; end $$`;
 
 /** Returns the settings with which the client's transactions begin. Errors: `unsupported`, and those of the database. */
@@ -41,7 +41,7 @@ export async function probeClient(
     const settings = await transact((query) => query(SETTINGS));
     const own = new Error('the probe rolls back');
     const rollback = await fail(() => Promise.reject(own));
-    const refusal = await fail((query) => query(REFUSAL));
+    const rejection = await fail((query) => query(REJECTION));
     // A database that has failed meanwhile fails here, too, so it does not pass for a faulty client.
     const states = await transact((query) =>
       query(`select pg_catalog.concat_ws(' ', ${ids.slice(0, 3).map(toStateSql)}) as answer`),
@@ -52,8 +52,8 @@ export async function probeClient(
         rollback,
       );
     }
-    if (!HoldfastError.is(refusal, 'stale-token') || findServerError(refusal)?.detail !== '{}') {
-      throw unsuitableClient('it does not report the errors of the database', refusal);
+    if (!HoldfastError.is(rejection, 'stale-token') || findServerError(rejection)?.detail !== '{}') {
+      throw unsuitableClient('it does not report the errors of the database', rejection);
     }
     return JSON.parse(settings!);
   } catch (error) {

@@ -44,7 +44,7 @@ create table holdfast_guard.backend (
 -- The highest token of all forgotten marks.
 create table holdfast_guard.floor (is_only boolean primary key default true check (is_only), token bigint not null);
 
--- Always empty. It only carries the trigger refuse_alone.
+-- Always empty. It only carries the trigger reject_alone.
 create unlogged table holdfast_guard.alone (at timestamptz not null);
 
 -- A publication of all tables would otherwise forbid deletions.

@@ -153,7 +153,7 @@ begin
   if rule = 'read' then
     perform holdfast_guard.add_reader(present, token, session);
   elsif place is null then
-    perform holdfast_guard.refuse(m, token) from holdfast_guard.mark m where m.resource = lock;
+    perform holdfast_guard.reject(m, token) from holdfast_guard.mark m where m.resource = lock;
     raise exception 'the mark of % has refused a token, but cannot be read', lock;
   elsif has_readers or current_setting('transaction_isolation') <> 'read committed' then
     perform holdfast_guard.pass_readers(lock, token, session, place);
@@ -256,7 +256,7 @@ create function holdfast_guard.add_reader(present holdfast_guard.mark, token big
 returns void language plpgsql set search_path = pg_catalog, pg_temp as $body$
 begin
   if token < present.writer or token = present.writer and token = present.mark and session <> present.session then
-    perform holdfast_guard.refuse(present, token);
+    perform holdfast_guard.reject(present, token);
   end if;
   -- Only the row of the newest reader is kept. Locked rows are skipped, because another reader may be replacing them.
   with replaced as (
@@ -289,12 +289,12 @@ begin
     select r.resource, r.token, r.session into newest.resource, newest.mark, newest.session
     from removed r order by 2 desc limit 1;
   if newest.mark > token or newest.mark = token and newest.session <> session then
-    perform holdfast_guard.refuse(newest, token);
+    perform holdfast_guard.reject(newest, token);
   end if;
 end
 $body$;
 
-create function holdfast_guard.refuse(present holdfast_guard.mark, token bigint) returns void
+create function holdfast_guard.reject(present holdfast_guard.mark, token bigint) returns void
 language plpgsql set search_path = pg_catalog, pg_temp as $body$
 begin
   raise exception using errcode = 'HF001',
@@ -325,7 +325,7 @@ begin
   end if;
   perform holdfast_guard.begin_fenced(lock, token, rule, holder, nullif(session, ''),
     nullif(authority, ''), coalesce(namespace, ''), is_permanent is true, wait_ms, 0);
-  -- If this call may be alone in its transaction, a row in `alone` arms the trigger `refuse_alone`. It is not alone if
+  -- If this call may be alone in its transaction, a row in `alone` arms the trigger `reject_alone`. It is not alone if
   -- a function has called it, or if the query has several statements, which form one transaction even without "begin".
   -- The pattern removes strings and comments, which may contain semicolons.
   get diagnostics stack = pg_context;
@@ -346,7 +346,7 @@ $body$;
 
 -- Runs at the end of a transaction that has called fence. If the present statement is still the one that called it, the
 -- transaction contains nothing else, and the writes of the caller would not be protected.
-create function holdfast_guard.refuse_alone() returns trigger
+create function holdfast_guard.reject_alone() returns trigger
 language plpgsql set search_path = pg_catalog, pg_temp as $body$
 declare
   stack text;
@@ -363,8 +363,8 @@ begin
 end
 $body$;
 
-create constraint trigger refuse_alone after insert on holdfast_guard.alone
-  deferrable initially deferred for each row execute function holdfast_guard.refuse_alone();
+create constraint trigger reject_alone after insert on holdfast_guard.alone
+  deferrable initially deferred for each row execute function holdfast_guard.reject_alone();
 
 create function holdfast_guard.mark_of(lock text) returns bigint
 language sql stable security definer set search_path = pg_catalog, pg_temp as $body$

@@ -27,7 +27,7 @@ declare
   known text := (select e.schema from holdfast_guard.backend e where e.authority = pin_backend.authority);
 begin
   if not holdfast_guard.is_backend_of(backend, authority) then return false; end if;
-  if known <> backend then perform holdfast_guard.refuse_copy(authority); end if;
+  if known <> backend then perform holdfast_guard.reject_copy(authority); end if;
   perform holdfast_guard.pin(namespace, namespace, authority);
   if known is null then
     -- Older snapshots lack the new row of `backend`. This empty update makes their transactions fail in require_claim.
@@ -43,10 +43,10 @@ $body$;
 
 -- Fails if a backend in this database has the same authority as the caller's backend, which is elsewhere. The guard
 -- would look for the caller's claims in the wrong backend, and refuse all its grants.
-create function holdfast_guard.refuse_copy(authority text) returns boolean
+create function holdfast_guard.reject_copy(authority text) returns boolean
 language plpgsql security definer set search_path = pg_catalog, pg_temp as $body$
 declare
-  known text := (select e.schema from holdfast_guard.backend e where e.authority = refuse_copy.authority);
+  known text := (select e.schema from holdfast_guard.backend e where e.authority = reject_copy.authority);
 begin
   if known is null then return true; end if;
   raise exception using errcode = 'HF007', message = format('the schema %s of this database has the same authority as your '

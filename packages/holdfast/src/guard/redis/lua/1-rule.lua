@@ -17,7 +17,7 @@ local function compareWithNewest(mark)
   return compare(mark.readers or mark.token)
 end
 
-local function isRefused(mark)
+local function isRejected(mark)
   if mark.isFloor then return tonumber(call.token) <= tonumber(mark.token) end
   local toWriter, toNewest = compare(mark.token), compareWithNewest(mark)
   if call.access == 'read' and mark.readers then return toWriter < 0 end

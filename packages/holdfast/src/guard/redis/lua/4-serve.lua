@@ -2,7 +2,7 @@
 -- `call.hasGuardKeys`, and the user's. ARGV: `call` as JSON, and each command as its length and words.
 
 -- `ANSWER` of `scripts.ts` explains these.
-local REFUSED, ACCEPTED, OTHER_AUTHORITY, REPEATED, COMMAND_FAILED = 0, 1, 2, 3, 4
+local REJECTED, ACCEPTED, OTHER_AUTHORITY, REPEATED, COMMAND_FAILED = 0, 1, 2, 3, 4
 
 local runs = call.run and withRun(redis.call('HGET', KEYS[1], call.run.field), call.run)
 if call.run and call.run.number and not runs then return {REPEATED} end
@@ -13,7 +13,7 @@ if authority and call.authority and authority ~= call.authority then return {OTH
 local marks = {}
 for i = 1, call.marks do
   marks[i] = readMark(KEYS[i], floor)
-  if isRefused(marks[i]) then return {REFUSED, i, cjson.encode(marks[i])} end
+  if isRejected(marks[i]) then return {REJECTED, i, cjson.encode(marks[i])} end
 end
 -- A full Redis refuses only the first write of a script, so the writes that add data come before PERSIST.
 if runs then storeRuns(call.run.field, runs) end

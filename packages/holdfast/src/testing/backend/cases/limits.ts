@@ -93,7 +93,7 @@ export const FULL_STORE: Cases = {
       put(store.b, null, { expect }),
     );
     assert.deepEqual(
-      results.map((result) => (result.type === 'refused' ? result.code : result.type)),
+      results.map((result) => (result.type === 'rejected' ? result.code : result.type)),
       ['no-space', 'done', 'no-space', 'written'],
     );
     await session.renew();

@@ -155,7 +155,7 @@ export const BATCHES: Cases = {
       session.claiming(store.a, { wait: false }),
       session.claiming(store.b),
       put(store.c, 'first'),
-      put(store.c, 'refused', { expect: [{ key: store.c, version: 0 }] }),
+      put(store.c, 'rejected', { expect: [{ key: store.c, version: 0 }] }),
     );
     const results = await session.send(batch);
     assert.deepEqual(typesOf(results), ['busy', 'claimed', 'written', 'conflict']);

@@ -7,10 +7,10 @@ const HOUR_MS = 3_600_000;
 async function setUpReports() {
   const world = await setUp();
   const refuse = (token: number): void =>
-    world.locks.reportRefusal({ guard: 'http', resource: 'orders', token, mark: 2 ** 40 });
+    world.locks.reportRejection({ guard: 'http', resource: 'orders', token, mark: 2 ** 40 });
   const recordsAfter = async (ms: number): Promise<number> => {
     await world.pass(ms);
-    return (await world.backend.records({ prefix: '.holdfast/refused/', limit: 1_000 })).items
+    return (await world.backend.records({ prefix: '.holdfast/rejected/', limit: 1_000 })).items
       .length;
   };
   return { ...world, refuse, recordsAfter };
@@ -41,6 +41,6 @@ it('after its session was ended, the reporter uses a new one', async () => {
 
 it('a refusal without a token leaves no record', async () => {
   const { locks, recordsAfter } = await setUpReports();
-  locks.reportRefusal({ guard: 'http', resource: 'orders' });
+  locks.reportRejection({ guard: 'http', resource: 'orders' });
   expect(await recordsAfter(5_000)).toBe(0);
 });

@@ -1,14 +1,14 @@
 /** The page of the writes that guards have refused. */
 import type { JSX } from 'preact';
-import type { RefusedWrite } from '../../../holdfast/src/operator/console/protocol.ts';
+import type { RejectedWrite } from '../../../holdfast/src/operator/console/protocol.ts';
 import { Ago, type Column, Table } from '../parts.tsx';
 import { survey } from '../survey.ts';
 
-const COLUMNS: readonly Column<RefusedWrite>[] = [
+const COLUMNS: readonly Column<RejectedWrite>[] = [
   { title: 'resource', cell: ({ resource }) => <b>{resource}</b> },
   {
-    title: 'refused holder',
-    cell: ({ holder }) => <span class="refused">{holder ?? 'not known'}</span>,
+    title: 'rejected holder',
+    cell: ({ holder }) => <span class="rejected">{holder ?? 'not known'}</span>,
   },
   { title: 'newer holder', cell: ({ newerHolder }) => newerHolder ?? 'not known' },
   {
@@ -26,20 +26,20 @@ const COLUMNS: readonly Column<RefusedWrite>[] = [
   { title: 'ago', cell: ({ lastMs }) => <Ago ms={lastMs} />, width: '4rem' },
 ];
 
-export function Refusals(): JSX.Element {
+export function Rejections(): JSX.Element {
   return (
     <>
       <p>
-        In the last day, these holders still acted after they had lost their lock. A guard refused
+        In the last day, these holders still acted after they had lost their lock. A guard rejected
         them.
       </p>
       <Table
         columns={COLUMNS}
-        rows={survey.value?.refusals ?? []}
-        id={(refusal) => JSON.stringify(refusal)}
+        rows={survey.value?.rejections ?? []}
+        id={(rejection) => JSON.stringify(rejection)}
         empty={
           survey.value
-            ? 'No refusal is known. Guards report them when they are opened with { locks }.'
+            ? 'No rejection is known. Guards report them when they are opened with { locks }.'
             : 'Reading …'
         }
       />

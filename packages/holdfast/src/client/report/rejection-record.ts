@@ -2,7 +2,7 @@
 import type { Token } from '../../model/token.ts';
 
 /** The times of a refusal are from the wall clock of the guard. */
-export interface RefusalRecord {
+export interface RejectionRecord {
   readonly guard: string;
   readonly resource: string;
   readonly holder?: string | undefined;

@@ -1,6 +1,6 @@
 /**
  * Reports the refusals of guards to the backend, so that operators can see which stale holders came back.
- * Each token and resource has one record below `.holdfast/refused/`, which is kept for a day.
+ * Each token and resource has one record below `.holdfast/rejected/`, which is kept for a day.
  *
  * Guards do not wait for the report. If the backend cannot be reached, the record is lost, but the
  * operation was refused all the same. Records are written at most once a second, however often a stale
@@ -16,10 +16,10 @@ import type { Reader } from '../reader.ts';
 import type { SessionContext } from '../session/context.ts';
 import { ANSWER_MS_MAX } from '../session/requests.ts';
 import type { Sessions, UnrenewedSession } from '../session/sessions.ts';
-import type { RefusalRecord } from './refusal-record.ts';
+import type { RejectionRecord } from './rejection-record.ts';
 
 /** An operation that a guard refused. */
-export interface Refusal {
+export interface Rejection {
   readonly guard: string;
   readonly resource: string;
   readonly holder?: string | undefined;
@@ -48,10 +48,10 @@ interface ReporterContext extends SessionContext {
 interface PendingRecord {
   readonly token: Token;
   readonly number: number;
-  record: RefusalRecord | undefined;
+  record: RejectionRecord | undefined;
 }
 
-export class RefusalReporter {
+export class RejectionReporter {
   readonly #context: ReporterContext;
   readonly #closed = new AbortController();
   readonly #records = new Map<string, PendingRecord>();
@@ -68,14 +68,14 @@ export class RefusalReporter {
     this.#context = context;
   }
 
-  report(refusal: Refusal): void {
-    const { token, guard, resource, holder, mark } = refusal;
+  report(rejection: Rejection): void {
+    const { token, guard, resource, holder, mark } = rejection;
     if (token === undefined || this.#closed.signal.aborted) return;
     const pending = this.#recordFor(token, `${guard} ${resource}`);
     if (!pending) return;
     const lastMs = this.#context.clock.wall();
     const { times = 0, firstMs = lastMs } = pending.record ?? {};
-    const newerHolder = refusal.error?.details?.holder ?? pending.record?.newerHolder;
+    const newerHolder = rejection.error?.details?.holder ?? pending.record?.newerHolder;
     pending.record = {
       guard,
       resource,
@@ -156,7 +156,7 @@ export class RefusalReporter {
     this.#session ??= await sessions.openUnrenewed(RECORD_LIFE_MS, signal);
     this.#reporterId ||= this.#session.id;
     const changes = records.slice(-RECORDS_MAX).map(({ token, number, record }) => ({
-      key: namespace + reservedKey('refused', String(token), `by-${this.#reporterId}-${number}`),
+      key: namespace + reservedKey('rejected', String(token), `by-${this.#reporterId}-${number}`),
       value: JSON.stringify(record),
       isEphemeral: true,
     }));
