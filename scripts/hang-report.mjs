@@ -8,7 +8,7 @@ import { existsSync, readdirSync, readFileSync } from 'node:fs';
 import { setTimeout as pause } from 'node:timers/promises';
 
 const STEP_MS = 2_000;
-const ANSWER_MS_MAX = 10_000;
+const RESPONSE_MS_MAX = 10_000;
 const COMMAND_LENGTH_MAX = 160;
 
 /** Prints the report. */
@@ -64,7 +64,7 @@ function describeProcess(pid) {
 
 /** The debugger can interrupt an endless loop, but not a blocking system call. */
 async function readStack(pid) {
-  const debug = spawn(process.execPath, ['inspect', '-p', String(pid)], { timeout: ANSWER_MS_MAX });
+  const debug = spawn(process.execPath, ['inspect', '-p', String(pid)], { timeout: RESPONSE_MS_MAX });
   let output = '';
   debug.stdout.on('data', (data) => {
     output += data;

@@ -9,14 +9,14 @@ import type { AcquireOptions } from '../../packages/holdfast/src/client/acquire.
 import { LockClient, type LockClientOptions } from '../../packages/holdfast/src/client/client.ts';
 import type { Grant } from '../../packages/holdfast/src/client/grant.ts';
 import { faultyBackend } from '../../packages/holdfast/src/testing/faults.ts';
-import { delay, delayAnswer } from '../../packages/holdfast/src/testing/verdicts.ts';
+import { delay, delayResponse } from '../../packages/holdfast/src/testing/verdicts.ts';
 import { advanceManualClock } from '../suites/primitives/manual-time.ts';
 import { trackSettlement } from '../suites/primitives/world.ts';
 
 export const TTL_MS = 10_000;
 /** The caller hears nothing, not even an error. */
 export const NEVER_ARRIVES = delay(1e9);
-export const NEVER_ANSWERED = delayAnswer(1e9);
+export const NEVER_ANSWERED = delayResponse(1e9);
 
 type Take = (locks: LockClient, options?: AcquireOptions) => Promise<Grant>;
 

@@ -2,7 +2,7 @@
 import { expect, it } from 'vitest';
 import { connect, type LockClient } from '../src/index.ts';
 import {
-  dropAnswer,
+  dropResponse,
   faultyBackend,
   ManualClock,
   onMethod,
@@ -27,7 +27,7 @@ function charging({ remembers }: { readonly remembers: boolean }): Charge {
 async function totalAfterRetry(charge: Charge): Promise<string | undefined> {
   await using backend = faultyBackend(openMemoryBackend());
   await using locks = await connect(backend);
-  const fault = backend.inject(onMethod('apply', dropAnswer()));
+  const fault = backend.inject(onMethod('apply', dropResponse()));
   await expect(charge(locks, '42')).rejects.toMatchObject({ outcome: 'unknown' });
   fault.uninstall();
   await charge(locks, '42');

@@ -31,7 +31,7 @@ export interface Election {
 }
 
 /** Longer than a round trip. */
-const ANSWER_MS = 100;
+const RESPONSE_MS = 100;
 
 const ring = {
   algorithm: 'Chang-Roberts',
@@ -42,8 +42,8 @@ export const ELECTIONS: readonly Election[] = [
   {
     algorithm: 'Bully',
     situation: 'the highest member has crashed',
-    theory: bullyCost(ANSWER_MS),
-    make: () => bully({ answerWithinMs: ANSWER_MS }),
+    theory: bullyCost(RESPONSE_MS),
+    make: () => bully({ answerWithinMs: RESPONSE_MS }),
     requesters: () => [0],
     hasCrashed: true,
   },

@@ -21,7 +21,7 @@ import {
 } from '../../../packages/holdfast/src/testing/backend/histories.ts';
 import {
   arriveLate,
-  dropAnswer,
+  dropResponse,
   dropRequest,
   duplicate,
   repeatLate,
@@ -119,7 +119,7 @@ function openOverFaultyKv(seed: number, faults: { count: number }): OpenBackendF
     faults.count++;
     return random.pick([
       dropRequest(),
-      dropAnswer(),
+      dropResponse(),
       duplicate(),
       arriveLate(random.integer(0, 20)),
       repeatLate(random.integer(0, 20)),

@@ -2,7 +2,7 @@
 
 import type { WaitReport } from '../../../packages/holdfast/src/client/waiting.ts';
 import { HoldfastError } from '../../../packages/holdfast/src/model/errors.ts';
-import { dropAnswer, onMethod } from '../../../packages/holdfast/src/testing/verdicts.ts';
+import { dropResponse, onMethod } from '../../../packages/holdfast/src/testing/verdicts.ts';
 import { eventually } from '../../support/waiting.ts';
 import { expectEqual, expectError, expectTrue } from '../expect.ts';
 import { keepSession, type PrimitiveCase, trackSettlement, type World } from './world.ts';
@@ -320,7 +320,7 @@ const RETRIES = [
     run: async (world: World) => {
       const { client, connection } = world.connect('p');
       await keepSession(client);
-      const lossy = connection.inject(onMethod('apply', dropAnswer()));
+      const lossy = connection.inject(onMethod('apply', dropResponse()));
       const controller = new AbortController();
       const attempt = trackSettlement(client.acquire('a', { signal: controller.signal }));
       await eventually(() => lossy.hits > 0, 'the answer to be lost');

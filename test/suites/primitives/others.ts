@@ -1,7 +1,7 @@
 /** Primitive cases for barriers, counter, stock, group, unique claims, view, transactions and new histories. */
 
 import type { GroupEvent } from '../../../packages/holdfast/src/client/primitives/group.ts';
-import { dropAnswer, onMethod } from '../../../packages/holdfast/src/testing/verdicts.ts';
+import { dropResponse, onMethod } from '../../../packages/holdfast/src/testing/verdicts.ts';
 import { expectEqual, expectError, expectTrue } from '../expect.ts';
 import { type FaultyConnection, type PrimitiveCase, trackSettlement, type World } from './world.ts';
 
@@ -20,7 +20,7 @@ export function otherCases(): readonly PrimitiveCase[] {
 /** The reads before a write must not use up the losses. */
 function loseWriteAnswers(connection: FaultyConnection, count: number): void {
   for (let nth = 1; nth <= count; nth++)
-    connection.inject(onMethod('apply', dropAnswer(), connection.calls('apply') + nth));
+    connection.inject(onMethod('apply', dropResponse(), connection.calls('apply') + nth));
 }
 
 async function beginHistory({ fixture: { backend } }: World, above = 1): Promise<void> {

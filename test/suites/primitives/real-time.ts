@@ -7,11 +7,11 @@ import { systemClock } from '../../../packages/holdfast/src/base/node/system.ts'
 import type { Fixture } from './world.ts';
 
 /** Some requests are meant to wait, or are never answered, so the wait for answers is limited. */
-const ANSWER_MS_MAX = 5_000;
+const RESPONSE_MS_MAX = 5_000;
 const POLL_MS = 5;
 
 export const advanceRealTime: Fixture['advance'] = async (ms, _settle, isIdle) => {
   await sleep(systemClock, ms);
-  const giveUpAt = systemClock.now() + ANSWER_MS_MAX;
+  const giveUpAt = systemClock.now() + RESPONSE_MS_MAX;
   while (!isIdle() && systemClock.now() < giveUpAt) await sleep(systemClock, POLL_MS);
 };

@@ -18,7 +18,7 @@ import { getCertificate } from './certificates.ts';
 import { writeRelease, writeRequest } from './messages.ts';
 
 const LEASE_MS_MIN = 3 * SKEW_MS;
-const ANSWER_MS_MAX = 3_000;
+const RESPONSE_MS_MAX = 3_000;
 const RELEASE_MS_MAX = 1_000;
 const RELEASE_ATTEMPTS = 3;
 const RETRY_MS = 100;
@@ -97,7 +97,7 @@ export class WitnessedLease implements Certification {
     };
     const request = writeRequest({ claims, certificate }, holder.secret);
     this.#lastRequest = request;
-    const timeout = Math.min(ANSWER_MS_MAX, Math.ceil(this.#leaseMs / 3));
+    const timeout = Math.min(RESPONSE_MS_MAX, Math.ceil(this.#leaseMs / 3));
     this.certificate = await getCertificate(
       policy,
       { claims, request, holder },

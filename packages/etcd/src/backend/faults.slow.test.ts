@@ -13,8 +13,8 @@ import { seededRandom } from '../../../holdfast/src/base/random.ts';
 import { connect, LockClient } from '../../../holdfast/src/client/client.ts';
 import { faultyKv } from '../../test/kv/faults.ts';
 import {
-  delayAnswer,
-  dropAnswer,
+  delayResponse,
+  dropResponse,
   dropRequest,
   duplicate,
   sometimes,
@@ -66,7 +66,7 @@ describe.skipIf(!installed('etcd'))('with a real etcd', () => {
     const work = async (n: number): Promise<void> => {
       const inner = await open(urlOf(server));
       const kv = faultyKv(inner, { random: seededRandom(seed + n) });
-      const guards = [dropRequest(20), dropAnswer(20), duplicate(), delayAnswer(30)].map(
+      const guards = [dropRequest(20), dropResponse(20), duplicate(), delayResponse(30)].map(
         (verdict) => kv.inject(sometimes(0.05, verdict)),
       );
       const client = new LockClient(etcdBackend(kv), { ttl: 10_000, random: systemRandom });

@@ -16,7 +16,7 @@ export { SERVER_FORMAT } from '../kv/file/format.ts';
 /** How long commands for operators wait for the answer of a server. */
 export const SERVER_MS_MAX = 120_000;
 
-const ANSWER_MS_MAX = 3_000;
+const RESPONSE_MS_MAX = 3_000;
 
 /** Waits long for a busy server, because an operator would only try again. */
 function openServerKv(url: string, create = false): Promise<Kv> {
@@ -89,7 +89,7 @@ export async function readClock(url: string) {
   const address = `${tls ? 'https' : 'http'}://${host.includes(':') ? `[${host}]` : host}:${port}`;
   const beforeMs = systemClock.wall();
   try {
-    const signal = AbortSignal.timeout(ANSWER_MS_MAX);
+    const signal = AbortSignal.timeout(RESPONSE_MS_MAX);
     const page = `${address}/version`;
     const { headers } = await (tls ? httpsGet(page, tls, signal) : fetch(page, { signal }));
     const serverMs = Date.parse(headers.get('date') ?? '');

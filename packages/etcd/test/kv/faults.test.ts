@@ -10,8 +10,8 @@ import type { TxnRequest } from '../../src/kv/model/transaction.ts';
 import { type FaultyKv, faultyKv } from './faults.ts';
 import {
   delay,
-  delayAnswer,
-  dropAnswer,
+  delayResponse,
+  dropResponse,
   dropRequest,
   duplicate,
   failWith,
@@ -64,7 +64,7 @@ describe('verdicts', () => {
   });
 
   it('a request whose answer is dropped is executed, and its outcome is unknown', async () => {
-    kv.inject(onMethod('txn', dropAnswer()));
+    kv.inject(onMethod('txn', dropResponse()));
     await expect(kv.txn(put('1'))).rejects.toMatchObject(lost);
     expect(await stored()).toEqual(['1', 1]);
   });
@@ -89,7 +89,7 @@ describe('verdicts', () => {
     await late;
     expect([await stored(), guard.hits]).toEqual([['1', 1], 1]);
     guard.uninstall();
-    kv.inject(onMethod('txn', delayAnswer(100)));
+    kv.inject(onMethod('txn', delayResponse(100)));
     let answered = false;
     const slow = kv.txn(put('2')).then(() => {
       answered = true;
@@ -101,7 +101,7 @@ describe('verdicts', () => {
   });
 
   it('reports a loss after a delay, and an abort ends this delay', async () => {
-    kv.inject(onMethod('txn', dropAnswer(1_000)));
+    kv.inject(onMethod('txn', dropResponse(1_000)));
     const controller = new AbortController();
     const work = kv.txn(put('1'), { signal: controller.signal });
     await turn();
@@ -118,7 +118,7 @@ describe('verdicts', () => {
   });
 
   it('a delayed refusal is still a refusal', async () => {
-    kv.inject(onMethod('keepAlive', delayAnswer(5)));
+    kv.inject(onMethod('keepAlive', delayResponse(5)));
     const renewal = kv.keepAlive(7n);
     await turn();
     clock.advance(5);
@@ -138,7 +138,7 @@ describe('rules', () => {
   });
 
   it('can select the nth call of a method, or the nth call in total', async () => {
-    kv.inject(onMethod('txn', dropAnswer(), 2));
+    kv.inject(onMethod('txn', dropResponse(), 2));
     kv.inject(onCall(4, dropRequest()));
     await kv.txn(put('1'));
     await kv.range({ key });
@@ -185,14 +185,14 @@ describe('partitions, watches and leases', () => {
   });
 
   it('a partition can lose only the answers', async () => {
-    using partition = kv.partition({ lose: 'answers' });
+    using partition = kv.partition({ lose: 'responses' });
     await expect(kv.txn(put('1'))).rejects.toMatchObject(lost);
     expect(await stored()).toEqual(['1', 1]);
     expect(partition.hits).toBe(1);
   });
 
   it('loses an answer that is on its way when the partition begins', async () => {
-    kv.inject(onMethod('txn', delayAnswer(100)));
+    kv.inject(onMethod('txn', delayResponse(100)));
     const work = kv.txn(put('1'));
     await turn();
     using _partition = kv.partition();

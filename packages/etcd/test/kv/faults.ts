@@ -145,10 +145,10 @@ export class FaultyKv extends KvWrapper {
   override watch(request: WatchRequest, options?: CallOptions): Watch {
     const verdict = this.#injector.judge({ method: 'watch', request });
     if (verdict.kind === 'fail') return refusedWatch(verdict.error);
-    if (verdict.kind === 'drop-request' || verdict.kind === 'drop-answer') {
+    if (verdict.kind === 'drop-request' || verdict.kind === 'drop-response') {
       return refusedWatch(lost('no answer: the request for the watch was lost'));
     }
-    const lateMs = verdict.kind === 'delay' || verdict.kind === 'delay-answer' ? verdict.ms : 0;
+    const lateMs = verdict.kind === 'delay' || verdict.kind === 'delay-response' ? verdict.ms : 0;
     const hold = async (): Promise<void> => {
       await this.#injector.sleep(lateMs, undefined, 'rejected');
       await this.#injector.waitWhilePaused();

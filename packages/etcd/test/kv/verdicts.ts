@@ -17,8 +17,8 @@ import type { WatchRequest } from '../../src/kv/model/watch/watch.ts';
 
 export {
   delay,
-  delayAnswer,
-  dropAnswer,
+  delayResponse,
+  dropResponse,
   dropRequest,
   duplicate,
   failWith,

@@ -12,12 +12,12 @@ import {
   TTL_MS,
 } from '../../../../test/support/clients.ts';
 import { HoldfastError } from '../model/errors.ts';
-import { delay, delayAnswer, failWith, onMethod } from '../testing/verdicts.ts';
+import { delay, delayResponse, failWith, onMethod } from '../testing/verdicts.ts';
 
 describe.each(GRANTS)('a call for %s', (_, take) => {
   it('leaves no claim behind, at whichever step it is aborted', async () => {
     const { locks, link, pass, finish, queues } = await setUp();
-    link.inject(onMethod('apply', delay(2, delayAnswer(2))));
+    link.inject(onMethod('apply', delay(2, delayResponse(2))));
     const ends = new Set<string>();
     for (let ms = -1; ms < 7; ms++) {
       const caller = new AbortController();
@@ -71,7 +71,7 @@ describe.each(EXCLUSIVE)('on a slow connection, %s', (_, take) => {
   it('that is taken is not reported as an outage', async () => {
     const { locks, other, link, finish } = await setUp();
     await take(other);
-    link.inject(() => delayAnswer(100));
+    link.inject(() => delayResponse(100));
     await expect(finish(take(locks, { waitTimeout: 600 }), 675)).rejects.toMatchObject({
       code: 'not-acquired',
     });
@@ -79,7 +79,7 @@ describe.each(EXCLUSIVE)('on a slow connection, %s', (_, take) => {
 
   it('that is free is not reported as taken', async () => {
     const { locks, link, finish } = await setUp();
-    link.inject(() => delayAnswer(30));
+    link.inject(() => delayResponse(30));
     await expect(finish(take(locks, { waitTimeout: 1 }))).rejects.toMatchObject({
       code: 'unavailable',
     });
@@ -87,7 +87,7 @@ describe.each(EXCLUSIVE)('on a slow connection, %s', (_, take) => {
 
   it('is acquired with `waitTimeout: 0` only if it is free', async () => {
     const { locks, link, finish } = await setUp();
-    link.inject(() => delayAnswer(30));
+    link.inject(() => delayResponse(30));
     expect((await finish(take(locks, { waitTimeout: 0 }))).held).toBe(true);
     await expect(finish(take(locks, { waitTimeout: 0 }), 100)).rejects.toMatchObject({
       code: 'not-acquired',
@@ -178,7 +178,7 @@ it('a claim on several locks fails at once when one is released by force while i
 it('a claim that was released by force before its answer came gives no grant', async () => {
   const { locks, other, link, pass, finish } = await setUp();
   const kept = await locks.acquire('kept');
-  link.inject(onMethod('apply', delayAnswer(50)));
+  link.inject(onMethod('apply', delayResponse(50)));
   const acquiring = locks.acquire('a');
   await pass();
   await other.forceRelease('a', { reason: 'a test' });

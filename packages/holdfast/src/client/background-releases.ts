@@ -27,13 +27,13 @@ export class BackgroundReleases {
   }
 
   /** Resolves when the release has ended. The process keeps running until then, so that a natural exit delivers it. */
-  add({ names, session }: OwnClaim, answer: Promise<void>): Promise<void> {
+  add({ names, session }: OwnClaim, response: Promise<void>): Promise<void> {
     const { promise: ended, resolve } = deferred<void>();
     const release = { session, ended };
     for (const name of names) this.#byName.set(name, release);
     refProcess();
     const forget = onAbort(session.signal, resolve);
-    void answer.then(resolve);
+    void response.then(resolve);
     return ended.then(() => {
       forget();
       unrefProcess();

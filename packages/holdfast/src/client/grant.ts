@@ -291,10 +291,10 @@ export class Grant implements AsyncDisposable {
       this.#releasing = backgroundReleases.add(this.claim, this.#release());
       return undefined;
     }
-    const answer = this.release();
-    if (!signal || isServerless) return answer;
-    return abortable(answer, signal).catch(() =>
-      waitAtMost(this.context.clock, CONFIRMATION_MS, answer),
+    const response = this.release();
+    if (!signal || isServerless) return response;
+    return abortable(response, signal).catch(() =>
+      waitAtMost(this.context.clock, CONFIRMATION_MS, response),
     );
   }
 

@@ -1,7 +1,7 @@
 /** Calls that have ended leave no timer, session or report behind. */
 import { expect, test, vi } from 'vitest';
 import { setUp } from '../../../../test/support/clients.ts';
-import { delayAnswer, onMethod } from '../testing/verdicts.ts';
+import { delayResponse, onMethod } from '../testing/verdicts.ts';
 
 test('a time limit and a session leave no timer', async () => {
   const { locks, other, clock, finish, pass } = await setUp();
@@ -14,7 +14,7 @@ test('a time limit and a session leave no timer', async () => {
 test('`onWait` hears nothing after the grant, also of a read that was under way', async () => {
   const { locks, other, link, pass } = await setUp();
   const held = await other.acquire('a');
-  link.inject(onMethod('queues', delayAnswer(500)));
+  link.inject(onMethod('queues', delayResponse(500)));
   const onWait = vi.fn();
   const waiting = locks.acquire('a', { onWait });
   await pass(100);

@@ -16,7 +16,7 @@ import { SharedReads } from '../base/shared-reads.ts';
 import { ConcurrencyLimit } from '../model/concurrency-limit.ts';
 import { HoldfastError } from '../model/errors.ts';
 import type { BackgroundReleases } from './background-releases.ts';
-import { ANSWER_MS_MAX, type Requests } from './session/requests.ts';
+import { RESPONSE_MS_MAX, type Requests } from './session/requests.ts';
 
 /** More would time out in the queues of the backend, and their retries would keep those full. */
 const READS_MAX = 256;
@@ -55,7 +55,7 @@ export class Reader {
     const read = () =>
       this.#requests.once(
         (attempt) => this.#backend.queues({ exactly: names, needsWaiters }, attempt),
-        ANSWER_MS_MAX,
+        RESPONSE_MS_MAX,
         closed,
       );
     return (

@@ -2,7 +2,7 @@
 import { describe, expect, it, vi } from 'vitest';
 import { trackSettlement } from '../../../../test/suites/primitives/world.ts';
 import { setUp, TTL_MS } from '../../../../test/support/clients.ts';
-import { delayAnswer, dropAnswer, dropRequest, failWith } from '../testing/verdicts.ts';
+import { delayResponse, dropResponse, dropRequest, failWith } from '../testing/verdicts.ts';
 import type { LockClient } from './client.ts';
 
 /** The next batch is applied, but no answer arrives until the session has expired. */
@@ -13,7 +13,7 @@ async function loseAnswerAndSession<T>(
   const { locks, other, link, pass } = await setUp();
   await locks.barrier('gate').hold();
   const outage = link.inject(({ method }) =>
-    method === 'records' ? undefined : method === 'apply' ? dropAnswer() : dropRequest(),
+    method === 'records' ? undefined : method === 'apply' ? dropResponse() : dropRequest(),
   );
   const seen = trackSettlement(call(locks));
   await pass();
@@ -75,7 +75,7 @@ it('a write that was certainly not applied goes on after an outage of any length
 
 it('an applied write is not reported as rejected when its retry is refused, or when it is aborted', async () => {
   const { locks, link, pass, finish } = await setUp();
-  const verdicts = [dropAnswer(), failWith('unauthenticated', 'rejected'), delayAnswer(50)];
+  const verdicts = [dropResponse(), failWith('unauthenticated', 'rejected'), delayResponse(50)];
   link.inject(({ method }) => (method === 'apply' ? verdicts.shift() : undefined));
   await expect(finish(locks.counter('c').add(1))).rejects.toMatchObject({
     code: 'unauthenticated',

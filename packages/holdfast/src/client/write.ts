@@ -5,7 +5,7 @@ import { backoff } from '../base/backoff.ts';
 import { HoldfastError, withOutcome } from '../model/errors.ts';
 import type { ClientContext } from './context.ts';
 import { checkRequestSize } from './reader.ts';
-import type { Answer } from './session/batches.ts';
+import type { OperationResponse } from './session/batches.ts';
 import type { Session } from './session/session.ts';
 
 export interface Write extends Partial<Omit<WriteOperation, 'type'>> {
@@ -20,23 +20,23 @@ export function write(
   context: ClientContext,
   { expect = [], holds = [], changes = [], history, session: given }: Write,
   signal: AbortSignal,
-): Promise<Answer> {
+): Promise<OperationResponse> {
   checkRequestSize([
     ...[...expect, ...changes].map(({ key }) => key),
     ...holds.flatMap(({ name }) => [name, name]),
   ]);
-  const send = async (session: Session): Promise<Answer> => {
+  const send = async (session: Session): Promise<OperationResponse> => {
     const isCurrent = history === undefined || history === session.history;
     if (isCurrent && changes.length > 0)
       return await session.send({ type: 'write', expect, holds, changes }, signal);
     // If the histories differ, the read or the session is stale. A write without changes tells which: a stale session
     // fails, and is replaced. Its outcome is always known.
-    const answer = await session
+    const response = await session
       .send({ type: 'write', expect, holds, changes: [] }, signal)
       .catch((error) => {
         throw withOutcome(error, 'rejected');
       });
-    return isCurrent ? answer : { type: 'conflict' };
+    return isCurrent ? response : { type: 'conflict' };
   };
   return given ? send(given) : onAnySession(context, send, signal);
 }
@@ -45,16 +45,16 @@ export function applyOnce(
   context: ClientContext,
   operation: Operation,
   signal: AbortSignal,
-): Promise<Answer> {
+): Promise<OperationResponse> {
   return onAnySession(context, (session) => session.send(operation, signal), signal);
 }
 
 /** Replaces a lost session, unless the operation may have been applied. */
 async function onAnySession(
   context: ClientContext,
-  send: (session: Session) => Promise<Answer>,
+  send: (session: Session) => Promise<OperationResponse>,
   signal: AbortSignal,
-): Promise<Answer> {
+): Promise<OperationResponse> {
   for (let attempt = 0; ; attempt++) {
     try {
       return await send(await context.sessions.forWrite(signal));

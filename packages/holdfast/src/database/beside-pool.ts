@@ -5,7 +5,7 @@
 import { abortAfter, type Clock, sleep } from '../base/clock.ts';
 
 const POOL_WAIT_MS = 500;
-const ANSWER_MS_MAX = 10_000;
+const RESPONSE_MS_MAX = 10_000;
 
 interface Ways<T> {
   inPool(): Promise<T>;
@@ -16,7 +16,7 @@ interface Ways<T> {
 /** Returns the first answer. A new connection is opened only if the pool gives none soon. */
 export async function askUrgently<T>(clock: Clock, { inPool, besidePool }: Ways<T>): Promise<T> {
   if (!besidePool) return await inPool();
-  const { controller, signal, unlink } = abortAfter(clock, ANSWER_MS_MAX, undefined);
+  const { controller, signal, unlink } = abortAfter(clock, RESPONSE_MS_MAX, undefined);
   try {
     return await Promise.any([
       inPool(),

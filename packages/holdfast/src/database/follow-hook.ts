@@ -5,7 +5,7 @@ import type { Job } from '../jobs/calls.ts';
 import type { GrantLike } from '../model/grant.ts';
 import type { Database } from './database.ts';
 import type { SqlClient } from './orms/bridge.ts';
-import type { Answer, Driver, Query } from './postgres/gate.ts';
+import type { ResultText, Driver, Query } from './postgres/gate.ts';
 import type { Transaction, WorkContext } from './transaction.ts';
 
 /** The value of the `follow` option. Create one with `followQueries()` from `holdfast/follow`. @beta */
@@ -52,5 +52,5 @@ export interface Following {
   /** Runs the callback of a guarded transaction, and watches for writes that bypass its `tx`. */
   watch<T>(transaction: Transaction, callback: () => T): T;
   /** Sends one of the guard's own selects, fenced by the enclosing `follow` calls. */
-  sendFenced(query: Query, select: string): Promise<Answer>;
+  sendFenced(query: Query, select: string): Promise<ResultText>;
 }

@@ -92,9 +92,9 @@ export class Follower {
   }
 
   /** Notes a check that is on its way to the database. */
-  noteCheck(answered: Promise<void>): void {
-    this.#checks.add(answered);
-    void answered.then(() => this.#checks.delete(answered));
+  noteCheck(responded: Promise<void>): void {
+    this.#checks.add(responded);
+    void responded.then(() => this.#checks.delete(responded));
   }
 
   /** The database has refused a check. A newer holder may not have committed its mark yet, or may need none. */

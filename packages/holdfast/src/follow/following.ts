@@ -14,7 +14,7 @@ import { evaluateUrgently } from '../database/postgres/clients/beside-pool.ts';
 import { findServerError, idleError, STATES } from '../database/postgres/errors.ts';
 import { registerExits } from '../database/postgres/follow-exits.ts';
 import {
-  type Answer,
+  type ResultText,
   type Driver,
   evaluate,
   type Query,
@@ -99,17 +99,17 @@ export class PostgresFollowing implements Following {
   }
 
   /** Sends a select of the guard, which the hook leaves alone, under the fences of the running code. */
-  async sendFenced(query: Query, select: string): Promise<Answer> {
+  async sendFenced(query: Query, select: string): Promise<ResultText> {
     const rules = listRules(currentScope(), 'fence').filter(
       ({ database }) => database.id === this.#database.id,
     );
     if (rules.length === 0) return await query(select);
     const checks = rules.map((rule) => rule.createCheck!());
     try {
-      const answer = await query(
+      const result = await query(
         `${select} where coalesce(${checks.map(({ sql }) => sql)}) is null`,
       );
-      if (answer !== undefined) return answer;
+      if (result !== undefined) return result;
       // The missing row doesn't say which follower was replaced. That one must fail even if it swallows this error.
       await Promise.all(checks.map(async (check) => check.settle?.(await this.#ask(check.sql))));
       throw (rules.find((rule) => rule.isStopped?.()) ?? rules.at(-1)!).createRejection();
@@ -129,12 +129,12 @@ export class PostgresFollowing implements Following {
     const sql = `coalesce(${calls})`;
     const createCheck = (): Check => {
       if (!follower.mayWrite()) return { sql: READ_ONLY };
-      const answered = deferred<void>();
-      follower.noteCheck(answered.promise);
+      const responded = deferred<void>();
+      follower.noteCheck(responded.promise);
       return {
         sql,
         settle(rejection) {
-          answered.resolve();
+          responded.resolve();
           if (rejection) follower.noteReplaced(JSON.parse(rejection));
         },
       };
@@ -160,7 +160,7 @@ export class PostgresFollowing implements Following {
   }
 
   /** Returns `undefined` if the database doesn't respond in time. */
-  async #ask(expression: string): Promise<Answer> {
+  async #ask(expression: string): Promise<ResultText> {
     const { clock } = this.#host;
     const { signal, unlink } = abortAfter(clock, ASK_MS_MAX, undefined);
     return await abortable(evaluateUrgently(this.#driver, clock, expression), signal)
@@ -194,8 +194,8 @@ async function probe(database: GuardedDatabase, send: (text: string) => unknown)
     isLifted: false,
     createCheck: (): Check => ({
       sql: 'null',
-      settle(answer) {
-        rule.isLifted = answer === null;
+      settle(result) {
+        rule.isLifted = result === null;
       },
     }),
     createRejection: () => unsuitableLibrary(reason),

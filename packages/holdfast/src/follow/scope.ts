@@ -13,7 +13,7 @@ export interface Check {
   /** An SQL expression. It is null if the transaction may write. Otherwise it has made the transaction read-only. */
   readonly sql: string;
   /** Called once, with the value of the expression, or without one if it has failed. */
-  settle?(answer: string | null | undefined): void;
+  settle?(result: string | null | undefined): void;
 }
 
 /** What one running work demands of the statements that its code sends. */

@@ -7,10 +7,10 @@ const LOOPBACK_HOST = /^(localhost|127\.0\.0\.1|\[::1\])(:\d{1,5})?$/i;
 
 /** The caller lets it listen on loopback. */
 export function loopbackServer(handler: Handler): Server {
-  const answer = toNodeHandler(handler);
+  const respond = toNodeHandler(handler);
   return createServer((incoming, outgoing) => {
     const { host = '', origin = `http://${host}` } = incoming.headers;
-    if (LOOPBACK_HOST.test(host) && origin === `http://${host}`) void answer(incoming, outgoing);
+    if (LOOPBACK_HOST.test(host) && origin === `http://${host}`) void respond(incoming, outgoing);
     else outgoing.writeHead(403).end('open this page as 127.0.0.1 or localhost\n');
   });
 }

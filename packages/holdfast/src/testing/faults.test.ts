@@ -2,7 +2,7 @@ import { expect, it } from 'vitest';
 import { turn } from '../../../../test/support/waiting.ts';
 import {
   delay,
-  dropAnswer,
+  dropResponse,
   dropRequest,
   failWith,
   faultyBackend,
@@ -12,7 +12,7 @@ import {
   PausableClock,
   type Verdict,
 } from './index.ts';
-import { arriveLate, delayAnswer, duplicate, pass, repeatLate } from './verdicts.ts';
+import { arriveLate, delayResponse, duplicate, pass, repeatLate } from './verdicts.ts';
 
 function setUp() {
   const clock = new ManualClock();
@@ -42,9 +42,9 @@ function setUp() {
 it.each<[string, Verdict, string, string]>([
   ['passes', pass, '1, answer', '1, answer'],
   ['is delayed', delay(10), '0', '1, answer'],
-  ['is answered late', delayAnswer(10), '1', '1, answer'],
+  ['is answered late', delayResponse(10), '1', '1, answer'],
   ['is lost', dropRequest(10), '0', '0, unavailable unknown'],
-  ['loses its answer', dropAnswer(10), '1', '1, unavailable unknown'],
+  ['loses its answer', dropResponse(10), '1', '1, unavailable unknown'],
   ['arrives twice', duplicate(), '2, answer', '2, answer'],
   ['arrives again later', repeatLate(10), '1, answer', '2, answer'],
   ['arrives after its failure', arriveLate(10), '0, unavailable unknown', '1, unavailable unknown'],
@@ -59,7 +59,7 @@ it.each<[string, Verdict, string, string]>([
 it.each<[string, Verdict, string, string]>([
   ['is late', delay(10), '0', '0, item'],
   ['is repeated', duplicate(), '0, item, item', '0, item, item'],
-  ['is lost with its stream', dropAnswer(10), '0', '0, unavailable unknown'],
+  ['is lost with its stream', dropResponse(10), '0', '0, unavailable unknown'],
 ])('an item %s', async (_, verdict, first, later) => {
   const { backend, follow, after } = setUp();
   const fault = backend.inject(onMethod('followHolders', verdict, 2));

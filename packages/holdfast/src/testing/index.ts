@@ -7,7 +7,7 @@ export type { InstalledFault } from './injector.ts';
 export { PausableClock } from './pausable-clock.ts';
 export {
   delay,
-  dropAnswer,
+  dropResponse,
   dropRequest,
   failWith,
   onMethod,

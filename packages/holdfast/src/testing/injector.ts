@@ -11,7 +11,7 @@ import type { Send } from './backend-wrapper.ts';
 import type { PausableClock } from './pausable-clock.ts';
 import {
   type CallNumbers,
-  dropAnswer,
+  dropResponse,
   dropRequest,
   pass,
   type Rule,
@@ -29,7 +29,7 @@ export interface FaultOptions {
 
 export interface PartitionOptions {
   /** What is lost: requests (nothing is executed; the default) or answers (everything is executed). */
-  readonly lose?: 'requests' | 'answers' | undefined;
+  readonly lose?: 'requests' | 'responses' | undefined;
 }
 
 /** An installed rule. Remove it by `uninstall` or by `using`. */
@@ -64,7 +64,7 @@ export class Injector<M extends { readonly method: string }> {
   }
 
   partition({ lose }: PartitionOptions): InstalledFault {
-    return install(this.#partitions, () => (lose === 'answers' ? dropAnswer() : dropRequest()));
+    return install(this.#partitions, () => (lose === 'responses' ? dropResponse() : dropRequest()));
   }
 
   calls(method?: string): number {
@@ -127,21 +127,21 @@ export class Injector<M extends { readonly method: string }> {
       case 'delay':
         await this.sleep(verdict.ms, signal, 'rejected');
         return this.#carryOut(verdict.next, send, signal);
-      case 'delay-answer': {
-        const answer = await execute();
+      case 'delay-response': {
+        const response = await execute();
         await this.sleep(verdict.ms, signal, 'unknown');
-        return this.#deliver(answer);
+        return this.#deliver(response);
       }
       case 'drop-request':
         await this.sleep(verdict.noticedAfterMs, signal, 'unknown');
         throw lost('no answer: the request was lost');
-      case 'drop-answer':
+      case 'drop-response':
         await execute();
         await this.sleep(verdict.noticedAfterMs, signal, 'unknown');
         throw lost('no answer: the answer was lost');
       case 'duplicate': {
-        const answers = { first: await execute(), second: await execute() };
-        return this.#deliver(answers[verdict.answer]);
+        const responses = { first: await execute(), second: await execute() };
+        return this.#deliver(responses[verdict.response]);
       }
       case 'late-copy':
         this.sleep(verdict.ms, undefined, 'unknown')
@@ -152,10 +152,10 @@ export class Injector<M extends { readonly method: string }> {
   }
 
   /** A partition that has begun in the meantime loses the answer. */
-  #deliver<T>(answer: PromiseSettledResult<T>): T {
+  #deliver<T>(response: PromiseSettledResult<T>): T {
     if (this.#partitions.size > 0) throw lost('no answer: the network is partitioned');
-    if (answer.status === 'rejected') throw answer.reason;
-    return answer.value;
+    if (response.status === 'rejected') throw response.reason;
+    return response.value;
   }
 }
 

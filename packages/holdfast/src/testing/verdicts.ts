@@ -20,13 +20,13 @@ export type Verdict =
   /** Delays the request. */
   | { readonly kind: 'delay'; readonly ms: number; readonly next: Verdict }
   /** Delays the answer. */
-  | { readonly kind: 'delay-answer'; readonly ms: number }
+  | { readonly kind: 'delay-response'; readonly ms: number }
   /** The request never arrives. The caller sees an unknown outcome. */
   | { readonly kind: 'drop-request'; readonly noticedAfterMs: number }
   /** The request is executed, but its answer is lost. The caller sees an unknown outcome. */
-  | { readonly kind: 'drop-answer'; readonly noticedAfterMs: number }
+  | { readonly kind: 'drop-response'; readonly noticedAfterMs: number }
   /** The request is executed twice. The caller gets one of the two answers. */
-  | { readonly kind: 'duplicate'; readonly answer: 'first' | 'second' }
+  | { readonly kind: 'duplicate'; readonly response: 'first' | 'second' }
   /** A copy of the request arrives later, even if the caller has given up. `next` decides about the original. */
   | { readonly kind: 'late-copy'; readonly ms: number; readonly next: Verdict }
   | { readonly kind: 'fail'; readonly error: HoldfastError };
@@ -41,8 +41,8 @@ export function delay(ms: number, next: Verdict = pass): Verdict {
   return { kind: 'delay', ms, next };
 }
 
-export function delayAnswer(ms: number): Verdict {
-  return { kind: 'delay-answer', ms };
+export function delayResponse(ms: number): Verdict {
+  return { kind: 'delay-response', ms };
 }
 
 /** @beta */
@@ -51,16 +51,16 @@ export function dropRequest(noticedAfterMs = 0): Verdict {
 }
 
 /** @beta */
-export function dropAnswer(noticedAfterMs = 0): Verdict {
-  return { kind: 'drop-answer', noticedAfterMs };
+export function dropResponse(noticedAfterMs = 0): Verdict {
+  return { kind: 'drop-response', noticedAfterMs };
 }
 
 /**
  * Executes the request twice. By default the caller gets the second answer, as with a transport that resends a request
  * after a lost connection.
  */
-export function duplicate(answer: 'first' | 'second' = 'second'): Verdict {
-  return { kind: 'duplicate', answer };
+export function duplicate(response: 'first' | 'second' = 'second'): Verdict {
+  return { kind: 'duplicate', response };
 }
 
 /** The call is answered, and a copy of its request arrives after `ms`. */

@@ -11,7 +11,7 @@ import type { Random } from '../../../../packages/holdfast/src/base/random.ts';
 import { faultyBackend } from '../../../../packages/holdfast/src/testing/faults.ts';
 import {
   delay,
-  dropAnswer,
+  dropResponse,
   dropRequest,
   pass,
   type Verdict,
@@ -53,7 +53,7 @@ export class Traffic {
     this.lateCopies++;
     const arrival = delay(
       random.next() * DELAY_MS_MAX,
-      random.chance(LOSS_RATE) ? dropAnswer(GIVE_UP_MS) : pass,
+      random.chance(LOSS_RATE) ? dropResponse(GIVE_UP_MS) : pass,
     );
     const ms = random.next() * (random.chance(0.2) ? 2 * GIVE_UP_MS : LATE_MS_MAX);
     return {

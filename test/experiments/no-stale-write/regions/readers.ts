@@ -3,7 +3,7 @@ import { setTimeout as pause } from 'node:timers/promises';
 import type { Context } from '../../../../scripts/experiment.ts';
 
 const EVERY_MS = 15;
-const ANSWER_MS_MAX = 2_000;
+const RESPONSE_MS_MAX = 2_000;
 
 export class Readers {
   reads = 0;
@@ -50,7 +50,7 @@ export class Readers {
 /** Returns undefined if the cache has no content now. */
 export async function versionAt(cache: string, page: string): Promise<number | undefined> {
   try {
-    const signal = AbortSignal.timeout(ANSWER_MS_MAX);
+    const signal = AbortSignal.timeout(RESPONSE_MS_MAX);
     const response = await fetch(cache + page, { signal });
     const text = await response.text();
     return response.ok ? Number(text) : undefined;

@@ -35,7 +35,7 @@ export interface SessionInit extends SessionRequest {
 }
 
 /** A request outside of a batch is given up after this time. */
-const ANSWER_MS_MAX = 5_000;
+const RESPONSE_MS_MAX = 5_000;
 
 export class Session {
   readonly id: SessionId;
@@ -66,7 +66,7 @@ export class Session {
     this.claims = new OwnClaims(init.lease);
     this.sequence = new Sequence(this);
     this.#sessions = init.sessions;
-    this.#answerMsMax = Math.min(ANSWER_MS_MAX, init.ttlMs / 2);
+    this.#answerMsMax = Math.min(RESPONSE_MS_MAX, init.ttlMs / 2);
   }
 
   /** Sends a request of the present batch that may apply its operations. */

@@ -47,7 +47,7 @@ export async function renewLease(
 /** The number of leases whose limits are kept. The oldest one is forgotten first. */
 const LIMITS_MAX = 1_000;
 /** A session waits at most this long for an answer, so a higher limit would be useless. */
-const ANSWER_MS_MAX = 5_000;
+const RESPONSE_MS_MAX = 5_000;
 
 /**
  * The time limits of renewals: a quarter of the TTL. A busy server has time to answer, and the next renewals can use
@@ -68,7 +68,7 @@ export class RenewalLimits {
   set(id: LeaseId, ttlMs: number): void {
     const limits = this.#byLeaseMs;
     limits.delete(id);
-    limits.set(id, Math.min(ttlMs / 4, Math.max(this.#usualMs, ANSWER_MS_MAX)));
+    limits.set(id, Math.min(ttlMs / 4, Math.max(this.#usualMs, RESPONSE_MS_MAX)));
     if (limits.size > LIMITS_MAX) limits.deleteOldest();
   }
 }

@@ -331,9 +331,9 @@ test('a put is answered while a long range stream on the same connection is unre
   await once(range, 'readable');
   const put = call(session, 'KV/Put');
   put.end(encodeFramed(PutRequest, { key: utf8('other') }));
-  let isAnswered = false;
-  put.on('response', () => (isAnswered = true)).resume();
-  await eventually(() => isAnswered, 'the answer to the put', 10_000);
+  let hasResponse = false;
+  put.on('response', () => (hasResponse = true)).resume();
+  await eventually(() => hasResponse, 'the answer to the put', 10_000);
   await once(range.resume(), 'close');
 });
 

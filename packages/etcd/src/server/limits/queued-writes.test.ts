@@ -48,13 +48,13 @@ test.each([
     backend.txn({ success: [put] }, call as unknown as Call),
   ).rejects.toMatchObject({ outcome: 'rejected' });
   const { state } = backend.access;
-  let isAnswered = false;
+  let hasResponse = false;
   const changed = backend.access.change(change).then(() => {
-    isAnswered = true;
+    hasResponse = true;
   });
   while (backend.access.state === state) await turn();
   await turn();
-  expect(isAnswered).toBe(false);
+  expect(hasResponse).toBe(false);
   queue.resolve();
   await refused;
   await changed;

@@ -46,13 +46,13 @@ export class DatabaseBackend implements Backend {
 
   async open(request: SessionRequest, signal?: AbortSignal): Promise<OpenedSession> {
     const { channel } = this.#database;
-    return (await this.#call('open', { channel, ...request }, signal)).answer;
+    return (await this.#call('open', { channel, ...request }, signal)).response;
   }
 
   async renew(session: SessionId, signal?: AbortSignal): Promise<void> {
     try {
-      const { answer } = await this.#call('renew', { session }, signal);
-      this.#tell(session, answer);
+      const { response } = await this.#call('renew', { session }, signal);
+      this.#tell(session, response);
       // Each renewal wakes the stream of notices. Even without notifications, a waiter thus learns of its grant within
       // a third of its TTL, and a holder learns of a forced release.
       this.#tell(session, this.#listener.isDown ? 'stale' : 'due');
@@ -69,16 +69,16 @@ export class DatabaseBackend implements Backend {
 
   async apply(batch: Batch, signal?: AbortSignal): Promise<readonly Result[]> {
     const { session, operations } = batch;
-    const { answer, dueMs } = await this.#call('apply', batch, signal);
+    const { response, dueMs } = await this.#call('apply', batch, signal);
     const notices: ClaimState[] = [];
     const released: ClaimId[] = [];
     for (const [at, operation] of operations.entries()) {
       if (operation.type === 'release') released.push(operation.id);
-      else notices.push(...findWaiting(operation, answer.results[at]));
+      else notices.push(...findWaiting(operation, response.results[at]));
     }
-    for (const notice of answer.notices) notices.push(notice);
+    for (const notice of response.notices) notices.push(notice);
     if (notices.length + released.length > 0) this.#tell(session, { notices, released, dueMs });
-    return answer.results;
+    return response.results;
   }
 
   notices(session: SessionId, signal: AbortSignal): AsyncIterable<readonly Notice[]> {
@@ -86,17 +86,17 @@ export class DatabaseBackend implements Backend {
   }
 
   async queues(query: Query, signal?: AbortSignal): Promise<Page<Queue>> {
-    const { answer } = await this.#call('queues', query, signal);
+    const { response } = await this.#call('queues', query, signal);
     // A waiting call reads the holders shortly before its `waitTimeout` ends. If a notification was lost, that call may
     // already be a holder, so the streams of the holders are woken.
     if ('exactly' in query && query.needsWaiters === false)
-      for (const { holders } of answer.items)
+      for (const { holders } of response.items)
         for (const { session } of holders) this.#tell(session, 'due');
-    return answer;
+    return response;
   }
 
   async records(query: Query, signal?: AbortSignal): Promise<Page<StoredRecord>> {
-    return (await this.#call('records', query, signal)).answer;
+    return (await this.#call('records', query, signal)).response;
   }
 
   followHolders(name: string, signal: AbortSignal): AsyncIterable<readonly Claim[]> {
@@ -108,14 +108,14 @@ export class DatabaseBackend implements Backend {
   }
 
   async status(signal?: AbortSignal): Promise<Status> {
-    return (await this.#call('status', {}, signal)).answer;
+    return (await this.#call('status', {}, signal)).response;
   }
 
   async beginHistory(request: HistoryRequest, signal?: AbortSignal): Promise<Status> {
     checkRaise(0, request.above);
-    const { answer } = await this.#call('history', request, signal);
+    const { response } = await this.#call('history', request, signal);
     this.#database.subscriptions.markAllStale();
-    return answer;
+    return response;
   }
 
   async locate(): Promise<BackendLocation | undefined> {

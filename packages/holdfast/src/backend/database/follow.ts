@@ -24,10 +24,10 @@ export function followHolders(
 ): AsyncIterable<readonly Claim[]> {
   let last: string | undefined;
   const read = async () => {
-    const { answer, dueMs } = await listener.database.call('holders', { name });
+    const { response, dueMs } = await listener.database.call('holders', { name });
     const previous = last;
-    last = JSON.stringify(answer);
-    return { answer: last === previous ? undefined : answer.holders, dueMs };
+    last = JSON.stringify(response);
+    return { response: last === previous ? undefined : response.holders, dueMs };
   };
   return follow(listener, { kind: 'holders', topic: name, read }, signal);
 }
@@ -40,15 +40,15 @@ export function followRecords(
   let cursor: unknown;
   const read = async () => {
     const limitMs = cursor ? undefined : WHOLE_READ_MS_MAX;
-    const { answer, dueMs } = await listener.database.call(
+    const { response, dueMs } = await listener.database.call(
       'changes',
       { prefix, cursor },
       { limitMs },
     );
-    const { cursor: next, ...update } = answer;
+    const { cursor: next, ...update } = response;
     cursor = next;
     const hasChanged = update.isWhole || update.records.length + update.deleted.length > 0;
-    return { answer: hasChanged ? update : undefined, dueMs };
+    return { response: hasChanged ? update : undefined, dueMs };
   };
   return follow(listener, { kind: 'records', topic: prefix, read }, signal);
 }
@@ -70,13 +70,13 @@ async function* follow<T>(
       subscription.stopTimer();
       subscription.take();
       const isNotified = await abortable(register(), signal);
-      const { answer, dueMs } = await abortable(read(), signal);
-      if (answer) changedAtMs = clock.now();
+      const { response, dueMs } = await abortable(read(), signal);
+      if (response) changedAtMs = clock.now();
       const pollMs = POLL_MS_MIN + (clock.now() - changedAtMs) / 4;
       subscription.wakeWithin(
         isNotified ? chooseRecheck(dueMs, pollMs) : listener.limitPoll(pollMs),
       );
-      if (answer) yield answer;
+      if (response) yield response;
     } while (await subscription.wait(signal));
   } catch (error) {
     if (!signal.aborted) throw error;

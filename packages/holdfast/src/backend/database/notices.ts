@@ -46,12 +46,12 @@ export async function* followNotices(
   const read = async (names?: string[]): Promise<ClaimChanges> => {
     isNotified = (await listener.listen()) !== undefined;
     signal.throwIfAborted();
-    const { answer, dueMs } = await database.call('notices', {
+    const { response, dueMs } = await database.call('notices', {
       session,
       names,
     });
-    if (answer.ahead !== position.ahead) position = { ahead: answer.ahead, sinceMs: clock.now() };
-    return { notices: answer.notices, dueMs };
+    if (response.ahead !== position.ahead) position = { ahead: response.ahead, sinceMs: clock.now() };
+    return { notices: response.notices, dueMs };
   };
 
   try {

@@ -38,7 +38,7 @@ export interface Calls {
 }
 
 export interface Reply<T> {
-  readonly answer: T;
+  readonly response: T;
   /**
    * The time until the next session can expire, or until a waiter should check whether a transaction has ended. The
    * database has no timers, so a client must send a request then.

@@ -171,8 +171,8 @@ export class DirectoryBackend implements Backend {
         this.#closed.signal.throwIfAborted();
         member = this.#member ?? (await this.#join());
         if (signal?.aborted) throw abortError(signal, 'rejected');
-        const answer = member.call(method, argument);
-        return await (member.role === 'guest' ? keepRunning(answer) : answer);
+        const response = member.call(method, argument);
+        return await (member.role === 'guest' ? keepRunning(response) : response);
       } catch (error) {
         if (!member?.lost.aborted) throw owners === 1 ? error : withOutcome(error, 'unknown');
         if (owners === OWNERS_PER_CALL) throw withOutcome(member.lost.reason, 'unknown');

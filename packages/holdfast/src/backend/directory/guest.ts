@@ -12,7 +12,7 @@ import type { SessionId } from '../contract.ts';
 import { startHeartbeat } from './heartbeat.ts';
 import { isStopped, processorWaitMs } from './owner-process.ts';
 import {
-  type Answer,
+  type OwnerResponse,
   type Argument,
   type Calls,
   type Item,
@@ -36,7 +36,7 @@ export interface GuestOptions {
  */
 const URGENT_RENEWALS = 3;
 /** An owner that is opening the store blocks in its syncs. On a slow disk, owners must not replace each other for ever. */
-const FIRST_ANSWER_FACTOR = 5;
+const FIRST_RESPONSE_FACTOR = 5;
 /** The owner is watched only while a call is this late. Hundreds of guests that always watch would starve it. */
 const LATE_MS = 50;
 const PING_EVERY_MS = 1_000;
@@ -51,7 +51,7 @@ export class Guest implements Membership {
   readonly #options: GuestOptions;
   #lastId = 0;
   #openCalls = 0;
-  #hasAnswered = false;
+  #hasResponded = false;
   #stopWatching = (): void => {};
 
   /** Calls can be made at once. They fail if the connection does. */
@@ -87,7 +87,7 @@ export class Guest implements Membership {
     try {
       return await this.#ask({ id: ++this.#lastId, type: 'call', method, argument });
     } finally {
-      this.#hasAnswered = true;
+      this.#hasResponded = true;
       if (--this.#openCalls === 0) this.#stopWatching();
     }
   }
@@ -117,19 +117,19 @@ export class Guest implements Membership {
 
   #ask<T>(request: Request): Promise<T> {
     if (this.lost.aborted) return Promise.reject(this.lost.reason);
-    const answer = deferred<unknown>();
+    const response = deferred<unknown>();
     send(this.#socket, request);
-    this.#pending.set(request.id, answer);
-    return answer.promise as Promise<T>;
+    this.#pending.set(request.id, response);
+    return response.promise as Promise<T>;
   }
 
   #listen(): void {
-    receive<Answer>(this.#socket, ({ id, value, error }) => {
-      const answer = this.#pending.get(id);
+    receive<OwnerResponse>(this.#socket, ({ id, value, error }) => {
+      const response = this.#pending.get(id);
       this.#pending.delete(id);
       if (error)
-        answer?.reject(new HoldfastError(error.code, error.message, { outcome: error.outcome }));
-      else answer?.resolve(value);
+        response?.reject(new HoldfastError(error.code, error.message, { outcome: error.outcome }));
+      else response?.resolve(value);
     });
     this.#socket.on('close', () => this.#lose('has closed the connection'));
     this.#socket.on('error', (error) => {
@@ -155,7 +155,7 @@ export class Guest implements Membership {
     const { ownerTimeoutMs, renewals } = this.#options;
     this.#stopWatching = startHeartbeat({
       clock: backgroundClock,
-      timeoutMs: this.#hasAnswered ? ownerTimeoutMs : FIRST_ANSWER_FACTOR * ownerTimeoutMs,
+      timeoutMs: this.#hasResponded ? ownerTimeoutMs : FIRST_RESPONSE_FACTOR * ownerTimeoutMs,
       isUrgent: () => [...renewals.values()].some((count) => count >= URGENT_RENEWALS),
       isStopped: () => isStopped(this.#owner),
       processorWaitMs: () => processorWaitMs(this.#owner),
@@ -174,7 +174,7 @@ export class Guest implements Membership {
     const text = `the owner of the directory, ${ownerText(this.#owner)}, ${problem}`;
     this.#lost.abort(new HoldfastError('unavailable', text, { outcome: 'unknown', cause }));
     this.#socket.destroy();
-    for (const answer of this.#pending.values()) answer.reject(this.lost.reason);
+    for (const response of this.#pending.values()) response.reject(this.lost.reason);
     this.#pending.clear();
   }
 }

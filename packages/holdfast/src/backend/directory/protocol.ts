@@ -58,7 +58,7 @@ export type Request = { readonly id: number } & (
   | { readonly type: 'cancel' }
 );
 
-export interface Answer {
+export interface OwnerResponse {
   readonly id: number;
   readonly value?: unknown;
   readonly error?: {
@@ -68,7 +68,7 @@ export interface Answer {
   };
 }
 
-export function send(socket: Socket, message: Request | Answer): void {
+export function send(socket: Socket, message: Request | OwnerResponse): void {
   if (socket.writable) socket.write(`${JSON.stringify(message)}\n`);
 }
 

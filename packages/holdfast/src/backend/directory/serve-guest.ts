@@ -33,8 +33,8 @@ export function serveGuest(socket: Socket, owner: Membership): void {
 
   receive<Request>(socket.unref(), (request) => {
     if (request.type === 'cancel') cancel(request.id);
-    else if (request.type === 'next') void answer(socket, request.id, next(request));
-    else void answer(socket, request.id, owner.call(request.method, request.argument));
+    else if (request.type === 'next') void respond(socket, request.id, next(request));
+    else void respond(socket, request.id, owner.call(request.method, request.argument));
   });
   socket.once('close', () => {
     forget();
@@ -42,7 +42,7 @@ export function serveGuest(socket: Socket, owner: Membership): void {
   });
 }
 
-async function answer(socket: Socket, id: number, work: Promise<unknown>): Promise<void> {
+async function respond(socket: Socket, id: number, work: Promise<unknown>): Promise<void> {
   try {
     send(socket, { id, value: await work });
   } catch (error) {

@@ -9,7 +9,7 @@ import { flagAsOwn } from '../../postgres/driver.ts';
 import { isStandbyWarning, UNCONFIRMED_COMMIT } from '../../postgres/facts.ts';
 import { isConnectionUsable, toHoldfastError } from './faults.ts';
 
-const ANSWER_MS_MAX = 5_000;
+const RESPONSE_MS_MAX = 5_000;
 /**
  * After a caller gives up, the server gets this long to answer before the connection is closed. A new connection is
  * expensive.
@@ -127,11 +127,11 @@ export class PostgresConnection {
     if (this.#wasFrozen) this.#disconnect();
     this.#running = running;
     try {
-      const answer = await new Promise<Rows | Rows[]>((resolve, reject) => {
+      const response = await new Promise<Rows | Rows[]>((resolve, reject) => {
         running.reject = reject;
         this.#send(running, sql, options).then(resolve, reject);
       });
-      return (Array.isArray(answer) ? answer.at(-1) : answer)?.rows[0]?.reply;
+      return (Array.isArray(response) ? response.at(-1) : response)?.rows[0]?.reply;
     } catch (error) {
       if (HoldfastError.is(error))
         throw withOutcome(error, running.isSent ? 'unknown' : 'rejected');
@@ -146,7 +146,7 @@ export class PostgresConnection {
   async #send(
     running: Running,
     sql: string,
-    { values, name, signal, limitMs = ANSWER_MS_MAX }: QueryOptions,
+    { values, name, signal, limitMs = RESPONSE_MS_MAX }: QueryOptions,
   ): Promise<Rows | Rows[]> {
     const client = this.#client ?? (await this.#connect());
     if (client !== this.#client) throw new Error('the connection was lost');
@@ -175,7 +175,7 @@ export class PostgresConnection {
       if (isStandbyWarning(notice)) onEnd(new Error(UNCONFIRMED_COMMIT));
     });
     client.on('notification', ({ payload = '' }) => this.owner?.onNotification(payload));
-    this.#limit(ANSWER_MS_MAX);
+    this.#limit(RESPONSE_MS_MAX);
     const connecting = client.connect();
     client.unref?.();
     await connecting;

@@ -27,7 +27,7 @@ import { findFootprint, limitClaimedNames } from './footprint.ts';
 import {
   LOCK_MS_MAX,
   OwnSession,
-  type PlainAnswer,
+  type PlainResponse,
   TOPIC_LENGTH,
   toResults,
 } from './own-session.ts';
@@ -154,7 +154,7 @@ export class PostgresDatabase implements Database {
     const reply = await this.#send('open', { ...request, ...own.fields }, options);
     // A session that outlives its process, such as that of a cooldown, needs no connections unless it is renewed.
     if (request.life === 'process') own.neededUntilMs = this.clock.now() + own.ttlMs;
-    this.#own.set(reply.answer.id, own);
+    this.#own.set(reply.response.id, own);
     if (this.#own.size > OWN_SESSIONS_MAX) this.#own.delete(this.#own.keys().next().value!);
     return reply;
   }
@@ -175,7 +175,7 @@ export class PostgresDatabase implements Database {
       if (!mayConcernOneOperation(error as HoldfastError)) throw error;
       reply = await send(true).catch((second) => Promise.reject(withOutcome(second, 'unknown')));
     }
-    own?.noteAnswer(batch, reply.answer.results, true);
+    own?.noteResponse(batch, reply.response.results, true);
     return reply;
   }
 
@@ -196,10 +196,10 @@ export class PostgresDatabase implements Database {
     const name = this.channel && 'holdfast_plain';
     const text = await this.#query(this.#main, sql, { values, name, isUrgent: true, ...options });
     if (!text) return undefined;
-    const answer: PlainAnswer = JSON.parse(text);
-    const results = toResults(batch.operations, answer);
-    own.noteAnswer(batch, results, answer.isFlushed);
-    return { answer: { results, notices: answer.notices }, dueMs: answer.dueMs };
+    const response: PlainResponse = JSON.parse(text);
+    const results = toResults(batch.operations, response);
+    own.noteResponse(batch, results, response.isFlushed);
+    return { response: { results, notices: response.notices }, dueMs: response.dueMs };
   }
 
   async #confirm(session: SessionId, ids: readonly ClaimId[]): Promise<Notice[]> {
@@ -239,7 +239,7 @@ export class PostgresDatabase implements Database {
       { values, isUrgent, ...options },
     );
     const reply = JSON.parse(text!);
-    if (reply.answer === null) throw sessionEnded((request as { session: SessionId }).session);
+    if (reply.response === null) throw sessionEnded((request as { session: SessionId }).session);
     return reply;
   }
 

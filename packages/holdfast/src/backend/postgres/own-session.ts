@@ -17,7 +17,7 @@ export const LOCK_MS_MAX = 1_000;
 export const TOPIC_LENGTH = 256;
 
 /** The answer of `serve_plain`. */
-export interface PlainAnswer {
+export interface PlainResponse {
   readonly tokens: readonly number[];
   readonly notices: Notice[];
   readonly isFlushed: boolean;
@@ -33,9 +33,9 @@ export class OwnSession {
   /** The names of the claims that the short path can release. */
   readonly #names = new Map<ClaimId, string>();
   /** The number of the last batch that was answered and flushed. */
-  #answered = 0;
+  #responded = 0;
   /**
-   * The batches that were answered without a flush since `#answered`: the number of the last one, and the claims that
+   * The batches that were answered without a flush since `#responded`: the number of the last one, and the claims that
    * they released.
    */
   #unflushed: { number: number; readonly ids: ClaimId[] } | undefined;
@@ -51,7 +51,7 @@ export class OwnSession {
    * batches.
    */
   get fields(): object {
-    return { lockMs: this.#lockMs, answered: this.#answered, unflushed: this.#unflushed };
+    return { lockMs: this.#lockMs, responded: this.#responded, unflushed: this.#unflushed };
   }
 
   /** The arguments of `serve_plain`, if the batch is plain. */
@@ -73,9 +73,9 @@ export class OwnSession {
   }
 
   /** Records the answer to a batch. A second answer to the same batch changes nothing. */
-  noteAnswer({ number, operations }: Batch, results: readonly Result[], isFlushed: boolean): void {
-    if (number <= (this.#unflushed?.number ?? this.#answered)) return;
-    if (isFlushed) this.#answered = number;
+  noteResponse({ number, operations }: Batch, results: readonly Result[], isFlushed: boolean): void {
+    if (number <= (this.#unflushed?.number ?? this.#responded)) return;
+    if (isFlushed) this.#responded = number;
     this.#unflushed = isFlushed ? undefined : { number, ids: this.#unflushed?.ids ?? [] };
     for (const [at, operation] of operations.entries()) {
       if (operation.type === 'release') {
@@ -91,7 +91,7 @@ export class OwnSession {
   }
 }
 
-export function toResults(operations: readonly Operation[], { tokens }: PlainAnswer): Result[] {
+export function toResults(operations: readonly Operation[], { tokens }: PlainResponse): Result[] {
   return operations.map((operation, at): Result => {
     const token = tokens[at]!;
     if (operation.type !== 'claim') return { type: 'done' };

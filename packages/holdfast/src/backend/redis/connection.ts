@@ -10,7 +10,7 @@ import { toHoldfastError } from './faults.ts';
 import type { Connector, Link } from './link.ts';
 import type { Names } from './names.ts';
 
-const ANSWER_MS_MAX = 5_000;
+const RESPONSE_MS_MAX = 5_000;
 /**
  * After a caller gives up, Redis gets this long to answer before the connection is ended. A new connection is
  * expensive.
@@ -96,7 +96,7 @@ export class RedisConnection {
     const { clock } = this.#options;
     return new Promise((resolve, reject) => {
       this.#usedAtMs = clock.now();
-      const call = { dueMs: this.#usedAtMs + ANSWER_MS_MAX, reject };
+      const call = { dueMs: this.#usedAtMs + RESPONSE_MS_MAX, reject };
       const entry = this.#calls.add(call);
       this.#checkBy(this.#usedAtMs + PING_AFTER_MS);
       const giveUp = (): void => {

@@ -105,13 +105,13 @@ export class RedisDatabase implements Database {
    */
   async check(signal?: AbortSignal): Promise<Status> {
     const eviction = await this.#connect().use((link) => checkServer(link, this.#settings), signal);
-    const { answer } = await this.call('status', {}, { signal });
+    const { response } = await this.call('status', {}, { signal });
     const warning = [this.#retryInfoAtMs && INFO_WARNING, eviction]
       .filter(Boolean)
       .join('. Also, ');
     if (warning) this.properties = { ...this.properties, warning, warningCode: WARNING_CODE };
     this.#isChecked = true;
-    return answer;
+    return response;
   }
 
   listen(): Promise<unknown> {
@@ -165,26 +165,26 @@ export class RedisDatabase implements Database {
     for (;;) {
       const words = this.#encode(type, request);
       const callsInfo = !this.#retryInfoAtMs || this.clock.now() >= this.#retryInfoAtMs;
-      const answer = await this.#connect().use(
+      const response = await this.#connect().use(
         (link) => runScript(link, words, { replicas, callsInfo }),
         signal,
       );
-      if (answer instanceof HoldfastError) throw answer;
-      if (typeof answer === 'number') {
-        this.#seen.token = Math.max(this.#seen.token ?? 0, answer);
+      if (response instanceof HoldfastError) throw response;
+      if (typeof response === 'number') {
+        this.#seen.token = Math.max(this.#seen.token ?? 0, response);
         this.#rememberBatch(request as Batch);
-        return toShortReply(request as Batch, answer) as Reply<T>;
+        return toShortReply(request as Batch, response) as Reply<T>;
       }
-      const reply = JSON.parse(answer);
+      const reply = JSON.parse(response);
       this.#remember(reply.seen);
       if (reply.hasInfoFailed) this.#suspendInfo();
-      if (type === 'apply' && reply.answer) this.#rememberBatch(request as Batch);
+      if (type === 'apply' && reply.response) this.#rememberBatch(request as Batch);
       // The script has used up this call for work that was due, such as expiry, and has not served the request.
-      if (reply.answer === false) continue;
+      if (reply.response === false) continue;
       // A repeated batch gets only a token as its answer if its first copy took the short path.
-      if (typeof reply.answer === 'number')
-        return toShortReply(request as Batch, reply.answer) as Reply<T>;
-      if (reply.answer === null) throw sessionEnded((request as { session: SessionId }).session);
+      if (typeof reply.response === 'number')
+        return toShortReply(request as Batch, reply.response) as Reply<T>;
+      if (reply.response === null) throw sessionEnded((request as { session: SessionId }).session);
       // The script ran out of steps before it had served all waiters. They do not know that, so this client makes the
       // next call.
       if (type === 'apply' && reply.dueMs === 0) this.#send('status', {}).catch(() => {});
@@ -232,9 +232,9 @@ export class RedisDatabase implements Database {
         after,
         names: names && names.length <= POLLED_NAMES_MAX ? names : undefined,
       });
-      notices.push(...reply.answer.notices);
-      after = reply.answer.after;
-      if (!after) return { answer: { notices, ahead: 0 }, dueMs: reply.dueMs };
+      notices.push(...reply.response.notices);
+      after = reply.response.after;
+      if (!after) return { response: { notices, ahead: 0 }, dueMs: reply.dueMs };
     }
   }
 
@@ -245,9 +245,9 @@ export class RedisDatabase implements Database {
     const items: Queue[] = [];
     for (;;) {
       const rest = { prefix, after: items.at(-1)?.name ?? after, limit: limit - items.length };
-      const { answer, dueMs } = await this.#send<Page<Queue>>('queues', rest, signal);
-      items.push(...answer.items);
-      if (!answer.hasMore || items.length >= limit) return { answer: { ...answer, items }, dueMs };
+      const { response, dueMs } = await this.#send<Page<Queue>>('queues', rest, signal);
+      items.push(...response.items);
+      if (!response.hasMore || items.length >= limit) return { response: { ...response, items }, dueMs };
     }
   }
 
@@ -255,23 +255,23 @@ export class RedisDatabase implements Database {
   async #readChanges({ prefix, cursor }: Calls['changes'][0]): Promise<Reply<Calls['changes'][1]>> {
     const changes = new Map<string, StoredRecord | undefined>();
     for (let isWhole = false; ; ) {
-      const { answer, dueMs } = await this.#send<Calls['changes'][1] & { hasMore: boolean }>(
+      const { response, dueMs } = await this.#send<Calls['changes'][1] & { hasMore: boolean }>(
         'changes',
         { prefix, cursor },
       );
-      if (answer.isWhole) changes.clear();
-      for (const key of answer.deleted) changes.set(key, undefined);
-      for (const record of answer.records) changes.set(record.key, record);
-      isWhole ||= answer.isWhole;
-      cursor = answer.cursor;
-      if (answer.hasMore) continue;
+      if (response.isWhole) changes.clear();
+      for (const key of response.deleted) changes.set(key, undefined);
+      for (const record of response.records) changes.set(record.key, record);
+      isWhole ||= response.isWhole;
+      cursor = response.cursor;
+      if (response.hasMore) continue;
       const records = [...changes.values()].filter((record) => record !== undefined);
       const deleted = isWhole ? [] : [...changes.keys()].filter((key) => !changes.get(key));
-      return { answer: { history: answer.history, cursor, isWhole, records, deleted }, dueMs };
+      return { response: { history: response.history, cursor, isWhole, records, deleted }, dueMs };
     }
   }
 }
 
 function toShortReply(batch: Batch, token: number): Reply<Calls['apply'][1]> {
-  return { answer: { results: toResults(batch, token), notices: [] }, dueMs: null };
+  return { response: { results: toResults(batch, token), notices: [] }, dueMs: null };
 }

@@ -24,15 +24,15 @@ export async function runScript(
   { replicas, callsInfo }: { readonly replicas: number; readonly callsInfo: boolean },
 ): Promise<string | number | HoldfastError> {
   const { source, sha } = callsInfo ? WITH_INFO : WITHOUT_INFO;
-  let answer: unknown;
+  let response: unknown;
   try {
-    answer = await link.send(['evalsha', sha, '2', ...words]);
+    response = await link.send(['evalsha', sha, '2', ...words]);
   } catch (error) {
     if (!errorMessage(error).startsWith('NOSCRIPT')) throw error;
-    answer = await link.send(['EVAL', source, '2', ...words]);
+    response = await link.send(['EVAL', source, '2', ...words]);
   }
   const copies = replicas && (await link.send(['WAIT', `${replicas}`, `${REPLICATION_MS_MAX}`]));
-  if (Number(copies) >= replicas) return answer as string | number;
+  if (Number(copies) >= replicas) return response as string | number;
   const text = `only ${copies} of ${replicas} replicas of Redis have confirmed in time`;
   return new HoldfastError('unavailable', text, { outcome: 'unknown' });
 }

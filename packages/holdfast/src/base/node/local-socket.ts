@@ -127,14 +127,14 @@ export async function probeSocket(directory: string, name: string): Promise<Live
   if (process.platform === 'win32') return probePipe(address.path, join(directory, name));
   const probe = new Promise<Liveness>((resolve) => {
     const socket = connect(address.path);
-    const answer = (liveness: Liveness): void => {
+    const respond = (liveness: Liveness): void => {
       cancel();
       socket.destroy();
       resolve(liveness);
     };
-    const cancel = systemClock.wakeAt(systemClock.now() + PROBE_MS, () => answer('alive'));
-    socket.once('connect', () => answer('alive'));
-    socket.once('error', (error) => answer(livenessAfter(error)));
+    const cancel = systemClock.wakeAt(systemClock.now() + PROBE_MS, () => respond('alive'));
+    socket.once('connect', () => respond('alive'));
+    socket.once('error', (error) => respond(livenessAfter(error)));
   });
   return await probe.finally(address.release);
 }

@@ -102,7 +102,7 @@ async function switchGuard(query: Query, old: Status, next: Status): Promise<voi
 async function retire(query: Query, old: Status, next: Status): Promise<void> {
   await query('lock table holdfast.session in exclusive mode');
   const isUnchanged = await query(
-    `select (history = ${literal(old.history)} and holdfast.last_token() = ${old.lastToken})::text as answer from holdfast.meta`,
+    `select (history = ${literal(old.history)} and holdfast.last_token() = ${old.lastToken})::text as result from holdfast.meta`,
   );
   if (isUnchanged !== 'true')
     throw new HoldfastError(

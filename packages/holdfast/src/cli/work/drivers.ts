@@ -17,7 +17,7 @@ export interface Connection {
   close(): Promise<unknown>;
 }
 
-const ANSWER_MS_MAX = 10_000;
+const RESPONSE_MS_MAX = 10_000;
 const POOL_SIZE = 3;
 
 /** `findDatabaseUrl` has checked the scheme. */
@@ -35,8 +35,8 @@ async function connectPostgres(connectionString: string): Promise<Connection> {
   const pool = new Pool({
     connectionString,
     max: POOL_SIZE,
-    connectionTimeoutMillis: ANSWER_MS_MAX,
-    query_timeout: ANSWER_MS_MAX,
+    connectionTimeoutMillis: RESPONSE_MS_MAX,
+    query_timeout: RESPONSE_MS_MAX,
   });
   pool.on('error', () => {}).on('acquire', (client) => Object(client).unref());
   return {
@@ -55,14 +55,14 @@ async function connectMysql(uri: string): Promise<Connection> {
   const pool = createPool({
     uri,
     connectionLimit: POOL_SIZE,
-    connectTimeout: ANSWER_MS_MAX,
+    connectTimeout: RESPONSE_MS_MAX,
   }).promise();
   pool.on('connection', (connection) => Object(connection).stream.unref());
   return {
     async findDialect() {
       const [tables] = await pool.query({
         sql: `show tables like 'holdfast_marks'`,
-        timeout: ANSWER_MS_MAX,
+        timeout: RESPONSE_MS_MAX,
       });
       if ((tables as unknown[]).length === 0) return undefined;
       return adapterSource(await openAdapter(await chooseDriver(pool), POOL_SIZE));
@@ -76,8 +76,8 @@ async function connectMongo(url: string): Promise<Connection> {
   const { chooseDriver, MARKS } = await import('../../database/mongodb/clients.ts');
   const { mongoAdapter } = await import('../../database/mongodb/adapter.ts');
   const client = new MongoClient(url, {
-    serverSelectionTimeoutMS: ANSWER_MS_MAX,
-    socketTimeoutMS: ANSWER_MS_MAX,
+    serverSelectionTimeoutMS: RESPONSE_MS_MAX,
+    socketTimeoutMS: RESPONSE_MS_MAX,
   });
   return {
     async findDialect() {
@@ -99,7 +99,7 @@ async function connectSqlite(url: string): Promise<Connection> {
   const adapter = new SqliteAdapter(database);
   return {
     async findDialect() {
-      database.exec(`pragma busy_timeout = ${ANSWER_MS_MAX}`);
+      database.exec(`pragma busy_timeout = ${RESPONSE_MS_MAX}`);
       const tables = database
         .prepare(`select 1 from sqlite_master where name = 'holdfast_marks'`)
         .all();

@@ -2,14 +2,14 @@
 import { expect, it, vi } from 'vitest';
 import { trackSettlement } from '../../../../../test/suites/primitives/world.ts';
 import { NEVER_ARRIVES, setUp, TTL_MS } from '../../../../../test/support/clients.ts';
-import { delayAnswer, onMethod } from '../../testing/verdicts.ts';
+import { delayResponse, onMethod } from '../../testing/verdicts.ts';
 
 it.each([true, false])(
   'a waiter that has missed updates continues only if the barrier was open: %s',
   async (wasOpen) => {
     const { locks, other, link, pass } = await setUp();
     await other.barrier('x').hold();
-    link.inject(onMethod('followRecords', delayAnswer(100)));
+    link.inject(onMethod('followRecords', delayResponse(100)));
     const waiting = trackSettlement(locks.barrier('x').wait());
     // The stream is open, and its first update is on its way.
     await pass(150);

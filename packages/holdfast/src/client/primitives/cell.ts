@@ -47,10 +47,10 @@ export class Cell {
       expect: [{ key, version }],
       changes: [{ key, value: checkText(value, 'value') }],
     };
-    const answer = await withLimits(this.#context, options, (signal) =>
+    const response = await withLimits(this.#context, options, (signal) =>
       write(this.#context, request, signal),
     );
-    return answer.type === 'written' ? answer.version : undefined;
+    return response.type === 'written' ? response.version : undefined;
   }
 
   /** Replaces the value with the result of `change`, which runs again on a conflict. */

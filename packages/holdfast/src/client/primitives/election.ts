@@ -269,10 +269,10 @@ async function wasLost(leadership: Leadership, signal: AbortSignal | undefined):
     const { context, session, claim } = leadership;
     const check = (limit: AbortSignal) =>
       session.send({ type: 'write', expect: [], holds: claim.holds, changes: [] }, limit);
-    const answer = await withLimits(context, { waitTimeout: 0, signal }, check).catch(
+    const response = await withLimits(context, { waitTimeout: 0, signal }, check).catch(
       () => undefined,
     );
-    if (leadership.held) return answer?.type === 'not-held';
+    if (leadership.held) return response?.type === 'not-held';
   }
   return leadership.lossReason !== 'released';
 }

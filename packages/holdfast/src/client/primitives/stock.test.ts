@@ -9,7 +9,7 @@ import type { Backend } from '../../backend/contract.ts';
 import { openMemoryBackend } from '../../backend/memory.ts';
 import { type FileGuard, guardFiles } from '../../guard/file/index.ts';
 import {
-  dropAnswer,
+  dropResponse,
   dropRequest,
   type FaultyBackend,
   faultyBackend,
@@ -108,7 +108,7 @@ it('no unit is lost or made, whichever answer of the backend is lost', async () 
     const faulty = faultyBackend(openMemoryBackend(), {});
     const client = new LockClient(faulty, { log: () => {} });
     const seats = client.stock('seats');
-    const fault = faulty.inject(onCall(lost, dropAnswer()));
+    const fault = faulty.inject(onCall(lost, dropResponse()));
     await seats.add(10);
     const [kept, left] = [await seats.share(4), await seats.share(4)];
     kept.take(3);
@@ -160,7 +160,7 @@ describe('the units of a call without an answer come back', () => {
   /** The request for a share is applied, and its answer is lost. */
   const loseShare = async (seats: Stock): Promise<InstalledFault> => {
     await finish(seats.add(10));
-    const outage = network.inject(onMethod('apply', dropAnswer()));
+    const outage = network.inject(onMethod('apply', dropResponse()));
     const asking = finish(seats.share(4, { waitTimeout: 1_000 }));
     await expect(asking).rejects.toMatchObject({ outcome: 'unknown' });
     return outage;

@@ -166,13 +166,13 @@ class Run implements Transaction {
     // Reads alone are committed too: that orders them after the earlier writes of this client, even abandoned ones.
     if (holds.length + expect.length + changes.length === 0) return 0;
     const request = { expect, holds, changes, history: this.history };
-    const answer = await write(this.#context, request, this.#signal);
-    if (answer.type === 'not-held')
+    const response = await write(this.#context, request, this.#signal);
+    if (response.type === 'not-held')
       throw new HoldfastError(
         'lock-lost',
         'a grant that the transaction requires is no longer held',
       );
-    return answer.type === 'written' ? answer.version : undefined;
+    return response.type === 'written' ? response.version : undefined;
   }
 }
 

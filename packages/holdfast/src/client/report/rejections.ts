@@ -14,7 +14,7 @@ import type { Token } from '../../model/token.ts';
 import { withLimits } from '../limits.ts';
 import type { Reader } from '../reader.ts';
 import type { SessionContext } from '../session/context.ts';
-import { ANSWER_MS_MAX } from '../session/requests.ts';
+import { RESPONSE_MS_MAX } from '../session/requests.ts';
 import type { Sessions, UnrenewedSession } from '../session/sessions.ts';
 import type { RejectionRecord } from './rejection-record.ts';
 
@@ -122,7 +122,7 @@ export class RejectionReporter {
       const records = [...this.#unsent];
       this.#unsent.clear();
       try {
-        await withLimits(this.#context, { waitTimeout: ANSWER_MS_MAX }, (limit) =>
+        await withLimits(this.#context, { waitTimeout: RESPONSE_MS_MAX }, (limit) =>
           this.#write(records, limit),
         );
       } catch {

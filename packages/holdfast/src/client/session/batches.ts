@@ -12,12 +12,12 @@ import type { SessionContext } from './context.ts';
 import { CONFIRMATION_MS } from './requests.ts';
 
 /** The result of an operation as its caller sees it. A refusal of the backend is thrown instead. */
-export type Answer = Exclude<Result, { type: 'rejected' }>;
+export type OperationResponse = Exclude<Result, { type: 'rejected' }>;
 
 interface Entry {
   readonly operation: Operation;
   readonly sizeBytes: number;
-  readonly resolve: (answer: Answer) => void;
+  readonly resolve: (response: OperationResponse) => void;
   readonly reject: (error: unknown) => void;
   cleanUp: (() => void) | undefined;
 }
@@ -62,7 +62,7 @@ export class Batches {
    * Adds an operation to the next batch. After an abort, the outcome is `rejected` if the operation was not sent yet,
    * and otherwise `unknown`.
    */
-  send(operation: Operation, signal?: AbortSignal): Promise<Answer> {
+  send(operation: Operation, signal?: AbortSignal): Promise<OperationResponse> {
     return new Promise((resolve, reject) => {
       signal?.throwIfAborted();
       if (this.#stopped) throw this.#stopped;

@@ -2,7 +2,7 @@
 import { expect, it, vi } from 'vitest';
 import { setUp, TTL_MS } from '../../../../../test/support/clients.ts';
 import { sleep } from '../../base/clock.ts';
-import { delayAnswer, onMethod } from '../../testing/verdicts.ts';
+import { delayResponse, onMethod } from '../../testing/verdicts.ts';
 
 const fail = (): never => {
   throw new Error('the database is gone');
@@ -53,7 +53,7 @@ it('a process that has lost its lock as unhealthy can write, but takes no lock u
 it('a late timer counts as lag of the event loop, and a slow answer does not', async () => {
   const { locks, link, clock, pass } = await setUp({ health: { loopLag: '200ms' } });
   const { session } = await locks.acquire('x');
-  const renewals = link.inject(onMethod('renew', delayAnswer(1_500)));
+  const renewals = link.inject(onMethod('renew', delayResponse(1_500)));
   clock.skip(4_000);
   await pass();
   expect(renewals.hits).toBe(0);

@@ -10,7 +10,7 @@ import { SharedCalls } from '../../base/shared-calls.ts';
 import type { Certification } from '../../model/certification.ts';
 import { type Duration, parseDurationStrict } from '../../model/duration.ts';
 import { HoldfastError, invalidArgument } from '../../model/errors.ts';
-import { type Answer, Batches } from './batches.ts';
+import { type OperationResponse, Batches } from './batches.ts';
 import type { SessionContext } from './context.ts';
 import { Health, type HealthCheck } from './health.ts';
 import { Session } from './session.ts';
@@ -38,7 +38,7 @@ export interface SessionTerms {
 export interface UnrenewedSession extends OpenedSession {
   /** When the request that opened it was sent. Its TTL can't have started earlier. */
   readonly sentAtMs: number;
-  send(operation: Operation, signal: AbortSignal): Promise<Answer>;
+  send(operation: Operation, signal: AbortSignal): Promise<OperationResponse>;
 }
 
 interface SessionKind {

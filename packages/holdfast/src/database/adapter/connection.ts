@@ -145,9 +145,9 @@ export class AdapterConnection<Tx> implements Connection {
     try {
       this.#transaction.ensureUsable();
       this.#keepAlive = 'sending';
-      const answer = this.#adapter.keepAlive?.(this.#transaction.tx as Tx);
+      const response = this.#adapter.keepAlive?.(this.#transaction.tx as Tx);
       this.#keepAlive = 'sent';
-      await answer;
+      await response;
     } catch {
       // If the connection is lost, the next statement or the commit reports that.
     } finally {

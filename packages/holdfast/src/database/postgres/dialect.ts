@@ -17,7 +17,7 @@ import { probeClient } from './clients/probe.ts';
 import { PostgresConnection, type Server } from './connection.ts';
 import { databaseError } from './errors.ts';
 import { runOutside } from './follow-exits.ts';
-import type { Answer, Driver } from './gate.ts';
+import type { ResultText, Driver } from './gate.ts';
 import { evaluate } from './gate.ts';
 import { call } from './literal.ts';
 import { checkServer, prepareDatabase, type ServerUse } from './setup.ts';
@@ -140,7 +140,7 @@ class PostgresDialect implements Dialect, Server {
     );
   }
 
-  #evaluate(expression: string): Promise<Answer> {
+  #evaluate(expression: string): Promise<ResultText> {
     return evaluate(this.driver, this.verifier.clock, expression);
   }
 }

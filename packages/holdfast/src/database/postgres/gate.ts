@@ -23,11 +23,11 @@ import {
 import { runAsGuard, runOutside } from './follow-exits.ts';
 import { findTransactionControl } from './transaction-control.ts';
 
-/** The text in the column `answer`, through which the guard's statements return their result. */
-export type Answer = string | null | undefined;
+/** The text in the column `result`, through which the guard's statements return their result. */
+export type ResultText = string | null | undefined;
 
-/** Runs a statement of the guard, and returns the text in its column `answer`. */
-export type Query = (text: string) => Promise<Answer>;
+/** Runs a statement of the guard, and returns the text in its column `result`. */
+export type Query = (text: string) => Promise<ResultText>;
 
 export interface Driver {
   /** Begins, sends the gate's opening, awaits `lend`, sends the closing, and commits. Rolls back after an error. */
@@ -54,7 +54,7 @@ export interface OpenConnection {
   readonly hooks?: WorkHooks | undefined;
   readonly query: Query;
   /** The answer of the last statement of the opening that has returned a row. */
-  readonly answer: Answer;
+  readonly result: ResultText;
   /** Whether a statement is running, so that the client cannot send another. */
   readonly isBusy?: (() => boolean) | undefined;
   /** Runs after successful work, and counts as a part of it. */
@@ -156,12 +156,12 @@ export class StatementGate implements TransactionDriver {
     const isOverdue = clock.now() > (this.#keepAliveDueMs ?? Infinity);
     if (isOverdue && !this.transaction.keepAlive.wasPaused) this.giveUpSilent();
     if (this.#keepAliveDueMs !== undefined || isBusy?.()) return;
-    const onAnswer = (): void => {
+    const onResponse = (): void => {
       this.#keepAliveDueMs = undefined;
     };
     const limitMs = this.running.isEmpty ? Math.max(idleMs, KEEP_ALIVE_MS_MIN) : Infinity;
     this.#keepAliveDueMs = clock.now() + limitMs;
-    query(KEEP_ALIVE).then(onAnswer, onAnswer);
+    query(KEEP_ALIVE).then(onResponse, onResponse);
   }
 
   protected giveUpSilent(): void {
@@ -238,9 +238,9 @@ export async function runStatements<T>(
 }
 
 /** Returns the value of an SQL expression, from a transaction of its own. */
-export function evaluate(driver: Driver, clock: Clock, expression: string): Promise<Answer> {
+export function evaluate(driver: Driver, clock: Clock, expression: string): Promise<ResultText> {
   return runStatements(driver, clock, async (query) => {
     const { signal, unlink } = abortAfter(clock, EVALUATION_MS_MAX, silentConnectionError());
-    return await abortable(query(`select (${expression})::text as answer`), signal).finally(unlink);
+    return await abortable(query(`select (${expression})::text as result`), signal).finally(unlink);
   });
 }

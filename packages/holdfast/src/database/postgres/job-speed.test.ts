@@ -257,7 +257,7 @@ describe.skipIf(!installed(...postgresCommands))('jobs on PostgreSQL', () => {
       select gen_random_uuid(), namespace, name, n, 'waiting', due_at, 0 from holdfast_guard.jobs, generate_series(1, 5000) n`);
     const before = await countRowsRead(client);
     const { rows } = await client.query(take);
-    const [taken] = JSON.parse(rows[0].answer);
+    const [taken] = JSON.parse(rows[0].result);
     expect(Object.keys(taken[0])).toEqual(expect.arrayContaining([...TAKEN_COLUMNS]));
     expect((await countRowsRead(client)) - before).toBeLessThan(5 * taken.length);
   });

@@ -23,7 +23,7 @@ import { call } from './literal.ts';
 import { HAS_WRONG_RIGHTS } from './sql/rights.ts';
 import { GUARD_SCHEMA, tryInstallSql } from './sql/schema.ts';
 
-const READ_VERSION = `select ${versionSql(GUARD_SCHEMA.name)} as answer`;
+const READ_VERSION = `select ${versionSql(GUARD_SCHEMA.name)} as result`;
 
 export interface ProtectOptions {
   /** The lock of the table, or of each row: `orders/{id}`, where `id` is a column. */
@@ -77,13 +77,13 @@ export async function checkServer(
   { allowUnsafe, locks }: ServerUse,
 ): Promise<void> {
   // Other products may not know the settings with which `runStatements` begins.
-  const opening = [`select ${PRODUCT} as answer`];
-  await runScript(driver, { clock, opening }, async ({ answer, query }) => {
-    ensureNotLookalike(answer ?? '');
-    if (!locks) ensureNotPglite(answer ?? '');
+  const opening = [`select ${PRODUCT} as result`];
+  await runScript(driver, { clock, opening }, async ({ result, query }) => {
+    ensureNotLookalike(result ?? '');
+    if (!locks) ensureNotPglite(result ?? '');
     await query(PIN_SEARCH_PATH);
-    requireUtf8((await query(`select ${ENCODING} as answer`))!);
-    if (!allowUnsafe && (await query(`select ${IS_DURABLE}::text as answer`)) === 'false')
+    requireUtf8((await query(`select ${ENCODING} as result`))!);
+    if (!allowUnsafe && (await query(`select ${IS_DURABLE}::text as result`)) === 'false')
       throw notDurableError('{ allowUnsafe: true } to createHoldfast');
   }).catch((error) => Promise.reject(databaseError(error)));
 }
@@ -93,7 +93,7 @@ export async function prepareDatabase(driver: Driver, clock: Clock): Promise<voi
   await ensureInstalled(driver, clock);
   await runStatements(driver, clock, async (query) => {
     const problem = await query(
-      'select holdfast_guard.create_floor(), holdfast_guard.probe() as answer',
+      'select holdfast_guard.create_floor(), holdfast_guard.probe() as result',
     ).catch(adviseMigration('this role may not show grants'));
     if (problem) throw new HoldfastError('unsupported', problem);
   });
@@ -124,7 +124,7 @@ async function install(query: Query): Promise<void> {
     const age = compareVersion(GUARD_SCHEMA, version);
     // Only a newer version knows which rights its schema needs.
     if (age !== 'same') return age === 'newer';
-    return (await query(`select ${HAS_WRONG_RIGHTS}::text as answer`)) === 'false';
+    return (await query(`select ${HAS_WRONG_RIGHTS}::text as result`)) === 'false';
   };
   if (await isReady()) return;
   const problem =

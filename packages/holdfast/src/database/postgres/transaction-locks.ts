@@ -9,17 +9,17 @@ import { asActivity } from '../../client/session/activity.ts';
 import { SERVER_ID } from '../../postgres/facts.ts';
 import type { TransactionLocks } from '../dialect.ts';
 import type { Plan } from '../transaction.ts';
-import type { Answer } from './gate.ts';
+import type { ResultText } from './gate.ts';
 import { call, literal } from './literal.ts';
 
 export class PostgresLocks implements TransactionLocks {
   readonly #context: ClientContext;
-  readonly #evaluate: (expression: string) => Promise<Answer>;
+  readonly #evaluate: (expression: string) => Promise<ResultText>;
   /** All calls share one search for the backend. */
   #locating: Promise<unknown> | undefined;
   #backend: BackendLocation | undefined;
 
-  constructor(context: ClientContext, evaluate: (expression: string) => Promise<Answer>) {
+  constructor(context: ClientContext, evaluate: (expression: string) => Promise<ResultText>) {
     this.#context = context;
     this.#evaluate = evaluate;
   }

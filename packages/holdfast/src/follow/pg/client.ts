@@ -196,10 +196,10 @@ export class WatchedClient {
     if (idleMs) columns.push(limitIdleSql(idleMs));
     return {
       statements: [`select ${columns}`],
-      onRow: (answers) => {
-        if (answers[checks.length]) this.#keepAlive(transaction, idleMs!);
-        transaction.rejectedBy = rules.find((_, at) => answers[at]);
-        for (const [at, check] of checks.entries()) check.settle?.(answers[at]);
+      onRow: (responses) => {
+        if (responses[checks.length]) this.#keepAlive(transaction, idleMs!);
+        transaction.rejectedBy = rules.find((_, at) => responses[at]);
+        for (const [at, check] of checks.entries()) check.settle?.(responses[at]);
       },
     };
   }

@@ -18,7 +18,7 @@ export interface Insertion {
   onRow?(row: readonly (string | null)[]): void;
 }
 
-const ANSWERS = ['parseComplete', 'bindComplete', 'rowDescription', 'dataRow', 'commandComplete'];
+const RESPONSES = ['parseComplete', 'bindComplete', 'rowDescription', 'dataRow', 'commandComplete'];
 const ENDS = ['readyForQuery', 'errorMessage', 'error', 'end'];
 
 /** Calls `send`, and asks `decide` what to insert before the first message that it sends. */
@@ -33,7 +33,7 @@ export function sendWithInsertion(
     restore();
     const insertion = decide({ text, isSimple: false });
     if (!insertion) return;
-    hideAnswers(wire, insertion, 0);
+    hideResponses(wire, insertion, 0);
     // No Sync follows, so the query runs in the same transaction, and is skipped after an error.
     for (const statement of insertion.statements) {
       wire.parse({ text: statement });
@@ -47,7 +47,7 @@ export function sendWithInsertion(
     if (!insertion) return wire.query(text);
     const offset = insertion.after?.offset ?? 0;
     const inserted = `${offset > 0 ? '; ' : ''}${insertion.statements.join('; ')}; `;
-    hideAnswers(wire, insertion, inserted.length);
+    hideResponses(wire, insertion, inserted.length);
     wire.query(text.slice(0, offset) + inserted + text.slice(offset));
   };
   wire.parse = (message: Foreign) => {
@@ -66,7 +66,7 @@ export function sendWithInsertion(
 }
 
 /** `insertedLength` is the number of characters by which the position of an error has moved. */
-function hideAnswers(wire: Foreign, insertion: Insertion, insertedLength: number): void {
+function hideResponses(wire: Foreign, insertion: Insertion, insertedLength: number): void {
   const { statements, after: { count, offset } = { count: 0, offset: 0 } } = insertion;
   const { emit } = wire;
   let { onRow } = insertion;
@@ -79,7 +79,7 @@ function hideAnswers(wire: Foreign, insertion: Insertion, insertedLength: number
     const isOwn = completed >= count && completed < count + statements.length;
     if (event === 'commandComplete') completed++;
     if (isOwn && event === 'dataRow') report(message.fields);
-    if (isOwn && ANSWERS.includes(event)) return true;
+    if (isOwn && RESPONSES.includes(event)) return true;
     if (ENDS.includes(event)) {
       wire.emit = emit;
       report([]);

@@ -37,7 +37,7 @@ import {
 } from '../grants/guard-options.ts';
 import type { PresentedGrant } from '../grants/presented-grant.ts';
 import { rejectGrant, type VerifiedGrant } from '../grants/verified-grant.ts';
-import { answer, waitForPipeline } from '../http/connection.ts';
+import { respond, waitForPipeline } from '../http/connection.ts';
 import {
   endToEndHeaders,
   type ForwardedRequest,
@@ -47,7 +47,7 @@ import {
   toHeaderList,
 } from '../http/headers.ts';
 import { rejection } from '../http/problems.ts';
-import { onAnswer } from '../http/proxy.ts';
+import { onResponse } from '../http/proxy.ts';
 import {
   isPlain,
   originForm,
@@ -183,7 +183,7 @@ export class CacheAgent {
       if (!request.socket.writable) return void request.socket.destroy();
       this.#refill(path, request, response, parts);
     } catch (error) {
-      answer(request, response, rejection(error).problem);
+      respond(request, response, rejection(error).problem);
     }
   }
 
@@ -198,10 +198,10 @@ export class CacheAgent {
         floor: text === undefined ? undefined : parseToken(text),
       }));
       await this.purge(presented, url, { floor });
-      answer(request, response, { status: 204, headers: { [CONFIRMED_HEADER]: '1' }, body: '' });
+      respond(request, response, { status: 204, headers: { [CONFIRMED_HEADER]: '1' }, body: '' });
     } catch (error) {
       // A purge can be repeated at any time.
-      answer(request, response, rejection(error).problem);
+      respond(request, response, rejection(error).problem);
     }
   }
 
@@ -245,7 +245,7 @@ export class CacheAgent {
     response.once('close', () => out.destroy());
     const fail = (): void => {
       if (response.headersSent) response.destroy();
-      else if (!response.destroyed) answer(request, response, badGateway());
+      else if (!response.destroyed) respond(request, response, badGateway());
     };
     const relay = (incoming: IncomingMessage): void => {
       incoming.once('error', () => response.destroy());
@@ -269,7 +269,7 @@ export class CacheAgent {
       const isBeforePurge = purge !== this.#purges.get(path);
       if (version !== undefined && (version < floor || (version === floor && isBeforePurge))) {
         incoming.destroy();
-        answer(request, response, tooOld(version, floor));
+        respond(request, response, tooOld(version, floor));
         return;
       }
       // Content without a token counts as older than every purge.
@@ -280,7 +280,7 @@ export class CacheAgent {
       response.writeHead(incoming.statusCode ?? 502, toHeaderList(headers));
       incoming.pipe(response);
     };
-    onAnswer(out, relay, fail);
+    onResponse(out, relay, fail);
     if (hasBody) forwardBody(request, out);
     else out.end();
   }

@@ -100,7 +100,7 @@ async function listen(folder: string, place: Place): Promise<string> {
   makeDirectory(folder, 0o700);
   const name = `${OWN_PREFIX}-${count++}`;
   const socket = await listenIn(folder, name);
-  socket.serve((asking) => answer(folder, asking));
+  socket.serve((asking) => respond(folder, asking));
   const file = join(folder, name);
   // Windows has no files for sockets, and macOS has them elsewhere if their path is too long.
   if (!existsSync(file)) writeFileSync(file, '');
@@ -155,7 +155,7 @@ function hash(text: string): string {
  * Another process sends the name of the operation that it waits for, and gets its description. To abort it, the process sends the
  * name again with the token of the newer operation.
  */
-function answer(folder: string, asking: Socket): void {
+function respond(folder: string, asking: Socket): void {
   const lines = createInterface({ input: asking.unref() });
   // `readline` repeats the errors of the socket, which has its own error listener.
   lines.on('error', () => {});

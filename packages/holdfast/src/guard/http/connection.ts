@@ -67,7 +67,7 @@ export function cutOffWhenStalled(
 /** How long the rest of a refused request is read and dropped. */
 const LINGER_MS = 1_000;
 
-export function answer(
+export function respond(
   request: IncomingMessage,
   response: ServerResponse,
   { status, headers, body }: { status: number; headers: object; body: string },

@@ -30,7 +30,7 @@ import {
 } from '../gate/turnstile.ts';
 import { checkGuardOptions } from '../grants/guard-options.ts';
 import { FileMarks } from '../marks/mark-store.ts';
-import { answer, cutOffWhenStalled, waitForPipeline } from './connection.ts';
+import { respond, cutOffWhenStalled, waitForPipeline } from './connection.ts';
 import { acceptRequest } from './guard.ts';
 import {
   addClientAddress,
@@ -171,7 +171,7 @@ async function serve(
   const { turnstile, workMsMax } = service;
   let acceptance: Acceptance | undefined;
   try {
-    if (isUpgrade(request)) return answer(request, response, NOT_IMPLEMENTED);
+    if (isUpgrade(request)) return respond(request, response, NOT_IMPLEMENTED);
     const parts = reporting(service, request, () => forwardedRequest(request));
     acceptance = await accept(service, request);
     // The client may have disconnected while it waited. Then nothing is forwarded.
@@ -183,7 +183,7 @@ async function serve(
     if (acceptance && isLost) await sleep(turnstile.verifier.clock, workMsMax);
   } catch (error) {
     // The service has received nothing.
-    answer(request, response, rejection(error).problem);
+    respond(request, response, rejection(error).problem);
   } finally {
     acceptance?.leave();
   }
@@ -254,7 +254,7 @@ function exchange(
   hasBody: boolean,
   limit: Limit | undefined,
 ): Promise<boolean> {
-  let isAnswered = false;
+  let hasResponse = false;
   let isLost = false;
   /**
    * Whether the service may have the whole request. Stream events come too late for this: over TLS, the service can
@@ -264,7 +264,7 @@ function exchange(
   let cancelTimer: (() => void) | undefined;
   const cut = (): void => {
     if (!limit || !isSent) out.destroy();
-    else if (isAnswered && !out.closed)
+    else if (hasResponse && !out.closed)
       cancelTimer ??= limit.turnstile.scheduleCutOff(() => out.destroy());
   };
   if (limit) {
@@ -277,15 +277,15 @@ function exchange(
   });
   response.once('close', cut);
 
-  onAnswer(
+  onResponse(
     out,
     (incoming) => {
-      isAnswered = true;
+      hasResponse = true;
       if (response.destroyed || limit?.signal.aborted) cut();
       relay(incoming, response, limit?.token);
     },
     (error) => {
-      isLost = !isAnswered && isSent && hasNetworkFailed(error);
+      isLost = !hasResponse && isSent && hasNetworkFailed(error);
       fail(request, response, limit?.signal, error);
     },
   );
@@ -333,14 +333,14 @@ function openRequest(
  * Calls `relay` with the answer to a forwarded request, or `fail` if there is no valid one. An answer with invalid
  * headers makes `relay` throw. In an event handler that would end the process, so it is reported to `fail`, too.
  */
-export function onAnswer(
+export function onResponse(
   out: ClientRequest,
   relay: (incoming: IncomingMessage) => void,
   fail: (error: Error) => void,
 ): void {
-  let answered: IncomingMessage | undefined;
+  let upstreamResponse: IncomingMessage | undefined;
   out.once('response', (incoming) => {
-    answered = incoming;
+    upstreamResponse = incoming;
     try {
       relay(incoming);
     } catch (error) {
@@ -354,7 +354,7 @@ export function onAnswer(
     fail(new Error('it switched to another protocol'));
   });
   // Stray bytes after a complete answer do not concern the client.
-  out.on('error', (error) => answered?.complete || fail(error));
+  out.on('error', (error) => upstreamResponse?.complete || fail(error));
 }
 
 function relay(incoming: IncomingMessage, response: ServerResponse, token?: Token): void {
@@ -393,5 +393,5 @@ function fail(
   const document = { type: 'about:blank', title: 'Bad Gateway', status: 502, detail };
   const body = JSON.stringify({ ...document, outcome: 'unknown' });
   const headers = { 'content-type': 'application/problem+json' };
-  answer(request, response, problem ?? { status: 502, headers, body });
+  respond(request, response, problem ?? { status: 502, headers, body });
 }

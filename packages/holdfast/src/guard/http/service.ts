@@ -169,7 +169,7 @@ class Requests {
     const isFenced = response.headers.get(FENCED_HEADER) === `${token}`;
     if (isFenced && !REDIRECTS.includes(response.status)) return response;
     await response.body?.cancel().catch(() => {});
-    throw unusableAnswer(`${request.method} ${origin}${pathname}`, response.status);
+    throw unusableResponse(`${request.method} ${origin}${pathname}`, response.status);
   }
 
   async #addGrant(request: Request, signal: AbortSignal): Promise<Request> {
@@ -197,7 +197,7 @@ async function headerOf(grant: ParsedGrant, isSealed: boolean): Promise<string> 
 
 const REDIRECTS = [301, 302, 303, 307, 308];
 
-function unusableAnswer(request: string, status: number): HoldfastError {
+function unusableResponse(request: string, status: number): HoldfastError {
   const problem = REDIRECTS.includes(status)
     ? 'a grant follows no redirect: use the final address'
     : 'no guard has acknowledged the grant: the request must pass guardProxy, or guard.withFence with the option `response`';

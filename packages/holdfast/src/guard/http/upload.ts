@@ -3,7 +3,7 @@ import type { ClientRequest, IncomingMessage } from 'node:http';
 import type { Socket } from 'node:net';
 
 /** How long a service may take to answer after it has stopped reading. */
-const ANSWER_MS = 10_000;
+const RESPONSE_MS = 10_000;
 const NO_LONGER_READ: ReadonlySet<unknown> = new Set(['EPIPE', 'ECONNRESET']);
 
 type Written = (error?: Error | null) => void;
@@ -28,7 +28,7 @@ export function forwardUntilLast(
   out: ClientRequest,
   complete: (last?: Uint8Array) => void,
 ): void {
-  out.once('socket', (socket) => readAnswerAfterUpload(out, socket));
+  out.once('socket', (socket) => readResponseAfterUpload(out, socket));
   let missingBytes = Number(request.headers['content-length'] ?? Number.POSITIVE_INFINITY);
   let last: Uint8Array | undefined;
   let unsent = 0;
@@ -71,12 +71,12 @@ export function connected(out: ClientRequest): Promise<void> {
  * is dropped. It is unknown how much the service has received, so a newer token still waits for the answer or for the
  * end of the connection.
  */
-function readAnswerAfterUpload(out: ClientRequest, socket: Socket): void {
+function readResponseAfterUpload(out: ClientRequest, socket: Socket): void {
   const { _write: write, _writev: writeAll } = socket;
   let hasEnded = false;
-  let isAnswered = false;
+  let hasResponse = false;
   out.once('response', () => {
-    isAnswered = true;
+    hasResponse = true;
     socket.setTimeout(0);
   });
   // The connection may serve another request.
@@ -90,7 +90,7 @@ function readAnswerAfterUpload(out: ClientRequest, socket: Socket): void {
         return written(error);
       }
       hasEnded = true;
-      if (!isAnswered) socket.setTimeout(ANSWER_MS, () => socket.destroy(error!));
+      if (!hasResponse) socket.setTimeout(RESPONSE_MS, () => socket.destroy(error!));
       written();
     };
   };

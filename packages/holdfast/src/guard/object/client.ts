@@ -48,7 +48,7 @@ interface Content {
   readonly body?: Uint8Array;
 }
 
-interface Answer {
+interface StoreResponse {
   readonly status: number;
   /** The code of an error, or an empty text. */
   readonly code: string;
@@ -84,10 +84,10 @@ export class ObjectStore {
   }
 
   async get(key: string): Promise<StoredObject | undefined> {
-    const answer = await this.#exchange('GET', key);
-    if (answer.code === NO_SUCH_KEY) return undefined;
-    if (answer.status !== 200) throw statusError('GET', answer, 'rejected');
-    return { etag: answer.etag, body: answer.body };
+    const response = await this.#exchange('GET', key);
+    if (response.code === NO_SUCH_KEY) return undefined;
+    if (response.status !== 200) throw statusError('GET', response, 'rejected');
+    return { etag: response.etag, body: response.body };
   }
 
   async put(key: string, body: Uint8Array, condition: PutCondition): Promise<PutOutcome> {
@@ -95,28 +95,28 @@ export class ObjectStore {
       'ifMatch' in condition
         ? { 'if-match': condition.ifMatch }
         : { 'if-none-match': condition.ifNoneMatch };
-    const answer = await this.#exchange('PUT', key, { headers, body });
-    const { status, code } = answer;
+    const response = await this.#exchange('PUT', key, { headers, body });
+    const { status, code } = response;
     if (status >= 200 && status < 300) return 'done';
     if (status === 412 || ('ifMatch' in condition && code === NO_SUCH_KEY)) return 'rejected';
     if (ASKS_TO_REPEAT.has(status)) return 'again';
     // Any other 404 comes from a gateway or a bucket that is not ready, and says nothing about the object.
     const isRejected = status >= 400 && status < 500 && status !== 404;
-    throw statusError('PUT', answer, isRejected ? 'rejected' : 'unknown');
+    throw statusError('PUT', response, isRejected ? 'rejected' : 'unknown');
   }
 
   async delete(key: string): Promise<void> {
-    const answer = await this.#exchange('DELETE', key);
-    if (answer.status >= 300 && answer.status !== 404) throw statusError('DELETE', answer, 'unknown');
+    const response = await this.#exchange('DELETE', key);
+    if (response.status >= 300 && response.status !== 404) throw statusError('DELETE', response, 'unknown');
   }
 
-  async #exchange(method: string, key: string, content: Content = {}): Promise<Answer> {
+  async #exchange(method: string, key: string, content: Content = {}): Promise<StoreResponse> {
     const limit = new TransferLimit(this.timeoutMs);
     try {
       limit.begin(content.body?.length);
       const response = await this.#send(this.#request(method, key, content), limit.signal);
       limit.begin(Number(response.headers.get('content-length')));
-      return await readAnswer(response, limit.signal);
+      return await readResponse(response, limit.signal);
     } finally {
       limit.end();
     }
@@ -146,8 +146,8 @@ export class ObjectStore {
       headers.set('accept-encoding', 'identity');
       // A gateway may redirect to a page of its own, whose status would look like a confirmation.
       const init = { headers, signal, redirect: 'manual' } as const;
-      const answer = ownFetch ? ownFetch(new Request(signed, init)) : fetch(signed, init);
-      return await abortable(answer, signal);
+      const response = ownFetch ? ownFetch(new Request(signed, init)) : fetch(signed, init);
+      return await abortable(response, signal);
     } catch (cause) {
       throw failed(`the object store did not answer (${cause})`, 'unknown', cause);
     }
@@ -163,7 +163,7 @@ function isPlainSegment(segment: string): boolean {
   return !/^\.{0,2}$|[\\\p{Cc}]/u.test(segment);
 }
 
-async function readAnswer(response: Response, signal: AbortSignal): Promise<Answer> {
+async function readResponse(response: Response, signal: AbortSignal): Promise<StoreResponse> {
   const { status, headers } = response;
   try {
     const body = Buffer.from((await readBody(response, signal))!.buffer);
@@ -203,7 +203,7 @@ class TransferLimit {
 
 function statusError(
   method: string,
-  { status, code }: Answer,
+  { status, code }: StoreResponse,
   outcome: 'rejected' | 'unknown',
 ): HoldfastError {
   return failed(`the object store answered ${method} with ${status} ${code}`.trimEnd(), outcome);

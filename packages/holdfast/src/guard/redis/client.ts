@@ -104,22 +104,22 @@ export async function evaluate(
 ): Promise<readonly unknown[]> {
   const rest = [String(keys.length), ...keys, ...words];
   try {
-    return answersOf(await send(['EVALSHA', sha, ...rest]));
+    return responsesOf(await send(['EVALSHA', sha, ...rest]));
   } catch (error) {
     if (!/NOSCRIPT/.test(String(error))) throw effectError(error);
   }
   try {
-    return answersOf(await send(['EVAL', source, ...rest]));
+    return responsesOf(await send(['EVAL', source, ...rest]));
   } catch (error) {
     throw effectError(error);
   }
 }
 
 /** Checks that the script has run. Within a `MULTI`, Redis only answers that it will. */
-function answersOf(answer: unknown): readonly unknown[] {
-  if (Array.isArray(answer) && /^\d+$/.test(String(answer[0]))) return answer;
+function responsesOf(response: unknown): readonly unknown[] {
+  if (Array.isArray(response) && /^\d+$/.test(String(response[0]))) return response;
   const advice = 'give the guard a connection on which nothing else uses MULTI';
-  throw new Error(`it answered ${String(answer)} instead of running the script: ${advice}`);
+  throw new Error(`it answered ${String(response)} instead of running the script: ${advice}`);
 }
 
 function effectError(cause: unknown, outcome: Outcome = 'unknown'): HoldfastError {

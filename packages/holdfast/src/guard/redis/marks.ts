@@ -10,7 +10,7 @@ import { ensureCanWrite, type VerifiedGrant } from '../grants/verified-grant.ts'
 import { Forgetting } from '../marks/forgetting.ts';
 import { type Access, ensureComparable, fenceAccess, type Mark } from '../marks/mark.ts';
 import { evaluate, type RedisWord, type Send, unsuitable } from './client.ts';
-import { CHECK_TOKEN, ANSWER, COUNT_KEYS, SWEEP, SWEPT_MARKS_MAX } from './scripts.ts';
+import { CHECK_TOKEN, RESPONSE, COUNT_KEYS, SWEEP, SWEPT_MARKS_MAX } from './scripts.ts';
 
 /** The most unanswered runs that one guard may have for one mark. */
 const RUNS_OPEN_MAX = 32;
@@ -39,7 +39,7 @@ interface Run {
 interface OpenRun {
   readonly number: number;
   /** Settles when this run and all before it for the mark have their answers. */
-  readonly answered: Promise<unknown>;
+  readonly responded: Promise<unknown>;
 }
 
 interface RedisMarksOptions {
@@ -130,11 +130,11 @@ export class RedisMarks {
     effect: Effect,
   ): Promise<readonly unknown[]> {
     const grant = grants[0]!;
-    const answer = await this.#runNumbered(this.#markKey(grant.resource), (run) => {
+    const response = await this.#runNumbered(this.#markKey(grant.resource), (run) => {
       ensureCanWrite(grant);
       return this.#checkToken(grant, grants, { ...effect, access: rule, run });
     });
-    return this.#ensureAccepted(grants, answer);
+    return this.#ensureAccepted(grants, response);
   }
 
   /** Without `marks`, it only pins the authority. */
@@ -174,15 +174,15 @@ export class RedisMarks {
   /** Returns the answers of the commands. */
   #ensureAccepted(
     grants: readonly VerifiedGrant[],
-    answer: readonly unknown[],
+    response: readonly unknown[],
   ): readonly unknown[] {
-    const kind = Number(answer[0]);
-    if (kind === ANSWER.accepted) return answer.slice(1);
-    const [, first, second = ''] = answer.map(String);
-    if (kind === ANSWER.rejected)
+    const kind = Number(response[0]);
+    if (kind === RESPONSE.accepted) return response.slice(1);
+    const [, first, second = ''] = response.map(String);
+    if (kind === RESPONSE.rejected)
       throw this.#verifier.reportRejected(grants[Number(first) - 1]!, parseMark(second));
-    if (kind === ANSWER.commandFailed) throw commandError(Number(first), second);
-    if (kind === ANSWER.otherAuthority) ensureComparable({ authority: first }, grants[0]!);
+    if (kind === RESPONSE.commandFailed) throw commandError(Number(first), second);
+    if (kind === RESPONSE.otherAuthority) ensureComparable({ authority: first }, grants[0]!);
     const text = `the commands for ${grants[0]!.resource} were carried out, and their answers were lost`;
     throw new HoldfastError('unavailable', text, { outcome: 'unknown' });
   }
@@ -195,17 +195,17 @@ export class RedisMarks {
     const open = this.#open.get(mark) ?? [];
     this.#open.set(mark, open);
     const number = ++this.#runs;
-    const turn = Promise.resolve(open.at(-RUNS_OPEN_MAX)?.answered);
-    const answer = turn.then(() =>
+    const turn = Promise.resolve(open.at(-RUNS_OPEN_MAX)?.responded);
+    const response = turn.then(() =>
       send({ field: this.#runsField, number, lowestOpen: open[0]!.number }),
     );
-    const answered = Promise.allSettled([open.at(-1)?.answered, answer]).then(() => {
+    const responded = Promise.allSettled([open.at(-1)?.responded, response]).then(() => {
       open.shift();
       if (open.length === 0) this.#open.delete(mark);
     });
-    open.push({ number, answered });
+    open.push({ number, responded });
     try {
-      return await answer;
+      return await response;
     } catch (error) {
       const isRejected = HoldfastError.is(error) && error.outcome === 'rejected';
       if (!isRejected) this.#lastLost = Math.max(this.#lastLost, number);
@@ -238,7 +238,7 @@ export class RedisMarks {
       const grant = { resource, token, holder: undefined };
       // Only a numbered run calls TIME.
       const run = { field: this.#runsField, number: ++number, lowestOpen: number };
-      return Number((await this.#checkToken(grant, [grant], { access, run }))[0]) === ANSWER.accepted;
+      return Number((await this.#checkToken(grant, [grant], { access, run }))[0]) === RESPONSE.accepted;
     };
     try {
       if (!(await accepts(TOKEN_MAX, 'reusable'))) throw unsuitable('it refused the first token');

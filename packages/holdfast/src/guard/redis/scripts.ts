@@ -12,7 +12,7 @@ import { SOURCES } from './lua/gen/sources.ts';
 export const SWEPT_MARKS_MAX = 100;
 
 /** The first item of the answer of `ADMIT`, and what follows it. */
-export const ANSWER = {
+export const RESPONSE = {
   /** The number of the mark, and the mark as JSON. */
   rejected: 0,
   /** The answers of the commands. */

@@ -9,7 +9,7 @@ import { sleep, waitAtMost } from '../../base/clock.ts';
 import { acquireOn } from '../../client/acquire.ts';
 import type { ClientContext } from '../../client/context.ts';
 import { hasTimedOut, withLimits } from '../../client/limits.ts';
-import { ANSWER_MS_MAX, TRY_TIMEOUT_MS } from '../../client/session/requests.ts';
+import { RESPONSE_MS_MAX, TRY_TIMEOUT_MS } from '../../client/session/requests.ts';
 import { notAcquiredError } from '../../client/waiting.ts';
 import { HoldfastError } from '../../model/errors.ts';
 import { type AcquireRequest, RequestCopy } from './copy.ts';
@@ -42,7 +42,7 @@ async function findOrCommit(
     inTime({ context, request }, (signal) => work(context, request, signal));
   const startMs = clock.now();
   // A request that only tries still needs time for the answer of a later copy.
-  const untilMs = startMs + Math.max(request.waitMs, ANSWER_MS_MAX);
+  const untilMs = startMs + Math.max(request.waitMs, RESPONSE_MS_MAX);
   let { waitMs } = request;
   let isOver = false;
   for (;;) {
@@ -62,7 +62,7 @@ function inTime<T>(
   { context, request }: Pick<RequestCopy, 'context' | 'request'>,
   work: (signal: AbortSignal) => Promise<T>,
 ): Promise<T> {
-  return withLimits(context, { waitTimeout: ANSWER_MS_MAX, signal: request.signal }, work);
+  return withLimits(context, { waitTimeout: RESPONSE_MS_MAX, signal: request.signal }, work);
 }
 
 async function attempt(copy: RequestCopy, waitMs: number): Promise<Outcome> {
@@ -110,7 +110,7 @@ async function waitForLock(
   const terms = { name, names, mode: 'exclusive', wait: waitMs > 0, onQueued } as const;
   const claim = await withLimits(
     context,
-    { waitTimeout: Math.max(waitMs, ANSWER_MS_MAX), signal },
+    { waitTimeout: Math.max(waitMs, RESPONSE_MS_MAX), signal },
     (limit) => acquireOn(context, session, terms, limit),
     { until: waiting.signal },
   ).finally(() => cancelTimer());

@@ -11,7 +11,7 @@
 import type { Hold } from '../../backend/contract.ts';
 import type { ClientContext } from '../../client/context.ts';
 import { withLimits } from '../../client/limits.ts';
-import { ANSWER_MS_MAX } from '../../client/session/requests.ts';
+import { RESPONSE_MS_MAX } from '../../client/session/requests.ts';
 import { Session } from '../../client/session/session.ts';
 import { HoldfastError } from '../../model/errors.ts';
 import { reservedKey } from '../../model/names.ts';
@@ -79,9 +79,9 @@ export class RequestCopy {
     const { context, request, session } = this;
     const expect = [{ key: recordKey(context, request), version: 0 }];
     const changes = this.#keys.map((key) => putSigned(request, key, session.id));
-    const answer = await session.send({ type: 'write', expect, holds: [], changes }, signal);
-    if (answer.type !== 'written') return false;
-    this.#version = answer.version;
+    const response = await session.send({ type: 'write', expect, holds: [], changes }, signal);
+    if (response.type !== 'written') return false;
+    this.#version = response.version;
     return true;
   }
 
@@ -126,7 +126,7 @@ export class RequestCopy {
     const changes = [putRecord(context, request, record), ...deletes];
     this.mayBeCommitted = true;
     try {
-      const { type } = await withLimits(context, { waitTimeout: ANSWER_MS_MAX }, (signal) =>
+      const { type } = await withLimits(context, { waitTimeout: RESPONSE_MS_MAX }, (signal) =>
         session.send({ type: 'write', expect, holds: [hold], changes }, signal),
       );
       this.mayBeCommitted = type === 'written';

@@ -10,7 +10,7 @@ import type { LockClient } from '../../client/client.ts';
 import type { ClientContext } from '../../client/context.ts';
 import { withLimits } from '../../client/limits.ts';
 import { claimantName } from '../../client/report/describe-queue.ts';
-import { ANSWER_MS_MAX } from '../../client/session/requests.ts';
+import { RESPONSE_MS_MAX } from '../../client/session/requests.ts';
 import { TTL_MS_DEFAULT } from '../../client/session/sessions.ts';
 import { errorMessage, HoldfastError, invalidArgument } from '../../model/errors.ts';
 import { checkName, checkText } from '../../model/names.ts';
@@ -59,7 +59,7 @@ export function lockApiHandler(
       if (request.headers.has('origin'))
         throw new HoldfastError('permission-denied', 'web pages may not use locks: send no Origin');
       await checkAccess(request, options);
-      return Response.json(await api.answer(request), { headers: { 'cache-control': 'no-store' } });
+      return Response.json(await api.respond(request), { headers: { 'cache-control': 'no-store' } });
     } catch (error) {
       const problem = toProblem(error);
       // This use also keeps the request in memory. The signal of a collected request no longer aborts.
@@ -83,7 +83,7 @@ class LockApi {
     this.#waitsLeft = waitsMax;
   }
 
-  async answer(request: Request): Promise<object> {
+  async respond(request: Request): Promise<object> {
     const { pathname, searchParams } = new URL(request.url);
     const { method, signal } = request;
     const path = this.#path;
@@ -147,7 +147,7 @@ class LockApi {
   }
 
   #inTime<T>(work: (limit: AbortSignal) => Promise<T>, signal?: AbortSignal): Promise<T> {
-    return withLimits(this.#context, { waitTimeout: ANSWER_MS_MAX, signal }, work);
+    return withLimits(this.#context, { waitTimeout: RESPONSE_MS_MAX, signal }, work);
   }
 }
 

@@ -22,7 +22,7 @@ export interface KubeConfigLike {
   applyToHTTPSOptions(options: object): Promise<void>;
 }
 
-interface Answer {
+interface ApiResponse {
   readonly status: number;
   readonly text: string;
   readonly serverMs: number;
@@ -58,26 +58,26 @@ export class LeaseApi {
 
   /** `serverMs` is the wall time of the API server. */
   async get(name: string, signal: AbortSignal): Promise<{ lease?: Lease; serverMs: number }> {
-    const answer = await this.#call('get', name, { signal });
+    const response = await this.#call('get', name, { signal });
     return {
-      serverMs: answer.serverMs,
-      ...(answer.status !== 404 && { lease: parse<Lease>(answer) }),
+      serverMs: response.serverMs,
+      ...(response.status !== 404 && { lease: parse<Lease>(response) }),
     };
   }
 
   /** Creates or replaces a Lease. Returns `undefined` if another write came first. */
   async save(body: Lease, signal: AbortSignal): Promise<Lease | undefined> {
     const { uid, name } = body.metadata;
-    const answer = await this.#call(uid ? 'update' : 'create', uid ? name : '', { body, signal });
-    return answer.status === 409 ? undefined : parse(answer);
+    const response = await this.#call(uid ? 'update' : 'create', uid ? name : '', { body, signal });
+    return response.status === 409 ? undefined : parse(response);
   }
 
   /** Returns `undefined` if another write came first. */
   async delete({ metadata }: Lease, signal: AbortSignal): Promise<object | undefined> {
     const { name, uid, resourceVersion } = metadata;
     const body = { preconditions: { uid, resourceVersion } };
-    const answer = await this.#call('delete', name, { body, signal });
-    return answer.status === 409 || answer.status === 404 ? undefined : parse(answer);
+    const response = await this.#call('delete', name, { body, signal });
+    return response.status === 409 || response.status === 404 ? undefined : parse(response);
   }
 
   /** A missing right would otherwise show only in a renewal or a release, which report no errors. */
@@ -95,9 +95,9 @@ export class LeaseApi {
   async #findMissingVerbs(signal: AbortSignal): Promise<string[]> {
     const path = '/apis/authorization.k8s.io/v1/selfsubjectrulesreviews';
     const body = { spec: { namespace: this.#namespace } };
-    const answer = await this.#send('POST', path, { body, signal });
+    const response = await this.#send('POST', path, { body, signal });
     const review =
-      answer.status === 403 ? undefined : parse<{ status: RulesReview }>(answer).status;
+      response.status === 403 ? undefined : parse<{ status: RulesReview }>(response).status;
     if (!review || review.incomplete) return [];
     const has = (list: string[] | undefined, item: string) =>
       list?.includes(item) || list?.includes('*');
@@ -107,7 +107,7 @@ export class LeaseApi {
     return Object.keys(METHODS).filter((verb) => !has(verbs, verb));
   }
 
-  async #call(verb: Verb, name: string, request: Request): Promise<Answer> {
+  async #call(verb: Verb, name: string, request: Request): Promise<ApiResponse> {
     const path = `/apis/${GROUP}/v1/namespaces/${this.#namespace}/leases${name && `/${name}`}`;
     const first = await this.#send(METHODS[verb], path, request);
     // The credentials worked at the start, so they may be rotating. That must not end a campaign.
@@ -133,7 +133,7 @@ export class LeaseApi {
     return new HoldfastError('permission-denied', text);
   }
 
-  async #send(method: string, path: string, { body, signal }: Request): Promise<Answer> {
+  async #send(method: string, path: string, { body, signal }: Request): Promise<ApiResponse> {
     const cluster = this.#config.getCurrentCluster();
     if (!cluster) throw invalidArgument('the kubeconfig has no current cluster');
     const url = cluster.server.replace(/\/$/, '') + path;
@@ -161,15 +161,15 @@ export class LeaseApi {
   }
 }
 
-function parse<T>(answer: Answer): T {
-  if (answer.status < 300 && answer.text.startsWith('{')) return JSON.parse(answer.text) as T;
-  const code = CODES[answer.status];
+function parse<T>(response: ApiResponse): T {
+  if (response.status < 300 && response.text.startsWith('{')) return JSON.parse(response.text) as T;
+  const code = CODES[response.status];
   const outcome = code ? 'rejected' : 'unknown';
-  throw new HoldfastError(code ?? 'unavailable', describe(answer), { outcome });
+  throw new HoldfastError(code ?? 'unavailable', describe(response), { outcome });
 }
 
 /** A proxy may answer with something else than JSON. */
-function describe({ status, text }: Answer): string {
+function describe({ status, text }: ApiResponse): string {
   const message = /"message":\s*"(.*?[^\\])"/.exec(text)?.[1]?.replaceAll('\\"', '"');
   return `the API server answered ${status}: ${(message ?? text).slice(0, 400)}`;
 }

@@ -6,7 +6,7 @@
 import { isTransient } from '../../backend/contract.ts';
 import { onAbort } from '../../base/abort.ts';
 import { sleep, waitAtMost } from '../../base/clock.ts';
-import { ANSWER_MS_MAX } from '../../client/session/requests.ts';
+import { RESPONSE_MS_MAX } from '../../client/session/requests.ts';
 import { HoldfastError } from '../../model/errors.ts';
 import type { Token } from '../../model/token.ts';
 import type { Context } from './context.ts';
@@ -57,7 +57,7 @@ export class Acquisition {
         closed.throwIfAborted();
         // A lost session or claim says nothing about other holders, so even a call without retries gets another attempt.
         const isLoss = HoldfastError.is(error, 'session-lost', 'lock-lost');
-        if (isLoss && clock.now() < untilMs + ANSWER_MS_MAX) continue;
+        if (isLoss && clock.now() < untilMs + RESPONSE_MS_MAX) continue;
         if (!isTransient(error) || clock.now() >= untilMs) throw error;
       }
       this.hasWaited = true;
@@ -125,12 +125,12 @@ export class Acquisition {
     const id = shift.newId();
     try {
       const claim = { type: 'claim', id, names, mode: 'exclusive', wait: false } as const;
-      const answer = await shift.send(claim, signal);
-      if (answer.type !== 'claimed') {
+      const response = await shift.send(claim, signal);
+      if (response.type !== 'claimed') {
         shift.forget();
         return undefined;
       }
-      return this.#begin({ shift, ids: [id], token: answer.token, generation: 0, sentMs });
+      return this.#begin({ shift, ids: [id], token: response.token, generation: 0, sentMs });
     } catch (error) {
       shift.release(id).catch(() => {});
       throw error;

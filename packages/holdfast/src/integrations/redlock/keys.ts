@@ -2,7 +2,7 @@
 
 import { toHoldfastError } from '../../backend/redis/faults.ts';
 import { abortAfter, type Clock } from '../../base/clock.ts';
-import { ANSWER_MS_MAX, type Requests } from '../../client/session/requests.ts';
+import { RESPONSE_MS_MAX, type Requests } from '../../client/session/requests.ts';
 import { ensureConnected, type RedisClient, senderOf } from '../../guard/redis/client.ts';
 import { readKeyPrefix } from '../../model/redis/client.ts';
 
@@ -61,11 +61,11 @@ export async function limitKeys(
   { clock, requests, closed }: { clock: Clock; requests: Requests; closed: AbortSignal },
   change: () => Promise<boolean>,
 ): Promise<boolean> {
-  const { signal, unlink } = abortAfter(clock, ANSWER_MS_MAX, 'late', closed);
+  const { signal, unlink } = abortAfter(clock, RESPONSE_MS_MAX, 'late', closed);
   try {
     return await requests.retry(change, signal);
   } catch (error) {
-    throw error === 'late' ? requests.timeoutError(ANSWER_MS_MAX) : error;
+    throw error === 'late' ? requests.timeoutError(RESPONSE_MS_MAX) : error;
   } finally {
     unlink();
   }

@@ -6,7 +6,7 @@
 import type { ClaimId } from '../../backend/contract.ts';
 import { abortable } from '../../base/abort.ts';
 import { abortAfter, waitAtMost } from '../../base/clock.ts';
-import { ANSWER_MS_MAX } from '../../client/session/requests.ts';
+import { RESPONSE_MS_MAX } from '../../client/session/requests.ts';
 import { HoldfastError } from '../../model/errors.ts';
 import type { GrantData } from '../../model/grant.ts';
 import type { Token } from '../../model/token.ts';
@@ -149,7 +149,7 @@ export class Lease {
     return releaseClaims(claims).catch(async (error) => {
       if (!HoldfastError.is(error, 'session-lost')) throw error;
       const { token, generation } = claims;
-      const session = new SharedSession(this.#context, ANSWER_MS_MAX);
+      const session = new SharedSession(this.#context, RESPONSE_MS_MAX);
       const breaks = this.#resources.names.map((name) =>
         session.send({ type: 'break', hold: { name, token, generation }, note: 'released' }),
       );
@@ -224,8 +224,8 @@ export async function move(
     const hold = { name, token, generation: generation - 1 };
     return shift.send({ type: 'move', id: ids[at]!, hold }, signal);
   });
-  const answers = await abortable(Promise.all(moves), signal);
-  if (answers.every(({ type }) => type === 'done')) return;
+  const responses = await abortable(Promise.all(moves), signal);
+  if (responses.every(({ type }) => type === 'done')) return;
   throw new HoldfastError('lock-lost', `"${names}": ${BROKEN}`, { token });
 }
 

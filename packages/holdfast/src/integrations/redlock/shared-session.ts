@@ -9,8 +9,8 @@ import type {
 } from '../../backend/contract.ts';
 import { abortable } from '../../base/abort.ts';
 import { abortAfter, type Clock } from '../../base/clock.ts';
-import { type Answer, Batches } from '../../client/session/batches.ts';
-import { ANSWER_MS_MAX, type Requests } from '../../client/session/requests.ts';
+import { type OperationResponse, Batches } from '../../client/session/batches.ts';
+import { RESPONSE_MS_MAX, type Requests } from '../../client/session/requests.ts';
 import { HoldfastError } from '../../model/errors.ts';
 
 /** A batch is repeated after a part of the TTL. With a very short one, that would be before any answer can arrive. */
@@ -55,7 +55,7 @@ export class SharedSession {
     return ++this.#lastId;
   }
 
-  send(operation: Operation, signal?: AbortSignal): Promise<Answer> {
+  send(operation: Operation, signal?: AbortSignal): Promise<OperationResponse> {
     if (this.#batches) return this.#batches.send(operation, signal);
     return abortable(this.opened, signal).then(() => this.send(operation, signal));
   }
@@ -91,7 +91,7 @@ export class SharedSession {
     const { backend, requests, clock } = this.#context;
     // A serverless function lets an empty session expire, because it could be frozen during the request.
     if (requests.activity && this.#claims === 0) return;
-    const { signal, unlink } = abortAfter(clock, ANSWER_MS_MAX, error);
+    const { signal, unlink } = abortAfter(clock, RESPONSE_MS_MAX, error);
     await requests.retry((limit) => backend.end(session.id, limit), signal).then(unlink, unlink);
   }
 

@@ -4,7 +4,7 @@
  */
 import { lastingController, onAbort } from '../../base/abort.ts';
 import type { Clock } from '../../base/clock.ts';
-import { ANSWER_MS_MAX, type Requests } from '../../client/session/requests.ts';
+import { RESPONSE_MS_MAX, type Requests } from '../../client/session/requests.ts';
 
 /** The silence is counted in checks, so that a blocked event loop counts as one, and is not blamed on Redis. */
 const CHECK_MS = 250;
@@ -40,11 +40,11 @@ export class SilenceLimit {
   #check(): void {
     this.#hasTimer = this.#open > 0 && !this.#controller.signal.aborted;
     if (!this.#hasTimer) return;
-    if (this.#silentMs >= ANSWER_MS_MAX) {
+    if (this.#silentMs >= RESPONSE_MS_MAX) {
       const overdue = this.#controller;
       this.#controller = lastingController();
       this.#silentMs = 0;
-      overdue.abort(this.#requests.timeoutError(ANSWER_MS_MAX));
+      overdue.abort(this.#requests.timeoutError(RESPONSE_MS_MAX));
     }
     this.#silentMs += CHECK_MS;
     this.#clock.wakeAt(this.#clock.now() + CHECK_MS, () => this.#check());

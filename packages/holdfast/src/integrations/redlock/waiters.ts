@@ -92,16 +92,16 @@ class WaitingSession extends SharedSession {
     try {
       this.#releaseMoved();
       const claim = { type: 'claim', id, names, mode: 'exclusive', wait: true } as const;
-      const answer = await this.#silence.run((signal) => this.send(claim, signal));
-      if (answer.type !== 'claimed') return false;
+      const response = await this.#silence.run((signal) => this.send(claim, signal));
+      if (response.type !== 'claimed') return false;
       for (const name of names) this.contended.add(name);
-      for (const { name } of answer.notices) {
+      for (const { name } of response.notices) {
         this.contended.delete(name);
         turn.awaited.delete(name);
       }
       if (turn.awaited.size > 0 && !(await waitAtMost(clock, untilMs - clock.now(), turn.promise)))
         return false;
-      await onTurn(answer.token);
+      await onTurn(response.token);
       hasMoved = true;
       return true;
     } finally {

@@ -94,8 +94,8 @@ export async function serveApi(
   // On a server, the page watches the keys instead, which also have a past.
   if (request.method === 'GET' && path === 'holders' && !source.about.isServer)
     return streamHolders(call, await requireBackend(call));
-  const answer = await findRoute(request.method, path)(call);
-  return Response.json(answer ?? null);
+  const response = await findRoute(request.method, path)(call);
+  return Response.json(response ?? null);
 }
 
 function findRoute(method: string, path: string): Route {
@@ -104,9 +104,9 @@ function findRoute(method: string, path: string): Route {
     throw new HoldfastError('not-found', 'the console has no such request');
   return async (call) => {
     await requirePermission(call, path === 'break');
-    const answer = await ACTIONS[path as Action](call);
+    const response = await ACTIONS[path as Action](call);
     forgetSurvey(call.stores);
-    return answer;
+    return response;
   };
 }
 

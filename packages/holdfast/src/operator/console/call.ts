@@ -29,7 +29,7 @@ export interface Call {
 }
 
 export type Route<T = unknown> = (call: Call) => T | Promise<T>;
-export type ReadRoutes<Answers> = { readonly [Name in keyof Answers]: Route<Answers[Name]> };
+export type ReadRoutes<Responses> = { readonly [Name in keyof Responses]: Route<Responses[Name]> };
 
 export async function mayChange(
   { source, request, stores, name }: Call,

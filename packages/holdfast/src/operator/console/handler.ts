@@ -55,7 +55,7 @@ export function serveConsole(stores: Stores, options: ConsoleOptions): Handler {
     mayChange: (_, request) =>
       typeof allowActions === 'function' ? allowActions(request) : allowActions,
   };
-  const answer = secure(async (request) => {
+  const respond = secure(async (request) => {
     await checkAccess(request, options);
     const { pathname, search } = new URL(request.url);
     // The application's login may cover only the exact path, so the path with a slash serves nothing itself.
@@ -66,7 +66,7 @@ export function serveConsole(stores: Stores, options: ConsoleOptions): Handler {
     return await routeConsole(request, source);
   });
   return async (request) => {
-    const response = await answer(request);
+    const response = await respond(request);
     // With this header, a browser asks its user for the secret.
     if (response.status === 401 && options.secret)
       response.headers.set('www-authenticate', 'Basic realm="Holdfast"');

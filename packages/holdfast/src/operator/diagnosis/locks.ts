@@ -57,7 +57,7 @@ export function survey(context: ClientContext, waitMs = 10_000): Promise<Survey>
     const [queues, contention, records, rejections] = await Promise.all([
       readAll('locks', namespace, (query) =>
         // A long list takes seconds on a busy backend. If it began again halfway, neither attempt would end in time.
-        requests.retry((limit) => backend.queues(query, limit), signal, { answerMs: waitMs }),
+        requests.retry((limit) => backend.queues(query, limit), signal, { responseMs: waitMs }),
       ),
       readRecords('summaries', namespace + reservedKey('summary', ''), addUpSummaries),
       readRecords('schedules', scheduleKey(namespace, ''), (records) =>

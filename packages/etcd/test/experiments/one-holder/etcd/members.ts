@@ -3,7 +3,7 @@ import { setTimeout as pause } from 'node:timers/promises';
 import { MaintenanceService } from '../../../../src/wire/messages/methods.ts';
 import { GrpcClient } from '../../../../src/wire/net/client/grpc-client.ts';
 
-const ANSWER_MS_MAX = 500;
+const RESPONSE_MS_MAX = 500;
 const POLL_MS = 25;
 
 interface View {
@@ -18,7 +18,7 @@ export class Members {
   constructor(urls: readonly string[]) {
     this.#clients = urls.map((url) => {
       const { hostname: host, port } = new URL(url);
-      return new GrpcClient({ host, port: Number(port), connectTimeoutMs: ANSWER_MS_MAX });
+      return new GrpcClient({ host, port: Number(port), connectTimeoutMs: RESPONSE_MS_MAX });
     });
   }
 
@@ -65,7 +65,7 @@ export class Members {
     return Promise.all(
       this.#clients.map((client) =>
         client
-          .unary(MaintenanceService.Status, {}, { effect: 'read', deadlineMs: ANSWER_MS_MAX })
+          .unary(MaintenanceService.Status, {}, { effect: 'read', deadlineMs: RESPONSE_MS_MAX })
           .then(({ header, leader, raftTerm }) => ({
             self: header?.memberId ?? 0n,
             leader,

@@ -91,7 +91,7 @@ create unlogged table holdfast.follower (
 ) with (vacuum_truncate = off);
 
 -- An answer, and what to publish after the commit: messages for sessions, and names and keys that may have changed.
-create type holdfast.outcome as (answer jsonb, messages jsonb[], names text[], keys text[]);
+create type holdfast.outcome as (response jsonb, messages jsonb[], names text[], keys text[]);
 
 -- A dump restores the indexes after all data.
 create function holdfast.is_complete() returns boolean language sql stable

@@ -202,15 +202,15 @@ declare
   done holdfast.outcome;
 begin
   case operation ->> 'type'
-    when 'claim' then done.answer := holdfast.apply_claim(me, operation, drawn);
+    when 'claim' then done.response := holdfast.apply_claim(me, operation, drawn);
     when 'release' then done.messages := coalesce(holdfast.apply_release(me, (operation -> 'id')::bigint), '{}');
-    when 'proclaim' then done.answer := holdfast.apply_proclaim(me, operation);
+    when 'proclaim' then done.response := holdfast.apply_proclaim(me, operation);
     when 'move' then done.messages := holdfast.apply_move(me, operation);
     when 'break' then done.messages := holdfast.apply_break(operation);
-    when 'write' then done.answer := holdfast.apply_write(me, operation, drawn);
+    when 'write' then done.response := holdfast.apply_write(me, operation, drawn);
   end case;
-  if done.answer is null then
-    done.answer := case when done.messages is null then '{"type": "not-held"}'::jsonb else '{"type": "done"}' end;
+  if done.response is null then
+    done.response := case when done.messages is null then '{"type": "not-held"}'::jsonb else '{"type": "done"}' end;
   end if;
   return done;
 end $$;
@@ -225,7 +225,7 @@ begin
   return holdfast.apply_one(me, operation, drawn);
 exception when data_exception or integrity_constraint_violation or program_limit_exceeded or plpgsql_error or disk_full
     or insufficient_privilege then
-  rejected.answer := jsonb_build_object('type', 'rejected', 'message', 'the database refused it: ' || sqlerrm, 'code', case
+  rejected.response := jsonb_build_object('type', 'rejected', 'message', 'the database refused it: ' || sqlerrm, 'code', case
     when sqlstate = '53100' then 'no-space'
     when sqlstate = '42501' then 'permission-denied'
     when sqlstate like '54%' then 'request-too-large'

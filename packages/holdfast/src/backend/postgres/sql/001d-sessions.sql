@@ -25,7 +25,7 @@ end $$;
 create function holdfast.can_continue(known holdfast.session, request jsonb) returns boolean language plpgsql
 set search_path = pg_catalog, pg_temp as $$
 begin
-  if known.is_live and known.batch < (request -> 'answered')::bigint then
+  if known.is_live and known.batch < (request -> 'responded')::bigint then
     update holdfast.meta set incarnation = '';
     return false;
   end if;
@@ -104,14 +104,14 @@ declare
   known holdfast.session;
   done holdfast.outcome;
   one holdfast.outcome;
-  answers jsonb[] := '{}';
+  responses jsonb[] := '{}';
   notices jsonb[] := '{}';
   message jsonb;
   base bigint;
 begin
   select * into known from holdfast.session where id = me for update;
   if not holdfast.can_continue(known, request) or number - known.batch not in (0, 1) then
-    done.answer := 'null';
+    done.response := 'null';
     return done;
   end if;
   done.names := holdfast.texts(request -> 'names');
@@ -120,7 +120,7 @@ begin
     -- The first commit of this batch may have been cut short while it waited for a synchronous standby. This empty
     -- update makes the repeat wait again.
     update holdfast.session set batch = number where id = me;
-    done.answer := jsonb_build_object('results', coalesce(known.results, holdfast.rebuild_results(me, operations)),
+    done.response := jsonb_build_object('results', coalesce(known.results, holdfast.rebuild_results(me, operations)),
       'notices', holdfast.claims_of(me));
     return done;
   end if;
@@ -134,7 +134,7 @@ begin
     else
       one := holdfast.apply_one(me, operations -> (i - 1), base + i);
     end if;
-    answers := array_append(answers, one.answer);
+    responses := array_append(responses, one.response);
     foreach message in array coalesce(one.messages, '{}') loop
       if message ->> 'topic' = me and message -> 'notice' <> 'null' then
         notices := array_append(notices, message -> 'notice');
@@ -143,7 +143,7 @@ begin
       end if;
     end loop;
   end loop;
-  update holdfast.session set batch = number, results = to_jsonb(answers) where id = me;
-  done.answer := jsonb_build_object('results', answers, 'notices', notices);
+  update holdfast.session set batch = number, results = to_jsonb(responses) where id = me;
+  done.response := jsonb_build_object('results', responses, 'notices', notices);
   return done;
 end $$;

@@ -29,29 +29,29 @@ declare
 begin
   case request ->> 'type'
     when 'apply' then return holdfast.apply(request, floor);
-    when 'notices' then done.answer := holdfast.read_notices(request ->> 'session', request -> 'names');
-    when 'renew' then done.answer := holdfast.renew(request);
-    when 'records' then done.answer := holdfast.read_records(request);
-    when 'changes' then done.answer := holdfast.read_changes(request ->> 'prefix', request -> 'cursor');
+    when 'notices' then done.response := holdfast.read_notices(request ->> 'session', request -> 'names');
+    when 'renew' then done.response := holdfast.renew(request);
+    when 'records' then done.response := holdfast.read_records(request);
+    when 'changes' then done.response := holdfast.read_changes(request ->> 'prefix', request -> 'cursor');
     when 'holders' then
-      done.answer := jsonb_build_object('holders', holdfast.read_claims(request ->> 'name', 'held', false), 'firstWaiter',
+      done.response := jsonb_build_object('holders', holdfast.read_claims(request ->> 'name', 'held', false), 'firstWaiter',
         (select c.token from holdfast.claim c where c.name = request ->> 'name' and c.state = 'waiting' order by c.token limit 1));
-    when 'queues' then done.answer := holdfast.read_queues(request);
-    when 'status' then done.answer := holdfast.status();
-    when 'open' then done.answer := holdfast.open_session(request);
+    when 'queues' then done.response := holdfast.read_queues(request);
+    when 'status' then done.response := holdfast.status();
+    when 'open' then done.response := holdfast.open_session(request);
     when 'end' then
       done := holdfast.end_sessions(array[request ->> 'session'], 'infinity');
-      done.answer := 'true';
+      done.response := 'true';
     when 'follow' then
       -- A plain batch looks for followers while it holds the name's stripe. Taking that stripe keeps the batch from
       -- missing this follower.
       if request ->> 'kind' = 'holders' then perform holdfast.lock_stripes(array[request ->> 'topic'], 0, 0); end if;
       insert into holdfast.follower values (request ->> 'kind', request ->> 'topic', request ->> 'channel', now() + interval '1 min')
       on conflict (kind, topic, channel) do update set expires = excluded.expires;
-      done.answer := 'true';
+      done.response := 'true';
     when 'history' then
       done.messages := holdfast.begin_history(request ->> 'after', (request -> 'above')::bigint, request ->> 'authority');
-      done.answer := holdfast.status();
+      done.response := holdfast.status();
   end case;
   return done;
 end $$;
@@ -114,7 +114,7 @@ begin
     -- `dueMs` tells waiters and followers when to ask again: when a session can expire, or a transaction lock may have
     -- ended.
     if unheld <> '{}' then due := least(due, holdfast.next_poll(unheld)); end if;
-    done.answer := jsonb_build_object('answer', done.answer, 'dueMs', date_part('epoch', due - clock_timestamp()) * 1000);
+    done.response := jsonb_build_object('response', done.response, 'dueMs', date_part('epoch', due - clock_timestamp()) * 1000);
   end if;
   return done;
 end $$;
@@ -144,7 +144,7 @@ begin
     perform pg_notify(channel, to_json(f)::text) from holdfast.follower f
     where kind = 'records' and exists (select from unnest(done.keys) key where starts_with(key, topic));
   end if;
-  return done.answer is not null;
+  return done.response is not null;
 end $$;
 
 -- A procedure that commits cannot have a search path of its own, so all names here are qualified.
@@ -164,5 +164,5 @@ begin
     commit;
     is_first := false;
   end loop;
-  reply := done.answer;
+  reply := done.response;
 end $$;

@@ -116,13 +116,13 @@ begin
     from jsonb_array_elements(operations) operation));
 end $$;
 
--- Whether a crash has undone releases that were not flushed. The batches after `answered` only released claims, which
+-- Whether a crash has undone releases that were not flushed. The batches after `responded` only released claims, which
 -- the client lists in `unflushed`.
 create function holdfast.has_lost_releases(request jsonb) returns boolean language plpgsql stable
 set search_path = pg_catalog, pg_temp as $$
 begin
   return exists (select from holdfast.session where id = request ->> 'session' and is_live
-    and batch >= (request -> 'answered')::bigint and batch < (request -> 'unflushed' -> 'number')::bigint);
+    and batch >= (request -> 'responded')::bigint and batch < (request -> 'unflushed' -> 'number')::bigint);
 end $$;
 
 create function holdfast.repeat_releases(request jsonb) returns holdfast.outcome language plpgsql

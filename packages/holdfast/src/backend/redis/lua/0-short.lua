@@ -82,5 +82,5 @@ local function applyShort()
   return token
 end
 
-local shortAnswer = words[2] and applyShort()
-if shortAnswer then return shortAnswer end
+local shortResponse = words[2] and applyShort()
+if shortResponse then return shortResponse end

@@ -44,13 +44,13 @@ local function dispatch(kind, id)
 end
 
 checkHistory(request.seen)
-local answer = dispatch(request.type, request.session) or 'null'
+local response = dispatch(request.type, request.session) or 'null'
 saveGate()
 writeEntries()
 writeRows()
 -- PUBLISH may fail, for example if the user has lost the right to channels. That is ignored, because receivers also
 -- poll.
 for _, message in ipairs(messages) do redis.pcall('PUBLISH', message[1], message[2]) end
-return format('{"answer":%s,"dueMs":%s,"seen":{"authority":%s,"history":"%s","token":%d,"atMs":%d%s}%s}', answer,
+return format('{"response":%s,"dueMs":%s,"seen":{"authority":%s,"history":"%s","token":%d,"atMs":%d%s}%s}', response,
   meta.dueAt and format('%d', math.max(meta.dueAt - now, 0)) or 'null', quote(meta.authority), meta.history, meta.lastToken,
   now, optional('ttlMs', meta.ttlMs), optional('hasInfoFailed', CALLS_INFO and not replicationId))

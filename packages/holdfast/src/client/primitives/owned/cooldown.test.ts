@@ -2,7 +2,7 @@
 import { expect, it } from 'vitest';
 import { setUp, TTL_MS } from '../../../../../../test/support/clients.ts';
 import type { Rule, Verdict } from '../../../testing/verdicts.ts';
-import { delayAnswer, dropAnswer, dropRequest, onMethod } from '../../../testing/verdicts.ts';
+import { delayResponse, dropResponse, dropRequest, onMethod } from '../../../testing/verdicts.ts';
 
 /** Cuts the connection when a claim moves. `first` is the verdict for the request that moves it. */
 function cutAtMove(first: Verdict = dropRequest()): Rule {
@@ -39,13 +39,13 @@ it('a cooldown may be shorter than a second, and than the time of an answer', as
   expect(await locks.cooldown('a', '500ms')).toBe(true);
   await finish(other.acquire('a'));
   expect(clock.now()).toBe(500);
-  link.inject(onMethod('open', delayAnswer(200)));
+  link.inject(onMethod('open', delayResponse(200)));
   expect(await finish(locks.cooldown('b', '20ms'))).toBe(true);
 });
 
 it('a cooldown holds its lock when the response that opens its session is lost', async () => {
   const { locks, other, link, pass, finish } = await setUp();
-  const loss = link.inject(onMethod('open', dropAnswer(), 2));
+  const loss = link.inject(onMethod('open', dropResponse(), 2));
   expect(await finish(locks.cooldown('a', '1h'))).toBe(true);
   await pass(3 * TTL_MS);
   expect([loss.hits, locks.stats().sessions, await other.tryAcquire('a')]).toEqual([
@@ -69,7 +69,7 @@ it('a pending cooldown call fails when the client closes', async () => {
 
 it('a lock is free after a failed cooldown, even if the outage lasts longer than the session', async () => {
   const { locks, other, link, pass, finish } = await setUp();
-  const outage = link.inject(cutAtMove(dropAnswer()));
+  const outage = link.inject(cutAtMove(dropResponse()));
   await expect(finish(locks.cooldown('a', '1h'))).rejects.toMatchObject({ outcome: 'unknown' });
   await pass(3 * TTL_MS);
   expect(await other.tryAcquire('a')).toBeUndefined();

@@ -2,7 +2,7 @@
 import { HoldfastError, withOutcome } from '../../../model/errors.ts';
 import type { Grant } from '../../grant.ts';
 import { withLimits } from '../../limits.ts';
-import { ANSWER_MS_MAX } from '../../session/requests.ts';
+import { RESPONSE_MS_MAX } from '../../session/requests.ts';
 import { passToOwner } from './holds.ts';
 
 /** Keeps the grant's lock held for `ttlMs`, and ends the grant. After an error, the lock is released. */
@@ -17,7 +17,7 @@ export async function startCooldown(
   try {
     const moved = await withLimits(
       context,
-      { signal, waitTimeout: ANSWER_MS_MAX },
+      { signal, waitTimeout: RESPONSE_MS_MAX },
       (limit) => passToOwner(context, claim.holds[0]!, { owner: 'cooldown', ttlMs }, limit),
       { until: session.signal },
     );

@@ -10,7 +10,7 @@ import {
 import {
   arriveLate,
   delay,
-  dropAnswer,
+  dropResponse,
   repeatLate,
   type Verdict,
 } from '../../../testing/verdicts.ts';
@@ -33,7 +33,7 @@ async function atEachStep(verdict: Verdict, check: (scene: Scene) => Promise<voi
 }
 
 test.each([
-  ['a lost answer', dropAnswer()],
+  ['a lost answer', dropResponse()],
   ['a late request', arriveLate(60_000)],
   ['a late copy', repeatLate(60_000)],
 ])('%s at any step changes no result, and no later lock of the same owner', (_, verdict) =>

@@ -4,7 +4,7 @@ import { expect, onTestFinished, test, vi } from 'vitest';
 import { beginHistory, setUp, TTL_MS } from '../../../../../../test/support/clients.ts';
 import { faultyBackend } from '../../../testing/faults.ts';
 import {
-  dropAnswer,
+  dropResponse,
   failWith,
   onMethod,
   repeatLate,
@@ -181,7 +181,7 @@ test.each(['before', 'after'])(
 
 test('lost answers and late copies of requests leave no former list in force', async () => {
   const { locks, other, link, pass } = await setUp();
-  link.inject(sometimes(0.3, dropAnswer()));
+  link.inject(sometimes(0.3, dropResponse()));
   link.inject(sometimes(0.5, repeatLate(TTL_MS)));
   const names = [...'abcdefgh'];
   const [first, second] = [start(locks, { names }), start(other, { names })];

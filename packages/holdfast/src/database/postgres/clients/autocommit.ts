@@ -27,11 +27,11 @@ export class AutocommitSession {
     this.isReusable = false;
     this.#notices.on('notice', onNotice);
     try {
-      const answer = await this.#send(text);
+      const result = await this.#send(text);
       if (!isConfirmed)
         throw new HoldfastError('unavailable', UNCONFIRMED_COMMIT, { outcome: 'unknown' });
       this.isReusable = true;
-      return answer;
+      return result;
     } catch (error) {
       this.isReusable = BUSY.includes(findServerError(error)?.state ?? '');
       throw error;

@@ -10,7 +10,7 @@ import type { KyselyBridge } from '../../orms/bridge.ts';
 import type { Foreign } from '../../orms/foreign.ts';
 import { compile } from '../../orms/kysely.ts';
 import { unsuitableClient } from '../errors.ts';
-import type { Answer, Driver, StatementGate } from '../gate.ts';
+import type { ResultText, Driver, StatementGate } from '../gate.ts';
 import { AutocommitSession } from './autocommit.ts';
 import { runOnConnection } from './pg.ts';
 
@@ -32,7 +32,7 @@ export function kyselyDriver({
   const borrow: Driver['borrow'] = (use) =>
     provide(async (connection: Foreign) => {
       const { execute, wire } = await prepare(connection);
-      const session = new AutocommitSession(wire, (text) => readAnswer(wire, execute(text)));
+      const session = new AutocommitSession(wire, (text) => readResult(wire, execute(text)));
       const stopListening = listen(wire, { loseConnection() {}, onNotice() {} });
       try {
         return await use(session.query);
@@ -45,7 +45,7 @@ export function kyselyDriver({
     provide(async (connection: Foreign) => {
       const { execute, wire } = await prepare(connection);
       const send = (text: string) =>
-        gate.transaction.unlessAborted(readAnswer(wire, gate.running.add(execute(text))));
+        gate.transaction.unlessAborted(readResult(wire, gate.running.add(execute(text))));
       const stopListening = listen(wire, gate);
       // The pool closes a client that has had an error.
       const discard = (cause: unknown): void => {
@@ -61,14 +61,14 @@ export function kyselyDriver({
 }
 
 /** Kysely drops the rows of a text with several statements. The answer is the last value that arrives. */
-async function readAnswer(wire: EventEmitter, running: Promise<unknown>): Promise<Answer> {
-  let answer: Answer;
+async function readResult(wire: EventEmitter, running: Promise<unknown>): Promise<ResultText> {
+  let result: ResultText;
   const onRow = ({ fields }: Foreign): void => {
-    answer = fields.at(-1);
+    result = fields.at(-1);
   };
   wire.on('dataRow', onRow);
   await running.finally(() => wire.off('dataRow', onRow));
-  return answer;
+  return result;
 }
 
 /**

@@ -94,7 +94,7 @@ class Connection {
       return rows.flat(2).at(-1);
     };
     try {
-      const answer = await query(opening.join('; '));
+      const result = await query(opening.join('; '));
       const isBusy = () => this.#copies > 0;
       // The client ends a failed savepoint with a statement, which must be sent before the transaction ends.
       const endSavepoints = () => Promise.allSettled(this.#savepoints);
@@ -102,7 +102,7 @@ class Connection {
         this.#gate.lend({
           tx: own,
           query,
-          answer,
+          result,
           isBusy,
           finish: endSavepoints,
         });

@@ -4,7 +4,7 @@ import { classesOf } from '../../../postgres/driver.ts';
 import type { Foreign } from '../../orms/foreign.ts';
 import { transactWithPrisma } from '../../orms/prisma.ts';
 import { findServerError } from '../errors.ts';
-import type { Answer, Driver, StatementGate } from '../gate.ts';
+import type { ResultText, Driver, StatementGate } from '../gate.ts';
 import { mendConnectionLeak } from './prisma-6.ts';
 
 export async function prismaDriver(prisma: Foreign): Promise<Driver> {
@@ -25,14 +25,14 @@ export async function prismaDriver(prisma: Foreign): Promise<Driver> {
       if (gate.transaction.isAborted) return;
       const query = async (text: string) => {
         ownTexts.add(text);
-        return (await tx.$queryRawUnsafe(text))[0]?.answer;
+        return (await tx.$queryRawUnsafe(text))[0]?.result;
       };
       try {
-        let answer: Answer;
-        for (const text of opening) answer = (await query(text)) ?? answer;
+        let result: ResultText;
+        for (const text of opening) result = (await query(text)) ?? result;
         // A nested write has several statements, and Prisma would send the rest of them after the rollback.
         await gate
-          .lend({ tx, query, answer, isBusy: () => running.size > 0 })
+          .lend({ tx, query, result, isBusy: () => running.size > 0 })
           .finally(() => Promise.allSettled(running));
         for (const text of closing) await query(text);
       } catch (error) {

@@ -5,13 +5,13 @@
 import type { Clock } from '../../../base/clock.ts';
 import { HoldfastError } from '../../../model/errors.ts';
 import { databaseError, findServerError, unsuitableClient } from '../errors.ts';
-import type { Answer, Driver, Query } from '../gate.ts';
+import type { ResultText, Driver, Query } from '../gate.ts';
 import { runScript } from '../gate.ts';
 import { literal } from '../literal.ts';
 
-const TRANSACTION_ID = 'select pg_catalog.pg_current_xact_id()::text as answer';
+const TRANSACTION_ID = 'select pg_catalog.pg_current_xact_id()::text as result';
 const SETTINGS = `select pg_catalog.json_build_object('role', pg_catalog.current_setting('role'),
-  'isolation', pg_catalog.current_setting('transaction_isolation'))::text as answer`;
+  'isolation', pg_catalog.current_setting('transaction_isolation'))::text as result`;
 const REJECTION = `do $$ begin raise exception using errcode = 'HF001', detail = '{}',
   message = 'holdfast checks that its client reports errors; nothing is wrong'; end $$`;
 
@@ -20,11 +20,11 @@ export async function probeClient(
   driver: Driver,
   clock: Clock,
 ): Promise<{ isolation: string; role: string }> {
-  const ids: Answer[] = [];
+  const ids: ResultText[] = [];
   const transact = <T>(work: (query: Query) => Promise<T>) =>
-    runScript(driver, { clock, opening: [TRANSACTION_ID] }, async ({ query, answer }) => {
-      ids.push(answer);
-      if (!answer || answer !== (await query(TRANSACTION_ID))) {
+    runScript(driver, { clock, opening: [TRANSACTION_ID] }, async ({ query, result }) => {
+      ids.push(result);
+      if (!result || result !== (await query(TRANSACTION_ID))) {
         throw unsuitableClient('its statements do not share a transaction');
       }
       return await work(query);
@@ -44,7 +44,7 @@ export async function probeClient(
     const rejection = await fail((query) => query(REJECTION));
     // A database that has failed meanwhile fails here, too, so it does not pass for a faulty client.
     const states = await transact((query) =>
-      query(`select pg_catalog.concat_ws(' ', ${ids.slice(0, 3).map(toStateSql)}) as answer`),
+      query(`select pg_catalog.concat_ws(' ', ${ids.slice(0, 3).map(toStateSql)}) as result`),
     );
     if (rollback !== own || states !== 'committed aborted aborted') {
       throw unsuitableClient(
@@ -61,6 +61,6 @@ export async function probeClient(
   }
 }
 
-function toStateSql(id: Answer): string {
+function toStateSql(id: ResultText): string {
   return `pg_catalog.pg_xact_status(${literal(id!)}::pg_catalog.xid8)`;
 }

@@ -24,12 +24,12 @@ create function holdfast_guard.evaluate_as(other_role text, expression text) ret
 language plpgsql set search_path = pg_catalog, pg_temp as $body$
 declare
   present_role text := current_setting('role');
-  answer text;
+  result text;
 begin
   perform set_config('role', other_role, true);
-  execute concat('select (', expression, ')::text') into answer;
+  execute concat('select (', expression, ')::text') into result;
   perform set_config('role', present_role, true);
-  return answer;
+  return result;
 end
 $body$;
 

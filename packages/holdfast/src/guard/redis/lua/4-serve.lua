@@ -1,7 +1,7 @@
 -- Raises all marks or none, and then runs the commands. KEYS: `call.marks` marks, the guard's two keys if
 -- `call.hasGuardKeys`, and the user's. ARGV: `call` as JSON, and each command as its length and words.
 
--- `ANSWER` of `scripts.ts` explains these.
+-- `RESPONSE` of `scripts.ts` explains these.
 local REJECTED, ACCEPTED, OTHER_AUTHORITY, REPEATED, COMMAND_FAILED = 0, 1, 2, 3, 4
 
 local runs = call.run and withRun(redis.call('HGET', KEYS[1], call.run.field), call.run)
@@ -30,13 +30,13 @@ for i = 1, call.marks do
   redis.call('PERSIST', KEYS[i])
 end
 if authority or floor then redis.call('PERSIST', guard) end
-local answers, at = {ACCEPTED}, 2
+local responses, at = {ACCEPTED}, 2
 while at <= #ARGV do
   local count = tonumber(ARGV[at])
   local command = {unpack(ARGV, at + 1, at + count)}
-  local answer = call.keyPrefix and prefixKeys(command) or redis.pcall(unpack(command))
-  if type(answer) == 'table' and answer.err then return {COMMAND_FAILED, #answers, answer.err} end
-  answers[#answers + 1] = answer
+  local response = call.keyPrefix and prefixKeys(command) or redis.pcall(unpack(command))
+  if type(response) == 'table' and response.err then return {COMMAND_FAILED, #responses, response.err} end
+  responses[#responses + 1] = response
   at = at + count + 1
 end
-return answers
+return responses

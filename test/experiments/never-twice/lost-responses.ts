@@ -19,7 +19,7 @@ import type { Token } from '../../../packages/holdfast/src/model/token.ts';
 import { faultyBackend } from '../../../packages/holdfast/src/testing/faults.ts';
 import {
   type CallNumbers,
-  dropAnswer,
+  dropResponse,
   dropRequest,
   pass,
 } from '../../../packages/holdfast/src/testing/verdicts.ts';
@@ -80,7 +80,7 @@ async function outcome(
 ): Promise<{ readonly seen: Outcome; readonly requests: number; readonly hits: number }> {
   const clock = new ManualClock();
   const { backend, faulty, connect } = await STORES[store](clock);
-  const verdict = arrives ? dropAnswer() : dropRequest();
+  const verdict = arrives ? dropResponse() : dropRequest();
   const fault = faulty.inject(({ number }: CallNumbers) =>
     number > from && number <= from + count ? verdict : pass,
   );
