@@ -63,7 +63,7 @@ const BEFORE: Readonly<Record<string, readonly string[]>> = {
 
 /** Examples that cannot succeed here: a token that exists only in the help, and addresses of the network. */
 const FICTIONAL = ['--token 33', '--address', '--database'];
-/** These need a database, so `cli/work.slow.test.ts` runs them. */
+/** These need a database, so `cli/jobs.slow.test.ts` runs them. */
 const DATABASE_SCHEDULES = ['cron history', 'cron run', 'cron pause', 'cron resume'];
 
 /** These run until they are stopped. */

@@ -3,7 +3,7 @@ import { useSignal } from '@preact/signals';
 import type { ComponentChildren, JSX } from 'preact';
 import { useEffect } from 'preact/hooks';
 import { errorMessage } from '../../holdfast/src/model/errors.ts';
-import type { WorkAction } from '../../holdfast/src/operator/console/protocol.ts';
+import type { JobAction } from '../../holdfast/src/operator/console/protocol.ts';
 import type { Outcome } from '../../holdfast/src/operator/repairs.ts';
 import { about, act, isServer, read } from './api.ts';
 import type { Query } from './route.ts';
@@ -40,7 +40,7 @@ export function useAction(): [string, (work: () => Promise<string>) => Promise<v
 
 /** Sends an action that answers with a sentence on its outcome. */
 export async function repair(
-  action: WorkAction | 'run',
+  action: JobAction | 'run',
   query: Query,
   body?: string,
 ): Promise<string> {
@@ -50,7 +50,7 @@ export async function repair(
 /** With a `warning`, the action needs a confirmation. That has another place, so that a double click cannot give it. */
 export function ActionButton(props: {
   readonly label: string;
-  readonly action: WorkAction | 'run';
+  readonly action: JobAction | 'run';
   readonly query: Query;
   readonly warning?: string | undefined;
   readonly start: ReturnType<typeof useAction>[1];

@@ -1,6 +1,6 @@
 /** The route of the page as a signal, and links that keep the selected prefix. */
 import { signal } from '@preact/signals';
-import type { JobId } from '../../holdfast/src/model/work.ts';
+import type { JobId } from '../../holdfast/src/model/jobs.ts';
 import { formatRoute, type Page, parseRoute, type Query, type Route } from './route.ts';
 
 export const route = signal<Route>(parseRoute(location.hash));

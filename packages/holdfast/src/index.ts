@@ -37,7 +37,7 @@ export type { ScheduledRun } from './client/schedule/scheduled-run.ts';
 export type { WaitReport } from './client/waiting.ts';
 export type { Holdfast } from './database/guard.ts';
 export type { DatabaseLockOptions, HoldfastOptions } from './database/options.ts';
-export type { WorkContext } from './database/transaction.ts';
+export type { CallbackContext } from './database/transaction.ts';
 export type {
   AsJson,
   CronJobOptions,
@@ -88,4 +88,4 @@ export type {
   JobsOverview,
   ReportPage,
   ScheduledRunReport,
-} from './model/work.ts';
+} from './model/jobs.ts';

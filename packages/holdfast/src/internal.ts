@@ -67,7 +67,7 @@ export { TRY_TIMEOUT_MS } from './client/session/requests.ts';
 export { write } from './client/write.ts';
 export { lockOfPath } from './guard/grants/declared-lock.ts';
 export { checkPlaceholders, matchesLock } from './guard/grants/guard-options.ts';
-export { createGuard, type WorkScope } from './guard/handle.ts';
+export { createGuard, type CallbackScope } from './guard/handle.ts';
 export { toProblem } from './http/locks/problems.ts';
 export {
   type Certification,

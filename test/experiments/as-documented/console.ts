@@ -8,14 +8,14 @@
  *   the same requests with `allowActions`, and loses its lock.
  * - axe-core checks every view, wide and narrow, light and dark. `--screenshots FOLDER` saves them.
  *
- * `--only redis,work,views,next` selects parts. Next.js is kept in `.cache/console`.
+ * `--only redis,jobs,views,next` selects parts. Next.js is kept in `.cache/console`.
  */
 
 import { setTimeout as pause } from 'node:timers/promises';
 import axe from 'axe-core';
 import type { Page } from 'playwright-core';
 import type { LockClient } from '../../../packages/holdfast/src/index.ts';
-import type { Effects } from '../../../packages/holdfast/src/model/work.ts';
+import type { Effects } from '../../../packages/holdfast/src/model/jobs.ts';
 import { CONSOLE_HEADER } from '../../../packages/holdfast/src/operator/console/protocol.ts';
 import type { Context, Experiment } from '../../../scripts/experiment.ts';
 import { waitUntilStored } from '../../support/schedules.ts';
@@ -71,7 +71,7 @@ interface Trial extends Context {
 
 const PARTS = [
   ...['directory', 'postgres', 'redis'].map((backend) => [backend, backend, findTroubles] as const),
-  ['work', 'postgres', repairBilling] as const,
+  ['jobs', 'postgres', repairBilling] as const,
   ['views', 'server', checkViews] as const,
   ...Object.keys(FRAMEWORKS).map((name) => [name, 'directory', attackMounted] as const),
 ];
@@ -223,7 +223,7 @@ async function inspectIncident(trial: Trial): Promise<void> {
     await click(page, ...clicks);
     await page.getByText(loaded).first().waitFor();
     await page.locator('.empty').waitFor({ state: 'detached' });
-    faults.push(...(await inspectView(trial, `work-${view}`)));
+    faults.push(...(await inspectView(trial, `jobs-${view}`)));
   }
   await click(page, 'Retry now');
   await page.locator('.facts').getByText('failed').waitFor();

@@ -443,7 +443,7 @@ describe.skipIf(!hasPostgres)('follow', () => {
     await expect(holdfast.follow('a', () => {}, { signal: 1 as never })).rejects.toThrow(
       'AbortSignal',
     );
-    await expect(holdfast.follow('a', undefined as never)).rejects.toThrow('follow(name, work');
+    await expect(holdfast.follow('a', undefined as never)).rejects.toThrow('follow(name, callback');
     await expect(holdfast.follow(undefined as never, () => {})).rejects.toMatchObject({
       code: 'invalid-token',
     });

@@ -13,7 +13,7 @@ import { NAME_CASES } from './cases/names.ts';
 import { NESTING_CASES } from './cases/nesting.ts';
 import { POOL_CASES } from './cases/pool.ts';
 import { REPEAT_CASES } from './cases/repeats.ts';
-import { WORK_CASES } from './cases/work.ts';
+import { CALLBACK_CASES } from './cases/callbacks.ts';
 import {
   type DatabaseClient,
   type DatabaseName,
@@ -27,7 +27,7 @@ import { type Case, type Guard, nothing, POOL_SIZE, type Scene } from './scene.t
 const CASES = [
   // These come before any connection is cut, because postgres.js 3 would report that error to the application's next transaction.
   POOL_CASES,
-  WORK_CASES,
+  CALLBACK_CASES,
   NAME_CASES,
   NESTING_CASES,
   JOIN_CASES,

@@ -81,7 +81,7 @@ function commit({ tables }: Replica, opening: Statement[], work: (tx: unknown) =
     name: 'test',
     tag: randomUUID(),
     opening,
-    work,
+    callback: work,
     retryTransaction: false,
   });
   return committing.then((result) => result === 'committed');

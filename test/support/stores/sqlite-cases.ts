@@ -31,7 +31,7 @@ export function sqliteSuite(client: SqliteClient): SuiteCase[] {
   return [
     ...guardSuite({
       create: () => create().then((fixture) => ({ ...fixture, open: fixture.guard })),
-      lacks: { asyncWork: 'work that awaits would keep all other writers out of the file' },
+      lacks: { asyncCallback: 'work that awaits would keep all other writers out of the file' },
     }),
     ...Object.entries(CASES).map(([name, run]) => ({
       name,

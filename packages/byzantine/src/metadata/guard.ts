@@ -11,7 +11,7 @@ import {
   SerialQueue,
   TRY_TIMEOUT_MS,
   WAIT_OPTIONS,
-  type WorkScope,
+  type CallbackScope,
 } from 'holdfast/internal';
 import { postText } from '../ask.ts';
 import { requireGroup } from '../group.ts';
@@ -70,7 +70,7 @@ export interface MetadataGuard extends Guard<CertifiedFiles> {
   prove(path: string, options?: WaitOptions): Promise<string>;
 }
 
-type RunCall = <T>(work: (call: Call) => Promise<T>) => Promise<T>;
+type RunCall = <T>(callback: (call: Call) => Promise<T>) => Promise<T>;
 
 /** `keeper` is the URL of `holdfast witness keeper run`. Errors: `invalid-argument`. @beta */
 export function guardMetadata(
@@ -90,11 +90,11 @@ export async function guardMetadata(
   const closing = new AbortController();
   const within =
     ({ waitTimeout = WAIT_MS, signal: given }: WaitOptions): RunCall =>
-    async (work) => {
+    async (callback) => {
       const late = new HoldfastError('unavailable', 'no answer came in time');
       const waitMs = parseDuration(waitTimeout, 'waitTimeout') || TRY_TIMEOUT_MS;
       const { signal, unlink } = abortAfter(group.clock, waitMs, late, given, closing.signal);
-      return await work({ log, group, signal, send: (request) => send(request, signal) }).finally(
+      return await callback({ log, group, signal, send: (request) => send(request, signal) }).finally(
         unlink,
       );
     };
@@ -157,15 +157,15 @@ async function verifyHolder(
   throw new HoldfastError('wrong-lock', `the grant is of "${lock}", not of "${wanted}"`);
 }
 
-function createHandle(holder: Holder, scope: WorkScope, run: RunCall): CertifiedFiles {
+function createHandle(holder: Holder, scope: CallbackScope, run: RunCall): CertifiedFiles {
   let doubt: HoldfastError | undefined;
-  const inTurn = <T>(paths: readonly string[], work: (call: Call) => Promise<T>): Promise<T> =>
+  const inTurn = <T>(paths: readonly string[], callback: (call: Call) => Promise<T>): Promise<T> =>
     run((call) =>
       holder.queue.next(async () => {
         // The commit in doubt could still land, after a read that has missed it.
         if (doubt) throw doubt;
         checkPaths(call.log, holder, paths);
-        return await work(call).catch((error) => {
+        return await callback(call).catch((error) => {
           if (error.outcome === 'unknown') doubt = error;
           throw error;
         });

@@ -1,14 +1,14 @@
 /** The list of open effects, and the page of one effect, where a person resolves it. */
 import { useSignal } from '@preact/signals';
 import type { JSX } from 'preact';
-import type { EffectDetails, EffectReport } from '../../../holdfast/src/model/work.ts';
+import type { EffectDetails, EffectReport } from '../../../holdfast/src/model/jobs.ts';
 import { adviseOnEffect, DECISIONS } from '../../../holdfast/src/operator/advice.ts';
 import { IfAllowed, repair, useAction } from '../actions.tsx';
 import { actionCount, read } from '../api.ts';
 import { linkTo, linkToJob, route } from '../navigation.ts';
 import type { Column } from '../parts.tsx';
 import { usePolling } from '../polling.ts';
-import { Advice, Facts, HiddenData, jsonCell, PagedTable, ReadError, UPDATED } from './work.tsx';
+import { Advice, Facts, HiddenData, jsonCell, PagedTable, ReadError, UPDATED } from './job-parts.tsx';
 
 const SUMMARY: readonly Column<EffectReport>[] = [
   {

@@ -1,6 +1,6 @@
 /** The list of jobs, and the page of one job, where a person retries or cancels them. */
 import type { ComponentChildren, JSX } from 'preact';
-import type { JobDetails, JobId, JobReport } from '../../../holdfast/src/model/work.ts';
+import type { JobDetails, JobId, JobReport } from '../../../holdfast/src/model/jobs.ts';
 import {
   adviseOnJob,
   describeCause,
@@ -12,7 +12,7 @@ import {
   mayRunOutOfOrder,
   OUT_OF_ORDER,
 } from '../../../holdfast/src/operator/advice.ts';
-import type { WorkReads } from '../../../holdfast/src/operator/console/protocol.ts';
+import type { JobReads } from '../../../holdfast/src/operator/console/protocol.ts';
 import { ActionButton, IfAllowed, useAction } from '../actions.tsx';
 import { actionCount, read } from '../api.ts';
 import { linkTo, linkToItems, linkToJob, linkToOrderingKey, route } from '../navigation.ts';
@@ -20,7 +20,7 @@ import { type Column, Moment, State } from '../parts.tsx';
 import { usePolling } from '../polling.ts';
 import type { Query } from '../route.ts';
 import { survey } from '../survey.ts';
-import { Advice, Facts, HiddenData, jsonCell, PagedTable, ReadError, UPDATED } from './work.tsx';
+import { Advice, Facts, HiddenData, jsonCell, PagedTable, ReadError, UPDATED } from './job-parts.tsx';
 
 const PROGRESS: readonly Column<JobReport>[] = [
   { title: 'attempts', cell: ({ attempts }) => attempts, width: '4.7rem', isWide: true },
@@ -41,7 +41,7 @@ const COLUMNS: readonly Column<JobReport>[] = [
   ...PROGRESS,
   { title: 'cause', cell: describeCause, width: '3fr', isWide: true },
 ];
-const FACTS: readonly Column<WorkReads['job']>[] = [
+const FACTS: readonly Column<JobReads['job']>[] = [
   { title: 'state', cell: (job) => <State of={describeState(job)} /> },
   ...PROGRESS,
   { title: 'crashes', cell: ({ crashes }) => crashes || undefined },

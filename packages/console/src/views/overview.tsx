@@ -1,7 +1,7 @@
 /** The first screen: what needs attention, then totals and the locks that stand out. */
 import type { JSX } from 'preact';
 import { displayName } from '../../../holdfast/src/client/report/describe-queue.ts';
-import type { JobsOverview } from '../../../holdfast/src/model/work.ts';
+import type { JobsOverview } from '../../../holdfast/src/model/jobs.ts';
 import type { Reads } from '../../../holdfast/src/operator/console/protocol.ts';
 import type { Contention, Lasting } from '../../../holdfast/src/operator/diagnosis/findings.ts';
 import { about, isServer, namespace } from '../api.ts';

@@ -70,8 +70,8 @@ export class MemoryTables implements Tables, LocalStore {
   readonly #records: RecordRow[] = [];
   #commits = 0;
 
-  async commit<T>(work: () => T): Promise<T> {
-    const result = work();
+  async commit<T>(callback: () => T): Promise<T> {
+    const result = callback();
     if (++this.#commits % COMMITS_PER_TURN === 0) await nextTurn();
     return result;
   }

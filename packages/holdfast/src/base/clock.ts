@@ -97,8 +97,8 @@ export function setResponseTimeout(
   return () => cancel();
 }
 
-/** Settles like `work`, or resolves to `undefined` after `ms`. The work continues. */
-export function waitAtMost<T>(clock: Clock, ms: number, work: T): Promise<Awaited<T> | undefined> {
+/** Settles like `promise`, or resolves to `undefined` after `ms`. The work continues. */
+export function waitAtMost<T>(clock: Clock, ms: number, promise: T): Promise<Awaited<T> | undefined> {
   return new Promise((resolve, reject) => {
     const cancel = clock.wakeAt(clock.now() + ms, () => resolve(undefined));
     const settle =
@@ -107,7 +107,7 @@ export function waitAtMost<T>(clock: Clock, ms: number, work: T): Promise<Awaite
         cancel();
         finish(value);
       };
-    Promise.resolve(work).then(settle(resolve), settle(reject));
+    Promise.resolve(promise).then(settle(resolve), settle(reject));
   });
 }
 

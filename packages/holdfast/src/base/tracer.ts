@@ -34,8 +34,8 @@ export interface SpanOptions {
 export interface Tracer {
   /** Starts a span. Its parent is the one named in `from`, or else the active span. @beta */
   start(name: string, options?: SpanOptions): Span;
-  /** Runs `work`, including its asynchronous parts, with this span as the active one. @beta */
-  within<T>(span: Span, work: () => T): T;
+  /** Runs `callback`, including its asynchronous parts, with this span as the active one. @beta */
+  within<T>(span: Span, callback: () => T): T;
   /** Headers for an outgoing request that carry the trace context of the active span. @beta */
   fields(): readonly (readonly [string, string])[];
 }

@@ -7,7 +7,7 @@ import { Command } from './command.ts';
 import { NAMESPACE_OPTION, URL_OPTION, wholeNumber } from './options.ts';
 import { printMessage } from './output.ts';
 import { waitForStopSignal } from './signals.ts';
-import { CommandStores, DATABASE_OPTION } from './work/stores.ts';
+import { CommandStores, DATABASE_OPTION } from './jobs/stores.ts';
 
 export const command = new Command('console')
   .description(`show locks, schedules, jobs, effects and refused writes in a browser

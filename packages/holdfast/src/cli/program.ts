@@ -16,8 +16,8 @@ const COMMANDS: Commands = {
   ls: () => import('./locks/ls.ts'),
   console: () => import('./console.ts'),
   doctor: () => import('./doctor/doctor.ts'),
-  jobs: () => import('./work/jobs.ts'),
-  effects: () => import('./work/effects.ts'),
+  jobs: () => import('./jobs/jobs.ts'),
+  effects: () => import('./jobs/effects.ts'),
   sql: () => import('./guards/sql.ts'),
   lock: group('lock', 'act on one lock', {
     who: () => import('./locks/who.ts'),

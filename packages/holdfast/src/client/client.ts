@@ -493,12 +493,12 @@ export class LockClient implements AsyncDisposable {
   spread(
     name: string,
     names: Iterable<string>,
-    work: (name: string, grant: Grant) => unknown,
+    callback: (name: string, grant: Grant) => unknown,
     options: SpreadOptions = {},
   ): Spread {
     if (this.#context.isServerless)
       throw serverlessError(`the spread "${name}"`, 'run it on a server');
-    return new Spread(name, this.#context, { names, work, options });
+    return new Spread(name, this.#context, { names, callback, options });
   }
 
   /** A permanent unique claim, such as a user name. @beta */
@@ -546,11 +546,11 @@ export class LockClient implements AsyncDisposable {
 
   /** Reads and writes keys below the namespace in one atomic transaction; see `Transaction`. @beta */
   async transact<T>(
-    work: (transaction: Transaction) => T | Promise<T>,
+    callback: (transaction: Transaction) => T | Promise<T>,
     options: WaitOptions = {},
   ): Promise<T> {
     ensureDurable(this.backend, 'transact');
-    return await transact(this.#context, work, options);
+    return await transact(this.#context, callback, options);
   }
 
   /** For tests. @internal */

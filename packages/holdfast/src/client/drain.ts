@@ -17,20 +17,20 @@ export class Drain {
   }
 
   /** Registers running work. The caller calls the returned function once, when the work has ended. */
-  beginWork(): () => void {
+  beginTask(): () => void {
     this.#working++;
-    return this.#endWork;
+    return this.#endTask;
   }
 
   /** Resolves as soon as there is no work. */
   begin(): Promise<void> {
-    const end = this.beginWork();
+    const end = this.beginTask();
     this.#begun.abort(new HoldfastError('closed', 'the client is closing'));
     queueMicrotask(end);
     return this.#idle.promise;
   }
 
-  readonly #endWork = (): void => {
+  readonly #endTask = (): void => {
     if (--this.#working === 0 && this.signal.aborted) this.#idle.resolve();
   };
 }

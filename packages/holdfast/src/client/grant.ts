@@ -283,7 +283,7 @@ export class Grant implements AsyncDisposable {
    * Releases the grant after the work of a call. It waits only a moment for the answer when `signal` aborts, and
    * usually not at all with `releaseInBackground`. @internal
    */
-  releaseAfterWork(signal: AbortSignal | undefined): Promise<void> | undefined {
+  releaseAfterCallback(signal: AbortSignal | undefined): Promise<void> | undefined {
     const { backgroundReleases, isServerless } = this.context;
     // Only a release that joins the session's batches at once is ahead of the caller's next claim.
     const isImmediate = !this.#releasing && !this.certification && !this.#init.beforeRelease;

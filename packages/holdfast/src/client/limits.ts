@@ -41,13 +41,13 @@ interface CallTerms {
 export async function withLimits<T>(
   context: LimitContext,
   options: WaitOptions,
-  work: (signal: AbortSignal) => Promise<T>,
+  callback: (signal: AbortSignal) => Promise<T>,
   terms?: CallTerms,
 ): Promise<T> {
   const { signal, end } = beginCall(context, options, terms);
   try {
     signal.throwIfAborted();
-    return await work(signal);
+    return await callback(signal);
   } catch (error) {
     await context.closing();
     throw error;

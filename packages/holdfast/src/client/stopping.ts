@@ -3,7 +3,7 @@ import { readText } from '../base/thrown.ts';
 import { HoldfastError } from '../model/errors.ts';
 
 /** An error is logged if the work is still running this long after it had to stop. */
-export const LATE_WORK_MS = 10_000;
+export const LATE_CALLBACK_MS = 10_000;
 const STOP_CODES: readonly string[] = ['cancelled', 'lock-lost', 'closed'];
 
 /** Whether this is one of the errors with which work ends when it is told to stop. */

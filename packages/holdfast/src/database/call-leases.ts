@@ -3,7 +3,7 @@
  * leases up and waits for the pool first, so that an overloaded replica can't block the healthy ones.
  */
 
-import type { RunningWork } from '../client/nesting.ts';
+import type { RunningCallback } from '../client/nesting.ts';
 import type { LockGrant } from '../guard/grants/verified-grant.ts';
 import type { Database } from './database.ts';
 import { noSlotError } from './errors.ts';
@@ -18,7 +18,7 @@ const KEEP_SLOT_MS = [0, 4_000, 16_000];
 
 interface Caller extends CallLimits {
   readonly database: Database;
-  readonly running: RunningWork;
+  readonly running: RunningCallback;
   readonly signal: AbortSignal;
 }
 

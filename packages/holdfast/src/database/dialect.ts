@@ -38,9 +38,9 @@ export interface Dialect {
   /** Throws if this database, as it is set up, cannot join a lock to a transaction. */
   ensureCanJoin?(): void;
   /** Throws if a transaction would refuse this callback. A schedule and an effect ask before they begin. */
-  checkWork?(work: unknown): void;
-  /** Runs `work` outside the async context in which a library finds the guard's transaction. */
-  outside?<T>(work: () => T): T;
+  checkCallback?(callback: unknown): void;
+  /** Runs `callback` outside the async context in which a library finds the guard's transaction. */
+  outside?<T>(callback: () => T): T;
   close?(): unknown;
 }
 

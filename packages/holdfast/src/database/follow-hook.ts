@@ -6,7 +6,7 @@ import type { GrantLike } from '../model/grant.ts';
 import type { Database } from './database.ts';
 import type { SqlClient } from './orms/bridge.ts';
 import type { ResultText, Driver, Query } from './postgres/gate.ts';
-import type { Transaction, WorkContext } from './transaction.ts';
+import type { Transaction, CallbackContext } from './transaction.ts';
 
 /** The value of the `follow` option. Create one with `followQueries()` from `holdfast/follow`. @beta */
 export interface FollowPlugin {
@@ -34,7 +34,7 @@ export interface CanFollow {
       | GrantLike
       | GrantCarrier
       | Pick<Job<unknown>, 'id' | 'attempt'>,
-    fn: (context: WorkContext) => T | PromiseLike<T>,
+    callback: (context: CallbackContext) => T | PromiseLike<T>,
     options?: DatabaseFollowOptions,
   ): Promise<T>;
 }

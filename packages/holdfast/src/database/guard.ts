@@ -15,7 +15,7 @@ import { parseDurationStrict } from '../model/duration.ts';
 import { HoldfastError, invalidArgument } from '../model/errors.ts';
 import type { Fenceable } from '../model/grant.ts';
 import { checkOptions } from '../model/options.ts';
-import type { JobOperations } from '../model/work.ts';
+import type { JobOperations } from '../model/jobs.ts';
 import type { Stores } from '../operator/stores.ts';
 import { isTestAuthority } from '../test-authority.ts';
 import { Call } from './call.ts';
@@ -30,7 +30,7 @@ import type {
 import { probeTx } from './orms/probe.ts';
 import { createJobService } from './tables/host.ts';
 import { transact } from './transact.ts';
-import { unwrap, WAIT_MS, type WorkContext } from './transaction.ts';
+import { unwrap, WAIT_MS, type CallbackContext } from './transaction.ts';
 import { limitWait } from './turns.ts';
 import { withLock } from './with-lock.ts';
 
@@ -54,7 +54,7 @@ export interface Holdfast<Tx>
    */
   withLock<T>(
     names: string | readonly string[],
-    work: (tx: Tx, context: WorkContext) => T | PromiseLike<T>,
+    callback: (tx: Tx, context: CallbackContext) => T | PromiseLike<T>,
     options?: DatabaseLockOptions<Tx>,
   ): Promise<T>;
   /**
@@ -66,7 +66,7 @@ export interface Holdfast<Tx>
    */
   withFence<T>(
     grant: PresentedGrant,
-    work: (tx: Tx, context: WorkContext) => T | PromiseLike<T>,
+    callback: (tx: Tx, context: CallbackContext) => T | PromiseLike<T>,
     options?: DatabaseWithFenceOptions,
   ): Promise<T>;
   /**
@@ -77,7 +77,7 @@ export interface Holdfast<Tx>
    */
   fence(grant: PresentedGrant, options?: DatabaseFenceOptions<Tx>): Promise<void>;
   /** Runs the callback outside the enclosing `follow` or implicit transaction, so it isn't fenced and a rollback won't undo it. */
-  outside<T>(work: () => T): T;
+  outside<T>(callback: () => T): T;
   /** Returns a handler that serves the console for the locks, schedules, jobs and effects of this guard. @beta */
   console(options: ConsoleOptions): Handler;
   /**
@@ -148,17 +148,17 @@ export function createGuard<Tx>(
     election: (name, options) => database.requireLocks().election(name, options),
     semaphore: (name, permits, options) =>
       database.requireClient().semaphore(name, permits, options),
-    withLock: (names, work, options) => withLock(database, { names, work }, options),
-    async withFence(presented, work, options = {}) {
+    withLock: (names, callback, options) => withLock(database, { names, callback }, options),
+    async withFence(presented, callback, options = {}) {
       checkOptions(options, { ...FENCE_OPTIONS, rule: true, retryTransaction: 'boolean' });
-      if (typeof work !== 'function')
-        throw invalidArgument('expected withFence(grant, work, options)');
+      if (typeof callback !== 'function')
+        throw invalidArgument('expected withFence(grant, callback, options)');
       const { lock, retryTransaction } = options;
       const rule = checkRule(options.rule);
       database.contexts.ensureNoEnclosingTransaction();
       const call = new Call(database, options);
       const verifyGrants = () => verifier.verify(presented, { lock, mustKnowLock: true });
-      const body = (open: OpenTransaction) => call.runCallback(open, work);
+      const body = (open: OpenTransaction) => call.runCallback(open, callback);
       return unwrap(
         await call.run(() => transact(call, { verifyGrants, rule, retryTransaction }, body)),
       );
@@ -166,14 +166,14 @@ export function createGuard<Tx>(
     follow: rejectFollow,
     canFollow: false,
     fence: (presented, options = {}) => fence(database, presented, options),
-    outside(work) {
-      if (typeof work !== 'function') throw invalidArgument('expected outside(() => …)');
-      return database.contexts.outside(dialect.outside ? () => dialect.outside!(work) : work);
+    outside(callback) {
+      if (typeof callback !== 'function') throw invalidArgument('expected outside(() => …)');
+      return database.contexts.outside(dialect.outside ? () => dialect.outside!(callback) : callback);
     },
     console: (options) => createConsole(stores, options),
     stores,
     ...jobs.calls,
-    drain: (drainMs) => drain({ database, own, jobs }, drainMs).then(() => jobs.stopWork()),
+    drain: (drainMs) => drain({ database, own, jobs }, drainMs).then(() => jobs.stopJobs()),
     close: (options = {}) => close({ database, own, jobs }, options),
     [Symbol.asyncDispose]: () => guard.close(),
   };

@@ -2,7 +2,7 @@
 import type { Database } from './database.ts';
 
 const ADVICE = {
-  lock: 'Only what it writes through tx is protected: pass tx on, set the option context, or use holdfast.follow. For a lock without a transaction, use holdfast.locks.withLock(name, work)',
+  lock: 'Only what it writes through tx is protected: pass tx on, set the option context, or use holdfast.follow. For a lock without a transaction, use holdfast.locks.withLock(name, callback)',
   commit:
     'Only what it writes through tx commits once, and anything else may be repeated after a crash: pass tx on, or set the option context. For a call to the outside, use an effect',
 };

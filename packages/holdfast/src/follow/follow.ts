@@ -9,7 +9,7 @@ import type { Connection } from '../database/dialect.ts';
 import type { DatabaseFollowOptions } from '../database/follow-hook.ts';
 import { sortNames } from '../database/leases.ts';
 import { type Request, transact, transactInternally } from '../database/transact.ts';
-import { unwrap, type WorkContext } from '../database/transaction.ts';
+import { unwrap, type CallbackContext } from '../database/transaction.ts';
 import { ensureCanWrite, type LockGrant } from '../guard/grants/verified-grant.ts';
 import { findAttempt } from '../jobs/worker/attempt.ts';
 import { invalidArgument, withOutcome } from '../model/errors.ts';
@@ -24,15 +24,15 @@ interface FollowHost {
   readonly following: {
     /** Has the transaction that fences with these grants also record that their holder is a follower. */
     register(connection: Connection, grants: readonly LockGrant[]): void;
-    /** Calls `work` in an async context whose transactions can only write while the follower holds its locks. */
-    run<T>(follower: Follower, work: () => T): T;
+    /** Calls `callback` in an async context whose transactions can only write while the follower holds its locks. */
+    run<T>(follower: Follower, callback: () => T): T;
   };
   readonly predecessors: Predecessors;
 }
 
 interface Task<T> {
   readonly subject: unknown;
-  readonly work: (context: WorkContext) => T | PromiseLike<T>;
+  readonly callback: (context: CallbackContext) => T | PromiseLike<T>;
 }
 
 const LIMITS = { waitTimeout: true, signal: true, holdTimeout: true } as const;
@@ -47,11 +47,11 @@ const GRANT_OPTIONS = { ...LIMITS, lock: 'string' } as const;
 
 export async function follow<T>(
   host: FollowHost,
-  { subject, work }: Task<T>,
+  { subject, callback }: Task<T>,
   options: DatabaseFollowOptions = {},
 ): Promise<T> {
   const { database, predecessors } = host;
-  if (typeof work !== 'function') throw invalidArgument('expected follow(name, work, options)');
+  if (typeof callback !== 'function') throw invalidArgument('expected follow(name, callback, options)');
   // A job has no token, so it gets a lock of its own.
   const attempt = findAttempt(subject);
   const given = attempt ? `jobs/${attempt.row.key}` : subject;
@@ -79,7 +79,7 @@ export async function follow<T>(
       // A newer attempt may have had the lock before. From now on, it would have to take it from this one.
       await attempt?.ensureCurrent();
       hasStarted = true;
-      const running = call.inHoldSpan(() => run(host, call, { grants, work, subjectSignal }));
+      const running = call.inHoldSpan(() => run(host, call, { grants, callback, subjectSignal }));
       predecessors.track(grants, running);
       // The next attempt needs the lock, even if this one's callback hangs.
       return await abortable(running, attempt && subjectSignal);
@@ -109,7 +109,7 @@ async function register(
   return plan.grants;
 }
 
-interface FencedTask<T> extends Pick<Task<T>, 'work'> {
+interface FencedTask<T> extends Pick<Task<T>, 'callback'> {
   readonly grants: readonly LockGrant[];
   readonly subjectSignal: AbortSignal | undefined;
 }
@@ -117,7 +117,7 @@ interface FencedTask<T> extends Pick<Task<T>, 'work'> {
 /** The caller's signal only asks the work to end. Refusing its writes would leave it half done. */
 async function run<T>(host: FollowHost, call: Call, task: FencedTask<T>): Promise<T> {
   const { database, following } = host;
-  const { grants, work, subjectSignal } = task;
+  const { grants, callback, subjectSignal } = task;
   const follower = new Follower(database, grants, database.chooseIdleMs(call.options.ttl));
   const stop = linkAbort(call.limit?.signal, database.closed);
   const request = linkAbort(
@@ -129,7 +129,7 @@ async function run<T>(host: FollowHost, call: Call, task: FencedTask<T>): Promis
   endOf(stop).onEnd(() => follower.stop(stop.signal.reason));
   call.limit?.start(grants[0]?.lockName ?? '');
   keepMarks(host, follower, stop.signal).catch(() => {});
-  const start = () => follower.run(() => work({ signal: abortInContext(request.signal) }));
+  const start = () => follower.run(() => callback({ signal: abortInContext(request.signal) }));
   try {
     return await (grants.length > 0 ? following.run(follower, start) : start());
   } finally {

@@ -49,11 +49,11 @@ export class Follower {
   }
 
   /** Rejects after a stop even if the work returns, because it may have swallowed a refusal. */
-  async run<T>(work: () => T | PromiseLike<T>): Promise<T> {
+  async run<T>(callback: () => T | PromiseLike<T>): Promise<T> {
     const unlinks = this.grants.map((grant) => grant.onEnd?.(() => this.mayWrite()));
     try {
       if (!this.mayWrite()) throw this.stopped.reason;
-      const result = await work();
+      const result = await callback();
       if (!this.mayWrite()) throw this.stopped.reason;
       this.#result = 'succeeded';
       // The release must not overtake a write that the work has not awaited, and make it fail.

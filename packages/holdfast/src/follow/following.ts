@@ -68,8 +68,8 @@ export class PostgresFollowing implements Following {
     ensureNoUnhookedPrisma();
     await probe(this.#database, bridge?.sendToPool ?? chooseSender(client));
     const predecessors = new Predecessors(database.clock, database.log);
-    return (subject, work, options) =>
-      follow({ database, following: this, predecessors }, { subject, work }, options);
+    return (subject, callback, options) =>
+      follow({ database, following: this, predecessors }, { subject, callback }, options);
   }
 
   register(connection: Connection, grants: readonly LockGrant[]): void {
@@ -80,22 +80,22 @@ export class PostgresFollowing implements Following {
     );
   }
 
-  run<T>(follower: Follower, work: () => T): T {
+  run<T>(follower: Follower, callback: () => T): T {
     // Prisma may have been loaded since the opening.
     ensureNoUnhookedPrisma();
     const outer = listRules(currentScope());
     // A timer that failed work has left would otherwise collect one more rule with each call.
     const stopped = outer.find((rule) => rule.isStopped?.());
     if (stopped) throw stopped.createRejection();
-    return runInScope({ rules: [...outer, this.#createFence(follower)] }, work);
+    return runInScope({ rules: [...outer, this.#createFence(follower)] }, callback);
   }
 
   /** Runs the work of a guarded transaction. */
-  watch<T>(transaction: Transaction, work: () => T): T {
+  watch<T>(transaction: Transaction, callback: () => T): T {
     // While the guard is opening, the only callbacks are its own probes.
-    if (!this.#bypasses) return work();
+    if (!this.#bypasses) return callback();
     const rule = this.#bypasses.createRule(this.#database, transaction);
-    return runInScope({ rules: [...listRules(currentScope(), 'fence'), rule] }, work);
+    return runInScope({ rules: [...listRules(currentScope(), 'fence'), rule] }, callback);
   }
 
   /** Sends a select of the guard, which the hook leaves alone, under the fences of the running code. */

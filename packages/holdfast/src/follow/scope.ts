@@ -63,10 +63,10 @@ export function listRules(scope: Scope | undefined, kind?: Rule['kind']): Rule[]
 }
 
 /** A storage slows every promise of the process, so none exists before the first scope. */
-export function runInScope<T>(scope: Scope | undefined, work: () => T): T {
-  if (scope === currentScope()) return work();
+export function runInScope<T>(scope: Scope | undefined, callback: () => T): T {
+  if (scope === currentScope()) return callback();
   shared[STORAGE] ??= new AsyncLocalStorage();
-  return shared[STORAGE].run(scope, work);
+  return shared[STORAGE].run(scope, callback);
 }
 
 export function bindToScope(
@@ -77,10 +77,10 @@ export function bindToScope(
 }
 
 /** Many clients send a query only when it is awaited, so a returned one is started here. */
-export function runOutside<T>(work: () => T): T {
-  if (!currentScope()) return work();
+export function runOutside<T>(callback: () => T): T {
+  if (!currentScope()) return callback();
   return runInScope(undefined, () => {
-    const result = work();
+    const result = callback();
     return typeof Object(result).then === 'function' ? (Promise.resolve(result) as T) : result;
   });
 }

@@ -16,7 +16,7 @@ export interface Guard<Handle> extends AsyncDisposable {
    */
   withLock<T>(
     name: string | readonly string[],
-    work: (handle: Handle, grant: Grant) => T | PromiseLike<T>,
+    callback: (handle: Handle, grant: Grant) => T | PromiseLike<T>,
     options?: RunOptions,
   ): Promise<T>;
   /**
@@ -25,7 +25,7 @@ export interface Guard<Handle> extends AsyncDisposable {
    */
   withFence<T>(
     grant: PresentedGrant,
-    work: (handle: Handle) => T | PromiseLike<T>,
+    callback: (handle: Handle) => T | PromiseLike<T>,
     options?: FenceOptions,
   ): Promise<T>;
   /** Closes the guard, but neither `locks` nor the client of the resource. */
@@ -48,14 +48,14 @@ export function withLockOf<Handle>(
   source: LockSource,
   withFence: Guard<Handle>['withFence'],
 ): Guard<Handle>['withLock'] {
-  return async (name, work, options = {}) => {
+  return async (name, callback, options = {}) => {
     const lock = chooseLock(source, name);
-    checkWork(work);
+    checkCallback(callback);
     const { waitTimeout, signal } = options;
     const use = (grant: Grant, begin: () => void) => {
       const start = (handle: Handle) => {
         begin();
-        return work(handle, grant);
+        return callback(handle, grant);
       };
       return withFence(grant, start, { waitTimeout, signal });
     };
@@ -70,7 +70,7 @@ function chooseLock(
 ): Lockable<Grant> {
   if (kind !== 'lock') {
     throw invalidArgument(
-      `withLock takes a plain lock: acquire the ${kind} yourself, and call withFence(grant, work)`,
+      `withLock takes a plain lock: acquire the ${kind} yourself, and call withFence(grant, callback)`,
     );
   }
   if (!locks)
@@ -84,7 +84,7 @@ function chooseLock(
 }
 
 /** Errors: `invalid-argument`. */
-export function checkWork(work: unknown): void {
-  if (typeof work === 'function') return;
-  throw invalidArgument('expected withLock(name, work, options), with a function as the work');
+export function checkCallback(callback: unknown): void {
+  if (typeof callback === 'function') return;
+  throw invalidArgument('expected withLock(name, callback, options), with a function as the callback');
 }

@@ -19,7 +19,7 @@ export function ruleOf(options: WriteOptions = {}): TokenRule {
 
 interface HandleSource<Handle> {
   /** Verifies the grant and fences. The handle makes all its calls through `scope`. */
-  open(presented: PresentedGrant, scope: WorkScope, options: FenceOptions): Promise<Handle>;
+  open(presented: PresentedGrant, scope: CallbackScope, options: FenceOptions): Promise<Handle>;
   close?(): Promise<void>;
 }
 
@@ -28,15 +28,15 @@ export function createGuard<Handle>(
   resource: HandleSource<Handle>,
 ): Guard<Handle> {
   const closing = new AbortController();
-  const enter: Guard<Handle>['withFence'] = async (presented, work, options = {}) => {
+  const enter: Guard<Handle>['withFence'] = async (presented, callback, options = {}) => {
     checkOptions(options, { lock: 'string', waitTimeout: true, signal: true });
-    if (typeof work !== 'function') {
+    if (typeof callback !== 'function') {
       throw invalidArgument(
-        'expected withFence(grant, work, options), with a function as the work',
+        'expected withFence(grant, callback, options), with a function as the callback',
       );
     }
-    const scope = new WorkScope([closing.signal, options.signal]);
-    return await scope.run(async () => work(await resource.open(presented, scope, options)));
+    const scope = new CallbackScope([closing.signal, options.signal]);
+    return await scope.run(async () => callback(await resource.open(presented, scope, options)));
   };
   const close = async (): Promise<void> => {
     closing.abort(new HoldfastError('closed', 'the guard has been closed'));
@@ -51,7 +51,7 @@ export function createGuard<Handle>(
 }
 
 /** One run of a work. */
-export class WorkScope {
+export class CallbackScope {
   readonly #signals: readonly (AbortSignal | undefined)[];
   #hasEnded = false;
   /** The writes that have taken effect, or may. */
@@ -62,9 +62,9 @@ export class WorkScope {
   }
 
   /** Nothing is rolled back, so the outcome of work that fails after a write is unknown. */
-  async run<T>(work: () => Promise<T>): Promise<T> {
+  async run<T>(callback: () => Promise<T>): Promise<T> {
     try {
-      return await this.read(work);
+      return await this.read(callback);
     } catch (error) {
       throw this.#writes > 0 ? withOutcome(error, 'unknown') : error;
     } finally {

@@ -2,7 +2,7 @@
 import { Gauge, type Registry, type RegistryContentType } from 'prom-client';
 import type { LockClient } from '../client/client.ts';
 import { invalidArgument } from '../model/errors.ts';
-import type { JobOperations } from '../model/work.ts';
+import type { JobOperations } from '../model/jobs.ts';
 import { type Diagnosis, diagnose } from '../operator/diagnosis/diagnose.ts';
 import { ADVICE } from '../operator/diagnosis/findings.ts';
 import { fromDatabaseSchedule } from '../operator/schedule-rows.ts';
@@ -25,9 +25,9 @@ const METRICS: readonly Metric[] = [
     name: 'holdfast_findings',
     help: 'What needs attention, by kind. "unread" counts the parts that could not be looked at.',
     labelNames: ['kind'],
-    record(gauge, { locks, work, findings, gaps }) {
+    record(gauge, { locks, jobs, findings, gaps }) {
       gauge.inc({ kind: 'unread' }, gaps.length);
-      if (locks ?? work) for (const kind of Object.keys(ADVICE)) gauge.inc({ kind }, 0);
+      if (locks ?? jobs) for (const kind of Object.keys(ADVICE)) gauge.inc({ kind }, 0);
       for (const { kind } of findings) gauge.inc({ kind });
     },
   },
@@ -35,8 +35,8 @@ const METRICS: readonly Metric[] = [
     name: 'holdfast_jobs',
     help: 'The unfinished jobs and runs in the database.',
     labelNames: ['name', 'state'],
-    record(gauge, { work }) {
-      for (const { name, counts } of work?.names ?? [])
+    record(gauge, { jobs }) {
+      for (const { name, counts } of jobs?.names ?? [])
         for (const state of UNFINISHED) gauge.inc({ name, state }, counts[state] ?? 0);
     },
   },
@@ -106,9 +106,9 @@ function diagnoseAll(all: readonly Stores[]): Promise<Diagnosis[]> {
   );
 }
 
-function listSchedules({ locks, work }: Diagnosis) {
+function listSchedules({ locks, jobs }: Diagnosis) {
   const inBackend = (locks?.schedules ?? []).map((one) => ({ ...one, store: 'backend' }));
-  const inDatabase = (work?.schedules ?? [])
+  const inDatabase = (jobs?.schedules ?? [])
     .map(fromDatabaseSchedule)
     .map((one) => ({ ...one, store: 'database', lastSuccessMs: one.lastCompletedMs }));
   return [...inBackend, ...inDatabase];

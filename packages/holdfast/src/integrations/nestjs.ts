@@ -45,7 +45,7 @@ export interface HoldfastModuleOptions
   readonly drain?: Duration | undefined;
 }
 
-type Work = (...args: unknown[]) => unknown;
+type Callback = (...args: unknown[]) => unknown;
 
 type Definition =
   | {
@@ -163,7 +163,7 @@ export class HoldfastModule {
   onApplicationBootstrap(): void {
     const wrappers = [...this.#discovery.getProviders(), ...this.#discovery.getControllers()];
     // Several providers may name the same object.
-    const instances = new Set<Record<string | symbol, Work>>();
+    const instances = new Set<Record<string | symbol, Callback>>();
     for (const wrapper of wrappers) {
       const [first] = findMethods(wrapper.instance);
       if (!first) continue;
@@ -178,7 +178,7 @@ export class HoldfastModule {
         this.#start(one, (...args) => instance[one.method]!(...args));
   }
 
-  #start(definition: Definition, method: Work): void {
+  #start(definition: Definition, method: Callback): void {
     const { client, holdfast } = this.#resources;
     const { name, disabled: _, follow, ...options } = definition.options;
     if (follow && !holdfast?.canFollow)
@@ -187,12 +187,12 @@ export class HoldfastModule {
       );
     // `follow` takes the scheduled run of `@Cron`, which comes first, or the `Job`, which comes second.
     const followed = definition.decorator === 'DefineJob' ? 1 : 0;
-    const work: Work = follow
+    const callback: Callback = follow
       ? (...args) => holdfast!.follow(args[followed] as ScheduledRun, () => method(...args))
       : method;
     if (definition.decorator === 'Cron') {
       this.#schedules.push(
-        (client ?? holdfast!.locks).schedule(name, definition.cron, work, options),
+        (client ?? holdfast!.locks).schedule(name, definition.cron, callback, options),
       );
       return;
     }
@@ -200,8 +200,8 @@ export class HoldfastModule {
       throw invalidArgument(
         `@${definition.decorator} "${name}" needs a guard: give HoldfastModule.forRootAsync the option \`database\``,
       );
-    if (definition.decorator === 'DefineJob') holdfast.defineJob(name, work, options);
-    else holdfast.schedule(name, definition.cron, work, options);
+    if (definition.decorator === 'DefineJob') holdfast.defineJob(name, callback, options);
+    else holdfast.schedule(name, definition.cron, callback, options);
   }
 
   /**

@@ -51,9 +51,9 @@ export function openTelemetry(): Tracer {
       });
       return new ApiSpanAdapter(span);
     },
-    within(span, work) {
-      if (!(span instanceof ApiSpanAdapter)) return work();
-      return context.with(trace.setSpan(context.active(), span.api), work);
+    within(span, callback) {
+      if (!(span instanceof ApiSpanAdapter)) return callback();
+      return context.with(trace.setSpan(context.active(), span.api), callback);
     },
     fields() {
       const fields: [string, string][] = [];

@@ -7,7 +7,7 @@ import type {
   JobDetails,
   JobOperations,
   TriggerOptions,
-} from '../model/work.ts';
+} from '../model/jobs.ts';
 import type { DatabaseScheduleOptions } from './schedules/options.ts';
 
 /** A value after it was stored as JSON: a `Date` has become a string, and an array has only its elements. */
@@ -100,21 +100,21 @@ export interface Job<Tx, Checkpoint = undefined> {
   /** Aborts when this attempt can't commit anything more. */
   readonly signal: AbortSignal;
   /**
-   * Saves the job's progress, so that a later attempt resumes from here. Whatever `work` writes through `tx` commits together
+   * Saves the job's progress, so that a later attempt resumes from here. Whatever `callback` writes through `tx` commits together
    * with the checkpoint. During a shutdown, it commits and then throws `closed`, and another worker takes over.
    * It requires the `initialCheckpoint` option. If you only need the transactions, use `null` for both checkpoints.
    * @example await job.saveCheckpoint(page + 1, (tx) => insertPage(tx, page));
    */
   saveCheckpoint(
     checkpoint: Exclude<Checkpoint, undefined>,
-    work?: (tx: Tx) => unknown,
+    callback?: (tx: Tx) => unknown,
   ): Promise<void>;
   /**
-   * Runs `work` in the transaction that marks the job as completed, so its writes commit exactly once. Its return value becomes
+   * Runs `callback` in the transaction that marks the job as completed, so its writes commit exactly once. Its return value becomes
    * the job's result. You can't save a checkpoint or start an effect afterward.
    * @example return job.complete((tx) => markImported(tx));
    */
-  complete<T>(work: (tx: Tx) => T | PromiseLike<T>): Promise<AsJson<T>>;
+  complete<T>(callback: (tx: Tx) => T | PromiseLike<T>): Promise<AsJson<T>>;
   /**
    * Calls an external API like `holdfast.effect`, and ties the effect to this job. If the handler lets an `in-doubt` error propagate,
    * the job stays `in-doubt` until the effect is resolved. The job can't complete while the effect is pending, and a cancelled or
@@ -276,14 +276,14 @@ export interface DatabaseSchedule {
 
 export interface JobCalls<Tx> extends JobOperations {
   /**
-   * Runs `work` in a transaction that commits at most once for this key. Later and concurrent callers get the stored result
-   * instead. If `work` throws, nothing is stored, so you can try again. Keys are retained for `retention`.
+   * Runs `callback` in a transaction that commits at most once for this key. Later and concurrent callers get the stored result
+   * instead. If `callback` throws, nothing is stored, so you can try again. Keys are retained for `retention`.
    * Errors: `idempotency-conflict`.
    * @example await holdfast.withIdempotencyKey('order/42', (tx) => insertOrder(tx, order), { payload: order });
    */
   withIdempotencyKey<T>(
     key: string,
-    work: (tx: Tx) => T | PromiseLike<T>,
+    callback: (tx: Tx) => T | PromiseLike<T>,
     options?: IdempotencyOptions,
   ): Promise<AsJson<T>>;
   /**
@@ -338,7 +338,7 @@ export interface JobCalls<Tx> extends JobOperations {
   schedule(
     name: string,
     when: Recurrence,
-    work: (tx: Tx, run: DatabaseScheduledRun) => unknown,
+    callback: (tx: Tx, run: DatabaseScheduledRun) => unknown,
     options?: DatabaseScheduleOptions,
   ): DatabaseSchedule;
 }

@@ -2,7 +2,7 @@
 import { randomId } from '../base/node/system.ts';
 import { HoldfastError, invalidArgument, withOutcome } from '../model/errors.ts';
 import { checkOptions } from '../model/options.ts';
-import type { JobId } from '../model/work.ts';
+import type { JobId } from '../model/jobs.ts';
 import type { JobEntry } from './calls.ts';
 import type { Limits } from './host.ts';
 import { generateJobId } from './job-ids.ts';

@@ -1,7 +1,7 @@
 /** What `holdfast.defineJob` returns for a job type. */
 import { invalidArgument } from '../model/errors.ts';
 import { checkOptions } from '../model/options.ts';
-import type { DatabaseWaitOptions } from '../model/work.ts';
+import type { DatabaseWaitOptions } from '../model/jobs.ts';
 import type { EnqueueManyResult, EnqueueOptions, JobHandle } from './calls.ts';
 import { type JobList, prepareJobs, storeJobs, storeJobsWithin } from './enqueue.ts';
 import { parseLimits } from './limits.ts';
@@ -42,12 +42,12 @@ export function createHandle(
     host.ensureNoImplicitTransaction();
     host.ensureNoOwnImplicitTransaction();
     const { ids, rows } = prepareJobs(tables, { name }, jobs);
-    const endWork = host.beginWork();
+    const endTask = host.beginTask();
     try {
       return { ids, created: await storeJobs(tables, rows, limits) };
     } finally {
       worker.offerNew(name, rows);
-      endWork();
+      endTask();
     }
   }
 

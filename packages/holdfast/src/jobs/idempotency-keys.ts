@@ -17,13 +17,13 @@ export const IDEMPOTENCY_OPTIONS = {
 
 export async function runWithIdempotencyKey<T>(
   tables: Tables,
-  { id, work }: { readonly id: string; readonly work: (tx: never) => unknown },
+  { id, callback }: { readonly id: string; readonly callback: (tx: never) => unknown },
   options: IdempotencyOptions,
 ): Promise<T> {
   const { host, namespace } = tables;
   const key = tables.keyOf(id);
   const limits = parseLimits(options, IDEMPOTENCY_OPTIONS);
-  if (typeof work !== 'function')
+  if (typeof callback !== 'function')
     throw invalidArgument('expected withIdempotencyKey(key, (tx) => …, options)');
   const { payload_hash } = encodePayload(options.payload, id);
   const row: IdempotencyKeyRow = {
@@ -37,22 +37,22 @@ export async function runWithIdempotencyKey<T>(
   const tag = toKey('idempotency_keys', key);
   const opening = [hold(tag), insert('idempotency_keys', [row])];
   // `closing` sets these before the commit, whose response may be lost.
-  let hasWorkReturned = false;
+  let hasCallbackReturned = false;
   let result: string | null = null;
   const closing = (value: unknown) => {
     result = encodeValue(value, `the result of "${id}"`);
-    hasWorkReturned = true;
+    hasCallbackReturned = true;
     // An update would search for the row, and so conflict with the serializable transactions of other ids.
     return result === null ? [] : [put('idempotency_keys', { ...row, result })];
   };
-  const commit = { ...options, ...limits, name: id, tag, opening, work, closing };
+  const commit = { ...options, ...limits, name: id, tag, opening, callback, closing };
   for (;;) {
     if ((await host.commit(commit)) === 'committed') return decodeValue(result);
     // If the work has returned, the known row may be its own, whose commit was not confirmed.
     const known = await tables.read('idempotency_keys', key, limits).catch((error) => {
-      throw hasWorkReturned ? withOutcome(error, 'unknown') : error;
+      throw hasCallbackReturned ? withOutcome(error, 'unknown') : error;
     });
-    if (known && (hasWorkReturned || !tables.hasExpired(known))) {
+    if (known && (hasCallbackReturned || !tables.hasExpired(known))) {
       ensureSamePayload(known, row);
       return decodeValue(known.result);
     }

@@ -2,7 +2,7 @@
 import { parseDuration } from '../model/duration.ts';
 import { HoldfastError, invalidArgument } from '../model/errors.ts';
 import { checkOptions, type OptionCheck } from '../model/options.ts';
-import type { DatabaseWaitOptions } from '../model/work.ts';
+import type { DatabaseWaitOptions } from '../model/jobs.ts';
 import type { Limits } from './host.ts';
 
 export const WAIT_MS = 60_000;

@@ -71,8 +71,8 @@ export function ensureNoOptions(primitive: string, extra: readonly unknown[]): v
 }
 
 /** Errors: `invalid-argument`. */
-export function checkWork(work: unknown): void {
-  if (typeof work === 'function') return;
-  const text = 'expected the work, a function, as the first argument, and the options after it';
+export function checkCallback(callback: unknown): void {
+  if (typeof callback === 'function') return;
+  const text = 'expected the callback, a function, as the first argument, and the options after it';
   throw invalidArgument(text);
 }

@@ -5,7 +5,7 @@ import {
   type JobReport,
   type JobState,
   WAITING_FOR_KEY_MAX,
-} from '../model/work.ts';
+} from '../model/jobs.ts';
 import { ADVICE } from './diagnosis/findings.ts';
 
 export type Decision = EffectReport['actions'][number];

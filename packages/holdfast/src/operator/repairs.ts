@@ -10,7 +10,7 @@ import type {
   JobOperations,
   JobReport,
   RetryOptions,
-} from '../model/work.ts';
+} from '../model/jobs.ts';
 import {
   adviseOnJob,
   countNoun,

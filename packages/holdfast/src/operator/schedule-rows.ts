@@ -4,7 +4,7 @@ import {
   isResumable,
   type JobCounts,
   type ScheduledRunReport,
-} from '../model/work.ts';
+} from '../model/jobs.ts';
 import { describeCause, describeCounts, describeState } from './advice.ts';
 
 export interface ScheduleRow extends Pick<DatabaseScheduleReport, 'name' | 'cron' | 'timeZone'> {

@@ -6,7 +6,7 @@ import { withLimits } from '../client/limits.ts';
 import { type Transaction, transact } from '../client/primitives/transact.ts';
 import { scheduleKey } from '../client/schedule/record.ts';
 import { errorMessage, HoldfastError } from '../model/errors.ts';
-import type { DatabaseSchedules, DatabaseWaitOptions } from '../model/work.ts';
+import type { DatabaseSchedules, DatabaseWaitOptions } from '../model/jobs.ts';
 import { type LockSchedule, parseSchedules, withState } from './lock-schedules.ts';
 import type { Outcome } from './repairs.ts';
 import {

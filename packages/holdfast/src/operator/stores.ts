@@ -3,7 +3,7 @@ import { abortable } from '../base/abort.ts';
 import { abortAfter, type Clock } from '../base/clock.ts';
 import type { LockClient } from '../client/client.ts';
 import { HoldfastError, invalidArgument } from '../model/errors.ts';
-import type { DatabaseWaitOptions, JobOperations } from '../model/work.ts';
+import type { DatabaseWaitOptions, JobOperations } from '../model/jobs.ts';
 
 /** The functions return `undefined` for a store that does not exist. They never create one. */
 export interface Stores {

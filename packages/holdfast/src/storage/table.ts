@@ -64,16 +64,16 @@ export interface Store {
   /** Throws if `committed` may be out of date. Reading `committed` does the same. */
   ensureReadable(): void;
   /**
-   * Runs `work` on the table as an atomic commit. Resolves when the commit is durable; `committed` shows it
-   * only then. `work` sees all earlier commits, durable or not. The next call is allowed when `work` has
+   * Runs `callback` on the table as an atomic commit. Resolves when the commit is durable; `committed` shows it
+   * only then. `callback` sees all earlier commits, durable or not. The next call is allowed when `callback` has
    * started.
    *
    * If a commit fails, this and all later calls reject. The failed commit may or may not be
-   * durable. An exception from `work` counts as a failure, too. `work` must check before it changes anything,
+   * durable. An exception from `callback` counts as a failure, too. `callback` must check before it changes anything,
    * so an exception means a fault in the software.
    */
-  commit<T>(work: (table: Table) => T): Promise<T>;
-  /** `work` should return soon, because the batch is large. */
+  commit<T>(callback: (table: Table) => T): Promise<T>;
+  /** `callback` should return soon, because the batch is large. */
   readonly isBatchFull?: boolean;
   /** A snapshot of `committed`. Takes microseconds for any size. */
   snapshot(): Snapshot;

@@ -20,9 +20,9 @@ export async function eventually(
   }
 }
 
-/** Settles like `work`, or fails after `patienceMs`. */
+/** Settles like `promise`, or fails after `patienceMs`. */
 export function within<T>(
-  work: Promise<T>,
+  promise: Promise<T>,
   what: string,
   patienceMs: number = PATIENCE_MS,
 ): Promise<T> {
@@ -30,6 +30,6 @@ export function within<T>(
     const cancel = systemClock.wakeAt(systemClock.now() + patienceMs, () =>
       reject(new Error(`waited ${patienceMs} ms for ${what}`)),
     );
-    work.then(resolve, reject).finally(cancel);
+    promise.then(resolve, reject).finally(cancel);
   });
 }

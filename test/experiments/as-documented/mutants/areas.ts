@@ -16,7 +16,7 @@ export const AREAS: Readonly<Record<string, Area>> = {
     sources: CORE,
     tests: [
       ...CORE,
-      ...['integrations', 'guard/grants', 'cli/doctor', 'cli/work'].map(
+      ...['integrations', 'guard/grants', 'cli/doctor', 'cli/jobs'].map(
         (folder) => `${SOURCES}/${folder}/**`,
       ),
       `${SOURCES}/cli/locks/by-hand.test.ts`,
@@ -32,7 +32,7 @@ export const AREAS: Readonly<Record<string, Area>> = {
         'authority',
         'background-releases',
         'cli/commands',
-        'cli/work',
+        'cli/jobs',
         'ending',
         'follow/',
         'http-locks/handler',

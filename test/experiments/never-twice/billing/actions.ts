@@ -4,7 +4,7 @@ import type {
   JobFilter,
   JobId,
   JobOperations,
-} from '../../../../packages/holdfast/src/model/work.ts';
+} from '../../../../packages/holdfast/src/model/jobs.ts';
 import type { Query } from './tools.ts';
 
 export type Decision = EffectReport['actions'][number];

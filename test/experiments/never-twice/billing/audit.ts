@@ -1,6 +1,6 @@
 /** Compares the invoices, the console and the command with the provider's ledger, while no job runs. */
 import assert from 'node:assert/strict';
-import type { EffectDetails, JobDetails } from '../../../../packages/holdfast/src/model/work.ts';
+import type { EffectDetails, JobDetails } from '../../../../packages/holdfast/src/model/jobs.ts';
 import type { Counts } from '../jobs/stage.ts';
 import type { Shop } from './shop.ts';
 

@@ -10,7 +10,7 @@ import type {
   EffectReport,
   JobReport,
   JobState,
-} from '../../../../packages/holdfast/src/model/work.ts';
+} from '../../../../packages/holdfast/src/model/jobs.ts';
 import type { Guard } from '../jobs/application.ts';
 import type { Replica } from '../jobs/replica.ts';
 import {

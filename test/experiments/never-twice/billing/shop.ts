@@ -2,7 +2,7 @@
 import assert from 'node:assert/strict';
 import { setTimeout as pause } from 'node:timers/promises';
 import type { Random } from '../../../../packages/holdfast/src/base/random.ts';
-import type { EffectReport, JobId } from '../../../../packages/holdfast/src/model/work.ts';
+import type { EffectReport, JobId } from '../../../../packages/holdfast/src/model/jobs.ts';
 import type { Charge } from '../jobs/application.ts';
 import { Fleet } from '../jobs/fleet.ts';
 import type { Scene } from '../jobs/scene.ts';

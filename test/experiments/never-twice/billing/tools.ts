@@ -5,7 +5,7 @@ import type {
   EffectReport,
   JobReport,
   ReportPage,
-} from '../../../../packages/holdfast/src/model/work.ts';
+} from '../../../../packages/holdfast/src/model/jobs.ts';
 import { CONSOLE_HEADER } from '../../../../packages/holdfast/src/operator/console/protocol.ts';
 import { bundled } from '../../../../scripts/bundled.ts';
 import type { Place } from '../jobs/scene.ts';

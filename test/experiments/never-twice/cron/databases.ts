@@ -3,7 +3,7 @@ import type { ChildProcess } from 'node:child_process';
 import { existsSync, readFileSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { setTimeout as pause } from 'node:timers/promises';
-import type { ScheduledRunReport } from '../../../../packages/holdfast/src/model/work.ts';
+import type { ScheduledRunReport } from '../../../../packages/holdfast/src/model/jobs.ts';
 import type { Context } from '../../../../scripts/experiment.ts';
 import { STORES, type StoreName } from '../../../support/stores/index.ts';
 import { eventually } from '../../../support/waiting.ts';

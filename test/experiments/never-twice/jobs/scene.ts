@@ -1,7 +1,7 @@
 /** What one case works with: a database, the provider, and processes that end with the case. */
 import assert from 'node:assert/strict';
 import { ConcurrencyLimit } from '../../../../packages/holdfast/src/model/concurrency-limit.ts';
-import type { JobDetails, JobState } from '../../../../packages/holdfast/src/model/work.ts';
+import type { JobDetails, JobState } from '../../../../packages/holdfast/src/model/jobs.ts';
 import type { Context } from '../../../../scripts/experiment.ts';
 import { startProxy } from '../../../support/servers/proxy.ts';
 import type { StoreName } from '../../../support/stores/index.ts';

@@ -3,7 +3,7 @@
  * are taken before a call is sent and after its response arrives, so "committed before called" is never a guess.
  */
 import type { Random } from '../../../../packages/holdfast/src/base/random.ts';
-import type { JobReport } from '../../../../packages/holdfast/src/model/work.ts';
+import type { JobReport } from '../../../../packages/holdfast/src/model/jobs.ts';
 import type { Fault } from '../jobs/faults.ts';
 import type { Scene } from '../jobs/scene.ts';
 import { type Change, type Entry, type NewJob, toResource } from './application.ts';

@@ -2,7 +2,7 @@
 import assert from 'node:assert/strict';
 import { setTimeout as pause } from 'node:timers/promises';
 import { HoldfastError } from '../../../../packages/holdfast/src/model/errors.ts';
-import type { JobReport } from '../../../../packages/holdfast/src/model/work.ts';
+import type { JobReport } from '../../../../packages/holdfast/src/model/jobs.ts';
 import { TTL_MS } from '../jobs/messages.ts';
 import type { Replica } from '../jobs/replica.ts';
 import { type NewJob, toResource } from './application.ts';

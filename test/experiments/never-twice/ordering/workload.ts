@@ -1,7 +1,7 @@
 /** Runs the producers, the workers, and the operator while one fault after another hits a running job, and collects the evidence. */
 import { setTimeout as pause } from 'node:timers/promises';
 import type { Random } from '../../../../packages/holdfast/src/base/random.ts';
-import type { JobReport } from '../../../../packages/holdfast/src/model/work.ts';
+import type { JobReport } from '../../../../packages/holdfast/src/model/jobs.ts';
 import { type Fault, startVictim, strike } from '../jobs/faults.ts';
 import { TTL_MS } from '../jobs/messages.ts';
 import type { Replica } from '../jobs/replica.ts';

@@ -242,9 +242,9 @@ function withFiniteLimit(query: Query): Query {
 }
 
 /** The sockets of a directory do not keep the process running. */
-function keepRunning<T>(work: Promise<T>): Promise<T> {
+function keepRunning<T>(promise: Promise<T>): Promise<T> {
   refProcess();
-  return work.finally(unrefProcess);
+  return promise.finally(unrefProcess);
 }
 
 function storeReplaced(path: string): HoldfastError {

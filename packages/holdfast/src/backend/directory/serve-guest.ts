@@ -42,9 +42,9 @@ export function serveGuest(socket: Socket, owner: Membership): void {
   });
 }
 
-async function respond(socket: Socket, id: number, work: Promise<unknown>): Promise<void> {
+async function respond(socket: Socket, id: number, promise: Promise<unknown>): Promise<void> {
   try {
-    send(socket, { id, value: await work });
+    send(socket, { id, value: await promise });
   } catch (error) {
     const { code, message, outcome } = HoldfastError.from(error);
     send(socket, { id, error: { code, message, outcome } });

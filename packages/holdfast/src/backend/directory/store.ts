@@ -71,12 +71,12 @@ export class DurableStore extends Rows implements LocalStore {
     return { ...saved, storeId };
   }
 
-  commit<T>(work: () => T, operations?: readonly Operation[]): Promise<T> {
+  commit<T>(callback: () => T, operations?: readonly Operation[]): Promise<T> {
     return new Promise((resolve, reject) => {
       this.failed.throwIfAborted();
       let result: T;
       const run = (): void => {
-        result = work();
+        result = callback();
       };
       const bytes = operations ? requestBytes(operations) : 0;
       this.#waiting.add({ bytes, run, resolve: () => resolve(result), reject });

@@ -207,8 +207,8 @@ export class LocalBackend implements Backend {
   }
 
   /** Reads come this way too, because the machine is ahead of the disk. */
-  #commit<T>(work: () => T, operations?: readonly Operation[]): Promise<T> {
-    return this.#isClosed ? Promise.reject(backendClosed()) : this.#store.commit(work, operations);
+  #commit<T>(callback: () => T, operations?: readonly Operation[]): Promise<T> {
+    return this.#isClosed ? Promise.reject(backendClosed()) : this.#store.commit(callback, operations);
   }
 
   #startCountdown(session: SessionId, ttlMs: number, leftMs = ttlMs): void {

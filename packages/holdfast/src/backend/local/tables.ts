@@ -76,10 +76,10 @@ export interface Tables {
 
 export interface LocalStore {
   /**
-   * Runs `work` as one atomic step. Resolves when its changes, and all earlier ones, are durable. An exception from
-   * `work` stops the store. `operations` are those that it will apply, so that the store can make room.
+   * Runs `callback` as one atomic step. Resolves when its changes, and all earlier ones, are durable. An exception from
+   * `callback` stops the store. `operations` are those that it will apply, so that the store can make room.
    */
-  commit<T>(work: () => T, operations?: readonly Operation[]): Promise<T>;
+  commit<T>(callback: () => T, operations?: readonly Operation[]): Promise<T>;
   /** Resolves when no later owner of the store can end the session before a whole TTL from now. */
   confirmRenewal?(session: SessionId): Promise<void>;
   /** The time that a saved session had left when the store was opened. By default its TTL. */

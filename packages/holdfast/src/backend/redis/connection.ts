@@ -57,8 +57,8 @@ export class RedisConnection {
     return !this.ended.aborted;
   }
 
-  /** Runs `work` on the link, and connects first if necessary. A failure of `work` ends the connection. */
-  async use<T>(work: (link: Link) => Promise<T>, signal?: AbortSignal): Promise<T> {
+  /** Runs `callback` on the link, and connects first if necessary. A failure of `callback` ends the connection. */
+  async use<T>(callback: (link: Link) => Promise<T>, signal?: AbortSignal): Promise<T> {
     if (signal?.aborted) throw abortError(signal, 'rejected');
     let isSent = false;
     try {
@@ -68,7 +68,7 @@ export class RedisConnection {
       if (ready) await abortable(ready, signal);
       this.ended.throwIfAborted();
       isSent = true;
-      return await this.#limit(work(this.#link), signal);
+      return await this.#limit(callback(this.#link), signal);
     } catch (error) {
       const cause = signal?.aborted ? abortError(signal, 'unknown') : error;
       throw toHoldfastError(cause, isSent, this.#options.names);
@@ -91,8 +91,8 @@ export class RedisConnection {
     return link;
   }
 
-  /** Ends the connection if `work` fails or takes too long. Rejects as soon as the connection ends or `signal` aborts. */
-  #limit<T>(work: Promise<T>, signal?: AbortSignal): Promise<T> {
+  /** Ends the connection if `callback` fails or takes too long. Rejects as soon as the connection ends or `signal` aborts. */
+  #limit<T>(promise: Promise<T>, signal?: AbortSignal): Promise<T> {
     const { clock } = this.#options;
     return new Promise((resolve, reject) => {
       this.#usedAtMs = clock.now();
@@ -110,7 +110,7 @@ export class RedisConnection {
         forget?.();
         resolve(value);
       };
-      work.then(finish, (error) => {
+      promise.then(finish, (error) => {
         this.end(error);
         forget?.();
         reject(error);

@@ -2,8 +2,8 @@
 export class SerialQueue {
   #last: Promise<unknown> = Promise.resolve();
 
-  next<T>(work: () => Promise<T>): Promise<T> {
-    const mine = this.#last.then(work, work);
+  next<T>(callback: () => Promise<T>): Promise<T> {
+    const mine = this.#last.then(callback, callback);
     this.#last = mine.catch(() => {});
     return mine;
   }

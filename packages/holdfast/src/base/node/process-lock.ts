@@ -99,10 +99,10 @@ export class ProcessLock {
   }
 
   /**
-   * Runs `work` under the lock, which excludes other processes and other calls. Waits until `signal` aborts.
-   * Errors: those of `work`, `ProcessLockError`, and those of the file system.
+   * Runs `callback` under the lock, which excludes other processes and other calls. Waits until `signal` aborts.
+   * Errors: those of `callback`, `ProcessLockError`, and those of the file system.
    */
-  async run<T>(work: () => T | Promise<T>, signal?: AbortSignal): Promise<T> {
+  async run<T>(callback: () => T | Promise<T>, signal?: AbortSignal): Promise<T> {
     const earlier = this.#last;
     const turn = deferred<void>();
     this.#last = earlier.then(() => turn.promise);
@@ -110,8 +110,8 @@ export class ProcessLock {
       await abortable(earlier, signal);
       // Otherwise a loop of short calls would leave no time for anything else in this process.
       await nextTurn();
-      if (process.platform === 'win32') return await this.#runWithFile(work, signal);
-      return await this.#runAlone(work, signal);
+      if (process.platform === 'win32') return await this.#runWithFile(callback, signal);
+      return await this.#runAlone(callback, signal);
     } finally {
       turn.resolve();
     }
@@ -123,22 +123,22 @@ export class ProcessLock {
     await this.#letOthersFirst();
   }
 
-  async #runAlone<T>(work: () => T | Promise<T>, signal: AbortSignal | undefined): Promise<T> {
+  async #runAlone<T>(callback: () => T | Promise<T>, signal: AbortSignal | undefined): Promise<T> {
     try {
       await this.#acquire(signal);
-      return await work();
+      return await callback();
     } finally {
       // Releases first: the caller may go on to block the event loop, and other processes would have to wait.
       this.#release();
     }
   }
 
-  async #runWithFile<T>(work: () => T | Promise<T>, signal: AbortSignal | undefined): Promise<T> {
+  async #runWithFile<T>(callback: () => T | Promise<T>, signal: AbortSignal | undefined): Promise<T> {
     const path = join(this.#directory, HOLDER);
     const fd = await lockFile(path, this.#clock, signal);
     try {
       ensureLocked(path);
-      return await work();
+      return await callback();
     } finally {
       closeSync(fd);
     }

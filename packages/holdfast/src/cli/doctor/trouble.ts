@@ -4,8 +4,8 @@ import type { LockClient } from '../../client/client.ts';
 import { type Diagnosis, diagnose, type Gap } from '../../operator/diagnosis/diagnose.ts';
 import { ADVICE, type FindingKind, PASSING_KINDS } from '../../operator/diagnosis/findings.ts';
 import { describeStore } from '../stores.ts';
-import { describeFinding, describeNamespaces, listCommands } from '../work/print.ts';
-import type { CommandStores } from '../work/stores.ts';
+import { describeFinding, describeNamespaces, listCommands } from '../jobs/print.ts';
+import type { CommandStores } from '../jobs/stores.ts';
 import { type Finding, fault, ok, warning } from './finding.ts';
 
 const SHOWN_PER_KIND = 10;
@@ -19,7 +19,7 @@ export async function checkTrouble(
 ): Promise<Finding[]> {
   const seen = await diagnose(stores.withClient(locks), WAIT_MS);
   const troubles = [...describeTroubles(seen, stores), ...seen.gaps.map(describeGap)];
-  const others = seen.work?.otherNamespaces ?? [];
+  const others = seen.jobs?.otherNamespaces ?? [];
   return [
     ...describeDatabase(seen, stores),
     ...(troubles.length > 0 ? troubles : describeCalm(seen, stores)),
@@ -30,10 +30,10 @@ export async function checkTrouble(
 }
 
 function describeDatabase(
-  { locks, work, gaps }: Diagnosis,
+  { locks, jobs, gaps }: Diagnosis,
   { databaseUrl }: CommandStores,
 ): Finding[] {
-  if (work) return [ok('jobs', `read from ${work.store}`)];
+  if (jobs) return [ok('jobs', `read from ${jobs.store}`)];
   if (!locks || gaps.some(({ store }) => store === 'database')) return [];
   const why = databaseUrl
     ? `no guard has used ${describeStore(databaseUrl)}`
@@ -41,8 +41,8 @@ function describeDatabase(
   return [ok('jobs', `not checked, because ${why} (--database)`)];
 }
 
-function describeCalm({ locks, work }: Diagnosis, { namespace }: CommandStores): Finding[] {
-  const read = [locks && 'lock', work && 'job, effect'].filter(Boolean).join(', ');
+function describeCalm({ locks, jobs }: Diagnosis, { namespace }: CommandStores): Finding[] {
+  const read = [locks && 'lock', jobs && 'job, effect'].filter(Boolean).join(', ');
   const scope = namespace
     ? ` in ${namespace}`
     : '; if your clients have a namespace, add --namespace';

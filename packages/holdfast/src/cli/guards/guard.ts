@@ -45,7 +45,7 @@ const http = proxyVerb('http', 'a reverse proxy; changes need a current Holdfast
     repeated,
   )
   .option(
-    '--work <duration>',
+    '--service-timeout <duration>',
     'how long the service may work on one request, also if the network fails meanwhile',
     duration,
     '5m',
@@ -132,7 +132,7 @@ function httpGuard(values: typeof http.values, common: Common): Promise<Running>
     ...common,
     resource: values.resource,
     routes: (values.route ?? []).map(parseRoute),
-    workTimeout: parseDuration(values.work, '--work'),
+    serviceTimeout: parseDuration(values.serviceTimeout, '--service-timeout'),
     grace: parseDuration(values.grace, '--grace'),
   });
 }

@@ -43,7 +43,7 @@ started again in the next term. When the command ends by itself, holdfast ends w
     const addresses = address.map(parseVirtualAddress);
     using runner = new CommandRunner(program);
     let hasEnded = false;
-    const work = async (leadership: Leadership): Promise<void> => {
+    const callback = async (leadership: Leadership): Promise<void> => {
       const run = () => (isAddressOnly ? runner.wait(leadership) : runner.run(leadership));
       hasEnded = await runWithAddresses(leadership, addresses, run);
       if (hasEnded) return;
@@ -60,7 +60,7 @@ started again in the next term. When the command ends by itself, holdfast ends w
       exportUrlToChildren(values);
       warnIfLocal(values);
       await ensureNotOwnLock(locks, name);
-      while (!hasEnded && !signal.aborted) await locks.election(name).lead(work, { value, signal });
+      while (!hasEnded && !signal.aborted) await locks.election(name).lead(callback, { value, signal });
     } catch (error) {
       if (runner.exitCode === undefined) throw error;
     }

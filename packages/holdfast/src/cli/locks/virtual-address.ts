@@ -54,7 +54,7 @@ export function parseVirtualAddress(text: string): VirtualAddress {
 export async function runWithAddresses<T>(
   grant: Grant,
   addresses: readonly VirtualAddress[],
-  work: () => Promise<T>,
+  callback: () => Promise<T>,
 ): Promise<T> {
   if (addresses.length > 0 && grant.session.ttlMs < TTL_MS_MIN) {
     const text = `--ttl: an address needs at least ${TTL_MS_MIN / 1_000}s`;
@@ -84,7 +84,7 @@ export async function runWithAddresses<T>(
   grant.onEnd(() => void remove());
   try {
     await extend();
-    return await work();
+    return await callback();
   } finally {
     await remove();
   }

@@ -12,8 +12,8 @@ import { EXIT } from '../exit-codes.ts';
 import { table } from '../locks/list-locks.ts';
 import { oneOf, wholeNumber } from '../options.ts';
 import { type Lines, printResult } from '../output.ts';
-import { formatCommand, indent } from '../work/print.ts';
-import { addStoreOptions, type CommandStores, LIMITS, withStores } from '../work/stores.ts';
+import { formatCommand, indent } from '../jobs/print.ts';
+import { addStoreOptions, type CommandStores, LIMITS, withStores } from '../jobs/stores.ts';
 import { cronCommand, runSchedules } from './run-schedules.ts';
 
 export const command = cronCommand

@@ -2,7 +2,7 @@
 import type { StoredRecord } from '../../backend/contract.ts';
 import { invalidArgument } from '../../model/errors.ts';
 import { checkText } from '../../model/names.ts';
-import { checkWork } from '../../model/options.ts';
+import { checkCallback } from '../../model/options.ts';
 import type { Token } from '../../model/token.ts';
 import type { ClientContext } from '../context.ts';
 import { type WaitOptions, withLimits } from '../limits.ts';
@@ -55,12 +55,12 @@ export class Cell {
 
   /** Replaces the value with the result of `change`, which runs again on a conflict. */
   update(change: (value: string | undefined) => string, options?: WaitOptions): Promise<string> {
-    const work = async (transaction: Transaction): Promise<string> => {
-      checkWork(change);
+    const callback = async (transaction: Transaction): Promise<string> => {
+      checkCallback(change);
       const value = change((await transaction.get(this.#key))?.value);
       transaction.put(this.#key, value);
       return value;
     };
-    return transact(this.#context, work, options);
+    return transact(this.#context, callback, options);
   }
 }

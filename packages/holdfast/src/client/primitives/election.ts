@@ -7,7 +7,7 @@ import { toText } from '../../base/thrown.ts';
 import { checkWitnesses } from '../../model/certification.ts';
 import { HoldfastError } from '../../model/errors.ts';
 import { checkName, checkText } from '../../model/names.ts';
-import { checkOptions, checkWork, type OptionNames } from '../../model/options.ts';
+import { checkOptions, checkCallback, type OptionNames } from '../../model/options.ts';
 import type { HoldTimeoutOption } from '../../model/timeout.ts';
 import type { Token } from '../../model/token.ts';
 import type { AcquireOptions } from '../acquire.ts';
@@ -21,7 +21,7 @@ import {
   whileOpen,
   withLimits,
 } from '../limits.ts';
-import { isAbort, isStopError, LATE_WORK_MS } from '../stopping.ts';
+import { isAbort, isStopError, LATE_CALLBACK_MS } from '../stopping.ts';
 import {
   type ExclusiveOptions,
   type GuardsOption,
@@ -77,29 +77,29 @@ export class Election {
     return (await takeLock(this.#context, this.#toTerms(value), { options: rest }))!;
   }
 
-  /** Leads while `work` runs; see `withLock`. */
+  /** Leads while `callback` runs; see `withLock`. */
   async run<T>(
-    work: (leadership: Leadership) => T | Promise<T>,
+    callback: (leadership: Leadership) => T | Promise<T>,
     options: LeadOptions & HoldTimeoutOption = {},
   ): Promise<T> {
     checkOptions(options, { ...LEAD_OPTIONS, holdTimeout: true });
-    checkWork(work);
+    checkCallback(callback);
     const result = await this.#untilDrain(options, ({ value, ...rest }) =>
-      runWithLock(this.#context, this.#toTerms(value), { task: { work }, options: rest }),
+      runWithLock(this.#context, this.#toTerms(value), { task: { callback }, options: rest }),
     );
     return result.value as T;
   }
 
   /**
-   * Leads while `work` runs, and campaigns again if the leadership is lost before the work ends. The work
+   * Leads while `callback` runs, and campaigns again if the leadership is lost before the work ends. The work
    * should stop when the signal of its leadership aborts. Resolves when the work ends during its leadership or
    * after `resign`, when `signal` aborts, or when the client closes. Rejects with other errors of the work, or
    * logs them if `signal` has aborted.
    */
-  async lead(work: (leadership: Leadership) => unknown, options: LeadOptions = {}): Promise<void> {
-    checkWork(work);
+  async lead(callback: (leadership: Leadership) => unknown, options: LeadOptions = {}): Promise<void> {
+    checkCallback(callback);
     checkOptions(options, LEAD_OPTIONS);
-    await this.#untilDrain(options, (linked) => this.#lead(work, linked));
+    await this.#untilDrain(options, (linked) => this.#lead(callback, linked));
   }
 
   #toTerms(value = ''): LockTerms<Leadership> {
@@ -133,7 +133,7 @@ export class Election {
   }
 
   async #lead(
-    work: (leadership: Leadership) => unknown,
+    callback: (leadership: Leadership) => unknown,
     { value, ...options }: LeadOptions,
   ): Promise<void> {
     for (;;) {
@@ -145,9 +145,9 @@ export class Election {
       let failure: { readonly wasLost: boolean } | undefined;
       let hasResigned: boolean | undefined;
       const leadOnce = async (leadership: Leadership): Promise<void> => {
-        const cancelWarning = this.#warnIfWorkGoesOn(leadership);
+        const cancelWarning = this.#warnIfCallbackContinues(leadership);
         try {
-          await work(leadership);
+          await callback(leadership);
           hasResigned = leadership.lossReason === 'released';
         } catch (error) {
           hasResigned = leadership.lossReason === 'released' && isAbort(error, leadership.signal);
@@ -158,7 +158,7 @@ export class Election {
         }
       };
       try {
-        const call = { task: { work: leadOnce }, options, onFenceFailure };
+        const call = { task: { callback: leadOnce }, options, onFenceFailure };
         await runWithLock(this.#context, this.#toTerms(value), call);
         return;
       } catch (error) {
@@ -192,7 +192,7 @@ export class Election {
   }
 
   /** This process does not campaign again until the work ends. Returns a function that cancels the warning. */
-  #warnIfWorkGoesOn(leadership: Leadership): () => void {
+  #warnIfCallbackContinues(leadership: Leadership): () => void {
     const { clock, log } = this.#context;
     const text = `"${this.name}": the leadership was lost, but the work goes on, so this process does not campaign; stop the work when its signal aborts`;
     const warn = (): void => log('error', text, { election: this.name });
@@ -201,7 +201,7 @@ export class Election {
     leadership.onEnd(() => {
       if (isCancelled || leadership.lossReason === 'released' || leadership.lossReason === 'closed')
         return;
-      cancelTimer = clock.wakeAt(clock.now() + LATE_WORK_MS, warn, true);
+      cancelTimer = clock.wakeAt(clock.now() + LATE_CALLBACK_MS, warn, true);
     });
     return () => {
       isCancelled = true;

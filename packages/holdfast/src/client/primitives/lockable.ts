@@ -3,7 +3,7 @@
  *
  *     runWithLock
  *       takeLock ─▶ claimLock ─▶ acquire.ts
- *       holdAndRelease ─▶ fenceAndWork ─▶ the user's work
+ *       holdAndRelease ─▶ fenceAndRun ─▶ the user's work
  */
 
 import type { Mode } from '../../backend/contract.ts';
@@ -14,7 +14,7 @@ import type { Witnesses } from '../../model/certification.ts';
 import { type Duration, parseDuration } from '../../model/duration.ts';
 import { HoldfastError, invalidArgument, withOutcome } from '../../model/errors.ts';
 import type { Fenceable } from '../../model/grant.ts';
-import { checkWork, type OptionNames } from '../../model/options.ts';
+import { checkCallback, type OptionNames } from '../../model/options.ts';
 import { type HoldTimeoutOption, Timeout } from '../../model/timeout.ts';
 import {
   type AcquireOptions,
@@ -33,7 +33,7 @@ import {
   type WaitOptions,
   withLimits,
 } from '../limits.ts';
-import { RunningWork } from '../nesting.ts';
+import { RunningCallback } from '../nesting.ts';
 import type { PrimitiveKind } from '../report/instrumentation.ts';
 import { TRY_TIMEOUT_MS } from '../session/requests.ts';
 import { findPosition, notAcquiredError } from '../waiting.ts';
@@ -85,7 +85,7 @@ export interface LockTerms<G extends Grant>
 type Use<G, T> = (grant: G, begin: () => void) => Promise<T>;
 
 /** The code that runs under a lock: the plain work of `run`, or the function of a guard. */
-type Task<G, T> = { readonly work: (grant: G) => T | Promise<T> } | { readonly use: Use<G, T> };
+type Task<G, T> = { readonly callback: (grant: G) => T | Promise<T> } | { readonly use: Use<G, T> };
 
 interface LockCall {
   readonly options: RunOptions;
@@ -144,23 +144,23 @@ export class Lockable<G extends Grant> {
   }
 
   /**
-   * Acquires the lock, runs `work`, and releases the lock. Rejects with `lock-lost` if the grant was lost
+   * Acquires the lock, runs `callback`, and releases the lock. Rejects with `lock-lost` if the grant was lost
    * before the work ended, because another holder may have run at the same time. `signal` ends the wait.
    * While the callback runs, it aborts the signal of the grant. A nested call that waits for this lock fails with `deadlock`
    * after 10 seconds, unless it sets `waitTimeout`.
    */
-  async run<T>(work: (grant: G) => T | Promise<T>, options: RunOptions = {}): Promise<T> {
-    checkWork(work);
-    return (await runWithLock(this.#context, this.#terms, { task: { work }, options })).value as T;
+  async run<T>(callback: (grant: G) => T | Promise<T>, options: RunOptions = {}): Promise<T> {
+    checkCallback(callback);
+    return (await runWithLock(this.#context, this.#terms, { task: { callback }, options })).value as T;
   }
 
   /** Like `run`, but does nothing if the lock is not free. */
   async tryRun<T>(
-    work: (grant: G) => T | Promise<T>,
+    callback: (grant: G) => T | Promise<T>,
     options: TryRunOptions = {},
   ): Promise<TryResult<T>> {
-    checkWork(work);
-    return await runWithLock(this.#context, this.#terms, { ...toTryCall(options), task: { work } });
+    checkCallback(callback);
+    return await runWithLock(this.#context, this.#terms, { ...toTryCall(options), task: { callback } });
   }
 
   /**
@@ -173,14 +173,14 @@ export class Lockable<G extends Grant> {
 
   /** Takes the lock, and makes `close({ drain })` wait until the grant has ended. */
   async #acquire(call: LockCall): Promise<G | undefined> {
-    const endWork = this.#context.drain.beginWork();
+    const endTask = this.#context.drain.beginTask();
     let grant: G | undefined;
     try {
       grant = await takeLock(this.#context, this.#terms, call);
       return grant;
     } finally {
-      if (grant) grant.onEnd(endWork);
-      else endWork();
+      if (grant) grant.onEnd(endTask);
+      else endTask();
     }
   }
 }
@@ -195,7 +195,7 @@ export async function runWithLock<G extends Grant, T>(
   const limit = Timeout.of(context.clock, options?.holdTimeout, 'holdTimeout');
   const acquireOptions =
     guards || limit ? { ...options, guards: undefined, holdTimeout: undefined } : options;
-  const endWork = context.drain.beginWork();
+  const endTask = context.drain.beginTask();
   try {
     for (let retries = TOO_OLD_RETRIES; ; retries--) {
       const grant = await takeLock(context, terms, { options: acquireOptions, isTry });
@@ -215,7 +215,7 @@ export async function runWithLock<G extends Grant, T>(
       }
     }
   } finally {
-    endWork();
+    endTask();
   }
 }
 
@@ -282,7 +282,7 @@ async function claimLock<G extends Grant>(
 async function holdAndRelease<G extends Grant, T>(grant: G, attempt: Attempt<G, T>): Promise<T> {
   const { signal, limit } = attempt;
   const { instrumentation } = grant.context;
-  const running = new RunningWork();
+  const running = new RunningCallback();
   // The process must keep running, because the work may be waiting for nothing but its signal.
   refProcess();
   grant.onEnd(unrefProcess);
@@ -291,17 +291,17 @@ async function holdAndRelease<G extends Grant, T>(grant: G, attempt: Attempt<G, 
   grant.abortWith(limit?.signal);
   try {
     grant.ensureHeld();
-    const work = () => fenceAndWork(grant, attempt);
-    const inSpan = instrumentation ? () => instrumentation.runInHoldSpan(grant, work) : work;
+    const callback = () => fenceAndRun(grant, attempt);
+    const inSpan = instrumentation ? () => instrumentation.runInHoldSpan(grant, callback) : callback;
     return await abortable(running.run(grant.claim.keys, inSpan), limit?.signal);
   } finally {
     limit?.cancel();
     unlink();
-    await grant.releaseAfterWork(signal);
+    await grant.releaseAfterCallback(signal);
   }
 }
 
-async function fenceAndWork<G extends Grant, T>(grant: G, attempt: Attempt<G, T>): Promise<T> {
+async function fenceAndRun<G extends Grant, T>(grant: G, attempt: Attempt<G, T>): Promise<T> {
   const { task, guards, waitTimeout, signal, limit } = attempt;
   if (guards)
     await withLimits(grant.context, { waitTimeout, signal }, (call) =>
@@ -312,10 +312,10 @@ async function fenceAndWork<G extends Grant, T>(grant: G, attempt: Attempt<G, T>
     limit?.start(grant.name);
   };
   if ('use' in task) return await task.use(grant, begin);
-  const { work } = task;
+  const { callback } = task;
   grant.ensureHeld();
   begin();
-  const result = await work(grant);
+  const result = await callback(grant);
   // No guard has checked the effects of plain work, so its result stands only if the lock is still held.
   grant.ensureHeld();
   return result;
@@ -380,7 +380,7 @@ export function checkGuards(guards: GuardsOption['guards']): readonly Fenceable[
   if (Array.isArray(guards) && guards.every((one) => typeof one?.fence === 'function'))
     return guards;
   throw invalidArgument(
-    'guards: expected a list of open guards of PostgreSQL, Redis or files; other guards fence inside `guard.withFence(grant, work)`',
+    'guards: expected a list of open guards of PostgreSQL, Redis or files; other guards fence inside `guard.withFence(grant, callback)`',
   );
 }
 

@@ -36,13 +36,13 @@ export class ReadWriteLock {
   }
 
   /** Runs the callback while holding the lock for reading. Other readers can hold it at the same time. */
-  withReadLock<T>(work: (grant: Grant) => T | Promise<T>, options?: RunOptions): Promise<T> {
-    return this.#in('read').run(work, options);
+  withReadLock<T>(callback: (grant: Grant) => T | Promise<T>, options?: RunOptions): Promise<T> {
+    return this.#in('read').run(callback, options);
   }
 
   /** Runs the callback while holding the lock for writing, which excludes all readers and other writers. */
-  withWriteLock<T>(work: (grant: Grant) => T | Promise<T>, options?: RunOptions): Promise<T> {
-    return this.#in('write').run(work, options);
+  withWriteLock<T>(callback: (grant: Grant) => T | Promise<T>, options?: RunOptions): Promise<T> {
+    return this.#in('write').run(callback, options);
   }
 
   #in(mode: ReadWriteMode): Lockable<Grant> {

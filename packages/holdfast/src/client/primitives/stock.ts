@@ -167,8 +167,8 @@ export class Stock {
     return reservedKey('stock', this.name, id === undefined ? 'free' : `share/${id}`);
   }
 
-  #transact<T>(options: WaitOptions, work: (transaction: Transaction) => Promise<T>): Promise<T> {
-    return transact(this.#context, work, options);
+  #transact<T>(options: WaitOptions, callback: (transaction: Transaction) => Promise<T>): Promise<T> {
+    return transact(this.#context, callback, options);
   }
 
   /** Stores a new share, and returns its record. */
@@ -190,11 +190,11 @@ export class Stock {
    * that the share is unused.
    */
   async #returnLater(id: string): Promise<void> {
-    const work = (transaction: Transaction): Promise<void> => this.#return(transaction, id, 0);
+    const callback = (transaction: Transaction): Promise<void> => this.#return(transaction, id, 0);
     await withLimits(this.#context, {}, async (signal) => {
       for (let attempt = 0; ; attempt++) {
         try {
-          return await commit(this.#context, work, signal);
+          return await commit(this.#context, callback, signal);
         } catch {
           await backoff(this.#context, attempt, undefined, signal);
         }

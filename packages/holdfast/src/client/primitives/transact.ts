@@ -9,7 +9,7 @@ import { abortable } from '../../base/abort.ts';
 import { backoff } from '../../base/backoff.ts';
 import { HoldfastError, invalidArgument } from '../../model/errors.ts';
 import { checkText } from '../../model/names.ts';
-import { checkWork } from '../../model/options.ts';
+import { checkCallback } from '../../model/options.ts';
 import type { Token } from '../../model/token.ts';
 import type { ClientContext } from '../context.ts';
 import { Grant } from '../grant.ts';
@@ -28,7 +28,7 @@ export interface Transaction {
   readonly history: string | undefined;
 }
 
-type Work<T> = (transaction: Transaction) => T | Promise<T>;
+type TransactCallback<T> = (transaction: Transaction) => T | Promise<T>;
 
 export interface Commit<T> {
   readonly result: T;
@@ -41,24 +41,24 @@ const RUNS_MAX = 1_000;
 
 export function transact<T>(
   context: ClientContext,
-  work: Work<T>,
+  callback: TransactCallback<T>,
   options: WaitOptions = {},
 ): Promise<T> {
   return withLimits(
     context,
     options,
-    async (signal) => (await commit(context, work, signal)).result,
+    async (signal) => (await commit(context, callback, signal)).result,
   );
 }
 
 export async function commit<T>(
   context: ClientContext,
-  work: Work<T>,
+  callback: TransactCallback<T>,
   signal: AbortSignal,
 ): Promise<Commit<T>> {
-  checkWork(work);
+  checkCallback(callback);
   for (let runs = 1; runs <= RUNS_MAX; runs++) {
-    const committed = await new Run(context, signal).attempt(work);
+    const committed = await new Run(context, signal).attempt(callback);
     if (committed) return committed;
     // The backoff grows quickly, because with many writers most runs conflict until they no longer overlap.
     await backoff(context, 2 * runs - 1, undefined, signal).catch((error) => {
@@ -87,10 +87,10 @@ class Run implements Transaction {
   }
 
   /** Returns `undefined` after a conflict. */
-  async attempt<T>(work: Work<T>): Promise<Commit<T> | undefined> {
+  async attempt<T>(callback: TransactCallback<T>): Promise<Commit<T> | undefined> {
     let result: T;
     try {
-      result = await abortable((async () => work(this))(), this.#signal);
+      result = await abortable((async () => callback(this))(), this.#signal);
     } catch (error) {
       if (this.#hasConflict) return undefined;
       if (!hasTimedOut(this.#signal) || this.#openGets > 0) throw error;

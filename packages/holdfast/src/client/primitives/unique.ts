@@ -35,7 +35,7 @@ export class Unique {
   /** Claims the name for `by`, or returns the same token again. Throws `already-exists` if it belongs to another claimant. */
   async claim(by: string, options: WaitOptions = {}): Promise<UniqueClaim> {
     checkClaimant(by);
-    const work = async (transaction: Transaction): Promise<Token | undefined> => {
+    const callback = async (transaction: Transaction): Promise<Token | undefined> => {
       const present = await transaction.get(this.#key);
       if (present && ownerOf(present) !== by)
         throw new HoldfastError('already-exists', `"${this.name}" belongs to ${ownerOf(present)}`);
@@ -48,7 +48,7 @@ export class Unique {
       // Claiming twice has the effect of once, so this is repeated also after an unknown outcome.
       for (let isRepeated = false; ; isRepeated = true) {
         try {
-          const { result, version } = await commit(this.#context, work, signal);
+          const { result, version } = await commit(this.#context, callback, signal);
           return { by, token: result ?? version };
         } catch (error) {
           if (!signal.aborted && HoldfastError.is(error, 'session-lost')) continue;
@@ -71,13 +71,13 @@ export class Unique {
   /** Releases the name. Returns false if it does not belong to this claimant. */
   async release(by: string, options: WaitOptions = {}): Promise<boolean> {
     checkClaimant(by);
-    const work = async (transaction: Transaction): Promise<boolean> => {
+    const callback = async (transaction: Transaction): Promise<boolean> => {
       const present = await transaction.get(this.#key);
       if (!present || ownerOf(present) !== by) return false;
       transaction.delete(this.#key);
       return true;
     };
-    return await transact(this.#context, work, options);
+    return await transact(this.#context, callback, options);
   }
 }
 

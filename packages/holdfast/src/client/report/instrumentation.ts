@@ -128,7 +128,7 @@ export class Instrumentation {
   async holdInTransaction<T>(
     { name, waitMs }: Pick<AcquireResult, 'name' | 'waitMs'>,
     transaction: { readonly signal: AbortSignal },
-    work: () => Promise<T>,
+    callback: () => Promise<T>,
   ): Promise<T> {
     const { clock, tracer, observer } = this.#options;
     const event = { primitive: 'lock', name } as const;
@@ -138,7 +138,7 @@ export class Instrumentation {
     const attributes = { ...primitiveAttributes(event), 'holdfast.wait_ms': waitMs };
     const span = tracer?.start('holdfast.hold', { attributes });
     try {
-      return await (span && tracer ? tracer.within(span, work) : work());
+      return await (span && tracer ? tracer.within(span, callback) : callback());
     } finally {
       const isLost = isTransient(transaction.signal.reason);
       const reason = isLost ? 'unreachable' : 'released';
@@ -155,11 +155,11 @@ export class Instrumentation {
     if (observer) callHook(() => call(observer));
   }
 
-  /** Runs `work` in the span of the hold, so that its own spans become children of it. */
-  runInHoldSpan<T>(grant: ObservedGrant, work: () => T): T {
+  /** Runs `callback` in the span of the hold, so that its own spans become children of it. */
+  runInHoldSpan<T>(grant: ObservedGrant, callback: () => T): T {
     const span = this.#holdSpans.get(grant);
     const { tracer } = this.#options;
-    return span && tracer ? tracer.within(span, work) : work();
+    return span && tracer ? tracer.within(span, callback) : callback();
   }
 
   #reportAcquire(span: Span | undefined, event: AcquireResult, error?: unknown): void {

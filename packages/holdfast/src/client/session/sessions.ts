@@ -266,7 +266,7 @@ export class Sessions {
    * Gives the work of a lost session the rest of the TTL to stop. The wait ends early if the work releases its grants,
    * or the client closes.
    */
-  async #waitForWork(session: Session): Promise<void> {
+  async #waitForTasks(session: Session): Promise<void> {
     const { clock } = this.#context;
     const { signal } = this.#closing;
     if (signal.aborted) return;
@@ -290,7 +290,7 @@ export class Sessions {
       // A lock-delay is never cut short.
       if (session.grants > 0 && delayMs > 0) return;
       if (!session.isReleased && clock.now() < session.expiresAtMs)
-        await this.#waitForWork(session);
+        await this.#waitForTasks(session);
       // The last batch gets time to finish, because the backend forgets its outcome when the session ends.
       const { sending } = session.batches;
       if (sending)

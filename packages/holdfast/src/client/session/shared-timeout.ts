@@ -22,8 +22,8 @@ export class SharedTimeout {
     this.#ms = ms;
   }
 
-  /** Settles like `work`, or resolves to `undefined` after the time limit. The work continues. */
-  limit<T>(work: Promise<T>): Promise<T | undefined> {
+  /** Settles like `promise`, or resolves to `undefined` after the time limit. The work continues. */
+  limit<T>(promise: Promise<T>): Promise<T | undefined> {
     this.#turn ??= this.#begin();
     const turn = this.#turn;
     turn.waiting++;
@@ -32,7 +32,7 @@ export class SharedTimeout {
       const settle = (): void => {
         if (--turn.waiting === 0) turn.cancel();
       };
-      work.then(
+      promise.then(
         (value) => {
           settle();
           resolve(value);

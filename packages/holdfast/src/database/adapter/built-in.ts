@@ -5,16 +5,16 @@ import type { Store } from '../../jobs/store/contract.ts';
 import type { Statement } from '../../jobs/store/statements.ts';
 import type { Dialect, Text } from '../dialect.ts';
 import type { TokenCheck } from '../transaction.ts';
-import type { WorkHooks } from '../work-hooks.ts';
+import type { CallbackHooks } from '../callback-hooks.ts';
 import type { DatabaseAdapter, TransactionScope } from './contract.ts';
 
 export interface BuiltInAdapter<Tx>
   extends Omit<DatabaseAdapter<Tx>, 'transaction'>,
-    Partial<Pick<Dialect, 'tracksChanges' | 'outside' | 'close' | 'checkWork'>> {
+    Partial<Pick<Dialect, 'tracksChanges' | 'outside' | 'close' | 'checkCallback'>> {
   /** Whether a newer holder ends the transactions of older ones. Work under a received grant may then be slow, too. */
   readonly evicts?: boolean;
   transaction(
-    body: (tx: Tx, hooks?: WorkHooks) => Promise<void>,
+    body: (tx: Tx, hooks?: CallbackHooks) => Promise<void>,
     scope: BuiltInScope,
   ): Promise<unknown>;
   /** Locks the marks of an admission in this order, and returns their texts by key. It replaces `lockMark`. */

@@ -6,7 +6,7 @@ import { errorMessage, HoldfastError } from '../../model/errors.ts';
 import type { Connection, Text, Texts } from '../dialect.ts';
 import { lostCommitError } from '../errors.ts';
 import type { TokenCheck, Obstacle, Transaction } from '../transaction.ts';
-import type { WorkHooks } from '../work-hooks.ts';
+import type { CallbackHooks } from '../callback-hooks.ts';
 import type { BuiltInAdapter } from './built-in.ts';
 import type { Marks } from './marks.ts';
 import { createTexts } from './texts.ts';
@@ -34,7 +34,7 @@ export class AdapterConnection<Tx> implements Connection {
     const transaction = this.#transaction;
     const { name } = this.#adapter;
     const { grants, graceMs, idleMs, opening } = transaction.plan;
-    const body = async (tx: Tx, hooks?: WorkHooks): Promise<void> => {
+    const body = async (tx: Tx, hooks?: CallbackHooks): Promise<void> => {
       if (transaction.phase !== 'opening') {
         const text = `${name}: \`transaction\` must call its body only once`;
         throw new HoldfastError('unsupported', text, { outcome: 'unknown' });
@@ -65,8 +65,8 @@ export class AdapterConnection<Tx> implements Connection {
     }
   }
 
-  aroundWork<T>(work: () => Promise<T>): Promise<T> {
-    return this.#adapter.aroundWork?.(this.#transaction.tx as Tx, work) ?? work();
+  aroundCallback<T>(callback: () => Promise<T>): Promise<T> {
+    return this.#adapter.aroundCallback?.(this.#transaction.tx as Tx, callback) ?? callback();
   }
 
   /**

@@ -39,7 +39,7 @@ export interface DatabaseAdapter<Tx> {
    */
   keepAlive?(tx: Tx): Promise<unknown>;
   /** Surrounds the work of each call, also of a joined one: to set an async context, flush changes, or translate errors. */
-  aroundWork?<T>(tx: Tx, work: () => Promise<T>): Promise<T>;
+  aroundCallback?<T>(tx: Tx, callback: () => Promise<T>): Promise<T>;
   /**
    * For `fence(grant, { tx })`: returns a `Tx` for the marks in a transaction that the application has begun. Throws
    * `invalid-argument` unless that is open, and its later reads will see what the previous holder has committed.

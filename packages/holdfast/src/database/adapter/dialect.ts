@@ -65,7 +65,7 @@ class AdapterDialect<Tx> implements Dialect {
     const adapter = this.#adapter;
     const { isReader } = tokenCheck.grants[0]!;
     if (!adapter.adopt || isReader) {
-      const text = `${adapter.name} cannot fence a transaction of yours${isReader ? ' for a reader' : ''}: call withFence(grant, work)`;
+      const text = `${adapter.name} cannot fence a transaction of yours${isReader ? ' for a reader' : ''}: call withFence(grant, callback)`;
       throw new HoldfastError('unsupported', text);
     }
     try {
@@ -95,12 +95,12 @@ class AdapterDialect<Tx> implements Dialect {
     }
   }
 
-  checkWork(work: unknown): void {
-    this.#adapter.checkWork?.(work);
+  checkCallback(callback: unknown): void {
+    this.#adapter.checkCallback?.(callback);
   }
 
-  outside<T>(work: () => T): T {
-    return this.#adapter.outside ? this.#adapter.outside(work) : work();
+  outside<T>(callback: () => T): T {
+    return this.#adapter.outside ? this.#adapter.outside(callback) : callback();
   }
 
   close(): unknown {

@@ -41,17 +41,17 @@ export class Contexts {
   }
 
   /** A joined call that is within its transaction already keeps its context, which may be that of a savepoint. */
-  enter<T>(transaction: Transaction, work: () => T): T {
-    if (!this.isInUse || findTransaction(this.#pool) === transaction) return work();
+  enter<T>(transaction: Transaction, callback: () => T): T {
+    if (!this.isInUse || findTransaction(this.#pool) === transaction) return callback();
     if (!poolsWithClosedExits.has(this.#pool)) this.#orm?.closeExits();
     poolsWithClosedExits.add(this.#pool);
-    return this.#run(transaction, work);
+    return this.#run(transaction, callback);
   }
 
   /** Many clients send a query only when it is awaited, which must happen outside, too. */
-  outside<T>(work: () => T): T {
+  outside<T>(callback: () => T): T {
     const start = (): T => {
-      const result: Foreign = work();
+      const result: Foreign = callback();
       return typeof result?.then === 'function' ? (Promise.resolve(result) as T) : result;
     };
     const isInside = findTransaction(this.#pool) || this.#isInTransaction();
@@ -80,26 +80,26 @@ export class Contexts {
     );
   }
 
-  #run<T>(transaction: Transaction | undefined, work: () => T): T {
+  #run<T>(transaction: Transaction | undefined, callback: () => T): T {
     const nested = this.#list().reduce(
       (inner, context) => () => context.run(transaction, inner),
-      work,
+      callback,
     );
     return runInScope(this.#pool, transaction, nested);
   }
 
   #recognize(option: Foreign, client: unknown): Context {
     if (option?.initializeTransactionalContext)
-      return typeormTransactionalContext(option, client, (work) => this.outside(work));
+      return typeormTransactionalContext(option, client, (callback) => this.outside(callback));
     if (option?.withTransaction) return nestjsClsContext(option);
     if (option?.run && option.getStore)
       return {
-        run: (transaction, work) => option.run(transaction?.tx, work),
+        run: (transaction, callback) => option.run(transaction?.tx, callback),
         isCurrent: (tx) => option.getStore() === tx,
         isInTransaction: () => (option.getStore() ?? client) !== client,
       };
     throw invalidArgument(
-      'context: expected the module typeorm-transactional, the TransactionHost of @nestjs-cls/transactional, or a storage with run(tx, work) and getStore()',
+      'context: expected the module typeorm-transactional, the TransactionHost of @nestjs-cls/transactional, or a storage with run(tx, callback) and getStore()',
     );
   }
 }

@@ -8,11 +8,11 @@ import type { Transaction } from '../transaction.ts';
 export type TransactionContext =
   | { initializeTransactionalContext: unknown; runOnTransactionCommit: unknown }
   | { withTransaction: unknown; withoutTransaction: unknown }
-  | { run(tx: unknown, work: () => unknown): unknown; getStore(): unknown };
+  | { run(tx: unknown, callback: () => unknown): unknown; getStore(): unknown };
 
 export interface Context {
-  /** Calls `work` right away, with this transaction as the current one, or with none. */
-  run<T>(transaction: Transaction | undefined, work: () => T): T;
+  /** Calls `callback` right away, with this transaction as the current one, or with none. */
+  run<T>(transaction: Transaction | undefined, callback: () => T): T;
   /** Whether the application's code would find this `tx`. */
   isCurrent(tx: unknown): boolean;
   /** Whether the application's code would find any transaction. */

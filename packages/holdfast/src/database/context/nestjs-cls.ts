@@ -12,10 +12,10 @@ export function nestjsClsContext(host: Foreign): Context {
   if (!closedHosts.has(host)) for (const method of EXITS) closeExit(host, host, method);
   closedHosts.add(host);
   return {
-    run: (transaction, work) =>
+    run: (transaction, callback) =>
       host.cls.run({ ifNested: 'inherit' }, () => {
         setUntilCommit(transaction, (tx) => host.setTxInstance(tx));
-        return runInScope(host, transaction, work);
+        return runInScope(host, transaction, callback);
       }),
     isCurrent: (tx) => host.tx === tx,
     isInTransaction: () => host.isTransactionActive(),

@@ -25,13 +25,13 @@ export function findTransaction(owner: object): Transaction | undefined {
 export function runInScope<T>(
   owner: object,
   transaction: Transaction | undefined,
-  work: () => T,
+  callback: () => T,
 ): T {
   // A storage slows every promise of the process, so it is used only where a transaction is implicit.
-  if (findTransaction(owner) === transaction) return work();
+  if (findTransaction(owner) === transaction) return callback();
   shared[STORAGE] ??= new AsyncLocalStorage();
   const storage = shared[STORAGE];
-  return storage.run(new Map(storage.getStore()).set(owner, transaction), work);
+  return storage.run(new Map(storage.getStore()).set(owner, transaction), callback);
 }
 
 /** Errors: `invalid-argument`, if the running code belongs to work that has not committed. */

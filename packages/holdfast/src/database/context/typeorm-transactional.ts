@@ -14,7 +14,7 @@ const HOOKS = '@transactional/hook';
 export function typeormTransactionalContext(
   library: Foreign,
   source: Foreign,
-  outside: (work: () => unknown) => unknown,
+  outside: (callback: () => unknown) => unknown,
 ): Context {
   if (!source?.[SOURCE])
     throw invalidArgument(
@@ -25,11 +25,11 @@ export function typeormTransactionalContext(
   requireMembers('typeorm-transactional', storage, ['get', 'set', 'context.run']);
   const key = `${SOURCE}/${source[SOURCE]}`;
   return {
-    run: (transaction, work) =>
+    run: (transaction, callback) =>
       runInCopy(storage, () => {
         setUntilCommit(transaction, (tx) => storage.set(key, tx));
         storage.set(HOOKS, transaction && createHooks(transaction, outside));
-        return work();
+        return callback();
       }),
     isInTransaction: () => Boolean(storage.get(key)?.queryRunner?.isTransactionActive),
     isCurrent(tx) {
@@ -45,17 +45,17 @@ export function typeormTransactionalContext(
  * With the driver `AUTO`, the library's `run` shares one store among the parallel tasks of a request. Two calls of the
  * guard would write in each other's transaction, so each gets a copy.
  */
-function runInCopy<T>(storage: Foreign, work: () => T): T {
-  if (!storage.context.getStore) return storage.run(work);
+function runInCopy<T>(storage: Foreign, callback: () => T): T {
+  if (!storage.context.getStore) return storage.run(callback);
   const copy = new storage.store.constructor();
   copy.storage = new Map(storage.store.storage);
-  return storage.context.run(copy, work);
+  return storage.context.run(copy, callback);
 }
 
 /** As in the library, the call does not await the hooks, and their errors do not fail it. */
 function createHooks(
   transaction: Transaction,
-  outside: (work: () => unknown) => unknown,
+  outside: (callback: () => unknown) => unknown,
 ): EventEmitter {
   const hooks = new EventEmitter().setMaxListeners(0);
   const resume = captureContexts();

@@ -68,9 +68,9 @@ export function mongoAdapter({ db, mongoose }: Driver): BuiltInAdapter<Session> 
       statement.kind === 'hold'
         ? find(session).hold(statement.tag)
         : find(session).send(store.runWithin(session, statement)),
-    aroundWork: (session, work) => find(session).work(work),
+    aroundCallback: (session, callback) => find(session).runCallback(callback),
     keepAlive: (session) => find(session).keepAlive(),
-    outside: (work) => (mongoose ? runOutside(mongoose, work) : work()),
+    outside: (callback) => (mongoose ? runOutside(mongoose, callback) : callback()),
     async adopt(own) {
       const session = requireTransaction(own);
       // The application may use its session for further transactions, so each adoption gets an object of its own.

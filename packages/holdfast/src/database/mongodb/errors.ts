@@ -63,7 +63,7 @@ export function isRollback(error: unknown): boolean {
 }
 
 /** Before any work of the user, every rollback counts as a conflict, so that the guard repeats its statements. */
-export function rollbackError(cause: unknown, hasWorked: boolean): HoldfastError {
+export function rollbackError(cause: unknown, hasRunCallback: boolean): HoldfastError {
   if (isConflict(cause)) {
     const reason = CATALOG_CONFLICT.test(errorMessage(cause))
       ? 'a collection was created or changed while it ran. Create your collections and indexes at startup'
@@ -72,7 +72,7 @@ export function rollbackError(cause: unknown, hasWorked: boolean): HoldfastError
     return new HoldfastError('conflict', text, { cause });
   }
   const text = `MongoDB has rolled back, as it does for a newer holder, and after a failed operation, a lost connection, idleTimeout, or transactionLifetimeLimitSeconds: ${errorMessage(cause)}`;
-  return new HoldfastError(hasWorked ? 'unavailable' : 'conflict', text, { cause });
+  return new HoldfastError(hasRunCallback ? 'unavailable' : 'conflict', text, { cause });
 }
 
 /** Converts the error of an operation outside a transaction. */

@@ -5,7 +5,7 @@
 import { AsyncLocalStorage } from 'node:async_hooks';
 import { HoldfastError, invalidArgument } from '../../model/errors.ts';
 import type { Foreign } from '../orms/foreign.ts';
-import type { WorkHooks } from '../work-hooks.ts';
+import type { CallbackHooks } from '../callback-hooks.ts';
 import { MARKS, type Session } from './clients.ts';
 import { versionError } from './errors.ts';
 import { interceptWrites } from './mongoose-writes.ts';
@@ -27,7 +27,7 @@ const checks = new WeakMap<object, () => void>();
 export async function lendToMongoose(
   connection: Foreign,
   { session, ensureOpen }: { readonly session: Session; readonly ensureOpen: () => void },
-  transact: (lent: Session, hooks: WorkHooks) => Promise<void>,
+  transact: (lent: Session, hooks: CallbackHooks) => Promise<void>,
 ): Promise<void> {
   const context: Context = {
     client: connection.getClient(),
@@ -39,19 +39,19 @@ export async function lendToMongoose(
   context.session = lent;
   checks.set(lent, ensureOpen);
   await trackDocuments(connection, session, () =>
-    transact(lent, { call: (work) => runIn(connection, context, work) }),
+    transact(lent, { call: (callback) => runIn(connection, context, callback) }),
   );
   context.session = undefined;
 }
 
-export function runOutside<T>(connection: Foreign, work: () => T): T {
-  return runIn(connection, undefined, work);
+export function runOutside<T>(connection: Foreign, callback: () => T): T {
+  return runIn(connection, undefined, callback);
 }
 
-function runIn<T>(connection: Foreign, context: Context | undefined, work: () => T): T {
+function runIn<T>(connection: Foreign, context: Context | undefined, callback: () => T): T {
   const storage = connection.base.transactionAsyncLocalStorage;
   const start = (): T => {
-    const result: Foreign = work();
+    const result: Foreign = callback();
     // A query runs only when it is awaited, which would be in the context of the caller.
     return (result?.exec && result.then ? result.exec() : result) as T;
   };

@@ -15,7 +15,7 @@ export class MongoTransaction {
   readonly #limits: Limits | undefined;
   readonly #id: TransactionId;
   /** Until the user's work begins, the guard can repeat the transaction unnoticed. */
-  #hasWorked: boolean;
+  #hasRunCallback: boolean;
   #isRecorded = false;
   #lastRequest: Promise<unknown> | undefined;
 
@@ -25,7 +25,7 @@ export class MongoTransaction {
     this.#evictor = evictor;
     this.#limits = limits;
     this.#id = identifyTransaction(session);
-    this.#hasWorked = !limits;
+    this.#hasRunCallback = !limits;
   }
 
   /** Awaits a request of the guard. */
@@ -37,11 +37,11 @@ export class MongoTransaction {
   /** Sends requests that lock documents. `claims` names those that are the marks of grants. */
   async lock<T>(claims: readonly Claim[], request: () => Promise<T>): Promise<T> {
     // A conflict would roll back the work so far, and so would the commit of an older holder. So that one gets no grace.
-    await Promise.all([this.#record(claims), this.#hasWorked && this.#endOlder(claims, 0)]);
+    await Promise.all([this.#record(claims), this.#hasRunCallback && this.#endOlder(claims, 0)]);
     try {
       return await this.send(request());
     } catch (error) {
-      if (!this.#hasWorked && isConflict(Object(error).cause))
+      if (!this.#hasRunCallback && isConflict(Object(error).cause))
         await this.#endOlder(claims, this.#limits!.graceMs);
       throw error;
     }
@@ -52,11 +52,11 @@ export class MongoTransaction {
     return this.#record([], [tag]);
   }
 
-  async work<T>(work: () => Promise<T>): Promise<T> {
+  async runCallback<T>(callback: () => Promise<T>): Promise<T> {
     if (!this.#isRecorded) await this.#record([]);
-    this.#hasWorked = true;
+    this.#hasRunCallback = true;
     try {
-      return await work();
+      return await callback();
     } catch (error) {
       return await this.#fail(error);
     }
@@ -70,7 +70,7 @@ export class MongoTransaction {
     try {
       await this.#session.commitTransaction();
     } catch (error) {
-      throw isTransient(error) ? rollbackError(error, this.#hasWorked) : error;
+      throw isTransient(error) ? rollbackError(error, this.#hasRunCallback) : error;
     }
   }
 
@@ -97,6 +97,6 @@ export class MongoTransaction {
   async #fail(error: unknown): Promise<never> {
     if (!isRollback(error)) throw error;
     if (isConflict(error)) await this.#evictor.endIdle().catch(() => {});
-    throw rollbackError(error, this.#hasWorked);
+    throw rollbackError(error, this.#hasRunCallback);
   }
 }

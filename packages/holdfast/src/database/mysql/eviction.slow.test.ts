@@ -124,13 +124,13 @@ describe.skipIf(lacking)('a successor', () => {
   );
 
   it('ends a holder that has joined the lock', async () => {
-    const pause = pauseWhen((text) => text.startsWith('commit') && hasWorked);
-    let hasWorked = false;
+    const pause = pauseWhen((text) => text.startsWith('commit') && hasRunCallback);
+    let hasRunCallback = false;
     const [{ holdfast }, successor] = [await guardPool({}, pause.intercept), await open()];
     const joining = holdfast
       .withLock('outer', async (tx) => {
         await holdfast.withLock('joined', successor.sell('holder'), { tx });
-        hasWorked = true;
+        hasRunCallback = true;
       })
       .catch((error) => error);
     await pause.reached;

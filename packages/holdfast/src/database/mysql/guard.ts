@@ -103,9 +103,9 @@ function createAdapter(server: Server, poolSize: number): BuiltInAdapter<Foreign
           return body(tx, hooks);
         });
       }),
-    async aroundWork(tx, work) {
+    async aroundCallback(tx, callback) {
       try {
-        return await work();
+        return await callback();
       } catch (error) {
         // ORMs wrap the error of a deadlock or a lost connection, after which a run must be repeated.
         const loss = open.get(tx)?.transaction.loss;

@@ -44,7 +44,7 @@ export class Transaction implements StatementGate {
   /** The names of the locks to release at the end, as SQL. */
   readonly #namedLocks: string[] = [];
   #isEmpty = true;
-  #isWorking = false;
+  #isInCallback = false;
   readonly #running = new RunningStatements();
   #lastStatement: Promise<unknown> = Promise.resolve();
   #killing: Promise<unknown> | undefined;
@@ -113,11 +113,11 @@ export class Transaction implements StatementGate {
   }
 
   isLibraryControl(text: string): boolean {
-    return !this.#isWorking && LIBRARY_CONTROL.test(text);
+    return !this.#isInCallback && LIBRARY_CONTROL.test(text);
   }
 
   lose(cause: unknown): void {
-    this.#isWorking = false;
+    this.#isInCallback = false;
     this.#loss ??= databaseError(cause, 'MySQL has rolled the transaction back');
     this.#lost.promise.catch(() => {});
     this.#lost.reject(this.#loss);
@@ -132,7 +132,7 @@ export class Transaction implements StatementGate {
       inPool: () => driver.borrow(({ query }) => ask(query)),
       besidePool: connect ? (signal) => connect(signal).then(ask) : undefined,
     });
-    if (isFree !== '1' || !this.#isWorking || this.#running.isEmpty) return;
+    if (isFree !== '1' || !this.#isInCallback || this.#running.isEmpty) return;
     this.lose(silentConnectionError());
     this.#running.fail(this.#loss);
     this.#connection.destroy?.();
@@ -168,7 +168,7 @@ export class Transaction implements StatementGate {
     try {
       await query(this.#openingSql());
       isOpened = true;
-      this.#isWorking = true;
+      this.#isInCallback = true;
       await Promise.race([body(tx), this.#lost.promise]);
       await this.#lastStatement;
       this.#ensureAlive();
@@ -183,7 +183,7 @@ export class Transaction implements StatementGate {
       await (isOpened ? query(ROLLBACK).then(restore).catch(this.#discard) : this.#discard());
       throw error;
     } finally {
-      this.#isWorking = false;
+      this.#isInCallback = false;
       unlink();
     }
   }
@@ -208,7 +208,7 @@ export class Transaction implements StatementGate {
 
   /** The server does not notice a closed socket while a statement runs, so a second connection must end the first. */
   #interrupt(): void {
-    if (this.#isWorking && this.#running.isEmpty) return;
+    if (this.#isInCallback && this.#running.isEmpty) return;
     this.#connection.destroy?.();
     const kill = async ({ query }: Connection): Promise<void> => {
       // A connection that was not destroyed rolls back by itself once its statement has ended.

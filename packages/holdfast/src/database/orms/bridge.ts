@@ -3,7 +3,7 @@
  * the library's pool, and the library makes its own transaction object on a view of it that checks every statement.
  */
 import type { ContextSupport } from '../context/contract.ts';
-import type { WorkHooks } from '../work-hooks.ts';
+import type { CallbackHooks } from '../callback-hooks.ts';
 import type { Foreign } from './foreign.ts';
 
 /**
@@ -12,7 +12,7 @@ import type { Foreign } from './foreign.ts';
  */
 export type Wrap = (connection: Foreign, transact: Transact) => Promise<unknown>;
 
-export type Transact = (tx: Foreign, hooks?: WorkHooks) => Promise<void>;
+export type Transact = (tx: Foreign, hooks?: CallbackHooks) => Promise<void>;
 
 interface Library {
   /** Undefined for other databases and drivers. */

@@ -2,7 +2,7 @@
 import { closeExit } from '../context/scope.ts';
 import type { Bridge } from './bridge.ts';
 import { type Foreign, requireMembers } from './foreign.ts';
-import { forbidEnd } from './work.ts';
+import { forbidEnd } from './callback.ts';
 
 export function knexBridge(knex: Foreign): Bridge {
   const { client } = knex;

@@ -7,13 +7,13 @@ import { captureContexts } from '../../base/node/async-context.ts';
 import { controlError } from '../../guard/contract.ts';
 import type { Context } from '../context/contract.ts';
 import { closeExit } from '../context/scope.ts';
-import type { WorkHooks } from '../work-hooks.ts';
+import type { CallbackHooks } from '../callback-hooks.ts';
 import type { Bridge, Transact } from './bridge.ts';
 import { type Foreign, requireMembers, unsuitableLibrary } from './foreign.ts';
 import { knexBridge } from './knex.ts';
 import { bindKysely, kyselyBridge } from './kysely.ts';
 import { ensureNoUnsavedEntities } from './mikro-orm-caller.ts';
-import { transactWithEvents } from './work.ts';
+import { transactWithEvents } from './callback.ts';
 
 const CONTROL: readonly PropertyKey[] = ['begin', 'commit', 'rollback'];
 /** The methods of a connection that return its query builder, in versions 6 and 7. */
@@ -25,7 +25,7 @@ export async function mikroOrmBridge(em: Foreign): Promise<Bridge | undefined> {
   await source.ensureConnection();
   const builder = source.getKnex ? knexBridge(source.getKnex()) : bridgeVersion7(em, source);
   const context: Context = {
-    run: (transaction, work) => runInContext(em, transaction?.tx ?? em.fork(), work),
+    run: (transaction, callback) => runInContext(em, transaction?.tx ?? em.fork(), callback),
     isCurrent: (tx) => findCurrent(em) === tx,
     isInTransaction() {
       // A manager keeps its transaction of Knex or Kysely after the end.
@@ -94,7 +94,7 @@ function forkInto(root: Foreign, transaction: Foreign): Foreign {
 function transactOnFork(
   { caller, em }: { readonly caller: Foreign; readonly em: Foreign },
   transact: Transact,
-  hooks: WorkHooks = {},
+  hooks: CallbackHooks = {},
 ): Promise<void> {
   const transaction = em.getTransactionContext();
   const uow = em.getUnitOfWork();
@@ -103,12 +103,12 @@ function transactOnFork(
   return transactWithEvents(em, transact, {
     notify: async (moment, step) =>
       events.dispatchEvent(`${moment.toLowerCase()}Transaction${step}`, { em, uow, transaction }),
-    async around(work) {
+    async around(callback) {
       ensureNoUnsavedEntities(caller);
       // Version 7 sets a role and variables for row-level security in each transaction.
       const session = em.getTransactionSessionContext?.();
       if (session) await em.getConnection().applySessionContext(transaction, session);
-      const result = await (hooks.around?.(work) ?? work());
+      const result = await (hooks.around?.(callback) ?? callback());
       await em.flush();
       return result;
     },
@@ -156,7 +156,7 @@ function findCurrent(em: Foreign): Foreign {
  * Only `transactional` makes injected managers use a fork. Here it is given a fork that exists already, and a
  * connection that only notes the async context in which the transaction would begin.
  */
-function runInContext<T>(root: Foreign, em: Foreign, work: () => T): T {
+function runInContext<T>(root: Foreign, em: Foreign, callback: () => T): T {
   const parent = root.fork({ disableTransactions: false });
   const { getConnection } = em;
   let resume: ReturnType<typeof captureContexts> | undefined;
@@ -169,5 +169,5 @@ function runInContext<T>(root: Foreign, em: Foreign, work: () => T): T {
   parent.transactional(async () => {}).catch(() => {});
   em.getConnection = getConnection;
   if (!resume) throw unsuitableLibrary('MikroORM does not enter its context');
-  return resume(work);
+  return resume(callback);
 }

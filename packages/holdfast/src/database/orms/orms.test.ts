@@ -65,7 +65,7 @@ describe.skipIf(!hasPostgres)('the work', () => {
     const ofRequest = await createPostgresHoldfast(request);
     expect(await ofRequest.withLock('a', read).finally(ofRequest.close)).toBe('bob');
     const joining = holdfast.withLock('a', (em) => holdfast.withLock('b', read, { tx: em }));
-    await expect(joining).rejects.toThrow('withLock([a, b], work)');
+    await expect(joining).rejects.toThrow('withLock([a, b], callback)');
   });
 
   it('of MikroORM cannot leave its transaction', async () => {

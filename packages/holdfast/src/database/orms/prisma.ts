@@ -44,7 +44,7 @@ export function findPrismaContext(prisma: Foreign, isImplicit: boolean): Context
   }
   closedEngines.add(engine);
   return {
-    run: (transaction, work) => runInScope(engine, transaction, work),
+    run: (transaction, callback) => runInScope(engine, transaction, callback),
     isCurrent: (tx) => findTransaction(engine)?.tx === tx,
     isInTransaction: () => false,
   };

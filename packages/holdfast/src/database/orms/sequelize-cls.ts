@@ -17,10 +17,10 @@ export function findContext(sequelize: Foreign): Context | undefined {
   const namespace = sequelize.Sequelize._cls;
   if (!namespace) return undefined;
   return {
-    run: (transaction, work) =>
+    run: (transaction, callback) =>
       sequelize.Sequelize._clsRun(() => {
         setUntilCommit(transaction, (tx) => namespace.set('transaction', tx));
-        return work();
+        return callback();
       }),
     isCurrent: (tx) => namespace.get('transaction') === tx,
     isInTransaction() {
@@ -37,7 +37,7 @@ export function closeExits(sequelize: Foreign): void {
   sequelize.transaction = async function (this: unknown, ...args: Foreign[]) {
     const open = findTransaction(pool);
     if (!open || open.hasCommitted) return await begin.apply(this, args);
-    const [options, work] = typeof args[0] === 'function' ? [{}, args[0]] : args;
+    const [options, callback] = typeof args[0] === 'function' ? [{}, args[0]] : args;
     // A savepoint cannot have an isolation level of its own, so such a transaction is refused at the pool.
     const joins = options?.transaction === undefined && !options?.isolationLevel;
     const transaction = joins ? sequelize.Sequelize._cls?.get('transaction') : options.transaction;
@@ -50,8 +50,8 @@ export function closeExits(sequelize: Foreign): void {
       return inner;
     };
     const nested = { ...options, transaction };
-    if (!work) return prepare(await begin.call(this, nested));
-    return await begin.call(this, nested, (inner: Foreign) => work(prepare(inner)));
+    if (!callback) return prepare(await begin.call(this, nested));
+    return await begin.call(this, nested, (inner: Foreign) => callback(prepare(inner)));
   };
 }
 

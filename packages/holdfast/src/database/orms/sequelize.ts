@@ -3,7 +3,7 @@
 import type { Bridge } from './bridge.ts';
 import { type Foreign, requireMembers } from './foreign.ts';
 import { closeExits, findContext } from './sequelize-cls.ts';
-import { forbidEnd } from './work.ts';
+import { forbidEnd } from './callback.ts';
 
 const DRIVERS: Readonly<Record<string, Bridge['driver']>> = {
   postgres: 'pg',

@@ -12,7 +12,7 @@ import {
   findEnclosing,
   findWaitingFor,
   type Key,
-  type RunningWork,
+  type RunningCallback,
   type Wait,
   watchForDeadlock,
 } from '../../client/nesting.ts';
@@ -221,10 +221,10 @@ export class PoolShare {
     return false;
   }
 
-  #findSlots(callbacks: readonly RunningWork[]): Slot[] {
+  #findSlots(callbacks: readonly RunningCallback[]): Slot[] {
     return callbacks
       .filter(({ keys }) => keys.has(this.key))
-      .flatMap((work) => [...this.#granted].filter((slot) => slot.transaction?.running === work));
+      .flatMap((callback) => [...this.#granted].filter((slot) => slot.transaction?.running === callback));
   }
 
   #grantFreeSlots(): void {

@@ -136,7 +136,7 @@ class PostgresDialect implements Dialect, Server {
   ensureCanJoin(): void {
     if (this.#isReadCommitted) return;
     throw invalidArgument(
-      'tx: above "read committed", the transaction would not see what the last holder of a second lock has written. Take all locks at once: withLock([a, b], work)',
+      'tx: above "read committed", the transaction would not see what the last holder of a second lock has written. Take all locks at once: withLock([a, b], callback)',
     );
   }
 
@@ -153,6 +153,6 @@ function ensureNotVersion3(result: unknown): void {
   if (!Array.isArray(result) || !Object.hasOwn(result, 'statement')) return;
   throw new HoldfastError(
     'unsupported',
-    'a transaction of postgres.js 3 cannot be fenced: after the loss of its connection, its statements would commit on the next one. Call withFence(grant, work), or use postgres.js 4',
+    'a transaction of postgres.js 3 cannot be fenced: after the loss of its connection, its statements would commit on the next one. Call withFence(grant, callback), or use postgres.js 4',
   );
 }

@@ -11,7 +11,7 @@ import { isStandbyWarning, UNCONFIRMED_COMMIT } from '../../postgres/facts.ts';
 import { endedError, silentConnectionError } from '../errors.ts';
 import { RunningStatements } from '../running-statements.ts';
 import { type Obstacle, Transaction, type TransactionDriver, unwrap } from '../transaction.ts';
-import type { WorkHooks } from '../work-hooks.ts';
+import type { CallbackHooks } from '../callback-hooks.ts';
 import {
   commitError,
   databaseError,
@@ -51,7 +51,7 @@ export interface Driver {
 export interface OpenConnection {
   /** The client's own transaction object. */
   readonly tx: object;
-  readonly hooks?: WorkHooks | undefined;
+  readonly hooks?: CallbackHooks | undefined;
   readonly query: Query;
   /** The answer of the last statement of the opening that has returned a row. */
   readonly result: ResultText;

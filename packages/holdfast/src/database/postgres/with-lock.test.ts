@@ -466,7 +466,7 @@ describe.skipIf(!hasPostgres)('honest mistakes', () => {
       const fencing = locks.withLock('a', (grant) =>
         orm.transact((tx) => holdfast.fence(grant, { tx: tx as never })),
       );
-      await expect(fencing.finally(orm.close)).rejects.toThrow('Call withFence(grant, work)');
+      await expect(fencing.finally(orm.close)).rejects.toThrow('Call withFence(grant, callback)');
     },
   );
 

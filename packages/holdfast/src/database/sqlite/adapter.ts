@@ -9,7 +9,7 @@ import { errorMessage, HoldfastError, invalidArgument } from '../../model/errors
 import type { BuiltInAdapter } from '../adapter/built-in.ts';
 import type { TransactionScope } from '../adapter/contract.ts';
 import { TABLES } from '../tables/layout.ts';
-import type { WorkHooks } from '../work-hooks.ts';
+import type { CallbackHooks } from '../callback-hooks.ts';
 import { Connection, isBusy, isDatabase, type SqliteDatabase } from './connection.ts';
 import { Handle } from './handle.ts';
 import { createTableSql, runStatement } from './job-statements.ts';
@@ -27,7 +27,7 @@ export class SqliteAdapter<D extends SqliteDatabase> implements BuiltInAdapter<D
   readonly pool: object;
   readonly poolSize = 1;
   readonly tracksChanges = false;
-  readonly checkWork: (work: unknown) => void = ensureNotAsync;
+  readonly checkCallback: (callback: unknown) => void = ensureNotAsync;
   readonly store: Store;
   readonly #connection: OwnConnection;
   readonly #open = new WeakMap<D, { connection: Connection; ensureOpen(): void }>();
@@ -41,7 +41,7 @@ export class SqliteAdapter<D extends SqliteDatabase> implements BuiltInAdapter<D
   }
 
   async transaction(
-    body: (tx: D, hooks: WorkHooks) => Promise<void>,
+    body: (tx: D, hooks: CallbackHooks) => Promise<void>,
     scope: TransactionScope,
   ): Promise<void> {
     await this.#connection.pace.waitForTurn();
@@ -57,7 +57,7 @@ export class SqliteAdapter<D extends SqliteDatabase> implements BuiltInAdapter<D
     // After an abort, the caller goes on without waiting for `body`.
     const unlink = onAbort(scope.signal, () => this.#reset(handle));
     try {
-      await body(handle.tx, { call: (work) => this.#call(handle, work) });
+      await body(handle.tx, { call: (callback) => this.#call(handle, callback) });
       handle.endIterators();
       commit(connection);
     } finally {
@@ -136,9 +136,9 @@ export class SqliteAdapter<D extends SqliteDatabase> implements BuiltInAdapter<D
     return connection;
   }
 
-  #call<T>(handle: Handle<D>, work: () => T): T {
+  #call<T>(handle: Handle<D>, callback: () => T): T {
     try {
-      return forbidPromises(work());
+      return forbidPromises(callback());
     } catch (error) {
       // Refused work continues after its first `await`, before the guard could roll back.
       this.#reset(handle);

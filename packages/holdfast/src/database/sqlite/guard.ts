@@ -18,7 +18,7 @@ import {
   type DatabaseWithFenceOptions,
   type HoldfastOptions,
 } from '../options.ts';
-import type { WorkContext } from '../transaction.ts';
+import type { CallbackContext } from '../transaction.ts';
 import { SCHEMA, SqliteAdapter } from './adapter.ts';
 import { isDatabase, type SqliteDatabase } from './connection.ts';
 import type { Synchronous } from './synchronous.ts';
@@ -28,23 +28,23 @@ export interface SqliteHoldfast<D>
   extends Omit<Holdfast<D>, 'withLock' | 'withFence' | 'withIdempotencyKey' | 'schedule'> {
   withLock<T>(
     names: string | readonly string[],
-    work: (tx: D, context: WorkContext) => Synchronous<T>,
+    callback: (tx: D, context: CallbackContext) => Synchronous<T>,
     options?: Omit<DatabaseLockOptions<D>, 'tx'>,
   ): Promise<T>;
   withFence<T>(
     grant: PresentedGrant,
-    work: (tx: D, context: WorkContext) => Synchronous<T>,
+    callback: (tx: D, context: CallbackContext) => Synchronous<T>,
     options?: DatabaseWithFenceOptions,
   ): Promise<T>;
   withIdempotencyKey<T>(
     key: string,
-    work: (tx: D) => Synchronous<T>,
+    callback: (tx: D) => Synchronous<T>,
     options?: IdempotencyOptions,
   ): Promise<AsJson<T>>;
   schedule<T>(
     name: string,
     when: Recurrence,
-    work: (tx: D, run: DatabaseScheduledRun) => Synchronous<T>,
+    callback: (tx: D, run: DatabaseScheduledRun) => Synchronous<T>,
     options?: DatabaseScheduleOptions,
   ): DatabaseSchedule;
 }
@@ -93,10 +93,10 @@ function sharedError(): HoldfastError {
 /** The error is thrown, and not returned as a promise. The enclosing work could not await that, and would commit. */
 function forbidJoins<D>(guard: Holdfast<D>): Holdfast<D> {
   const { withLock } = guard;
-  guard.withLock = (names, work, options) => {
-    if (options?.tx === undefined) return withLock(names, work, options);
+  guard.withLock = (names, callback, options) => {
+    if (options?.tx === undefined) return withLock(names, callback, options);
     throw invalidArgument(
-      'on SQLite, a call cannot join a transaction, because its synchronous work cannot wait for a lock: take all names at once, with withLock([a, b], work)',
+      'on SQLite, a call cannot join a transaction, because its synchronous work cannot wait for a lock: take all names at once, with withLock([a, b], callback)',
     );
   };
   return guard;

@@ -5,8 +5,8 @@ import { type HoldfastError, invalidArgument } from '../../model/errors.ts';
 /** The result of work on SQLite, which cannot be a promise. */
 export type Synchronous<T> = T extends PromiseLike<unknown> ? never : T;
 
-export function ensureNotAsync(work: unknown): void {
-  if (isAsyncFunction(work)) throw asyncWorkError();
+export function ensureNotAsync(callback: unknown): void {
+  if (isAsyncFunction(callback)) throw asyncCallbackError();
 }
 
 /** Returns the result of work, unless it is a promise, or an array with one. */
@@ -15,11 +15,11 @@ export function forbidPromises<T>(result: T): T {
   if (!values.some((value) => typeof Object(value).then === 'function')) return result;
   // The rest of the work fails at its next statement. Query builders are left alone, because `then` would start them.
   for (const promise of values.filter(isPromise)) promise.catch(() => {});
-  throw asyncWorkError();
+  throw asyncCallbackError();
 }
 
-function asyncWorkError(): HoldfastError {
+function asyncCallbackError(): HoldfastError {
   return invalidArgument(
-    'on SQLite, a callback that gets tx must be synchronous, because it locks the whole file: remove `async`, and return no promise. To await under a lock, use holdfast.locks.withLock, and call holdfast.withFence(grant, work) in it',
+    'on SQLite, a callback that gets tx must be synchronous, because it locks the whole file: remove `async`, and return no promise. To await under a lock, use holdfast.locks.withLock, and call holdfast.withFence(grant, callback) in it',
   );
 }

@@ -17,7 +17,7 @@ import {
 } from '../grants/guard-options.ts';
 import type { LockGrant } from '../grants/verified-grant.ts';
 import type { FenceOptions, Guard } from '../guard.ts';
-import { createGuard, ruleOf, type WorkScope, type WriteOptions } from '../handle.ts';
+import { createGuard, ruleOf, type CallbackScope, type WriteOptions } from '../handle.ts';
 import { stillLocked } from '../marks/mark-table.ts';
 import { checkChanges, type FileChange } from './changes.ts';
 import { type FileStep, GuardedDirectory } from './directory.ts';
@@ -82,7 +82,7 @@ export async function guardFiles(
 function createHandle(
   directory: GuardedDirectory,
   grants: readonly LockGrant[],
-  { scope, entry }: { readonly scope: WorkScope; readonly entry: FenceOptions },
+  { scope, entry }: { readonly scope: CallbackScope; readonly entry: FenceOptions },
 ): Files {
   const grantFor = (path: string): LockGrant => pickGrant(grants, directory.lockOf(path));
   const commit: Files['commit'] = (wanted, options) =>

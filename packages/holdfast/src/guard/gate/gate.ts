@@ -44,7 +44,7 @@ export interface Gate extends AsyncDisposable {
    */
   withFence<T>(
     grant: PresentedGrant,
-    work: (handle: GateHandle) => T | PromiseLike<T>,
+    callback: (handle: GateHandle) => T | PromiseLike<T>,
     options: GateFenceOptions,
   ): Promise<T>;
   /** Refuses new calls, and waits for those that have begun. Await it before the process ends. */
@@ -59,9 +59,9 @@ export interface Gate extends AsyncDisposable {
 export async function openGate(marks: string | URL, options: GateOptions = {}): Promise<Gate> {
   checkGuardOptions(options, { ...TURNSTILE_OPTIONS, name: 'string' });
   const turnstile = new Turnstile(FileMarks.open(marks, options), options, options.name ?? 'gate');
-  const withFence: Gate['withFence'] = async (grant, work, entry) => {
-    if (typeof work !== 'function')
-      throw invalidArgument('expected withFence(grant, work, { resource })');
+  const withFence: Gate['withFence'] = async (grant, callback, entry) => {
+    if (typeof callback !== 'function')
+      throw invalidArgument('expected withFence(grant, callback, { resource })');
     checkOptions(entry, { resource: 'string', rule: true });
     const use = entry.rule === 'fence' ? entry.rule : checkRule(entry.rule);
     const {
@@ -71,7 +71,7 @@ export async function openGate(marks: string | URL, options: GateOptions = {}): 
       ...handle
     } = await turnstile.enter(grant, entry.resource, use);
     try {
-      return await work(handle);
+      return await callback(handle);
     } catch (error) {
       // Other steps of the work may still run, and earlier ones may have had effects.
       cancel();

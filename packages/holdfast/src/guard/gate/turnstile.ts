@@ -184,11 +184,11 @@ export class Turnstile {
     }
   }
 
-  #endsWithin(work: Promise<unknown>, withinMs: number): Promise<boolean> {
+  #endsWithin(promise: Promise<unknown>, withinMs: number): Promise<boolean> {
     const { clock } = this.verifier;
     return new Promise((resolve) => {
       const cancel = clock.wakeAt(clock.now() + withinMs, () => resolve(false));
-      void work.then(() => {
+      void promise.then(() => {
         cancel();
         resolve(true);
       });

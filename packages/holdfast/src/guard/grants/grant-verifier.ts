@@ -376,7 +376,7 @@ function wrongLock(
 
 function lockNotNamed(): HoldfastError {
   return invalidArgument(
-    "a received grant may be of any lock: say which one the work needs, as in withFence(grant, work, { lock: 'seats/1' })",
+    "a received grant may be of any lock: say which one the work needs, as in withFence(grant, callback, { lock: 'seats/1' })",
   );
 }
 

@@ -78,16 +78,16 @@ export class HttpGuard {
 
   /**
    * Raises the mark with the grant that the request carries, and runs the work. Requests with newer tokens wait until
-   * the promise of `work` has settled, even if the client has disconnected. Changes that `work` has not awaited are not
+   * the promise of `callback` has settled, even if the client has disconnected. Changes that `callback` has not awaited are not
    * protected. A refusal is an error that frameworks answer with the right status; see `problemOf`.
    */
   async withFence<T>(
     request: AnyRequest,
-    work: (handle: RequestHandle) => PromiseLike<T>,
+    callback: (handle: RequestHandle) => PromiseLike<T>,
     options: HttpFenceOptions,
   ): Promise<T> {
-    if (typeof work !== 'function')
-      throw invalidWorkError(`expected a function, got ${typeof work}`);
+    if (typeof callback !== 'function')
+      throw invalidCallbackError(`expected a function, got ${typeof callback}`);
     checkOptions(options, {
       resource: 'string',
       response: true,
@@ -100,7 +100,7 @@ export class HttpGuard {
     const parts = { headers: headersOf(request), method: request.method };
     if (publicReads && isRead(parts) && !parts.headers[TOKEN_HEADER]) {
       const { signal } = new AbortController();
-      return await work({ resource, token: NO_MARK, holder: undefined, signal, ensure: () => {} });
+      return await callback({ resource, token: NO_MARK, holder: undefined, signal, ensure: () => {} });
     }
     const signed =
       this.#signatures &&
@@ -114,9 +114,9 @@ export class HttpGuard {
     );
     try {
       setHeader?.(FENCED_HEADER, `${accepted.token}`);
-      const working = work(signed ? { ...accepted, body: signed.body } : accepted);
+      const working = callback(signed ? { ...accepted, body: signed.body } : accepted);
       if (typeof working?.then !== 'function')
-        throw invalidWorkError('the function returned no promise', 'unknown');
+        throw invalidCallbackError('the function returned no promise', 'unknown');
       return await working;
     } catch (error) {
       const { signal } = accepted;
@@ -175,7 +175,7 @@ function headerSetter(response: AnyResponse): SetHeader {
   );
 }
 
-function invalidWorkError(problem: string, outcome: Outcome = 'rejected'): HoldfastError {
+function invalidCallbackError(problem: string, outcome: Outcome = 'rejected'): HoldfastError {
   const text = `${problem}: write guard.withFence(request, async () => { … }, { resource, response }), and await each change in it`;
   return new HoldfastError('invalid-argument', text, { outcome });
 }

@@ -4,7 +4,7 @@
  * A guarded request can be cut off until the service has received all of it. After that the service may act on it at
  * any time, so a newer token waits until it has answered or closed the connection, even if the client disconnects or
  * does not read the answer. If the network fails, the proxy sees neither an answer nor a close, and newer tokens are
- * kept out for `workTimeout`. An answer may be endless, so it is cut off within `abortTimeout` after an abort or after its
+ * kept out for `serviceTimeout`. An answer may be endless, so it is cut off within `abortTimeout` after an abort or after its
  * client has disconnected.
  */
 import {
@@ -83,7 +83,7 @@ export interface ForwardOptions {
    * If the network fails during a request, newer tokens are kept out for this long, because the service may still work
    * on it. While the connection is alive, the proxy waits for the answer without a limit. @default '5m'
    */
-  readonly workTimeout?: Duration | undefined;
+  readonly serviceTimeout?: Duration | undefined;
   /**
    * Keeps connections to the service open, which is faster. The service must consume each request's body, or it takes
    * a body for an unguarded request. It must not authenticate connections (NTLM). @default false
@@ -110,7 +110,7 @@ export async function guardProxy(
     routes: true,
     resource: 'string',
     behindProxy: 'boolean',
-    workTimeout: true,
+    serviceTimeout: true,
     reuseConnections: 'boolean',
   });
   const graceMs = parseDuration(options.grace ?? '10s', 'grace');
@@ -137,7 +137,7 @@ export function proxyServer(
     upstream,
     routes: new RouteTable(options.routes ?? [], options.resource),
     behindProxy: options.behindProxy ?? false,
-    workMsMax: parseDuration(options.workTimeout ?? '5m', 'workTimeout'),
+    serviceMsMax: parseDuration(options.serviceTimeout ?? '5m', 'serviceTimeout'),
     agent: options.reuseConnections ? new Pool(REUSED) : OWN_CONNECTION,
   };
   // An upload may take as long as it needs. It is aborted if it keeps a newer token waiting.
@@ -157,7 +157,7 @@ interface Service {
   readonly upstream: URL;
   readonly routes: RouteTable;
   readonly behindProxy: boolean;
-  readonly workMsMax: number;
+  readonly serviceMsMax: number;
 }
 
 async function serve(
@@ -168,7 +168,7 @@ async function serve(
   request.on('error', () => {});
   response.on('error', () => {});
   if (!(await waitForPipeline(response))) return;
-  const { turnstile, workMsMax } = service;
+  const { turnstile, serviceMsMax } = service;
   let acceptance: Acceptance | undefined;
   try {
     if (isUpgrade(request)) return respond(request, response, NOT_IMPLEMENTED);
@@ -177,10 +177,10 @@ async function serve(
     // The client may have disconnected while it waited. Then nothing is forwarded.
     if (request.destroyed) return;
     const out = openRequest(service, request, parts);
-    if (acceptance) keepAlive(out, workMsMax);
+    if (acceptance) keepAlive(out, serviceMsMax);
     const limit = acceptance && { token: acceptance.token, signal: acceptance.signal, turnstile };
     const isLost = await exchange(out, request, response, parts.hasBody, limit);
-    if (acceptance && isLost) await sleep(turnstile.verifier.clock, workMsMax);
+    if (acceptance && isLost) await sleep(turnstile.verifier.clock, serviceMsMax);
   } catch (error) {
     // The service has received nothing.
     respond(request, response, rejection(error).problem);
@@ -231,9 +231,9 @@ function isUpgrade({ headers: { upgrade = 'h2c', connection = '' } }: IncomingMe
  * Node.js, the system gives up 10 s after the first probe. So probing starts late: most connections then outlast a
  * network failure, and their requests end as usual.
  */
-function keepAlive(out: ClientRequest, workMsMax: number): void {
+function keepAlive(out: ClientRequest, serviceMsMax: number): void {
   // Linux ignores times below 1 s and above 9 hours.
-  const silentMs = Math.min(Math.max(workMsMax, 1_000), 3_600_000);
+  const silentMs = Math.min(Math.max(serviceMsMax, 1_000), 3_600_000);
   out.once('socket', (socket) => socket.setKeepAlive(true, silentMs));
 }
 

@@ -59,7 +59,7 @@ export async function guardedService(
   const service = { ...options, verifier, url: new URL(url) };
   if (checkWitnesses(options.witnesses)) checkSignedService(service);
   const closing = new AbortController();
-  const withFence: Guard<typeof fetch>['withFence'] = async (presented, work, more = {}) => {
+  const withFence: Guard<typeof fetch>['withFence'] = async (presented, callback, more = {}) => {
     checkOptions(more, { lock: 'string', waitTimeout: true, signal: true });
     const grant = parsePresented(presented);
     if (options.witnesses) certificationOf(grant);
@@ -74,7 +74,7 @@ export async function guardedService(
     const requests = new Requests(service, grant, linkAbort(closing.signal, more.signal));
     try {
       requests.ensureOpen();
-      return await work((input, init) => requests.fetch(input, init));
+      return await callback((input, init) => requests.fetch(input, init));
     } finally {
       requests.end();
     }

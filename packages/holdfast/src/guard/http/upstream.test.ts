@@ -119,7 +119,7 @@ it('does not connect to the service for clients that left while they waited', as
 
 describe.each(['DELETE', 'POST'])('when the network fails during a %s', (method) => {
   /** Sends a request, and returns when the service works on it. */
-  async function begin(options: TurnstileOptions, workTimeout: number) {
+  async function begin(options: TurnstileOptions, serviceTimeout: number) {
     const received: string[] = [];
     const service = createServer(async (request, response) => {
       await text(request);
@@ -127,7 +127,7 @@ describe.each(['DELETE', 'POST'])('when the network fails during a %s', (method)
       if (request.url !== '/older') response.end('done');
     });
     const upstream = await listen(service);
-    const url = await listen(proxyServer(guard(options), { upstream, workTimeout }));
+    const url = await listen(proxyServer(guard(options), { upstream, serviceTimeout }));
     const send = (path: string, token: string): Promise<Response> =>
       fetch(url + path, {
         method,

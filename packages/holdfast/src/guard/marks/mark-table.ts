@@ -96,12 +96,12 @@ export class MarkTable {
   }
 
   /**
-   * Runs `work` while no other transaction of any process runs. All values that it reads are durable. Its
+   * Runs `callback` while no other transaction of any process runs. All values that it reads are durable. Its
    * changes are durable when the promise resolves. If it throws, changes that are not stored yet are dropped. Errors: those
-   * of `work`; `unavailable` if another process does not release the lock. `signal` ends only the wait.
+   * of `callback`; `unavailable` if another process does not release the lock. `signal` ends only the wait.
    */
   async transact<T>(
-    work: (table: TableTransaction) => T | Promise<T>,
+    callback: (table: TableTransaction) => T | Promise<T>,
     signal?: AbortSignal,
   ): Promise<T> {
     this.#ensureOpen();
@@ -112,7 +112,7 @@ export class MarkTable {
       return await this.#lock.run(async () => {
         isLocked = true;
         try {
-          return await this.#transactAlone(work);
+          return await this.#transactAlone(callback);
         } finally {
           this.#isCurrent = false;
         }
@@ -129,13 +129,13 @@ export class MarkTable {
    * Like `transact`, for synchronous work. Concurrent updates run in their order and share one sync. If one throws,
    * only its own changes are dropped.
    */
-  async update<T>(work: Update<T>): Promise<T> {
+  async update<T>(callback: Update<T>): Promise<T> {
     this.#ensureOpen();
     if (!this.#batch || this.#batch.updates.length === BATCH_UPDATES_MAX) {
       this.#batch = this.#startBatch();
     }
     const { updates, results } = this.#batch;
-    const index = updates.push(work) - 1;
+    const index = updates.push(callback) - 1;
     const result = (await results)[index]!;
     if (result.status === 'rejected') throw result.reason;
     return result.value as T;
@@ -148,7 +148,7 @@ export class MarkTable {
     };
     const results = this.transact((table) => {
       closeBatch();
-      return updates.map((work) => runUpdate(table, work));
+      return updates.map((callback) => runUpdate(table, callback));
     });
     return { updates, results: results.finally(closeBatch) };
   }
@@ -186,7 +186,7 @@ export class MarkTable {
     this.#file.close();
   }
 
-  async #transactAlone<T>(work: (table: TableTransaction) => T | Promise<T>): Promise<T> {
+  async #transactAlone<T>(callback: (table: TableTransaction) => T | Promise<T>): Promise<T> {
     await this.#attempt(() => this.#file.refresh());
     this.#isCurrent = true;
     const changes = new Map<string, Change>();
@@ -203,14 +203,14 @@ export class MarkTable {
       if (!this.#isCurrent) throw notStored(this.directory, new Error('an earlier write failed'));
       return this.#file.get(key);
     };
-    const result = await work({ store, ...collectChanges({ get }, changes) });
+    const result = await callback({ store, ...collectChanges({ get }, changes) });
     await store();
     return result;
   }
 
-  async #attempt(work: () => Promise<void>): Promise<void> {
+  async #attempt(callback: () => Promise<void>): Promise<void> {
     try {
-      await work();
+      await callback();
     } catch (error) {
       this.#isCurrent = false;
       throw notStored(this.directory, error);
@@ -231,10 +231,10 @@ function collectChanges(base: TableReader, changes: Map<string, Change>): TableA
   };
 }
 
-function runUpdate(table: TableAccess, work: Update): PromiseSettledResult<unknown> {
+function runUpdate(table: TableAccess, callback: Update): PromiseSettledResult<unknown> {
   const changes = new Map<string, Change>();
   try {
-    const value = work(collectChanges(table, changes));
+    const value = callback(collectChanges(table, changes));
     for (const [key, ...stored] of changes.values()) {
       if (stored.length === 0) table.remove(key);
       else table.put(key, stored[0]);

@@ -64,11 +64,11 @@ export async function openConnection(
 
 export async function withConnection<T>(
   database: Database,
-  work: (connection: MigrationConnection) => Promise<T>,
+  callback: (connection: MigrationConnection) => Promise<T>,
 ): Promise<T> {
   const connection = await openConnection(database);
   try {
-    return await work(connection);
+    return await callback(connection);
   } finally {
     await connection.client.end();
   }

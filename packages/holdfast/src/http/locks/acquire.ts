@@ -38,8 +38,8 @@ async function findOrCommit(
   request: AcquireRequest,
 ): Promise<AcquireRecord> {
   const { clock } = context;
-  const step = <T>(work: (...args: [ClientContext, AcquireRequest, AbortSignal]) => Promise<T>) =>
-    inTime({ context, request }, (signal) => work(context, request, signal));
+  const step = <T>(callback: (...args: [ClientContext, AcquireRequest, AbortSignal]) => Promise<T>) =>
+    inTime({ context, request }, (signal) => callback(context, request, signal));
   const startMs = clock.now();
   // A request that only tries still needs time for the answer of a later copy.
   const untilMs = startMs + Math.max(request.waitMs, RESPONSE_MS_MAX);
@@ -60,9 +60,9 @@ async function findOrCommit(
 
 function inTime<T>(
   { context, request }: Pick<RequestCopy, 'context' | 'request'>,
-  work: (signal: AbortSignal) => Promise<T>,
+  callback: (signal: AbortSignal) => Promise<T>,
 ): Promise<T> {
-  return withLimits(context, { waitTimeout: RESPONSE_MS_MAX, signal: request.signal }, work);
+  return withLimits(context, { waitTimeout: RESPONSE_MS_MAX, signal: request.signal }, callback);
 }
 
 async function attempt(copy: RequestCopy, waitMs: number): Promise<Outcome> {

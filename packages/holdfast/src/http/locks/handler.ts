@@ -146,8 +146,8 @@ class LockApi {
     return { lock, holders: holders.map(showClaim), waiters: waiters.map(showClaim) };
   }
 
-  #inTime<T>(work: (limit: AbortSignal) => Promise<T>, signal?: AbortSignal): Promise<T> {
-    return withLimits(this.#context, { waitTimeout: RESPONSE_MS_MAX, signal }, work);
+  #inTime<T>(callback: (limit: AbortSignal) => Promise<T>, signal?: AbortSignal): Promise<T> {
+    return withLimits(this.#context, { waitTimeout: RESPONSE_MS_MAX, signal }, callback);
   }
 }
 

@@ -2,7 +2,7 @@
 import type { ConcurrencyLimit } from '../../model/concurrency-limit.ts';
 import { parseDurationStrict } from '../../model/duration.ts';
 import { invalidArgument } from '../../model/errors.ts';
-import type { JobId } from '../../model/work.ts';
+import type { JobId } from '../../model/jobs.ts';
 import type { EffectCall, EffectSettings } from '../calls.ts';
 import type { Host, Limits } from '../host.ts';
 import { IDEMPOTENCY_OPTIONS } from '../idempotency-keys.ts';
@@ -75,7 +75,7 @@ export function parseEffect(
     );
   if (!options.store && (options.lock ?? options.fence) !== undefined)
     throw invalidArgument('`lock` and `fence` cover only `store`, which this effect lacks');
-  tables.host.checkWork(options.store);
+  tables.host.checkCallback(options.store);
   const limitMs = Math.ceil(parseDurationStrict(options.timeout ?? '30s', 'timeout'));
   if (limitMs === 0) throw invalidArgument('timeout: expected more than 0');
   const idempotentMs = Math.floor(parseDurationStrict(options.idempotentFor ?? 0, 'idempotentFor'));

@@ -1,6 +1,6 @@
 /** The calls with which operators list and decide effects. */
 import { HoldfastError, invalidArgument } from '../../model/errors.ts';
-import type { EffectReport, Effects } from '../../model/work.ts';
+import type { EffectReport, Effects } from '../../model/jobs.ts';
 import {
   findState,
   hasResponse,

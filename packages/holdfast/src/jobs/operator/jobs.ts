@@ -7,7 +7,7 @@ import type {
   JobId,
   Jobs,
   RetryOptions,
-} from '../../model/work.ts';
+} from '../../model/jobs.ts';
 import type { Limits } from '../host.ts';
 import {
   ACTIVE,

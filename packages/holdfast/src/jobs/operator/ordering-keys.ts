@@ -1,5 +1,5 @@
 /** Tells operators which job holds an ordering key and how many are waiting for it, and retries failed jobs in order. */
-import { type JobDetails, WAITING_FOR_KEY_MAX } from '../../model/work.ts';
+import { type JobDetails, WAITING_FOR_KEY_MAX } from '../../model/jobs.ts';
 import type { Limits } from '../host.ts';
 import { ANY_HASH, holdsKey, toRequeued } from '../job-rows.ts';
 import { comparePlaces, firstInLine, KEYS_PER_READ, whereHolder } from '../ordering/lookups.ts';

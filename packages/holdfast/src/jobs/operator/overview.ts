@@ -1,6 +1,6 @@
 /** Counts the unfinished jobs of each name. */
 import { LATE_MS_MAX } from '../../client/schedule/expression.ts';
-import type { JobSummary, JobsOverview } from '../../model/work.ts';
+import type { JobSummary, JobsOverview } from '../../model/jobs.ts';
 import type { Limits } from '../host.ts';
 import { ACTIVE, selectLiveWorkers, UNFINISHED } from '../job-rows.ts';
 import { count, READ_NAME } from '../store/statements.ts';

@@ -1,6 +1,6 @@
 /** Pages of a list. A cursor has the sort values of the last row, so a late page costs as much as the first. */
 import { invalidArgument } from '../../model/errors.ts';
-import type { PageOptions } from '../../model/work.ts';
+import type { PageOptions } from '../../model/jobs.ts';
 import type { Value } from '../store/statements.ts';
 
 export const PAGE_OPTIONS = { after: 'string', limit: 'number' } as const;

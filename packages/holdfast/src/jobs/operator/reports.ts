@@ -1,5 +1,5 @@
 /** What operators see of the row of a job. */
-import type { JobCounts, JobReport, JobState } from '../../model/work.ts';
+import type { JobCounts, JobReport, JobState } from '../../model/jobs.ts';
 import { holdsKey } from '../job-rows.ts';
 import type { JobRow } from '../store/schema.ts';
 import type { Where } from '../store/statements.ts';

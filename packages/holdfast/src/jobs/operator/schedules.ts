@@ -7,8 +7,8 @@ import type {
   DatabaseWaitOptions,
   ScheduledRunReport,
   TriggerOptions,
-} from '../../model/work.ts';
-import { isResumable } from '../../model/work.ts';
+} from '../../model/jobs.ts';
+import { isResumable } from '../../model/jobs.ts';
 import type { Limits } from '../host.ts';
 import { selectLiveWorkers, UNFINISHED } from '../job-rows.ts';
 import { parseLimits } from '../limits.ts';

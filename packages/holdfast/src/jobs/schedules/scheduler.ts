@@ -21,7 +21,7 @@ import { Timetable } from './timetable.ts';
 interface ScheduleArguments {
   readonly name: string;
   readonly when: Recurrence;
-  readonly work: (tx: never, run: DatabaseScheduledRun) => unknown;
+  readonly callback: (tx: never, run: DatabaseScheduledRun) => unknown;
 }
 
 export class Scheduler {
@@ -38,16 +38,16 @@ export class Scheduler {
 
   /** Defines a job with one commit, which isn't retried by default. */
   addSchedule(
-    { name, when, work }: ScheduleArguments,
+    { name, when, callback }: ScheduleArguments,
     options: DatabaseScheduleOptions,
   ): DatabaseSchedule {
     this.#tables.checkJobName(name);
-    if (typeof work !== 'function')
-      throw invalidArgument('expected schedule(name, when, work, options)');
-    this.#tables.host.checkWork(work);
+    if (typeof callback !== 'function')
+      throw invalidArgument('expected schedule(name, when, callback, options)');
+    this.#tables.host.checkCallback(callback);
     const { retries = 0, backoff = '10s' } = options;
     const handler = (run: DatabaseScheduledRun, job: Job<never, unknown>) =>
-      job.complete((tx) => work(tx, run));
+      job.complete((tx) => callback(tx, run));
     return this.addCronJob(name, handler, { ...options, cron: when, retries, backoff });
   }
 

@@ -3,7 +3,7 @@ import { onAbort } from '../../base/abort.ts';
 import { type Deferred, deferred } from '../../base/deferred.ts';
 import { refProcess, unrefProcess } from '../../base/node/system.ts';
 import { HoldfastError } from '../../model/errors.ts';
-import type { JobId } from '../../model/work.ts';
+import type { JobId } from '../../model/jobs.ts';
 import { ACTIVE, type JobChange, WAITING } from '../job-rows.ts';
 import { Loop } from '../loop.ts';
 import { whereHolder } from '../ordering/lookups.ts';

@@ -20,7 +20,7 @@ import {
   WAIT_MS,
 } from './call.ts';
 import { shortenClaim, shortenQueue } from './claims.ts';
-import { WORK_ACTIONS, WORK_READS } from './jobs.ts';
+import { JOB_ACTIONS, JOB_READS } from './jobs.ts';
 import { forgetSurvey, readOverview } from './overview.ts';
 import type { Action, Reads } from './protocol.ts';
 
@@ -29,7 +29,7 @@ const RUNS_DEFAULT = 20;
 const STREAM_MS_MAX = 60_000;
 
 const READS: ReadRoutes<Reads> = {
-  ...WORK_READS,
+  ...JOB_READS,
   about: ({ source, stores }) => ({
     ...source.about,
     namespace: stores.namespace,
@@ -47,7 +47,7 @@ const READS: ReadRoutes<Reads> = {
 };
 
 const ACTIONS: Readonly<Record<Action, Route>> = {
-  ...WORK_ACTIONS,
+  ...JOB_ACTIONS,
   run: async (call) => (await requireSchedule(call)).run(call.query.get('extra') === 'true'),
   pause: async (call) => (await requireSchedule(call)).change('pause'),
   resume: async (call) => (await requireSchedule(call)).change('resume'),

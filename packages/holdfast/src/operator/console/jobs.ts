@@ -7,7 +7,7 @@ import type {
   JobOperations,
   JobState,
   PageOptions,
-} from '../../model/work.ts';
+} from '../../model/jobs.ts';
 import {
   type JobRepair,
   parseResolution,
@@ -19,12 +19,12 @@ import {
 } from '../repairs.ts';
 import { readWithin } from '../stores.ts';
 import { type Call, type ReadRoutes, type Route, requirePermission, WAIT_MS } from './call.ts';
-import type { WorkAction, WorkReads } from './protocol.ts';
+import type { JobAction, JobReads } from './protocol.ts';
 
 /** Limits the memory of a request. The guard has its own limit for a response. */
 const BODY_BYTES_MAX = 1 << 20;
 
-interface WorkCall extends Call {
+interface JobCall extends Call {
   readonly database: JobOperations;
   readonly id: string;
   readonly limits: DatabaseWaitOptions;
@@ -33,7 +33,7 @@ interface WorkCall extends Call {
 const readJob = withDatabase((call) => requireJob(call.database, call, call.limits));
 const readEffect = withDatabase(({ database, id, limits }) => requireEffect(database, id, limits));
 
-export const WORK_READS: ReadRoutes<WorkReads> = {
+export const JOB_READS: ReadRoutes<JobReads> = {
   jobs: withDatabase((call) => {
     const state = (call.query.get('state') || undefined) as JobState | undefined;
     const orderingKey = call.query.get('orderingKey') || undefined;
@@ -58,7 +58,7 @@ export const WORK_READS: ReadRoutes<WorkReads> = {
   'effect-data': (call) => requirePermission(call).then(() => readEffect(call)),
 };
 
-export const WORK_ACTIONS: Readonly<Record<WorkAction, Route>> = {
+export const JOB_ACTIONS: Readonly<Record<JobAction, Route>> = {
   'retry-job': repairOne('retry'),
   'restart-job': repairOne('restart'),
   'cancel-job': repairOne('cancel'),
@@ -74,7 +74,7 @@ export const WORK_ACTIONS: Readonly<Record<WorkAction, Route>> = {
   },
 };
 
-function withDatabase<T>(route: (call: WorkCall) => Promise<T>): (call: Call) => Promise<T> {
+function withDatabase<T>(route: (call: JobCall) => Promise<T>): (call: Call) => Promise<T> {
   return async (call) => {
     const { stores, query, signal } = call;
     const database = await readWithin(stores, WAIT_MS, () => stores.findDatabase());
@@ -109,7 +109,7 @@ function parseFilter({ name, query }: Call): JobFilter {
   return { name: name || undefined, parent: parent.name || parent.id ? parent : undefined };
 }
 
-function parsePage({ query, limits }: WorkCall): PageOptions {
+function parsePage({ query, limits }: JobCall): PageOptions {
   const limit = query.has('limit') ? Number(query.get('limit')) : undefined;
   return { ...limits, limit, after: query.get('after') || undefined };
 }

@@ -2,7 +2,7 @@
 
 import { type Diagnosis, diagnose } from '../diagnosis/diagnose.ts';
 import { ADVICE, listLongest, type Observations } from '../diagnosis/findings.ts';
-import type { Work } from '../diagnosis/job-findings.ts';
+import type { JobsDiagnosis } from '../diagnosis/job-findings.ts';
 import type { Stores } from '../stores.ts';
 import { shortenQueue } from './claims.ts';
 import type { Overview } from './protocol.ts';
@@ -21,15 +21,15 @@ export async function readOverview(stores: Stores, hasQueues: boolean): Promise<
   const { clock } = stores;
   const known = latest.get(stores);
   const shared = known && clock.now() < known.untilMs ? known : startSurvey(stores);
-  const { atMs, locks, work, findings, gaps } = await shared.result;
-  if (!locks && !work && gaps[0]) throw gaps[0].error;
+  const { atMs, locks, jobs, findings, gaps } = await shared.result;
+  if (!locks && !jobs && gaps[0]) throw gaps[0].error;
   const seen: Observations = locks ?? NO_LOCKS;
   const { queues } = seen;
   return {
     ageMs: clock.wall() - atMs,
     nextInMs: Math.ceil(shared.untilMs - clock.now()),
     backend: locks && stores.backendName,
-    database: work && toOverview(work),
+    database: jobs && toOverview(jobs),
     troubles: Object.keys(ADVICE)
       .map((kind) => findings.filter((one) => one.kind === kind))
       .filter(({ length }) => length > 0)
@@ -37,7 +37,7 @@ export async function readOverview(stores: Stores, hasQueues: boolean): Promise<
     gaps: gaps.map(({ text }) => text),
     held: queues.reduce((sum, { holders }) => sum + holders.length, 0),
     waiting: queues.reduce((sum, { waiters }) => sum + waiters.length, 0),
-    schedules: seen.schedules.length + (work?.schedules.length ?? 0),
+    schedules: seen.schedules.length + (jobs?.schedules.length ?? 0),
     waits: listLongest(seen, 'waiters').slice(0, TOP),
     holds: listLongest(seen, 'holders').slice(0, TOP),
     contention: seen.contention.slice(0, TOP),
@@ -52,7 +52,7 @@ export function forgetSurvey(stores: Stores): void {
   latest.delete(stores);
 }
 
-function toOverview({ schedules, effects, examples, ...overview }: Work): Overview['database'] {
+function toOverview({ schedules, effects, examples, ...overview }: JobsDiagnosis): Overview['database'] {
   return overview;
 }
 

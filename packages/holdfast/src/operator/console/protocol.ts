@@ -8,7 +8,7 @@ import type {
   JobReport,
   JobsOverview,
   ReportPage,
-} from '../../model/work.ts';
+} from '../../model/jobs.ts';
 import type { Contention, Finding, Lasting, Observations } from '../diagnosis/findings.ts';
 import type { RunRow } from '../schedule-rows.ts';
 import type { ScheduleList } from '../schedules.ts';
@@ -63,7 +63,7 @@ export interface Overview {
 }
 
 /** A job is named by `name` and `id`, an effect by `id`. Lists take `after` and `limit`. */
-export interface WorkReads {
+export interface JobReads {
   /** Filters: `name`, `state`, `orderingKey` (with `name`), and `parentName` with `parentId` for the items of a run. */
   readonly jobs: ReportPage<JobReport>;
   readonly job: JobReport & Pick<JobDetails, 'keyHolder' | 'waitingForKey'>;
@@ -75,7 +75,7 @@ export interface WorkReads {
 }
 
 /** The answers to `GET ?api=NAME`. */
-export interface Reads extends WorkReads {
+export interface Reads extends JobReads {
   readonly about: About;
   readonly overview: Overview;
   /** Unlike the list, it tells how long the sessions of the holders last. */
@@ -90,7 +90,7 @@ export interface Reads extends WorkReads {
  * Each answers with an `Outcome`. A retry or restart takes `force=true`. The actions on all failed jobs take `name`, or
  * `parentName` with `parentId`. `resolve-effect` takes `id`, `decision` and `version`.
  */
-export type WorkAction =
+export type JobAction =
   | 'retry-job'
   | 'restart-job'
   | 'cancel-job'
@@ -99,4 +99,4 @@ export type WorkAction =
   | 'resolve-effect';
 
 /** `POST ?api=NAME`. With `extra=true`, `run` may add a run. */
-export type Action = WorkAction | 'run' | 'pause' | 'resume' | 'break' | 'demo';
+export type Action = JobAction | 'run' | 'pause' | 'resume' | 'break' | 'demo';

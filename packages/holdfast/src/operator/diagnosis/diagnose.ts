@@ -2,8 +2,8 @@
 import { errorMessage } from '../../model/errors.ts';
 import { readWithin, type Stores } from '../stores.ts';
 import type { Finding } from './findings.ts';
-import { listWorkFindings, type Work } from './job-findings.ts';
-import { EFFECTS_MAX, readWork } from './jobs.ts';
+import { listJobFindings, type JobsDiagnosis } from './job-findings.ts';
+import { EFFECTS_MAX, diagnoseJobs } from './jobs.ts';
 import { type Survey, survey } from './locks.ts';
 
 /** Something that could not be looked at. Only without gaps does a lack of findings mean that all is well. */
@@ -18,7 +18,7 @@ export interface Diagnosis {
   readonly atMs: number;
   /** A part is absent if its store does not exist, or cannot be read. */
   readonly locks: Survey | undefined;
-  readonly work: Work | undefined;
+  readonly jobs: JobsDiagnosis | undefined;
   readonly findings: readonly Finding[];
   readonly gaps: readonly Gap[];
 }
@@ -29,21 +29,21 @@ export async function diagnose(stores: Stores, waitMs = 10_000): Promise<Diagnos
   const gaps: Gap[] = [];
   const leaveGap = (store: Gap['store'], what: string) => (error: unknown) =>
     void gaps.push({ store, error, text: `${what} cannot be read: ${errorMessage(error)}` });
-  const [locks, work] = await Promise.all([
+  const [locks, jobs] = await Promise.all([
     readWithin(stores, waitMs, () => stores.findClient())
       .then((locks) => locks && survey(locks.context, waitMs))
       .catch(leaveGap('backend', 'locks')),
     readWithin(stores, waitMs, async (limits) => {
       const database = await stores.findDatabase();
-      return database && (await readWork(database, limits));
+      return database && (await diagnoseJobs(database, limits));
     }).catch(leaveGap('database', 'jobs and effects')),
   ]);
   for (const text of locks?.gaps ?? []) gaps.push({ store: 'backend', text });
-  if (work?.effects.length === EFFECTS_MAX)
+  if (jobs?.effects.length === EFFECTS_MAX)
     gaps.push({
       store: 'database',
       text: `only ${EFFECTS_MAX} of the effects that need a person were counted`,
     });
-  const findings = [...(work ? listWorkFindings(work) : []), ...(locks?.findings ?? [])];
-  return { atMs, locks, work, findings, gaps };
+  const findings = [...(jobs ? listJobFindings(jobs) : []), ...(locks?.findings ?? [])];
+  return { atMs, locks, jobs, findings, gaps };
 }

@@ -5,7 +5,7 @@ import { claimantName } from '../../client/report/describe-queue.ts';
 import type { RejectionRecord } from '../../client/report/rejection-record.ts';
 import { LATE_MS_MAX } from '../../client/schedule/expression.ts';
 import type { Token } from '../../model/token.ts';
-import type { JobState } from '../../model/work.ts';
+import type { JobState } from '../../model/jobs.ts';
 import type { LockSchedule } from '../lock-schedules.ts';
 import { type CycleStep, findCycles, findStuck } from './deadlocks.ts';
 

@@ -7,13 +7,13 @@ import type {
   JobState,
   JobSummary,
   JobsOverview,
-} from '../../model/work.ts';
+} from '../../model/jobs.ts';
 import { countNoun, describeWaiting, findEffectKind } from '../advice.ts';
 import type { Finding, Remedy } from './findings.ts';
 
 export type Blocker = Pick<JobDetails, 'name' | 'id' | 'effect' | 'orderingKey' | 'waitingForKey'>;
 
-export interface Work extends JobsOverview {
+export interface JobsDiagnosis extends JobsOverview {
   readonly schedules: readonly DatabaseScheduleReport[];
   /** The effects that need a person. */
   readonly effects: readonly EffectReport[];
@@ -29,13 +29,13 @@ const EFFECT_TEXTS = {
   'unfinished-effect': 'will not finish without a caller',
 };
 
-export function listWorkFindings(work: Work): Finding[] {
-  const late = work.schedules.filter(({ isLate }) => isLate).map(({ name }) => name);
+export function listJobFindings(jobs: JobsDiagnosis): Finding[] {
+  const late = jobs.schedules.filter(({ isLate }) => isLate).map(({ name }) => name);
   return [
-    ...groupEffects(work.effects).map(describeEffects),
-    ...work.blockers.map((job) => describeBlockedKeys(job, work)),
-    ...work.examples.flatMap((job) => describeJobs(job, work)),
-    ...work.names
+    ...groupEffects(jobs.effects).map(describeEffects),
+    ...jobs.blockers.map((job) => describeBlockedKeys(job, jobs)),
+    ...jobs.examples.flatMap((job) => describeJobs(job, jobs)),
+    ...jobs.names
       .filter(({ name, lacksWorker }) => lacksWorker && !late.includes(name))
       .map(describeOrphans),
     ...late.map(
@@ -94,9 +94,9 @@ function describeEffects(group: readonly EffectReport[]): Finding {
   };
 }
 
-function describeBlockedKeys(job: Blocker, work: Work): Finding {
+function describeBlockedKeys(job: Blocker, jobs: JobsDiagnosis): Finding {
   const { name, id, effect, orderingKey, waitingForKey } = job;
-  const { blockedKeys } = work.names.find((one) => one.name === name)!;
+  const { blockedKeys } = jobs.names.find((one) => one.name === name)!;
   const others = blockedKeys > 1 ? ` (one of ${blockedKeys} blocked keys)` : '';
   return {
     kind: 'blocked-key',
@@ -109,10 +109,10 @@ function describeBlockedKeys(job: Blocker, work: Work): Finding {
   };
 }
 
-function describeJobs(example: JobReport, work: Work): Finding[] {
+function describeJobs(example: JobReport, jobs: JobsDiagnosis): Finding[] {
   const { name, id, state, parent, error } = example;
-  const { counts, stalled, lacksWorker } = work.names.find((one) => one.name === name)!;
-  const schedule = work.schedules.find((one) => one.name === name);
+  const { counts, stalled, lacksWorker } = jobs.names.find((one) => one.name === name)!;
+  const schedule = jobs.schedules.find((one) => one.name === name);
   const noun = schedule ? 'run' : 'job';
   // Only a person knows whether an old run may still run after a newer one.
   const isOvertaken = state === 'failed' && (schedule?.lastCompletedMs ?? 0) > example.updatedAtMs;
@@ -141,7 +141,7 @@ function describeJobs(example: JobReport, work: Work): Finding[] {
           },
         ];
   }
-  const count = counts[state]! - listDoubtedJobs(work.effects, name, state).size;
+  const count = counts[state]! - listDoubtedJobs(jobs.effects, name, state).size;
   const remedies = remediesWith({ action: 'retry-failed', name });
   return state === 'failed'
     ? [{ kind: 'failed-job', name, text: describe(count, 'failed'), error, remedies }]

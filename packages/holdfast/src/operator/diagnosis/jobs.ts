@@ -7,17 +7,17 @@ import type {
   JobSummary,
   PageOptions,
   ReportPage,
-} from '../../model/work.ts';
-import { type Blocker, listDoubtedJobs, type Work } from './job-findings.ts';
+} from '../../model/jobs.ts';
+import { type Blocker, listDoubtedJobs, type JobsDiagnosis } from './job-findings.ts';
 
 const PAGE_LENGTH = 1_000;
 /** More effects would only raise the counts of the findings. */
 export const EFFECTS_MAX = 5_000;
 
-export async function readWork(
+export async function diagnoseJobs(
   database: JobOperations,
   limits: DatabaseWaitOptions,
-): Promise<Work> {
+): Promise<JobsDiagnosis> {
   // An effect is in doubt before its job is in doubt, so this order finds the effect of each in-doubt job.
   const overview = await database.jobs.overview(limits);
   const schedules = await database.schedules.list(limits);

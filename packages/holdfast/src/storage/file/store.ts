@@ -156,15 +156,15 @@ export class FileStore implements Store {
     return this.#durable.snapshot();
   }
 
-  /** Reserves disk space for a request of `requestBytes` first. If that fails, `work` sees `isDiskFull`. */
-  commit<T>(work: (table: Table) => T, requestBytes = 0): Promise<T> {
+  /** Reserves disk space for a request of `requestBytes` first. If that fails, `callback` sees `isDiskFull`. */
+  commit<T>(callback: (table: Table) => T, requestBytes = 0): Promise<T> {
     if (this.#failure) return Promise.reject(withOutcome(this.#failure, 'rejected'));
     if (this.#closing) return Promise.reject(backendClosed());
     this.#reserve.expect(requestBytes);
     return new Promise<T>((resolve, reject) => {
       let result: T;
       const run = (table: Table): void => {
-        result = work(table);
+        result = callback(table);
       };
       this.#waiting = { run, resolve: () => resolve(result), reject };
       this.#schedule();

@@ -48,11 +48,11 @@ const ATTEMPTS_MAX = 100;
 
 export async function withStore<T>(
   fixture: BackendFixture,
-  work: (store: TestStore) => Promise<T>,
+  callback: (store: TestStore) => Promise<T>,
 ): Promise<T> {
   const store = new TestStore(fixture);
   try {
-    return await work(store);
+    return await callback(store);
   } finally {
     await store.dispose();
   }

@@ -36,7 +36,7 @@ export const CALL_CASES: readonly Case[] = [
   },
   {
     name: 'a nested call for the same lock fails, and does not hang',
-    needs: ['withLock', 'asyncWork'],
+    needs: ['withLock', 'asyncCallback'],
     async run({ guard }) {
       const nested = async () => await guard.withLock(LOCK, () => {});
       await assert.rejects(guard.withLock(LOCK, nested), { code: 'deadlock' });
@@ -60,7 +60,7 @@ export const CALL_CASES: readonly Case[] = [
   },
   {
     name: 'work that has lost its lock neither blocks the next holder nor writes',
-    needs: ['withLock', 'asyncWork'],
+    needs: ['withLock', 'asyncCallback'],
     async run(scene) {
       const [hasLost, wake] = [deferred<void>(), deferred<void>()];
       const older = scene.guard.withLock(LOCK, (handle) =>
@@ -80,9 +80,9 @@ export const CALL_CASES: readonly Case[] = [
     name: 'the writes of failed work are undone',
     needs: ['rollback'],
     async run(scene) {
-      const work = (handle: unknown) => andThen(scene.append(handle, 'x'), fail);
+      const callback = (handle: unknown) => andThen(scene.append(handle, 'x'), fail);
       await assert.rejects(
-        scene.guard.withFence(await scene.grant(), work, { lock: LOCK }),
+        scene.guard.withFence(await scene.grant(), callback, { lock: LOCK }),
         FAILURE,
       );
       assert.equal(await scene.value(), undefined);
@@ -126,7 +126,7 @@ export const CALL_CASES: readonly Case[] = [
   },
   {
     name: 'a call that is aborted during its work outlasts the work, which writes no more',
-    needs: ['signal', 'interruption', 'asyncWork'],
+    needs: ['signal', 'interruption', 'asyncCallback'],
     async run(scene) {
       const controller = new AbortController();
       let hasWoken = false;

@@ -113,7 +113,7 @@ export const FENCING_CASES: readonly Case[] = [
     [false, true].map(
       (hasMark): Case => ({
         name: `no update is lost if the ${first} holder pauses after its read, ${hasMark ? 'with' : 'without'} an earlier mark`,
-        needs: ['ordering', 'asyncWork'],
+        needs: ['ordering', 'asyncCallback'],
         run: (scene) => overlap(scene, first, hasMark),
       }),
     ),
@@ -134,7 +134,7 @@ export const FENCING_CASES: readonly Case[] = [
   },
   {
     name: 'what a newer holder has read stays, although an older one writes continuously',
-    needs: ['ordering', 'asyncWork'],
+    needs: ['ordering', 'asyncCallback'],
     async run(scene) {
       const other = await scene.open();
       await repeat(TAKEOVERS, (round) => takeOver(scene, other, round));
@@ -142,7 +142,7 @@ export const FENCING_CASES: readonly Case[] = [
   },
   {
     name: 'no update is lost if the work tries to commit by itself',
-    needs: ['ordering', 'rollback', 'transactionControl', 'asyncWork'],
+    needs: ['ordering', 'rollback', 'transactionControl', 'asyncCallback'],
     async run(scene) {
       const { fixture } = scene;
       assert.ok(
@@ -156,14 +156,14 @@ export const FENCING_CASES: readonly Case[] = [
       const second = hasRead.promise.then(() =>
         other.withFence(newer, (handle) => scene.append(handle, '1'), { lock: LOCK }),
       );
-      const work = async (handle: unknown): Promise<void> => {
+      const callback = async (handle: unknown): Promise<void> => {
         await commit(handle).catch(() => {});
         await scene.append(handle, '0', () => {
           hasRead.resolve();
           return allowTimeFor(second);
         });
       };
-      const first = scene.guard.withFence(older, work, { lock: LOCK }).finally(hasRead.resolve);
+      const first = scene.guard.withFence(older, callback, { lock: LOCK }).finally(hasRead.resolve);
       await expectOrder(scene, [first, second]);
     },
   },

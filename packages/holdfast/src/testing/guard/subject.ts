@@ -18,9 +18,9 @@ export interface GuardFixture<Handle> {
   open(options: GuardSuiteOptions): Promise<GuardUnderTest<Handle>>;
   /** Returns undefined before the first write. */
   read(handle: Handle, name: string): string | undefined | Promise<string | undefined>;
-  /** Like `read`, it may return a promise, unless the guard lacks `asyncWork`. */
+  /** Like `read`, it may return a promise, unless the guard lacks `asyncCallback`. */
   write(handle: Handle, name: string, value: string): unknown;
-  /** Tries to commit as careless work would. A guard needs it unless it lacks `asyncWork`, `rollback` or `transactionControl`. */
+  /** Tries to commit as careless work would. A guard needs it unless it lacks `asyncCallback`, `rollback` or `transactionControl`. */
   commit?(handle: Handle): Promise<unknown>;
   /**
    * Takes and releases a lock, and returns a grant whose holder has not noticed the release. Only a guard that does not
@@ -41,7 +41,7 @@ export interface GuardSuiteOptions extends Pick<GuardOptions, 'onAccept' | 'onRe
 export interface GuardUnderTest<Handle> extends Pick<Guard<Handle>, 'withFence' | 'close'> {
   withLock?<T>(
     name: string | readonly string[],
-    work: (handle: Handle) => T | PromiseLike<T>,
+    callback: (handle: Handle) => T | PromiseLike<T>,
   ): Promise<T>;
 }
 
@@ -52,7 +52,7 @@ export type GuardFeature =
   /** `withLock` takes several names at once. */
   | 'multiLock'
   /** The work may return a promise. */
-  | 'asyncWork'
+  | 'asyncCallback'
   /** The guard protects more than one name. */
   | 'names'
   /** Two guards can be open on one resource at once. */

@@ -177,11 +177,11 @@ async function askInTurn<T>(
 function within<T>(
   limit: Limit,
   ms: number,
-  work: (signal: AbortSignal) => Promise<T>,
+  callback: (signal: AbortSignal) => Promise<T>,
 ): Promise<T> {
   const { controller, signal, unlink } = linkAbort(limit.signal);
   const cancel = limit.clock.wakeAt(limit.clock.now() + ms, () => controller.abort(), true);
-  return work(signal).finally(cancel).finally(unlink);
+  return callback(signal).finally(cancel).finally(unlink);
 }
 
 /** `onEnd` is called at most once: only for a link that was returned, and not after `close`. */

@@ -24,7 +24,7 @@ export class OwnerCall {
     return { ...this.#options, waitTimeout: Math.max(leftMs, 1) };
   }
 
-  step<T>(work: (signal: AbortSignal) => Promise<T>): Promise<T> {
-    return withLimits(this.context, this.limits, work);
+  step<T>(callback: (signal: AbortSignal) => Promise<T>): Promise<T> {
+    return withLimits(this.context, this.limits, callback);
   }
 }

@@ -13,7 +13,7 @@ export async function startCooldown(
 ): Promise<void> {
   const { context, session, claim, name, token } = grant;
   const untilMs = context.clock.now() + ttlMs;
-  const endWork = context.drain.beginWork();
+  const endTask = context.drain.beginTask();
   try {
     const moved = await withLimits(
       context,
@@ -34,6 +34,6 @@ export async function startCooldown(
     // If the claim has moved, this only lets the backend forget the old one. Otherwise it frees the lock.
     const releasing = grant.release();
     if (context.isServerless) await releasing;
-    endWork();
+    endTask();
   }
 }

@@ -135,13 +135,13 @@ export class OwnedLocks {
   }
 
   /** Makes `close({ drain })` wait for the call. */
-  async #run<T>(options: WaitOptions, work: (call: OwnerCall) => Promise<T>): Promise<T> {
+  async #run<T>(options: WaitOptions, callback: (call: OwnerCall) => Promise<T>): Promise<T> {
     const call = new OwnerCall(this.#context, options);
-    const endWork = this.#context.drain.beginWork();
+    const endTask = this.#context.drain.beginTask();
     try {
-      return await work(call);
+      return await callback(call);
     } finally {
-      endWork();
+      endTask();
     }
   }
 

@@ -33,7 +33,7 @@ export interface SpreadOptions extends TtlOptions, GuardsOption {
 
 interface SpreadInit {
   readonly names: Iterable<string>;
-  readonly work: (name: string, grant: Grant) => unknown;
+  readonly callback: (name: string, grant: Grant) => unknown;
   readonly options: SpreadOptions;
 }
 
@@ -47,7 +47,7 @@ const RETRY_MS = 1_000;
 export class Spread implements AsyncDisposable {
   readonly name: string;
   readonly #context: ClientContext;
-  readonly #work: SpreadInit['work'];
+  readonly #callback: SpreadInit['callback'];
   readonly #settings: WorkerSettings;
   readonly #listsPrefix: string;
   readonly #stop: LinkedAbort;
@@ -60,13 +60,13 @@ export class Spread implements AsyncDisposable {
   #recordChanged = deferred<void>();
 
   /** @internal */
-  constructor(name: string, context: ClientContext, { names, work, options }: SpreadInit) {
-    if (typeof work !== 'function')
-      throw invalidArgument('expected spread(name, names, work), with a function as the work');
+  constructor(name: string, context: ClientContext, { names, callback, options }: SpreadInit) {
+    if (typeof callback !== 'function')
+      throw invalidArgument('expected spread(name, names, callback), with a function as the callback');
     if (context.closing()) throw closedError();
     this.name = checkName(name, context.namespace);
     this.#context = context;
-    this.#work = work;
+    this.#callback = callback;
     this.#settings = toSettings(options);
     this.#list = toList(name, names, context.namespace);
     this.#listsPrefix = context.namespace + reservedKey('spread-list', name, '');
@@ -184,12 +184,12 @@ export class Spread implements AsyncDisposable {
       if (!isAssigned(id) || this.#workers.has(id)) continue;
       const controller = new AbortController();
       this.#workers.set(id, controller);
-      const work = (grant: Grant): unknown => this.#work(name, grant);
+      const callback = (grant: Grant): unknown => this.#callback(name, grant);
       const worker = {
         ...this.#settings,
         spread: this.name,
         lock,
-        work,
+        callback,
         signal: controller.signal,
       };
       const run: Promise<unknown> = runWorker(this.#context, worker).then(() =>

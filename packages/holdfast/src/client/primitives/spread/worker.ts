@@ -6,7 +6,7 @@ import { errorMessage } from '../../../model/errors.ts';
 import type { ClientContext } from '../../context.ts';
 import { Grant } from '../../grant.ts';
 import { SPREAD_VALUE } from '../../report/describe-queue.ts';
-import { isStopError, LATE_WORK_MS } from '../../stopping.ts';
+import { isStopError, LATE_CALLBACK_MS } from '../../stopping.ts';
 import { type GuardsOption, type LockTerms, runWithLock, type TtlOptions } from '../lockable.ts';
 
 export interface WorkerSettings extends TtlOptions, GuardsOption {
@@ -17,7 +17,7 @@ export interface WorkerSettings extends TtlOptions, GuardsOption {
 interface Worker extends WorkerSettings {
   readonly spread: string;
   readonly lock: string;
-  readonly work: (grant: Grant) => unknown;
+  readonly callback: (grant: Grant) => unknown;
   readonly signal: AbortSignal;
 }
 
@@ -44,13 +44,13 @@ async function runOnce(context: ClientContext, worker: Worker): Promise<void> {
   };
   const ended = deferred<Grant | undefined>();
   let hasBegun = false;
-  const work = async (grant: Grant): Promise<void> => {
+  const callback = async (grant: Grant): Promise<void> => {
     hasBegun = true;
     grant.onEnd(() => ended.resolve(grant));
-    if (!grant.signal.aborted) await superviseWork(grant, worker);
+    if (!grant.signal.aborted) await superviseCallback(grant, worker);
   };
   const options = { ttl, guards, signal };
-  runWithLock(context, terms, { task: { work }, options }).catch((error) => {
+  runWithLock(context, terms, { task: { callback }, options }).catch((error) => {
     ended.resolve(undefined);
     if (hasBegun || signal.aborted || context.closing()) return;
     context.log('error', `"${lock}": cannot start: ${errorMessage(error)}`, {
@@ -65,7 +65,7 @@ async function runOnce(context: ClientContext, worker: Worker): Promise<void> {
 }
 
 /** Runs the work, logs its failure, and watches that it ends after its signal. */
-async function superviseWork(grant: Grant, { spread, work, stopWithinMs }: Worker): Promise<void> {
+async function superviseCallback(grant: Grant, { spread, callback, stopWithinMs }: Worker): Promise<void> {
   const { name, signal } = grant;
   const { clock, log } = grant.context;
   const onLate = (): void => {
@@ -74,10 +74,10 @@ async function superviseWork(grant: Grant, { spread, work, stopWithinMs }: Worke
     log('error', `"${name}": the work goes on after its signal, and ${effect}`, { spread, name });
   };
   let cancel = onAbort(signal, () => {
-    cancel = clock.wakeAt(clock.now() + (stopWithinMs ?? LATE_WORK_MS), onLate, true);
+    cancel = clock.wakeAt(clock.now() + (stopWithinMs ?? LATE_CALLBACK_MS), onLate, true);
   });
   try {
-    await work(grant);
+    await callback(grant);
   } catch (error) {
     if (signal.aborted && isStopError(error, signal)) return;
     log('error', `"${name}": the work failed: ${errorMessage(error)}`, { spread, name, error });

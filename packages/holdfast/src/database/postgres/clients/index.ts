@@ -24,7 +24,7 @@ export type TransactionOf<C> = C extends {
   connect: { (): Promise<infer Tx>; (callback: never): void };
 }
   ? Tx
-  : C extends { unsafe: unknown; begin(options: string, work: (tx: infer Tx) => never): unknown }
+  : C extends { unsafe: unknown; begin(options: string, callback: (tx: infer Tx) => never): unknown }
     ? Tx
     : OrmTransaction<C>;
 
@@ -63,12 +63,12 @@ function isPool(client: Foreign): boolean {
 }
 
 async function drizzleDriver(session: Foreign): Promise<Driver | undefined> {
-  const wrap = (client: Foreign, work: (tx: Foreign) => unknown) =>
-    wrapInDrizzle(session, client, work);
+  const wrap = (client: Foreign, callback: (tx: Foreign) => unknown) =>
+    wrapInDrizzle(session, client, callback);
   if (isPool(session.client)) return poolDriver(session.client, wrap);
   if (!isPostgresJs(session.client)) return undefined;
   const { postgresJsDriver } = await import('./postgres-js.ts');
-  return postgresJsDriver(session.client, (sql, work) =>
-    wrap({ begin: (run: (tx: Foreign) => unknown) => run(sql) }, work),
+  return postgresJsDriver(session.client, (sql, callback) =>
+    wrap({ begin: (run: (tx: Foreign) => unknown) => run(sql) }, callback),
   );
 }

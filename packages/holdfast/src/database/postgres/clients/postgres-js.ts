@@ -9,11 +9,11 @@ import { finished } from 'node:stream/promises';
 import { endedError } from '../../errors.ts';
 import type { Wrap } from '../../orms/bridge.ts';
 import type { Foreign } from '../../orms/foreign.ts';
-import { awaitEach } from '../../work-hooks.ts';
+import { awaitEach } from '../../callback-hooks.ts';
 import { findServerError } from '../errors.ts';
 import type { Driver, StatementGate } from '../gate.ts';
 
-export function postgresJsDriver(sql: Foreign, wrap: Wrap = (tx, work) => work(tx)): Driver {
+export function postgresJsDriver(sql: Foreign, wrap: Wrap = (tx, callback) => callback(tx)): Driver {
   const transact = async (gate: StatementGate): Promise<void> => {
     let hasBegun = false;
     const begin = async (): Promise<void> => {
@@ -98,7 +98,7 @@ class Connection {
       const isBusy = () => this.#copies > 0;
       // The client ends a failed savepoint with a statement, which must be sent before the transaction ends.
       const endSavepoints = () => Promise.allSettled(this.#savepoints);
-      const work = (own: Foreign) =>
+      const callback = (own: Foreign) =>
         this.#gate.lend({
           tx: own,
           query,
@@ -106,7 +106,7 @@ class Connection {
           isBusy,
           finish: endSavepoints,
         });
-      await wrap(this.#checked(tx), work).finally(endSavepoints);
+      await wrap(this.#checked(tx), callback).finally(endSavepoints);
       for (const text of closing) await query(text);
     } catch (error) {
       this.#failure = error;
@@ -165,8 +165,8 @@ class Connection {
   async #savepoint(tx: Foreign, args: Foreign[]): Promise<unknown> {
     const rejection = this.#gate.checkStatement('savepoint');
     if (rejection) throw rejection;
-    const work = args[0]?.raw ? (sql: Foreign) => sql(...args) : args.at(-1);
-    const run = async (inner: Foreign) => await awaitEach(work(this.#checked(inner)));
+    const callback = args[0]?.raw ? (sql: Foreign) => sql(...args) : args.at(-1);
+    const run = async (inner: Foreign) => await awaitEach(callback(this.#checked(inner)));
     const savepoint = tx.savepoint((inner: Foreign) =>
       run(inner).finally(() => this.#hangIfClosed()),
     );

@@ -21,16 +21,16 @@ export async function probeClient(
   clock: Clock,
 ): Promise<{ isolation: string; role: string }> {
   const ids: ResultText[] = [];
-  const transact = <T>(work: (query: Query) => Promise<T>) =>
+  const transact = <T>(callback: (query: Query) => Promise<T>) =>
     runScript(driver, { clock, opening: [TRANSACTION_ID] }, async ({ query, result }) => {
       ids.push(result);
       if (!result || result !== (await query(TRANSACTION_ID))) {
         throw unsuitableClient('its statements do not share a transaction');
       }
-      return await work(query);
+      return await callback(query);
     });
-  const fail = async (work: (query: Query) => Promise<unknown>): Promise<unknown> => {
-    const error = await transact(work).then(
+  const fail = async (callback: (query: Query) => Promise<unknown>): Promise<unknown> => {
+    const error = await transact(callback).then(
       () => undefined,
       (thrown: unknown) => thrown,
     );

@@ -119,7 +119,7 @@ create table holdfast_guard.idempotency_keys (
 create index on holdfast_guard.idempotency_keys (expires_at);
 
 -- Begins a transaction that shows no grant.
-create function holdfast_guard.begin_work(idle_ms integer) returns text
+create function holdfast_guard.begin_callback(idle_ms integer) returns text
 language plpgsql security definer set search_path = pg_catalog, pg_temp as $body$
 declare
   -- An assignment is much cheaper than `perform`, which plans and runs a query.

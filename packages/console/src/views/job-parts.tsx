@@ -1,7 +1,7 @@
 /** What the pages of jobs and of effects have in common: a list in pages, and the facts and data of one item. */
 import { useSignal } from '@preact/signals';
 import { type ComponentChildren, Fragment, type JSX } from 'preact';
-import type { ReportPage } from '../../../holdfast/src/model/work.ts';
+import type { ReportPage } from '../../../holdfast/src/model/jobs.ts';
 import { useAction } from '../actions.tsx';
 import { linkTo, route } from '../navigation.ts';
 import { Ago, type Column, Table } from '../parts.tsx';

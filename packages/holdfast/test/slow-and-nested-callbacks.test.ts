@@ -76,7 +76,7 @@ test('a nested call warns after a second and fails after ten, and both name its 
   });
   const { message } = await transfer.catch((error) => error);
   expect(Math.round((clock.now() - sinceMs) / 1_000)).toBe(10);
-  expect(message).toContain(`slow-and-nested-work.test.ts:${line + 1}:`);
+  expect(message).toContain(`slow-and-nested-callbacks.test.ts:${line + 1}:`);
   expect(logs.filter((text) => /deadlock|^\d/.test(text))).toEqual(['0.9 s', message, '1.5 s']);
 });
 

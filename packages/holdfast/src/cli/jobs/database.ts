@@ -6,7 +6,7 @@ import { Database } from '../../database/database.ts';
 import { createJobService } from '../../database/tables/host.ts';
 import type { JobService } from '../../jobs/service.ts';
 import { errorMessage, HoldfastError } from '../../model/errors.ts';
-import type { JobOperations } from '../../model/work.ts';
+import type { JobOperations } from '../../model/jobs.ts';
 import { type Connection, connectTo } from './drivers.ts';
 
 const CLOSE_MS = 2_000;

@@ -1,9 +1,9 @@
 /** What several bridges do around the work. */
 import { controlError } from '../../guard/contract.ts';
-import type { WorkHooks } from '../work-hooks.ts';
+import type { CallbackHooks } from '../callback-hooks.ts';
 import type { Transact } from './bridge.ts';
 
-interface Subscribed extends Pick<WorkHooks, 'around'> {
+interface Subscribed extends Pick<CallbackHooks, 'around'> {
   notify(moment: 'Before' | 'After', step: 'Start' | 'Commit' | 'Rollback'): Promise<unknown>;
 }
 
@@ -11,16 +11,16 @@ interface Subscribed extends Pick<WorkHooks, 'around'> {
 export async function transactWithEvents(
   tx: object,
   transact: Transact,
-  { notify, around = (work) => work() }: Subscribed,
+  { notify, around = (callback) => callback() }: Subscribed,
 ): Promise<void> {
   let hasStarted = false;
   try {
     await transact(tx, {
-      async around(work) {
+      async around(callback) {
         hasStarted = true;
         await notify('Before', 'Start');
         await notify('After', 'Start');
-        const result = await around(work);
+        const result = await around(callback);
         await notify('Before', 'Commit');
         return result;
       },
@@ -37,11 +37,11 @@ export async function transactWithEvents(
 }
 
 /** Fails work that has called `commit` or `rollback` of a library which may hide that the guard has refused it. */
-export function forbidEnd(hasTriedToEnd: () => unknown, hooks: WorkHooks = {}): WorkHooks {
+export function forbidEnd(hasTriedToEnd: () => unknown, hooks: CallbackHooks = {}): CallbackHooks {
   return {
     ...hooks,
-    async around(work) {
-      const result = await (hooks.around?.(work) ?? work());
+    async around(callback) {
+      const result = await (hooks.around?.(callback) ?? callback());
       if (hasTriedToEnd()) throw controlError('commit or rollback');
       return result;
     },

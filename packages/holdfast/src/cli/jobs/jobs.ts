@@ -1,7 +1,7 @@
 /** `holdfast jobs`: lists and repairs the jobs in a guarded database. */
 import { InvalidArgumentError } from 'commander';
 import { invalidArgument } from '../../model/errors.ts';
-import type { JobDetails, JobId, JobReport } from '../../model/work.ts';
+import type { JobDetails, JobId, JobReport } from '../../model/jobs.ts';
 import {
   adviseOnJob,
   describeCause,

@@ -4,7 +4,7 @@ import type { Clock } from '../../base/clock.ts';
 import { systemClock } from '../../base/node/system.ts';
 import type { LockClient } from '../../client/client.ts';
 import { HoldfastError, invalidArgument } from '../../model/errors.ts';
-import type { DatabaseWaitOptions, JobOperations } from '../../model/work.ts';
+import type { DatabaseWaitOptions, JobOperations } from '../../model/jobs.ts';
 import { readWithin, type Stores } from '../../operator/stores.ts';
 import { openExisting, urlOf } from '../client-options.ts';
 import type { Command } from '../command.ts';
@@ -41,11 +41,11 @@ export function addStoreOptions<C extends Command>(
 /** Runs a command, and resolves to its exit code. */
 export async function withStores(
   values: StoreValues,
-  work: (stores: CommandStores) => Promise<number>,
+  callback: (stores: CommandStores) => Promise<number>,
 ): Promise<number> {
   await using stores = new CommandStores(values);
   try {
-    return await work(stores);
+    return await callback(stores);
   } catch (cause) {
     const { code, message, outcome } = HoldfastError.from(cause);
     // The library names options as a program writes them.
@@ -57,10 +57,10 @@ export async function withStores(
 
 export function withDatabase(
   values: StoreValues,
-  work: (database: JobOperations, stores: CommandStores) => Promise<void>,
+  callback: (database: JobOperations, stores: CommandStores) => Promise<void>,
 ): Promise<number> {
   return withStores(values, async (stores) => {
-    await work(await stores.requireDatabase(), stores);
+    await callback(await stores.requireDatabase(), stores);
     return 0;
   });
 }

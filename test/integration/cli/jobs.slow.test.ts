@@ -19,7 +19,7 @@ import type {
   JobCounts,
   JobReport,
   ReportPage,
-} from '../../../packages/holdfast/src/model/work.ts';
+} from '../../../packages/holdfast/src/model/jobs.ts';
 import {
   CONSOLE_HEADER,
   type Overview,

@@ -1,6 +1,6 @@
 /** `holdfast effects`: lists and resolves the open effects in a guarded database. */
 import { text } from 'node:stream/consumers';
-import type { EffectDetails, EffectReport } from '../../model/work.ts';
+import type { EffectDetails, EffectReport } from '../../model/jobs.ts';
 import { adviseOnEffect, DECISIONS } from '../../operator/advice.ts';
 import { parseResolution, requireEffect, resolveEffect } from '../../operator/repairs.ts';
 import { Command } from '../command.ts';

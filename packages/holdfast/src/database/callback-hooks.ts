@@ -1,10 +1,10 @@
 /** What a client does around the work in its own transactions: it sets an async context, flushes, and calls subscribers. */
 
-export interface WorkHooks {
+export interface CallbackHooks {
   /** Calls each callback of the user, and sees its result before that is awaited. */
-  call?<T>(work: () => T | PromiseLike<T>): T | PromiseLike<T>;
+  call?<T>(callback: () => T | PromiseLike<T>): T | PromiseLike<T>;
   /** Surrounds the first work of a transaction, after the guard has fenced and before it commits. */
-  around?<T>(work: () => Promise<T>): Promise<T>;
+  around?<T>(callback: () => Promise<T>): Promise<T>;
   /** Runs when the call has given up its connection and its locks, so it can call the guard again. */
   afterCommit?(): Promise<unknown>;
 }

@@ -1,6 +1,6 @@
 /** Prints jobs and effects, with their findings and the commands that repair them. */
 import { quoteForShell } from '../../base/shell.ts';
-import type { ReportPage } from '../../model/work.ts';
+import type { ReportPage } from '../../model/jobs.ts';
 import { diagnose } from '../../operator/diagnosis/diagnose.ts';
 import { ADVICE, type Finding, type Remedy } from '../../operator/diagnosis/findings.ts';
 import { table } from '../locks/list-locks.ts';
@@ -48,7 +48,7 @@ export function formatDetails<T>(report: T, columns: Columns<T>): string[] {
 
 /** Ends a list with what needs a person in the whole database, because a page shows only a part. */
 export async function printFindings(stores: CommandStores): Promise<void> {
-  const { work, findings, gaps } = await diagnose(stores.withClient(undefined));
+  const { jobs, findings, gaps } = await diagnose(stores.withClient(undefined));
   for (const finding of findings)
     print([
       '',
@@ -56,8 +56,8 @@ export async function printFindings(stores: CommandStores): Promise<void> {
       ...indent([ADVICE[finding.kind], ...listCommands(finding, stores)]),
     ]);
   print(['', ...gaps.map(({ text }) => text), stores.describe()!]);
-  if (work?.otherNamespaces.length)
-    print(`${describeNamespaces(work.otherNamespaces)}: see --namespace`);
+  if (jobs?.otherNamespaces.length)
+    print(`${describeNamespaces(jobs.otherNamespaces)}: see --namespace`);
 }
 
 export function describeFinding({ text, error }: Finding): string {

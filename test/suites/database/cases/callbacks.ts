@@ -5,7 +5,7 @@ import { TRY_TIMEOUT_MS } from '../../../../packages/holdfast/src/client/session
 import { againIfLate, eventually } from '../../../support/waiting.ts';
 import { type Case, cases, FAILURE, fails, isFree, nothing, SOON, stayInside } from '../scene.ts';
 
-export const WORK_CASES: Case[] = [
+export const CALLBACK_CASES: Case[] = [
   ...cases([], {
     async 'work gets a transaction and a signal, under a lock and under a grant'({
       holdfast,
