@@ -83,7 +83,7 @@ describe.skipIf(!hasPostgres || !installed('mariadbd')).each(DATABASES)('on $nam
     return orm;
   }
 
-  async function openGuard<L extends Opened>(orm: L, options = orm.options) {
+  async function openHoldfast<L extends Opened>(orm: L, options = orm.options) {
     const holdfast = await database.guard<L['client']>(orm.client, { locks, ...options });
     onTestFinished(() => holdfast.close());
     return holdfast;
@@ -91,7 +91,7 @@ describe.skipIf(!hasPostgres || !installed('mariadbd')).each(DATABASES)('on $nam
 
   async function setUp<L extends Opened>(open: Open<L>, poolSize?: number) {
     const orm = await openOrm(open, poolSize);
-    const holdfast = await openGuard(orm);
+    const holdfast = await openHoldfast(orm);
     const sell = async (customer: string) => void (await orm.sell(undefined, saleTo(customer)));
     return { orm, holdfast, sell };
   }
@@ -291,7 +291,7 @@ describe.skipIf(!hasPostgres || !installed('mariadbd')).each(DATABASES)('on $nam
 
     it('keeps the repositories of tx in its transaction, also without `context`', async () => {
       const orm = await openOrm(openTypeormTransactional);
-      const holdfast = await openGuard(orm, {} as never);
+      const holdfast = await openHoldfast(orm, {} as never);
       class Custom extends Repository<Sale> {}
       const custom = new Custom(orm.sales, orm.client.manager);
       const extended = orm.injected.extend({});
@@ -405,7 +405,7 @@ describe.skipIf(!hasPostgres || !installed('mariadbd')).each(DATABASES)('on $nam
       create: ({ args, query }: Foreign) => query(args),
     };
     const client = base.$extends({ query: { sale } });
-    const holdfast = await openGuard({ ...orm, client });
+    const holdfast = await openHoldfast({ ...orm, client });
     const sell = (tx: unknown) => orm.sell(tx, saleTo('ann'));
     await holdfast.withLock('a', async (tx: Foreign) => {
       // Only version 7 has nested transactions.
@@ -511,7 +511,7 @@ describe.skipIf(!hasPostgres || !installed('mariadbd')).each(DATABASES)('on $nam
     async (name) => {
       const orm = await openOrm<Opened>(database.clients[name]!);
       const context = new AsyncLocalStorage();
-      const holdfast = await openGuard(orm, { context });
+      const holdfast = await openHoldfast(orm, { context });
       const sell = (customer: string) =>
         orm.sell(context.getStore() ?? orm.client, saleTo(customer));
       const failing = holdfast.withLock('a', async () => {
@@ -602,13 +602,13 @@ describe.skipIf(!hasPostgres || !installed('mariadbd')).each(DATABASES)('on $nam
     ])('refuses %s', async (_, open, sabotage) => {
       const orm = await openOrm(open);
       sabotage(orm);
-      await expect(openGuard(orm)).rejects.toMatchObject({ code: 'unsupported' });
+      await expect(openHoldfast(orm)).rejects.toMatchObject({ code: 'unsupported' });
     });
 
     it('names the remedy for a wrong context', async () => {
       const orm: Opened = await openOrm(openTypeorm);
-      await expect(openGuard(orm, { context: {} })).rejects.toThrow('TransactionHost');
-      await expect(openGuard(orm, { context: transactional })).rejects.toThrow(
+      await expect(openHoldfast(orm, { context: {} })).rejects.toThrow('TransactionHost');
+      await expect(openHoldfast(orm, { context: transactional })).rejects.toThrow(
         'addTransactionalDataSource',
       );
     });
@@ -625,7 +625,7 @@ describe.skipIf(!hasPostgres || !installed('mariadbd')).each(DATABASES)('on $nam
       const mikroOrm = await openOrm(openMikroOrmContext);
       typeorm.client.subscribers.push(subscriber);
       mikroOrm.client.em.getEventManager().registerSubscriber(subscriber);
-      const guards = [await openGuard<Opened>(typeorm), await openGuard<Opened>(mikroOrm)];
+      const guards = [await openHoldfast<Opened>(typeorm), await openHoldfast<Opened>(mikroOrm)];
       expect(heard).not.toHaveBeenCalled();
       for (const holdfast of guards) await holdfast.withLock('a', () => {});
       expect(heard, 'control').toHaveBeenCalledTimes(5);

@@ -32,7 +32,7 @@ import { PASSWORDS, ServerFixture } from '../../etcd/test/security/server-fixtur
 import { utf8 } from '../../holdfast/src/base/bytes.ts';
 import { listenAt } from '../../holdfast/src/cli/address.ts';
 import { connect, type LockClient } from '../../holdfast/src/client/client.ts';
-import type { Holdfast } from '../../holdfast/src/database/guard.ts';
+import type { Holdfast } from '../../holdfast/src/database/holdfast.ts';
 import { loopbackServer } from '../../holdfast/src/http/loopback-server.ts';
 
 const FLAGS = ['--no-sandbox', '--ignore-certificate-errors'];

@@ -1,7 +1,7 @@
 /** `holdfast/guard/custom`: the contracts for guards of your own. See docs/guides/write-your-own.md. */
 
 export type { DatabaseAdapter, TransactionScope } from './database/adapter/contract.ts';
-export { createHoldfast } from './database/adapter/guard.ts';
+export { createHoldfast } from './database/adapter/holdfast.ts';
 export { rejectTransactionControl } from './database/postgres/transaction-control.ts';
 export {
   type Gate,

@@ -35,7 +35,7 @@ export type { Recurrence } from './client/schedule/expression.ts';
 export type { LastRun, Schedule, ScheduleOptions } from './client/schedule/schedule.ts';
 export type { ScheduledRun } from './client/schedule/scheduled-run.ts';
 export type { WaitReport } from './client/waiting.ts';
-export type { Holdfast } from './database/guard.ts';
+export type { Holdfast } from './database/holdfast.ts';
 export type { DatabaseLockOptions, HoldfastOptions } from './database/options.ts';
 export type { CallbackContext } from './database/transaction.ts';
 export type {

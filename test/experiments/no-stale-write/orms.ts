@@ -25,7 +25,7 @@ import { eventually, within } from '../../support/waiting.ts';
 import { nextMessage, startChild } from '../support/child.ts';
 import { proveOtherMajors } from './orms/other-majors.ts';
 import { checkPrismaTypes } from './orms/prisma-types.ts';
-import { book, clientsOf, describeFailure, openGuard, openShops, type Shop } from './orms/shop.ts';
+import { book, clientsOf, describeFailure, openHoldfast, openShops, type Shop } from './orms/shop.ts';
 import { proveStores } from './orms/stores.ts';
 import { runGuardSuite } from './orms/suite.ts';
 
@@ -261,7 +261,7 @@ function compare(world: World, part: string, action: Action): Promise<Seen[]> {
 /** Three requests want one seat. The first keeps its lock while it awaits for longer than `idleTimeout`. The control has no lock. */
 function bookTogether(world: World): Promise<Seen[]> {
   return compare(world, 'booking', async ({ orm }, seat, isGuarded) => {
-    const holdfast = await openGuard(world.adminUrl, orm, {
+    const holdfast = await openHoldfast(world.adminUrl, orm, {
       locks: world.locks,
       idleTimeout: IDLE_MS,
     });
@@ -326,7 +326,7 @@ async function restartDuringRun(world: World): Promise<Seen[]> {
   const restarted = deferred<void>();
   const working = new Set<string>();
   const seen = compare(world, 'run', async ({ orm }, seat, isGuarded) => {
-    await using holdfast = await openGuard(world.adminUrl, orm, { locks });
+    await using holdfast = await openHoldfast(world.adminUrl, orm, { locks });
     const job = async (tx: unknown): Promise<void> => {
       await orm.sell(tx, { seat, customer: 'ann' });
       working.add(seat);

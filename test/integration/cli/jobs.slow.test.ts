@@ -10,7 +10,7 @@ import { beforeAll, describe, expect, onTestFinished, test, vi } from 'vitest';
 import { deferred } from '../../../packages/holdfast/src/base/deferred.ts';
 import { EXIT } from '../../../packages/holdfast/src/cli/exit-codes.ts';
 import { loadProgram } from '../../../packages/holdfast/src/cli/program.ts';
-import type { Holdfast } from '../../../packages/holdfast/src/database/guard.ts';
+import type { Holdfast } from '../../../packages/holdfast/src/database/holdfast.ts';
 import type { HoldfastOptions } from '../../../packages/holdfast/src/database/options.ts';
 import type { Handler } from '../../../packages/holdfast/src/http/index.ts';
 import { connect } from '../../../packages/holdfast/src/index.ts';
@@ -94,7 +94,7 @@ async function startDatabase(name: StoreName) {
       : (await store.start({ cleanup, scratch: temporaryDirectory() })).address;
   const url = name === 'sqlite' ? `sqlite:${address}` : address;
   const run = (line: string, input?: string) => holdfast(`${line} --database ${url}`, input);
-  const openGuard = async (options: HoldfastOptions = {}) => {
+  const openHoldfast = async (options: HoldfastOptions = {}) => {
     const notes = await store.open(address);
     cleanup(() => notes.close());
     const holdfast = (await notes.guard({ log: () => {}, ...options })) as Guard;
@@ -120,7 +120,7 @@ async function startDatabase(name: StoreName) {
     ).toEqual(kinds.map((kind) => `${kind}"} 1`));
     return out;
   };
-  return { url, run, openGuard, expectFindings };
+  return { url, run, openHoldfast, expectFindings };
 }
 
 async function holdfast(line: string, input?: string) {
@@ -204,7 +204,7 @@ test.for(Object.keys(STORES) as StoreName[])(
   'the printed commands repair a billing run on %s, without a backend',
   async (name, { skip }) => {
     skip(!installed(...NEEDS[name]), `needs ${NEEDS[name].join(', ')}`);
-    const { run, openGuard, expectFindings } = await startDatabase(name);
+    const { run, openHoldfast, expectFindings } = await startDatabase(name);
     // Each command would find any table that an earlier one has created.
     for (const line of ['doctor', 'cron ls', 'console', 'jobs', 'effects']) {
       const { code, out, said } = await run(line);
@@ -213,7 +213,7 @@ test.for(Object.keys(STORES) as StoreName[])(
         expect.stringContaining('no guard has used'),
       ]);
     }
-    const holdfast = await openGuard();
+    const holdfast = await openHoldfast();
     const { charges, fix } = await failBilling(holdfast);
     const doctor = await expectFindings(holdfast, ['effect-in-doubt', 'failed-job']);
     for (const [line, expected] of [
@@ -267,7 +267,7 @@ test.for(Object.keys(STORES) as StoreName[])(
 describe.skipIf(!installed(...postgresCommands))('on PostgreSQL', () => {
   async function start() {
     const database = await startDatabase('postgres');
-    return { ...database, holdfast: await database.openGuard() };
+    return { ...database, holdfast: await database.openHoldfast() };
   }
 
   test('with only DATABASE_URL, diagnostics read that database, and create no backend', async () => {
@@ -406,7 +406,7 @@ describe.skipIf(!installed(...postgresCommands))('on PostgreSQL', () => {
   });
 
   test('a replica that awaits a job, and an equal late response, need no person', async () => {
-    const { holdfast, openGuard, expectFindings } = await start();
+    const { holdfast, openHoldfast, expectFindings } = await start();
     const [late, end] = [deferred<string>(), deferred<void>()];
     const call = vi.fn(async () => 'paid').mockReturnValueOnce(late.promise);
     await poll(() => holdfast.effect('pay', call, { idempotentFor: '1h', ...SOON_IN_DOUBT })).toBe(
@@ -414,7 +414,7 @@ describe.skipIf(!installed(...postgresCommands))('on PostgreSQL', () => {
     );
     late.resolve('paid');
     const log = vi.fn();
-    const standby = await openGuard({ log: (level) => level === 'warn' && log() });
+    const standby = await openHoldfast({ log: (level) => level === 'warn' && log() });
     const runs = [holdfast, standby].map((one) =>
       one.defineJob('import', () => end.promise).enqueueAndWait(undefined, { id: 'a' }),
     );
@@ -427,8 +427,8 @@ describe.skipIf(!installed(...postgresCommands))('on PostgreSQL', () => {
   });
 
   test('a stalled job, a name without a worker and a late schedule each need a person', async () => {
-    const { url, holdfast, run, openGuard, expectFindings } = await start();
-    const gone = await openGuard();
+    const { url, holdfast, run, openHoldfast, expectFindings } = await start();
+    const gone = await openHoldfast();
     await gone.schedule('billing', RARELY, () => {}).run({ extra: true });
     await gone.close();
     await run('cron run billing --extra');
@@ -683,8 +683,8 @@ describe.skipIf(!installed(...postgresCommands))('on PostgreSQL', () => {
   });
 
   test('the metrics add up several guards, and count one that cannot be read', async () => {
-    const { holdfast, openGuard } = await start();
-    const other = await openGuard({ namespace: 'shop/' });
+    const { holdfast, openHoldfast } = await start();
+    const other = await openHoldfast({ namespace: 'shop/' });
     for (const one of [holdfast, other]) await expect(one.effect('pay', fail)).rejects.toThrow();
     await poll(() => scrape(holdfast, other)).toMatch(/"unread"} 0.*"effect-in-doubt"} 2/s);
     await other.close();

@@ -465,7 +465,7 @@ describe.skipIf(!hasPostgres)('follow', () => {
       (await shop.server.psql(`select at from holdfast_guard.mark where resource = '${shop.seat}'`))
         .stdout;
     const forgetAll = () =>
-      shop.server.psql(`select holdfast_guard.forget(0, ${Number.MAX_SAFE_INTEGER})`);
+      shop.server.psql(`select holdfast_guard.prune(0, ${Number.MAX_SAFE_INTEGER})`);
     const { holdfast, pool, sell } = await shop.open({ markRetention: '4s' });
     await holdfast.follow(shop.seat, () =>
       transact(pool, async (tx) => {

@@ -1,6 +1,6 @@
 import type pg from 'pg';
 import { describe } from 'vitest';
-import { createHoldfast } from '../../../packages/holdfast/src/database/adapter/guard.ts';
+import { createHoldfast } from '../../../packages/holdfast/src/database/adapter/holdfast.ts';
 import { pgAdapter, type Sql } from '../../support/guards/databases.ts';
 import { ORMS } from '../../support/orms/clients.ts';
 import { hasPostgres } from '../../support/postgres-backend.ts';

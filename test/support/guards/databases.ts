@@ -4,7 +4,7 @@ import { deferred } from '../../../packages/holdfast/src/base/deferred.ts';
 import type { DatabaseAdapter } from '../../../packages/holdfast/src/database/adapter/contract.ts';
 import { adapterSource } from '../../../packages/holdfast/src/database/adapter/dialect.ts';
 import { Database } from '../../../packages/holdfast/src/database/database.ts';
-import { createGuard } from '../../../packages/holdfast/src/database/guard.ts';
+import { buildHoldfast } from '../../../packages/holdfast/src/database/holdfast.ts';
 import { createHoldfast } from '../../../packages/holdfast/src/database/postgres/index.ts';
 import { rejectTransactionControl } from '../../../packages/holdfast/src/database/postgres/transaction-control.ts';
 import { withConnection } from '../../../packages/holdfast/src/guard/migration/database.ts';
@@ -107,7 +107,7 @@ export function guardWithoutProbe(
   adapter: DatabaseAdapter<Sql>,
   options: HoldfastOptions,
 ): Holdfast<Sql> {
-  return createGuard(new Database(adapterSource(adapter), options));
+  return buildHoldfast(new Database(adapterSource(adapter), options));
 }
 
 /** Leaves out the probe, so that the suite itself must find a planted fault. */

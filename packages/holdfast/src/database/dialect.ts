@@ -7,7 +7,7 @@ import type { ClientContext } from '../client/context.ts';
 import type { Log } from '../client/log.ts';
 import type { GrantVerifier } from '../guard/grants/grant-verifier.ts';
 import type { LockGrant } from '../guard/grants/verified-grant.ts';
-import type { Forgetting, Sweep } from '../guard/marks/forgetting.ts';
+import type { Pruning, Sweep } from '../guard/marks/pruning.ts';
 import type { Store } from '../jobs/store/contract.ts';
 import type { Statement } from '../jobs/store/statements.ts';
 import type { TokenCheck, Transaction, TransactionDriver } from './transaction.ts';
@@ -34,7 +34,7 @@ export interface Dialect {
   /** Admits grants in a transaction that the application has begun. */
   checkForeignToken(tx: unknown, tokenCheck: TokenCheck): Promise<void>;
   /** Forgets unused marks. Returns false if more are left. */
-  forget(sweep: Sweep): Promise<boolean>;
+  prune(sweep: Sweep): Promise<boolean>;
   /** Throws if this database, as it is set up, cannot join a lock to a transaction. */
   ensureCanJoin?(): void;
   /** Throws if a transaction would refuse this callback. A schedule and an effect ask before they begin. */
@@ -87,7 +87,7 @@ export interface Limits {
 export interface DialectHost {
   readonly verifier: GrantVerifier;
   readonly log: Log;
-  readonly forgetting: Forgetting | undefined;
+  readonly pruning: Pruning | undefined;
   /** The inner parts of the client that takes the locks. A client of Kubernetes Leases does not show them. */
   readonly context: ClientContext | undefined;
 }

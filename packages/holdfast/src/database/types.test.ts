@@ -6,7 +6,7 @@ import type pg from 'pg';
 import { expectTypeOf, test } from 'vitest';
 import { followQueries } from '../follow/index.ts';
 import type { EnqueueResult, JobHandle } from '../index.ts';
-import type { Holdfast } from './guard.ts';
+import type { Holdfast } from './holdfast.ts';
 import type { SessionOf } from './mongodb/index.ts';
 import { createHoldfast as createMysqlHoldfast, type MysqlClient } from './mysql/index.ts';
 import { createHoldfast as createPostgresHoldfast } from './postgres/index.ts';

@@ -150,9 +150,9 @@ function abortInContext(signal: AbortSignal): AbortSignal {
 
 /** The transactions of the work write no mark, so `markRetention` would take it for unused. */
 async function keepMarks(host: FollowHost, follower: Follower, signal: AbortSignal): Promise<void> {
-  const { forgetting, clock } = host.database;
-  while (forgetting && follower.grants.length > 0) {
-    await sleep(clock, forgetting.intervalMs, signal);
+  const { pruning, clock } = host.database;
+  while (pruning && follower.grants.length > 0) {
+    await sleep(clock, pruning.intervalMs, signal);
     if (!follower.mayWrite()) return;
     const request = { verifyGrants: async () => follower.grants, rule: 'fence', signal } as const;
     await transactInternally(host.database, request, (open) => register(host, open)).catch(

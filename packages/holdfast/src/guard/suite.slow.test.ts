@@ -85,23 +85,23 @@ beforeAll(async () => {
 /** The files that open a guard, its cases, and whether this machine has its server. */
 const SUITES: readonly (readonly [files: string, cases: SuiteCase[], canRun?: boolean])[] = [
   ['guard/cache/agent.ts', guardSuite(cacheSubject)],
-  ['database/adapter/guard.ts', guardSuite(adapterSubject(postgresUrl)), hasPostgres],
+  ['database/adapter/holdfast.ts', guardSuite(adapterSubject(postgresUrl)), hasPostgres],
   ['guard/file/guard.ts', guardSuite(fileSubject)],
   ['guard/gate/gate.ts', guardSuite(gateSubject)],
   ['guard/http/guard.ts, guard/http/service.ts', guardSuite(httpSubject)],
   ['guard/http/proxy.ts', guardSuite(proxySubject)],
   ['guard/migration/guard.ts', guardSuite(migrationSubject(postgresUrl)), hasPostgres],
   [
-    'database/mongodb/guard.ts',
+    'database/mongodb/holdfast.ts',
     storeSuite(() => createMongoFixture(mongo.url), MONGO_CASES),
     hasMongo,
   ],
-  ['database/mysql/guard.ts', guardSuite(ormSubject('mysql', () => mysql2)), hasMysql],
+  ['database/mysql/holdfast.ts', guardSuite(ormSubject('mysql', () => mysql2)), hasMysql],
   ['guard/object/guard.ts', guardSuite(objectSubject)],
-  ['database/postgres/guard.ts', guardSuite(postgresSubject(postgresUrl)), hasPostgres],
+  ['database/postgres/holdfast.ts', guardSuite(postgresSubject(postgresUrl)), hasPostgres],
   ['guard/redis/guard.ts', guardSuite(redisSubject(() => redis.url)), hasRedis],
   ['guard/resource/guard.ts', guardSuite(resourceSubject())],
-  ['database/sqlite/guard.ts', sqliteSuite('better-sqlite3'), hasCompiler],
+  ['database/sqlite/holdfast.ts', sqliteSuite('better-sqlite3'), hasCompiler],
   ['guard/stream/guard.ts', guardSuite(streamSubject)],
   ['../../byzantine/src/metadata/guard.ts', guardSuite(metadataSubject)],
 ];
@@ -113,7 +113,7 @@ for (const [files, cases, canRun = true] of SUITES) {
 }
 
 // `prove orms` runs the whole suite with Mongoose, and with node:sqlite.
-describe.skipIf(!hasMongo)('database/mongodb/guard.ts with Mongoose', () => {
+describe.skipIf(!hasMongo)('database/mongodb/holdfast.ts with Mongoose', () => {
   for (const [name, run] of Object.entries(MONGOOSE_CASES))
     test(name, async () => withScene(await createMongooseFixture(mongo.url), run));
 });

@@ -54,7 +54,7 @@ describe.skipIf(!hasPostgres || !canTrace)(
 
     test.each([
       ['backend', installBackendSql('holdfast'), openBackend],
-      ['guard', installGuardSql(), openGuard],
+      ['guard', installGuardSql(), openHoldfast],
     ])('the %s waits for the process that creates its schema', async (_, install, start) => {
       const installer = await beginInstaller(install);
       const query = vi.spyOn(pg.Client.prototype, 'query');
@@ -84,7 +84,7 @@ describe.skipIf(!hasPostgres || !canTrace)(
       await backend.status();
     }
 
-    async function openGuard(): Promise<void> {
+    async function openHoldfast(): Promise<void> {
       const pool = new pg.Pool({ connectionString: servers.direct.url, max: 2 });
       onTestFinished(() => pool.end());
       await (await createHoldfast(pool)).close();

@@ -37,7 +37,7 @@ const leave = (work: Promise<unknown>): void => void work.catch(() => {});
 export async function startWorkload(context: Context, url: string) {
   const one = await openClient(context, url, { holder: 'api-1' });
   const two = await openClient(context, url, { holder: 'api-2' });
-  const write = await openGuard(context, url, one);
+  const write = await openHoldfast(context, url, one);
   let cycles = 0;
   const repeat = async (locks: LockClient, name: string): Promise<void> => {
     for (; ; cycles++) await locks.withLock(name, () => pause(30));
@@ -81,7 +81,7 @@ async function writeLate(late: LockClient, newer: LockClient, write: Write): Pro
   }
 }
 
-async function openGuard(
+async function openHoldfast(
   { cleanup, scratch }: Context,
   url: string,
   locks: LockClient,

@@ -21,7 +21,7 @@ export function clientsOf(url: string): typeof ORMS {
   return url.startsWith('mysql:') ? (MYSQL_ORMS as typeof ORMS) : ORMS;
 }
 
-export function openGuard(
+export function openHoldfast(
   url: string,
   { client }: Orm,
   options: HoldfastOptions,
@@ -43,7 +43,7 @@ export async function openShops(
   for (const client of clients) {
     for (const url of urls) {
       const orm = await clientsOf(url)[client]!(url, 3);
-      const holdfast = await openGuard(url, orm, { locks });
+      const holdfast = await openHoldfast(url, orm, { locks });
       shops.push({ name: url === urls[0] ? client : `${client}, PgBouncer`, orm, holdfast });
     }
   }

@@ -51,7 +51,7 @@ async function connectPostgres(connectionString: string): Promise<Connection> {
 async function connectMysql(uri: string): Promise<Connection> {
   const { createPool } = await importPeer<typeof import('mysql2')>('mysql2', 'mysql://');
   const { chooseDriver } = await import('../../database/mysql/clients/index.ts');
-  const { openAdapter } = await import('../../database/mysql/guard.ts');
+  const { openAdapter } = await import('../../database/mysql/holdfast.ts');
   const pool = createPool({
     uri,
     connectionLimit: POOL_SIZE,

@@ -1,6 +1,6 @@
 /** The dialect of a database that keeps marks as texts in a table. The guard compares the tokens itself. */
 import type { LockGrant } from '../../guard/grants/verified-grant.ts';
-import type { Sweep } from '../../guard/marks/forgetting.ts';
+import type { Sweep } from '../../guard/marks/pruning.ts';
 import { ensureComparable, otherAuthorityError } from '../../guard/marks/mark.ts';
 import { HoldfastError, invalidArgument, withOutcome } from '../../model/errors.ts';
 import type { Database, DialectSource } from '../database.ts';
@@ -8,7 +8,7 @@ import type { Connection, Dialect, Limits } from '../dialect.ts';
 import type { TokenCheck, Transaction } from '../transaction.ts';
 import type { BuiltInAdapter } from './built-in.ts';
 import { AdapterConnection, adapterError } from './connection.ts';
-import { findUnused, forgetMarks, Marks, pinAuthority, readAuthority } from './marks.ts';
+import { findUnused, pruneMarks, Marks, pinAuthority, readAuthority } from './marks.ts';
 import { probeAdapter } from './probe.ts';
 import { runStatements } from './run-statements.ts';
 
@@ -41,7 +41,7 @@ class AdapterDialect<Tx> implements Dialect {
 
   async open(): Promise<void> {
     const { name, listMarks, deleteMark } = this.#adapter;
-    if (this.#database.forgetting && !(listMarks && deleteMark))
+    if (this.#database.pruning && !(listMarks && deleteMark))
       throw invalidArgument(
         `markRetention is not supported: the adapter ${name} lacks listMarks or deleteMark`,
       );
@@ -75,7 +75,7 @@ class AdapterDialect<Tx> implements Dialect {
     }
   }
 
-  async forget(sweep: Sweep): Promise<boolean> {
+  async prune(sweep: Sweep): Promise<boolean> {
     const database = this.#database;
     for (let after = ''; ; ) {
       const { keys, last } = await runStatements(
@@ -87,7 +87,7 @@ class AdapterDialect<Tx> implements Dialect {
       if (keys.length > 0)
         await runStatements(
           database,
-          (texts) => forgetMarks(texts, keys, sweep),
+          (texts) => pruneMarks(texts, keys, sweep),
           SWEEP_LIMITS,
         ).catch(() => {});
       if (last === undefined) return true;

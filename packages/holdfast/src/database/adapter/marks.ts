@@ -7,7 +7,7 @@ import { isDeepStrictEqual } from 'node:util';
 import { NO_MARK } from '../../guard/fence.ts';
 import type { GrantVerifier } from '../../guard/grants/grant-verifier.ts';
 import type { LockGrant } from '../../guard/grants/verified-grant.ts';
-import type { Sweep } from '../../guard/marks/forgetting.ts';
+import type { Sweep } from '../../guard/marks/pruning.ts';
 import { type Access, ensureComparable, highestToken, type Mark } from '../../guard/marks/mark.ts';
 import { markKey, parseMark, raiseMark } from '../../guard/marks/mark-text.ts';
 import { parseToken } from '../../model/token.ts';
@@ -30,10 +30,10 @@ export class Marks<Tx> {
   readonly #verifier: GrantVerifier;
   readonly #refreshMs: number | undefined;
 
-  constructor(adapter: BuiltInAdapter<Tx>, { verifier, forgetting }: DialectHost) {
+  constructor(adapter: BuiltInAdapter<Tx>, { verifier, pruning }: DialectHost) {
     this.#adapter = adapter;
     this.#verifier = verifier;
-    this.#refreshMs = forgetting?.intervalMs;
+    this.#refreshMs = pruning?.intervalMs;
   }
 
   needsPin({ authority }: LockGrant): boolean {
@@ -161,7 +161,7 @@ export async function findUnused(
 }
 
 /** Folds marks into the floor, except those that a holder has used since `findUnused`. */
-export async function forgetMarks(
+export async function pruneMarks(
   texts: Texts,
   keys: readonly string[],
   sweep: Sweep,

@@ -4,4 +4,4 @@
 export type {} from '../../guard/index.ts';
 export type {} from '../../index.ts';
 export type { MongoDatabase, SessionOf } from './clients.ts';
-export { createHoldfast } from './guard.ts';
+export { createHoldfast } from './holdfast.ts';

@@ -2,4 +2,4 @@
 export type {} from '../../guard/index.ts';
 export type {} from '../../index.ts';
 export type { MysqlClient, MysqlTransaction } from './clients/index.ts';
-export { createHoldfast, type MysqlHoldfastOptions } from './guard.ts';
+export { createHoldfast, type MysqlHoldfastOptions } from './holdfast.ts';

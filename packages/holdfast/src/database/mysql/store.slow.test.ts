@@ -16,7 +16,7 @@ import { eventually } from '../../../../../test/support/waiting.ts';
 import { deferred } from '../../base/deferred.ts';
 import { evict, put, type Statement } from '../../jobs/store/statements.ts';
 import { chooseDriver } from './clients/index.ts';
-import { openAdapter } from './guard.ts';
+import { openAdapter } from './holdfast.ts';
 import { createHoldfast } from './index.ts';
 import { lockNameSql } from './sql.ts';
 

@@ -2,7 +2,7 @@
 
 import { inspect } from 'node:util';
 import type { GrantVerifier } from '../../guard/grants/grant-verifier.ts';
-import type { Sweep } from '../../guard/marks/forgetting.ts';
+import type { Sweep } from '../../guard/marks/pruning.ts';
 import { otherAuthorityError } from '../../guard/marks/mark.ts';
 import type { Store } from '../../jobs/store/contract.ts';
 import { HoldfastError, invalidArgument } from '../../model/errors.ts';
@@ -128,9 +128,9 @@ class PostgresDialect implements Dialect, Server {
     throw invalidArgument('tx: the function must run the statement, and return its rows');
   }
 
-  async forget({ beforeMs, tokenMax }: Sweep): Promise<boolean> {
+  async prune({ beforeMs, tokenMax }: Sweep): Promise<boolean> {
     const unusedMs = this.verifier.clock.wall() - beforeMs;
-    return (await this.#evaluate(call('forget', unusedMs, tokenMax))) !== 'false';
+    return (await this.#evaluate(call('prune', unusedMs, tokenMax))) !== 'false';
   }
 
   ensureCanJoin(): void {

@@ -29,7 +29,7 @@ describe.skipIf(!hasPostgres)('a program that uses locks, jobs, and schedules on
       ${extraCode}
       await db.close();
       await pool.end();`);
-    expect(loaded).toContain('database/guard.ts');
+    expect(loaded).toContain('database/holdfast.ts');
     return loaded.filter((name) => OPTIONAL.some((pattern) => pattern.test(name)));
   }
 

@@ -43,7 +43,7 @@ const insert = (tx: Pick<pg.Pool, 'query'>, customer = 'ann') =>
   tx.query(`insert into sales (seat, customer) values ('1', $1)`, [customer]);
 const insertAnn = (tx: pg.PoolClient) => insert(tx);
 
-async function openGuard<C extends PostgresClient>(client: C, options?: PostgresHoldfastOptions) {
+async function openHoldfast<C extends PostgresClient>(client: C, options?: PostgresHoldfastOptions) {
   const holdfast = await createHoldfast(client, options);
   onTestFinished(() => holdfast.close());
   return holdfast;
@@ -57,7 +57,7 @@ async function openProcess({
   const pool = openPool(server.url, { max });
   onTestFinished(() => pool.end());
   const own = await startClient(server.url);
-  return { pool, locks: own, holdfast: await openGuard(pool, { locks: own, ...options }) };
+  return { pool, locks: own, holdfast: await openHoldfast(pool, { locks: own, ...options }) };
 }
 
 async function countStatements(text: string): Promise<number> {
@@ -91,7 +91,7 @@ describe.skipIf(!hasPostgres).each(Object.entries(ORMS))('withLock with %s', (na
     it('cancels a statement although the pool has no free connection', async () => {
       const single = await open(server.url, 1);
       onTestFinished(async () => void (await single.close()));
-      const guard = await openGuard(single.client, { locks });
+      const guard = await openHoldfast(single.client, { locks });
       const [controller, sleep] = [new AbortController(), 'select pg_sleep(600)::text'];
       const call = guard.withLock('slow', (tx) => single.raw(tx, sleep), {
         signal: controller.signal,
@@ -104,7 +104,7 @@ describe.skipIf(!hasPostgres).each(Object.entries(ORMS))('withLock with %s', (na
   it(
     name === 'Kysely' ? 'asks for `locks`' : 'needs no `locks`, also for a name that a lease holds',
     async () => {
-      const alone = await openGuard(orm.client);
+      const alone = await openHoldfast(orm.client);
       if (name === 'Kysely')
         return await expect(alone.withLock('alone', (tx) => sell(tx))).rejects.toThrow(
           'the `locks` option',
@@ -425,7 +425,7 @@ describe.skipIf(!hasPostgres)('the settings of a transaction', () => {
     (await tx.query(`show ${name}`)).rows[0][name];
 
   it('let a process be paused for the TTL of its guard or of its call', async () => {
-    const holdfast = await openGuard(admin, { ttl: '20s' });
+    const holdfast = await openHoldfast(admin, { ttl: '20s' });
     const read = (tx: pg.PoolClient) => show(tx, 'idle_in_transaction_session_timeout');
     expect(await holdfast.withLock('a', read)).toBe('20s');
     expect(await holdfast.withLock('a', read, { ttl: '30s' })).toBe('30s');
@@ -475,7 +475,7 @@ describe.skipIf(!hasPostgres)('honest mistakes', () => {
     onTestFinished(() => pool.end());
     const controller = new AbortController();
     const own = await startClient(server.url, { log: (_, message) => controller.abort(message) });
-    const holdfast = await openGuard(pool, { locks: own, idleTimeout: '1s' });
+    const holdfast = await openHoldfast(pool, { locks: own, idleTimeout: '1s' });
     await holdfast.withLock('a', () => once(controller.signal, 'abort'));
     expect(controller.signal.reason).toContain('in place of tx');
   });

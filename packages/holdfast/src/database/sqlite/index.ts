@@ -4,4 +4,4 @@
 export type {} from '../../guard/index.ts';
 export type {} from '../../index.ts';
 export type { SqliteDatabase } from './connection.ts';
-export { createHoldfast, type SqliteHoldfast } from './guard.ts';
+export { createHoldfast, type SqliteHoldfast } from './holdfast.ts';

@@ -2,7 +2,7 @@
 import { Duplex, Writable } from 'node:stream';
 import { expect, test } from 'vitest';
 import { freshDirectory } from '../../../../../test/support/servers/daemon.ts';
-import { createHoldfast } from '../../database/postgres/guard.ts';
+import { createHoldfast } from '../../database/postgres/holdfast.ts';
 import { guardCache } from '../cache/agent.ts';
 import { nginxCache } from '../cache/targets.ts';
 import { guardFiles } from '../file/guard.ts';

@@ -9,7 +9,7 @@ import { HoldfastError, invalidArgument } from '../../model/errors.ts';
 import type { LockKind } from '../../model/grant.ts';
 import { checkOptions, type OptionNames } from '../../model/options.ts';
 import type { Token } from '../../model/token.ts';
-import { Forgetting } from '../marks/forgetting.ts';
+import { Pruning } from '../marks/pruning.ts';
 import type { SealKeySet } from '../seals/seal.ts';
 
 export interface AcceptEvent {
@@ -122,7 +122,7 @@ export function checkGuardOptions<T extends GuardOptions>(
   if (options.locks !== undefined && !isLockProvider(options.locks)) {
     throw invalidArgument('locks: expected the result of `await connect(…)`');
   }
-  if (Forgetting.after(options.markRetention) && !hasLockForEach(options)) {
+  if (Pruning.after(options.markRetention) && !hasLockForEach(options)) {
     throw invalidArgument(
       `markRetention needs a lock for each name, such as '${options.lock}/{name}': a long-lived holder of one lock for all would be refused`,
     );

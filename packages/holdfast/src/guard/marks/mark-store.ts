@@ -7,7 +7,7 @@ import type { Token } from '../../model/token.ts';
 import { NO_MARK } from '../fence.ts';
 import type { GuardOptions } from '../grants/guard-options.ts';
 import { rejectGrant, type VerifiedGrant } from '../grants/verified-grant.ts';
-import { Forgetting } from './forgetting.ts';
+import { Pruning } from './pruning.ts';
 import {
   type Access,
   compareWithMark,
@@ -46,12 +46,12 @@ const SWEPT_MARKS_MAX = 1_000;
 type Marks = Pick<TableAccess, 'get' | 'put'>;
 
 /** A mark may be forgotten only if a guard with `markRetention` has stored it. */
-type Entry = Mark & { readonly isForgettable?: true };
+type Entry = Mark & { readonly isPrunable?: true };
 
 interface Use {
   readonly access: Access;
   readonly atMs: number;
-  readonly forgetting?: Forgetting | undefined;
+  readonly pruning?: Pruning | undefined;
 }
 
 /** Raises all marks that belong to a grant, or none. Errors: `lock-lost`, `wrong-lock`, `invalid-proof`. */
@@ -109,13 +109,13 @@ function standIn(marks: Marks, floor: Mark, { lock, lockMark }: VerifiedGrant): 
 function store(
   marks: Marks,
   name: string,
-  { mark, raised, atMs, forgetting }: Use & { readonly mark: Mark; readonly raised: boolean },
+  { mark, raised, atMs, pruning }: Use & { readonly mark: Mark; readonly raised: boolean },
 ): void {
   const stored = marks.get(MARK + name) as Entry | undefined;
   const isAging =
-    stored?.isForgettable && (!forgetting || atMs - (mark.atMs ?? 0) > forgetting.intervalMs);
+    stored?.isPrunable && (!pruning || atMs - (mark.atMs ?? 0) > pruning.intervalMs);
   if (stored && !raised && !isAging) return;
-  marks.put(MARK + name, { ...mark, atMs, ...(forgetting && { isForgettable: true }) });
+  marks.put(MARK + name, { ...mark, atMs, ...(pruning && { isPrunable: true }) });
 }
 
 function markIn(table: TableReader, name: string): Mark {
@@ -134,10 +134,10 @@ const NEW_NAMES_BYTES_MAX = 2 ** 28;
 /** Keeps the marks of any number of resources in a directory, which processes of one machine may share. */
 export class FileMarks implements MarkStore {
   readonly #table: MarkTable;
-  readonly #forgetting: Forgetting | undefined;
+  readonly #pruning: Pruning | undefined;
 
   constructor(table: MarkTable, { markRetention }: Pick<GuardOptions, 'markRetention'> = {}) {
-    this.#forgetting = Forgetting.after(markRetention);
+    this.#pruning = Pruning.after(markRetention);
     this.#table = table;
   }
 
@@ -180,7 +180,7 @@ export class FileMarks implements MarkStore {
         isChanged = true;
       },
     };
-    const verdict = raiseMarks(marks, grant, { ...use, forgetting: this.#forgetting });
+    const verdict = raiseMarks(marks, grant, { ...use, pruning: this.#pruning });
     return isChanged ? undefined : verdict;
   }
 
@@ -189,14 +189,14 @@ export class FileMarks implements MarkStore {
     // A full store must still forget, or it would stay full.
     const isFull = this.#table.sizeBytes >= NEW_NAMES_BYTES_MAX;
     if (isFull && this.#sweep(table, grant, use.atMs) === 0) this.#ensureKnown(table, grant);
-    const verdict = raiseMarks(table, grant, { ...use, forgetting: this.#forgetting });
+    const verdict = raiseMarks(table, grant, { ...use, pruning: this.#pruning });
     if (verdict.accepted) this.#sweep(table, grant, use.atMs);
     return verdict;
   }
 
   /** Folds unused marks into the floor, and returns their number. */
   #sweep(table: TableAccess, { certifiedBy, token }: VerifiedGrant, atMs: number): number {
-    const sweep = this.#forgetting?.dueSweep(atMs);
+    const sweep = this.#pruning?.dueSweep(atMs);
     if (!sweep) return 0;
     // Certified tokens may be ahead of the clock, but are not invented.
     const tokenMax = Math.max(sweep.tokenMax, certifiedBy ? token : NO_MARK);
@@ -204,7 +204,7 @@ export class FileMarks implements MarkStore {
     for (const key of this.#table.keys()) {
       const mark = key.startsWith(MARK) ? (table.get(key) as Entry | undefined) : undefined;
       if (
-        !mark?.isForgettable ||
+        !mark?.isPrunable ||
         (mark.atMs ?? 0) >= sweep.beforeMs ||
         highestToken(mark) > tokenMax
       )
@@ -213,7 +213,7 @@ export class FileMarks implements MarkStore {
       table.remove(key);
       if (++count === SWEPT_MARKS_MAX) return count;
     }
-    this.#forgetting?.finishSweep(atMs);
+    this.#pruning?.finishSweep(atMs);
     return count;
   }
 

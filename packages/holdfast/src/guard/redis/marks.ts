@@ -7,7 +7,7 @@ import { TOKEN_MAX, type Token } from '../../model/token.ts';
 import type { TokenRule } from '../fence.ts';
 import type { GrantVerifier } from '../grants/grant-verifier.ts';
 import { ensureCanWrite, type VerifiedGrant } from '../grants/verified-grant.ts';
-import { Forgetting } from '../marks/forgetting.ts';
+import { Pruning } from '../marks/pruning.ts';
 import { type Access, ensureComparable, fenceAccess, type Mark } from '../marks/mark.ts';
 import { evaluate, type RedisWord, type Send, unsuitable } from './client.ts';
 import { CHECK_TOKEN, RESPONSE, COUNT_KEYS, SWEEP, SWEPT_MARKS_MAX } from './scripts.ts';
@@ -56,7 +56,7 @@ export class RedisMarks {
   readonly #markKey: (lock: string) => string;
   readonly #keyPrefix: string;
   readonly #guardKeys: readonly string[];
-  readonly #forgetting: Forgetting | undefined;
+  readonly #pruning: Pruning | undefined;
   readonly #runsField = `runs:${toHex(systemRandom.bytes(8))}`;
   /** For each mark, the oldest unanswered run and all later runs. */
   readonly #open = new Map<string, OpenRun[]>();
@@ -77,7 +77,7 @@ export class RedisMarks {
     this.#keyPrefix = keyPrefix;
     const guardKey = markKey('.holdfast/guard');
     this.#guardKeys = [guardKey, `${guardKey}:uses`];
-    this.#forgetting = Forgetting.after(markRetention);
+    this.#pruning = Pruning.after(markRetention);
   }
 
   async probe(): Promise<void> {
@@ -86,7 +86,7 @@ export class RedisMarks {
     } catch (error) {
       // With automatic pipelining, ioredis refuses the script before the server can.
       if (!/CROSSSLOT|same slot/.test(String(error))) throw error;
-      if (this.#forgetting) {
+      if (this.#pruning) {
         throw invalidArgument(
           'a cluster cannot compare a mark and the floor in one step: leave out markRetention',
         );
@@ -151,7 +151,7 @@ export class RedisMarks {
       // A shortened name may end within a character, which the JSON parser of Redis refuses.
       holder: grant.holder?.toWellFormed(),
       atMs: String(this.#verifier.clock.wall()),
-      refreshMs: this.#forgetting?.intervalMs,
+      refreshMs: this.#pruning?.intervalMs,
       marks: marks.length,
       hasGuardKeys,
       keyPrefix: this.#keyPrefix || undefined,
@@ -215,11 +215,11 @@ export class RedisMarks {
 
   async #sweep(): Promise<void> {
     const wallMs = this.#verifier.clock.wall();
-    const sweep = this.#forgetting?.dueSweep(wallMs);
+    const sweep = this.#pruning?.dueSweep(wallMs);
     if (!sweep) return;
     const words = [sweep.beforeMs, sweep.tokenMax, wallMs, SWEPT_MARKS_MAX].map(String);
     const [count] = await evaluate(this.#send, SWEEP, { keys: this.#guardKeys, words });
-    if (Number(count) < SWEPT_MARKS_MAX) this.#forgetting?.finishSweep(wallMs);
+    if (Number(count) < SWEPT_MARKS_MAX) this.#pruning?.finishSweep(wallMs);
   }
 
   async #probeKeys(): Promise<void> {

@@ -210,7 +210,7 @@ declare
   present holdfast_guard.mark;
   place tid;
 begin
-  -- The loop repeats if `forget` removes the mark between the insert and the select.
+  -- The loop repeats if `prune` removes the mark between the insert and the select.
   loop
     insert into holdfast_guard.mark (resource) values (lock) on conflict do nothing returning ctid into place;
     perform holdfast_guard.pass_floor(lock, token, place) where place is not null;
@@ -236,16 +236,16 @@ $body$;
 create function holdfast_guard.pass_floor(lock text, token bigint, inout place tid)
 language plpgsql set search_path = pg_catalog, pg_temp as $body$
 declare
-  forgotten bigint;
+  pruned bigint;
 begin
   perform holdfast_guard.require_fresh_floor();
-  -- If `forget` was removing this mark, the caller's insert has waited for it. So this read sees the raised floor.
-  select f.token into forgotten from holdfast_guard.floor f;
-  if token <= forgotten then
-    raise exception using errcode = 'HF008', detail = json_build_object('resource', lock, 'mark', forgotten)::text,
-      message = format('token %s is too old, because marks up to %s were forgotten: acquire the lock again', token, forgotten);
-  elsif forgotten > 0 then
-    update holdfast_guard.mark m set mark = greatest(m.mark, forgotten), writer = greatest(m.writer, forgotten)
+  -- If `prune` was removing this mark, the caller's insert has waited for it. So this read sees the raised floor.
+  select f.token into pruned from holdfast_guard.floor f;
+  if token <= pruned then
+    raise exception using errcode = 'HF008', detail = json_build_object('resource', lock, 'mark', pruned)::text,
+      message = format('token %s is too old, because marks up to %s were forgotten: acquire the lock again', token, pruned);
+  elsif pruned > 0 then
+    update holdfast_guard.mark m set mark = greatest(m.mark, pruned), writer = greatest(m.writer, pruned)
     where m.ctid = place returning m.ctid into place;
   end if;
 end
@@ -380,7 +380,7 @@ language sql security definer set search_path = pg_catalog, pg_temp as $body$
 $body$;
 
 -- Folds unused marks into the floor. Returns whether none is left. Needs the isolation level "read committed".
-create function holdfast_guard.forget(unused_ms float8, token_max bigint) returns boolean
+create function holdfast_guard.prune(unused_ms float8, token_max bigint) returns boolean
 language plpgsql security definer set search_path = pg_catalog, pg_temp set lock_timeout = '1s' as $body$
 declare
   since timestamptz := clock_timestamp() - unused_ms * interval '1 ms';

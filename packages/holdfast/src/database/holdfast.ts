@@ -99,7 +99,7 @@ export interface Holdfast<Tx>
 const FENCE_OPTIONS = { lock: 'string', waitTimeout: true, signal: true } as const;
 
 /** The caller has checked the options. Errors: `wrong-lock`, and those of `connect` and of the dialect. @internal */
-export async function openGuard<Tx>(
+export async function openHoldfast<Tx>(
   source: DialectSource,
   options: HoldfastOptions,
   following?: Following,
@@ -118,7 +118,7 @@ export async function openGuard<Tx>(
     if (options.locks) await checkBackend(database);
     const jobs = createJobService<Tx>(database);
     if (database.dialect.store) await jobs.open();
-    return Object.assign(createGuard(database, own, jobs), follow && { follow, canFollow: true });
+    return Object.assign(buildHoldfast(database, own, jobs), follow && { follow, canFollow: true });
   } catch (error) {
     await own?.close();
     throw error;
@@ -134,7 +134,7 @@ async function checkBackend({ locks, dialect, context }: Database): Promise<void
 }
 
 /** Sends nothing to the database. `own` is the client that the guard has opened itself. */
-export function createGuard<Tx>(
+export function buildHoldfast<Tx>(
   database: Database,
   own?: LockClient,
   jobs: JobService<Tx> = createJobService(database),

@@ -1,7 +1,7 @@
 /** Opens the guard for a database of the user's own. */
 import { checkImplementation } from '../../guard/contract.ts';
 import { invalidArgument } from '../../model/errors.ts';
-import { type Holdfast, openGuard } from '../guard.ts';
+import { type Holdfast, openHoldfast } from '../holdfast.ts';
 import { checkDatabaseOptions, type HoldfastOptions } from '../options.ts';
 import type { DatabaseAdapter } from './contract.ts';
 import { adapterSource } from './dialect.ts';
@@ -19,5 +19,5 @@ export async function createHoldfast<Tx>(
   if (Object(adapter.pool) !== adapter.pool)
     throw invalidArgument('pool: expected the object that owns the connections');
   checkDatabaseOptions(options, {});
-  return await openGuard(adapterSource(adapter), options);
+  return await openHoldfast(adapterSource(adapter), options);
 }

@@ -10,7 +10,7 @@ export interface Sweep {
   readonly tokenMax: Token;
 }
 
-export class Forgetting {
+export class Pruning {
   /** A mark in use is stored again after this time, and a busy guard sweeps as often. */
   readonly intervalMs: number;
   readonly #afterMs: number;
@@ -22,11 +22,11 @@ export class Forgetting {
   }
 
   /** Returns undefined for a guard that keeps all marks. Errors: `invalid-argument`. */
-  static after(markRetention: Duration | undefined): Forgetting | undefined {
+  static after(markRetention: Duration | undefined): Pruning | undefined {
     if (markRetention === undefined) return undefined;
     const afterMs = parseDurationStrict(markRetention, 'markRetention');
     if (afterMs === 0) throw invalidArgument('markRetention: expected more than 0');
-    return new Forgetting(afterMs);
+    return new Pruning(afterMs);
   }
 
   /** Returns a sweep until `finishSweep` says that no such marks are left. */

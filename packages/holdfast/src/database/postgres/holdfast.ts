@@ -3,7 +3,7 @@ import { schemeOf } from '../../backend/open.ts';
 import { isLockProvider } from '../../guard/grants/guard-options.ts';
 import { invalidArgument } from '../../model/errors.ts';
 import type { CanFollow, FollowPlugin } from '../follow-hook.ts';
-import { type Holdfast, openGuard } from '../guard.ts';
+import { type Holdfast, openHoldfast } from '../holdfast.ts';
 import { checkDatabaseOptions, type HoldfastOptions } from '../options.ts';
 import { describeClient } from '../orms/index.ts';
 import { chooseDriver, type PostgresClient, type TransactionOf } from './clients/index.ts';
@@ -67,5 +67,5 @@ export async function createHoldfast<C extends PostgresClient>(
     (locks === undefined || schemeOf(locks).startsWith('postgres'));
   const backend = isForBackend ? { allowUnsafe, ...options.backend } : options.backend;
   const sql = await describeClient(client);
-  return await openGuard({ ...source, sql }, { ...options, backend }, following);
+  return await openHoldfast({ ...source, sql }, { ...options, backend }, following);
 }

@@ -24,7 +24,7 @@ import type { Holdfast, HoldfastOptions } from '../../index.ts';
 import { HoldfastError } from '../../model/errors.ts';
 import { eventually } from '../../testing/waiting.ts';
 import type { DatabaseAdapter } from './contract.ts';
-import { createHoldfast } from './guard.ts';
+import { createHoldfast } from './holdfast.ts';
 
 /** A grant whose holder never notices its loss. */
 const held = (token: number, lock: string | string[] = 'a') => ({

@@ -11,7 +11,7 @@ import type { DatabaseScheduleOptions } from '../../jobs/schedules/options.ts';
 import { HoldfastError, invalidArgument } from '../../model/errors.ts';
 import { checkPeer } from '../../peer.ts';
 import { adapterSource } from '../adapter/dialect.ts';
-import { type Holdfast, openGuard } from '../guard.ts';
+import { type Holdfast, openHoldfast } from '../holdfast.ts';
 import {
   checkDatabaseOptions,
   type DatabaseLockOptions,
@@ -60,7 +60,7 @@ export async function createHoldfast<D extends SqliteDatabase>(
   checkDatabaseOptions(options, {});
   const adapter = new SqliteAdapter(openOwnConnection(open), SCHEMA);
   try {
-    return forbidJoins(await openGuard<D>(adapterSource(adapter), options)) as SqliteHoldfast<D>;
+    return forbidJoins(await openHoldfast<D>(adapterSource(adapter), options)) as SqliteHoldfast<D>;
   } catch (error) {
     adapter.close();
     throw error;

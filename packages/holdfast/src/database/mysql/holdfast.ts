@@ -4,7 +4,7 @@ import { realClock, systemRandom } from '../../base/node/system.ts';
 import { HoldfastError, invalidArgument } from '../../model/errors.ts';
 import type { BuiltInAdapter } from '../adapter/built-in.ts';
 import { adapterSource } from '../adapter/dialect.ts';
-import { type Holdfast, openGuard } from '../guard.ts';
+import { type Holdfast, openHoldfast } from '../holdfast.ts';
 import { checkDatabaseOptions, type HoldfastOptions } from '../options.ts';
 import type { Foreign } from '../orms/foreign.ts';
 import { describeClient } from '../orms/index.ts';
@@ -51,7 +51,7 @@ export async function createHoldfast<C extends MysqlClient>(
   const adapter = await openAdapter(driver, poolSize, (query) =>
     prepareTables(query, unprotectedTables),
   );
-  return await openGuard({ ...adapterSource(adapter), sql: await describeClient(client) }, options);
+  return await openHoldfast({ ...adapterSource(adapter), sql: await describeClient(client) }, options);
 }
 
 /** Without `prepare`, it changes nothing in the database. */

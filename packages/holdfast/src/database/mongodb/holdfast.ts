@@ -1,6 +1,6 @@
 /** Opens the guard for MongoDB. */
 import { adapterSource } from '../adapter/dialect.ts';
-import { type Holdfast, openGuard } from '../guard.ts';
+import { type Holdfast, openHoldfast } from '../holdfast.ts';
 import { checkDatabaseOptions, type HoldfastOptions } from '../options.ts';
 import { mongoAdapter } from './adapter.ts';
 import { chooseDriver, type MongoDatabase, type SessionOf } from './clients.ts';
@@ -18,5 +18,5 @@ export async function createHoldfast<D extends MongoDatabase>(
   checkDatabaseOptions(options, {});
   const driver = await chooseDriver(database).catch(failOpening);
   await setUp(driver).catch(failOpening);
-  return await openGuard(adapterSource(mongoAdapter(driver)), options);
+  return await openHoldfast(adapterSource(mongoAdapter(driver)), options);
 }
