@@ -28,7 +28,7 @@ export type Input<M extends Message = Message> =
   | { readonly type: 'start' }
   /** The application wants the lock, or an election is needed. */
   | { readonly type: 'request' }
-  /** The application has finished. Comes only between `withFence` and `exit`. */
+  /** The application has finished. Comes only between `enter` and `exit`. */
   | { readonly type: 'release' }
   | { readonly type: 'message'; readonly from: number; readonly message: M }
   | { readonly type: 'timer'; readonly name: string };

@@ -54,7 +54,7 @@ export function describeStep({ cause, effects }: Step): string {
 function describe(event: TraceEvent): string {
   switch (event.type) {
     case 'request':
-      return `member ${event.member} wants to withFence`;
+      return `member ${event.member} wants to enter`;
     case 'enter':
       return event.token === undefined ? 'ENTERS' : `ENTERS with token ${event.token}`;
     case 'exit':

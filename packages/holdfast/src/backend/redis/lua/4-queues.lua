@@ -44,7 +44,7 @@ local function markSlot(queue, slot, mark)
   queue.slots = queue.slots:sub(1, slot) .. mark .. queue.slots:sub(slot + 2)
 end
 
-local function withFence(claim, place, state)
+local function enter(claim, place, state)
   local queue = loadQueue(place.name)
   if state == 'held' then
     if queue.held == 0 then
@@ -84,7 +84,7 @@ local function promote(name)
     if isWanted and not fits(claim.mode, queue) then return end
     stepsLeft = stepsLeft - 2
     leave(claim, place)
-    if isWanted then withFence(claim, place, 'held') end
+    if isWanted then enter(claim, place, 'held') end
     save(claimField(claim), claim)
     tellSession(claim.session, isWanted and noticeOf(claim, place))
   end
@@ -118,7 +118,7 @@ local function applyClaim(session, operation)
   for i, name in ipairs(operation.names) do
     local place = { name = name }
     places[i] = place
-    withFence(claim, place, isFree(name, mode) and 'held' or 'waiting')
+    enter(claim, place, isFree(name, mode) and 'held' or 'waiting')
     if place.state == 'held' then notices[#notices + 1] = noticeOf(claim, place) end
     if now < meta.graceUntil then promote(name) end
   end
@@ -187,7 +187,7 @@ local function move(session, id, hold)
   addClaim(claim)
   -- The new claim has taken over the slot, so the end of the old claim must not free it.
   from.slot = nil
-  withFence(claim, place, 'held')
+  enter(claim, place, 'held')
   endHold(old, from)
   if load('s' .. session).expiresAt < load('s' .. old.session).expiresAt then warnWaiters(hold.name) end
   return DONE
