@@ -23,7 +23,7 @@ const STABLE: Readonly<Record<string, string>> = {
 };
 
 const EXPERIMENTAL: Readonly<Record<string, string>> = {
-  './guard/seals': 'The keys with which a guard checks sealed tokens',
+  './guard/signed-tokens': 'The keys with which a guard checks signed tokens',
   './guard/custom': 'The contracts for guards of your own',
   './testing/suites': 'Tests for a backend or a guard of your own',
   './guard/http': 'Guards HTTP handlers and services',

@@ -54,5 +54,5 @@ jobs:
           cache: npm
       - run: npm run build
       - run: >-
-          npx vitest run src/base/ src/model/ src/client/ src/backend/local/ src/storage/ src/guard/grants/ src/guard/seals/
+          npx vitest run src/base/ src/model/ src/client/ src/backend/local/ src/storage/ src/guard/grants/ src/guard/signed-tokens/
           src/kv/mvcc/ src/wire/grpc/ src/wire/http2/ packages/console/src/ packages/simulator/

@@ -116,7 +116,7 @@ describe.skipIf(!installed('etcd', ...postgresCommands))('with real servers', ()
       expect(offset).toBe(kind === 'etcd' ? Number(text(stored!.value).split(' ')[1]) : 0);
       const expected = Number(kvs[0].create_revision) + offset;
       expect(expected).toBeGreaterThan(above);
-      expect((await post('authority/seal', { key })).token).toBe(String(expected));
+      expect((await post('authority/sign-token', { key })).token).toBe(String(expected));
       expect(await runCommand(token, ['py/1', '--url', url])).toEqual(printed(`${expected}\n`));
       expect((await runCommand(ls, ['--url', url])).out).toContain(` ${expected} `);
       await using locks = await connect(url);

@@ -1,15 +1,15 @@
-/** Seal keys that are available only after a guard has fetched them, as after a key rotation. */
-import type { SealRule } from '../../packages/holdfast/src/guard/grants/guard-options.ts';
-import { type SealKeySet, sealKeySet } from '../../packages/holdfast/src/guard/seals/seal.ts';
+/** Signing keys that are available only after a guard has fetched them, as after a key rotation. */
+import type { SignedTokenRule } from '../../packages/holdfast/src/guard/grants/guard-options.ts';
+import { type SigningKeySet, signingKeySet } from '../../packages/holdfast/src/guard/signed-tokens/signed-token.ts';
 
 export interface LateKeys {
-  readonly keys: SealRule['keys'];
+  readonly keys: SignedTokenRule['keys'];
   /** How often a guard fetched the keys. */
   asked(): number;
 }
 
-export function lateKeys(behind: SealKeySet): LateKeys {
-  let available = sealKeySet([]).verifiers;
+export function lateKeys(behind: SigningKeySet): LateKeys {
+  let available = signingKeySet([]).verifiers;
   let asked = 0;
   const keys = {
     signer: undefined,

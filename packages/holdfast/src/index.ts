@@ -69,7 +69,7 @@ export {
 } from './model/errors.ts';
 export type { Fenceable, GrantKind, GrantRecord } from './model/grant.ts';
 export { NonRetryableError } from './model/non-retryable.ts';
-export type { SealedToken } from './model/seal.ts';
+export type { SignedToken } from './model/signed-token.ts';
 export type { Token } from './model/token.ts';
 export type {
   DatabaseScheduleReport,

@@ -95,11 +95,11 @@ export { checkOptions, type OptionNames } from './model/options.ts';
 export {
   isKeyId,
   NAME_LENGTH_MAX,
-  SEAL_LIFE_MS_MAX,
-  type SealClaims,
-  writeSeal,
-} from './model/seal.ts';
-export { SEAL_KEYS_PATH, writeSealKeys } from './model/seal-keys.ts';
+  SIGNED_TOKEN_LIFE_MS_MAX,
+  type SignedTokenClaims,
+  writeSignedToken,
+} from './model/signed-token.ts';
+export { SIGNING_KEYS_PATH, writeSigningKeys } from './model/signing-keys.ts';
 export { SIGNER_KEY } from './model/signer-key.ts';
 export { VERSION } from './model/version.ts';
 export type { DemoButtons } from './operator/console/call.ts';

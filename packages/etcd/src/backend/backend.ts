@@ -8,7 +8,7 @@ import {
   type Claim,
   type Clock,
   HoldfastError,
-  type SealedToken,
+  type SignedToken,
   type StoredRecord,
 } from 'holdfast';
 import {
@@ -169,22 +169,22 @@ class EtcdBackend implements Backend {
     return await this.status(signal);
   }
 
-  async seal(id: SessionId, hold: Hold, signal?: AbortSignal): Promise<SealedToken> {
-    const { sealer } = this.#store.kv;
+  async signToken(id: SessionId, hold: Hold, signal?: AbortSignal): Promise<SignedToken> {
+    const { tokenSigner } = this.#store.kv;
     const { name, token } = hold;
-    if (!sealer)
+    if (!tokenSigner)
       throw new HoldfastError(
         'unsupported',
-        `"${name}": etcd cannot seal tokens; use a Holdfast server`,
+        `"${name}": etcd cannot sign tokens; use a Holdfast server`,
       );
     const key =
       this.#sessions.get(id)?.session.findHeld(hold)?.key ??
       (await readHolder(this.#store.reader(signal), hold))?.kv.key;
     const request = key && { key, token, lease: parseSessionId(id).lease };
-    const sealed =
-      request && (await sealer.seal(request, { signal }).catch(ignore('lease-not-found')));
-    if (!sealed) throw new HoldfastError('lock-lost', `"${name}" is not held with token ${token}`);
-    return sealed;
+    const signedToken =
+      request && (await tokenSigner.signToken(request, { signal }).catch(ignore('lease-not-found')));
+    if (!signedToken) throw new HoldfastError('lock-lost', `"${name}" is not held with token ${token}`);
+    return signedToken;
   }
 
   close(): Promise<void> {

@@ -64,11 +64,11 @@ function adviseUrl(error: unknown): never {
   throw new HoldfastError('store-in-use', text, error.details);
 }
 
-export async function rotateSealKeys(url: string, options: { readonly discard: boolean }) {
+export async function rotateSigningKeys(url: string, options: { readonly discard: boolean }) {
   await using kv = await openServerKv(url);
-  if (!kv.sealer)
+  if (!kv.tokenSigner)
     throw new HoldfastError('unsupported', `${url} has no such keys: name a Holdfast server`);
-  return await kv.sealer.rotate(options);
+  return await kv.tokenSigner.rotate(options);
 }
 
 export async function readHealth(url: string) {

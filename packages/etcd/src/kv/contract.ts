@@ -18,7 +18,7 @@ import type { Bytes } from 'holdfast/internal';
 import type { LeaseGrant, LeaseGrantRequest, LeaseInfo, LeaseRenewal } from './model/lease.ts';
 import type { KeyRange } from './model/range.ts';
 import type { AlarmName, KvMetricsSnapshot, Status } from './model/status.ts';
-import type { Sealer } from './model/token.ts';
+import type { TokenSigner } from './model/token.ts';
 import type {
   Header,
   LeaseId,
@@ -152,7 +152,7 @@ export interface Kv extends AsyncDisposable {
   readonly synchronous?: SynchronousKv;
 
   /** Signs tokens for guards; only on Holdfast servers. */
-  readonly sealer?: Sealer;
+  readonly tokenSigner?: TokenSigner;
 
   /**
    * The name of the authority, if a Holdfast server provides it. Otherwise it is stored under

@@ -47,7 +47,7 @@ const ACTS = new Map([
       ? undefined
       : `at least ${historyNumber}, tokens above ${above}`,
   ),
-  act(AuthorityService.RotateSealKeys, ({ discard }) => (discard ? 'discard' : '')),
+  act(AuthorityService.RotateSigningKeys, ({ discard }) => (discard ? 'discard' : '')),
   act(KVService.Compact, ({ revision }) => `before revision ${revision}`),
   act(MaintenanceService.Alarm, ({ action, alarm }) =>
     action === AlarmAction.GET

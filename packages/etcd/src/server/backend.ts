@@ -33,7 +33,7 @@ import { KvCalls, type ScheduledKv } from './limits/kv-calls.ts';
 import { UserLeases } from './limits/user-leases.ts';
 import { detectForcedRelease, mayForceRelease } from './locks/forced-releases.ts';
 import type { Log } from './log.ts';
-import { SealKeys } from './sealing/keys.ts';
+import { SigningKeys } from './signing/keys.ts';
 import type { TenantLimits } from './tenants/quotas.ts';
 import { Tenants } from './tenants/tenants.ts';
 
@@ -91,7 +91,7 @@ export class Backend {
   readonly admission: Admission;
   readonly logins: LoginThrottle;
   readonly passwords: PasswordHasher;
-  readonly sealKeys: SealKeys;
+  readonly signingKeys: SigningKeys;
   readonly adminLog: AdminLog;
   readonly memberIdentity: WireIdentity;
   readonly clientMemory: ClientMemoryBudget;
@@ -153,10 +153,10 @@ export class Backend {
       authorizeAgain: (call, view, requirements) => this.authorizeAgain(call, view, requirements),
     });
     this.adminLog = new AdminLog(log, clock, this.authorizer);
-    this.sealKeys = new SealKeys({
+    this.signingKeys = new SigningKeys({
       kv,
       clock,
-      onRotate: (keyId) => log('info', 'a new key signs sealed tokens', { keyId }),
+      onRotate: (keyId) => log('info', 'a new key signs tokens', { keyId }),
     });
   }
 

@@ -26,7 +26,7 @@ test('a snapshot holds no private keys, neither present nor former, and can be r
   await using fixture = await (await ServerFixture.open()).withAccessControl();
   const keys: string[] = [];
   for (let i = 0; i < 2; i++) {
-    await fixture.server.backend.sealKeys.rotate(true);
+    await fixture.server.backend.signingKeys.rotate(true);
     keys.push(...(await privateRecords(fixture.kv)));
   }
   expect(new Set(keys).size).toBe(3);

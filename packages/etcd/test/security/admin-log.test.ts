@@ -30,7 +30,7 @@ test('each act of an operator has a line with the user, and reads have none', as
   await root.unary(AuthService.UserList, {});
   await root.unary(MaintenanceService.Alarm, { action: 0 });
   await root.unary(MaintenanceService.Alarm, { action: 2, alarm: 1 });
-  await root.unary(AuthorityService.RotateSealKeys, { discard: true });
+  await root.unary(AuthorityService.RotateSigningKeys, { discard: true });
   const snapshot = root.stream(MaintenanceService.Snapshot);
   snapshot.send({});
   snapshot.halfClose();
@@ -40,7 +40,7 @@ test('each act of an operator has a line with the user, and reads have none', as
   expect(lines('administrative act')).toEqual([
     { act: 'UserDelete', subject: 'ann', ...by },
     { act: 'Alarm', subject: 'DEACTIVATE NOSPACE', ...by },
-    { act: 'RotateSealKeys', subject: 'discard', ...by },
+    { act: 'RotateSigningKeys', subject: 'discard', ...by },
     { act: 'Snapshot', ...by },
     { act: 'UserChangePassword', subject: 'root', ...by },
   ]);

@@ -13,7 +13,7 @@ import {
 } from '../../../../test/support/servers/holdfast.ts';
 import { openBackend } from '../../../holdfast/src/backend/open.ts';
 import { connect } from '../../../holdfast/src/client/client.ts';
-import { fetchSealKeys } from '../../../holdfast/src/guard/seals/fetched-seal-keys.ts';
+import { fetchSigningKeys } from '../../../holdfast/src/guard/signed-tokens/fetched-signing-keys.ts';
 import { readClock } from '../../src/cli/stores.ts';
 import { parseEtcdUrl } from '../../src/kv/etcd/config.ts';
 import { connect as connectHttp2 } from '../../src/wire/net/client/client.ts';
@@ -84,9 +84,9 @@ describe.skipIf(!installed('openssl') || !installed('etcd'))('client certificate
     await succeeds('run', 'a', '--url', urlOf(server), '--', 'sh', '-c', inner, deep);
   });
 
-  test('the keys of seals and the clock are read over HTTPS', async () => {
+  test('the signing keys and the clock are read over HTTPS', async () => {
     const keys = (query?: string) =>
-      fetchSealKeys(urlOf(server, query).replace('etcds', 'https'), { timeout: 60_000 });
+      fetchSigningKeys(urlOf(server, query).replace('etcds', 'https'), { timeout: 60_000 });
     expect((await keys()).verifiers.size).toBeGreaterThan(0);
     await expect(keys('')).rejects.toThrow('?ca=FILE');
     await expect(keys(`ca=${at('ca.pem')}`)).rejects.toThrow('?cert=FILE&key=FILE');

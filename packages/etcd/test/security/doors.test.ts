@@ -64,7 +64,7 @@ const REQUESTS: Readonly<Record<string, object>> = {
   '/v3electionpb.Election/Leader': { name: key },
   '/v3electionpb.Election/Observe': { name: key },
   '/holdfastpb.Authority/RaiseHistory': { historyNumber: 1 },
-  '/holdfastpb.Authority/SealToken': { key: utf8('a/4d'), lease: LEASE },
+  '/holdfastpb.Authority/SignToken': { key: utf8('a/4d'), lease: LEASE },
 };
 
 const requestFor = ({ path }: Method): object => REQUESTS[path] ?? {};
@@ -226,7 +226,7 @@ describe('the names of methods and routes', () => {
     const base = `http://127.0.0.1:${fixture.server.port}`;
     const routes = [
       ...['/health', '/healthz', '/livez', '/readyz', '/version', '/metrics'],
-      '/.well-known/holdfast-keys',
+      '/.well-known/holdfast-signing-keys',
       // The files of the console are public; console-access.test.ts checks its data.
       ...['/', '/console/', '/console/?asset=console.js'],
     ];

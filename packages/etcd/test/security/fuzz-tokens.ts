@@ -100,8 +100,8 @@ function crafted(random: Random): string {
   const claims = JSON.stringify({ username: 'root', revision: 1, exp: 9e9 });
   const body = `${encode(random.pick(HEADS))}.${encode(claims)}`;
   const known = random.pick(['', 'secret', 'unknown']);
-  const seal = createHmac('sha256', known).update(body).digest('base64url');
-  return `${body}.${random.pick(['', seal])}`;
+  const signed = createHmac('sha256', known).update(body).digest('base64url');
+  return `${body}.${random.pick(['', signed])}`;
 }
 
 const ODD_CLAIMS: readonly unknown[] = [
@@ -281,8 +281,8 @@ export const PLANTED: Readonly<Record<string, readonly [target: string, TokensUn
     'signed tokens',
     signedWith(
       seeing((token) => {
-        const [head = '', claims = '', seal = '', ...more] = token.split('.');
-        const exact = Buffer.from(seal, 'base64url').toString('base64url');
+        const [head = '', claims = '', signed = '', ...more] = token.split('.');
+        const exact = Buffer.from(signed, 'base64url').toString('base64url');
         return [head, claims, exact, ...more].join('.');
       }),
     ),
@@ -291,8 +291,8 @@ export const PLANTED: Readonly<Record<string, readonly [target: string, TokensUn
     'signed tokens',
     signedWith(
       seeing((token, options) => {
-        const [, claims = '', seal] = token.split('.');
-        if (seal !== '') return token;
+        const [, claims = '', signed] = token.split('.');
+        if (signed !== '') return token;
         const { username: user, revision } = JSON.parse(
           Buffer.from(claims, 'base64url').toString(),
         ) as { username: string; revision: number };

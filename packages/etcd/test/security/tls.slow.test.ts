@@ -348,7 +348,7 @@ describe.skipIf(!locate('openssl'))('TLS (openssl makes the certificates)', () =
     for (const path of ['/health', '/livez', '/readyz', '/metrics']) {
       expect([path, (await fetch(base + path)).status]).toEqual([path, 200]);
     }
-    for (const path of ['/v3/kv/range', '/console/', '/.well-known/holdfast-keys']) {
+    for (const path of ['/v3/kv/range', '/console/', '/.well-known/holdfast-signing-keys']) {
       expect([path, (await fetch(base + path, { method: 'POST' })).status]).toEqual([path, 404]);
     }
     const open = ServerFixture.open({ tls: own, listen });

@@ -18,7 +18,7 @@
  * A backend never keeps the process running by itself. The client does that while a call is open.
  */
 import { type ErrorCode, HoldfastError } from '../model/errors.ts';
-import type { SealedToken } from '../model/seal.ts';
+import type { SignedToken } from '../model/signed-token.ts';
 import type { Token } from '../model/token.ts';
 
 export interface Backend extends AsyncDisposable {
@@ -100,7 +100,7 @@ export interface Backend extends AsyncDisposable {
   beginHistory(request: HistoryRequest, signal?: AbortSignal): Promise<Status>;
 
   /** Signs the token of an exclusive holder. Only on Holdfast servers. Errors: `lock-lost`, `unsupported`. @beta */
-  seal?(session: SessionId, hold: Hold, signal?: AbortSignal): Promise<SealedToken>;
+  signToken?(session: SessionId, hold: Hold, signal?: AbortSignal): Promise<SignedToken>;
 
   /**
    * Tells in which PostgreSQL database the backend is. A guard of the same database can then take names with its

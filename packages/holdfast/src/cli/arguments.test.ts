@@ -8,12 +8,12 @@ import { hostAndPort } from './address.ts';
 import { command as completion } from './completion.ts';
 import { EXIT } from './exit-codes.ts';
 import { command as guard } from './guards/guard.ts';
-import { command as sealKeys } from './guards/seal-keys.ts';
+import { command as signingKeys } from './guards/signing-keys.ts';
 import { runProgram } from './program.ts';
 import { command as cron } from './schedules/cron.ts';
 
 test.each([
-  ['--server', sealKeys, ['--server', 'etcd://127.0.0.1:1']],
+  ['--server', signingKeys, ['--server', 'etcd://127.0.0.1:1']],
   ['--device', guard, ['http', '--upstream', 'http://a', '--device', '/dev/null']],
   ['--route', guard, ['device', '--device', '/dev/null', '--route', 'PUT /x x']],
 ])('%s of another verb is refused', async (option, command, args) => {
@@ -40,7 +40,7 @@ test.each(['/orders/{id}', '/orders/:id', '/orders?id=*', '/orders//*'])(
   },
 );
 
-test.each([[sealKeys], [guard]])('an unknown verb is refused', async (command) => {
+test.each([[signingKeys], [guard]])('an unknown verb is refused', async (command) => {
   await expect(command.run(['rotat'])).rejects.toMatchObject({ code: 'invalid-argument' });
 });
 

@@ -22,7 +22,7 @@ interface ServerStores {
     to: string,
     options: CopyOptions,
   ): Promise<{ keys: number; leases: number }>;
-  rotateSealKeys(
+  rotateSigningKeys(
     url: string,
     options: { readonly discard: boolean },
   ): Promise<{ keyId: string; published: readonly string[] }>;

@@ -33,7 +33,7 @@ const COMMANDS: Commands = {
     user: () => loadCommand('@holdfast/etcd', 'user'),
     role: () => loadCommand('@holdfast/etcd', 'role'),
     tenant: () => loadCommand('@holdfast/etcd', 'tenant'),
-    'seal-keys': () => import('./guards/seal-keys.ts'),
+    'signing-keys': () => import('./guards/signing-keys.ts'),
   }),
   store: group('store', 'maintain the store of the locks', {
     backup: () => import('./store/backup.ts'),

@@ -15,11 +15,11 @@ import type { Certification } from '../model/certification.ts';
 import { HoldfastError, type LossReason } from '../model/errors.ts';
 import { formatGrant, type GrantKind, type GrantRecord } from '../model/grant.ts';
 import { checkText } from '../model/names.ts';
-import type { SealedToken } from '../model/seal.ts';
+import type { SignedToken } from '../model/signed-token.ts';
 import type { Token } from '../model/token.ts';
 import type { ClientContext } from './context.ts';
 import { type WaitOptions, withLimits } from './limits.ts';
-import { SealCache, type SealOptions } from './seals.ts';
+import { SignedTokenCache, type SignedTokenOptions } from './signed-tokens.ts';
 import { CONFIRMATION_MS } from './session/requests.ts';
 import type { Loss, OwnClaim, Session } from './session/session.ts';
 
@@ -64,7 +64,7 @@ export class Grant implements AsyncDisposable {
   #ended: Loss | undefined;
   #error: HoldfastError | undefined;
   #releasing: Promise<void> | undefined;
-  #seals: readonly SealCache[] | undefined;
+  #signedTokens: readonly SignedTokenCache[] | undefined;
 
   /** @internal */
   constructor(init: GrantInit) {
@@ -231,24 +231,24 @@ export class Grant implements AsyncDisposable {
 
   /**
    * Returns the token with a signature of the authority, for guards that require it. Only for locks and
-   * elections. Call it before each use, because seals are short-lived; a valid one is cached. Errors:
+   * elections. Call it before each use, because signed tokens are short-lived; a valid one is cached. Errors:
    * `unsupported` if the authority is not a Holdfast server, `lock-lost`.
    * @beta
    */
-  readonly sealedToken = (options?: SealOptions): Promise<SealedToken> => this.sealAt(0, options);
+  readonly signedToken = (options?: SignedTokenOptions): Promise<SignedToken> => this.signedAt(0, options);
 
-  /** Seals the token for one of the names of the claim. @internal */
-  protected async sealAt(at: number, options?: SealOptions): Promise<SealedToken> {
+  /** Signs the token for one of the names of the claim. @internal */
+  protected async signedAt(at: number, options?: SignedTokenOptions): Promise<SignedToken> {
     this.ensureHeld();
     if (this.certification)
       throw new HoldfastError(
         'unsupported',
-        `"${this.name}": witnesses certify it, so give the guard the option \`witnesses\` instead of \`seal\``,
+        `"${this.name}": witnesses certify it, so give the guard the option \`witnesses\` instead of \`signedTokens\``,
       );
-    this.#seals ??= this.claim.holds.map((hold) => new SealCache(this.context, this.session, hold));
-    const sealed = await this.#seals[at]!.get(options);
+    this.#signedTokens ??= this.claim.holds.map((hold) => new SignedTokenCache(this.context, this.session, hold));
+    const signedToken = await this.#signedTokens[at]!.get(options);
     this.ensureHeld();
-    return sealed;
+    return signedToken;
   }
 
   /** Replaces the value that a leader or a member of a group shows to other clients. @internal */

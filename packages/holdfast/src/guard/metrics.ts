@@ -18,7 +18,7 @@ export function guardMetrics(registry: Registry): GuardHooks {
     onAccept: counting('holdfast_guard_accepted_total', 'Operations that a guard admitted.'),
     onReject: counting(
       'holdfast_guard_rejected_total',
-      'Operations that a guard refused: stale, invalid, or without a required seal.',
+      'Operations that a guard refused: stale, invalid, or without a required signature.',
     ),
   };
 }

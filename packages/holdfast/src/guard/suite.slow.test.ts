@@ -122,7 +122,7 @@ describe('the list of suites', () => {
   const SHARED_PARTS = [
     'guard/grants/',
     'guard/marks/',
-    'guard/seals/',
+    'guard/signed-tokens/',
     'guard/metrics.ts',
     'testing/guard/suite.ts',
   ];

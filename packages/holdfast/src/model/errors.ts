@@ -44,7 +44,7 @@ export const ERROR_CODES = {
   'wrong-lock': 'The grant is for another lock than the one that protects this resource.',
   'backend-mismatch':
     "The token is from a different lock backend than the tokens this resource has seen, so they can't be compared.",
-  'token-unsealed': 'This guard requires a sealed token, and the seal is missing or invalid.',
+  'token-unsigned': 'This guard requires a signed token, and the signature is missing or invalid.',
   'invalid-proof': 'A signature, certificate or log proof failed verification.',
   internal: 'A fault in the software; please report it.',
 } as const;
@@ -74,12 +74,12 @@ export interface ErrorDetails {
   readonly isStopped?: boolean;
   /** With `store-in-use`: the process that owns the store. */
   readonly owner?: string;
-  /** With `token-unsealed`: what is wrong with the seal. @beta */
-  readonly seal?: SealFault;
+  /** With `token-unsigned`: what is wrong with the signature. @beta */
+  readonly signedToken?: SignedTokenFault;
 }
 
 /** @beta */
-export type SealFault =
+export type SignedTokenFault =
   | 'missing'
   | 'malformed'
   | 'unknown-key'

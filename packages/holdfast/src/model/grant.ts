@@ -3,7 +3,7 @@
  * another process.
  */
 import { HoldfastError } from './errors.ts';
-import type { SealedToken } from './seal.ts';
+import type { SignedToken } from './signed-token.ts';
 import { parseToken, type Token } from './token.ts';
 
 export type GrantKind =
@@ -78,16 +78,16 @@ export interface Fenceable {
   fence(grant: HeldGrant, options?: { readonly signal?: AbortSignal | undefined }): Promise<void>;
 }
 
-export type GrantLike = HeldGrant | SealedToken;
+export type GrantLike = HeldGrant | SignedToken;
 
-/** The result of `validateGrant`. `locks` and `token` are `undefined` if only the seal contains them. */
+/** The result of `validateGrant`. `locks` and `token` are `undefined` if only the signed token contains them. */
 export interface ValidatedGrant
   extends Omit<HeldGrant, 'lock' | 'token' | 'kind' | 'held' | 'ensureHeld'> {
   readonly ensureHeld?: (() => void) | undefined;
   readonly locks: readonly string[] | undefined;
   readonly token: Token | undefined;
   readonly kind: string;
-  readonly seal?: string | undefined;
+  readonly signed?: string | undefined;
 }
 
 /** Locks, multi-locks and elections of one name exclude each other, so they are one lock to a guard. */
@@ -119,7 +119,7 @@ export function validateGrant(
   more: Pick<GrantData, 'holder'> = {},
 ): ValidatedGrant {
   if (typeof grant !== 'object' || grant === null) throw invalid(grant);
-  const { seal, resource, lock = resource, kind, slot } = grant as HeldGrant & Partial<SealedToken>;
+  const { signed, resource, lock = resource, kind, slot } = grant as HeldGrant & Partial<SignedToken>;
   const { token, authorityName, mode, sessionId, namespace, isPermanent } = grant as HeldGrant;
   // A live grant has its own `ensureHeld`. A grant parsed from text only records whether it was held.
   const { ensureHeld = (grant as HeldGrant).held === false ? throwEnded : undefined } =
@@ -132,7 +132,7 @@ export function validateGrant(
     locks.length > 0 &&
     // Different names with lone surrogates can be the same name to the authority.
     locks.every((name) => typeof name === 'string' && name.isWellFormed()) &&
-    [holder, authorityName, kind, seal, sessionId, namespace].every(isText) &&
+    [holder, authorityName, kind, signed, sessionId, namespace].every(isText) &&
     locks.every((name) => name.startsWith(namespace ?? '')) &&
     (authorityName?.length ?? 0) <= AUTHORITY_NAME_LENGTH_MAX &&
     (sessionId?.length ?? 0) <= SESSION_ID_LENGTH_MAX &&
@@ -144,7 +144,7 @@ export function validateGrant(
   return {
     locks,
     token: parseToken(token),
-    seal,
+    signed,
     kind: exclusiveKind(kind),
     slot,
     sessionId: sessionId || undefined,

@@ -3,7 +3,7 @@
  * the namespace.
  */
 import { invalidArgument } from './errors.ts';
-import { NAME_LENGTH_MAX } from './seal.ts';
+import { NAME_LENGTH_MAX } from './signed-token.ts';
 
 const RESERVED = '.holdfast/';
 

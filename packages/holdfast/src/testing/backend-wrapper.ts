@@ -32,7 +32,7 @@ export interface Requests {
   readonly followRecords: string;
   readonly status: undefined;
   readonly beginHistory: HistoryRequest;
-  readonly seal: Hold;
+  readonly signToken: Hold;
 }
 
 /** @beta */
@@ -47,17 +47,17 @@ export type Send<T> = (signal?: AbortSignal) => Promise<T>;
 export type OpenStream<T> = (signal: AbortSignal) => AsyncIterable<T>;
 
 export class BackendWrapper implements Backend {
-  /** Absent if the inner backend cannot seal. */
-  declare seal?: NonNullable<Backend['seal']>;
+  /** Absent if the inner backend cannot sign. */
+  declare signToken?: NonNullable<Backend['signToken']>;
   protected readonly inner: Backend;
 
   constructor(inner: Backend) {
     this.inner = inner;
-    if (inner.seal) {
-      this.seal = (session, request, signal) =>
+    if (inner.signToken) {
+      this.signToken = (session, request, signal) =>
         this.call(
-          { method: 'seal', request },
-          (limit) => inner.seal!(session, request, limit),
+          { method: 'signToken', request },
+          (limit) => inner.signToken!(session, request, limit),
           signal,
         );
     }

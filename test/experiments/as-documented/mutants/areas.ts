@@ -62,7 +62,7 @@ export const AREAS: Readonly<Record<string, Area>> = {
     tests: [
       `${SOURCES}/guard/attempts.test.ts`,
       `${SOURCES}/guard/fence.test.ts`,
-      ...['grants', 'marks', 'resource', 'gate', 'file', 'seals'].map(
+      ...['grants', 'marks', 'resource', 'gate', 'file', 'signed-tokens'].map(
         (folder) => `${SOURCES}/guard/${folder}/*`,
       ),
       `${SOURCES}/database/**`,

@@ -68,7 +68,7 @@ async function runVerb(
     ...parseEtcdUrl(url),
     callTimeout: SERVER_MS_MAX,
   });
-  if (verb.needsTenants && !kv.sealer) {
+  if (verb.needsTenants && !kv.tokenSigner) {
     throw new HoldfastError('unsupported', 'etcd has no tenants: name a Holdfast server');
   }
   const result = await verb.run(kv.unary, args, values.prefix ?? false);

@@ -105,7 +105,7 @@ describe('secrets', () => {
     ['JSON in a text', { body: `{"name":"ann","password":"${SECRET}"}` }],
     ['an error', { err: new Error(`etcd://ann:${SECRET}@a:2379 is down`) }],
     ['the cause of an error', { err: new Error('x', { cause: new Error(`secret=${SECRET}`) }) }],
-    ['a sealed token', { line: `hf1.k1.${SECRET}AAAAAAAAAAAA` }],
+    ['a signed token', { line: `hf1.k1.${SECRET}AAAAAAAAAAAA` }],
     ['a key', { pem: `-----BEGIN PRIVATE KEY-----\n${SECRET}\n-----END PRIVATE KEY-----` }],
   ])('in %s are left out', (_, details) => {
     const [line] = written(({ log }) => log('info', 'x', details));

@@ -1,14 +1,14 @@
 /**
  * Converts values for the log: to JSON, with a limited size, and without secrets.
  *
- * Fields are redacted by their names. In texts, patterns find credentials in URLs and HTTP headers, and sealed tokens. A
- * reader of the log could use a sealed token at a guard until it expires. A fencing token is a number, and not secret.
+ * Fields are redacted by their names. In texts, patterns find credentials in URLs and HTTP headers, and signed tokens. A
+ * reader of the log could use a signed token at a guard until it expires. A fencing token is a number, and not secret.
  */
 
 const REDACTED = '[redacted]';
 const SECRET_NAME =
   /pass(?:word|wd|phrase)|secret|authorization|cookie|credential|private_?key|priv-?key|api_?key/i;
-const TOKEN_NAME = /token$|^seal(?:ed)?$/i;
+const TOKEN_NAME = /token$|^signed$/i;
 const FENCING_TOKEN = /^\d{1,19}$/;
 
 const SECRET_TEXTS: readonly (readonly [RegExp, string])[] = [

@@ -49,7 +49,7 @@ import {
   type LeaseRenewal,
   leaseHex,
 } from '../model/lease.ts';
-import type { Sealer } from '../model/token.ts';
+import type { TokenSigner } from '../model/token.ts';
 import type {
   Header,
   LeaseId,
@@ -71,7 +71,7 @@ import { HistoryRequests } from './history/requests.ts';
 import { readAlarms, readStatus } from './member-status.ts';
 import { nameRefusedKeys } from './refused-keys.ts';
 import { RenewalLimits, renewLease } from './renew-lease.ts';
-import { createSealer, isHoldfastServer, readAuthorityName } from './server-extensions.ts';
+import { createTokenSigner, isHoldfastServer, readAuthorityName } from './server-extensions.ts';
 import { watchSpace } from './space-warning.ts';
 import { progressOvertakesEvents, versionWarning } from './versions.ts';
 import { findCompactRevision, hasFirstRevision } from './watch/compact-revision.ts';
@@ -84,7 +84,7 @@ const OPERATIONS_MAX = 128;
 export class EtcdKv implements Kv {
   readonly capabilities: Capabilities;
   readonly operator?: Operator;
-  readonly sealer?: Sealer;
+  readonly tokenSigner?: TokenSigner;
   readonly authorityName?: () => Promise<string | undefined>;
   /** Calls any method of the server, with the login of this kv. */
   readonly unary: Channel['unary'];
@@ -135,7 +135,7 @@ export class EtcdKv implements Kv {
     });
     this.unary = channel.unary.bind(channel);
     if (history.serverSendsHistory) {
-      this.sealer = createSealer(channel);
+      this.tokenSigner = createTokenSigner(channel);
       this.authorityName = () => readAuthorityName(channel);
     }
     const headerOf = history.header.bind(history);

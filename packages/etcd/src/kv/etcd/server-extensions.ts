@@ -1,8 +1,8 @@
-/** The extensions of Holdfast servers to the etcd protocol: the name of the authority, and sealed tokens. */
+/** The extensions of Holdfast servers to the etcd protocol: the name of the authority, and signed tokens. */
 import { HoldfastError } from 'holdfast';
 import { AuthorityService } from '../../wire/messages/methods.ts';
 import { attachedStatus, FAILED_PRECONDITION } from '../../wire/messages/status.ts';
-import type { Sealer } from '../model/token.ts';
+import type { TokenSigner } from '../model/token.ts';
 import type { Channel } from './channel.ts';
 
 /** Returns `undefined` if the server is an earlier version. */
@@ -15,20 +15,20 @@ export async function readAuthorityName(channel: Channel): Promise<string | unde
   }
 }
 
-export function createSealer(channel: Channel): Sealer {
+export function createTokenSigner(channel: Channel): TokenSigner {
   return {
-    // Sealing changes nothing, so the request may be repeated.
-    async seal(request, { signal } = {}) {
-      const sealed = await channel
-        .unary(AuthorityService.SealToken, request, { effect: 'read', signal })
+    // Signing changes nothing, so the request may be repeated.
+    async signToken(request, { signal } = {}) {
+      const signedToken = await channel
+        .unary(AuthorityService.SignToken, request, { effect: 'read', signal })
         .catch(toGrantLost);
-      const { seal, token, tenant, resource, holder, validMs } = sealed;
-      return { seal, token, tenant, resource, holder, validMs };
+      const { signed, token, tenant, resource, holder, validMs } = signedToken;
+      return { signed, token, tenant, resource, holder, validMs };
     },
     async rotate({ discard = false } = {}) {
       const effect = { effect: 'write' as const };
       const { keyId, published } = await channel.unary(
-        AuthorityService.RotateSealKeys,
+        AuthorityService.RotateSigningKeys,
         { discard },
         effect,
       );

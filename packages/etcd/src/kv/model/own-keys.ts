@@ -13,14 +13,14 @@ export const AUTHORITY_KEY: Bytes = utf8('.holdfast/authority');
 /** `\0token`: the keys that sign login tokens. */
 export const TOKEN_KEYS_KEY: Bytes = utf8('\0token');
 
-/** `\0seal`: the keys that sign sealed tokens. */
-export const SEAL_KEYS_KEY: Bytes = utf8('\0seal');
+/** `\0signing-keys`: the keys that sign tokens. */
+export const SIGNING_KEYS_KEY: Bytes = utf8('\0signing-keys');
 
 /**
- * Backups leave these keys out: a client could take a backup while access control is off, and forge logins and sealed
+ * Backups leave these keys out: a client could take a backup while access control is off, and forge logins and signed
  * tokens later. A restored store makes new keys.
  */
-export const PRIVATE_KEYS: readonly Bytes[] = [TOKEN_KEYS_KEY, SEAL_KEYS_KEY];
+export const PRIVATE_KEYS: readonly Bytes[] = [TOKEN_KEYS_KEY, SIGNING_KEYS_KEY];
 
 /**
  * Whether a server keeps its own records under this key: users and roles, private keys, the owners of leases.

@@ -1,5 +1,5 @@
-/** The tokens of a kv, and their seals. */
-import type { SealedToken, Token } from 'holdfast';
+/** The tokens of a kv, and their signatures. */
+import type { SignedToken, Token } from 'holdfast';
 import type { Bytes } from 'holdfast/internal';
 
 /** The token of a revision, given the header of an answer. */
@@ -10,23 +10,23 @@ export function tokenAt(
   return revision + tokenOffset;
 }
 
-/** Asks the authority to seal the token of a lock or an election. */
-interface SealRequest {
+/** Asks the authority to sign the token of a lock or an election. */
+interface SignRequest {
   readonly key: Bytes;
   readonly lease: bigint;
   readonly token: Token;
 }
 
 /** An authority that can sign tokens. */
-export interface Sealer {
+export interface TokenSigner {
   /** Errors: `lock-lost` if the key is not held with this token; `lease-not-found`. */
-  seal(
-    request: SealRequest,
+  signToken(
+    request: SignRequest,
     options?: { readonly signal?: AbortSignal | undefined },
-  ): Promise<SealedToken>;
+  ): Promise<SignedToken>;
   /**
    * Switches signing to the next key, which is already published. With `discard` the old keys are withdrawn, and guards
-   * reject their seals as soon as they fetch the keys again.
+   * reject their signed tokens as soon as they fetch the keys again.
    */
   rotate(options?: { readonly discard?: boolean | undefined }): Promise<{
     readonly keyId: string;

@@ -201,9 +201,9 @@ describe('tokens', () => {
   test('a token is valid until it is altered or expires', async () => {
     const token = await tokens.issue({ user: 'ann', revision: 3 });
     expect(await tokens.check(token)).toEqual({ user: 'ann', revision: 3 });
-    const [head, , seal] = token.split('.');
+    const [head, , signed] = token.split('.');
     const forged = Buffer.from(JSON.stringify({ username: 'root', revision: 3, exp: 9e9 }));
-    expect(await tokens.check(`${head}.${forged.toString('base64url')}.${seal}`)).toBeUndefined();
+    expect(await tokens.check(`${head}.${forged.toString('base64url')}.${signed}`)).toBeUndefined();
     clock.advance(61_000);
     expect(await tokens.check(token)).toBeUndefined();
   });

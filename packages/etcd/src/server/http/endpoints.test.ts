@@ -2,7 +2,7 @@
 import { afterEach, beforeEach, expect, test } from 'vitest';
 import { ManualClock } from '../../../../holdfast/src/base/clock.ts';
 import { HoldfastError } from '../../../../holdfast/src/model/errors.ts';
-import { SEAL_KEYS_PATH } from '../../../../holdfast/src/model/seal-keys.ts';
+import { SIGNING_KEYS_PATH } from '../../../../holdfast/src/model/signing-keys.ts';
 import { ServerFixture } from '../../../test/security/server-fixture.ts';
 
 const HEALTHY = [200, '{"health":"true","reason":""}'];
@@ -73,9 +73,9 @@ test('during the delay of a shutdown, the server is live, but neither ready nor 
   await drained;
 });
 
-test('a failure to read the seal keys is reported, and caches must not keep it', async () => {
-  fixture.server.backend.sealKeys.published = fail;
-  const response = await fetch(`${fixture.server.url}${SEAL_KEYS_PATH}`);
+test('a failure to read the signing keys is reported, and caches must not keep it', async () => {
+  fixture.server.backend.signingKeys.published = fail;
+  const response = await fetch(`${fixture.server.url}${SIGNING_KEYS_PATH}`);
   expect([response.status, await response.text()]).toEqual([503, 'the disk failed\n']);
   expect(response.headers.get('cache-control')).toBe('no-store');
 });

@@ -1,5 +1,5 @@
 /**
- * Routes plain HTTP requests: health, version, metrics, seal keys, the console, locks, and the JSON
+ * Routes plain HTTP requests: health, version, metrics, signing keys, the console, locks, and the JSON
  * gateway.
  */
 
@@ -10,12 +10,12 @@ import {
   abortable,
   type DemoButtons,
   deferred,
-  SEAL_KEYS_PATH,
+  SIGNING_KEYS_PATH,
 } from 'holdfast/internal';
 import { queueKeyOf } from '../../wire/net/limits/client-group.ts';
 import type { Backend } from '../backend.ts';
 import type { ServerMetrics } from '../metrics/server-metrics.ts';
-import { sealKeysPage } from '../sealing/page.ts';
+import { signingKeysPage } from '../signing/page.ts';
 import { EMULATED_VERSION } from '../services/maintenance.ts';
 import { callerKv } from './caller-kv.ts';
 import { isConsolePath, redirectToConsole, serveConsole } from './console.ts';
@@ -111,7 +111,7 @@ export class Endpoints {
     ]);
     this.#pages = new Map<string, MakePage>([
       ...this.#probes,
-      [SEAL_KEYS_PATH, () => sealKeysPage(options.backend.sealKeys)],
+      [SIGNING_KEYS_PATH, () => signingKeysPage(options.backend.signingKeys)],
       ['/', redirectToConsole],
     ]);
   }

@@ -2,8 +2,8 @@
 import { invalidArgument } from 'holdfast/backend';
 import { AuthorityService } from '../../wire/messages/methods.ts';
 import type { Backend } from '../backend.ts';
-import { publicKeys } from '../sealing/keyring.ts';
-import { seal } from '../sealing/seal.ts';
+import { publicKeys } from '../signing/keyring.ts';
+import { signToken } from '../signing/sign-token.ts';
 import { type Handler, unary } from './service.ts';
 
 export function authorityService(backend: Backend): Handler[] {
@@ -32,15 +32,15 @@ export function authorityService(backend: Backend): Handler[] {
         'a copy through this server would lack its users, roles and tenants: stop the server, and copy from its --store',
       );
     }),
-    unary(AuthorityService.SealToken, async (request, call) => {
-      const { header, seal: sealed, claims, validMs } = await seal(backend, request, call);
+    unary(AuthorityService.SignToken, async (request, call) => {
+      const { header, signed, claims, validMs } = await signToken(backend, request, call);
       const { token, tenant, resource, holder, expiresAtMs: expiresMs } = claims;
       const names = { tenant, resource, holder };
-      return { header: backend.header(header), seal: sealed, token, ...names, expiresMs, validMs };
+      return { header: backend.header(header), signed, token, ...names, expiresMs, validMs };
     }),
-    unary(AuthorityService.RotateSealKeys, async (request, call) => {
+    unary(AuthorityService.RotateSigningKeys, async (request, call) => {
       backend.requireOperator(call);
-      const keyring = await backend.sealKeys.rotate(request.discard);
+      const keyring = await backend.signingKeys.rotate(request.discard);
       return {
         header: backend.header((await backend.kvCalls.status()).header),
         keyId: keyring.signing.id,

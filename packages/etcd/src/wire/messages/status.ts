@@ -216,7 +216,7 @@ const BY_ERROR: Readonly<Record<ErrorCode, StatusName | number>> = {
   'wrong-lock': FAILED_PRECONDITION,
   'backend-mismatch': FAILED_PRECONDITION,
   'invalid-token': INVALID_ARGUMENT,
-  'token-unsealed': INVALID_ARGUMENT,
+  'token-unsigned': INVALID_ARGUMENT,
   'invalid-proof': INVALID_ARGUMENT,
   internal: INTERNAL,
 };

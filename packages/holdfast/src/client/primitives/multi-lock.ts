@@ -2,11 +2,11 @@
 import { LIMITS } from '../../backend/contract.ts';
 import { invalidArgument } from '../../model/errors.ts';
 import { checkName } from '../../model/names.ts';
-import type { SealedToken } from '../../model/seal.ts';
+import type { SignedToken } from '../../model/signed-token.ts';
 import type { Token } from '../../model/token.ts';
 import type { ClientContext } from '../context.ts';
 import { Grant, type GrantInit } from '../grant.ts';
-import type { SealOptions } from '../seals.ts';
+import type { SignedTokenOptions } from '../signed-tokens.ts';
 import { Lockable } from './lockable.ts';
 
 /** The grant for several locks that were acquired together. */
@@ -24,12 +24,12 @@ export class MultiGrant extends Grant {
     return this.claim.names;
   }
 
-  /** Like `sealedToken` of a single lock, for each name. A guard accepts only the seal of its own resource. @beta */
-  async sealedTokens(options?: SealOptions): Promise<ReadonlyMap<string, SealedToken>> {
-    const sealed = [...this.tokens.keys()].map(
-      async (name, at) => [name, await this.sealAt(at, options)] as const,
+  /** Like `signedToken` of a single lock, for each name. A guard accepts only the signed token of its own resource. @beta */
+  async signedTokens(options?: SignedTokenOptions): Promise<ReadonlyMap<string, SignedToken>> {
+    const signedToken = [...this.tokens.keys()].map(
+      async (name, at) => [name, await this.signedAt(at, options)] as const,
     );
-    return new Map(await Promise.all(sealed));
+    return new Map(await Promise.all(signedToken));
   }
 }
 

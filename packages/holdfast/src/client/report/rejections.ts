@@ -36,7 +36,7 @@ const SESSION_REUSE_MS = RECORD_LIFE_MS / 24;
 const WRITE_INTERVAL_MS = 1_000;
 /**
  * The maximum number of records on one session. Stale holders are few, but a client that invents tokens could otherwise
- * fill the store through a guard that accepts tokens without a seal.
+ * fill the store through a guard that accepts tokens without a signature.
  */
 const RECORDS_MAX = 100;
 

@@ -13,7 +13,7 @@ import {
   startPostgres,
 } from '../../../../../test/support/servers/postgres.ts';
 import type { PresentedGrant } from '../../guard/grants/presented-grant.ts';
-import { generateSealKey, sealKeySet, sealToken } from '../../guard/seals/seal.ts';
+import { generateSigningKey, signingKeySet, signToken } from '../../guard/signed-tokens/signed-token.ts';
 import type { GrantData } from '../../model/grant.ts';
 import { databaseError } from './errors.ts';
 import { createHoldfast, type Holdfast, protectTable, unprotectTable } from './index.ts';
@@ -820,17 +820,17 @@ describe.skipIf(lacking)('the PostgreSQL guard on a real server', () => {
     }
   });
 
-  it('admits only sealed tokens if they are required', async () => {
-    const keys = sealKeySet([generateSealKey('k')]);
+  it('admits only signed tokens if they are required', async () => {
+    const keys = signingKeySet([generateSigningKey('k')]);
     const open = (): Promise<Holdfast<pg.PoolClient>> =>
-      createHoldfast(pool, { seal: { keys: lateKeys(keys).keys, required: true } });
+      createHoldfast(pool, { signedTokens: { keys: lateKeys(keys).keys, required: true } });
     const strict = await open();
     await expect(strict.fence({ lock: 'r', token: 2 ** 52 })).rejects.toMatchObject({
-      code: 'token-unsealed',
+      code: 'token-unsigned',
     });
     const claims = { tenant: '', resource: 'r', holder: 'h', expiresAtMs: Date.now() + 60_000 };
-    const sealed = sealToken(keys, { ...claims, token: 7 });
-    await strict.withFence(sealed, () => {}, { lock: 'r' });
+    const signedToken = signToken(keys, { ...claims, token: 7 });
+    await strict.withFence(signedToken, () => {}, { lock: 'r' });
     expect(await markOf(pool, 'r')).toBe(7);
   });
 

@@ -24,7 +24,7 @@ import { systemRandom } from '../../base/node/system.ts';
 import { type Duration, parseDuration } from '../../model/duration.ts';
 import { HoldfastError, invalidArgument } from '../../model/errors.ts';
 import { checkOptions } from '../../model/options.ts';
-import { NAME_LENGTH_MAX } from '../../model/seal.ts';
+import { NAME_LENGTH_MAX } from '../../model/signed-token.ts';
 import { parseToken, type Token } from '../../model/token.ts';
 import { attempts } from '../attempts.ts';
 import { GrantVerifier } from '../grants/grant-verifier.ts';

@@ -2,7 +2,7 @@
 import { toHex } from '../../base/bytes.ts';
 import { systemRandom } from '../../base/node/system.ts';
 import { invalidArgument } from '../../model/errors.ts';
-import { tokenInSeal } from '../../model/seal.ts';
+import { tokenInSignedToken } from '../../model/signed-token.ts';
 import { parseToken, type Token } from '../../model/token.ts';
 import { parsePresented, presentedFromText } from '../grants/presented-grant.ts';
 import { MarkTable } from '../marks/mark-table.ts';
@@ -18,7 +18,7 @@ import {
 export interface RetryPurgesOptions extends Omit<PurgeRegionsOptions, 'floor'> {
   /**
    * Acquires the lock that protects a page, and returns the new grant as text. `page` is the `{name}` in its lock. Called when
-   * an agent refuses the stored grant, as after its seal has expired.
+   * an agent refuses the stored grant, as after its signed token has expired.
    */
   readonly renew?: ((page: string) => Promise<string>) | undefined;
 }
@@ -60,7 +60,7 @@ export class PurgeOutbox {
   }
 
   /**
-   * Stores a purge, and sends it like `purgeRegions`. Errors: those of `purgeRegions`, `invalid-token`, `token-unsealed` and
+   * Stores a purge, and sends it like `purgeRegions`. Errors: those of `purgeRegions`, `invalid-token`, `token-unsigned` and
    * `storage-failed`.
    */
   async purge(
@@ -134,10 +134,10 @@ function isGrantRejected({ error }: UnconfirmedCache): boolean {
   return error.code !== 'unavailable' && error.code !== 'stale-token';
 }
 
-/** Errors: `invalid-token`, `token-unsealed`. */
+/** Errors: `invalid-token`, `token-unsigned`. */
 function readToken(grant: string): Token {
-  const { token, seal } = parsePresented(presentedFromText(grant, { lock: '-' }));
-  return token ?? tokenInSeal(seal!);
+  const { token, signed } = parsePresented(presentedFromText(grant, { lock: '-' }));
+  return token ?? tokenInSignedToken(signed!);
 }
 
 function keyOf({ grant, target, floor }: Purge): string {

@@ -5,10 +5,10 @@ import { join } from 'node:path';
 import { afterEach, expect, it } from 'vitest';
 import { listening } from '../../../../../test/support/listening.ts';
 import { inBackground, ManualClock } from '../../base/clock.ts';
-import type { SealRule } from '../grants/guard-options.ts';
+import type { SignedTokenRule } from '../grants/guard-options.ts';
 import { MemoryMarks } from '../marks/mark-store.ts';
 import { MarkTable } from '../marks/mark-table.ts';
-import { generateSealKey, sealKeySet, sealToken } from '../seals/seal.ts';
+import { generateSigningKey, signingKeySet, signToken } from '../signed-tokens/signed-token.ts';
 import { CacheAgent, type CacheTarget } from './agent.ts';
 import { openPurgeOutbox, PurgeOutbox } from './outbox.ts';
 import { type CacheRegion, purgeRegions } from './regions.ts';
@@ -21,7 +21,7 @@ afterEach(async () => {
 });
 
 /** A region whose caches store nothing. `broken` gives, for each cache, how many purges it refuses. */
-async function startRegion(name: string, broken: readonly number[], seal?: SealRule) {
+async function startRegion(name: string, broken: readonly number[], signedTokens?: SignedTokenRule) {
   const origin = await listening(
     createServer((_, response) => response.setHeader('cache-control', 'no-store').end()),
     closing,
@@ -33,7 +33,7 @@ async function startRegion(name: string, broken: readonly number[], seal?: SealR
     };
     return { url: `${origin}/?${i}`, purge };
   });
-  const agent = new CacheAgent(new MemoryMarks(), { origin, caches, purgeTimeout: 1, seal });
+  const agent = new CacheAgent(new MemoryMarks(), { origin, caches, purgeTimeout: 1, signedTokens });
   const control = createServer((request, response) => void agent.control(request, response));
   const url = await listening(control, closing);
   const region: CacheRegion = { name, url, caches: caches.map((cache) => cache.url) };
@@ -228,22 +228,22 @@ it('an outbox keeps a purge only while a repetition can help', async () => {
   expect(await connected.retry()).toEqual([]);
 });
 
-it('an outbox keeps a purge after its seal has expired, until a later holder repeats it', async () => {
-  const keys = sealKeySet([generateSealKey('k')]);
+it('an outbox keeps a purge after its signed token has expired, until a later holder repeats it', async () => {
+  const keys = signingKeySet([generateSigningKey('k')]);
   const { agent, region } = await startRegion('east', [0], { keys, required: true });
-  const seal = (token: number, lifeMs: number): string => {
+  const sign = (token: number, lifeMs: number): string => {
     const expiresAtMs = Date.now() + lifeMs;
-    return sealToken(keys, { token, tenant: '', resource: 'page', holder: 'h', expiresAtMs });
+    return signToken(keys, { token, tenant: '', resource: 'page', holder: 'h', expiresAtMs });
   };
   const outbox = outboxes()([region]);
-  const refused = [{ error: { message: expect.stringContaining('the seal does not hold') } }];
-  expect(await outbox.purge(seal(7, -1), '/page')).toMatchObject(refused);
+  const refused = [{ error: { message: expect.stringContaining('the signed token does not hold') } }];
+  expect(await outbox.purge(sign(7, -1), '/page')).toMatchObject(refused);
   expect(await outbox.retry()).toMatchObject(refused);
   expect(await outbox.retry()).toMatchObject(refused);
   const renewed: string[] = [];
   const renew = async (path: string): Promise<string> => {
     renewed.push(path);
-    return seal(9, 60_000);
+    return sign(9, 60_000);
   };
   expect(await outbox.retry({ renew })).toEqual([]);
   // The origin has no content of the later holder, so the floor must not rise to its token.
@@ -253,18 +253,18 @@ it('an outbox keeps a purge after its seal has expired, until a later holder rep
 });
 
 it('an outbox keeps an unconfirmed purge that it has sent with a new grant', async () => {
-  const [first, second] = [generateSealKey('first'), generateSealKey('second')];
-  const seal = (key: typeof first, token: number): string => {
+  const [first, second] = [generateSigningKey('first'), generateSigningKey('second')];
+  const sign = (key: typeof first, token: number): string => {
     const expiresAtMs = Date.now() + 60_000;
     const grant = { token, tenant: '', resource: 'page', holder: 'h', expiresAtMs };
-    return sealToken(sealKeySet([key]), grant);
+    return signToken(signingKeySet([key]), grant);
   };
-  const keys = sealKeySet([first, second]);
-  const east = await startRegion('east', [0], { keys: sealKeySet([second]), required: true });
+  const keys = signingKeySet([first, second]);
+  const east = await startRegion('east', [0], { keys: signingKeySet([second]), required: true });
   const west = await startRegion('west', [Infinity], { keys, required: true });
   const open = outboxes();
-  const options = { waitTimeout: 300, renew: async () => seal(second, 9) };
-  await open([east.region, west.region]).purge(seal(first, 5), '/page', { waitTimeout: 300 });
+  const options = { waitTimeout: 300, renew: async () => sign(second, 9) };
+  await open([east.region, west.region]).purge(sign(first, 5), '/page', { waitTimeout: 300 });
   await open([east.region, west.region]).retry(options);
   for (let i = 0; i < 2; i++) {
     const unconfirmed = await open([west.region]).retry(options);

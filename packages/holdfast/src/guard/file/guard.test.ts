@@ -22,7 +22,7 @@ import { ManualClock } from '../../base/clock.ts';
 import { deferred } from '../../base/deferred.ts';
 import { ProcessLock } from '../../base/node/process-lock.ts';
 import type { WriteOptions } from '../handle.ts';
-import { generateSealKey, sealKeySet, sealToken } from '../seals/seal.ts';
+import { generateSigningKey, signingKeySet, signToken } from '../signed-tokens/signed-token.ts';
 import type { FileStep } from './directory.ts';
 import { type FileChange, type FileGuard, guardFiles } from './index.ts';
 
@@ -698,20 +698,20 @@ describe('a fenced directory', () => {
     expect(await files()).toEqual([]);
   });
 
-  it('refuses an invented token of 2^52 if seals are required, and still admits real ones', async () => {
-    const keys = sealKeySet([generateSealKey('k')]);
-    const seal = { keys, required: true };
-    await using directory = await guardFiles(root, { seal, lock: 'disk' });
+  it('refuses an invented token of 2^52 if signed tokens are required, and still admits real ones', async () => {
+    const keys = signingKeySet([generateSigningKey('k')]);
+    const signedTokens = { keys, required: true };
+    await using directory = await guardFiles(root, { signedTokens, lock: 'disk' });
     await expect(
       directory.withFence(held(2 ** 52), (dir) => dir.write('f', 'x')),
     ).rejects.toMatchObject({
-      code: 'token-unsealed',
+      code: 'token-unsigned',
     });
     const claims = { tenant: '', resource: 'disk', holder: 'h', expiresAtMs: Date.now() + 60_000 };
-    await directory.withFence(sealToken(keys, { ...claims, token: 3 }), (dir) =>
-      dir.write('f', 'sealed'),
+    await directory.withFence(signToken(keys, { ...claims, token: 3 }), (dir) =>
+      dir.write('f', 'signed'),
     );
-    expect(await content('f')).toBe('sealed');
+    expect(await content('f')).toBe('signed');
   });
 });
 

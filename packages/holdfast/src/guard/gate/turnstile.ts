@@ -81,7 +81,7 @@ export class Turnstile {
   }
 
   /**
-   * Errors: `stale-token`, `invalid-token`, `token-unsealed`; `conflict` when an older operation does not end even after its
+   * Errors: `stale-token`, `invalid-token`, `token-unsigned`; `conflict` when an older operation does not end even after its
    * abort. Then nothing was done, and the caller can try again.
    */
   enter(presented: PresentedGrant, name: string, use: Use = 'reusable'): Promise<Acceptance> {

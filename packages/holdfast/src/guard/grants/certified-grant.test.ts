@@ -77,7 +77,7 @@ test('only the certified grant itself opens the guard', async () => {
   for (const shown of [
     `${grant}`,
     data,
-    { ...data, seal: certificate },
+    { ...data, signed: certificate },
     { ...data, certifiedBy: witnesses.authority },
   ])
     await refuse(shown);

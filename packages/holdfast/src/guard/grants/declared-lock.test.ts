@@ -146,7 +146,7 @@ it('a guard of another process is refused, too, if it declares another lock', as
   });
 });
 
-it.each([undefined, Promise.resolve()])('a guard refuses %s as the keys for seals', (keys) => {
-  const options = { seal: { keys, required: true } } as never;
-  return expect(guardHttp(root, options)).rejects.toThrow('await fetchSealKeys');
+it.each([undefined, Promise.resolve()])('a guard refuses %s as the signing keys', (keys) => {
+  const options = { signedTokens: { keys, required: true } } as never;
+  return expect(guardHttp(root, options)).rejects.toThrow('await fetchSigningKeys');
 });

@@ -1,5 +1,5 @@
 /**
- * Checks a presented grant before a guard compares it with the mark: its lock, its seal or certificate, and whether it is still held.
+ * Checks a presented grant before a guard compares it with the mark: its lock, its signed token or certificate, and whether it is still held.
  * Also reports the guard's decisions to hooks and traces.
  */
 import type { Clock } from '../../base/clock.ts';
@@ -7,10 +7,10 @@ import { systemClock } from '../../base/node/system.ts';
 import type { Span } from '../../base/tracer.ts';
 import { parseDuration } from '../../model/duration.ts';
 import { HoldfastError, invalidArgument } from '../../model/errors.ts';
-import { ACCEPTED_LIFE_MS_MAX, NAME_LENGTH_MAX } from '../../model/seal.ts';
+import { ACCEPTED_LIFE_MS_MAX, NAME_LENGTH_MAX } from '../../model/signed-token.ts';
 import type { Token } from '../../model/token.ts';
 import { type Mark, rejectionBy } from '../marks/mark.ts';
-import { verifySeal } from '../seals/seal.ts';
+import { verifySignedToken } from '../signed-tokens/signed-token.ts';
 import { parseCertified } from './certified-grant.ts';
 import type { DeclaredLock } from './declared-lock.ts';
 import {
@@ -55,7 +55,7 @@ export type VerifyOptions = ResourceMarkOptions | LockMarkOptions;
 /** A grant has at least one lock, so the list is never empty. */
 export type VerifiedGrants = readonly [LockGrant, ...LockGrant[]];
 
-/** The content of a grant, from its seal if that was verified. */
+/** The content of a grant, from its signed token if that was verified. */
 interface GrantContent {
   readonly locks: readonly string[];
   readonly kind: string;
@@ -64,7 +64,7 @@ interface GrantContent {
   readonly holder: string | undefined;
   readonly authority?: string | undefined;
   readonly session?: string | undefined;
-  readonly isSealed?: boolean;
+  readonly isSignedToken?: boolean;
 }
 
 /** The lock to which a presented grant must belong. */
@@ -101,8 +101,8 @@ export class GrantVerifier {
 
   /**
    * Verifies a grant, and returns one result for each mark that the guard must compare it with: the mark of `resource`,
-   * or else the mark of each lock of the grant. Errors: `invalid-token`, `wrong-lock`, `token-unsealed`,
-   * `invalid-argument`, `lock-lost`; `unavailable` when the key of a seal cannot be fetched.
+   * or else the mark of each lock of the grant. Errors: `invalid-token`, `wrong-lock`, `token-unsigned`,
+   * `invalid-argument`, `lock-lost`; `unavailable` when the key of a signed token cannot be fetched.
    */
   verify(presented: PresentedGrant, options: VerifyOptions = {}): Promise<VerifiedGrants> {
     // A resource that is undefined by mistake must be refused, and not select the marks of locks.
@@ -250,19 +250,19 @@ export class GrantVerifier {
       const { ensureHeld, mode, live, certifiedBy, useNumber } = parsed;
       ensureHeld?.();
       if (expected.mustBeLive && !live) throw lockNotNamed();
-      const content = await this.#checkSeal(parsed, expected.lock);
+      const content = await this.#checkSignedToken(parsed, expected.lock);
       this.#checkLock(content, expected);
-      const { locks, kind, slot, token, session, authority, isSealed = false } = content;
+      const { locks, kind, slot, token, session, authority, isSignedToken = false } = content;
       const holder = shorten(content.holder);
       const isReader = mode === 'read';
       const grant = {
         token,
         session,
         holder,
-        isSealed,
+        isSignedToken,
         authority,
-        // A seal does not cover the namespace.
-        namespace: isSealed && !live ? undefined : parsed.namespace,
+        // A signed token does not cover the namespace.
+        namespace: isSignedToken && !live ? undefined : parsed.namespace,
         isPermanent: parsed.isPermanent,
         certifiedBy,
         useNumber,
@@ -289,27 +289,27 @@ export class GrantVerifier {
     throw wrongLock({ kind: neededKind, lock: name }, kind, locks);
   }
 
-  async #checkSeal(parsed: ParsedGrant, lock: string | undefined): Promise<GrantContent> {
+  async #checkSignedToken(parsed: ParsedGrant, lock: string | undefined): Promise<GrantContent> {
     const { locks, token, holder, kind, slot, authorityName, sessionId, live } = parsed;
-    const rule = this.#options.seal;
-    const seal = parsed.seal ?? (rule?.required ? (await live?.sealedToken?.())?.seal : undefined);
-    if (seal === undefined && rule?.required) {
-      const text = 'this guard admits only sealed tokens: show `await grant.sealedToken()`';
-      throw new HoldfastError('token-unsealed', text, { seal: 'missing' });
+    const rule = this.#options.signedTokens;
+    const signed = parsed.signed ?? (rule?.required ? (await live?.signedToken?.())?.signed : undefined);
+    if (signed === undefined && rule?.required) {
+      const text = 'this guard admits only signed tokens: show `await grant.signedToken()`';
+      throw new HoldfastError('token-unsigned', text, { signedToken: 'missing' });
     }
-    if (seal === undefined || !rule) {
-      // A guard without keys accepts a plain token that comes with a seal, but reads no token from the seal itself.
+    if (signed === undefined || !rule) {
+      // A guard without keys accepts a plain token that comes with a signed token, but reads no token from the signed token itself.
       if (locks && token !== undefined)
         return { locks, kind, slot, token, holder, authority: authorityName, session: sessionId };
-      throw new HoldfastError('token-unsealed', 'this guard has no keys to verify a seal with', {
-        seal: 'unknown-key',
+      throw new HoldfastError('token-unsigned', 'this guard has no keys to verify a signed token with', {
+        signedToken: 'unknown-key',
       });
     }
-    await rule.keys.ready?.(seal);
+    await rule.keys.ready?.(signed);
     const { tenant = '', skew = 0 } = rule;
-    const skewMs = parseDuration(skew, 'seal.skew');
+    const skewMs = parseDuration(skew, 'signedTokens.skew');
     const expected = { resource: lock, tenant, token, skewMs, lifeMsMax: ACCEPTED_LIFE_MS_MAX };
-    const claims = verifySeal(rule.keys, seal, expected, this.clock.wall());
+    const claims = verifySignedToken(rule.keys, signed, expected, this.clock.wall());
     // The session is not signed either, so the guard trusts it only if this process holds the grant.
     const session = live && sessionId;
     return {
@@ -318,7 +318,7 @@ export class GrantVerifier {
       locks: [claims.resource],
       kind: 'lock',
       slot: undefined,
-      isSealed: true,
+      isSignedToken: true,
     };
   }
 }

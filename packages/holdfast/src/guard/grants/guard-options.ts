@@ -10,7 +10,7 @@ import type { LockKind } from '../../model/grant.ts';
 import { checkOptions, type OptionNames } from '../../model/options.ts';
 import type { Token } from '../../model/token.ts';
 import { Pruning } from '../marks/pruning.ts';
-import type { SealKeySet } from '../seals/seal.ts';
+import type { SigningKeySet } from '../signed-tokens/signed-token.ts';
 
 export interface AcceptEvent {
   /** The kind of guard, such as `file`. */
@@ -30,16 +30,16 @@ export interface RejectEvent extends Omit<AcceptEvent, 'token'> {
 }
 
 /** @beta */
-export interface SealRule {
-  /** A fixed set of keys, or keys that are fetched from their authority (`fetchSealKeys`). */
-  readonly keys: SealKeySet & { ready?(sealed: string): Promise<void> };
+export interface SignedTokenRule {
+  /** A fixed set of keys, or keys that are fetched from their authority (`fetchSigningKeys`). */
+  readonly keys: SigningKeySet & { ready?(signedToken: string): Promise<void> };
   /**
-   * Refuse received grants without a seal, and fetch one for a grant that this process holds. Otherwise a seal is
+   * Refuse received grants without a signature, and fetch one for a grant that this process holds. Otherwise a signed token is
    * verified only if there is one. @default false
    */
   readonly required?: boolean | undefined;
   /**
-   * The tenant whose seals are accepted. By default only seals without a tenant are accepted, because any tenant can
+   * The tenant whose signed tokens are accepted. By default only signed tokens without a tenant are accepted, because any tenant can
    * create a lock of any name.
    */
   readonly tenant?: string | undefined;
@@ -81,8 +81,8 @@ export interface GuardOptions {
    * with `token-too-old` where it finds no mark. Choose much more than the longest life of a grant. Default: keep all marks.
    */
   readonly markRetention?: Duration | undefined;
-  /** Checks the signatures of sealed tokens, against clients that invent a token. @beta */
-  readonly seal?: SealRule | undefined;
+  /** Checks the signatures of signed tokens, against clients that invent a token. @beta */
+  readonly signedTokens?: SignedTokenRule | undefined;
   readonly clock?: Clock | undefined;
   /** Records a span for each check, from the presented grant to the decision. */
   readonly tracer?: Tracer | undefined;
@@ -95,7 +95,7 @@ const GUARD_OPTIONS: OptionNames<GuardOptions> = {
   onAccept: 'function',
   onReject: 'function',
   markRetention: true,
-  seal: true,
+  signedTokens: true,
   clock: true,
   tracer: true,
 };
@@ -104,21 +104,21 @@ const KINDS: Readonly<Record<LockKind, true>> = {
   'read-write-lock': true,
   semaphore: true,
 };
-const SEAL_RULE: OptionNames<SealRule> = {
+const SIGNED_TOKEN_RULE: OptionNames<SignedTokenRule> = {
   keys: true,
   required: 'boolean',
   tenant: 'string',
   skew: true,
 };
 
-/** Refuses unknown options, also in `seal`, and an unknown `kind`. `own` names the options that only this guard has. */
+/** Refuses unknown options, also in `signedTokens`, and an unknown `kind`. `own` names the options that only this guard has. */
 export function checkGuardOptions<T extends GuardOptions>(
   options: T,
   own: OptionNames<Omit<T, keyof GuardOptions>>,
 ): void {
   checkWitnessOption(options ?? {}, 'witnesses' in own);
   checkOptions<GuardOptions>(options, { ...GUARD_OPTIONS, ...own });
-  if (options.seal !== undefined) checkSealRule(options.seal);
+  if (options.signedTokens !== undefined) checkSignedTokenRule(options.signedTokens);
   if (options.locks !== undefined && !isLockProvider(options.locks)) {
     throw invalidArgument('locks: expected the result of `await connect(…)`');
   }
@@ -138,7 +138,7 @@ export function isLockProvider(value: unknown): value is LockProvider {
 }
 
 function checkWitnessOption(
-  { witnesses, seal, kind = 'lock' }: GuardOptions & WitnessOption,
+  { witnesses, signedTokens, kind = 'lock' }: GuardOptions & WitnessOption,
   isSupported: boolean,
 ): void {
   if (witnesses !== undefined && !isSupported) {
@@ -146,18 +146,18 @@ function checkWitnessOption(
       'witnesses: this guard cannot check signed uses; use guardFiles, or put the resource behind guardHttp';
     throw new HoldfastError('unsupported', text);
   }
-  if (checkWitnesses(witnesses) && (seal || kind !== 'lock')) {
+  if (checkWitnesses(witnesses) && (signedTokens || kind !== 'lock')) {
     throw invalidArgument(
-      'witnesses certify only plain locks and elections, and need no seal: remove `kind` and `seal`',
+      'witnesses certify only plain locks and elections, and need no signature: remove `kind` and `signedTokens`',
     );
   }
 }
 
-function checkSealRule(rule: SealRule): void {
-  checkOptions(rule, SEAL_RULE);
-  parseDuration(rule.skew ?? 0, 'seal.skew');
+function checkSignedTokenRule(rule: SignedTokenRule): void {
+  checkOptions(rule, SIGNED_TOKEN_RULE);
+  parseDuration(rule.skew ?? 0, 'signedTokens.skew');
   if (rule.keys?.verifiers) return;
-  const text = 'seal.keys: expected the result of `sealKeySet(…)` or of `await fetchSealKeys(…)`';
+  const text = 'signedTokens.keys: expected the result of `signingKeySet(…)` or of `await fetchSigningKeys(…)`';
   throw invalidArgument(text);
 }
 

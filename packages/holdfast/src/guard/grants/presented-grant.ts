@@ -8,11 +8,11 @@ import {
   type ValidatedGrant,
   validateGrant,
 } from '../../model/grant.ts';
-import { isSealed, type SealedToken } from '../../model/seal.ts';
+import { isSignedToken, type SignedToken } from '../../model/signed-token.ts';
 import type { VerifiedGrant } from './verified-grant.ts';
 
 /**
- * A grant, a scheduled run, a sealed token, `{ lock, token }`, or the text of one of them. The value of a header can be passed
+ * A grant, a scheduled run, a signed token, `{ lock, token }`, or the text of one of them. The value of a header can be passed
  * as it is: a missing or repeated header is refused.
  */
 export type PresentedGrant =
@@ -36,7 +36,7 @@ interface LiveGrant {
   toJSON?(): GrantData;
   ensureHeld(): void;
   onEnd?(listener: () => void): () => void;
-  sealedToken?(): Promise<SealedToken>;
+  signedToken?(): Promise<SignedToken>;
 }
 
 export interface ParsedGrant
@@ -55,8 +55,8 @@ export function parsePresented(presented: PresentedGrant): ParsedGrant {
   const { grant } = unwrap(inner.grant);
   const { holder = inner.holder } = outer;
   if (typeof grant === 'string') {
-    // The content of a sealed token counts only after its signature is verified.
-    return { locks: undefined, token: undefined, kind: 'lock', seal: grant };
+    // The content of a signed token counts only after its signature is verified.
+    return { locks: undefined, token: undefined, kind: 'lock', signed: grant };
   }
   if (!isLive(grant)) return validateGrant(grant, { holder });
   const data = validateGrant(grant.toJSON?.() ?? grant, { holder });
@@ -73,9 +73,9 @@ function onlyValue(presented: PresentedGrant): unknown {
   throw new HoldfastError('invalid-token', `expected one grant, got ${presented.length}`);
 }
 
-/** Parses text, and returns the value as a carrier of a grant. A sealed token remains text. */
+/** Parses text, and returns the value as a carrier of a grant. A signed token remains text. */
 function unwrap(value: unknown): GrantCarrier {
-  const parsed = typeof value === 'string' && !isSealed(value) ? parseGrant(value) : value;
+  const parsed = typeof value === 'string' && !isSignedToken(value) ? parseGrant(value) : value;
   const isCarrier = typeof parsed === 'object' && parsed !== null && 'grant' in parsed;
   return (isCarrier ? parsed : { grant: parsed }) as GrantCarrier;
 }

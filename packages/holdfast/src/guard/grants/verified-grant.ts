@@ -8,7 +8,7 @@ export interface VerifiedGrant {
   readonly token: Token;
   readonly holder: string | undefined;
   /** Whether the guard has verified the authority's signature. Any client can invent a grant without one. */
-  readonly isSealed?: boolean;
+  readonly isSignedToken?: boolean;
   readonly session?: string | undefined;
   readonly authority?: string | undefined;
   readonly namespace?: string | undefined;

@@ -19,7 +19,7 @@ import { HoldfastError } from '../../model/errors.ts';
 import { Turnstile } from '../gate/turnstile.ts';
 import { FileMarks, MemoryMarks } from '../marks/mark-store.ts';
 import { MarkTable } from '../marks/mark-table.ts';
-import { generateSealKey, sealKeySet, sealToken } from '../seals/seal.ts';
+import { generateSigningKey, signingKeySet, signToken } from '../signed-tokens/signed-token.ts';
 import { HttpGuard, type RequestHandle } from './guard.ts';
 import { problemOf, rejectionOf } from './problems.ts';
 import { guardedService } from './service.ts';
@@ -346,8 +346,8 @@ describe('withFence', () => {
     const root = await mkdtemp(join(tmpdir(), 'holdfast-marks-'));
     const marks = FileMarks.open(root);
     closing.push(() => marks.close().then(() => rm(root, { recursive: true })));
-    const keys = sealKeySet([generateSealKey('k')]);
-    const guard = new HttpGuard(marks, { seal: { keys } });
+    const keys = signingKeySet([generateSigningKey('k')]);
+    const guard = new HttpGuard(marks, { signedTokens: { keys } });
     const run = (token: string, name: string): Promise<string> =>
       guard.withFence({ headers: { 'holdfast-token': token } }, async () => 'done', {
         resource: name,
@@ -360,7 +360,7 @@ describe('withFence', () => {
     expect(await marks.mark('new')).toEqual({ token: 0 });
     expect(await run('2', 'known')).toBe('done');
     const claims = { tenant: '', resource: 'new', holder: 'h', expiresAtMs: Date.now() + 60_000 };
-    expect(await run(sealToken(keys, { ...claims, token: 1 }), 'new')).toBe('done');
+    expect(await run(signToken(keys, { ...claims, token: 1 }), 'new')).toBe('done');
   });
 
   it('tells no client to repeat work that may have been done', async () => {

@@ -46,7 +46,7 @@ export function withUnknownOutcome(error: unknown): unknown {
 const PROBLEMS: Readonly<Record<string, readonly [status: number, title: string]>> = {
   'invalid-argument': [400, 'The request cannot be guarded'],
   'invalid-token': [400, 'This is not a fencing token'],
-  'token-unsealed': [403, 'The token has no valid seal for this resource'],
+  'token-unsigned': [403, 'The token has no valid signature for this resource'],
   'wrong-lock': [403, 'The grant is of another lock'],
   'backend-mismatch': [403, 'The grant is from a different lock backend'],
   'invalid-proof': [403, 'The request has no valid, unused signature'],

@@ -17,7 +17,7 @@ import { deferred } from '../../base/deferred.ts';
 import type { TurnstileOptions } from '../gate/turnstile.ts';
 import { Turnstile } from '../gate/turnstile.ts';
 import { MemoryMarks } from '../marks/mark-store.ts';
-import { generateSealKey, sealKeySet, sealToken } from '../seals/seal.ts';
+import { generateSigningKey, signingKeySet, signToken } from '../signed-tokens/signed-token.ts';
 import { rejectionOf } from './problems.ts';
 import { proxyServer } from './proxy.ts';
 
@@ -128,13 +128,13 @@ describe('the reverse proxy', () => {
     expect(server).toMatchObject({ headersTimeout: 60_000, requestTimeout: 0 });
   });
 
-  it('refuses an invented token of 2^52 if seals are required, and still admits real ones', async () => {
-    const keys = sealKeySet([generateSealKey('k')]);
+  it('refuses an invented token of 2^52 if signed tokens are required, and still admits real ones', async () => {
+    const keys = signingKeySet([generateSigningKey('k')]);
     const effects: string[] = [];
-    const url = await start(guardWith({ seal: { keys, required: true } }), effects);
+    const url = await start(guardWith({ signedTokens: { keys, required: true } }), effects);
     expect((await post(url, String(2 ** 52), 'invented')).status).toBe(403);
     const claims = { tenant: '', resource: 'r', holder: 'h', expiresAtMs: Date.now() + 60_000 };
-    expect((await post(url, sealToken(keys, { ...claims, token: 3 }), 'real')).status).toBe(200);
+    expect((await post(url, signToken(keys, { ...claims, token: 3 }), 'real')).status).toBe(200);
     expect(effects).toEqual(['real']);
   });
 });

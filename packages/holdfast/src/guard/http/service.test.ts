@@ -8,7 +8,7 @@ import { freshDirectory } from '../../../../../test/support/servers/daemon.ts';
 import { ManualClock } from '../../base/clock.ts';
 import { deferred } from '../../base/deferred.ts';
 import { connect } from '../../index.ts';
-import { generateSealKey, sealKeySet, sealToken } from '../seals/seal.ts';
+import { generateSigningKey, signingKeySet, signToken } from '../signed-tokens/signed-token.ts';
 import {
   type GuardProxyOptions,
   guardedService,
@@ -172,16 +172,16 @@ describe.each<[string, typeof inHandler]>([
     expect(await service.withFence(held(7), read)).toBe('A');
   });
 
-  it('gets a sealed token from a holder with the option `sealed`', async () => {
-    const keys = sealKeySet([generateSealKey('k')]);
-    const url = await start(storage(), { seal: { keys, required: true } });
+  it('gets a signed token from a holder with the option `signedTokens`', async () => {
+    const keys = signingKeySet([generateSigningKey('k')]);
+    const url = await start(storage(), { signedTokens: { keys, required: true } });
     const claims = { tenant: '', resource: 'list', holder: 'h', expiresAtMs: Date.now() + 60_000 };
-    const seal = sealToken(keys, { ...claims, token: 3 });
-    const grant = { ...held(3), ensureHeld: () => {}, sealedToken: async () => ({ seal }) };
+    const signed = signToken(keys, { ...claims, token: 3 });
+    const grant = { ...held(3), ensureHeld: () => {}, signedToken: async () => ({ signed }) };
     const plain = await guardedService(url);
-    await expect(plain.withFence(grant, read)).rejects.toMatchObject({ code: 'token-unsealed' });
-    await (await guardedService(url, { sealed: true })).withFence(grant, write('A'));
-    expect(await plain.withFence(seal, read)).toBe('A');
+    await expect(plain.withFence(grant, read)).rejects.toMatchObject({ code: 'token-unsigned' });
+    await (await guardedService(url, { signedTokens: true })).withFence(grant, write('A'));
+    expect(await plain.withFence(signed, read)).toBe('A');
   });
 });
 

@@ -10,7 +10,7 @@ import {
 } from '../../model/errors.ts';
 import { formatGrant } from '../../model/grant.ts';
 import { checkOptions } from '../../model/options.ts';
-import { tokenInSeal } from '../../model/seal.ts';
+import { tokenInSignedToken } from '../../model/signed-token.ts';
 import { certificationOf } from '../grants/certified-grant.ts';
 import { GrantVerifier } from '../grants/grant-verifier.ts';
 import type { GuardOptions, WitnessOption } from '../grants/guard-options.ts';
@@ -25,8 +25,8 @@ import { FENCED_HEADER, TOKEN_HEADER } from './tokens.ts';
 export interface GuardedServiceOptions
   extends Pick<GuardOptions, 'locks' | 'onReject'>,
     WitnessOption {
-  /** Sends a sealed token, for a guard that requires one. @default false */
-  readonly sealed?: boolean | undefined;
+  /** Sends a signed token, for a guard that requires one. @default false */
+  readonly signedTokens?: boolean | undefined;
   /** Replaces the global `fetch`, for example to add a login. It must pass `init` on. With `witnesses` it runs after the signature, so put a login into the headers of each request. */
   readonly fetch?: ((request: Request, init: RequestInit) => Promise<Response>) | undefined;
 }
@@ -48,7 +48,7 @@ export async function guardedService(
   checkOptions(options, {
     locks: true,
     onReject: 'function',
-    sealed: 'boolean',
+    signedTokens: 'boolean',
     fetch: 'function',
     witnesses: true,
   });
@@ -89,8 +89,8 @@ export async function guardedService(
   };
 }
 
-function checkSignedService({ url, sealed }: Service): void {
-  if (sealed) throw invalidArgument('a certified grant needs no seal: remove `sealed`');
+function checkSignedService({ url, signedTokens }: Service): void {
+  if (signedTokens) throw invalidArgument('a certified grant needs no signature: remove `signedTokens`');
   if (url.protocol === 'https:' || /^(localhost|127(\.\d+){3}|\[::1\])$/.test(url.hostname)) return;
   throw invalidArgument(
     `with witnesses, use https: the network could forge the answers of ${url.origin}`,
@@ -150,7 +150,7 @@ class Requests {
       throw invalidArgument(`the grant goes only to ${url.origin}, not to ${origin}`);
     }
     this.ensureOpen();
-    const { locks, holder, seal, token = tokenInSeal(seal!) } = this.#grant;
+    const { locks, holder, signed, token = tokenInSignedToken(signed!) } = this.#grant;
     const fail = (error: unknown): never => {
       throw verifier.reportError({ resource: locks?.[0] ?? pathname, token, holder }, error);
     };
@@ -173,9 +173,9 @@ class Requests {
   }
 
   async #addGrant(request: Request, signal: AbortSignal): Promise<Request> {
-    const { witnesses, sealed = false } = this.#service;
+    const { witnesses, signedTokens = false } = this.#service;
     if (!witnesses) {
-      request.headers.set(TOKEN_HEADER, await headerOf(this.#grant, sealed));
+      request.headers.set(TOKEN_HEADER, await headerOf(this.#grant, signedTokens));
       return request;
     }
     this.#grant.ensureHeld?.();
@@ -187,12 +187,12 @@ class Requests {
   }
 }
 
-/** Errors: `lock-lost`, and those of `Grant.sealedToken`. */
-async function headerOf(grant: ParsedGrant, isSealed: boolean): Promise<string> {
-  const { locks: lock, live, ensureHeld, seal, ...data } = grant;
+/** Errors: `lock-lost`, and those of `Grant.signedToken`. */
+async function headerOf(grant: ParsedGrant, isSignedToken: boolean): Promise<string> {
+  const { locks: lock, live, ensureHeld, signed, ...data } = grant;
   ensureHeld?.();
-  if (isSealed && live?.sealedToken) return (await live.sealedToken()).seal;
-  return seal ?? formatGrant({ lock, ...data });
+  if (isSignedToken && live?.signedToken) return (await live.signedToken()).signed;
+  return signed ?? formatGrant({ lock, ...data });
 }
 
 const REDIRECTS = [301, 302, 303, 307, 308];

@@ -4,7 +4,7 @@ import { HoldfastError } from '../../model/errors.ts';
 import type { lockOf } from '../grants/guard-options.ts';
 import { type PresentedGrant, presentedFromText } from '../grants/presented-grant.ts';
 
-/** The text of a grant, a sealed token, or a number. */
+/** The text of a grant, a signed token, or a number. */
 export const TOKEN_HEADER = 'holdfast-token';
 export const HOLDER_HEADER = 'holdfast-holder';
 /** In an answer: the token with which a guard has raised the mark before the request was handled. */

@@ -126,7 +126,7 @@ function markIn(table: TableReader, name: string): Mark {
 }
 
 /**
- * Once all marks together reach this size, an unsealed grant from another process cannot add a mark. Otherwise
+ * Once all marks together reach this size, an unsigned grant from another process cannot add a mark. Otherwise
  * a client could fill the disk and the memory with invented names.
  */
 const NEW_NAMES_BYTES_MAX = 2 ** 28;
@@ -219,9 +219,9 @@ export class FileMarks implements MarkStore {
 
   /** Errors: `resource-exhausted`. */
   #ensureKnown(table: TableAccess, grant: VerifiedGrant): void {
-    const { resource, isSealed, ensureHeld } = grant;
-    if (isSealed || ensureHeld || table.get(MARK + resource) !== undefined) return;
-    const text = `the marks in ${this.directory} are too large for new names such as ${JSON.stringify(resource)}, which a client may have invented: use sealed tokens (docs/guides/sealed-tokens.md), or new marks with markRetention`;
+    const { resource, isSignedToken, ensureHeld } = grant;
+    if (isSignedToken || ensureHeld || table.get(MARK + resource) !== undefined) return;
+    const text = `the marks in ${this.directory} are too large for new names such as ${JSON.stringify(resource)}, which a client may have invented: use signed tokens (docs/guides/signed-tokens.md), or new marks with markRetention`;
     rejectGrant(grant, new HoldfastError('resource-exhausted', text));
   }
 

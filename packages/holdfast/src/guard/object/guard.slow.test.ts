@@ -5,7 +5,7 @@ import { ObjectServer } from '../../../../../test/support/servers/object-server.
 import { ManualClock } from '../../base/clock.ts';
 import { systemRandom } from '../../base/node/system.ts';
 import { HoldfastError } from '../../model/errors.ts';
-import { generateSealKey, sealKeySet, sealToken } from '../seals/seal.ts';
+import { generateSigningKey, signingKeySet, signToken } from '../signed-tokens/signed-token.ts';
 import { guardObjects, type ObjectGuard } from './index.ts';
 
 const held = (token: number) => ({ lock: 'r', token });
@@ -528,21 +528,21 @@ describe('the object store guard', () => {
     expect(await text(first, 'eu/f')).toBe('first');
   });
 
-  it('refuses an invented token of 2^52 if seals are required, and still admits real ones', async () => {
-    const keys = sealKeySet([generateSealKey('k')]);
+  it('refuses an invented token of 2^52 if signed tokens are required, and still admits real ones', async () => {
+    const keys = signingKeySet([generateSigningKey('k')]);
     const guard = await guardObjects(
       { url: server.url },
-      { lock: 'r', seal: { keys, required: true } },
+      { lock: 'r', signedTokens: { keys, required: true } },
     );
     await expect(
       guard.withFence(held(2 ** 52), (objects) => objects.write('f', 'x')),
     ).rejects.toMatchObject({
-      code: 'token-unsealed',
+      code: 'token-unsigned',
     });
     const claims = { tenant: '', resource: 'r', holder: 'h', expiresAtMs: Date.now() + 60_000 };
-    await guard.withFence(sealToken(keys, { ...claims, token: 3 }), (objects) =>
-      objects.write('f', 'sealed'),
+    await guard.withFence(signToken(keys, { ...claims, token: 3 }), (objects) =>
+      objects.write('f', 'signed'),
     );
-    expect(await text(guard, 'f')).toBe('sealed');
+    expect(await text(guard, 'f')).toBe('signed');
   });
 });

@@ -9,7 +9,7 @@ import { type Redis, startRedis } from '../../../../../test/support/servers/redi
 import { ManualClock } from '../../base/clock.ts';
 import { systemClock } from '../../base/node/system.ts';
 import type { GrantData } from '../../model/grant.ts';
-import { generateSealKey, sealKeySet, sealToken } from '../seals/seal.ts';
+import { generateSigningKey, signingKeySet, signToken } from '../signed-tokens/signed-token.ts';
 import type { RedisWord } from './client.ts';
 import type { RedisRunOptions } from './guard.ts';
 import { guardRedis, type RedisGuard } from './index.ts';
@@ -617,16 +617,16 @@ describe.skipIf(!installed('redis-server'))('the Redis guard on a real server (D
     expect(await push(7_898)).toEqual([1, 7_898]);
   });
 
-  it('refuses an invented token of 2^52 if seals are required, and still admits real ones', async () => {
-    const keys = sealKeySet([generateSealKey('k')]);
+  it('refuses an invented token of 2^52 if signed tokens are required, and still admits real ones', async () => {
+    const keys = signingKeySet([generateSigningKey('k')]);
     const strict = await guardRedis(client, {
-      seal: { keys: lateKeys(keys).keys, required: true },
+      signedTokens: { keys: lateKeys(keys).keys, required: true },
     });
     await expect(runWith(strict, held(2 ** 52), set('x'))).rejects.toMatchObject({
-      code: 'token-unsealed',
+      code: 'token-unsigned',
     });
     const claims = { tenant: '', resource: 'r', holder: 'h', expiresAtMs: Date.now() + 60_000 };
-    await runWith(strict, sealToken(keys, { ...claims, token: 3 }), set('sealed'));
-    expect(await client.get('{r}')).toBe('sealed');
+    await runWith(strict, signToken(keys, { ...claims, token: 3 }), set('signed'));
+    expect(await client.get('{r}')).toBe('signed');
   });
 });

@@ -6,7 +6,7 @@ import { invalidArgument } from '../../model/errors.ts';
 import { checkText } from '../../model/names.ts';
 import { checkOptions } from '../../model/options.ts';
 import { ensureNotHttpClient } from '../../model/redis/client.ts';
-import { NAME_LENGTH_MAX } from '../../model/seal.ts';
+import { NAME_LENGTH_MAX } from '../../model/signed-token.ts';
 import type { RedlockClient } from './keys.ts';
 
 /** @beta */

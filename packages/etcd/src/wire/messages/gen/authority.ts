@@ -68,7 +68,7 @@ function readRaiseHistoryResponse(r: Reader, m: RaiseHistoryResponse): RaiseHist
     const tag = r.tag();
     switch (tag) {
       case 10: {
-        const outer = r.enter();
+        const outer = r.withFence();
         m.header = readResponseHeader(r, m.header ?? makeResponseHeader());
         r.leave(outer);
         break;
@@ -144,7 +144,7 @@ function readIdentifyResponse(r: Reader, m: IdentifyResponse): IdentifyResponse 
     const tag = r.tag();
     switch (tag) {
       case 10: {
-        const outer = r.enter();
+        const outer = r.withFence();
         m.header = readResponseHeader(r, m.header ?? makeResponseHeader());
         r.leave(outer);
         break;
@@ -233,25 +233,25 @@ export const CheckCopyResponse: MessageType<CheckCopyResponse, CheckCopyResponse
   write: writeCheckCopyResponse,
 };
 
-export interface SealTokenRequest {
+export interface SignTokenRequest {
   key: Bytes;
   lease: bigint;
   token: number;
 }
-export interface SealTokenRequestInit {
+export interface SignTokenRequestInit {
   readonly key?: Bytes | undefined;
   readonly lease?: bigint | undefined;
   readonly token?: number | undefined;
 }
-function makeSealTokenRequest(): SealTokenRequest {
+function makeSignTokenRequest(): SignTokenRequest {
   return {
     key: EMPTY,
     lease: 0n,
     token: 0,
   };
 }
-const KNOWN_SealTokenRequest: readonly number[] = [1, 2, 3];
-function readSealTokenRequest(r: Reader, m: SealTokenRequest): SealTokenRequest {
+const KNOWN_SignTokenRequest: readonly number[] = [1, 2, 3];
+function readSignTokenRequest(r: Reader, m: SignTokenRequest): SignTokenRequest {
   while (r.at < r.end) {
     const tag = r.tag();
     switch (tag) {
@@ -265,31 +265,31 @@ function readSealTokenRequest(r: Reader, m: SealTokenRequest): SealTokenRequest 
         m.token = r.int64();
         break;
       default:
-        r.skip(tag, KNOWN_SealTokenRequest);
+        r.skip(tag, KNOWN_SignTokenRequest);
     }
   }
   return m;
 }
-function writeSealTokenRequest(w: Writer, m: SealTokenRequestInit): void {
+function writeSignTokenRequest(w: Writer, m: SignTokenRequestInit): void {
   if (m.token) w.int64(24, m.token);
   if (m.lease) w.bigInt64(16, m.lease);
   if (m.key !== undefined && m.key.length > 0) w.bytes(10, m.key);
 }
-export const SealTokenRequest: MessageType<SealTokenRequest, SealTokenRequestInit> = {
-  name: 'holdfastpb.SealTokenRequest',
+export const SignTokenRequest: MessageType<SignTokenRequest, SignTokenRequestInit> = {
+  name: 'holdfastpb.SignTokenRequest',
   fields: [
     { number: 1, name: 'key', property: 'key', kind: 'bytes' },
     { number: 2, name: 'lease', property: 'lease', kind: 'big-int64' },
     { number: 3, name: 'token', property: 'token', kind: 'int64' },
   ],
-  make: makeSealTokenRequest,
-  read: readSealTokenRequest,
-  write: writeSealTokenRequest,
+  make: makeSignTokenRequest,
+  read: readSignTokenRequest,
+  write: writeSignTokenRequest,
 };
 
-export interface SealTokenResponse {
+export interface SignTokenResponse {
   header: ResponseHeader | undefined;
-  seal: string;
+  signed: string;
   token: number;
   tenant: string;
   resource: string;
@@ -297,9 +297,9 @@ export interface SealTokenResponse {
   expiresMs: number;
   validMs: number;
 }
-export interface SealTokenResponseInit {
+export interface SignTokenResponseInit {
   readonly header?: ResponseHeaderInit | undefined;
-  readonly seal?: string | undefined;
+  readonly signed?: string | undefined;
   readonly token?: number | undefined;
   readonly tenant?: string | undefined;
   readonly resource?: string | undefined;
@@ -307,10 +307,10 @@ export interface SealTokenResponseInit {
   readonly expiresMs?: number | undefined;
   readonly validMs?: number | undefined;
 }
-function makeSealTokenResponse(): SealTokenResponse {
+function makeSignTokenResponse(): SignTokenResponse {
   return {
     header: undefined,
-    seal: '',
+    signed: '',
     token: 0,
     tenant: '',
     resource: '',
@@ -319,19 +319,19 @@ function makeSealTokenResponse(): SealTokenResponse {
     validMs: 0,
   };
 }
-const KNOWN_SealTokenResponse: readonly number[] = [1, 2, 3, 4, 5, 6, 7, 8];
-function readSealTokenResponse(r: Reader, m: SealTokenResponse): SealTokenResponse {
+const KNOWN_SignTokenResponse: readonly number[] = [1, 2, 3, 4, 5, 6, 7, 8];
+function readSignTokenResponse(r: Reader, m: SignTokenResponse): SignTokenResponse {
   while (r.at < r.end) {
     const tag = r.tag();
     switch (tag) {
       case 10: {
-        const outer = r.enter();
+        const outer = r.withFence();
         m.header = readResponseHeader(r, m.header ?? makeResponseHeader());
         r.leave(outer);
         break;
       }
       case 18:
-        m.seal = r.string();
+        m.signed = r.string();
         break;
       case 24:
         m.token = r.int64();
@@ -352,30 +352,30 @@ function readSealTokenResponse(r: Reader, m: SealTokenResponse): SealTokenRespon
         m.validMs = r.int64();
         break;
       default:
-        r.skip(tag, KNOWN_SealTokenResponse);
+        r.skip(tag, KNOWN_SignTokenResponse);
     }
   }
   return m;
 }
-function writeSealTokenResponse(w: Writer, m: SealTokenResponseInit): void {
+function writeSignTokenResponse(w: Writer, m: SignTokenResponseInit): void {
   if (m.validMs) w.int64(64, m.validMs);
   if (m.expiresMs) w.int64(56, m.expiresMs);
   if (m.holder) w.string(50, m.holder);
   if (m.resource) w.string(42, m.resource);
   if (m.tenant) w.string(34, m.tenant);
   if (m.token) w.int64(24, m.token);
-  if (m.seal) w.string(18, m.seal);
+  if (m.signed) w.string(18, m.signed);
   if (m.header !== undefined) {
     const mark = w.length;
     writeResponseHeader(w, m.header);
     w.close(10, mark);
   }
 }
-export const SealTokenResponse: MessageType<SealTokenResponse, SealTokenResponseInit> = {
-  name: 'holdfastpb.SealTokenResponse',
+export const SignTokenResponse: MessageType<SignTokenResponse, SignTokenResponseInit> = {
+  name: 'holdfastpb.SignTokenResponse',
   fields: [
     { number: 1, name: 'header', property: 'header', kind: 'message', message: () => ResponseHeader },
-    { number: 2, name: 'seal', property: 'seal', kind: 'string' },
+    { number: 2, name: 'signed', property: 'signed', kind: 'string' },
     { number: 3, name: 'token', property: 'token', kind: 'int64' },
     { number: 4, name: 'tenant', property: 'tenant', kind: 'string' },
     { number: 5, name: 'resource', property: 'resource', kind: 'string' },
@@ -383,24 +383,24 @@ export const SealTokenResponse: MessageType<SealTokenResponse, SealTokenResponse
     { number: 7, name: 'expires_ms', property: 'expiresMs', kind: 'int64' },
     { number: 8, name: 'valid_ms', property: 'validMs', kind: 'int64' },
   ],
-  make: makeSealTokenResponse,
-  read: readSealTokenResponse,
-  write: writeSealTokenResponse,
+  make: makeSignTokenResponse,
+  read: readSignTokenResponse,
+  write: writeSignTokenResponse,
 };
 
-export interface RotateSealKeysRequest {
+export interface RotateSigningKeysRequest {
   discard: boolean;
 }
-export interface RotateSealKeysRequestInit {
+export interface RotateSigningKeysRequestInit {
   readonly discard?: boolean | undefined;
 }
-function makeRotateSealKeysRequest(): RotateSealKeysRequest {
+function makeRotateSigningKeysRequest(): RotateSigningKeysRequest {
   return {
     discard: false,
   };
 }
-const KNOWN_RotateSealKeysRequest: readonly number[] = [1];
-function readRotateSealKeysRequest(r: Reader, m: RotateSealKeysRequest): RotateSealKeysRequest {
+const KNOWN_RotateSigningKeysRequest: readonly number[] = [1];
+function readRotateSigningKeysRequest(r: Reader, m: RotateSigningKeysRequest): RotateSigningKeysRequest {
   while (r.at < r.end) {
     const tag = r.tag();
     switch (tag) {
@@ -408,48 +408,48 @@ function readRotateSealKeysRequest(r: Reader, m: RotateSealKeysRequest): RotateS
         m.discard = r.bool();
         break;
       default:
-        r.skip(tag, KNOWN_RotateSealKeysRequest);
+        r.skip(tag, KNOWN_RotateSigningKeysRequest);
     }
   }
   return m;
 }
-function writeRotateSealKeysRequest(w: Writer, m: RotateSealKeysRequestInit): void {
+function writeRotateSigningKeysRequest(w: Writer, m: RotateSigningKeysRequestInit): void {
   if (m.discard) w.bool(8, m.discard);
 }
-export const RotateSealKeysRequest: MessageType<RotateSealKeysRequest, RotateSealKeysRequestInit> = {
-  name: 'holdfastpb.RotateSealKeysRequest',
+export const RotateSigningKeysRequest: MessageType<RotateSigningKeysRequest, RotateSigningKeysRequestInit> = {
+  name: 'holdfastpb.RotateSigningKeysRequest',
   fields: [
     { number: 1, name: 'discard', property: 'discard', kind: 'bool' },
   ],
-  make: makeRotateSealKeysRequest,
-  read: readRotateSealKeysRequest,
-  write: writeRotateSealKeysRequest,
+  make: makeRotateSigningKeysRequest,
+  read: readRotateSigningKeysRequest,
+  write: writeRotateSigningKeysRequest,
 };
 
-export interface RotateSealKeysResponse {
+export interface RotateSigningKeysResponse {
   header: ResponseHeader | undefined;
   keyId: string;
   published: string[];
 }
-export interface RotateSealKeysResponseInit {
+export interface RotateSigningKeysResponseInit {
   readonly header?: ResponseHeaderInit | undefined;
   readonly keyId?: string | undefined;
   readonly published?: readonly string[] | undefined;
 }
-function makeRotateSealKeysResponse(): RotateSealKeysResponse {
+function makeRotateSigningKeysResponse(): RotateSigningKeysResponse {
   return {
     header: undefined,
     keyId: '',
     published: [],
   };
 }
-const KNOWN_RotateSealKeysResponse: readonly number[] = [1, 2, 3];
-function readRotateSealKeysResponse(r: Reader, m: RotateSealKeysResponse): RotateSealKeysResponse {
+const KNOWN_RotateSigningKeysResponse: readonly number[] = [1, 2, 3];
+function readRotateSigningKeysResponse(r: Reader, m: RotateSigningKeysResponse): RotateSigningKeysResponse {
   while (r.at < r.end) {
     const tag = r.tag();
     switch (tag) {
       case 10: {
-        const outer = r.enter();
+        const outer = r.withFence();
         m.header = readResponseHeader(r, m.header ?? makeResponseHeader());
         r.leave(outer);
         break;
@@ -461,12 +461,12 @@ function readRotateSealKeysResponse(r: Reader, m: RotateSealKeysResponse): Rotat
         m.published.push(r.string());
         break;
       default:
-        r.skip(tag, KNOWN_RotateSealKeysResponse);
+        r.skip(tag, KNOWN_RotateSigningKeysResponse);
     }
   }
   return m;
 }
-function writeRotateSealKeysResponse(w: Writer, m: RotateSealKeysResponseInit): void {
+function writeRotateSigningKeysResponse(w: Writer, m: RotateSigningKeysResponseInit): void {
   if (m.published !== undefined && m.published.length > 0) {
     const list = m.published;
     for (let i = list.length - 1; i >= 0; i--) {
@@ -480,24 +480,24 @@ function writeRotateSealKeysResponse(w: Writer, m: RotateSealKeysResponseInit): 
     w.close(10, mark);
   }
 }
-export const RotateSealKeysResponse: MessageType<RotateSealKeysResponse, RotateSealKeysResponseInit> = {
-  name: 'holdfastpb.RotateSealKeysResponse',
+export const RotateSigningKeysResponse: MessageType<RotateSigningKeysResponse, RotateSigningKeysResponseInit> = {
+  name: 'holdfastpb.RotateSigningKeysResponse',
   fields: [
     { number: 1, name: 'header', property: 'header', kind: 'message', message: () => ResponseHeader },
     { number: 2, name: 'key_id', property: 'keyId', kind: 'string' },
     { number: 3, name: 'published', property: 'published', kind: 'string', repeated: true },
   ],
-  make: makeRotateSealKeysResponse,
-  read: readRotateSealKeysResponse,
-  write: writeRotateSealKeysResponse,
+  make: makeRotateSigningKeysResponse,
+  read: readRotateSigningKeysResponse,
+  write: writeRotateSigningKeysResponse,
 };
 
 export const AuthorityService: {
   readonly RaiseHistory: Method & { readonly kind: 'unary'; readonly request: typeof RaiseHistoryRequest; readonly response: typeof RaiseHistoryResponse };
   readonly Identify: Method & { readonly kind: 'unary'; readonly request: typeof IdentifyRequest; readonly response: typeof IdentifyResponse };
   readonly CheckCopy: Method & { readonly kind: 'unary'; readonly request: typeof CheckCopyRequest; readonly response: typeof CheckCopyResponse };
-  readonly SealToken: Method & { readonly kind: 'unary'; readonly request: typeof SealTokenRequest; readonly response: typeof SealTokenResponse };
-  readonly RotateSealKeys: Method & { readonly kind: 'unary'; readonly request: typeof RotateSealKeysRequest; readonly response: typeof RotateSealKeysResponse };
+  readonly SignToken: Method & { readonly kind: 'unary'; readonly request: typeof SignTokenRequest; readonly response: typeof SignTokenResponse };
+  readonly RotateSigningKeys: Method & { readonly kind: 'unary'; readonly request: typeof RotateSigningKeysRequest; readonly response: typeof RotateSigningKeysResponse };
 } = {
   RaiseHistory: {
     service: 'holdfastpb.Authority', name: 'RaiseHistory', path: '/holdfastpb.Authority/RaiseHistory',
@@ -511,12 +511,12 @@ export const AuthorityService: {
     service: 'holdfastpb.Authority', name: 'CheckCopy', path: '/holdfastpb.Authority/CheckCopy',
     kind: 'unary', request: CheckCopyRequest, response: CheckCopyResponse, json: [],
   },
-  SealToken: {
-    service: 'holdfastpb.Authority', name: 'SealToken', path: '/holdfastpb.Authority/SealToken',
-    kind: 'unary', request: SealTokenRequest, response: SealTokenResponse, json: ['/v3/authority/seal'],
+  SignToken: {
+    service: 'holdfastpb.Authority', name: 'SignToken', path: '/holdfastpb.Authority/SignToken',
+    kind: 'unary', request: SignTokenRequest, response: SignTokenResponse, json: ['/v3/authority/sign-token'],
   },
-  RotateSealKeys: {
-    service: 'holdfastpb.Authority', name: 'RotateSealKeys', path: '/holdfastpb.Authority/RotateSealKeys',
-    kind: 'unary', request: RotateSealKeysRequest, response: RotateSealKeysResponse, json: ['/v3/authority/rotate'],
+  RotateSigningKeys: {
+    service: 'holdfastpb.Authority', name: 'RotateSigningKeys', path: '/holdfastpb.Authority/RotateSigningKeys',
+    kind: 'unary', request: RotateSigningKeysRequest, response: RotateSigningKeysResponse, json: ['/v3/authority/rotate'],
   },
 };

@@ -3,7 +3,7 @@ import { type ClientHttp2Session, connect as connectHttp2 } from 'node:http2';
 import { connect, type Socket } from 'node:net';
 import { gzipSync } from 'node:zlib';
 import { concatBytes, EMPTY, utf8 } from '../../../../../holdfast/src/base/bytes.ts';
-import { SEAL_KEYS_PATH } from '../../../../../holdfast/src/model/seal-keys.ts';
+import { SIGNING_KEYS_PATH } from '../../../../../holdfast/src/model/signing-keys.ts';
 import { frameMessage } from '../../../../src/wire/grpc/message-reader.ts';
 import { PREFACE } from '../../../../src/wire/http2/frame.ts';
 import { encode, encodeFramed } from '../../../../src/wire/messages/codec.ts';
@@ -189,7 +189,7 @@ export class Attacker {
       for (let i = 0; i < 20; i++) this.#overHttp2(10, '/etcdserverpb.KV/Range', body, options);
     },
     'pages that are not read': () => {
-      for (const path of ['/metrics', '/console/?asset=console.js', SEAL_KEYS_PATH]) {
+      for (const path of ['/metrics', '/console/?asset=console.js', SIGNING_KEYS_PATH]) {
         const requests = `GET ${path} HTTP/1.1\r\nhost: localhost\r\n\r\n`.repeat(8);
         for (let i = 0; i < 100; i++) this.#connect().pause().write(requests);
       }

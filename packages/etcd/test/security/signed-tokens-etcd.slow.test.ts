@@ -1,10 +1,10 @@
-/** Tests sealed tokens on a real etcd, with two servers in front of it and without a server. */
+/** Tests signed tokens on a real etcd, with two servers in front of it and without a server. */
 import { afterAll, beforeAll, describe, expect, test } from 'vitest';
 import { installed } from '../../../../test/support/servers/daemon.ts';
 import { type Etcd, startEtcd } from '../../../../test/support/servers/etcd.ts';
 import { connect } from '../../../holdfast/src/client/client.ts';
-import { fetchSealKeys } from '../../../holdfast/src/guard/seals/fetched-seal-keys.ts';
-import { verifySeal } from '../../../holdfast/src/guard/seals/seal.ts';
+import { fetchSigningKeys } from '../../../holdfast/src/guard/signed-tokens/fetched-signing-keys.ts';
+import { verifySignedToken } from '../../../holdfast/src/guard/signed-tokens/signed-token.ts';
 import type { Kv } from '../../src/kv/contract.ts';
 import { openKv } from '../../src/kv/open.ts';
 import { type RunningServer, serve } from '../../src/server/serve.ts';
@@ -29,33 +29,33 @@ describe.skipIf(!installed('etcd'))('before an etcd', () => {
     await etcd?.stop();
   });
 
-  test('two servers seal as one authority, also after one of them rotates the keys', async () => {
+  test('two servers sign as one authority, also after one of them rotates the keys', async () => {
     const [a, b] = servers as [RunningServer, RunningServer];
-    const keys = await fetchSealKeys(b.url);
+    const keys = await fetchSigningKeys(b.url);
     const locks = await connect(`etcd://127.0.0.1:${a.port}`);
     const grant = await locks.acquire('orders/42');
-    const before = await grant.sealedToken();
+    const before = await grant.signedToken();
     const other = await openKv(`etcd://127.0.0.1:${b.port}`);
-    const { keyId } = await other.sealer!.rotate();
-    const after = await grant.sealedToken({ refresh: true });
-    expect(after.seal.split('.')[1]).toBe(keyId);
-    for (const { seal, token } of [before, after]) {
-      const claims = verifySeal(keys, seal, { resource: 'orders/42', token }, Date.now());
+    const { keyId } = await other.tokenSigner!.rotate();
+    const after = await grant.signedToken({ refresh: true });
+    expect(after.signed.split('.')[1]).toBe(keyId);
+    for (const { signed, token } of [before, after]) {
+      const claims = verifySignedToken(keys, signed, { resource: 'orders/42', token }, Date.now());
       expect(claims.token).toBe(grant.token);
     }
     await locks.close();
     await other.close();
   });
 
-  test('a server seals the claim of a client that is connected to etcd directly', async () => {
+  test('a server signs the claim of a client that is connected to etcd directly', async () => {
     const plain = await connect(`etcd://127.0.0.1:${etcd.port}`);
     const grant = await plain.acquire('orders/43');
     const locks = await connect(`etcd://127.0.0.1:${servers[0]!.port}`);
     const { claim, token, session } = grant;
-    const sealed = await locks.backend.seal!(session.id, claim.holds[0]!);
-    expect(sealed).toMatchObject({ token, resource: 'orders/43' });
-    // etcd itself cannot seal tokens.
-    await expect(grant.sealedToken()).rejects.toMatchObject({ code: 'unsupported' });
+    const signedToken = await locks.backend.signToken!(session.id, claim.holds[0]!);
+    expect(signedToken).toMatchObject({ token, resource: 'orders/43' });
+    // etcd itself cannot sign tokens.
+    await expect(grant.signedToken()).rejects.toMatchObject({ code: 'unsupported' });
     await plain.close();
     await locks.close();
   });

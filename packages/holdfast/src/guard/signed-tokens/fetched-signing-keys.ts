@@ -1,7 +1,7 @@
 /**
  * Fetches the public keys of an authority from its server, and caches them.
  *
- * The keys are fetched again when they are old, and when a seal names an unknown key. The rate is limited, so that
+ * The keys are fetched again when they are old, and when a signed token names an unknown key. The rate is limited, so that
  * clients with invented key ids cannot make a guard flood its authority. While the authority cannot be reached, the
  * guard uses the cached keys for up to `keepFor`.
  */
@@ -16,14 +16,14 @@ import { readBody } from '../../base/read-body.ts';
 import { type Duration, parseDuration } from '../../model/duration.ts';
 import { HoldfastError, invalidArgument } from '../../model/errors.ts';
 import { checkOptions, type OptionNames } from '../../model/options.ts';
-import { keyIdOf } from '../../model/seal.ts';
-import { type PublicSealKey, readSealKeys, SEAL_KEYS_PATH } from '../../model/seal-keys.ts';
-import { type SealKeySet, sealKeySet } from './seal.ts';
+import { keyIdOf } from '../../model/signed-token.ts';
+import { type PublicSigningKey, readSigningKeys, SIGNING_KEYS_PATH } from '../../model/signing-keys.ts';
+import { type SigningKeySet, signingKeySet } from './signed-token.ts';
 
 /** @beta */
-export interface FetchSealKeysOptions {
+export interface FetchSigningKeysOptions {
   /** A copy of the keys, to start without a connection. */
-  readonly initial?: readonly PublicSealKey[] | undefined;
+  readonly initial?: readonly PublicSigningKey[] | undefined;
   /** How long cached keys are valid while the authority does not answer. @default 1 day */
   readonly keepFor?: Duration | undefined;
   /** @default '2s' */
@@ -35,7 +35,7 @@ export interface FetchSealKeysOptions {
   readonly clock?: Clock | undefined;
 }
 
-const FETCH_OPTIONS: OptionNames<FetchSealKeysOptions> = {
+const FETCH_OPTIONS: OptionNames<FetchSigningKeysOptions> = {
   initial: true,
   keepFor: true,
   timeout: true,
@@ -57,18 +57,18 @@ const LOOPBACK = /^(localhost|127(\.\d{1,3}){3}|\[::1\])$/;
  * `https` it takes `?ca=FILE&cert=FILE&key=FILE`. Errors: `unavailable` when they cannot be fetched and `initial` is missing.
  * @beta
  */
-export async function fetchSealKeys(
+export async function fetchSigningKeys(
   url: string,
-  options: FetchSealKeysOptions = {},
-): Promise<FetchedSealKeys> {
+  options: FetchSigningKeysOptions = {},
+): Promise<FetchedSigningKeys> {
   checkOptions(options, FETCH_OPTIONS);
-  const keys = new FetchedSealKeys(keysAddress(url, options.insecure === true), options);
+  const keys = new FetchedSigningKeys(keysAddress(url, options.insecure === true), options);
   const failure = await keys.refresh();
   if (failure && !options.initial) throw failure;
   return keys;
 }
 
-function parseTimes(options: FetchSealKeysOptions) {
+function parseTimes(options: FetchSigningKeysOptions) {
   const parse = (name: 'keepFor' | 'timeout'): number | undefined =>
     options[name] === undefined ? undefined : parseDuration(options[name], name);
   return {
@@ -87,15 +87,15 @@ function keysAddress(url: string, insecure: boolean): URL {
       `keys from ${address.host} over plain HTTP could be forged: use https, or set \`insecure\``,
     );
   }
-  if (address.pathname === '/') address.pathname = SEAL_KEYS_PATH;
+  if (address.pathname === '/') address.pathname = SIGNING_KEYS_PATH;
   return address;
 }
 
 /** @beta */
-export class FetchedSealKeys implements SealKeySet {
+export class FetchedSigningKeys implements SigningKeySet {
   readonly signer = undefined;
   readonly #address: URL;
-  readonly #options: FetchSealKeysOptions;
+  readonly #options: FetchSigningKeysOptions;
   readonly #clock: Clock;
   readonly #times: ReturnType<typeof parseTimes>;
   #verifiers: ReadonlyMap<string, KeyObject>;
@@ -106,12 +106,12 @@ export class FetchedSealKeys implements SealKeySet {
   #refreshing: Promise<HoldfastError | undefined> | undefined;
 
   /** @internal */
-  constructor(address: URL, options: FetchSealKeysOptions) {
+  constructor(address: URL, options: FetchSigningKeysOptions) {
     this.#address = address;
     this.#options = options;
     this.#times = parseTimes(options);
     this.#clock = options.clock ?? systemClock;
-    this.#verifiers = sealKeySet(options.initial ?? []).verifiers;
+    this.#verifiers = signingKeySet(options.initial ?? []).verifiers;
     this.#fetchedAtMs = this.#clock.now();
   }
 
@@ -120,11 +120,11 @@ export class FetchedSealKeys implements SealKeySet {
   }
 
   /**
-   * Fetches the keys if that is needed to verify this seal. Errors: `unavailable` when the key is unknown, or all
+   * Fetches the keys if that is needed to verify this signed token. Errors: `unavailable` when the key is unknown, or all
    * keys are too old, and the authority does not answer.
    */
-  async ready(sealed: string): Promise<void> {
-    const keyId = keyIdOf(sealed);
+  async ready(signedToken: string): Promise<void> {
+    const keyId = keyIdOf(signedToken);
     if (keyId === undefined) return;
     const ageMs = this.#clock.now() - this.#fetchedAtMs;
     if (this.#verifiers.has(keyId) && ageMs < this.#maxAgeMs) return;
@@ -187,7 +187,7 @@ export class FetchedSealKeys implements SealKeySet {
       }
       const body = await readBody(response, timeout.signal, DOCUMENT_BYTES_MAX);
       if (!body) throw invalidArgument('this is too long for a set of keys');
-      const { verifiers } = sealKeySet(readSealKeys(text(body)));
+      const { verifiers } = signingKeySet(readSigningKeys(text(body)));
       return { verifiers, maxAgeMs: maxAgeOf(response.headers.get('cache-control')) };
     } finally {
       cancel();

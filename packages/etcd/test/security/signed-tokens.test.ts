@@ -1,6 +1,6 @@
 /**
- * Tests sealed tokens end to end. A server seals tokens, a client holds the lock, and an HTTP guard
- * that knows only the public keys of the server admits valid seals and nothing else.
+ * Tests signed tokens end to end. A server signs tokens, a client holds the lock, and an HTTP guard
+ * that knows only the public keys of the server admits valid signed tokens and nothing else.
  */
 
 import { createServer, type Server } from 'node:http';
@@ -10,16 +10,16 @@ import { text, utf8 } from '../../../holdfast/src/base/bytes.ts';
 import { ManualClock } from '../../../holdfast/src/base/clock.ts';
 import { connect, type LockClient } from '../../../holdfast/src/client/client.ts';
 import type { Grant } from '../../../holdfast/src/client/grant.ts';
-import type { SealRule } from '../../../holdfast/src/guard/grants/guard-options.ts';
+import type { SignedTokenRule } from '../../../holdfast/src/guard/grants/guard-options.ts';
 import { HttpGuard } from '../../../holdfast/src/guard/http/guard.ts';
 import { problemOf } from '../../../holdfast/src/guard/http/problems.ts';
 import { MemoryMarks } from '../../../holdfast/src/guard/marks/mark-store.ts';
 import {
-  type FetchedSealKeys,
-  fetchSealKeys,
-} from '../../../holdfast/src/guard/seals/fetched-seal-keys.ts';
-import { generateSealKey, sealKeySet, sealToken } from '../../../holdfast/src/guard/seals/seal.ts';
-import { SEAL_KEYS_PATH } from '../../../holdfast/src/model/seal-keys.ts';
+  type FetchedSigningKeys,
+  fetchSigningKeys,
+} from '../../../holdfast/src/guard/signed-tokens/fetched-signing-keys.ts';
+import { generateSigningKey, signingKeySet, signToken } from '../../../holdfast/src/guard/signed-tokens/signed-token.ts';
+import { SIGNING_KEYS_PATH } from '../../../holdfast/src/model/signing-keys.ts';
 import { etcdBackend } from '../../src/backend/backend.ts';
 import type { Kv } from '../../src/kv/contract.ts';
 import { openMemoryKv } from '../../src/kv/memory/kv.ts';
@@ -62,9 +62,9 @@ interface Service {
   send(token: string | number, effect: string): Promise<number>;
 }
 
-async function guarded(seal: SealRule | undefined, clock = new ManualClock()): Promise<Service> {
+async function guarded(signedTokens: SignedTokenRule | undefined, clock = new ManualClock()): Promise<Service> {
   const effects: string[] = [];
-  const options = { clock, ...(seal ? { seal } : {}) };
+  const options = { clock, ...(signedTokens ? { signedTokens } : {}) };
   const guard = new HttpGuard(new MemoryMarks(), options);
   const server = createServer(async (request, response) => {
     try {
@@ -98,11 +98,11 @@ const listen = (server: Server): Promise<string> => listening(server, closing);
 /** Returns a clock that differs from the server's by `offsetMs`. */
 const clockAt = (offsetMs = 0): ManualClock => new ManualClock({ wallMs: Date.now() + offsetMs });
 
-async function authorityKeys(clock?: ManualClock): Promise<FetchedSealKeys> {
-  return await fetchSealKeys(address(), clock ? { clock } : {});
+async function authorityKeys(clock?: ManualClock): Promise<FetchedSigningKeys> {
+  return await fetchSigningKeys(address(), clock ? { clock } : {});
 }
 
-const sealOf = async (grant: Grant): Promise<string> => (await grant.sealedToken()).seal;
+const signedOf = async (grant: Grant): Promise<string> => (await grant.signedToken()).signed;
 
 async function code(run: Promise<unknown>): Promise<string> {
   return await run.then(
@@ -111,15 +111,15 @@ async function code(run: Promise<unknown>): Promise<string> {
   );
 }
 
-describe('a guard that requires seals', () => {
+describe('a guard that requires signed tokens', () => {
   test('admits the holder of a lock and refuses every number that was only invented', async () => {
     const grant = await (await client()).acquire(RESOURCE);
     const service = await guarded({ keys: await authorityKeys(), required: true }, clockAt());
-    const forger = sealKeySet([
-      generateSealKey((await authorityKeys()).verifiers.keys().next().value!),
+    const forger = signingKeySet([
+      generateSigningKey((await authorityKeys()).verifiers.keys().next().value!),
     ]);
     const expiresAtMs = Date.now() + 60_000;
-    const forged = sealToken(forger, {
+    const forged = signToken(forger, {
       token: 2 ** 52,
       tenant: '',
       resource: RESOURCE,
@@ -129,7 +129,7 @@ describe('a guard that requires seals', () => {
     expect(await service.send(2 ** 52, 'invented')).toBe(403);
     expect(await service.send(forged, 'forged')).toBe(403);
     expect(await service.send(grant.token, 'bare')).toBe(403);
-    expect(await service.send(await sealOf(grant), 'real')).toBe(200);
+    expect(await service.send(await signedOf(grant), 'real')).toBe(200);
     expect(service.effects).toEqual(['real']);
   });
 
@@ -141,62 +141,62 @@ describe('a guard that requires seals', () => {
     expect(service.effects).toEqual(['invented']);
   });
 
-  test('refuses a seal of another resource, and with a name of its own admits it', async () => {
+  test('refuses a signed token of another resource, and with a name of its own admits it', async () => {
     const locks = await client();
     const other = await locks.acquire('a/invoices');
     const service = await guarded({ keys: await authorityKeys(), required: true }, clockAt());
-    expect(await service.send(await sealOf(other), 'other')).toBe(403);
-    expect(await service.send(await sealOf(await locks.acquire(RESOURCE)), 'own')).toBe(200);
+    expect(await service.send(await signedOf(other), 'other')).toBe(403);
+    expect(await service.send(await signedOf(await locks.acquire(RESOURCE)), 'own')).toBe(200);
   });
 
-  test('refuses as stale the sealed token of a holder before, and of an older history', async () => {
+  test('refuses as stale the signed token of a holder before, and of an older history', async () => {
     const locks = await client();
     const clock = clockAt();
     const service = await guarded({ keys: await authorityKeys(clock), required: true }, clock);
     const first = await locks.acquire(RESOURCE);
-    const firstSeal = await sealOf(first);
+    const firstSignedToken = await signedOf(first);
     await first.release();
     const second = await locks.acquire(RESOURCE);
-    const secondSeal = await sealOf(second);
-    expect(await service.send(secondSeal, 'second')).toBe(200);
-    expect(await service.send(firstSeal, 'first, late')).toBe(409);
+    const secondSignedToken = await signedOf(second);
+    expect(await service.send(secondSignedToken, 'second')).toBe(200);
+    expect(await service.send(firstSignedToken, 'first, late')).toBe(409);
     await second.release();
     await fixture.kv.raiseHistory(1);
     const third = await locks.acquire(RESOURCE);
     expect(third.token).toBeGreaterThan(second.token);
     // The new history has new keys, and the guard may fetch them again.
     clock.advance(5_000);
-    expect(await service.send(await sealOf(third), 'third')).toBe(200);
-    expect(await service.send(secondSeal, 'second, of the history before')).toBe(409);
+    expect(await service.send(await signedOf(third), 'third')).toBe(200);
+    expect(await service.send(secondSignedToken, 'second, of the history before')).toBe(409);
     expect(service.effects).toEqual(['second', 'third']);
   });
 
-  test('admits a sealed token that has travelled as JSON', async () => {
+  test('admits a signed token that has travelled as JSON', async () => {
     const service = await guarded({ keys: await authorityKeys(), required: true }, clockAt());
     const grant = await (await client()).acquire(RESOURCE);
-    expect(await service.send(JSON.stringify(await grant.sealedToken()), 'x')).toBe(200);
+    expect(await service.send(JSON.stringify(await grant.signedToken()), 'x')).toBe(200);
   });
 
-  test('refuses a seal that has expired, by its own clock and with the allowance it was given', async () => {
+  test('refuses a signed token that has expired, by its own clock and with the allowance it was given', async () => {
     const keys = await authorityKeys();
     const grant = await (await client()).acquire(RESOURCE);
-    const { seal, validMs } = await grant.sealedToken();
+    const { signed, validMs } = await grant.signedToken();
     expect(validMs).toBeGreaterThan(10_000);
     expect(validMs).toBeLessThanOrEqual(20_000);
     const late = clockAt(21_000);
-    expect(await (await guarded({ keys, required: true }, late)).send(seal, 'x')).toBe(403);
+    expect(await (await guarded({ keys, required: true }, late)).send(signed, 'x')).toBe(403);
     const patient = { keys, required: true, skew: '1m' };
-    expect(await (await guarded(patient, late)).send(seal, 'x')).toBe(200);
+    expect(await (await guarded(patient, late)).send(signed, 'x')).toBe(200);
   });
 
   test('refuses everything when its clock is so far behind that it could not tell what has expired', async () => {
     const keys = await authorityKeys();
     const grant = await (await client()).acquire(RESOURCE);
-    const seal = await sealOf(grant);
+    const signed = await signedOf(grant);
     const behind = await guarded({ keys, required: true }, clockAt(-3_600_000));
-    expect(await behind.send(seal, 'x')).toBe(403);
+    expect(await behind.send(signed, 'x')).toBe(403);
     const slightly = await guarded({ keys, required: true }, clockAt(-30_000));
-    expect(await slightly.send(seal, 'x')).toBe(200);
+    expect(await slightly.send(signed, 'x')).toBe(200);
   });
 
   test('admits what the key before signed and what the new one signs, after a rotation', async () => {
@@ -204,14 +204,14 @@ describe('a guard that requires seals', () => {
     const keys = await authorityKeys();
     const service = await guarded({ keys, required: true }, clockAt());
     const grant = await locks.acquire(RESOURCE);
-    const before = await sealOf(grant);
+    const before = await signedOf(grant);
     const root = fixture.client();
     const known = [...keys.verifiers.keys()];
-    const { keyId, published } = await root.unary(AuthorityService.RotateSealKeys, {});
+    const { keyId, published } = await root.unary(AuthorityService.RotateSigningKeys, {});
     // The guard already had the new key before it was used.
     expect(known).toContain(keyId);
     expect(published).toContain(known[0]);
-    const { seal: after } = await grant.sealedToken({ refresh: true });
+    const { signed: after } = await grant.signedToken({ refresh: true });
     expect(after.split('.')[1]).toBe(keyId);
     expect(before.split('.')[1]).toBe(known[0]);
     expect(await service.send(after, 'after')).toBe(200);
@@ -224,13 +224,13 @@ describe('a guard that requires seals', () => {
     const keys = await authorityKeys(clock);
     const service = await guarded({ keys, required: true }, clock);
     const grant = await locks.acquire(RESOURCE);
-    const stolen = await sealOf(grant);
-    await fixture.client().unary(AuthorityService.RotateSealKeys, { discard: true });
-    const { seal } = await grant.sealedToken({ refresh: true });
+    const stolen = await signedOf(grant);
+    await fixture.client().unary(AuthorityService.RotateSigningKeys, { discard: true });
+    const { signed } = await grant.signedToken({ refresh: true });
     // The guard limits its fetches, whatever callers send.
-    expect(await service.send(seal, 'too early')).toBe(403);
+    expect(await service.send(signed, 'too early')).toBe(403);
     clock.advance(5_000);
-    expect(await service.send(seal, 'new key')).toBe(200);
+    expect(await service.send(signed, 'new key')).toBe(200);
     expect(await service.send(stolen, 'void')).toBe(403);
     expect(service.effects).toEqual(['new key']);
   });
@@ -240,11 +240,11 @@ describe('a guard that requires seals', () => {
     const keys = await authorityKeys(clock);
     const service = await guarded({ keys, required: true }, clock);
     const locks = await client();
-    const seal = await sealOf(await locks.acquire(RESOURCE));
+    const signed = await signedOf(await locks.acquire(RESOURCE));
     await locks.close();
     await fixture.server.close();
     clock.advance(10_000);
-    expect(await service.send(seal, 'offline')).toBe(200);
+    expect(await service.send(signed, 'offline')).toBe(200);
   });
 });
 
@@ -257,11 +257,11 @@ async function kvAs(user?: string, password?: string): Promise<Kv> {
   return kv;
 }
 
-async function sealerAs(user: keyof typeof PASSWORDS) {
-  return (await kvAs(user, PASSWORDS[user])).sealer!;
+async function tokenSignerAs(user: keyof typeof PASSWORDS) {
+  return (await kvAs(user, PASSWORDS[user])).tokenSigner!;
 }
 
-describe('the server seals only what is true', () => {
+describe('the server signs only what is true', () => {
   test('not the token of a waiter, which is above the holder’s', async () => {
     const locks = await client();
     const holder = await locks.acquire(RESOURCE);
@@ -275,22 +275,22 @@ describe('the server seals only what is true', () => {
       waiter = kvs.find((kv) => kv.createRevision !== holder.token);
     }
     const { key, lease } = waiter;
-    await expect(root.unary(AuthorityService.SealToken, { key, lease })).rejects.toThrow(
+    await expect(root.unary(AuthorityService.SignToken, { key, lease })).rejects.toThrow(
       'still waiting',
     );
     await holder.release();
     const grant = await waiting;
-    const sealed = await root.unary(AuthorityService.SealToken, { key, lease });
-    expect(sealed.token).toBe(grant.token);
+    const signedToken = await root.unary(AuthorityService.SignToken, { key, lease });
+    expect(signedToken.token).toBe(grant.token);
   });
 
   test('not a claim that is gone, of another lease, under another token, or no claim at all', async () => {
     const locks = await client();
     const grant = await locks.acquire(RESOURCE);
     const { key, token, lease } = await storedClaim(fixture.kv, grant);
-    const { sealer } = await kvAs();
+    const { tokenSigner } = await kvAs();
     const ask = (request: object): Promise<string> =>
-      code(sealer!.seal({ key, lease, token, ...request }));
+      code(tokenSigner!.signToken({ key, lease, token, ...request }));
     expect(await ask({})).toBe('no error');
     expect(await ask({ token: token + 1 })).toBe('lock-lost');
     expect(await ask({ token: 1 })).toBe('lock-lost');
@@ -309,7 +309,7 @@ describe('the server seals only what is true', () => {
     await grant.release();
     expect(await ask({})).toBe('lock-lost');
     await locks.backend.end(grant.session.id);
-    expect(await code(grant.sealedToken())).toBe('lock-lost');
+    expect(await code(grant.signedToken())).toBe('lock-lost');
   });
 
   test('not permits and read-write locks, which can have several holders', async () => {
@@ -317,43 +317,43 @@ describe('the server seals only what is true', () => {
     const reader = await locks.readWriteLock('a/book').acquire('read');
     for (let slot = 0; slot < 2; slot++) {
       const permit = await locks.semaphore('a/pool', 2).acquire();
-      expect(await code(permit.sealedToken())).toBe('invalid-argument');
+      expect(await code(permit.signedToken())).toBe('invalid-argument');
     }
-    expect(await code(reader.sealedToken())).toBe('invalid-argument');
+    expect(await code(reader.signedToken())).toBe('invalid-argument');
   });
 
   test('a lock below another one’s name does not stand in its line', async () => {
     const locks = await client();
     for (let at = 0; at < 20; at++) await locks.acquire(`a/${at}`);
     const grant = await locks.acquire('a');
-    expect((await grant.sealedToken()).resource).toBe('a');
-    const second = fixture.client().unary(AuthorityService.SealToken, { key: utf8('a/7a3f') });
+    expect((await grant.signedToken()).resource).toBe('a');
+    const second = fixture.client().unary(AuthorityService.SignToken, { key: utf8('a/7a3f') });
     await expect(second).rejects.toThrow('no claim');
   });
 
-  test('a leader, each lock of several, and a lock with a delay have their seals too', async () => {
+  test('a leader, each lock of several, and a lock with a delay have their signed tokens too', async () => {
     const locks = await client();
     const leadership = await locks.election('a/chair').campaign();
-    expect(await leadership.sealedToken()).toMatchObject({
+    expect(await leadership.signedToken()).toMatchObject({
       token: leadership.token,
       resource: 'a/chair',
       tenant: '',
       holder: `lease ${leadership.session.id}`,
     });
     const several = await locks.acquire(['a/2', 'a/1']);
-    const sealed = await several.sealedTokens();
-    expect([...sealed].map(([name, { resource }]) => [name, resource])).toEqual([
+    const signedToken = await several.signedTokens();
+    expect([...signedToken].map(([name, { resource }]) => [name, resource])).toEqual([
       ['a/1', 'a/1'],
       ['a/2', 'a/2'],
     ]);
     await several.release();
-    const seal = vi.spyOn(locks.backend, 'seal');
-    await expect(several.sealedTokens({ refresh: true })).rejects.toMatchObject({
+    const sign = vi.spyOn(locks.backend, 'signToken');
+    await expect(several.signedTokens({ refresh: true })).rejects.toMatchObject({
       code: 'lock-lost',
     });
-    expect(seal).not.toHaveBeenCalled();
+    expect(sign).not.toHaveBeenCalled();
     const delayed = await locks.acquire('a/delayed', { lockDelay: '5s' });
-    expect((await delayed.sealedToken()).token).toBe(delayed.token);
+    expect((await delayed.signedToken()).token).toBe(delayed.token);
   });
 
   test('a claim that etcd’s own Lock service made, through JSON', async () => {
@@ -362,18 +362,18 @@ describe('the server seals only what is true', () => {
     const lock = JSON.stringify({ name, lease: ID });
     const { key } = JSON.parse(await (await fixture.json('/v3/lock/lock', lock)).text());
     const body = JSON.stringify({ key, lease: ID });
-    const answer = JSON.parse(await (await fixture.json('/v3/authority/seal', body)).text());
+    const answer = JSON.parse(await (await fixture.json('/v3/authority/sign-token', body)).text());
     expect(answer).toMatchObject({ resource: RESOURCE, token: expect.stringMatching(/^\d+$/) });
     const service = await guarded({ keys: await authorityKeys(), required: true }, clockAt());
-    expect(await service.send(answer.seal, 'by JSON')).toBe(200);
+    expect(await service.send(answer.signed, 'by JSON')).toBe(200);
   });
 
-  test('a present seal is used until half of its time is over', async () => {
+  test('a present signed token is used until half of its time is over', async () => {
     const grant = await (await client()).acquire(RESOURCE);
-    const [one, two] = await Promise.all([grant.sealedToken(), grant.sealedToken()]);
+    const [one, two] = await Promise.all([grant.signedToken(), grant.signedToken()]);
     expect(two).toBe(one);
-    expect(await grant.sealedToken()).toBe(one);
-    expect(await grant.sealedToken({ refresh: true })).not.toBe(one);
+    expect(await grant.signedToken()).toBe(one);
+    expect(await grant.signedToken({ refresh: true })).not.toBe(one);
   });
 });
 
@@ -385,43 +385,43 @@ describe('with access control', () => {
     await (await fixture.as('root')).unary(method, request as never);
   };
 
-  test('a seal needs write permission on the claim and read permission on its queue, and names the user', async () => {
+  test('a signed token needs write permission on the claim and read permission on its queue, and names the user', async () => {
     const grant = await (await as('ann')).acquire(RESOURCE);
-    const { holder } = await grant.sealedToken();
+    const { holder } = await grant.signedToken();
     expect(holder).toBe(`ann, lease ${grant.session.id}`);
     const { key, token, lease } = await storedClaim(fixture.kv, grant);
-    const eve = await sealerAs('eve');
-    expect(await code(eve.seal({ key, lease, token }))).toBe('permission-denied');
+    const eve = await tokenSignerAs('eve');
+    expect(await code(eve.signToken({ key, lease, token }))).toBe('permission-denied');
     await asRoot(AuthService.RoleAdd, { name: 'reader' });
     const perm = { permType: 0, key: utf8('a'), rangeEnd: utf8('c') };
     await asRoot(AuthService.RoleGrantPermission, { name: 'reader', perm });
     await asRoot(AuthService.UserGrantRole, { user: 'eve', role: 'reader' });
-    const reader = await sealerAs('eve');
-    expect(await code(reader.seal({ key, lease, token }))).toBe('permission-denied');
+    const reader = await tokenSignerAs('eve');
+    expect(await code(reader.signToken({ key, lease, token }))).toBe('permission-denied');
   });
 
-  test('a guard that requires seals refuses a user who may write the lock, but does not hold it', async () => {
+  test('a guard that requires signed tokens refuses a user who may write the lock, but does not hold it', async () => {
     await asRoot(AuthService.UserGrantRole, { user: 'eve', role: 'ab' });
     const grant = await (await as('ann')).acquire(RESOURCE);
     const { key, token, lease: own } = await storedClaim(fixture.kv, grant);
     for (const name of ['eve', 'root'] as const) {
-      const other = await sealerAs(name);
+      const other = await tokenSignerAs(name);
       for (const lease of [0n, own]) {
-        expect(await code(other.seal({ key, lease, token }))).toBe('lock-lost');
+        expect(await code(other.signToken({ key, lease, token }))).toBe('lock-lost');
       }
     }
     const service = await guarded({ keys: await authorityKeys(), required: true }, clockAt());
-    expect(await service.send(await sealOf(grant), 'ann')).toBe(200);
+    expect(await service.send(await signedOf(grant), 'ann')).toBe(200);
   });
 
   test('only root rotates the keys', async () => {
-    expect(await code((await sealerAs('ann')).rotate())).toBe('permission-denied');
-    const before = await (await sealerAs('root')).rotate();
-    const { keyId } = await (await sealerAs('root')).rotate({ discard: true });
+    expect(await code((await tokenSignerAs('ann')).rotate())).toBe('permission-denied');
+    const before = await (await tokenSignerAs('root')).rotate();
+    const { keyId } = await (await tokenSignerAs('root')).rotate({ discard: true });
     expect(before.published).not.toContain(keyId);
   });
 
-  test('a tenant’s seal is for that tenant: a resource of the same name is another one', async () => {
+  test('a tenant’s signed token is for that tenant: a resource of the same name is another one', async () => {
     for (const name of ['shop/ann', 'bank/bob']) {
       await asRoot(AuthService.UserAdd, { name, password: 'secret' });
       await asRoot(AuthService.UserGrantRole, { user: name, role: 'root' });
@@ -429,13 +429,13 @@ describe('with access control', () => {
     const shop = await (await client('shop/ann', 'secret')).acquire(RESOURCE);
     const bank = await (await client('bank/bob', 'secret')).acquire(RESOURCE);
     const own = await (await as('root')).acquire(RESOURCE);
-    expect((await shop.sealedToken()).tenant).toBe('shop');
+    expect((await shop.signedToken()).tenant).toBe('shop');
     const keys = await authorityKeys();
-    const seals = [await sealOf(shop), await sealOf(bank), await sealOf(own)];
-    const admitted = async (rule: SealRule): Promise<number[]> => {
+    const signedTokens = [await signedOf(shop), await signedOf(bank), await signedOf(own)];
+    const admitted = async (rule: SignedTokenRule): Promise<number[]> => {
       const service = await guarded({ required: true, ...rule }, clockAt());
       const answers: number[] = [];
-      for (const seal of seals) answers.push(await service.send(seal, 'x'));
+      for (const signed of signedTokens) answers.push(await service.send(signed, 'x'));
       return answers;
     };
     expect(await admitted({ keys, tenant: 'shop' })).toEqual([200, 403, 403]);
@@ -443,15 +443,15 @@ describe('with access control', () => {
     expect(await admitted({ keys })).toEqual([403, 403, 200]);
     // A claim of one tenant does not exist for another.
     const claim = await storedClaim(await kvAs('shop/ann', 'secret'), shop);
-    const bob = (await kvAs('bank/bob', 'secret')).sealer!;
-    expect(await code(bob.seal(claim))).toBe('lock-lost');
+    const bob = (await kvAs('bank/bob', 'secret')).tokenSigner!;
+    expect(await code(bob.signToken(claim))).toBe('lock-lost');
   });
 });
 
 describe('the public keys', () => {
   test('are served without a login, can be cached, and contain no secret', async () => {
     await fixture.withAccessControl();
-    const response = await fetch(address() + SEAL_KEYS_PATH);
+    const response = await fetch(address() + SIGNING_KEYS_PATH);
     expect(response.status).toBe(200);
     expect(response.headers.get('cache-control')).toBe('public, max-age=300');
     const body = await response.text();
@@ -462,27 +462,27 @@ describe('the public keys', () => {
       expect(Object.keys(key)).not.toContain('d');
     }
     const etag = response.headers.get('etag')!;
-    const again = await fetch(address() + SEAL_KEYS_PATH, { headers: { 'if-none-match': etag } });
+    const again = await fetch(address() + SIGNING_KEYS_PATH, { headers: { 'if-none-match': etag } });
     expect(again.status).toBe(304);
-    const posted = await fetch(address() + SEAL_KEYS_PATH, { method: 'POST' });
+    const posted = await fetch(address() + SIGNING_KEYS_PATH, { method: 'POST' });
     expect(posted.status).toBe(405);
   });
 
   test('cannot be read or changed by clients and tenants', async () => {
-    await fetch(address() + SEAL_KEYS_PATH);
+    await fetch(address() + SIGNING_KEYS_PATH);
     const root = fixture.client();
     const everything = { key: Uint8Array.of(0), rangeEnd: Uint8Array.of(0) };
     expect((await root.unary(KVService.Range, everything)).kvs).toEqual([]);
-    const record = utf8('\0seal');
+    const record = utf8('\0signing-keys');
     expect((await fixture.kv.range({ key: record })).kvs).toHaveLength(1);
     for (const method of [KVService.Put, KVService.Range, KVService.DeleteRange]) {
       expect(await code(root.unary(method as typeof KVService.Put, { key: record }))).toBe(
         'invalid-argument',
       );
     }
-    const before = await (await fetch(address() + SEAL_KEYS_PATH)).text();
+    const before = await (await fetch(address() + SIGNING_KEYS_PATH)).text();
     await root.unary(KVService.DeleteRange, everything);
-    expect(await (await fetch(address() + SEAL_KEYS_PATH)).text()).toBe(before);
+    expect(await (await fetch(address() + SIGNING_KEYS_PATH)).text()).toBe(before);
   });
 
   test('are the same from all servers on one store', async () => {
@@ -491,7 +491,7 @@ describe('the public keys', () => {
     );
     const documents = await Promise.all(
       servers.map(async ({ port }) => {
-        return await (await fetch(`http://127.0.0.1:${port}${SEAL_KEYS_PATH}`)).text();
+        return await (await fetch(`http://127.0.0.1:${port}${SIGNING_KEYS_PATH}`)).text();
       }),
     );
     expect(new Set(documents).size).toBe(1);
@@ -499,12 +499,12 @@ describe('the public keys', () => {
   });
 });
 
-describe('an authority that cannot seal', () => {
+describe('an authority that cannot sign', () => {
   test('fails with the code unsupported', async () => {
     const kv = await openMemoryKv();
     const locks = await connect(etcdBackend(kv));
     const grant = await locks.acquire(RESOURCE);
-    await expect(grant.sealedToken()).rejects.toMatchObject({
+    await expect(grant.signedToken()).rejects.toMatchObject({
       code: 'unsupported',
       message: expect.stringContaining('use a Holdfast server'),
     });

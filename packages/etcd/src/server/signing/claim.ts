@@ -1,5 +1,5 @@
 /**
- * Checks that a claim may be sealed: its client must hold the lock or election now.
+ * Checks that a claim may be signed: its client must hold the lock or election now.
  *
  * A claim is a key `<name>/<lease in hex>` that is attached to this lease. The oldest claim under a
  * name is the holder's; the others wait. A waiter's token is higher than the holder's, so a guard
@@ -50,7 +50,7 @@ export async function heldClaim(
   call: Call,
 ): Promise<HeldClaim> {
   const { key } = request;
-  // Creating a claim takes write permission, so sealing it does, too.
+  // Creating a claim takes write permission, so signing it does, too.
   backend.authorizer.authorize(call.identity, [{ right: 'write', range: { key } }]);
   const claim = parseClaim(request);
   await requireOwner(backend, claim.lease, call);
@@ -62,11 +62,11 @@ export async function heldClaim(
   if (stored?.kv.lease !== claim.lease) throw notHeld('there is no claim of this lease');
   if (stored.description.mode !== 'exclusive') {
     throw invalidArgument(
-      'only exclusive locks and elections can be sealed, not permits or read locks',
+      'only exclusive locks and elections can be signed, not permits or read locks',
     );
   }
   if (hasOlder) {
-    throw notHeld('the claim is still waiting; only the holder’s token can be sealed');
+    throw notHeld('the claim is still waiting; only the holder’s token can be signed');
   }
   const token = tokenAt(header, stored.kv.createRevision);
   if (request.token !== 0 && request.token !== token) {
@@ -108,7 +108,7 @@ function resourceOf(name: Bytes): string {
   const isAmbiguous = !equalBytes(utf8(resource), name) || resource.startsWith('\ufeff');
   if (isAmbiguous || resource.length > NAME_LENGTH_MAX) {
     throw invalidArgument(
-      `the name must be valid UTF-8 of 1 to ${NAME_LENGTH_MAX} characters to be sealed`,
+      `the name must be valid UTF-8 of 1 to ${NAME_LENGTH_MAX} characters to be signed`,
     );
   }
   return resource;

@@ -1,5 +1,5 @@
 /**
- * Every operation of every guard must fetch the key of a seal before it verifies the seal.
+ * Every operation of every guard must fetch the key of a signed token before it verifies the signed token.
  * Otherwise it would refuse real holders after each key rotation. The tests of the Redis and
  * PostgreSQL guards cover the same.
  */
@@ -15,15 +15,15 @@ import { ObjectServer } from '../../../test/support/servers/object-server.ts';
 import { CacheAgent } from '../src/guard/cache/agent.ts';
 import { guardFiles } from '../src/guard/file/index.ts';
 import { Turnstile } from '../src/guard/gate/turnstile.ts';
-import type { SealRule } from '../src/guard/grants/guard-options.ts';
+import type { SignedTokenRule } from '../src/guard/grants/guard-options.ts';
 import { MemoryMarks } from '../src/guard/marks/mark-store.ts';
 import { guardObjects, type ObjectGuard } from '../src/guard/object/index.ts';
-import { generateSealKey, sealKeySet, sealToken } from '../src/guard/seals/seal.ts';
+import { generateSigningKey, signingKeySet, signToken } from '../src/guard/signed-tokens/signed-token.ts';
 import { StreamGuard } from '../src/guard/stream/guard.ts';
 
 const held = (token: number) => ({ lock: 'r', token });
 
-const signing = sealKeySet([generateSealKey('k')]);
+const signing = signingKeySet([generateSigningKey('k')]);
 const closing: (() => unknown)[] = [];
 let directory: string;
 
@@ -36,12 +36,12 @@ afterEach(async () => {
   rmSync(directory, { recursive: true, force: true });
 });
 
-/** A seal for a resource, and a rule whose keys are available only after a fetch. */
-function sealWithLateKey(): { seal: SealRule; as: string; asked: () => number } {
+/** A signed token for a resource, and a rule whose keys are available only after a fetch. */
+function signWithLateKey(): { signedTokens: SignedTokenRule; as: string; asked: () => number } {
   const { keys, asked } = lateKeys(signing);
   const claims = { token: 3, tenant: '', holder: 'h', expiresAtMs: Date.now() + 60_000 };
-  const as = sealToken(signing, { ...claims, resource: 'r' });
-  return { seal: { keys, required: true }, as, asked };
+  const as = signToken(signing, { ...claims, resource: 'r' });
+  return { signedTokens: { keys, required: true }, as, asked };
 }
 
 async function makeDirectory(): Promise<string> {
@@ -50,14 +50,14 @@ async function makeDirectory(): Promise<string> {
   return directory;
 }
 
-async function openObjectGuard(seal: SealRule): Promise<ObjectGuard> {
+async function openObjectGuard(signedTokens: SignedTokenRule): Promise<ObjectGuard> {
   const server = await ObjectServer.start();
   closing.push(() => server.close());
-  return await guardObjects({ url: server.url }, { lock: 'r', seal });
+  return await guardObjects({ url: server.url }, { lock: 'r', signedTokens });
 }
 
-async function connectToDevice(seal: SealRule, as: string): Promise<string> {
-  const guard = new StreamGuard(new PassThrough(), new MemoryMarks(), { resource: 'r', seal });
+async function connectToDevice(signedTokens: SignedTokenRule, as: string): Promise<string> {
+  const guard = new StreamGuard(new PassThrough(), new MemoryMarks(), { resource: 'r', signedTokens });
   closing.push(() => guard.close());
   guard.server.listen(0, '127.0.0.1');
   await once(guard.server, 'listening');
@@ -69,36 +69,36 @@ async function connectToDevice(seal: SealRule, as: string): Promise<string> {
   return answer.toString();
 }
 
-const OPERATIONS: Readonly<Record<string, (seal: SealRule, as: string) => Promise<unknown>>> = {
-  'write of a directory': async (seal, as) => {
-    await using guard = await guardFiles(directory, { lock: 'r', seal });
+const OPERATIONS: Readonly<Record<string, (signedTokens: SignedTokenRule, as: string) => Promise<unknown>>> = {
+  'write of a directory': async (signedTokens, as) => {
+    await using guard = await guardFiles(directory, { lock: 'r', signedTokens });
     await guard.withFence(as, (dir) => dir.write('f', 'x'));
   },
-  'read of a directory': async (seal, as) => {
-    await using guard = await guardFiles(await makeDirectory(), { lock: 'r', seal });
+  'read of a directory': async (signedTokens, as) => {
+    await using guard = await guardFiles(await makeDirectory(), { lock: 'r', signedTokens });
     return await guard.withFence(as, (dir) => dir.read('f'));
   },
-  'write of an object': async (seal, as) =>
-    (await openObjectGuard(seal)).withFence(as, (objects) => objects.write('r', 'x')),
-  'deletion of an object': async (seal, as) =>
-    (await openObjectGuard(seal)).withFence(as, (objects) => objects.delete('r')),
-  'entry of a request': async (seal, as) => {
-    const turnstile = new Turnstile(new MemoryMarks(), { seal });
+  'write of an object': async (signedTokens, as) =>
+    (await openObjectGuard(signedTokens)).withFence(as, (objects) => objects.write('r', 'x')),
+  'deletion of an object': async (signedTokens, as) =>
+    (await openObjectGuard(signedTokens)).withFence(as, (objects) => objects.delete('r')),
+  'entry of a request': async (signedTokens, as) => {
+    const turnstile = new Turnstile(new MemoryMarks(), { signedTokens });
     (await turnstile.enter(as, 'r')).leave();
   },
-  'purge of a cache': async (seal, as) => {
-    const options = { origin: 'http://127.0.0.1:1', caches: [], seal };
+  'purge of a cache': async (signedTokens, as) => {
+    const options = { origin: 'http://127.0.0.1:1', caches: [], signedTokens };
     const agent = new CacheAgent(new MemoryMarks(), options);
     await agent.purge(as, '/r');
   },
-  'connection to a device': async (seal, as) =>
-    expect(await connectToDevice(seal, as)).toBe('ok 3\n'),
+  'connection to a device': async (signedTokens, as) =>
+    expect(await connectToDevice(signedTokens, as)).toBe('ok 3\n'),
 };
 
-describe('the key of a seal is fetched in time for the', () => {
+describe('the key of a signed token is fetched in time for the', () => {
   test.each(Object.entries(OPERATIONS))('%s', async (_, operation) => {
-    const { seal, as, asked } = sealWithLateKey();
-    await operation(seal, as);
+    const { signedTokens, as, asked } = signWithLateKey();
+    await operation(signedTokens, as);
     expect(asked()).toBe(1);
   });
 });

@@ -4,21 +4,21 @@
  */
 import { fromBase64url } from '../base/base64url.ts';
 import { invalidArgument } from './errors.ts';
-import { isKeyId } from './seal.ts';
+import { isKeyId } from './signed-token.ts';
 
 /** The path at which a server publishes its keys. No login is needed. */
-export const SEAL_KEYS_PATH = '/.well-known/holdfast-keys';
+export const SIGNING_KEYS_PATH = '/.well-known/holdfast-signing-keys';
 
 const PUBLIC_KEY_BYTES = 32;
 const KEYS_MAX = 256;
 
 /** A public key; `public` is base64url, 32 bytes. @beta */
-export interface PublicSealKey {
+export interface PublicSigningKey {
   readonly id: string;
   readonly public: string;
 }
 
-export function writeSealKeys(keys: readonly PublicSealKey[]): string {
+export function writeSigningKeys(keys: readonly PublicSigningKey[]): string {
   const jwks = keys.map(({ id, public: x }) => ({
     kty: 'OKP',
     crv: 'Ed25519',
@@ -31,7 +31,7 @@ export function writeSealKeys(keys: readonly PublicSealKey[]): string {
 }
 
 /** Ignores keys of other types. Errors: `invalid-argument` if the document is not a key set. @beta */
-export function readSealKeys(document: string): PublicSealKey[] {
+export function readSigningKeys(document: string): PublicSigningKey[] {
   const listed = keysIn(document);
   if (!Array.isArray(listed) || listed.length > KEYS_MAX) {
     throw invalidArgument('this is not a set of public keys');

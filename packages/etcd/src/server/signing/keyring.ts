@@ -1,5 +1,5 @@
 /**
- * The keys that sign sealed tokens, and their rotation. Pure functions: time and new keys are
+ * The keys that sign tokens, and their rotation. Pure functions: time and new keys are
  * arguments.
  *
  *   signing   signs tokens, in one history only
@@ -11,14 +11,14 @@
  */
 
 import { HoldfastError } from 'holdfast';
-import type { PublicSealKey } from 'holdfast/guard/seals';
-import { type Bytes, isKeyId, SEAL_LIFE_MS_MAX, text, utf8 } from 'holdfast/internal';
+import type { PublicSigningKey } from 'holdfast/guard/signed-tokens';
+import { type Bytes, isKeyId, SIGNED_TOKEN_LIFE_MS_MAX, text, utf8 } from 'holdfast/internal';
 
-export interface KeyPair extends PublicSealKey {
+export interface KeyPair extends PublicSigningKey {
   readonly secret: string;
 }
 
-interface RetiredKey extends PublicSealKey {
+interface RetiredKey extends PublicSigningKey {
   /** Wall-clock time by which every token that the key signed has expired. */
   readonly untilMs: number;
 }
@@ -54,7 +54,7 @@ export function newKeyring({ wallMs, historyNumber }: Moment, make: MakeKey): Ke
 export function rotateKeyring(keyring: Keyring, moment: Moment, make: MakeKey): Keyring {
   const { wallMs, historyNumber } = moment;
   const { id, public: x } = keyring.signing;
-  const untilMs = wallMs + SEAL_LIFE_MS_MAX + CLOCKS_APART_MS_MAX;
+  const untilMs = wallMs + SIGNED_TOKEN_LIFE_MS_MAX + CLOCKS_APART_MS_MAX;
   return {
     // In a new history, do not promote `next`: copies of the store from the older history have that key, too.
     signing: historyNumber > keyring.historyNumber ? make() : keyring.next,
@@ -73,7 +73,7 @@ export function isRotationDue(keyring: Keyring, { wallMs, historyNumber }: Momen
 }
 
 /** The public keys for guards, the signing key first. */
-export function publicKeys({ signing, next, retired }: Keyring, wallMs: number): PublicSealKey[] {
+export function publicKeys({ signing, next, retired }: Keyring, wallMs: number): PublicSigningKey[] {
   const still = retired.filter(({ untilMs }) => untilMs > wallMs);
   return [signing, next, ...still].map(({ id, public: x }) => ({ id, public: x }));
 }
@@ -92,14 +92,14 @@ export function decodeKeyring(stored: Bytes): Keyring {
   } catch (cause) {
     throw new HoldfastError(
       'corrupt',
-      'the stored seal keys are damaged; discard them to make new ones',
+      'the stored signing keys are damaged; discard them to make new ones',
       { cause },
     );
   }
 }
 
 function check({ signing, next, retired, era: historyNumber, sinceMs }: StoredKeyring): Keyring {
-  const isPublic = (key: PublicSealKey): boolean =>
+  const isPublic = (key: PublicSigningKey): boolean =>
     isKeyId(key.id) && typeof key.public === 'string';
   const isPair = (key: KeyPair): boolean => isPublic(key) && typeof key.secret === 'string';
   const isRetired = (key: RetiredKey): boolean => isPublic(key) && Number.isFinite(key.untilMs);

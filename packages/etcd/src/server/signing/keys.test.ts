@@ -3,12 +3,12 @@ import { afterEach, beforeEach, describe, expect, test } from 'vitest';
 import { text, utf8 } from '../../../../holdfast/src/base/bytes.ts';
 import { ManualClock } from '../../../../holdfast/src/base/clock.ts';
 import { HoldfastError } from '../../../../holdfast/src/model/errors.ts';
-import { SEAL_LIFE_MS_MAX } from '../../../../holdfast/src/model/seal.ts';
+import { SIGNED_TOKEN_LIFE_MS_MAX } from '../../../../holdfast/src/model/signed-token.ts';
 import { KvWrapper } from '../../../test/kv/kv-wrapper.ts';
 import type { EmbeddedKv } from '../../kv/embedded.ts';
 import { openMemoryKv } from '../../kv/memory/kv.ts';
-import { SEAL_KEYS_KEY } from '../../kv/model/own-keys.ts';
-import { SealKeys } from './keys.ts';
+import { SIGNING_KEYS_KEY } from '../../kv/model/own-keys.ts';
+import { SigningKeys } from './keys.ts';
 
 const DAY_MS = 86_400_000;
 
@@ -30,21 +30,21 @@ beforeEach(async () => {
 
 afterEach(() => kv.close());
 
-const server = (at: ManualClock = clock): SealKeys =>
-  new SealKeys({
+const server = (at: ManualClock = clock): SigningKeys =>
+  new SigningKeys({
     kv,
     clock: at,
     onRotate: (keyId) => rotatedTo.push(keyId),
   });
 
 const record = async (): Promise<string> => {
-  const { kvs } = await kv.range({ key: SEAL_KEYS_KEY });
+  const { kvs } = await kv.range({ key: SIGNING_KEYS_KEY });
   return text(kvs[0]?.value ?? new Uint8Array(0));
 };
-const idsOf = async (keys: SealKeys): Promise<string[]> =>
+const idsOf = async (keys: SigningKeys): Promise<string[]> =>
   (await keys.published()).map(({ id }) => id);
 
-describe('seal keys', () => {
+describe('signing keys', () => {
   test('are made when first needed, and survive a restart', async () => {
     const keys = server();
     expect(await record()).toBe('');
@@ -93,7 +93,7 @@ describe('seal keys', () => {
     await keys.rotate(false);
     expect(await record()).not.toContain(secret);
     expect(await record()).toContain(first);
-    clock.advance(SEAL_LIFE_MS_MAX);
+    clock.advance(SIGNED_TOKEN_LIFE_MS_MAX);
     expect(await idsOf(keys)).toContain(first);
     clock.advance(DAY_MS);
     expect(await idsOf(keys)).not.toContain(first);
@@ -101,7 +101,7 @@ describe('seal keys', () => {
     expect(await record()).not.toContain(first);
   });
 
-  test('rotated by one server are used by the others for their next seal', async () => {
+  test('rotated by one server are used by the others for their next signed token', async () => {
     const [a, b] = [server(), server()];
     const first = (await b.signer()).keyId;
     const { signing } = await a.rotate(false);
@@ -140,7 +140,7 @@ describe('seal keys', () => {
 
   test('keep signing when due while the disk is full, but not in another history', async () => {
     const first = (await server().signer()).keyId;
-    const full = new SealKeys({
+    const full = new SigningKeys({
       kv: new FullKv(kv),
       clock,
       onRotate: () => {},
@@ -158,7 +158,7 @@ describe('seal keys', () => {
   });
 });
 
-describe('a damaged record of seal keys', () => {
+describe('a damaged record of signing keys', () => {
   const DAMAGED = [
     ...['', 'null', '[]', '{}', '{"signing":1}', 'x'],
     '{"signing":{"id":"a","public":"x"},"next":{},"retired":[],"era":0,"sinceMs":0}',
@@ -166,7 +166,7 @@ describe('a damaged record of seal keys', () => {
   ];
 
   test.each(DAMAGED)('is refused and left as it is: %j', async (value) => {
-    await kv.txn({ success: [{ type: 'put', key: SEAL_KEYS_KEY, value: utf8(value) }] });
+    await kv.txn({ success: [{ type: 'put', key: SIGNING_KEYS_KEY, value: utf8(value) }] });
     const keys = server();
     await expect(keys.signer()).rejects.toMatchObject({ code: 'corrupt' });
     await expect(keys.published()).rejects.toMatchObject({ code: 'corrupt' });
@@ -187,7 +187,7 @@ describe('a damaged record of seal keys', () => {
         sinceMs: clock.wall(),
       }),
     );
-    await kv.txn({ success: [{ type: 'put', key: SEAL_KEYS_KEY, value }] });
+    await kv.txn({ success: [{ type: 'put', key: SIGNING_KEYS_KEY, value }] });
     await expect(server().signer()).rejects.toMatchObject({ code: 'corrupt' });
   });
 });

@@ -1,16 +1,16 @@
-/** Events between the steps of sealing: a raised history number, a paused server, an expired lease. */
+/** Events between the steps of signing: a raised history number, a paused server, an expired lease. */
 import { afterEach, beforeEach, describe, expect, test } from 'vitest';
 import { equalBytes, utf8 } from '../../../../holdfast/src/base/bytes.ts';
 import { ManualClock } from '../../../../holdfast/src/base/clock.ts';
-import { SEAL_LIFE_MS_MAX } from '../../../../holdfast/src/model/seal.ts';
+import { SIGNED_TOKEN_LIFE_MS_MAX } from '../../../../holdfast/src/model/signed-token.ts';
 import { KvWrapper } from '../../../test/kv/kv-wrapper.ts';
 import type { Kv } from '../../kv/contract.ts';
 import { openMemoryKv } from '../../kv/memory/kv.ts';
-import { SEAL_KEYS_KEY } from '../../kv/model/own-keys.ts';
+import { SIGNING_KEYS_KEY } from '../../kv/model/own-keys.ts';
 import { StoredAuthTokens } from '../access/stored-tokens.ts';
 import { Backend } from '../backend.ts';
 import type { Call } from '../call.ts';
-import { type Sealing, seal } from './seal.ts';
+import { type SigningResult, signToken } from './sign-token.ts';
 
 const call: Call = {
   identity: { user: undefined },
@@ -42,7 +42,7 @@ class InterruptedKv extends KvWrapper {
   }
 
   override async range(...request: Parameters<Kv['range']>): ReturnType<Kv['range']> {
-    if (equalBytes(request[0].key, SEAL_KEYS_KEY)) await this.interrupt();
+    if (equalBytes(request[0].key, SIGNING_KEYS_KEY)) await this.interrupt();
     return super.range(...request);
   }
 }
@@ -69,35 +69,35 @@ async function claim(name: string, ttlMs = 30_000): Promise<{ key: Uint8Array; l
   return { key, lease: id };
 }
 
-const sealed = (own: { key: Uint8Array; lease: bigint }, token = 0): Promise<Sealing> =>
-  seal(backend, { ...own, token }, call);
+const signedToken = (own: { key: Uint8Array; lease: bigint }, token = 0): Promise<SigningResult> =>
+  signToken(backend, { ...own, token }, call);
 
-describe('a seal', () => {
+describe('a signed token', () => {
   test('made while the history number is raised keeps its token, and has the key of the new history', async () => {
     const own = await claim('orders/42');
-    const { claims: before } = await sealed(own);
+    const { claims: before } = await signedToken(own);
     let raises = 0;
     kv.interrupt = async () => {
       if (raises++ === 0) await kv.raiseHistory(1);
     };
-    const { claims, seal: text } = await sealed(own);
+    const { claims, signed: text } = await signedToken(own);
     expect(claims.token).toBe(before.token);
-    expect((await backend.sealKeys.signer()).historyNumber).toBe(1);
-    expect((await backend.sealKeys.signer()).keyId).toBe(text.split('.')[1]);
+    expect((await backend.signingKeys.signer()).historyNumber).toBe(1);
+    expect((await backend.signingKeys.signer()).keyId).toBe(text.split('.')[1]);
   });
 
   test('is made for the holder of a lock whose name begins the keys of older data', async () => {
     await kv.txn({ success: [{ type: 'put', key: utf8('orders/42') }] });
-    const { claims } = await sealed(await claim('orders'));
+    const { claims } = await signedToken(await claim('orders'));
     expect(claims.resource).toBe('orders');
   });
 
   test('does not live longer when the server pauses before it signs', async () => {
     const own = await claim('orders/42');
-    await sealed(own);
+    await signedToken(own);
     const askedAtMs = clock.wall();
     kv.interrupt = async () => clock.skip(3_600_000);
-    const { claims, validMs } = await sealed(own);
+    const { claims, validMs } = await signedToken(own);
     expect(validMs).toBe(30_000);
     expect(claims.expiresAtMs).toBe(askedAtMs + 30_000);
   });
@@ -106,11 +106,11 @@ describe('a seal', () => {
     const short = await claim('short', 10_000);
     const long = await claim('long', 86_400_000);
     clock.advance(4_000);
-    expect((await sealed(short)).validMs).toBe(6_000);
-    expect((await sealed(long)).validMs).toBe(SEAL_LIFE_MS_MAX);
+    expect((await signedToken(short)).validMs).toBe(6_000);
+    expect((await signedToken(long)).validMs).toBe(SIGNED_TOKEN_LIFE_MS_MAX);
     clock.advance(6_000);
     // The expired lease deletes the claim, perhaps a moment later.
-    await expect(sealed(short)).rejects.toMatchObject({
+    await expect(signedToken(short)).rejects.toMatchObject({
       code: expect.stringMatching(/^(lease-not-found|lock-lost)$/),
     });
   });
@@ -119,10 +119,10 @@ describe('a seal', () => {
     for (let at = 0; at < 20; at++) await claim(`a/${at}`);
     const holder = await claim('a');
     const waiter = await claim('a');
-    expect((await sealed(holder)).claims.resource).toBe('a');
-    await expect(sealed(waiter)).rejects.toMatchObject({ code: 'lock-lost' });
+    expect((await signedToken(holder)).claims.resource).toBe('a');
+    await expect(signedToken(waiter)).rejects.toMatchObject({ code: 'lock-lost' });
     await kv.revokeLease(holder.lease);
-    expect((await sealed(waiter)).claims.resource).toBe('a');
+    expect((await signedToken(waiter)).claims.resource).toBe('a');
   });
 
   test('reads a limited number of keys at once, however many locks share its prefix', async () => {
@@ -131,8 +131,8 @@ describe('a seal', () => {
       await kv.txn({ success: puts.map((key) => ({ type: 'put', key })) });
     }
     const [holder, waiter] = [await claim('a'), await claim('a')];
-    expect((await sealed(holder)).claims.resource).toBe('a');
-    await expect(sealed(waiter)).rejects.toMatchObject({ code: 'lock-lost' });
+    expect((await signedToken(holder)).claims.resource).toBe('a');
+    await expect(signedToken(waiter)).rejects.toMatchObject({ code: 'lock-lost' });
     expect(kv.mostKeys).toBe(4_096);
   });
 
@@ -143,7 +143,7 @@ describe('a seal', () => {
       const key = utf8(`a/${i.toString(16)}`);
       await kv.txn({ success: [{ type: 'put', key, value, lease: holder.lease }] });
     }
-    await sealed(holder);
+    await signedToken(holder);
     expect(kv.valueBytes).toBeLessThan(value.length);
   });
 
@@ -153,9 +153,9 @@ describe('a seal', () => {
     for (const name of [[0xff], [0xef, 0xbb, 0xbf, 0x61], [0xc3], [0xed, 0xa0, 0x80]]) {
       const key = Uint8Array.from([...name, ...tail]);
       await kv.txn({ success: [{ type: 'put', key, lease: id }] });
-      await expect(sealed({ key, lease: id })).rejects.toMatchObject({ code: 'invalid-argument' });
+      await expect(signedToken({ key, lease: id })).rejects.toMatchObject({ code: 'invalid-argument' });
     }
     const long = await claim('x'.repeat(513));
-    await expect(sealed(long)).rejects.toMatchObject({ code: 'invalid-argument' });
+    await expect(signedToken(long)).rejects.toMatchObject({ code: 'invalid-argument' });
   });
 });

@@ -4,8 +4,8 @@ import { describe, expect, it } from 'vitest';
 import { fromBase64url, toBase64url } from '../base/base64url.ts';
 import { type Bytes, equalBytes, text, utf8 } from '../base/bytes.ts';
 import { HoldfastError } from './errors.ts';
-import { keyIdOf, readSeal, type SealClaims, writeSeal } from './seal.ts';
-import { readSealKeys, writeSealKeys } from './seal-keys.ts';
+import { keyIdOf, readSignedToken, type SignedTokenClaims, writeSignedToken } from './signed-token.ts';
+import { readSigningKeys, writeSigningKeys } from './signing-keys.ts';
 import { TOKEN_MAX } from './token.ts';
 
 /** Replaces Ed25519 by a checksum with a secret word. */
@@ -15,7 +15,7 @@ const verify = (keyId: string, signed: Bytes, signature: Bytes): boolean | undef
   keyId === 'k1' ? equalBytes(signature, sign(signed)) : undefined;
 
 const names = fc.string({ unit: 'binary', maxLength: 40 }).map((name) => text(utf8(name)));
-const claimsOf: fc.Arbitrary<SealClaims> = fc.record({
+const claimsOf: fc.Arbitrary<SignedTokenClaims> = fc.record({
   token: fc.integer({ min: 1, max: TOKEN_MAX }),
   tenant: names,
   resource: names.filter((name) => name !== ''),
@@ -29,20 +29,20 @@ function fault(run: () => unknown): string | undefined {
     run();
     return undefined;
   } catch (error) {
-    if (HoldfastError.is(error, 'token-unsealed')) return error.details.seal;
+    if (HoldfastError.is(error, 'token-unsigned')) return error.details.signedToken;
     throw error;
   }
 }
 
 const at = (wallMs: number) => ({ wallMs, verify });
-const claims: SealClaims = {
+const claims: SignedTokenClaims = {
   token: 34,
   tenant: '',
   resource: 'orders/42',
   holder: 'lease 7a3f',
   expiresAtMs: 10_000,
 };
-const sealed = writeSeal(claims, 'k1', sign);
+const signedToken = writeSignedToken(claims, 'k1', sign);
 const own = { resource: 'orders/42' };
 
 /** Claims that a malicious signer or another version could sign. */
@@ -51,20 +51,20 @@ function signedBody(body: string): string {
   return `${signed}.${toBase64url(sign(utf8(signed)))}`;
 }
 
-describe('the form of a seal', () => {
+describe('the form of a signed token', () => {
   it('reads back what was written, for every resource, tenant, holder, token and time', () => {
     fc.assert(
       fc.property(claimsOf, (all) => {
         const { resource, tenant, token, expiresAtMs } = all;
-        const written = writeSeal(all, 'k1', sign);
+        const written = writeSignedToken(all, 'k1', sign);
         expect(keyIdOf(written)).toBe('k1');
-        expect(readSeal(written, { resource, tenant, token }, at(expiresAtMs - 1))).toEqual(all);
+        expect(readSignedToken(written, { resource, tenant, token }, at(expiresAtMs - 1))).toEqual(all);
       }),
       { numRuns: 500 },
     );
   });
 
-  it('rejects every other text with token-unsealed, also if it is signed', () => {
+  it('rejects every other text with token-unsigned, also if it is signed', () => {
     const piece = fc.oneof(
       fc.constantFrom('hf1', 'k1', '', 'e30', 'bnVsbA', '.', '..', '=', '\0'),
       fc.string({ unit: 'binary', maxLength: 30 }),
@@ -78,7 +78,7 @@ describe('the form of a seal', () => {
     );
     fc.assert(
       fc.property(odd, (text) => {
-        expect(fault(() => readSeal(text, own, at(0)))).toBeTypeOf('string');
+        expect(fault(() => readSignedToken(text, own, at(0)))).toBeTypeOf('string');
         keyIdOf(text);
       }),
       { numRuns: 5_000 },
@@ -87,7 +87,7 @@ describe('the form of a seal', () => {
 
   it('is rejected after every single change: a character replaced, removed, doubled or inserted', () => {
     const change = fc.tuple(
-      fc.nat(sealed.length - 1),
+      fc.nat(signedToken.length - 1),
       fc.constantFrom('replace', 'remove', 'insert'),
       fc.constantFrom(...'A_z0.-= é'),
     );
@@ -95,9 +95,9 @@ describe('the form of a seal', () => {
       fc.property(change, ([where, how, sign]) => {
         const cut = how === 'insert' ? where : where + 1;
         const put = how === 'remove' ? '' : sign;
-        const altered = sealed.slice(0, where) + put + sealed.slice(cut);
-        fc.pre(altered !== sealed);
-        expect(fault(() => readSeal(altered, own, at(0)))).toBeTypeOf('string');
+        const altered = signedToken.slice(0, where) + put + signedToken.slice(cut);
+        fc.pre(altered !== signedToken);
+        expect(fault(() => readSignedToken(altered, own, at(0)))).toBeTypeOf('string');
       }),
       { numRuns: 5_000 },
     );
@@ -105,7 +105,7 @@ describe('the form of a seal', () => {
 
   it('takes no claims of another kind, even under a signature that holds', () => {
     const body = { t: 34, n: '', r: 'orders/42', h: 'h', e: 10_000 };
-    expect(fault(() => readSeal(signedBody(JSON.stringify(body)), own, at(0)))).toBeUndefined();
+    expect(fault(() => readSignedToken(signedBody(JSON.stringify(body)), own, at(0)))).toBeUndefined();
     for (const odd of [
       { ...body, t: '34' },
       { ...body, t: 3.4 },
@@ -118,24 +118,24 @@ describe('the form of a seal', () => {
       { ...body, e: 2 ** 60 },
       { ...body, h: undefined },
     ]) {
-      expect(fault(() => readSeal(signedBody(JSON.stringify(odd)), own, at(0)))).toBe('malformed');
+      expect(fault(() => readSignedToken(signedBody(JSON.stringify(odd)), own, at(0)))).toBe('malformed');
     }
     for (const odd of ['null', '[]', '7', '"x"', '{', '']) {
-      expect(fault(() => readSeal(signedBody(odd), own, at(0)))).toBe('malformed');
+      expect(fault(() => readSignedToken(signedBody(odd), own, at(0)))).toBe('malformed');
     }
   });
 
   it('names what is wrong', () => {
-    const read = (expected: object, wallMs = 0, seal = sealed): string | undefined =>
-      fault(() => readSeal(seal, { ...own, ...expected }, at(wallMs)));
+    const read = (expected: object, wallMs = 0, signed = signedToken): string | undefined =>
+      fault(() => readSignedToken(signed, { ...own, ...expected }, at(wallMs)));
     expect(read({})).toBeUndefined();
     expect(read({}, 0, 'x')).toBe('malformed');
-    expect(read({}, 0, writeSeal(claims, 'k2', sign))).toBe('unknown-key');
+    expect(read({}, 0, writeSignedToken(claims, 'k2', sign))).toBe('unknown-key');
     expect(
       read(
         {},
         0,
-        writeSeal(claims, 'k1', () => utf8('x')),
+        writeSignedToken(claims, 'k1', () => utf8('x')),
       ),
     ).toBe('forged');
     expect(read({ resource: 'orders/4' })).toBe('other-resource');
@@ -146,7 +146,7 @@ describe('the form of a seal', () => {
 
   it('is valid until its expiry, within the allowed clock difference', () => {
     const read = (wallMs: number, more: object = {}): string | undefined =>
-      fault(() => readSeal(sealed, { ...own, ...more }, at(wallMs)));
+      fault(() => readSignedToken(signedToken, { ...own, ...more }, at(wallMs)));
     expect(read(9_999)).toBeUndefined();
     expect(read(10_000)).toBe('expired');
     expect(read(10_999, { skewMs: 1_000 })).toBeUndefined();
@@ -170,9 +170,9 @@ describe('the form of a seal', () => {
         tenant: '\u{1f512}'.repeat(256),
       },
     ]) {
-      expect(() => writeSeal({ ...claims, ...odd }, 'k1', sign)).toThrow(HoldfastError);
+      expect(() => writeSignedToken({ ...claims, ...odd }, 'k1', sign)).toThrow(HoldfastError);
     }
-    expect(() => writeSeal({ ...claims, token: 0 }, 'k1', sign)).toThrow('not a token');
+    expect(() => writeSignedToken({ ...claims, token: 0 }, 'k1', sign)).toThrow('not a token');
   });
 });
 
@@ -180,8 +180,8 @@ describe('a set of public keys', () => {
   const keys = ['a', 'b'].map((id) => ({ id, public: toBase64url(new Uint8Array(32).fill(7)) }));
 
   it('reads back what was written, and passes over keys of other kinds', () => {
-    expect(readSealKeys(writeSealKeys(keys))).toEqual(keys);
-    const { keys: written } = JSON.parse(writeSealKeys(keys)) as { keys: object[] };
+    expect(readSigningKeys(writeSigningKeys(keys))).toEqual(keys);
+    const { keys: written } = JSON.parse(writeSigningKeys(keys)) as { keys: object[] };
     const odd = [
       null,
       7,
@@ -191,14 +191,14 @@ describe('a set of public keys', () => {
       { ...written[0], x: 'AA' },
       { ...written[0], x: '=' },
     ];
-    expect(readSealKeys(JSON.stringify({ keys: [...odd, ...written] }))).toEqual(keys);
+    expect(readSigningKeys(JSON.stringify({ keys: [...odd, ...written] }))).toEqual(keys);
   });
 
   it('rejects every other document with invalid-argument', () => {
     fc.assert(
       fc.property(fc.oneof(fc.json(), fc.string({ maxLength: 50 })), (document) => {
         try {
-          for (const key of readSealKeys(document)) expect(fromBase64url(key.public)).toBeDefined();
+          for (const key of readSigningKeys(document)) expect(fromBase64url(key.public)).toBeDefined();
         } catch (error) {
           expect(HoldfastError.is(error, 'invalid-argument')).toBe(true);
         }

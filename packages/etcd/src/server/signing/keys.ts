@@ -1,5 +1,5 @@
 /**
- * Stores the seal keys in one record of the store, which no client can access. Changes use
+ * Stores the signing keys in one record of the store, which no client can access. Changes use
  * compare-and-set, so that all servers that share a store sign with the same keys.
  *
  * Each use reads the record again. With a cached key, a server could sign with a key that another
@@ -7,10 +7,10 @@
  */
 import { createPrivateKey, type KeyObject, sign } from 'node:crypto';
 import { type Clock, HoldfastError } from 'holdfast';
-import type { PublicSealKey } from 'holdfast/guard/seals';
+import type { PublicSigningKey } from 'holdfast/guard/signed-tokens';
 import { type Bytes, equalBytes, generateEd25519 } from 'holdfast/internal';
 import type { Kv } from '../../kv/contract.ts';
-import { SEAL_KEYS_KEY } from '../../kv/model/own-keys.ts';
+import { SIGNING_KEYS_KEY } from '../../kv/model/own-keys.ts';
 import type { Header } from '../../kv/model/transaction.ts';
 import {
   decodeKeyring,
@@ -27,7 +27,7 @@ import {
 /** Attempts while other servers change the keys at the same time. */
 const CHANGE_ATTEMPTS = 16;
 
-export interface SealKeysOptions {
+export interface SigningKeysOptions {
   readonly kv: Kv;
   readonly clock: Clock;
   /** Called with the id of the new signing key. */
@@ -53,11 +53,11 @@ interface Stored {
 
 type Transition = (stored: Bytes | undefined, moment: Moment) => Keyring;
 
-export class SealKeys {
-  readonly #options: SealKeysOptions;
+export class SigningKeys {
+  readonly #options: SigningKeysOptions;
   #prepared: { readonly id: string; readonly key: KeyObject } | undefined;
 
-  constructor(options: SealKeysOptions) {
+  constructor(options: SigningKeysOptions) {
     this.#options = options;
   }
 
@@ -77,9 +77,9 @@ export class SealKeys {
   }
 
   /**
-   * The public keys for guards. The first call makes them, so a store without seals has no keys.
+   * The public keys for guards. The first call makes them, so a store without signed tokens has no keys.
    */
-  async published(): Promise<PublicSealKey[]> {
+  async published(): Promise<PublicSigningKey[]> {
     return publicKeys(await this.#current(), this.#options.clock.wall());
   }
 
@@ -106,7 +106,7 @@ export class SealKeys {
         return due ? rotateKeyring(present, moment, makeKey) : present;
       });
     } catch (error) {
-      // With a full disk, the old key keeps signing, so that holders can seal.
+      // With a full disk, the old key keeps signing, so that holders can sign.
       if (usable && HoldfastError.is(error, 'no-space')) return usable;
       throw error;
     }
@@ -121,18 +121,18 @@ export class SealKeys {
       if (value && equalBytes(encoded, value)) return next;
       const unchanged = { target: 'mod', result: '=', value: modRevision } as const;
       const { succeeded } = await kv.txn({
-        compare: [{ key: SEAL_KEYS_KEY, ...unchanged }],
-        success: [{ type: 'put', key: SEAL_KEYS_KEY, value: encoded }],
+        compare: [{ key: SIGNING_KEYS_KEY, ...unchanged }],
+        success: [{ type: 'put', key: SIGNING_KEYS_KEY, value: encoded }],
       });
       if (!succeeded) continue;
       onRotate(next.signing.id);
       return next;
     }
-    throw new HoldfastError('conflict', 'other servers keep changing the seal keys; try again');
+    throw new HoldfastError('conflict', 'other servers keep changing the signing keys; try again');
   }
 
   async #read(): Promise<Stored> {
-    const { kvs, header } = await this.#options.kv.range({ key: SEAL_KEYS_KEY });
+    const { kvs, header } = await this.#options.kv.range({ key: SIGNING_KEYS_KEY });
     const stored = kvs[0];
     return { header, value: stored?.value, modRevision: stored?.modRevision ?? 0 };
   }
@@ -151,7 +151,7 @@ function privateKey({ public: x }: KeyPair, d: string): KeyObject {
   } catch (cause) {
     throw new HoldfastError(
       'corrupt',
-      'the stored seal key is damaged; discard the keys to make new ones',
+      'the stored signing key is damaged; discard the keys to make new ones',
       { cause },
     );
   }

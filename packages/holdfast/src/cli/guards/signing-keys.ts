@@ -1,13 +1,13 @@
-/** `holdfast server seal-keys`: rotates the keys that seal tokens. */
+/** `holdfast server signing-keys`: rotates the keys that sign tokens. */
 import { Command } from '../command.ts';
 import { loadServerStores } from '../etcd-package.ts';
 import { printResult } from '../output.ts';
 import { serverUrl } from '../stores.ts';
 
-export const command = new Command('seal-keys').description(`replace the keys of sealed tokens
+export const command = new Command('signing-keys').description(`replace the signing keys
 
-  holdfast server seal-keys rotate
-  holdfast server seal-keys rotate --discard            if a key was stolen`);
+  holdfast server signing-keys rotate
+  holdfast server signing-keys rotate --discard            if a key was stolen`);
 
 const rotation = command
   .verb('rotate', 'sign with the next key from now on, which guards already know')
@@ -25,7 +25,7 @@ rotation.handle(rotate);
 async function rotate(values: typeof rotation.values): Promise<number> {
   const { discard = false, json } = values;
   const server = serverUrl(values.server);
-  const { keyId, published } = await (await loadServerStores()).rotateSealKeys(server, { discard });
+  const { keyId, published } = await (await loadServerStores()).rotateSigningKeys(server, { discard });
   const text = `${keyId} signs from now on; published: ${published.join(', ')}`;
   printResult(json, text, { keyId, published });
   return 0;

@@ -4,21 +4,21 @@ import type { AddressInfo } from 'node:net';
 import { describe, expect, it, onTestFinished } from 'vitest';
 import { ManualClock } from '../../base/clock.ts';
 import type { HoldfastError } from '../../model/errors.ts';
-import { writeSealKeys } from '../../model/seal-keys.ts';
+import { writeSigningKeys } from '../../model/signing-keys.ts';
 import { GrantVerifier } from '../grants/grant-verifier.ts';
-import { type FetchSealKeysOptions, fetchSealKeys } from './fetched-seal-keys.ts';
-import { generateSealKey, type SealKey, sealKeySet, sealToken } from './seal.ts';
+import { type FetchSigningKeysOptions, fetchSigningKeys } from './fetched-signing-keys.ts';
+import { generateSigningKey, type SigningKey, signingKeySet, signToken } from './signed-token.ts';
 
 const URL = 'http://127.0.0.1:2379';
-const [one, two] = [generateSealKey('one'), generateSealKey('two')];
+const [one, two] = [generateSigningKey('one'), generateSigningKey('two')];
 
 /** A fake server of an authority, which can be unreachable. */
 class Authority {
   readonly clock = new ManualClock();
   readonly asked: string[] = [];
-  keys: readonly SealKey[] = [one];
+  keys: readonly SigningKey[] = [one];
   away = false;
-  respond: () => Response | Promise<Response> = () => new Response(writeSealKeys(this.keys));
+  respond: () => Response | Promise<Response> = () => new Response(writeSigningKeys(this.keys));
 
   readonly fetch = async (input: unknown): Promise<Response> => {
     this.asked.push(String(input));
@@ -26,14 +26,14 @@ class Authority {
     return await this.respond();
   };
 
-  fetchKeys(options: FetchSealKeysOptions = {}, url = URL): ReturnType<typeof fetchSealKeys> {
+  fetchKeys(options: FetchSigningKeysOptions = {}, url = URL): ReturnType<typeof fetchSigningKeys> {
     const fetch = this.fetch as typeof globalThis.fetch;
-    return fetchSealKeys(url, { fetch, clock: this.clock, ...options });
+    return fetchSigningKeys(url, { fetch, clock: this.clock, ...options });
   }
 }
 
-const sealBy = (key: SealKey): string =>
-  sealToken(sealKeySet([key]), {
+const signedBy = (key: SigningKey): string =>
+  signToken(signingKeySet([key]), {
     token: 34,
     tenant: '',
     resource: 'r',
@@ -44,7 +44,7 @@ const sealBy = (key: SealKey): string =>
 async function codeOf(run: Promise<unknown>): Promise<string> {
   return await run.then(
     () => 'fine',
-    ({ code, details }: HoldfastError) => details.seal ?? code,
+    ({ code, details }: HoldfastError) => details.signedToken ?? code,
   );
 }
 
@@ -54,7 +54,7 @@ describe('fetched keys', () => {
     await authority.fetchKeys();
     await authority.fetchKeys({}, 'https://keys.example/ours');
     expect(authority.asked).toEqual([
-      `${URL}/.well-known/holdfast-keys`,
+      `${URL}/.well-known/holdfast-signing-keys`,
       'https://keys.example/ours',
     ]);
   });
@@ -75,55 +75,55 @@ describe('fetched keys', () => {
     const keys = await authority.fetchKeys();
     authority.keys = [two, one];
     authority.clock.advance(5_000);
-    await Promise.all(Array.from({ length: 50 }, () => keys.ready(sealBy(two))));
+    await Promise.all(Array.from({ length: 50 }, () => keys.ready(signedBy(two))));
     expect([...keys.verifiers.keys()]).toEqual(['two', 'one']);
     expect(authority.asked).toHaveLength(2);
   });
 
-  it('are fetched at a limited rate, whatever seals are presented', async () => {
+  it('are fetched at a limited rate, whatever signed tokens are presented', async () => {
     const authority = new Authority();
     const keys = await authority.fetchKeys();
     for (let at = 0; at < 1_000; at++) {
       authority.clock.advance(20);
-      await keys.ready(sealBy(generateSealKey(`invented-${at}`)));
+      await keys.ready(signedBy(generateSigningKey(`invented-${at}`)));
     }
     expect(authority.asked.length).toBeLessThanOrEqual(1 + 20_000 / 5_000);
   });
 
-  it('are not fetched for a malformed seal', async () => {
+  it('are not fetched for a malformed signed token', async () => {
     const authority = new Authority();
     const keys = await authority.fetchKeys();
     authority.clock.advance(5_000);
     await keys.ready('hf1');
-    await keys.ready('no seal at all');
+    await keys.ready('no signed token at all');
     expect(authority.asked).toHaveLength(1);
   });
 
   it('are not taken from the target of a redirect', async () => {
     const server = createServer((request, response) => {
-      if (request.url === '/keys') response.end(writeSealKeys([one]));
+      if (request.url === '/keys') response.end(writeSigningKeys([one]));
       else response.writeHead(302, { location: '/keys' }).end();
     });
     onTestFinished(() => void server.close().closeAllConnections());
     await once(server.listen(0, '127.0.0.1'), 'listening');
     const origin = `http://127.0.0.1:${(server.address() as AddressInfo).port}`;
     const options = { clock: new ManualClock() };
-    expect(await codeOf(fetchSealKeys(`${origin}/keys`, options))).toBe('fine');
-    expect(await codeOf(fetchSealKeys(`${origin}/moved`, options))).toBe('unavailable');
+    expect(await codeOf(fetchSigningKeys(`${origin}/keys`, options))).toBe('fine');
+    expect(await codeOf(fetchSigningKeys(`${origin}/moved`, options))).toBe('unavailable');
   });
 
   it('are fetched again when they are old, and a discarded key becomes invalid', async () => {
     const authority = new Authority();
     authority.keys = [one, two];
     const headers = { 'cache-control': 'max-age=60' };
-    authority.respond = () => new Response(writeSealKeys(authority.keys), { headers });
+    authority.respond = () => new Response(writeSigningKeys(authority.keys), { headers });
     const keys = await authority.fetchKeys();
     authority.keys = [two];
     authority.clock.advance(59_999);
-    await keys.ready(sealBy(one));
+    await keys.ready(signedBy(one));
     expect(keys.verifiers.has('one')).toBe(true);
     authority.clock.advance(1);
-    await keys.ready(sealBy(one));
+    await keys.ready(signedBy(one));
     expect(keys.verifiers.has('one')).toBe(false);
   });
 
@@ -136,14 +136,14 @@ describe('fetched keys', () => {
       [undefined, 300_000],
     ] as const) {
       const headers = header === undefined ? {} : { 'cache-control': header };
-      authority.respond = () => new Response(writeSealKeys(authority.keys), { headers });
+      authority.respond = () => new Response(writeSigningKeys(authority.keys), { headers });
       const keys = await authority.fetchKeys();
       authority.asked.length = 0;
       authority.clock.advance(ageMs - 1);
-      await keys.ready(sealBy(one));
+      await keys.ready(signedBy(one));
       expect([header, authority.asked.length]).toEqual([header, 0]);
       authority.clock.advance(1);
-      await keys.ready(sealBy(one));
+      await keys.ready(signedBy(one));
       expect([header, authority.asked.length]).toEqual([header, 1]);
     }
   });
@@ -153,13 +153,13 @@ describe('fetched keys', () => {
     const keys = await authority.fetchKeys({ keepFor: 3_600_000 });
     authority.away = true;
     authority.clock.advance(1_800_000);
-    expect(await codeOf(keys.ready(sealBy(one)))).toBe('fine');
-    expect(await codeOf(keys.ready(sealBy(two)))).toBe('unavailable');
+    expect(await codeOf(keys.ready(signedBy(one)))).toBe('fine');
+    expect(await codeOf(keys.ready(signedBy(two)))).toBe('unavailable');
     authority.clock.advance(1_800_000);
-    expect(await codeOf(keys.ready(sealBy(one)))).toBe('unavailable');
+    expect(await codeOf(keys.ready(signedBy(one)))).toBe('unavailable');
     authority.away = false;
     authority.clock.advance(5_000);
-    expect(await codeOf(keys.ready(sealBy(one)))).toBe('fine');
+    expect(await codeOf(keys.ready(signedBy(one)))).toBe('fine');
   });
 
   it('must be fetched at the start, unless `initial` provides them', async () => {
@@ -167,7 +167,7 @@ describe('fetched keys', () => {
     authority.away = true;
     expect(await codeOf(authority.fetchKeys())).toBe('unavailable');
     const keys = await authority.fetchKeys({ initial: [one] });
-    await keys.ready(sealBy(one));
+    await keys.ready(signedBy(one));
     expect(keys.verifiers.has('one')).toBe(true);
   });
 
@@ -176,14 +176,14 @@ describe('fetched keys', () => {
     { bytes: 65_537, code: 'unavailable' },
   ])('are limited to 64 KiB: a response of $bytes bytes gives $code', async ({ bytes, code }) => {
     const authority = new Authority();
-    authority.respond = () => new Response(writeSealKeys(authority.keys).padEnd(bytes));
+    authority.respond = () => new Response(writeSigningKeys(authority.keys).padEnd(bytes));
     expect(await codeOf(authority.fetchKeys())).toBe(code);
   });
 
   it('are refused if the answer is invalid or late', async () => {
     const authority = new Authority();
     const answers: (() => Response | Promise<Response>)[] = [
-      () => new Response(writeSealKeys(authority.keys), { status: 404 }),
+      () => new Response(writeSigningKeys(authority.keys), { status: 404 }),
       () => new Response('<html>'),
       () => new Response('{}'),
     ];
@@ -191,7 +191,7 @@ describe('fetched keys', () => {
       authority.respond = respond;
       expect(await codeOf(authority.fetchKeys())).toBe('unavailable');
     }
-    const unanswered = fetchSealKeys(URL, {
+    const unanswered = fetchSigningKeys(URL, {
       clock: authority.clock,
       fetch: ((_url: unknown, { signal }: { signal: AbortSignal }) =>
         new Promise((_resolve, reject) => {
@@ -206,28 +206,28 @@ describe('fetched keys', () => {
 
 const verifiedToken = async (
   verifier: GrantVerifier,
-  presented: string | { token: number; seal?: string },
+  presented: string | { token: number; signed?: string },
 ) => {
   const shown = typeof presented === 'string' ? presented : { lock: 'r', ...presented };
   return (await verifier.verify(shown, { resource: 'r' }))[0].token;
 };
 
 describe('a verifier with fetched keys', () => {
-  it('fetches the key of a seal before it verifies it', async () => {
+  it('fetches the key of a signed token before it verifies it', async () => {
     const authority = new Authority();
     const keys = await authority.fetchKeys();
     const verifier = new GrantVerifier('test', {
       clock: authority.clock,
-      seal: { keys, required: true },
+      signedTokens: { keys, required: true },
     });
     authority.keys = [two];
     authority.clock.advance(5_000);
-    expect(await verifiedToken(verifier, sealBy(two))).toBe(34);
-    expect(await codeOf(verifiedToken(verifier, { token: 34, seal: sealBy(one) }))).toBe(
+    expect(await verifiedToken(verifier, signedBy(two))).toBe(34);
+    expect(await codeOf(verifiedToken(verifier, { token: 34, signed: signedBy(one) }))).toBe(
       'unknown-key',
     );
     expect(await codeOf(verifiedToken(verifier, { token: 34 }))).toBe('missing');
-    expect(await codeOf(verifiedToken(verifier, { token: 35, seal: sealBy(two) }))).toBe(
+    expect(await codeOf(verifiedToken(verifier, { token: 35, signed: signedBy(two) }))).toBe(
       'other-token',
     );
   });
@@ -237,20 +237,20 @@ describe('a verifier with fixed keys', () => {
   it('needs no connection', async () => {
     const verifier = new GrantVerifier('test', {
       clock: new ManualClock(),
-      seal: { keys: sealKeySet([one]), required: true },
+      signedTokens: { keys: signingKeySet([one]), required: true },
     });
-    expect(await verifiedToken(verifier, sealBy(one))).toBe(34);
+    expect(await verifiedToken(verifier, signedBy(one))).toBe(34);
   });
 
-  it('accepts only seals of its tenant; by default, only seals without a tenant', async () => {
+  it('accepts only signed tokens of its tenant; by default, only signed tokens without a tenant', async () => {
     const claims = { token: 3, resource: 'r', holder: 'h', expiresAtMs: 1_750_000_010_000 };
-    const of = (tenant: string): string => sealToken(sealKeySet([one]), { ...claims, tenant });
-    const rule = { keys: sealKeySet([one]), required: true };
+    const of = (tenant: string): string => signToken(signingKeySet([one]), { ...claims, tenant });
+    const rule = { keys: signingKeySet([one]), required: true };
     const clock = new ManualClock();
     expect(
-      await codeOf(verifiedToken(new GrantVerifier('test', { clock, seal: rule }), of('shop'))),
+      await codeOf(verifiedToken(new GrantVerifier('test', { clock, signedTokens: rule }), of('shop'))),
     ).toBe('other-tenant');
-    const shop = new GrantVerifier('test', { clock, seal: { ...rule, tenant: 'shop' } });
+    const shop = new GrantVerifier('test', { clock, signedTokens: { ...rule, tenant: 'shop' } });
     expect(await verifiedToken(shop, of('shop'))).toBe(3);
     expect(await codeOf(verifiedToken(shop, of('')))).toBe('other-tenant');
   });

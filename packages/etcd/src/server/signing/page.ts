@@ -1,16 +1,16 @@
-/** The public seal keys, which guards read at a well-known URL without authentication. */
+/** The public signing keys, which guards read at a well-known URL without authentication. */
 import { createHash } from 'node:crypto';
 import { HoldfastError } from 'holdfast';
-import { writeSealKeys } from 'holdfast/internal';
+import { writeSigningKeys } from 'holdfast/internal';
 import type { Page } from '../http/exchange.ts';
-import type { SealKeys } from './keys.ts';
+import type { SigningKeys } from './keys.ts';
 
 /** Upper bound for how long a cached copy can list a key that was discarded. */
 const MAX_AGE_SECONDS = 300;
 
-export async function sealKeysPage(keys: SealKeys): Promise<Page> {
+export async function signingKeysPage(keys: SigningKeys): Promise<Page> {
   try {
-    const body = writeSealKeys(await keys.published());
+    const body = writeSigningKeys(await keys.published());
     const etag = `"${createHash('sha256').update(body).digest('base64url').slice(0, 22)}"`;
     const fields = {
       'cache-control': `public, max-age=${MAX_AGE_SECONDS}`,

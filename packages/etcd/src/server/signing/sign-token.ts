@@ -1,5 +1,5 @@
 /**
- * Seals a token: signs a statement of the resource, its holder, the token and an expiry time.
+ * Signs a token: a statement of the resource, its holder, the token and an expiry time.
  *
  * The order of the steps matters:
  *
@@ -9,18 +9,18 @@
  */
 
 import { HoldfastError } from 'holdfast';
-import type { SealClaims } from 'holdfast/internal';
-import { SEAL_LIFE_MS_MAX, writeSeal } from 'holdfast/internal';
+import type { SignedTokenClaims } from 'holdfast/internal';
+import { SIGNED_TOKEN_LIFE_MS_MAX, writeSignedToken } from 'holdfast/internal';
 import { leaseHex } from '../../kv/model/lease.ts';
 import type { Header, LeaseId } from '../../kv/model/transaction.ts';
 import type { Backend } from '../backend.ts';
 import type { Call } from '../call.ts';
 import { type ClaimRequest, heldClaim } from './claim.ts';
 
-export interface Sealing {
+export interface SigningResult {
   readonly header: Header;
-  readonly seal: string;
-  readonly claims: SealClaims;
+  readonly signed: string;
+  readonly claims: SignedTokenClaims;
   readonly validMs: number;
 }
 
@@ -28,7 +28,7 @@ const HOLDER_LENGTH_MAX = 200;
 /** Attempts when the history number is raised between reading the claim and reading the key. */
 const ATTEMPTS_MAX = 4;
 
-export async function seal(backend: Backend, request: ClaimRequest, call: Call): Promise<Sealing> {
+export async function signToken(backend: Backend, request: ClaimRequest, call: Call): Promise<SigningResult> {
   backend.authorizer.requireUser(call.identity);
   const view = backend.view(call);
   for (let attempt = 0; attempt < ATTEMPTS_MAX; attempt++) {
@@ -37,11 +37,11 @@ export async function seal(backend: Backend, request: ClaimRequest, call: Call):
     // This follows `heldClaim`, so that a caller without permission consumes none of its tenant's quota.
     const authority = await backend.authorityName(call);
     const validMs = await remainingLifeMs(backend, lease, call);
-    const signer = await backend.admission.cheap(call, () => backend.sealKeys.signer());
+    const signer = await backend.admission.cheap(call, () => backend.signingKeys.signer());
     if (header.historyNumber !== signer.historyNumber) continue;
-    // The seal names the caller's tenant, so the claim must be one of that tenant.
+    // The signed token names the caller's tenant, so the claim must be one of that tenant.
     backend.authorizeAgain(call, view, []);
-    const claims: SealClaims = {
+    const claims: SignedTokenClaims = {
       token,
       tenant: backend.authorizer.tenantOf(call.identity) ?? '',
       resource,
@@ -49,7 +49,7 @@ export async function seal(backend: Backend, request: ClaimRequest, call: Call):
       authority,
       expiresAtMs: wallMs + validMs,
     };
-    return { header, claims, validMs, seal: writeSeal(claims, signer.keyId, signer.sign) };
+    return { header, claims, validMs, signed: writeSignedToken(claims, signer.keyId, signer.sign) };
   }
   throw new HoldfastError('conflict', 'the history number keeps being raised; try again');
 }
@@ -59,7 +59,7 @@ async function remainingLifeMs(backend: Backend, lease: LeaseId, call: Call): Pr
   const { remainingTtlMs } = await backend.admission.cheap(call, () =>
     backend.view(call).leaseInfo(lease),
   );
-  const validMs = Math.floor(Math.min(remainingTtlMs, SEAL_LIFE_MS_MAX));
+  const validMs = Math.floor(Math.min(remainingTtlMs, SIGNED_TOKEN_LIFE_MS_MAX));
   if (validMs > 0) return validMs;
   throw new HoldfastError('lease-not-found', `lease ${leaseHex(lease)} has ended`);
 }

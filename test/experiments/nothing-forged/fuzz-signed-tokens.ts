@@ -1,26 +1,26 @@
 /**
- * Fuzzes the sealed tokens that a guard verifies and the keys that it fetches from an authority.
+ * Fuzzes the signed tokens that a guard verifies and the keys that it fetches from an authority.
  *
  * Runs for 10 s; in the long form for 11 minutes, or `--minutes N`. Control: guards with one fault
  * each, which the same fuzzer must find.
  */
 
-import { fuzzSeals, PLANTED } from '../../../packages/etcd/test/security/fuzz-seals.ts';
+import { fuzzSignedTokens, PLANTED } from '../../../packages/etcd/test/security/fuzz-signed-tokens.ts';
 import type { Context, Experiment, Report } from '../../../scripts/experiment.ts';
 import { mebibytes, runChecked } from '../../support/fuzz-checks.ts';
 
 async function run(context: Context): Promise<Report> {
   const minutes = Number(context.options.minutes ?? (context.long ? 11 : 1 / 6));
   const checked = await runChecked(
-    'seals',
-    () => fuzzSeals(context.seed, { inputs: 1_000 }),
-    () => fuzzSeals(context.seed, { forMs: minutes * 60_000 }),
+    'signed tokens',
+    () => fuzzSignedTokens(context.seed, { inputs: 1_000 }),
+    () => fuzzSignedTokens(context.seed, { forMs: minutes * 60_000 }),
   );
   const { inputs, finding } = checked.result;
   if (finding) context.log(`FOUND, seed ${finding.seed}: ${finding.what}`);
   const control: Record<string, number | string | boolean> = {};
   for (const [name, planted] of Object.entries(PLANTED)) {
-    const found = fuzzSeals(context.seed, { inputs: 20_000 }, planted);
+    const found = fuzzSignedTokens(context.seed, { inputs: 20_000 }, planted);
     control[`${name}: found after inputs`] = found.finding ? found.inputs : 'NOT FOUND';
   }
   const broke = !Object.values(control).includes('NOT FOUND');
@@ -28,7 +28,7 @@ async function run(context: Context): Promise<Report> {
     ok: !finding && broke && !checked.leaksMemory,
     results: {
       seconds: minutes * 60,
-      'seals presented': inputs,
+      'signed tokens presented': inputs,
       disagreements: finding ? 1 : 0,
       'memory kept, MiB': mebibytes(checked.retainedBytes),
       'memory grown, MiB': mebibytes(checked.grownBytes),
@@ -39,6 +39,6 @@ async function run(context: Context): Promise<Report> {
 
 export const experiment: Experiment = {
   about:
-    'sealed tokens altered, mixed and invented, against a twin that knows every one (--minutes N)',
+    'signed tokens altered, mixed and invented, against a twin that knows every one (--minutes N)',
   run,
 };

@@ -3,7 +3,7 @@ import { runCommand } from '../../../../../test/support/commands.ts';
 import { temporaryDirectory } from '../../../../../test/support/directory.ts';
 import { type Serving, serving } from '../../../../../test/support/servers/holdfast.ts';
 import { connect } from '../../client/client.ts';
-import { command } from './seal-keys.ts';
+import { command } from './signing-keys.ts';
 
 async function startServer(directory: string): Promise<Serving> {
   const run = await serving(['--store', directory]);
@@ -13,8 +13,8 @@ async function startServer(directory: string): Promise<Serving> {
 
 async function readSigningKeyId(port: number): Promise<string> {
   await using locks = await connect(`etcd://127.0.0.1:${port}`);
-  const { seal } = await locks.withLock('orders/42', (grant) => grant.sealedToken());
-  return seal.split('.')[1]!;
+  const { signed } = await locks.withLock('orders/42', (grant) => grant.signedToken());
+  return signed.split('.')[1]!;
 }
 
 test('the keys of a server are kept after a restart, rotate on demand, and can be discarded', async () => {
@@ -26,7 +26,7 @@ test('the keys of a server are kept after a restart, rotate on demand, and can b
   const { port } = await startServer(directory);
   const rotate = ['rotate', '--server', `etcd://127.0.0.1:${port}`];
   const readPublished = async () =>
-    (await fetch(`http://127.0.0.1:${port}/.well-known/holdfast-keys`)).text();
+    (await fetch(`http://127.0.0.1:${port}/.well-known/holdfast-signing-keys`)).text();
   expect(await readSigningKeyId(port)).toBe(before);
   const { out } = await runCommand(command, rotate);
   const after = await readSigningKeyId(port);
