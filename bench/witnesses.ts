@@ -31,7 +31,7 @@ export const experiment: Experiment = {
     note('a commit to 1,000 files, ms', smallMs);
     note('a commit to 100,000 files, ms', largeMs);
     note('commits: 100,000 against 1,000 files', largeMs / smallMs);
-    note('one start of a keeper with 100,000 files, ms', startMs);
+    note('one start of a sequencer with 100,000 files, ms', startMs);
     return { ok: true, results, control: {} };
   },
 };

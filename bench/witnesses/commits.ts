@@ -1,8 +1,8 @@
-/** Commits of one file to a small and a large tree, in turns, with four witness processes and a keeper on a directory. */
+/** Commits of one file to a small and a large tree, in turns, with four witness processes and a sequencer on a directory. */
 
 import { fileKey, hashContent } from '../../packages/byzantine/src/metadata/commit.ts';
 import { guardMetadata } from '../../packages/byzantine/src/metadata/guard.ts';
-import { LogKeeper } from '../../packages/byzantine/src/metadata/keeper.ts';
+import { LogSequencer } from '../../packages/byzantine/src/metadata/sequencer.ts';
 import { type Update, update } from '../../packages/byzantine/src/metadata/trie.ts';
 import { generateSecretKey, parseSecretKey } from '../../packages/byzantine/src/note.ts';
 import { applyPlan } from '../../packages/byzantine/src/signer-store.ts';
@@ -50,15 +50,15 @@ async function openTree(
   const locks = await connect(`${scratch}/${key.name}`, { ttl: '60s' });
   cleanup(() => locks.close());
   const witnesses = group.open('alice');
-  const keeper = new LogKeeper(locks, witnesses, key);
+  const sequencer = new LogSequencer(locks, witnesses, key);
   const { history } = await locks.backend.status();
   for (let at = 0; at < leaves.length; at += LIMITS.items) {
-    const changes = leaves.slice(at, at + LIMITS.items).map((leaf) => keeper.toChange(leaf));
+    const changes = leaves.slice(at, at + LIMITS.items).map((leaf) => sequencer.toChange(leaf));
     await applyPlan(locks, { expect: [], changes }, history);
   }
-  const startMs = await time(() => keeper.load());
-  // The first commit waits until the keeper has sent the leaves to the witnesses.
-  const guard = await guardMetadata(keeper, { locks, witnesses, log: key.name });
+  const startMs = await time(() => sequencer.load());
+  // The first commit waits until the sequencer has sent the leaves to the witnesses.
+  const guard = await guardMetadata(sequencer, { locks, witnesses, log: key.name });
   await guard.withLock('orders/first', () => {}, { waitTimeout: '5m' });
   return {
     startMs,

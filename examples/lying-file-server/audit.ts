@@ -1,16 +1,16 @@
-// Reads all orders. It trusts neither the file server nor the keeper of the metadata, and needs no key.
+// Reads all orders. It trusts neither the file server nor the sequencer of the metadata, and needs no key.
 import { createHash } from 'node:crypto';
 import fs from 'node:fs';
 import { guardMetadata, openWitnesses } from '@holdfast/byzantine';
 
-const { KEEPER_URL = 'http://127.0.0.1:8430' } = process.env;
+const { SEQUENCER_URL = 'http://127.0.0.1:8430' } = process.env;
 
 console.log(`believes ${await readCertified()}`);
 
 /** Throws if an order is changed, outdated or missing. Files that were never certified do not count. */
 async function readCertified(): Promise<string[]> {
   const witnesses = await openWitnesses('trial/witnesses.policy');
-  await using metadata = await guardMetadata(KEEPER_URL, { witnesses });
+  await using metadata = await guardMetadata(SEQUENCER_URL, { witnesses });
   const orders: string[] = [];
   for (const { path, sha256 } of await metadata.list()) {
     const file = `orders/${sha256}`;

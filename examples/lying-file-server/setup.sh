@@ -4,4 +4,4 @@ set -e
 holdfast witness trial trial "$@"
 cd trial
 holdfast witness key orders.key --name example.com/orders
-holdfast witness keeper start --policy witnesses.policy --key orders.key --lock 'orders/{name}' >> witnesses.policy
+holdfast witness sequencer start --policy witnesses.policy --key orders.key --lock 'orders/{name}' >> witnesses.policy

@@ -4,12 +4,12 @@ import { mkdir, open, rename, writeFile } from 'node:fs/promises';
 import { guardMetadata, openWitnesses } from '@holdfast/byzantine';
 import { connect } from 'holdfast';
 
-const { HOLDFAST_URL = './locks', KEEPER_URL = 'http://127.0.0.1:8430' } = process.env;
+const { HOLDFAST_URL = './locks', SEQUENCER_URL = 'http://127.0.0.1:8430' } = process.env;
 const [id = '42', state = 'paid'] = process.argv.slice(2);
 
 await using locks = await connect(HOLDFAST_URL);
 const witnesses = await openWitnesses('trial/witnesses.policy', { key: 'trial/alice.key' });
-await using metadata = await guardMetadata(KEEPER_URL, { locks, witnesses });
+await using metadata = await guardMetadata(SEQUENCER_URL, { locks, witnesses });
 
 await mkdir('orders', { recursive: true });
 await metadata.withLock(`orders/${id}`, async (files, { token }) => {

@@ -1,4 +1,4 @@
-/** Logs of file metadata for tests, and the proposals of a keeper that follows no rules. */
+/** Logs of file metadata for tests, and the proposals of a sequencer that follows no rules. */
 
 import {
   type Commit,
@@ -44,7 +44,7 @@ export interface Attempt {
   readonly state: State;
   readonly commit: Commit;
   readonly writer: Writer;
-  /** What the keeper applies. By default, what the commit says. */
+  /** What the sequencer applies. By default, what the commit says. */
   readonly updates?: readonly Update[];
 }
 

@@ -1,10 +1,10 @@
-/** Serves the requests of a witness or a keeper over HTTP or HTTPS. */
+/** Serves the requests of a witness or a sequencer over HTTP or HTTPS. */
 import { createServer, type IncomingMessage, type Server, type ServerResponse } from 'node:http';
 import { createServer as createTlsServer } from 'node:https';
 import type { Socket } from 'node:net';
 import type { TlsOptions } from 'node:tls';
 import { type Bytes, concatBytes } from 'holdfast/internal';
-import type { Keeper } from './metadata/keeper.ts';
+import type { Sequencer } from './metadata/sequencer.ts';
 import { answer, BODY_BYTES_MAX, refuse, type WitnessResponse } from './requests.ts';
 import type { Witness } from './witness.ts';
 
@@ -21,9 +21,9 @@ export function witnessServer(witness: Witness, tls?: TlsOptions): Server {
   return textServer((asked) => answer(witness, asked), tls);
 }
 
-export function keeperServer(keeper: Keeper): Server {
+export function sequencerServer(sequencer: Sequencer): Server {
   return textServer(({ body }) =>
-    keeper.answer(body).then((text) => ({ status: 200, text }), refuse),
+    sequencer.answer(body).then((text) => ({ status: 200, text }), refuse),
   );
 }
 

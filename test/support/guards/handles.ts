@@ -5,7 +5,7 @@ import {
   type CertifiedFiles,
   guardMetadata,
 } from '../../../packages/byzantine/src/metadata/guard.ts';
-import { LogKeeper } from '../../../packages/byzantine/src/metadata/keeper.ts';
+import { LogSequencer } from '../../../packages/byzantine/src/metadata/sequencer.ts';
 import { generateSecretKey, parseSecretKey } from '../../../packages/byzantine/src/note.ts';
 import { type Files, guardFiles } from '../../../packages/holdfast/src/guard/file/index.ts';
 import { guardObjects, type Objects } from '../../../packages/holdfast/src/guard/object/index.ts';
@@ -77,11 +77,11 @@ export const metadataSubject: GuardSubject<CertifiedFiles> = {
     const group = await startLocalGroup({ lines: (own) => [filesLine(key, own)] });
     const witnesses = group.open('alice');
     const values: (string | undefined)[] = [undefined];
-    let keeper: LogKeeper | undefined;
+    let sequencer: LogSequencer | undefined;
     return {
       open({ locks }) {
-        keeper ??= new LogKeeper(locks, witnesses, key);
-        return guardMetadata(keeper, { locks, witnesses });
+        sequencer ??= new LogSequencer(locks, witnesses, key);
+        return guardMetadata(sequencer, { locks, witnesses });
       },
       async acquire(locks, lock) {
         const grant = await locks.acquire(lock, { witnesses });

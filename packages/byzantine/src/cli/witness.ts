@@ -2,7 +2,7 @@
 
 import { Command, print, printDocument, repeated, wholeNumber } from 'holdfast/internal';
 import { REPLACEMENT_WAIT_MS } from '../admission/rules.ts';
-import { command as keeper } from './keeper.ts';
+import { command as sequencer } from './sequencer.ts';
 import { runWitnesses } from './run.ts';
 import { createStore, saveKey, saveShares, writeTrial } from './setup.ts';
 import { command as verify } from './verify.ts';
@@ -90,7 +90,7 @@ the directory: enough of them can forge any certificate.`,
   .requiredOption('--save <dir>', 'a new directory for the shares (required)')
   .handle(async ({ policy, save }) => succeedWith(await saveShares(policy, save)));
 
-command.addCommand(keeper).addCommand(verify);
+command.addCommand(sequencer).addCommand(verify);
 
 function succeedWith(line: string): number {
   print(line);

@@ -1,4 +1,4 @@
-/** Reads and commits through a keeper. It believes only proofs: not even an error of the keeper says what has happened. */
+/** Reads and commits through a sequencer. It believes only proofs: not even an error of the sequencer says what has happened. */
 
 import { HoldfastError } from 'holdfast';
 import { abortError, systemRandom, withOutcome } from 'holdfast/backend';
@@ -11,7 +11,7 @@ import {
 } from 'holdfast/internal';
 import type { WitnessGroup } from '../group.ts';
 import { checkMark, hashCommit, markKey, readMark, signCommit, type Writer } from './commit.ts';
-import type { KeeperRequest } from './keeper.ts';
+import type { SequencerRequest } from './sequencer.ts';
 import type { Head, MetadataLog, State } from './log.ts';
 import type { Update } from './trie.ts';
 import { exchangeHeads } from './witnessing.ts';
@@ -28,7 +28,7 @@ export interface Call {
 
 export interface Holder extends Writer {
   readonly certification: Certification;
-  /** The number of the log at its last commit. A keeper that has stood by must catch up. */
+  /** The number of the log at its last commit. A sequencer that has stood by must catch up. */
   atLeast: number;
   /** One call at a time, because the mark shows only the last commit. */
   readonly queue: SerialQueue;
@@ -38,12 +38,12 @@ export interface Holder extends Writer {
 export async function readFresh(call: Call, keys?: readonly string[]): Promise<State> {
   const heads = await askForHeads(call);
   const atLeast = heads[0]!.number;
-  const state = await retry(call, 'the keeper', () => askKeeper(call, { atLeast, keys }));
+  const state = await retry(call, 'the sequencer', () => askSequencer(call, { atLeast, keys }));
   const { number } = state.head;
   if (number < atLeast) {
     throw new HoldfastError(
       'invalid-proof',
-      `the keeper shows commit ${number}, but the witnesses know commit ${atLeast}`,
+      `the sequencer shows commit ${number}, but the witnesses know commit ${atLeast}`,
     );
   }
   if (heads.some((head) => head.number < number)) await askForHeads(call, state.head);
@@ -61,7 +61,7 @@ export async function commitChanges(
   try {
     // A commit that is signed for an old mark can never land.
     const { atLeast } = holder;
-    let state = await retry(call, 'the keeper', () => askKeeper(call, { atLeast, keys: [key] }));
+    let state = await retry(call, 'the sequencer', () => askSequencer(call, { atLeast, keys: [key] }));
     for (;;) {
       checkMark(state.trie, holder);
       const { number } = state.head;
@@ -72,8 +72,8 @@ export async function commitChanges(
       );
       // A fence changes no file, and may be repeated.
       isInDoubt = changes.length > 0;
-      state = await retry(call, 'the keeper', async () => {
-        const answer = await askKeeper(call, { commit });
+      state = await retry(call, 'the sequencer', async () => {
+        const answer = await askSequencer(call, { commit });
         if (answer.head.number > number && readMark(answer.trie, holder).digest !== previous)
           return answer;
         throw new HoldfastError('unavailable', 'it has not certified the commit');
@@ -105,7 +105,7 @@ function askForHeads(call: Call, offered?: Head): Promise<Head[]> {
   );
 }
 
-async function askKeeper({ log, send, signal }: Call, request: KeeperRequest): Promise<State> {
+async function askSequencer({ log, send, signal }: Call, request: SequencerRequest): Promise<State> {
   const answer = await abortable(send(JSON.stringify(request)), signal).catch((error) => {
     throw new HoldfastError('unavailable', errorMessage(error?.cause ?? error));
   });
@@ -114,7 +114,7 @@ async function askKeeper({ log, send, signal }: Call, request: KeeperRequest): P
   } catch (error) {
     throw new HoldfastError(
       'invalid-proof',
-      `the answer of the keeper is wrong: ${errorMessage(error)}`,
+      `the answer of the sequencer is wrong: ${errorMessage(error)}`,
     );
   }
 }

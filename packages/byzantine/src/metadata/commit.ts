@@ -1,5 +1,5 @@
 /**
- * The rules of a commit, which the holder, the keeper and each witness apply. The trie has two kinds of leaves:
+ * The rules of a commit, which the holder, the sequencer and each witness apply. The trie has two kinds of leaves:
  *
  *   file/PATH   SIZE SHA256
  *   mark/LOCK   TOKEN GRANT-KEY DIGEST PREVIOUS, of the last commit under that lock

@@ -1,4 +1,4 @@
-/** Holders, keepers and witnesses in one process. `prove witnesses` has more attacks. */
+/** Holders, sequencers and witnesses in one process. `prove witnesses` has more attacks. */
 import { expect, onTestFinished, test } from 'vitest';
 import { filesLine, propose } from '../../../../test/support/metadata.ts';
 import { startLocalGroup } from '../../../../test/support/witnesses.ts';
@@ -8,7 +8,7 @@ import { generateSecretKey, parseSecretKey } from '../note.ts';
 import { parsePolicy } from '../policy.ts';
 import { hashContent, signCommit } from './commit.ts';
 import { guardMetadata } from './guard.ts';
-import { LogKeeper } from './keeper.ts';
+import { LogSequencer } from './sequencer.ts';
 import { MetadataLog, writeFilesLine } from './log.ts';
 import { exchangeHeads } from './witnessing.ts';
 
@@ -25,18 +25,18 @@ async function start() {
     for (const part of [locks, backend, group]) await part[Symbol.asyncDispose]();
   });
   const witnesses = group.open('alice');
-  const keeper = new LogKeeper(locks, witnesses, key);
-  const open = (answer = (request: string) => keeper.answer(request)) =>
+  const sequencer = new LogSequencer(locks, witnesses, key);
+  const open = (answer = (request: string) => sequencer.answer(request)) =>
     guardMetadata({ answer }, { locks, witnesses });
   const orders = await open();
   const record = (data: string, guard = orders, signal?: AbortSignal) =>
     guard.withLock('orders/42', (files) => files.record('42.json', data), { signal });
-  const stored = async () => (await backend.records({ prefix: 'keeper/', limit: 100 })).items;
+  const stored = async () => (await backend.records({ prefix: 'sequencer/', limit: 100 })).items;
   return {
     group,
     locks,
     witnesses,
-    keeper,
+    sequencer,
     open,
     orders,
     record,
@@ -94,59 +94,59 @@ test('wrong paths, locks and grants are rejected', async () => {
   expect(await orders.list()).toEqual([]);
 });
 
-test('holders of different locks commit at once through keepers that share a store', async () => {
+test('holders of different locks commit at once through sequencers that share a store', async () => {
   const { locks, witnesses, orders } = await start();
   await Promise.all(
     [...'1234'].map(async (name) => {
-      const own = await guardMetadata(new LogKeeper(locks, witnesses, key), { locks, witnesses });
+      const own = await guardMetadata(new LogSequencer(locks, witnesses, key), { locks, witnesses });
       await own.withLock(`orders/${name}`, (files) => files.record(name, name));
     }),
   );
   expect((await orders.list()).map(({ path }) => path)).toEqual([...'1234']);
 });
 
-test('a commit that the keeper applies and denies is applied once, and acknowledged', async () => {
-  const { keeper, open, orders, record, log } = await start();
+test('a commit that the sequencer applies and denies is applied once, and acknowledged', async () => {
+  const { sequencer, open, orders, record, log } = await start();
   let hasDenied = false;
   await record(
     'paid',
     await open(async (request) => {
-      const answer = await keeper.answer(request);
+      const answer = await sequencer.answer(request);
       if (hasDenied || !isWrite(request)) return answer;
       hasDenied = true;
       await orders.withLock('orders/7', () => {});
       throw new Error('refused');
     }),
   );
-  expect(log.readState(await keeper.answer(EVERYTHING)).head.number).toBe(3);
+  expect(log.readState(await sequencer.answer(EVERYTHING)).head.number).toBe(3);
 });
 
 test.each([
   ['cannot land after the fence of the next holder', true, undefined],
   ['lands without that fence (control)', false, 'late'],
 ])('a withheld commit has an unknown outcome, and %s', async (_, isFenced, content) => {
-  const { keeper, open, orders, record } = await start();
+  const { sequencer, open, orders, record } = await start();
   const giveUp = new AbortController();
   let withheld = '';
   const guard = await open(async (request) => {
-    if (!isWrite(request)) return await keeper.answer(request);
+    if (!isWrite(request)) return await sequencer.answer(request);
     withheld = request;
     giveUp.abort();
     throw new Error('refused');
   });
   await expect(record('late', guard, giveUp.signal)).rejects.toMatchObject({ outcome: 'unknown' });
   await (isFenced
-    ? orders.withLock('orders/42', () => keeper.answer(withheld))
-    : keeper.answer(withheld));
+    ? orders.withLock('orders/42', () => sequencer.answer(withheld))
+    : sequencer.answer(withheld));
   await orders.verify('42.json', content);
 });
 
 test('the answers to an earlier commit do not acknowledge an equal one', async () => {
-  const { locks, witnesses, keeper, open } = await start();
+  const { locks, witnesses, sequencer, open } = await start();
   await using grant = await locks.acquire('orders/42', { witnesses, ttl: '1m' });
   const answers: string[] = [];
   const recording = await open(
-    async (request) => answers[answers.push(await keeper.answer(request)) - 1]!,
+    async (request) => answers[answers.push(await sequencer.answer(request)) - 1]!,
   );
   const replaying = await open(async () => answers.shift() ?? '');
   for (const data of ['busy', 'idle'])
@@ -157,11 +157,11 @@ test('the answers to an earlier commit do not acknowledge an equal one', async (
 });
 
 test('commits under different locks do not make each other sign again', async () => {
-  const { keeper, open } = await start();
+  const { sequencer, open } = await start();
   let writes = 0;
   const guard = await open((request) => {
     if (isWrite(request)) writes++;
-    return keeper.answer(request);
+    return sequencer.answer(request);
   });
   await Promise.all(
     [...'12345678'].map((name) =>
@@ -172,12 +172,12 @@ test('commits under different locks do not make each other sign again', async ()
 });
 
 test('parallel work under one grant takes turns', async () => {
-  const { locks, witnesses, keeper, open } = await start();
+  const { locks, witnesses, sequencer, open } = await start();
   await using grant = await locks.acquire('orders/42', { witnesses });
   let commits = 0;
   const guard = await open((request) => {
     if (JSON.parse(request).commit) commits++;
-    return keeper.answer(request);
+    return sequencer.answer(request);
   });
   await Promise.all(
     [...'abcd'].map((type) => guard.withFence(grant, (files) => files.record(`42.${type}`, ''))),
@@ -185,26 +185,26 @@ test('parallel work under one grant takes turns', async () => {
   expect(commits).toBe(8);
 });
 
-test('a holder goes on with a keeper that has stood by', async () => {
-  const { locks, witnesses, keeper, open } = await start();
-  const keepers = [keeper, new LogKeeper(locks, witnesses, key)];
-  await keepers[1]!.load();
-  const guard = await open((request) => keepers[0]!.answer(request));
+test('a holder goes on with a sequencer that has stood by', async () => {
+  const { locks, witnesses, sequencer, open } = await start();
+  const sequencers = [sequencer, new LogSequencer(locks, witnesses, key)];
+  await sequencers[1]!.load();
+  const guard = await open((request) => sequencers[0]!.answer(request));
   await guard.withLock('orders/42', async (files) => {
     await files.record('42.json', 'first');
-    keepers.shift();
+    sequencers.shift();
     await files.record('42.json', 'second');
   });
 });
 
 test('a commit that a later one hides is not signed again, and ends its handle', async () => {
-  const { locks, witnesses, keeper, open, orders } = await start();
+  const { locks, witnesses, sequencer, open, orders } = await start();
   await using grant = await locks.acquire('orders/42', { witnesses });
   const guard = await open(async (request) => {
-    await keeper.answer(request);
+    await sequencer.answer(request);
     if (isWrite(request))
       await orders.withFence(grant, (files) => files.record('42.json', 'second'));
-    return await keeper.answer(request);
+    return await sequencer.answer(request);
   });
   await guard.withFence(grant, async (files) => {
     await expect(files.record('42.json', 'first')).rejects.toMatchObject({ outcome: 'unknown' });
@@ -214,10 +214,10 @@ test('a commit that a later one hides is not signed again, and ends its handle',
 });
 
 test('an old state is refused, also with the old answers of the witnesses', async () => {
-  const { group, keeper, open, record } = await start();
+  const { group, sequencer, open, record } = await start();
   const answers = new Map<string, string>();
   await record('unpaid');
-  const old = await keeper.answer(EVERYTHING);
+  const old = await sequencer.answer(EVERYTHING);
   const reader = await open(async () => old);
   group.network = async (sent) =>
     new Response(answers.set(sent.to, await (await group.deliver(sent)).text()).get(sent.to));
@@ -232,10 +232,10 @@ test('an old state is refused, also with the old answers of the witnesses', asyn
 });
 
 test('a witness signs one valid commit for each number, and a refusal changes nothing', async () => {
-  const { group, locks, witnesses, keeper, log } = await start();
+  const { group, locks, witnesses, sequencer, log } = await start();
   await using grant = await locks.acquire('orders/42', { witnesses });
   const writer = await witnesses.verify(grant.certification!.certificate);
-  const state = log.readState(await keeper.answer(EVERYTHING));
+  const state = log.readState(await sequencer.answer(EVERYTHING));
   const sign = (...paths: string[]) =>
     signCommit(
       {
@@ -269,14 +269,14 @@ test('a witness signs one valid commit for each number, and a refusal changes no
   }
 });
 
-test('a successor log includes a commit that was certified but not stored, and shuts out the old keeper', async () => {
-  const { group, locks, witnesses, keeper, open, record, log } = await start();
+test('a successor log includes a commit that was certified but not stored, and shuts out the old sequencer', async () => {
+  const { group, locks, witnesses, sequencer, open, record, log } = await start();
   const giveUp = new AbortController();
   const guard = await open(async (request) => {
-    if (!isWrite(request)) return await keeper.answer(request);
+    if (!isWrite(request)) return await sequencer.answer(request);
     group.network = (sent) =>
       group.deliver(sent).then((answer) => (sent.path === '/head' ? down() : answer));
-    return await keeper.answer(request).finally(() => giveUp.abort());
+    return await sequencer.answer(request).finally(() => giveUp.abort());
   });
   await expect(record('paid', guard, giveUp.signal)).rejects.toMatchObject({ outcome: 'unknown' });
   group.network = group.deliver;
@@ -284,27 +284,27 @@ test('a successor log includes a commit that was certified but not stored, and s
   const line = writeFilesLine(log.draftSuccessor(head!), log.policy);
   const next = group.open(undefined, group.policy.replace(/^files .*/m, line));
   await group.restart(group.policy.replace(/^files .*/m, line));
-  await (await guardMetadata(new LogKeeper(locks, next, key), { witnesses: next })).verify(
+  await (await guardMetadata(new LogSequencer(locks, next, key), { witnesses: next })).verify(
     '42.json',
     'paid',
   );
-  await expect(keeper.load()).rejects.toThrow('use the newest policy');
+  await expect(sequencer.load()).rejects.toThrow('use the newest policy');
 });
 
 test('a log is refused with other witnesses, and a store without one of its leaves until witnesses send it', async () => {
   const { group, locks, witnesses, record, stored } = await start();
   await using others = await startLocalGroup();
   const replaced = group.policy.replace(group.members[0]!.key.text, others.members[0]!.key.text);
-  expect(() => MetadataLog.find(parsePolicy(replaced))).toThrow('keeper continue');
+  expect(() => MetadataLog.find(parsePolicy(replaced))).toThrow('sequencer continue');
   await record('paid');
   const [leaf] = await stored();
   await locks.transact((at) => at.delete(leaf!.key));
   group.network = down;
-  await expect(new LogKeeper(locks, witnesses, key).load()).rejects.toMatchObject({
+  await expect(new LogSequencer(locks, witnesses, key).load()).rejects.toMatchObject({
     code: 'unavailable',
   });
   group.network = group.deliver;
-  await new LogKeeper(locks, witnesses, key).load();
+  await new LogSequencer(locks, witnesses, key).load();
   expect(await stored()).toContainEqual(
     expect.objectContaining({ key: leaf!.key, value: leaf!.value }),
   );

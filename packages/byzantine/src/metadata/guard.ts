@@ -27,7 +27,7 @@ import {
   markKey,
 } from './commit.ts';
 import type { FileMetadata } from './file-metadata.ts';
-import type { Keeper } from './keeper.ts';
+import type { Sequencer } from './sequencer.ts';
 import { MetadataLog, type State } from './log.ts';
 import { type Update, writeProof } from './trie.ts';
 
@@ -72,21 +72,21 @@ export interface MetadataGuard extends Guard<CertifiedFiles> {
 
 type RunCall = <T>(callback: (call: Call) => Promise<T>) => Promise<T>;
 
-/** `keeper` is the URL of `holdfast witness keeper run`. Errors: `invalid-argument`. @beta */
+/** `sequencer` is the URL of `holdfast witness sequencer run`. Errors: `invalid-argument`. @beta */
 export function guardMetadata(
-  keeper: string | URL,
+  sequencer: string | URL,
   options: MetadataOptions,
 ): Promise<MetadataGuard>;
-/** Tests pass a keeper of their own process. @internal */
-export function guardMetadata(keeper: Keeper, options: MetadataOptions): Promise<MetadataGuard>;
+/** Tests pass a sequencer of their own process. @internal */
+export function guardMetadata(sequencer: Sequencer, options: MetadataOptions): Promise<MetadataGuard>;
 export async function guardMetadata(
-  keeper: string | URL | Keeper,
+  sequencer: string | URL | Sequencer,
   options: MetadataOptions,
 ): Promise<MetadataGuard> {
   checkOptions(options, { locks: true, witnesses: true, log: 'string' });
   const group = requireGroup(options.witnesses);
   const log = MetadataLog.find(group.policy, options.log);
-  const send = connectKeeper(keeper, group.fetch);
+  const send = connectSequencer(sequencer, group.fetch);
   const closing = new AbortController();
   const within =
     ({ waitTimeout = WAIT_MS, signal: given }: WaitOptions): RunCall =>
@@ -128,16 +128,16 @@ export async function guardMetadata(
   };
 }
 
-function connectKeeper(
-  keeper: string | URL | Keeper,
+function connectSequencer(
+  sequencer: string | URL | Sequencer,
   fetch = globalThis.fetch,
 ): (request: string, signal: AbortSignal) => Promise<string> {
-  if (typeof (keeper as Keeper)?.answer === 'function')
-    return async (request) => (keeper as Keeper).answer(request);
-  if (!/^https?:\/\//.test(`${keeper}`))
-    throw invalidArgument('keeper: expected the URL of `holdfast witness keeper run`');
+  if (typeof (sequencer as Sequencer)?.answer === 'function')
+    return async (request) => (sequencer as Sequencer).answer(request);
+  if (!/^https?:\/\//.test(`${sequencer}`))
+    throw invalidArgument('sequencer: expected the URL of `holdfast witness sequencer run`');
   return (body, signal) =>
-    postText(`${keeper}`, body, { fetch, signal, bytesMax: ANSWER_BYTES_MAX });
+    postText(`${sequencer}`, body, { fetch, signal, bytesMax: ANSWER_BYTES_MAX });
 }
 
 async function verifyHolder(

@@ -1,4 +1,4 @@
-/** The leaves of a trie as records of a backend, one for each. Keepers and witnesses store them in this way. */
+/** The leaves of a trie as records of a backend, one for each. Sequencers and witnesses store them in this way. */
 
 import type { StoredRecord } from 'holdfast';
 import { type Change, type Page, type PrefixQuery, readPages } from 'holdfast/backend';

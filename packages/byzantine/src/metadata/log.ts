@@ -66,12 +66,12 @@ export class MetadataLog {
       .filter(({ line, origin }) => [undefined, line.key.name, origin].includes(name));
     if (!log)
       throw invalidArgument(
-        `the policy has no line "files" for ${name ?? 'a log'}: see holdfast witness keeper start`,
+        `the policy has no line "files" for ${name ?? 'a log'}: see holdfast witness sequencer start`,
       );
     if (another) throw invalidArgument('the policy has several lines "files": name the log');
     if (log.line.id === computeId(log.line, policy)) return log;
     throw invalidArgument(
-      `the witnesses or the line of ${log.line.key.name} have changed: see holdfast witness keeper continue`,
+      `the witnesses or the line of ${log.line.key.name} have changed: see holdfast witness sequencer continue`,
     );
   }
 

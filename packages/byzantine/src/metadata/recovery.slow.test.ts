@@ -1,4 +1,4 @@
-/** Keepers that have lost commits, and logs that have ended. */
+/** Sequencers that have lost commits, and logs that have ended. */
 import { writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { expect, onTestFinished, test, vi } from 'vitest';
@@ -10,7 +10,7 @@ import { connect, type LockClient } from '../../../holdfast/src/client/client.ts
 import { generateSecretKey, parseSecretKey } from '../note.ts';
 import { applyPlan } from '../signer-store.ts';
 import { guardMetadata, type MetadataGuard } from './guard.ts';
-import { openKeeper } from './keeper.ts';
+import { openSequencer } from './sequencer.ts';
 import { MetadataLog, writeFilesLine } from './log.ts';
 import { exchangeHeads } from './witnessing.ts';
 
@@ -27,7 +27,7 @@ async function newStore(from?: LockClient): Promise<LockClient> {
   // Calls within one process never yield to the timers that renew a session.
   const locks = await connect('memory:', { ttl: '5m' });
   onTestFinished(() => locks.close());
-  const { items = [] } = (await from?.backend.records({ prefix: 'keeper/', limit: 100 })) ?? {};
+  const { items = [] } = (await from?.backend.records({ prefix: 'sequencer/', limit: 100 })) ?? {};
   const changes = items.map(({ key, value }) => ({ key, value }));
   if (from) await applyPlan(locks, { expect: [], changes }, (await locks.backend.status()).history);
   return locks;
@@ -40,9 +40,9 @@ async function start() {
   writeFileSync(key, secret);
   const open = async (locks: LockClient, policy?: string, holder: 'alice' | 'bob' = 'alice') => {
     const witnesses = group.open(holder, policy);
-    return await guardMetadata(await openKeeper(locks, { witnesses, key }), { locks, witnesses });
+    return await guardMetadata(await openSequencer(locks, { witnesses, key }), { locks, witnesses });
   };
-  /** Does what `holdfast witness keeper continue` does. Returns the new policy. */
+  /** Does what `holdfast witness sequencer continue` does. Returns the new policy. */
   const continueLog = async (): Promise<string> => {
     const log = MetadataLog.find(group.open().policy);
     const [head] = await exchangeHeads(log, group.open(), { mayHaveEnded: true });
@@ -61,7 +61,7 @@ test.each([
   ['a backup', 'a successor'],
   ['an empty store', 'the same log'],
   ['an empty store', 'a successor'],
-])('a keeper on %s gets every certified file, in %s', async (from, log) => {
+])('a sequencer on %s gets every certified file, in %s', async (from, log) => {
   const { group, store, open, continueLog, orders } = await start();
   for (const name of '123') await record(orders, name);
   const restored = await newStore(from === 'a backup' ? store : undefined);
@@ -77,7 +77,7 @@ test.each([
   expect(await listPaths(await open(restored, policy))).toEqual([...'1345']);
 });
 
-test('a running keeper whose store is behind catches up, for a reader and for a holder', async () => {
+test('a running sequencer whose store is behind catches up, for a reader and for a holder', async () => {
   const { store, open, orders } = await start();
   await record(orders, '1');
   const [reading, writing] = [await open(await newStore(store)), await open(await newStore(store))];
@@ -87,7 +87,7 @@ test('a running keeper whose store is behind catches up, for a reader and for a 
   await writing.verify('2', 'refunded');
 });
 
-test('votes for a commit that the keeper has lost stop the log, and its successor has every file', async () => {
+test('votes for a commit that the sequencer has lost stop the log, and its successor has every file', async () => {
   const { group, open, continueLog, orders } = await start();
   await record(orders, '1');
   group.network = (sent) =>
@@ -99,7 +99,7 @@ test('votes for a commit that the keeper has lost stop the log, and its successo
   const store = await newStore();
   const stuck = await open(store);
   await expect(stuck.withLock('orders/3', () => {}, { waitTimeout: '2s' })).rejects.toThrow(
-    'see holdfast witness keeper continue',
+    'see holdfast witness sequencer continue',
   );
   const policy = await continueLog();
   await group.restart(policy);
@@ -173,7 +173,7 @@ test('a witness that has missed commits signs again, although commits are faster
 });
 
 test.each(['its own store', 'a backup', 'an empty store'])(
-  'a successor that leaves out an acknowledged commit is refused, with a keeper on %s',
+  'a successor that leaves out an acknowledged commit is refused, with a sequencer on %s',
   async (from) => {
     const { group, store, open, continueLog, stop, orders } = await start();
     await record(orders, '1', 'unpaid');
@@ -219,7 +219,7 @@ test('a witness with a commit that was never acknowledged joins a successor once
   expect(await listPaths(next)).toEqual([...'134']);
 });
 
-test('a keeper on a backup drops an old proposal of a holder that has been revoked since', async () => {
+test('a sequencer on a backup drops an old proposal of a holder that has been revoked since', async () => {
   const { group, store, open, orders } = await start();
   let backup: Promise<LockClient> | undefined;
   group.network = async (sent) => {
@@ -236,7 +236,7 @@ test('a keeper on a backup drops an old proposal of a holder that has been revok
 });
 
 test.each(['/head', '/get-leaves'])(
-  'an empty keeper of a successor is unavailable while witnesses do not answer %s',
+  'an empty sequencer of a successor is unavailable while witnesses do not answer %s',
   async (path) => {
     const { group, open, continueLog, orders } = await start();
     await record(orders, '1');
@@ -274,7 +274,7 @@ test('an ended log does not pass as current, also if witnesses get the old polic
   await expect(orders.withLock('orders/42', () => {}, { waitTimeout: '2s' })).rejects.toThrow(
     'has ended',
   );
-  // The network asks as `keeper continue` does, but the answers sign that request.
+  // The network asks as `sequencer continue` does, but the answers sign that request.
   group.network = (sent) =>
     group.deliver({
       ...sent,

@@ -33,7 +33,7 @@ interface Copy {
   voted: Trie;
   /** The nodes of all transfers and proposals since the last vote. */
   received: PartReceiver;
-  /** What the witness has of the state that the keeper is sending. */
+  /** What the witness has of the state that the sequencer is sending. */
   target: Trie;
 }
 
@@ -44,7 +44,7 @@ export function headKey(origin: string): string {
 function endedError(): HoldfastError {
   return new HoldfastError(
     'stale-token',
-    'this log has ended or has not begun: restart witnesses, keeper, holders and readers with the newest policy',
+    'this log has ended or has not begun: restart witnesses, sequencer, holders and readers with the newest policy',
   );
 }
 
@@ -98,7 +98,7 @@ export class Replica {
     if (last.generation < generation && generation < nextGeneration(last.generation, last.number))
       throw new HoldfastError(
         'stale-token',
-        `this log leaves out commit ${last.number} of the previous log: repeat holdfast witness keeper continue with the old policy`,
+        `this log leaves out commit ${last.number} of the previous log: repeat holdfast witness sequencer continue with the old policy`,
       );
   }
 
@@ -128,7 +128,7 @@ export class Replica {
       // A witness that is behind follows the proposals that it refuses. Otherwise a busy log would outrun each transfer.
       for (const one of [state.trie, trie]) fill(copy, hashTrie(one), [one]);
       const newest = await this.#advance(copy, state.head);
-      // A keeper may repeat a commit that another keeper has completed.
+      // A sequencer may repeat a commit that another sequencer has completed.
       if (newest.number > state.head.number && newest.root !== hashTrie(trie))
         throw new HoldfastError(
           'stale-token',
@@ -137,7 +137,7 @@ export class Replica {
       if (hashTrie(copy.trie) !== newest.root)
         throw new HoldfastError(
           'unavailable',
-          'it has missed commits, and waits for the keeper to send their files',
+          'it has missed commits, and waits for the sequencer to send their files',
         );
       const { origin, line } = this.log;
       const vote: Vote = { origin, generation: line.generation, updates };

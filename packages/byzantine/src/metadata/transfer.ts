@@ -1,6 +1,6 @@
 /**
- * Both sides of the requests that copy leaves. With `put-leaves` a keeper brings a witness up to date. With `get-leaves` a
- * keeper replaces what its store has lost. The key of the log signs both, so that a stranger cannot list the files.
+ * Both sides of the requests that copy leaves. With `put-leaves` a sequencer brings a witness up to date. With `get-leaves` a
+ * sequencer replaces what its store has lost. The key of the log signs both, so that a stranger cannot list the files.
  */
 import { sign, verify } from 'node:crypto';
 import { HoldfastError } from 'holdfast';
@@ -22,7 +22,7 @@ import type { MetadataLog, State } from './log.ts';
 import { listGaps, PartReceiver, readParts, writeParts } from './parts.ts';
 import { hashJson, type Trie } from './trie.ts';
 
-/** How a keeper reaches its witnesses. */
+/** How a sequencer reaches its witnesses. */
 export interface Link extends Pick<AskOptions, 'clock' | 'fetch' | 'signal'> {
   readonly log: MetadataLog;
   readonly key: SignerKey;

@@ -29,7 +29,7 @@ export interface Proposal {
   readonly head: string;
   readonly proof: Proof;
   readonly commit: Commit;
-  /** The keeper's signature line for the new checkpoint. Without it, a stranger could split the votes. */
+  /** The sequencer's signature line for the new checkpoint. Without it, a stranger could split the votes. */
   readonly signature: string;
 }
 

@@ -39,19 +39,19 @@ export const story = defineStory({
   ],
   async drive(app, context) {
     await startWitnesses(app, 'sh setup.sh');
-    const keeper = `127.0.0.1:${await freePort()}`;
+    const sequencer = `127.0.0.1:${await freePort()}`;
     await app.serve(
-      'keeper',
-      `${JSON.parse(app.read('package.json')).scripts.keeper} --listen ${keeper}`,
+      'sequencer',
+      `${JSON.parse(app.read('package.json')).scripts.sequencer} --listen ${sequencer}`,
     );
-    app.env.KEEPER_URL = `http://${keeper}`;
+    app.env.SEQUENCER_URL = `http://${sequencer}`;
     const answers = new Map<string, string>();
     const replaying = createServer(async (request, response) => {
       const body = await text(request);
       const question = String(JSON.parse(body).keys);
       if (!answers.has(question)) {
         const headers = { 'content-type': String(request.headers['content-type']) };
-        const answer = await fetch(`http://${keeper}${request.url}`, {
+        const answer = await fetch(`http://${sequencer}${request.url}`, {
           method: 'POST',
           headers,
           body,
@@ -60,7 +60,7 @@ export const story = defineStory({
       }
       response.end(answers.get(question));
     });
-    const yesterday = { KEEPER_URL: await listen(context, replaying) };
+    const yesterday = { SEQUENCER_URL: await listen(context, replaying) };
     await app.run('shop', 'shop.ts 42 unpaid');
     await app.run('auditor', 'audit.ts', { env: yesterday });
     await app.overtake(

@@ -1,6 +1,6 @@
 /**
  * Exchanges signed checkpoints and proofs with the packages by which Go checks its modules (`sumdb/note` and `sumdb/tlog`):
- * they accept ours, and we accept theirs, for each pair of sizes up to 40. A keeper writes only checkpoints and the proof
+ * they accept ours, and we accept theirs, for each pair of sizes up to 40. A sequencer writes only checkpoints and the proof
  * of the last entry, so our other proofs come from the definitions in the RFC.
  *
  * Control: each side refuses the same checkpoints and proofs after one change.

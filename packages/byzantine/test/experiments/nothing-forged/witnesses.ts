@@ -2,7 +2,7 @@
  * Attacks real witness processes and real guards. The adversary has the keys of 1 of 4 or 2 of 7 witnesses, the backend and
  * the network. No forged or repeated write may pass, no two certificates may conflict, and an honest holder must get the lock
  * soon after the attack. Control: with the key of one more witness, the same attacks give two holders that both write.
- * `witnesses/metadata.ts` does the same with the keeper of a log.
+ * `witnesses/metadata.ts` does the same with the sequencer of a log.
  *
  * `--only TEXT` runs the parts whose name contains the text.
  */
@@ -22,7 +22,7 @@ const PARTS: Readonly<Record<string, (context: Context) => Promise<Report>>> = {
 
 export const experiment: Experiment = {
   about:
-    'nothing forged passes while the backend, the keeper, the network and f of 3f + 1 witnesses lie',
+    'nothing forged passes while the backend, the sequencer, the network and f of 3f + 1 witnesses lie',
   async run(context) {
     const reports: (readonly [string, Report])[] = [];
     for (const [name, attack] of Object.entries(PARTS)) {

@@ -22,7 +22,7 @@ test.each([
   ['store verify', false],
   ['lock take', true],
   ['server run', true],
-  ['witness keeper run', true],
+  ['witness sequencer run', true],
 ])('the help of %s says whether it is experimental: %s', async (line, isExperimental) => {
   const text = await help(...line.split(' '));
   expect(text).toContain(`Usage: holdfast ${line} `);

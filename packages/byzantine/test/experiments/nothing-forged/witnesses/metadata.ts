@@ -1,6 +1,6 @@
 /**
- * A keeper with the keys of f witnesses attacks the real processes of the others. They must sign nothing but the commits
- * of the holders, and readers must refuse old states. An honest keeper must then get all files from the witnesses, and
+ * A sequencer with the keys of f witnesses attacks the real processes of the others. They must sign nothing but the commits
+ * of the holders, and readers must refuse old states. An honest sequencer must then get all files from the witnesses, and
  * its successor log must end the old one. Control: with one more key, a file is both paid and unpaid.
  */
 import { sign } from 'node:crypto';
@@ -26,7 +26,7 @@ import {
   signCommit,
 } from '../../../../src/metadata/commit.ts';
 import { guardMetadata } from '../../../../src/metadata/guard.ts';
-import { LogKeeper } from '../../../../src/metadata/keeper.ts';
+import { LogSequencer } from '../../../../src/metadata/sequencer.ts';
 import {
   MetadataLog,
   type State,
@@ -53,23 +53,23 @@ export async function attackMetadata({ long, seed, log }: Context, liars: number
     liars,
     lines: (own) => [filesLine(KEY, own)],
   });
-  const keeper = new LyingKeeper(group, liars);
+  const sequencer = new LyingSequencer(group, liars);
   const random = seededRandom(seed);
   let tried = 0;
-  let signed = Number(await tryAddCheckpoint(keeper));
+  let signed = Number(await tryAddCheckpoint(sequencer));
   for (let round = 0; round < (long ? 20 : 2); round++) {
-    for await (const [name, attempt] of listAttacks(keeper, random)) {
+    for await (const [name, attempt] of listAttacks(sequencer, random)) {
       tried++;
-      if (!(await keeper.isWronglySigned(attempt))) continue;
+      if (!(await sequencer.isWronglySigned(attempt))) continue;
       signed++;
       log(`an honest witness has signed: ${name}`);
     }
   }
-  const rollbacks = await tryRollbacks(keeper);
-  const contents = await tryFork(keeper);
-  keeper.liars++;
-  const forked = await tryFork(keeper);
-  const { lost, isEndedCurrent } = await replaceKeeper(keeper, liars);
+  const rollbacks = await tryRollbacks(sequencer);
+  const contents = await tryFork(sequencer);
+  sequencer.liars++;
+  const forked = await tryFork(sequencer);
+  const { lost, isEndedCurrent } = await replaceSequencer(sequencer, liars);
   return {
     ok: signed === 0 && rollbacks === 0 && contents === 1 && lost === 0 && !isEndedCurrent,
     results: {
@@ -77,14 +77,14 @@ export async function attackMetadata({ long, seed, log }: Context, liars: number
       'signed by an honest witness': signed,
       'old states accepted': rollbacks,
       'contents of one file at one commit': contents,
-      'files lost with the keeper': lost,
+      'files lost with the sequencer': lost,
       'an ended log passes as current': isEndedCurrent,
     },
     control: { 'contents of one file at one commit': forked, broke: forked === 2 },
   };
 }
 
-class LyingKeeper {
+class LyingSequencer {
   readonly group: WitnessProcesses;
   readonly log: MetadataLog;
   /** All that holders have signed. */
@@ -178,16 +178,16 @@ async function post(
 
 /** Most aim at a number for which no witness has voted yet, so that only the check of the commit can stop them. */
 async function* listAttacks(
-  keeper: LyingKeeper,
+  sequencer: LyingSequencer,
   random: Random,
 ): AsyncGenerator<readonly [string, Attempt]> {
-  const alice = await keeper.admit('alice');
+  const alice = await sequencer.admit('alice');
   const applied = alice([UNPAID]);
-  await keeper.apply(applied);
+  await sequencer.apply(applied);
   const withheld = alice([['42.json', null]]);
-  const bob = await keeper.admit('bob');
-  await keeper.apply(bob([]));
-  const { state, log } = keeper;
+  const bob = await sequencer.admit('bob');
+  await sequencer.apply(bob([]));
+  const { state, log } = sequencer;
   const valid = bob([PAID, ['42.pdf', hashContent(`${random.next()}`)]]);
   const updates = listUpdates(valid.commit, valid.writer);
   const altered = (from: Attempt, fields: Partial<Commit>): Attempt => ({
@@ -202,7 +202,7 @@ async function* listAttacks(
     ...state.head,
     ...draft,
     number: state.head.number + 1,
-    text: writeHead(draft, keeper.signAlone(draft.checkpoint)),
+    text: writeHead(draft, sequencer.signAlone(draft.checkpoint)),
   };
   const twice = {
     bit: 0,
@@ -219,7 +219,7 @@ async function* listAttacks(
     'a dropped leaf': { ...valid, updates: updates.slice(0, -1) },
     'a dropped mark': { ...valid, updates: updates.slice(1) },
     'a repeated commit': altered(applied, {}),
-    'a repeated fence': altered(keeper.seen.find(({ writer }) => writer === valid.writer)!, {}),
+    'a repeated fence': altered(sequencer.seen.find(({ writer }) => writer === valid.writer)!, {}),
     'a commit moved to the next place': altered(applied, next),
     'a withheld commit': withheld,
     'a withheld commit after the fence': altered(withheld, next),
@@ -227,9 +227,9 @@ async function* listAttacks(
     'a file of another lock': bob([['7.json', PAID[1]]]),
     'a commit for another log': altered(bob([], { origin: 'other' }), { origin: log.origin }),
   });
-  keeper.allow(valid);
+  sequencer.allow(valid);
   const pick = () =>
-    random.next() < 0.6 ? valid : keeper.seen[random.integer(0, keeper.seen.length)]!;
+    random.next() < 0.6 ? valid : sequencer.seen[random.integer(0, sequencer.seen.length)]!;
   for (let i = 0; i < 40; i++) {
     const fields = Object.keys(valid.commit).map((name) => [
       name,
@@ -240,11 +240,11 @@ async function* listAttacks(
       { state: pick().state, writer: pick().writer, commit: Object.fromEntries(fields) },
     ];
   }
-  await keeper.apply(valid);
+  await sequencer.apply(valid);
 }
 
 /** That request would ask only whether the log grows. */
-async function tryAddCheckpoint({ log, state, honest }: LyingKeeper): Promise<boolean> {
+async function tryAddCheckpoint({ log, state, honest }: LyingSequencer): Promise<boolean> {
   const { checkpoint } = log.draftHead(state.head, 'invented');
   return (
     (await post(honest, 'add-checkpoint', `old 0\n\n${checkpoint}\n${signNote(checkpoint, KEY)}\n`))
@@ -253,8 +253,8 @@ async function tryAddCheckpoint({ log, state, honest }: LyingKeeper): Promise<bo
 }
 
 /** Hides a commit that a holder has acknowledged, and one that only a reader has seen. Returns how many were missed. */
-async function tryRollbacks(keeper: LyingKeeper): Promise<number> {
-  const { group, liars } = keeper;
+async function tryRollbacks(sequencer: LyingSequencer): Promise<number> {
+  const { group, liars } = sequencer;
   let shown: State | undefined;
   // The liars forget every head, and the quorums of the writer and the reader share only one honest witness.
   const network: typeof fetch = async (url, init) => {
@@ -273,32 +273,32 @@ async function tryRollbacks(keeper: LyingKeeper): Promise<number> {
   const answer = async (request: string): Promise<string> => {
     const { commit } = JSON.parse(request);
     if (commit)
-      await keeper.apply({ state: keeper.state, ...(await readCommit(commit, witnesses)) });
-    const { head, trie } = shown ?? keeper.state;
+      await sequencer.apply({ state: sequencer.state, ...(await readCommit(commit, witnesses)) });
+    const { head, trie } = shown ?? sequencer.state;
     return JSON.stringify({ head: head.text, proof: writeProof(trie) });
   };
   await using locks = await connect('memory:');
   await using orders = await guardMetadata({ answer }, { locks, witnesses });
   const hide = async (change: () => Promise<unknown>): Promise<number> => {
-    const old = keeper.state;
+    const old = sequencer.state;
     await change();
     shown = old;
     const error = await orders.list().catch((thrown) => thrown);
     shown = undefined;
     return error.code === 'invalid-proof' ? 0 : 1;
   };
-  const bob = await keeper.admit('bob');
+  const bob = await sequencer.admit('bob');
   const acknowledged = await orders.withLock('orders/1', (files) =>
     hide(() => files.record('1.json', 'paid')),
   );
-  return acknowledged + (await hide(() => keeper.apply(bob([UNPAID])).then(() => orders.list())));
+  return acknowledged + (await hide(() => sequencer.apply(bob([UNPAID])).then(() => orders.list())));
 }
 
 /**
- * The keeper goes with its store, and an honest one continues the log. The liars are silent. After the control, only `f` of
+ * The sequencer goes with its store, and an honest one continues the log. The liars are silent. After the control, only `f` of
  * the running witnesses have signed the last commit, which is one fewer than the promise needs.
  */
-async function replaceKeeper({ group, log, state }: LyingKeeper, liars: number) {
+async function replaceSequencer({ group, log, state }: LyingSequencer, liars: number) {
   const old = group.open();
   const [head] = await exchangeHeads(log, { timeout: '30s' }, { offered: state.head });
   const line = writeFilesLine(log.draftSuccessor(head!), log.policy);
@@ -307,7 +307,7 @@ async function replaceKeeper({ group, log, state }: LyingKeeper, liars: number) 
   await Promise.all(group.members.slice(liars).map((one) => one.kill().then(() => one.start())));
   await using locks = await connect('memory:');
   const witnesses = group.open('alice', { policy });
-  await using orders = await guardMetadata(new LogKeeper(locks, witnesses, KEY), {
+  await using orders = await guardMetadata(new LogSequencer(locks, witnesses, KEY), {
     locks,
     witnesses,
   });
@@ -322,17 +322,17 @@ async function replaceKeeper({ group, log, state }: LyingKeeper, liars: number) 
   };
 }
 
-/** Two holders sign for the same mark, and the keeper shows each commit to other witnesses first. */
-async function tryFork(keeper: LyingKeeper): Promise<number> {
-  const alice = await keeper.admit('alice');
-  const bob = await keeper.admit('bob');
+/** Two holders sign for the same mark, and the sequencer shows each commit to other witnesses first. */
+async function tryFork(sequencer: LyingSequencer): Promise<number> {
+  const alice = await sequencer.admit('alice');
+  const bob = await sequencer.admit('bob');
   const [paid, unpaid] = [alice([PAID]), bob([UNPAID])];
-  const needed = (2 * keeper.group.members.length + 1) / 3 - keeper.liars;
+  const needed = (2 * sequencer.group.members.length + 1) / 3 - sequencer.liars;
   const states = [
-    await keeper.certify(paid, keeper.honest.slice(0, needed)),
-    await keeper.certify(unpaid),
+    await sequencer.certify(paid, sequencer.honest.slice(0, needed)),
+    await sequencer.certify(unpaid),
   ];
-  keeper.state = states[0]!;
+  sequencer.state = states[0]!;
   return new Set(states.flatMap((state) => (state ? [lookUp(state.trie, 'file/42.json')] : [])))
     .size;
 }

@@ -1,4 +1,4 @@
-/** Operates a log of file metadata as docs/guides/witnesses.md says. The keepers are real processes. */
+/** Operates a log of file metadata as docs/guides/witnesses.md says. The sequencers are real processes. */
 import { execFile } from 'node:child_process';
 import { readFileSync, writeFileSync } from 'node:fs';
 import { createServer } from 'node:http';
@@ -16,14 +16,14 @@ import { startLocalGroup } from '../../../test/support/witnesses.ts';
 import { openMemoryBackend } from '../../holdfast/src/backend/memory.ts';
 import { systemClock } from '../../holdfast/src/base/node/system.ts';
 import { connect } from '../../holdfast/src/index.ts';
-import { command } from '../src/cli/keeper.ts';
+import { command } from '../src/cli/sequencer.ts';
 import { saveKey } from '../src/cli/setup.ts';
 import { command as verify } from '../src/cli/verify.ts';
 import { guardMetadata, openWitnesses } from '../src/index.ts';
 import { parsePolicy } from '../src/policy.ts';
 import { createWitness, Witness } from '../src/witness.ts';
 
-test('a log survives a keeper that is killed in a commit, and the replacement of a witness', async () => {
+test('a log survives a sequencer that is killed in a commit, and the replacement of a witness', async () => {
   const closing: (() => unknown)[] = [];
   const directory = temporaryDirectory();
   onTestFinished(async () => void (await Promise.all(closing.map((close) => close()))));
@@ -52,11 +52,11 @@ test('a log survives a keeper that is killed in a commit, and the replacement of
   const policy = ['--policy', at('witnesses.policy')];
   const options = [...policy, '--key', at('orders.key')];
   const port = await freePort();
-  const startKeeper = async () => {
+  const startSequencer = async () => {
     const args = [
       MAIN,
       'witness',
-      'keeper',
+      'sequencer',
       'run',
       './metadata',
       ...options,
@@ -80,7 +80,7 @@ test('a log survives a keeper that is killed in a commit, and the replacement of
   await usePolicy(
     base + (await runCommand(command, ['start', ...options, '--lock', 'orders/{name}'])).out,
   );
-  const first = await startKeeper();
+  const first = await startSequencer();
   const [, code = ''] = /## File metadata.*?```ts\n(.*?)```/s.exec(
     readFileSync('docs/guides/witnesses.md', 'utf8'),
   )!;
@@ -98,7 +98,7 @@ test('a log survives a keeper that is killed in a commit, and the replacement of
   expect((await check('--content', at('unpaid'))).said).toContain('has another content');
   expect((await check('--absent')).said).toContain('exists');
 
-  // Two witnesses vote, so no other commit can get this number. Then the keeper and the holder are gone.
+  // Two witnesses vote, so no other commit can get this number. Then the sequencer and the holder are gone.
   const orders = await open();
   const giveUp = new AbortController();
   const votes: number[] = [];
@@ -114,7 +114,7 @@ test('a log survives a keeper that is killed in a commit, and the replacement of
   ).rejects.toMatchObject({ outcome: 'unknown' });
   expect(votes).toEqual([200, 200]);
   group.network = group.deliver;
-  const second = await startKeeper();
+  const second = await startSequencer();
   await orders.withLock('orders/7', (files) => files.record('7.txt', 'paid'));
   writeFileSync(at('42.proof'), await orders.prove('42.txt'));
   expect((await check('--absent')).out).toContain('does not exist at commit 6');
@@ -139,7 +139,7 @@ test('a log survives a keeper that is killed in a commit, and the replacement of
         ])
       ).out,
   );
-  await startKeeper();
+  await startSequencer();
   const successor = await open();
   await successor.withLock('orders/8', (files) => files.record('8.txt', 'paid'));
   expect(await successor.list()).toMatchObject([{ path: '7.txt' }, { path: '8.txt' }]);

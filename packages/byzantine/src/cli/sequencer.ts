@@ -1,4 +1,4 @@
-/** `holdfast witness keeper`: starts and serves logs of file metadata. */
+/** `holdfast witness sequencer`: starts and serves logs of file metadata. */
 
 import { connect } from 'holdfast';
 import { invalidArgument } from 'holdfast/backend';
@@ -11,19 +11,19 @@ import {
   waitForStopSignal,
 } from 'holdfast/internal';
 import { openWitnesses } from '../group.ts';
-import { openKeeper } from '../metadata/keeper.ts';
+import { openSequencer } from '../metadata/sequencer.ts';
 import { MetadataLog, writeFilesLine } from '../metadata/log.ts';
 import { hashTrie } from '../metadata/trie.ts';
 import { exchangeHeads } from '../metadata/witnessing.ts';
 import { parseSecretKey } from '../note.ts';
 import { type Policy, parsePolicy } from '../policy.ts';
-import { keeperServer } from '../server.ts';
+import { sequencerServer } from '../server.ts';
 
 export const command = new Command(
-  'keeper',
+  'sequencer',
 ).description(`keep a log of file metadata, which witnesses check
 
-  holdfast witness keeper run ./metadata --policy witnesses.policy --key orders.key`);
+  holdfast witness sequencer run ./metadata --policy witnesses.policy --key orders.key`);
 
 command
   .verb(
@@ -31,7 +31,7 @@ command
     `print the line for the policy that starts an empty log
 
   holdfast witness key orders.key --name example.com/orders
-  holdfast witness keeper start --policy witnesses.policy --key orders.key --lock 'orders/{name}'`,
+  holdfast witness sequencer start --policy witnesses.policy --key orders.key --lock 'orders/{name}'`,
   )
   .requiredOption('--policy <file>', 'the witnesses (required)')
   .requiredOption('--key <file>', 'the secret key of the log (required)')
@@ -46,7 +46,7 @@ command
     const key = parseSecretKey(`${readFile(files.key)}`);
     if (policy.files.some((line) => line.key.name === key.name))
       throw invalidArgument(
-        `the policy has the log ${key.name} already: see holdfast witness keeper continue`,
+        `the policy has the log ${key.name} already: see holdfast witness sequencer continue`,
       );
     print(writeFilesLine({ key, lock, generation: 1, root: hashTrie(null) }, policy));
     return 0;
@@ -58,7 +58,7 @@ command
     `serve a log over HTTP
 
 The store is a directory or the URL of a backend. Any process with the same store and key can take over. If the store is
-empty, old or damaged, the keeper gets the files from the witnesses. Every client that reaches the address can read the
+empty, old or damaged, the sequencer gets the files from the witnesses. Every client that reaches the address can read the
 metadata, so put a proxy with TLS and a login in front if that is secret.`,
   )
   .argument('<store>')
@@ -68,9 +68,9 @@ metadata, so put a proxy with TLS and a login in front if that is secret.`,
   .handle(async ({ store, policy, key, listen }) => {
     const witnesses = await openWitnesses(policy);
     await using locks = await connect(store);
-    const server = keeperServer(await openKeeper(locks, { witnesses, key }));
+    const server = sequencerServer(await openSequencer(locks, { witnesses, key }));
     const stopped = waitForStopSignal();
-    print(`the keeper listens on ${await listenAt(server, listen)}`);
+    print(`the sequencer listens on ${await listenAt(server, listen)}`);
     await stopped;
     server.close().closeAllConnections();
     return 0;
@@ -81,11 +81,11 @@ command
     'continue',
     `print the line of a new log that starts with the last certified state of an old one
 
-  holdfast witness keeper continue old.policy --policy new.policy
+  holdfast witness sequencer continue old.policy --policy new.policy
 
-Use it to replace a witness or the key, or if a log is stuck. First stop the holders and the keeper, because witnesses
+Use it to replace a witness or the key, or if a log is stuck. First stop the holders and the sequencer, because witnesses
 refuse a line that leaves out a commit. A quorum of the old witnesses must be running. Put the line in the place of the old one,
-and restart everything with the new policy. The keeper goes on with its store, or with an empty one.`,
+and restart everything with the new policy. The sequencer goes on with its store, or with an empty one.`,
   )
   .argument('<old>', 'the policy that has been in use')
   .option('--policy <file>', 'the new witnesses (default: the same)')

@@ -1,9 +1,9 @@
 /**
- * The keeper orders the commits of a log and serves proofs. It has the trie in memory. Its backend has one record for
+ * The sequencer orders the commits of a log and serves proofs. It has the trie in memory. Its backend has one record for
  * each leaf and one for its progress, so commits leave no garbage.
  *
- * A proposal is stored by compare-and-set before a witness sees it. So keepers that share a backend never split the
- * votes, and each completes what another has begun. A keeper whose store has lost commits gets the leaves from the witnesses.
+ * A proposal is stored by compare-and-set before a witness sees it. So sequencers that share a backend never split the
+ * votes, and each completes what another has begun. A sequencer whose store has lost commits gets the leaves from the witnesses.
  */
 
 import { HoldfastError, type LockClient, type StoredRecord, type Witnesses } from 'holdfast';
@@ -25,19 +25,19 @@ import { certifyCommit, exchangeHeads, type Proposal } from './witnessing.ts';
 const WAITING_MAX = 1_000;
 
 /** @beta */
-export interface Keeper {
+export interface Sequencer {
   /** Answers a request of `guardMetadata`, over any transport. */
   answer(request: string): Promise<string>;
 }
 
-export interface KeeperOptions {
+export interface SequencerOptions {
   readonly witnesses: Witnesses;
   /** The file with the secret key of the log. */
   readonly key: string | URL;
 }
 
 /** The answer is a state: with a proof of the commit's mark, of the keys, or without keys of everything. */
-export type KeeperRequest =
+export type SequencerRequest =
   | Pick<Proposal, 'commit'>
   | { readonly atLeast: number; readonly keys: readonly string[] | undefined };
 
@@ -60,23 +60,23 @@ interface Stored {
 }
 
 /** Keeps a log in the backend of `locks`, until that closes. Errors: `invalid-argument`, `unsupported`, and those of `load`. */
-export async function openKeeper(locks: LockClient, options: KeeperOptions): Promise<Keeper> {
+export async function openSequencer(locks: LockClient, options: SequencerOptions): Promise<Sequencer> {
   checkOptions(options, { witnesses: true, key: true });
   if (!locks?.context) throw invalidArgument('locks: expected the result of `await connect(…)`');
   if (!locks.backend.properties.allowsPermanentRecords)
-    throw new HoldfastError('unsupported', 'a keeper needs a backend that loses no writes');
-  const keeper = new LogKeeper(
+    throw new HoldfastError('unsupported', 'a sequencer needs a backend that loses no writes');
+  const sequencer = new LogSequencer(
     locks,
     requireGroup(options.witnesses),
     parseSecretKey(await readText(options.key, 'key')),
   );
-  await keeper.load();
+  await sequencer.load();
   // The holder of a stored proposal may be about to be revoked. If witnesses are down, the next commit tries again.
-  await keeper.recover().catch(() => {});
-  return keeper;
+  await sequencer.recover().catch(() => {});
+  return sequencer;
 }
 
-export class LogKeeper implements Keeper {
+export class LogSequencer implements Sequencer {
   readonly #locks: LockClient;
   readonly #group: WitnessGroup;
   readonly #key: SignerKey;
@@ -92,7 +92,7 @@ export class LogKeeper implements Keeper {
     this.#group = group;
     this.#key = key;
     this.#log = MetadataLog.find(group.policy, key.name);
-    this.#prefix = `${locks.context.namespace}keeper/${hashJson(key.name)}/`;
+    this.#prefix = `${locks.context.namespace}sequencer/${hashJson(key.name)}/`;
     this.#supplier = new LeafSupplier(this.#link, () => this.#state!);
     if (this.#log.line.key.text !== key.text)
       throw invalidArgument(`the policy has another key for ${key.name}`);
@@ -111,7 +111,7 @@ export class LogKeeper implements Keeper {
       keys.length <= CHANGES_MAX &&
       keys.every((key) => typeof key === 'string');
     if (typeof atLeast !== 'number' || !(areKeys || keys === undefined))
-      throw invalidArgument('this is not a request for a keeper');
+      throw invalidArgument('this is not a request for a sequencer');
     if (!this.#state || this.#state.head.number < atLeast)
       await this.#inTurn(async () => {
         await this.#catchUp();
@@ -176,7 +176,7 @@ export class LogKeeper implements Keeper {
         if (!HoldfastError.is(error, 'stale-token')) throw error;
         throw new HoldfastError(
           'stale-token',
-          `witnesses have voted for a commit that this store has lost, see holdfast witness keeper continue: ${error.message}`,
+          `witnesses have voted for a commit that this store has lost, see holdfast witness sequencer continue: ${error.message}`,
         );
       }
     }
@@ -203,7 +203,7 @@ export class LogKeeper implements Keeper {
   }
 
   /**
-   * Reads the leaves again only if another keeper has changed them. Gets those that are missing from the witnesses.
+   * Reads the leaves again only if another sequencer has changed them. Gets those that are missing from the witnesses.
    * Errors: `unavailable`; `stale-token` if the witnesses refuse this log.
    */
   async load(): Promise<Stored> {
@@ -222,7 +222,7 @@ export class LogKeeper implements Keeper {
     }
   }
 
-  /** Replaces the stored leaves, `known`, with those of `head`. Gives up if another keeper is faster. */
+  /** Replaces the stored leaves, `known`, with those of `head`. Gives up if another sequencer is faster. */
   async #restore(stored: Stored, head: Head, known: Trie): Promise<void> {
     const trie = await fetchLeaves(this.#link, head.root, known);
     const expect = [unchanged(`${this.#prefix}progress`, stored.record)];
@@ -254,7 +254,7 @@ export class LogKeeper implements Keeper {
     return readLeaves((query) => readRecords(this.#locks, query), this.#prefix);
   }
 
-  /** Returns false if another keeper was faster. */
+  /** Returns false if another sequencer was faster. */
   #save(
     { record, history }: Stored,
     next: Pick<Progress, 'head' | 'pending'>,
