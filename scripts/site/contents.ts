@@ -38,7 +38,7 @@ const SECTIONS: Readonly<Record<string, readonly string[]>> = {
   ],
   'Coming from': ['from/redlock', 'from/'],
   // A new guide begins as experimental, like its feature.
-  Experimental: [...inFolder('guides', 'follow spread'), 'guides/'],
+  Experimental: [...inFolder('guides', 'follow work-distribution'), 'guides/'],
   Examples: ['examples/index', 'examples/'],
   Reference: ['reference/api/index', 'reference/commands', 'reference/errors', 'reference/'],
   API: ['reference/api/'],

@@ -21,12 +21,12 @@ import { Rejections } from './views/rejections.tsx';
 import { Schedules } from './views/schedules.tsx';
 import { Server } from './views/server.tsx';
 import { SignIn } from './views/sign-in.tsx';
-import { Spreads } from './views/spreads.tsx';
+import { Distributions } from './views/distributions.tsx';
 
 const TITLES: Partial<Record<Page, string>> = {
   overview: 'Overview',
   locks: 'Locks',
-  spreads: 'Spreads',
+  distributions: 'Distributions',
   schedules: 'Schedules',
   jobs: 'Jobs',
   effects: 'Effects',
@@ -41,7 +41,7 @@ const VIEWS: Readonly<Record<Page, () => JSX.Element>> = {
   overview: Overview,
   locks: Locks,
   queue: QueuePage,
-  spreads: Spreads,
+  distributions: Distributions,
   schedules: Schedules,
   jobs: Jobs,
   effects: Effects,
@@ -56,7 +56,7 @@ const SERVER_PAGES: readonly string[] = ['leases', 'keys', 'changes', 'server'] 
 /** A server does not know the databases of its clients. */
 const DATABASE_PAGES: readonly string[] = ['jobs', 'effects'] satisfies Page[];
 
-const BACKEND_PAGES: readonly string[] = ['locks', 'queue', 'spreads', 'rejections'] satisfies Page[];
+const BACKEND_PAGES: readonly string[] = ['locks', 'queue', 'distributions', 'rejections'] satisfies Page[];
 /** Without a backend, an empty list of locks would say nothing about the application. */
 const lacksBackend = computed(() => survey.value !== undefined && !survey.value.backend);
 
@@ -163,7 +163,7 @@ function Notices(): JSX.Element | null {
 const below = computed(() => route.value.below);
 const selection = computed(() => ({ below: below.value, logins: login.value.count }));
 const needsQueues = computed(() =>
-  ['locks', 'queue', 'spreads', 'leases'].includes(route.value.page),
+  ['locks', 'queue', 'distributions', 'leases'].includes(route.value.page),
 );
 
 /** Says whether the page shows the current state. */

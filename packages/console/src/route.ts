@@ -8,7 +8,7 @@ const PAGES = [
   'overview',
   'locks',
   'queue',
-  'spreads',
+  'distributions',
   'schedules',
   'jobs',
   'effects',

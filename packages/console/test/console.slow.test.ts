@@ -107,19 +107,19 @@ describe.skipIf(!installed('chromium'))('the console', () => {
     await row.waitFor({ state: 'detached' });
   });
 
-  test('shows which replica of a spread holds a name, and which one waits for it', async () => {
+  test('shows which replica of a distribution holds a name, and which one waits for it', async () => {
     const other = await connect(etcdBackend(fixture.kv), { holder: 'api-8' });
     onTestFinished(() => other.close());
-    const page = await open('#/spreads');
-    await page.getByText('No process runs locks.spread').waitFor();
+    const page = await open('#/distributions');
+    await page.getByText('No process runs locks.distribute').waitFor();
     const cells = (holder: string) =>
       expect.poll(
         () => page.locator('.row', { hasText: holder }).locator('> span').allTextContents(),
         { timeout: WAIT_MS },
       );
     const hang = () => new Promise(() => {});
-    const first = locks.spread('eu/pollers', ['acme/1', 'globex'], hang);
-    const second = other.spread('eu/pollers', [], hang);
+    const first = locks.distribute('eu/pollers', ['acme/1', 'globex'], hang);
+    const second = other.distribute('eu/pollers', [], hang);
     await cells('api-7').toEqual(['eu/pollers', expect.any(String), '2', 'acme/1, globex', '–']);
     await cells('api-8').toEqual(['eu/pollers', expect.any(String), '0', '–', '–']);
     void first.stop();

@@ -25,7 +25,7 @@ export type { MultiGrant } from './client/primitives/multi-lock.ts';
 export type { OwnedLocks } from './client/primitives/owned/owned-locks.ts';
 export type { ReadWriteLock } from './client/primitives/read-write-lock.ts';
 export type { Permit, Semaphore } from './client/primitives/semaphore.ts';
-export type { Spread, SpreadOptions } from './client/primitives/spread/spread.ts';
+export type { Distribution, DistributeOptions } from './client/primitives/distribution/distribution.ts';
 export type { Stock, StockReport } from './client/primitives/stock.ts';
 export type { Transaction } from './client/primitives/transact.ts';
 export type { Unique, UniqueClaim } from './client/primitives/unique.ts';

@@ -43,7 +43,7 @@ const VIEWS = {
   locks: 'a.row .deadlocked',
   [`queue/${encodeURIComponent(EU)}`]: '.claim p',
   'queue/inventory': '.tenure.past',
-  spreads: '.rows details',
+  distributions: '.rows details',
   schedules: '.rows .row',
   'schedules/billing': '.rows .row',
   rejections: '.rows .row',

@@ -81,7 +81,7 @@ test('what needs a running process or one machine is refused', async () => {
   expect(() => locks.schedule('a', '0 2 * * *', () => {})).toThrow(
     'use holdfast.withIdempotencyKey',
   );
-  expect(() => locks.spread('a', ['b'], () => {})).toThrow('serverless');
+  expect(() => locks.distribute('a', ['b'], () => {})).toThrow('serverless');
 });
 
 test.each(['wait', 'work'])(

@@ -6,7 +6,7 @@ import { ownedCases } from './owned.ts';
 import { scheduleCases } from './schedules.ts';
 import { sessionCases } from './sessions.ts';
 import { sharedLockCases } from './shared-locks.ts';
-import { spreadCases } from './spreads.ts';
+import { distributionCases } from './distributions.ts';
 import type { PrimitiveCase } from './world.ts';
 
 export function primitiveCases(): readonly PrimitiveCase[] {
@@ -16,7 +16,7 @@ export function primitiveCases(): readonly PrimitiveCase[] {
     ...sharedLockCases(),
     ...ownedCases(),
     ...electionCases(),
-    ...spreadCases(),
+    ...distributionCases(),
     ...otherCases(),
     ...scheduleCases(),
   ];

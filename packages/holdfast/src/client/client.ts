@@ -65,7 +65,7 @@ import type {
 import { OwnedLocks } from './primitives/owned/owned-locks.ts';
 import { ReadWriteLock } from './primitives/read-write-lock.ts';
 import { Semaphore } from './primitives/semaphore.ts';
-import { Spread, type SpreadOptions } from './primitives/spread/spread.ts';
+import { Distribution, type DistributeOptions } from './primitives/distribution/distribution.ts';
 import { Stock } from './primitives/stock.ts';
 import { type Transaction, transact } from './primitives/transact.ts';
 import { Unique } from './primitives/unique.ts';
@@ -248,7 +248,7 @@ async function openWithRetry(
 export interface CloseOptions {
   /**
    * How long to wait for running work: until locks are neither held nor awaited. Meanwhile no new
-   * scheduled run starts, and the work of leaders and spreads gets its signal. `lead` returns only after the drain, so give it
+   * scheduled run starts, and the work of leaders and distributions gets its signal. `lead` returns only after the drain, so give it
    * `within` if it runs under another lock. Default: no wait.
    */
   readonly drain?: Duration | undefined;
@@ -490,15 +490,15 @@ export class LockClient implements AsyncDisposable {
    * earlier.
    * @beta
    */
-  spread(
+  distribute(
     name: string,
     names: Iterable<string>,
     callback: (name: string, grant: Grant) => unknown,
-    options: SpreadOptions = {},
-  ): Spread {
+    options: DistributeOptions = {},
+  ): Distribution {
     if (this.#context.isServerless)
-      throw serverlessError(`the spread "${name}"`, 'run it on a server');
-    return new Spread(name, this.#context, { names, callback, options });
+      throw serverlessError(`the distribution "${name}"`, 'run it on a server');
+    return new Distribution(name, this.#context, { names, callback, options });
   }
 
   /** A permanent unique claim, such as a user name. @beta */

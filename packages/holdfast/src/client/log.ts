@@ -22,7 +22,7 @@ let hasWarned = false;
 
 /**
  * The default log. It emits a process warning for the first long wait, because a forgotten release or a stopped
- * authority would otherwise look like a program that hangs. It also warns about each error of a schedule, a job, a spread or a leader,
+ * authority would otherwise look like a program that hangs. It also warns about each error of a schedule, a job, a distribution or a leader,
  * since no call returns these errors, about work that is probably unprotected, and when another store has replaced the authority.
  */
 function createDefaultLog(): Log {
@@ -30,7 +30,7 @@ function createDefaultLog(): Log {
   return (
     level,
     message,
-    { waitedMs, isStandby, isAboutUsage, schedule, election, spread, worker, error },
+    { waitedMs, isStandby, isAboutUsage, schedule, election, distribution, worker, error },
   ) => {
     if (HoldfastError.is(error, 'history-regressed')) {
       // Every waiting call logs this error, so repeats are suppressed.
@@ -40,7 +40,7 @@ function createDefaultLog(): Log {
     }
     if (
       isAboutUsage ||
-      (level === 'error' && (schedule ?? election ?? spread ?? worker) !== undefined)
+      (level === 'error' && (schedule ?? election ?? distribution ?? worker) !== undefined)
     ) {
       warn(message);
       return;

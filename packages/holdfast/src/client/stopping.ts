@@ -1,4 +1,4 @@
-/** What elections and spreads expect of work that runs until its signal aborts. */
+/** What elections and distributions expect of work that runs until its signal aborts. */
 import { readText } from '../base/thrown.ts';
 import { HoldfastError } from '../model/errors.ts';
 

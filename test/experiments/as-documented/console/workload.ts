@@ -49,7 +49,7 @@ export async function startWorkload(context: Context, url: string) {
   for (const [at, locks] of [one, two].entries()) {
     for (const name of [`orders/${at}`, 'orders/shared']) leave(repeat(locks, name));
     locks.schedule('cleanup', '* * * * * *', () => {});
-    locks.spread('pollers', TENANTS, (_, { signal }) => once(signal, 'abort'));
+    locks.distribute('pollers', TENANTS, (_, { signal }) => once(signal, 'abort'));
   }
   return {
     countCycles: () => cycles,

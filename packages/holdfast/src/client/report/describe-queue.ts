@@ -9,20 +9,20 @@ export const KINDS = [
   'read-write lock',
   'semaphore',
   'group',
-  'spread',
+  'distribution',
 ] as const;
 export type QueueKind = (typeof KINDS)[number];
 
-/** The value of the claims for the names of a spread. Like all claims with a value, they may last without a finding. */
-export const SPREAD_VALUE = '.holdfast/spread';
+/** The value of the claims for the names of a distribution. Like all claims with a value, they may last without a finding. */
+export const DISTRIBUTION_VALUE = '.holdfast/distribution';
 
-const GROUP = /\.holdfast\/(?:group|spread)\/([^/]+)$/;
+const GROUP = /\.holdfast\/(?:group|distribution)\/([^/]+)$/;
 
 /** The backend knows only modes. So a read-write lock without readers looks like a lock. */
 export function kindOf({ name, holders, waiters }: Queue): QueueKind {
   const claims = [...holders, ...waiters];
   if (GROUP.test(name)) return 'group';
-  if (claims.some(({ value }) => value === SPREAD_VALUE)) return 'spread';
+  if (claims.some(({ value }) => value === DISTRIBUTION_VALUE)) return 'distribution';
   if (claims.some(({ mode }) => typeof mode === 'object')) return 'semaphore';
   if (claims.some(({ mode }) => mode === 'shared')) return 'read-write lock';
   return claims.some(({ value }) => value !== undefined) ? 'election' : 'lock';

@@ -16,10 +16,10 @@ import type { Context, Experiment } from '../../../scripts/experiment.ts';
 import { startRedis } from '../../support/servers/redis.ts';
 import { withBackend } from '../support/backends.ts';
 import { startChild } from '../support/child.ts';
-import { NAMES, WRITE_EVERY_MS, Writes } from './spread/writes.ts';
+import { NAMES, WRITE_EVERY_MS, Writes } from './distribution/writes.ts';
 
 const BACKENDS = ['directory', 'postgres', 'redis', 'etcd'];
-const REPLICA = new URL('./spread/replica.ts', import.meta.url);
+const REPLICA = new URL('./distribution/replica.ts', import.meta.url);
 const QUIET_MS = 3 * WRITE_EVERY_MS;
 
 export const experiment: Experiment = {

@@ -1,4 +1,4 @@
-/** The times, limits and errors of a spread, with default settings. The primitive suite has the cases for all backends. */
+/** The times, limits and errors of a distribution, with default settings. The primitive suite has the cases for all backends. */
 import { once } from 'node:events';
 import { expect, onTestFinished, test, vi } from 'vitest';
 import { beginHistory, setUp, TTL_MS } from '../../../../../../test/support/clients.ts';
@@ -13,15 +13,15 @@ import {
 import { breakHold } from '../../break-hold.ts';
 import { LockClient } from '../../client.ts';
 import type { Grant } from '../../grant.ts';
-import type { SpreadOptions } from './spread.ts';
+import type { DistributeOptions } from './distribution.ts';
 
-/** The default pause with its largest jitter. */
-const PAUSE_MS_MAX = 6_250;
+/** The default restart delay with its largest jitter. */
+const RESTART_DELAY_MS_MAX = 6_250;
 
 const untilSignal = (grant: Grant): unknown => once(grant.signal, 'abort');
 const hang = (): unknown => new Promise(() => {});
 
-interface Options extends SpreadOptions {
+interface Options extends DistributeOptions {
   readonly names?: readonly string[];
   readonly work?: (grant: Grant) => unknown;
 }
@@ -35,19 +35,19 @@ function start(
     grants.push(grant);
     return work(grant);
   };
-  const spread = client.spread('s', names, record, options);
-  return { spread, grants, countHeld: () => grants.filter(({ held }) => held).length };
+  const distribution = client.distribute('s', names, record, options);
+  return { distribution, grants, countHeld: () => grants.filter(({ held }) => held).length };
 }
 
 test.each([
   ['returns', () => {}, []],
   ['throws', () => Promise.reject(new Error('no feed')), ['"s/a": the work failed: no feed']],
-])('work that %s starts again after the pause, with a higher token', async (_, work, lines) => {
+])('work that %s starts again after the restart delay, with a higher token', async (_, work, lines) => {
   const { locks, pass, logged } = await setUp();
   const { grants } = start(locks, { names: ['a'], work });
   await pass(4_999);
   expect([grants.length, logged]).toEqual([1, lines]);
-  await pass(PAUSE_MS_MAX - 4_999);
+  await pass(RESTART_DELAY_MS_MAX - 4_999);
   expect(grants[1]!.token).toBeGreaterThan(grants[0]!.token);
 });
 
@@ -57,7 +57,7 @@ test('work starts only when its guards have fenced', async () => {
   const fence = async (): Promise<void> => {
     if (isDown) throw new Error('down');
   };
-  const { grants } = start(locks, { names: ['a'], guards: [{ fence }], pause: '1s' });
+  const { grants } = start(locks, { names: ['a'], guards: [{ fence }], restartDelay: '1s' });
   await pass(1);
   expect([grants, logged]).toEqual([[], ['"s/a": cannot start: down']]);
   isDown = false;
@@ -66,13 +66,13 @@ test('work starts only when its guards have fenced', async () => {
 });
 
 test.each([
-  [undefined, [2, 0], /keeps its lock; set `stopWithin`/],
+  [undefined, [2, 0], /keeps its lock; set `stopTimeout`/],
   ['3s', [1, 1], /has no lock/],
 ])(
-  'work ignores its signal while it should move, with stopWithin %s',
-  async (stopWithin, held, line) => {
+  'work ignores its signal while it should move, with stopTimeout %s',
+  async (stopTimeout, held, line) => {
     const { locks, other, pass, logged } = await setUp();
-    const first = start(locks, { work: hang, stopWithin });
+    const first = start(locks, { work: hang, stopTimeout });
     await pass(1);
     const second = start(other);
     await pass(2_999);
@@ -155,7 +155,7 @@ test.each([{}, { drain: '1m' }])(
     await pass(1);
     expect(second.countHeld()).toBe(1);
     await finish(locks.close(options), 1);
-    await finish(first.spread.stop(), 1);
+    await finish(first.distribution.stop(), 1);
     expect([second.countHeld(), logged]).toEqual([2, []]);
     expect(() => start(locks)).toThrow(/closed/);
   },
@@ -165,11 +165,11 @@ test.each(['before', 'after'])(
   'stop ends during an outage that began %s the join, and leaves nothing',
   async (when) => {
     const { locks, link, backend, pass, finish, queues } = await setUp();
-    const { spread } = start(locks);
+    const { distribution } = start(locks);
     if (when === 'after') await pass(1);
     const outage = link.partition();
     await pass(100);
-    await finish(spread.stop(), 2_000);
+    await finish(distribution.stop(), 2_000);
     outage.uninstall();
     await pass(1_000);
     expect([await queues(), (await backend.records({ prefix: '', limit: 9 })).items]).toEqual([
@@ -186,7 +186,7 @@ test('lost answers and late copies of requests leave no former list in force', a
   const names = [...'abcdefgh'];
   const [first, second] = [start(locks, { names }), start(other, { names })];
   for (let length = names.length; length > 0; length--) {
-    first.spread.update(names.slice(0, length));
+    first.distribution.update(names.slice(0, length));
     await pass(20);
   }
   await pass(3 * TTL_MS);
@@ -195,10 +195,10 @@ test('lost answers and late copies of requests leave no former list in force', a
 
 test('on a full store the work goes on, and new names start when there is room', async () => {
   const { locks, tables, pass } = await setUp();
-  const { spread, grants, countHeld } = start(locks);
+  const { distribution, grants, countHeld } = start(locks);
   await pass(1);
   tables.isFull = true;
-  spread.update(['a', 'b', 'c']);
+  distribution.update(['a', 'b', 'c']);
   await pass(TTL_MS);
   expect(countHeld()).toBe(2);
   tables.isFull = false;
@@ -208,11 +208,11 @@ test('on a full store the work goes on, and new names start when there is room',
 
 test('an equal list sends nothing, and an invalid one changes nothing', async () => {
   const { locks, link, pass } = await setUp();
-  const { spread, countHeld } = start(locks);
+  const { distribution, countHeld } = start(locks);
   await pass(1);
   const calls = link.calls();
-  spread.update(['b', 'a', 'b']);
-  expect(() => spread.update(['a', ''])).toThrow(/not a name/);
+  distribution.update(['b', 'a', 'b']);
+  expect(() => distribution.update(['a', ''])).toThrow(/not a name/);
   await pass(1);
   expect([link.calls(), countHeld()]).toEqual([calls, 2]);
 });
@@ -220,10 +220,10 @@ test('an equal list sends nothing, and an invalid one changes nothing', async ()
 test('one session runs the longest list of long names', async () => {
   const { locks, pass } = await setUp();
   const names = Array.from({ length: 10_000 }, (_, at) => String(at).padEnd(500, 'x'));
-  const { spread } = start(locks, { names });
+  const { distribution } = start(locks, { names });
   await pass(1);
   expect(locks.stats()).toEqual({ sessions: 1, grants: names.length });
-  expect(() => spread.update([...names, 'a'])).toThrow(/at most 10000/);
+  expect(() => distribution.update([...names, 'a'])).toThrow(/at most 10000/);
 });
 
 test.each<unknown[]>([
@@ -235,15 +235,15 @@ test.each<unknown[]>([
   ['s', ['x'.repeat(512)], hang],
   ['s', []],
   ...[
-    { pause: 0 },
+    { restartDelay: 0 },
     { ttl: 'soon' },
-    { stopWithin: 5 },
+    { stopTimeout: 5 },
     { guards: [{}] },
     { waitTimeout: '1s' },
   ].map((options) => ['s', [], hang, options]),
 ])('bad input is refused at once: %#', async (...input) => {
   const { locks } = await setUp();
-  expect(() => Reflect.apply(locks.spread, locks, input)).toThrow(
+  expect(() => Reflect.apply(locks.distribute, locks, input)).toThrow(
     expect.objectContaining({ code: 'invalid-argument' }),
   );
 });

@@ -1,18 +1,18 @@
-/** Primitive cases for spreads: each listed name runs on one replica, also after faults and changes. */
+/** Primitive cases for distributions: each listed name runs on one replica, also after faults and changes. */
 import { once } from 'node:events';
 import { deferred } from '../../../packages/holdfast/src/base/deferred.ts';
 import type { Grant } from '../../../packages/holdfast/src/client/grant.ts';
 import { expectEqual, expectTrue } from '../expect.ts';
 import { type PrimitiveCase, trackSettlement, type World } from './world.ts';
 
-export function spreadCases(): readonly PrimitiveCase[] {
-  return SPREADS.map((one) => ({ group: 'spread', ...one }));
+export function distributionCases(): readonly PrimitiveCase[] {
+  return DISTRIBUTIONS.map((one) => ({ group: 'distribution', ...one }));
 }
 
 const NAMES = [...'abcdef'];
 
 interface ReplicaOptions {
-  readonly spreadName?: string;
+  readonly distributionName?: string;
   /** The work ends only when this has resolved. */
   readonly cleanUp?: Promise<void>;
 }
@@ -20,7 +20,7 @@ interface ReplicaOptions {
 function startReplica(world: World, names: readonly string[], options: ReplicaOptions = {}) {
   const { client, connection } = world.connect('replica');
   const runs: { name: string; grant: Grant }[] = [];
-  const spread = client.spread(options.spreadName ?? 's', names, async (name, grant) => {
+  const distribution = client.distribute(options.distributionName ?? 's', names, async (name, grant) => {
     runs.push({ name, grant });
     await once(grant.signal, 'abort');
     await options.cleanUp;
@@ -30,7 +30,7 @@ function startReplica(world: World, names: readonly string[], options: ReplicaOp
       .filter(({ grant }) => grant.held)
       .map(({ name }) => name)
       .sort();
-  return { client, connection, spread, runs, held };
+  return { client, connection, distribution, runs, held };
 }
 
 type Replica = ReturnType<typeof startReplica>;
@@ -50,7 +50,7 @@ async function startPair(world: World): Promise<[Replica, Replica]> {
   return pair;
 }
 
-const SPREADS: readonly Omit<PrimitiveCase, 'group'>[] = [
+const DISTRIBUTIONS: readonly Omit<PrimitiveCase, 'group'>[] = [
   {
     name: 'three replicas run one of three names each, and then send only renewals',
     async run(world) {
@@ -82,10 +82,10 @@ const SPREADS: readonly Omit<PrimitiveCase, 'group'>[] = [
     name: 'a name runs from its first listing until the last replica has removed it',
     async run(world) {
       const [first, second] = await startPair(world);
-      first.spread.update([...'uvwxyz']);
+      first.distribution.update([...'uvwxyz']);
       await untilEachHolds(world, [first, second], 6);
       expectEqual([first.held(), second.held()], [[...'uvwxyz'], NAMES]);
-      second.spread.update([]);
+      second.distribution.update([]);
       await untilEachHolds(world, [second], 0);
     },
   },
@@ -94,8 +94,8 @@ const SPREADS: readonly Omit<PrimitiveCase, 'group'>[] = [
     async run(world) {
       const replica = startReplica(world, ['a']);
       await untilEachHolds(world, [replica], 1);
-      replica.spread.update([]);
-      replica.spread.update(['a']);
+      replica.distribution.update([]);
+      replica.distribution.update(['a']);
       await world.until(() => replica.runs.length === 2, 'the second run');
     },
   },
@@ -116,7 +116,7 @@ const SPREADS: readonly Omit<PrimitiveCase, 'group'>[] = [
       const pair = await startPair(world);
       for (const { connection } of pair) connection.cut = true;
       await untilEachHolds(world, pair, 0);
-      for (const { spread } of pair) spread.update([...NAMES, 'g', 'h']);
+      for (const { distribution } of pair) distribution.update([...NAMES, 'g', 'h']);
       for (const { connection } of pair) connection.cut = false;
       await untilEachHolds(world, pair, 4);
     },
@@ -145,15 +145,15 @@ const SPREADS: readonly Omit<PrimitiveCase, 'group'>[] = [
     async run(world) {
       const [first, second] = await startPair(world);
       await first.client.acquire('other');
-      await world.finish(first.spread.stop(), 'the stop');
+      await world.finish(first.distribution.stop(), 'the stop');
       await untilEachHolds(world, [second], 6);
     },
   },
   {
-    name: 'odd names run, and two spreads with the same names do not meet',
+    name: 'odd names run, and two distributions with the same names do not meet',
     async run(world) {
       const names = ['a', 'a/a', 'a%2Fa', '/', ' ', '..', '.holdfast', '.holdfast/a', '{ü}*\n🦊'];
-      const replicas = ['s', 's/a'].map((spreadName) => startReplica(world, names, { spreadName }));
+      const replicas = ['s', 's/a'].map((distributionName) => startReplica(world, names, { distributionName }));
       for (const replica of replicas) await untilEachHolds(world, [replica], names.length);
       for (const { held } of replicas) expectEqual(held(), [...names].sort());
     },

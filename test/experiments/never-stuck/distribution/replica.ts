@@ -10,7 +10,7 @@ const locks = await connect(backendUrl, { log: () => {} });
 const redis = new Redis(resourceUrl!);
 const guard = await guardRedis(redis);
 
-locks.spread(
+locks.distribute(
   'pollers',
   NAMES,
   async (name, grant) => {

@@ -21,20 +21,20 @@ import { Roster } from './roster.ts';
 import { runWorker, type WorkerSettings } from './worker.ts';
 
 /** @beta */
-export interface SpreadOptions extends TtlOptions, GuardsOption {
+export interface DistributeOptions extends TtlOptions, GuardsOption {
   /** The least time before work that has returned or thrown starts again. Default 5 s. */
-  readonly pause?: Duration | undefined;
+  readonly restartDelay?: Duration | undefined;
   /**
    * How long work may go on after its signal has aborted. Then its lock is released, and only guards stop its writes.
    * Default: the work keeps the lock until it ends.
    */
-  readonly stopWithin?: Duration | undefined;
+  readonly stopTimeout?: Duration | undefined;
 }
 
-interface SpreadInit {
+interface DistributionInit {
   readonly names: Iterable<string>;
   readonly callback: (name: string, grant: Grant) => unknown;
-  readonly options: SpreadOptions;
+  readonly options: DistributeOptions;
 }
 
 type List = ReadonlyMap<NameId, { readonly name: string; readonly lock: string }>;
@@ -43,11 +43,11 @@ type List = ReadonlyMap<NameId, { readonly name: string; readonly lock: string }
 const NAMES_MAX = 10_000;
 const RETRY_MS = 1_000;
 
-/** This replica's part in `locks.spread`. @beta */
-export class Spread implements AsyncDisposable {
+/** This replica's part in `locks.distribute`. @beta */
+export class Distribution implements AsyncDisposable {
   readonly name: string;
   readonly #context: ClientContext;
-  readonly #callback: SpreadInit['callback'];
+  readonly #callback: DistributionInit['callback'];
   readonly #settings: WorkerSettings;
   readonly #listsPrefix: string;
   readonly #stop: LinkedAbort;
@@ -60,16 +60,16 @@ export class Spread implements AsyncDisposable {
   #recordChanged = deferred<void>();
 
   /** @internal */
-  constructor(name: string, context: ClientContext, { names, callback, options }: SpreadInit) {
+  constructor(name: string, context: ClientContext, { names, callback, options }: DistributionInit) {
     if (typeof callback !== 'function')
-      throw invalidArgument('expected spread(name, names, callback), with a function as the callback');
+      throw invalidArgument('expected distribute(name, names, callback), with a function as the callback');
     if (context.closing()) throw closedError();
     this.name = checkName(name, context.namespace);
     this.#context = context;
     this.#callback = callback;
     this.#settings = toSettings(options);
     this.#list = toList(name, names, context.namespace);
-    this.#listsPrefix = context.namespace + reservedKey('spread-list', name, '');
+    this.#listsPrefix = context.namespace + reservedKey('distribution-list', name, '');
     this.#stop = linkAbort(context.drain.signal, context.closed);
     this.#ended = this.#run();
   }
@@ -105,7 +105,7 @@ export class Spread implements AsyncDisposable {
     await Promise.all(this.#runs);
   }
 
-  /** Repeats a step until the signal aborts. A spread has no caller that could handle an error, so errors are logged. */
+  /** Repeats a step until the signal aborts. A distribution has no caller that could handle an error, so errors are logged. */
   async #repeat(signal: AbortSignal, step: () => Promise<void>): Promise<void> {
     const { clock, closing, log } = this.#context;
     while (!signal.aborted) {
@@ -113,8 +113,8 @@ export class Spread implements AsyncDisposable {
         await step();
       } catch (error) {
         if (signal.aborted || closing()) return;
-        const text = `"${this.name}": the spread tries again after: ${errorMessage(error)}`;
-        log('error', text, { spread: this.name, error });
+        const text = `"${this.name}": the distribution tries again after: ${errorMessage(error)}`;
+        log('error', text, { distribution: this.name, error });
         await sleep(clock, RETRY_MS, signal).catch(() => {});
       }
     }
@@ -138,7 +138,7 @@ export class Spread implements AsyncDisposable {
 
   async #join(signal: AbortSignal): Promise<Grant> {
     const [context, name] = [this.#context, this.name];
-    const names = [context.namespace + reservedKey('spread', name)];
+    const names = [context.namespace + reservedKey('distribution', name)];
     const { ttl } = this.#settings;
     const request = { name, names, ttl, mode: 'shared', value: '', wait: true } as const;
     const claim = (await acquire(context, request, signal))!;
@@ -187,7 +187,7 @@ export class Spread implements AsyncDisposable {
       const callback = (grant: Grant): unknown => this.#callback(name, grant);
       const worker = {
         ...this.#settings,
-        spread: this.name,
+        distribution: this.name,
         lock,
         callback,
         signal: controller.signal,
@@ -209,19 +209,19 @@ export class Spread implements AsyncDisposable {
   }
 }
 
-function toSettings(options: SpreadOptions): WorkerSettings {
-  checkOptions(options, { ttl: true, guards: true, pause: true, stopWithin: true });
-  const { ttl, guards, pause = '5s', stopWithin } = options;
+function toSettings(options: DistributeOptions): WorkerSettings {
+  checkOptions(options, { ttl: true, guards: true, restartDelay: true, stopTimeout: true });
+  const { ttl, guards, restartDelay = '5s', stopTimeout } = options;
   if (ttl !== undefined) parseTtl(ttl);
   if (guards !== undefined) checkGuards(guards);
-  const pauseMs = parseDurationStrict(pause, 'pause');
-  if (pauseMs === 0) throw invalidArgument('pause: expected more than 0');
-  const stopWithinMs =
-    stopWithin === undefined ? undefined : parseDurationStrict(stopWithin, 'stopWithin');
-  return { ttl, guards, pauseMs, stopWithinMs };
+  const restartDelayMs = parseDurationStrict(restartDelay, 'restartDelay');
+  if (restartDelayMs === 0) throw invalidArgument('restartDelay: expected more than 0');
+  const stopTimeoutMs =
+    stopTimeout === undefined ? undefined : parseDurationStrict(stopTimeout, 'stopTimeout');
+  return { ttl, guards, restartDelayMs, stopTimeoutMs };
 }
 
-function toList(spread: string, names: Iterable<string>, namespace: string): List {
+function toList(distribution: string, names: Iterable<string>, namespace: string): List {
   if (typeof names === 'string' || !names?.[Symbol.iterator])
     throw invalidArgument('names: expected an array or a set of strings');
   const distinct = [...new Set(names)];
@@ -229,13 +229,13 @@ function toList(spread: string, names: Iterable<string>, namespace: string): Lis
     throw invalidArgument(`names: expected at most ${NAMES_MAX}; let each stand for several items`);
   return new Map(
     distinct.map((name) => {
-      const lock = checkName(`${spread}/${escapeName(checkText(name, 'names'))}`, namespace);
+      const lock = checkName(`${distribution}/${escapeName(checkText(name, 'names'))}`, namespace);
       return [toNameId(name), { name, lock }];
     }),
   );
 }
 
-/** Escapes what the name of a lock may not contain, and slashes, so that the spreads `a` and `a/b` share no lock. */
+/** Escapes what the name of a lock may not contain, and slashes, so that the distributions `a` and `a/b` share no lock. */
 function escapeName(name: string): string {
   return name.replace(/[%/]/g, encodeURIComponent).replace(/\.holdfast$/, '%2Eholdfast');
 }

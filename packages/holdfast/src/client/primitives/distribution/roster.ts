@@ -1,5 +1,5 @@
 /**
- * What one replica knows of the members of a spread. Each member's record has the highest token that the member has seen,
+ * What one replica knows of the members of a distribution. Each member's record has the highest token that the member has seen,
  * and its list. A newcomer publishes its list only when all members with a list have seen it, which proves them alive.
  * Otherwise each restart of a crashing replica would take one more share from the others, and keep it for a TTL.
  */

@@ -1,13 +1,13 @@
-/** The spreads page: the replicas of each `locks.spread`, and the names that they hold or wait for. */
+/** The distributions page: the replicas of each `locks.distribute`, and the names that they hold or wait for. */
 import { useSignal } from '@preact/signals';
 import type { JSX } from 'preact';
 import { type Column, Search, Table } from '../parts.tsx';
-import { listReplicas, type Replica } from '../spreads.ts';
+import { listReplicas, type Replica } from '../distributions.ts';
 import { survey } from '../survey.ts';
 
 const NAMES_SHOWN = 8;
 
-export function Spreads(): JSX.Element {
+export function Distributions(): JSX.Element {
   const sought = useSignal('');
   const queues = survey.value?.queues;
   const matches = (name: string): boolean => name.toLowerCase().includes(sought.value);
@@ -15,7 +15,7 @@ export function Spreads(): JSX.Element {
     ({ held, awaited }) => !sought.value || held.some(matches) || awaited.some(matches),
   );
   const columns: Column<Replica>[] = [
-    { title: 'spread', cell: ({ spread }) => <b>{spread}</b> },
+    { title: 'distribution', cell: ({ distribution }) => <b>{distribution}</b> },
     {
       title: 'replica',
       cell: ({ holder, isMember }) => (isMember ? holder : `${holder}, leaving`),
@@ -30,7 +30,7 @@ export function Spreads(): JSX.Element {
   ];
   const nothing = sought.value
     ? 'No replica holds such a name now.'
-    : 'No process runs locks.spread.';
+    : 'No process runs locks.distribute.';
   return (
     <>
       <section class="tools">
