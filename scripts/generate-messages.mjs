@@ -285,7 +285,7 @@ function readCases(field, fields) {
       ? `m.${field.local}.push(read${local}(r, make${local}()));`
       : `m.${field.local} = read${local}(r, m.${field.local} ?? make${local}());`;
     const lines = [
-      `const outer = r.withFence();`,
+      `const outer = r.enter();`,
       read + unsetOthers(field, fields),
       'r.leave(outer);',
     ];
@@ -303,7 +303,7 @@ function readCases(field, fields) {
   if (field.repeated && field.wire === 0) {
     lines.push(
       `      case ${(field.number << 3) | 2}: {`,
-      '        const outer = r.withFence();',
+      '        const outer = r.enter();',
       '        while (r.at < r.end) {',
       '          r.count();',
       `          m.${field.local}.push(r.${method}());`,

@@ -133,7 +133,7 @@ function readUser(r: Reader, m: User): User {
         m.roles.push(r.string());
         break;
       case 34: {
-        const outer = r.withFence();
+        const outer = r.enter();
         m.options = readUserAddOptions(r, m.options ?? makeUserAddOptions());
         r.leave(outer);
         break;
@@ -195,7 +195,7 @@ function readRole(r: Reader, m: Role): Role {
         m.name = r.bytes();
         break;
       case 18: {
-        const outer = r.withFence();
+        const outer = r.enter();
         m.keyPermission.push(readPermission(r, makePermission()));
         r.leave(outer);
         break;

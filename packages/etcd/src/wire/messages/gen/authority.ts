@@ -68,7 +68,7 @@ function readRaiseHistoryResponse(r: Reader, m: RaiseHistoryResponse): RaiseHist
     const tag = r.tag();
     switch (tag) {
       case 10: {
-        const outer = r.withFence();
+        const outer = r.enter();
         m.header = readResponseHeader(r, m.header ?? makeResponseHeader());
         r.leave(outer);
         break;
@@ -144,7 +144,7 @@ function readIdentifyResponse(r: Reader, m: IdentifyResponse): IdentifyResponse 
     const tag = r.tag();
     switch (tag) {
       case 10: {
-        const outer = r.withFence();
+        const outer = r.enter();
         m.header = readResponseHeader(r, m.header ?? makeResponseHeader());
         r.leave(outer);
         break;
@@ -325,7 +325,7 @@ function readSignTokenResponse(r: Reader, m: SignTokenResponse): SignTokenRespon
     const tag = r.tag();
     switch (tag) {
       case 10: {
-        const outer = r.withFence();
+        const outer = r.enter();
         m.header = readResponseHeader(r, m.header ?? makeResponseHeader());
         r.leave(outer);
         break;
@@ -449,7 +449,7 @@ function readRotateSigningKeysResponse(r: Reader, m: RotateSigningKeysResponse):
     const tag = r.tag();
     switch (tag) {
       case 10: {
-        const outer = r.withFence();
+        const outer = r.enter();
         m.header = readResponseHeader(r, m.header ?? makeResponseHeader());
         r.leave(outer);
         break;

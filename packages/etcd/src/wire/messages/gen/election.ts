@@ -80,13 +80,13 @@ function readCampaignResponse(r: Reader, m: CampaignResponse): CampaignResponse 
     const tag = r.tag();
     switch (tag) {
       case 10: {
-        const outer = r.withFence();
+        const outer = r.enter();
         m.header = readResponseHeader(r, m.header ?? makeResponseHeader());
         r.leave(outer);
         break;
       }
       case 18: {
-        const outer = r.withFence();
+        const outer = r.enter();
         m.leader = readLeaderKey(r, m.leader ?? makeLeaderKey());
         r.leave(outer);
         break;
@@ -240,13 +240,13 @@ function readLeaderResponse(r: Reader, m: LeaderResponse): LeaderResponse {
     const tag = r.tag();
     switch (tag) {
       case 10: {
-        const outer = r.withFence();
+        const outer = r.enter();
         m.header = readResponseHeader(r, m.header ?? makeResponseHeader());
         r.leave(outer);
         break;
       }
       case 18: {
-        const outer = r.withFence();
+        const outer = r.enter();
         m.kv = readKeyValue(r, m.kv ?? makeKeyValue());
         r.leave(outer);
         break;
@@ -300,7 +300,7 @@ function readProclaimRequest(r: Reader, m: ProclaimRequest): ProclaimRequest {
     const tag = r.tag();
     switch (tag) {
       case 10: {
-        const outer = r.withFence();
+        const outer = r.enter();
         m.leader = readLeaderKey(r, m.leader ?? makeLeaderKey());
         r.leave(outer);
         break;
@@ -350,7 +350,7 @@ function readResignRequest(r: Reader, m: ResignRequest): ResignRequest {
     const tag = r.tag();
     switch (tag) {
       case 10: {
-        const outer = r.withFence();
+        const outer = r.enter();
         m.leader = readLeaderKey(r, m.leader ?? makeLeaderKey());
         r.leave(outer);
         break;
@@ -395,7 +395,7 @@ function readProclaimResponse(r: Reader, m: ProclaimResponse): ProclaimResponse 
     const tag = r.tag();
     switch (tag) {
       case 10: {
-        const outer = r.withFence();
+        const outer = r.enter();
         m.header = readResponseHeader(r, m.header ?? makeResponseHeader());
         r.leave(outer);
         break;
@@ -440,7 +440,7 @@ function readResignResponse(r: Reader, m: ResignResponse): ResignResponse {
     const tag = r.tag();
     switch (tag) {
       case 10: {
-        const outer = r.withFence();
+        const outer = r.enter();
         m.header = readResponseHeader(r, m.header ?? makeResponseHeader());
         r.leave(outer);
         break;

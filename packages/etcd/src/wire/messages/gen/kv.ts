@@ -110,13 +110,13 @@ export function readEvent(r: Reader, m: Event): Event {
         m.type = r.int32();
         break;
       case 18: {
-        const outer = r.withFence();
+        const outer = r.enter();
         m.kv = readKeyValue(r, m.kv ?? makeKeyValue());
         r.leave(outer);
         break;
       }
       case 26: {
-        const outer = r.withFence();
+        const outer = r.enter();
         m.prevKv = readKeyValue(r, m.prevKv ?? makeKeyValue());
         r.leave(outer);
         break;

@@ -71,7 +71,7 @@ function readLockResponse(r: Reader, m: LockResponse): LockResponse {
     const tag = r.tag();
     switch (tag) {
       case 10: {
-        const outer = r.withFence();
+        const outer = r.enter();
         m.header = readResponseHeader(r, m.header ?? makeResponseHeader());
         r.leave(outer);
         break;
@@ -159,7 +159,7 @@ function readUnlockResponse(r: Reader, m: UnlockResponse): UnlockResponse {
     const tag = r.tag();
     switch (tag) {
       case 10: {
-        const outer = r.withFence();
+        const outer = r.enter();
         m.header = readResponseHeader(r, m.header ?? makeResponseHeader());
         r.leave(outer);
         break;

@@ -252,13 +252,13 @@ function readRangeResponse(r: Reader, m: RangeResponse): RangeResponse {
     const tag = r.tag();
     switch (tag) {
       case 10: {
-        const outer = r.withFence();
+        const outer = r.enter();
         m.header = readResponseHeader(r, m.header ?? makeResponseHeader());
         r.leave(outer);
         break;
       }
       case 18: {
-        const outer = r.withFence();
+        const outer = r.enter();
         m.kvs.push(readKeyValue(r, makeKeyValue()));
         r.leave(outer);
         break;
@@ -322,7 +322,7 @@ function readRangeStreamResponse(r: Reader, m: RangeStreamResponse): RangeStream
     const tag = r.tag();
     switch (tag) {
       case 10: {
-        const outer = r.withFence();
+        const outer = r.enter();
         m.rangeResponse = readRangeResponse(r, m.rangeResponse ?? makeRangeResponse());
         r.leave(outer);
         break;
@@ -448,13 +448,13 @@ function readPutResponse(r: Reader, m: PutResponse): PutResponse {
     const tag = r.tag();
     switch (tag) {
       case 10: {
-        const outer = r.withFence();
+        const outer = r.enter();
         m.header = readResponseHeader(r, m.header ?? makeResponseHeader());
         r.leave(outer);
         break;
       }
       case 18: {
-        const outer = r.withFence();
+        const outer = r.enter();
         m.prevKv = readKeyValue(r, m.prevKv ?? makeKeyValue());
         r.leave(outer);
         break;
@@ -565,7 +565,7 @@ function readDeleteRangeResponse(r: Reader, m: DeleteRangeResponse): DeleteRange
     const tag = r.tag();
     switch (tag) {
       case 10: {
-        const outer = r.withFence();
+        const outer = r.enter();
         m.header = readResponseHeader(r, m.header ?? makeResponseHeader());
         r.leave(outer);
         break;
@@ -574,7 +574,7 @@ function readDeleteRangeResponse(r: Reader, m: DeleteRangeResponse): DeleteRange
         m.deleted = r.int64();
         break;
       case 26: {
-        const outer = r.withFence();
+        const outer = r.enter();
         m.prevKvs.push(readKeyValue(r, makeKeyValue()));
         r.leave(outer);
         break;
@@ -639,25 +639,25 @@ function readRequestOp(r: Reader, m: RequestOp): RequestOp {
     const tag = r.tag();
     switch (tag) {
       case 10: {
-        const outer = r.withFence();
+        const outer = r.enter();
         m.requestRange = readRangeRequest(r, m.requestRange ?? makeRangeRequest()); m.requestPut = undefined; m.requestDeleteRange = undefined; m.requestTxn = undefined;
         r.leave(outer);
         break;
       }
       case 18: {
-        const outer = r.withFence();
+        const outer = r.enter();
         m.requestPut = readPutRequest(r, m.requestPut ?? makePutRequest()); m.requestRange = undefined; m.requestDeleteRange = undefined; m.requestTxn = undefined;
         r.leave(outer);
         break;
       }
       case 26: {
-        const outer = r.withFence();
+        const outer = r.enter();
         m.requestDeleteRange = readDeleteRangeRequest(r, m.requestDeleteRange ?? makeDeleteRangeRequest()); m.requestRange = undefined; m.requestPut = undefined; m.requestTxn = undefined;
         r.leave(outer);
         break;
       }
       case 34: {
-        const outer = r.withFence();
+        const outer = r.enter();
         m.requestTxn = readTxnRequest(r, m.requestTxn ?? makeTxnRequest()); m.requestRange = undefined; m.requestPut = undefined; m.requestDeleteRange = undefined;
         r.leave(outer);
         break;
@@ -729,25 +729,25 @@ function readResponseOp(r: Reader, m: ResponseOp): ResponseOp {
     const tag = r.tag();
     switch (tag) {
       case 10: {
-        const outer = r.withFence();
+        const outer = r.enter();
         m.responseRange = readRangeResponse(r, m.responseRange ?? makeRangeResponse()); m.responsePut = undefined; m.responseDeleteRange = undefined; m.responseTxn = undefined;
         r.leave(outer);
         break;
       }
       case 18: {
-        const outer = r.withFence();
+        const outer = r.enter();
         m.responsePut = readPutResponse(r, m.responsePut ?? makePutResponse()); m.responseRange = undefined; m.responseDeleteRange = undefined; m.responseTxn = undefined;
         r.leave(outer);
         break;
       }
       case 26: {
-        const outer = r.withFence();
+        const outer = r.enter();
         m.responseDeleteRange = readDeleteRangeResponse(r, m.responseDeleteRange ?? makeDeleteRangeResponse()); m.responseRange = undefined; m.responsePut = undefined; m.responseTxn = undefined;
         r.leave(outer);
         break;
       }
       case 34: {
-        const outer = r.withFence();
+        const outer = r.enter();
         m.responseTxn = readTxnResponse(r, m.responseTxn ?? makeTxnResponse()); m.responseRange = undefined; m.responsePut = undefined; m.responseDeleteRange = undefined;
         r.leave(outer);
         break;
@@ -918,19 +918,19 @@ function readTxnRequest(r: Reader, m: TxnRequest): TxnRequest {
     const tag = r.tag();
     switch (tag) {
       case 10: {
-        const outer = r.withFence();
+        const outer = r.enter();
         m.compare.push(readCompare(r, makeCompare()));
         r.leave(outer);
         break;
       }
       case 18: {
-        const outer = r.withFence();
+        const outer = r.enter();
         m.success.push(readRequestOp(r, makeRequestOp()));
         r.leave(outer);
         break;
       }
       case 26: {
-        const outer = r.withFence();
+        const outer = r.enter();
         m.failure.push(readRequestOp(r, makeRequestOp()));
         r.leave(outer);
         break;
@@ -1002,7 +1002,7 @@ function readTxnResponse(r: Reader, m: TxnResponse): TxnResponse {
     const tag = r.tag();
     switch (tag) {
       case 10: {
-        const outer = r.withFence();
+        const outer = r.enter();
         m.header = readResponseHeader(r, m.header ?? makeResponseHeader());
         r.leave(outer);
         break;
@@ -1011,7 +1011,7 @@ function readTxnResponse(r: Reader, m: TxnResponse): TxnResponse {
         m.succeeded = r.bool();
         break;
       case 26: {
-        const outer = r.withFence();
+        const outer = r.enter();
         m.responses.push(readResponseOp(r, makeResponseOp()));
         r.leave(outer);
         break;
@@ -1113,7 +1113,7 @@ function readCompactionResponse(r: Reader, m: CompactionResponse): CompactionRes
     const tag = r.tag();
     switch (tag) {
       case 10: {
-        const outer = r.withFence();
+        const outer = r.enter();
         m.header = readResponseHeader(r, m.header ?? makeResponseHeader());
         r.leave(outer);
         break;
@@ -1164,19 +1164,19 @@ function readWatchRequest(r: Reader, m: WatchRequest): WatchRequest {
     const tag = r.tag();
     switch (tag) {
       case 10: {
-        const outer = r.withFence();
+        const outer = r.enter();
         m.createRequest = readWatchCreateRequest(r, m.createRequest ?? makeWatchCreateRequest()); m.cancelRequest = undefined; m.progressRequest = undefined;
         r.leave(outer);
         break;
       }
       case 18: {
-        const outer = r.withFence();
+        const outer = r.enter();
         m.cancelRequest = readWatchCancelRequest(r, m.cancelRequest ?? makeWatchCancelRequest()); m.createRequest = undefined; m.progressRequest = undefined;
         r.leave(outer);
         break;
       }
       case 26: {
-        const outer = r.withFence();
+        const outer = r.enter();
         m.progressRequest = readWatchProgressRequest(r, m.progressRequest ?? makeWatchProgressRequest()); m.createRequest = undefined; m.cancelRequest = undefined;
         r.leave(outer);
         break;
@@ -1269,7 +1269,7 @@ function readWatchCreateRequest(r: Reader, m: WatchCreateRequest): WatchCreateRe
         m.filters.push(r.int32());
         break;
       case 42: {
-        const outer = r.withFence();
+        const outer = r.enter();
         while (r.at < r.end) {
           r.count();
           m.filters.push(r.int32());
@@ -1402,7 +1402,7 @@ function readWatchResponse(r: Reader, m: WatchResponse): WatchResponse {
     const tag = r.tag();
     switch (tag) {
       case 10: {
-        const outer = r.withFence();
+        const outer = r.enter();
         m.header = readResponseHeader(r, m.header ?? makeResponseHeader());
         r.leave(outer);
         break;
@@ -1426,7 +1426,7 @@ function readWatchResponse(r: Reader, m: WatchResponse): WatchResponse {
         m.fragment = r.bool();
         break;
       case 90: {
-        const outer = r.withFence();
+        const outer = r.enter();
         m.events.push(readEvent(r, makeEvent()));
         r.leave(outer);
         break;
@@ -1575,7 +1575,7 @@ function readLeaseGrantResponse(r: Reader, m: LeaseGrantResponse): LeaseGrantRes
     const tag = r.tag();
     switch (tag) {
       case 10: {
-        const outer = r.withFence();
+        const outer = r.enter();
         m.header = readResponseHeader(r, m.header ?? makeResponseHeader());
         r.leave(outer);
         break;
@@ -1717,7 +1717,7 @@ function readLeaseKeepAliveResponse(r: Reader, m: LeaseKeepAliveResponse): Lease
     const tag = r.tag();
     switch (tag) {
       case 10: {
-        const outer = r.withFence();
+        const outer = r.enter();
         m.header = readResponseHeader(r, m.header ?? makeResponseHeader());
         r.leave(outer);
         break;
@@ -1830,7 +1830,7 @@ function readLeaseTimeToLiveResponse(r: Reader, m: LeaseTimeToLiveResponse): Lea
     const tag = r.tag();
     switch (tag) {
       case 10: {
-        const outer = r.withFence();
+        const outer = r.enter();
         m.header = readResponseHeader(r, m.header ?? makeResponseHeader());
         r.leave(outer);
         break;
@@ -1941,13 +1941,13 @@ function readLeaseLeasesResponse(r: Reader, m: LeaseLeasesResponse): LeaseLeases
     const tag = r.tag();
     switch (tag) {
       case 10: {
-        const outer = r.withFence();
+        const outer = r.enter();
         m.header = readResponseHeader(r, m.header ?? makeResponseHeader());
         r.leave(outer);
         break;
       }
       case 18: {
-        const outer = r.withFence();
+        const outer = r.enter();
         m.leases.push(readLeaseStatus(r, makeLeaseStatus()));
         r.leave(outer);
         break;
@@ -2047,7 +2047,7 @@ function readLeaseCheckpointRequest(r: Reader, m: LeaseCheckpointRequest): Lease
     const tag = r.tag();
     switch (tag) {
       case 10: {
-        const outer = r.withFence();
+        const outer = r.enter();
         m.checkpoints.push(readLeaseCheckpoint(r, makeLeaseCheckpoint()));
         r.leave(outer);
         break;
@@ -2095,7 +2095,7 @@ function readLeaseRevokeResponse(r: Reader, m: LeaseRevokeResponse): LeaseRevoke
     const tag = r.tag();
     switch (tag) {
       case 10: {
-        const outer = r.withFence();
+        const outer = r.enter();
         m.header = readResponseHeader(r, m.header ?? makeResponseHeader());
         r.leave(outer);
         break;
@@ -2140,7 +2140,7 @@ function readLeaseCheckpointResponse(r: Reader, m: LeaseCheckpointResponse): Lea
     const tag = r.tag();
     switch (tag) {
       case 10: {
-        const outer = r.withFence();
+        const outer = r.enter();
         m.header = readResponseHeader(r, m.header ?? makeResponseHeader());
         r.leave(outer);
         break;
@@ -2350,19 +2350,19 @@ function readMemberAddResponse(r: Reader, m: MemberAddResponse): MemberAddRespon
     const tag = r.tag();
     switch (tag) {
       case 10: {
-        const outer = r.withFence();
+        const outer = r.enter();
         m.header = readResponseHeader(r, m.header ?? makeResponseHeader());
         r.leave(outer);
         break;
       }
       case 18: {
-        const outer = r.withFence();
+        const outer = r.enter();
         m.member = readMember(r, m.member ?? makeMember());
         r.leave(outer);
         break;
       }
       case 26: {
-        const outer = r.withFence();
+        const outer = r.enter();
         m.members.push(readMember(r, makeMember()));
         r.leave(outer);
         break;
@@ -2463,13 +2463,13 @@ function readMemberRemoveResponse(r: Reader, m: MemberRemoveResponse): MemberRem
     const tag = r.tag();
     switch (tag) {
       case 10: {
-        const outer = r.withFence();
+        const outer = r.enter();
         m.header = readResponseHeader(r, m.header ?? makeResponseHeader());
         r.leave(outer);
         break;
       }
       case 18: {
-        const outer = r.withFence();
+        const outer = r.enter();
         m.members.push(readMember(r, makeMember()));
         r.leave(outer);
         break;
@@ -2577,13 +2577,13 @@ function readMemberUpdateResponse(r: Reader, m: MemberUpdateResponse): MemberUpd
     const tag = r.tag();
     switch (tag) {
       case 10: {
-        const outer = r.withFence();
+        const outer = r.enter();
         m.header = readResponseHeader(r, m.header ?? makeResponseHeader());
         r.leave(outer);
         break;
       }
       case 18: {
-        const outer = r.withFence();
+        const outer = r.enter();
         m.members.push(readMember(r, makeMember()));
         r.leave(outer);
         break;
@@ -2678,13 +2678,13 @@ function readMemberListResponse(r: Reader, m: MemberListResponse): MemberListRes
     const tag = r.tag();
     switch (tag) {
       case 10: {
-        const outer = r.withFence();
+        const outer = r.enter();
         m.header = readResponseHeader(r, m.header ?? makeResponseHeader());
         r.leave(outer);
         break;
       }
       case 18: {
-        const outer = r.withFence();
+        const outer = r.enter();
         m.members.push(readMember(r, makeMember()));
         r.leave(outer);
         break;
@@ -2779,13 +2779,13 @@ function readMemberPromoteResponse(r: Reader, m: MemberPromoteResponse): MemberP
     const tag = r.tag();
     switch (tag) {
       case 10: {
-        const outer = r.withFence();
+        const outer = r.enter();
         m.header = readResponseHeader(r, m.header ?? makeResponseHeader());
         r.leave(outer);
         break;
       }
       case 18: {
-        const outer = r.withFence();
+        const outer = r.enter();
         m.members.push(readMember(r, makeMember()));
         r.leave(outer);
         break;
@@ -2942,13 +2942,13 @@ function readAlarmResponse(r: Reader, m: AlarmResponse): AlarmResponse {
     const tag = r.tag();
     switch (tag) {
       case 10: {
-        const outer = r.withFence();
+        const outer = r.enter();
         m.header = readResponseHeader(r, m.header ?? makeResponseHeader());
         r.leave(outer);
         break;
       }
       case 18: {
-        const outer = r.withFence();
+        const outer = r.enter();
         m.alarms.push(readAlarmMember(r, makeAlarmMember()));
         r.leave(outer);
         break;
@@ -3038,7 +3038,7 @@ function readStatusResponse(r: Reader, m: StatusResponse): StatusResponse {
     const tag = r.tag();
     switch (tag) {
       case 10: {
-        const outer = r.withFence();
+        const outer = r.enter();
         m.header = readResponseHeader(r, m.header ?? makeResponseHeader());
         r.leave(outer);
         break;
@@ -3077,7 +3077,7 @@ function readStatusResponse(r: Reader, m: StatusResponse): StatusResponse {
         m.dbSizeQuota = r.int64();
         break;
       case 106: {
-        const outer = r.withFence();
+        const outer = r.enter();
         m.downgradeInfo = readDowngradeInfo(r, m.downgradeInfo ?? makeDowngradeInfo());
         r.leave(outer);
         break;
@@ -3204,7 +3204,7 @@ function readHashResponse(r: Reader, m: HashResponse): HashResponse {
     const tag = r.tag();
     switch (tag) {
       case 10: {
-        const outer = r.withFence();
+        const outer = r.enter();
         m.header = readResponseHeader(r, m.header ?? makeResponseHeader());
         r.leave(outer);
         break;
@@ -3301,7 +3301,7 @@ function readHashKVResponse(r: Reader, m: HashKVResponse): HashKVResponse {
     const tag = r.tag();
     switch (tag) {
       case 10: {
-        const outer = r.withFence();
+        const outer = r.enter();
         m.header = readResponseHeader(r, m.header ?? makeResponseHeader());
         r.leave(outer);
         break;
@@ -3370,7 +3370,7 @@ function readSnapshotResponse(r: Reader, m: SnapshotResponse): SnapshotResponse 
     const tag = r.tag();
     switch (tag) {
       case 10: {
-        const outer = r.withFence();
+        const outer = r.enter();
         m.header = readResponseHeader(r, m.header ?? makeResponseHeader());
         r.leave(outer);
         break;
@@ -3517,7 +3517,7 @@ function readDowngradeResponse(r: Reader, m: DowngradeResponse): DowngradeRespon
     const tag = r.tag();
     switch (tag) {
       case 10: {
-        const outer = r.withFence();
+        const outer = r.enter();
         m.header = readResponseHeader(r, m.header ?? makeResponseHeader());
         r.leave(outer);
         break;
@@ -3605,7 +3605,7 @@ function readDefragmentResponse(r: Reader, m: DefragmentResponse): DefragmentRes
     const tag = r.tag();
     switch (tag) {
       case 10: {
-        const outer = r.withFence();
+        const outer = r.enter();
         m.header = readResponseHeader(r, m.header ?? makeResponseHeader());
         r.leave(outer);
         break;
@@ -3650,7 +3650,7 @@ function readMoveLeaderResponse(r: Reader, m: MoveLeaderResponse): MoveLeaderRes
     const tag = r.tag();
     switch (tag) {
       case 10: {
-        const outer = r.withFence();
+        const outer = r.enter();
         m.header = readResponseHeader(r, m.header ?? makeResponseHeader());
         r.leave(outer);
         break;
@@ -3813,7 +3813,7 @@ function readAuthStatusResponse(r: Reader, m: AuthStatusResponse): AuthStatusRes
     const tag = r.tag();
     switch (tag) {
       case 10: {
-        const outer = r.withFence();
+        const outer = r.enter();
         m.header = readResponseHeader(r, m.header ?? makeResponseHeader());
         r.leave(outer);
         break;
@@ -3917,7 +3917,7 @@ function readAuthenticateResponse(r: Reader, m: AuthenticateResponse): Authentic
     const tag = r.tag();
     switch (tag) {
       case 10: {
-        const outer = r.withFence();
+        const outer = r.enter();
         m.header = readResponseHeader(r, m.header ?? makeResponseHeader());
         r.leave(outer);
         break;
@@ -3982,7 +3982,7 @@ function readAuthUserAddRequest(r: Reader, m: AuthUserAddRequest): AuthUserAddRe
         m.password = r.string();
         break;
       case 26: {
-        const outer = r.withFence();
+        const outer = r.enter();
         m.options = readUserAddOptions(r, m.options ?? makeUserAddOptions());
         r.leave(outer);
         break;
@@ -4077,7 +4077,7 @@ function readAuthUserGetResponse(r: Reader, m: AuthUserGetResponse): AuthUserGet
     const tag = r.tag();
     switch (tag) {
       case 10: {
-        const outer = r.withFence();
+        const outer = r.enter();
         m.header = readResponseHeader(r, m.header ?? makeResponseHeader());
         r.leave(outer);
         break;
@@ -4135,7 +4135,7 @@ function readAuthUserListResponse(r: Reader, m: AuthUserListResponse): AuthUserL
     const tag = r.tag();
     switch (tag) {
       case 10: {
-        const outer = r.withFence();
+        const outer = r.enter();
         m.header = readResponseHeader(r, m.header ?? makeResponseHeader());
         r.leave(outer);
         break;
@@ -4453,13 +4453,13 @@ function readAuthRoleGetResponse(r: Reader, m: AuthRoleGetResponse): AuthRoleGet
     const tag = r.tag();
     switch (tag) {
       case 10: {
-        const outer = r.withFence();
+        const outer = r.enter();
         m.header = readResponseHeader(r, m.header ?? makeResponseHeader());
         r.leave(outer);
         break;
       }
       case 18: {
-        const outer = r.withFence();
+        const outer = r.enter();
         m.perm.push(readPermission(r, makePermission()));
         r.leave(outer);
         break;
@@ -4516,7 +4516,7 @@ function readAuthRoleListResponse(r: Reader, m: AuthRoleListResponse): AuthRoleL
     const tag = r.tag();
     switch (tag) {
       case 10: {
-        const outer = r.withFence();
+        const outer = r.enter();
         m.header = readResponseHeader(r, m.header ?? makeResponseHeader());
         r.leave(outer);
         break;
@@ -4615,7 +4615,7 @@ function readAuthRoleGrantPermissionRequest(r: Reader, m: AuthRoleGrantPermissio
         m.name = r.string();
         break;
       case 18: {
-        const outer = r.withFence();
+        const outer = r.enter();
         m.perm = readPermission(r, m.perm ?? makePermission());
         r.leave(outer);
         break;
@@ -4716,7 +4716,7 @@ function readAuthEnableResponse(r: Reader, m: AuthEnableResponse): AuthEnableRes
     const tag = r.tag();
     switch (tag) {
       case 10: {
-        const outer = r.withFence();
+        const outer = r.enter();
         m.header = readResponseHeader(r, m.header ?? makeResponseHeader());
         r.leave(outer);
         break;
@@ -4761,7 +4761,7 @@ function readAuthDisableResponse(r: Reader, m: AuthDisableResponse): AuthDisable
     const tag = r.tag();
     switch (tag) {
       case 10: {
-        const outer = r.withFence();
+        const outer = r.enter();
         m.header = readResponseHeader(r, m.header ?? makeResponseHeader());
         r.leave(outer);
         break;
@@ -4806,7 +4806,7 @@ function readAuthUserAddResponse(r: Reader, m: AuthUserAddResponse): AuthUserAdd
     const tag = r.tag();
     switch (tag) {
       case 10: {
-        const outer = r.withFence();
+        const outer = r.enter();
         m.header = readResponseHeader(r, m.header ?? makeResponseHeader());
         r.leave(outer);
         break;
@@ -4851,7 +4851,7 @@ function readAuthUserDeleteResponse(r: Reader, m: AuthUserDeleteResponse): AuthU
     const tag = r.tag();
     switch (tag) {
       case 10: {
-        const outer = r.withFence();
+        const outer = r.enter();
         m.header = readResponseHeader(r, m.header ?? makeResponseHeader());
         r.leave(outer);
         break;
@@ -4896,7 +4896,7 @@ function readAuthUserChangePasswordResponse(r: Reader, m: AuthUserChangePassword
     const tag = r.tag();
     switch (tag) {
       case 10: {
-        const outer = r.withFence();
+        const outer = r.enter();
         m.header = readResponseHeader(r, m.header ?? makeResponseHeader());
         r.leave(outer);
         break;
@@ -4941,7 +4941,7 @@ function readAuthUserGrantRoleResponse(r: Reader, m: AuthUserGrantRoleResponse):
     const tag = r.tag();
     switch (tag) {
       case 10: {
-        const outer = r.withFence();
+        const outer = r.enter();
         m.header = readResponseHeader(r, m.header ?? makeResponseHeader());
         r.leave(outer);
         break;
@@ -4986,7 +4986,7 @@ function readAuthUserRevokeRoleResponse(r: Reader, m: AuthUserRevokeRoleResponse
     const tag = r.tag();
     switch (tag) {
       case 10: {
-        const outer = r.withFence();
+        const outer = r.enter();
         m.header = readResponseHeader(r, m.header ?? makeResponseHeader());
         r.leave(outer);
         break;
@@ -5031,7 +5031,7 @@ function readAuthRoleAddResponse(r: Reader, m: AuthRoleAddResponse): AuthRoleAdd
     const tag = r.tag();
     switch (tag) {
       case 10: {
-        const outer = r.withFence();
+        const outer = r.enter();
         m.header = readResponseHeader(r, m.header ?? makeResponseHeader());
         r.leave(outer);
         break;
@@ -5076,7 +5076,7 @@ function readAuthRoleDeleteResponse(r: Reader, m: AuthRoleDeleteResponse): AuthR
     const tag = r.tag();
     switch (tag) {
       case 10: {
-        const outer = r.withFence();
+        const outer = r.enter();
         m.header = readResponseHeader(r, m.header ?? makeResponseHeader());
         r.leave(outer);
         break;
@@ -5121,7 +5121,7 @@ function readAuthRoleGrantPermissionResponse(r: Reader, m: AuthRoleGrantPermissi
     const tag = r.tag();
     switch (tag) {
       case 10: {
-        const outer = r.withFence();
+        const outer = r.enter();
         m.header = readResponseHeader(r, m.header ?? makeResponseHeader());
         r.leave(outer);
         break;
@@ -5166,7 +5166,7 @@ function readAuthRoleRevokePermissionResponse(r: Reader, m: AuthRoleRevokePermis
     const tag = r.tag();
     switch (tag) {
       case 10: {
-        const outer = r.withFence();
+        const outer = r.enter();
         m.header = readResponseHeader(r, m.header ?? makeResponseHeader());
         r.leave(outer);
         break;
