@@ -172,7 +172,7 @@ describe.each<[string, typeof inHandler]>([
     expect(await service.withFence(held(7), read)).toBe('A');
   });
 
-  it('gets a signed token from a holder with the option `signedTokens`', async () => {
+  it('gets a signed token from a holder with the option `sendSignedTokens`', async () => {
     const keys = signingKeySet([generateSigningKey('k')]);
     const url = await start(storage(), { signedTokens: { keys, required: true } });
     const claims = { tenant: '', resource: 'list', holder: 'h', expiresAtMs: Date.now() + 60_000 };
@@ -180,7 +180,7 @@ describe.each<[string, typeof inHandler]>([
     const grant = { ...held(3), ensureHeld: () => {}, signedToken: async () => ({ signed }) };
     const plain = await guardedService(url);
     await expect(plain.withFence(grant, read)).rejects.toMatchObject({ code: 'token-unsigned' });
-    await (await guardedService(url, { signedTokens: true })).withFence(grant, write('A'));
+    await (await guardedService(url, { sendSignedTokens: true })).withFence(grant, write('A'));
     expect(await plain.withFence(signed, read)).toBe('A');
   });
 });

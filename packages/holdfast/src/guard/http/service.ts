@@ -26,7 +26,7 @@ export interface GuardedServiceOptions
   extends Pick<GuardOptions, 'locks' | 'onReject'>,
     WitnessOption {
   /** Sends a signed token, for a guard that requires one. @default false */
-  readonly signedTokens?: boolean | undefined;
+  readonly sendSignedTokens?: boolean | undefined;
   /** Replaces the global `fetch`, for example to add a login. It must pass `init` on. With `witnesses` it runs after the signature, so put a login into the headers of each request. */
   readonly fetch?: ((request: Request, init: RequestInit) => Promise<Response>) | undefined;
 }
@@ -48,7 +48,7 @@ export async function guardedService(
   checkOptions(options, {
     locks: true,
     onReject: 'function',
-    signedTokens: 'boolean',
+    sendSignedTokens: 'boolean',
     fetch: 'function',
     witnesses: true,
   });
@@ -89,8 +89,8 @@ export async function guardedService(
   };
 }
 
-function checkSignedService({ url, signedTokens }: Service): void {
-  if (signedTokens) throw invalidArgument('a certified grant needs no signature: remove `signedTokens`');
+function checkSignedService({ url, sendSignedTokens }: Service): void {
+  if (sendSignedTokens) throw invalidArgument('a certified grant needs no signature: remove `sendSignedTokens`');
   if (url.protocol === 'https:' || /^(localhost|127(\.\d+){3}|\[::1\])$/.test(url.hostname)) return;
   throw invalidArgument(
     `with witnesses, use https: the network could forge the answers of ${url.origin}`,
@@ -173,9 +173,9 @@ class Requests {
   }
 
   async #addGrant(request: Request, signal: AbortSignal): Promise<Request> {
-    const { witnesses, signedTokens = false } = this.#service;
+    const { witnesses, sendSignedTokens = false } = this.#service;
     if (!witnesses) {
-      request.headers.set(TOKEN_HEADER, await headerOf(this.#grant, signedTokens));
+      request.headers.set(TOKEN_HEADER, await headerOf(this.#grant, sendSignedTokens));
       return request;
     }
     this.#grant.ensureHeld?.();
