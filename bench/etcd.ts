@@ -88,7 +88,7 @@ function theirs(context: Context, server: Etcd): Cycle {
   };
 }
 
-/** The median time from a release until the next waiter has the lock, while `length` claims of another client wait. */
+/** The median time from a release until the next waiter has the lock, while `length` lock requests of another client wait. */
 async function measureHandOver(url: string, length: number): Promise<number> {
   await using first = await connect(url);
   await using others = await connect(url);

@@ -36,7 +36,7 @@ export function lockCycle(client: LockClient): Cycle {
   };
 }
 
-/** The two transactions of the lock primitive: claim a free key on a lease, and delete it. */
+/** The two transactions of the lock primitive: request a free key on a lease, and delete it. */
 export async function transactionCycle(kv: Kv): Promise<Cycle> {
   const { id } = await kv.grantLease({ ttlMs: 3_600_000 });
   return async (worker) => {

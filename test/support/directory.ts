@@ -32,8 +32,8 @@ export async function member(
   return backend;
 }
 
-export function claim(name: string): Operation {
-  return { type: 'claim', id: 1, names: [name], mode: 'exclusive', wait: true };
+export function lockRequest(name: string): Operation {
+  return { type: 'request', id: 1, names: [name], mode: 'exclusive', wait: true };
 }
 
 /** Writes in a session of its own. */

@@ -11,7 +11,7 @@ export type Release = 'present' | 'compatible' | 'breaking' | 'unmarked';
 /** New columns in the busiest tables, a new function, and new bodies for functions that every lock uses. */
 export const COMPATIBLE = {
   backend: `alter table holdfast.session add column region text;
-    alter table holdfast.claim add column priority integer not null default 0;
+    alter table holdfast.lock_request add column priority integer not null default 0;
     create function holdfast.default_region() returns text language sql as $$ select 'eu' $$;
     create or replace function holdfast.clock_token() returns bigint language sql as $$
       select (date_part('epoch', clock_timestamp() - timestamptz '2020-01-01 00:00Z') * 1e5)::bigint

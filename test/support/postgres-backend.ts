@@ -3,7 +3,7 @@ import pg from 'pg';
 import { afterAll, beforeAll, onTestFinished } from 'vitest';
 import type {
   Backend,
-  ClaimOperation,
+  RequestOperation,
   Operation,
 } from '../../packages/holdfast/src/backend/contract.ts';
 import type { BackendTarget } from '../../packages/holdfast/src/backend/open.ts';
@@ -87,8 +87,8 @@ export async function openSession(backend: Backend, ttlMs = 60_000) {
   return { id, apply, repeat };
 }
 
-export function claim(id: number, name: string, more?: Partial<ClaimOperation>): Operation {
-  return { type: 'claim', id, names: [name], mode: 'exclusive', wait: true, ...more };
+export function lockRequest(id: number, name: string, more?: Partial<RequestOperation>): Operation {
+  return { type: 'request', id, names: [name], mode: 'exclusive', wait: true, ...more };
 }
 
 /** A connection that ends with the test. */

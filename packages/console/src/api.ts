@@ -1,6 +1,6 @@
 /** Requests to the handler of the console, which works on every backend. */
 import { computed, signal } from '@preact/signals';
-import type { Claim } from '../../holdfast/src/backend/contract.ts';
+import type { LockRequest } from '../../holdfast/src/backend/contract.ts';
 import { ERROR_CODES, type ErrorCode, HoldfastError } from '../../holdfast/src/model/errors.ts';
 import {
   type About,
@@ -40,7 +40,7 @@ export async function act(action: Action, query: Query, body?: string): Promise<
 export async function* followHolders(
   name: string,
   stop: AbortSignal,
-): AsyncGenerator<readonly Claim[]> {
+): AsyncGenerator<readonly LockRequest[]> {
   const { body } = await send('holders', { name }, { signal: stop });
   for await (const line of readLines(body!)) yield JSON.parse(line);
 }

@@ -79,7 +79,7 @@ async function readAt(
 ): Promise<Changes> {
   const { key, end: rangeEnd } = range;
   const { kvs, header } = await gateway.call(KVService.Range, { key, rangeEnd, revision }, signal);
-  // The oldest claim holds. In another order a waiter would look like an earlier holder.
+  // The oldest lock request holds. In another order a waiter would look like an earlier holder.
   kvs.sort((a, b) => a.createRevision - b.createRevision);
   const events = kvs.map((kv): Event => ({ type: 'put', kv }));
   return { header: headerToModel(header), events, atMs: undefined };

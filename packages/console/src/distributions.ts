@@ -1,9 +1,9 @@
 /** Finds in the queues of a survey which replica of a distribution holds which names. */
 
-import type { Claim, Queue } from '../../holdfast/src/backend/contract.ts';
+import type { LockRequest, Queue } from '../../holdfast/src/backend/contract.ts';
 import { decodeComponent } from '../../holdfast/src/base/url.ts';
 import {
-  claimantName,
+  requesterName,
   displayName,
   DISTRIBUTION_VALUE,
 } from '../../holdfast/src/client/report/describe-queue.ts';
@@ -22,13 +22,13 @@ export interface Replica {
 
 export function listReplicas(queues: readonly Queue[]): Replica[] {
   const replicas = new Map<string, Replica>();
-  const findOrAdd = (distribution: string, claim: Claim, isMember = false): Replica => {
-    const id = `${distribution} ${claim.session}`;
+  const findOrAdd = (distribution: string, lockRequest: LockRequest, isMember = false): Replica => {
+    const id = `${distribution} ${lockRequest.session}`;
     if (!replicas.has(id))
       replicas.set(id, {
         id,
         distribution,
-        holder: claimantName(claim),
+        holder: requesterName(lockRequest),
         isMember,
         held: [],
         awaited: [],
@@ -36,18 +36,18 @@ export function listReplicas(queues: readonly Queue[]): Replica[] {
     return replicas.get(id)!;
   };
   for (const group of queues.filter(({ name }) => name.includes(reservedKey('distribution', ''))))
-    for (const claim of group.holders) findOrAdd(displayName(group.name), claim, true);
+    for (const lockRequest of group.holders) findOrAdd(displayName(group.name), lockRequest, true);
   for (const { name: lock, holders, waiters } of queues) {
     const slash = lock.lastIndexOf('/');
     const [distribution, name] = [lock.slice(0, slash), decodeComponent(lock.slice(slash + 1))];
-    for (const claim of holders.filter(isOfDistribution)) findOrAdd(distribution, claim).held.push(name);
-    for (const claim of waiters.filter(isOfDistribution)) findOrAdd(distribution, claim).awaited.push(name);
+    for (const lockRequest of holders.filter(isOfDistribution)) findOrAdd(distribution, lockRequest).held.push(name);
+    for (const lockRequest of waiters.filter(isOfDistribution)) findOrAdd(distribution, lockRequest).awaited.push(name);
   }
   return [...replicas.values()].sort(
     (a, b) => a.distribution.localeCompare(b.distribution) || a.holder.localeCompare(b.holder),
   );
 }
 
-function isOfDistribution({ value }: Claim): boolean {
+function isOfDistribution({ value }: LockRequest): boolean {
   return value === DISTRIBUTION_VALUE;
 }

@@ -1,9 +1,9 @@
 /** Finds the tenures of a name in the changes of its keys on a server. */
 
-import { parseClaim } from '../../etcd/src/backend/data/claim.ts';
+import { parseLockRequest } from '../../etcd/src/backend/data/lock-request.ts';
 import { findQueues } from '../../etcd/src/backend/data/queues.ts';
 import type { Header, KeyValue } from '../../etcd/src/kv/model/transaction.ts';
-import type { Claim } from '../../holdfast/src/backend/contract.ts';
+import type { LockRequest } from '../../holdfast/src/backend/contract.ts';
 import { text } from '../../holdfast/src/base/bytes.ts';
 import type { Token } from '../../holdfast/src/model/token.ts';
 import type { Changes } from './changes.ts';
@@ -12,8 +12,8 @@ import { Tenures } from './tenures.ts';
 export class KeyHistory {
   readonly tenures = new Tenures();
   readonly #name: string;
-  readonly #claims = new Map<string, KeyValue>();
-  /** The present claims that were seen waiting. */
+  readonly #lockRequests = new Map<string, KeyValue>();
+  /** The present lock requests that were seen waiting. */
   #waited = new Set<Token>();
 
   constructor(name: string) {
@@ -22,8 +22,8 @@ export class KeyHistory {
 
   apply({ header, events, atMs }: Changes): void {
     for (const [i, { type, kv }] of events.entries()) {
-      if (type === 'put' && parseClaim(kv)?.name === this.#name) this.#claims.set(text(kv.key), kv);
-      else this.#claims.delete(text(kv.key));
+      if (type === 'put' && parseLockRequest(kv)?.name === this.#name) this.#lockRequests.set(text(kv.key), kv);
+      else this.#lockRequests.delete(text(kv.key));
       // Between the events of one revision, the queue has no valid holder.
       if (events[i + 1]?.kv.modRevision !== kv.modRevision)
         this.tenures.observe(this.#findHolders(header), atMs);
@@ -31,14 +31,14 @@ export class KeyHistory {
   }
 
   /** The key of a former waiter may tell only when it joined, which is not when it began to hold. */
-  #findHolders(header: Header): Claim[] {
-    const { holders = [], waiters = [] } = findQueues(this.#claims.values(), header)[0] ?? {};
-    const hasWaited = ({ token }: Claim): boolean => this.#waited.has(token);
+  #findHolders(header: Header): LockRequest[] {
+    const { holders = [], waiters = [] } = findQueues(this.#lockRequests.values(), header)[0] ?? {};
+    const hasWaited = ({ token }: LockRequest): boolean => this.#waited.has(token);
     this.#waited = new Set([...holders.filter(hasWaited), ...waiters].map(({ token }) => token));
-    return holders.map((claim) =>
-      hasWaited(claim) && claim.heldSinceMs === claim.sinceMs
-        ? { ...claim, heldSinceMs: undefined }
-        : claim,
+    return holders.map((lockRequest) =>
+      hasWaited(lockRequest) && lockRequest.heldSinceMs === lockRequest.sinceMs
+        ? { ...lockRequest, heldSinceMs: undefined }
+        : lockRequest,
     );
   }
 }

@@ -4,7 +4,7 @@ import type { ComponentChildren, JSX } from 'preact';
 import { useEffect, useRef } from 'preact/hooks';
 import { parseSessionId } from '../../etcd/src/backend/data/keys.ts';
 import type { LeaseId } from '../../etcd/src/kv/model/transaction.ts';
-import type { Claim } from '../../holdfast/src/backend/contract.ts';
+import type { LockRequest } from '../../holdfast/src/backend/contract.ts';
 import { quoteForShell } from '../../holdfast/src/base/shell.ts';
 import { about, isServer, program, read } from './api.ts';
 import { formatDuration, formatTime, now } from './clock.ts';
@@ -16,22 +16,22 @@ export function TtlBar({ lease }: { readonly lease: LeaseId }): JSX.Element {
   return <TimeLeft left={useLease(lease)} />;
 }
 
-interface ClaimProps {
+interface LockRequestProps {
   readonly name: string;
-  readonly claim: Claim;
+  readonly lockRequest: LockRequest;
 }
 
-/** The time until the session of a claim expires. Only a server tells it for waiters. */
-export function ClaimTtl({ name, claim }: ClaimProps): JSX.Element {
-  if (isServer.value) return <TtlBar lease={parseSessionId(claim.session).lease} />;
-  return <HolderTtl key={claim.session} name={name} claim={claim} />;
+/** The time until the session of a lock request expires. Only a server tells it for waiters. */
+export function LockRequestTtl({ name, lockRequest }: LockRequestProps): JSX.Element {
+  if (isServer.value) return <TtlBar lease={parseSessionId(lockRequest.session).lease} />;
+  return <HolderTtl key={lockRequest.session} name={name} lockRequest={lockRequest} />;
 }
 
 /** Backends do not tell the whole TTL, so the longest time that was seen stands for it. */
-function HolderTtl({ name, claim }: ClaimProps): JSX.Element {
+function HolderTtl({ name, lockRequest }: LockRequestProps): JSX.Element {
   const longestMs = useRef(1);
   const { answer } = usePolling((stop) => read('queue', { name }, stop), [name]);
-  const remainingMs = answer?.holders.find(({ session }) => session === claim.session)?.ttlLeftMs;
+  const remainingMs = answer?.holders.find(({ session }) => session === lockRequest.session)?.ttlLeftMs;
   if (remainingMs === undefined) return <TimeLeft left={undefined} />;
   longestMs.current = Math.max(longestMs.current, remainingMs);
   return <TimeLeft left={{ remainingMs, grantedMs: longestMs.current }} />;
@@ -72,21 +72,21 @@ export function Ago({ ms }: { readonly ms: number | undefined }): JSX.Element {
 }
 
 /**
- * As of the time at which the claim was read, because it may have ended since. Without the time at which it began to hold,
+ * As of the time at which the lock request was read, because it may have ended since. Without the time at which it began to hold,
  * its arrival gives the longest possible time.
  */
 export function HeldFor({
-  claim,
+  lockRequest,
   atMs,
 }: {
-  readonly claim: Claim;
+  readonly lockRequest: LockRequest;
   readonly atMs: number;
 }): JSX.Element {
-  const fromMs = claim.heldSinceMs ?? claim.sinceMs;
+  const fromMs = lockRequest.heldSinceMs ?? lockRequest.sinceMs;
   if (fromMs === undefined) return <span class="faint">not known</span>;
   return (
     <span title={formatTime(fromMs)}>
-      {claim.heldSinceMs === undefined && '≤ '}
+      {lockRequest.heldSinceMs === undefined && '≤ '}
       {formatDuration(atMs - fromMs)}
     </span>
   );

@@ -72,7 +72,7 @@ test('a session that takes the lock again begins another tenure', () => {
   expect(summaries(history, 400)).toEqual(['5 ann 100 to 150', '7 ann 300 to 350']);
 });
 
-test('an unknown beginning stays unknown when other claims follow', () => {
+test('an unknown beginning stays unknown when other lock requests follow', () => {
   const history = new KeyHistory('printer');
   apply(history, [put('ann', 5, {})], undefined);
   apply(history, [put('bob', 6, { sinceMs: 150 })], 150);

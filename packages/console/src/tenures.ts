@@ -1,13 +1,13 @@
 /**
  * The tenures of a name: its holders over time.
  *
- * Our own claims tell when they joined the queue and when they began to hold. Changes that arrive while the console
+ * Our own lock requests tell when they joined the queue and when they began to hold. Changes that arrive while the console
  * watches get the time of the browser. Without either, a tenure ends at the latest when the next one begins, and is marked
  * as estimated.
  */
 
-import type { Claim } from '../../holdfast/src/backend/contract.ts';
-import { claimantName } from '../../holdfast/src/client/report/describe-queue.ts';
+import type { LockRequest } from '../../holdfast/src/backend/contract.ts';
+import { requesterName } from '../../holdfast/src/client/report/describe-queue.ts';
 import type { Token } from '../../holdfast/src/model/token.ts';
 
 export interface Tenure {
@@ -17,7 +17,7 @@ export interface Tenure {
   readonly sinceMs: number | undefined;
   /** When it became the holder. */
   readonly heldSinceMs: number | undefined;
-  /** No other claim can hold at the same time. */
+  /** No other lock request can hold at the same time. */
   readonly exclusive: boolean;
   readonly ended: boolean;
   readonly endedMs: number | undefined;
@@ -34,15 +34,15 @@ export class Tenures {
   }
 
   /** `atMs` is undefined if the console did not see the change happen. */
-  observe(holders: readonly Claim[], atMs: number | undefined): void {
+  observe(holders: readonly LockRequest[], atMs: number | undefined): void {
     const tenures = this.#tenures;
-    for (const claim of holders) {
-      const { token, sinceMs, mode } = claim;
+    for (const lockRequest of holders) {
+      const { token, sinceMs, mode } = lockRequest;
       const known = tenures.get(token);
-      const heldSinceMs = claim.heldSinceMs ?? (known ? known.heldSinceMs : atMs);
+      const heldSinceMs = lockRequest.heldSinceMs ?? (known ? known.heldSinceMs : atMs);
       tenures.set(token, {
         token,
-        holder: claimantName(claim),
+        holder: requesterName(lockRequest),
         sinceMs,
         heldSinceMs,
         exclusive: mode === 'exclusive',

@@ -200,7 +200,7 @@ describe.skipIf(!installed('chromium'))('the console', () => {
     await page.getByRole('button', { name: 'Break the lock' }).click();
     await first.release();
     const { token, signal } = await locks.acquire('printer');
-    await page.locator('.claim', { hasText: `token ${token}` }).waitFor();
+    await page.locator('.lock-request', { hasText: `token ${token}` }).waitFor();
     await confirm('had already ended');
     await page.getByRole('button', { name: 'Break the lock' }).click();
     await confirm('has lost the lock');
@@ -255,14 +255,14 @@ describe.skipIf(!installed('chromium'))('the console', () => {
     await page.goto(`${page.url()}#/queue/z`);
     const waiting = other.acquire('z');
     await page.locator('.tenure.held').waitFor();
-    await page.locator('.claim.holds', { hasText: 'api-7' }).waitFor();
-    await page.locator('.claim.waits', { hasText: 'api-8' }).waitFor();
+    await page.locator('.lock-request.holds', { hasText: 'api-7' }).waitFor();
+    await page.locator('.lock-request.waits', { hasText: 'api-8' }).waitFor();
     await locks.close();
     await waiting;
     await other.close();
   });
 
-  test('a holder whose claim is older than the compacted history is still shown', async () => {
+  test('a holder whose lock request is older than the compacted history is still shown', async () => {
     await locks.acquire('printer');
     const { revision } = await fixture.kv.status().then(({ header }) => header);
     await locks.cell('x').compareAndSet(0, 'x');
@@ -271,7 +271,7 @@ describe.skipIf(!installed('chromium'))('the console', () => {
     const page = await open('#/queue/printer');
     await page.locator('.tenure.held').waitFor();
     const waiting = other.acquire('printer');
-    await page.locator('.claim.waits', { hasText: 'api-8' }).waitFor();
+    await page.locator('.lock-request.waits', { hasText: 'api-8' }).waitFor();
     expect(await page.locator('.tenure title').allTextContents()).toEqual([
       expect.stringContaining('api-7'),
     ]);
@@ -623,12 +623,12 @@ describe.skipIf(!installed('chromium'))('the console', () => {
     await page.locator('.connection.live').waitFor();
     await fixture.server.close();
     await page.locator('.connection.failed').waitFor();
-    await page.locator('.claim', { hasText: 'api-7' }).waitFor();
+    await page.locator('.lock-request', { hasText: 'api-7' }).waitFor();
     await locks.close();
     await fixture.kv.close();
     fixture = await ServerFixture.open({ listen: { port } });
     await page.locator('.connection.live').waitFor();
-    await page.locator('.claim').waitFor({ state: 'detached' });
+    await page.locator('.lock-request').waitFor({ state: 'detached' });
     const other = await connect(etcdBackend(fixture.kv), { holder: 'api-8' });
     await other.acquire('printer');
     await page.locator('.tenure.held title', { hasText: 'api-8' }).waitFor({ state: 'attached' });

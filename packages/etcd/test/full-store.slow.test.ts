@@ -113,7 +113,7 @@ test('on a full store, a schedule can be stopped during a run and before one', a
   expect((await locks.inspect('running')).holder).toBeUndefined();
 });
 
-test('a late copy of a delete on a full store leaves a newer claim', async () => {
+test('a late copy of a delete on a full store leaves a newer lock request', async () => {
   const { locks } = await fill();
   const apply = vi.spyOn(locks.backend, 'apply');
   await using late = await connect(locks.backend);

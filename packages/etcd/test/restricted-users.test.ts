@@ -8,7 +8,7 @@ import { utf8 } from '../../holdfast/src/base/bytes.ts';
 import { connect, type LockClient } from '../../holdfast/src/client/client.ts';
 import { prefixEnd } from '../src/kv/model/range.ts';
 import { AuthService } from '../src/wire/messages/methods.ts';
-import { storedClaim } from './claim-keys.ts';
+import { storedLockRequest } from './lock-request-keys.ts';
 import { PASSWORDS, ServerFixture } from './security/server-fixture.ts';
 
 const NAME = 'orders/42';
@@ -110,7 +110,7 @@ it('a holder notices that its key was deleted, also if it may not read another k
   await using holder = await connectAs('lock');
   const grant = await holder.acquire(NAME);
   const { signal } = grant;
-  const { key, lease } = await storedClaim(fixture.kv, grant);
+  const { key, lease } = await storedLockRequest(fixture.kv, grant);
   const ended = once(signal, 'abort');
   const other = { key: utf8('secret'), value: utf8(''), lease };
   await fixture.kv.txn({

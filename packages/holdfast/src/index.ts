@@ -1,6 +1,6 @@
 /** The public API of `holdfast`. */
 
-export type { Backend, Claim, Identity, Mode, StoredRecord } from './backend/contract.ts';
+export type { Backend, LockRequest, Identity, Mode, StoredRecord } from './backend/contract.ts';
 export type { DirectoryOptions } from './backend/directory/options.ts';
 export type { EtcdOptions } from './backend/etcd-options.ts';
 export type { BackendTarget } from './backend/open.ts';

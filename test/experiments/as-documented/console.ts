@@ -41,7 +41,7 @@ const PHONE = { width: 390, height: 800 };
 const VIEWS = {
   overview: '.cycle',
   locks: 'a.row .deadlocked',
-  [`queue/${encodeURIComponent(EU)}`]: '.claim p',
+  [`queue/${encodeURIComponent(EU)}`]: '.lock-request p',
   'queue/inventory': '.tenure.past',
   distributions: '.rows details',
   schedules: '.rows .row',
@@ -261,7 +261,7 @@ async function checkViews(trial: Trial): Promise<void> {
   for (const [at, [view, loaded]] of Object.entries(VIEWS).entries()) {
     await page.goto(`${address}#/${view}`);
     await page.locator(loaded).first().waitFor({ state: 'attached' });
-    if (loaded === '.claim p') await page.getByRole('button', { name: 'Break the lock' }).click();
+    if (loaded === '.lock-request p') await page.getByRole('button', { name: 'Break the lock' }).click();
     faults.push(
       ...(await inspectView(trial, `${String(at).padStart(2, '0')}-${view.split('/')[0]}`)),
     );

@@ -1,7 +1,7 @@
 /**
  * Breaks the connection at each request of a sequence in turn, after the commit and before the
  * answer. Every primitive must give the same result as without the fault: tokens that rise, the same values, and the
- * same records and claims left behind. It runs on the memory backend, and beneath the etcd adapter.
+ * same records and lock requests left behind. It runs on the memory backend, and beneath the etcd adapter.
  *
  * The control retries like a naive client.
  */
@@ -27,7 +27,7 @@ import type { Context, Experiment, Report } from '../../../scripts/experiment.ts
 import { repeatLostWrites } from '../../suites/simulation/planted-bugs.ts';
 
 const GIVE_UP_MS = 3_600_000;
-/** Until then a claim has joined its queue, also if its first requests were lost. */
+/** Until then a lock request has joined its queue, also if its first requests were lost. */
 const WAIT_MS = 60_000;
 
 /** Selects the requests that fail, by index, and whether they reach the backend. */
@@ -112,8 +112,8 @@ async function outcome(
   const all = { prefix: '', limit: 1_000 };
   seen.keys = (await backend.records(all)).items.map(({ key }) => key).join(' ');
   seen.queues = (await backend.queues(all)).items.map(({ name }) => name).join(' ');
-  // Each claim and each write draws one token. On etcd, other transactions do too.
-  if (store === 'memory') seen['claims and writes'] = String((await backend.status()).lastToken);
+  // Each lock request and each write draws one token. On etcd, other transactions do too.
+  if (store === 'memory') seen['lock requests and writes'] = String((await backend.status()).lastToken);
   await backend.close();
   return { seen, requests: faulty.calls(), hits: fault.hits };
 }

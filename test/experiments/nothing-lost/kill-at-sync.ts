@@ -176,7 +176,7 @@ class KillTest {
     for (let i = 0; i < FORMER_PUTS; i++) acknowledged.set(i, await former.put(i));
     const ran = await this.#run(path, point, { ack, unresponsiveSocket: ownerOf(path)!.socket });
     for (const [index, revision] of ran.acknowledged) acknowledged.set(index, revision);
-    // This backend still owns the store if the other process was killed before its claim.
+    // This backend still owns the store if the other process was killed before its lock request.
     const late = await former.put(LATE_PUT).catch(() => undefined);
     if (late !== undefined) acknowledged.set(LATE_PUT, late);
     await former.close();

@@ -131,7 +131,7 @@ for (const [title, programs, start] of BACKENDS) {
     });
 
     test.for([0, 20_000])(
-      'only a repeat ends the claim with which a killed replica holds the lock (waitMs %d)',
+      'only a repeat ends the lock request with which a killed replica holds the lock (waitMs %d)',
       async (waitMs) => {
         const [name, key] = [`killed/${waitMs}`, randomUUID()];
         const body = { name, ttlMs: 600_000, holder: 'ada' };
@@ -153,7 +153,7 @@ for (const [title, programs, start] of BACKENDS) {
       },
     );
 
-    test('a repeat that gives up leaves no waiting claim of a killed replica', async () => {
+    test('a repeat that gives up leaves no waiting lock request of a killed replica', async () => {
       const [name, key] = ['killed/waiting', randomUUID()];
       const body = { name, ttlMs: 600_000 };
       const grant = await locks.acquire(name);

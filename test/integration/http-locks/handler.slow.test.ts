@@ -157,7 +157,7 @@ test('a repeat gets the grant of a copy whose caller has left and whose commit g
   expect(await other.api.renew(held)).toMatchObject({ status: 200 });
 });
 
-test('a slow copy whose claim is being ended cannot commit, and answers with the same grant', async () => {
+test('a slow copy whose lock request is being ended cannot commit, and answers with the same grant', async () => {
   const [{ locks, api }, key] = [await start(), randomUUID()];
   const commit = delayFirst(locks, isCommit);
   const slow = api.acquire({ name }, key);
@@ -174,7 +174,7 @@ test('a slow copy whose claim is being ended cannot commit, and answers with the
   expect(await api.renew(repeat)).toMatchObject({ status: 200 });
 });
 
-test('a late repeat leaves a claim alone whose grant the caller has', async () => {
+test('a late repeat leaves a lock request alone whose grant the caller has', async () => {
   const [{ locks, api }, key] = [await start(), randomUUID()];
   const commit = delayFirst(locks, isCommit);
   const slow = api.acquire({ name }, key);
@@ -189,7 +189,7 @@ test('a late repeat leaves a claim alone whose grant the caller has', async () =
   expect(await api.renew(held)).toMatchObject({ status: 200 });
 });
 
-test('a copy waits again when the copy that has ended its claim gives up', async () => {
+test('a copy waits again when the copy that has ended its lock request gives up', async () => {
   const [{ api }, key] = [await start(), randomUUID()];
   const first = await api.acquire(LONG_WAIT);
   const waiting = api.acquire(LONG_WAIT, key);
@@ -200,7 +200,7 @@ test('a copy waits again when the copy that has ended its claim gives up', async
   expect(await waiting).toMatchObject({ status: 200 });
 });
 
-test('simultaneous copies settle on one claim, and get one grant', async () => {
+test('simultaneous copies settle on one lock request, and get one grant', async () => {
   const [{ locks, api }, key] = [await start(), randomUUID()];
   const first = await api.acquire(LONG_WAIT);
   const open = vi.spyOn(locks.backend, 'open');
@@ -224,7 +224,7 @@ test('waiters do not read the queue, neither while they wait nor when they give 
   expect(queues.mock.calls.filter(([query]) => Object(query).needsWaiters !== false)).toEqual([]);
 });
 
-test('a forged ticket does not make a repeat end the claim of another caller', async () => {
+test('a forged ticket does not make a repeat end the lock request of another caller', async () => {
   const [{ locks, api }, key] = [await start(), randomUUID()];
   const held = await api.acquire(LONG_WAIT);
   const waiting = api.acquire(LONG_WAIT, key);
@@ -361,7 +361,7 @@ test('a server obeys users and tenants', async () => {
   expect(await bob.acquire({ name }, key)).toMatchObject({ status: 410 });
 });
 
-test('on a server, a user ends the claim that a killed replica has left', async () => {
+test('on a server, a user ends the lock request that a killed replica has left', async () => {
   await using fixture = await ServerFixture.openWithAccessControl();
   const [bob, key] = [await addUser(fixture, 'bob'), randomUUID()];
   const first = await bob.acquire(LONG_WAIT);
@@ -415,7 +415,7 @@ test('the wait of a deleted user ends', async () => {
   expect([401, 403]).toContain((await waiting).status);
 });
 
-test('a server that shuts down ends its waits, and removes their claims', async () => {
+test('a server that shuts down ends its waits, and removes their lock requests', async () => {
   await using fixture = await ServerFixture.open();
   const api = new Caller(`http://127.0.0.1:${fixture.server.port}`);
   await api.acquire(LONG_WAIT);

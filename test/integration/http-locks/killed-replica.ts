@@ -10,7 +10,7 @@ interface Wait {
   readonly observer: Caller;
 }
 
-/** Leaves the claim of a request as the only waiter of its lock. */
+/** Leaves the lock request of a request as the only waiter of its lock. */
 export async function killWhileWaiting(url: string, { body, key, observer }: Wait): Promise<void> {
   const run = holdfast(['api', url, '--listen', '127.0.0.1:0']);
   try {

@@ -99,8 +99,8 @@ test.each(['wait', 'work'])(
       locks.withLock('a', cancel, { signal: stop.signal, onWait: cancel }),
     ]);
     const { items } = await backend.queues({ exactly: ['a'] });
-    const claims = items.flatMap(({ holders, waiters }) => [...holders, ...waiters]);
-    expect(claims.map(({ token }) => token)).toEqual(others);
+    const lockRequests = items.flatMap(({ holders, waiters }) => [...holders, ...waiters]);
+    expect(lockRequests.map(({ token }) => token)).toEqual(others);
   },
 );
 

@@ -105,13 +105,13 @@ export const BROKEN_BACKENDS: readonly BrokenBackend[] = [
     'a write ignores that a key must be absent': changing('write', ({ expect }) => ({
       expect: expect.filter(({ version }) => version > 0),
     })),
-    'a claim that may not wait joins the queue': changing('claim', () => ({ wait: true })),
-    'a claim joins only its first queue': changing('claim', ({ names }) => ({
+    'a lock request that may not wait joins the queue': changing('request', () => ({ wait: true })),
+    'a lock request joins only its first queue': changing('request', ({ names }) => ({
       names: names.slice(0, 1),
     })),
     'tokens do not always rise': (backend) =>
       changeResults(backend, (result) =>
-        result.type === 'claimed' ? { ...result, token: result.token | 1 } : result,
+        result.type === 'requested' ? { ...result, token: result.token | 1 } : result,
       ),
   }),
   ...foundBy(['cases', 'histories'], {
@@ -122,7 +122,7 @@ export const BROKEN_BACKENDS: readonly BrokenBackend[] = [
     'a break drops its note': changing('break', () => ({ note: '' })),
     'all permits are told the same slot': (backend) =>
       changeResults(backend, (result) => {
-        if (result.type !== 'claimed') return result;
+        if (result.type !== 'requested') return result;
         return {
           ...result,
           notices: result.notices.map((notice) =>

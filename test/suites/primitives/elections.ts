@@ -1,5 +1,5 @@
 /**
- * Primitive cases for elections: one leader per term, increasing terms, and no leader without a claim.
+ * Primitive cases for elections: one leader per term, increasing terms, and no leader without a lock request.
  */
 import type { Leader } from '../../../packages/holdfast/src/client/primitives/election.ts';
 import { expectEqual, expectError, expectTrue } from '../expect.ts';
@@ -38,7 +38,7 @@ const ELECTIONS = [
     },
   },
   {
-    name: 'a candidate whose lease has expired while it waited leads only with a new claim',
+    name: 'a candidate whose lease has expired while it waited leads only with a new lock request',
     run: async (world: World) => {
       const first = await world.client('a').election('e').campaign();
       const { client, connection } = world.connect('b');
@@ -112,7 +112,7 @@ const ELECTIONS = [
     },
   },
   {
-    name: 'a waiting candidate whose value resembles a claim record is not taken for the leader',
+    name: 'a waiting candidate whose value resembles a lock request record is not taken for the leader',
     run: async (world: World) => {
       const value = '{"holder":"x","held":1,"holdfast-held":1}';
       const first = await world.client('a').election('e').campaign({ value });

@@ -15,7 +15,7 @@ export function lockCases(): readonly PrimitiveCase[] {
   ];
 }
 
-/** Waits until this many claims wait for the lock `a`. */
+/** Waits until this many lock requests wait for the lock `a`. */
 async function waitForQueue(world: World, length: number): Promise<void> {
   const client = world.client('observer');
   while ((await world.finish(client.inspect('a'), 'the queue')).waiters.length < length) {
@@ -106,7 +106,7 @@ const LOCKS = [
     },
   },
   {
-    name: 'tryAcquire returns undefined immediately and leaves no claim in the queue',
+    name: 'tryAcquire returns undefined immediately and leaves no lock request in the queue',
     run: async (world: World) => {
       const grant = await world.client('first').acquire('a');
       const second = world.client('second');
@@ -118,7 +118,7 @@ const LOCKS = [
     },
   },
   {
-    name: 'a wait that times out throws not-acquired and removes the claim from the queue',
+    name: 'a wait that times out throws not-acquired and removes the lock request from the queue',
     run: async (world: World) => {
       const grant = await world.client('holder').acquire('a');
       const second = world.client('second');
@@ -195,7 +195,7 @@ const LOCKS = [
     },
   },
   {
-    name: 'release is idempotent and ends the grant before the claim is gone',
+    name: 'release is idempotent and ends the grant before the lock request is gone',
     run: async (world: World) => {
       const grant = await world.client().acquire('a');
       const { signal } = grant;
@@ -223,7 +223,7 @@ const LOCKS = [
     },
   },
   {
-    name: 'a call within a grant of the same lock fails, and leaves no claim',
+    name: 'a call within a grant of the same lock fails, and leaves no lock request',
     run: async (world: World) => {
       const client = world.client();
       const rival = world.client('rival');
@@ -312,11 +312,11 @@ const RETRIES = [
       connection.loseAnswers = 1;
       await world.finish(grant.release(), 'the retry');
       const next = await client.acquire('a');
-      expectTrue(next.token > grant.token, 'a new claim');
+      expectTrue(next.token > grant.token, 'a new lock request');
     },
   },
   {
-    name: 'an acquire that is aborted while its answer is lost leaves no claim',
+    name: 'an acquire that is aborted while its answer is lost leaves no lock request',
     run: async (world: World) => {
       const { client, connection } = world.connect('p');
       await keepSession(client);
@@ -391,7 +391,7 @@ const OPERATOR = [
     },
   },
   {
-    name: 'a holder whose claim was removed notices it by its next renewal',
+    name: 'a holder whose lock request was removed notices it by its next renewal',
     run: async (world: World) => {
       const grant = await world.client('holder').acquire('a');
       await world.client('operator').forceRelease('a', { reason: '' });

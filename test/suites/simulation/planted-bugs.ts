@@ -141,7 +141,7 @@ export const PLANTED_BUGS: readonly PlantedBug[] = [
     clocksStopInPause: true,
   },
   {
-    name: 'a release also removes the claim of another holder',
+    name: 'a release also removes the lock request of another holder',
     seen: "etcd's Unlock deletes any key; node-redlock 369",
     wrap: (backend) =>
       override(backend, {
@@ -167,7 +167,7 @@ export const PLANTED_BUGS: readonly PlantedBug[] = [
     wrapStore: ignoreNumbers,
   },
   {
-    name: 'claims do not end with their session',
+    name: 'lock requests do not end with their session',
     seen: 'locks stuck after a crash: consul 1290, live-mutex 17',
     wrap: (backend) =>
       override(backend, {
@@ -179,7 +179,7 @@ export const PLANTED_BUGS: readonly PlantedBug[] = [
       }),
   },
   {
-    name: 'claims belong to a session that is never renewed',
+    name: 'lock requests belong to a session that is never renewed',
     seen: 'dotnet-etcd 321: lease 0 in Lock and Campaign',
     wrap: (backend) => override(backend, { renew: async () => void (await backend.status()) }),
   },
@@ -187,14 +187,14 @@ export const PLANTED_BUGS: readonly PlantedBug[] = [
     name: 'the lock is taken without checking for a holder',
     seen: 'rust etcd-client 14: every campaign completes',
     wrap: (backend) =>
-      changeOperations(backend, (one) => (one.type === 'claim' ? { ...one, mode: 'shared' } : one)),
+      changeOperations(backend, (one) => (one.type === 'request' ? { ...one, mode: 'shared' } : one)),
   },
   {
-    name: 'a waiting claim is marked as held',
+    name: 'a waiting lock request is marked as held',
     seen: 'local state wrong after a connection loss: curator 727',
     wrap: (backend) =>
       changeResults(backend, (result, one) => {
-        if (one.type !== 'claim' || result.type !== 'claimed') return result;
+        if (one.type !== 'request' || result.type !== 'requested') return result;
         return {
           ...result,
           notices: one.names.map((name) => ({ id: one.id, name, state: 'held' })),
@@ -210,7 +210,7 @@ export const PLANTED_BUGS: readonly PlantedBug[] = [
           const results = await backend.apply(batch);
           const { lastToken } = await backend.status();
           return results.map((result) =>
-            result.type === 'claimed' ? { ...result, token: lastToken } : result,
+            result.type === 'requested' ? { ...result, token: lastToken } : result,
           );
         },
       }),
@@ -243,7 +243,7 @@ export const PLANTED_BUGS: readonly PlantedBug[] = [
       }),
   },
   {
-    name: 'on etcd, a waiter does not check its own claim when its turn comes',
+    name: 'on etcd, a waiter does not check its own lock request when its turn comes',
     seen: 'etcd 11456, 9921, 12547; the election primitive in every release',
     backend: 'etcd',
     wrapKv: (kv) =>

@@ -107,7 +107,7 @@ class Scenario {
   #running = 0;
   #counted = 0;
   #possiblyCounted = 0;
-  #claimChecks = 0;
+  #lockRequestChecks = 0;
   grants = 0;
   losses = 0;
   overlapsWithoutChecks = 0;
@@ -213,26 +213,26 @@ class Scenario {
         );
       }
       believers.set(lock, tenure);
-      asked = this.#checkClaim(tenure) || asked;
+      asked = this.#checkLockRequest(tenure) || asked;
     }
     for (const open of openTenures.values()) if (open > 1) this.overlapsWithoutChecks++;
     return asked;
   }
 
   /**
-   * A holder that passes `ensureHeld` must have a claim in the store, and a lease that outlives its
+   * A holder that passes `ensureHeld` must have a lock request in the store, and a lease that outlives its
    * deadline.
    */
-  #checkClaim({ grant, process, lock }: Tenure): boolean {
+  #checkLockRequest({ grant, process, lock }: Tenure): boolean {
     // Runs only every seventh check, because checking at every step would be too slow.
-    if (this.#claimChecks++ % 7 !== 0) return false;
+    if (this.#lockRequestChecks++ % 7 !== 0) return false;
     const believedMs = process.clock.toWorldMs(grant.session.remainingMs);
     void this.#world.backend.queues({ exactly: [lock] }).then(({ items }) => {
-      const claim = items[0]?.holders.find(({ token }) => token === grant.token);
-      if (!claim) this.#world.violate(`${process.name} believes in "${lock}" without a claim`);
-      else if (Math.floor(believedMs) > claim.ttlLeftMs!)
+      const lockRequest = items[0]?.holders.find(({ token }) => token === grant.token);
+      if (!lockRequest) this.#world.violate(`${process.name} believes in "${lock}" without a lock request`);
+      else if (Math.floor(believedMs) > lockRequest.ttlLeftMs!)
         this.#world.violate(
-          `${process.name}'s deadline in ${believedMs} ms is after the expiry in ${claim.ttlLeftMs} ms`,
+          `${process.name}'s deadline in ${believedMs} ms is after the expiry in ${lockRequest.ttlLeftMs} ms`,
         );
     });
     return true;

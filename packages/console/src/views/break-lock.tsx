@@ -1,17 +1,17 @@
 /** The form that takes a lock from a holder. */
 import { useSignal } from '@preact/signals';
 import type { JSX } from 'preact';
-import type { Claim, Queue } from '../../../holdfast/src/backend/contract.ts';
-import { claimantName, displayToken } from '../../../holdfast/src/client/report/describe-queue.ts';
+import type { LockRequest, Queue } from '../../../holdfast/src/backend/contract.ts';
+import { requesterName, displayToken } from '../../../holdfast/src/client/report/describe-queue.ts';
 import { useAction } from '../actions.tsx';
 import { act } from '../api.ts';
 
 export function BreakLock({ name, holders }: Omit<Queue, 'waiters'>): JSX.Element {
   // Fixed when the form opens, so that a holder that follows while the user types keeps its lock.
-  const offered = useSignal<readonly Claim[]>([]);
+  const offered = useSignal<readonly LockRequest[]>([]);
   const [outcome, start] = useAction();
-  const offer = (claims: readonly Claim[]): void => {
-    offered.value = claims;
+  const offer = (lockRequests: readonly LockRequest[]): void => {
+    offered.value = lockRequests;
   };
   const submit = (event: SubmitEvent): void => {
     event.preventDefault();
@@ -43,9 +43,9 @@ export function BreakLock({ name, holders }: Omit<Queue, 'waiters'>): JSX.Elemen
   return (
     <form class="tools notice" onSubmit={submit}>
       <select name="holder" aria-label="Holder">
-        {offered.value.map((claim, at) => (
-          <option key={claim.token} value={at}>
-            {claimantName(claim)}, token {displayToken(claim)}
+        {offered.value.map((lockRequest, at) => (
+          <option key={lockRequest.token} value={at}>
+            {requesterName(lockRequest)}, token {displayToken(lockRequest)}
           </option>
         ))}
       </select>

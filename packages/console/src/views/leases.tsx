@@ -5,7 +5,7 @@ import { leaseHex } from '../../../etcd/src/kv/model/lease.ts';
 import type { LeaseId } from '../../../etcd/src/kv/model/transaction.ts';
 import { LeaseService } from '../../../etcd/src/wire/messages/methods.ts';
 import type { Queue } from '../../../holdfast/src/backend/contract.ts';
-import { claimantName, displayName } from '../../../holdfast/src/client/report/describe-queue.ts';
+import { requesterName, displayName } from '../../../holdfast/src/client/report/describe-queue.ts';
 import { linkTo, route } from '../navigation.ts';
 import { type Column, EtcdctlCommand, Table, TtlBar } from '../parts.tsx';
 import { usePolling } from '../polling.ts';
@@ -69,10 +69,10 @@ function ownersOf(queues: readonly Queue[]): Map<LeaseId, Row> {
   const owners = new Map<LeaseId, Row>();
   for (const queue of queues) {
     for (const side of ['holders', 'waiters'] as const) {
-      for (const claim of queue[side]) {
-        const id = parseSessionId(claim.session).lease;
+      for (const lockRequest of queue[side]) {
+        const id = parseSessionId(lockRequest.session).lease;
         if (!owners.has(id))
-          owners.set(id, { id, client: claimantName(claim), holders: [], waiters: [] });
+          owners.set(id, { id, client: requesterName(lockRequest), holders: [], waiters: [] });
         owners.get(id)![side].push(displayName(queue.name));
       }
     }

@@ -1,15 +1,15 @@
 /** The locks page: every lock, election, semaphore and group, with its holders. */
 import { useSignal } from '@preact/signals';
 import type { ComponentChildren, JSX } from 'preact';
-import type { Claim, Queue } from '../../../holdfast/src/backend/contract.ts';
+import type { LockRequest, Queue } from '../../../holdfast/src/backend/contract.ts';
 import {
-  claimantName,
+  requesterName,
   displayName,
   KINDS,
   kindOf,
 } from '../../../holdfast/src/client/report/describe-queue.ts';
 import { linkTo } from '../navigation.ts';
-import { ClaimTtl, type Column, HeldFor, Search, Table } from '../parts.tsx';
+import { LockRequestTtl, type Column, HeldFor, Search, Table } from '../parts.tsx';
 import { survey, surveyedMs } from '../survey.ts';
 
 export function Locks(): JSX.Element {
@@ -61,7 +61,7 @@ function NoMatch({ name }: { readonly name: string }): JSX.Element {
 
 function matches({ name, holders }: Queue, words: string): boolean {
   if (words === '' || name.toLowerCase().includes(words)) return true;
-  return holders.some((claim) => claimantName(claim).toLowerCase().includes(words));
+  return holders.some((lockRequest) => requesterName(lockRequest).toLowerCase().includes(words));
 }
 
 const COLUMNS: readonly Column<Queue>[] = [
@@ -70,19 +70,19 @@ const COLUMNS: readonly Column<Queue>[] = [
   { title: 'held by', cell: holdersCell, width: 'minmax(5rem, 2fr)' },
   {
     title: 'token',
-    cell: ({ holders: [first] }) => first && <TokenText claim={first} />,
+    cell: ({ holders: [first] }) => first && <TokenText lockRequest={first} />,
     width: '9rem',
     isWide: true,
   },
   {
     title: 'lease',
-    cell: ({ name, holders: [first] }) => first && <ClaimTtl name={name} claim={first} />,
+    cell: ({ name, holders: [first] }) => first && <LockRequestTtl name={name} lockRequest={first} />,
     width: '7rem',
     isWide: true,
   },
   {
     title: 'held for',
-    cell: ({ holders: [first] }) => first && <HeldFor claim={first} atMs={surveyedMs.value} />,
+    cell: ({ holders: [first] }) => first && <HeldFor lockRequest={first} atMs={surveyedMs.value} />,
     width: '5rem',
   },
   {
@@ -106,13 +106,13 @@ function holdersCell({ holders }: Queue): ComponentChildren {
   const [first, ...others] = holders;
   if (!first) return <span class="faint">none</span>;
   return others.length === 0
-    ? claimantName(first)
-    : `${claimantName(first)} and ${others.length} more`;
+    ? requesterName(first)
+    : `${requesterName(first)} and ${others.length} more`;
 }
 
-export function TokenText({ claim }: { readonly claim: Claim }): JSX.Element {
-  if (claim.token === 0) return <code title="a transaction needs no token">-</code>;
+export function TokenText({ lockRequest }: { readonly lockRequest: LockRequest }): JSX.Element {
+  if (lockRequest.token === 0) return <code title="a transaction needs no token">-</code>;
   return (
-    <code title="guards reject every lower token once this one has been used">{claim.token}</code>
+    <code title="guards reject every lower token once this one has been used">{lockRequest.token}</code>
   );
 }

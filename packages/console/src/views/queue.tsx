@@ -3,9 +3,9 @@ import { useSignal } from '@preact/signals';
 import type { JSX } from 'preact';
 import { useEffect, useMemo } from 'preact/hooks';
 import { parseSessionId, queueRange } from '../../../etcd/src/backend/data/keys.ts';
-import type { Claim, Queue } from '../../../holdfast/src/backend/contract.ts';
+import type { LockRequest, Queue } from '../../../holdfast/src/backend/contract.ts';
 import {
-  claimantName,
+  requesterName,
   displayName,
   kindOf,
 } from '../../../holdfast/src/client/report/describe-queue.ts';
@@ -15,7 +15,7 @@ import { watchHistory } from '../changes.ts';
 import { visible } from '../clock.ts';
 import { KeyHistory } from '../key-history.ts';
 import { linkTo, route } from '../navigation.ts';
-import { Ago, asKey, ClaimTtl, Command, HeldFor, holdfast } from '../parts.tsx';
+import { Ago, asKey, LockRequestTtl, Command, HeldFor, holdfast } from '../parts.tsx';
 import { usePolling } from '../polling.ts';
 import { gateway } from '../session.ts';
 import { survey } from '../survey.ts';
@@ -49,7 +49,7 @@ export function QueuePage(): JSX.Element {
       </IfAllowed>
       {queue ? (
         <>
-          <Claimants queue={queue} />
+          <Requesters queue={queue} />
           <LeaseLegend />
         </>
       ) : (
@@ -70,17 +70,17 @@ export function QueuePage(): JSX.Element {
 /** The other locks that the process of a holder waits for. Callers without a process id cannot be told apart. */
 function Awaited({
   name,
-  claim,
+  lockRequest,
 }: {
   readonly name: string;
-  readonly claim: Claim;
+  readonly lockRequest: LockRequest;
 }): JSX.Element | null {
-  const isItsWait = (other: Claim) =>
-    other.value === undefined && claimantName(other) === claimantName(claim);
+  const isItsWait = (other: LockRequest) =>
+    other.value === undefined && requesterName(other) === requesterName(lockRequest);
   const awaited = survey.value?.queues?.filter(
     (queue) => queue.name !== name && queue.waiters.some(isItsWait),
   );
-  if (!claim.pid || !awaited?.length) return null;
+  if (!lockRequest.pid || !awaited?.length) return null;
   return (
     <p>
       Its process waits for
@@ -95,46 +95,46 @@ function Awaited({
   );
 }
 
-function Claimants({ queue }: { readonly queue: Queue }): JSX.Element {
+function Requesters({ queue }: { readonly queue: Queue }): JSX.Element {
   return (
     // biome-ignore lint/a11y/noNoninteractiveTabindex: a long queue must scroll by keyboard
     <section class="queue" tabIndex={0}>
-      {queue.holders.map((claim) => (
-        <ClaimCard key={claim.token} name={queue.name} claim={claim} place="holds" />
+      {queue.holders.map((lockRequest) => (
+        <LockRequestCard key={lockRequest.token} name={queue.name} lockRequest={lockRequest} place="holds" />
       ))}
-      {queue.waiters.map((claim, i) => (
-        <ClaimCard key={claim.token} name={queue.name} claim={claim} place={`${i + 1}.`} />
+      {queue.waiters.map((lockRequest, i) => (
+        <LockRequestCard key={lockRequest.token} name={queue.name} lockRequest={lockRequest} place={`${i + 1}.`} />
       ))}
     </section>
   );
 }
 
-function ClaimCard(props: {
+function LockRequestCard(props: {
   readonly name: string;
-  readonly claim: Claim;
+  readonly lockRequest: LockRequest;
   readonly place: string;
 }): JSX.Element {
-  const { name, claim, place } = props;
-  const readMs = useMemo(Date.now, [claim]);
+  const { name, lockRequest, place } = props;
+  const readMs = useMemo(Date.now, [lockRequest]);
   const holds = place === 'holds';
-  const ttl = <ClaimTtl name={name} claim={claim} />;
+  const ttl = <LockRequestTtl name={name} lockRequest={lockRequest} />;
   return (
-    <div class={`claim ${holds ? 'holds' : 'waits'}`}>
+    <div class={`lock-request ${holds ? 'holds' : 'waits'}`}>
       <b>{place}</b>
-      <span>{claimantName(claim)}</span>
+      <span>{requesterName(lockRequest)}</span>
       <span>
-        token <TokenText claim={claim} />
+        token <TokenText lockRequest={lockRequest} />
       </span>
       <span>
-        for {holds ? <HeldFor claim={claim} atMs={readMs} /> : <Ago ms={claim.sinceMs} />}
+        for {holds ? <HeldFor lockRequest={lockRequest} atMs={readMs} /> : <Ago ms={lockRequest.sinceMs} />}
       </span>
       {isServer.value ? (
-        <a href={linkTo('leases', parseSessionId(claim.session).lease.toString(16))}>{ttl}</a>
+        <a href={linkTo('leases', parseSessionId(lockRequest.session).lease.toString(16))}>{ttl}</a>
       ) : (
-        holds && claim.token > 0 && ttl
+        holds && lockRequest.token > 0 && ttl
       )}
-      {claim.value && <code>{claim.value}</code>}
-      {holds && <Awaited name={name} claim={claim} />}
+      {lockRequest.value && <code>{lockRequest.value}</code>}
+      {holds && <Awaited name={name} lockRequest={lockRequest} />}
     </div>
   );
 }

@@ -22,8 +22,8 @@ import { etcdBackend } from './backend.ts';
 
 type Fault = 'lose the request' | 'lose the answer' | undefined;
 
-const claim = (id: number, name: string, mode: Mode = 'exclusive', wait = true): Operation => ({
-  type: 'claim',
+const lockRequest = (id: number, name: string, mode: Mode = 'exclusive', wait = true): Operation => ({
+  type: 'request',
   id,
   names: [name],
   mode,
@@ -80,32 +80,32 @@ describe.each(['lose the request', 'lose the answer'] as const)('if faults %s', 
     'of transaction %i, the results are the same, and late copies do nothing',
     async (at) => {
       const { apply, faults, backend, expectLateCopiesToDoNothing } = await setUp();
-      await apply(write('taken', 'x'), claim(1, 'held'));
+      await apply(write('taken', 'x'), lockRequest(1, 'held'));
       faults[at] = fault;
       const results = await apply(
         write('new', 'a', 0),
         write('taken', 'b', 0),
-        claim(2, 'free'),
-        claim(3, 'held', 'exclusive', false),
+        lockRequest(2, 'free'),
+        lockRequest(3, 'held', 'exclusive', false),
         write('new', 'c', 0),
         write('new', null),
         release(1),
-        claim(4, 'held', { permits: 2 }, false),
+        lockRequest(4, 'held', { permits: 2 }, false),
         write('taken', null),
       );
       expect(faults).toEqual([]);
       expect(results).toEqual([
         'written',
         'conflict',
-        'claimed',
+        'requested',
         'busy',
         'conflict',
         'written',
         'done',
-        'claimed',
+        'requested',
         'written',
       ]);
-      await apply(release(2), release(4), claim(5, 'free'));
+      await apply(release(2), release(4), lockRequest(5, 'free'));
       expect((await backend.queues({ prefix: '', limit: 9 })).items).toMatchObject([
         { name: 'free', waiters: [] },
       ]);
@@ -118,8 +118,8 @@ describe.each(['lose the request', 'lose the answer'] as const)('if faults %s', 
 test('a refused operation spares the others of its transaction', async () => {
   const { apply, faults, expectLateCopiesToDoNothing } = await setUp();
   faults.push('lose the request');
-  expect(await apply(claim(1, 'a'), write('k'.repeat(100_000), 'x'), write('b', 'x'))).toEqual([
-    'claimed',
+  expect(await apply(lockRequest(1, 'a'), write('k'.repeat(100_000), 'x'), write('b', 'x'))).toEqual([
+    'requested',
     'request-too-large',
     'written',
   ]);
@@ -130,10 +130,10 @@ describe('a full store', () => {
   test('reports the write that fills it as written, although etcd answers with an error', async () => {
     const { store, apply } = await setUp();
     const makeRoom = fillAtNextWrite(store, 'last');
-    expect(await apply(claim(1, 'a'), write('last', 'x'))).toEqual(['claimed', 'written']);
+    expect(await apply(lockRequest(1, 'a'), write('last', 'x'))).toEqual(['requested', 'written']);
     expect(await apply(write('more', 'x'), release(1))).toEqual(['no-space', 'done']);
     makeRoom();
-    expect(await apply(claim(2, 'a', 'exclusive', false))).toEqual(['claimed']);
+    expect(await apply(lockRequest(2, 'a', 'exclusive', false))).toEqual(['requested']);
   });
 
   test('costs the session if a write may still arrive', async () => {
@@ -148,11 +148,11 @@ describe('a full store', () => {
 
   test('takes deletes, whose late copies spare newer keys', async () => {
     const { store, apply, expectLateCopiesToDoNothing } = await setUp();
-    await apply(claim(1, 'a'), write('b', 'x'));
+    await apply(lockRequest(1, 'a'), write('b', 'x'));
     await store.operator.arm('no-space');
     expect(await apply(release(1), write('b', null))).toEqual(['done', 'written']);
     await store.operator.disarm('no-space');
-    await apply(claim(2, 'a'), write('b', 'y'));
+    await apply(lockRequest(2, 'a'), write('b', 'y'));
     await expectLateCopiesToDoNothing();
   });
 
@@ -161,9 +161,9 @@ describe('a full store', () => {
     await apply(write('a', 'x'));
     await store.operator.arm('no-space');
     const withoutLease = await open();
-    expect(await withoutLease(claim(1, 'b'), write('a', null))).toEqual(['no-space', 'written']);
+    expect(await withoutLease(lockRequest(1, 'b'), write('a', null))).toEqual(['no-space', 'written']);
     await store.operator.disarm('no-space');
-    await expect(withoutLease(claim(2, 'b'))).rejects.toMatchObject({
+    await expect(withoutLease(lockRequest(2, 'b'))).rejects.toMatchObject({
       code: 'session-lost',
       outcome: 'rejected',
     });
@@ -175,7 +175,7 @@ test('64 cycles at once take two transactions, and use the same keys each time',
   const ids = Array.from({ length: 64 }, (_, id) => id);
   const cycle = async (first: number) => {
     sent.length = 0;
-    await apply(...ids.map((id) => claim(first + id, `lock-${id}`)));
+    await apply(...ids.map((id) => lockRequest(first + id, `lock-${id}`)));
     await apply(...ids.map((id) => release(first + id)));
     expect(sent).toHaveLength(2);
     return flattenTxn(sent[0]!).operations.map(({ key }) => key);
@@ -213,15 +213,15 @@ describe('a crowd of waiters in one session', () => {
 
   test('joins without reading the queue', async () => {
     const { apply, sent } = await setUp();
-    await apply(...ids.map((id) => claim(id, 'a')));
+    await apply(...ids.map((id) => lockRequest(id, 'a')));
     sent.length = 0;
-    await apply(...ids.map((id) => claim(CROWD + id, 'a')));
+    await apply(...ids.map((id) => lockRequest(CROWD + id, 'a')));
     await turn();
     const operations = sent.flatMap((request) => flattenTxn(request).operations);
     expect(operations.filter((one) => one.type === 'range' && one.sortTarget)).toEqual([]);
   });
 
-  test('does not overtake a claim of another session in its midst', async () => {
+  test('does not overtake a lock request of another session in its midst', async () => {
     const { store, backend } = await setUp();
     await using own = new LockClient(backend, { clock: new ManualClock() });
     await using other = new LockClient(etcdBackend({ ...store, close: async () => {} }), {});

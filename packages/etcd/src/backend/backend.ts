@@ -5,7 +5,7 @@
 
 import {
   type Backend,
-  type Claim,
+  type LockRequest,
   type Clock,
   HoldfastError,
   type SignedToken,
@@ -40,7 +40,7 @@ import type { Kv } from '../kv/contract.ts';
 import { toLibraryError } from '../kv/model/errors.ts';
 import { tokenAt } from '../kv/model/token.ts';
 import { formatSessionId, parseSessionId } from './data/keys.ts';
-import { readHolder } from './data/read-claims.ts';
+import { readHolder } from './data/read-lock-requests.ts';
 import { followHolders, followRecords, historyOf, readQueues, readRecords } from './data/reads.ts';
 import { ignore, read, Store } from './data/store.ts';
 import { batchLength } from './session/batch.ts';
@@ -113,7 +113,7 @@ class EtcdBackend implements Backend {
         : await store.kv.keepAlive(lease, { signal }).catch(ignore('lease-not-found'));
     if (renewal) store.observe(renewal.header);
     if (renewal?.header.historyNumber !== historyNumber) throw sessionEnded(id);
-    void this.#sessions.get(id)?.checkClaims();
+    void this.#sessions.get(id)?.checkLockRequests();
   }
 
   async end(id: SessionId, signal?: AbortSignal): Promise<void> {
@@ -141,7 +141,7 @@ class EtcdBackend implements Backend {
     return readRecords(this.#store, query, signal).catch(throwTranslated);
   }
 
-  followHolders(name: string, signal: AbortSignal): AsyncIterable<readonly Claim[]> {
+  followHolders(name: string, signal: AbortSignal): AsyncIterable<readonly LockRequest[]> {
     return untilAborted(followHolders(this.#store, name, signal), signal);
   }
 

@@ -39,7 +39,7 @@ describe.skipIf(!installed('etcd'))('with a real etcd', () => {
 
   afterAll(() => server?.stop());
 
-  it('`lead` resolves if the client closes while its claim is on the way', async () => {
+  it('`lead` resolves if the client closes while its lock request is on the way', async () => {
     for (let round = 0; round < 60; round++) {
       const client = await connect(urlOf(server), { log: () => {} });
       const leading = client.election('closing').lead(({ signal }) => once(signal, 'abort'));

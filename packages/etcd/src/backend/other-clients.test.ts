@@ -16,10 +16,10 @@ async function setUp() {
   };
 }
 
-test('a claim is one key below its name, with its lease, and its token is the creation of that key', async () => {
+test('a lock request is one key below its name, with its lease, and its token is the creation of that key', async () => {
   const { kv, fixture } = await setUp();
   await withStore(fixture, async (store) => {
-    const { token, session } = await store.claim(store.a);
+    const { token, session } = await store.request(store.a);
     const { kvs, header } = await kv.range(prefixRange(utf8('app/a/')));
     expect(
       kvs.map(({ lease, createRevision }) => [leaseHex(lease), tokenAt(header, createRevision)]),
@@ -27,16 +27,16 @@ test('a claim is one key below its name, with its lease, and its token is the cr
   });
 });
 
-test('a claim waits for the holder and the waiters of other etcd clients', async () => {
+test('a lock request waits for the holder and the waiters of other etcd clients', async () => {
   const { kv, fixture } = await setUp();
-  const claimAsEtcdctl = async (): Promise<bigint> => {
+  const requestAsEtcdctl = async (): Promise<bigint> => {
     const { id } = await kv.grantLease({ ttlMs: 60_000 });
     await kv.txn({ success: [{ type: 'put', key: utf8(`app/a/${leaseHex(id)}`), lease: id }] });
     return id;
   };
   await withStore(fixture, async (store) => {
-    const [holder, waiter] = [await claimAsEtcdctl(), await claimAsEtcdctl()];
-    const own = await store.claim(store.a);
+    const [holder, waiter] = [await requestAsEtcdctl(), await requestAsEtcdctl()];
+    const own = await store.request(store.a);
     await kv.revokeLease(waiter);
     await store.advance(50);
     expect(own.session.notices).toEqual([]);

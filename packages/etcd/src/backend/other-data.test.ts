@@ -52,7 +52,7 @@ async function setUp(options: LockClientOptions = {}) {
   return { kv, connect };
 }
 
-it('data with a lease is no claim, and no force releases it', async () => {
+it('data with a lease is no lock request, and no force releases it', async () => {
   const { kv, connect } = await setUp();
   const other = connect('b');
   const { id: lease } = await kv.grantLease({ ttlMs: 60_000 });
@@ -106,7 +106,7 @@ it('a long queue is found on a backend that shows no leases with keysOnly', asyn
   expect((await other.inspect('orders')).holder).toMatchObject({ token });
 });
 
-it('the values of data whose keys look like claims are not read', async () => {
+it('the values of data whose keys look like lock requests are not read', async () => {
   const { kv, connect } = await setUp();
   const value = new Uint8Array(1_000);
   for (let i = 0; i < 1_000; i++) {

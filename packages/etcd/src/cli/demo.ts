@@ -106,18 +106,18 @@ async function pauseHolder(
   workers: readonly ChildProcess[],
 ): Promise<string> {
   let firstPid: number | undefined;
-  for await (const [claim] of backend.followHolders('printer', closed)) {
+  for await (const [lockRequest] of backend.followHolders('printer', closed)) {
     // The present holder may have printed already, so another one is paused. The first can then take over.
-    firstPid ??= claim?.pid;
-    const worker = workers.find(({ pid }) => pid === claim?.pid);
-    if (!claim || !worker || claim.pid === firstPid) continue;
+    firstPid ??= lockRequest?.pid;
+    const worker = workers.find(({ pid }) => pid === lockRequest?.pid);
+    if (!lockRequest || !worker || lockRequest.pid === firstPid) continue;
     await sleep(clock, WORK_MS.min / 2, closed);
     worker.kill('SIGSTOP');
     sleep(clock, PAUSE_MS, closed).then(
       () => worker.kill('SIGCONT'),
       () => {},
     );
-    const text = `${claim.holder} is paused while it holds the printer`;
+    const text = `${lockRequest.holder} is paused while it holds the printer`;
     printMessage(text);
     return `${text}. It tries to print after ${PAUSE_MS / 1_000} s.`;
   }

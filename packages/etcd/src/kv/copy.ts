@@ -4,7 +4,7 @@
  *
  * Keys are written in the order of their creation, which is the order of the queues. Leases keep their ids and start
  * with their full TTL. Versions and revisions start anew. First the history number and the tokens of the target are raised above
- * those of the source. A grant from the source is not valid at the target, but its claim keeps its place in the queue.
+ * those of the source. A grant from the source is not valid at the target, but its lock request keeps its place in the queue.
  *
  * `copy` fails if the source changes meanwhile. After a failure the target holds a part of the data: empty it
  * before the next attempt.

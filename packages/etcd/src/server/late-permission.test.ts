@@ -100,17 +100,17 @@ test.each(REQUESTS)(
   },
 );
 
-const CLAIMS = [
+const LOCK_REQUESTS = [
   ['a lock', LockService.Lock, 7n],
   ['a lock without a lease', LockService.Lock, 0n],
   ['a candidate', ElectionService.Campaign, 7n],
 ] as const;
 
-test.each(CLAIMS)(
-  '%s that waits for its turn gets no claim when its user loses the role',
+test.each(LOCK_REQUESTS)(
+  '%s that waits for its turn gets no lock request when its user loses the role',
   async (_, method, lease) => {
     await send('acme/eve', LeaseService.LeaseGrant, { ID: 7n, TTL: 600 });
-    // Otherwise the lookup of the lease would wait, and not the claim.
+    // Otherwise the lookup of the lease would wait, and not the lock request.
     backend.leaseAccess.authorize = async () => {};
     const free = fillSlots('acme/eve');
     const answer = send('acme/eve', method, { name: KEY, lease });

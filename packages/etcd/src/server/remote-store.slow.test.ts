@@ -126,7 +126,7 @@ describe('a user has a limited number of requests in flight to a remote store', 
     await ended;
     remote.delay = () => undefined;
     // A lock without a lease needs the most requests: its grant checks two earlier leases while other calls write their
-    // claims.
+    // lock requests.
     expect(remote.most).toBeLessThan(4.1 * SLOTS.remote.cheap);
   });
 });

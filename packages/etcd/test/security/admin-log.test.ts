@@ -52,8 +52,8 @@ test('a forced release is logged with its reason, and a pretended one is not', a
   await locks.acquire('orders/42');
   await locks.forceRelease('orders/42', { reason: 'stuck since noon' });
   // `forceRelease` would shorten this note.
-  const { session, claim } = await locks.acquire('orders/42');
-  await session.send({ type: 'break', hold: claim.holds[0]!, note: 'x'.repeat(100_000) });
+  const { session, lockRequest } = await locks.acquire('orders/42');
+  await session.send({ type: 'break', hold: lockRequest.holds[0]!, note: 'x'.repeat(100_000) });
   const success = [
     { requestDeleteRange: { key: utf8('nothing') } },
     { requestPut: { key: utf8('.holdfast/session/1/broken/1'), value: utf8('{"note":"x"}') } },

@@ -43,7 +43,7 @@ describe('records', () => {
     '"heldSinceMs":-1e16',
     '"heldSinceMs":9000000000000000',
     '"sinceMs":1e999,"tokenOffset":-1e999,"era":0.5,"generation":1e999',
-  ])('a claim with %s is reported as an ordinary holder', async (fields) => {
+  ])('a lock request with %s is reported as an ordinary holder', async (fields) => {
     const { url, kv, connectAs } = await serveMemory();
     const { token } = await (await connectAs('holder')).acquire('seat');
     const { key, lease } = (await kv.range({ key: utf8('seat/'), end: utf8('seat0') })).kvs[0]!;

@@ -280,17 +280,17 @@ describe('calls that last', () => {
     },
   );
 
-  test('a call that waits for a lock ends with its permission, and its claim with it', async () => {
+  test('a call that waits for a lock ends with its permission, and its lock request with it', async () => {
     const root = await fixture.as('root');
     const name = utf8('a');
     await root.unary(LockService.Lock, { name });
     const { ID: lease } = await ann.unary(LeaseService.LeaseGrant, { TTL: 60 });
     const waiting = refusedCall(ann, LockService.Lock, { name, lease });
-    const claims = (): Promise<string[]> => fixture.values('a/', 'a0');
-    await eventually(async () => (await claims()).length === 2, 'the claim');
+    const lockRequests = (): Promise<string[]> => fixture.values('a/', 'a0');
+    await eventually(async () => (await lockRequests()).length === 2, 'the lock request');
     await leave.permission();
     expect((await waiting)?.message).toContain('permission denied');
-    expect(await claims()).toHaveLength(1);
+    expect(await lockRequests()).toHaveLength(1);
   });
 });
 

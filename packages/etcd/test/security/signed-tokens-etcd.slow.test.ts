@@ -47,12 +47,12 @@ describe.skipIf(!installed('etcd'))('before an etcd', () => {
     await other.close();
   });
 
-  test('a server signs the claim of a client that is connected to etcd directly', async () => {
+  test('a server signs the lock request of a client that is connected to etcd directly', async () => {
     const plain = await connect(`etcd://127.0.0.1:${etcd.port}`);
     const grant = await plain.acquire('orders/43');
     const locks = await connect(`etcd://127.0.0.1:${servers[0]!.port}`);
-    const { claim, token, session } = grant;
-    const signedToken = await locks.backend.signToken!(session.id, claim.holds[0]!);
+    const { lockRequest, token, session } = grant;
+    const signedToken = await locks.backend.signToken!(session.id, lockRequest.holds[0]!);
     expect(signedToken).toMatchObject({ token, resource: 'orders/43' });
     // etcd itself cannot sign tokens.
     await expect(grant.signedToken()).rejects.toMatchObject({ code: 'unsupported' });

@@ -27,7 +27,7 @@ import { openKv } from '../../src/kv/open.ts';
 import { serve } from '../../src/server/serve.ts';
 import type { Method } from '../../src/wire/messages/descriptor.ts';
 import { AuthorityService, AuthService, KVService } from '../../src/wire/messages/methods.ts';
-import { storedClaim } from '../claim-keys.ts';
+import { storedLockRequest } from '../lock-request-keys.ts';
 import { PASSWORDS, ServerFixture, type UserName } from './server-fixture.ts';
 
 const RESOURCE = 'a/orders';
@@ -284,10 +284,10 @@ describe('the server signs only what is true', () => {
     expect(signedToken.token).toBe(grant.token);
   });
 
-  test('not a claim that is gone, of another lease, under another token, or no claim at all', async () => {
+  test('not a lock request that is gone, of another lease, under another token, or no lock request at all', async () => {
     const locks = await client();
     const grant = await locks.acquire(RESOURCE);
-    const { key, token, lease } = await storedClaim(fixture.kv, grant);
+    const { key, token, lease } = await storedLockRequest(fixture.kv, grant);
     const { tokenSigner } = await kvAs();
     const ask = (request: object): Promise<string> =>
       code(tokenSigner!.signToken({ key, lease, token, ...request }));
@@ -328,7 +328,7 @@ describe('the server signs only what is true', () => {
     const grant = await locks.acquire('a');
     expect((await grant.signedToken()).resource).toBe('a');
     const second = fixture.client().unary(AuthorityService.SignToken, { key: utf8('a/7a3f') });
-    await expect(second).rejects.toThrow('no claim');
+    await expect(second).rejects.toThrow('no lock request');
   });
 
   test('a leader, each lock of several, and a lock with a delay have their signed tokens too', async () => {
@@ -356,7 +356,7 @@ describe('the server signs only what is true', () => {
     expect((await delayed.signedToken()).token).toBe(delayed.token);
   });
 
-  test('a claim that etcd’s own Lock service made, through JSON', async () => {
+  test('a lock request that etcd’s own Lock service made, through JSON', async () => {
     const { ID } = JSON.parse(await (await fixture.json('/v3/lease/grant', '{"TTL":20}')).text());
     const name = Buffer.from(RESOURCE).toString('base64');
     const lock = JSON.stringify({ name, lease: ID });
@@ -385,11 +385,11 @@ describe('with access control', () => {
     await (await fixture.as('root')).unary(method, request as never);
   };
 
-  test('a signed token needs write permission on the claim and read permission on its queue, and names the user', async () => {
+  test('a signed token needs write permission on the lock request and read permission on its queue, and names the user', async () => {
     const grant = await (await as('ann')).acquire(RESOURCE);
     const { holder } = await grant.signedToken();
     expect(holder).toBe(`ann, lease ${grant.session.id}`);
-    const { key, token, lease } = await storedClaim(fixture.kv, grant);
+    const { key, token, lease } = await storedLockRequest(fixture.kv, grant);
     const eve = await tokenSignerAs('eve');
     expect(await code(eve.signToken({ key, lease, token }))).toBe('permission-denied');
     await asRoot(AuthService.RoleAdd, { name: 'reader' });
@@ -403,7 +403,7 @@ describe('with access control', () => {
   test('a guard that requires signed tokens refuses a user who may write the lock, but does not hold it', async () => {
     await asRoot(AuthService.UserGrantRole, { user: 'eve', role: 'ab' });
     const grant = await (await as('ann')).acquire(RESOURCE);
-    const { key, token, lease: own } = await storedClaim(fixture.kv, grant);
+    const { key, token, lease: own } = await storedLockRequest(fixture.kv, grant);
     for (const name of ['eve', 'root'] as const) {
       const other = await tokenSignerAs(name);
       for (const lease of [0n, own]) {
@@ -441,10 +441,10 @@ describe('with access control', () => {
     expect(await admitted({ keys, tenant: 'shop' })).toEqual([200, 403, 403]);
     expect(await admitted({ keys, tenant: 'bank' })).toEqual([403, 200, 403]);
     expect(await admitted({ keys })).toEqual([403, 403, 200]);
-    // A claim of one tenant does not exist for another.
-    const claim = await storedClaim(await kvAs('shop/ann', 'secret'), shop);
+    // A lock request of one tenant does not exist for another.
+    const lockRequest = await storedLockRequest(await kvAs('shop/ann', 'secret'), shop);
     const bob = (await kvAs('bank/bob', 'secret')).tokenSigner!;
-    expect(await code(bob.signToken(claim))).toBe('lock-lost');
+    expect(await code(bob.signToken(lockRequest))).toBe('lock-lost');
   });
 });
 

@@ -1,5 +1,5 @@
 /**
- * The contract of a backend. A backend keeps sessions, a queue of claims for each name, and small records.
+ * The contract of a backend. A backend keeps sessions, a queue of lock requests for each name, and small records.
  * `local/machine.ts` states the rules as code, and the conformance suite compares every backend with it.
  *
  * Requests and answers are JSON. Text is well-formed, has no NUL, and sorts by its UTF-8 bytes.
@@ -41,7 +41,7 @@ export interface Backend extends AsyncDisposable {
   renew(session: SessionId, signal?: AbortSignal): Promise<void>;
 
   /**
-   * Ends a session with its claims and ephemeral records, as its expiry does. Any process may call it, also repeatedly.
+   * Ends a session with its lock requests and ephemeral records, as its expiry does. Any process may call it, also repeatedly.
    * @beta
    */
   end(session: SessionId, signal?: AbortSignal): Promise<void>;
@@ -59,11 +59,11 @@ export interface Backend extends AsyncDisposable {
   apply(batch: Batch, signal?: AbortSignal): Promise<readonly Result[]>;
 
   /**
-   * Streams the notices of a session's present claims to the client that opened it. The stream may omit notices that
+   * Streams the notices of a session's present lock requests to the client that opened it. The stream may omit notices that
    * were in a result. Notices may repeat, and may overtake results. The stream throws if it may have missed a notice,
    * and the client then opens it again.
    *
-   * A backend that must poll does so only while a claim waits. Otherwise it finds ended claims at the next renewal.
+   * A backend that must poll does so only while a lock request waits. Otherwise it finds ended lock requests at the next renewal.
    * Errors: `session-lost`.
    * @beta
    */
@@ -76,11 +76,11 @@ export interface Backend extends AsyncDisposable {
   records(query: Query, signal?: AbortSignal): Promise<Page<StoredRecord>>;
 
   /**
-   * Streams the holders of a name, now and after changes. It also yields when a claim begins to wait in a queue that had
+   * Streams the holders of a name, now and after changes. It also yields when a lock request begins to wait in a queue that had
    * no waiters. The stream may skip and repeat states. All streams end when `signal` aborts.
    * @beta
    */
-  followHolders(name: string, signal: AbortSignal): AsyncIterable<readonly Claim[]>;
+  followHolders(name: string, signal: AbortSignal): AsyncIterable<readonly LockRequest[]>;
 
   /**
    * Streams all records with a prefix, and then their changes. The stream throws if it cannot go on, and the client
@@ -140,10 +140,10 @@ export interface Properties {
    */
   readonly allowsPermanentRecords: boolean;
   /**
-   * Whether each claim needs its own session, because the backend renews and loses claims one by one, as with Kubernetes
+   * Whether each lock request needs its own session, because the backend renews and loses lock requests one by one, as with Kubernetes
    * Leases.
    */
-  readonly hasSessionPerClaim?: boolean;
+  readonly hasSessionPerLockRequest?: boolean;
   /** Whether queues show only their holders, as with Kubernetes Leases. */
   readonly hasHiddenWaiters?: boolean;
   /**
@@ -168,7 +168,7 @@ export interface Properties {
  * @beta
  */
 export const LIMITS = {
-  /** The number of names in one claim. */
+  /** The number of names in one lock request. */
   names: 32,
   /**
    * The number of keys in one query. It also limits a write: its `expect` and `changes` count once each, and its
@@ -185,8 +185,8 @@ export const LIMITS = {
 
 /** The backend chooses the id of a session. It has at most 64 characters. @beta */
 export type SessionId = string;
-/** The client chooses the id of a claim, and never reuses it within a session. @beta */
-export type ClaimId = number;
+/** The client chooses the id of a lock request, and never reuses it within a session. @beta */
+export type LockRequestId = number;
 
 /** Tells people who holds a lock. */
 export interface Identity {
@@ -243,15 +243,15 @@ export interface HistoryRequest {
 }
 
 /**
- * A name has one queue, in the order of tokens. The mode of a claim says when it holds the name:
- * - An `exclusive` claim holds it when all older claims are gone.
- * - A `shared` claim holds it when all older claims are shared.
- * - A claim with `permits` holds it when all older claims hold permits, and are fewer than its own `permits`.
+ * A name has one queue, in the order of tokens. The mode of a lock request says when it holds the name:
+ * - An `exclusive` lock request holds it when all older lock requests are gone.
+ * - A `shared` lock request holds it when all older lock requests are shared.
+ * - A lock request with `permits` holds it when all older lock requests hold permits, and are fewer than its own `permits`.
  *   It then gets a free slot below that number.
  */
 export type Mode = 'exclusive' | 'shared' | { readonly permits: number };
 
-/** Identifies a claim that holds a name, from any process. The generation counts how often it was moved. @beta */
+/** Identifies a lock request that holds a name, from any process. The generation counts how often it was moved. @beta */
 export interface Hold {
   readonly name: string;
   readonly token: Token;
@@ -268,16 +268,16 @@ export interface Batch {
 
 /** @beta */
 export type Operation =
-  | ClaimOperation
-  /** Releases a claim, or ends its wait. The result is `done`, also for an unknown id and on a full store. */
-  | { readonly type: 'release'; readonly id: ClaimId }
-  /** Replaces the value of a claim that has one. The result is `done` or `not-held`. */
-  | { readonly type: 'proclaim'; readonly id: ClaimId; readonly value: string }
+  | RequestOperation
+  /** Releases a lock request, or ends its wait. The result is `done`, also for an unknown id and on a full store. */
+  | { readonly type: 'release'; readonly id: LockRequestId }
+  /** Replaces the value of a lock request that has one. The result is `done` or `not-held`. */
+  | { readonly type: 'proclaim'; readonly id: LockRequestId; readonly value: string }
   /**
-   * Moves a claim with one name and no value to this session, and raises its generation by one. The former session sees
-   * the claim as ended. The result is `done` or `not-held`.
+   * Moves a lock request with one name and no value to this session, and raises its generation by one. The former session sees
+   * the lock request as ended. The result is `done` or `not-held`.
    */
-  | { readonly type: 'move'; readonly id: ClaimId; readonly hold: Hold }
+  | { readonly type: 'move'; readonly id: LockRequestId; readonly hold: Hold }
   /**
    * Removes a holder from one queue, even a holder of an older history. The holder gets the note, unless a full store
    * drops it. The result is `done` or `not-held`.
@@ -286,18 +286,18 @@ export type Operation =
   | WriteOperation;
 
 /**
- * Joins the queues of all names at once, with one token that is above all earlier tokens of these names. Two claims
- * thus have the same order in every queue, and cannot deadlock. Each queue grants on its own. The result is `claimed`
+ * Joins the queues of all names at once, with one token that is above all earlier tokens of these names. Two lock requests
+ * thus have the same order in every queue, and cannot deadlock. Each queue grants on its own. The result is `requested`
  * or `busy`.
  * @beta
  */
-export interface ClaimOperation {
-  readonly type: 'claim';
-  readonly id: ClaimId;
-  /** The names must be distinct. A claim of several names is `exclusive`, and has no value. */
+export interface RequestOperation {
+  readonly type: 'request';
+  readonly id: LockRequestId;
+  /** The names must be distinct. A lock request of several names is `exclusive`, and has no value. */
   readonly names: readonly string[];
   readonly mode: Mode;
-  /** If false, the claim holds all its names at once, or joins no queue. */
+  /** If false, the lock request holds all its names at once, or joins no queue. */
   readonly wait: boolean;
   /** The value that a leader or a member of a group shows to other clients. */
   readonly value?: string | undefined;
@@ -332,8 +332,8 @@ export interface Change {
 
 /** Results contain no data of other sessions, so a backend can rebuild them after a lost answer. @beta */
 export type Result =
-  /** The claim waits for the names that have no notice. */
-  | { readonly type: 'claimed'; readonly token: Token; readonly notices: readonly Notice[] }
+  /** The lock request waits for the names that have no notice. */
+  | { readonly type: 'requested'; readonly token: Token; readonly notices: readonly Notice[] }
   /** `version` is the new version of all records that the write has stored. It has no meaning if the write stored none. */
   | { readonly type: 'written'; readonly version: Token }
   | { readonly type: 'done' }
@@ -346,13 +346,13 @@ export type Result =
   | { readonly type: 'rejected'; readonly code: ErrorCode; readonly message: string };
 
 /**
- * Tells a session that one of its claims holds a name, or has ended. For each name, a claim goes from waiting to `held`
+ * Tells a session that one of its lock requests holds a name, or has ended. For each name, a lock request goes from waiting to `held`
  * to `ended`, and never back. The backend remembers `ended` until the release. `held` extends no deadline, so the client
  * checks the deadline of its session before the work starts.
  * @beta
  */
 export type Notice = {
-  readonly id: ClaimId;
+  readonly id: LockRequestId;
   readonly name: string;
 } & (
   | {
@@ -417,12 +417,12 @@ export interface RecordUpdate {
 /** @beta */
 export interface Queue {
   readonly name: string;
-  readonly holders: readonly Claim[];
-  readonly waiters: readonly Claim[];
+  readonly holders: readonly LockRequest[];
+  readonly waiters: readonly LockRequest[];
 }
 
-/** A claim as others see it. Claims of etcd's own clients have no identity and no times. */
-export interface Claim extends Partial<Identity> {
+/** A lock request as others see it. Lock requests of etcd's own clients have no identity and no times. */
+export interface LockRequest extends Partial<Identity> {
   /**
    * The token is 0 for a transaction that holds the name on PostgreSQL. Only `queues` shows such a holder, and `break`
    * ends it.
@@ -436,13 +436,13 @@ export interface Claim extends Partial<Identity> {
   readonly slot?: number | undefined;
   readonly value?: string | undefined;
   /**
-   * When the claim joined the queue, and when it began to hold the name, in milliseconds since 1970. Both are only for
+   * When the lock request joined the queue, and when it began to hold the name, in milliseconds since 1970. Both are only for
    * display.
    */
   readonly sinceMs?: number | undefined;
   readonly heldSinceMs?: number | undefined;
   /**
-   * The time until the claim's session expires. A backend must report it only for holders, in the answer to a query
+   * The time until the lock request's session expires. A backend must report it only for holders, in the answer to a query
    * with `exactly`.
    */
   readonly ttlLeftMs?: number | undefined;

@@ -11,7 +11,7 @@ import {
   type Backend,
   type Batch,
   type Change,
-  type Claim,
+  type LockRequest,
   LIMITS,
   type Operation,
   type SessionRequest,
@@ -42,7 +42,7 @@ const SESSION: SessionRequest = {
   by: { holder: 'holdfast store copy', host: '', pid: 0 },
   namespace: '',
 };
-/** Long enough to make the claim. */
+/** Long enough to make the lock request. */
 const TTL_MS_MIN = 5_000;
 /** A directory lifts its tokens to the clock at each opening. This leaves an hour for the next attempt. */
 const ADVICE_MARGIN = 3_600_000 * REVISIONS_PER_MS;
@@ -178,18 +178,18 @@ async function copyHolders(from: Backend, to: Backend, resumes: boolean): Promis
     const earlier = resumes ? (await to.queues(query)).items : [];
     for (const { name, holders } of items) {
       // A transaction that holds a name has no token, and no session to copy.
-      const claims = holders.filter(({ token }) => token > 0);
+      const lockRequests = holders.filter(({ token }) => token > 0);
       const copied = earlier.find((queue) => queue.name === name)?.holders ?? [];
-      for (const holder of withoutCopies(claims, copied)) await copyHolder(to, name, holder);
-      count += claims.length;
+      for (const holder of withoutCopies(lockRequests, copied)) await copyHolder(to, name, holder);
+      count += lockRequests.length;
     }
   }
   return count;
 }
 
-/** A copied claim gets a new token, so only its holder identifies it. One holder may have several permits. */
-function withoutCopies(claims: readonly Claim[], copies: readonly Claim[]): Claim[] {
-  const missing = [...claims];
+/** A copied lock request gets a new token, so only its holder identifies it. One holder may have several permits. */
+function withoutCopies(lockRequests: readonly LockRequest[], copies: readonly LockRequest[]): LockRequest[] {
+  const missing = [...lockRequests];
   for (const { holder, host, pid } of copies) {
     const at = missing.findIndex(
       (one) => one.holder === holder && one.host === host && one.pid === pid,
@@ -199,14 +199,14 @@ function withoutCopies(claims: readonly Claim[], copies: readonly Claim[]): Clai
   return missing;
 }
 
-async function copyHolder(to: Backend, name: string, claim: Claim): Promise<void> {
-  const { holder = SESSION.by.holder, host = '', pid = 0, mode, value, ttlLeftMs = 0 } = claim;
+async function copyHolder(to: Backend, name: string, lockRequest: LockRequest): Promise<void> {
+  const { holder = SESSION.by.holder, host = '', pid = 0, mode, value, ttlLeftMs = 0 } = lockRequest;
   const ttlMs = Math.max(Math.ceil(ttlLeftMs), TTL_MS_MIN);
   const { id: session } = await to.open({ ...SESSION, ttlMs, by: { holder, host, pid } });
   await apply(
     to,
     { session, number: 1 },
-    { type: 'claim', id: 1, names: [name], mode, value, wait: false },
+    { type: 'request', id: 1, names: [name], mode, value, wait: false },
   );
 }
 
@@ -218,14 +218,14 @@ async function apply(
   const [result] = await to.apply({ ...batch, operations: [operation] });
   if (result?.type === 'rejected')
     throw new HoldfastError(result.code, result.message, { outcome: 'unknown' });
-  if (result?.type === 'busy' && operation.type === 'claim') {
+  if (result?.type === 'busy' && operation.type === 'request') {
     throw new HoldfastError('conflict', `"${operation.names[0]}" is held in both stores`, {
       outcome: 'unknown',
     });
   }
 }
 
-/** Claims and puts draw tokens. Deletes may not, so the records are counted again. */
+/** Lock requests and puts draw tokens. Deletes may not, so the records are counted again. */
 async function isUnchanged(from: Backend, before: Status, records: number): Promise<boolean> {
   let count = 0;
   for await (const _ of lastingRecords(from)) count++;

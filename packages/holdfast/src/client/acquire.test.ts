@@ -15,7 +15,7 @@ import { HoldfastError } from '../model/errors.ts';
 import { delay, delayResponse, failWith, onMethod } from '../testing/verdicts.ts';
 
 describe.each(GRANTS)('a call for %s', (_, take) => {
-  it('leaves no claim behind, at whichever step it is aborted', async () => {
+  it('leaves no lock request behind, at whichever step it is aborted', async () => {
     const { locks, link, pass, finish, queues } = await setUp();
     link.inject(onMethod('apply', delay(2, delayResponse(2))));
     const ends = new Set<string>();
@@ -33,7 +33,7 @@ describe.each(GRANTS)('a call for %s', (_, take) => {
     expect(ends).toEqual(new Set(['rejected', 'held']));
   });
 
-  it('has an unknown outcome if it is aborted in an outage; the claim then goes, and the session stays', async () => {
+  it('has an unknown outcome if it is aborted in an outage; the lock request then goes, and the session stays', async () => {
     const { locks, link, pass, finish, queues } = await setUp();
     const kept = await locks.acquire('kept');
     const outage = link.inject(onMethod('apply', NEVER_ANSWERED));
@@ -161,7 +161,7 @@ it.each(['its session has ended', 'a new history has begun'])(
   },
 );
 
-it('a claim on several locks fails at once when one is released by force while it waits', async () => {
+it('a lock request on several locks fails at once when one is released by force while it waits', async () => {
   const { locks, other, pass, queues } = await setUp();
   await other.acquire('y');
   const waiting = trackSettlement(locks.acquire(['x', 'y']));
@@ -175,7 +175,7 @@ it('a claim on several locks fails at once when one is released by force while i
   expect(await queues()).toMatchObject([{ name: 'y', waiters: [] }]);
 });
 
-it('a claim that was released by force before its answer came gives no grant', async () => {
+it('a lock request that was released by force before its answer came gives no grant', async () => {
   const { locks, other, link, pass, finish } = await setUp();
   const kept = await locks.acquire('kept');
   link.inject(onMethod('apply', delayResponse(50)));
@@ -189,7 +189,7 @@ it('a claim that was released by force before its answer came gives no grant', a
   expect(kept.held).toBe(true);
 });
 
-it('a nested lock waits behind a claim on both locks until that claim gives up', async () => {
+it('a nested lock waits behind a lock request on both locks until that lock request gives up', async () => {
   const { locks, other, pass } = await setUp();
   await locks.acquire('a');
   const both = trackSettlement(other.acquire(['a', 'b'], { waitTimeout: '1s' }));

@@ -38,13 +38,13 @@ test.each([true, false])('run returns before its release is answered: %s', async
   expect(await hasSettled(locks.withLock('a', nothing))).toBe(option);
 });
 
-test('a release travels with the next claim, or alone at once', async () => {
+test('a release travels with the next lock request, or alone at once', async () => {
   const { locks, batches, deliver } = await setUp();
   deliver();
   await locks.withLock('a', nothing);
   await locks.withLock('a', nothing);
   await nextTurn();
-  expect(batches).toEqual(['claim', 'release,claim', 'release']);
+  expect(batches).toEqual(['request', 'release,request', 'release']);
 });
 
 const FINDS_FREE: Record<string, (locks: LockClient) => Promise<unknown>> = {

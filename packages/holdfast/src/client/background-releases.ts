@@ -1,12 +1,12 @@
 /**
  * The releases that a client with `releaseInBackground` has not awaited. A session applies its operations in order, so
- * its next claim never meets such a lock. Reads and the claims of other sessions could overtake the release, and
+ * its next lock request never meets such a lock. Reads and the lock requests of other sessions could overtake the release, and
  * therefore wait for it here.
  */
 import { onAbort } from '../base/abort.ts';
 import { deferred } from '../base/deferred.ts';
 import { refProcess, unrefProcess } from '../base/node/system.ts';
-import type { OwnClaim, Session } from './session/session.ts';
+import type { OwnLockRequest, Session } from './session/session.ts';
 
 interface Release {
   readonly session: Session;
@@ -19,15 +19,15 @@ export class BackgroundReleases {
   readonly #byName = new Map<string, Release>();
 
   /**
-   * Whether the release of this claim may go into the background. A lock for which the claim had to wait probably has
+   * Whether the release of this lock request may go into the background. A lock for which the lock request had to wait probably has
    * more waiters, and the caller's next synchronous code would delay them.
    */
-  accepts({ names, session, hasWaited }: OwnClaim): boolean {
+  accepts({ names, session, hasWaited }: OwnLockRequest): boolean {
     return !hasWaited && session.alive && !this.findAhead(names, session);
   }
 
   /** Resolves when the release has ended. The process keeps running until then, so that a natural exit delivers it. */
-  add({ names, session }: OwnClaim, response: Promise<void>): Promise<void> {
+  add({ names, session }: OwnLockRequest, response: Promise<void>): Promise<void> {
     const { promise: ended, resolve } = deferred<void>();
     const release = { session, ended };
     for (const name of names) this.#byName.set(name, release);
@@ -41,7 +41,7 @@ export class BackgroundReleases {
     });
   }
 
-  /** Returns what a request about these names must await, if anything. A claim passes its session. */
+  /** Returns what a request about these names must await, if anything. A lock request passes its session. */
   findAhead(names: readonly string[], session?: Session): Promise<unknown> | undefined {
     const ahead: Promise<void>[] = [];
     for (const name of names) {

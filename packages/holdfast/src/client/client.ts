@@ -255,7 +255,7 @@ export interface CloseOptions {
 }
 
 export interface ClientStats {
-  /** The number of live sessions: one for each TTL in use, and for each claim with a lock-delay. */
+  /** The number of live sessions: one for each TTL in use, and for each lock request with a lock-delay. */
   readonly sessions: number;
   /** The number of grants that these sessions hold. */
   readonly grants: number;

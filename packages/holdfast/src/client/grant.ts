@@ -21,14 +21,14 @@ import type { ClientContext } from './context.ts';
 import { type WaitOptions, withLimits } from './limits.ts';
 import { SignedTokenCache, type SignedTokenOptions } from './signed-tokens.ts';
 import { CONFIRMATION_MS } from './session/requests.ts';
-import type { Loss, OwnClaim, Session } from './session/session.ts';
+import type { Loss, OwnLockRequest, Session } from './session/session.ts';
 
 /** The argument of the constructor of `Grant`, which primitives create. */
 export interface GrantInit {
   readonly kind: GrantKind;
   readonly name: string;
   readonly context: ClientContext;
-  readonly claim: OwnClaim;
+  readonly lockRequest: OwnLockRequest;
   /** The mode of a read-write lock. Other grants have none. */
   readonly mode?: 'read' | 'write' | undefined;
   readonly certification?: Certification | undefined;
@@ -49,7 +49,7 @@ export class Grant implements AsyncDisposable {
   /** @internal */
   readonly context: ClientContext;
   /** @internal */
-  readonly claim: OwnClaim;
+  readonly lockRequest: OwnLockRequest;
   /** @internal */
   readonly session: Session;
   /**
@@ -68,18 +68,18 @@ export class Grant implements AsyncDisposable {
 
   /** @internal */
   constructor(init: GrantInit) {
-    const { claim, within, certification } = init;
+    const { lockRequest, within, certification } = init;
     this.#init = init;
     this.kind = init.kind;
     this.name = init.name;
-    this.token = (certification ?? claim).token;
+    this.token = (certification ?? lockRequest).token;
     this.certification = certification;
     this.context = init.context;
-    this.claim = claim;
-    this.session = claim.session;
-    this.session.markGranted(claim);
-    claim.onChange = () => this.#onClaimChange();
-    this.#onClaimChange();
+    this.lockRequest = lockRequest;
+    this.session = lockRequest.session;
+    this.session.markGranted(lockRequest);
+    lockRequest.onChange = () => this.#onLockRequestChange();
+    this.#onLockRequestChange();
     if (within) this.#endWith(within);
     if (certification) this.#endTogether(certification);
   }
@@ -216,7 +216,7 @@ export class Grant implements AsyncDisposable {
     }
     const { controller, signal: until, unlink } = linkAbort(this.endSignal);
     const watch = (signal: AbortSignal): Promise<void> =>
-      Promise.race(this.claim.names.map((name) => reader.waitForWaiter(name, signal))).finally(() =>
+      Promise.race(this.lockRequest.names.map((name) => reader.waitForWaiter(name, signal))).finally(() =>
         controller.abort(),
       );
     try {
@@ -237,7 +237,7 @@ export class Grant implements AsyncDisposable {
    */
   readonly signedToken = (options?: SignedTokenOptions): Promise<SignedToken> => this.signedAt(0, options);
 
-  /** Signs the token for one of the names of the claim. @internal */
+  /** Signs the token for one of the names of the lock request. @internal */
   protected async signedAt(at: number, options?: SignedTokenOptions): Promise<SignedToken> {
     this.ensureHeld();
     if (this.certification)
@@ -245,7 +245,7 @@ export class Grant implements AsyncDisposable {
         'unsupported',
         `"${this.name}": witnesses certify it, so give the guard the option \`witnesses\` instead of \`signedTokens\``,
       );
-    this.#signedTokens ??= this.claim.holds.map((hold) => new SignedTokenCache(this.context, this.session, hold));
+    this.#signedTokens ??= this.lockRequest.holds.map((hold) => new SignedTokenCache(this.context, this.session, hold));
     const signedToken = await this.#signedTokens[at]!.get(options);
     this.ensureHeld();
     return signedToken;
@@ -256,7 +256,7 @@ export class Grant implements AsyncDisposable {
     this.ensureHeld();
     const operation = {
       type: 'proclaim',
-      id: this.claim.id,
+      id: this.lockRequest.id,
       value: checkText(value, 'value'),
     } as const;
     const { session } = this;
@@ -272,7 +272,7 @@ export class Grant implements AsyncDisposable {
 
   /**
    * Releases the grant. Resolves when the backend has confirmed that, or after 2 s without an answer. Then the session
-   * goes on trying, and the claim ends with it at the latest. Idempotent, and never rejects.
+   * goes on trying, and the lock request ends with it at the latest. Idempotent, and never rejects.
    */
   readonly release = (): Promise<void> => {
     this.#releasing ??= this.session.releaseTimeout.limit(this.#release());
@@ -285,10 +285,10 @@ export class Grant implements AsyncDisposable {
    */
   releaseAfterCallback(signal: AbortSignal | undefined): Promise<void> | undefined {
     const { backgroundReleases, isServerless } = this.context;
-    // Only a release that joins the session's batches at once is ahead of the caller's next claim.
+    // Only a release that joins the session's batches at once is ahead of the caller's next lock request.
     const isImmediate = !this.#releasing && !this.certification && !this.#init.beforeRelease;
-    if (isImmediate && backgroundReleases?.accepts(this.claim)) {
-      this.#releasing = backgroundReleases.add(this.claim, this.#release());
+    if (isImmediate && backgroundReleases?.accepts(this.lockRequest)) {
+      this.#releasing = backgroundReleases.add(this.lockRequest, this.#release());
       return undefined;
     }
     const response = this.release();
@@ -335,14 +335,14 @@ export class Grant implements AsyncDisposable {
     // The next holder must find the lock free at the witnesses.
     if (this.certification) await this.certification.release();
     // While the client closes, the end of the session releases the lock.
-    if (!(await this.session.release(this.claim))) await this.context.closing();
+    if (!(await this.session.release(this.lockRequest))) await this.context.closing();
   }
 
-  #onClaimChange(): void {
-    const { loss } = this.claim;
+  #onLockRequestChange(): void {
+    const { loss } = this.lockRequest;
     if (!loss) return;
     this.#end(loss.reason, loss.message);
-    // A forced release takes only one name and leaves the session alive, so the claim's other names must be released.
+    // A forced release takes only one name and leaves the session alive, so the lock request's other names must be released.
     if (loss.reason === 'broken') void this.release();
   }
 

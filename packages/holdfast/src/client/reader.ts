@@ -2,7 +2,7 @@
 
 import {
   type Backend,
-  type Claim,
+  type LockRequest,
   LIMITS,
   type Page,
   type Query,
@@ -86,7 +86,7 @@ export class Reader {
   }
 
   /** Streams end only with an error, which may be the reason of `signal`. */
-  followHolders(name: string, signal: AbortSignal): AsyncIterable<readonly Claim[]> {
+  followHolders(name: string, signal: AbortSignal): AsyncIterable<readonly LockRequest[]> {
     return this.#requests.follow((attempt) => this.#backend.followHolders(name, attempt), signal);
   }
 

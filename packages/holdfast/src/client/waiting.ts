@@ -1,14 +1,14 @@
-/** Tells the caller and the log whom a claim waits for. */
-import type { Claim } from '../backend/contract.ts';
+/** Tells the caller and the log whom a lock request waits for. */
+import type { LockRequest } from '../backend/contract.ts';
 import { HoldfastError } from '../model/errors.ts';
 import type { ClientContext } from './context.ts';
 import { LONG_WAIT_MS } from './log.ts';
-import type { OwnClaim } from './session/session.ts';
+import type { OwnLockRequest } from './session/session.ts';
 
 export interface WaitReport {
   /** The oldest holder. */
-  readonly holder: Claim | undefined;
-  /** The number of claims before this one, including the holders. */
+  readonly holder: LockRequest | undefined;
+  /** The number of lock requests before this one, including the holders. */
   readonly ahead: number;
   /** Set if the session was lost, and with it the place in the queue. The call joins again with a new session. */
   readonly lost?: HoldfastError | undefined;
@@ -45,7 +45,7 @@ interface Waiters {
 const waitersByClient = new WeakMap<ClientContext, Map<string, Waiters>>();
 
 /** Returns the function to call when the wait has ended. */
-export function reportWait(context: ClientContext, wait: Wait, claim: OwnClaim): () => void {
+export function reportWait(context: ClientContext, wait: Wait, lockRequest: OwnLockRequest): () => void {
   const { clock } = context;
   const sinceMs = clock.now();
   const byName = waitersByClient.get(context) ?? new Map<string, Waiters>();
@@ -56,7 +56,7 @@ export function reportWait(context: ClientContext, wait: Wait, claim: OwnClaim):
   let last: WaitReport | undefined;
   let cancelReport = (): void => {};
   const report = async (): Promise<void> => {
-    const position = await findPosition(context, claim);
+    const position = await findPosition(context, lockRequest);
     if (isOver) return;
     cancelReport = clock.wakeAt(clock.now() + REPORT_EVERY_MS, () => void report());
     if (
@@ -70,14 +70,14 @@ export function reportWait(context: ClientContext, wait: Wait, claim: OwnClaim):
   const cancelLog = clock.wakeAt(sinceMs + LONG_WAIT_MS, async () => {
     if (waiters.isLogged) return;
     waiters.isLogged = true;
-    const position = await findPosition(context, claim, false);
+    const position = await findPosition(context, lockRequest, false);
     if (isOver) waiters.isLogged = false;
     else logWait(context, wait, position, Math.round(clock.now() - sinceMs));
   });
   const { untilMs = sinceMs } = wait;
   const lookAtMs = untilMs - Math.min(LAST_LOOK_MS, (untilMs - sinceMs) / 2);
   const look = async (): Promise<void> => {
-    claim.lastSeenHolder = (await findPosition(context, claim, false))?.holder;
+    lockRequest.lastSeenHolder = (await findPosition(context, lockRequest, false))?.holder;
   };
   const cancelLook = lookAtMs > sinceMs ? clock.wakeAt(lookAtMs, look) : undefined;
   if (wait.onWait) void report();
@@ -91,15 +91,15 @@ export function reportWait(context: ClientContext, wait: Wait, claim: OwnClaim):
 }
 
 /**
- * The position in the first queue that has older claims. Without a token, all are older. Undefined if the read fails.
+ * The position in the first queue that has older lock requests. Without a token, all are older. Undefined if the read fails.
  * Without `needsWaiters`, only its holder is right.
  */
 export async function findPosition(
   { reader, closed }: ClientContext,
-  { names, token }: Pick<OwnClaim, 'names' | 'token'>,
+  { names, token }: Pick<OwnLockRequest, 'names' | 'token'>,
   needsWaiters = true,
 ): Promise<WaitReport | undefined> {
-  const isOlder = (claim: Claim): boolean => token === 0 || claim.token < token;
+  const isOlder = (lockRequest: LockRequest): boolean => token === 0 || lockRequest.token < token;
   // After a loss of data, a backend may grant nothing for a time. A queue then has only waiters.
   const queue = (await reader.glanceAt(names, closed, needsWaiters))?.find(
     ({ holders }) => holders.length === 0 || holders.some(isOlder),
@@ -113,11 +113,11 @@ export async function findPosition(
 }
 
 /** A binary search, because each waiter of a long queue asks. Queues are in the order of tokens. */
-function countLeading(claims: readonly Claim[], isOlder: (claim: Claim) => boolean): number {
-  let [low, high] = [0, claims.length];
+function countLeading(lockRequests: readonly LockRequest[], isOlder: (lockRequest: LockRequest) => boolean): number {
+  let [low, high] = [0, lockRequests.length];
   while (low < high) {
     const middle = (low + high) >>> 1;
-    if (isOlder(claims[middle]!)) low = middle + 1;
+    if (isOlder(lockRequests[middle]!)) low = middle + 1;
     else high = middle;
   }
   return low;
@@ -135,25 +135,25 @@ function logWait(
   waitedMs: number,
 ): void {
   const isStandby = value !== undefined;
-  const claim = position?.holder;
+  const lockRequest = position?.holder;
   const withoutHolder = position ? NO_HOLDER_HINT : '';
-  const behind = claim ? `, behind ${describeClaim(claim)}` : withoutHolder;
-  const isOwn = !isStandby && claim?.host === identity.host && claim.pid === identity.pid;
-  const { holder, heldSinceMs } = claim ?? {};
+  const behind = lockRequest ? `, behind ${describeLockRequest(lockRequest)}` : withoutHolder;
+  const isOwn = !isStandby && lockRequest?.host === identity.host && lockRequest.pid === identity.pid;
+  const { holder, heldSinceMs } = lockRequest ?? {};
   const fields = { name, waitedMs, holder, heldSinceMs, ...(isStandby && { isStandby }) };
   log('info', `waiting for "${name}"${behind}${isOwn ? SAME_PROCESS_HINT : ''}`, fields);
 }
 
 /** The error if the lock was not free in time, although the backend was reachable. */
-export function notAcquiredError(name: string, holder: Claim | undefined): HoldfastError {
-  const by = holder ? `; held by ${describeClaim(holder)}` : '';
+export function notAcquiredError(name: string, holder: LockRequest | undefined): HoldfastError {
+  const by = holder ? `; held by ${describeLockRequest(holder)}` : '';
   return new HoldfastError('not-acquired', `"${name}" was not free in time${by}`, {
     holder: holder?.holder,
     sinceMs: holder?.heldSinceMs ?? holder?.sinceMs,
   });
 }
 
-function describeClaim({ holder, session, sinceMs, heldSinceMs = sinceMs }: Claim): string {
+function describeLockRequest({ holder, session, sinceMs, heldSinceMs = sinceMs }: LockRequest): string {
   const who = holder ?? `session ${session}`;
   return heldSinceMs === undefined ? who : `${who} since ${new Date(heldSinceMs).toISOString()}`;
 }

@@ -1,4 +1,4 @@
-/** Applies an operation that belongs to no claim: once, or not at all. */
+/** Applies an operation that belongs to no lock request: once, or not at all. */
 
 import type { Operation, WriteOperation } from '../backend/contract.ts';
 import { backoff } from '../base/backoff.ts';

@@ -92,7 +92,7 @@ export type SignedTokenFault =
 
 export type LossReason =
   | 'revoked'
-  /** The claim was deleted while its session was alive, for example by a forced release. */
+  /** The lock request was deleted while its session was alive, for example by a forced release. */
   | 'broken'
   | 'unreachable'
   /** The process was paused, or its event loop was blocked, until the deadline had passed. */

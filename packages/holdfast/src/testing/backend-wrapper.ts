@@ -2,7 +2,7 @@
 import type {
   Backend,
   Batch,
-  Claim,
+  LockRequest,
   HistoryRequest,
   Hold,
   Notice,
@@ -135,7 +135,7 @@ export class BackendWrapper implements Backend {
     );
   }
 
-  followHolders(request: string, signal: AbortSignal): AsyncIterable<readonly Claim[]> {
+  followHolders(request: string, signal: AbortSignal): AsyncIterable<readonly LockRequest[]> {
     return this.stream(
       { method: 'followHolders', request },
       (limit) => this.inner.followHolders(request, limit),

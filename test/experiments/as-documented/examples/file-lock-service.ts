@@ -27,9 +27,9 @@ export const story = defineStory({
     const earlier = await locks.acquire('files/report');
 
     const anna = app.start('anna', 'sign.ts anna', { pauseAt: { line: 'files.write' } });
-    const findClaim = async () => (await locks.inspect('files/report')).waiters[0];
-    await eventually(async () => Boolean(await findClaim()), "anna's claim", PATIENCE_MS);
-    const { token } = (await findClaim())!;
+    const findLockRequest = async () => (await locks.inspect('files/report')).waiters[0];
+    await eventually(async () => Boolean(await findLockRequest()), "anna's lock request", PATIENCE_MS);
+    const { token } = (await findLockRequest())!;
     first.program.child.kill('SIGKILL');
     app.say(`waits with token ${token}, and her server is killed`, 'anna');
     await earlier.release();

@@ -1,5 +1,5 @@
 /**
- * A complete backend in memory, written against the public contract alone. It prefers clarity to speed: all claims are in
+ * A complete backend in memory, written against the public contract alone. It prefers clarity to speed: all lock requests are in
  * one list, and every stream reads its whole state again after each change.
  */
 import { randomBytes } from 'node:crypto';
@@ -7,9 +7,9 @@ import { type Clock, HoldfastError, type Token } from 'holdfast';
 import {
   type Backend,
   type Batch,
-  type Claim,
-  type ClaimId,
-  type ClaimOperation,
+  type LockRequest,
+  type LockRequestId,
+  type RequestOperation,
   compareText,
   type HistoryRequest,
   type Hold,
@@ -38,10 +38,10 @@ interface Session extends SessionRequest {
   lastBatch: { readonly number: number; readonly results: readonly Result[] };
 }
 
-/** A claim in the queue of one name. A place that has ended stays until its release, for its notice. */
+/** A lock request in the queue of one name. A place that has ended stays until its release, for its notice. */
 interface Place extends Hold {
   readonly session: Session;
-  readonly id: ClaimId;
+  readonly id: LockRequestId;
   readonly mode: Mode;
   readonly sinceMs: number;
   state: 'waiting' | 'held' | 'ended';
@@ -130,7 +130,7 @@ export class SmallBackend implements Backend {
     });
   }
 
-  followHolders(name: string, signal: AbortSignal): AsyncIterable<readonly Claim[]> {
+  followHolders(name: string, signal: AbortSignal): AsyncIterable<readonly LockRequest[]> {
     return this.#follow(signal, () => this.#describe(name, 'held'));
   }
 
@@ -173,8 +173,8 @@ export class SmallBackend implements Backend {
     if (this.isFull && needsRoom(operation))
       return { type: 'rejected', code: 'no-space', message: 'the store is full' };
     switch (operation.type) {
-      case 'claim':
-        return this.#claim(session, operation);
+      case 'request':
+        return this.#request(session, operation);
       case 'write':
         return this.#write(session, operation);
       case 'release':
@@ -207,14 +207,14 @@ export class SmallBackend implements Backend {
     }
   }
 
-  #claim(session: Session, { id, names, mode, wait, value }: ClaimOperation): Result {
+  #request(session: Session, { id, names, mode, wait, value }: RequestOperation): Result {
     if (!wait && !names.every((name) => canHold(mode, this.#queue(name)))) return { type: 'busy' };
     const token = ++this.#status.lastToken;
-    const claim = { session, id, token, generation: 0, mode, value, sinceMs: this.#clock.wall() };
-    const places = names.map((name): Place => ({ ...claim, name, state: 'waiting' }));
+    const lockRequest = { session, id, token, generation: 0, mode, value, sinceMs: this.#clock.wall() };
+    const places = names.map((name): Place => ({ ...lockRequest, name, state: 'waiting' }));
     this.#places.push(...places);
     this.#grant();
-    return { type: 'claimed', token, notices: toNotices(places) };
+    return { type: 'requested', token, notices: toNotices(places) };
   }
 
   #write({ id }: Session, { expect, holds, changes }: WriteOperation): Result {
@@ -258,13 +258,13 @@ export class SmallBackend implements Backend {
     );
   }
 
-  #describe(name: string, wanted: Place['state']): Claim[] {
+  #describe(name: string, wanted: Place['state']): LockRequest[] {
     return this.#queue(name)
       .filter(({ state }) => state === wanted)
       .map(({ session, token, generation, mode, slot, value, sinceMs, heldSinceMs }) => {
-        const claim = { token, generation, mode, slot, value, sinceMs, heldSinceMs };
+        const lockRequest = { token, generation, mode, slot, value, sinceMs, heldSinceMs };
         const ttlLeftMs = session.expiry!.atMs - this.#clock.now();
-        return { ...claim, ...session.by, session: session.id, ttlLeftMs };
+        return { ...lockRequest, ...session.by, session: session.id, ttlLeftMs };
       });
   }
 

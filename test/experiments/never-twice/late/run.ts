@@ -294,12 +294,12 @@ class Run {
     }
   }
 
-  /** Checks that no claim remains in the store, because every one was released or given up. */
+  /** Checks that no lock request remains in the store, because every one was released or given up. */
   async checkStore(backend: Backend, prefix: string): Promise<void> {
     const query = { prefix, limit: 1_000 };
     for (const { name, holders, waiters } of (await backend.queues(query)).items) {
       for (const { holder } of [...holders, ...waiters])
-        this.violate(`${holder} still claims ${name}`);
+        this.violate(`${holder} still requests ${name}`);
     }
     const { items } = await backend.records(query);
     this.#checkStock(items);

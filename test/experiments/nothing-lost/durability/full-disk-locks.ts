@@ -35,7 +35,7 @@ async function fill(writer: LocksWriter, from: number): Promise<Counts> {
       life: i % 2 ? 'process' : 'ttl',
     });
     const operations = [
-      { type: 'claim', id: 1, names: ['queue'], mode: 'exclusive', wait: true },
+      { type: 'request', id: 1, names: ['queue'], mode: 'exclusive', wait: true },
     ] as const;
     await writer.owner.call('apply', { session, number: 1, operations });
   }

@@ -43,7 +43,7 @@ export class LocksWriter {
     const operations: Operation[] = [
       { type: 'write', expect: [], holds: [], changes: [{ key, value }] },
       { type: 'release', id: number - 1 },
-      { type: 'claim', id: number, names: [session], mode: 'exclusive', wait: false },
+      { type: 'request', id: number, names: [session], mode: 'exclusive', wait: false },
     ];
     const [result] = await this.owner.call('apply', { session, number, operations });
     this.#idle.push({ session, number: number + 1 });

@@ -26,8 +26,8 @@ export interface Schedule {
 }
 
 export const SCHEDULES: Readonly<Record<string, Schedule>> = {
-  'claims wait for a transaction lock': {
-    run: claimDuringTransaction,
+  'lock requests wait for a transaction lock': {
+    run: requestDuringTransaction,
     edits: [
       [
         'holdfast.exclude_transactions',
@@ -42,12 +42,12 @@ export const SCHEDULES: Readonly<Record<string, Schedule>> = {
     ],
     harm: 'holders that overlap',
   },
-  'the guard requires the claim': {
+  'the guard requires the lock request': {
     run: writeAfterTransaction,
     edits: [
       [
         'holdfast_guard.begin_fenced',
-        'holdfast_guard.require_claim(lock, name, token, pinned)',
+        'holdfast_guard.require_lock_request(lock, name, token, pinned)',
         'true',
       ],
     ],
@@ -55,7 +55,7 @@ export const SCHEDULES: Readonly<Record<string, Schedule>> = {
   },
 };
 
-/** Long enough for several polls of a waiting claim. */
+/** Long enough for several polls of a waiting lock request. */
 const POLLS_MS = 300;
 
 /** Returns the number of cases, and their runs. */
@@ -95,17 +95,17 @@ export async function withEdits<T>(
 }
 
 /** A lease is requested while a healthy transaction holds the name. */
-async function claimDuringTransaction(world: World, cases: readonly Case[]): Promise<void> {
+async function requestDuringTransaction(world: World, cases: readonly Case[]): Promise<void> {
   const { fleet } = world;
   const transactions = await Promise.all(cases.map((one) => holdInTransaction(world, one)));
   const leases = cases.map(({ lease, leaseHolder }) =>
     fleet.start(leaseHolder, { ...lease, delay: 'gate' }),
   );
   const names = cases.map(({ lease }) => `'${lease.names[0]}'`);
-  // A claim waits in the queue. A holder, which has got its grant too early, waits in `withFence`.
-  const waiters = `select from holdfast.claim where name in (${names}) and state = 'waiting'
+  // A lock request waits in the queue. A holder, which has got its grant too early, waits in `withFence`.
+  const waiters = `select from holdfast.lock_request where name in (${names}) and state = 'waiting'
     union all select from pg_locks where locktype = 'advisory' and not granted`;
-  await fleet.until(async () => (await query(world, waiters)).length >= cases.length, 'the claims');
+  await fleet.until(async () => (await query(world, waiters)).length >= cases.length, 'the lock requests');
   await pause(POLLS_MS);
   await Promise.all(
     [...transactions, ...leases].map((run) => finishAs(world, run, 'acknowledged')),

@@ -1,8 +1,8 @@
 /**
  * The layout of keys. Queues use that of etcd, so that `etcdctl lock` and Go's `concurrency` package wait in them too.
  *
- *   orders/42/7a3f                         a claim of an etcd client, named after its lease
- *   orders/42/51c0-1                       a claim of ours; its value describes it (`claim.ts`)
+ *   orders/42/7a3f                         a lock request of an etcd client, named after its lease
+ *   orders/42/51c0-1                       a lock request of ours; its value describes it (`lock-request.ts`)
  *   orders/42/51c0-c2                      a candidate; its value is what it proclaims, as etcd's clients expect
  *   orders/42.holdfast/candidate/51c0-c2   the description of that candidate
  *   <namespace>.holdfast/session/51c0/…    the sequence of a session (`session/sequence.ts`), and the notes of forced releases
@@ -16,31 +16,31 @@ import { leaseHex } from '../../kv/model/lease.ts';
 import { type KeyRange, prefixRange } from '../../kv/model/range.ts';
 import type { LeaseId } from '../../kv/model/transaction.ts';
 
-const CLAIM_PART = /^([0-9a-f]{1,16})(?:-(c?)\d+)?$/;
+const LOCK_REQUEST_PART = /^([0-9a-f]{1,16})(?:-(c?)\d+)?$/;
 const SESSION_KEY = /^(.*?)\.holdfast\/session\/([1-9a-f][0-9a-f]{0,15})\//s;
 /** Long enough for any namespace. The limit is needed because a server passes keys of any length. */
 const SESSION_PREFIX_BYTES_MAX = 4_096;
 
-export interface ClaimKey {
+export interface LockRequestKey {
   readonly name: string;
-  /** The lease that made the claim. A moved claim keeps its key, and has another lease. */
+  /** The lease that made the lock request. A moved lock request keeps its key, and has another lease. */
   readonly lease: LeaseId;
   readonly isCandidate: boolean;
 }
 
-/** Contains the claims on a name, but also those on names below it, and any other data. */
+/** Contains the lock requests on a name, but also those on names below it, and any other data. */
 export function queueRange(name: string): KeyRange {
   return prefixRange(utf8(`${name}/`));
 }
 
-export function claimKey({ name, lease, isCandidate }: ClaimKey, number: number): string {
+export function lockRequestKey({ name, lease, isCandidate }: LockRequestKey, number: number): string {
   return `${name}/${leaseHex(lease)}-${isCandidate ? 'c' : ''}${number}`;
 }
 
-/** Returns `undefined` if no claim can have this key. */
-export function parseClaimKey(key: string): ClaimKey | undefined {
+/** Returns `undefined` if no lock request can have this key. */
+export function parseLockRequestKey(key: string): LockRequestKey | undefined {
   const slash = key.lastIndexOf('/');
-  const match = slash > 0 && CLAIM_PART.exec(key.slice(slash + 1));
+  const match = slash > 0 && LOCK_REQUEST_PART.exec(key.slice(slash + 1));
   if (!match || isInternalKey(key)) return undefined;
   return {
     name: key.slice(0, slash),
@@ -49,13 +49,13 @@ export function parseClaimKey(key: string): ClaimKey | undefined {
   };
 }
 
-/** The key that describes the candidate with this claim. */
-export function candidateKey(claim: string): string {
-  const slash = claim.lastIndexOf('/');
-  return `${claim.slice(0, slash)}.holdfast/candidate${claim.slice(slash)}`;
+/** The key that describes the candidate with this lock request. */
+export function candidateKey(lockRequest: string): string {
+  const slash = lockRequest.lastIndexOf('/');
+  return `${lockRequest.slice(0, slash)}.holdfast/candidate${lockRequest.slice(slash)}`;
 }
 
-/** Whether a key is neither a claim nor a record. */
+/** Whether a key is neither a lock request nor a record. */
 export function isInternalKey(key: string): boolean {
   return /\.holdfast\/(session|candidate)\/|^\.holdfast\/(era|authority)$|\0/.test(key);
 }

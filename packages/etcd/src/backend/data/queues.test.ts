@@ -1,9 +1,9 @@
-/** Which keys are claims, and which claims hold their name. */
+/** Which keys are lock requests, and which lock requests hold their name. */
 
 import { expect, test } from 'vitest';
 import { utf8 } from '../../../../holdfast/src/base/bytes.ts';
 import type { KeyValue } from '../../kv/model/transaction.ts';
-import { type Description, encodeDescription, parseClaim } from './claim.ts';
+import { type Description, encodeDescription, parseLockRequest } from './lock-request.ts';
 import { findQueues } from './queues.ts';
 
 type Entry = readonly [key: string, value: string | Description, lease?: bigint];
@@ -43,7 +43,7 @@ test('a lock of etcdctl has no value, its election has one, and both are of the 
   ]);
 });
 
-test('a claim keeps the token and the session of its history', () => {
+test('a lock request keeps the token and the session of its history', () => {
   const [queue] = queuesOf(['a/7a-0', { mode: 'exclusive', historyNumber: 1, tokenOffset: 500 }]);
   expect(queue!.holders).toMatchObject([{ token: 501, session: '7a-1' }]);
 });
@@ -76,13 +76,13 @@ test('a reader waits behind a client of etcd', () => {
   expect([queue!.holders.length, queue!.waiters.length]).toEqual([2, 2]);
 });
 
-test('a key that does not end with its own lease is no claim, unless it was moved', () => {
-  expect(isClaim(toKv(['a/7a-0', { mode: 'exclusive', generation: 1 }, 0x7bn]))).toBe(true);
-  expect(isClaim(toKv(['a/7a-0', '{}', 0x7bn]))).toBe(false);
-  expect(isClaim(toKv(['a/7a', '', 0n]))).toBe(false);
-  expect(isClaim(toKv(['.holdfast/session/7/sequence/7', '', 7n]))).toBe(false);
+test('a key that does not end with its own lease is no lock request, unless it was moved', () => {
+  expect(isLockRequest(toKv(['a/7a-0', { mode: 'exclusive', generation: 1 }, 0x7bn]))).toBe(true);
+  expect(isLockRequest(toKv(['a/7a-0', '{}', 0x7bn]))).toBe(false);
+  expect(isLockRequest(toKv(['a/7a', '', 0n]))).toBe(false);
+  expect(isLockRequest(toKv(['.holdfast/session/7/sequence/7', '', 7n]))).toBe(false);
 });
 
-function isClaim(kv: Parameters<typeof parseClaim>[0]): boolean {
-  return parseClaim(kv) !== undefined;
+function isLockRequest(kv: Parameters<typeof parseLockRequest>[0]): boolean {
+  return parseLockRequest(kv) !== undefined;
 }

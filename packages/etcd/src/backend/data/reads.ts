@@ -1,6 +1,6 @@
 /** The reads and streams of the contract that need no session. */
 import { isUtf8 } from 'node:buffer';
-import type { Claim, StoredRecord } from 'holdfast';
+import type { LockRequest, StoredRecord } from 'holdfast';
 import type { Queue } from 'holdfast/backend';
 import {
   compareText,
@@ -13,10 +13,10 @@ import { text, utf8 } from 'holdfast/internal';
 import { type KeyRange, keyAfter, prefixRange } from '../../kv/model/range.ts';
 import { tokenAt } from '../../kv/model/token.ts';
 import type { Header, KeyValue } from '../../kv/model/transaction.ts';
-import { parseClaim } from './claim.ts';
-import { isInternalKey, parseClaimKey, parseSessionId, queueRange } from './keys.ts';
+import { parseLockRequest } from './lock-request.ts';
+import { isInternalKey, parseLockRequestKey, parseSessionId, queueRange } from './keys.ts';
 import { toQueues } from './queues.ts';
-import { readClaims, readQueue } from './read-claims.ts';
+import { readLockRequests, readQueue } from './read-lock-requests.ts';
 import { ignore, inChunks, read, type Store, type Txn } from './store.ts';
 
 const PAGE_KEYS_MAX = 1_000;
@@ -31,12 +31,12 @@ export async function readQueues(
     // The keys of `a-b` come before those of `a`, so a page of names is no page of keys.
     const isWanted = (name: string): boolean =>
       name.startsWith(query.prefix) && compareText(name, query.after ?? '') > 0;
-    const { header, claims } = await readClaims(txn, rangeOf(query), isWanted);
-    return toPage(header, toQueues(claims, header), query.limit);
+    const { header, lockRequests } = await readLockRequests(txn, rangeOf(query), isWanted);
+    return toPage(header, toQueues(lockRequests, header), query.limit);
   }
   const snapshots = await Promise.all(query.exactly.map((name) => readQueue(txn, name)));
   const { header } = snapshots[0] ?? (await read(txn));
-  const queues = snapshots.flatMap(({ claims }) => toQueues(claims, header));
+  const queues = snapshots.flatMap(({ lockRequests }) => toQueues(lockRequests, header));
   return toPage(header, await addTtls(store, queues, signal));
 }
 
@@ -58,12 +58,12 @@ export async function* followHolders(
   store: Store,
   name: string,
   signal: AbortSignal,
-): AsyncGenerator<readonly Claim[]> {
+): AsyncGenerator<readonly LockRequest[]> {
   const txn = store.reader(signal);
   let last = await readQueue(txn, name);
-  const holders = (): readonly Claim[] => toQueues(last.claims, last.header)[0]?.holders ?? [];
+  const holders = (): readonly LockRequest[] => toQueues(last.lockRequests, last.header)[0]?.holders ?? [];
   const isNews = ({ key, modRevision }: KeyValue): boolean =>
-    modRevision > last.header.revision && parseClaimKey(text(key))?.name === name;
+    modRevision > last.header.revision && parseLockRequestKey(text(key))?.name === name;
   yield holders();
   const request = { ...queueRange(name), startRevision: last.header.revision + 1 };
   for await (const { events } of store.watch(request, last.header.historyNumber, signal)) {
@@ -85,7 +85,7 @@ export async function* followRecords(
     Number.POSITIVE_INFINITY,
   );
   const history = historyOf(header);
-  // The event of a delete does not show whether the key was a record or a claim.
+  // The event of a delete does not show whether the key was a record or a lock request.
   const known = new Set(all.map(({ key }) => key));
   yield { history, isWhole: true, records: all, deleted: [] };
   for await (const { events } of store.watch(
@@ -132,7 +132,7 @@ async function listRecords(txn: Txn, range: KeyRange, count: number) {
 function toRecords(kvs: readonly KeyValue[], header: Header): StoredRecord[] {
   return kvs.flatMap((kv) => {
     const key = text(kv.key);
-    if (!isUtf8(kv.key) || isInternalKey(key) || parseClaim(kv)) return [];
+    if (!isUtf8(kv.key) || isInternalKey(key) || parseLockRequest(kv)) return [];
     return { key, value: text(kv.value), version: tokenAt(header, kv.modRevision) };
   });
 }
@@ -150,7 +150,7 @@ async function addTtls(
     if (lease) ttls.set(session, Math.round(lease.remainingTtlMs));
   };
   for (const sessions of inChunks([...ttls.keys()])) await Promise.all(sessions.map(readTtl));
-  const withTtl = (claim: Claim): Claim => ({ ...claim, ttlLeftMs: ttls.get(claim.session) });
+  const withTtl = (lockRequest: LockRequest): LockRequest => ({ ...lockRequest, ttlLeftMs: ttls.get(lockRequest.session) });
   return queues.map((queue) => ({ ...queue, holders: queue.holders.map(withTtl) }));
 }
 

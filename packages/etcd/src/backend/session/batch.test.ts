@@ -7,7 +7,7 @@ test.each<[string, number, (locks: LockClient, at: number) => Promise<unknown>]>
   ['locks', 40, (locks, at) => locks.withLock(`l${at}`, () => {})],
   ['permits', 16, (locks, at) => locks.semaphore(`s${at}`, 3).run(() => {})],
   ['tries', 16, (locks, at) => locks.tryWithLock(`l${at}`, () => {})],
-  ['claims on one name', 17, (locks) => locks.withLock('one', () => {})],
+  ['lock requests on one name', 17, (locks) => locks.withLock('one', () => {})],
 ])('of 40 %s, the first batch has %d', async (_, length, call) => {
   await using backend = etcdBackend(await openKv('memory:'));
   const apply = vi.spyOn(backend, 'apply');

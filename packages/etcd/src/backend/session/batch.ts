@@ -19,11 +19,11 @@ export function batchLength(operations: readonly Operation[]): number {
   let separate = 0;
   for (const [at, operation] of operations.entries()) {
     if (operation.type === 'release') continue;
-    const isClaim = operation.type === 'claim';
-    const isPlain = isClaim
+    const isLockRequest = operation.type === 'request';
+    const isPlain = isLockRequest
       ? operation.wait && typeof operation.mode === 'string'
       : operation.type === 'write';
-    const targets = isClaim ? operation.names : keysOf(operation);
+    const targets = isLockRequest ? operation.names : keysOf(operation);
     if (!isPlain || targets.some((target) => touched.has(target))) separate++;
     if (separate > SEPARATE_OPERATIONS_MAX) return at;
     for (const target of targets) touched.add(target);
@@ -43,9 +43,9 @@ class Group {
   admits(operation: Operation, names: readonly string[]): boolean {
     const { type } = operation;
     // A try may need a second transaction, which releases and writes must not overtake.
-    if (this.#hasTry && type !== 'claim') return false;
+    if (this.#hasTry && type !== 'request') return false;
     const isShareable = (name: string): boolean =>
-      type !== 'claim' && this.#names.get(name) === type;
+      type !== 'request' && this.#names.get(name) === type;
     return (
       names.every((name) => !this.#names.has(name) || isShareable(name)) &&
       !keysOf(operation).some((key) => this.#keys.has(key))
@@ -54,7 +54,7 @@ class Group {
 
   add(operation: Operation, names: readonly string[], plan: Plan): void {
     this.plans.push(plan);
-    this.#hasTry ||= operation.type === 'claim' && !operation.wait;
+    this.#hasTry ||= operation.type === 'request' && !operation.wait;
     for (const name of names) this.#names.set(name, operation.type);
     for (const key of keysOf(operation)) this.#keys.add(key);
   }
@@ -118,10 +118,10 @@ function toRejection(error: unknown): Result {
   return { type: 'rejected', code, message };
 }
 
-function namesOf({ claims }: Session, operation: Operation): readonly string[] {
-  if (operation.type === 'claim') return operation.names;
+function namesOf({ lockRequests }: Session, operation: Operation): readonly string[] {
+  if (operation.type === 'request') return operation.names;
   if (operation.type === 'write') return operation.holds.map(({ name }) => name);
-  return operation.type === 'release' ? claims.placesOf(operation.id).map(({ name }) => name) : [];
+  return operation.type === 'release' ? lockRequests.placesOf(operation.id).map(({ name }) => name) : [];
 }
 
 function keysOf(operation: Operation): readonly string[] {

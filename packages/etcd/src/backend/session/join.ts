@@ -1,12 +1,12 @@
-/** The operations `claim` and `release`. The token of a claim is the revision that creates its keys. */
-import { type ClaimId, type ClaimOperation, type Result, sessionEnded } from 'holdfast/backend';
+/** The operations `request` and `release`. The token of a lock request is the revision that creates its keys. */
+import { type LockRequestId, type RequestOperation, type Result, sessionEnded } from 'holdfast/backend';
 import { utf8 } from 'holdfast/internal';
 import type { Compare, PlainOperation } from '../../kv/model/transaction.ts';
-import { encodeDescription } from '../data/claim.ts';
+import { encodeDescription } from '../data/lock-request.ts';
 import { queueRange } from '../data/keys.ts';
 import { isFree } from '../data/queues.ts';
-import { readQueue } from '../data/read-claims.ts';
-import { hasEnded, type Place } from './own-claims.ts';
+import { readQueue } from '../data/read-lock-requests.ts';
+import { hasEnded, type Place } from './own-lock-requests.ts';
 import { isFatal, type Outcome, type Plan } from './sequence.ts';
 import type { Session } from './session.ts';
 import { type Ahead, behindOwn, findAhead, newestKeys, takeTurn, waitForTurn } from './turn.ts';
@@ -15,12 +15,12 @@ import { type Ahead, behindOwn, findAhead, newestKeys, takeTurn, waitForTurn } f
 const RACES_MAX = 8;
 
 /** An exclusive try first assumes that no key has the prefix of its queues, which saves a read. */
-export function planClaim(
+export function planLockRequest(
   session: Session,
-  operation: ClaimOperation,
+  operation: RequestOperation,
 ): Plan | (() => Promise<Result>) {
   if (operation.wait) return planJoin(session, operation, []);
-  if (operation.mode !== 'exclusive') return () => tryClaim(session, operation);
+  if (operation.mode !== 'exclusive') return () => tryRequest(session, operation);
   const plan = planJoin(
     session,
     operation,
@@ -29,13 +29,13 @@ export function planClaim(
   const finish = (outcome: Outcome) => {
     if (outcome.succeeded) return plan.finish(outcome);
     plan.cancel?.();
-    return tryClaim(session, operation);
+    return tryRequest(session, operation);
   };
   return { ...plan, finish };
 }
 
-export function planRelease({ claims, lease }: Session, id: ClaimId): Plan {
-  const places = claims.placesOf(id);
+export function planRelease({ lockRequests, lease }: Session, id: LockRequestId): Plan {
+  const places = lockRequests.placesOf(id);
   const success: PlainOperation[] = [];
   for (const place of places) {
     place.waiting?.abort();
@@ -50,21 +50,21 @@ export function planRelease({ claims, lease }: Session, id: ClaimId): Plan {
     success,
     isOutcomeOptional: true,
     finish({ succeeded }) {
-      claims.remove(id, succeeded && !places.some(hasEnded));
+      lockRequests.remove(id, succeeded && !places.some(hasEnded));
       return { type: 'done' };
     },
   };
 }
 
-function planJoin(session: Session, operation: ClaimOperation, compare: readonly Compare[]): Plan {
-  const { claims, lease } = session;
+function planJoin(session: Session, operation: RequestOperation, compare: readonly Compare[]): Plan {
+  const { lockRequests, lease } = session;
   const { id, names, mode, value, wait } = operation;
   const description = session.describe(mode, value);
   const previous =
     wait && mode === 'exclusive' && names.length === 1
-      ? claims.findEndOfCrowd(names[0]!)
+      ? lockRequests.findEndOfCrowd(names[0]!)
       : undefined;
-  const places = claims.create(id, names, description);
+  const places = lockRequests.create(id, names, description);
   const success: PlainOperation[] = previous ? [] : places.map(newestKeys);
   for (const { key, candidateKey } of places) {
     if (candidateKey) success.push({ type: 'put', key, value: utf8(value!), lease });
@@ -76,7 +76,7 @@ function planJoin(session: Session, operation: ClaimOperation, compare: readonly
       lease,
     });
   }
-  const cancel = (): void => claims.remove(id, true);
+  const cancel = (): void => lockRequests.remove(id, true);
   const finish = (outcome: Outcome) => finishJoin(session, operation, outcome, previous);
   return { compare, success, cancel, finish };
 }
@@ -85,12 +85,12 @@ function planJoin(session: Session, operation: ClaimOperation, compare: readonly
  * Reads the queues, and joins them if they are free and no key was added since. Other keys with the same prefix can make
  * that comparison too costly, or fail it for ever. The try then joins without it, and leaves again if it has lost a race.
  */
-async function tryClaim(session: Session, operation: ClaimOperation): Promise<Result> {
+async function tryRequest(session: Session, operation: RequestOperation): Promise<Result> {
   for (let races = 0; ; races++) {
     const compare: Compare[] = [];
     for (const name of operation.names) {
-      const { header, claims, isLong } = await readQueue(session.read, name);
-      if (!isFree(operation.mode, claims)) return { type: 'busy' };
+      const { header, lockRequests, isLong } = await readQueue(session.read, name);
+      if (!isFree(operation.mode, lockRequests)) return { type: 'busy' };
       if (!isLong && races < RACES_MAX) compare.push(noKeyAfter(name, header.revision));
     }
     const plan = planJoin(session, operation, compare);
@@ -102,25 +102,25 @@ async function tryClaim(session: Session, operation: ClaimOperation): Promise<Re
 
 async function finishJoin(
   session: Session,
-  { id, mode, wait }: ClaimOperation,
+  { id, mode, wait }: RequestOperation,
   { revision, results }: Outcome,
   previous: Place | undefined,
 ): Promise<Result> {
-  const places = session.claims.placesOf(id);
+  const places = session.lockRequests.placesOf(id);
   for (const [at, place] of places.entries()) {
-    session.claims.markStored(place, revision);
+    session.lockRequests.markStored(place, revision);
     const newest = results?.[at];
     const ahead =
       newest?.type === 'range'
         ? findAhead(place, revision, newest)
         : previous && behindOwn(place, previous, session.lease);
-    if (ahead && typeof mode === 'string' && isFree(mode, ahead.claims))
+    if (ahead && typeof mode === 'string' && isFree(mode, ahead.lockRequests))
       place.notice ??= { id, name: place.name, state: 'held' };
     else if (!place.notice) await takeTurnOrWait(session, place, ahead);
   }
   const notices = places.flatMap(({ notice }) => notice ?? []);
   if (wait || notices.length === places.length)
-    return { type: 'claimed', token: revision + session.tokenOffset, notices };
+    return { type: 'requested', token: revision + session.tokenOffset, notices };
   const release = planRelease(session, id);
   await commitPlan(session, release).then(release.finish, () =>
     Promise.reject(sessionEnded(session.id)),
@@ -128,7 +128,7 @@ async function finishJoin(
   return { type: 'busy' };
 }
 
-/** The claim exists now, so an error must not become a refusal. The waiter deals with it. */
+/** The lock request exists now, so an error must not become a refusal. The waiter deals with it. */
 async function takeTurnOrWait(
   session: Session,
   place: Place,

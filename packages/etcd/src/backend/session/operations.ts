@@ -1,22 +1,22 @@
-/** Translates the operations of the contract into steps of transactions. Claims and releases are in `join.ts`. */
+/** Translates the operations of the contract into steps of transactions. Lock requests and releases are in `join.ts`. */
 
 import { HoldfastError } from 'holdfast';
-import type { ClaimId, Hold, Operation, Result, WriteOperation } from 'holdfast/backend';
+import type { LockRequestId, Hold, Operation, Result, WriteOperation } from 'holdfast/backend';
 import { crc32c, utf8 } from 'holdfast/internal';
 import type { Compare, PlainOperation } from '../../kv/model/transaction.ts';
 import {
   createdAt,
   type Description,
   encodeDescription,
-  parseClaim,
-  type StoredClaim,
+  parseLockRequest,
+  type StoredLockRequest,
   unchanged,
-} from '../data/claim.ts';
+} from '../data/lock-request.ts';
 import { candidateKey, formatSessionId, noteKey } from '../data/keys.ts';
 import { lacksSlot } from '../data/queues.ts';
-import { readHolder, readQueue } from '../data/read-claims.ts';
-import { planClaim, planRelease } from './join.ts';
-import type { End, Place } from './own-claims.ts';
+import { readHolder, readQueue } from '../data/read-lock-requests.ts';
+import { planLockRequest, planRelease } from './join.ts';
+import type { End, Place } from './own-lock-requests.ts';
 import type { Plan, Step } from './sequence.ts';
 import type { Session } from './session.ts';
 import { storeSlots } from './turn.ts';
@@ -31,8 +31,8 @@ export function planOperation(
   operation: Operation,
 ): Plan | (() => Promise<Result>) {
   switch (operation.type) {
-    case 'claim':
-      return planClaim(session, operation);
+    case 'request':
+      return planLockRequest(session, operation);
     case 'release':
       return planRelease(session, operation.id);
     case 'proclaim':
@@ -46,7 +46,7 @@ export function planOperation(
   }
 }
 
-/** Returns `undefined` unless all holds are claims of this session, whose keys it knows. */
+/** Returns `undefined` unless all holds are lock requests of this session, whose keys it knows. */
 function planWrite(session: Session, operation: WriteOperation): Plan | undefined {
   const areHeld: Compare[] = [];
   for (const hold of operation.holds) {
@@ -107,8 +107,8 @@ async function areStillTrue(session: Session, compare: readonly Compare[]): Prom
   return compare.length === 0 || (await session.read({ compare })).succeeded;
 }
 
-async function proclaim(session: Session, id: ClaimId, value: string): Promise<Result> {
-  const [place] = session.claims.placesOf(id);
+async function proclaim(session: Session, id: LockRequestId, value: string): Promise<Result> {
+  const [place] = session.lockRequests.placesOf(id);
   if (!place) return NOT_HELD;
   const hold = { name: place.name, token: place.revision + session.tokenOffset, generation: 0 };
   for (;;) {
@@ -126,9 +126,9 @@ async function proclaim(session: Session, id: ClaimId, value: string): Promise<R
   }
 }
 
-/** The claim keeps its key, and so its place and token. Only its lease and description change. */
-async function move(session: Session, id: ClaimId, hold: Hold): Promise<Result> {
-  const { claims, lease, namespace, by, historyNumber } = session;
+/** The lock request keeps its key, and so its place and token. Only its lease and description change. */
+async function move(session: Session, id: LockRequestId, hold: Hold): Promise<Result> {
+  const { lockRequests, lease, namespace, by, historyNumber } = session;
   for (;;) {
     const holder = await readForRewrite(session, hold);
     if (!holder) return NOT_HELD;
@@ -143,22 +143,22 @@ async function move(session: Session, id: ClaimId, hold: Hold): Promise<Result> 
     };
     const place: Place = { id, name: hold.name, key, description, revision: 0 };
     const former = session.sibling(formatSessionId(holder.kv.lease, historyNumber));
-    const formerPlace = former?.claims.find(hold.name, createRevision);
+    const formerPlace = former?.lockRequests.find(hold.name, createRevision);
     let isMoved = false;
-    claims.add(id, { places: [place] });
+    lockRequests.add(id, { places: [place] });
     try {
       isMoved = await change(session, holder, [
         { type: 'put', key, value: encodeDescription(description), lease },
       ]);
     } finally {
-      if (!isMoved) claims.remove(id, false);
+      if (!isMoved) lockRequests.remove(id, false);
     }
     if (!isMoved) continue;
-    // This session may have had the claim before, without noticing that it left.
-    claims.markLost(claims.find(hold.name, createRevision));
-    former?.claims.markLost(formerPlace);
-    claims.markStored(place, createRevision);
-    claims.markHeld(place, description.slot);
+    // This session may have had the lock request before, without noticing that it left.
+    lockRequests.markLost(lockRequests.find(hold.name, createRevision));
+    former?.lockRequests.markLost(formerPlace);
+    lockRequests.markStored(place, createRevision);
+    lockRequests.markHeld(place, description.slot);
     return DONE;
   }
 }
@@ -173,7 +173,7 @@ async function breakHold(session: Session, hold: Hold, note: string): Promise<Re
     const writes: PlainOperation[] = [{ type: 'delete', key }];
     if (holder.isCandidate) writes.push({ type: 'delete', key: utf8(candidateKey(holder.key)) });
     if (hasNote) {
-      // One revision may create claims on several names.
+      // One revision may create lock requests on several names.
       const where = noteKey(
         holder.description.namespace ?? session.namespace,
         lease,
@@ -191,10 +191,10 @@ async function breakHold(session: Session, hold: Hold, note: string): Promise<Re
   }
 }
 
-/** Returns false if the claim has changed since it was read. */
+/** Returns false if the lock request has changed since it was read. */
 async function change(
   { sequence }: Session,
-  { kv }: StoredClaim,
+  { kv }: StoredLockRequest,
   success: readonly PlainOperation[],
 ): Promise<boolean> {
   const [outcome] = await sequence.commit([{ compare: [unchanged(kv)], success }]);
@@ -205,7 +205,7 @@ async function change(
 async function readLiveHolder(
   { read, historyNumber }: Session,
   hold: Hold,
-): Promise<StoredClaim | undefined> {
+): Promise<StoredLockRequest | undefined> {
   const holder = await readHolder(read, hold);
   return (holder?.description.historyNumber ?? historyNumber) === historyNumber
     ? holder
@@ -213,15 +213,15 @@ async function readLiveHolder(
 }
 
 /** Rewriting a permit must not store its slot before those of older permits. */
-async function readForRewrite(session: Session, hold: Hold): Promise<StoredClaim | undefined> {
+async function readForRewrite(session: Session, hold: Hold): Promise<StoredLockRequest | undefined> {
   for (;;) {
     const holder = await readLiveHolder(session, hold);
-    if (holder?.description.slot === undefined || !lacksSlot(parseClaim(holder.kv)!)) return holder;
-    const { claims } = await readQueue(session.read, hold.name);
-    await storeSlots(session, session.read, claims);
+    if (holder?.description.slot === undefined || !lacksSlot(parseLockRequest(holder.kv)!)) return holder;
+    const { lockRequests } = await readQueue(session.read, hold.name);
+    await storeSlots(session, session.read, lockRequests);
   }
 }
 
-function asHeld({ description }: StoredClaim): Description {
+function asHeld({ description }: StoredLockRequest): Description {
   return { ...description, heldSinceMs: description.heldSinceMs ?? description.sinceMs };
 }

@@ -3,7 +3,7 @@ import { linkAbort } from 'holdfast/internal';
 import { ignore } from '../data/store.ts';
 import { applyBatch } from './batch.ts';
 import { BatchRun } from './batch-run.ts';
-import { detectEndedClaims, readNotes, watchNotes } from './ended-claims.ts';
+import { detectEndedLockRequests, readNotes, watchNotes } from './ended-lock-requests.ts';
 import type { Session } from './session.ts';
 
 export class SessionRunner {
@@ -37,25 +37,25 @@ export class SessionRunner {
     const { session } = this;
     const mailbox = new Mailbox<Notice>();
     const watching = linkAbort(signal);
-    session.claims.followers.add(mailbox);
+    session.lockRequests.followers.add(mailbox);
     try {
       session.ensureLive();
-      for (const { notice } of session.claims.places) if (notice) mailbox.add(notice);
+      for (const { notice } of session.lockRequests.places) if (notice) mailbox.add(notice);
       this.#followNotes(watching.signal).catch((error) => mailbox.fail(session.explain(error)));
       do yield mailbox.take();
       while (await mailbox.wait(signal));
     } finally {
-      session.claims.followers.delete(mailbox);
+      session.lockRequests.followers.delete(mailbox);
       watching.unlink();
       watching.controller.abort();
     }
   }
 
   /** Never fails: the next renewal checks again. */
-  async checkClaims(): Promise<void> {
+  async checkLockRequests(): Promise<void> {
     if (this.#isChecking) return;
     this.#isChecking = true;
-    await detectEndedClaims(this.session).catch(() => {});
+    await detectEndedLockRequests(this.session).catch(() => {});
     this.#isChecking = false;
   }
 
@@ -78,7 +78,7 @@ export class SessionRunner {
     const { session } = this;
     if (session.lease === 0n) return;
     if (!session.sequence.hasBegun) await this.#ensureLease(signal);
-    // The claims of a user without session permission are refused, with a better message.
+    // The lock requests of a user without session permission are refused, with a better message.
     const revision = await readNotes(session, session.sendOnce).catch(ignore('permission-denied'));
     if (revision !== undefined) await watchNotes(session, revision, signal);
   }

@@ -1,4 +1,4 @@
-/** A session in the process that opened it: a lease, the progress of its last batch, and its claims. */
+/** A session in the process that opened it: a lease, the progress of its last batch, and its lock requests. */
 
 import { type Clock, HoldfastError, type Identity, type Mode } from 'holdfast';
 import {
@@ -12,10 +12,10 @@ import {
 import { waitAtMost } from 'holdfast/internal';
 import type { Header, LeaseId, TxnRequest, TxnResult } from '../../kv/model/transaction.ts';
 import { attachesLease } from '../../kv/model/txn-contents.ts';
-import type { Description } from '../data/claim.ts';
+import type { Description } from '../data/lock-request.ts';
 import { asTransient, type Store, type Txn } from '../data/store.ts';
 import { BatchRun } from './batch-run.ts';
-import { OwnClaims, type Place } from './own-claims.ts';
+import { OwnLockRequests, type Place } from './own-lock-requests.ts';
 import { Sequence } from './sequence.ts';
 
 export interface Time {
@@ -46,7 +46,7 @@ export class Session {
   readonly by: Identity;
   readonly store: Store;
   readonly time: Time;
-  readonly claims: OwnClaims;
+  readonly lockRequests: OwnLockRequests;
   readonly sequence: Sequence;
   /** The progress of the last batch. */
   run: BatchRun = new BatchRun();
@@ -63,7 +63,7 @@ export class Session {
     this.by = init.by;
     this.store = init.store;
     this.time = init.time;
-    this.claims = new OwnClaims(init.lease);
+    this.lockRequests = new OwnLockRequests(init.lease);
     this.sequence = new Sequence(this);
     this.#sessions = init.sessions;
     this.#answerMsMax = Math.min(RESPONSE_MS_MAX, init.ttlMs / 2);
@@ -104,7 +104,7 @@ export class Session {
   }
 
   findHeld({ name, token, generation }: Hold): Place | undefined {
-    const place = this.claims.find(name, token - this.tokenOffset);
+    const place = this.lockRequests.find(name, token - this.tokenOffset);
     return place?.notice && (place.description.generation ?? 0) === generation ? place : undefined;
   }
 
@@ -123,8 +123,8 @@ export class Session {
     this.#lost ??= withOutcome(this.explain(error), 'rejected');
     this.#sessions.delete(this.id);
     this.run.pause(this.#lost);
-    for (const { waiting } of this.claims.places) waiting?.abort();
-    for (const mailbox of this.claims.followers) mailbox.fail(this.#lost);
+    for (const { waiting } of this.lockRequests.places) waiting?.abort();
+    for (const mailbox of this.lockRequests.followers) mailbox.fail(this.#lost);
   }
 
   /** Returns the error that the client should get for a failure of the store. */

@@ -1,8 +1,8 @@
 /**
- * Waits until a claim holds its name. etcd grants nothing, so each waiter watches the claim before it, and a release wakes
- * one waiter. That waiter then confirms its claim by writing the time into it, which also proves that it still exists.
+ * Waits until a lock request holds its name. etcd grants nothing, so each waiter watches the lock request before it, and a release wakes
+ * one waiter. That waiter then confirms its lock request by writing the time into it, which also proves that it still exists.
  *
- * The next waiter sees this write. When a confirmed exclusive claim is gone, no older claim can be left, so the queue
+ * The next waiter sees this write. When a confirmed exclusive lock request is gone, no older lock request can be left, so the queue
  * is not read again, and a hand-over does not depend on its length. etcd's clients and candidates show no such write.
  *
  * etcd reads and sorts a whole queue to find its newest keys. So a session with many waiters in one queue does not ask:
@@ -22,34 +22,34 @@ import type {
 import {
   createdAt,
   encodeDescription,
-  parseClaim,
-  type StoredClaim,
+  parseLockRequest,
+  type StoredLockRequest,
   unchanged,
-} from '../data/claim.ts';
+} from '../data/lock-request.ts';
 import { queueRange } from '../data/keys.ts';
 import {
   countHolders,
-  findClaims,
+  findLockRequests,
   findHolders,
   freeSlots,
   isFree,
   lacksSlot,
 } from '../data/queues.ts';
-import { readQueue } from '../data/read-claims.ts';
+import { readQueue } from '../data/read-lock-requests.ts';
 import { type Found, inChunks, mayPass, read, type Txn } from '../data/store.ts';
-import { explainLoss } from './ended-claims.ts';
-import type { Place } from './own-claims.ts';
+import { explainLoss } from './ended-lock-requests.ts';
+import type { Place } from './own-lock-requests.ts';
 import type { Session } from './session.ts';
 
-/** The claim to wait for is nearly always among this many of the newest keys. */
+/** The lock request to wait for is nearly always among this many of the newest keys. */
 const NEWEST_KEYS = 4;
 
-/** The claims before a place at one revision, oldest first: all of them, or as many of the newest as decide its turn. */
+/** The lock requests before a place at one revision, oldest first: all of them, or as many of the newest as decide its turn. */
 export interface Ahead {
   readonly revision: Revision;
-  readonly claims: readonly StoredClaim[];
+  readonly lockRequests: readonly StoredLockRequest[];
   readonly isWhole: boolean;
-  /** Unknown claims may stand between these and the place, so the queue must be read when these are gone. */
+  /** Unknown lock requests may stand between these and the place, so the queue must be read when these are gone. */
   readonly hasGap?: boolean;
 }
 
@@ -65,9 +65,9 @@ export function findAhead(
   revision: Revision,
   { kvs, more }: Omit<Found, 'header'>,
 ): Ahead | undefined {
-  const claims = olderClaims(place, findClaims(kvs));
-  return !more || decidesTurn(place.description.mode, claims)
-    ? { revision, claims, isWhole: !more }
+  const lockRequests = olderLockRequests(place, findLockRequests(kvs));
+  return !more || decidesTurn(place.description.mode, lockRequests)
+    ? { revision, lockRequests, isWhole: !more }
     : undefined;
 }
 
@@ -85,13 +85,13 @@ export function behindOwn(place: Place, previous: Place, lease: LeaseId): Ahead 
   const isCandidate = previous.candidateKey !== undefined;
   return {
     revision,
-    claims: [{ name, isCandidate, key: text(key), kv, description }],
+    lockRequests: [{ name, isCandidate, key: text(key), kv, description }],
     isWhole: false,
     hasGap: place.revision > revision + 1,
   };
 }
 
-/** Gives the place its notice, or returns the claims for which it must wait. */
+/** Gives the place its notice, or returns the lock requests for which it must wait. */
 export async function takeTurn(
   session: Session,
   place: Place,
@@ -100,14 +100,14 @@ export async function takeTurn(
 ): Promise<Ahead | undefined> {
   for (let ahead = known; ; ahead = undefined) {
     ahead ??= await readAhead(txn, place);
-    if (!isFree(place.description.mode, ahead.claims)) return ahead;
-    if (!(await storeSlots(session, txn, ahead.claims))) continue;
+    if (!isFree(place.description.mode, ahead.lockRequests)) return ahead;
+    if (!(await storeSlots(session, txn, ahead.lockRequests))) continue;
     const isPermit = typeof place.description.mode === 'object';
     await confirm(
       session,
       place,
       txn,
-      isPermit ? freeSlots(findHolders(ahead.claims)).next().value : undefined,
+      isPermit ? freeSlots(findHolders(ahead.lockRequests)).next().value : undefined,
     );
     return undefined;
   }
@@ -139,16 +139,16 @@ export async function waitForTurn(
 
 /**
  * Stores the slots of holders that have none yet, whichever session they belong to. No permit gets its slot before all older
- * ones, so tokens rise in each slot. Returns false if one of the claims has changed.
+ * ones, so tokens rise in each slot. Returns false if one of the lock requests has changed.
  */
 export async function storeSlots(
   { time }: Session,
   txn: Txn,
-  queue: readonly StoredClaim[],
+  queue: readonly StoredLockRequest[],
 ): Promise<boolean> {
   const heldSinceMs = time.clock.wall();
-  for (const claims of inChunks(findHolders(queue).filter((_, at) => lacksSlot(queue[at]!)))) {
-    const success = claims.map(({ kv: { key }, description }): PutOperation => {
+  for (const lockRequests of inChunks(findHolders(queue).filter((_, at) => lacksSlot(queue[at]!)))) {
+    const success = lockRequests.map(({ kv: { key }, description }): PutOperation => {
       return {
         type: 'put',
         key,
@@ -156,7 +156,7 @@ export async function storeSlots(
         ignoreLease: true,
       };
     });
-    const { succeeded } = await txn({ compare: claims.map(({ kv }) => unchanged(kv)), success });
+    const { succeeded } = await txn({ compare: lockRequests.map(({ kv }) => unchanged(kv)), success });
     if (!succeeded) return false;
   }
   return true;
@@ -166,22 +166,22 @@ async function readAhead(txn: Txn, place: Place): Promise<Ahead> {
   const newest = await read(txn, { ...newestKeys(place), maxCreateRevision: place.revision - 1 });
   const ahead = findAhead(place, newest.header.revision, newest);
   if (ahead) return ahead;
-  const { header, claims } = await readQueue(txn, place.name);
-  return { revision: header.revision, claims: olderClaims(place, claims), isWhole: true };
+  const { header, lockRequests } = await readQueue(txn, place.name);
+  return { revision: header.revision, lockRequests: olderLockRequests(place, lockRequests), isWhole: true };
 }
 
-function olderClaims({ name, revision }: Place, claims: readonly StoredClaim[]): StoredClaim[] {
-  return claims.filter((claim) => claim.name === name && claim.kv.createRevision < revision);
+function olderLockRequests({ name, revision }: Place, lockRequests: readonly StoredLockRequest[]): StoredLockRequest[] {
+  return lockRequests.filter((lockRequest) => lockRequest.name === name && lockRequest.kv.createRevision < revision);
 }
 
-function decidesTurn(mode: Mode, newest: readonly StoredClaim[]): boolean {
+function decidesTurn(mode: Mode, newest: readonly StoredLockRequest[]): boolean {
   if (mode === 'exclusive') return newest.length > 0;
   if (mode === 'shared')
-    return newest.some((claim) => claim.description.mode !== 'shared' || isConfirmed(claim));
+    return newest.some((lockRequest) => lockRequest.description.mode !== 'shared' || isConfirmed(lockRequest));
   return countHolders(newest) < newest.length;
 }
 
-function isConfirmed({ description }: StoredClaim): boolean {
+function isConfirmed({ description }: StoredLockRequest): boolean {
   return description.heldSinceMs !== undefined;
 }
 
@@ -192,7 +192,7 @@ async function confirm(
   txn: Txn,
   slot: number | undefined,
 ): Promise<void> {
-  const { lease, time, claims } = session;
+  const { lease, time, lockRequests } = session;
   const { key, candidateKey, revision, description } = place;
   const heldSinceMs = time.clock.wall();
   const value = encodeDescription({
@@ -209,29 +209,29 @@ async function confirm(
   const answer = await txn({ compare, success: [put] }).catch((error) => {
     if (slot !== undefined || !HoldfastError.is(error, 'no-space')) throw error;
   });
-  if (answer?.succeeded) return claims.markHeld(place, slot);
+  if (answer?.succeeded) return lockRequests.markHeld(place, slot);
   const [kv] = (await read(txn, { key })).kvs;
   if (kv?.createRevision !== revision || kv.lease !== lease)
     await explainLoss(session, txn, [place]);
-  else claims.markHeld(place, parseClaim(kv)?.description.slot);
+  else lockRequests.markHeld(place, parseLockRequest(kv)?.description.slot);
 }
 
-/** Waits until the turn may have come. Returns the claims that are ahead then, if they are known without a read. */
+/** Waits until the turn may have come. Returns the lock requests that are ahead then, if they are known without a read. */
 async function waitForProgress(
   session: Session,
   place: Place,
   ahead: Ahead,
   signal: AbortSignal,
 ): Promise<Ahead | undefined> {
-  const { claims, revision } = ahead;
+  const { lockRequests, revision } = ahead;
   const { mode } = place.description;
   if (typeof mode === 'object') {
     // Any holder can free a permit, so the first waiter watches them all.
-    const watched = countHolders(claims) === claims.length ? claims : claims.slice(-1);
-    for await (const _ of watchClaims(session, { claims: watched, revision }, signal)) break;
+    const watched = countHolders(lockRequests) === lockRequests.length ? lockRequests : lockRequests.slice(-1);
+    for await (const _ of watchLockRequests(session, { lockRequests: watched, revision }, signal)) break;
     return undefined;
   }
-  const blocker = claims.findLast(
+  const blocker = lockRequests.findLast(
     ({ description }) => mode === 'exclusive' || description.mode !== 'shared',
   )!;
   const showsConfirmation =
@@ -239,23 +239,23 @@ async function waitForProgress(
     blocker.description.value === undefined &&
     blocker.description.historyNumber !== undefined;
   let isOldest =
-    (ahead.isWhole && blocker === claims[0]) || (showsConfirmation && isConfirmed(blocker));
-  for await (const change of watchClaims(session, { claims: [blocker], revision }, signal)) {
+    (ahead.isWhole && blocker === lockRequests[0]) || (showsConfirmation && isConfirmed(blocker));
+  for await (const change of watchLockRequests(session, { lockRequests: [blocker], revision }, signal)) {
     if (change === 'delete') break;
     isOldest ||= showsConfirmation;
   }
-  return isOldest && !ahead.hasGap ? { revision, claims: [], isWhole: true } : undefined;
+  return isOldest && !ahead.hasGap ? { revision, lockRequests: [], isWhole: true } : undefined;
 }
 
-/** Yields the changes of claims of one queue since a revision. */
-async function* watchClaims(
+/** Yields the changes of lock requests of one queue since a revision. */
+async function* watchLockRequests(
   { store, historyNumber, sendOnce }: Session,
-  { claims, revision }: Omit<Ahead, 'isWhole'>,
+  { lockRequests, revision }: Omit<Ahead, 'isWhole'>,
   signal: AbortSignal,
 ): AsyncGenerator<'put' | 'delete'> {
-  const newest = claims.at(-1)!;
-  const range: KeyRange = claims.length === 1 ? { key: newest.kv.key } : queueRange(newest.name);
-  const keys = new Set(claims.map(({ key }) => key));
+  const newest = lockRequests.at(-1)!;
+  const range: KeyRange = lockRequests.length === 1 ? { key: newest.kv.key } : queueRange(newest.name);
+  const keys = new Set(lockRequests.map(({ key }) => key));
   let isNew = true;
   // etcd serves a watch that starts in the past only every 100 ms. So this one starts now, and a read covers the gap.
   for await (const { header, events } of store.watch(range, historyNumber, signal)) {
@@ -266,7 +266,7 @@ async function* watchClaims(
         maxCreateRevision: newest.kv.createRevision,
       });
       const present = kvs.filter(({ key }) => keys.has(text(key)));
-      if (present.length < claims.length) yield 'delete';
+      if (present.length < lockRequests.length) yield 'delete';
       else if (present.some(({ modRevision }) => modRevision > revision)) yield 'put';
     }
     isNew = false;

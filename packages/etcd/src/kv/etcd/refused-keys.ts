@@ -34,7 +34,7 @@ export function nameRefusedKeys(
 }
 
 /**
- * The prefix to permit: claims are below their name, and the records of most primitives below `.holdfast/<kind>/<name>/`.
+ * The prefix to permit: lock requests are below their name, and the records of most primitives below `.holdfast/<kind>/<name>/`.
  * The keys of sessions and candidates go on with a lease, which differs for each session.
  */
 function placeOf(key: Bytes): string {

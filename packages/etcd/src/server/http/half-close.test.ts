@@ -26,9 +26,9 @@ test.each(['1.0', '1.1'])(
   },
 );
 
-test('a client that waits for a lock loses its claim', async () => {
+test('a client that waits for a lock loses its lock request', async () => {
   await using fixture = await ServerFixture.open();
-  const claims = async (): Promise<number> =>
+  const lockRequests = async (): Promise<number> =>
     (await fixture.kv.range(prefixRange(utf8('a/')))).count;
   await fixture.client().unary(LockService.Lock, { name: utf8('a') });
   const body = '{"name":"YQ=="}';
@@ -36,9 +36,9 @@ test('a client that waits for a lock loses its claim', async () => {
   socket.write(
     `POST /v3/lock/lock HTTP/1.1\r\nhost: localhost\r\ncontent-length: ${body.length}\r\n\r\n${body}`,
   );
-  await eventually(async () => (await claims()) === 2, 'the claim');
+  await eventually(async () => (await lockRequests()) === 2, 'the lock request');
 
   expect(await text(socket.end())).toBe('');
 
-  await eventually(async () => (await claims()) === 1, 'the claim to be deleted');
+  await eventually(async () => (await lockRequests()) === 1, 'the lock request to be deleted');
 });

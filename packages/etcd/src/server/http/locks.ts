@@ -31,7 +31,7 @@ export async function serveLocks(
 
 async function answer(exchange: Exchange, gateway: Gateway, backend: Backend): Promise<Response> {
   const { clock, log } = backend.options;
-  // Calls go on after a disconnect, because the claim of the caller must leave its queue.
+  // Calls go on after a disconnect, because the lock request of the caller must leave its queue.
   const calls = new AbortController();
   const member = exchange.target.startsWith('/v1/locks/acquire') ? ACQUIRES : undefined;
   const caller = gateway.callerOf(exchange, calls.signal, member);

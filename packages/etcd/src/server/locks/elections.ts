@@ -8,7 +8,7 @@ import { prefixRange } from '../../kv/model/range.ts';
 import type { Header, KeyValue, LeaseId, Revision } from '../../kv/model/transaction.ts';
 import { weighEvents } from '../../kv/model/watch/watch.ts';
 import type { ScheduledKv } from '../limits/kv-calls.ts';
-import { type Claim, type ClaimRequest, claim, leaseOf, linePrefix } from './line.ts';
+import { type LockRequest, type LockRequestParams, requestLock, leaseOf, linePrefix } from './line.ts';
 
 /**
  * Identifies one term of a leader. The key alone does not: with the same lease, a later term has
@@ -21,19 +21,19 @@ export interface LeaderKey {
   readonly lease: LeaseId;
 }
 
-/** When to stop waiting; see `ClaimRequest`. */
-export type Wait = Pick<ClaimRequest, 'signal' | 'abandoned' | 'withoutQuotas'>;
+/** When to stop waiting; see `LockRequestParams`. */
+export type Wait = Pick<LockRequestParams, 'signal' | 'abandoned' | 'withoutQuotas'>;
 
 export function lock(
   kv: ScheduledKv,
   { name, lease }: { readonly name: Bytes; readonly lease: LeaseId },
   wait: Wait,
-): Promise<Claim> {
+): Promise<LockRequest> {
   const expired = new HoldfastError('session-lost', 'mutex: session is expired');
-  return claim(kv, { name, lease, expired, ...wait });
+  return requestLock(kv, { name, lease, expired, ...wait });
 }
 
-/** Deletes a claim. Other keys are not deleted: a claim is attached to the lease in its name. */
+/** Deletes a lock request. Other keys are not deleted: a lock request is attached to the lease in its name. */
 export async function unlock(kv: ScheduledKv, key: Bytes): Promise<Header> {
   const lease = leaseOf(key);
   if (lease === undefined) {
@@ -56,7 +56,7 @@ export async function campaign(
     'lease-not-found',
     `the lease ${leaseHex(lease)} of this candidate ended while it waited`,
   );
-  const { key, createRevision, header } = await claim(kv, { ...request, expired, ...wait });
+  const { key, createRevision, header } = await requestLock(kv, { ...request, expired, ...wait });
   return { header, leader: { name, key, rev: createRevision, lease } };
 }
 

@@ -1,6 +1,6 @@
 /**
  * Detects transactions that take a lock or an election from its holder. Our clients mark them: the
- * transaction that deletes the claim also puts a note under the holder's lease, with the reason and
+ * transaction that deletes the lock request also puts a note under the holder's lease, with the reason and
  * the user.
  */
 
@@ -36,10 +36,10 @@ export function detectForcedRelease(
   request: TxnRequest,
   { succeeded, results: [result] }: TxnResult,
 ): { readonly key: string; readonly reason: string } | undefined {
-  const claim = request.success?.[0];
-  if (!succeeded || claim?.type !== 'delete' || claim.end?.length) return undefined;
+  const lockRequest = request.success?.[0];
+  if (!succeeded || lockRequest?.type !== 'delete' || lockRequest.end?.length) return undefined;
   if (result?.type !== 'delete' || result.deleted === 0) return undefined;
   const reason = reasonIn(request);
   if (reason === undefined) return undefined;
-  return { key: printable(claim.key), reason };
+  return { key: printable(lockRequest.key), reason };
 }

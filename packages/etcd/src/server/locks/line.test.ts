@@ -1,4 +1,4 @@
-/** Tests what happens to the claim of a client that leaves while it waits. */
+/** Tests what happens to the lock request of a client that leaves while it waits. */
 import { afterEach, beforeEach, describe, expect, test } from 'vitest';
 import { eventually, turn, within } from '../../../../../test/support/waiting.ts';
 import { text, utf8 } from '../../../../holdfast/src/base/bytes.ts';
@@ -12,7 +12,7 @@ import { ElectionService, LeaseService, LockService } from '../../wire/messages/
 import { GrpcClient } from '../../wire/net/client/grpc-client.ts';
 import { type RunningServer, serve } from '../serve.ts';
 import { observe } from './elections.ts';
-import { claim } from './line.ts';
+import { requestLock } from './line.ts';
 
 const NAME = utf8('line');
 const [HOLDER, WAITER, NEXT] = [7n, 8n, 9n] as const;
@@ -42,7 +42,7 @@ function clientOf(): GrpcClient {
   return client;
 }
 
-/** The leases of the claims in the line, ordered by key. */
+/** The leases of the lock requests in the line, ordered by key. */
 async function line(): Promise<string[]> {
   const { kvs } = await kv.range({ key: utf8('line/'), end: utf8('line0') });
   return kvs.map(({ key }) => text(key).slice('line/'.length));
@@ -66,11 +66,11 @@ test('calls that wait in a long line do not hold back the other calls of their c
   for (let ID = 10n; ID < 18n; ID++) {
     await within(client.unary(LeaseService.LeaseGrant, { ID, TTL: 600 }), 'a lease');
     lock(client, ID).catch(() => {});
-    await eventually(async () => (await line()).includes(ID.toString(16)), 'the claim');
+    await eventually(async () => (await line()).includes(ID.toString(16)), 'the lock request');
   }
 });
 
-test('a wait that a limit of the tenant ends leaves no claim', async () => {
+test('a wait that a limit of the tenant ends leaves no lock request', async () => {
   await lock(clientOf(), HOLDER);
   const limit = new HoldfastError('resource-exhausted', 'the limit of this tenant');
   const limited = new KvWrapper(kv);
@@ -80,11 +80,11 @@ test('a wait that a limit of the tenant ends leaves no claim', async () => {
   };
   const { signal } = new AbortController();
   const wait = { expired: limit, signal, abandoned: signal, withoutQuotas: kv };
-  await expect(claim(limited, { name: NAME, lease: WAITER, ...wait })).rejects.toBe(limit);
+  await expect(requestLock(limited, { name: NAME, lease: WAITER, ...wait })).rejects.toBe(limit);
   expect(await line()).toEqual(['7']);
 });
 
-test('Unlock deletes a claim of the lease that its key names, and no other key', async () => {
+test('Unlock deletes a lock request of the lease that its key names, and no other key', async () => {
   const put = (key: string) =>
     kv.txn({ success: [{ type: 'put', key: utf8(key), lease: HOLDER }] });
   const unlock = (key: string) => clientOf().unary(LockService.Unlock, { key: utf8(key) });
@@ -100,7 +100,7 @@ describe('a client that leaves while it waits', () => {
   test.each([
     { what: 'for a lock', wait: lock },
     { what: 'for a leadership', wait: campaign },
-  ])('loses its claim $what, although its lease lives', async ({ wait }) => {
+  ])('loses its lock request $what, although its lease lives', async ({ wait }) => {
     const { key } = await lock(clientOf(), HOLDER);
     const caller = new AbortController();
     const waiting = wait(clientOf(), WAITER, caller.signal);
@@ -109,7 +109,7 @@ describe('a client that leaves while it waits', () => {
     await eventually(async () => (await line()).length === 3, 'three in line');
     caller.abort(new HoldfastError('cancelled', 'enough'));
     await expect(waiting).rejects.toThrow('enough');
-    await eventually(async () => (await line()).length === 2, 'the claim to be gone');
+    await eventually(async () => (await line()).length === 2, 'the lock request to be gone');
     await clientOf().unary(LockService.Unlock, { key });
     expect(text((await within(next, 'the turn of the next')).key)).toBe('line/9');
     expect((await kv.leaseInfo(WAITER)).remainingTtlMs).toBeGreaterThan(0);
@@ -118,7 +118,7 @@ describe('a client that leaves while it waits', () => {
   test.each([
     { what: 'for a lock', wait: lock },
     { what: 'for a leadership', wait: campaign },
-  ])('loses its claim $what also if an earlier call has made it', async ({ wait }) => {
+  ])('loses its lock request $what also if an earlier call has made it', async ({ wait }) => {
     await lock(clientOf(), HOLDER);
     // As after a restart of the server, which ended the earlier call.
     const key = utf8('line/8');
@@ -127,13 +127,13 @@ describe('a client that leaves while it waits', () => {
     const waiting = wait(clientOf(), WAITER, caller.signal);
     const isTakenOver = async (): Promise<boolean> =>
       (await kv.range({ key })).kvs[0]!.version === 2;
-    await eventually(isTakenOver, 'the claim to be taken over');
+    await eventually(isTakenOver, 'the lock request to be taken over');
     caller.abort(new HoldfastError('cancelled', 'enough'));
     await expect(waiting).rejects.toThrow('enough');
-    await eventually(async () => (await line()).length === 1, 'the claim to be gone');
+    await eventually(async () => (await line()).length === 1, 'the lock request to be gone');
   });
 
-  test('does not delete a claim that another call with the same lease has received', async () => {
+  test('does not delete a lock request that another call with the same lease has received', async () => {
     const { key } = await lock(clientOf(), HOLDER);
     const first = lock(clientOf(), WAITER);
     await eventually(async () => (await line()).length === 2, 'two in line');
@@ -142,7 +142,7 @@ describe('a client that leaves while it waits', () => {
     const slow = new KvWrapper(kv);
     slow.range = (request, options) => turn.promise.then(() => kv.range(request, options));
     const caller = new AbortController();
-    const second = claim(slow, {
+    const second = requestLock(slow, {
       name: NAME,
       lease: WAITER,
       expired: new HoldfastError('session-lost', 'expired'),
@@ -150,10 +150,10 @@ describe('a client that leaves while it waits', () => {
       abandoned: caller.signal,
       withoutQuotas: kv,
     });
-    const claimed = { key: utf8('line/8') };
+    const requested = { key: utf8('line/8') };
     const isTakenOver = async (): Promise<boolean> =>
-      (await kv.range(claimed)).kvs[0]!.version === 2;
-    await eventually(isTakenOver, 'the claim to be taken over');
+      (await kv.range(requested)).kvs[0]!.version === 2;
+    await eventually(isTakenOver, 'the lock request to be taken over');
     await clientOf().unary(LockService.Unlock, { key });
     await within(first, 'its turn');
     caller.abort(new HoldfastError('cancelled', 'enough'));
@@ -162,36 +162,36 @@ describe('a client that leaves while it waits', () => {
     expect(await line()).toEqual(['8']);
   });
 
-  test('loses its claim also if the connection is lost', async () => {
+  test('loses its lock request also if the connection is lost', async () => {
     await lock(clientOf(), HOLDER);
     const lost = clientOf();
     const waiting = lock(lost, WAITER);
     waiting.catch(() => {});
     await eventually(async () => (await line()).length === 2, 'two in line');
     lost.destroy();
-    await eventually(async () => (await line()).length === 1, 'the claim to be gone');
+    await eventually(async () => (await line()).length === 1, 'the lock request to be gone');
   });
 
-  test('does not lose its claim if another call with the same lease has taken it over', async () => {
+  test('does not lose its lock request if another call with the same lease has taken it over', async () => {
     const { key } = await lock(clientOf(), HOLDER);
     const caller = new AbortController();
     const first = lock(clientOf(), WAITER, caller.signal);
     await eventually(async () => (await line()).length === 2, 'two in line');
-    const claimed = utf8('line/8');
-    const [before] = (await kv.range({ key: claimed })).kvs;
+    const requested = utf8('line/8');
+    const [before] = (await kv.range({ key: requested })).kvs;
     const again = lock(clientOf(), WAITER);
     const isTakenOver = async (): Promise<boolean> =>
-      (await kv.range({ key: claimed })).kvs[0]!.version === 2;
-    await eventually(isTakenOver, 'the claim to be taken over');
+      (await kv.range({ key: requested })).kvs[0]!.version === 2;
+    await eventually(isTakenOver, 'the lock request to be taken over');
     caller.abort(new HoldfastError('cancelled', 'enough'));
     await expect(first).rejects.toThrow('enough');
     await clientOf().unary(LockService.Unlock, { key });
     expect(text((await within(again, 'its turn')).key)).toBe('line/8');
-    const [after] = (await kv.range({ key: claimed })).kvs;
+    const [after] = (await kv.range({ key: requested })).kvs;
     expect([after!.createRevision, after!.lease]).toEqual([before!.createRevision, WAITER]);
   });
 
-  test('a holder that calls again gets the same claim', async () => {
+  test('a holder that calls again gets the same lock request', async () => {
     const client = clientOf();
     const first = await lock(client, HOLDER);
     expect((await lock(client, HOLDER)).key).toEqual(first.key);
@@ -199,7 +199,7 @@ describe('a client that leaves while it waits', () => {
   });
 });
 
-test('a waiting claim reads no values, which would stay in memory', async () => {
+test('a waiting lock request reads no values, which would stay in memory', async () => {
   await campaign(clientOf(), HOLDER);
   const values: Uint8Array[] = [];
   const spy = new KvWrapper(kv);
@@ -211,7 +211,7 @@ test('a waiting claim reads no values, which would stay in memory', async () => 
   const { signal } = new AbortController();
   const expired = new HoldfastError('session-lost', 'expired');
   const wait = { expired, signal, abandoned: signal, withoutQuotas: kv };
-  const waiting = claim(spy, { name: NAME, lease: WAITER, value: utf8('w'), ...wait });
+  const waiting = requestLock(spy, { name: NAME, lease: WAITER, value: utf8('w'), ...wait });
   await eventually(() => values.length > 0, 'the read of the line');
   await kv.revokeLease(HOLDER);
   await waiting;
@@ -273,14 +273,14 @@ describe('after a watch has failed because of a compaction', () => {
     await lock(clientOf(), HOLDER);
     const compacting = compactedAfter(() => kv.revokeLease(HOLDER), 2);
     const request = { name: NAME, lease: WAITER, ...wait, withoutQuotas: kv };
-    expect(text((await claim(compacting, request)).key)).toBe('line/8');
+    expect(text((await requestLock(compacting, request)).key)).toBe('line/8');
   });
 
-  test('a waiter notices that its claim was deleted meanwhile', async () => {
+  test('a waiter notices that its lock request was deleted meanwhile', async () => {
     await lock(clientOf(), HOLDER);
     const compacting = compactedAfter(() => kv.revokeLease(WAITER), 2);
     const request = { name: NAME, lease: WAITER, ...wait, withoutQuotas: kv };
-    await expect(within(claim(compacting, request), 'the error')).rejects.toBe(expired);
+    await expect(within(requestLock(compacting, request), 'the error')).rejects.toBe(expired);
   });
 
   test('an observer continues, and does not repeat the leader', async () => {
@@ -301,7 +301,7 @@ describe('after a watch has failed because of a compaction', () => {
 test('a waiter whose lease ends gets its error while the lock is still held', async () => {
   await lock(clientOf(), HOLDER);
   const waiting = lock(clientOf(), WAITER);
-  await eventually(async () => (await line()).length === 2, 'the claim');
+  await eventually(async () => (await line()).length === 2, 'the lock request');
   await kv.revokeLease(WAITER);
   await expect(waiting).rejects.toThrow('session is expired');
 }, 10_000);

@@ -1,9 +1,9 @@
 /**
- * The line of claims under a name, in the format of etcd's own primitives: one key per lease, ordered
- * by create revision. Each claim waits only for the one before it.
+ * The line of lock requests under a name, in the format of etcd's own primitives: one key per lease, ordered
+ * by create revision. Each lock request waits only for the one before it.
  *
- * After the wait, a claim reads its own key again. If its lease has ended, the claim fails. If the
- * client leaves or the wait fails, its claim is deleted. Otherwise its lease could live on and acquire
+ * After the wait, a lock request reads its own key again. If its lease has ended, the lock request fails. If the
+ * client leaves or the wait fails, its lock request is deleted. Otherwise its lease could live on and acquire
  * a lock that no client would ever release.
  *
  * Values are never read, because each waiting call would keep a copy in memory.
@@ -26,36 +26,36 @@ import type {
 } from '../../kv/model/transaction.ts';
 import type { ScheduledKv } from '../limits/kv-calls.ts';
 
-export interface Claim {
+export interface LockRequest {
   readonly key: Bytes;
   readonly createRevision: Revision;
   readonly header: Header;
 }
 
-export interface ClaimRequest {
+export interface LockRequestParams {
   readonly name: Bytes;
   readonly lease: LeaseId;
   /**
-   * Replaces the value of an earlier call with this lease. If absent, that value is kept; a new claim gets an empty
+   * Replaces the value of an earlier call with this lease. If absent, that value is kept; a new lock request gets an empty
    * value.
    */
   readonly value?: Bytes | undefined;
-  /** Thrown if the key of the claim is gone after the wait. */
+  /** Thrown if the key of the lock request is gone after the wait. */
   readonly expired: HoldfastError;
   /** Ends the wait. */
   readonly signal: AbortSignal;
-  /** Aborts if the client leaves or loses its permission. If only `signal` aborts, the claim keeps its place. */
+  /** Aborts if the client leaves or loses its permission. If only `signal` aborts, the lock request keeps its place. */
   readonly abandoned: AbortSignal;
-  /** The store that deletes the claim after an error. It has no quotas, because a quota may have caused the error. */
+  /** The store that deletes the lock request after an error. It has no quotas, because a quota may have caused the error. */
   readonly withoutQuotas: Pick<Kv, 'txn'>;
 }
 
-/** A claim after it has joined the line. */
+/** A lock request after it has joined the line. */
 interface Joined {
   /** Its header has the revision at which this call wrote the key. */
-  readonly claim: Claim;
+  readonly lockRequest: LockRequest;
   readonly isFirst: boolean;
-  /** An earlier call with the same lease may have received the claim. */
+  /** An earlier call with the same lease may have received the lock request. */
   readonly mayBeHeld: boolean;
 }
 
@@ -66,7 +66,7 @@ export function linePrefix(name: Bytes): Bytes {
 }
 
 /**
- * The lease that the key of a claim names, or undefined if it is not the key of a claim. Unlike the primitives, this
+ * The lease that the key of a lock request names, or undefined if it is not the key of a lock request. Unlike the primitives, this
  * accepts no suffix after the lease, because Unlock must not delete data such as `jobs/7-result`.
  */
 export function leaseOf(key: Bytes): LeaseId | undefined {
@@ -74,18 +74,18 @@ export function leaseOf(key: Bytes): LeaseId | undefined {
   return hex === undefined ? undefined : BigInt(`0x${hex}`);
 }
 
-/** Joins the line, waits until the claim is first, and returns it. */
-export async function claim(kv: ScheduledKv, request: ClaimRequest): Promise<Claim> {
+/** Joins the line, waits until the lock request is first, and returns it. */
+export async function requestLock(kv: ScheduledKv, request: LockRequestParams): Promise<LockRequest> {
   const prefix = linePrefix(request.name);
   request.signal.throwIfAborted();
   const joined = await join(kv, prefix, request);
   try {
     request.abandoned.throwIfAborted();
-    if (joined.isFirst) return joined.claim;
-    return await waitForTurn(kv, prefix, joined.claim, request);
+    if (joined.isFirst) return joined.lockRequest;
+    return await waitForTurn(kv, prefix, joined.lockRequest, request);
   } catch (error) {
     const isUnavailable = request.signal.aborted && !request.abandoned.aborted;
-    if (!joined.mayBeHeld && !isUnavailable) await deleteClaim(request.withoutQuotas, joined.claim);
+    if (!joined.mayBeHeld && !isUnavailable) await deleteLockRequest(request.withoutQuotas, joined.lockRequest);
     throw error;
   }
 }
@@ -93,16 +93,16 @@ export async function claim(kv: ScheduledKv, request: ClaimRequest): Promise<Cla
 async function waitForTurn(
   kv: ScheduledKv,
   prefix: Bytes,
-  joined: Claim,
-  { signal, abandoned, expired }: ClaimRequest,
-): Promise<Claim> {
+  joined: LockRequest,
+  { signal, abandoned, expired }: LockRequestParams,
+): Promise<LockRequest> {
   const { key, createRevision } = joined;
   await waitUntilFirst(kv, prefix, joined, signal);
   const { kvs, header } = await kv.range({ key, keysOnly: true }, { signal });
   const own = kvs[0];
   if (own?.createRevision !== createRevision) throw expired;
   if (own.modRevision === joined.header.revision) return { ...joined, header };
-  // Another call with this lease waits, too. Touch the key, so that the other call cannot delete the claim if its
+  // Another call with this lease waits, too. Touch the key, so that the other call cannot delete the lock request if its
   // client leaves.
   const isOwn = { key, target: 'create', result: '=', value: createRevision } as const;
   const touch = { type: 'put', key, ignoreValue: true, ignoreLease: true } as const;
@@ -111,21 +111,21 @@ async function waitForTurn(
   return { ...joined, header: changed.header };
 }
 
-/** Deletes the claim unless another call has changed it. If this fails, the end of its lease deletes it. */
-async function deleteClaim(kv: Pick<Kv, 'txn'>, { key, header }: Claim): Promise<void> {
+/** Deletes the lock request unless another call has changed it. If this fails, the end of its lease deletes it. */
+async function deleteLockRequest(kv: Pick<Kv, 'txn'>, { key, header }: LockRequest): Promise<void> {
   const untouched = { key, target: 'mod', result: '=', value: header.revision } as const;
   await kv.txn({ compare: [untouched], success: [{ type: 'delete', key }] }).catch(() => {});
 }
 
 /**
- * Creates the claim, or takes over the one that an earlier call with the same lease created. Taking
+ * Creates the lock request, or takes over the one that an earlier call with the same lease created. Taking
  * over changes the key, so that the earlier call does not delete it when its client leaves. The
  * transaction is not cancelled when the client leaves: its outcome must be known for the clean-up.
  */
 async function join(
   kv: ScheduledKv,
   prefix: Bytes,
-  { lease, value, abandoned }: ClaimRequest,
+  { lease, value, abandoned }: LockRequestParams,
 ): Promise<Joined> {
   const key = concatBytes(prefix, utf8(leaseHex(lease)));
   const owner = oldestOf(prefix);
@@ -142,17 +142,17 @@ async function join(
   const oldest = first(results[succeeded ? 1 : 2]);
   const isFirst = !oldest || oldest.createRevision === createRevision;
   return {
-    claim: { key, createRevision, header },
+    lockRequest: { key, createRevision, header },
     isFirst,
     mayBeHeld: isFirst && !succeeded,
   };
 }
 
-/** Waits until no earlier claim is left, or until this one is deleted. */
+/** Waits until no earlier lock request is left, or until this one is deleted. */
 async function waitUntilFirst(
   kv: ScheduledKv,
   prefix: Bytes,
-  own: Claim,
+  own: LockRequest,
   signal: AbortSignal,
 ): Promise<void> {
   for (;;) {
@@ -175,13 +175,13 @@ async function waitUntilFirst(
   }
 }
 
-async function exists(kv: ScheduledKv, claim: Claim, signal: AbortSignal): Promise<boolean> {
-  const { kvs } = await kv.range({ key: claim.key, keysOnly: true }, { signal });
-  return kvs[0]?.createRevision === claim.createRevision;
+async function exists(kv: ScheduledKv, lockRequest: LockRequest, signal: AbortSignal): Promise<boolean> {
+  const { kvs } = await kv.range({ key: lockRequest.key, keysOnly: true }, { signal });
+  return kvs[0]?.createRevision === lockRequest.createRevision;
 }
 
 /**
- * Waits until the key before this claim is deleted, or the claim's own key: a claim that is lost
+ * Waits until the key before this lock request is deleted, or the lock request's own key: a lock request that is lost
  * need not wait for its turn. It watches two single keys, so that a release wakes one waiter, not
  * the whole line. Returns the deleted key, or `undefined` if the revision was compacted. That happens when a
  * remote store reconnects after a long wait.
@@ -216,7 +216,7 @@ async function deletion(
 ): Promise<Bytes> {
   await using watch = kv.watch({ ...from, noPut: true }, { signal });
   for await (const { events } of watch) if (events.length > 0) return from.key;
-  throw new HoldfastError('closed', 'the watch ended while the claim waited');
+  throw new HoldfastError('closed', 'the watch ended while the lock request waited');
 }
 
 function oldestOf(prefix: Bytes): RangeOperation {

@@ -97,7 +97,7 @@ function electionService(backend: Backend): Handler[] {
   ];
 }
 
-/** Estimated memory of an observer or a waiting claim, without its name. */
+/** Estimated memory of an observer or a waiting lock request, without its name. */
 const WAITING_BYTES = 12_288;
 /** Copies of the name in memory: in keys and ranges, here and in the store. */
 const NAME_COPIES = 8;
@@ -160,7 +160,7 @@ function withPlainErrors<M extends Method>(
   });
 }
 
-interface Claimant {
+interface Requester {
   readonly name: Uint8Array;
   /** 0 if the client has sent no lease. */
   readonly lease: LeaseId;
@@ -168,28 +168,28 @@ interface Claimant {
 }
 
 /**
- * Waits in line until the claim is granted. When the server becomes unavailable, the wait ends and the claim
+ * Waits in line until the lock request is granted. When the server becomes unavailable, the wait ends and the lock request
  * stays: a client that calls again with the same lease, on any server, keeps its place. After
- * any other error the claim is deleted.
+ * any other error the lock request is deleted.
  */
 async function waitInLine<T>(
   backend: Backend,
-  { name, lease, call }: Claimant,
+  { name, lease, call }: Requester,
   work: (lease: LeaseId, wait: elections.Wait) => Promise<T>,
 ): Promise<T> {
   reserveMemory(call, name);
   const allowed = backend.authorizeUntilRevoked(call, readAndWrite(rangeOfLine(name)));
   const stop = backend.availability.link(allowed.signal);
-  const claim = (id: LeaseId): Promise<T> =>
+  const requestLock = (id: LeaseId): Promise<T> =>
     work(id, {
       signal: stop.signal,
       abandoned: allowed.signal,
       withoutQuotas: backend.kvCalls.withoutQuotas(call),
     });
   try {
-    if (lease === 0n) return await claim(await grantDefaultLease(backend, call));
+    if (lease === 0n) return await requestLock(await grantDefaultLease(backend, call));
     await backend.leaseAccess.authorize(lease, 'write', call);
-    return await claim(lease);
+    return await requestLock(lease);
   } finally {
     stop.unlink();
     allowed.unlink();

@@ -23,7 +23,7 @@ const call: Call = {
   header: () => undefined,
 };
 
-/** Runs `interrupt` between reading the claim and reading the keys. */
+/** Runs `interrupt` between reading the lock request and reading the keys. */
 class InterruptedKv extends KvWrapper {
   interrupt: () => Promise<unknown> = async () => {};
   /** The most keys that a range of a transaction returned. */
@@ -61,8 +61,8 @@ beforeEach(async () => {
 
 afterEach(() => kv.close());
 
-/** Adds a claim with a new lease. The first claim under a name is the holder's. */
-async function claim(name: string, ttlMs = 30_000): Promise<{ key: Uint8Array; lease: bigint }> {
+/** Adds a lock request with a new lease. The first lock request under a name is the holder's. */
+async function requestLock(name: string, ttlMs = 30_000): Promise<{ key: Uint8Array; lease: bigint }> {
   const { id } = await kv.grantLease({ ttlMs });
   const key = utf8(`${name}/${id.toString(16)}`);
   await kv.txn({ success: [{ type: 'put', key, lease: id }] });
@@ -74,7 +74,7 @@ const signedToken = (own: { key: Uint8Array; lease: bigint }, token = 0): Promis
 
 describe('a signed token', () => {
   test('made while the history number is raised keeps its token, and has the key of the new history', async () => {
-    const own = await claim('orders/42');
+    const own = await requestLock('orders/42');
     const { claims: before } = await signedToken(own);
     let raises = 0;
     kv.interrupt = async () => {
@@ -88,12 +88,12 @@ describe('a signed token', () => {
 
   test('is made for the holder of a lock whose name begins the keys of older data', async () => {
     await kv.txn({ success: [{ type: 'put', key: utf8('orders/42') }] });
-    const { claims } = await signedToken(await claim('orders'));
+    const { claims } = await signedToken(await requestLock('orders'));
     expect(claims.resource).toBe('orders');
   });
 
   test('does not live longer when the server pauses before it signs', async () => {
-    const own = await claim('orders/42');
+    const own = await requestLock('orders/42');
     await signedToken(own);
     const askedAtMs = clock.wall();
     kv.interrupt = async () => clock.skip(3_600_000);
@@ -103,22 +103,22 @@ describe('a signed token', () => {
   });
 
   test('expires with its lease, and never later than guards allow', async () => {
-    const short = await claim('short', 10_000);
-    const long = await claim('long', 86_400_000);
+    const short = await requestLock('short', 10_000);
+    const long = await requestLock('long', 86_400_000);
     clock.advance(4_000);
     expect((await signedToken(short)).validMs).toBe(6_000);
     expect((await signedToken(long)).validMs).toBe(SIGNED_TOKEN_LIFE_MS_MAX);
     clock.advance(6_000);
-    // The expired lease deletes the claim, perhaps a moment later.
+    // The expired lease deletes the lock request, perhaps a moment later.
     await expect(signedToken(short)).rejects.toMatchObject({
       code: expect.stringMatching(/^(lease-not-found|lock-lost)$/),
     });
   });
 
   test('is only for the holder, also when many older locks share its prefix', async () => {
-    for (let at = 0; at < 20; at++) await claim(`a/${at}`);
-    const holder = await claim('a');
-    const waiter = await claim('a');
+    for (let at = 0; at < 20; at++) await requestLock(`a/${at}`);
+    const holder = await requestLock('a');
+    const waiter = await requestLock('a');
     expect((await signedToken(holder)).claims.resource).toBe('a');
     await expect(signedToken(waiter)).rejects.toMatchObject({ code: 'lock-lost' });
     await kv.revokeLease(holder.lease);
@@ -130,14 +130,14 @@ describe('a signed token', () => {
       const puts = Array.from({ length: 100 }, (_, at) => utf8(`a/${page}/${at}`));
       await kv.txn({ success: puts.map((key) => ({ type: 'put', key })) });
     }
-    const [holder, waiter] = [await claim('a'), await claim('a')];
+    const [holder, waiter] = [await requestLock('a'), await requestLock('a')];
     expect((await signedToken(holder)).claims.resource).toBe('a');
     await expect(signedToken(waiter)).rejects.toMatchObject({ code: 'lock-lost' });
     expect(kv.mostKeys).toBe(4_096);
   });
 
   test('reads no values of the other keys that a client has put into the line', async () => {
-    const holder = await claim('a');
+    const holder = await requestLock('a');
     const value = new Uint8Array(10_000);
     for (let i = 1; i <= 200; i++) {
       const key = utf8(`a/${i.toString(16)}`);
@@ -155,7 +155,7 @@ describe('a signed token', () => {
       await kv.txn({ success: [{ type: 'put', key, lease: id }] });
       await expect(signedToken({ key, lease: id })).rejects.toMatchObject({ code: 'invalid-argument' });
     }
-    const long = await claim('x'.repeat(513));
+    const long = await requestLock('x'.repeat(513));
     await expect(signedToken(long)).rejects.toMatchObject({ code: 'invalid-argument' });
   });
 });

@@ -4,7 +4,7 @@
  * The order of the steps matters:
  *
  *   1. Read the clock. A server that pauses before it signs must not extend the expiry.
- *   2. Check the claim.
+ *   2. Check the lock request.
  *   3. Read the key, so that the key is not one that was retired before step 1.
  */
 
@@ -15,7 +15,7 @@ import { leaseHex } from '../../kv/model/lease.ts';
 import type { Header, LeaseId } from '../../kv/model/transaction.ts';
 import type { Backend } from '../backend.ts';
 import type { Call } from '../call.ts';
-import { type ClaimRequest, heldClaim } from './claim.ts';
+import { type LockRequestRef, heldLockRequest } from './lock-request.ts';
 
 export interface SigningResult {
   readonly header: Header;
@@ -25,21 +25,21 @@ export interface SigningResult {
 }
 
 const HOLDER_LENGTH_MAX = 200;
-/** Attempts when the history number is raised between reading the claim and reading the key. */
+/** Attempts when the history number is raised between reading the lock request and reading the key. */
 const ATTEMPTS_MAX = 4;
 
-export async function signToken(backend: Backend, request: ClaimRequest, call: Call): Promise<SigningResult> {
+export async function signToken(backend: Backend, request: LockRequestRef, call: Call): Promise<SigningResult> {
   backend.authorizer.requireUser(call.identity);
   const view = backend.view(call);
   for (let attempt = 0; attempt < ATTEMPTS_MAX; attempt++) {
     const wallMs = backend.options.clock.wall();
-    const { token, resource, lease, header } = await heldClaim(backend, request, call);
-    // This follows `heldClaim`, so that a caller without permission consumes none of its tenant's quota.
+    const { token, resource, lease, header } = await heldLockRequest(backend, request, call);
+    // This follows `heldLockRequest`, so that a caller without permission consumes none of its tenant's quota.
     const authority = await backend.authorityName(call);
     const validMs = await remainingLifeMs(backend, lease, call);
     const signer = await backend.admission.cheap(call, () => backend.signingKeys.signer());
     if (header.historyNumber !== signer.historyNumber) continue;
-    // The signed token names the caller's tenant, so the claim must be one of that tenant.
+    // The signed token names the caller's tenant, so the lock request must be one of that tenant.
     backend.authorizeAgain(call, view, []);
     const claims: SignedTokenClaims = {
       token,

@@ -6,8 +6,8 @@ import type {
   Backend,
   BackendLocation,
   Batch,
-  Claim,
-  ClaimId,
+  LockRequest,
+  LockRequestId,
   HistoryRequest,
   Notice,
   OpenedSession,
@@ -27,7 +27,7 @@ import type { Database } from './database.ts';
 import { followHolders, followRecords } from './follow.ts';
 import { Listener } from './listener.ts';
 import { followNotices } from './notices.ts';
-import type { Calls, ClaimState, Reply } from './protocol.ts';
+import type { Calls, LockRequestState, Reply } from './protocol.ts';
 import type { Event } from './subscriptions.ts';
 
 /** The time limit of a request. It is longer than the client's longest attempt, so that the client gives up first. */
@@ -70,8 +70,8 @@ export class DatabaseBackend implements Backend {
   async apply(batch: Batch, signal?: AbortSignal): Promise<readonly Result[]> {
     const { session, operations } = batch;
     const { response, dueMs } = await this.#call('apply', batch, signal);
-    const notices: ClaimState[] = [];
-    const released: ClaimId[] = [];
+    const notices: LockRequestState[] = [];
+    const released: LockRequestId[] = [];
     for (const [at, operation] of operations.entries()) {
       if (operation.type === 'release') released.push(operation.id);
       else notices.push(...findWaiting(operation, response.results[at]));
@@ -99,7 +99,7 @@ export class DatabaseBackend implements Backend {
     return (await this.#call('records', query, signal)).response;
   }
 
-  followHolders(name: string, signal: AbortSignal): AsyncIterable<readonly Claim[]> {
+  followHolders(name: string, signal: AbortSignal): AsyncIterable<readonly LockRequest[]> {
     return followHolders(this.#listener, name, signal);
   }
 
@@ -155,8 +155,8 @@ export class DatabaseBackend implements Backend {
   }
 }
 
-function findWaiting(operation: Operation, result: Result | undefined): ClaimState[] {
-  if (operation.type !== 'claim' || result?.type !== 'claimed') return [];
+function findWaiting(operation: Operation, result: Result | undefined): LockRequestState[] {
+  if (operation.type !== 'request' || result?.type !== 'requested') return [];
   return operation.names
     .filter((name) => !result.notices.some((notice) => notice.name === name))
     .map((name) => ({ id: operation.id, name, state: 'waiting' }));

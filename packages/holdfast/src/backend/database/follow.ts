@@ -1,6 +1,6 @@
 /** Follows holders and records. A notification only says that something may have changed, and the stream then reads. */
 import { abortable } from '../../base/abort.ts';
-import type { Claim, RecordUpdate } from '../contract.ts';
+import type { LockRequest, RecordUpdate } from '../contract.ts';
 import { type Listener, type Listening, RECHECK_MS } from './listener.ts';
 import type { Address, Reply } from './protocol.ts';
 import { Subscription } from './subscriptions.ts';
@@ -21,7 +21,7 @@ export function followHolders(
   listener: Listener,
   name: string,
   signal: AbortSignal,
-): AsyncIterable<readonly Claim[]> {
+): AsyncIterable<readonly LockRequest[]> {
   let last: string | undefined;
   const read = async () => {
     const { response, dueMs } = await listener.database.call('holders', { name });

@@ -1,9 +1,9 @@
-/** The notices of a session, from answers, notifications and polls. While no claim waits, the stream sends nothing. */
+/** The notices of a session, from answers, notifications and polls. While no lock request waits, the stream sends nothing. */
 import { abortable } from '../../base/abort.ts';
-import type { ClaimId, Notice, SessionId } from '../contract.ts';
+import type { LockRequestId, Notice, SessionId } from '../contract.ts';
 import { type Listener, RECHECK_MS } from './listener.ts';
-import type { ClaimState } from './protocol.ts';
-import { type ClaimChanges, Subscription } from './subscriptions.ts';
+import type { LockRequestState } from './protocol.ts';
+import { type LockRequestChanges, Subscription } from './subscriptions.ts';
 
 /** A program that takes a free lock and ends within this time never needs the second connection. */
 const START_MS = 100;
@@ -23,13 +23,13 @@ export async function* followNotices(
   const { clock } = database;
   const subscription = new Subscription(clock);
   const unsubscribe = database.subscriptions.add({ kind: 'session', topic: session }, subscription);
-  const claims = new KnownClaims();
+  const lockRequests = new KnownLockRequests();
   let hasStarted = false;
   let isNotified = false;
   let position = { ahead: 0, sinceMs: clock.now() };
 
   /** Polls become rarer far back in a queue, and while it stands still. */
-  const planPoll = (dueMs: ClaimChanges['dueMs']): void => {
+  const planPoll = (dueMs: LockRequestChanges['dueMs']): void => {
     const pollMs = Math.max(
       position.ahead * POLL_MS_PER_WAITER,
       (clock.now() - position.sinceMs) / 4,
@@ -39,11 +39,11 @@ export async function* followNotices(
       : listener.limitPoll(pollMs);
     const nextMs = Math.min(pauseMs, (dueMs ?? pauseMs) + 1);
     subscription.wakeWithin(
-      hasStarted ? Math.max(1, nextMs, claims.nameCount * POLL_MS_PER_NAME) : 0,
+      hasStarted ? Math.max(1, nextMs, lockRequests.nameCount * POLL_MS_PER_NAME) : 0,
     );
   };
 
-  const read = async (names?: string[]): Promise<ClaimChanges> => {
+  const read = async (names?: string[]): Promise<LockRequestChanges> => {
     isNotified = (await listener.listen()) !== undefined;
     signal.throwIfAborted();
     const { response, dueMs } = await database.call('notices', {
@@ -57,19 +57,19 @@ export async function* followNotices(
   try {
     subscription.wakeWithin(START_MS);
     for (;;) {
-      subscription.isIndifferent = claims.isEmpty && subscription.isEmpty;
+      subscription.isIndifferent = lockRequests.isEmpty && subscription.isEmpty;
       if (!(await subscription.wait(signal))) break;
       for (const event of subscription.take()) {
         const isWhole: boolean = event === 'stale' || (event === 'due' && !hasStarted);
-        if (event === 'due' && !isWhole && !claims.isWaiting) continue;
+        if (event === 'due' && !isWhole && !lockRequests.isWaiting) continue;
         const isRead = typeof event === 'string';
         const changes = isRead
-          ? await abortable(read(isWhole ? undefined : claims.awaitedNames()), signal)
+          ? await abortable(read(isWhole ? undefined : lockRequests.awaitedNames()), signal)
           : event;
         hasStarted ||= isWhole;
-        const { notices, hasJoined } = claims.update(changes);
+        const { notices, hasJoined } = lockRequests.update(changes);
         if (hasJoined) position = { ahead: 0, sinceMs: clock.now() };
-        if (claims.isWaiting && (isRead || hasJoined)) planPoll(changes.dueMs);
+        if (lockRequests.isWaiting && (isRead || hasJoined)) planPoll(changes.dueMs);
         if (notices.length > 0 || isWhole) yield notices;
       }
     }
@@ -80,12 +80,12 @@ export async function* followNotices(
   }
 }
 
-/** The names for which the claims of a session wait, and those for which they have ended. */
-class KnownClaims {
-  readonly #waiting = new Map<ClaimId, Set<string>>();
-  /** For each name, the number of claims that wait for it. */
+/** The names for which the lock requests of a session wait, and those for which they have ended. */
+class KnownLockRequests {
+  readonly #waiting = new Map<LockRequestId, Set<string>>();
+  /** For each name, the number of lock requests that wait for it. */
   readonly #counts = new Map<string, number>();
-  readonly #ended = new Map<ClaimId, Set<string>>();
+  readonly #ended = new Map<LockRequestId, Set<string>>();
 
   get isWaiting(): boolean {
     return this.#waiting.size > 0;
@@ -103,19 +103,19 @@ class KnownClaims {
     return [...this.#counts.keys()];
   }
 
-  /** Returns the notices to pass on, and whether a claim has joined a queue. */
-  update({ notices, released = [] }: ClaimChanges): { notices: Notice[]; hasJoined: boolean } {
-    const current = notices.filter((claim) => this.#note(claim));
+  /** Returns the notices to pass on, and whether a lock request has joined a queue. */
+  update({ notices, released = [] }: LockRequestChanges): { notices: Notice[]; hasJoined: boolean } {
+    const current = notices.filter((lockRequest) => this.#note(lockRequest));
     for (const id of released) {
       for (const name of this.#waiting.get(id) ?? []) this.#stopWaiting(id, name);
       this.#ended.delete(id);
     }
-    const passed = current.filter((claim) => claim.state !== 'waiting');
+    const passed = current.filter((lockRequest) => lockRequest.state !== 'waiting');
     return { notices: passed, hasJoined: passed.length < current.length };
   }
 
-  /** Returns false after the end of a claim: a notification of its grant can arrive later. */
-  #note({ id, name, state }: ClaimState): boolean {
+  /** Returns false after the end of a lock request: a notification of its grant can arrive later. */
+  #note({ id, name, state }: LockRequestState): boolean {
     if (this.#ended.get(id)?.has(name)) return false;
     if (state === 'waiting') this.#startWaiting(id, name);
     else this.#stopWaiting(id, name);
@@ -123,14 +123,14 @@ class KnownClaims {
     return true;
   }
 
-  #startWaiting(id: ClaimId, name: string): void {
+  #startWaiting(id: LockRequestId, name: string): void {
     const awaited = this.#waiting.get(id) ?? new Set<string>();
     if (awaited.has(name)) return;
     this.#waiting.set(id, awaited.add(name));
     this.#counts.set(name, (this.#counts.get(name) ?? 0) + 1);
   }
 
-  #stopWaiting(id: ClaimId, name: string): void {
+  #stopWaiting(id: LockRequestId, name: string): void {
     const awaited = this.#waiting.get(id);
     if (!awaited?.delete(name)) return;
     if (awaited.size === 0) this.#waiting.delete(id);

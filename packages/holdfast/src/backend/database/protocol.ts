@@ -1,8 +1,8 @@
 /** The requests and answers of the code in the database: `postgres/sql/001f-serve.sql` and `redis/lua/7-serve.lua`. */
 import type {
   Batch,
-  Claim,
-  ClaimId,
+  LockRequest,
+  LockRequestId,
   HistoryRequest,
   Notice,
   OpenedSession,
@@ -22,16 +22,16 @@ export interface Calls {
   open: [SessionRequest & { channel: string | undefined }, OpenedSession];
   renew: [{ session: SessionId }, { notices: Notice[] }];
   end: [{ session: SessionId }, true];
-  apply: [Batch, { results: Result[]; notices: ClaimState[] }];
+  apply: [Batch, { results: Result[]; notices: LockRequestState[] }];
   notices: [
     { session: SessionId; names: string[] | undefined },
-    { notices: ClaimState[]; ahead: number },
+    { notices: LockRequestState[]; ahead: number },
   ];
   queues: [Query, Page<Queue>];
   records: [Query, Page<StoredRecord>];
   follow: [Address & { channel: string }, true];
-  /** `firstWaiter` is a token. It makes the answer change when a claim begins to wait. */
-  holders: [{ name: string }, { holders: Claim[]; firstWaiter: number | null }];
+  /** `firstWaiter` is a token. It makes the answer change when a lock request begins to wait. */
+  holders: [{ name: string }, { holders: LockRequest[]; firstWaiter: number | null }];
   changes: [{ prefix: string; cursor: unknown }, RecordUpdate & { cursor: unknown }];
   status: [object, Status];
   history: [HistoryRequest, Status];
@@ -46,9 +46,9 @@ export interface Reply<T> {
   readonly dueMs: number | null;
 }
 
-export type ClaimState =
+export type LockRequestState =
   | Notice
-  | { readonly id: ClaimId; readonly name: string; readonly state: 'waiting' };
+  | { readonly id: LockRequestId; readonly name: string; readonly state: 'waiting' };
 
 /** The streams that a notification is for. */
 export interface Address {

@@ -2,21 +2,21 @@
 import type { Clock } from '../../base/clock.ts';
 import { parseObject } from '../../base/text.ts';
 import type { HoldfastError } from '../../model/errors.ts';
-import type { ClaimId, Notice } from '../contract.ts';
+import type { LockRequestId, Notice } from '../contract.ts';
 import { Mailbox } from '../mailbox.ts';
-import type { Address, ClaimState } from './protocol.ts';
+import type { Address, LockRequestState } from './protocol.ts';
 
 /** `stale`: the stream must read again. `due`: its timer has fired. */
-export type Event = 'stale' | 'due' | ClaimChanges;
+export type Event = 'stale' | 'due' | LockRequestChanges;
 
-export interface ClaimChanges {
-  readonly notices: readonly ClaimState[];
-  readonly released?: readonly ClaimId[];
+export interface LockRequestChanges {
+  readonly notices: readonly LockRequestState[];
+  readonly released?: readonly LockRequestId[];
   readonly dueMs?: number | null;
 }
 
 export class Subscription extends Mailbox<Event> {
-  /** Whether the stream is asleep and tracks no claim that a release could concern. Releases then need not wake it. */
+  /** Whether the stream is asleep and tracks no lock request that a release could concern. Releases then need not wake it. */
   isIndifferent = false;
   readonly #clock: Clock;
   #timer: { readonly atMs: number; readonly cancel: () => void } | undefined;

@@ -16,7 +16,7 @@ import { join } from 'node:path';
 import { buffer } from 'node:stream/consumers';
 import { afterEach, beforeEach, describe, expect, test, vi } from 'vitest';
 import { bundled } from '../../../../../scripts/bundled.ts';
-import { claim, put, SESSION, versions } from '../../../../../test/support/directory.ts';
+import { lockRequest, put, SESSION, versions } from '../../../../../test/support/directory.ts';
 import { connect } from '../../client/client.ts';
 import { SPARE_JOURNAL } from '../../storage/file/files.ts';
 import { ownerOf } from '../../storage/file/owner.ts';
@@ -96,7 +96,7 @@ describe('two backends on one directory', () => {
       void first.close();
       return apply.apply(this, args);
     });
-    const results = await second.apply({ session, number: 1, operations: [claim('a')] });
+    const results = await second.apply({ session, number: 1, operations: [lockRequest('a')] });
     expect(applied.mock.results.map(({ value }) => value)).toEqual([results, results]);
     expect((await second.queues({ exactly: ['a'] })).items).toMatchObject([
       { holders: [{ session }], waiters: [] },
@@ -161,7 +161,7 @@ describe('two backends on one directory', () => {
     const backend = await member();
     const { id: session } = await backend.open(SESSION);
     const applying = backend.apply(
-      { session, number: 1, operations: [claim('a')] },
+      { session, number: 1, operations: [lockRequest('a')] },
       AbortSignal.abort(),
     );
     await expect(applying).rejects.toMatchObject({ code: 'cancelled', outcome: 'rejected' });
@@ -216,7 +216,7 @@ describe('an owner in another process', () => {
     const child = await ownerElsewhere();
     const guest = await member();
     const before = ownerOf(directory)?.term;
-    // The next owner needs a new segment for its journal, and cannot create one: its claim succeeds, and then opening
+    // The next owner needs a new segment for its journal, and cannot create one: its lock request succeeds, and then opening
     // fails.
     const reserved = join(directory, SPARE_JOURNAL);
     await expect.poll(() => existsSync(reserved)).toBe(true);

@@ -16,7 +16,7 @@ import type { StoreTestOptions } from '../../storage/file/open-store.ts';
 import type {
   Backend,
   Batch,
-  Claim,
+  LockRequest,
   HistoryRequest,
   Notice,
   OpenedSession,
@@ -115,7 +115,7 @@ export class DirectoryBackend implements Backend {
     return this.#call('records', withFiniteLimit(query), signal);
   }
 
-  followHolders(name: string, signal: AbortSignal): AsyncIterable<readonly Claim[]> {
+  followHolders(name: string, signal: AbortSignal): AsyncIterable<readonly LockRequest[]> {
     return this.#follow('followHolders', name, signal);
   }
 

@@ -13,7 +13,7 @@ export interface DirectoryOptions {
   /** Accept FUSE and unknown file systems, which may be shared with other machines. @default false */
   readonly allowFuse?: boolean | undefined;
   /**
-   * Bytes of data above which new claims and records are refused. 0 means the maximum, 16 GiB.
+   * Bytes of data above which new lock requests and records are refused. 0 means the maximum, 16 GiB.
    * @default half of the machine's memory, at most 2 GiB
    */
   readonly quotaBytes?: number | undefined;

@@ -5,7 +5,7 @@
  *   D <session>                 the countdown of a session; see `store.ts`
  *   E <key>                     the session of an ephemeral record, so that opening need not read all records
  *   I                           the id of the store
- *   P <session> <claim> <name>  a place in a queue
+ *   P <session> <lock request> <name>  a place in a queue
  *   R <key>                     a record
  *   S <session>                 a session, with the results of its last batch
  */

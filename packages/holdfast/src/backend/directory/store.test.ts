@@ -4,7 +4,7 @@ import { join } from 'node:path';
 import { buffer } from 'node:stream/consumers';
 import { describe, expect, test, vi } from 'vitest';
 import {
-  claim,
+  lockRequest,
   member,
   put,
   SESSION,
@@ -35,7 +35,7 @@ describe('a session of 10 s', () => {
       });
     await using first = await at(0, 100);
     const { id: session } = await first.open({ ...SESSION, ttlMs: 10_000, life });
-    await first.apply({ session, number: 1, operations: [claim('a')] });
+    await first.apply({ session, number: 1, operations: [lockRequest('a')] });
     return async (wallS: number, { uptimeS = 100 + wallS, renews = false } = {}) => {
       await using backend = await at(wallS, uptimeS);
       if (renews) await backend.renew(session);
@@ -76,7 +76,7 @@ describe('a session of 10 s', () => {
 test('reads, notices, renewals and repeated batches write nothing', async () => {
   const backend = await member(temporaryDirectory());
   const { id: session } = await backend.open(SESSION);
-  const batch = { session, number: 1, operations: [claim('a')] };
+  const batch = { session, number: 1, operations: [lockRequest('a')] };
   using writes = vi.spyOn(Journal.prototype, 'write');
   await backend.apply(batch);
   await Promise.all([
@@ -162,7 +162,7 @@ test.each(['restore', 'copy'])(
     const clock = new ManualClock();
     const backend = await member(path, { clock });
     const { id: session, authority, history } = await backend.open({ ...SESSION, life: 'ttl' });
-    await backend.apply({ session, number: 1, operations: [claim('held')] });
+    await backend.apply({ session, number: 1, operations: [lockRequest('held')] });
     const before = await connect(backend);
     const terms = { owner: 'ann', ttl: '5m' };
     await before.ownedLocks.acquire('owned', terms);
@@ -203,7 +203,7 @@ test('a lock that was handed to a waiter is still held after a restart', async (
   const first = await member(path);
   const sessions = [await first.open(SESSION), await first.open(SESSION)];
   for (const { id } of sessions)
-    await first.apply({ session: id, number: 1, operations: [claim('a')] });
+    await first.apply({ session: id, number: 1, operations: [lockRequest('a')] });
   const [waiter] = (await first.queues({ exactly: ['a'] })).items[0]!.waiters;
   await first.end(sessions[0]!.id);
   await first.close();

@@ -181,7 +181,7 @@ export class DurableStore extends Rows implements LocalStore {
 function requestBytes(operations: readonly Operation[]): number {
   let rows = 0;
   for (const operation of operations) {
-    if (operation.type === 'claim') rows += operation.names.length;
+    if (operation.type === 'request') rows += operation.names.length;
     else rows += operation.type === 'write' ? operation.changes.length : 1;
   }
   return Buffer.byteLength(JSON.stringify(operations)) + rows * ROW_BYTES;

@@ -6,7 +6,7 @@ import { backendClosed, HoldfastError } from '../../model/errors.ts';
 import {
   type Backend,
   type Batch,
-  type Claim,
+  type LockRequest,
   type HistoryRequest,
   type Notice,
   type OpenedSession,
@@ -138,9 +138,9 @@ export class LocalBackend implements Backend {
   async queues(query: Query): Promise<Page<Queue>> {
     const page = await this.#commit(() => this.#machine.queues(query));
     const nowMs = this.#clock.now();
-    const withTtl = (claim: Claim): Claim => {
-      const untilMs = this.#countdowns.get(claim.session)?.untilMs ?? nowMs;
-      return { ...claim, ttlLeftMs: Math.max(0, Math.round(untilMs - nowMs)) };
+    const withTtl = (lockRequest: LockRequest): LockRequest => {
+      const untilMs = this.#countdowns.get(lockRequest.session)?.untilMs ?? nowMs;
+      return { ...lockRequest, ttlLeftMs: Math.max(0, Math.round(untilMs - nowMs)) };
     };
     return {
       ...page,
@@ -152,7 +152,7 @@ export class LocalBackend implements Backend {
     return this.#commit(() => this.#machine.records(query));
   }
 
-  async *followHolders(name: string, signal: AbortSignal): AsyncIterable<readonly Claim[]> {
+  async *followHolders(name: string, signal: AbortSignal): AsyncIterable<readonly LockRequest[]> {
     const mailbox = this.#ofNames.join(name);
     try {
       do {

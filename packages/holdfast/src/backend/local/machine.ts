@@ -6,9 +6,9 @@ import { utf8 } from '../../base/bytes.ts';
 import { compareText } from '../../base/text.ts';
 import type {
   Batch,
-  Claim,
-  ClaimId,
-  ClaimOperation,
+  LockRequest,
+  LockRequestId,
+  RequestOperation,
   HistoryRequest,
   Hold,
   Mode,
@@ -34,7 +34,7 @@ export type Event =
 
 interface SessionState {
   readonly row: SessionRow;
-  readonly claims: Map<ClaimId, Place[]>;
+  readonly lockRequests: Map<LockRequestId, Place[]>;
   readonly ephemeralKeys: Set<string>;
 }
 
@@ -73,7 +73,7 @@ export class Machine {
   get canOpen(): boolean {
     if (!this.#tables.isFull) return true;
     const empty = [...this.#sessions.values()].filter(
-      ({ claims, ephemeralKeys }) => claims.size + ephemeralKeys.size === 0,
+      ({ lockRequests, ephemeralKeys }) => lockRequests.size + ephemeralKeys.size === 0,
     );
     return empty.length < EMPTY_SESSIONS_MAX;
   }
@@ -95,7 +95,7 @@ export class Machine {
   end(id: SessionId, wallMs: number): void {
     const session = this.#sessions.get(id);
     if (!session) return;
-    for (const claim of session.claims.keys()) this.#release(session, claim, wallMs);
+    for (const lockRequest of session.lockRequests.keys()) this.#release(session, lockRequest, wallMs);
     for (const key of session.ephemeralKeys) this.#deleteRecord(key);
     this.#sessions.delete(id);
     this.#tables.deleteSession(id);
@@ -117,10 +117,10 @@ export class Machine {
 
   /** Returns `undefined` for a session that has ended. */
   notices(id: SessionId): Notice[] | undefined {
-    return this.isLive(id) ? noticesOf([...this.#session(id).claims.values()].flat()) : undefined;
+    return this.isLive(id) ? noticesOf([...this.#session(id).lockRequests.values()].flat()) : undefined;
   }
 
-  holders(name: string): Claim[] {
+  holders(name: string): LockRequest[] {
     return this.#describe(this.#queues.get(name)?.holders);
   }
 
@@ -182,8 +182,8 @@ export class Machine {
   #applyOne(session: SessionState, operation: Operation, wallMs: number): Result {
     if (this.#tables.isFull && this.#needsRoom(operation)) return NO_SPACE;
     switch (operation.type) {
-      case 'claim':
-        return this.#claim(session, operation, wallMs);
+      case 'request':
+        return this.#request(session, operation, wallMs);
       case 'release':
         return this.#release(session, operation.id, wallMs);
       case 'proclaim':
@@ -197,9 +197,9 @@ export class Machine {
     }
   }
 
-  #claim(
+  #request(
     { row }: SessionState,
-    { id, names, mode, wait, value }: ClaimOperation,
+    { id, names, mode, wait, value }: RequestOperation,
     wallMs: number,
   ): Result {
     if (!wait && !names.every((name) => this.#isFree(name, mode))) return { type: 'busy' };
@@ -222,20 +222,20 @@ export class Machine {
       if (this.#queues.get(name)!.waiters.size === 1) this.#onEvent({ type: 'holders', name });
       return place;
     });
-    return { type: 'claimed', token, notices: noticesOf(places) };
+    return { type: 'requested', token, notices: noticesOf(places) };
   }
 
-  #release({ claims }: SessionState, id: ClaimId, wallMs: number): Result {
-    for (const place of claims.get(id) ?? []) {
+  #release({ lockRequests }: SessionState, id: LockRequestId, wallMs: number): Result {
+    for (const place of lockRequests.get(id) ?? []) {
       if (place.state !== 'ended') this.#leaveQueue(place, wallMs);
       this.#tables.deletePlace(place);
     }
-    claims.delete(id);
+    lockRequests.delete(id);
     return DONE;
   }
 
-  #proclaim({ claims }: SessionState, id: ClaimId, value: string): Result {
-    const place = claims.get(id)?.[0];
+  #proclaim({ lockRequests }: SessionState, id: LockRequestId, value: string): Result {
+    const place = lockRequests.get(id)?.[0];
     if (place?.state !== 'held') return NOT_HELD;
     place.value = value;
     this.#tables.savePlace(place);
@@ -243,7 +243,7 @@ export class Machine {
     return DONE;
   }
 
-  #move({ row }: SessionState, id: ClaimId, hold: Hold): Result {
+  #move({ row }: SessionState, id: LockRequestId, hold: Hold): Result {
     const place = this.#findLive(hold);
     if (!place) return NOT_HELD;
     const moved = { ...place, session: row.id, id, generation: place.generation + 1 };
@@ -348,19 +348,19 @@ export class Machine {
   }
 
   #addSession(row: SessionRow): void {
-    this.#sessions.set(row.id, { row, claims: new Map(), ephemeralKeys: new Set() });
+    this.#sessions.set(row.id, { row, lockRequests: new Map(), ephemeralKeys: new Set() });
   }
 
   #addPlace(place: Place): void {
-    const { claims } = this.#session(place.session);
-    claims.set(place.id, [...(claims.get(place.id) ?? []), place]);
+    const { lockRequests } = this.#session(place.session);
+    lockRequests.set(place.id, [...(lockRequests.get(place.id) ?? []), place]);
     if (place.state === 'ended') return;
     const queue = this.#queues.get(place.name) ?? { holders: new Map(), waiters: new Map() };
     this.#queues.set(place.name, queue);
     (place.state === 'held' ? queue.holders : queue.waiters).set(place.token, place);
   }
 
-  #describe(places: ReadonlyMap<number, Place> | undefined): Claim[] {
+  #describe(places: ReadonlyMap<number, Place> | undefined): LockRequest[] {
     return Array.from(places?.values() ?? [], (place) => {
       const { token, generation, session, mode, slot, value, sinceMs, heldSinceMs } = place;
       const { by } = this.#session(session).row;
@@ -376,7 +376,7 @@ export class Machine {
   }
 }
 
-/** Whether a claim can hold the name beside its holders, which all have the same kind of mode. */
+/** Whether a lock request can hold the name beside its holders, which all have the same kind of mode. */
 function fits(mode: Mode, { holders }: QueueState): boolean {
   const [first] = holders.values();
   if (!first) return true;

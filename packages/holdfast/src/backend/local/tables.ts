@@ -1,7 +1,7 @@
 /** Where the machine keeps its data. It holds sessions and queues in memory, and saves each change of them here. */
 import type { Token } from '../../model/token.ts';
 import type {
-  ClaimId,
+  LockRequestId,
   Mode,
   Operation,
   PrefixQuery,
@@ -31,10 +31,10 @@ export interface SessionRow extends Omit<LocalSessionRequest, 'namespace'> {
   results: readonly Result[];
 }
 
-/** A claim in one of its queues. Session, id and name identify it. */
+/** A lock request in one of its queues. Session, id and name identify it. */
 export interface Place {
   readonly session: SessionId;
-  readonly id: ClaimId;
+  readonly id: LockRequestId;
   readonly name: string;
   readonly token: Token;
   readonly generation: number;

@@ -1,23 +1,23 @@
 /**
  * Turns notifications into notices. Notifications can be forged: any role may notify, and a role that can read the
- * tables knows the channels and any stored secret. So a notification only names a claim, and the client reads the state
- * of that claim.
+ * tables knows the channels and any stored secret. So a notification only names a lock request, and the client reads the state
+ * of that lock request.
  */
 import { parseObject } from '../../base/text.ts';
-import type { ClaimId, Notice, SessionId } from '../contract.ts';
+import type { LockRequestId, Notice, SessionId } from '../contract.ts';
 import type { Address } from '../database/protocol.ts';
 import type { Subscriptions } from '../database/subscriptions.ts';
 
-/** If more claims wait for their read, the session reads all of its claims. */
+/** If more lock requests wait for their read, the session reads all of its lock requests. */
 const PENDING_MAX = 1_000;
 
-type Read = (session: SessionId, ids: readonly ClaimId[]) => Promise<Notice[]>;
+type Read = (session: SessionId, ids: readonly LockRequestId[]) => Promise<Notice[]>;
 
 export class Confirmations {
   readonly #subscriptions: Subscriptions;
   readonly #read: Read;
-  /** For each session with a read on its way, the claims for its next read. */
-  readonly #pending = new Map<SessionId, ClaimId[]>();
+  /** For each session with a read on its way, the lock requests for its next read. */
+  readonly #pending = new Map<SessionId, LockRequestId[]>();
 
   constructor(subscriptions: Subscriptions, read: Read) {
     this.#subscriptions = subscriptions;
@@ -26,13 +26,13 @@ export class Confirmations {
 
   /** A notification without an address announces a new history. */
   onNotification(payload: string): void {
-    const { kind, topic, id } = (parseObject(payload) ?? {}) as Partial<Address & { id: ClaimId }>;
+    const { kind, topic, id } = (parseObject(payload) ?? {}) as Partial<Address & { id: LockRequestId }>;
     if (typeof kind !== 'string' || typeof topic !== 'string') this.#subscriptions.markAllStale();
     else if (kind === 'session' && Number.isSafeInteger(id)) this.#add(topic, id!);
     else this.#subscriptions.tell({ kind, topic }, 'stale');
   }
 
-  #add(session: SessionId, id: ClaimId): void {
+  #add(session: SessionId, id: LockRequestId): void {
     const address = { kind: 'session', topic: session } as const;
     if (!this.#subscriptions.has(address)) return;
     const pending = this.#pending.get(session);
@@ -41,7 +41,7 @@ export class Confirmations {
     else this.#subscriptions.tell(address, 'stale');
   }
 
-  async #confirm(address: Address, pending: ClaimId[]): Promise<void> {
+  async #confirm(address: Address, pending: LockRequestId[]): Promise<void> {
     this.#pending.set(address.topic, pending);
     while (pending.length > 0) {
       const notices = await this.#read(address.topic, pending.splice(0)).catch(() => undefined);

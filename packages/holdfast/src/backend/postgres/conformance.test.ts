@@ -7,7 +7,7 @@ import { open } from './open.ts';
 /** Fails as a full disk does, for all that adds data. */
 const fillSql = (schema: string): string => `
   create function ${schema}.fail() returns trigger language plpgsql as 'begin raise disk_full; end';
-  create trigger fail before insert or update of value on ${schema}.claim execute function ${schema}.fail();
+  create trigger fail before insert or update of value on ${schema}.lock_request execute function ${schema}.fail();
   create trigger fail before insert on ${schema}.record execute function ${schema}.fail()`;
 
 /** Sends every batch to the general path. */

@@ -134,7 +134,7 @@ describe.skipIf(!hasPostgres)('the connections of the PostgreSQL backend', () =>
     await (await connectPg(urlFor('reader'))).query(`
       select pg_notify(channel, json_build_object('kind', 'session', 'topic', session, 'id', listed, 'notice',
         json_build_object('id', c.id, 'name', name, 'state', case state when 'held' then 'ended' else 'held' end))::text)
-      from holdfast.claim c join holdfast.session s on s.id = c.session, unnest(array[c.id, null]) listed
+      from holdfast.lock_request c join holdfast.session s on s.id = c.session, unnest(array[c.id, null]) listed
       where name = 'forged'`);
     await sleep(systemClock, 300);
     expect([held.held, isGranted]).toEqual([true, false]);

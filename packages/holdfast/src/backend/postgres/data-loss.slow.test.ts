@@ -94,7 +94,7 @@ describe.skipIf(!hasPostgres)('PostgreSQL after a loss of data', () => {
     const waiting = other.acquire('a');
     await eventually(
       async () => (await sql('select name from holdfast.waiters')) === 'a',
-      'the claim',
+      'the lock request',
     );
     restore(dump());
     await waiting;

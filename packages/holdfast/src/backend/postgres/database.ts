@@ -10,7 +10,7 @@ import { SERVER_ID } from '../../postgres/facts.ts';
 import {
   type BackendLocation,
   type Batch,
-  type ClaimId,
+  type LockRequestId,
   type Notice,
   type Properties,
   type SessionId,
@@ -23,7 +23,7 @@ import { Subscriptions } from '../database/subscriptions.ts';
 import { Confirmations } from './confirmations.ts';
 import { PostgresConnection, type QueryOptions } from './connection.ts';
 import { explainShortage, mayConcernOneOperation } from './faults.ts';
-import { findFootprint, limitClaimedNames } from './footprint.ts';
+import { findFootprint, limitRequestedNames } from './footprint.ts';
 import {
   LOCK_MS_MAX,
   OwnSession,
@@ -70,7 +70,7 @@ export class PostgresDatabase implements Database {
     this.properties = {
       name: 'postgres',
       allowsPermanentRecords: true,
-      batchLength: limitClaimedNames,
+      batchLength: limitRequestedNames,
       ...(!options.channel && { warning: POOLER_WARNING }),
     };
     this.clock = options.clock;
@@ -202,7 +202,7 @@ export class PostgresDatabase implements Database {
     return { response: { results, notices: response.notices }, dueMs: response.dueMs };
   }
 
-  async #confirm(session: SessionId, ids: readonly ClaimId[]): Promise<Notice[]> {
+  async #confirm(session: SessionId, ids: readonly LockRequestId[]): Promise<Notice[]> {
     const sql = `select "${this.#options.schema}".confirm_notices($1, $2)::pg_catalog.text as reply`;
     const connection = this.#listener ?? this.#reserved;
     const options = { values: [session, ids], name: 'holdfast_confirm' };

@@ -1,25 +1,25 @@
 /**
- * Lists the names and keys that a batch must lock in the database. Existing claims are listed by id, and the database
+ * Lists the names and keys that a batch must lock in the database. Existing lock requests are listed by id, and the database
  * looks up their names.
  */
-import type { ClaimId, Operation } from '../contract.ts';
+import type { LockRequestId, Operation } from '../contract.ts';
 
 /** The default of PostgreSQL's `max_locks_per_transaction`. */
-const CLAIMED_NAMES_MAX = 64;
+const REQUESTED_NAMES_MAX = 64;
 
 interface Footprint {
   readonly names: readonly string[];
   readonly keys: readonly string[];
-  readonly ids: readonly ClaimId[];
+  readonly ids: readonly LockRequestId[];
 }
 
 export function findFootprint(operations: readonly Operation[]): Footprint {
   const names: string[] = [];
   const keys: string[] = [];
-  const ids: ClaimId[] = [];
+  const ids: LockRequestId[] = [];
   for (const operation of operations) {
     switch (operation.type) {
-      case 'claim':
+      case 'request':
         names.push(...operation.names);
         break;
       case 'release':
@@ -38,12 +38,12 @@ export function findFootprint(operations: readonly Operation[]): Footprint {
   return { names, keys, ids };
 }
 
-/** How many of the operations fit into a batch. Each claimed name takes a place in the server's shared lock table. */
-export function limitClaimedNames(operations: readonly Operation[]): number {
+/** How many of the operations fit into a batch. Each requested name takes a place in the server's shared lock table. */
+export function limitRequestedNames(operations: readonly Operation[]): number {
   let names = 0;
   for (const [at, operation] of operations.entries()) {
-    if (operation.type === 'claim') names += operation.names.length;
-    if (names > CLAIMED_NAMES_MAX) return at;
+    if (operation.type === 'request') names += operation.names.length;
+    if (names > REQUESTED_NAMES_MAX) return at;
   }
   return operations.length;
 }

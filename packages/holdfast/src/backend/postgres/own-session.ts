@@ -4,8 +4,8 @@
  */
 import type {
   Batch,
-  ClaimId,
-  ClaimOperation,
+  LockRequestId,
+  RequestOperation,
   Notice,
   Operation,
   Result,
@@ -30,15 +30,15 @@ export class OwnSession {
   neededUntilMs: number = Number.NEGATIVE_INFINITY;
   /** The longest wait for a lock in the database. */
   readonly #lockMs: number;
-  /** The names of the claims that the short path can release. */
-  readonly #names = new Map<ClaimId, string>();
+  /** The names of the lock requests that the short path can release. */
+  readonly #names = new Map<LockRequestId, string>();
   /** The number of the last batch that was answered and flushed. */
   #responded = 0;
   /**
-   * The batches that were answered without a flush since `#responded`: the number of the last one, and the claims that
+   * The batches that were answered without a flush since `#responded`: the number of the last one, and the lock requests that
    * they released.
    */
-  #unflushed: { number: number; readonly ids: ClaimId[] } | undefined;
+  #unflushed: { number: number; readonly ids: LockRequestId[] } | undefined;
 
   constructor({ ttlMs }: SessionRequest) {
     this.ttlMs = ttlMs;
@@ -57,13 +57,13 @@ export class OwnSession {
   /** The arguments of `serve_plain`, if the batch is plain. */
   toPlain({ session, number, operations }: Batch): unknown[] | undefined {
     let kinds = '';
-    const ids: ClaimId[] = [];
+    const ids: LockRequestId[] = [];
     const names: string[] = [];
     for (const operation of operations) {
       if (operation.type === 'release' && this.#names.has(operation.id)) {
         kinds += 'r';
         names.push(this.#names.get(operation.id)!);
-      } else if (operation.type === 'claim' && isPlain(operation)) {
+      } else if (operation.type === 'request' && isPlain(operation)) {
         kinds += operation.wait ? 'w' : 't';
         names.push(operation.names[0]!);
       } else return undefined;
@@ -82,9 +82,9 @@ export class OwnSession {
         this.#names.delete(operation.id);
         this.#unflushed?.ids.push(operation.id);
       } else if (
-        operation.type === 'claim' &&
+        operation.type === 'request' &&
         isPlain(operation) &&
-        results[at]?.type === 'claimed'
+        results[at]?.type === 'requested'
       )
         this.#names.set(operation.id, operation.names[0]!);
     }
@@ -94,15 +94,15 @@ export class OwnSession {
 export function toResults(operations: readonly Operation[], { tokens }: PlainResponse): Result[] {
   return operations.map((operation, at): Result => {
     const token = tokens[at]!;
-    if (operation.type !== 'claim') return { type: 'done' };
+    if (operation.type !== 'request') return { type: 'done' };
     if (token === 0) return { type: 'busy' };
-    if (token < 0) return { type: 'claimed', token: -token, notices: [] };
+    if (token < 0) return { type: 'requested', token: -token, notices: [] };
     const notice = { id: operation.id, name: operation.names[0]!, state: 'held' } as const;
-    return { type: 'claimed', token, notices: [notice] };
+    return { type: 'requested', token, notices: [notice] };
   });
 }
 
-function isPlain({ mode, names, value }: ClaimOperation): boolean {
+function isPlain({ mode, names, value }: RequestOperation): boolean {
   return (
     mode === 'exclusive' &&
     value === undefined &&

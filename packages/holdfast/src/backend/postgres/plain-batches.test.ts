@@ -1,7 +1,7 @@
 /** The short path: what it flushes, what a crash can undo, and when it leaves a batch to the general path. */
 import { describe, expect, onTestFinished, test } from 'vitest';
 import {
-  claim,
+  lockRequest,
   connectPg,
   countingPool,
   hasPostgres,
@@ -31,20 +31,20 @@ describe.skipIf(!hasPostgres)('plain batches on PostgreSQL', () => {
     const { pool, queries } = countingPool(servers.direct.url);
     await using backend = await open(pool);
     const session = await openSession(backend);
-    await session.apply(claim(1, 'repeat/old'));
+    await session.apply(lockRequest(1, 'repeat/old'));
     const batch = [
-      claim(2, 'repeat/a'),
-      claim(3, 'repeat/a'),
-      claim(4, 'repeat/a', { wait: false }),
+      lockRequest(2, 'repeat/a'),
+      lockRequest(3, 'repeat/a'),
+      lockRequest(4, 'repeat/a', { wait: false }),
       release(1),
     ];
     const results = await session.apply(...batch);
     expect(queries.slice(-2)).toEqual(['serve_plain', 'serve_plain']);
-    expect(results.map(({ type }) => type)).toEqual(['claimed', 'claimed', 'busy', 'done']);
+    expect(results.map(({ type }) => type)).toEqual(['requested', 'requested', 'busy', 'done']);
     expect(await session.repeat(...batch)).toEqual(results);
   });
 
-  test('with a default of repeatable read, a batch sees the claim that it has waited for', async () => {
+  test('with a default of repeatable read, a batch sees the lock request that it has waited for', async () => {
     await sql(`create role careful superuser login;
       alter role careful set default_transaction_isolation = 'repeatable read'`);
     await using one = await open(urlFor('careful'));
@@ -52,11 +52,11 @@ describe.skipIf(!hasPostgres)('plain batches on PostgreSQL', () => {
     const sessions = [await openSession(one), await openSession(other)];
     const blocker = await connectPg(servers.direct.url);
     await blocker.query(`begin; select holdfast.lock_stripes('{careful}', 0, 0)`);
-    const batches = sessions.map((session) => session.apply(claim(1, 'careful', { wait: false })));
+    const batches = sessions.map((session) => session.apply(lockRequest(1, 'careful', { wait: false })));
     await expect.poll(() => sql('select count(*) from pg_locks where not granted')).toBe('2');
     await blocker.query('rollback');
     const types = (await Promise.all(batches)).map(([result]) => result!.type);
-    expect(types.sort()).toEqual(['busy', 'claimed']);
+    expect(types.sort()).toEqual(['busy', 'requested']);
   });
 
   test('a connection that has lost its prepared statement is replaced', async () => {
@@ -72,10 +72,10 @@ describe.skipIf(!hasPostgres)('plain batches on PostgreSQL', () => {
   test('tokens follow the clock, also after a loss of data that is not detected', async () => {
     await using backend = await open(servers.direct.url, { schema: 'clock' });
     const session = await openSession(backend);
-    await session.apply(claim(1, 'a'));
-    await sql('delete from clock.stripe; delete from clock.claim');
+    await session.apply(lockRequest(1, 'a'));
+    await sql('delete from clock.stripe; delete from clock.lock_request');
     const present = Number(await sql('select clock.clock_token()'));
-    const [result] = await session.apply(claim(2, 'a'));
+    const [result] = await session.apply(lockRequest(2, 'a'));
     expect((result as { token: number }).token).toBeGreaterThan(present);
   });
 
@@ -84,11 +84,11 @@ describe.skipIf(!hasPostgres)('plain batches on PostgreSQL', () => {
     for (const change of [`deadline set expires = now()`, `meta set incarnation = ''`]) {
       const session = await openSession(backend);
       await sql(`update ended.${change}`);
-      await expect(session.apply(claim(1, 'a'))).rejects.toMatchObject({ code: 'session-lost' });
+      await expect(session.apply(lockRequest(1, 'a'))).rejects.toMatchObject({ code: 'session-lost' });
     }
   });
 
-  test('a follower that arrives before the commit of a batch sees its claim', async () => {
+  test('a follower that arrives before the commit of a batch sees its lock request', async () => {
     await using backend = await open(servers.direct.url);
     const { id } = await openSession(backend);
     const batch = await connectPg(servers.direct.url);
@@ -114,15 +114,15 @@ describe.skipIf(!hasPostgres)('plain batches on PostgreSQL', () => {
         await openSession(backend),
         await openSession(backend),
       ];
-      await holder.apply(claim(1, 'alone'), claim(2, 'awaited'));
-      await other.apply(claim(1, 'awaited'));
+      await holder.apply(lockRequest(1, 'alone'), lockRequest(2, 'awaited'));
+      await other.apply(lockRequest(1, 'awaited'));
       await loseStandby(server);
       await backend.status();
       expect(await within(holder.apply(release(1)), 'the release')).toEqual([{ type: 'done' }]);
       for (const [session, operation] of [
         [holder, release(2)],
-        [other, claim(2, 'free')],
-        [trier, claim(1, 'free', { wait: false })],
+        [other, lockRequest(2, 'free')],
+        [trier, lockRequest(1, 'free', { wait: false })],
       ] as const) {
         for (let copy = 0; copy < 2; copy++) {
           await expect(whileCancellingWaits(server, session.apply(operation))).rejects.toThrow(
@@ -142,8 +142,8 @@ describe.skipIf(!hasPostgres)('plain batches on PostgreSQL', () => {
       const session = await openSession(backend);
       const { history } = await backend.status();
       const names = async () =>
-        (await server.psql(`select string_agg(name, '' order by name) from holdfast.claim`)).stdout;
-      await session.apply(claim(1, 'a'), claim(2, 'b'), claim(3, 'c'));
+        (await server.psql(`select string_agg(name, '' order by name) from holdfast.lock_request`)).stdout;
+      await session.apply(lockRequest(1, 'a'), lockRequest(2, 'b'), lockRequest(3, 'c'));
       // These processes would write the log, so a kill could not undo anything.
       const writers = await server.psql(`select pid from pg_stat_activity
       where backend_type in ('walwriter', 'background writer')`);
@@ -160,7 +160,7 @@ describe.skipIf(!hasPostgres)('plain batches on PostgreSQL', () => {
       expect(await names()).toBe('abc');
 
       const send = () =>
-        next === 'batch' ? session.apply(claim(4, 'd')) : backend.renew(session.id);
+        next === 'batch' ? session.apply(lockRequest(4, 'd')) : backend.renew(session.id);
       await eventually(
         () =>
           send().then(
@@ -188,7 +188,7 @@ describe.skipIf(!hasPostgres)('plain batches on PostgreSQL', () => {
     );
     await server.psql('update holdfast.deadline set expires = now()');
     await (await startClient(server.url)).acquire('0/0', { waitTimeout: '30s' });
-    expect((await server.psql('select count(*) from holdfast.claim')).stdout).toBe('1');
+    expect((await server.psql('select count(*) from holdfast.lock_request')).stdout).toBe('1');
   });
 
   test('a wait that is logged does not read the other waiters', async () => {

@@ -18,7 +18,7 @@ import type { PostgresConnection } from './connection.ts';
 import { SOURCES } from './sql/gen/sources.ts';
 
 const CREATION_MS_MAX = 60_000;
-const TABLES = '{meta,session,deadline,stripe,claim,record,tombstone,follower,stall}';
+const TABLES = '{meta,session,deadline,stripe,lock_request,record,tombstone,follower,stall}';
 
 interface Facts {
   readonly pid: number;

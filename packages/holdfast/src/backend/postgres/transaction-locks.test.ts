@@ -1,9 +1,9 @@
-/** Claims beside a transaction that holds their name with `hold_names`. */
+/** Lock requests beside a transaction that holds their name with `hold_names`. */
 import type pg from 'pg';
 import { beforeAll, describe, expect, test } from 'vitest';
 import { runCommand } from '../../../../../test/support/commands.ts';
 import {
-  claim,
+  lockRequest,
   connectPg,
   hasPooler,
   hasPostgres,
@@ -18,12 +18,12 @@ import { systemClock } from '../../base/node/system.ts';
 import { loadProgram } from '../../cli/program.ts';
 import { consoleHandler } from '../../http/index.ts';
 import { CONSOLE_HEADER } from '../../operator/console/protocol.ts';
-import type { ClaimOperation } from '../contract.ts';
+import type { RequestOperation } from '../contract.ts';
 import { open } from './open.ts';
 
 const IDLE_MS = 600;
 /** The first takes the short path, and all others the general one. */
-const KINDS: Readonly<Record<string, (name: string) => Partial<ClaimOperation>>> = {
+const KINDS: Readonly<Record<string, (name: string) => Partial<RequestOperation>>> = {
   exclusive: () => ({}),
   candidate: () => ({ value: 'me' }),
   shared: () => ({ mode: 'shared' }),
@@ -65,18 +65,18 @@ describe.skipIf(!hasPostgres)('a transaction that holds a name', () => {
   }
 
   const statesOf = (name: string) =>
-    sql(`select string_agg(state, ' ' order by token) from holdfast.claim where name = '${name}'`);
+    sql(`select string_agg(state, ' ' order by token) from holdfast.lock_request where name = '${name}'`);
 
-  describe.each(Object.keys(KINDS))('and a claim that is %s', (kind) => {
+  describe.each(Object.keys(KINDS))('and a lock request that is %s', (kind) => {
     test('a try is busy, also when it is repeated after the commit', async () => {
       await using backend = await open(servers.direct.url);
       const session = await openSession(backend);
       const { name, tx } = await hold();
-      const attempt = (id: number) => claim(id, name, { ...KINDS[kind]!(name), wait: false });
+      const attempt = (id: number) => lockRequest(id, name, { ...KINDS[kind]!(name), wait: false });
       expect(await session.apply(attempt(1))).toEqual([{ type: 'busy' }]);
       await tx.query('commit');
       expect(await session.repeat(attempt(1))).toEqual([{ type: 'busy' }]);
-      expect(await session.apply(attempt(2))).toMatchObject([{ type: 'claimed' }]);
+      expect(await session.apply(attempt(2))).toMatchObject([{ type: 'requested' }]);
     });
 
     test.each(ROUTES)(
@@ -94,7 +94,7 @@ describe.skipIf(!hasPostgres)('a transaction that holds a name', () => {
         })();
         // By now the stream has made its first read, so only the answer can make it poll.
         await sleep(systemClock, 200);
-        const operation = claim(1, name, KINDS[kind]!(name));
+        const operation = lockRequest(1, name, KINDS[kind]!(name));
         const results = await session.apply(operation);
         expect(JSON.stringify(results)).not.toContain(`"${name}"`);
         await sleep(systemClock, 100);
@@ -114,7 +114,7 @@ describe.skipIf(!hasPostgres)('a transaction that holds a name', () => {
       await using backend = await open(servers.direct.url);
       const ahead = await openSession(backend);
       const { name, tx } = await hold();
-      await ahead.apply(claim(1, name, how === 'leaves' ? {} : { mode: 'shared' }));
+      await ahead.apply(lockRequest(1, name, how === 'leaves' ? {} : { mode: 'shared' }));
       const waiting = (await startWaiter()).acquire(name);
       await expect.poll(() => statesOf(name)).toBe('waiting waiting');
       if (how === 'expires')

@@ -67,21 +67,21 @@ const openWithoutShortPath: typeof open = async (target, options) => {
   return new DatabaseBackend(new RedisDatabase({ ...settings, clock: systemClock }));
 };
 
-/** The first claim of a session is never short, and most cases have no second one. So each session begins with an extra batch. */
+/** The first lock request of a session is never short, and most cases have no second one. So each session begins with an extra batch. */
 const openForShortPath: typeof open = async (target, options) => {
   const backend = await open(target, options);
   const [openSession, apply] = [backend.open.bind(backend), backend.apply.bind(backend)];
   backend.apply = (batch, signal) => apply({ ...batch, number: batch.number + 1 }, signal);
   backend.open = async (request, signal) => {
     const opened = await openSession(request, signal);
-    const claim = {
-      type: 'claim',
+    const lockRequest = {
+      type: 'request',
       id: 0,
       names: [opened.id],
       mode: 'exclusive',
       wait: true,
     } as const;
-    await apply({ session: opened.id, number: 1, operations: [claim, { type: 'release', id: 0 }] });
+    await apply({ session: opened.id, number: 1, operations: [lockRequest, { type: 'release', id: 0 }] });
     return opened;
   };
   return backend;

@@ -141,11 +141,11 @@ describe.skipIf(!installed('redis-server')).concurrent('a Redis that loses data'
     const { backend } = await join();
     const by = { holder: 'test', host: 'test', pid: 1 };
     const { id } = await backend.open({ ttlMs: 300_000, life: 'ttl', by, namespace: '' });
-    // The second claim takes the short path.
+    // The second lock request takes the short path.
     for (const number of [1, 2]) {
       const names = [`n${number}`];
-      const claim = { type: 'claim', id: number, names, mode: 'exclusive', wait: false } as const;
-      await backend.apply({ session: id, number, operations: [claim] });
+      const lockRequest = { type: 'request', id: number, names, mode: 'exclusive', wait: false } as const;
+      await backend.apply({ session: id, number, operations: [lockRequest] });
     }
     await server.command('SAVE');
     keep(await server.kill().then(server.restart));

@@ -20,7 +20,7 @@ import {
   sessionEnded,
 } from '../contract.ts';
 import type { CallOptions, Database } from '../database/database.ts';
-import type { Calls, ClaimState, Reply } from '../database/protocol.ts';
+import type { Calls, LockRequestState, Reply } from '../database/protocol.ts';
 import { Subscriptions } from '../database/subscriptions.ts';
 import { checkServer, INFO_WARNING } from './check-server.ts';
 import { RedisConnection } from './connection.ts';
@@ -49,7 +49,7 @@ interface Seen {
   readonly ttlMs?: number;
 }
 
-/** A poll lists at most this many names. With more, it reads all claims of its session, page by page. */
+/** A poll lists at most this many names. With more, it reads all lock requests of its session, page by page. */
 const POLLED_NAMES_MAX = 100;
 /** The requests that wait until the configured number of replicas has their changes. */
 const REPLICATED: ReadonlySet<keyof Calls> = new Set(['open', 'renew', 'apply', 'history']);
@@ -225,9 +225,9 @@ export class RedisDatabase implements Database {
   }
 
   async #readNotices({ session, names }: Calls['notices'][0]): Promise<Reply<Calls['notices'][1]>> {
-    const notices: ClaimState[] = [];
+    const notices: LockRequestState[] = [];
     for (let after: string | undefined; ; ) {
-      const reply: Reply<{ notices: ClaimState[]; after?: string }> = await this.#send('notices', {
+      const reply: Reply<{ notices: LockRequestState[]; after?: string }> = await this.#send('notices', {
         session,
         after,
         names: names && names.length <= POLLED_NAMES_MAX ? names : undefined,

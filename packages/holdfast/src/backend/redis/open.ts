@@ -20,7 +20,7 @@ export interface RedisOptions {
   readonly prefix?: string | undefined;
   /** The name by which guards tell this backend from others. Redis may forget it, so all processes must know it. @default `redis-${prefix}` */
   readonly authority?: string | undefined;
-  /** Claims and renewals wait for so many replicas. Without them, nothing is granted. @default 0 */
+  /** Lock requests and renewals wait for so many replicas. Without them, nothing is granted. @default 0 */
   readonly replicas?: number | undefined;
   /** Allows unique names, counters, stock, cells and transactions, although Redis can forget their writes. */
   readonly acceptLoss?: boolean | undefined;

@@ -5,7 +5,7 @@ import { Redis as IoRedis } from 'ioredis';
 import { describe, expect, onTestFinished, test } from 'vitest';
 import { SOURCE_FLAGS } from '../../../../../scripts/source.mjs';
 import { runCommand } from '../../../../../test/support/commands.ts';
-import { claim, SESSION } from '../../../../../test/support/directory.ts';
+import { lockRequest, SESSION } from '../../../../../test/support/directory.ts';
 import { freePort, installed } from '../../../../../test/support/servers/daemon.ts';
 import { countPaths, type Redis, startRedis } from '../../../../../test/support/servers/redis.ts';
 import {
@@ -189,14 +189,14 @@ describe.skipIf(!installed('redis-server'))('a restricted Redis', () => {
     );
   });
 
-  test.for([{ ...claim('b'), id: 2 }, { type: 'release', id: 1 } as const])(
+  test.for([{ ...lockRequest('b'), id: 2 }, { type: 'release', id: 1 } as const])(
     'a session whose $type was lost unnoticed cannot be renewed',
     async (operation) => {
       await using server = await startRedis(TWO_USERS);
       await using backend = await open(limitedUrl(server));
       const [{ id: session }, control] = [await backend.open(SESSION), await backend.open(SESSION)];
-      await backend.apply({ session, number: 1, operations: [claim('a')] });
-      await backend.apply({ session: control.id, number: 1, operations: [claim('c')] });
+      await backend.apply({ session, number: 1, operations: [lockRequest('a')] });
+      await backend.apply({ session: control.id, number: 1, operations: [lockRequest('c')] });
       await server.command('SAVE');
       await backend.apply({ session, number: 2, operations: [operation] });
       await using _restarted = await server.kill().then(server.restart);
@@ -212,9 +212,9 @@ describe.skipIf(!installed('redis-server'))('a restricted Redis', () => {
     await using server = await startRedis(TWO_USERS);
     await using backend = await open(limitedUrl(server));
     const { id: session } = await backend.open(SESSION);
-    await backend.apply({ session, number: 1, operations: [claim('a')] });
+    await backend.apply({ session, number: 1, operations: [lockRequest('a')] });
     await server.command('REPLICAOF', '127.0.0.1', await freePort());
-    const operations = [{ ...claim('b'), id: 2 }];
+    const operations = [{ ...lockRequest('b'), id: 2 }];
     await expect(backend.apply({ session, number: 2, operations })).rejects.toThrow('READONLY');
     await expect(backend.renew(session)).rejects.toMatchObject({ code: 'unavailable' });
   });

@@ -8,8 +8,8 @@ import { openMemoryBackend } from '../memory.ts';
 import { open } from './open.ts';
 
 const BY = { holder: 'test', host: 'test', pid: 1 };
-const claim = (id: number, name: string, wait = false): Operation => ({
-  type: 'claim',
+const lockRequest = (id: number, name: string, wait = false): Operation => ({
+  type: 'request',
   id,
   names: [name],
   mode: 'exclusive',
@@ -23,8 +23,8 @@ async function join(backend: Backend, ttlMs = 60_000) {
     sent.push({ session: id, number: sent.length + 1, operations });
     return backend.apply(sent.at(-1)!);
   };
-  // The first claim of a session is never short.
-  await send(claim(0, `first/${id}`), { type: 'release', id: 0 });
+  // The first lock request of a session is never short.
+  await send(lockRequest(0, `first/${id}`), { type: 'release', id: 0 });
   return { id, sent, send };
 }
 
@@ -64,13 +64,13 @@ describe.skipIf(!installed('redis-server'))('the short path on Redis', () => {
             return { type: 'release', id: ids.splice(random.integer(0, ids.length), 1)[0]! };
           ids.push(++lastId);
           const mode = random.chance(0.05) ? 'shared' : 'exclusive';
-          return { ...claim(lastId, `n${random.integer(0, 24)}`, step % 3 > 0), mode } as Operation;
+          return { ...lockRequest(lastId, `n${random.integer(0, 24)}`, step % 3 > 0), mode } as Operation;
         });
         const results = await ours.send(...operations);
         expect(withoutTokens(results)).toEqual(withoutTokens(await theirs.send(...operations)));
         for (const [at, result] of results.entries()) {
           const operation = operations[at]!;
-          if (result.type !== 'claimed' || operation.type !== 'claim') continue;
+          if (result.type !== 'requested' || operation.type !== 'request') continue;
           expect(result.token).toBeGreaterThan(highest.get(operation.names[0]!) ?? 0);
           highest.set(operation.names[0]!, result.token);
         }
@@ -99,31 +99,31 @@ describe.skipIf(!installed('redis-server'))('the short path on Redis', () => {
     },
   );
 
-  test('a session that has expired can claim nothing, and its short claims end', async () => {
+  test('a session that has expired can request nothing, and its short lock requests end', async () => {
     const [other, brief] = [await join(backend), await join(backend, 80)];
-    await brief.send(claim(1, 'a'));
+    await brief.send(lockRequest(1, 'a'));
     await pause(85);
-    await expect(brief.send(claim(2, 'b'))).rejects.toMatchObject({ code: 'session-lost' });
-    expect(await other.send(claim(1, 'a'))).toMatchObject([{ type: 'claimed' }]);
+    await expect(brief.send(lockRequest(2, 'b'))).rejects.toMatchObject({ code: 'session-lost' });
+    expect(await other.send(lockRequest(1, 'a'))).toMatchObject([{ type: 'requested' }]);
   });
 
-  test('a follower learns of the release of a short claim, and of the next claim', async () => {
+  test('a follower learns of the release of a short lock request, and of the next lock request', async () => {
     const { send } = await join(backend);
-    await send(claim(1, 'a'));
+    await send(lockRequest(1, 'a'));
     const holders = backend.followHolders('a', AbortSignal.timeout(2_000))[Symbol.asyncIterator]();
     expect((await holders.next()).value).toHaveLength(1);
     await send({ type: 'release', id: 1 });
     expect((await holders.next()).value).toHaveLength(0);
-    await send(claim(2, 'a'));
+    await send(lockRequest(2, 'a'));
     expect((await holders.next()).value).toHaveLength(1);
     await holders.return?.();
   });
 
-  test('an evicted index is a loss, also if a short claim has begun another', async () => {
+  test('an evicted index is a loss, also if a short lock request has begun another', async () => {
     const { send } = await join(backend);
     const before = await backend.status();
     await server.command('DEL', '{holdfast}:index');
-    await send(claim(1, 'a')).catch(() => {});
+    await send(lockRequest(1, 'a')).catch(() => {});
     expect((await backend.status()).history).not.toBe(before.history);
   });
 
@@ -131,7 +131,7 @@ describe.skipIf(!installed('redis-server'))('the short path on Redis', () => {
     const { send } = await join(backend);
     const before = await backend.status();
     await server.command('DEL', '{holdfast}:index');
-    await send(claim(1, 'a'));
+    await send(lockRequest(1, 'a'));
     await server.command('DEL', '{holdfast}:data');
     expect((await backend.status()).history).not.toBe(before.history);
   });
@@ -139,25 +139,25 @@ describe.skipIf(!installed('redis-server'))('the short path on Redis', () => {
   test('a promotion that closes no connection is noticed by the next batch', async () => {
     await server.command('CONFIG', 'RESETSTAT');
     const { send } = await join(backend);
-    await send(claim(2, 'b'));
+    await send(lockRequest(2, 'b'));
     expect((await countPaths(server)).short).toBe(1);
     await server.command('REPLICAOF', '127.0.0.1', 1);
     await server.command('REPLICAOF', 'NO', 'ONE');
-    await expect(send(claim(1, 'a'))).rejects.toMatchObject({ code: 'session-lost' });
+    await expect(send(lockRequest(1, 'a'))).rejects.toMatchObject({ code: 'session-lost' });
   });
 
   test('a primary that has become a writable replica grants nothing', async () => {
     const { send } = await join(backend);
     await server.command('CONFIG', 'SET', 'replica-read-only', 'no');
     await server.command('REPLICAOF', '127.0.0.1', 1);
-    await expect(send(claim(1, 'a'))).rejects.toMatchObject({ code: 'unavailable' });
+    await expect(send(lockRequest(1, 'a'))).rejects.toMatchObject({ code: 'unavailable' });
   });
 
-  test('a full Redis refuses a claim, and releases a short one', async () => {
+  test('a full Redis refuses a lock request, and releases a short one', async () => {
     const { send } = await join(backend);
-    await send(claim(1, 'a'));
+    await send(lockRequest(1, 'a'));
     await server.command('CONFIG', 'SET', 'maxmemory', 1);
-    expect(await send(claim(2, 'b'))).toMatchObject([{ code: 'no-space' }]);
+    expect(await send(lockRequest(2, 'b'))).toMatchObject([{ code: 'no-space' }]);
     await send({ type: 'release', id: 1 });
     expect((await backend.queues({ exactly: ['a', 'b'] })).items).toEqual([]);
   });

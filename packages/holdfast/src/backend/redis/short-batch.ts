@@ -2,7 +2,7 @@
 import type { Batch, Result } from '../contract.ts';
 
 interface ShortBatch {
-  /** Whether the claims of the batch wait for a name that is taken. */
+  /** Whether the lock requests of the batch wait for a name that is taken. */
   readonly wait: boolean;
   readonly words: readonly string[];
 }
@@ -11,7 +11,7 @@ const DONE: Result = { type: 'done' };
 
 /**
  * Encodes a batch for the short path, or returns `undefined` if it does not qualify. It may have only releases, and
- * exclusive claims of one name without a value. The claims must have distinct names and the same `waitTimeout`.
+ * exclusive lock requests of one name without a value. The lock requests must have distinct names and the same `waitTimeout`.
  */
 export function toShortBatch(
   { session, number, operations }: Batch,
@@ -26,7 +26,7 @@ export function toShortBatch(
       words.push(`${operation.id}`, '');
       continue;
     }
-    if (operation.type !== 'claim' || operation.mode !== 'exclusive') return undefined;
+    if (operation.type !== 'request' || operation.mode !== 'exclusive') return undefined;
     const name = operation.names.length === 1 && operation.names[0];
     wait ??= operation.wait;
     if (!name || names?.has(name) || operation.value !== undefined || operation.wait !== wait)
@@ -37,11 +37,11 @@ export function toShortBatch(
   return { wait: wait ?? true, words };
 }
 
-/** The results of a batch that took the short path: all its claims hold their names, with one token. */
+/** The results of a batch that took the short path: all its lock requests hold their names, with one token. */
 export function toResults({ operations }: Batch, token: number): Result[] {
   return operations.map((operation) => {
-    if (operation.type !== 'claim') return DONE;
+    if (operation.type !== 'request') return DONE;
     const { id, names } = operation;
-    return { type: 'claimed', token, notices: [{ id, name: names[0]!, state: 'held' }] };
+    return { type: 'requested', token, notices: [{ id, name: names[0]!, state: 'held' }] };
   });
 }

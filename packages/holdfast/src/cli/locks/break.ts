@@ -1,4 +1,4 @@
-import type { Claim } from '../../backend/contract.ts';
+import type { LockRequest } from '../../backend/contract.ts';
 import { breakHold } from '../../client/break-hold.ts';
 import { withLimits } from '../../client/limits.ts';
 import { invalidArgument } from '../../model/errors.ts';
@@ -8,7 +8,7 @@ import { EXIT } from '../exit-codes.ts';
 import { URL_OPTION } from '../options.ts';
 import { print, printMessage } from '../output.ts';
 import { LIMIT } from '../requests.ts';
-import { claimJson, readLocksNamed } from './list-locks.ts';
+import { lockRequestJson, readLocksNamed } from './list-locks.ts';
 
 export const command = new Command('break')
   .description(`take a lock or a leadership from its holder
@@ -26,18 +26,18 @@ code is ${EXIT.free}.`)
   .handle(async ({ lock: name, reason, token, ...values }) => {
     if (!reason) throw invalidArgument('give the reason with --reason TEXT');
     await using locks = await openToRead(values);
-    const broken: Claim[] = [];
+    const broken: LockRequest[] = [];
     for (const queue of await readLocksNamed(locks, name)) {
-      for (const claim of queue.holders) {
-        if (token !== undefined && String(claim.token) !== token) continue;
-        const hold = { ...claim, name: queue.name, reason };
+      for (const lockRequest of queue.holders) {
+        if (token !== undefined && String(lockRequest.token) !== token) continue;
+        const hold = { ...lockRequest, name: queue.name, reason };
         const isBroken = await withLimits(locks.context, LIMIT, (signal) =>
           breakHold(locks.context, hold, signal),
         );
-        if (isBroken) broken.push(claim);
+        if (isBroken) broken.push(lockRequest);
       }
     }
-    if (values.json) print(JSON.stringify(broken.map(claimJson)));
+    if (values.json) print(JSON.stringify(broken.map(lockRequestJson)));
     if (broken.length > 0) return 0;
     const holder = token === undefined ? 'no holder' : `no holder with the token ${token}`;
     printMessage(`holdfast: "${name}" has ${holder}`);

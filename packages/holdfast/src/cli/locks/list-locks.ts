@@ -1,10 +1,10 @@
 /** Reads and prints the queues of a backend. */
 
-import type { Claim, Page, Query, Queue } from '../../backend/contract.ts';
+import type { LockRequest, Page, Query, Queue } from '../../backend/contract.ts';
 import { readPages } from '../../backend/pages.ts';
 import { compareText, escapeControls } from '../../base/text.ts';
 import type { LockClient } from '../../client/client.ts';
-import { claimantName, displayName, kindOf } from '../../client/report/describe-queue.ts';
+import { requesterName, displayName, kindOf } from '../../client/report/describe-queue.ts';
 import { HoldfastError } from '../../model/errors.ts';
 import { reservedKey } from '../../model/names.ts';
 import { request } from '../requests.ts';
@@ -50,14 +50,14 @@ export function toJson(queue: Queue): object {
   return {
     name: displayName(name),
     kind: kindOf(queue),
-    holders: holders.map(claimJson),
-    waiters: waiters.map(claimJson),
+    holders: holders.map(lockRequestJson),
+    waiters: waiters.map(lockRequestJson),
   };
 }
 
-export function claimJson(claim: Claim): object {
-  const { token, heldSinceMs, sinceMs, value } = claim;
-  return { holder: claimantName(claim), token, sinceMs: heldSinceMs ?? sinceMs, value };
+export function lockRequestJson(lockRequest: LockRequest): object {
+  const { token, heldSinceMs, sinceMs, value } = lockRequest;
+  return { holder: requesterName(lockRequest), token, sinceMs: heldSinceMs ?? sinceMs, value };
 }
 
 /** Returns lines with aligned columns. The cells are escaped first, because that changes their widths. */

@@ -1,5 +1,5 @@
 import {
-  claimantName,
+  requesterName,
   displayName,
   displayToken,
   kindOf,
@@ -26,7 +26,7 @@ export const command = new Command('ls')
         displayName(queue.name),
         kindOf(queue),
         queue.holders.map(displayToken).join(' ') || '-',
-        queue.holders.map(claimantName).join(', ') || 'none',
+        queue.holders.map(requesterName).join(', ') || 'none',
         String(queue.waiters.length),
       ]);
       print(table([['NAME', 'KIND', 'TOKEN', 'HOLDER', 'WAITING'], ...rows]));

@@ -30,7 +30,7 @@ or with locks.ownedLocks.`)
   .option(...URL_OPTION)
   .handle(async ({ lock: name, ttl, owner = uniqueOwner(), ...values }) => {
     await using locks = await openClient(values, { holder: userName() });
-    // A signal aborts the wait. If the process just exited, the claim would stay in the queue until its session ends.
+    // A signal aborts the wait. If the process just exited, the lock request would stay in the queue until its session ends.
     const stopping = new AbortController();
     const ending = waitForStopSignal().finally(() => stopping.abort());
     try {

@@ -34,5 +34,5 @@ function tokenIn(grant: string): Token {
 async function tokensOf(name: string, url: string | undefined): Promise<Token[]> {
   await using locks = await openToRead({ url });
   const queues = await readLocksNamed(locks, name);
-  return queues.flatMap(({ holders }) => holders.map((claim) => claim.token));
+  return queues.flatMap(({ holders }) => holders.map((lockRequest) => lockRequest.token));
 }

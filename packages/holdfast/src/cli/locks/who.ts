@@ -1,7 +1,7 @@
 /** `holdfast lock who`: shows the holder of a lock, and the clients that wait for it. */
 
-import type { Claim } from '../../backend/contract.ts';
-import { claimantName, displayToken } from '../../client/report/describe-queue.ts';
+import type { LockRequest } from '../../backend/contract.ts';
+import { requesterName, displayToken } from '../../client/report/describe-queue.ts';
 import { Command } from '../command.ts';
 import { EXIT } from '../exit-codes.ts';
 import { URL_OPTION } from '../options.ts';
@@ -24,8 +24,8 @@ The exit code is ${EXIT.free} if the lock is free.`)
     else if (queues.length === 0) printMessage(`holdfast: "${name}" is free in ${place}`);
     else {
       const rows = queues.flatMap(({ holders, waiters }) => [
-        ...holders.map((claim) => row('holds', claim)),
-        ...waiters.map((claim) => row('waits', claim)),
+        ...holders.map((lockRequest) => row('holds', lockRequest)),
+        ...waiters.map((lockRequest) => row('waits', lockRequest)),
       ]);
       const value = rows.some((cells) => cells.at(-1)) ? 'VALUE' : '';
       print(table([['', 'TOKEN', 'SINCE', 'HOLDER', value], ...rows]));
@@ -33,8 +33,8 @@ The exit code is ${EXIT.free} if the lock is free.`)
     return queues.length === 0 ? EXIT.free : 0;
   });
 
-function row(state: string, claim: Claim): string[] {
-  const atMs = claim.heldSinceMs ?? claim.sinceMs;
+function row(state: string, lockRequest: LockRequest): string[] {
+  const atMs = lockRequest.heldSinceMs ?? lockRequest.sinceMs;
   const since = atMs === undefined ? '' : new Date(atMs).toISOString();
-  return [state, displayToken(claim), since, claimantName(claim), claim.value ?? ''];
+  return [state, displayToken(lockRequest), since, requesterName(lockRequest), lockRequest.value ?? ''];
 }

@@ -110,7 +110,7 @@ async function retire(query: Query, old: Status, next: Status): Promise<void> {
       "The locks weren't moved, because a process is still taking locks in PostgreSQL. Stop it and run this command again",
     );
   await query(`select holdfast.begin_history(${literal(old.history)}, 0, ${literal(retiredName(next))});
-    delete from holdfast.claim`);
+    delete from holdfast.lock_request`);
 }
 
 function explain(error: unknown): unknown {

@@ -2,19 +2,19 @@
 import { waitAtMost } from '../../base/clock.ts';
 import type { Certification, Witnesses } from '../../model/certification.ts';
 import { HoldfastError } from '../../model/errors.ts';
-import { acquire, type ClaimRequest } from '../acquire.ts';
+import { acquire, type LockRequestParams } from '../acquire.ts';
 import type { ClientContext } from '../context.ts';
 import { hasTimedOut } from '../limits.ts';
 import { retryLogger } from '../log.ts';
 import { CONFIRMATION_MS } from '../session/requests.ts';
-import type { OwnClaim } from '../session/session.ts';
+import type { OwnLockRequest } from '../session/session.ts';
 
 /** Like `acquire`. */
 export async function acquireCertified(
   context: ClientContext,
-  { witnesses, ...request }: ClaimRequest & { readonly witnesses: Witnesses },
+  { witnesses, ...request }: LockRequestParams & { readonly witnesses: Witnesses },
   signal: AbortSignal,
-): Promise<{ readonly claim?: OwnClaim; readonly certification?: Certification }> {
+): Promise<{ readonly lockRequest?: OwnLockRequest; readonly certification?: Certification }> {
   const { clock, log } = context;
   const { name, names, wait } = request;
   const logRetry = retryLogger(clock, log, `waiting for the witnesses of "${name}"`);
@@ -25,10 +25,10 @@ export async function acquireCertified(
   };
   const onAttempt = (lease: Certification): void => context.sessions.releaseAtClose(lease);
   for (;;) {
-    const claim = await acquire(context, request, signal);
-    if (!claim) return {};
-    const { session } = claim;
-    const giveBack = () => waitAtMost(clock, CONFIRMATION_MS, session.release(claim));
+    const lockRequest = await acquire(context, request, signal);
+    if (!lockRequest) return {};
+    const { session } = lockRequest;
+    const giveBack = () => waitAtMost(clock, CONFIRMATION_MS, session.release(lockRequest));
     const certification = await witnesses
       .certify({ lock: names[0]!, ttlMs: session.ttlMs, wait, onAttempt, onRetry }, signal)
       .catch(async (error) => {
@@ -36,7 +36,7 @@ export async function acquireCertified(
         throw hasTimedOut(signal) ? notCertifiedError(name, rejection) : error;
       });
     // The process may have been paused meanwhile.
-    if (certification?.isLive && session.alive && !claim.loss) return { claim, certification };
+    if (certification?.isLive && session.alive && !lockRequest.loss) return { lockRequest, certification };
     await certification?.release();
     await giveBack();
     if (!certification) return {};

@@ -50,7 +50,7 @@ describe('an election', () => {
 
   it.each<[string, (leadership: Leadership) => Promise<unknown>]>([
     ['ended its session', ({ session }) => backend.end(session.id)],
-    ['removed its claim', () => connect('b').forceRelease('e', { reason: 'a test' })],
+    ['removed its lock request', () => connect('b').forceRelease('e', { reason: 'a test' })],
   ])('campaigns again if the work fails first after an operator has %s', async (_, takeAway) => {
     const unnoticing = faultyBackend(backend, { clock: new ManualClock() });
     unnoticing.inject(({ method }) => (method === 'notices' ? NEVER_ARRIVES : undefined));

@@ -1,6 +1,6 @@
 /** Leader election: a lock whose holder shows a value to observers. Tokens rise with each term. */
 
-import type { Claim } from '../../backend/contract.ts';
+import type { LockRequest } from '../../backend/contract.ts';
 import { linkAbort } from '../../base/abort.ts';
 import { sleep } from '../../base/clock.ts';
 import { toText } from '../../base/thrown.ts';
@@ -246,7 +246,7 @@ export class Election {
   }
 }
 
-function leaderOf([first]: readonly Claim[]): Leader | undefined {
+function leaderOf([first]: readonly LockRequest[]): Leader | undefined {
   return first && { value: first.value ?? '', holder: first.holder, token: first.token };
 }
 
@@ -262,13 +262,13 @@ export class Leadership extends Grant {
 
 /**
  * Whether the leadership was lost. If it still seems to be held, this asks the backend, because a guard may refuse
- * the work before the session notices that an operator has deleted the claim.
+ * the work before the session notices that an operator has deleted the lock request.
  */
 async function wasLost(leadership: Leadership, signal: AbortSignal | undefined): Promise<boolean> {
   if (leadership.held) {
-    const { context, session, claim } = leadership;
+    const { context, session, lockRequest } = leadership;
     const check = (limit: AbortSignal) =>
-      session.send({ type: 'write', expect: [], holds: claim.holds, changes: [] }, limit);
+      session.send({ type: 'write', expect: [], holds: lockRequest.holds, changes: [] }, limit);
     const response = await withLimits(context, { waitTimeout: 0, signal }, check).catch(
       () => undefined,
     );

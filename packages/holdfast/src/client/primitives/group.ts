@@ -1,10 +1,10 @@
 /**
  * Group membership: the present members, and events when members join, change, leave or fail.
  *
- * Members are shared claims. One that leaves first writes a farewell record, which lasts a minute. So others can tell it from
+ * Members are shared lock requests. One that leaves first writes a farewell record, which lasts a minute. So others can tell it from
  * a member whose session was lost.
  */
-import type { Claim } from '../../backend/contract.ts';
+import type { LockRequest } from '../../backend/contract.ts';
 import { checkName, checkText, reservedKey } from '../../model/names.ts';
 import type { OptionNames } from '../../model/options.ts';
 import type { Token } from '../../model/token.ts';
@@ -74,8 +74,8 @@ export class Group {
         value,
         wait: true,
       } as const;
-      const claim = (await acquire(context, request, signal))!;
-      return new Membership({ context, claim, kind: 'group', name });
+      const lockRequest = (await acquire(context, request, signal))!;
+      return new Membership({ context, lockRequest, kind: 'group', name });
     };
     return withLimits(context, options, join, { names: JOIN_OPTIONS });
   }
@@ -99,7 +99,7 @@ export class Group {
     const { reader } = this.#context;
     let before = new Map<Token, Member>();
     for await (const holders of reader.followHolders(this.#queue, signal)) {
-      const now = new Map(holders.map((claim) => [claim.token, toMember(claim)]));
+      const now = new Map(holders.map((lockRequest) => [lockRequest.token, toMember(lockRequest)]));
       for (const [token, member] of before) {
         if (now.has(token)) continue;
         const farewell = await reader.record(farewellKey(this.#context, this.name, token), signal);
@@ -137,11 +137,11 @@ export class Membership extends Grant {
 }
 
 /** The record only informs. If it cannot be written, for instance to a full store, the member leaves without it. */
-async function sayFarewell({ context, name, claim }: GrantInit): Promise<void> {
-  const changes = [{ key: farewellKey(context, name, claim.token), value: '', isEphemeral: true }];
+async function sayFarewell({ context, name, lockRequest }: GrantInit): Promise<void> {
+  const changes = [{ key: farewellKey(context, name, lockRequest.token), value: '', isEphemeral: true }];
   const say = async (signal: AbortSignal): Promise<void> => {
     const session = await context.sessions.openUnrenewed(FAREWELL_TTL_MS, signal);
-    await session.send({ type: 'write', expect: [], holds: claim.holds, changes }, signal);
+    await session.send({ type: 'write', expect: [], holds: lockRequest.holds, changes }, signal);
   };
   await withLimits(context, { waitTimeout: FAREWELL_WAIT_MS }, (signal) =>
     say(signal).catch(() => {}),
@@ -152,6 +152,6 @@ function farewellKey({ namespace }: ClientContext, group: string, token: Token):
   return namespace + reservedKey('farewell', group, `token-${token}`);
 }
 
-function toMember({ token, value = '', holder, host }: Claim): Member {
+function toMember({ token, value = '', holder, host }: LockRequest): Member {
   return { id: String(token), value, holder, host, token };
 }

@@ -1,6 +1,6 @@
 /** Exclusive locks. They're FIFO, and each acquire is a separate request, so tasks in one process exclude each other too. */
 
-import type { Claim } from '../../backend/contract.ts';
+import type { LockRequest } from '../../backend/contract.ts';
 import { checkWitnesses } from '../../model/certification.ts';
 import { type Duration, parseDurationStrict } from '../../model/duration.ts';
 import { invalidArgument } from '../../model/errors.ts';
@@ -39,11 +39,11 @@ export type OptionsFor<Names extends LockNames, Options> = Names extends string
 /** Who holds a lock, and who's waiting for it. */
 export interface QueueReport {
   /** The oldest holder. */
-  readonly holder: Claim | undefined;
+  readonly holder: LockRequest | undefined;
   /** All holders. There can be several if the name is used as a semaphore, or by readers. */
-  readonly holders: readonly Claim[];
+  readonly holders: readonly LockRequest[];
   /** The waiters, in the order they'll get the lock. */
-  readonly waiters: readonly Claim[];
+  readonly waiters: readonly LockRequest[];
 }
 
 export interface ForceReleaseOptions extends WaitOptions {

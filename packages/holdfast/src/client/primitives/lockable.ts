@@ -2,7 +2,7 @@
  * The four ways to take a lock, which all kinds of locks share. The functions follow the order of a `run`:
  *
  *     runWithLock
- *       takeLock ─▶ claimLock ─▶ acquire.ts
+ *       takeLock ─▶ requestLock ─▶ acquire.ts
  *       holdAndRelease ─▶ fenceAndRun ─▶ the user's work
  */
 
@@ -19,7 +19,7 @@ import { type HoldTimeoutOption, Timeout } from '../../model/timeout.ts';
 import {
   type AcquireOptions,
   acquire,
-  type ClaimRequest,
+  type LockRequestParams,
   IS_DEFAULT_WAIT,
   type TryOptions,
 } from '../acquire.ts';
@@ -65,10 +65,10 @@ export interface RunOptions extends AcquireOptions, GuardsOption, HoldTimeoutOpt
 
 export interface TryRunOptions extends TryOptions, GuardsOption, HoldTimeoutOption {}
 
-/** Describes one lock: what to claim from the backend, and which class of grant to return. @internal */
+/** Describes one lock: what to request from the backend, and which class of grant to return. @internal */
 export interface LockTerms<G extends Grant>
   extends ExclusiveOptions,
-    Pick<ClaimRequest, 'value' | 'onQueued'> {
+    Pick<LockRequestParams, 'value' | 'onQueued'> {
   readonly kind: PrimitiveKind;
   /** The names as the user gave them, without the client's namespace. */
   readonly names: readonly string[];
@@ -228,11 +228,11 @@ export async function takeLock<G extends Grant>(
   checkWithin(call.options?.within);
   const { instrumentation } = context;
   try {
-    if (!instrumentation) return await claimLock(context, terms, call);
+    if (!instrumentation) return await requestLock(context, terms, call);
     const event = { primitive: terms.kind, name: terms.names.join(' ') };
-    return await instrumentation.acquire(event, () => claimLock(context, terms, call));
+    return await instrumentation.acquire(event, () => requestLock(context, terms, call));
   } catch (error) {
-    // A try gets this error if its claim had no answer in time, but a read has shown a holder.
+    // A try gets this error if its lock request had no answer in time, but a read has shown a holder.
     if (call.isTry && HoldfastError.is(error, 'not-acquired')) return undefined;
     if (!HoldfastError.is(error, 'closed')) throw error;
     throw new HoldfastError('closed', `"${joinNames(terms)}": ${error.message}`, {
@@ -241,8 +241,8 @@ export async function takeLock<G extends Grant>(
   }
 }
 
-/** Claims the lock within the limits of the call, and turns the claim into a grant. */
-async function claimLock<G extends Grant>(
+/** Lock requests the lock within the limits of the call, and turns the lock request into a grant. */
+async function requestLock<G extends Grant>(
   context: ClientContext,
   terms: LockTerms<G>,
   { options, isTry }: LockCall,
@@ -255,12 +255,12 @@ async function claimLock<G extends Grant>(
   });
   try {
     signal.throwIfAborted();
-    const request = toClaimRequest(context, terms, options);
+    const request = toLockRequestParams(context, terms, options);
     const { name, names } = request;
-    const { claim, certification } = witnesses
+    const { lockRequest, certification } = witnesses
       ? await acquireCertified(context, { ...request, witnesses }, signal)
-      : { claim: await acquire(context, request, signal) };
-    if (!claim) {
+      : { lockRequest: await acquire(context, request, signal) };
+    if (!lockRequest) {
       if (isTry) return undefined;
       const position = await waitAtMost(
         context.clock,
@@ -269,7 +269,7 @@ async function claimLock<G extends Grant>(
       );
       throw notAcquiredError(name, position?.holder);
     }
-    return terms.toGrant({ context, claim, kind, name, within, certification });
+    return terms.toGrant({ context, lockRequest, kind, name, within, certification });
   } catch (error) {
     await context.closing();
     throw error;
@@ -293,7 +293,7 @@ async function holdAndRelease<G extends Grant, T>(grant: G, attempt: Attempt<G, 
     grant.ensureHeld();
     const callback = () => fenceAndRun(grant, attempt);
     const inSpan = instrumentation ? () => instrumentation.runInHoldSpan(grant, callback) : callback;
-    return await abortable(running.run(grant.claim.keys, inSpan), limit?.signal);
+    return await abortable(running.run(grant.lockRequest.keys, inSpan), limit?.signal);
   } finally {
     limit?.cancel();
     unlink();
@@ -339,11 +339,11 @@ export async function fenceAll(
   }
 }
 
-function toClaimRequest(
+function toLockRequestParams(
   { namespace, clock }: ClientContext,
   terms: LockTerms<Grant>,
   options: AcquireOptions,
-): ClaimRequest {
+): LockRequestParams {
   const { mode, value, delayMs, onQueued } = terms;
   const { ttl = terms.ttl, within, onWait, waitTimeout } = options;
   return {

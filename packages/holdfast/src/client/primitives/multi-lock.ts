@@ -21,7 +21,7 @@ export class MultiGrant extends Grant {
   }
 
   override get lock(): readonly string[] {
-    return this.claim.names;
+    return this.lockRequest.names;
   }
 
   /** Like `signedToken` of a single lock, for each name. A guard accepts only the signed token of its own resource. @beta */

@@ -10,7 +10,7 @@ const PERMITS_MAX = 2 ** 31 - 1;
 
 export class Permit extends Grant {
   /** The number of the permit, from 0. Tokens are compared only within one slot. */
-  readonly slot: number = this.claim.slot!;
+  readonly slot: number = this.lockRequest.slot!;
 
   override toJSON(): GrantRecord {
     return { ...super.toJSON(), slot: this.slot };

@@ -160,7 +160,7 @@ class Run implements Transaction {
     // The writes that depend on this read would be missing.
     if (this.#openGets > 0) throw endedError();
     for (const grant of this.#grants) grant.ensureHeld();
-    const holds = this.#grants.flatMap(({ claim }) => claim.holds);
+    const holds = this.#grants.flatMap(({ lockRequest }) => lockRequest.holds);
     const expect = [...this.#reads].map(([key, read]) => ({ key, version: read?.version ?? 0 }));
     const changes = [...this.#changes.values()];
     // Reads alone are committed too: that orders them after the earlier writes of this client, even abandoned ones.

@@ -92,7 +92,7 @@ export class Batches {
   }
 
   /**
-   * Cancels an operation. A claim that was sent fails at once, because its caller undoes it with a release. Other sent
+   * Cancels an operation. A lock request that was sent fails at once, because its caller undoes it with a release. Other sent
    * operations wait a moment for their answer, so that their outcome is known.
    */
   #cancel(link: Link<Entry>, reason: unknown): void {
@@ -100,7 +100,7 @@ export class Batches {
     const entry = link.value;
     const giveUp = (): void => entry.reject(withOutcome(reason, 'unknown'));
     if (this.#unsent.delete(link)) entry.reject(reason);
-    else if (entry.operation.type === 'claim') giveUp();
+    else if (entry.operation.type === 'request') giveUp();
     else entry.cleanUp = clock.wakeAt(clock.now() + CONFIRMATION_MS, giveUp);
   }
 
@@ -182,7 +182,7 @@ function sizeOf(operation: Operation): number {
 
 function textsOf(operation: Operation): readonly string[] {
   switch (operation.type) {
-    case 'claim':
+    case 'request':
       return operation.value ? [...operation.names, operation.value] : operation.names;
     case 'release':
       return [];

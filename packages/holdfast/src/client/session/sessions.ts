@@ -34,7 +34,7 @@ export interface SessionTerms {
   readonly delayMs?: number | undefined;
 }
 
-/** A session that is not renewed in the background. It carries claims and records that must outlive this process. */
+/** A session that is not renewed in the background. It carries lock requests and records that must outlive this process. */
 export interface UnrenewedSession extends OpenedSession {
   /** When the request that opened it was sent. Its TTL can't have started earlier. */
   readonly sentAtMs: number;
@@ -73,7 +73,7 @@ export class Sessions {
   readonly #dropped = new WeakSet<Session>();
   readonly #closing = new AbortController();
   #watchdog: Promise<Watchdog> | undefined;
-  #separateClaims = 0;
+  #separateLockRequests = 0;
   #hasWarnedOfName = false;
 
   constructor(context: SessionContext, options: SessionOptions) {
@@ -88,15 +88,15 @@ export class Sessions {
   }
 
   /**
-   * Returns a session for a claim. An unhealthy process waits here, so that it does not take back a lock that it has
+   * Returns a session for a lock request. An unhealthy process waits here, so that it does not take back a lock that it has
    * just lost.
    */
-  async forClaim({ ttl, delayMs = 0 }: SessionTerms, signal: AbortSignal): Promise<Session> {
+  async forLockRequest({ ttl, delayMs = 0 }: SessionTerms, signal: AbortSignal): Promise<Session> {
     const ttlMs = ttl === undefined ? this.ttlMs : parseTtl(ttl);
     if (this.#health) await this.#health.waitUntilPassing(ttlMs, signal);
-    // A claim with a lock-delay gets its own session, because the delay would apply to all claims of that session.
-    const isSeparate = delayMs > 0 || this.#context.backend.properties.hasSessionPerClaim;
-    const key = isSeparate ? `claim ${++this.#separateClaims}` : `${ttlMs}`;
+    // A lock request with a lock-delay gets its own session, because the delay would apply to all lock requests of that session.
+    const isSeparate = delayMs > 0 || this.#context.backend.properties.hasSessionPerLockRequest;
+    const key = isSeparate ? `lock-request ${++this.#separateLockRequests}` : `${ttlMs}`;
     const session = this.#find(key) ?? (await this.#open({ key, ttlMs, delayMs }, signal));
     if (session.authority === undefined) this.#warnOfMissingName();
     return session;
@@ -116,7 +116,7 @@ export class Sessions {
   }
 
   /**
-   * Opens a session that is not renewed. After one `send` has failed, that session can send nothing more. Its claims
+   * Opens a session that is not renewed. After one `send` has failed, that session can send nothing more. Its lock requests
    * show `by` as their holder.
    */
   async openUnrenewed(
@@ -224,7 +224,7 @@ export class Sessions {
     return this.#watchdog;
   }
 
-  /** Bounds the number of idle sessions. Gives lost ones a moment to end, because their claims would block new ones. */
+  /** Bounds the number of idle sessions. Gives lost ones a moment to end, because their lock requests would block new ones. */
   async #tidy(ttlMs: number): Promise<void> {
     const { clock } = this.#context;
     const ends = [...this.#ending]

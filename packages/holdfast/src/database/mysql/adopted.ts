@@ -4,7 +4,7 @@ import type { Foreign } from '../orms/foreign.ts';
 import { chooseSender } from '../orms/index.ts';
 import type { Query, Server } from './driver.ts';
 import { withDatabaseErrors } from './errors.ts';
-import { describeHolder, evictDuring, type LockRequest, standInKey } from './eviction.ts';
+import { describeHolder, evictDuring, type MarkRequest, standInKey } from './eviction.ts';
 import type { Marks } from './marks.ts';
 import { isRow, literal, selectValue } from './sql.ts';
 import { deleteSql, insertSql, LEAVE_AS_IT_IS, readRows, updateSql } from './table.ts';
@@ -25,7 +25,7 @@ export async function adopt(server: Server, tx: unknown): Promise<Marks> {
   const tagged = { tag: await tagConnection(server, query), isAdopted: true };
 
   async function lock(
-    requests: readonly LockRequest[],
+    requests: readonly MarkRequest[],
     graceMs: number,
   ): Promise<Map<string, string | undefined>> {
     const rows = requests.map(({ key, grant }) => ({ key, holder: describeHolder(grant, tagged) }));

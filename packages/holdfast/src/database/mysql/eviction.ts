@@ -18,7 +18,7 @@ const NO_SUCH_PROCEDURE = 1305;
 const CREATE_PROCEDURE = `create procedure holdfast_end_holder(row_name text charset utf8mb4, row_holder text charset utf8mb4, tag text charset utf8mb4) sql security invoker begin ${killIfOpenSql('row_name', 'row_holder', 'tag')} end`;
 
 /** A row that a transaction wants to lock. Only the rows of marks have a grant. */
-export interface LockRequest {
+export interface MarkRequest {
   readonly key: string;
   readonly grant?: LockGrant;
   /** The text to store at once. */
@@ -51,7 +51,7 @@ export function standInKey(key: string): string {
 /** Ends older holders from another connection of the pool, from the end of the grace until `locking` has settled. */
 export function evictDuring<T>(
   locking: Promise<T>,
-  requests: readonly LockRequest[],
+  requests: readonly MarkRequest[],
   { server, graceMs }: { readonly server: Server; readonly graceMs: number },
 ): Promise<T> {
   if (!requests[0]?.grant) return locking;
@@ -75,7 +75,7 @@ export function evictDuring<T>(
 export async function endOlderHolders(
   server: Server,
   query: Query,
-  requests: readonly LockRequest[],
+  requests: readonly MarkRequest[],
 ): Promise<void> {
   const places = requests.flatMap(({ key, grant }) => [
     { key, grant },
@@ -119,7 +119,7 @@ async function readAlone(
 }
 
 function wouldBeAccepted(
-  { key, grant }: LockRequest,
+  { key, grant }: MarkRequest,
   committed: ReadonlyMap<string, Row>,
 ): boolean {
   const mark = parseMark(committed.get(key)?.mark) ?? parseFloor(committed.get(FLOOR)?.mark);

@@ -8,7 +8,7 @@ import {
   EVICT_EVERY_MS,
   endOlderHolders,
   evictDuring,
-  type LockRequest,
+  type MarkRequest,
 } from './eviction.ts';
 import { lockNameSql, READ_COMMITTED, ROLLBACK } from './sql.ts';
 import {
@@ -30,7 +30,7 @@ const GIVE_WAY_MAX = 100;
 export interface Marks {
   readonly query: Query;
   /** Locks the rows, which are in the order of their keys, and returns their earlier texts. */
-  lock(requests: readonly LockRequest[], graceMs: number): Promise<Map<string, string | undefined>>;
+  lock(requests: readonly MarkRequest[], graceMs: number): Promise<Map<string, string | undefined>>;
   read(key: string): Promise<string | undefined>;
 }
 
@@ -54,7 +54,7 @@ export class OwnMarks implements Marks {
   }
 
   async lock(
-    requests: readonly LockRequest[],
+    requests: readonly MarkRequest[],
     graceMs: number,
   ): Promise<Map<string, string | undefined>> {
     const { tag, isEmpty } = this.#transaction;
@@ -106,7 +106,7 @@ export class OwnMarks implements Marks {
   /** An empty transaction can begin again. So its own connection can end older holders, even if the pool has no other. */
   #pollForRows(
     rows: readonly Row[],
-    requests: readonly LockRequest[],
+    requests: readonly MarkRequest[],
     graceMs: number,
   ): Promise<Result> {
     const { clock, isMariaDb } = this.#server;

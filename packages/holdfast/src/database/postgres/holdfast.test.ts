@@ -828,8 +828,8 @@ describe.skipIf(lacking)('the PostgreSQL guard on a real server', () => {
     await expect(strict.fence({ lock: 'r', token: 2 ** 52 })).rejects.toMatchObject({
       code: 'token-unsigned',
     });
-    const claims = { tenant: '', resource: 'r', holder: 'h', expiresAtMs: Date.now() + 60_000 };
-    const signedToken = signToken(keys, { ...claims, token: 7 });
+    const lockRequests = { tenant: '', resource: 'r', holder: 'h', expiresAtMs: Date.now() + 60_000 };
+    const signedToken = signToken(keys, { ...lockRequests, token: 7 });
     await strict.withFence(signedToken, () => {}, { lock: 'r' });
     expect(await markOf(pool, 'r')).toBe(7);
   });

@@ -1,4 +1,4 @@
-/** What keeps transaction locks and leases apart: the check of the claim, and the pin of the backend. */
+/** What keeps transaction locks and leases apart: the check of the lock request, and the pin of the backend. */
 
 import { execFileSync } from 'node:child_process';
 import { setTimeout as pause } from 'node:timers/promises';
@@ -89,7 +89,7 @@ describe.skipIf(!hasPostgres)('transaction locks', () => {
   });
 
   it.each(['repeatable read', 'serializable'])(
-    'refuse a claim that only the snapshot of %s still has',
+    'refuse a lock request that only the snapshot of %s still has',
     async (level) => {
       const { locks, holdfast, pool } = await openWithBackend(await createDatabase());
       const grant = await locks.acquire('a');
@@ -153,7 +153,7 @@ describe.skipIf(!hasPostgres)('transaction locks', () => {
     }
   });
 
-  it('admit the token of a share, which has no claim, and fence it like a lease', async () => {
+  it('admit the token of a share, which has no lock request, and fence it like a lease', async () => {
     const { locks, holdfast } = await openWithBackend(await createDatabase());
     await locks.stock('seats').add(5);
     const share = await locks.stock('seats').share(2);
@@ -253,7 +253,7 @@ describe.skipIf(!hasPostgres)('transaction locks', () => {
     await (await open(url, { locks: moved })).holdfast.withLock('a', nothing);
   });
 
-  it('are not taken above `read committed`, where the search for claims would be too old', async () => {
+  it('are not taken above `read committed`, where the search for lock requests would be too old', async () => {
     const url = await createDatabase();
     await sql(`alter database d${count} set default_transaction_isolation = 'repeatable read'`);
     const { locks, holdfast } = await openWithBackend(url);

@@ -4,13 +4,13 @@ import { setUp } from '../../../../../test/support/clients.ts';
 import { sleep } from '../../base/clock.ts';
 import { acquire } from './acquire.ts';
 
-async function setUpSlowClaims(delayMs: number) {
+async function setUpSlowLockRequests(delayMs: number) {
   const { locks, other, backend, clock, finish } = await setUp();
   await other.acquire('taken');
   const apply = backend.apply.bind(backend);
   backend.apply = async (batch) => {
     const results = await apply(batch);
-    if (batch.operations.some(({ type }) => type === 'claim')) await sleep(clock, delayMs);
+    if (batch.operations.some(({ type }) => type === 'request')) await sleep(clock, delayMs);
     return results;
   };
   const request = { secret: 'secret', holder: 'ada', ttlMs: 60_000, signal: locks.context.closed };
@@ -20,7 +20,7 @@ async function setUpSlowClaims(delayMs: number) {
 }
 
 test.each([0, 1, 1_000])('a slow backend grants a free lock with waitMs %i', async (waitMs) => {
-  const { take } = await setUpSlowClaims(4_000);
+  const { take } = await setUpSlowLockRequests(4_000);
   expect(await take('free', waitMs)).toMatchObject({ holder: 'ada' });
 });
 
@@ -29,16 +29,16 @@ test.each([
   { delayMs: 100, waitMs: 8_000, endMs: 8_000 },
   { delayMs: 4_000, waitMs: 1_000, endMs: 4_000 },
 ])(
-  'a wait of $waitMs ms for a holder ends after $endMs ms if the claim takes $delayMs ms',
+  'a wait of $waitMs ms for a holder ends after $endMs ms if the lock request takes $delayMs ms',
   async ({ delayMs, waitMs, endMs }) => {
-    const { take, clock } = await setUpSlowClaims(delayMs);
+    const { take, clock } = await setUpSlowLockRequests(delayMs);
     await expect(take('taken', waitMs)).rejects.toMatchObject({ code: 'not-acquired' });
     expect(clock.now()).toBe(endMs);
   },
 );
 
-test('a backend that does not answer a claim is unavailable after 5 s', async () => {
-  const { take, clock } = await setUpSlowClaims(60_000);
+test('a backend that does not answer a lock request is unavailable after 5 s', async () => {
+  const { take, clock } = await setUpSlowLockRequests(60_000);
   await expect(take('free', 0)).rejects.toMatchObject({ code: 'unavailable' });
   expect(Math.floor(clock.now() / 1_000)).toBe(5);
 });

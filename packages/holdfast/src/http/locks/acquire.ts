@@ -18,7 +18,7 @@ import { type AcquireRecord, readRecord } from './records.ts';
 /** The pause after an interrupted attempt, so that a fault which persists causes no busy loop. */
 const PAUSE_MS = 100;
 
-/** An attempt is `interrupted` by another copy, or by the loss of its session or its claim. */
+/** An attempt is `interrupted` by another copy, or by the loss of its session or its lock request. */
 type Outcome = AcquireRecord | 'taken' | 'interrupted';
 
 /** The grant in the record may have ended. Errors: `not-acquired`, `conflict`. */
@@ -93,7 +93,7 @@ async function attempt(copy: RequestCopy, waitMs: number): Promise<Outcome> {
 
 /**
  * Returns `undefined` if the lock is taken and `waitMs` is 0. A short `waitMs` ends only a wait for other holders: the
- * backend has as much time for the claim as for every other step. Errors: `not-acquired`.
+ * backend has as much time for the lock request as for every other step. Errors: `not-acquired`.
  */
 async function waitForLock(
   { context, request: { name, signal }, session }: RequestCopy,
@@ -108,13 +108,13 @@ async function waitForLock(
   };
   const names = [namespace + name];
   const terms = { name, names, mode: 'exclusive', wait: waitMs > 0, onQueued } as const;
-  const claim = await withLimits(
+  const lockRequest = await withLimits(
     context,
     { waitTimeout: Math.max(waitMs, RESPONSE_MS_MAX), signal },
     (limit) => acquireOn(context, session, terms, limit),
     { until: waiting.signal },
   ).finally(() => cancelTimer());
-  return claim?.holds[0];
+  return lockRequest?.holds[0];
 }
 
 /** Returns `false` if the time of the request runs out first. */

@@ -1,6 +1,6 @@
 /**
- * One copy of a request for a lock. Its replica may die while its claim is in the queue, and the caller has no handle
- * for that claim. So each copy ends the sessions of all earlier copies before it claims.
+ * One copy of a request for a lock. Its replica may die while its lock request is in the queue, and the caller has no handle
+ * for that lock request. So each copy ends the sessions of all earlier copies before it requests.
  *
  * A copy cannot tell a dead replica from a slow one, and must not end a grant that the caller already has. So it begins
  * with one write, which fails if a copy has committed. That write stores the id of its session under two keys:
@@ -85,7 +85,7 @@ export class RequestCopy {
     return true;
   }
 
-  /** Ends the sessions, and so the claims, of all copies whose tickets are older than that of this copy. */
+  /** Ends the sessions, and so the lock requests, of all copies whose tickets are older than that of this copy. */
   async endEarlierCopies(signal: AbortSignal): Promise<void> {
     const { backend, reader, requests } = this.context;
     for (const ticket of await reader.list(this.#ticketPrefix, signal)) {

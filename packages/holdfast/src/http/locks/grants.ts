@@ -1,4 +1,4 @@
-/** Renews and releases the grants of HTTP callers. Each is a claim on a session that only its caller renews. */
+/** Renews and releases the grants of HTTP callers. Each is a lock request on a session that only its caller renews. */
 import type { ClientContext } from '../../client/context.ts';
 import { withLimits } from '../../client/limits.ts';
 import { TRY_TIMEOUT_MS } from '../../client/session/requests.ts';

@@ -1,7 +1,7 @@
 /** Locks as plain JSON over HTTP, as `docs/openapi.json` describes them. All state is in the backend. */
 
 import { isUtf8 } from 'node:buffer';
-import type { Claim } from '../../backend/contract.ts';
+import type { LockRequest } from '../../backend/contract.ts';
 import { text } from '../../base/bytes.ts';
 import { abortAfter } from '../../base/clock.ts';
 import { readBody } from '../../base/read-body.ts';
@@ -9,7 +9,7 @@ import { parseObject } from '../../base/text.ts';
 import type { LockClient } from '../../client/client.ts';
 import type { ClientContext } from '../../client/context.ts';
 import { withLimits } from '../../client/limits.ts';
-import { claimantName } from '../../client/report/describe-queue.ts';
+import { requesterName } from '../../client/report/describe-queue.ts';
 import { RESPONSE_MS_MAX } from '../../client/session/requests.ts';
 import { TTL_MS_DEFAULT } from '../../client/session/sessions.ts';
 import { errorMessage, HoldfastError, invalidArgument } from '../../model/errors.ts';
@@ -143,7 +143,7 @@ class LockApi {
     const { namespace, reader } = this.#context;
     const lock = namespace + checkName(name, namespace);
     const { holders, waiters } = await this.#inTime((limit) => reader.queue(lock, limit), signal);
-    return { lock, holders: holders.map(showClaim), waiters: waiters.map(showClaim) };
+    return { lock, holders: holders.map(showLockRequest), waiters: waiters.map(showLockRequest) };
   }
 
   #inTime<T>(callback: (limit: AbortSignal) => Promise<T>, signal?: AbortSignal): Promise<T> {
@@ -151,9 +151,9 @@ class LockApi {
   }
 }
 
-function showClaim(claim: Claim): object {
-  const { token, sinceMs, heldSinceMs = sinceMs, ttlLeftMs } = claim;
-  return { holder: claimantName(claim), token, sinceMs: heldSinceMs, ttlLeftMs };
+function showLockRequest(lockRequest: LockRequest): object {
+  const { token, sinceMs, heldSinceMs = sinceMs, ttlLeftMs } = lockRequest;
+  return { holder: requesterName(lockRequest), token, sinceMs: heldSinceMs, ttlLeftMs };
 }
 
 async function readAcquire(context: ClientContext, request: Request): Promise<AcquireRequest> {

@@ -1,13 +1,13 @@
 /**
  * The part of the backend contract that locks and elections need. A session exists only in this process and has one
- * claim, so each Lease has its own deadline.
+ * lock request, so each Lease has its own deadline.
  */
 
 import {
   type Backend,
   type Batch,
-  type Claim,
-  type ClaimOperation,
+  type LockRequest,
+  type RequestOperation,
   isTransient,
   type Notice,
   type OpenedSession,
@@ -26,7 +26,7 @@ import type { Random } from '../../base/random.ts';
 import { HoldfastError } from '../../model/errors.ts';
 import { TOKEN_MAX } from '../../model/token.ts';
 import { Candidate, type CandidateContext } from './candidate.ts';
-import { remainingMs, toClaim, toObjectName } from './lease.ts';
+import { remainingMs, toLockRequest, toObjectName } from './lease.ts';
 
 interface AdapterContext extends CandidateContext {
   readonly random: Random;
@@ -37,7 +37,7 @@ interface Session extends SessionRequest {
   readonly id: string;
   readonly notices: Mailbox<Notice>;
   readonly released: AbortController;
-  claim?: ClaimOperation & { readonly candidate: Candidate };
+  lockRequest?: RequestOperation & { readonly candidate: Candidate };
   polling?: Promise<void>;
   pollFailure?: unknown;
 }
@@ -50,7 +50,7 @@ export class LeaseAdapter implements Backend {
   readonly properties: Properties = {
     name: 'kubernetes',
     allowsPermanentRecords: true,
-    hasSessionPerClaim: true,
+    hasSessionPerLockRequest: true,
     hasHiddenWaiters: true,
   };
   readonly records: () => Promise<never> = async () => throwUnsupported();
@@ -76,12 +76,12 @@ export class LeaseAdapter implements Backend {
   }
 
   async renew(id: string, signal: AbortSignal): Promise<void> {
-    const { claim, notices, released, pollFailure } = this.#find(id);
-    if (!claim || released.signal.aborted) return;
+    const { lockRequest, notices, released, pollFailure } = this.#find(id);
+    if (!lockRequest || released.signal.aborted) return;
     if (pollFailure) throw pollFailure;
-    if (await claim.candidate.renew(signal)) return;
+    if (await lockRequest.candidate.renew(signal)) return;
     const note = 'its Lease was deleted, or has another holder';
-    notices.add({ id: claim.id, name: claim.names[0]!, state: 'ended', note });
+    notices.add({ id: lockRequest.id, name: lockRequest.names[0]!, state: 'ended', note });
     throw new HoldfastError('lock-lost', note);
   }
 
@@ -114,8 +114,8 @@ export class LeaseAdapter implements Backend {
     return { history: HISTORY, items, hasMore: false };
   }
 
-  async *followHolders(name: string, signal: AbortSignal): AsyncIterable<Claim[]> {
-    for (let last: Claim | undefined; ; await sleep(this.#context.clock, POLL_MS_MAX, signal)) {
+  async *followHolders(name: string, signal: AbortSignal): AsyncIterable<LockRequest[]> {
+    for (let last: LockRequest | undefined; ; await sleep(this.#context.clock, POLL_MS_MAX, signal)) {
       const holder = await this.#readHolder(name, signal);
       // client-go records no token, and the version that stands for it rises with each renewal.
       last = holder && holder.session === last?.session ? { ...holder, token: last.token } : holder;
@@ -139,10 +139,10 @@ export class LeaseAdapter implements Backend {
   }
 
   async #apply(session: Session, operation: Operation, signal: AbortSignal): Promise<Result> {
-    const candidate = session.claim?.candidate;
+    const candidate = session.lockRequest?.candidate;
     switch (operation.type) {
-      case 'claim':
-        return await this.#claim(session, operation, signal);
+      case 'request':
+        return await this.#request(session, operation, signal);
       case 'release':
         await release(session, signal);
         return { type: 'done' };
@@ -159,35 +159,35 @@ export class LeaseAdapter implements Backend {
     }
   }
 
-  async #claim(session: Session, operation: ClaimOperation, signal: AbortSignal): Promise<Result> {
+  async #request(session: Session, operation: RequestOperation, signal: AbortSignal): Promise<Result> {
     const { id, names, mode, value, wait } = operation;
     if (mode !== 'exclusive' || names.length > 1) throwUnsupported();
     const { by, ttlMs } = session;
     const held = { id, name: names[0]!, state: 'held' } as const;
     const holder = { identity: `${by.holder}_${session.id}`, holder: by.holder, ttlMs, value };
-    session.claim ??= {
+    session.lockRequest ??= {
       ...operation,
       candidate: new Candidate(this.#context, toObjectName(held.name), holder),
     };
-    const token = await session.claim.candidate.tryAcquire(signal);
-    if (token) return { type: 'claimed', token, notices: [held] };
+    const token = await session.lockRequest.candidate.tryAcquire(signal);
+    if (token) return { type: 'requested', token, notices: [held] };
     if (!wait) return { type: 'busy' };
     session.polling ??= this.#poll(session, held).catch((error) => {
       if (!session.released.signal.aborted) session.notices.fail(HoldfastError.from(error));
     });
     // Until it has its own token, the waiter sorts behind every holder.
-    return { type: 'claimed', token: TOKEN_MAX, notices: [] };
+    return { type: 'requested', token: TOKEN_MAX, notices: [] };
   }
 
   async #poll(session: Session, held: Notice & { state: 'held' }): Promise<void> {
     const { clock, random } = this.#context;
-    const { ttlMs, claim, released } = session;
+    const { ttlMs, lockRequest, released } = session;
     for (;;) {
       const pauseMs = Math.min(ttlMs / 10, POLL_MS_MAX) * (0.5 + random.next() / 2);
       await sleep(clock, pauseMs, released.signal);
       const limit = abortAfter(clock, Math.min(ttlMs / 3, READ_MS_MAX), undefined);
       try {
-        const token = await claim!.candidate.tryAcquire(limit.signal).finally(limit.unlink);
+        const token = await lockRequest!.candidate.tryAcquire(limit.signal).finally(limit.unlink);
         session.pollFailure = undefined;
         if (token) return session.notices.add({ ...held, token });
       } catch (error) {
@@ -197,19 +197,19 @@ export class LeaseAdapter implements Backend {
     }
   }
 
-  async #readHolder(name: string, signal?: AbortSignal): Promise<Claim | undefined> {
+  async #readHolder(name: string, signal?: AbortSignal): Promise<LockRequest | undefined> {
     const { api, clock, tokenOffset } = this.#context;
     const limit = abortAfter(clock, READ_MS_MAX, undefined, signal);
     const { lease, serverMs } = await api
       .get(toObjectName(name), limit.signal)
       .finally(limit.unlink);
-    return lease && remainingMs(lease, serverMs) > 0 ? toClaim(lease, tokenOffset) : undefined;
+    return lease && remainingMs(lease, serverMs) > 0 ? toLockRequest(lease, tokenOffset) : undefined;
   }
 }
 
-async function release({ released, claim }: Session, signal: AbortSignal): Promise<void> {
+async function release({ released, lockRequest }: Session, signal: AbortSignal): Promise<void> {
   released.abort();
-  await claim?.candidate.release(signal);
+  await lockRequest?.candidate.release(signal);
 }
 
 function toRejection(error: unknown): Result {

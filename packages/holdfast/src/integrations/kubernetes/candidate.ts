@@ -1,5 +1,5 @@
 /**
- * One claim on one Lease, from its first read to its release. Its steps run one at a time, and each can be repeated
+ * One lock request on one Lease, from its first read to its release. Its steps run one at a time, and each can be repeated
  * after a lost answer. Each write names the version that it replaces, so a late copy cannot displace another holder.
  */
 import type { Clock } from '../../base/clock.ts';

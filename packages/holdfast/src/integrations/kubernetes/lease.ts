@@ -1,6 +1,6 @@
 /** The content of a Lease. Its `spec` means the same as in client-go's leader election; the rest is in an annotation. */
 import { createHash } from 'node:crypto';
-import type { Claim } from '../../backend/contract.ts';
+import type { LockRequest } from '../../backend/contract.ts';
 import { HoldfastError } from '../../model/errors.ts';
 import type { Token } from '../../model/token.ts';
 
@@ -103,7 +103,7 @@ export function toToken({ metadata: { resourceVersion } }: Lease, tokenOffset: n
   throw new HoldfastError('unsupported', text);
 }
 
-export function toClaim(lease: Lease, tokenOffset: number): Claim {
+export function toLockRequest(lease: Lease, tokenOffset: number): LockRequest {
   const { holderIdentity: session = '', acquireTime = '' } = lease.spec;
   const { holder = session, value, token = toToken(lease, tokenOffset) } = parseHolder(lease);
   const heldSinceMs = Date.parse(acquireTime) || undefined;

@@ -18,7 +18,7 @@ import {
   move,
   planMove,
   type Resources,
-  releaseClaims,
+  releaseLockRequests,
   type Taken,
   type Term,
 } from './lease.ts';
@@ -55,7 +55,7 @@ export class Acquisition {
         if (clock.now() >= untilMs) throw new ResourceLockedError(`"${names}" is taken`);
       } catch (error) {
         closed.throwIfAborted();
-        // A lost session or claim says nothing about other holders, so even a call without retries gets another attempt.
+        // A lost session or lock request says nothing about other holders, so even a call without retries gets another attempt.
         const isLoss = HoldfastError.is(error, 'session-lost', 'lock-lost');
         if (isLoss && clock.now() < untilMs + RESPONSE_MS_MAX) continue;
         if (!isTransient(error) || clock.now() >= untilMs) throw error;
@@ -124,9 +124,9 @@ export class Acquisition {
     const shift = newShifts.get(durationMs);
     const id = shift.newId();
     try {
-      const claim = { type: 'claim', id, names, mode: 'exclusive', wait: false } as const;
-      const response = await shift.send(claim, signal);
-      if (response.type !== 'claimed') {
+      const lockRequest = { type: 'request', id, names, mode: 'exclusive', wait: false } as const;
+      const response = await shift.send(lockRequest, signal);
+      if (response.type !== 'requested') {
         shift.forget();
         return undefined;
       }
@@ -147,12 +147,12 @@ export class Acquisition {
       throw new HoldfastError('lock-lost', `"${names}" was taken by a process with redlock`);
     }
     const sentMs = Math.min(clock.now(), this.#keysSentMs);
-    const claims = planMove(movedShifts.get(durationMs), names, { token, generation: 0 });
+    const lockRequests = planMove(movedShifts.get(durationMs), names, { token, generation: 0 });
     try {
-      await silence.run((signal) => move(names, claims, signal));
-      return this.#begin({ ...claims, sentMs });
+      await silence.run((signal) => move(names, lockRequests, signal));
+      return this.#begin({ ...lockRequests, sentMs });
     } catch (error) {
-      releaseClaims(claims).catch(() => {});
+      releaseLockRequests(lockRequests).catch(() => {});
       throw error;
     }
   }

@@ -1,9 +1,9 @@
 /**
- * A lock as its holder sees it: its claims in a shift, and its deadline. An extension moves the claims to a later shift.
+ * A lock as its holder sees it: its lock requests in a shift, and its deadline. An extension moves the lock requests to a later shift.
  * Nothing but the `Lock` refers to a lease, and it has a timer only while `using` watches it.
  */
 
-import type { ClaimId } from '../../backend/contract.ts';
+import type { LockRequestId } from '../../backend/contract.ts';
 import { abortable } from '../../base/abort.ts';
 import { abortAfter, waitAtMost } from '../../base/clock.ts';
 import { RESPONSE_MS_MAX } from '../../client/session/requests.ts';
@@ -32,16 +32,16 @@ export interface Resources {
   readonly changeKeys: ChangeKeys | undefined;
 }
 
-/** Where a lock is: one claim for all names at first, and one for each name after a move. */
-export interface Claims {
+/** Where a lock is: one lock request for all names at first, and one for each name after a move. */
+export interface LockRequests {
   readonly shift: Shift;
-  readonly ids: readonly ClaimId[];
+  readonly ids: readonly LockRequestId[];
   readonly token: Token;
   readonly generation: number;
 }
 
-export interface Taken extends Claims {
-  /** From before the keys and the claims were requested. */
+export interface Taken extends LockRequests {
+  /** From before the keys and the lock requests were requested. */
   readonly sentMs: number;
 }
 
@@ -51,9 +51,9 @@ export class Lease {
   readonly #resources: Resources;
   /** Guards see this session, also after a move. */
   readonly #sessionId: string;
-  #claims: Claims;
+  #lockRequests: LockRequests;
   /** The target of a move that is on its way, or has failed. */
-  #unconfirmed: Claims | undefined;
+  #unconfirmed: LockRequests | undefined;
   #deadlineMs: number;
   #whyLost: string | undefined;
   #onLost: ((error: HoldfastError) => void) | undefined;
@@ -67,7 +67,7 @@ export class Lease {
     this.#context = context;
     this.#resources = request;
     this.#sessionId = taken.shift.session!.id;
-    this.#claims = taken;
+    this.#lockRequests = taken;
     this.#deadlineMs = deadlineOf(Math.min(taken.sentMs, taken.shift.latestStartMs), request);
   }
 
@@ -84,7 +84,7 @@ export class Lease {
     return {
       lock: this.lock,
       token: this.token,
-      authorityName: this.#claims.shift.session!.authority,
+      authorityName: this.#lockRequests.shift.session!.authority,
       sessionId: this.#sessionId,
       holder: this.#context.identity.holder,
       held: this.remainingMs > 0,
@@ -127,7 +127,7 @@ export class Lease {
     const wasHeld = this.remainingMs > 0;
     this.#lose(wasHeld ? 'the lock was released' : EXPIRED);
     const { changeKeys } = this.#resources;
-    const releasing = changeKeys ? this.#releaseWithKeys(changeKeys) : this.#free(this.#claims);
+    const releasing = changeKeys ? this.#releaseWithKeys(changeKeys) : this.#free(this.#lockRequests);
     if (wasHeld) return await releasing;
     const steps = [releasing, this.#unconfirmed && this.#free(this.#unconfirmed)];
     await waitAtMost(this.#context.clock, CLEAN_UP_MS, Promise.allSettled(steps));
@@ -138,17 +138,17 @@ export class Lease {
   async #releaseWithKeys(changeKeys: ChangeKeys): Promise<boolean> {
     const hadKeys = limitKeys(this.#context, () => changeKeys('release'));
     await hadKeys.catch(() => {});
-    return (await this.#free(this.#claims)) && (await hadKeys);
+    return (await this.#free(this.#lockRequests)) && (await hadKeys);
   }
 
   /**
    * After a restart of Redis, an older shift keeps its names but serves no release. It cannot be ended while it has other
    * locks, so another session breaks the holds.
    */
-  #free(claims: Claims): Promise<boolean> {
-    return releaseClaims(claims).catch(async (error) => {
+  #free(lockRequests: LockRequests): Promise<boolean> {
+    return releaseLockRequests(lockRequests).catch(async (error) => {
       if (!HoldfastError.is(error, 'session-lost')) throw error;
-      const { token, generation } = claims;
+      const { token, generation } = lockRequests;
       const session = new SharedSession(this.#context, RESPONSE_MS_MAX);
       const breaks = this.#resources.names.map((name) =>
         session.send({ type: 'break', hold: { name, token, generation }, note: 'released' }),
@@ -167,14 +167,14 @@ export class Lease {
     // A shorter duration may take effect although its answer is lost.
     if (deadlineMs < this.#deadlineMs) this.#setDeadline(deadlineMs);
     const { signal, unlink } = abortAfter(clock, this.remainingMs, EXPIRED, closed);
-    const old = this.#claims;
+    const old = this.#lockRequests;
     const next = planMove(this.#context.movedShifts.get(term.durationMs), names, old);
     try {
-      // After a failure the holder may still be at work, so both claims stay until the release.
+      // After a failure the holder may still be at work, so both lock requests stay until the release.
       this.#unconfirmed = next;
       await move(names, next, signal);
-      [this.#claims, this.#unconfirmed] = [next, undefined];
-      releaseClaims(old).catch(() => {});
+      [this.#lockRequests, this.#unconfirmed] = [next, undefined];
+      releaseLockRequests(old).catch(() => {});
       const hasKeys =
         !changeKeys || (await requests.retry(() => changeKeys('extend', term.durationMs), signal));
       if (!hasKeys) this.#lose(BROKEN);
@@ -205,19 +205,19 @@ export class Lease {
   }
 }
 
-/** The claims that the names of a lock will have in a shift. The caller releases them, also if the move fails. */
+/** The lock requests that the names of a lock will have in a shift. The caller releases them, also if the move fails. */
 export function planMove(
   shift: Shift,
   names: readonly string[],
-  { token, generation }: Pick<Claims, 'token' | 'generation'>,
-): Claims {
+  { token, generation }: Pick<LockRequests, 'token' | 'generation'>,
+): LockRequests {
   return { shift, ids: names.map(() => shift.newId()), token, generation: generation + 1 };
 }
 
 /** Errors: `lock-lost`. */
 export async function move(
   names: readonly string[],
-  { shift, ids, token, generation }: Claims,
+  { shift, ids, token, generation }: LockRequests,
   signal: AbortSignal,
 ): Promise<void> {
   const moves = names.map((name, at) => {
@@ -229,8 +229,8 @@ export async function move(
   throw new HoldfastError('lock-lost', `"${names}": ${BROKEN}`, { token });
 }
 
-/** Resolves to whether all claims were intact. */
-export function releaseClaims({ shift, ids }: Pick<Claims, 'shift' | 'ids'>): Promise<boolean> {
+/** Resolves to whether all lock requests were intact. */
+export function releaseLockRequests({ shift, ids }: Pick<LockRequests, 'shift' | 'ids'>): Promise<boolean> {
   if (ids.length === 1) return shift.release(ids[0]!);
   return Promise.all(ids.map((id) => shift.release(id))).then((all) => all.every(Boolean));
 }

@@ -1,8 +1,8 @@
-/** A session for the claims of many calls, which travel in common batches. It ends when it is retired and empty. */
+/** A session for the lock requests of many calls, which travel in common batches. It ends when it is retired and empty. */
 
 import type {
   Backend,
-  ClaimId,
+  LockRequestId,
   Identity,
   OpenedSession,
   Operation,
@@ -30,13 +30,13 @@ export class SharedSession {
   session: OpenedSession | undefined;
   /** When the request was sent that has opened the session. The TTL began later. */
   sentMs = 0;
-  /** A retired session takes no more claims. */
+  /** A retired session takes no more lock requests. */
   isRetired = false;
   readonly #context: SessionContext;
   readonly #ended = new AbortController();
   #batches: Batches | undefined;
   #lastId = 0;
-  #claims = 0;
+  #lockRequests = 0;
 
   constructor(context: SessionContext, ttlMs: number) {
     this.#context = context;
@@ -50,8 +50,8 @@ export class SharedSession {
   }
 
   /** The caller passes each id to `release` or to `forget`, once. */
-  newId(): ClaimId {
-    this.#claims++;
+  newId(): LockRequestId {
+    this.#lockRequests++;
     return ++this.#lastId;
   }
 
@@ -60,8 +60,8 @@ export class SharedSession {
     return abortable(this.opened, signal).then(() => this.send(operation, signal));
   }
 
-  /** Also undoes a claim with an unknown outcome. Resolves to whether the claim was intact. */
-  async release(id: ClaimId): Promise<boolean> {
+  /** Also undoes a lock request with an unknown outcome. Resolves to whether the lock request was intact. */
+  async release(id: LockRequestId): Promise<boolean> {
     try {
       return (await this.#batches?.send({ type: 'release', id }))?.type === 'done';
     } finally {
@@ -71,12 +71,12 @@ export class SharedSession {
 
   /** For an id that Redis does not know. */
   forget(): void {
-    if (--this.#claims === 0 && this.isRetired) void this.end();
+    if (--this.#lockRequests === 0 && this.isRetired) void this.end();
   }
 
   async retire(): Promise<void> {
     this.isRetired = true;
-    if (this.#claims === 0) await this.end();
+    if (this.#lockRequests === 0) await this.end();
   }
 
   /** Never rejects: if Redis does not answer, the session expires. */
@@ -90,14 +90,14 @@ export class SharedSession {
     if (!session) return;
     const { backend, requests, clock } = this.#context;
     // A serverless function lets an empty session expire, because it could be frozen during the request.
-    if (requests.activity && this.#claims === 0) return;
+    if (requests.activity && this.#lockRequests === 0) return;
     const { signal, unlink } = abortAfter(clock, RESPONSE_MS_MAX, error);
     await requests.retry((limit) => backend.end(session.id, limit), signal).then(unlink, unlink);
   }
 
   async #open(ttlMs: number): Promise<OpenedSession> {
     const { backend, requests, clock, identity: by } = this.#context;
-    // Only the Redis backend knows `isStrict`: the release of a claim that was broken is then `not-held`.
+    // Only the Redis backend knows `isStrict`: the release of a lock request that was broken is then `not-held`.
     const terms = { ttlMs, life: 'ttl', by, namespace: '', isStrict: true } as const;
     const session = await requests.retry((limit) => {
       this.sentMs = clock.now();

@@ -1,9 +1,9 @@
 /**
  * The calls that wait in queues share one session with a short TTL, which is renewed while any of them waits. A call
- * whose turn has come moves its claim to a shift.
+ * whose turn has come moves its lock request to a shift.
  */
 
-import type { ClaimId } from '../../backend/contract.ts';
+import type { LockRequestId } from '../../backend/contract.ts';
 import { sleep, waitAtMost } from '../../base/clock.ts';
 import { type Deferred, deferred } from '../../base/deferred.ts';
 import type { Token } from '../../model/token.ts';
@@ -16,7 +16,7 @@ const TTL_MS = 1_500;
 interface Wait {
   readonly names: readonly string[];
   readonly untilMs: number;
-  /** Moves the claim to another session, or throws. */
+  /** Moves the lock request to another session, or throws. */
   readonly onTurn: (token: Token) => Promise<void>;
 }
 
@@ -61,15 +61,15 @@ class WaitingSession extends SharedSession {
   readonly contended = new Set<string>();
   readonly #context: SessionContext;
   readonly #silence: SilenceLimit;
-  readonly #turns = new Map<ClaimId, Turn>();
-  /** Claims that have moved, and hold nothing. Their releases wait for the next batch, which saves a request. */
-  readonly #moved: ClaimId[] = [];
+  readonly #turns = new Map<LockRequestId, Turn>();
+  /** Lock requests that have moved, and hold nothing. Their releases wait for the next batch, which saves a request. */
+  readonly #moved: LockRequestId[] = [];
 
   constructor(context: SessionContext, silence: SilenceLimit) {
     super(context, TTL_MS);
     this.#context = context;
     this.#silence = silence;
-    // The stream begins before the first claim is sent, because a notice may overtake the result.
+    // The stream begins before the first lock request is sent, because a notice may overtake the result.
     this.opened
       .then(({ id }) => Promise.all([this.#follow(id), this.#renew(id)]))
       .catch((error) => {
@@ -91,9 +91,9 @@ class WaitingSession extends SharedSession {
     let hasMoved = false;
     try {
       this.#releaseMoved();
-      const claim = { type: 'claim', id, names, mode: 'exclusive', wait: true } as const;
-      const response = await this.#silence.run((signal) => this.send(claim, signal));
-      if (response.type !== 'claimed') return false;
+      const lockRequest = { type: 'request', id, names, mode: 'exclusive', wait: true } as const;
+      const response = await this.#silence.run((signal) => this.send(lockRequest, signal));
+      if (response.type !== 'requested') return false;
       for (const name of names) this.contended.add(name);
       for (const { name } of response.notices) {
         this.contended.delete(name);
@@ -111,7 +111,7 @@ class WaitingSession extends SharedSession {
     }
   }
 
-  /** A claim that was broken also gets its turn. Its move then fails. */
+  /** A lock request that was broken also gets its turn. Its move then fails. */
   async #follow(session: string): Promise<void> {
     const { backend, requests } = this.#context;
     const open = (limit: AbortSignal) => backend.notices(session, limit);

@@ -1,6 +1,6 @@
 /** The Web Locks API (`navigator.locks`) across processes and machines. Its errors are those that the standard names. */
 
-import type { Claim, PrefixQuery } from '../../backend/contract.ts';
+import type { LockRequest, PrefixQuery } from '../../backend/contract.ts';
 import { readPages } from '../../backend/pages.ts';
 import { abortable, onAbort } from '../../base/abort.ts';
 import { deferred } from '../../base/deferred.ts';
@@ -13,7 +13,7 @@ import { withOutcome } from '../../model/errors.ts';
 import type { Token } from '../../model/token.ts';
 import { checkClient } from '../check-client.ts';
 import { unescapeName } from '../names.ts';
-import { type LockRequest, stolenError, take } from './take.ts';
+import { type WebLockRequest, stolenError, take } from './take.ts';
 
 /** @beta */
 export type WebLockMode = 'exclusive' | 'shared';
@@ -93,7 +93,7 @@ export function webLocks(locks: LockClient): LockManager {
   };
 }
 
-function parseRequest(name: string, options: WebLockOptions): LockRequest {
+function parseRequest(name: string, options: WebLockOptions): WebLockRequest {
   const { mode = 'exclusive', ifAvailable = false, steal = false, signal } = options;
   const notSupported = (text: string) => new DOMException(text, 'NotSupportedError');
   if (mode !== 'exclusive' && mode !== 'shared')
@@ -110,7 +110,7 @@ function parseRequest(name: string, options: WebLockOptions): LockRequest {
 /** Runs the callback, and releases the lock. As the standard demands, a stolen lock rejects without awaiting the callback. */
 async function hold(
   grant: Grant,
-  { name, mode, signal: cancelled }: LockRequest,
+  { name, mode, signal: cancelled }: WebLockRequest,
   callback: (lock: WebLock) => unknown,
 ): Promise<unknown> {
   const { token, signal } = grant;
@@ -141,7 +141,7 @@ async function listLocks(
   for await (const queues of readPages(read, namespace)) {
     for (const { name, holders, waiters } of queues) {
       if (name.includes('.holdfast/')) continue;
-      const describe = ({ mode, holder, session }: Claim): WebLockInfo => ({
+      const describe = ({ mode, holder, session }: LockRequest): WebLockInfo => ({
         name: unescapeName(name.slice(namespace.length)),
         mode: mode === 'exclusive' ? mode : 'shared',
         clientId: holder ?? session,

@@ -1,5 +1,5 @@
 /**
- * Takes a Web Lock. No claim can overtake a queue, because tokens must rise from holder to holder. So a request with
+ * Takes a Web Lock. No lock request can overtake a queue, because tokens must rise from holder to holder. So a request with
  * `steal` joins at the end, and breaks each holder before it. A waiter whose turn comes meanwhile joins again behind it.
  */
 import { linkAbort } from '../../base/abort.ts';
@@ -8,12 +8,12 @@ import type { ClientContext } from '../../client/context.ts';
 import { Grant } from '../../client/grant.ts';
 import { withLimits } from '../../client/limits.ts';
 import { Lockable } from '../../client/primitives/lockable.ts';
-import type { OwnClaim } from '../../client/session/session.ts';
+import type { OwnLockRequest } from '../../client/session/session.ts';
 import { HoldfastError } from '../../model/errors.ts';
 import { checkName } from '../../model/names.ts';
 import { escapeName } from '../names.ts';
 
-export interface LockRequest {
+export interface WebLockRequest {
   readonly name: string;
   readonly mode: 'exclusive' | 'shared';
   readonly ifAvailable: boolean;
@@ -21,13 +21,13 @@ export interface LockRequest {
   readonly signal: AbortSignal | undefined;
 }
 
-/** The value of a claim that steals. */
+/** The value of a lock request that steals. */
 const STEAL = 'steal';
 
 /** Calls `onQueued` if the request must wait. Returns `undefined` if it may not. */
 export async function take(
   context: ClientContext,
-  request: LockRequest,
+  request: WebLockRequest,
   onQueued: () => void,
 ): Promise<Grant | undefined> {
   const { name, mode, ifAvailable, steal } = request;
@@ -39,10 +39,10 @@ export async function take(
     mode,
     value: steal ? STEAL : undefined,
     toGrant: (init) => new Grant({ ...init, mode: mode === 'shared' ? 'read' : 'write' }),
-    onQueued(claim) {
+    onQueued(lockRequest) {
       hasWaited = true;
       onQueued();
-      if (steal) breakOlder(context, claim, signal).catch((error) => controller.abort(error));
+      if (steal) breakOlder(context, lockRequest, signal).catch((error) => controller.abort(error));
     },
   });
   try {
@@ -66,14 +66,14 @@ export function stolenError(name: string): Error {
 
 async function breakOlder(
   context: ClientContext,
-  claim: OwnClaim,
+  lockRequest: OwnLockRequest,
   signal: AbortSignal,
 ): Promise<void> {
-  const name = claim.names[0]!;
+  const name = lockRequest.names[0]!;
   for await (const _ of context.reader.followHolders(name, signal)) {
     // Unlike the stream, a read also shows a transaction that holds the name.
     const { holders } = await context.reader.queue(name, signal);
-    const older = holders.filter(({ token }) => token < claim.token);
+    const older = holders.filter(({ token }) => token < lockRequest.token);
     await Promise.all(
       older.map((one) => breakHold(context, { ...one, name, reason: STEAL }, signal)),
     );
@@ -82,8 +82,8 @@ async function breakOlder(
 
 /** Whether a request with `steal` has broken the grant, or is about to. Releases the grant after an error. */
 async function isOvertaken(grant: Grant, signal: AbortSignal): Promise<boolean> {
-  const { context, claim, token } = grant;
-  const read = (limit: AbortSignal) => context.reader.queue(claim.names[0]!, limit);
+  const { context, lockRequest, token } = grant;
+  const read = (limit: AbortSignal) => context.reader.queue(lockRequest.names[0]!, limit);
   try {
     const { holders, waiters } = await withLimits(context, { signal }, read, {
       until: grant.signal,

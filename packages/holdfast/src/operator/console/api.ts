@@ -19,7 +19,7 @@ import {
   requirePermission,
   WAIT_MS,
 } from './call.ts';
-import { shortenClaim, shortenQueue } from './claims.ts';
+import { shortenLockRequest, shortenQueue } from './lock-requests.ts';
 import { JOB_ACTIONS, JOB_READS } from './jobs.ts';
 import { forgetSurvey, readOverview } from './overview.ts';
 import type { Action, Reads } from './protocol.ts';
@@ -144,7 +144,7 @@ function streamHolders(call: Call, { backend, clock }: ClientContext): Response 
     async pull(controller) {
       const { done, value } = await states.next();
       if (done) controller.close();
-      else controller.enqueue(utf8(`${JSON.stringify(value.map(shortenClaim))}\n`));
+      else controller.enqueue(utf8(`${JSON.stringify(value.map(shortenLockRequest))}\n`));
     },
     async cancel() {
       stop.controller.abort();

@@ -4,7 +4,7 @@ import { type Diagnosis, diagnose } from '../diagnosis/diagnose.ts';
 import { ADVICE, listLongest, type Observations } from '../diagnosis/findings.ts';
 import type { JobsDiagnosis } from '../diagnosis/job-findings.ts';
 import type { Stores } from '../stores.ts';
-import { shortenQueue } from './claims.ts';
+import { shortenQueue } from './lock-requests.ts';
 import type { Overview } from './protocol.ts';
 
 /** The pause between surveys grows with their cost, so that an open console takes little of the backend's time. */

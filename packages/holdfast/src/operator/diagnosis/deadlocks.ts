@@ -3,8 +3,8 @@
  * only a suspicion.
  */
 
-import type { Claim, Queue } from '../../backend/contract.ts';
-import { claimantName } from '../../client/report/describe-queue.ts';
+import type { LockRequest, Queue } from '../../backend/contract.ts';
+import { requesterName } from '../../client/report/describe-queue.ts';
 
 const STUCK_MS = 5_000;
 /** Limits the depth of the search. */
@@ -18,13 +18,13 @@ export interface CycleStep {
 
 /** The queues that have not moved for a while, with only the callers that have waited so long. Candidates wait by design. */
 export function findStuck(queues: readonly Queue[], nowMs: number): Queue[] {
-  const isOld = ({ sinceMs = nowMs, heldSinceMs = sinceMs }: Claim) =>
+  const isOld = ({ sinceMs = nowMs, heldSinceMs = sinceMs }: LockRequest) =>
     nowMs - heldSinceMs >= STUCK_MS;
   return queues
     .filter(({ holders, waiters }) => waiters.length > 0 && holders.every(isOld))
     .map((queue) => ({
       ...queue,
-      waiters: queue.waiters.filter((claim) => claim.value === undefined && isOld(claim)),
+      waiters: queue.waiters.filter((lockRequest) => lockRequest.value === undefined && isOld(lockRequest)),
     }))
     .filter(({ waiters }) => waiters.length > 0);
 }
@@ -34,8 +34,8 @@ export function findCycles(stuck: readonly Queue[]): CycleStep[][] {
   const unvisited = new Map(stuck.slice(0, STUCK_QUEUES_MAX).map((queue) => [queue.name, queue]));
   const waits = listWaits([...unvisited.values()]);
   for (const [name, { holders }] of unvisited) {
-    const willFreePermit = (claim: Claim) =>
-      typeof claim.mode === 'object' && awaitedBy(claim, name, waits).next().done;
+    const willFreePermit = (lockRequest: LockRequest) =>
+      typeof lockRequest.mode === 'object' && awaitedBy(lockRequest, name, waits).next().done;
     if (holders.some(willFreePermit)) unvisited.delete(name);
   }
   const cycles: CycleStep[][] = [];
@@ -43,10 +43,10 @@ export function findCycles(stuck: readonly Queue[]): CycleStep[][] {
   const path = new Map<string, string>();
   const visit = ({ name, holders }: Queue): void => {
     unvisited.delete(name);
-    for (const claim of holders) {
-      const holder = claimantName(claim);
+    for (const lockRequest of holders) {
+      const holder = requesterName(lockRequest);
       path.set(name, holder);
-      for (const awaited of awaitedBy(claim, name, waits)) {
+      for (const awaited of awaitedBy(lockRequest, name, waits)) {
         if (path.has(awaited)) cycles.push(cutCycle(path, awaited));
         else if (unvisited.has(awaited)) visit(unvisited.get(awaited)!);
         if (!path.has(name)) return;
@@ -66,18 +66,18 @@ function listWaits(stuck: readonly Queue[]): Waits {
   const waits: Waits = new Map();
   // Callers over HTTP have no process id, and cannot be told apart.
   const all = stuck.flatMap(({ name, waiters }) =>
-    waiters.filter(({ pid }) => pid).map((claim) => ({ name, claim })),
+    waiters.filter(({ pid }) => pid).map((lockRequest) => ({ name, lockRequest })),
   );
-  for (const { name, claim } of all.sort((a, b) => b.claim.sinceMs! - a.claim.sinceMs!)) {
-    const process = claimantName(claim);
+  for (const { name, lockRequest } of all.sort((a, b) => b.lockRequest.sinceMs! - a.lockRequest.sinceMs!)) {
+    const process = requesterName(lockRequest);
     const asked = waits.get(process) ?? new Map();
-    if (!asked.has(name)) waits.set(process, asked.set(name, claim.sinceMs));
+    if (!asked.has(name)) waits.set(process, asked.set(name, lockRequest.sinceMs));
   }
   return waits;
 }
 
-function* awaitedBy(holder: Claim, held: string, waits: Waits): Generator<string> {
-  for (const [name, askedMs] of waits.get(claimantName(holder)) ?? []) {
+function* awaitedBy(holder: LockRequest, held: string, waits: Waits): Generator<string> {
+  for (const [name, askedMs] of waits.get(requesterName(holder)) ?? []) {
     // Work under a lock cannot have asked for another one earlier.
     if (askedMs < holder.sinceMs!) return;
     if (name !== held) yield name;

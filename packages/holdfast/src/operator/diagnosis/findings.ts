@@ -1,7 +1,7 @@
 /** What needs attention. The console, `holdfast doctor` and the metrics all show these findings. Pure, also for browsers. */
 
 import type { Queue } from '../../backend/contract.ts';
-import { claimantName } from '../../client/report/describe-queue.ts';
+import { requesterName } from '../../client/report/describe-queue.ts';
 import type { RejectionRecord } from '../../client/report/rejection-record.ts';
 import { LATE_MS_MAX } from '../../client/schedule/expression.ts';
 import type { Token } from '../../model/token.ts';
@@ -116,10 +116,10 @@ export function listLongest(
   { queues, atMs }: Pick<Observations, 'queues' | 'atMs'>,
   side: 'holders' | 'waiters',
 ): Lasting[] {
-  const oldest = queues.flatMap(({ name, [side]: [claim] }) => {
-    const sinceMs = claim?.heldSinceMs ?? claim?.sinceMs;
-    if (!claim || sinceMs === undefined || claim.value !== undefined) return [];
-    return { name, holder: claimantName(claim), ms: Math.max(0, atMs - sinceMs) };
+  const oldest = queues.flatMap(({ name, [side]: [lockRequest] }) => {
+    const sinceMs = lockRequest?.heldSinceMs ?? lockRequest?.sinceMs;
+    if (!lockRequest || sinceMs === undefined || lockRequest.value !== undefined) return [];
+    return { name, holder: requesterName(lockRequest), ms: Math.max(0, atMs - sinceMs) };
   });
   return oldest.sort((a, b) => b.ms - a.ms);
 }

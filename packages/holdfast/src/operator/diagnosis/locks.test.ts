@@ -140,9 +140,9 @@ test('a schedule whose last run failed is failing, and one without a process is 
   expect(await texts(locks)).toEqual(['"bill" is due, and no process has started it']);
 });
 
-test('the search for cycles looks at each claim only a few times', () => {
+test('the search for cycles looks at each lock request only a few times', () => {
   let looks = 0;
-  const claim = {
+  const lockRequest = {
     token: 1,
     generation: 0,
     session: 's',
@@ -157,13 +157,13 @@ test('the search for cycles looks at each claim only a few times', () => {
   const awaited = Array.from({ length: 499 }, (_, at) => ({
     name: `a${at}`,
     holders: [],
-    waiters: [claim],
+    waiters: [lockRequest],
   }));
   expect(
-    findCycles([{ name: 'a', holders: Array(1_000).fill(claim), waiters: [] }, ...awaited]),
+    findCycles([{ name: 'a', holders: Array(1_000).fill(lockRequest), waiters: [] }, ...awaited]),
   ).toEqual([]);
   expect(looks).toBeLessThan(10_000);
-  const inOneProcess = ['a', 'b'].map((name) => ({ name, holders: [claim], waiters: [claim] }));
+  const inOneProcess = ['a', 'b'].map((name) => ({ name, holders: [lockRequest], waiters: [lockRequest] }));
   expect(findCycles(inOneProcess)).toMatchObject([[{ name: 'a' }, { name: 'b' }]]);
 });
 

@@ -83,7 +83,7 @@ async function work(
   return seen;
 }
 
-/** A claim must have held its name by the time at which it was told so. */
+/** A lock request must have held its name by the time at which it was told so. */
 function observeGrants({ id, notices }: TestSession): Observation[] {
   return notices
     .filter(({ state }) => state === 'held')

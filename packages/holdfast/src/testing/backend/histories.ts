@@ -9,7 +9,7 @@ import type { Batch, Result } from '../../backend/contract.ts';
 import { type Random, seededRandom } from '../../base/random.ts';
 import { replay } from './cases/records.ts';
 import type { OpenBackendFixture } from './fixture.ts';
-import { describeClaims, Model } from './model.ts';
+import { describeLockRequests, Model } from './model.ts';
 import {
   expectLost,
   retry,
@@ -180,7 +180,7 @@ class History {
   async #checkNotices(): Promise<void> {
     for (const session of this.#live) {
       for (const due of this.#model.notices(session.id)) {
-        // The result of a move says that the claim holds.
+        // The result of a move says that the lock request holds.
         const isMoved = this.#workload.find(session, due.id)!.holds[0]!.generation > 0;
         if (due.state === 'held' && isMoved) continue;
         const notice = await session.waitForNotice(due);
@@ -213,7 +213,7 @@ class History {
           typeof mode === 'object',
           'exactly the permits have a slot',
         );
-        const { session, id } = this.#workload.claims.find(({ holds }) =>
+        const { session, id } = this.#workload.lockRequests.find(({ holds }) =>
           holds.some((hold) => hold.name === name && hold.token === token),
         )!;
         const notice = session.findNotice({ id, name, state: 'held' });
@@ -231,12 +231,12 @@ class History {
       store.other.followRecords(store.name(''), signal),
     ).items;
     return async () => {
-      const holders = describeClaims(this.#model.queues([store.a])[0]?.holders ?? []);
+      const holders = describeLockRequests(this.#model.queues([store.a])[0]?.holders ?? []);
       const records = new Map(
         this.#model.records(this.#workload.names).map((record) => [record.key, record]),
       );
       await store.until(
-        () => isDeepStrictEqual(describeClaims(states.at(-1) ?? []), holders),
+        () => isDeepStrictEqual(describeLockRequests(states.at(-1) ?? []), holders),
         'the follower of holders',
       );
       await store.until(

@@ -4,7 +4,7 @@
  */
 import assert from 'node:assert/strict';
 import type {
-  Claim,
+  LockRequest,
   Hold,
   Notice,
   Operation,
@@ -83,7 +83,7 @@ export class Model {
       result.type === expected?.type,
       `${operation.type}: expected ${expected?.type}, got ${result.type}`,
     );
-    if (operation.type === 'claim' && result.type === 'claimed' && expected.type === 'claimed') {
+    if (operation.type === 'request' && result.type === 'requested' && expected.type === 'requested') {
       for (const name of operation.names) this.#tokens.add(name, result.token, expected.token);
     }
     if (operation.type === 'write' && result.type === 'written' && expected.type === 'written') {
@@ -120,9 +120,9 @@ export class Model {
   }
 
   queues(exactly: readonly string[]): Queue[] {
-    const translate = (claim: Claim): Claim => ({
-      ...claim,
-      token: this.#tokens.toBackend(claim.token),
+    const translate = (lockRequest: LockRequest): LockRequest => ({
+      ...lockRequest,
+      token: this.#tokens.toBackend(lockRequest.token),
     });
     return this.#machine.queues({ exactly }).items.map(({ name, holders, waiters }) => ({
       name,
@@ -162,8 +162,8 @@ export class Model {
 }
 
 /** Without what a backend may choose, or only displays. */
-export function describeClaims(claims: readonly Claim[]): unknown[] {
-  return claims.map(({ token, generation, session, mode, value }) => ({
+export function describeLockRequests(lockRequests: readonly LockRequest[]): unknown[] {
+  return lockRequests.map(({ token, generation, session, mode, value }) => ({
     token,
     generation,
     session,
@@ -173,10 +173,10 @@ export function describeClaims(claims: readonly Claim[]): unknown[] {
 }
 
 function describeQueue({ name, holders, waiters }: Queue): unknown {
-  return { name, holders: describeClaims(holders), waiters: describeClaims(waiters) };
+  return { name, holders: describeLockRequests(holders), waiters: describeLockRequests(waiters) };
 }
 
-function checkSlots(holders: readonly Claim[]): void {
+function checkSlots(holders: readonly LockRequest[]): void {
   const taken = new Set<number>();
   for (const { mode, slot } of holders) {
     if (slot === undefined) continue;

@@ -2,7 +2,7 @@
 import { randomInt } from 'node:crypto';
 import { invalidArgument } from '../../model/errors.ts';
 import type { SuiteCase } from '../suite-case.ts';
-import { CLAIMS } from './cases/claims.ts';
+import { LOCK_REQUESTS } from './cases/lock-requests.ts';
 import { FULL_STORE, LARGEST } from './cases/limits.ts';
 import { NEW_HISTORY } from './cases/new-history.ts';
 import { READS, RECORDS } from './cases/records.ts';
@@ -59,7 +59,7 @@ export function namedCases(open: OpenBackendFixture): SuiteCase[] {
   return [
     ...list('sessions', SESSIONS),
     ...list('batches', BATCHES),
-    ...list('claims', CLAIMS),
+    ...list('lock requests', LOCK_REQUESTS),
     ...list('records', RECORDS),
     ...list('reads', READS),
     ...list('limits', LARGEST),

@@ -5,8 +5,8 @@ import { setImmediate as nextTurn, setTimeout as pause } from 'node:timers/promi
 import {
   type Backend,
   type Batch,
-  type ClaimId,
-  type ClaimOperation,
+  type LockRequestId,
+  type RequestOperation,
   type Hold,
   type Identity,
   isTransient,
@@ -26,8 +26,8 @@ import type { BackendFixture } from './fixture.ts';
 /** By their names, which state a rule of the contract. */
 export type Cases = Readonly<Record<string, (store: TestStore) => Promise<void>>>;
 
-export interface TestClaim {
-  readonly id: ClaimId;
+export interface TestLockRequest {
+  readonly id: LockRequestId;
   readonly token: Token;
   /** Of its first name. */
   readonly hold: Hold;
@@ -40,7 +40,7 @@ export interface Recording<T> {
   error?: unknown;
 }
 
-type ClaimOptions = Partial<Pick<ClaimOperation, 'mode' | 'wait' | 'value'>>;
+type LockRequestOptions = Partial<Pick<RequestOperation, 'mode' | 'wait' | 'value'>>;
 
 export const IDENTITY: Identity = { holder: 'Zoë "the tester"', host: 'host', pid: 7 };
 const LONG_TTL_MS = 600_000;
@@ -92,9 +92,9 @@ export class TestStore {
     return session;
   }
 
-  /** Claims on a new session. */
-  async claim(names: string | readonly string[], options?: ClaimOptions): Promise<TestClaim> {
-    return await (await this.session()).claim(names, options);
+  /** Lock requests on a new session. */
+  async request(names: string | readonly string[], options?: LockRequestOptions): Promise<TestLockRequest> {
+    return await (await this.session()).request(names, options);
   }
 
   async queue(name: string): Promise<Queue> {
@@ -104,8 +104,8 @@ export class TestStore {
 
   async expectQueue(
     name: string,
-    holders: readonly TestClaim[],
-    waiters: readonly TestClaim[] = [],
+    holders: readonly TestLockRequest[],
+    waiters: readonly TestLockRequest[] = [],
   ): Promise<void> {
     const queue = await this.queue(name);
     assert.deepEqual(
@@ -120,22 +120,22 @@ export class TestStore {
     return (await retry(() => this.other.records({ exactly: [key] }))).items[0];
   }
 
-  /** Waits for the notice that the claim holds a name. Returns its slot. */
+  /** Waits for the notice that the lock request holds a name. Returns its slot. */
   async held(
-    { session, id, hold }: TestClaim,
+    { session, id, hold }: TestLockRequest,
     name: string = hold.name,
   ): Promise<number | undefined> {
     const notice = await session.waitForNotice({ id, name, state: 'held' });
     return notice.state === 'held' ? notice.slot : undefined;
   }
 
-  /** Waits for the notice that the claim has ended. Returns its note. */
-  async ended({ session, id, hold }: TestClaim): Promise<string | undefined> {
+  /** Waits for the notice that the lock request has ended. Returns its note. */
+  async ended({ session, id, hold }: TestLockRequest): Promise<string | undefined> {
     const notice = await session.waitForNotice({ id, name: hold.name, state: 'ended' });
     return notice.state === 'ended' ? notice.note : undefined;
   }
 
-  async release({ session, id }: TestClaim): Promise<void> {
+  async release({ session, id }: TestLockRequest): Promise<void> {
     await session.expect({ type: 'release', id }, 'done');
   }
 
@@ -193,7 +193,7 @@ export class TestSession {
     this.id = opened.id;
   }
 
-  nextId(): ClaimId {
+  nextId(): LockRequestId {
     return ++this.#lastId;
   }
 
@@ -206,7 +206,7 @@ export class TestSession {
   async send(batch: Batch): Promise<readonly Result[]> {
     const results = await retry(() => this.backend.apply(asJson(batch)));
     assert.equal(results.length, batch.operations.length);
-    for (const result of results) if (result.type === 'claimed') this.#note(result.notices);
+    for (const result of results) if (result.type === 'requested') this.#note(result.notices);
     return results;
   }
 
@@ -227,9 +227,9 @@ export class TestSession {
     return result as Result & { type: T };
   }
 
-  claiming(names: string | readonly string[], options: ClaimOptions = {}): ClaimOperation {
+  requesting(names: string | readonly string[], options: LockRequestOptions = {}): RequestOperation {
     return {
-      type: 'claim',
+      type: 'request',
       id: this.nextId(),
       names: [names].flat(),
       mode: 'exclusive',
@@ -238,10 +238,10 @@ export class TestSession {
     };
   }
 
-  async claim(names: string | readonly string[], options?: ClaimOptions): Promise<TestClaim> {
-    const operation = this.claiming(names, options);
+  async request(names: string | readonly string[], options?: LockRequestOptions): Promise<TestLockRequest> {
+    const operation = this.requesting(names, options);
     this.listen();
-    const { token } = await this.expect(operation, 'claimed');
+    const { token } = await this.expect(operation, 'requested');
     return {
       id: operation.id,
       token,
@@ -250,7 +250,7 @@ export class TestSession {
     };
   }
 
-  async move({ token, hold }: TestClaim): Promise<TestClaim> {
+  async move({ token, hold }: TestLockRequest): Promise<TestLockRequest> {
     const id = this.nextId();
     await this.expect({ type: 'move', id, hold }, 'done');
     return { id, token, hold: { ...hold, generation: hold.generation + 1 }, session: this };
@@ -286,7 +286,7 @@ export class TestSession {
     const stream = this.listen();
     const hasArrived = async (): Promise<boolean> => {
       if (stream.error) throw stream.error;
-      // A backend that polls finds ended claims at the next renewal.
+      // A backend that polls finds ended lock requests at the next renewal.
       if (wanted.state === 'ended' && !this.findNotice(wanted)) await this.renew();
       return this.findNotice(wanted) !== undefined;
     };
@@ -323,8 +323,8 @@ export function put(
   return write({ changes: [{ key, value }], ...conditions });
 }
 
-export function tokensOf(claims: readonly { readonly token: Token }[]): Token[] {
-  return claims.map(({ token }) => token);
+export function tokensOf(lockRequests: readonly { readonly token: Token }[]): Token[] {
+  return lockRequests.map(({ token }) => token);
 }
 
 export function typesOf(results: readonly Result[]): string[] {

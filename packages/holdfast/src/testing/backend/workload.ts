@@ -1,20 +1,20 @@
-/** Makes random operations on a few names. They refer to recent claims and versions, which may have ended meanwhile. */
+/** Makes random operations on a few names. They refer to recent lock requests and versions, which may have ended meanwhile. */
 
-import type { ClaimId, Hold, Mode, Operation, Result } from '../../backend/contract.ts';
+import type { LockRequestId, Hold, Mode, Operation, Result } from '../../backend/contract.ts';
 import type { Random } from '../../base/random.ts';
 import type { Token } from '../../model/token.ts';
 import { type TestSession, type TestStore, write } from './test-store.ts';
 
-export interface KnownClaim {
+export interface KnownLockRequest {
   readonly session: TestSession;
-  readonly id: ClaimId;
+  readonly id: LockRequestId;
   readonly holds: readonly Hold[];
   readonly hasValue: boolean;
   isReleased?: boolean;
 }
 
 const PERMITS: readonly Mode[] = [{ permits: 1 }, { permits: 2 }, { permits: 2 }, { permits: 3 }];
-/** A history keeps to one of these, because with all modes mixed, few claims would hold together. */
+/** A history keeps to one of these, because with all modes mixed, few lock requests would hold together. */
 const MIXES: readonly (readonly Mode[])[] = [
   ['exclusive'],
   ['exclusive', 'shared', 'shared'],
@@ -25,7 +25,7 @@ const MIXES: readonly (readonly Mode[])[] = [
 export class Workload {
   /** Also the keys of the records. */
   readonly names: readonly string[];
-  readonly claims: KnownClaim[] = [];
+  readonly lockRequests: KnownLockRequest[] = [];
   readonly #versions: { readonly key: string; readonly version: Token }[] = [];
   readonly #modes: readonly Mode[];
   readonly #random: Random;
@@ -39,14 +39,14 @@ export class Workload {
 
   next(session: TestSession): Operation {
     const random = this.#random;
-    const own = this.claims.filter((claim) => claim.session === session && !claim.isReleased);
+    const own = this.lockRequests.filter((lockRequest) => lockRequest.session === session && !lockRequest.isReleased);
     const leaders = own.filter(({ hasValue }) => hasValue);
-    const movable = this.claims.filter(
-      (claim) => claim.session !== session && claim.holds.length === 1 && !claim.hasValue,
+    const movable = this.lockRequests.filter(
+      (lockRequest) => lockRequest.session !== session && lockRequest.holds.length === 1 && !lockRequest.hasValue,
     );
     const type = random.pick([
-      'claim',
-      'claim',
+      'request',
+      'request',
       'release',
       'release',
       'release',
@@ -62,15 +62,15 @@ export class Workload {
       return { type, id: random.pick(leaders).id, value: this.#text() };
     if (type === 'move' && movable.length > 0)
       return { type, id: session.nextId(), hold: this.#hold(movable) };
-    if (type === 'break' && this.claims.length > 0)
-      return { type, hold: this.#hold(this.claims), note: this.#text() };
-    return this.#claim(session);
+    if (type === 'break' && this.lockRequests.length > 0)
+      return { type, hold: this.#hold(this.lockRequests), note: this.#text() };
+    return this.#request(session);
   }
 
   learn(session: TestSession, operation: Operation, result: Result): void {
-    if (operation.type === 'claim' && result.type === 'claimed') {
+    if (operation.type === 'request' && result.type === 'requested') {
       const holds = operation.names.map((name) => ({ name, token: result.token, generation: 0 }));
-      this.claims.push({
+      this.lockRequests.push({
         session,
         id: operation.id,
         holds,
@@ -78,7 +78,7 @@ export class Workload {
       });
     } else if (operation.type === 'move' && result.type === 'done') {
       const { id, hold } = operation;
-      this.claims.push({
+      this.lockRequests.push({
         session,
         id,
         holds: [{ ...hold, generation: hold.generation + 1 }],
@@ -92,16 +92,16 @@ export class Workload {
     }
   }
 
-  find(session: TestSession, id: ClaimId): KnownClaim | undefined {
-    return this.claims.find((claim) => claim.session === session && claim.id === id);
+  find(session: TestSession, id: LockRequestId): KnownLockRequest | undefined {
+    return this.lockRequests.find((lockRequest) => lockRequest.session === session && lockRequest.id === id);
   }
 
-  #claim(session: TestSession): Operation {
+  #request(session: TestSession): Operation {
     const random = this.#random;
     const mode = random.pick(this.#modes);
     const names = this.#someNames(mode === 'exclusive' ? 2 : 1);
     const hasValue = names.length === 1 && typeof mode === 'string' && random.chance(0.3);
-    return session.claiming(names, {
+    return session.requesting(names, {
       mode,
       wait: random.chance(0.6),
       value: hasValue ? this.#text() : undefined,
@@ -113,7 +113,7 @@ export class Workload {
     const versions = [...this.#versions.slice(-3), { key: random.pick(this.names), version: 0 }];
     return write({
       expect: random.chance(0.6) ? [random.pick(versions)] : [],
-      holds: this.claims.length > 0 && random.chance(0.3) ? [this.#hold(this.claims)] : [],
+      holds: this.lockRequests.length > 0 && random.chance(0.3) ? [this.#hold(this.lockRequests)] : [],
       changes: this.#someNames(2).map((key) =>
         random.chance(0.25)
           ? { key, value: null }
@@ -122,11 +122,11 @@ export class Workload {
     });
   }
 
-  #hold(claims: readonly KnownClaim[]): Hold {
-    const present = claims.filter(({ isReleased }) => !isReleased);
+  #hold(lockRequests: readonly KnownLockRequest[]): Hold {
+    const present = lockRequests.filter(({ isReleased }) => !isReleased);
     const random = this.#random;
     return random.pick(
-      random.pick(present.length > 0 && random.chance(0.8) ? present : claims).holds,
+      random.pick(present.length > 0 && random.chance(0.8) ? present : lockRequests).holds,
     );
   }
 

@@ -43,7 +43,7 @@ let keys = 0;
 
 /** Creates a key with a lease, as a lock does. */
 async function grant(kv: Kv, lease: bigint): Promise<Token> {
-  const key = utf8(`claim-${++keys}`);
+  const key = utf8(`lock-request-${++keys}`);
   const { header } = await kv.txn({
     compare: [{ key, target: 'create', result: '=', value: 0 }],
     success: [{ type: 'put', key, lease }],
@@ -106,15 +106,15 @@ describe.skipIf(!installed('etcd'))('with a real etcd', () => {
     const [one, other] = [await kvAt(port), await kvAt(port)];
     const { id } = await one.grantLease({ ttlMs: 60_000 });
     const key = utf8('taken');
-    const claim = {
+    const lockRequest = {
       compare: [{ key, target: 'create', result: '=', value: 0 }],
       success: [{ type: 'put', key, lease: id }],
       failure: [{ type: 'range', key }],
     } as const;
     await one.raiseHistory(2);
-    const first = await other.txn(claim);
+    const first = await other.txn(lockRequest);
     expect([first.succeeded, first.header.historyNumber]).toEqual([true, 2]);
-    const second = await one.txn(claim);
+    const second = await one.txn(lockRequest);
     expect([second.succeeded, second.results[0]?.type]).toEqual([false, 'range']);
   });
 

@@ -110,7 +110,7 @@ it.each<[string, Partial<RangeRequest>]>([
   expect(writer.txn(request).succeeded).toBe(true);
 });
 
-it('a write that looks for the oldest of 2,000 claims does not wait for a turn', () => {
+it('a write that looks for the oldest of 2,000 lock requests does not wait for a turn', () => {
   const oldest = { ...read('small/', 't'), limit: 1, sortTarget: 'create' } as Operation;
   expect(store().writer.txn({ success: [put('small/new'), oldest] }, true).unfinished).toEqual([]);
 });

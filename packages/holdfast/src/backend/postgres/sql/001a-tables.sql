@@ -1,7 +1,7 @@
 -- The tables of the backend. `schema.ts` replaces the schema's name, and runs these files in order. They contain no
 -- question mark, which some migration tools take for a parameter.
 --
--- Transactions lock in one order: sessions, deadlines, stripes. Claims and records change only under their stripe.
+-- Transactions lock in one order: sessions, deadlines, stripes. Lock requests and records change only under their stripe.
 
 -- One row, which the first request creates. Batches read it but never lock it.
 create table holdfast.meta (
@@ -25,7 +25,7 @@ create table holdfast.session (
   channel text,
   -- False once a new history has begun.
   is_live boolean not null default true,
-  -- The number and the results of the last batch. The results of a plain batch are null, and follow from its claims.
+  -- The number and the results of the last batch. The results of a plain batch are null, and follow from its lock requests.
   batch bigint not null default 0,
   results jsonb
 ) with (fillfactor = 50, vacuum_truncate = off);
@@ -43,8 +43,8 @@ create index deadline_expires on holdfast.deadline (expires);
 -- At most 16,384 rows. Each is the mutex of the names and keys that hash to it, and has their highest token.
 create table holdfast.stripe (id int primary key, last bigint not null) with (fillfactor = 50);
 
--- A claim in one of its queues. The states sort as 'ended' < 'held' < 'waiting', so a queue is one range of the key.
-create table holdfast.claim (
+-- A lock request in one of its queues. The states sort as 'ended' < 'held' < 'waiting', so a queue is one range of the key.
+create table holdfast.lock_request (
   name text collate "C",
   state text collate "C",
   token bigint,
@@ -59,7 +59,7 @@ create table holdfast.claim (
   held_since timestamptz,
   primary key (name, state, token, generation)
 ) with (vacuum_truncate = off);
-create index claim_session on holdfast.claim (session, id);
+create index lock_request_session on holdfast.lock_request (session, id);
 
 create table holdfast.record (
   key text collate "C" primary key,
@@ -97,7 +97,7 @@ create type holdfast.outcome as (response jsonb, messages jsonb[], names text[],
 create function holdfast.is_complete() returns boolean language sql stable
 set search_path = pg_catalog, pg_temp as $$
   select bool_and(to_regclass('holdfast.' || name) is not null)
-  from unnest(array['meta_pkey', 'session_pkey', 'deadline_pkey', 'stripe_pkey', 'claim_pkey', 'record_pkey',
+  from unnest(array['meta_pkey', 'session_pkey', 'deadline_pkey', 'stripe_pkey', 'lock_request_pkey', 'record_pkey',
     'tombstone_pkey', 'follower_pkey', 'stall_pkey']) name
 $$;
 

@@ -66,7 +66,7 @@ begin
     return null;
   end if;
   update holdfast.session set is_live = false where is_live;
-  delete from holdfast.claim where state = 'waiting';
+  delete from holdfast.lock_request where state = 'waiting';
   return array(select jsonb_build_object('channel', channel) from holdfast.session
     union select jsonb_build_object('channel', channel) from holdfast.follower);
 end $$;
@@ -89,12 +89,12 @@ set search_path = pg_catalog, pg_temp as $$
 begin
   if not holdfast.is_complete() then return; end if;
   -- This lock fails at once while a restore has uncommitted rows, because waiting could deadlock with the restore.
-  lock table holdfast.meta, holdfast.deadline, holdfast.stripe, holdfast.claim, holdfast.record, holdfast.tombstone
+  lock table holdfast.meta, holdfast.deadline, holdfast.stripe, holdfast.lock_request, holdfast.record, holdfast.tombstone
   in share mode nowait;
   insert into holdfast.meta (authority, history, incarnation)
   select holdfast.random_name(), holdfast.random_name(), holdfast.incarnation()
   where not exists (select from holdfast.meta union all select from holdfast.session union all select from holdfast.deadline
-    union all select from holdfast.stripe union all select from holdfast.claim union all select from holdfast.record
+    union all select from holdfast.stripe union all select from holdfast.lock_request union all select from holdfast.record
     union all select from holdfast.tombstone);
 end $$;
 

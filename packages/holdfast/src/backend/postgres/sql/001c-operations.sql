@@ -2,13 +2,13 @@
 -- `lock_stripes`. In all functions, `me` is the session of the batch, and `drawn` is the token reserved for the
 -- operation.
 
-create function holdfast.notice(c holdfast.claim) returns jsonb language sql stable as $$
+create function holdfast.notice(c holdfast.lock_request) returns jsonb language sql stable as $$
   select pg_catalog.jsonb_strip_nulls(pg_catalog.jsonb_build_object('id', c.id, 'name', c.name, 'state', c.state, 'note', c.note,
     'slot', case when c.state operator(pg_catalog.=) 'held' then c.slot end))
 $$;
 
--- Builds a message for a session. Without a notice, it makes the session read all its claims. Of a notice, `publish`
--- sends only the claim's id.
+-- Builds a message for a session. Without a notice, it makes the session read all its lock requests. Of a notice, `publish`
+-- sends only the lock request's id.
 create function holdfast.message(receiver text, notice jsonb) returns jsonb language plpgsql
 set search_path = pg_catalog, pg_temp as $$
 begin
@@ -16,28 +16,28 @@ begin
     from holdfast.session where id = receiver);
 end $$;
 
--- Whether a claim can hold the name beside its holders, which all have the same kind of mode.
+-- Whether a lock request can hold the name beside its holders, which all have the same kind of mode.
 create function holdfast.fits(queue text, wanted jsonb) returns boolean language plpgsql
 set search_path = pg_catalog, pg_temp as $$
 declare
   held jsonb;
 begin
-  select mode into held from holdfast.claim where name = queue and state = 'held' limit 1;
+  select mode into held from holdfast.lock_request where name = queue and state = 'held' limit 1;
   if not found then return true; end if;
   if jsonb_typeof(wanted) = 'object' and jsonb_typeof(held) = 'object' then
-    return (select count(*) from holdfast.claim where name = queue and state = 'held') < (wanted -> 'permits')::numeric;
+    return (select count(*) from holdfast.lock_request where name = queue and state = 'held') < (wanted -> 'permits')::numeric;
   end if;
   return wanted = '"shared"' and held = '"shared"';
 end $$;
 
--- Whether a new claim can hold the name at once. An empty queue is not enough, because a transaction lock may hold the
--- name. `state >= 'held'` selects holders and waiters, and skips ended claims.
+-- Whether a new lock request can hold the name at once. An empty queue is not enough, because a transaction lock may hold the
+-- name. `state >= 'held'` selects holders and waiters, and skips ended lock requests.
 create function holdfast.is_free(queue text, wanted jsonb) returns boolean language plpgsql
 set search_path = pg_catalog, pg_temp as $$
 declare
   newest text;
 begin
-  select state into newest from holdfast.claim where name = queue and state >= 'held' order by state desc limit 1;
+  select state into newest from holdfast.lock_request where name = queue and state >= 'held' order by state desc limit 1;
   if not found then return holdfast.exclude_transactions(queue); end if;
   return newest = 'held' and holdfast.fits(queue, wanted);
 end $$;
@@ -48,26 +48,26 @@ set search_path = pg_catalog, pg_temp as $$
 begin
   if jsonb_typeof(wanted) <> 'object' then return null; end if;
   return (select count(*) from (select slot, row_number() over (order by slot) - 1 as rank
-    from holdfast.claim where name = queue and state = 'held') taken where slot = rank);
+    from holdfast.lock_request where name = queue and state = 'held') taken where slot = rank);
 end $$;
 
 -- Grants the name to the oldest waiters, as far as their modes fit, and returns messages for them. `is_clear` says that
--- no transaction lock can hold the name, for example because a claim has held it until now. Otherwise a queue without a
+-- no transaction lock can hold the name, for example because a lock request has held it until now. Otherwise a queue without a
 -- holder stays as it is, until `follow_transactions` finds that the transaction has ended.
 create function holdfast.promote(queue text, is_clear boolean) returns jsonb[] language plpgsql
 set search_path = pg_catalog, pg_temp as $$
 declare
-  c holdfast.claim;
+  c holdfast.lock_request;
   messages jsonb[];
 begin
   if not is_clear then
-    perform from holdfast.claim where name = queue and state = 'held' limit 1;
+    perform from holdfast.lock_request where name = queue and state = 'held' limit 1;
     if not found then return null; end if;
   end if;
   loop
-    select * into c from holdfast.claim where name = queue and state = 'waiting' order by token limit 1;
+    select * into c from holdfast.lock_request where name = queue and state = 'waiting' order by token limit 1;
     exit when not found or not holdfast.fits(queue, c.mode);
-    update holdfast.claim set state = 'held', held_since = now(), slot = holdfast.free_slot(queue, mode)
+    update holdfast.lock_request set state = 'held', held_since = now(), slot = holdfast.free_slot(queue, mode)
     where name = queue and state = 'waiting' and token = c.token returning * into c;
     messages := messages || holdfast.message(c.session, holdfast.notice(c));
     exit when c.mode = '"exclusive"';
@@ -75,29 +75,29 @@ begin
   return messages;
 end $$;
 
-create function holdfast.apply_claim(me text, operation jsonb, drawn bigint) returns jsonb language plpgsql
+create function holdfast.apply_request(me text, operation jsonb, drawn bigint) returns jsonb language plpgsql
 set search_path = pg_catalog, pg_temp as $$
 declare
   names text[] := holdfast.texts(operation -> 'names');
   wanted jsonb := operation -> 'mode';
   free boolean[];
-  c holdfast.claim;
+  c holdfast.lock_request;
   notices jsonb := '[]';
 begin
   for i in 1 .. cardinality(names) loop free[i] := holdfast.is_free(names[i], wanted); end loop;
   if operation -> 'wait' = 'false' and false = any (free) then return '{"type": "busy"}'; end if;
   for i in 1 .. cardinality(names) loop
     -- The columns are named, so that a later migration can add one.
-    insert into holdfast.claim (name, state, token, session, id, mode, slot, value, held_since)
+    insert into holdfast.lock_request (name, state, token, session, id, mode, slot, value, held_since)
     values (names[i], case when free[i] then 'held' else 'waiting' end, drawn, me, (operation -> 'id')::bigint, wanted,
       case when free[i] then holdfast.free_slot(names[i], wanted) end, operation ->> 'value', case when free[i] then now() end)
     returning * into c;
     if free[i] then notices := notices || holdfast.notice(c); end if;
   end loop;
-  return jsonb_build_object('type', 'claimed', 'token', drawn, 'notices', notices);
+  return jsonb_build_object('type', 'requested', 'token', drawn, 'notices', notices);
 end $$;
 
-create function holdfast.apply_release(me text, claim_id bigint) returns jsonb[] language plpgsql
+create function holdfast.apply_release(me text, lock_request_id bigint) returns jsonb[] language plpgsql
 set search_path = pg_catalog, pg_temp as $$
 declare
   queue text;
@@ -105,8 +105,8 @@ declare
   has_waiters boolean;
   messages jsonb[];
 begin
-  for queue, was_held, has_waiters in delete from holdfast.claim c where session = me and id = claim_id
-    returning name, state = 'held', (select true from holdfast.claim where name = c.name and state = 'waiting' limit 1)
+  for queue, was_held, has_waiters in delete from holdfast.lock_request c where session = me and id = lock_request_id
+    returning name, state = 'held', (select true from holdfast.lock_request where name = c.name and state = 'waiting' limit 1)
   loop
     if has_waiters then messages := messages || holdfast.promote(queue, was_held); end if;
   end loop;
@@ -116,11 +116,11 @@ end $$;
 create function holdfast.apply_proclaim(me text, operation jsonb) returns jsonb language plpgsql
 set search_path = pg_catalog, pg_temp as $$
 declare
-  c holdfast.claim;
+  c holdfast.lock_request;
 begin
-  select * into c from holdfast.claim where session = me and id = (operation -> 'id')::bigint;
+  select * into c from holdfast.lock_request where session = me and id = (operation -> 'id')::bigint;
   if c.state is distinct from 'held' then return '{"type": "not-held"}'; end if;
-  update holdfast.claim set value = operation ->> 'value' where session = me and id = c.id;
+  update holdfast.lock_request set value = operation ->> 'value' where session = me and id = c.id;
   return '{"type": "done"}';
 end $$;
 
@@ -129,41 +129,41 @@ end $$;
 create function holdfast.is_held(hold jsonb) returns boolean language plpgsql
 set search_path = pg_catalog, pg_temp as $$
 begin
-  return (select (select is_live from holdfast.session where id = c.session) from holdfast.claim c
+  return (select (select is_live from holdfast.session where id = c.session) from holdfast.lock_request c
     where name = hold ->> 'name' and state = 'held' and token = (hold -> 'token')::bigint
       and generation = (hold -> 'generation')::bigint) is true;
 end $$;
 
--- Ends a hold and returns its claim, or null if there is no such holder.
-create function holdfast.end_hold(hold jsonb, reason text) returns holdfast.claim language sql
+-- Ends a hold and returns its lock request, or null if there is no such holder.
+create function holdfast.end_hold(hold jsonb, reason text) returns holdfast.lock_request language sql
 set search_path = pg_catalog, pg_temp as $$
-  update holdfast.claim set state = 'ended', note = reason
+  update holdfast.lock_request set state = 'ended', note = reason
   where name = hold ->> 'name' and state = 'held' and token = (hold -> 'token')::bigint
     and generation = (hold -> 'generation')::bigint
   returning *
 $$;
 
--- Moves a claim to this session. Like `apply_break`, it returns the messages to publish, or null if the name is not
+-- Moves a lock request to this session. Like `apply_break`, it returns the messages to publish, or null if the name is not
 -- held.
 create function holdfast.apply_move(me text, operation jsonb) returns jsonb[] language plpgsql
 set search_path = pg_catalog, pg_temp as $$
 declare
-  c holdfast.claim;
+  c holdfast.lock_request;
 begin
   if not holdfast.is_held(operation -> 'hold') then return null; end if;
   c := holdfast.end_hold(operation -> 'hold', null);
-  insert into holdfast.claim (name, state, token, generation, session, id, mode, slot, value, since, held_since)
+  insert into holdfast.lock_request (name, state, token, generation, session, id, mode, slot, value, since, held_since)
   values (c.name, 'held', c.token, c.generation + 1, me, (operation -> 'id')::bigint, c.mode, c.slot, c.value, c.since,
     c.held_since);
   -- The waiters are told to read again, because the new session may expire sooner than they expect.
   return holdfast.message(c.session, holdfast.notice(c)) || array(select holdfast.message(session, null)
-    from (select session from holdfast.claim where name = c.name and state = 'waiting' offset 0) waiter group by session);
+    from (select session from holdfast.lock_request where name = c.name and state = 'waiting' offset 0) waiter group by session);
 end $$;
 
 create function holdfast.apply_break(operation jsonb) returns jsonb[] language plpgsql
 set search_path = pg_catalog, pg_temp as $$
 declare
-  c holdfast.claim := holdfast.end_hold(operation -> 'hold', operation ->> 'note');
+  c holdfast.lock_request := holdfast.end_hold(operation -> 'hold', operation ->> 'note');
 begin
   if operation -> 'hold' -> 'token' = '0' and holdfast.break_transaction(operation -> 'hold') then return '{}'; end if;
   if c.name is null then return null; end if;
@@ -202,7 +202,7 @@ declare
   done holdfast.outcome;
 begin
   case operation ->> 'type'
-    when 'claim' then done.response := holdfast.apply_claim(me, operation, drawn);
+    when 'request' then done.response := holdfast.apply_request(me, operation, drawn);
     when 'release' then done.messages := coalesce(holdfast.apply_release(me, (operation -> 'id')::bigint), '{}');
     when 'proclaim' then done.response := holdfast.apply_proclaim(me, operation);
     when 'move' then done.messages := holdfast.apply_move(me, operation);

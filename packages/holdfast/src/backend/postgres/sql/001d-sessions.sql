@@ -46,7 +46,7 @@ begin
   where session = known.id returning expires > 'epoch' into is_renewed;
   if is_renewed is not true then return 'null'; end if;
   return jsonb_build_object('notices', array(select holdfast.notice(c)
-    from (select * from holdfast.claim where session = known.id offset 0) c where state = 'ended'));
+    from (select * from holdfast.lock_request where session = known.id offset 0) c where state = 'ended'));
 end $$;
 
 -- Ends the listed sessions that expire before `due`. A renewal locks the same row of `deadline`, so a session is either
@@ -62,7 +62,7 @@ begin
   with ended as (delete from holdfast.deadline where session = any (ids) and (expires < due) is true returning session)
   select array(select session from ended) into ids;
   done.messages := array(select holdfast.message(id, null) from unnest(ids) id);
-  done.names := array(select name from holdfast.claim where session = any (ids));
+  done.names := array(select name from holdfast.lock_request where session = any (ids));
   done.keys := array(select key from holdfast.record where session = any (ids) and session is not null);
   delete from holdfast.session where id = any (ids);
   if done.names || done.keys = '{}' then return done; end if;
@@ -70,7 +70,7 @@ begin
   perform holdfast.lock_stripes(done.names || done.keys, 0, 0);
   with deleted as (delete from holdfast.record where session = any (ids) and session is not null returning key)
   insert into holdfast.tombstone (key) select key from deleted;
-  for queue, was_held in with deleted as (delete from holdfast.claim where session = any (ids) returning name, state)
+  for queue, was_held in with deleted as (delete from holdfast.lock_request where session = any (ids) returning name, state)
     select name, bool_or(state = 'held') from deleted group by name
   loop
     done.messages := done.messages || holdfast.promote(queue, was_held);
@@ -78,23 +78,23 @@ begin
   return done;
 end $$;
 
-create function holdfast.claims_of(me text) returns jsonb language plpgsql stable
+create function holdfast.lock_requests_of(me text) returns jsonb language plpgsql stable
 set search_path = pg_catalog, pg_temp as $$
 begin
-  return to_jsonb(array(select holdfast.notice(c) from holdfast.claim c where session = me));
+  return to_jsonb(array(select holdfast.notice(c) from holdfast.lock_request c where session = me));
 end $$;
 
--- Returns the names of the listed claims. It avoids `id = any (...)`, whose plan for an empty table reads all claims of
+-- Returns the names of the listed lock requests. It avoids `id = any (...)`, whose plan for an empty table reads all lock requests of
 -- the session.
 create function holdfast.names_of(me text, ids jsonb) returns text[] language plpgsql stable
 set search_path = pg_catalog, pg_temp as $$
 begin
   return array(select name from (select jsonb_array_elements(ids)::bigint) listed (wanted),
-    lateral (select name from holdfast.claim where session = me and id = wanted offset 0) c);
+    lateral (select name from holdfast.lock_request where session = me and id = wanted offset 0) c);
 end $$;
 
 -- Applies the session's next batch, or repeats the results of its last one. The request lists the `names`, `keys` and
--- claim `ids` that the operations touch, so that all are locked at once.
+-- lock request `ids` that the operations touch, so that all are locked at once.
 create function holdfast.apply(request jsonb, floor bigint) returns holdfast.outcome language plpgsql
 set search_path = pg_catalog, pg_temp as $$
 declare
@@ -121,7 +121,7 @@ begin
     -- update makes the repeat wait again.
     update holdfast.session set batch = number where id = me;
     done.response := jsonb_build_object('results', coalesce(known.results, holdfast.rebuild_results(me, operations)),
-      'notices', holdfast.claims_of(me));
+      'notices', holdfast.lock_requests_of(me));
     return done;
   end if;
 

@@ -9,16 +9,16 @@ create function holdfast.prefix_end(prefix text) returns text language sql immut
   select prefix operator(pg_catalog.||) pg_catalog.repeat(pg_catalog.chr(1114111), 451)
 $$;
 
--- Without `names`: all claims of a session. With them: its notices for these, and how many wait ahead, up to 64.
+-- Without `names`: all lock requests of a session. With them: its notices for these, and how many wait ahead, up to 64.
 create function holdfast.read_notices(me text, names jsonb) returns jsonb language plpgsql stable
 set search_path = pg_catalog, pg_temp as $$
 begin
   if not exists (select from holdfast.session where id = me and is_live) then return 'null'; end if;
-  if names is null then return jsonb_build_object('notices', holdfast.claims_of(me), 'ahead', 0); end if;
+  if names is null then return jsonb_build_object('notices', holdfast.lock_requests_of(me), 'ahead', 0); end if;
   return jsonb_build_object(
     'notices', array(select holdfast.notice(c) from jsonb_array_elements_text(names) queue,
-      lateral (select * from holdfast.claim where name = queue and state < 'waiting' offset 0) c where session = me),
-    'ahead', (select coalesce(min(array_position(array(select session from holdfast.claim
+      lateral (select * from holdfast.lock_request where name = queue and state < 'waiting' offset 0) c where session = me),
+    'ahead', (select coalesce(min(array_position(array(select session from holdfast.lock_request
       where name = queue and state = 'waiting' order by token limit 64), me)) - 1, 64)
       from jsonb_array_elements_text(names) queue));
 end $$;
@@ -29,11 +29,11 @@ set search_path = pg_catalog, pg_temp set plan_cache_mode = force_generic_plan
 set enable_seqscan = off set enable_bitmapscan = off as $$
 begin
   return to_jsonb(array(select holdfast.notice(c) from unnest(ids) wanted,
-    lateral (select * from holdfast.claim where session = me and id = wanted offset 0) c
+    lateral (select * from holdfast.lock_request where session = me and id = wanted offset 0) c
     where state <> 'waiting' and exists (select from holdfast.session where id = me and is_live)));
 end $$;
 
-create function holdfast.read_claims(queue text, wanted text, has_ttl boolean) returns jsonb language plpgsql stable
+create function holdfast.read_lock_requests(queue text, wanted text, has_ttl boolean) returns jsonb language plpgsql stable
 set search_path = pg_catalog, pg_temp as $$
 begin
   return to_jsonb(array(
@@ -42,7 +42,7 @@ begin
       'sinceMs', holdfast.ms(since), 'heldSinceMs', holdfast.ms(held_since),
       'ttlLeftMs', (select greatest(0, holdfast.ms(expires) - holdfast.ms(clock_timestamp()))
         from holdfast.deadline where has_ttl and session = c.session)))
-    from holdfast.claim c where name = queue and state = wanted order by token));
+    from holdfast.lock_request c where name = queue and state = wanted order by token));
 end $$;
 
 -- `items` may have one more than the limit of the query.
@@ -58,14 +58,14 @@ end $$;
 create function holdfast.read_queue(queue text, has_waiters boolean) returns jsonb language plpgsql stable
 set search_path = pg_catalog, pg_temp as $$
 declare
-  holders jsonb := holdfast.read_claims(queue, 'held', true);
+  holders jsonb := holdfast.read_lock_requests(queue, 'held', true);
 begin
   if holders = '[]' then holders := holdfast.read_transaction(queue); end if;
   return jsonb_build_object('name', queue, 'holders', holders,
-    'waiters', case when has_waiters then holdfast.read_claims(queue, 'waiting', false) else '[]' end);
+    'waiters', case when has_waiters then holdfast.read_lock_requests(queue, 'waiting', false) else '[]' end);
 end $$;
 
--- PostgreSQL has only a hash of a name that a transaction holds. So a page has such a name only if a claim waits for it.
+-- PostgreSQL has only a hash of a name that a transaction holds. So a page has such a name only if a lock request waits for it.
 create function holdfast.read_queues(query jsonb) returns jsonb language plpgsql stable
 set search_path = pg_catalog, pg_temp as $$
 declare
@@ -74,10 +74,10 @@ declare
 begin
   if prefix is null then
     names := array(select queue from jsonb_array_elements_text(query -> 'exactly') queue
-      where exists (select from holdfast.claim where name = queue and state >= 'held' offset 0)
+      where exists (select from holdfast.lock_request where name = queue and state >= 'held' offset 0)
         or holdfast.read_transaction(queue) <> '[]');
   else
-    names := array(select distinct name from holdfast.claim
+    names := array(select distinct name from holdfast.lock_request
       where name >= greatest(prefix, query ->> 'after' || chr(1)) and name < holdfast.prefix_end(prefix) and state >= 'held'
       order by name limit (query ->> 'limit')::bigint + 1);
   end if;
@@ -85,7 +85,7 @@ begin
   return holdfast.page(array(select item
     from (select name, holdfast.read_queue(name, query -> 'needsWaiters' is distinct from 'false') item
       from unnest(names) name offset 0) listed
-    where item -> 'holders' <> '[]' or exists (select from holdfast.claim c where c.name = listed.name and state = 'waiting' offset 0)
+    where item -> 'holders' <> '[]' or exists (select from holdfast.lock_request c where c.name = listed.name and state = 'waiting' offset 0)
   ), query);
 end $$;
 

@@ -34,8 +34,8 @@ begin
     when 'records' then done.response := holdfast.read_records(request);
     when 'changes' then done.response := holdfast.read_changes(request ->> 'prefix', request -> 'cursor');
     when 'holders' then
-      done.response := jsonb_build_object('holders', holdfast.read_claims(request ->> 'name', 'held', false), 'firstWaiter',
-        (select c.token from holdfast.claim c where c.name = request ->> 'name' and c.state = 'waiting' order by c.token limit 1));
+      done.response := jsonb_build_object('holders', holdfast.read_lock_requests(request ->> 'name', 'held', false), 'firstWaiter',
+        (select c.token from holdfast.lock_request c where c.name = request ->> 'name' and c.state = 'waiting' order by c.token limit 1));
     when 'queues' then done.response := holdfast.read_queues(request);
     when 'status' then done.response := holdfast.status();
     when 'open' then done.response := holdfast.open_session(request);

@@ -4,7 +4,7 @@ create view holdfast.holders as
 select c.name, c.token, coalesce(c.mode ->> 'permits' || ' permits', c.mode #>> '{}') as mode,
   s.identity ->> 'holder' as holder, s.identity ->> 'host' as host, (s.identity ->> 'pid')::bigint as pid,
   c.held_since as since, d.expires, c.value, c.session
-from holdfast.claim c join holdfast.session s on s.id = c.session join holdfast.deadline d on d.session = c.session
+from holdfast.lock_request c join holdfast.session s on s.id = c.session join holdfast.deadline d on d.session = c.session
 where c.state = 'held' and d.expires > now();
 
 create view holdfast.waiters as
@@ -12,7 +12,7 @@ select c.name, row_number() over (partition by c.name order by c.token) as posit
   coalesce(c.mode ->> 'permits' || ' permits', c.mode #>> '{}') as mode,
   s.identity ->> 'holder' as holder, s.identity ->> 'host' as host, (s.identity ->> 'pid')::bigint as pid,
   c.since, d.expires, c.session
-from holdfast.claim c join holdfast.session s on s.id = c.session join holdfast.deadline d on d.session = c.session
+from holdfast.lock_request c join holdfast.session s on s.id = c.session join holdfast.deadline d on d.session = c.session
 where c.state = 'waiting' and d.expires > now();
 
 -- `client/schedule/record.ts` describes these records.

@@ -1,5 +1,5 @@
--- Claims that wait for a transaction lock. Their queue has waiters and no holder. Only a new queue can get into that
--- state, because a claim that leaves promotes its successor. A commit sends no notification, so the waiters poll.
+-- Lock requests that wait for a transaction lock. Their queue has waiters and no holder. Only a new queue can get into that
+-- state, because a lock request that leaves promotes its successor. A commit sends no notification, so the waiters poll.
 
 -- The backends that hold an awaited name and seem stalled: each check has found them waiting for their client within a
 -- statement.
@@ -19,7 +19,7 @@ declare
   names text[];
 begin
   if request -> 'names' is null then
-    names := array(select distinct name from (select * from holdfast.claim where session = request ->> 'session' offset 0) c
+    names := array(select distinct name from (select * from holdfast.lock_request where session = request ->> 'session' offset 0) c
       where state = 'waiting');
   elsif request -> 'names' <> '[]' then
     names := holdfast.texts(request -> 'names');
@@ -27,7 +27,7 @@ begin
     return null;
   end if;
   return array(select queue from unnest(names) queue
-    where (select state from holdfast.claim where name = queue and state >= 'held' order by state limit 1) = 'waiting');
+    where (select state from holdfast.lock_request where name = queue and state >= 'held' order by state limit 1) = 'waiting');
 end $$;
 
 -- Returns the time of the next poll. The pause between two polls grows with the wait.
@@ -36,7 +36,7 @@ set search_path = pg_catalog, pg_temp as $$
 begin
   return clock_timestamp() + (select least(greatest((clock_timestamp() - max(since)) / 4, '5 ms'), '250 ms')
     from unnest(names) queue,
-      lateral (select since from holdfast.claim where name = queue and state = 'waiting' order by token limit 1) head);
+      lateral (select since from holdfast.lock_request where name = queue and state = 'waiting' order by token limit 1) head);
 end $$;
 
 -- The transaction that holds a name, if any. `id` tells it from later transactions of its backend.
@@ -78,7 +78,7 @@ begin
 end $$;
 
 -- Ends the transaction that holds a name if its client is paused within a statement. PostgreSQL does that only between
--- statements. It does not show how long a backend has waited, so the blocked claims record their observations in
+-- statements. It does not show how long a backend has waited, so the blocked lock requests record their observations in
 -- `stall`.
 create function holdfast.end_if_stalled(queue text) returns void language plpgsql
 set search_path = pg_catalog, pg_temp as $$
@@ -111,7 +111,7 @@ begin
   returning since into first_seen;
   if now() - first_seen > held.idle_limit then perform pg_terminate_backend(held.pid); end if;
 exception when insufficient_privilege then
-  -- The backend's role may not end the holder's backend, so the claims go on waiting.
+  -- The backend's role may not end the holder's backend, so the lock requests go on waiting.
   null;
 end $$;
 

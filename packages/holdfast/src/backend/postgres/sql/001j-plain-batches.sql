@@ -1,12 +1,12 @@
--- The short path. A plain batch has only exclusive claims of one name without a value, and releases of such claims.
+-- The short path. A plain batch has only exclusive lock requests of one name without a value, and releases of such lock requests.
 -- It costs three statements, and one more for each operation. `own-session.ts` is the client's side.
 
 -- The counterpart of `outcome` for the short path. Its reply is JSON in a text, which is quicker to build than jsonb.
 create type holdfast.plain_outcome as (reply text, messages jsonb[], names text[]);
 
--- `kinds` has a letter for each operation: r releases, w claims and waits, t tries. A null reply sends the client to the
+-- `kinds` has a letter for each operation: r releases, w lock requests and waits, t tries. A null reply sends the client to the
 -- general path, and nothing has changed then. That path handles repeats, expiry, new histories and lost releases.
--- `tokens` has the token of each claim that holds its name, the negative token of one that waits, and otherwise 0.
+-- `tokens` has the token of each lock request that holds its name, the negative token of one that waits, and otherwise 0.
 create function holdfast.apply_plain(me text, number bigint, lock_ms text, kinds text, ids bigint[], names text[])
 returns holdfast.plain_outcome language plpgsql
 set search_path = pg_catalog, pg_temp set plan_cache_mode = force_generic_plan
@@ -37,8 +37,8 @@ begin
   for i in 1 .. cardinality(names) loop
     queue := names[i];
     if substr(kinds, i, 1) = 'r' then
-      delete from holdfast.claim where session = me and id = ids[i]
-      returning state = 'held', exists (select from holdfast.claim where name = queue and state = 'waiting'),
+      delete from holdfast.lock_request where session = me and id = ids[i]
+      returning state = 'held', exists (select from holdfast.lock_request where name = queue and state = 'waiting'),
         exists (select from holdfast.follower where kind = 'holders' and topic = queue)
       into was_held, has_waiters, is_followed;
       tokens[i] := 0;
@@ -53,26 +53,26 @@ begin
         end loop;
       end if;
     else
-      -- Every claim is flushed, even a try that finds the name busy. If a crash lost its batch number, a late copy
+      -- Every lock request is flushed, even a try that finds the name busy. If a crash lost its batch number, a late copy
       -- could take the lock.
       is_flushed := true;
-      insert into holdfast.claim (name, state, token, session, id, mode, held_since)
+      insert into holdfast.lock_request (name, state, token, session, id, mode, held_since)
       select queue, 'held', drawn + i, me, ids[i], '"exclusive"', now()
-      where not exists (select from holdfast.claim where name = queue and state >= 'held')
+      where not exists (select from holdfast.lock_request where name = queue and state >= 'held')
         and pg_try_advisory_xact_lock_shared(holdfast.advisory_key(queue))
       returning exists (select from holdfast.follower where kind = 'holders' and topic = queue) into is_followed;
       if found then
         tokens[i] := drawn + i;
       elsif substr(kinds, i, 1) = 'w' then
-        insert into holdfast.claim (name, state, token, session, id, mode)
+        insert into holdfast.lock_request (name, state, token, session, id, mode)
         values (queue, 'waiting', drawn + i, me, ids[i], '"exclusive"')
-        returning exists (select from holdfast.claim where name = queue and state = 'held'),
+        returning exists (select from holdfast.lock_request where name = queue and state = 'held'),
           exists (select from holdfast.follower where kind = 'holders' and topic = queue)
         into has_holder, is_followed;
         tokens[i] := -(drawn + i);
         if not has_holder then due := least(due, holdfast.next_poll(array[queue])); end if;
       else
-        perform holdfast.end_if_stalled(queue) where not exists (select from holdfast.claim where name = queue and state >= 'held');
+        perform holdfast.end_if_stalled(queue) where not exists (select from holdfast.lock_request where name = queue and state >= 'held');
         tokens[i] := 0;
       end if;
     end if;
@@ -104,19 +104,19 @@ begin
   end if;
 end $$;
 
--- Rebuilds the results of a repeated plain batch from its claims. They still exist, because only a later batch of the
+-- Rebuilds the results of a repeated plain batch from its lock requests. They still exist, because only a later batch of the
 -- session removes them.
 create function holdfast.rebuild_results(me text, operations jsonb) returns jsonb language plpgsql stable
 set search_path = pg_catalog, pg_temp as $$
 begin
   return to_jsonb(array(select case when operation ->> 'type' = 'release' then '{"type": "done"}' else coalesce(
-    (select jsonb_build_object('type', 'claimed', 'token', token,
+    (select jsonb_build_object('type', 'requested', 'token', token,
         'notices', case when state = 'waiting' then '[]' else jsonb_build_array(holdfast.notice(c)) end)
-      from holdfast.claim c where session = me and id = (operation -> 'id')::bigint), '{"type": "busy"}') end
+      from holdfast.lock_request c where session = me and id = (operation -> 'id')::bigint), '{"type": "busy"}') end
     from jsonb_array_elements(operations) operation));
 end $$;
 
--- Whether a crash has undone releases that were not flushed. The batches after `responded` only released claims, which
+-- Whether a crash has undone releases that were not flushed. The batches after `responded` only released lock requests, which
 -- the client lists in `unflushed`.
 create function holdfast.has_lost_releases(request jsonb) returns boolean language plpgsql stable
 set search_path = pg_catalog, pg_temp as $$
@@ -131,14 +131,14 @@ declare
   me text := request ->> 'session';
   number bigint := (request -> 'unflushed' -> 'number')::bigint;
   done holdfast.outcome;
-  claim_id bigint;
+  lock_request_id bigint;
 begin
   update holdfast.session set batch = number, results = null where id = me and is_live and batch < number;
   if not found then return done; end if;
   done.names := holdfast.names_of(me, request -> 'unflushed' -> 'ids');
   perform holdfast.lock_stripes(done.names, 0, 0);
-  for claim_id in select jsonb_array_elements(request -> 'unflushed' -> 'ids')::bigint loop
-    done.messages := done.messages || holdfast.apply_release(me, claim_id);
+  for lock_request_id in select jsonb_array_elements(request -> 'unflushed' -> 'ids')::bigint loop
+    done.messages := done.messages || holdfast.apply_release(me, lock_request_id);
   end loop;
   return done;
 end $$;

@@ -1,12 +1,12 @@
 -- The files of this folder are one script, in their order. `script.ts` puts the constant `CALLS_INFO` before them.
 --
--- The short path serves a batch that only claims free names exclusively, and releases such claims while they have no
+-- The short path serves a batch that only requests free names exclusively, and releases such lock requests while they have no
 -- waiter. It applies the whole batch, or changes nothing and leaves the batch to the general path. It comes first,
 -- because Lua creates each function of the general path anew in every call.
 --
 -- `short-batch.ts` sends such a batch as plain words after the request: the session, the number, the last token that
 -- the client has seen, and an id and a name for each operation. A release has an empty name. The answer is the token of
--- all the claims.
+-- all the lock requests.
 --
 -- The short path writes the same fields and entries as the general path; `1-store.lua` lists them. Its rows are
 -- shorter, and `load` expands them.
@@ -25,13 +25,13 @@ local clockToken = (seconds - 1577836800) * 100000 + (micros - micros % 10) / 10
 
 local function applyShort()
   local pack, unpackRow = cmsgpack.pack, cmsgpack.unpack
-  local claimPrefix, number, last = 'c' .. words[2] .. ':', words[3] + 0, #words / 2
+  local lockRequestPrefix, number, last = 'c' .. words[2] .. ':', words[3] + 0, #words / 2
   -- The operations are numbered from 3: operation `at` has the id `words[2 * at - 1]` and the name `words[2 * at]`.
-  -- A release reads its claim, and a claim reads the queue of its name.
+  -- A release reads its lock request, and a lock request reads the queue of its name.
   local fields = { 'gate', 'b' .. words[2], false }
   for at = 3, last do
     local name = words[2 * at]
-    fields[at] = name == '' and claimPrefix .. words[2 * at - 1] or 'q' .. name
+    fields[at] = name == '' and lockRequestPrefix .. words[2 * at - 1] or 'q' .. name
   end
   local found = call('HMGET', DATA, unpack(fields))
   if not found[1] or not found[2] then return end
@@ -62,12 +62,12 @@ local function applyShort()
     else
       if row or (isFollowed and call('HEXISTS', DATA, 'fholders:' .. name) == 1) then return end
       addedEntries, holderInfix = addedEntries or { 0, 0, 0, 0 }, holderInfix or '\0h' .. format('%016d', token)
-      local claim = claimPrefix .. words[2 * at - 1]
-      local entry = field .. holderInfix .. claim
+      local lockRequest = lockRequestPrefix .. words[2 * at - 1]
+      local entry = field .. holderInfix .. lockRequest
       -- The short row of a queue is the value `true`, which is the byte 195 in MessagePack.
       put[putCount + 1], put[putCount + 2] = field, '\195'
-      put[putCount + 3], put[putCount + 4] = claim, pack(entry, field, wallMs)
-      addedEntries[putCount - 3], addedEntries[putCount - 2] = '0', claim
+      put[putCount + 3], put[putCount + 4] = lockRequest, pack(entry, field, wallMs)
+      addedEntries[putCount - 3], addedEntries[putCount - 2] = '0', lockRequest
       addedEntries[putCount - 1], addedEntries[putCount] = '0', entry
       putCount = putCount + 4
     end

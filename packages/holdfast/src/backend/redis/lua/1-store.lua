@@ -2,10 +2,10 @@
 -- key is a loss.
 --
 -- The hash has rows in MessagePack:         The sorted set is an index. All scores are 0, so entries sort by bytes:
---   meta                                      c<session>:<id>               the claims of a session
+--   meta                                      c<session>:<id>               the lock requests of a session
 --   s<session>       a session                e<session>:<key>              its ephemeral records
 --   b<session>       its last batch           q<name> NUL h|w <token><row>  the holders and waiters of a name
---   c<session>:<id>  a claim                  r<key>                        the records
+--   c<session>:<id>  a lock request                  r<key>                        the records
 --   q<name>          the counts of a queue    d<time><row>                  when a row needs attention
 --   r<key>           a record
 --   l<number>        a key that has changed, and when
@@ -18,7 +18,7 @@ local request = cjson.decode(words[1])
 if words[2] then
   request.session, request.number, request.operations = words[2], words[3] + 0, {}
   for i = 5, #words, 2 do
-    local kind, name = words[i + 1] == '' and 'release' or 'claim', words[i + 1]
+    local kind, name = words[i + 1] == '' and 'release' or 'request', words[i + 1]
     table.insert(request.operations, { type = kind, id = words[i] + 0, names = { name }, mode = 'exclusive', wait = request.wait })
   end
 end
@@ -43,15 +43,15 @@ local function load(field)
   if rows[field] ~= nil then return rows[field] end
   local row, queue, sinceMs = loadValues(field)
   if queue then
-    -- The short path has written this claim, so it is expanded to the full form.
+    -- The short path has written this lock request, so it is expanded to the full form.
     local token, session, id = row:match('%zh(%d+)c(%x+):(.*)')
     local place = { name = queue:sub(2), state = 'held', heldSinceMs = sinceMs }
     row = { session = session, id = id, token = token, mode = 'exclusive', sinceMs = sinceMs, places = { place } }
   elseif row == true then
-    -- The short path has written this queue. The queue and its claim are saved in the full form, so that the short path
-    -- no longer releases the claim.
-    local claim = call('ZRANGEBYLEX', INDEX, '[' .. field .. '\0h', '(' .. field .. '\0i')[1]:match('%zh%d+(.*)')
-    save(claim, load(claim))
+    -- The short path has written this queue. The queue and its lock request are saved in the full form, so that the short path
+    -- no longer releases the lock request.
+    local lockRequest = call('ZRANGEBYLEX', INDEX, '[' .. field .. '\0h', '(' .. field .. '\0i')[1]:match('%zh%d+(.*)')
+    save(lockRequest, load(lockRequest))
     row = { held = 1, waiting = 0 }
     save(field, row)
   end

@@ -8,12 +8,12 @@ local messages = {}
 local ownNotices = {}
 local toldFollowers = {}
 
-local function noticeOf(claim, place)
-  return '{"id":' .. claim.id .. ',"name":' .. quote(place.name) .. ',"state":"' .. place.state .. '"'
+local function noticeOf(lockRequest, place)
+  return '{"id":' .. lockRequest.id .. ',"name":' .. quote(place.name) .. ',"state":"' .. place.state .. '"'
     .. optional('slot', place.slot) .. optional('note', place.note) .. '}'
 end
 
--- A message without a notice makes the session read all its claims.
+-- A message without a notice makes the session read all its lock requests.
 local function tellSession(id, notice)
   if notice and request.type == 'apply' and id == request.session then return table.insert(ownNotices, notice) end
   local text = '{"kind":"session","topic":"' .. id .. (notice and '","notice":' .. notice .. '}' or '"}')
@@ -50,7 +50,7 @@ local function follow(kind, topic, channel)
   meta.followedUntil = now + FOLLOWER_MS
   save(field, { channels = refresh(old.channels, channel), expiresAt = meta.followedUntil })
   reschedule(field, old.expiresAt, meta.followedUntil)
-  -- Loading gives a short claim its full form. The short path would release it without telling the followers.
+  -- Loading gives a short lock request its full form. The short path would release it without telling the followers.
   if kind == 'holders' then load('q' .. topic) end
   if kind == 'records' then save('lengths', refresh(load('lengths') or {}, #topic)) end
 end

@@ -1,25 +1,25 @@
--- Claims and their queues, with the rules of `local/machine.ts`. A claim has a place in the queue of each of its names.
+-- Lock requests and their queues, with the rules of `local/machine.ts`. A lock request has a place in the queue of each of its names.
 -- Its id and token are kept as text, because Lua formats numbers slowly.
 
 local DONE, NOT_HELD = '{"type":"done"}', '{"type":"not-held"}'
 
-local function claimField(claim)
-  return 'c' .. claim.session .. ':' .. claim.id
+local function lockRequestField(lockRequest)
+  return 'c' .. lockRequest.session .. ':' .. lockRequest.id
 end
 
 local function queuePrefix(name, state)
   return 'q' .. name .. (state == 'held' and '\0h' or '\0w')
 end
 
-local function queueEntry(claim, place)
-  return queuePrefix(place.name, place.state) .. claim.token .. claimField(claim)
+local function queueEntry(lockRequest, place)
+  return queuePrefix(place.name, place.state) .. lockRequest.token .. lockRequestField(lockRequest)
 end
 
--- The claim and the place that an entry of a queue stands for.
+-- The lock request and the place that an entry of a queue stands for.
 local function resolve(name, entry)
-  local claim = load(entry:sub(#queuePrefix(name) + DIGITS + 1))
-  for _, place in ipairs(claim.places) do
-    if place.name == name then return claim, place end
+  local lockRequest = load(entry:sub(#queuePrefix(name) + DIGITS + 1))
+  for _, place in ipairs(lockRequest.places) do
+    if place.name == name then return lockRequest, place end
   end
 end
 
@@ -27,7 +27,7 @@ local function loadQueue(name)
   return load('q' .. name) or { held = 0, waiting = 0 }
 end
 
--- Whether a claim can hold the name beside its holders, which all have the same kind of mode.
+-- Whether a lock request can hold the name beside its holders, which all have the same kind of mode.
 local function fits(mode, queue)
   if queue.held == 0 then return true end
   if type(mode) == 'table' then return queue.slots and queue.held < mode.permits end
@@ -44,11 +44,11 @@ local function markSlot(queue, slot, mark)
   queue.slots = queue.slots:sub(1, slot) .. mark .. queue.slots:sub(slot + 2)
 end
 
-local function enter(claim, place, state)
+local function enter(lockRequest, place, state)
   local queue = loadQueue(place.name)
   if state == 'held' then
     if queue.held == 0 then
-      queue.isShared, queue.slots = claim.mode == 'shared' or nil, type(claim.mode) == 'table' and '' or nil
+      queue.isShared, queue.slots = lockRequest.mode == 'shared' or nil, type(lockRequest.mode) == 'table' and '' or nil
     end
     if queue.slots then
       place.slot = place.slot or (queue.slots:find('-', 1, true) or #queue.slots + 1) - 1
@@ -59,16 +59,16 @@ local function enter(claim, place, state)
   if state == 'held' or queue.waiting == 0 then tellFollowers('holders', place.name) end
   place.state, queue[state] = state, queue[state] + 1
   save('q' .. place.name, queue)
-  setEntry(queueEntry(claim, place), true)
+  setEntry(queueEntry(lockRequest, place), true)
 end
 
-local function leave(claim, place)
+local function leave(lockRequest, place)
   local queue = loadQueue(place.name)
   if place.slot then markSlot(queue, place.slot, '-') end
   if place.state == 'held' then tellFollowers('holders', place.name) end
   queue[place.state] = queue[place.state] - 1
   save('q' .. place.name, queue.held + queue.waiting > 0 and queue)
-  setEntry(queueEntry(claim, place), false)
+  setEntry(queueEntry(lockRequest, place), false)
   place.state, place.slot = 'ended', nil
 end
 
@@ -79,24 +79,24 @@ local function promote(name)
     local queue = load('q' .. name)
     if not queue or queue.waiting == 0 or (queue.held > 0 and not queue.isShared and not queue.slots) then return end
     if now < meta.graceUntil or stepsLeft <= 0 then return reschedule('q' .. name, nil, meta.graceUntil) end
-    local claim, place = resolve(name, entries(queuePrefix(name, 'waiting'), 1)[1])
-    local isWanted = isLive(load('s' .. claim.session))
-    if isWanted and not fits(claim.mode, queue) then return end
+    local lockRequest, place = resolve(name, entries(queuePrefix(name, 'waiting'), 1)[1])
+    local isWanted = isLive(load('s' .. lockRequest.session))
+    if isWanted and not fits(lockRequest.mode, queue) then return end
     stepsLeft = stepsLeft - 2
-    leave(claim, place)
-    if isWanted then enter(claim, place, 'held') end
-    save(claimField(claim), claim)
-    tellSession(claim.session, isWanted and noticeOf(claim, place))
+    leave(lockRequest, place)
+    if isWanted then enter(lockRequest, place, 'held') end
+    save(lockRequestField(lockRequest), lockRequest)
+    tellSession(lockRequest.session, isWanted and noticeOf(lockRequest, place))
   end
 end
 
-local function addClaim(claim)
-  local field = claimField(claim)
-  save(field, claim)
+local function addLockRequest(lockRequest)
+  local field = lockRequestField(lockRequest)
+  save(field, lockRequest)
   setEntry(field, true)
 end
 
-local function applyClaim(session, operation)
+local function applyRequest(session, operation)
   local mode, places, notices = operation.mode, {}, {}
   if not operation.wait then
     -- During the pause after a loss, a try gets an error. "busy" would make a job believe that another process does its
@@ -110,27 +110,27 @@ local function applyClaim(session, operation)
     end
   end
   local token = drawToken()
-  local claim = {
+  local lockRequest = {
     session = session, id = format('%d', operation.id), token = sortable(token),
     mode = mode, value = operation.value, sinceMs = wallMs, places = places,
   }
-  addClaim(claim)
+  addLockRequest(lockRequest)
   for i, name in ipairs(operation.names) do
     local place = { name = name }
     places[i] = place
-    enter(claim, place, isFree(name, mode) and 'held' or 'waiting')
-    if place.state == 'held' then notices[#notices + 1] = noticeOf(claim, place) end
+    enter(lockRequest, place, isFree(name, mode) and 'held' or 'waiting')
+    if place.state == 'held' then notices[#notices + 1] = noticeOf(lockRequest, place) end
     if now < meta.graceUntil then promote(name) end
   end
-  return format('{"type":"claimed","token":%d,"notices":[%s]}', token, concat(notices, ','))
+  return format('{"type":"requested","token":%d,"notices":[%s]}', token, concat(notices, ','))
 end
 
 local function release(field)
-  local claim = load(field)
-  if not claim then return DONE end
-  for _, place in ipairs(claim.places) do
+  local lockRequest = load(field)
+  if not lockRequest then return DONE end
+  for _, place in ipairs(lockRequest.places) do
     if place.state ~= 'ended' then
-      leave(claim, place)
+      leave(lockRequest, place)
       promote(place.name)
     end
   end
@@ -140,33 +140,33 @@ local function release(field)
 end
 
 local function proclaim(field, value)
-  local claim = load(field)
-  if not claim or claim.places[1].state ~= 'held' then return NOT_HELD end
-  claim.value = value
-  save(field, claim)
-  tellFollowers('holders', claim.places[1].name)
+  local lockRequest = load(field)
+  if not lockRequest or lockRequest.places[1].state ~= 'held' then return NOT_HELD end
+  lockRequest.value = value
+  save(field, lockRequest)
+  tellFollowers('holders', lockRequest.places[1].name)
   return DONE
 end
 
 local function findHolder(hold)
   local entry = entries(queuePrefix(hold.name, 'held') .. sortable(hold.token), 1)[1]
   if not entry then return end
-  local claim, place = resolve(hold.name, entry)
-  if (claim.generation or 0) == hold.generation then return claim, place end
+  local lockRequest, place = resolve(hold.name, entry)
+  if (lockRequest.generation or 0) == hold.generation then return lockRequest, place end
 end
 
 -- Finds a holder whose session is live. A holder of an older history does not count, because the lost data may have had
 -- its successor.
 local function findLiveHolder(hold)
-  local claim, place = findHolder(hold)
-  if claim and isLive(load('s' .. claim.session)) then return claim, place end
+  local lockRequest, place = findHolder(hold)
+  if lockRequest and isLive(load('s' .. lockRequest.session)) then return lockRequest, place end
 end
 
-local function endHold(claim, place, note)
-  leave(claim, place)
+local function endHold(lockRequest, place, note)
+  leave(lockRequest, place)
   place.note = note
-  save(claimField(claim), claim)
-  tellSession(claim.session, noticeOf(claim, place))
+  save(lockRequestField(lockRequest), lockRequest)
+  tellSession(lockRequest.session, noticeOf(lockRequest, place))
 end
 
 -- Tells the first waiters to read again, because the holder may now expire sooner than they expect. A call of any one
@@ -180,23 +180,23 @@ local function move(session, id, hold)
   local old, from = findLiveHolder(hold)
   if not old then return NOT_HELD end
   local place = { name = hold.name, state = 'held', slot = from.slot, heldSinceMs = from.heldSinceMs }
-  local claim = {
+  local lockRequest = {
     session = session, id = format('%d', id), token = old.token, generation = hold.generation + 1,
     mode = old.mode, value = old.value, sinceMs = old.sinceMs, places = { place },
   }
-  addClaim(claim)
-  -- The new claim has taken over the slot, so the end of the old claim must not free it.
+  addLockRequest(lockRequest)
+  -- The new lock request has taken over the slot, so the end of the old lock request must not free it.
   from.slot = nil
-  enter(claim, place, 'held')
+  enter(lockRequest, place, 'held')
   endHold(old, from)
   if load('s' .. session).expiresAt < load('s' .. old.session).expiresAt then warnWaiters(hold.name) end
   return DONE
 end
 
 local function breakHold(hold, note)
-  local claim, place = findHolder(hold)
-  if not claim then return NOT_HELD end
-  endHold(claim, place, not isFull and note or nil)
+  local lockRequest, place = findHolder(hold)
+  if not lockRequest then return NOT_HELD end
+  endHold(lockRequest, place, not isFull and note or nil)
   promote(hold.name)
   return DONE
 end

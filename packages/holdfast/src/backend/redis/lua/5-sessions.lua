@@ -59,10 +59,10 @@ end
 -- The deadline gets one more millisecond, because `now` is rounded down, and a session must not end early.
 local function renew(id, session)
   setDeadline(id, session, now + session.ttlMs + 1)
-  if session.hasClaimed then rememberTtl(session.ttlMs) end
+  if session.hasRequested then rememberTtl(session.ttlMs) end
 end
 
--- Releases a claim, and answers `not-held` if it had already ended. `holdfast/redlock` must report such a broken lock.
+-- Releases a lock request, and answers `not-held` if it had already ended. `holdfast/redlock` must report such a broken lock.
 local function releaseStrictly(field)
   local result = DONE
   for _, place in ipairs(load(field) and load(field).places or {}) do
@@ -80,9 +80,9 @@ local function applyOne(id, session, operation)
   -- `holdfast/redlock` extends a lock by a move, and a full Redis must not take locks from their holders.
   if isFull and not (kind == 'move' and session.isStrict) then return NO_SPACE end
   if kind == 'proclaim' then return proclaim(format('c%s:%d', id, operation.id), operation.value) end
-  session.hasClaimed = true
+  session.hasRequested = true
   if kind == 'move' then return move(id, operation.id, operation.hold) end
-  return applyClaim(id, operation)
+  return applyRequest(id, operation)
 end
 
 -- Applies the session's next batch, or repeats the results of its last one. Returns nil for a batch with any other
@@ -92,24 +92,24 @@ local function apply(id, session, batch)
   if batch.number == number then
     -- The short path stores only the token of a batch, from which the client rebuilds the results.
     if type(results) == 'number' then return format('%d', results) end
-    -- The notices of the first answer were not stored, so the session must read its claims again.
+    -- The notices of the first answer were not stored, so the session must read its lock requests again.
     tellSession(id)
   elseif batch.number == (number or 0) + 1 then
     results = {}
     for i, operation in ipairs(batch.operations) do results[i] = applyOne(id, session, operation) end
     results = list(results)
-    if session.hasClaimed then rememberTtl(session.ttlMs) end
+    if session.hasRequested then rememberTtl(session.ttlMs) end
     save('s' .. id, session)
-    -- The history in this row opens the short path to the session. It is stored only after a first claim, because only
+    -- The history in this row opens the short path to the session. It is stored only after a first lock request, because only
     -- the general path remembers the session's TTL.
-    saveValues('b' .. id, batch.number, results, session.hasClaimed and session.history)
+    saveValues('b' .. id, batch.number, results, session.hasRequested and session.history)
   else
     return
   end
   return '{"results":' .. results .. ',"notices":' .. list(ownNotices) .. '}'
 end
 
--- Removes the claims and records of an expired session, as far as the steps of this call allow. Returns whether the
+-- Removes the lock requests and records of an expired session, as far as the steps of this call allow. Returns whether the
 -- session is gone.
 local function clearSession(id)
   for _, field in ipairs(entries('c' .. id .. ':', stepsLeft + 1)) do

@@ -2,18 +2,18 @@
 
 local BYTES_PER_STEP = 4096
 
-local function readClaims(name, state, hasTtl)
+local function readLockRequests(name, state, hasTtl)
   local items = {}
   for _, entry in ipairs(entries(queuePrefix(name, state), -1)) do
-    local claim, place = resolve(name, entry)
-    local session = load('s' .. claim.session)
+    local lockRequest, place = resolve(name, entry)
+    local session = load('s' .. lockRequest.session)
     stepsLeft = stepsLeft - 2
     -- Waiters of an older history are dropped when their turn comes.
     if state == 'held' or isLive(session) then
       items[#items + 1] = quote(session.by):sub(1, -2)
-        .. format(',"token":%d,"generation":%d,"session":"%s","sinceMs":%d', claim.token, claim.generation or 0,
-          claim.session, claim.sinceMs)
-        .. optional('mode', claim.mode) .. optional('value', claim.value) .. optional('slot', place.slot)
+        .. format(',"token":%d,"generation":%d,"session":"%s","sinceMs":%d', lockRequest.token, lockRequest.generation or 0,
+          lockRequest.session, lockRequest.sinceMs)
+        .. optional('mode', lockRequest.mode) .. optional('value', lockRequest.value) .. optional('slot', place.slot)
         .. optional('heldSinceMs', place.heldSinceMs) .. optional('ttlLeftMs', hasTtl and session.expiresAt - now - 1) .. '}'
     end
   end
@@ -21,9 +21,9 @@ local function readClaims(name, state, hasTtl)
 end
 
 local function readQueue(name)
-  local holders = readClaims(name, 'held', true)
+  local holders = readLockRequests(name, 'held', true)
   local isSkipped = request.needsWaiters == false and holders ~= '[]'
-  local waiters = isSkipped and '[]' or readClaims(name, 'waiting')
+  local waiters = isSkipped and '[]' or readLockRequests(name, 'waiting')
   if holders == '[]' and waiters == '[]' then return nil end
   return '{"name":' .. quote(name) .. ',"holders":' .. holders .. ',"waiters":' .. waiters .. '}'
 end
@@ -54,19 +54,19 @@ local function readPage(section, query)
   return '{"history":"' .. meta.history .. '","items":' .. list(items) .. ',"hasMore":' .. tostring(hasMore) .. '}'
 end
 
--- A page of the claims of a session, with the `after` of the next page.
+-- A page of the lock requests of a session, with the `after` of the next page.
 local function readNotices(id, after)
   local notices = {}
   for _, field in ipairs(entries('c' .. id .. ':', math.max(stepsLeft, 1), after)) do
-    local claim = load(field)
-    for _, place in ipairs(claim.places) do notices[#notices + 1] = noticeOf(claim, place) end
-    stepsLeft = stepsLeft - #claim.places
+    local lockRequest = load(field)
+    for _, place in ipairs(lockRequest.places) do notices[#notices + 1] = noticeOf(lockRequest, place) end
+    stepsLeft = stepsLeft - #lockRequest.places
     if stepsLeft <= 0 then return '{"notices":' .. list(notices) .. optional('after', field) .. '}' end
   end
   return '{"notices":' .. list(notices) .. '}'
 end
 
--- The claims of a session that hold these names. Its cost does not depend on the number of waiters.
+-- The lock requests of a session that hold these names. Its cost does not depend on the number of waiters.
 local function readGrants(id, names)
   local notices = {}
   for _, name in ipairs(names) do
@@ -104,7 +104,7 @@ end
 
 -- Reads the holders of a name for its followers, with the token of the first waiter.
 local function readHolders(name)
-  local holders = readClaims(name, 'held')
+  local holders = readLockRequests(name, 'held')
   local entry = entries(queuePrefix(name, 'waiting'), 1)[1]
   local firstWaiter = entry and format('%d', tonumber(resolve(name, entry).token)) or 'null'
   return '{"holders":' .. holders .. ',"firstWaiter":' .. firstWaiter .. '}'

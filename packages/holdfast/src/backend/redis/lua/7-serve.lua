@@ -15,7 +15,7 @@ local function dispatch(kind, id)
   local session = id and load('s' .. id)
   if kind == 'renew' then
     if not isLive(session) then return end
-    -- After an unnoticed loss, the session may lack a claim or a release that its client has had confirmed.
+    -- After an unnoticed loss, the session may lack a lock request or a release that its client has had confirmed.
     if (loadValues('b' .. id) or 0) < (request.lastBatch or 0) then return end
     renew(id, session)
     return '{"notices":[]}'

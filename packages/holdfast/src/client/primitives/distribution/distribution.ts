@@ -141,9 +141,9 @@ export class Distribution implements AsyncDisposable {
     const names = [context.namespace + reservedKey('distribution', name)];
     const { ttl } = this.#settings;
     const request = { name, names, ttl, mode: 'shared', value: '', wait: true } as const;
-    const claim = (await acquire(context, request, signal))!;
-    claim.isInternal = true;
-    return new Grant({ context, claim, kind: 'group', name });
+    const lockRequest = (await acquire(context, request, signal))!;
+    lockRequest.isInternal = true;
+    return new Grant({ context, lockRequest, kind: 'group', name });
   }
 
   async #publishUntilChange(membership: Grant, roster: Roster): Promise<void> {

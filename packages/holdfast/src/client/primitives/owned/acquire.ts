@@ -42,7 +42,7 @@ export async function acquireForOwner(call: OwnerCall, request: Request): Promis
       }
       moved = await passAll(call, request, grants);
     } finally {
-      // After its move, the release of a grant only lets the backend forget the old claim.
+      // After its move, the release of a grant only lets the backend forget the old lock request.
       const releases = [...grants.values()].map((grant) => grant.release());
       await waitAtMost(call.context.clock, CONFIRMATION_MS, Promise.all(releases));
     }
@@ -102,7 +102,7 @@ async function passAll(
   const added: MovedHold[] = [];
   try {
     for (const name of request.names) {
-      const hold = grants.get(name)?.claim.holds[0];
+      const hold = grants.get(name)?.lockRequest.holds[0];
       const moved = await call.step((signal) =>
         hold
           ? passToOwner(context, hold, request, signal)

@@ -11,14 +11,14 @@ export async function startCooldown(
   ttlMs: number,
   signal: AbortSignal | undefined,
 ): Promise<void> {
-  const { context, session, claim, name, token } = grant;
+  const { context, session, lockRequest, name, token } = grant;
   const untilMs = context.clock.now() + ttlMs;
   const endTask = context.drain.beginTask();
   try {
     const moved = await withLimits(
       context,
       { signal, waitTimeout: RESPONSE_MS_MAX },
-      (limit) => passToOwner(context, claim.holds[0]!, { owner: 'cooldown', ttlMs }, limit),
+      (limit) => passToOwner(context, lockRequest.holds[0]!, { owner: 'cooldown', ttlMs }, limit),
       { until: session.signal },
     );
     if (!moved) {
@@ -31,7 +31,7 @@ export async function startCooldown(
       HoldfastError.is(error, 'session-lost') && session.alive && context.clock.now() >= untilMs;
     if (!isOver) throw withOutcome(error, 'unknown');
   } finally {
-    // If the claim has moved, this only lets the backend forget the old one. Otherwise it frees the lock.
+    // If the lock request has moved, this only lets the backend forget the old one. Otherwise it frees the lock.
     const releasing = grant.release();
     if (context.isServerless) await releasing;
     endTask();

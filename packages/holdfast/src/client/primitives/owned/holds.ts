@@ -1,12 +1,12 @@
 /**
- * How the backend keeps a lock that belongs to an owner. It is an ordinary claim, alone on a session that no process
+ * How the backend keeps a lock that belongs to an owner. It is an ordinary lock request, alone on a session that no process
  * renews. The holder name of that session contains the owner, so lock, owner and expiry change in one atomic step.
- * A renewal moves the claim to a new session, because the TTL of a session cannot change.
+ * A renewal moves the lock request to a new session, because the TTL of a session cannot change.
  *
  * All names in this file include the namespace.
  */
 
-import type { Claim, Hold, SessionId } from '../../../backend/contract.ts';
+import type { LockRequest, Hold, SessionId } from '../../../backend/contract.ts';
 import { waitAtMost } from '../../../base/clock.ts';
 import { HoldfastError } from '../../../model/errors.ts';
 import type { ClientContext } from '../../context.ts';
@@ -27,10 +27,10 @@ export interface MovedHold {
   readonly session: UnrenewedSession;
 }
 
-/** Returns `undefined` if the claim belongs to a process. */
-export function ownerOf(claim: Claim | undefined): string | undefined {
-  if (!claim?.generation || !claim.holder?.startsWith(OWNER_PREFIX)) return undefined;
-  return claim.holder.slice(OWNER_PREFIX.length);
+/** Returns `undefined` if the lock request belongs to a process. */
+export function ownerOf(lockRequest: LockRequest | undefined): string | undefined {
+  if (!lockRequest?.generation || !lockRequest.holder?.startsWith(OWNER_PREFIX)) return undefined;
+  return lockRequest.holder.slice(OWNER_PREFIX.length);
 }
 
 /** Names get their TTL one after another, so in a slow call the first can expire before the last is ready. */

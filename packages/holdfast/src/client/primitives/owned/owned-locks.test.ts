@@ -101,7 +101,7 @@ test('a lock of an earlier history cannot be renewed, but can be released', asyn
   await finish(locks.ownedLocks.acquire('a', SECOND));
 });
 
-test.each(['cancelled', 'closed'])('a wait that is %s leaves no claim', async (code) => {
+test.each(['cancelled', 'closed'])('a wait that is %s leaves no lock request', async (code) => {
   const { locks, other, finish, pass, queues } = await setUp();
   await other.ownedLocks.acquire('b', SECOND);
   const controller = new AbortController();

@@ -32,7 +32,7 @@ create index on holdfast_guard.reader (resource);
 create table holdfast_guard.authority (namespace text collate "C" not null, name text not null, at timestamptz not null);
 create index on holdfast_guard.authority (namespace desc, at);
 
--- The authorities whose backend is in this database. Transaction locks raise no mark, so their claims are checked, too.
+-- The authorities whose backend is in this database. Transaction locks raise no mark, so their lock requests are checked, too.
 -- When the locks have moved elsewhere, an operator replaces the schema by the last token that it has granted.
 create table holdfast_guard.backend (
   authority text primary key,

@@ -158,7 +158,7 @@ begin
   elsif has_readers or current_setting('transaction_isolation') <> 'read committed' then
     perform holdfast_guard.pass_readers(lock, token, session, place);
   end if;
-  if not is_permanent then setting := holdfast_guard.require_claim(lock, name, token, pinned); end if;
+  if not is_permanent then setting := holdfast_guard.require_lock_request(lock, name, token, pinned); end if;
   setting := holdfast_guard.replace_follower(lock, token);
   setting := set_config('lock_timeout', usual_wait, true);
   if idle_ms > 0 then setting := holdfast_guard.limit_idle(idle_ms); end if;

@@ -1,6 +1,6 @@
 -- Transaction locks. Where the backend is in this database, a transaction can hold a name without a lease: it has the
--- name's advisory lock in exclusive mode, and has found no claim (`hold_names` of the backend). It raises no mark, so a
--- mark cannot refuse the lease holder before it. That holder is refused because its claim is gone.
+-- name's advisory lock in exclusive mode, and has found no lock request (`hold_names` of the backend). It raises no mark, so a
+-- mark cannot refuse the lease holder before it. That holder is refused because its lock request is gone.
 
 -- Returns whether this schema contains the backend of an authority.
 create function holdfast_guard.is_backend_of(backend text, authority text) returns boolean
@@ -11,7 +11,7 @@ begin
   -- The guard's owner will read the backend's tables, so it must own them. Another owner could replace a table by a view
   -- that runs code with the guard's rights.
   if (select count(*) from pg_class c join pg_namespace n on n.oid = c.relnamespace where n.nspname = backend
-    and c.relname in ('claim', 'meta', 'stripe') and c.relkind = 'r' and pg_get_userbyid(c.relowner) = current_user) < 3
+    and c.relname in ('lock_request', 'meta', 'stripe') and c.relkind = 'r' and pg_get_userbyid(c.relowner) = current_user) < 3
   then
     return false;
   end if;
@@ -30,7 +30,7 @@ begin
   if known <> backend then perform holdfast_guard.reject_copy(authority); end if;
   perform holdfast_guard.pin(namespace, namespace, authority);
   if known is null then
-    -- Older snapshots lack the new row of `backend`. This empty update makes their transactions fail in require_claim.
+    -- Older snapshots lack the new row of `backend`. This empty update makes their transactions fail in require_lock_request.
     update holdfast_guard.floor set token = token;
     insert into holdfast_guard.backend values (authority, backend) on conflict on constraint backend_pkey do update set schema = excluded.schema;
   end if;
@@ -42,7 +42,7 @@ end
 $body$;
 
 -- Fails if a backend in this database has the same authority as the caller's backend, which is elsewhere. The guard
--- would look for the caller's claims in the wrong backend, and refuse all its grants.
+-- would look for the caller's lock requests in the wrong backend, and refuse all its grants.
 create function holdfast_guard.reject_copy(authority text) returns boolean
 language plpgsql security definer set search_path = pg_catalog, pg_temp as $body$
 declare
@@ -106,7 +106,7 @@ $body$;
 
 -- Refuses a grant of a backend in this database that no longer holds its name. The caller has the name's advisory lock,
 -- so no transaction lock can begin afterwards.
-create function holdfast_guard.require_claim(lock text, name text, token bigint, authority text)
+create function holdfast_guard.require_lock_request(lock text, name text, token bigint, authority text)
 returns boolean language plpgsql set search_path = pg_catalog, pg_temp as $body$
 declare
   known holdfast_guard.backend;
@@ -114,7 +114,7 @@ declare
   is_held boolean;
   is_pinned boolean;
 begin
-  select * into known from holdfast_guard.backend e where e.authority = require_claim.authority;
+  select * into known from holdfast_guard.backend e where e.authority = require_lock_request.authority;
   is_pinned := found;
   if known.schema is null then perform holdfast_guard.require_fresh_floor(); end if;
   -- With default options, nothing calls pin_backend before the first withLock, so look in the default schema.
@@ -125,17 +125,17 @@ begin
     if (token <= known.last_token) is not true then return true; end if;
     raise exception using errcode = 'HF001', detail = json_build_object('resource', lock, 'token', token)::text,
       message = format('stale: token %s was granted before the locks moved to another backend', token);
-  elsif to_regclass(format('%I.claim', known.schema)) is null then
+  elsif to_regclass(format('%I.lock_request', known.schema)) is null then
     raise exception using errcode = 'HF007', message = format('the backend in the schema %s is gone, so its holders are unknown. '
       'Restore it, or let a new one take its place: holdfast store adopt STORE %s. If that is elsewhere, also run: update '
       'holdfast_guard.backend set schema = null, last_token = TOKEN, where no token of the lost backend was higher', known.schema, authority);
   end if;
-  -- A claim that has moved has held its name all along, as the lock of an owner does across renewals.
-  search := format('select true from %I.claim where name = $1 and state = ''held'' and token = $2', known.schema);
+  -- A lock request that has moved has held its name all along, as the lock of an owner does across renewals.
+  search := format('select true from %I.lock_request where name = $1 and state = ''held'' and token = $2', known.schema);
   if current_setting('transaction_isolation') = 'read committed' then
     execute search into is_held using name, token;
   else
-    -- An old snapshot may show a claim that is gone, but locking its row then fails. The exception undoes the row lock,
+    -- An old snapshot may show a lock request that is gone, but locking its row then fails. The exception undoes the row lock,
     -- which would block the release.
     begin
       execute search || ' for key share' into is_held using name, token;

@@ -103,12 +103,12 @@ begin
   end if;
   if known.resource is null then raise sqlstate 'HF001'; end if;
   if not known.is_permanent then
-    -- A transaction lock leaves the row alone. If the claim still exists, that transaction is about to give the name back.
+    -- A transaction lock leaves the row alone. If the lock request still exists, that transaction is about to give the name back.
     if not pg_try_advisory_xact_lock_shared(hashtextextended(known.name, 1214)) then
-      setting := holdfast_guard.require_claim(lock, known.name, token, known.authority);
+      setting := holdfast_guard.require_lock_request(lock, known.name, token, known.authority);
       setting := pg_advisory_xact_lock_shared(hashtextextended(known.name, 1214));
     end if;
-    setting := holdfast_guard.require_claim(lock, known.name, token, known.authority);
+    setting := holdfast_guard.require_lock_request(lock, known.name, token, known.authority);
   end if;
   setting := set_config('holdfast.followed', concat(current_setting('holdfast.followed', true), '<', hashtextextended(protects, 1214), '>'), true);
   return null;

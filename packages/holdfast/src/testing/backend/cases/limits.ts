@@ -13,10 +13,10 @@ function longestNames(store: TestStore, count: number): string[] {
 }
 
 export const LARGEST: Cases = {
-  async 'a claim has the most names, of the greatest length'(store) {
+  async 'a lock request has the most names, of the greatest length'(store) {
     const names = longestNames(store, LIMITS.names);
-    const holder = await store.claim(names, { wait: false });
-    const next = await store.claim(names);
+    const holder = await store.request(names, { wait: false });
+    const next = await store.request(names);
     await store.release(holder);
     for (const name of names) await store.held(next, name);
   },
@@ -40,7 +40,7 @@ export const LARGEST: Cases = {
   async 'a write has the most holds, and a query the most queues'(store) {
     const names = longestNames(store, LIMITS.items);
     const session = await store.session();
-    await session.apply(...names.map((name) => session.claiming(name)));
+    await session.apply(...names.map((name) => session.requesting(name)));
     const { items } = await store.other.queues({ exactly: names });
     assert.equal(items.length, names.length);
     const holds = items
@@ -52,11 +52,11 @@ export const LARGEST: Cases = {
   async 'a batch has the most operations'(store) {
     const session = await store.session();
     const names = longestNames(store, LIMITS.operations);
-    const claims = names.map((name) => session.claiming(name, { wait: false }));
-    const releases = claims.map(({ id }) => ({ type: 'release', id }) as const);
+    const lockRequests = names.map((name) => session.requesting(name, { wait: false }));
+    const releases = lockRequests.map(({ id }) => ({ type: 'release', id }) as const);
     const writes = names.map((key) => put(key, '', { expect: [{ key, version: 0 }] }));
     for (const [type, operations] of Object.entries({
-      claimed: claims,
+      requested: lockRequests,
       done: releases,
       written: writes,
     })) {
@@ -69,7 +69,7 @@ export const LARGEST: Cases = {
     const value = '\u0001'.repeat(LIMITS.batchBytes - store.a.length);
     await session.put(store.a, value);
     assert((await store.record(store.a))?.value === value);
-    await session.claim(store.b, { value });
+    await session.request(store.b, { value });
     assert((await store.queue(store.b)).holders[0]?.value === value);
   },
 };
@@ -81,15 +81,15 @@ function fill({ fixture }: TestStore): unknown {
 
 export const FULL_STORE: Cases = {
   async 'what needs room is refused, and the session can still renew, release and delete'(store) {
-    const holder = await store.claim(store.a);
-    const next = await store.claim(store.a);
+    const holder = await store.request(store.a);
+    const next = await store.request(store.a);
     const { session } = holder;
     const expect = [{ key: store.b, version: await session.put(store.b, '') }];
     await fill(store);
     const results = await session.apply(
       put(store.c, ''),
       { type: 'release', id: holder.id },
-      session.claiming(store.c),
+      session.requesting(store.c),
       put(store.b, null, { expect }),
     );
     assert.deepEqual(
@@ -102,7 +102,7 @@ export const FULL_STORE: Cases = {
   },
 
   async 'a new session can break a lock and delete a record'(store) {
-    const holder = await store.claim(store.a);
+    const holder = await store.request(store.a);
     const expect = [{ key: store.b, version: await holder.session.put(store.b, '') }];
     await fill(store);
     const session = await store.session();

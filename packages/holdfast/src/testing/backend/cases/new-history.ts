@@ -16,16 +16,16 @@ export const NEW_HISTORY: Cases = {
     const status = await retry(() => store.other.beginHistory({ after: before.history, above }));
     assert(status.history !== before.history && status.lastToken >= above);
     assert.equal(status.authority, before.authority);
-    const { token, session } = await store.claim(store.a);
+    const { token, session } = await store.request(store.a);
     assert(token > above && (await session.put(store.b, '')) > above);
     assert.equal(session.opened.history, status.history);
   },
 
   async 'a low token lowers nothing, and records stay'(store) {
-    const old = await store.claim(store.a);
+    const old = await store.request(store.a);
     const before = await old.session.put(store.b, 'kept');
     await begin(store);
-    const { token, session } = await store.claim(store.a);
+    const { token, session } = await store.request(store.a);
     const { key, value, version } = (await store.record(store.b))!;
     assert(token > old.token && version >= before && value === 'kept');
     await session.expect(put(key, 'new', { expect: [{ key, version }] }), 'written');
@@ -47,15 +47,15 @@ export const NEW_HISTORY: Cases = {
   },
 
   async 'an older session can only end, and its names stay taken until then'(store) {
-    const [old, renewing] = [await store.claim(store.a), await store.session()];
+    const [old, renewing] = [await store.request(store.a), await store.session()];
     await begin(store);
     await expectLost(old.session.apply(put(store.b, 'late')));
     await expectLost(retry(() => store.backend.renew(renewing.id)));
     await expectLost(old.session.renew());
     assert.equal(await store.record(store.b), undefined);
     const session = await store.session();
-    await session.expect(session.claiming(store.a, { wait: false }), 'busy');
-    const next = await session.claim(store.a);
+    await session.expect(session.requesting(store.a, { wait: false }), 'busy');
+    const next = await session.request(store.a);
     assert.deepEqual(session.notices, []);
     await old.session.end();
     await store.held(next);
@@ -63,15 +63,15 @@ export const NEW_HISTORY: Cases = {
 
   async 'an older session expires'(store) {
     const old = await store.session(store.fixture.ttlMs);
-    await old.claim(store.a);
+    await old.request(store.a);
     await begin(store);
-    const next = await store.claim(store.a);
+    const next = await store.request(store.a);
     await store.advance(old.opened.ttlMs + 1);
     await store.held(next);
   },
 
   async 'an older waiter gets no grant'(store) {
-    const [holder, waiter] = [await store.claim(store.a), await store.claim(store.a)];
+    const [holder, waiter] = [await store.request(store.a), await store.request(store.a)];
     await begin(store);
     await holder.session.end();
     await expectLost(waiter.session.renew());
@@ -80,7 +80,7 @@ export const NEW_HISTORY: Cases = {
   },
 
   async 'an older hold is good only for a break'(store) {
-    const old = await store.claim(store.a);
+    const old = await store.request(store.a);
     await begin(store);
     const session = await store.session();
     const shown = { ...old.hold, token: (await store.queue(store.a)).holders[0]!.token };
@@ -89,7 +89,7 @@ export const NEW_HISTORY: Cases = {
       await session.expect({ type: 'move', id: session.nextId(), hold }, 'not-held');
     }
     await session.expect({ type: 'break', hold: shown, note: '' }, 'done');
-    await session.claim(store.a, { wait: false });
+    await session.request(store.a, { wait: false });
   },
 
   async 'a follower gets all records again'(store) {

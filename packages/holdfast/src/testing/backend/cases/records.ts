@@ -48,7 +48,7 @@ export const RECORDS: Cases = {
   },
 
   async 'a lost hold is reported before a conflict'(store) {
-    const holder = await store.claim(store.a);
+    const holder = await store.request(store.a);
     await holder.session.put(store.b, 'old');
     const operation = put(store.b, 'new', {
       holds: [holder.hold],
@@ -75,14 +75,14 @@ export const RECORDS: Cases = {
     for (const value of ['null', '{"a": 1.0}', '\ufeff\'"\\u0000\n\u0001 e\u0301😀 ']) {
       await session.put(store.a, value);
       assert.equal((await store.record(store.a))?.value, value);
-      const leader = await session.claim(store.b, { value });
+      const leader = await session.request(store.b, { value });
       assert.equal((await store.queue(store.b)).holders[0]?.value, value);
       await store.release(leader);
     }
   },
 
   async 'the last token is not below any token or version'(store) {
-    const { token, session } = await store.claim(store.a);
+    const { token, session } = await store.request(store.a);
     assert((await store.other.status()).lastToken >= token);
     const version = await session.put(store.b, '');
     assert((await store.other.status()).lastToken >= version);
@@ -103,9 +103,9 @@ export const READS: Cases = {
   async 'queues are read in the order of the query, or in pages by their UTF-8 bytes'(store) {
     const session = await store.session();
     await session.apply(
-      ...[...SORTED.toReversed(), 'a'].map((name) => session.claiming(store.name(name))),
+      ...[...SORTED.toReversed(), 'a'].map((name) => session.requesting(store.name(name))),
     );
-    await store.release(await session.claim(store.c));
+    await store.release(await session.request(store.c));
     await checkQueries(
       store,
       (query) => store.other.queues(query),

@@ -28,16 +28,16 @@ export const SESSIONS: Cases = {
 
   async 'a session may last for a year'(store) {
     const yearMs = 365 * 86_400_000;
-    await (await store.session(yearMs)).claim(store.a);
+    await (await store.session(yearMs)).request(store.a);
     assert((await store.queue(store.a)).holders[0]!.ttlLeftMs! > 0.99 * yearMs);
   },
 
-  async 'any process can end a session with its claims and ephemeral records, also twice'(store) {
-    const { session } = await store.claim(store.a);
-    await session.claim(store.a);
+  async 'any process can end a session with its lock requests and ephemeral records, also twice'(store) {
+    const { session } = await store.request(store.a);
+    await session.request(store.a);
     await session.put(store.b, 'ephemeral', true);
     await session.put(store.c, 'lasting');
-    const next = await store.claim(store.a);
+    const next = await store.request(store.a);
     await store.other.end(session.id);
     await store.other.end(session.id);
     await store.expectQueue(store.a, [next]);
@@ -57,8 +57,8 @@ export const SESSIONS: Cases = {
 
   async 'renewals from any process keep a session beyond its TTL'(store) {
     const session = await store.session(store.fixture.ttlMs);
-    const holder = await session.claim(store.a);
-    const waiter = await store.claim(store.a);
+    const holder = await session.request(store.a);
+    const waiter = await store.request(store.a);
     for (let renewals = 0; renewals < 5; renewals++) {
       await store.other.renew(session.id);
       await store.advance(session.opened.ttlMs / 3);
@@ -69,8 +69,8 @@ export const SESSIONS: Cases = {
   async 'a waiter gets the name after the TTL of its holder, and not before'(store) {
     const clock = store.fixture.clock ?? systemClock;
     const session = await store.session(store.fixture.ttlMs);
-    await session.claim(store.a);
-    const waiter = await store.claim(store.a);
+    await session.request(store.a);
+    const waiter = await store.request(store.a);
     const sentAtMs = clock.now();
     await session.renew();
     for (let step = 0; step < 21 && waiter.session.notices.length === 0; step++)
@@ -80,9 +80,9 @@ export const SESSIONS: Cases = {
     await expectLost(session.renew());
   },
 
-  async 'an expired session leaves nothing, even if no claim waits for it'(store) {
+  async 'an expired session leaves nothing, even if no lock request waits for it'(store) {
     const session = await store.session(store.fixture.ttlMs);
-    const { hold } = await session.claim(store.a);
+    const { hold } = await session.request(store.a);
     await session.put(store.b, '', true);
     await store.advance(session.opened.ttlMs + 1);
     await store.until(async () => !(await store.record(store.b)), 'the record to end');
@@ -90,15 +90,15 @@ export const SESSIONS: Cases = {
     const next = await store.session();
     await next.expect(write({ holds: [hold] }), 'not-held');
     await next.expect(write({ expect: [{ key: store.b, version: 0 }] }), 'written');
-    await next.claim(store.a, { wait: false });
+    await next.request(store.a, { wait: false });
     await expectLost(session.renew());
   },
 
   async 'a waiter that has expired does not keep the name from the next one'(store) {
-    const holder = await store.claim(store.a);
+    const holder = await store.request(store.a);
     const session = await store.session(store.fixture.ttlMs);
-    await session.claim(store.a);
-    const next = await store.claim(store.a);
+    await session.request(store.a);
+    const next = await store.request(store.a);
     await store.advance(session.opened.ttlMs + 1);
     assert.deepEqual(next.session.notices, []);
     await store.release(holder);
@@ -108,7 +108,7 @@ export const SESSIONS: Cases = {
   async 'followers see an expiry that no other request has found'(store) {
     const session = await store.session(store.fixture.ttlMs);
     const writer = await store.session(store.fixture.ttlMs);
-    await Promise.all([session.claim(store.a), writer.put(store.b, '', true)]);
+    await Promise.all([session.request(store.a), writer.put(store.b, '', true)]);
     const holders = store.follow((signal) => store.other.followHolders(store.a, signal)).items;
     const updates = store.follow((signal) => store.backend.followRecords(store.b, signal)).items;
     await store.until(() => holders.length > 0 && updates.length > 0, 'the first states');
@@ -127,7 +127,7 @@ export const SESSIONS: Cases = {
 export const BATCHES: Cases = {
   async 'each operation sees the earlier ones of its batch, and fails alone'(store) {
     const session = await store.session();
-    const attempt = () => session.claiming(store.a, { wait: false });
+    const attempt = () => session.requesting(store.a, { wait: false });
     const create = (value: string) =>
       put(store.b, value, { expect: [{ key: store.b, version: 0 }] });
     const first = attempt();
@@ -143,22 +143,22 @@ export const BATCHES: Cases = {
     );
     assert.equal(
       typesOf(results).join(' '),
-      'claimed busy done claimed written conflict written written',
+      'requested busy done requested written conflict written written',
     );
     assert.equal((await store.record(store.b))?.value, '3');
   },
 
   async 'a copy of the last batch gets the same results, although the store has changed'(store) {
-    const rival = await store.claim(store.a);
+    const rival = await store.request(store.a);
     const session = await store.session();
     const batch = session.batch(
-      session.claiming(store.a, { wait: false }),
-      session.claiming(store.b),
+      session.requesting(store.a, { wait: false }),
+      session.requesting(store.b),
       put(store.c, 'first'),
       put(store.c, 'rejected', { expect: [{ key: store.c, version: 0 }] }),
     );
     const results = await session.send(batch);
-    assert.deepEqual(typesOf(results), ['busy', 'claimed', 'written', 'conflict']);
+    assert.deepEqual(typesOf(results), ['busy', 'requested', 'written', 'conflict']);
     const { token } = (await store.queue(store.b)).holders[0]!;
     await store.release(rival);
     await rival.session.put(store.c, null);
@@ -175,7 +175,7 @@ export const BATCHES: Cases = {
   async 'copies that arrive together are applied once, also if the first is given up'(store) {
     const session = await store.session();
     const batch = session.batch(
-      session.claiming(store.a),
+      session.requesting(store.a),
       put(store.b, '', { expect: [{ key: store.b, version: 0 }] }),
     );
     const controller = new AbortController();
@@ -183,7 +183,7 @@ export const BATCHES: Cases = {
     const copies = Promise.all([session.send(batch), session.send(batch)]);
     controller.abort();
     const [one, other] = await copies;
-    assert.deepEqual(typesOf(one), ['claimed', 'written']);
+    assert.deepEqual(typesOf(one), ['requested', 'written']);
     assert.deepEqual(withoutNotices(one), withoutNotices(other));
     assert.deepEqual((await store.queue(store.a)).waiters, []);
   },
@@ -214,7 +214,7 @@ export const BATCHES: Cases = {
 export const CLOSING: Cases = {
   async 'after close, calls and streams fail, and sessions go on'(store) {
     const { backend, other, a } = store;
-    const holder = await store.claim(a);
+    const holder = await store.request(a);
     const { session } = holder;
     const streams = [
       store.follow((signal) => backend.followHolders(a, signal)),

@@ -1,15 +1,15 @@
 /**
- * Reads claims. Other locks and any other data may share their prefix. So a long range is first read without values, and
- * then only the values of claims are fetched.
+ * Reads lock requests. Other locks and any other data may share their prefix. So a long range is first read without values, and
+ * then only the values of lock requests are fetched.
  */
 
 import type { Hold } from 'holdfast/backend';
 import { type Bytes, text, utf8 } from 'holdfast/internal';
 import { type KeyRange, keyAfter } from '../../kv/model/range.ts';
 import type { Header, KeyValue, RangeRequest, Revision } from '../../kv/model/transaction.ts';
-import { parseClaim, type StoredClaim, toClaim } from './claim.ts';
-import { candidateKey, parseClaimKey, queueRange } from './keys.ts';
-import { describeCandidates, findClaims, findHolders } from './queues.ts';
+import { parseLockRequest, type StoredLockRequest, toLockRequest } from './lock-request.ts';
+import { candidateKey, parseLockRequestKey, queueRange } from './keys.ts';
+import { describeCandidates, findLockRequests, findHolders } from './queues.ts';
 import { ignore, inChunks, isOutdated, read, type Txn } from './store.ts';
 
 /** A range with more keys is read in pages. */
@@ -19,30 +19,30 @@ const PAGE_KEYS = 4_096;
 export interface Snapshot {
   readonly header: Header;
   /** Oldest first. */
-  readonly claims: readonly StoredClaim[];
-  /** The range has many keys, of claims or not. */
+  readonly lockRequests: readonly StoredLockRequest[];
+  /** The range has many keys, of lock requests or not. */
   readonly isLong: boolean;
 }
 
 type IsWanted = (name: string) => boolean;
 
 export function readQueue(txn: Txn, name: string): Promise<Snapshot> {
-  return readClaims(txn, queueRange(name), (other) => other === name);
+  return readLockRequests(txn, queueRange(name), (other) => other === name);
 }
 
-export async function readClaims(txn: Txn, range: KeyRange, isWanted: IsWanted): Promise<Snapshot> {
+export async function readLockRequests(txn: Txn, range: KeyRange, isWanted: IsWanted): Promise<Snapshot> {
   for (;;) {
     const { header, kvs, more } = await read(txn, { ...range, limit: WHOLE_KEYS_MAX });
     const { revision } = header;
     try {
       const all = more ? await readLongRange(txn, { ...range, revision }, isWanted) : kvs;
-      const claims = findClaims(all).filter(({ name }) => isWanted(name));
-      const keys = claims
+      const lockRequests = findLockRequests(all).filter(({ name }) => isWanted(name));
+      const keys = lockRequests
         .filter(({ isCandidate }) => isCandidate)
         .map(({ key }) => utf8(candidateKey(key)));
       // A user with rights only for the queue sees candidates as etcd's clients do.
       const descriptions = await readKeys(txn, keys, revision).catch(ignore('permission-denied'));
-      return { header, claims: describeCandidates(claims, descriptions ?? []), isLong: more };
+      return { header, lockRequests: describeCandidates(lockRequests, descriptions ?? []), isLong: more };
     } catch (error) {
       if (!isOutdated(error)) throw error;
     }
@@ -50,20 +50,20 @@ export async function readClaims(txn: Txn, range: KeyRange, isWanted: IsWanted):
 }
 
 /** Also finds a holder of an older history. */
-export async function readHolder(txn: Txn, hold: Hold): Promise<StoredClaim | undefined> {
-  const { header, claims } = await readQueue(txn, hold.name);
-  return findHolders(claims).find((claim) => {
-    const { token, generation } = toClaim(claim, header);
+export async function readHolder(txn: Txn, hold: Hold): Promise<StoredLockRequest | undefined> {
+  const { header, lockRequests } = await readQueue(txn, hold.name);
+  return findHolders(lockRequests).find((lockRequest) => {
+    const { token, generation } = toLockRequest(lockRequest, header);
     return token === hold.token && generation === hold.generation;
   });
 }
 
-/** Reads one claim, and whether an older one exists. For servers: it keeps only a page of keys and one other value in memory. */
-export async function readOneClaim(
+/** Reads one lock request, and whether an older one exists. For servers: it keeps only a page of keys and one other value in memory. */
+export async function readOneLockRequest(
   txn: Txn,
   name: string,
   key: Bytes,
-): Promise<{ readonly header: Header; readonly claim?: StoredClaim; readonly hasOlder?: boolean }> {
+): Promise<{ readonly header: Header; readonly lockRequest?: StoredLockRequest; readonly hasOlder?: boolean }> {
   const range = queueRange(name);
   const oldest = {
     ...range,
@@ -76,21 +76,21 @@ export async function readOneClaim(
     header,
     kvs: [kv, first],
   } = await read(txn, { key }, oldest);
-  const claim = kv && first && parseClaim(kv);
-  if (!claim) return { header };
-  if (first.createRevision === kv.createRevision) return { header, claim };
-  for await (const page of listPossibleClaims(txn, range, (other) => other === name)) {
+  const lockRequest = kv && first && parseLockRequest(kv);
+  if (!lockRequest) return { header };
+  if (first.createRevision === kv.createRevision) return { header, lockRequest };
+  for await (const page of listPossibleLockRequests(txn, range, (other) => other === name)) {
     for (const other of page) {
       if (other.createRevision >= kv.createRevision) continue;
       const [found] = (await read(txn, { key: other.key })).kvs;
-      if (found?.createRevision === other.createRevision && parseClaim(found))
-        return { header, claim, hasOlder: true };
+      if (found?.createRevision === other.createRevision && parseLockRequest(found))
+        return { header, lockRequest, hasOlder: true };
     }
   }
-  // The claim may have left the queue before the older ones did.
+  // The lock request may have left the queue before the older ones did.
   const [again] = (await read(txn, { key })).kvs;
   return again?.createRevision === kv.createRevision && again.lease === kv.lease
-    ? { header, claim }
+    ? { header, lockRequest }
     : { header };
 }
 
@@ -100,7 +100,7 @@ async function readLongRange(
   isWanted: IsWanted,
 ): Promise<KeyValue[]> {
   const kvs: KeyValue[] = [];
-  for await (const page of listPossibleClaims(txn, range, isWanted)) {
+  for await (const page of listPossibleLockRequests(txn, range, isWanted)) {
     const found = await readKeys(
       txn,
       page.map(({ key }) => key),
@@ -119,7 +119,7 @@ async function readKeys(txn: Txn, keys: readonly Bytes[], revision: Revision): P
 }
 
 /** Yields pages of keys without their values. */
-async function* listPossibleClaims(
+async function* listPossibleLockRequests(
   txn: Txn,
   range: RangeRequest,
   isWanted: IsWanted,
@@ -129,7 +129,7 @@ async function* listPossibleClaims(
     more = page.more;
     if (more) key = keyAfter(page.kvs.at(-1)!.key);
     const named = page.kvs.filter((kv) => {
-      const parsed = parseClaimKey(text(kv.key));
+      const parsed = parseLockRequestKey(text(kv.key));
       return parsed && isWanted(parsed.name);
     });
     yield await mayHaveLeases(txn, named);

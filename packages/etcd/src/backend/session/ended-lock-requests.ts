@@ -1,5 +1,5 @@
 /**
- * Finds the claims that a session has lost while it lives. A forced release leaves a note, which the session watches for.
+ * Finds the lock requests that a session has lost while it lives. A forced release leaves a note, which the session watches for.
  * Other programs just delete a key, so each renewal also checks the keys.
  */
 
@@ -9,7 +9,7 @@ import { prefixRange } from '../../kv/model/range.ts';
 import type { Compare, KeyValue, Revision } from '../../kv/model/transaction.ts';
 import { noteKey } from '../data/keys.ts';
 import { foundIn, inChunks, read, type Txn } from '../data/store.ts';
-import { hasEnded, type Place } from './own-claims.ts';
+import { hasEnded, type Place } from './own-lock-requests.ts';
 import type { Session } from './session.ts';
 
 /** Handles the notes that exist, and returns the revision of the read. Errors: `session-lost`. */
@@ -44,10 +44,10 @@ export async function watchNotes(
   );
 }
 
-export async function detectEndedClaims(session: Session): Promise<void> {
-  const { lease, claims, sendOnce } = session;
+export async function detectEndedLockRequests(session: Session): Promise<void> {
+  const { lease, lockRequests, sendOnce } = session;
   for (const places of inChunks(
-    claims.places.filter((place) => place.revision > 0 && !hasEnded(place)),
+    lockRequests.places.filter((place) => place.revision > 0 && !hasEnded(place)),
   )) {
     const compare = places.map(
       ({ key }): Compare => ({ key, target: 'lease', result: '=', value: lease }),
@@ -70,13 +70,13 @@ export async function explainLoss(
   places: readonly Place[],
 ): Promise<void> {
   await readNotes(session, txn);
-  for (const place of places) session.claims.markLost(place);
+  for (const place of places) session.lockRequests.markLost(place);
 }
 
-function takeNote({ claims, sendOnce }: Session, { key, value }: KeyValue): void {
+function takeNote({ lockRequests, sendOnce }: Session, { key, value }: KeyValue): void {
   const { name, revision, note } = parseObject(text(value)) ?? {};
   if (typeof name === 'string' && typeof revision === 'number' && typeof note === 'string') {
-    claims.markEnded({ name, revision, note });
+    lockRequests.markEnded({ name, revision, note });
   }
   // If this fails, the note ends with the session.
   sendOnce({ success: [{ type: 'delete', key }] }).catch(() => {});

@@ -1,4 +1,4 @@
-/** Conformance cases for queues, their modes, and the operations on claims. */
+/** Conformance cases for queues, their modes, and the operations on lock requests. */
 
 import assert from 'node:assert/strict';
 import { systemClock } from '../../../base/node/system.ts';
@@ -8,26 +8,26 @@ const SHARED = { mode: 'shared' } as const;
 const TRY = { wait: false };
 const permits = (count: number) => ({ mode: { permits: count } });
 
-export const CLAIMS: Cases = {
-  async 'exclusive claims hold a name one by one, in the order of their tokens'(store) {
-    const first = await store.claim(store.a);
-    const claims = [first, await store.claim(store.a), await first.session.claim(store.a)];
+export const LOCK_REQUESTS: Cases = {
+  async 'exclusive lock requests hold a name one by one, in the order of their tokens'(store) {
+    const first = await store.request(store.a);
+    const lockRequests = [first, await store.request(store.a), await first.session.request(store.a)];
     let last = 0;
-    for (const [at, claim] of claims.entries()) {
-      assert(Number.isSafeInteger(claim.token) && claim.token > last);
-      last = claim.token;
-      await store.held(claim);
-      await store.expectQueue(store.a, [claim], claims.slice(at + 1));
-      await store.release(claim);
+    for (const [at, lockRequest] of lockRequests.entries()) {
+      assert(Number.isSafeInteger(lockRequest.token) && lockRequest.token > last);
+      last = lockRequest.token;
+      await store.held(lockRequest);
+      await store.expectQueue(store.a, [lockRequest], lockRequests.slice(at + 1));
+      await store.release(lockRequest);
     }
-    assert((await store.claim(store.a)).token > last);
+    assert((await store.request(store.a)).token > last);
   },
 
-  async 'a waiter that leaves lets no claim pass the holder'(store) {
+  async 'a waiter that leaves lets no lock request pass the holder'(store) {
     const [holder, second, third] = [
-      await store.claim(store.a),
-      await store.claim(store.a),
-      await store.claim(store.a),
+      await store.request(store.a),
+      await store.request(store.a),
+      await store.request(store.a),
     ];
     await store.release(second);
     await store.expectQueue(store.a, [holder], [third]);
@@ -35,21 +35,21 @@ export const CLAIMS: Cases = {
     await store.held(third);
   },
 
-  async 'a release of an unknown id is done, and spares the claims of other sessions'(store) {
-    const holder = await store.claim(store.a);
+  async 'a release of an unknown id is done, and spares the lock requests of other sessions'(store) {
+    const holder = await store.request(store.a);
     await store.release({ ...holder, session: await store.session() });
     await store.release({ ...holder, id: 99 });
     await store.expectQueue(store.a, [holder]);
   },
 
-  async 'shared claims hold together, and do not overtake an exclusive one'(store) {
+  async 'shared lock requests hold together, and do not overtake an exclusive one'(store) {
     const readers = [
-      await store.claim(store.a, SHARED),
-      await store.claim(store.a, { ...SHARED, ...TRY }),
+      await store.request(store.a, SHARED),
+      await store.request(store.a, { ...SHARED, ...TRY }),
     ];
-    const writer = await store.claim(store.a);
-    await writer.session.expect(writer.session.claiming(store.a, { ...SHARED, ...TRY }), 'busy');
-    const later = [await store.claim(store.a, SHARED), await store.claim(store.a, SHARED)];
+    const writer = await store.request(store.a);
+    await writer.session.expect(writer.session.requesting(store.a, { ...SHARED, ...TRY }), 'busy');
+    const later = [await store.request(store.a, SHARED), await store.request(store.a, SHARED)];
     await store.expectQueue(store.a, readers, [writer, ...later]);
     await store.release(writer);
     for (const reader of later) await store.held(reader);
@@ -58,9 +58,9 @@ export const CLAIMS: Cases = {
 
   async 'permits have distinct slots, and a waiter gets the slot that is freed'(store) {
     const [first, second, third] = [
-      await store.claim(store.a, permits(2)),
-      await store.claim(store.a, permits(2)),
-      await store.claim(store.a, permits(2)),
+      await store.request(store.a, permits(2)),
+      await store.request(store.a, permits(2)),
+      await store.request(store.a, permits(2)),
     ];
     assert.deepEqual([await store.held(first), await store.held(second)].sort(), [0, 1]);
     await store.expectQueue(store.a, [first, second], [third]);
@@ -68,14 +68,14 @@ export const CLAIMS: Cases = {
     assert.equal(await store.held(third), await store.held(first));
   },
 
-  async 'each claim counts with its own number of permits, without overtaking'(store) {
+  async 'each lock request counts with its own number of permits, without overtaking'(store) {
     const holders = [
-      await store.claim(store.a, permits(1)),
-      await store.claim(store.a, permits(2)),
+      await store.request(store.a, permits(1)),
+      await store.request(store.a, permits(2)),
     ];
     const [narrow, wide] = [
-      await store.claim(store.a, permits(1)),
-      await store.claim(store.a, permits(9)),
+      await store.request(store.a, permits(1)),
+      await store.request(store.a, permits(9)),
     ];
     assert.equal(await store.held(holders[1]!), 1);
     await store.expectQueue(store.a, holders, [narrow, wide]);
@@ -84,21 +84,21 @@ export const CLAIMS: Cases = {
     assert((await store.held(wide))! > 0);
   },
 
-  async 'claims of different modes exclude each other'(store) {
+  async 'lock requests of different modes exclude each other'(store) {
     const modes = ['exclusive', 'shared', { permits: 5 }] as const;
     const rival = await store.session();
     for (const mode of modes) {
-      const holder = await store.claim(store.a, { mode, ...TRY });
+      const holder = await store.request(store.a, { mode, ...TRY });
       for (const other of modes)
         if (other !== mode)
-          await rival.expect(rival.claiming(store.a, { mode: other, ...TRY }), 'busy');
+          await rival.expect(rival.requesting(store.a, { mode: other, ...TRY }), 'busy');
       await store.release(holder);
     }
   },
 
-  async 'a claim of several names has one token, and each queue grants on its own'(store) {
-    const single = await store.claim(store.b);
-    const both = await store.claim([store.b, store.a]);
+  async 'a lock request of several names has one token, and each queue grants on its own'(store) {
+    const single = await store.request(store.b);
+    const both = await store.request([store.b, store.a]);
     assert(both.token > single.token);
     await store.held(both, store.a);
     await store.expectQueue(store.a, [both]);
@@ -109,22 +109,22 @@ export const CLAIMS: Cases = {
     for (const name of [store.a, store.b]) await store.expectQueue(name, []);
   },
 
-  async 'a claim that may not wait holds all its names, or joins no queue'(store) {
-    const holder = await store.claim(store.b);
+  async 'a lock request that may not wait holds all its names, or joins no queue'(store) {
+    const holder = await store.request(store.b);
     const session = await store.session();
-    await session.expect(session.claiming([store.a, store.b], TRY), 'busy');
+    await session.expect(session.requesting([store.a, store.b], TRY), 'busy');
     await store.expectQueue(store.a, []);
     await store.expectQueue(store.b, [holder]);
-    const { notices } = await session.expect(session.claiming([store.a, store.c], TRY), 'claimed');
+    const { notices } = await session.expect(session.requesting([store.a, store.c], TRY), 'requested');
     assert.deepEqual(notices.map(({ name }) => name).sort(), [store.a, store.c]);
   },
 
-  async 'names that begin alike are independent, and a record is not a claim'(store) {
+  async 'names that begin alike are independent, and a record is not a lock request'(store) {
     const session = await store.session();
     await session.put(store.a, 'record');
     await session.put(store.name('a/note'), 'record');
     for (const name of ['a/1f', 'a', 'a/1f/2', 'ab', 'A'])
-      await store.expectQueue(store.name(name), [await session.claim(store.name(name), TRY)]);
+      await store.expectQueue(store.name(name), [await session.request(store.name(name), TRY)]);
     const { items } = await store.other.records({ prefix: store.name(''), limit: 100 });
     assert.deepEqual(
       items.map(({ key }) => key),
@@ -134,8 +134,8 @@ export const CLAIMS: Cases = {
 
   async 'only a holder can proclaim, and it keeps its token'(store) {
     const [leader, candidate] = [
-      await store.claim(store.a, { value: 'one' }),
-      await store.claim(store.a, { value: 'two' }),
+      await store.request(store.a, { value: 'one' }),
+      await store.request(store.a, { value: 'two' }),
     ];
     await leader.session.expect({ type: 'proclaim', id: leader.id, value: '' }, 'done');
     await candidate.session.expect({ type: 'proclaim', id: candidate.id, value: 'x' }, 'not-held');
@@ -149,11 +149,11 @@ export const CLAIMS: Cases = {
     await store.expectQueue(store.a, [candidate]);
   },
 
-  async 'a moved claim keeps its token and slot, and ends only with its new session'(store) {
-    const first = await store.claim(store.a, permits(1));
+  async 'a moved lock request keeps its token and slot, and ends only with its new session'(store) {
+    const first = await store.request(store.a, permits(1));
     await store.held(first);
     const moved = await (await store.session()).move(first);
-    const waiter = await store.claim(store.a);
+    const waiter = await store.request(store.a);
     await store.ended(first);
     await store.release(first);
     await first.session.end();
@@ -165,11 +165,11 @@ export const CLAIMS: Cases = {
   },
 
   async 'the hold of a waiter, of a former holder or of another generation allows nothing'(store) {
-    const former = await store.claim(store.a);
+    const former = await store.request(store.a);
     await store.release(former);
-    const first = await former.session.claim(store.a);
+    const first = await former.session.request(store.a);
     const moved = await (await store.session()).move(first);
-    const waiter = await store.claim(store.a);
+    const waiter = await store.request(store.a);
     const session = await store.session();
     for (const hold of [
       former.hold,
@@ -186,8 +186,8 @@ export const CLAIMS: Cases = {
   },
 
   async 'a break removes a holder from one queue, and tells it the note'(store) {
-    const holder = await store.claim([store.a, store.b]);
-    const next = await store.claim(store.a);
+    const holder = await store.request([store.a, store.b]);
+    const next = await store.request(store.a);
     await next.session.expect({ type: 'break', hold: holder.hold, note: 'stuck' }, 'done');
     assert.equal(await store.ended(holder), 'stuck');
     await store.held(next);
@@ -198,10 +198,10 @@ export const CLAIMS: Cases = {
   },
 
   async 'a new stream of notices tells what has happened before it'(store) {
-    const holder = await store.claim(store.a);
+    const holder = await store.request(store.a);
     const session = await store.session();
-    await session.apply(session.claiming(store.a));
-    const { token } = await session.expect(session.claiming(store.b), 'claimed');
+    await session.apply(session.requesting(store.a));
+    const { token } = await session.expect(session.requesting(store.b), 'requested');
     await store.release(holder);
     await holder.session.expect(
       { type: 'break', hold: { name: store.b, token, generation: 0 }, note: '' },
@@ -217,8 +217,8 @@ export const CLAIMS: Cases = {
   },
 
   async 'a queue shows who holds it, since when, and for how long'(store) {
-    const { session } = await store.claim(store.a, SHARED);
-    await store.claim(store.a, permits(3));
+    const { session } = await store.request(store.a, SHARED);
+    await store.request(store.a, permits(3));
     const { holders, waiters } = await store.queue(store.a);
     const { holder, host, pid, sinceMs = 0, heldSinceMs = 0, ttlLeftMs = 0 } = holders[0]!;
     assert.deepEqual({ holder, host, pid }, IDENTITY);
@@ -233,8 +233,8 @@ export const CLAIMS: Cases = {
   },
 
   async 'a follower sees the present holders, and then each lasting change'(store) {
-    const first = await store.claim(store.a, { value: 'one' });
-    const second = await store.claim(store.a);
+    const first = await store.request(store.a, { value: 'one' });
+    const second = await store.request(store.a);
     const { items } = store.follow((signal) => store.other.followHolders(store.a, signal));
     await store.until(() => items.length > 0, 'the first state');
     assert.deepEqual(tokensOf(items[0]!), [first.token]);
@@ -246,16 +246,16 @@ export const CLAIMS: Cases = {
     await store.until(() => items.at(-1)![0]?.generation === 1, 'the move');
     await first.session.end();
     await store.until(() => items.at(-1)!.length === 0, 'the end');
-    await second.session.claim(store.a);
+    await second.session.request(store.a);
     await store.until(() => items.at(-1)!.length === 1, 'a new holder');
   },
 
   async 'a follower hears of the first waiter'(store) {
-    await store.claim(store.a);
+    await store.request(store.a);
     const { items } = store.follow((signal) => store.other.followHolders(store.a, signal));
     await store.until(() => items.length > 0, 'the first state');
     const seen = items.length;
-    await store.claim(store.a);
+    await store.request(store.a);
     await store.until(() => items.length > seen, 'the waiter');
   },
 };

@@ -1,7 +1,7 @@
 /**
- * Checks that a claim may be signed: its client must hold the lock or election now.
+ * Checks that a lock request may be signed: its client must hold the lock or election now.
  *
- * A claim is a key `<name>/<lease in hex>` that is attached to this lease. The oldest claim under a
+ * A lock request is a key `<name>/<lease in hex>` that is attached to this lease. The oldest lock request under a
  * name is the holder's; the others wait. A waiter's token is higher than the holder's, so a guard
  * that accepted it too early would reject the holder.
  */
@@ -9,23 +9,23 @@
 import { HoldfastError, type Token } from 'holdfast';
 import { abortError, invalidArgument } from 'holdfast/backend';
 import { type Bytes, equalBytes, NAME_LENGTH_MAX, text, utf8 } from 'holdfast/internal';
-import { parseClaimKey } from '../../backend/data/keys.ts';
-import { readOneClaim } from '../../backend/data/read-claims.ts';
+import { parseLockRequestKey } from '../../backend/data/keys.ts';
+import { readOneLockRequest } from '../../backend/data/read-lock-requests.ts';
 import { leaseHex } from '../../kv/model/lease.ts';
 import { tokenAt } from '../../kv/model/token.ts';
 import type { Header, LeaseId, TxnRequest, TxnResult } from '../../kv/model/transaction.ts';
 import type { Backend } from '../backend.ts';
 import type { Call } from '../call.ts';
 
-export interface ClaimRequest {
+export interface LockRequestRef {
   readonly key: Bytes;
   /** 0: the lease that the key names. */
   readonly lease: LeaseId;
-  /** 0: any token. Otherwise the claim must have this one. */
+  /** 0: any token. Otherwise the lock request must have this one. */
   readonly token: Token;
 }
 
-export interface HeldClaim {
+export interface HeldLockRequest {
   readonly header: Header;
   /** The name of the lock or election. Guards identify the resource by it. */
   readonly resource: string;
@@ -33,7 +33,7 @@ export interface HeldClaim {
   readonly token: Token;
 }
 
-interface ParsedClaim {
+interface ParsedLockRequest {
   readonly resource: string;
   readonly lease: LeaseId;
 }
@@ -41,59 +41,59 @@ interface ParsedClaim {
 const SLASH = 0x2f;
 
 /**
- * Checks the caller's permission and reads the claim linearizably. Throws `invalid-argument` if the
- * key is not a claim, and `lock-lost` if the client does not hold it.
+ * Checks the caller's permission and reads the lock request linearizably. Throws `invalid-argument` if the
+ * key is not a lock request, and `lock-lost` if the client does not hold it.
  */
-export async function heldClaim(
+export async function heldLockRequest(
   backend: Backend,
-  request: ClaimRequest,
+  request: LockRequestRef,
   call: Call,
-): Promise<HeldClaim> {
+): Promise<HeldLockRequest> {
   const { key } = request;
-  // Creating a claim takes write permission, so signing it does, too.
+  // Creating a lock request takes write permission, so signing it does, too.
   backend.authorizer.authorize(call.identity, [{ right: 'write', range: { key } }]);
-  const claim = parseClaim(request);
-  await requireOwner(backend, claim.lease, call);
+  const lockRequest = parseLockRequest(request);
+  await requireOwner(backend, lockRequest.lease, call);
   const send = async (read: TxnRequest): Promise<TxnResult> => {
     if (call.signal.aborted) throw abortError(call.signal, 'rejected');
     return await backend.txn(read, call);
   };
-  const { claim: stored, header, hasOlder } = await readOneClaim(send, claim.resource, key);
-  if (stored?.kv.lease !== claim.lease) throw notHeld('there is no claim of this lease');
+  const { lockRequest: stored, header, hasOlder } = await readOneLockRequest(send, lockRequest.resource, key);
+  if (stored?.kv.lease !== lockRequest.lease) throw notHeld('there is no lock request of this lease');
   if (stored.description.mode !== 'exclusive') {
     throw invalidArgument(
       'only exclusive locks and elections can be signed, not permits or read locks',
     );
   }
   if (hasOlder) {
-    throw notHeld('the claim is still waiting; only the holder’s token can be signed');
+    throw notHeld('the lock request is still waiting; only the holder’s token can be signed');
   }
   const token = tokenAt(header, stored.kv.createRevision);
   if (request.token !== 0 && request.token !== token) {
-    throw notHeld(`the claim there has token ${token}, not ${request.token}`);
+    throw notHeld(`the lock request there has token ${token}, not ${request.token}`);
   }
-  return { header, resource: claim.resource, lease: claim.lease, token };
+  return { header, resource: lockRequest.resource, lease: lockRequest.lease, token };
 }
 
-/** Several users may be able to write the claim, but only the owner of its lease holds the lock. */
+/** Several users may be able to write the lock request, but only the owner of its lease holds the lock. */
 async function requireOwner(backend: Backend, lease: LeaseId, call: Call): Promise<void> {
   const { identity } = call;
   if (backend.authorizer.isAccessControlOff) return;
   const owner = await backend.admission.cheap(call, () =>
     backend.leaseOwners.find(lease, identity.user),
   );
-  if (owner !== undefined && owner !== identity.user) throw notHeld('another user holds the claim');
+  if (owner !== undefined && owner !== identity.user) throw notHeld('another user holds the lock request');
 }
 
-function parseClaim({ key, lease }: ClaimRequest): ParsedClaim {
+function parseLockRequest({ key, lease }: LockRequestRef): ParsedLockRequest {
   const slash = key.lastIndexOf(SLASH);
-  const named = parseClaimKey(text(key))?.lease;
+  const named = parseLockRequestKey(text(key))?.lease;
   if (named === undefined || named === 0n) {
     throw invalidArgument('not the key of a lock or an election: expected <name>/<lease in hex>');
   }
   const resource = resourceOf(key.subarray(0, slash));
   if (lease !== 0n && lease !== named) {
-    throw notHeld(`the claim belongs to lease ${leaseHex(named)}, not to ${leaseHex(lease)}`);
+    throw notHeld(`the lock request belongs to lease ${leaseHex(named)}, not to ${leaseHex(lease)}`);
   }
   return { resource, lease: named };
 }

@@ -1,13 +1,13 @@
 /**
- * Claims as they are stored. Ours have a description: a line of JSON, followed by the value of the claim if it has one.
- * Claims of etcd's clients have none, and are exclusive.
+ * Lock requests as they are stored. Ours have a description: a line of JSON, followed by the value of the lock request if it has one.
+ * Lock requests of etcd's clients have none, and are exclusive.
  */
 
-import type { Claim, Identity, Mode } from 'holdfast';
+import type { LockRequest, Identity, Mode } from 'holdfast';
 import { type Bytes, parseObject, text, utf8 } from 'holdfast/internal';
 import { startsWith } from '../../base/keys.ts';
 import type { Compare, Header, KeyValue, Revision } from '../../kv/model/transaction.ts';
-import { type ClaimKey, formatSessionId, parseClaimKey } from './keys.ts';
+import { type LockRequestKey, formatSessionId, parseLockRequestKey } from './keys.ts';
 
 export interface Description extends Partial<Identity> {
   readonly mode: Mode;
@@ -23,14 +23,14 @@ export interface Description extends Partial<Identity> {
   readonly heldSinceMs?: number | undefined;
 }
 
-export interface StoredClaim extends Omit<ClaimKey, 'lease'> {
+export interface StoredLockRequest extends Omit<LockRequestKey, 'lease'> {
   readonly key: string;
   readonly kv: KeyValue;
   readonly description: Description;
 }
 
 const DESCRIPTION_START = utf8('{"holdfast":');
-/** A longer line is not parsed. Servers read claims too, and a client can store JSON that takes a second to parse. */
+/** A longer line is not parsed. Servers read lock requests too, and a client can store JSON that takes a second to parse. */
 const LINE_BYTES_MAX = 16_384;
 const IDENTITY_LENGTH_MAX = 500;
 const NEWLINE = 0x0a;
@@ -75,10 +75,10 @@ function decodeDescription(bytes: Bytes): Description | undefined {
 }
 
 /** Returns `undefined` for other data. A candidate still lacks its description: see `describeCandidate`. */
-export function parseClaim(kv: KeyValue): StoredClaim | undefined {
+export function parseLockRequest(kv: KeyValue): StoredLockRequest | undefined {
   if (kv.lease === 0n) return undefined;
   const key = text(kv.key);
-  const parsed = parseClaimKey(key);
+  const parsed = parseLockRequestKey(key);
   if (!parsed) return undefined;
   const { name, lease, isCandidate } = parsed;
   const description = isCandidate ? undefined : decodeDescription(kv.value);
@@ -89,15 +89,15 @@ export function parseClaim(kv: KeyValue): StoredClaim | undefined {
 }
 
 /** `kv` is what its `candidateKey` contains. */
-export function describeCandidate(claim: StoredClaim, kv: KeyValue | undefined): StoredClaim {
+export function describeCandidate(lockRequest: StoredLockRequest, kv: KeyValue | undefined): StoredLockRequest {
   return {
-    ...claim,
-    description: { ...(kv && decodeDescription(kv.value)), ...claim.description },
+    ...lockRequest,
+    description: { ...(kv && decodeDescription(kv.value)), ...lockRequest.description },
   };
 }
 
-/** Claims without a description count as claims of the present history. */
-export function toClaim({ kv, description }: StoredClaim, header: Header): Claim {
+/** Lock requests without a description count as lock requests of the present history. */
+export function toLockRequest({ kv, description }: StoredLockRequest, header: Header): LockRequest {
   const present = header.tokenOffset ?? 0;
   const {
     namespace: _,

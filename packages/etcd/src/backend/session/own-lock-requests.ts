@@ -1,14 +1,14 @@
-/** What the opener of a session remembers of its claims, and the notices about them. */
+/** What the opener of a session remembers of its lock requests, and the notices about them. */
 
-import type { ClaimId, Mailbox, Notice } from 'holdfast/backend';
+import type { LockRequestId, Mailbox, Notice } from 'holdfast/backend';
 import { type Bytes, utf8 } from 'holdfast/internal';
 import type { LeaseId, Revision } from '../../kv/model/transaction.ts';
-import type { Description } from '../data/claim.ts';
-import { candidateKey, claimKey } from '../data/keys.ts';
+import type { Description } from '../data/lock-request.ts';
+import { candidateKey, lockRequestKey } from '../data/keys.ts';
 
-/** A claim in one of its queues. */
+/** A lock request in one of its queues. */
 export interface Place {
-  readonly id: ClaimId;
+  readonly id: LockRequestId;
   readonly name: string;
   readonly key: Bytes;
   /** Only a candidate has its description under another key. */
@@ -23,31 +23,31 @@ export interface Place {
   earlyEnds?: readonly End[] | undefined;
 }
 
-/** A claim has left its session. A note of a forced release contains this as JSON. */
+/** A lock request has left its session. A note of a forced release contains this as JSON. */
 export interface End {
   readonly name: string;
   readonly revision: Revision;
   readonly note?: string | undefined;
 }
 
-interface OwnClaim {
+interface OwnLockRequest {
   readonly places: readonly Place[];
   /** The number in its keys. Absent if it was moved here. */
   readonly number?: number;
   readonly isSpare?: boolean;
 }
 
-/** With fewer places of its own in a queue, a session leaves it to the store to find the newest claim. */
+/** With fewer places of its own in a queue, a session leaves it to the store to find the newest lock request. */
 const CROWD_PLACES_MIN = 64;
 
-export class OwnClaims {
+export class OwnLockRequests {
   readonly followers: Set<Mailbox<Notice>> = new Set();
   readonly #lease: LeaseId;
-  readonly #claims = new Map<ClaimId, OwnClaim>();
+  readonly #lockRequests = new Map<LockRequestId, OwnLockRequest>();
   readonly #byName = new Map<string, Set<Place>>();
   readonly #newestByName = new Map<string, Place>();
   /**
-   * On etcd, every deleted key slows its queue down until the next compaction, so keys are used again. The first claim
+   * On etcd, every deleted key slows its queue down until the next compaction, so keys are used again. The first lock request
    * on a name has the usual number, and further ones have spare numbers.
    */
   #usualNumber = 0;
@@ -59,11 +59,11 @@ export class OwnClaims {
   }
 
   get places(): Place[] {
-    return [...this.#claims.values()].flatMap(({ places }) => places);
+    return [...this.#lockRequests.values()].flatMap(({ places }) => places);
   }
 
-  placesOf(id: ClaimId): readonly Place[] {
-    return this.#claims.get(id)?.places ?? [];
+  placesOf(id: LockRequestId): readonly Place[] {
+    return this.#lockRequests.get(id)?.places ?? [];
   }
 
   /** The place with this revision, unless it has ended. */
@@ -81,12 +81,12 @@ export class OwnClaims {
     return isWaiting && this.#byName.get(name)!.size >= CROWD_PLACES_MIN ? place : undefined;
   }
 
-  create(id: ClaimId, names: readonly string[], description: Description): readonly Place[] {
+  create(id: LockRequestId, names: readonly string[], description: Description): readonly Place[] {
     const isSpare = names.some((name) => this.#byName.has(name));
     const number = isSpare ? (this.#spareNumbers.pop() ?? ++this.#lastNumber) : this.#usualNumber;
     const isCandidate = description.mode === 'exclusive' && description.value !== undefined;
     const places = names.map((name): Place => {
-      const key = claimKey({ name, lease: this.#lease, isCandidate }, number);
+      const key = lockRequestKey({ name, lease: this.#lease, isCandidate }, number);
       return {
         id,
         name,
@@ -100,18 +100,18 @@ export class OwnClaims {
     return places;
   }
 
-  add(id: ClaimId, claim: OwnClaim): void {
-    this.#claims.set(id, claim);
-    for (const place of claim.places) {
+  add(id: LockRequestId, lockRequest: OwnLockRequest): void {
+    this.#lockRequests.set(id, lockRequest);
+    for (const place of lockRequest.places) {
       this.#byName.set(place.name, (this.#byName.get(place.name) ?? new Set<Place>()).add(place));
       this.#newestByName.set(place.name, place);
     }
   }
 
   /** Unless its keys are known to be gone, they may belong to another session now, and are never used again. */
-  remove(id: ClaimId, areKeysGone: boolean): void {
-    const { places = [], number, isSpare } = this.#claims.get(id) ?? {};
-    this.#claims.delete(id);
+  remove(id: LockRequestId, areKeysGone: boolean): void {
+    const { places = [], number, isSpare } = this.#lockRequests.get(id) ?? {};
+    this.#lockRequests.delete(id);
     for (const place of places) {
       const ofName = this.#byName.get(place.name)!;
       ofName.delete(place);
