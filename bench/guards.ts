@@ -118,7 +118,7 @@ async function postgres(context: Context): Promise<Pair[]> {
   const guarded = (table: string): Cycle => {
     return (i) => {
       const lock = `r${i}`;
-      const grant = { lock, token: ++token, holder: 'bench', sessionId: '1', authorityName: 'a' };
+      const grant = { lock, token: ++token, holder: 'bench', sessionId: '1', backendId: 'a' };
       return guard.withFence(grant, (tx) => update(tx, table, i), { lock });
     };
   };
@@ -164,7 +164,7 @@ async function pairTransactions(context: Context, name: StoreName): Promise<Pair
   // As with `withLock`, each transaction has a new token.
   const guarded: Cycle = (i) => {
     const lock = `r${i}`;
-    const grant = { lock, token: ++count, holder: 'bench', sessionId: '1', authorityName: 'a' };
+    const grant = { lock, token: ++count, holder: 'bench', sessionId: '1', backendId: 'a' };
     return guard.withFence(grant, update(i), { lock });
   };
   return [

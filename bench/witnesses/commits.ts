@@ -51,10 +51,10 @@ async function openTree(
   cleanup(() => locks.close());
   const witnesses = group.open('alice');
   const sequencer = new LogSequencer(locks, witnesses, key);
-  const { history } = await locks.backend.status();
+  const { epoch } = await locks.backend.status();
   for (let at = 0; at < leaves.length; at += LIMITS.items) {
     const changes = leaves.slice(at, at + LIMITS.items).map((leaf) => sequencer.toChange(leaf));
-    await applyPlan(locks, { expect: [], changes }, history);
+    await applyPlan(locks, { expect: [], changes }, epoch);
   }
   const startMs = await time(() => sequencer.load());
   // The first commit waits until the sequencer has sent the leaves to the witnesses.

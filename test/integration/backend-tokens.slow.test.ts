@@ -4,7 +4,7 @@ import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { describe, expect, onTestFinished, test } from 'vitest';
 import type { Kv } from '../../packages/etcd/src/kv/contract.ts';
-import { HISTORY_KEY } from '../../packages/etcd/src/kv/model/own-keys.ts';
+import { EPOCH_KEY } from '../../packages/etcd/src/kv/model/own-keys.ts';
 import { openKv } from '../../packages/etcd/src/kv/open.ts';
 import { serve } from '../../packages/etcd/src/server/serve.ts';
 import type { Backend } from '../../packages/holdfast/src/backend/contract.ts';
@@ -15,7 +15,7 @@ import { command as ls } from '../../packages/holdfast/src/cli/locks/ls.ts';
 import { command as token } from '../../packages/holdfast/src/cli/locks/token.ts';
 import { command as advance } from '../../packages/holdfast/src/cli/store/advance.ts';
 import { connect } from '../../packages/holdfast/src/client/client.ts';
-import { revisionByClock } from '../../packages/holdfast/src/model/new-history.ts';
+import { revisionByClock } from '../../packages/holdfast/src/model/new-epoch.ts';
 import type { Token } from '../../packages/holdfast/src/model/token.ts';
 import { printed, runCommand } from '../support/commands.ts';
 import { installed } from '../support/servers/daemon.ts';
@@ -83,8 +83,8 @@ describe.skipIf(!installed('etcd', ...postgresCommands))('with real servers', ()
     let highest = 2 ** 47;
     for (const from of backends) {
       for (const to of backends.filter((other) => other !== from)) {
-        await from.beginHistory({
-          after: (await from.status()).history,
+        await from.beginEpoch({
+          after: (await from.status()).epoch,
           above: highest + 1_000_000,
         });
         const before = await tokensOf(from);
@@ -112,11 +112,11 @@ describe.skipIf(!installed('etcd', ...postgresCommands))('with real servers', ()
       const { key } = await post('lock/lock', { name: btoa('py/1'), lease });
       const { header, kvs } = await post('kv/range', { key });
       const offset = Number(header.token_offset ?? 0);
-      const [stored] = (await store.range({ key: HISTORY_KEY })).kvs;
+      const [stored] = (await store.range({ key: EPOCH_KEY })).kvs;
       expect(offset).toBe(kind === 'etcd' ? Number(text(stored!.value).split(' ')[1]) : 0);
       const expected = Number(kvs[0].create_revision) + offset;
       expect(expected).toBeGreaterThan(above);
-      expect((await post('authority/sign-token', { key })).token).toBe(String(expected));
+      expect((await post('extensions/sign-token', { key })).token).toBe(String(expected));
       expect(await runCommand(token, ['py/1', '--url', url])).toEqual(printed(`${expected}\n`));
       expect((await runCommand(ls, ['--url', url])).out).toContain(` ${expected} `);
       await using locks = await connect(url);

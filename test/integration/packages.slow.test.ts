@@ -118,7 +118,7 @@ describe('with the byzantine package', () => {
       import { connect } from 'holdfast';
       const locks = await connect('./locks', { log: () => {} });
       const witnesses = await openWitnesses('t/witnesses.policy', { key: 't/alice.key' });
-      await locks.withLock('a', (grant) => console.log(grant.toJSON().authorityName), { witnesses });
+      await locks.withLock('a', (grant) => console.log(grant.toJSON().backendId), { witnesses });
       await locks.close();`;
     const program = ['--input-type=module', '-e', contents];
     expect(node(project, ...program)).toMatchObject({

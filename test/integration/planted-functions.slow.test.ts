@@ -133,7 +133,7 @@ describe.skipIf(!installed(...postgresCommands))(
       await protectTable(pool, 'seats', { lock: 'seats/{id}' });
       await protectTable(pool, 'notes', { lock: 'notes' });
       await withConnection({ url, hasSessionProxy: false }, ({ client }) =>
-        takeOver(client, { token: 1, sessionId: 'a', authorityName: 'locks' }),
+        takeOver(client, { token: 1, sessionId: 'a', backendId: 'locks' }),
       );
       // PostgreSQL doesn't let a procedure that commits set its own search path. The next test runs these two.
       expect(await findExposed(admin, pool)).toEqual(['holdfast.serve', 'holdfast.serve_plain']);
@@ -242,7 +242,7 @@ describe.skipIf(!installed(...postgresCommands))(
     test('the migration guard never calls them', async () => {
       const { url, listCalls } = await createPlantedDatabase();
       const database = { url, hasSessionProxy: true };
-      const migrator = { token: 1, sessionId: 'a', authorityName: 'locks' };
+      const migrator = { token: 1, sessionId: 'a', backendId: 'locks' };
       await checkDatabase(database);
       await withConnection(database, ({ client }) => takeOver(client, migrator));
       using proxy = new MigrationProxy(database, migrator);
@@ -254,7 +254,7 @@ describe.skipIf(!installed(...postgresCommands))(
       onTestFinished(() => tool.end());
       await tool.on('error', () => {}).connect();
       // The successor ends the first migrator's connection, and looks for invalid indexes.
-      const successor = { token: 2, sessionId: 'b', authorityName: 'locks' };
+      const successor = { token: 2, sessionId: 'b', backendId: 'locks' };
       expect(await withConnection(database, ({ client }) => takeOver(client, successor))).toBe(
         true,
       );

@@ -270,7 +270,7 @@ describe.skipIf(!mayUnshare)('containers that have a directory in common (needs 
 });
 
 describe('a guard', () => {
-  it('decides while the authority is away', async () => {
+  it('decides while the backend is away', async () => {
     const locks = await connected('memory:');
     const older = await locks.acquire('a');
     const texts = [String(older)];

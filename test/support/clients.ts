@@ -77,7 +77,7 @@ export async function setUp({ isBackendTimeStopped, ...options }: Options = {}) 
   return { clock, backend, tables, link, locks, other, logged, pass, finish, queues };
 }
 
-export async function beginHistory(backend: Backend): Promise<void> {
-  const { history, lastToken } = await backend.status();
-  await backend.beginHistory({ after: history, above: lastToken + 1_000 });
+export async function beginEpoch(backend: Backend): Promise<void> {
+  const { epoch, lastToken } = await backend.status();
+  await backend.beginEpoch({ after: epoch, above: lastToken + 1_000 });
 }

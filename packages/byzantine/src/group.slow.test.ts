@@ -46,7 +46,7 @@ test('holders exclude each other beyond one lease, although their backends do no
     message: expect.stringContaining('alice has the lock'),
   });
   expect((await bob.locks.tryWithLock('a', () => {})).ran).toBe(true);
-  expect(grant.toJSON()).toMatchObject({ held: true, authorityName: 'witnesses-all' });
+  expect(grant.toJSON()).toMatchObject({ held: true, backendId: 'witnesses-all' });
   await grant.release();
   expect(() => grant.certification!.sign(utf8('late'))).toThrow('released');
   expect((await bob.lock.acquire()).token).toBeGreaterThan(grant.token);
@@ -159,7 +159,7 @@ test('mistakes in the setup are named', async () => {
   expect(() => group.open('bob', group.policy.replace(' c d', ' c'))).toThrow('one group of all');
   const { locks, lock } = await join();
   await expect(lock.acquire()).rejects.toThrow('with the key of a holder');
-  await expect(locks.acquire('a', { witnesses: { authority: '' } as never })).rejects.toThrow(
+  await expect(locks.acquire('a', { witnesses: { backendId: '' } as never })).rejects.toThrow(
     'openWitnesses',
   );
   const key = generateSecretKey('alice');

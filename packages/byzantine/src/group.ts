@@ -59,7 +59,7 @@ export function requireGroup(witnesses: Witnesses): WitnessGroup {
 
 /** @internal */
 export class WitnessGroup implements Witnesses {
-  readonly authority: string;
+  readonly backendId: string;
   readonly policy: Policy;
   readonly clock: Clock;
   readonly fetch: WitnessesOptions['fetch'];
@@ -71,7 +71,7 @@ export class WitnessGroup implements Witnesses {
     options: Omit<WitnessesOptions, 'key'> & { readonly holder?: SignerKey | undefined } = {},
   ) {
     requiredSigners(policy);
-    this.authority = `witnesses-${policy.quorum.name}`;
+    this.backendId = `witnesses-${policy.quorum.name}`;
     this.policy = policy;
     this.clock = options.clock ?? systemClock;
     this.fetch = options.fetch;
@@ -84,7 +84,7 @@ export class WitnessGroup implements Witnesses {
     { lock, ttlMs, wait, onAttempt, onRetry }: CertifyRequest,
     signal: AbortSignal,
   ): Promise<Certification | undefined> {
-    const { policy, authority, clock, fetch } = this;
+    const { policy, backendId, clock, fetch } = this;
     const holder = this.#holder;
     if (!holder)
       throw invalidArgument(
@@ -97,7 +97,7 @@ export class WitnessGroup implements Witnesses {
       const token = tokenAt(groupTime(policy, clock));
       const lease = new WitnessedLease({
         policy,
-        authority,
+        backendId,
         holder,
         clock,
         fetch,

@@ -1,7 +1,7 @@
 /**
  * The durable state and the key of a witness. A witness that forgets what it has signed may
  * contradict itself. So the key is kept in the same store, and backups leave it out. A copied or restored store has
- * another history, and refuses to sign.
+ * another epoch, and refuses to sign.
  */
 
 import { type Backend, connect, HoldfastError, type LockClient, type StoredRecord } from 'holdfast';
@@ -29,19 +29,19 @@ export type Plan = Pick<WriteOperation, 'expect' | 'changes'>;
 interface StoredKey {
   readonly name: string;
   readonly pair: Ed25519Pair;
-  /** The only history in which the key signs. */
-  readonly history: string;
+  /** The only epoch in which the key signs. */
+  readonly epoch: string;
 }
 
 export class SignerStore {
   readonly key: SignerKey;
   readonly #locks: LockClient;
-  readonly #history: string;
+  readonly #epoch: string;
 
-  private constructor(locks: LockClient, key: SignerKey, history: string) {
+  private constructor(locks: LockClient, key: SignerKey, epoch: string) {
     this.#locks = locks;
     this.key = key;
-    this.#history = history;
+    this.#epoch = epoch;
   }
 
   /**
@@ -52,15 +52,15 @@ export class SignerStore {
     const locks = await connect(backend, { log: () => {} });
     try {
       await createKeyIfEmpty(locks, type, name);
-      const { items, history } = await readRecords(locks, { exactly: [SIGNER_KEY] });
+      const { items, epoch } = await readRecords(locks, { exactly: [SIGNER_KEY] });
       const known = items[0] && (JSON.parse(items[0].value) as StoredKey);
-      if (known?.history !== history) throw retired();
+      if (known?.epoch !== epoch) throw retired();
       if (name !== undefined && name !== known.name) {
         throw invalidArgument(
           `the name in this store is ${known.name}: use an empty directory for another`,
         );
       }
-      return new SignerStore(locks, signerKey(known.name, type, known.pair), history);
+      return new SignerStore(locks, signerKey(known.name, type, known.pair), epoch);
     } catch (error) {
       await locks.close();
       throw error;
@@ -69,7 +69,7 @@ export class SignerStore {
 
   async read(query: Query): Promise<Page<StoredRecord>> {
     const page = await readRecords(this.#locks, query);
-    if (page.history !== this.#history) throw retired();
+    if (page.epoch !== this.#epoch) throw retired();
     return page;
   }
 
@@ -81,7 +81,7 @@ export class SignerStore {
   async change<P extends Plan>(plan: () => Promise<P | undefined>): Promise<P | undefined> {
     for (let attempt = 0; attempt < ATTEMPTS_MAX; attempt++) {
       const planned = await plan();
-      if (!planned || (await applyPlan(this.#locks, planned, this.#history))) return planned;
+      if (!planned || (await applyPlan(this.#locks, planned, this.#epoch))) return planned;
     }
     throw new HoldfastError('conflict', 'too many requests for this at once: try again');
   }
@@ -97,15 +97,15 @@ async function createKeyIfEmpty(
   type: KeyType,
   name: string | undefined,
 ): Promise<void> {
-  const { items, history } = await readRecords(locks, { prefix: '', limit: 1 });
+  const { items, epoch } = await readRecords(locks, { prefix: '', limit: 1 });
   if (items.length > 0) return;
   if (name === undefined)
     throw invalidArgument('a new key needs a name, such as witness.example/one');
-  const stored: StoredKey = { name, pair: generateEd25519(), history };
+  const stored: StoredKey = { name, pair: generateEd25519(), epoch };
   // Refuses an unsuitable name before it is stored.
   signerKey(name, type, stored.pair);
   const changes = [put(SIGNER_KEY, JSON.stringify(stored))];
-  await applyPlan(locks, { expect: [unchanged(SIGNER_KEY, undefined)], changes }, history);
+  await applyPlan(locks, { expect: [unchanged(SIGNER_KEY, undefined)], changes }, epoch);
 }
 
 export function readRecords(locks: LockClient, query: Query): Promise<Page<StoredRecord>> {
@@ -114,10 +114,10 @@ export function readRecords(locks: LockClient, query: Query): Promise<Page<Store
 }
 
 /** Returns false after a conflict. */
-export async function applyPlan(locks: LockClient, plan: Plan, history: string): Promise<boolean> {
+export async function applyPlan(locks: LockClient, plan: Plan, epoch: string): Promise<boolean> {
   const { context } = locks;
   const { type } = await withLimits(context, LIMIT, (signal) =>
-    write(context, { ...plan, history }, signal),
+    write(context, { ...plan, epoch }, signal),
   );
   return type === 'written';
 }

@@ -15,7 +15,7 @@ import { openBackend } from '../../holdfast/src/backend/open.ts';
 import { ManualClock } from '../../holdfast/src/base/clock.ts';
 import { generateEd25519 } from '../../holdfast/src/base/node/ed25519.ts';
 import { restore } from '../../holdfast/src/cli/store/formats.ts';
-import { revisionByClock } from '../../holdfast/src/model/new-history.ts';
+import { revisionByClock } from '../../holdfast/src/model/new-epoch.ts';
 import { SIGNER_KEY } from '../../holdfast/src/model/signer-key.ts';
 import { consistencyProof, rootHash } from '../test/merkle-tree.ts';
 import { writeRequest } from './admission/messages.ts';
@@ -66,12 +66,12 @@ test('of many grants that ask at once, one gets a signature', async () => {
   expect(asked.filter(({ status }) => status === 'fulfilled')).toHaveLength(1);
 });
 
-test('a running witness stops signing when its store begins a new history', async () => {
+test('a running witness stops signing when its store begins a new epoch', async () => {
   await using backend = openMemoryBackend();
   await using witness = await open(backend);
   const signed = newRequest();
   await witness.signLease(signed);
-  await backend.beginHistory({ after: (await backend.status()).history, above: 0 });
+  await backend.beginEpoch({ after: (await backend.status()).epoch, above: 0 });
   for (const request of [signed, newRequest()])
     await expect(witness.signLease(request)).rejects.toThrow('copied or restored');
 });

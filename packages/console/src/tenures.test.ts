@@ -23,7 +23,7 @@ function deleted(client: keyof typeof LEASES, revision: number): Event {
 }
 
 function apply(history: KeyHistory, events: readonly Event[], atMs: number | undefined): void {
-  history.apply({ header: { revision: 100, historyNumber: 0 }, events, atMs });
+  history.apply({ header: { revision: 100, epochNumber: 0 }, events, atMs });
 }
 
 function summaries(history: KeyHistory, nowMs: number): string[] {

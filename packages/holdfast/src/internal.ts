@@ -80,17 +80,17 @@ export {
 export { ConcurrencyLimit, cancelledBy } from './model/concurrency-limit.ts';
 export type { PrivateErrorCodes } from './model/errors.ts';
 export { errorMessage } from './model/errors.ts';
-export { AUTHORITY_NAME_LENGTH_MAX } from './model/grant.ts';
+export { BACKEND_ID_LENGTH_MAX } from './model/grant.ts';
 export {
   checkRaise,
   FIRST_MS,
-  HISTORY_NUMBER_MAX,
-  historyNumberByClock,
+  EPOCH_NUMBER_MAX,
+  epochNumberByClock,
   REVISION_MAX,
   REVISIONS_PER_MS,
   revisionAfterLoss,
   revisionByClock,
-} from './model/new-history.ts';
+} from './model/new-epoch.ts';
 export { checkOptions, type OptionNames } from './model/options.ts';
 export {
   isKeyId,
@@ -110,7 +110,7 @@ export { checkPackageVersion } from './peer.ts';
 export { type BackupEntry, backupTooSlow, encodeBackup, readEntries } from './storage/backup.ts';
 export { pathOf } from './storage/directory-url.ts';
 export { ownedElsewhere, storageFailed } from './storage/file/errors.ts';
-export type { Format, KnownHistory } from './storage/file/format.ts';
+export type { Format, KnownEpoch } from './storage/file/format.ts';
 export { type OpenedStore, type OpenStoreOptions, openStore } from './storage/file/open-store.ts';
 export { NO_RECORD, readProgressFile } from './storage/file/progress-file.ts';
 export { defaultQuotaBytes, parseQuota } from './storage/quota.ts';

@@ -180,9 +180,9 @@ describe('a grant at a guard', () => {
     });
   });
 
-  it('of another authority is refused if both authorities are known', async () => {
+  it('of another backend is refused if both backends are known', async () => {
     await using directory = await orders();
-    const show = (authorityName: string) => ({ lock: 'orders/42', token: 5, authorityName });
+    const show = (backendId: string) => ({ lock: 'orders/42', token: 5, backendId });
     await directory.withFence(show('a'), (dir) => dir.write('42.json', 'x'));
     await expect(
       directory.withFence(show('b'), (dir) => dir.write('42.json', 'y')),
@@ -197,7 +197,7 @@ describe('a grant at a guard', () => {
       lock: 'file',
       onReject: ({ mark }) => marks.push(mark!),
     });
-    // A token of the authority from before it was restored from an old backup.
+    // A token of the backend from before it was restored from an old backup.
     await directory.withFence({ lock: 'file', token: 900_000 }, (dir) =>
       dir.write('f', 'before the restore'),
     );
@@ -206,8 +206,8 @@ describe('a grant at a guard', () => {
       code: 'stale-token',
     });
     expect(marks).toEqual([900_000]);
-    const { history } = await client.backend.status();
-    await client.backend.beginHistory({ after: history, above: marks[0]! });
+    const { epoch } = await client.backend.status();
+    await client.backend.beginEpoch({ after: epoch, above: marks[0]! });
     await grant.release();
     const next = await client.acquire('file');
     await directory.withFence(next, (dir) => dir.write('f', 'after'));
@@ -253,7 +253,7 @@ describe('withLock', () => {
     await using files = await open({ onReject: (event: RejectEvent) => events.push(event) });
     const token = await files.withLock('a', async (dir, grant) => {
       await dir.write('b', 'x').catch(() => {});
-      await files.fence({ lock: 'b', token: grant.token, authorityName: 'other' }).catch(() => {});
+      await files.fence({ lock: 'b', token: grant.token, backendId: 'other' }).catch(() => {});
       await grant.release();
       await dir.write('a', 'x').catch(() => {});
       await files.fence(grant).catch(() => {});

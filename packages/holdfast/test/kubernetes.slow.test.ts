@@ -24,10 +24,10 @@ const UNSUPPORTED = { code: 'unsupported' };
 
 test('a URL names the namespace and the options', () => {
   expect(parseClusterUrl('kubernetes://')).toEqual({ tokenOffset: 0 });
-  expect(parseClusterUrl('kubernetes://a/?tokenOffset=1e14&authority=b')).toEqual({
+  expect(parseClusterUrl('kubernetes://a/?tokenOffset=1e14&backendId=b')).toEqual({
     namespace: 'a',
     tokenOffset: 1e14,
-    authority: 'b',
+    backendId: 'b',
   });
   expect(() => parseClusterUrl('kubernetes://a?offset=1')).toThrow('no option "offset"');
 });

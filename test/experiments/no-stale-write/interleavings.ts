@@ -8,7 +8,7 @@ import { connect, type LockClient } from '../../../packages/holdfast/src/index.t
 import type { Context, Experiment } from '../../../scripts/experiment.ts';
 import { STORE_PACKAGES } from '../../support/stores/index.ts';
 import { FORMS, LOCK } from './interleavings/forms.ts';
-import { type Details, openAuthority, type TaskRun, Worker } from './interleavings/worker.ts';
+import { type Details, openSharedBackend, type TaskRun, Worker } from './interleavings/worker.ts';
 
 /** After this time a holder is taken to wait for the stopped one, which is then resumed. */
 const BLOCKED_MS = 250;
@@ -50,10 +50,10 @@ export const experiment: Experiment = {
       ([name]) => (context.options.guard ?? name) === name,
     );
     if (forms.length === 0) throw new Error(`--guard is one of ${Object.keys(FORMS).join(', ')}`);
-    const authority = await openAuthority(context);
-    await using locks = await connect(authority);
+    const backendUrl = await openSharedBackend(context);
+    await using locks = await connect(backendUrl);
     const program = new URL('./interleavings/holder.ts', import.meta.url).href;
-    const workers = await Worker.startAll(context, program, authority, 'old', 'successor');
+    const workers = await Worker.startAll(context, program, backendUrl, 'old', 'successor');
     const addresses = forms.map(([, form]) => form.start(context));
     const started = Promise.allSettled(addresses);
     const report = { ok: true, results: {}, control: {} };
@@ -107,7 +107,7 @@ async function proveForm(context: Context, form: string, stage: Stage) {
 }
 
 async function findSteps({ old, successor }: Stage): Promise<readonly string[]> {
-  // The first update of a process has more steps, such as pinning the authority.
+  // The first update of a process has more steps, such as pinning the backend ID.
   for (const worker of [old, successor]) await worker.run('add', { word: 'first' });
   const { steps, message } = await old.run('add', { word: 'alone' });
   if (!steps) throw new Error(`an undisturbed update failed: ${message}`);

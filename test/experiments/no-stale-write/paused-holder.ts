@@ -42,12 +42,12 @@ export const experiment: Experiment = {
     if (lacking.length > 0) throw new Error(`not installed: ${lacking.join(', ')}`);
     const etcd = await startEtcd();
     context.cleanup(() => etcd.stop());
-    const authority = `etcd://127.0.0.1:${etcd.port}`;
+    const backendUrl = `etcd://127.0.0.1:${etcd.port}`;
 
     log(`${guard}: control, without the guard`);
-    const control = await runPhase(context, guard, false, authority, long ? 30_000 : 7_000);
+    const control = await runPhase(context, guard, false, backendUrl, long ? 30_000 : 7_000);
     log(`${guard}: with the guard`);
-    const guarded = await runPhase(context, guard, true, authority, long ? 300_000 : 12_000);
+    const guarded = await runPhase(context, guard, true, backendUrl, long ? 300_000 : 12_000);
     const broke = control['stale effects'] > 0 && control['lost acknowledged effects'] > 0;
     const held =
       guarded['stale effects'] === 0 &&
@@ -77,7 +77,7 @@ async function runPhase(
   context: Context,
   guard: GuardName,
   guarded: boolean,
-  authority: string,
+  backendUrl: string,
   durationMs: number,
 ): Promise<Outcome> {
   const directory = join(context.scratch, `${guard}-${guarded ? 'guarded' : 'plain'}`);
@@ -97,7 +97,7 @@ async function runPhase(
     for (let i = 0; i < PROCESSES; i++) {
       const name = `${guarded ? 'g' : 'c'}${i}`;
       workers.push(
-        start({ address: resource.address, authority, name, ttlMs: TTL_MS }, name, onMessage),
+        start({ address: resource.address, backendUrl, name, ttlMs: TTL_MS }, name, onMessage),
       );
     }
     // The first acknowledged effect shows that everything is running.

@@ -1,7 +1,7 @@
 /**
- * A content network with three regions. Each has an authority of its own, which elects its purge leader, and two caches: nginx and Varnish.
- * One global authority, an etcd cluster, numbers the changes of each page. In each round two regions change a page at the same time while the
- * third one is cut off. When it is back, it gets their purges in the wrong order. Then the leader of the global authority and a purge leader
+ * A content network with three regions. Each has a backend of its own, which elects its purge leader, and two caches: nginx and Varnish.
+ * One global backend, an etcd cluster, numbers the changes of each page. In each round two regions change a page at the same time while the
+ * third one is cut off. When it is back, it gets their purges in the wrong order. Then the leader of the global backend and a purge leader
  * are killed. At last, a purge leader is killed while it sends a purge.
  * Requirements: no cache shows older content after newer, each purge ends with the names of the caches that have not confirmed it, and
  * the next leader repeats the purge of a killed one.
@@ -74,7 +74,7 @@ async function measure(network: ContentNetwork, changes: number): Promise<Result
   // The sender writes to the origin and asks each agent. All other messages of the leaders are for caches.
   const own = 2 * (1 + regions.length);
   const perCache = (perChange('messages') - own) / caches.length;
-  const fixed = perChange('authorityMessages') + own;
+  const fixed = perChange('backendMessages') + own;
   const delayMs = quantile(durationsMs, 0.5);
   const receivers = regions.slice(1).flatMap(({ address }) => address.caches);
   const processorMs = perChange('processorMs') / receivers.length;

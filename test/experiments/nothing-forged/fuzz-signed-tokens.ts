@@ -1,5 +1,5 @@
 /**
- * Fuzzes the signed tokens that a guard verifies and the keys that it fetches from an authority.
+ * Fuzzes the signed tokens that a guard verifies and the keys that it fetches from a server.
  *
  * Runs for 10 s; in the long form for 11 minutes, or `--minutes N`. Control: guards with one fault
  * each, which the same fuzzer must find.

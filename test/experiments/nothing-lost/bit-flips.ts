@@ -20,7 +20,7 @@ import { bundled } from '../../../scripts/bundled.ts';
 import type { Context, Experiment, Report } from '../../../scripts/experiment.ts';
 
 /** The kinds of files, by the start of their names, and the share of the flips that each gets. */
-const KINDS = { checkpoint: 0.5, journal: 1, era: 0.1 } as const;
+const KINDS = { checkpoint: 0.5, journal: 1, epoch: 0.1 } as const;
 type Kind = keyof typeof KINDS;
 type Mode = 'checked' | 'careless';
 
@@ -147,7 +147,7 @@ async function makeStore(path: string, copy: string, random: Random): Promise<vo
   const zeros = new Uint8Array(5_000);
   await second.txn({ success: [{ type: 'put', key: utf8('zeros'), value: zeros }] });
   mkdirSync(copy, { mode: 0o700 });
-  for (const name of readdirSync(path).filter((one) => /^(journal|checkpoint|era)/.test(one))) {
+  for (const name of readdirSync(path).filter((one) => /^(journal|checkpoint|epoch)/.test(one))) {
     copyFileSync(join(path, name), join(copy, name));
   }
   await second.close();

@@ -91,7 +91,7 @@ async function run(context: FormatContext): Promise<Report> {
   );
   const control = newTally();
   // Opening syncs the last batch of the previous owner, the new segment, the first batch and the
-  // file "era".
+  // file "epoch".
   for (const when of ['4', '5', '6', '7', '8', '9']) {
     if (control.lost > 0 && !context.long) break;
     const failure = { call: 'fdatasync', error: 'EIO', when, syncThread: 'main' } as const;

@@ -70,15 +70,15 @@ async function runRoute(context: Context, route: 'direct' | 'pooled'): Promise<R
   await waitForProgress(world);
 
   const rounds = context.long ? 8 : 1;
-  let wrongHistories = 0;
+  let wrongEpochs = 0;
   for (let round = 0; round < rounds; round++) {
     // Each fault throws unless it has had its effect.
     for (const fault of [pauseHolder, killBackend, restartServer, failOver]) {
-      const history = await query(world, 'select history from holdfast.meta');
+      const epoch = await query(world, 'select epoch from holdfast.meta');
       await fault(world);
       await waitForProgress(world);
-      const isNew = history !== (await query(world, 'select history from holdfast.meta'));
-      if (isNew !== (fault === failOver)) wrongHistories++;
+      const isNew = epoch !== (await query(world, 'select epoch from holdfast.meta'));
+      if (isNew !== (fault === failOver)) wrongEpochs++;
       context.log(`${route}, ${fault.name}: ${workers.tally.acknowledged.length} records so far`);
     }
   }
@@ -99,7 +99,7 @@ async function runRoute(context: Context, route: 'direct' | 'pooled'): Promise<R
       (key) => !keys.has(key) && !world.lostInFailovers.has(key),
     ).length,
     'records written twice': view.entries().filter(({ value }) => value !== '1').length,
-    'new histories missed or needless': wrongHistories,
+    'new epochs missed or needless': wrongEpochs,
     'unexpected errors': tally.errors.slice(0, 3).join(' | ') || 0,
   };
   const results = {

@@ -91,7 +91,7 @@ class Trials {
   readonly #pool: pg.Pool;
   /** In all, and for each fault. */
   readonly #harm: Record<Side, Record<string, number>> = { holdfast: {}, redlock: {} };
-  readonly #authorities = new Set<string | undefined>();
+  readonly #backendIds = new Set<string | undefined>();
   #tokensFallen = 0;
   #writesRefused = 0;
 
@@ -133,12 +133,12 @@ class Trials {
       redlock['no fault: updates lost'] === 0;
     const isUnharmed = Object.values(holdfast).every((count) => count === 0);
     return {
-      ok: isUnharmed && this.#tokensFallen === 0 && this.#authorities.size === 1 && broke,
+      ok: isUnharmed && this.#tokensFallen === 0 && this.#backendIds.size === 1 && broke,
       results: {
         ...holdfast,
         'stale writes refused': this.#writesRefused,
         'tokens that did not rise': this.#tokensFallen,
-        'names of the backend': [...this.#authorities].join(', '),
+        'backend IDs': [...this.#backendIds].join(', '),
       },
       control: { ...redlock, broke },
     };
@@ -147,7 +147,7 @@ class Trials {
   /** Returns their tokens. */
   #noteGrants(events: readonly Event[]): number[] {
     const grants = events.filter((event) => event.type === 'granted');
-    for (const { authority } of grants) this.#authorities.add(authority);
+    for (const { backendId } of grants) this.#backendIds.add(backendId);
     return grants.map(({ token }) => token);
   }
 

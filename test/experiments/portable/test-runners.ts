@@ -42,7 +42,7 @@ const CONTROLS = {
     harm: /Received: 0/,
   },
   'with tests that pin their backend': {
-    from: 'authority?.startsWith(prefix)===true',
+    from: 'backendId?.startsWith(prefix)===true',
     to: 'false',
     tests: 'before.*(sold once|itself books)',
     harm: /was here before/,

@@ -12,7 +12,7 @@ import { command as backup } from '../../../packages/holdfast/src/cli/store/back
 import { command as copy } from '../../../packages/holdfast/src/cli/store/copy.ts';
 import { command as restore } from '../../../packages/holdfast/src/cli/store/restore.ts';
 import { command as verify } from '../../../packages/holdfast/src/cli/store/verify.ts';
-import { revisionByClock } from '../../../packages/holdfast/src/model/new-history.ts';
+import { revisionByClock } from '../../../packages/holdfast/src/model/new-epoch.ts';
 import { failed, printed, runCommand, serveMemory } from '../../support/commands.ts';
 
 const AHEAD = 2 ** 47;
@@ -59,10 +59,10 @@ test('adopt raises the tokens to the clock, or to --above', async () => {
   const [first, second] = [await serveMemory(), await serveMemory()];
   const byClock = revisionByClock(Date.now());
   const { out } = await runCommand(adopt, [first.url, NAME]);
-  expect(out).toContain(`is now the authority ${NAME}`);
+  expect(out).toContain(`now has the backend ID ${NAME}`);
   expect((await first.kv.status()).header.revision).toBeGreaterThan(byClock);
   const adopted = await runCommand(adopt, [second.url, NAME, `--above=${AHEAD}`, '--json']);
-  expect(adopted).toEqual(printed(`{"authority":"${NAME}","above":${AHEAD}}\n`));
+  expect(adopted).toEqual(printed(`{"backendId":"${NAME}","above":${AHEAD}}\n`));
 });
 
 test('verify of a file names the command for proofs', async () => {
@@ -73,9 +73,9 @@ test('verify of a file names the command for proofs', async () => {
 
 test.each([
   ["'1.5' is invalid. It takes a whole number", adopt, ['./no-store', NAME, '--above=1.5']],
-  ["missing required argument 'authority'", adopt, ['./no-store']],
-  ['is not the name of an authority', adopt, ['./no-store', 'two words']],
-  ['is not the name of an authority', adopt, ['./no-store', 'x'.repeat(65)]],
+  ["missing required argument 'backend-id'", adopt, ['./no-store']],
+  ['is not a backend ID', adopt, ['./no-store', 'two words']],
+  ['is not a backend ID', adopt, ['./no-store', 'x'.repeat(65)]],
   ['too many arguments', adopt, ['./no-store', NAME, 'more']],
   ["missing required argument 'to'", copy, ['./no-store']],
   ['too many arguments', copy, ['./no-store', './no-other', 'more']],

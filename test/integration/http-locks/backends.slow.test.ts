@@ -95,7 +95,7 @@ for (const [title, programs, start] of BACKENDS) {
       await b.release(held);
       await using grant = await waiting;
       expect(grant.token).toBeGreaterThan(held.grant.token);
-      expect(held.grant.authorityName).toBe(grant.authorityName);
+      expect(held.grant.backendId).toBe(grant.backendId);
       for (const waitMs of [0, 300])
         expect(await a.acquire({ name, waitMs })).toMatchObject({ status: 409, holder: 'node' });
     });

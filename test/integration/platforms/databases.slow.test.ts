@@ -88,21 +88,21 @@ describe.skipIf(!installed(...postgresCommands, 'pgbouncer'))('managed PostgreSQ
   });
 
   test.each([
-    ['a sleep keeps the history', 'a1', true],
-    ['a restore begins a new history', 'b2', false],
+    ['a sleep keeps the epoch', 'a1', true],
+    ['a restore begins a new epoch', 'b2', false],
   ])('on Neon, %s', async (_, timeline, isSame) => {
     await using neon = await imitate(POSTGRES_PLATFORMS.Neon!);
-    const readHistory = async () => {
+    const readEpoch = async () => {
       await using holdfast = await createPostgresHoldfast(openPool(neon.url));
       await holdfast.withLock('a', (tx) => tx.query('select 1'));
-      return (await holdfast.locks.backend.status()).history;
+      return (await holdfast.locks.backend.status()).epoch;
     };
-    const before = await readHistory();
+    const before = await readEpoch();
     await neon.server.psql(`alter database postgres set neon.timeline_id = '${timeline}'`);
     // A crash empties the unlogged tables, as each start on Neon does.
     await killServer(neon.server);
     await using _restarted = await neon.server.restart();
-    expect((await readHistory()) === before).toBe(isSame);
+    expect((await readEpoch()) === before).toBe(isSame);
   });
 });
 

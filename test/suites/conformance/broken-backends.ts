@@ -148,10 +148,10 @@ export const BROKEN_BACKENDS: readonly BrokenBackend[] = [
           ttlMs: request.ttlMs,
         }),
       }),
-    'a late request begins another history': (backend) =>
+    'a late request begins another epoch': (backend) =>
       override(backend, {
-        beginHistory: async (request) =>
-          backend.beginHistory({ ...request, after: (await backend.status()).history }),
+        beginEpoch: async (request) =>
+          backend.beginEpoch({ ...request, after: (await backend.status()).epoch }),
       }),
   }),
   ...foundBy(['concurrent'], {

@@ -1,4 +1,4 @@
-/** Primitive cases for barriers, counter, stock, group, unique claims, view, transactions and new histories. */
+/** Primitive cases for barriers, counter, stock, group, unique claims, view, transactions and new epochs. */
 
 import type { GroupEvent } from '../../../packages/holdfast/src/client/primitives/group.ts';
 import { dropResponse, onMethod } from '../../../packages/holdfast/src/testing/verdicts.ts';
@@ -12,7 +12,7 @@ export function otherCases(): readonly PrimitiveCase[] {
     ...STOCKS.map((one) => ({ group: 'stock', ...one })),
     ...GROUPS.map((one) => ({ group: 'group', ...one })),
     ...DATA.map((one) => ({ group: 'once, view and transactions', ...one })),
-    ...HISTORIES.map((one) => ({ group: 'a restored authority', ...one })),
+    ...EPOCHS.map((one) => ({ group: 'a restored backend', ...one })),
     ...REFUSALS.map((one) => ({ group: 'refusals of guards', ...one })),
   ];
 }
@@ -23,8 +23,8 @@ function loseWriteAnswers(connection: FaultyConnection, count: number): void {
     connection.inject(onMethod('apply', dropResponse(), connection.calls('apply') + nth));
 }
 
-async function beginHistory({ fixture: { backend } }: World, above = 1): Promise<void> {
-  await backend.beginHistory({ after: (await backend.status()).history, above });
+async function beginEpoch({ fixture: { backend } }: World, above = 1): Promise<void> {
+  await backend.beginEpoch({ after: (await backend.status()).epoch, above });
 }
 
 const BARRIERS = [
@@ -253,53 +253,53 @@ const DATA = [
   },
 ];
 
-const HISTORIES = [
+const EPOCHS = [
   {
-    name: 'in a history that begins above a mark, the next token exceeds that mark',
+    name: 'in an epoch that begins above a mark, the next token exceeds that mark',
     run: async (world: World) => {
       const locks = world.client();
       const grant = await locks.acquire('a');
       const mark = grant.token + 2 ** 32;
-      await beginHistory(world, mark);
+      await beginEpoch(world, mark);
       await grant.release();
       const next = await world.finish(locks.acquire('a'), 'the older session to end');
       expectTrue(next.token > mark, 'above the mark');
     },
   },
   {
-    name: 'a view is refreshed in a new history',
+    name: 'a view is refreshed in a new epoch',
     run: async (world: World) => {
       const view = world.client().view('v/');
       await world.finish(view.ready(), 'the first reading');
-      await beginHistory(world);
+      await beginEpoch(world);
       await world.finish(view.refresh(), 'the refresh');
       await view.close();
     },
   },
   {
-    name: 'a unique claim that is made again in a new history exceeds all marks of the old one',
+    name: 'a unique claim that is made again in a new epoch exceeds all marks of the old one',
     run: async (world: World) => {
       const unique = world.client('a').unique('name');
       const above = (await unique.claim('me')).token + 1_000;
-      await beginHistory(world, above);
+      await beginEpoch(world, above);
       const { token } = await unique.claim('me');
-      expectTrue(token > above, 'above all tokens of the old history');
+      expectTrue(token > above, 'above all tokens of the old epoch');
       expectEqual((await unique.claim('me')).token, token);
       expectEqual((await world.client('b').unique('name').owner())?.token, token);
     },
   },
   {
-    name: 'a grant ends with its history, and the next one has a higher token',
+    name: 'a grant ends with its epoch, and the next one has a higher token',
     run: async (world: World) => {
       const locks = world.client();
       const first = await locks.group('g').join({ value: 'a' });
       const lock = await locks.acquire('a');
-      await beginHistory(world);
+      await beginEpoch(world);
       await world.until(() => !first.held && !lock.held, 'the end of the session');
       // Holders get the rest of their TTL to stop.
       await world.advance(world.ttlMs);
       const again = await locks.group('g').join({ value: 'a' });
-      expectTrue(again.token > first.token, 'above the token of the former history');
+      expectTrue(again.token > first.token, 'above the token of the former epoch');
       expectTrue((await locks.acquire('a')).token > lock.token, 'the lock as well');
       const members = await world.client('b').group('g').members();
       expectEqual(members.at(-1)?.token, again.token);
@@ -332,7 +332,7 @@ const REFUSALS = [
     },
   },
   {
-    name: 'reporting a refusal does not block when the authority is unreachable',
+    name: 'reporting a refusal does not block when the backend is unreachable',
     run: async (world: World) => {
       const { client, connection } = world.connect('guard');
       connection.cut = true;

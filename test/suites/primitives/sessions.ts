@@ -19,7 +19,7 @@ const SESSIONS = [
     },
   },
   {
-    name: 'a partitioned holder loses its grant before the authority grants the lock again',
+    name: 'a partitioned holder loses its grant before the backend grants the lock again',
     run: async (world: World) => {
       const { client, connection } = world.connect('first');
       const grant = await client.acquire('a');

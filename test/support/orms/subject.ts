@@ -6,7 +6,7 @@ import type { GuardSubject } from '../../../packages/holdfast/src/testing/guard/
 import type { Library, Sale } from './libraries.ts';
 
 const MARKS = {
-  postgres: ['holdfast_guard.mark', 'holdfast_guard.authority'],
+  postgres: ['holdfast_guard.mark', 'holdfast_guard.namespace_backend'],
   mysql: ['holdfast_marks'],
 };
 

@@ -18,7 +18,7 @@ import { openBackend } from '../../../packages/holdfast/src/backend/open.ts';
 import { publicEd25519 } from '../../../packages/holdfast/src/base/node/ed25519.ts';
 import { systemClock } from '../../../packages/holdfast/src/base/node/system.ts';
 import type { LeaseClaims } from '../../../packages/holdfast/src/model/certification.ts';
-import { revisionByClock } from '../../../packages/holdfast/src/model/new-history.ts';
+import { revisionByClock } from '../../../packages/holdfast/src/model/new-epoch.ts';
 import { type Daemon, freePort, freshDirectory, startDaemon } from './daemon.ts';
 import { MAIN } from './holdfast.ts';
 

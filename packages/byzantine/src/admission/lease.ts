@@ -25,7 +25,7 @@ const RETRY_MS = 100;
 
 export interface LeaseTerms extends Pick<AskOptions, 'fetch'> {
   readonly policy: Policy;
-  readonly authority: string;
+  readonly backendId: string;
   readonly holder: SignerKey;
   readonly clock: Clock;
   readonly lock: string;
@@ -35,7 +35,7 @@ export interface LeaseTerms extends Pick<AskOptions, 'fetch'> {
 
 export class WitnessedLease implements Certification {
   readonly token: Token;
-  readonly authority: string;
+  readonly backendId: string;
   certificate = '';
   readonly #pair = generateKeyPairSync('ed25519');
   readonly key: string = publicEd25519(this.#pair.publicKey);
@@ -50,7 +50,7 @@ export class WitnessedLease implements Certification {
 
   constructor(terms: LeaseTerms) {
     this.token = terms.token;
-    this.authority = terms.authority;
+    this.backendId = terms.backendId;
     this.#terms = terms;
     this.#leaseMs = Math.min(Math.max(terms.ttlMs, LEASE_MS_MIN), LEASE_MS_MAX);
   }

@@ -5,7 +5,7 @@ import { type LocalGroup, startLocalGroup } from '../../../../test/support/witne
 import { ManualClock } from '../../../holdfast/src/base/clock.ts';
 import { publicEd25519 } from '../../../holdfast/src/base/node/ed25519.ts';
 import type { LeaseClaims } from '../../../holdfast/src/model/certification.ts';
-import { revisionByClock } from '../../../holdfast/src/model/new-history.ts';
+import { revisionByClock } from '../../../holdfast/src/model/new-epoch.ts';
 import { Witness } from '../witness.ts';
 import { signClaims, writeCertificate } from './certificates.ts';
 import { writeRelease, writeRequest } from './messages.ts';

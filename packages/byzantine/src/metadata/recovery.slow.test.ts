@@ -29,7 +29,7 @@ async function newStore(from?: LockClient): Promise<LockClient> {
   onTestFinished(() => locks.close());
   const { items = [] } = (await from?.backend.records({ prefix: 'sequencer/', limit: 100 })) ?? {};
   const changes = items.map(({ key, value }) => ({ key, value }));
-  if (from) await applyPlan(locks, { expect: [], changes }, (await locks.backend.status()).history);
+  if (from) await applyPlan(locks, { expect: [], changes }, (await locks.backend.status()).epoch);
   return locks;
 }
 

@@ -55,7 +55,7 @@ interface Pending {
 
 interface Stored {
   readonly record: StoredRecord | undefined;
-  readonly history: string;
+  readonly epoch: string;
   readonly progress: Progress | undefined;
 }
 
@@ -227,7 +227,7 @@ export class LogSequencer implements Sequencer {
     const trie = await fetchLeaves(this.#link, head.root, known);
     const expect = [unchanged(`${this.#prefix}progress`, stored.record)];
     for (const changes of splitWrites(listChanges(known, trie).map((one) => this.toChange(one)))) {
-      if (!(await applyPlan(this.#locks, { expect, changes }, stored.history))) return;
+      if (!(await applyPlan(this.#locks, { expect, changes }, stored.epoch))) return;
     }
     // A stored proposal for this head may have votes already.
     if (stored.progress?.head !== head.text) await this.#save(stored, { head: head.text });
@@ -244,10 +244,10 @@ export class LogSequencer implements Sequencer {
   }
 
   async #readProgress(): Promise<Stored> {
-    const { items, history } = await readRecords(this.#locks, {
+    const { items, epoch } = await readRecords(this.#locks, {
       exactly: [`${this.#prefix}progress`],
     });
-    return { record: items[0], history, progress: items[0] && JSON.parse(items[0].value) };
+    return { record: items[0], epoch, progress: items[0] && JSON.parse(items[0].value) };
   }
 
   #readLeaves(): Promise<Trie> {
@@ -256,7 +256,7 @@ export class LogSequencer implements Sequencer {
 
   /** Returns false if another sequencer was faster. */
   #save(
-    { record, history }: Stored,
+    { record, epoch }: Stored,
     next: Pick<Progress, 'head' | 'pending'>,
     updates: readonly Update[] = [],
   ): Promise<boolean> {
@@ -270,7 +270,7 @@ export class LogSequencer implements Sequencer {
       put(key, JSON.stringify(progress)),
       ...updates.map((one) => this.toChange(one)),
     ];
-    return applyPlan(this.#locks, { expect: [unchanged(key, record)], changes }, history);
+    return applyPlan(this.#locks, { expect: [unchanged(key, record)], changes }, epoch);
   }
 
   toChange(one: Update): Change {

@@ -1,6 +1,6 @@
 /**
  * The backend for etcd and Holdfast servers: an adapter from the contract to keys, leases and watches. A session is a lease,
- * a queue is the keys below its name (`data/keys.ts`), a token is a revision, and a history has a number.
+ * a queue is the keys below its name (`data/keys.ts`), a token is a revision, and an epoch has a number.
  */
 
 import {
@@ -15,7 +15,7 @@ import {
   abortError,
   type Batch,
   backendClosed,
-  type HistoryRequest,
+  type EpochRequest,
   type Hold,
   type Notice,
   type OpenedSession,
@@ -35,13 +35,13 @@ import {
 } from 'holdfast/backend';
 import { inBackground, toHex } from 'holdfast/internal';
 import { advanceFrom } from '../kv/advance.ts';
-import { readOrCreateAuthorityName, writeAuthorityName } from '../kv/authority-name.ts';
+import { readOrCreateBackendId, writeBackendId } from '../kv/backend-id.ts';
 import type { Kv } from '../kv/contract.ts';
 import { toLibraryError } from '../kv/model/errors.ts';
 import { tokenAt } from '../kv/model/token.ts';
 import { formatSessionId, parseSessionId } from './data/keys.ts';
 import { readHolder } from './data/read-lock-requests.ts';
-import { followHolders, followRecords, historyOf, readQueues, readRecords } from './data/reads.ts';
+import { followHolders, followRecords, epochOf, readQueues, readRecords } from './data/reads.ts';
 import { ignore, read, Store } from './data/store.ts';
 import { batchLength } from './session/batch.ts';
 import { SessionRunner } from './session/runner.ts';
@@ -82,14 +82,14 @@ class EtcdBackend implements Backend {
 
   async open(request: SessionRequest, signal?: AbortSignal): Promise<OpenedSession> {
     const store = this.#store;
-    const [grant, { header }, authority] = await Promise.all([
+    const [grant, { header }, backendId] = await Promise.all([
       store.kv.grantLease({ ttlMs: request.ttlMs }, { signal }).catch(ignore('no-space')),
       read(store.reader(signal)),
-      this.#readAuthority(),
+      this.#readBackendId(),
     ]).catch(throwTranslated);
     const { id: lease = 0n, ttlMs = request.ttlMs } = grant ?? {};
     const id = grant
-      ? formatSessionId(lease, header.historyNumber)
+      ? formatSessionId(lease, header.epochNumber)
       : `full-${toHex(this.#time.random.bytes(8))}`;
     const sessions = this.#sessions;
     if (sessions.size >= this.#sweepAtSize) void this.#sweep();
@@ -99,20 +99,20 @@ class EtcdBackend implements Backend {
         new Session({ ...request, id, lease, ttlMs, header, store, time: this.#time, sessions }),
       ),
     );
-    return { id, ttlMs, authority, history: historyOf(header) };
+    return { id, ttlMs, backendId, epoch: epochOf(header) };
   }
 
   async renew(id: SessionId, signal?: AbortSignal): Promise<void> {
     const store = this.#store;
     store.signal.throwIfAborted();
-    const { lease, historyNumber } = parseSessionId(id);
+    const { lease, epochNumber } = parseSessionId(id);
     if (lease === 0n) return this.#runner(id).session.ensureLive();
     const renewal =
-      historyNumber < store.historyNumber
+      epochNumber < store.epochNumber
         ? undefined
         : await store.kv.keepAlive(lease, { signal }).catch(ignore('lease-not-found'));
     if (renewal) store.observe(renewal.header);
-    if (renewal?.header.historyNumber !== historyNumber) throw sessionEnded(id);
+    if (renewal?.header.epochNumber !== epochNumber) throw sessionEnded(id);
     void this.#sessions.get(id)?.checkLockRequests();
   }
 
@@ -150,20 +150,20 @@ class EtcdBackend implements Backend {
   }
 
   async status(signal?: AbortSignal): Promise<Status> {
-    const authority = await this.#readAuthority();
+    const backendId = await this.#readBackendId();
     const { header } = await read(this.#store.reader(signal));
-    return { authority, history: historyOf(header), lastToken: tokenAt(header, header.revision) };
+    return { backendId, epoch: epochOf(header), lastToken: tokenAt(header, header.revision) };
   }
 
-  async beginHistory(
-    { after, above, authority }: HistoryRequest,
+  async beginEpoch(
+    { after, above, backendId }: EpochRequest,
     signal?: AbortSignal,
   ): Promise<Status> {
     const { kv } = this.#store;
     const { header } = await read(this.#store.reader(signal));
-    if (historyOf(header) === after) {
-      // The name comes first, because a repeated call does nothing once the history number has risen.
-      if (authority !== undefined) await writeAuthorityName(kv, authority);
+    if (epochOf(header) === after) {
+      // The name comes first, because a repeated call does nothing once the epoch number has risen.
+      if (backendId !== undefined) await writeBackendId(kv, backendId);
       await advanceFrom(kv, header, { wallMs: this.#time.clock.wall(), above });
     }
     return await this.status(signal);
@@ -204,8 +204,8 @@ class EtcdBackend implements Backend {
   }
 
   /** Undefined if the user may not read the name, or if a full store has none yet. */
-  #readAuthority(): Promise<string | undefined> {
-    return readOrCreateAuthorityName({ kv: this.#store.kv, random: this.#time.random })
+  #readBackendId(): Promise<string | undefined> {
+    return readOrCreateBackendId({ kv: this.#store.kv, random: this.#time.random })
       .catch(ignore('permission-denied'))
       .catch(ignore('no-space'));
   }

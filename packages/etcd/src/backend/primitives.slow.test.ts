@@ -48,8 +48,8 @@ function fixtureOn(served: () => Served): OpenFixture {
 
 /** The cases that also run on three members. */
 const CORE: ReadonlySet<string> = new Set(['lock', 'session', 'election']);
-/** Cases that expect a history number that was never raised. */
-const ALONE: ReadonlySet<string> = new Set(['a restored authority']);
+/** Cases that expect an epoch number that was never raised. */
+const ALONE: ReadonlySet<string> = new Set(['a restored backend']);
 
 describe.skipIf(!installed('etcd'))('on a real etcd', () => {
   let single: Served;

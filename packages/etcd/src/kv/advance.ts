@@ -1,7 +1,7 @@
-/** Lets tokens go on from the clock, after a loss of history that the kv could not notice. */
+/** Lets tokens go on from the clock, after a loss of data that the kv could not notice. */
 
 import type { Token } from 'holdfast';
-import { historyNumberByClock, revisionByClock } from 'holdfast/internal';
+import { epochNumberByClock, revisionByClock } from 'holdfast/internal';
 import type { Kv } from './contract.ts';
 import { tokenAt } from './model/token.ts';
 import type { Header } from './model/transaction.ts';
@@ -12,9 +12,9 @@ export async function advanceFrom(
   header: Header,
   { wallMs, above }: { readonly wallMs: number; readonly above: Token },
 ): Promise<Token> {
-  // Running clients accept only a higher history number than they know, and a restored store has forgotten its later histories.
-  const historyNumber = Math.max(header.historyNumber + 1, historyNumberByClock(wallMs));
-  const raised = await kv.raiseHistory(historyNumber, {
+  // Running clients accept only a higher epoch number than they know, and a restored store has forgotten its later epochs.
+  const epochNumber = Math.max(header.epochNumber + 1, epochNumberByClock(wallMs));
+  const raised = await kv.raiseEpoch(epochNumber, {
     above: Math.max(above, revisionByClock(wallMs)),
   });
   return tokenAt(raised, raised.revision);

@@ -32,7 +32,7 @@ import type { Watch, WatchRequest } from './model/watch/watch.ts';
 
 export type { KvMetricsSnapshot, Status };
 
-/** Receives the error of each failed attempt to reach the authority, if the attempt will be retried. */
+/** Receives the error of each failed attempt to reach the server, if the attempt will be retried. */
 export type OnRetry = (error: HoldfastError) => void;
 
 /** The refusal of a call with `onlyIfCheap`. Compare it by identity. */
@@ -68,8 +68,8 @@ export interface LeaseKeys {
 }
 
 export interface TxnOptions extends CallOptions {
-  /** If the history number has risen above this one, the transaction is refused with `compacted`. Only if it attaches a lease. */
-  readonly readInHistory?: number | undefined;
+  /** If the epoch number has risen above this one, the transaction is refused with `compacted`. Only if it attaches a lease. */
+  readonly readInEpoch?: number | undefined;
 }
 
 export interface RaiseOptions extends CallOptions {
@@ -99,7 +99,7 @@ export interface Kv extends AsyncDisposable {
   readonly capabilities: Capabilities;
 
   /**
-   * Reads a range. The history number in the header may be stale; `txn` returns the current one. Errors: `key-empty`,
+   * Reads a range. The epoch number in the header may be stale; `txn` returns the current one. Errors: `key-empty`,
    * `compacted`, `future-revision`.
    */
   range(request: RangeRequest, options?: CallOptions): Promise<RangeResult>;
@@ -137,10 +137,10 @@ export interface Kv extends AsyncDisposable {
   ): Promise<Header>;
 
   /**
-   * Raises the history number to at least `historyNumber`; never lowers it. Used after a restore. Errors: `invalid-argument` beyond
-   * the last history number, or if `above` would leave too few revisions.
+   * Raises the epoch number to at least `epochNumber`; never lowers it. Used after a restore. Errors: `invalid-argument` beyond
+   * the last epoch number, or if `above` would leave too few revisions.
    */
-  raiseHistory(historyNumber: number, options?: RaiseOptions): Promise<Header>;
+  raiseEpoch(epochNumber: number, options?: RaiseOptions): Promise<Header>;
 
   /** Revision, size and alarms of the store. */
   status(options?: CallOptions): Promise<Status>;
@@ -155,10 +155,10 @@ export interface Kv extends AsyncDisposable {
   readonly tokenSigner?: TokenSigner;
 
   /**
-   * The name of the authority, if a Holdfast server provides it. Otherwise it is stored under
-   * `AUTHORITY_KEY`.
+   * The backend ID, if a Holdfast server provides it. Otherwise it is stored under
+   * `BACKEND_ID_KEY`.
    */
-  readonly authorityName?: () => Promise<string | undefined>;
+  readonly backendId?: () => Promise<string | undefined>;
 
   /** Fails if a server hides data from this client that a copy of the store would need: its users and tenants. */
   checkCopy?(options?: CallOptions): Promise<void>;

@@ -33,7 +33,7 @@ function puts(count: number, valueBytes: number): PutOperation[] {
 }
 
 describe('copy', () => {
-  test('keeps keys, values, leases and the order of creation, and raises the history number', async () => {
+  test('keeps keys, values, leases and the order of creation, and raises the epoch number', async () => {
     const [from, to] = [await openMemoryKv(), await openMemoryKv()];
     const { id } = await from.grantLease({ ttlMs: 60_000 });
     const names = ['z', 'b', 'y', 'a'];
@@ -43,14 +43,14 @@ describe('copy', () => {
     await from.txn({
       success: ['p', 'o'].map((name) => ({ type: 'put', key: utf8(name), value: utf8(name) })),
     });
-    await from.raiseHistory(4);
+    await from.raiseEpoch(4);
     const copied = await copy(from, to);
     expect(await contents(to)).toEqual(await contents(from));
     expect(copied).toMatchObject({
       keys: 6,
       leases: 1,
-      source: { historyNumber: 4 },
-      target: { historyNumber: 5 },
+      source: { epochNumber: 4 },
+      target: { epochNumber: 5 },
     });
     const { kvs } = await to.range({ ...everything, sortTarget: 'create' });
     expect(kvs[4]!.createRevision).toBe(kvs[5]!.createRevision);
@@ -63,7 +63,7 @@ describe('copy', () => {
     await from.txn({ success: [{ type: 'put', key: utf8('k'), value: utf8('new') }] });
     await to.txn({ success: [{ type: 'put', key: utf8('k'), value: utf8('old') }] });
     await expect(copy(from, to)).rejects.toMatchObject({ code: 'invalid-argument' });
-    expect((await to.status()).header.historyNumber).toBe(0);
+    expect((await to.status()).header.epochNumber).toBe(0);
     await copy(from, to, { intoNonEmpty: true });
     expect(await contents(to)).toEqual([['k', 'new', 0n]]);
     await Promise.all([from.close(), to.close()]);
@@ -140,30 +140,30 @@ describe('copy', () => {
     expect((await to.leaseInfo(id)).remainingTtlMs).toBe(60_000);
   });
 
-  test('fails if the history number of the source rises meanwhile, because its tokens may pass those of the target', async () => {
+  test('fails if the epoch number of the source rises meanwhile, because its tokens may pass those of the target', async () => {
     await using from = await openMemoryKv();
     await using to = await openMemoryKv();
     vi.spyOn(from, 'range').mockImplementationOnce(async (request) => {
-      await from.raiseHistory(7);
+      await from.raiseEpoch(7);
       return from.range(request);
     });
     await expect(copy(from, to)).rejects.toMatchObject({ code: 'conflict' });
   });
 
   test.skipIf(!installed('etcd'))(
-    'from etcd to etcd, the history number of the target stays raised',
+    'from etcd to etcd, the epoch number of the target stays raised',
     async () => {
       const servers = [await startEtcd(), await startEtcd()];
       const [from, to] = await Promise.all(
         servers.map(({ port }) => openEtcd(`etcd://127.0.0.1:${port}`)),
       );
       await from!.txn({ success: [{ type: 'put', key: utf8('k') }] });
-      await from!.raiseHistory(4);
-      // The target's history number key does not count as content.
-      await to!.raiseHistory(2);
-      expect(await copy(from!, to!)).toMatchObject({ keys: 1, target: { historyNumber: 5 } });
+      await from!.raiseEpoch(4);
+      // The target's epoch number key does not count as content.
+      await to!.raiseEpoch(2);
+      expect(await copy(from!, to!)).toMatchObject({ keys: 1, target: { epochNumber: 5 } });
       const newcomer = await openEtcd(`etcd://127.0.0.1:${servers[1]!.port}`);
-      expect((await newcomer.status()).header.historyNumber).toBe(5);
+      expect((await newcomer.status()).header.epochNumber).toBe(5);
       await Promise.all([from!, to!, newcomer].map((kv) => kv.close()));
       await Promise.all(servers.map((server) => server.stop()));
     },
@@ -203,7 +203,7 @@ describe('copy', () => {
     }
     expect(tokens).toEqual([...tokens].sort((a, b) => (a < b ? -1 : 1)));
     expect(new Set(tokens).size).toBe(tokens.length);
-    expect(moves.map(({ target }) => target.historyNumber)).toEqual([1, 2, 3]);
+    expect(moves.map(({ target }) => target.epochNumber)).toEqual([1, 2, 3]);
     await Promise.all(clients.map((client) => client.close().catch(() => {})));
     await Promise.all(stores.map((store) => store.close()));
   });

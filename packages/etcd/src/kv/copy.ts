@@ -3,7 +3,7 @@
  * are above all earlier ones.
  *
  * Keys are written in the order of their creation, which is the order of the queues. Leases keep their ids and start
- * with their full TTL. Versions and revisions start anew. First the history number and the tokens of the target are raised above
+ * with their full TTL. Versions and revisions start anew. First the epoch number and the tokens of the target are raised above
  * those of the source. A grant from the source is not valid at the target, but its lock request keeps its place in the queue.
  *
  * `copy` fails if the source changes meanwhile. After a failure the target holds a part of the data: empty it
@@ -15,7 +15,7 @@ import { invalidArgument } from 'holdfast/backend';
 import { type Bytes, compareBytes } from 'holdfast/internal';
 import { IdMap } from '../base/id-map.ts';
 import type { Kv } from './contract.ts';
-import { AUTHORITY_KEY, HISTORY_KEY } from './model/own-keys.ts';
+import { BACKEND_ID_KEY, EPOCH_KEY } from './model/own-keys.ts';
 import { keyAfter } from './model/range.ts';
 import { tokenAt } from './model/token.ts';
 import type { Header, KeyValue, LeaseId, Operation, Revision } from './model/transaction.ts';
@@ -29,9 +29,9 @@ export interface CopyOptions {
 export interface Copied {
   readonly keys: number;
   readonly leases: number;
-  /** Revision and history number of the source. */
+  /** Revision and epoch number of the source. */
   readonly source: Header;
-  /** Revision and history number of the target after the copy. That number is above that of the source. */
+  /** Revision and epoch number of the target after the copy. That number is above that of the source. */
   readonly target: Header;
 }
 
@@ -50,13 +50,13 @@ export async function copy(from: Kv, to: Kv, options: CopyOptions = {}): Promise
     throw invalidArgument(message);
   }
   const { header: source } = await from.status(call);
-  // The users of a tenant may not raise the history number. An administrator can do it before the copy.
+  // The users of a tenant may not raise the epoch number. An administrator can do it before the copy.
   const above = tokenAt(source, source.revision);
   if (
-    before.header.historyNumber <= source.historyNumber ||
+    before.header.epochNumber <= source.epochNumber ||
     tokenAt(before.header, before.header.revision) < above
   ) {
-    await to.raiseHistory(source.historyNumber + 1, { signal, above });
+    await to.raiseEpoch(source.epochNumber + 1, { signal, above });
   }
 
   const kvs = await readAll(from, source.revision, signal);
@@ -73,14 +73,14 @@ export async function copy(from: Kv, to: Kv, options: CopyOptions = {}): Promise
   return { source, target, keys, leases: leases.size };
 }
 
-/** Excludes the key of the history number, which belongs to the store and not to its data. */
+/** Excludes the key of the epoch number, which belongs to the store and not to its data. */
 function isContent({ key }: KeyValue): boolean {
-  return compareBytes(key, HISTORY_KEY) !== 0;
+  return compareBytes(key, EPOCH_KEY) !== 0;
 }
 
-/** Also excludes the authority's name, which the first client writes to an empty store. */
+/** Also excludes the backend ID, which the first client writes to an empty store. */
 function isUserData(kv: KeyValue): boolean {
-  return isContent(kv) && compareBytes(kv.key, AUTHORITY_KEY) !== 0;
+  return isContent(kv) && compareBytes(kv.key, BACKEND_ID_KEY) !== 0;
 }
 
 /** All keys at one revision. */
@@ -171,7 +171,7 @@ async function ensureUnchanged(
   signal: AbortSignal | undefined,
 ): Promise<void> {
   const { header } = await from.status({ signal });
-  if (header.revision === source.revision && header.historyNumber === source.historyNumber) return;
+  if (header.revision === source.revision && header.epochNumber === source.epochNumber) return;
   throw sourceChanged(`it went from revision ${source.revision} to ${header.revision}`);
 }
 

@@ -25,7 +25,7 @@ export async function embeddedKv(options: LocalKvOptions, name: string): Promise
     revokeLease: (id, call) => local.revokeLease(id, call),
     leaseInfo: (id, call) => local.leaseInfo(id, call),
     compact: (revision, call) => local.compact(revision, call),
-    raiseHistory: (historyNumber, call) => local.raiseHistory(historyNumber, call),
+    raiseEpoch: (epochNumber, call) => local.raiseEpoch(epochNumber, call),
     status: (call) => local.status(call),
     synchronous: {
       range: (request) => local.rangeSync(request),

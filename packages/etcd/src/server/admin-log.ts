@@ -10,7 +10,7 @@ import type { Method } from '../wire/messages/descriptor.ts';
 import { AlarmAction, AlarmType } from '../wire/messages/gen/rpc.ts';
 import {
   AuthService as Auth,
-  AuthorityService,
+  ExtensionsService,
   KVService,
   MaintenanceService,
 } from '../wire/messages/methods.ts';
@@ -42,12 +42,12 @@ const ACTS = new Map([
     perm ? `${name} ${RIGHTS[perm.permType]} ${formatRange(perm)}` : name,
   ),
   act(Auth.RoleRevokePermission, (request) => `${request.role} ${formatRange(request)}`),
-  act(AuthorityService.RaiseHistory, ({ historyNumber, above }) =>
-    historyNumber === 0 && above === 0
+  act(ExtensionsService.RaiseEpoch, ({ epochNumber, above }) =>
+    epochNumber === 0 && above === 0
       ? undefined
-      : `at least ${historyNumber}, tokens above ${above}`,
+      : `at least ${epochNumber}, tokens above ${above}`,
   ),
-  act(AuthorityService.RotateSigningKeys, ({ discard }) => (discard ? 'discard' : '')),
+  act(ExtensionsService.RotateSigningKeys, ({ discard }) => (discard ? 'discard' : '')),
   act(KVService.Compact, ({ revision }) => `before revision ${revision}`),
   act(MaintenanceService.Alarm, ({ action, alarm }) =>
     action === AlarmAction.GET

@@ -7,7 +7,7 @@
 import type { Clock } from 'holdfast';
 import { abortError, systemRandom } from 'holdfast/backend';
 import { type Bytes, type LinkedAbort, linkAbort, utf8 } from 'holdfast/internal';
-import { readOrCreateAuthorityName } from '../kv/authority-name.ts';
+import { readOrCreateBackendId } from '../kv/backend-id.ts';
 import type { CallOptions, Kv, LeaseKeys, SynchronousKv } from '../kv/contract.ts';
 import { type LeaseInfo, randomLeaseId } from '../kv/model/lease.ts';
 import { explainServerAsStore } from '../kv/model/server-loop.ts';
@@ -98,8 +98,8 @@ export class Backend {
   readonly kvCalls: KvCalls;
   readonly availability: Availability = new Availability();
   readonly accessMonitor: AccessMonitor;
-  /** The header with the highest history number and revision sent so far. Responses without a header of their own use that number. */
-  highestHeader: Header = { revision: 0, historyNumber: 0 };
+  /** The header with the highest epoch number and revision sent so far. Responses without a header of their own use that number. */
+  highestHeader: Header = { revision: 0, epochNumber: 0 };
 
   static async open(options: BackendOptions): Promise<Backend> {
     await options.kv.range({ key: ACCESS_KEY, keysOnly: true }).catch(explainServerAsStore);
@@ -245,11 +245,11 @@ export class Backend {
     };
   }
 
-  /** The name of the caller's authority. Each tenant has its own, because two tenants may use the same lock name. */
-  authorityName(call: Call): Promise<string> {
+  /** The caller's backend ID. Each tenant has its own, because two tenants may use the same lock name. */
+  backendId(call: Call): Promise<string> {
     const kv = this.#view(call);
     return this.admission.cheap(call, () =>
-      readOrCreateAuthorityName({ kv, random: systemRandom }),
+      readOrCreateBackendId({ kv, random: systemRandom }),
     );
   }
 
@@ -291,11 +291,11 @@ export class Backend {
   }
 
   recordHeader(header: Header): void {
-    const { historyNumber, revision } = this.highestHeader;
-    // Revisions go back when the store is restored from a backup. The history number rises then.
+    const { epochNumber, revision } = this.highestHeader;
+    // Revisions go back when the store is restored from a backup. The epoch number rises then.
     if (
-      header.historyNumber > historyNumber ||
-      (header.historyNumber === historyNumber && header.revision > revision)
+      header.epochNumber > epochNumber ||
+      (header.epochNumber === epochNumber && header.revision > revision)
     ) {
       this.highestHeader = header;
     }

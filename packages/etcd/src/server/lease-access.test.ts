@@ -80,7 +80,7 @@ function attachTo(lease: bigint, user: string, ...keys: string[]): Promise<unkno
   return backend.txn({ success }, callOf(user));
 }
 
-/** With the id 0n, the authority chooses an id, and the lease belongs to the user. */
+/** With the id 0n, the server chooses an id, and the lease belongs to the user. */
 async function grant(user: string, id = LEASE): Promise<bigint> {
   const view = backend.authorizedView(callOf(user), []);
   return (await view.grantLease({ id, ttlMs: 60_000 })).id;

@@ -12,7 +12,7 @@ export function overrideKv(kv: Kv, methods: Partial<Kv>): Kv {
     revokeLease: (id, call) => kv.revokeLease(id, call),
     leaseInfo: (id, call) => kv.leaseInfo(id, call),
     compact: (revision, call) => kv.compact(revision, call),
-    raiseHistory: (historyNumber, call) => kv.raiseHistory(historyNumber, call),
+    raiseEpoch: (epochNumber, call) => kv.raiseEpoch(epochNumber, call),
     status: (call) => kv.status(call),
     close: () => kv.close(),
     [Symbol.asyncDispose]: () => kv.close(),

@@ -61,8 +61,8 @@ interface Suite {
   readonly skip?: Readonly<Record<string, string>>;
 }
 
-/** Groups that need a server of their own, because they raise the history number. */
-const ALONE: ReadonlySet<string> = new Set(['a restored authority']);
+/** Groups that need a server of their own, because they raise the epoch number. */
+const ALONE: ReadonlySet<string> = new Set(['a restored backend']);
 
 function register({ name, open, oneBackend = false, skip = {} }: Suite): void {
   // The cases wait for leases in real time, so they wait together.
@@ -119,6 +119,6 @@ describe.skipIf(!process.env.HOLDFAST_TEST_LONG)('(long: HOLDFAST_TEST_LONG=1)',
     name: 'our server, by a user of a tenant',
     open: openForTenant,
     oneBackend: true,
-    skip: { 'a restored authority': 'only an operator raises the history number' },
+    skip: { 'a restored backend': 'only an operator raises the epoch number' },
   });
 });

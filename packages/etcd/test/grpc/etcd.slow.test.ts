@@ -57,7 +57,7 @@ describe.skipIf(!installed('etcd'))('etcd (Debian)', () => {
     await client.unary(KVService.Put, { key: utf8('a'), value: utf8('1'), lease: lease.ID });
     const found = await range('a');
     expect(found.kvs[0]).toMatchObject({ version: 1, lease: lease.ID });
-    expect(found.header).toEqual({ revision: found.kvs[0]!.modRevision, historyNumber: 0 });
+    expect(found.header).toEqual({ revision: found.kvs[0]!.modRevision, epochNumber: 0 });
     const gone = await client.unary(KVService.DeleteRange, { key: utf8('a'), prevKv: true });
     expect([gone.deleted, text(gone.prevKvs[0]!.value)]).toEqual([1, '1']);
     expect((await range('a')).count).toBe(0);

@@ -51,7 +51,7 @@ describe('verdicts', () => {
     await kv.keepAlive(lease.id);
     expect((await kv.leaseInfo(lease.id)).id).toBe(lease.id);
     await kv.revokeLease(lease.id);
-    await kv.raiseHistory(1);
+    await kv.raiseEpoch(1);
     await kv.compact((await kv.status()).header.revision);
     expect((await kv.range({ key })).count).toBe(1);
     expect([kv.calls(), kv.calls('txn')]).toEqual([9, 1]);

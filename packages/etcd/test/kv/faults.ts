@@ -132,9 +132,9 @@ export class FaultyKv extends KvWrapper {
     );
   }
 
-  override raiseHistory(historyNumber: number, options?: RaiseOptions): Promise<Header> {
-    return this.#call('raiseHistory', historyNumber, options, (options) =>
-      this.inner.raiseHistory(historyNumber, options),
+  override raiseEpoch(epochNumber: number, options?: RaiseOptions): Promise<Header> {
+    return this.#call('raiseEpoch', epochNumber, options, (options) =>
+      this.inner.raiseEpoch(epochNumber, options),
     );
   }
 

@@ -78,8 +78,8 @@ export class KvWrapper implements Kv {
     return this.inner.compact(revision, options);
   }
 
-  raiseHistory(historyNumber: number, options?: RaiseOptions): Promise<Header> {
-    return this.inner.raiseHistory(historyNumber, options);
+  raiseEpoch(epochNumber: number, options?: RaiseOptions): Promise<Header> {
+    return this.inner.raiseEpoch(epochNumber, options);
   }
 
   status(options?: CallOptions): Promise<Status> {

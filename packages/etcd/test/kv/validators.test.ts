@@ -42,7 +42,7 @@ const put = (pair: KeyValue, prevKv?: KeyValue): Event => ({
 });
 const remove = (pair: KeyValue): Event => ({ type: 'delete', kv: pair });
 const batch = (revision: number, ...events: Event[]): WatchBatch => ({
-  header: { revision, historyNumber: 0 },
+  header: { revision, epochNumber: 0 },
   events,
 });
 const request: WatchRequest = { ...prefixRange(utf8('p/')), startRevision: 2 };

@@ -37,7 +37,7 @@ export interface Requests {
   readonly revokeLease: LeaseId;
   readonly leaseInfo: LeaseId;
   readonly compact: Revision;
-  readonly raiseHistory: number;
+  readonly raiseEpoch: number;
   readonly status: undefined;
 }
 

@@ -15,7 +15,7 @@ const MODULES = [
   ...['message-reader', 'request', 'response', 'status', 'timeout'].map((m) => `grpc/${m}`),
   ...['codec', 'json', 'json-text'].map((m) => `messages/${m}`),
 ];
-const GENERATED = ['auth', 'authority', 'election', 'health', 'kv', 'lock', 'rpc'];
+const GENERATED = ['auth', 'election', 'extensions', 'health', 'kv', 'lock', 'rpc'];
 
 /**
  * Plants the mutant. Throws if the text to change no longer exists, because a mutant without a

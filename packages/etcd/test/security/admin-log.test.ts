@@ -4,7 +4,7 @@ import { utf8 } from '../../../holdfast/src/base/bytes.ts';
 import { ManualClock } from '../../../holdfast/src/base/clock.ts';
 import { connect } from '../../../holdfast/src/client/client.ts';
 import {
-  AuthorityService,
+  ExtensionsService,
   AuthService,
   KVService,
   MaintenanceService,
@@ -30,7 +30,7 @@ test('each act of an operator has a line with the user, and reads have none', as
   await root.unary(AuthService.UserList, {});
   await root.unary(MaintenanceService.Alarm, { action: 0 });
   await root.unary(MaintenanceService.Alarm, { action: 2, alarm: 1 });
-  await root.unary(AuthorityService.RotateSigningKeys, { discard: true });
+  await root.unary(ExtensionsService.RotateSigningKeys, { discard: true });
   const snapshot = root.stream(MaintenanceService.Snapshot);
   snapshot.send({});
   snapshot.halfClose();

@@ -31,7 +31,7 @@ const OPEN_TO_USERS = new Set([
   '/etcdserverpb.Cluster/MemberList',
   '/etcdserverpb.Maintenance/Status',
   '/etcdserverpb.Maintenance/Alarm',
-  '/holdfastpb.Authority/Identify',
+  '/holdfastpb.Extensions/Identify',
 ]);
 
 const key = utf8('a');
@@ -63,8 +63,8 @@ const REQUESTS: Readonly<Record<string, object>> = {
   '/v3electionpb.Election/Resign': { leader },
   '/v3electionpb.Election/Leader': { name: key },
   '/v3electionpb.Election/Observe': { name: key },
-  '/holdfastpb.Authority/RaiseHistory': { historyNumber: 1 },
-  '/holdfastpb.Authority/SignToken': { key: utf8('a/4d'), lease: LEASE },
+  '/holdfastpb.Extensions/RaiseEpoch': { epochNumber: 1 },
+  '/holdfastpb.Extensions/SignToken': { key: utf8('a/4d'), lease: LEASE },
 };
 
 const requestFor = ({ path }: Method): object => REQUESTS[path] ?? {};
@@ -256,7 +256,7 @@ describe('the names of methods and routes', () => {
       'etcdserverpb.Maintenance',
       'etcdserverpb.Watch',
       'grpc.health.v1.Health',
-      'holdfastpb.Authority',
+      'holdfastpb.Extensions',
       'v3electionpb.Election',
       'v3lockpb.Lock',
     ]);

@@ -1,5 +1,5 @@
 /**
- * Fuzzes the verification of signed tokens. Signed tokens of several authorities are altered, mixed and presented
+ * Fuzzes the verification of signed tokens. Signed tokens of several servers are altered, mixed and presented
  * for other resources. A reference model that knows every issued signed token determines the expected
  * result.
  */

@@ -42,7 +42,7 @@ describe('records', () => {
     '"sinceMs":1e300',
     '"heldSinceMs":-1e16',
     '"heldSinceMs":9000000000000000',
-    '"sinceMs":1e999,"tokenOffset":-1e999,"era":0.5,"generation":1e999',
+    '"sinceMs":1e999,"tokenOffset":-1e999,"epoch":0.5,"generation":1e999',
   ])('a lock request with %s is reported as an ordinary holder', async (fields) => {
     const { url, kv, connectAs } = await serveMemory();
     const { token } = await (await connectAs('holder')).acquire('seat');

@@ -26,7 +26,7 @@ import { openMemoryKv } from '../../src/kv/memory/kv.ts';
 import { openKv } from '../../src/kv/open.ts';
 import { serve } from '../../src/server/serve.ts';
 import type { Method } from '../../src/wire/messages/descriptor.ts';
-import { AuthorityService, AuthService, KVService } from '../../src/wire/messages/methods.ts';
+import { ExtensionsService, AuthService, KVService } from '../../src/wire/messages/methods.ts';
 import { storedLockRequest } from '../lock-request-keys.ts';
 import { PASSWORDS, ServerFixture, type UserName } from './server-fixture.ts';
 
@@ -98,7 +98,7 @@ const listen = (server: Server): Promise<string> => listening(server, closing);
 /** Returns a clock that differs from the server's by `offsetMs`. */
 const clockAt = (offsetMs = 0): ManualClock => new ManualClock({ wallMs: Date.now() + offsetMs });
 
-async function authorityKeys(clock?: ManualClock): Promise<FetchedSigningKeys> {
+async function serverKeys(clock?: ManualClock): Promise<FetchedSigningKeys> {
   return await fetchSigningKeys(address(), clock ? { clock } : {});
 }
 
@@ -114,9 +114,9 @@ async function code(run: Promise<unknown>): Promise<string> {
 describe('a guard that requires signed tokens', () => {
   test('admits the holder of a lock and refuses every number that was only invented', async () => {
     const grant = await (await client()).acquire(RESOURCE);
-    const service = await guarded({ keys: await authorityKeys(), required: true }, clockAt());
+    const service = await guarded({ keys: await serverKeys(), required: true }, clockAt());
     const forger = signingKeySet([
-      generateSigningKey((await authorityKeys()).verifiers.keys().next().value!),
+      generateSigningKey((await serverKeys()).verifiers.keys().next().value!),
     ]);
     const expiresAtMs = Date.now() + 60_000;
     const forged = signToken(forger, {
@@ -144,15 +144,15 @@ describe('a guard that requires signed tokens', () => {
   test('refuses a signed token of another resource, and with a name of its own admits it', async () => {
     const locks = await client();
     const other = await locks.acquire('a/invoices');
-    const service = await guarded({ keys: await authorityKeys(), required: true }, clockAt());
+    const service = await guarded({ keys: await serverKeys(), required: true }, clockAt());
     expect(await service.send(await signedOf(other), 'other')).toBe(403);
     expect(await service.send(await signedOf(await locks.acquire(RESOURCE)), 'own')).toBe(200);
   });
 
-  test('refuses as stale the signed token of a holder before, and of an older history', async () => {
+  test('refuses as stale the signed token of a holder before, and of an older epoch', async () => {
     const locks = await client();
     const clock = clockAt();
-    const service = await guarded({ keys: await authorityKeys(clock), required: true }, clock);
+    const service = await guarded({ keys: await serverKeys(clock), required: true }, clock);
     const first = await locks.acquire(RESOURCE);
     const firstSignedToken = await signedOf(first);
     await first.release();
@@ -161,24 +161,24 @@ describe('a guard that requires signed tokens', () => {
     expect(await service.send(secondSignedToken, 'second')).toBe(200);
     expect(await service.send(firstSignedToken, 'first, late')).toBe(409);
     await second.release();
-    await fixture.kv.raiseHistory(1);
+    await fixture.kv.raiseEpoch(1);
     const third = await locks.acquire(RESOURCE);
     expect(third.token).toBeGreaterThan(second.token);
-    // The new history has new keys, and the guard may fetch them again.
+    // The new epoch has new keys, and the guard may fetch them again.
     clock.advance(5_000);
     expect(await service.send(await signedOf(third), 'third')).toBe(200);
-    expect(await service.send(secondSignedToken, 'second, of the history before')).toBe(409);
+    expect(await service.send(secondSignedToken, 'second, of the epoch before')).toBe(409);
     expect(service.effects).toEqual(['second', 'third']);
   });
 
   test('admits a signed token that has travelled as JSON', async () => {
-    const service = await guarded({ keys: await authorityKeys(), required: true }, clockAt());
+    const service = await guarded({ keys: await serverKeys(), required: true }, clockAt());
     const grant = await (await client()).acquire(RESOURCE);
     expect(await service.send(JSON.stringify(await grant.signedToken()), 'x')).toBe(200);
   });
 
   test('refuses a signed token that has expired, by its own clock and with the allowance it was given', async () => {
-    const keys = await authorityKeys();
+    const keys = await serverKeys();
     const grant = await (await client()).acquire(RESOURCE);
     const { signed, validMs } = await grant.signedToken();
     expect(validMs).toBeGreaterThan(10_000);
@@ -190,7 +190,7 @@ describe('a guard that requires signed tokens', () => {
   });
 
   test('refuses everything when its clock is so far behind that it could not tell what has expired', async () => {
-    const keys = await authorityKeys();
+    const keys = await serverKeys();
     const grant = await (await client()).acquire(RESOURCE);
     const signed = await signedOf(grant);
     const behind = await guarded({ keys, required: true }, clockAt(-3_600_000));
@@ -201,13 +201,13 @@ describe('a guard that requires signed tokens', () => {
 
   test('admits what the key before signed and what the new one signs, after a rotation', async () => {
     const locks = await client();
-    const keys = await authorityKeys();
+    const keys = await serverKeys();
     const service = await guarded({ keys, required: true }, clockAt());
     const grant = await locks.acquire(RESOURCE);
     const before = await signedOf(grant);
     const root = fixture.client();
     const known = [...keys.verifiers.keys()];
-    const { keyId, published } = await root.unary(AuthorityService.RotateSigningKeys, {});
+    const { keyId, published } = await root.unary(ExtensionsService.RotateSigningKeys, {});
     // The guard already had the new key before it was used.
     expect(known).toContain(keyId);
     expect(published).toContain(known[0]);
@@ -221,11 +221,11 @@ describe('a guard that requires signed tokens', () => {
   test('fetches a key it does not know, and trusts none that was thrown away', async () => {
     const locks = await client();
     const clock = clockAt();
-    const keys = await authorityKeys(clock);
+    const keys = await serverKeys(clock);
     const service = await guarded({ keys, required: true }, clock);
     const grant = await locks.acquire(RESOURCE);
     const stolen = await signedOf(grant);
-    await fixture.client().unary(AuthorityService.RotateSigningKeys, { discard: true });
+    await fixture.client().unary(ExtensionsService.RotateSigningKeys, { discard: true });
     const { signed } = await grant.signedToken({ refresh: true });
     // The guard limits its fetches, whatever callers send.
     expect(await service.send(signed, 'too early')).toBe(403);
@@ -235,9 +235,9 @@ describe('a guard that requires signed tokens', () => {
     expect(service.effects).toEqual(['new key']);
   });
 
-  test('goes on with the keys it has while the authority is away', async () => {
+  test('goes on with the keys it has while the server is away', async () => {
     const clock = clockAt();
-    const keys = await authorityKeys(clock);
+    const keys = await serverKeys(clock);
     const service = await guarded({ keys, required: true }, clock);
     const locks = await client();
     const signed = await signedOf(await locks.acquire(RESOURCE));
@@ -275,12 +275,12 @@ describe('the server signs only what is true', () => {
       waiter = kvs.find((kv) => kv.createRevision !== holder.token);
     }
     const { key, lease } = waiter;
-    await expect(root.unary(AuthorityService.SignToken, { key, lease })).rejects.toThrow(
+    await expect(root.unary(ExtensionsService.SignToken, { key, lease })).rejects.toThrow(
       'still waiting',
     );
     await holder.release();
     const grant = await waiting;
-    const signedToken = await root.unary(AuthorityService.SignToken, { key, lease });
+    const signedToken = await root.unary(ExtensionsService.SignToken, { key, lease });
     expect(signedToken.token).toBe(grant.token);
   });
 
@@ -327,7 +327,7 @@ describe('the server signs only what is true', () => {
     for (let at = 0; at < 20; at++) await locks.acquire(`a/${at}`);
     const grant = await locks.acquire('a');
     expect((await grant.signedToken()).resource).toBe('a');
-    const second = fixture.client().unary(AuthorityService.SignToken, { key: utf8('a/7a3f') });
+    const second = fixture.client().unary(ExtensionsService.SignToken, { key: utf8('a/7a3f') });
     await expect(second).rejects.toThrow('no lock request');
   });
 
@@ -362,9 +362,9 @@ describe('the server signs only what is true', () => {
     const lock = JSON.stringify({ name, lease: ID });
     const { key } = JSON.parse(await (await fixture.json('/v3/lock/lock', lock)).text());
     const body = JSON.stringify({ key, lease: ID });
-    const answer = JSON.parse(await (await fixture.json('/v3/authority/sign-token', body)).text());
+    const answer = JSON.parse(await (await fixture.json('/v3/extensions/sign-token', body)).text());
     expect(answer).toMatchObject({ resource: RESOURCE, token: expect.stringMatching(/^\d+$/) });
-    const service = await guarded({ keys: await authorityKeys(), required: true }, clockAt());
+    const service = await guarded({ keys: await serverKeys(), required: true }, clockAt());
     expect(await service.send(answer.signed, 'by JSON')).toBe(200);
   });
 
@@ -410,7 +410,7 @@ describe('with access control', () => {
         expect(await code(other.signToken({ key, lease, token }))).toBe('lock-lost');
       }
     }
-    const service = await guarded({ keys: await authorityKeys(), required: true }, clockAt());
+    const service = await guarded({ keys: await serverKeys(), required: true }, clockAt());
     expect(await service.send(await signedOf(grant), 'ann')).toBe(200);
   });
 
@@ -430,7 +430,7 @@ describe('with access control', () => {
     const bank = await (await client('bank/bob', 'secret')).acquire(RESOURCE);
     const own = await (await as('root')).acquire(RESOURCE);
     expect((await shop.signedToken()).tenant).toBe('shop');
-    const keys = await authorityKeys();
+    const keys = await serverKeys();
     const signedTokens = [await signedOf(shop), await signedOf(bank), await signedOf(own)];
     const admitted = async (rule: SignedTokenRule): Promise<number[]> => {
       const service = await guarded({ required: true, ...rule }, clockAt());
@@ -499,7 +499,7 @@ describe('the public keys', () => {
   });
 });
 
-describe('an authority that cannot sign', () => {
+describe('a server that cannot sign', () => {
   test('fails with the code unsupported', async () => {
     const kv = await openMemoryKv();
     const locks = await connect(etcdBackend(kv));

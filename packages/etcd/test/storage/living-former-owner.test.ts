@@ -238,7 +238,7 @@ test.each([
   await last.close();
 });
 
-test('a former owner records no history number in a new store at its path', async () => {
+test('a former owner records no epoch number in a new store at its path', async () => {
   const path = join(directory, 'store');
   const former = await openFileKv(path);
   const { record } = FileStore.prototype;
@@ -248,7 +248,7 @@ test('a former owner records no history number in a new store at its path', asyn
     mkdirSync(path);
     record.call(this, reached);
   });
-  await expect(former.raiseHistory(9_000)).rejects.toThrow('taken over');
+  await expect(former.raiseEpoch(9_000)).rejects.toThrow('taken over');
   spy.mockRestore();
   await former.close();
   expect(readdirSync(path)).toEqual([]);

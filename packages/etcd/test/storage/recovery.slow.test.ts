@@ -21,7 +21,7 @@ import { eventually } from '../../../../test/support/waiting.ts';
 import { putUint32, utf8 } from '../../../holdfast/src/base/bytes.ts';
 import { ManualClock } from '../../../holdfast/src/base/clock.ts';
 import { restore } from '../../../holdfast/src/cli/store/formats.ts';
-import { historyNumberByClock } from '../../../holdfast/src/model/new-history.ts';
+import { epochNumberByClock } from '../../../holdfast/src/model/new-epoch.ts';
 import type { Token } from '../../../holdfast/src/model/token.ts';
 import { Checkpoints } from '../../../holdfast/src/storage/file/checkpoint/checkpoints.ts';
 import {
@@ -161,7 +161,7 @@ test('a disk failure during a write does not prevent the store from closing', as
   await kv.close();
 });
 
-test('an older copy of the data beside the present file "era" is refused, again and again', async () => {
+test('an older copy of the data beside the present file "epoch" is refused, again and again', async () => {
   const kv = await openFileKv(directory, { checkpointEveryBytes: 2 ** 30 });
   await put(kv, 'k1');
   const older = segmentsIn(directory).map((name) => join(directory, segmentFile(name)));
@@ -185,18 +185,18 @@ test('progress is recorded within a second, in case of a crash', async () => {
   await kv.close();
 });
 
-test('a former owner that was stopped while it wrote "era" undoes nothing', () => {
-  raiseProgressFile(directory, 1, { historyNumber: 0, term: 1, sequence: 7 });
-  const before = readFileSync(join(directory, 'era'), 'utf8');
-  raiseProgressFile(directory, 2, { historyNumber: 3, term: 2, sequence: 9 });
-  const after = readFileSync(join(directory, 'era'), 'utf8');
+test('a former owner that was stopped while it wrote "epoch" undoes nothing', () => {
+  raiseProgressFile(directory, 1, { epochNumber: 0, term: 1, sequence: 7 });
+  const before = readFileSync(join(directory, 'epoch'), 'utf8');
+  raiseProgressFile(directory, 2, { epochNumber: 3, term: 2, sequence: 9 });
+  const after = readFileSync(join(directory, 'epoch'), 'utf8');
   // The line that the first owner was about to write.
   const line = (text: string, at: number): string => text.split('\n')[at]!;
   expect(line(after, 1)).toBe(line(before, 1));
   expect(line(after, 2)).not.toBe(line(before, 2));
   raiseProgressFile(directory, 1, { sequence: 8 });
   expect(readProgressFile(directory)).toEqual({
-    historyNumber: 3,
+    epochNumber: 3,
     term: 2,
     sequence: 9,
     revision: 0,
@@ -399,19 +399,19 @@ test('two restores repeat no token, although the store once had a clock that was
   const first = await restore(backup, join(directory, 'first'), { clock });
   clock.advance(1_000);
   const second = await restore(backup, join(directory, 'second'), { clock });
-  expect([second.historyNumber, second.revision - first.revision]).toEqual([
-    first.historyNumber,
+  expect([second.epochNumber, second.revision - first.revision]).toEqual([
+    first.epochNumber,
     100_000,
   ]);
 });
 
-describe('a copy without the file "era" repeats no token', () => {
-  /** A copy, and the last token that the original has granted since. Its history number follows from the clock. */
+describe('a copy without the file "epoch" repeats no token', () => {
+  /** A copy, and the last token that the original has granted since. Its epoch number follows from the clock. */
   async function makeCopy(backup: Uint8Array[]): Promise<{ copy: string; last: Token }> {
     const [path, copy] = [join(directory, 'original'), join(directory, 'copy')];
     await restore(backup, path);
     await grant(path);
-    cpSync(path, copy, { recursive: true, filter: (name) => !/era$|owner-|sock$/.test(name) });
+    cpSync(path, copy, { recursive: true, filter: (name) => !/epoch$|owner-|sock$/.test(name) });
     return { copy, last: await grant(path) };
   }
 
@@ -435,7 +435,7 @@ describe('a copy without the file "era" repeats no token', () => {
   test.each([
     ['an opening', (copy: string) => openFileKv(copy)],
     ['a restore', (copy: string, backup: Uint8Array[]) => restore(backup, copy)],
-  ])('after %s that failed before its new history was durable', async (_, fail) => {
+  ])('after %s that failed before its new epoch was durable', async (_, fail) => {
     const backup = await makeBackup();
     const { copy, last } = await makeCopy(backup);
     const write = vi.spyOn(Checkpoints.prototype, 'write').mockRejectedValueOnce(new Error('EIO'));
@@ -444,13 +444,13 @@ describe('a copy without the file "era" repeats no token', () => {
     expect(await grant(copy)).toBeGreaterThan(last);
   });
 
-  test('and its new history number follows from the clock of the store', async () => {
+  test('and its new epoch number follows from the clock of the store', async () => {
     const { copy } = await makeCopy(await makeBackup());
     const wallMs = Date.UTC(2040, 0, 1);
     const kv = await openFileKv(copy, { clock: new ManualClock({ wallMs }) });
-    const { historyNumber } = (await kv.status()).header;
+    const { epochNumber } = (await kv.status()).header;
     await kv.close();
-    expect(historyNumber).toBe(historyNumberByClock(wallMs));
+    expect(epochNumber).toBe(epochNumberByClock(wallMs));
   });
 });
 

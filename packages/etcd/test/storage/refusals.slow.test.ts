@@ -129,7 +129,7 @@ describe('a directory that is no store', () => {
   test.each(['"postgres://app:secret@db/shop"', ' etcd://a:2379', "'./locks'", 'URL=etcd://a'])(
     'is a URL with something before it: %s',
     (url) =>
-      expect(() => pathOf(url)).toThrow(/^the URL of the authority begins with .*: remove it$/),
+      expect(() => pathOf(url)).toThrow(/^the URL of the backend begins with .*: remove it$/),
   );
 
   test.each(['undefined', '$URL', 'port=5432 host=db', 'postgres//db'])(
@@ -197,8 +197,8 @@ describe('a file that is', () => {
   });
 
   test('altered: the progress file', async () => {
-    flip(join(path, 'era'), 4);
-    await expectRejection({ code: 'corrupt', message: /era is damaged/ });
+    flip(join(path, 'epoch'), 4);
+    await expectRejection({ code: 'corrupt', message: /epoch is damaged/ });
   });
 
   test('missing: the checkpoint', async () => {
@@ -218,15 +218,15 @@ describe('a file that is', () => {
 
   test('missing: all but the progress file', async () => {
     for (const name of readdirSync(path)) {
-      if (name !== 'era') rmSync(join(path, name));
+      if (name !== 'epoch') rmSync(join(path, name));
     }
     await expectRejection({ code: 'corrupt', message: /restore a backup/ });
   });
 
   test('missing: the progress file alone, which is made again', async () => {
-    rmSync(join(path, 'era'));
+    rmSync(join(path, 'epoch'));
     await (await openFileKv(path)).close();
-    expect(readFileSync(join(path, 'era'), 'utf8')).toContain('owner 4');
+    expect(readFileSync(join(path, 'epoch'), 'utf8')).toContain('owner 4');
   });
 
   test('copied back as a whole: it goes on above all that was granted since, each time', async () => {
@@ -290,10 +290,10 @@ describe('a file that is', () => {
     const kv = await openFileKv(path, SIZES);
     for (let i = 0; i < 50; i++) await put(kv, `third/${i}`, 100);
     await kv.close();
-    const progress = readFileSync(join(path, 'era'));
+    const progress = readFileSync(join(path, 'epoch'));
     rmSync(path, { recursive: true });
     renameSync(copy, path);
-    writeFileSync(join(path, 'era'), progress);
+    writeFileSync(join(path, 'epoch'), progress);
     await expectRejection({
       code: 'corrupt',
       message: /older.*restore a backup.*no token is granted twice/s,
@@ -308,8 +308,8 @@ describe('a file that is', () => {
     flip(newestCheckpoint(), 2_000);
     flip(newestSegment(), 20);
     await restore(backup, path);
-    const { historyNumber, records } = await verifyStore(path);
-    expect(historyNumber).toBeGreaterThan(0);
+    const { epochNumber, records } = await verifyStore(path);
+    expect(epochNumber).toBeGreaterThan(0);
     expect(records).toBeGreaterThan(50);
     await (await openFileKv(path)).close();
   });
@@ -489,19 +489,19 @@ test('the copy of a store without writes can be loaded again directly after its 
   expect(await loadStore(copy, SERVER_FORMAT)).toMatchObject({ isForeign: false });
 });
 
-test('a call that has recorded a history number is not reported as rejected', async () => {
+test('a call that has recorded an epoch number is not reported as rejected', async () => {
   await using kv = await openFileKv(path, SIZES);
   const caller = new AbortController();
-  const raising = kv.raiseHistory(9, { signal: caller.signal });
+  const raising = kv.raiseEpoch(9, { signal: caller.signal });
   caller.abort();
   await expect(raising).rejects.toMatchObject({ outcome: 'unknown' });
 });
 
-test('a history number that cannot be recorded is not used', async () => {
+test('an epoch number that cannot be recorded is not used', async () => {
   await using kv = await openFileKv(path, SIZES);
-  const record = readFileSync(join(path, 'era'));
-  writeFileSync(join(path, 'era'), 'damaged');
-  await expect(kv.raiseHistory(9)).rejects.toMatchObject({ outcome: 'rejected' });
-  writeFileSync(join(path, 'era'), record);
-  expect((await kv.status()).header.historyNumber).toBe(0);
+  const record = readFileSync(join(path, 'epoch'));
+  writeFileSync(join(path, 'epoch'), 'damaged');
+  await expect(kv.raiseEpoch(9)).rejects.toMatchObject({ outcome: 'rejected' });
+  writeFileSync(join(path, 'epoch'), record);
+  expect((await kv.status()).header.epochNumber).toBe(0);
 });

@@ -1,4 +1,4 @@
-/** A second restore on one day keeps the history number, so only the leases show that history was lost. */
+/** A second restore on one day keeps the epoch number, so only the leases show that data was lost. */
 import { execSync } from 'node:child_process';
 import { mkdtempSync, rmSync } from 'node:fs';
 import { tmpdir } from 'node:os';
@@ -41,13 +41,13 @@ test('a restored lease keeps its keys, but cannot be renewed', async () => {
   expect((await target.leaseInfo(id)).remainingTtlMs).toBeGreaterThan(60_000);
 });
 
-test('after an interrupted restore, the history number does not pass that of the next restore on that day', async () => {
+test('after an interrupted restore, the epoch number does not pass that of the next restore on that day', async () => {
   const path = mkdtempSync(join(tmpdir(), 'holdfast-restored-'));
   onTestFinished(() => rmSync(path, { recursive: true, force: true }));
   await (await openFileKv(path)).close();
-  raiseProgressFile(path, readProgressFile(path)!.term, { historyNumber: 5 });
+  raiseProgressFile(path, readProgressFile(path)!.term, { epochNumber: 5 });
   const kv = await openFileKv(path);
-  expect((await kv.status()).header.historyNumber).toBe(5);
+  expect((await kv.status()).header.epochNumber).toBe(5);
   await kv.close();
 });
 

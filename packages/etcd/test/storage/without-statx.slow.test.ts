@@ -14,7 +14,7 @@ test.skipIf(!locate('strace'))('without `statx`, a store does not take itself fo
     for (let start = 0; start < 2; start++) {
       const store = await openFileKv(${JSON.stringify(path)});
       const { header } = await store.txn({ success: [{ type: 'put', key: Uint8Array.of(1) }] });
-      console.log(header.historyNumber);
+      console.log(header.epochNumber);
       await store.close();
     }`;
   const fault = ['-f', '--seccomp-bpf', '-e', 'trace=statx', '-e', 'inject=statx:error=ENOSYS'];

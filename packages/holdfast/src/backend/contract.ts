@@ -9,7 +9,7 @@
  * Any request may be lost, repeated or late. The client repeats a request after an error for which `isTransient` holds.
  * The client aborts `signal` when it has given up on an answer.
  *
- * A loss of data begins a new history. The sessions of older histories get no more grants, and can only end. The names
+ * A loss of data begins a new epoch. The sessions of older epochs get no more grants, and can only end. The names
  * that they hold stay taken until then, so that their holders still stop first. Every operation on such a hold answers
  * `not-held`, except `break`.
  *
@@ -93,11 +93,11 @@ export interface Backend extends AsyncDisposable {
   status(signal?: AbortSignal): Promise<Status>;
 
   /**
-   * Begins a new history after a restore, a copy or an adoption. It does nothing unless the present history is `after`,
+   * Begins a new epoch after a restore, a copy or an adoption. It does nothing unless the present epoch is `after`,
    * so it is safe to repeat.
    * @beta
    */
-  beginHistory(request: HistoryRequest, signal?: AbortSignal): Promise<Status>;
+  beginEpoch(request: EpochRequest, signal?: AbortSignal): Promise<Status>;
 
   /** Signs the token of an exclusive holder. Only on Holdfast servers. Errors: `lock-lost`, `unsupported`. @beta */
   signToken?(session: SessionId, hold: Hold, signal?: AbortSignal): Promise<SignedToken>;
@@ -122,7 +122,7 @@ export interface Backend extends AsyncDisposable {
 
 /** @beta */
 export interface BackendLocation {
-  readonly authority: string;
+  readonly backendId: string;
   readonly schema: string;
   /** The role of the backend's connections, quoted for SQL. */
   readonly role: string;
@@ -211,12 +211,12 @@ export interface SessionRequest {
 /** @beta */
 export interface Origin {
   /**
-   * The name of the backend's data. Guards remember it, and refuse tokens of other authorities. Copies and backups keep
+   * The name of the backend's data. Guards remember it, and refuse tokens of other backends. Copies and backups keep
    * the name. It is absent if the user may not read it.
    */
-  readonly authority?: string | undefined;
-  /** The id of the present history, which changes after a loss of data. These ids have no order. */
-  readonly history: string;
+  readonly backendId?: string | undefined;
+  /** The id of the present epoch, which changes after a loss of data. These ids have no order. */
+  readonly epoch: string;
 }
 
 /** @beta */
@@ -228,18 +228,18 @@ export interface OpenedSession extends Origin {
 
 /** @beta */
 export interface Status extends Origin {
-  /** An upper bound of all tokens and versions that the backend remembers, and of the `above` of each `beginHistory`. */
+  /** An upper bound of all tokens and versions that the backend remembers, and of the `above` of each `beginEpoch`. */
   readonly lastToken: Token;
 }
 
 /** @beta */
-export interface HistoryRequest {
-  /** The history that the new one replaces. */
+export interface EpochRequest {
+  /** The epoch that the new one replaces. */
   readonly after: string;
   /** All later tokens are above this one, and above the backend's last token. */
   readonly above: Token;
-  /** Replaces the name of the authority. */
-  readonly authority?: string | undefined;
+  /** Replaces the backend ID. */
+  readonly backendId?: string | undefined;
 }
 
 /**
@@ -279,7 +279,7 @@ export type Operation =
    */
   | { readonly type: 'move'; readonly id: LockRequestId; readonly hold: Hold }
   /**
-   * Removes a holder from one queue, even a holder of an older history. The holder gets the note, unless a full store
+   * Removes a holder from one queue, even a holder of an older epoch. The holder gets the note, unless a full store
    * drops it. The result is `done` or `not-held`.
    */
   | { readonly type: 'break'; readonly hold: Hold; readonly note: string }
@@ -312,7 +312,7 @@ export interface RequestOperation {
 export interface WriteOperation {
   readonly type: 'write';
   /**
-   * The versions that records must have. The client has read them in the history of this session. Version 0 stands for
+   * The versions that records must have. The client has read them in the epoch of this session. Version 0 stands for
    * a missing record.
    */
   readonly expect: readonly { readonly key: string; readonly version: Token }[];
@@ -388,7 +388,7 @@ export interface PrefixQuery {
 
 /** @beta */
 export interface Page<T> {
-  readonly history: string;
+  readonly epoch: string;
   readonly items: readonly T[];
   readonly hasMore: boolean;
 }
@@ -397,17 +397,17 @@ export interface Page<T> {
 export interface StoredRecord {
   readonly key: string;
   readonly value: string;
-  /** The version rises each time the key is stored, also across deletes. A new history may raise it. */
+  /** The version rises each time the key is stored, also across deletes. A new epoch may raise it. */
   readonly version: Token;
 }
 
 /**
  * The newest state of the records that have changed. Updates may skip states, but never split a write or go back within
- * a history.
+ * an epoch.
  * @beta
  */
 export interface RecordUpdate {
-  readonly history: string;
+  readonly epoch: string;
   /** Whether `records` replaces all records that the reader has. That is so in the first update, and after any gap. */
   readonly isWhole: boolean;
   readonly records: readonly StoredRecord[];

@@ -28,13 +28,13 @@ test('a lock stays taken for the rest of its time, and the next token is higher'
   const [from, to] = [await open({ clock }), await open({ clock })];
   await from.cooldown('a', '1h');
   clock.advance(1_800_000);
-  const { lastToken, authority } = await from.backend.status();
+  const { lastToken, backendId } = await from.backend.status();
   await copy(from.backend, to.backend);
   clock.advance(1_799_000);
   expect(await to.tryAcquire('a')).toBeUndefined();
   clock.advance(2_000);
   const grant = await to.acquire('a');
-  expect([grant.token > lastToken, grant.authorityName]).toEqual([true, authority]);
+  expect([grant.token > lastToken, grant.backendId]).toEqual([true, backendId]);
 });
 
 test('records that end with a session are left out', async () => {

@@ -5,7 +5,7 @@
  * cooldown lasts, and the holder stops before the next one starts. Waiters are not copied.
  */
 import { HoldfastError, invalidArgument } from '../model/errors.ts';
-import { REVISIONS_PER_MS } from '../model/new-history.ts';
+import { REVISIONS_PER_MS } from '../model/new-epoch.ts';
 import { SIGNER_KEY } from '../model/signer-key.ts';
 import {
   type Backend,
@@ -26,7 +26,7 @@ export interface CopyOptions {
   /** Allow a target that contains what an earlier copy of the same source has left there. */
   readonly resumes?: boolean | undefined;
   /** Let the target keep its own backend ID instead of taking the source's. */
-  readonly keepsAuthority?: boolean | undefined;
+  readonly keepsBackendId?: boolean | undefined;
 }
 
 export interface Copied {
@@ -51,10 +51,10 @@ const ADVICE_MARGIN = 3_600_000 * REVISIONS_PER_MS;
 export async function copy(
   from: Backend,
   to: Backend,
-  { intoNonEmpty, resumes = false, keepsAuthority }: CopyOptions = {},
+  { intoNonEmpty, resumes = false, keepsBackendId }: CopyOptions = {},
 ): Promise<Copied> {
   const before = await from.status();
-  const wanted = keepsAuthority ? { ...before, authority: undefined } : before;
+  const wanted = keepsBackendId ? { ...before, backendId: undefined } : before;
   if (!intoNonEmpty && !(await (resumes ? canResume(from, to, wanted) : isEmpty(to))))
     throw invalidArgument(
       'the target has records or locks: copy into an empty one, or pass --into-non-empty',
@@ -95,16 +95,16 @@ async function canResume(from: Backend, to: Backend, wanted: Status): Promise<bo
   return unmatched.size === 0;
 }
 
-function continues(target: Status, { lastToken, authority }: Status): boolean {
-  return target.lastToken >= lastToken && (!authority || target.authority === authority);
+function continues(target: Status, { lastToken, backendId }: Status): boolean {
+  return target.lastToken >= lastToken && (!backendId || target.backendId === backendId);
 }
 
 async function continueTokens(to: Backend, source: Status): Promise<void> {
-  const { lastToken, authority } = source;
+  const { lastToken, backendId } = source;
   const target = await to.status();
   if (continues(target, source)) return;
-  const request = { after: target.history, above: lastToken, authority };
-  const begun = await to.beginHistory(request).catch(async (error) => {
+  const request = { after: target.epoch, above: lastToken, backendId };
+  const begun = await to.beginEpoch(request).catch(async (error) => {
     // A tenant may take the name, but not raise the tokens. An administrator can do that before the copy.
     if (!HoldfastError.is(error, 'permission-denied')) throw error;
     const present = await to.status();
@@ -229,6 +229,6 @@ async function apply(
 async function isUnchanged(from: Backend, before: Status, records: number): Promise<boolean> {
   let count = 0;
   for await (const _ of lastingRecords(from)) count++;
-  const { history, lastToken } = await from.status();
-  return count === records && history === before.history && lastToken === before.lastToken;
+  const { epoch, lastToken } = await from.status();
+  return count === records && epoch === before.epoch && lastToken === before.lastToken;
 }

@@ -13,7 +13,7 @@ export {
   type LockRequestId,
   type RequestOperation,
   type ExactQuery,
-  type HistoryRequest,
+  type EpochRequest,
   type Hold,
   type Identity,
   isTransient,

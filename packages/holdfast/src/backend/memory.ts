@@ -7,7 +7,7 @@ import { systemClock, systemRandom } from '../base/node/system.ts';
 import type { Random } from '../base/random.ts';
 import { compareText } from '../base/text.ts';
 import type { OptionNames } from '../model/options.ts';
-import { newTestAuthority, testAuthorities } from '../test-authority.ts';
+import { newTestBackendId, testBackendIds } from '../test-backend-id.ts';
 import type { Backend, PrefixQuery } from './contract.ts';
 import { LocalBackend } from './local/backend.ts';
 import type { LocalStore, RecordRow, Tables } from './local/tables.ts';
@@ -34,9 +34,9 @@ export async function open(_url: string, options?: MemoryOptions): Promise<Backe
 
 /** A backend for one test. Its grants leave nothing in a guarded database that hinders another backend. */
 export function openTestBackend(options?: MemoryOptions): Backend {
-  const authority = newTestAuthority();
-  const backend = openOnTables(new MemoryTables(), options, authority);
-  testAuthorities.set(backend.properties, authority);
+  const backendId = newTestBackendId();
+  const backend = openOnTables(new MemoryTables(), options, backendId);
+  testBackendIds.set(backend.properties, backendId);
   return backend;
 }
 
@@ -49,10 +49,10 @@ export function openMemoryBackend(options?: MemoryOptions): Backend {
 export function openOnTables(
   store: MemoryTables,
   { clock = systemClock, random = systemRandom }: MemoryOptions = {},
-  authority: string = toHex(random.bytes(8)),
+  backendId: string = toHex(random.bytes(8)),
 ): Backend {
-  const history = toHex(random.bytes(8));
-  const counters = { authority, history, lastToken: 0, lastSession: 0 };
+  const epoch = toHex(random.bytes(8));
+  const counters = { backendId, epoch, lastToken: 0, lastSession: 0 };
   const saved = { counters, sessions: [], places: [], ephemeral: [] };
   return new LocalBackend({
     properties: { name: 'memory', allowsPermanentRecords: true },

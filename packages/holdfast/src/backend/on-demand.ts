@@ -26,8 +26,8 @@ export class OnDemandBackend implements Backend {
   readonly records: Backend['records'] = async (...args) =>
     (await this.#backend()).records(...args);
   readonly status: Backend['status'] = async (...args) => (await this.#backend()).status(...args);
-  readonly beginHistory: Backend['beginHistory'] = async (...args) =>
-    (await this.#backend()).beginHistory(...args);
+  readonly beginEpoch: Backend['beginEpoch'] = async (...args) =>
+    (await this.#backend()).beginEpoch(...args);
   readonly locate: NonNullable<Backend['locate']> = async () => (await this.#backend()).locate?.();
   readonly notices: Backend['notices'] = (...args) =>
     this.#follow((backend) => backend.notices(...args));

@@ -109,7 +109,7 @@ describe.skipIf(!installed('redis-server'))('on Redis', () => {
     const before = Number(
       await out('lock', 'token', await out('lock', 'take', 'a', '--url', first)),
     );
-    const [query] = /\?authority=\w+$/.exec(await out('store', 'copy', first, url))!;
+    const [query] = /\?backendId=\w+$/.exec(await out('store', 'copy', first, url))!;
     expect((await run('ls')).said).toContain(query);
     expect(Number(await out('lock', 'token', 'a', '--url', url + query))).toBeGreaterThan(before);
     expect(await out('store', 'copy', url + query, last)).toBe('copied 1 records and 1 holders');
@@ -118,8 +118,8 @@ describe.skipIf(!installed('redis-server'))('on Redis', () => {
 
   test('advance raises the tokens, and adopt changes the name', async () => {
     await out('store', 'advance', '--above', String(2 ** 47));
-    expect(await out('store', 'adopt', url, 'shop')).toContain('?authority=shop');
-    const grant = await out('lock', 'take', 'a', '--url', `${url}?authority=shop`);
+    expect(await out('store', 'adopt', url, 'shop')).toContain('?backendId=shop');
+    const grant = await out('lock', 'take', 'a', '--url', `${url}?backendId=shop`);
     expect(grant).toContain('"shop"');
     expect(Number(await out('lock', 'token', grant))).toBeGreaterThan(2 ** 47);
   });
@@ -130,7 +130,7 @@ describe.skipIf(!installed('redis-server'))('on Redis', () => {
       memory: 'ok',
       persistence: 'warning',
       replicas: 'ok',
-      authority: 'warning',
+      backendId: 'warning',
     });
     expect(states(await checkRedis(`${url}?replicas=1`)).replicas).toBe('fault');
     await using _replica = await startReplica(server);
@@ -144,11 +144,11 @@ describe.skipIf(!installed('redis-server'))('on Redis', () => {
       'appendonly',
       'yes',
     );
-    expect(states(await checkRedis(`${url}?authority=shop`))).toMatchObject({
+    expect(states(await checkRedis(`${url}?backendId=shop`))).toMatchObject({
       memory: 'fault',
       persistence: 'ok',
       replicas: 'warning',
-      authority: 'ok',
+      backendId: 'ok',
     });
     await server.command('HIDDEN', 'SET', 'maxmemory-policy', 'noeviction', 'maxmemory', 1);
     expect(states(JSON.parse((await run('doctor', '--json')).out))).toMatchObject({

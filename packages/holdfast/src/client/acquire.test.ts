@@ -2,7 +2,7 @@
 import { describe, expect, it } from 'vitest';
 import { trackSettlement } from '../../../../test/suites/primitives/world.ts';
 import {
-  beginHistory,
+  beginEpoch,
   EXCLUSIVE,
   GRANTS,
   LOCKS,
@@ -130,7 +130,7 @@ it('a waiter leaves the queue with the error if its notices are refused', async 
   expect(await queues()).toMatchObject([{ waiters: [] }]);
 });
 
-it.each(['unavailable', 'history-regressed'] as const)(
+it.each(['unavailable', 'epoch-regressed'] as const)(
   'after %s, a waiter pauses, and then learns of its grant',
   async (code) => {
     const { locks, other, link, pass, finish } = await setUp();
@@ -145,7 +145,7 @@ it.each(['unavailable', 'history-regressed'] as const)(
   },
 );
 
-it.each(['its session has ended', 'a new history has begun'])(
+it.each(['its session has ended', 'a new epoch has begun'])(
   'a waiter joins again after %s',
   async (what) => {
     const { locks, other, backend, pass, finish, queues } = await setUp();
@@ -154,7 +154,7 @@ it.each(['its session has ended', 'a new history has begun'])(
     const waiting = locks.acquire('a', { onWait: ({ lost }) => lost && losses.push(lost) });
     await pass();
     const first = (await queues())[0]!.waiters[0]!;
-    await (what === 'its session has ended' ? backend.end(first.session) : beginHistory(backend));
+    await (what === 'its session has ended' ? backend.end(first.session) : beginEpoch(backend));
     await held.release();
     expect((await finish(waiting)).token).toBeGreaterThan(first.token);
     expect(losses).toHaveLength(1);

@@ -53,8 +53,8 @@ export class Grant implements AsyncDisposable {
   /** @internal */
   readonly session: Session;
   /**
-   * The certificate of the witnesses, if the lock has any. Its token, authority and key replace the backend's token,
-   * authority and session. @internal
+   * The certificate of the witnesses, if the lock has any. Its token, backend ID and key replace the backend's token,
+   * backend ID and session. @internal
    */
   readonly certification: Certification | undefined;
   readonly #init: GrantInit;
@@ -113,9 +113,9 @@ export class Grant implements AsyncDisposable {
     return this.#init.mode;
   }
 
-  /** Identifies the authority, because guards cannot compare tokens of different authorities. @internal */
-  get authorityName(): string | undefined {
-    return (this.certification ?? this.session).authority;
+  /** Identifies the backend, because guards cannot compare tokens of different backends. @internal */
+  get backendId(): string | undefined {
+    return (this.certification ?? this.session).backendId;
   }
 
   /** @internal */
@@ -230,9 +230,9 @@ export class Grant implements AsyncDisposable {
   };
 
   /**
-   * Returns the token with a signature of the authority, for guards that require it. Only for locks and
+   * Returns the token with a signature of the server, for guards that require it. Only for locks and
    * elections. Call it before each use, because signed tokens are short-lived; a valid one is cached. Errors:
-   * `unsupported` if the authority is not a Holdfast server, `lock-lost`.
+   * `unsupported` if the backend is not a Holdfast server, `lock-lost`.
    * @beta
    */
   readonly signedToken = (options?: SignedTokenOptions): Promise<SignedToken> => this.signedAt(0, options);
@@ -299,7 +299,7 @@ export class Grant implements AsyncDisposable {
   }
 
   toJSON(): GrantRecord {
-    const { lock, kind, mode, name, token, authorityName, holder, held } = this;
+    const { lock, kind, mode, name, token, backendId, holder, held } = this;
     return {
       lock,
       kind,
@@ -307,7 +307,7 @@ export class Grant implements AsyncDisposable {
       name,
       namespace: this.context.namespace || undefined,
       token,
-      authorityName,
+      backendId,
       holder,
       sessionId: this.sessionId,
       held,

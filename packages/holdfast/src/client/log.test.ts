@@ -3,7 +3,7 @@ import { ManualClock } from '../base/clock.ts';
 import { HoldfastError } from '../model/errors.ts';
 import { retryLogger, toLogFunction } from './log.ts';
 
-test('retries log the first failure and the first regressed history', () => {
+test('retries log the first failure and the first regressed epoch', () => {
   const lines: string[] = [];
   const logRetry = retryLogger(
     new ManualClock(),
@@ -12,8 +12,8 @@ test('retries log the first failure and the first regressed history', () => {
   );
   logRetry(new HoldfastError('unavailable', 'first'));
   logRetry(new HoldfastError('unavailable', 'repeated'));
-  logRetry(new HoldfastError('history-regressed', 'restored'));
-  logRetry(new HoldfastError('history-regressed', 'still restored'));
+  logRetry(new HoldfastError('epoch-regressed', 'restored'));
+  logRetry(new HoldfastError('epoch-regressed', 'still restored'));
   expect(lines).toEqual([
     expect.stringMatching(/^warn .*first/),
     expect.stringMatching(/^error .*restored/),

@@ -22,8 +22,8 @@ let hasWarned = false;
 
 /**
  * The default log. It emits a process warning for the first long wait, because a forgotten release or a stopped
- * authority would otherwise look like a program that hangs. It also warns about each error of a schedule, a job, a distribution or a leader,
- * since no call returns these errors, about work that is probably unprotected, and when another store has replaced the authority.
+ * backend would otherwise look like a program that hangs. It also warns about each error of a schedule, a job, a distribution or a leader,
+ * since no call returns these errors, about work that is probably unprotected, and when another store has replaced the backend.
  */
 function createDefaultLog(): Log {
   let replacedMessage: string | undefined;
@@ -32,7 +32,7 @@ function createDefaultLog(): Log {
     message,
     { waitedMs, isStandby, isAboutUsage, schedule, election, distribution, worker, error },
   ) => {
-    if (HoldfastError.is(error, 'history-regressed')) {
+    if (HoldfastError.is(error, 'epoch-regressed')) {
       // Every waiting call logs this error, so repeats are suppressed.
       if (error.message !== replacedMessage) warn(message);
       replacedMessage = error.message;
@@ -81,7 +81,7 @@ export function toLogFunction(target: Log | LevelLogger | undefined): Log {
 }
 
 /**
- * Logs the first failure of a request, and one more after `LONG_WAIT_MS`. The level of `history-regressed` is `error`,
+ * Logs the first failure of a request, and one more after `LONG_WAIT_MS`. The level of `epoch-regressed` is `error`,
  * because only an operator can fix it.
  */
 export function retryLogger(
@@ -91,14 +91,14 @@ export function retryLogger(
   sinceMs: number = clock.now(),
 ): (error: unknown) => void {
   let nextMs = 0;
-  let sawHistoryRegressed = false;
+  let sawEpochRegressed = false;
   return (error) => {
     const waitedMs = Math.round(clock.now() - sinceMs);
-    const isHistoryRegressed = HoldfastError.is(error, 'history-regressed');
-    const isNews = isHistoryRegressed && !sawHistoryRegressed;
-    sawHistoryRegressed ||= isHistoryRegressed;
+    const isEpochRegressed = HoldfastError.is(error, 'epoch-regressed');
+    const isNews = isEpochRegressed && !sawEpochRegressed;
+    sawEpochRegressed ||= isEpochRegressed;
     if (waitedMs < nextMs && !isNews) return;
     nextMs = waitedMs < LONG_WAIT_MS ? LONG_WAIT_MS : Number.POSITIVE_INFINITY;
-    log(isHistoryRegressed ? 'error' : 'warn', `${what}: ${error}`, { error, waitedMs });
+    log(isEpochRegressed ? 'error' : 'warn', `${what}: ${error}`, { error, waitedMs });
   };
 }

@@ -104,19 +104,19 @@ export class Reader {
   /** Waits until a record is deleted or replaced. Thousands of calls may wait for one, so they share a stream. */
   waitForChange(
     { key, version }: StoredRecord,
-    history: string,
+    epoch: string,
     signal: AbortSignal,
   ): Promise<void> {
     const follow = async (shared: AbortSignal): Promise<void> => {
-      let seen = { history, version };
+      let seen = { epoch, version };
       for await (const update of this.followRecords(key, shared)) {
         const record = update.records.find((one) => one.key === key);
         if (!record && !update.isWhole && !update.deleted.includes(key)) continue;
-        if (!record || (seen.history === update.history && seen.version !== record.version)) return;
-        seen = { history: update.history, version: record.version };
+        if (!record || (seen.epoch === update.epoch && seen.version !== record.version)) return;
+        seen = { epoch: update.epoch, version: record.version };
       }
     };
-    return this.#waits.join(`${history} ${version} ${key}`, follow, signal);
+    return this.#waits.join(`${epoch} ${version} ${key}`, follow, signal);
   }
 
   #read<T>(send: (signal: AbortSignal) => Promise<T>, signal: AbortSignal): Promise<T> {

@@ -9,8 +9,8 @@ import type { OperationResponse } from './session/batches.ts';
 import type { Session } from './session/session.ts';
 
 export interface Write extends Partial<Omit<WriteOperation, 'type'>> {
-  /** The history in which the expected versions were read. They mean nothing in another one. */
-  readonly history?: string | undefined;
+  /** The epoch in which the expected versions were read. They mean nothing in another one. */
+  readonly epoch?: string | undefined;
   /** The session of its ephemeral records. */
   readonly session?: Session | undefined;
 }
@@ -18,7 +18,7 @@ export interface Write extends Partial<Omit<WriteOperation, 'type'>> {
 /** Keys include the namespace. Returns `written`, `conflict` or `not-held`. */
 export function write(
   context: ClientContext,
-  { expect = [], holds = [], changes = [], history, session: given }: Write,
+  { expect = [], holds = [], changes = [], epoch, session: given }: Write,
   signal: AbortSignal,
 ): Promise<OperationResponse> {
   checkRequestSize([
@@ -26,10 +26,10 @@ export function write(
     ...holds.flatMap(({ name }) => [name, name]),
   ]);
   const send = async (session: Session): Promise<OperationResponse> => {
-    const isCurrent = history === undefined || history === session.history;
+    const isCurrent = epoch === undefined || epoch === session.epoch;
     if (isCurrent && changes.length > 0)
       return await session.send({ type: 'write', expect, holds, changes }, signal);
-    // If the histories differ, the read or the session is stale. A write without changes tells which: a stale session
+    // If the epochs differ, the read or the session is stale. A write without changes tells which: a stale session
     // fails, and is replaced. Its outcome is always known.
     const response = await session
       .send({ type: 'write', expect, holds, changes: [] }, signal)

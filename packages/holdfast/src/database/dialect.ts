@@ -24,13 +24,13 @@ export interface Dialect {
   /** Prepares the database, and proves that the client works as the guard expects. */
   open(): Promise<void>;
   /** Fails with `wrong-lock` if the database has the tokens of another backend. */
-  checkBackend(authority: string): Promise<void>;
+  checkBackend(backendId: string): Promise<void>;
   /** Whether a backend is installed in this schema of the database. */
   hasBackend?(schema?: string): Promise<boolean>;
   /** Sends nothing before the connection's `transact`. */
   createConnection(transaction: Transaction): Connection;
-  /** Runs before a grant's transaction, and records the grant's authority if that hasn't happened yet. */
-  pinAuthority?(grant: LockGrant, limits: Limits): Promise<void>;
+  /** Runs before a grant's transaction, and records the grant's backend ID if that hasn't happened yet. */
+  pinBackendId?(grant: LockGrant, limits: Limits): Promise<void>;
   /** Admits grants in a transaction that the application has begun. */
   checkForeignToken(tx: unknown, tokenCheck: TokenCheck): Promise<void>;
   /** Forgets unused marks. Returns false if more are left. */
@@ -61,8 +61,8 @@ export interface Connection extends TransactionDriver {
 
 /** Where the backend is in the guarded database, a transaction can hold names by itself: one commit, and no lease. */
 export interface TransactionLocks {
-  /** The authority of the backend, once `locate` has found that transactions can hold its names. */
-  readonly authority: string | undefined;
+  /** The ID of the backend, once `locate` has found that transactions can hold its names. */
+  readonly backendId: string | undefined;
   locate(): Promise<unknown>;
 }
 

@@ -17,7 +17,7 @@ import type { Fenceable } from '../model/grant.ts';
 import { checkOptions } from '../model/options.ts';
 import type { JobOperations } from '../model/jobs.ts';
 import type { Stores } from '../operator/stores.ts';
-import { isTestAuthority } from '../test-authority.ts';
+import { isTestBackendId } from '../test-backend-id.ts';
 import { Call } from './call.ts';
 import { Database, type DialectSource, type OpenTransaction, toTokenCheck } from './database.ts';
 import type { CanFollow, Following } from './follow-hook.ts';
@@ -127,8 +127,8 @@ export async function openHoldfast<Tx>(
 
 async function checkBackend({ locks, dialect, context }: Database): Promise<void> {
   const check = async (): Promise<void> => {
-    const authority = (await locks?.backend?.status())?.authority;
-    if (authority && !isTestAuthority(authority)) await dialect.checkBackend(authority);
+    const backendId = (await locks?.backend?.status())?.backendId;
+    if (backendId && !isTestBackendId(backendId)) await dialect.checkBackend(backendId);
   };
   await asActivity(context?.requests.activity, check);
 }

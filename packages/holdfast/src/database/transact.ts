@@ -204,7 +204,7 @@ class Round {
     if (!grant) return;
     if (verifyGrants && !grant.isReader)
       await this.#takeTurn(turnOfGrant(grant, this.#call.waitMs));
-    await database.dialect.pinAuthority?.(grant, { waitMs: this.#call.waitMs, signal });
+    await database.dialect.pinBackendId?.(grant, { waitMs: this.#call.waitMs, signal });
   }
 
   #takeTurn(request: TurnRequest): Promise<void> {

@@ -10,7 +10,7 @@ export const LEASE_MS_MAX = 60_000;
 /** The result of `openWitnesses` from `@holdfast/byzantine`, for the option `witnesses` of locks, elections and guards. @beta */
 export interface Witnesses {
   /** The name that guards pin. */
-  readonly authority: string;
+  readonly backendId: string;
   /** Returns `undefined` if the lock is taken and the request may not wait. @internal */
   certify(request: CertifyRequest, signal: AbortSignal): Promise<Certification | undefined>;
   /**
@@ -48,7 +48,7 @@ export interface VerifiedCertificate extends LeaseClaims {
 
 /** A lease at the witnesses, which renews itself. */
 export interface Certification extends Pick<LeaseClaims, 'token' | 'key'> {
-  readonly authority: string;
+  readonly backendId: string;
   /** The newest one. It opens nothing without a signed use. */
   readonly certificate: string;
   /** Reads the clock. */

@@ -14,7 +14,7 @@ export const ERROR_CODES = {
   unauthenticated: 'The credentials are missing, wrong or outdated.',
   'permission-denied': 'The caller may not do this.',
   'resource-exhausted': 'A limit or quota does not allow this request.',
-  unavailable: 'The authority cannot be reached or cannot answer now.',
+  unavailable: 'The backend cannot be reached or cannot answer now.',
   'deadline-exceeded': 'No answer came in time.',
   cancelled: 'The caller aborted, or an operator has cancelled the job or abandoned the effect.',
   closed: 'The client, backend or stream has been closed.',
@@ -24,8 +24,8 @@ export const ERROR_CODES = {
   'store-in-use': 'Another process owns this store.',
   'not-found': 'There is no such store, file, job or effect.',
   'storage-failed': 'The disk refused a write or a sync; the store stopped.',
-  'history-regressed':
-    'Either the authority was restored from older data (run `holdfast store advance`), or a different authority answers at its address.',
+  'epoch-regressed':
+    'Either the backend was restored from older data (run `holdfast store advance`), or a different backend answers at its address.',
   'not-acquired':
     'The lock, permit or leadership did not become free in time, or the stock has fewer free units than requested.',
   'session-lost': 'The session ended; what it held is gone.',

@@ -24,14 +24,14 @@ export interface GrantRecord {
   /** The client's namespace, if it has one. */
   readonly namespace?: string | undefined;
   readonly token: Token;
-  readonly authorityName: string | undefined;
+  readonly backendId: string | undefined;
   readonly holder: string;
   readonly sessionId: string;
   readonly held: boolean;
 }
 
-/** The length of an authority's name is limited, because guards store it. */
-export const AUTHORITY_NAME_LENGTH_MAX = 64;
+/** The length of a backend ID is limited, because guards store it. */
+export const BACKEND_ID_LENGTH_MAX = 64;
 const SESSION_ID_LENGTH_MAX = 64;
 
 /** A primitive whose grants exclude each other by name. */
@@ -47,9 +47,9 @@ export interface GrantData {
   readonly mode?: 'read' | 'write' | undefined;
   /** For semaphores: the number of the permit. */
   readonly slot?: number | undefined;
-  /** The name of the authority. Guards do not mix tokens of different authorities. */
-  readonly authorityName?: string | undefined;
-  /** The client's namespace, with which `lock` begins. The PostgreSQL guard allows each namespace its own authority. */
+  /** The backend ID. Guards do not mix tokens of different backends. */
+  readonly backendId?: string | undefined;
+  /** The client's namespace, with which `lock` begins. The PostgreSQL guard allows each namespace its own backend ID. */
   readonly namespace?: string | undefined;
   /**
    * Whether the token comes from a share of a stock or from `unique`. Such a token has no lease, so no backend lists its
@@ -120,7 +120,7 @@ export function validateGrant(
 ): ValidatedGrant {
   if (typeof grant !== 'object' || grant === null) throw invalid(grant);
   const { signed, resource, lock = resource, kind, slot } = grant as HeldGrant & Partial<SignedToken>;
-  const { token, authorityName, mode, sessionId, namespace, isPermanent } = grant as HeldGrant;
+  const { token, backendId, mode, sessionId, namespace, isPermanent } = grant as HeldGrant;
   // A live grant has its own `ensureHeld`. A grant parsed from text only records whether it was held.
   const { ensureHeld = (grant as HeldGrant).held === false ? throwEnded : undefined } =
     grant as HeldGrant;
@@ -130,11 +130,11 @@ export function validateGrant(
   const isValid =
     Array.isArray(locks) &&
     locks.length > 0 &&
-    // Different names with lone surrogates can be the same name to the authority.
+    // Different names with lone surrogates can be the same name to the backend.
     locks.every((name) => typeof name === 'string' && name.isWellFormed()) &&
-    [holder, authorityName, kind, signed, sessionId, namespace].every(isText) &&
+    [holder, backendId, kind, signed, sessionId, namespace].every(isText) &&
     locks.every((name) => name.startsWith(namespace ?? '')) &&
-    (authorityName?.length ?? 0) <= AUTHORITY_NAME_LENGTH_MAX &&
+    (backendId?.length ?? 0) <= BACKEND_ID_LENGTH_MAX &&
     (sessionId?.length ?? 0) <= SESSION_ID_LENGTH_MAX &&
     (mode === undefined || mode === 'read' || mode === 'write') &&
     (ensureHeld === undefined || typeof ensureHeld === 'function') &&
@@ -149,8 +149,8 @@ export function validateGrant(
     slot,
     sessionId: sessionId || undefined,
     holder,
-    // Clients in other languages send '' for a missing name. It must not replace the name of the real authority.
-    authorityName: authorityName || undefined,
+    // Clients in other languages send '' for a missing name. It must not replace the real backend ID.
+    backendId: backendId || undefined,
     namespace,
     isPermanent: isPermanent === true || undefined,
     mode,

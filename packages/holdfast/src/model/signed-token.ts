@@ -1,11 +1,11 @@
 /**
- * Tokens can be signed by their authority, so that a guard can reject an invented token. Without a signature,
+ * Tokens can be signed by their server, so that a guard can reject an invented token. Without a signature,
  * a client could present 2^53-1 once and lock out all real holders for ever.
  *
  *   hf1.KEY-ID.CLAIMS.SIGNATURE
  *
  * The claims are JSON. Claims and signature are encoded in base64url. The Ed25519 signature covers everything
- * before the last dot. A guard verifies it with public keys, without a connection to the authority.
+ * before the last dot. A guard verifies it with public keys, without a connection to the server.
  */
 import { fromBase64url, toBase64url } from '../base/base64url.ts';
 import { type Bytes, text, utf8 } from '../base/bytes.ts';
@@ -21,7 +21,7 @@ const CLAIM_LENGTH_MAX = 512;
 /** The longest name of a lock, with its namespace, and of a resource. */
 export const NAME_LENGTH_MAX = 512;
 
-/** The longest validity of a signed token. If a guard sees a longer one, its clock differs from the authority's. */
+/** The longest validity of a signed token. If a guard sees a longer one, its clock differs from the server's. */
 export const SIGNED_TOKEN_LIFE_MS_MAX = 600_000;
 /** The longest life that a reader accepts. Its clock may be a little behind that of the signer. */
 export const ACCEPTED_LIFE_MS_MAX: number = SIGNED_TOKEN_LIFE_MS_MAX + 60_000;
@@ -32,9 +32,9 @@ export interface SignedTokenClaims {
   readonly tenant: string;
   readonly resource: string;
   readonly holder: string;
-  /** The name of the authority; absent in signed tokens of earlier versions. */
-  readonly authority?: string | undefined;
-  /** On the authority's wall clock. A signed token may outlive its grant until this time. */
+  /** The backend ID; absent in signed tokens of earlier versions. */
+  readonly backendId?: string | undefined;
+  /** On the server's wall clock. A signed token may outlive its grant until this time. */
   readonly expiresAtMs: number;
 }
 
@@ -61,7 +61,7 @@ export interface SignedTokenExpectation {
   readonly tenant?: string | undefined;
   /** The token that was presented with the signature. The signed one must be equal. */
   readonly token?: Token | undefined;
-  /** The allowed difference between the clocks of guard and authority. @default 0 */
+  /** The allowed difference between the clocks of guard and server. @default 0 */
   readonly skewMs?: number | undefined;
   /** The longest accepted validity. @default no limit */
   readonly lifeMsMax?: number | undefined;
@@ -105,7 +105,7 @@ export function writeSignedToken(
     n: claims.tenant,
     r: claims.resource,
     h: claims.holder,
-    a: claims.authority,
+    a: claims.backendId,
     e: claims.expiresAtMs,
   });
   const signed = `${VERSION}.${keyId}.${toBase64url(utf8(body))}`;
@@ -114,8 +114,8 @@ export function writeSignedToken(
   throw invalidArgument('the names in these claims are too long for a signed token');
 }
 
-function checkClaims({ tenant, resource, holder, authority = '', expiresAtMs }: SignedTokenClaims): void {
-  for (const name of [tenant, resource, holder, authority]) {
+function checkClaims({ tenant, resource, holder, backendId = '', expiresAtMs }: SignedTokenClaims): void {
+  for (const name of [tenant, resource, holder, backendId]) {
     if (name.length > CLAIM_LENGTH_MAX) {
       const message = `a name in a signed token may have at most ${CLAIM_LENGTH_MAX} characters`;
       throw invalidArgument(message);
@@ -171,8 +171,8 @@ function readClaims(body: Bytes): SignedTokenClaims {
     if (typeof n === 'string' && typeof r === 'string' && typeof h === 'string') {
       if (typeof t === 'number' && Number.isSafeInteger(e)) {
         const token = parseToken(t);
-        const authority = typeof a === 'string' ? a : undefined;
-        return { token, tenant: n, resource: r, holder: h, authority, expiresAtMs: e as number };
+        const backendId = typeof a === 'string' ? a : undefined;
+        return { token, tenant: n, resource: r, holder: h, backendId, expiresAtMs: e as number };
       }
     }
   } catch {

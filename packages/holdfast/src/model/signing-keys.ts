@@ -1,5 +1,5 @@
 /**
- * The public keys that an authority publishes for guards: a JSON Web Key Set (RFC 7517) with Ed25519 keys
+ * The public keys that a server publishes for guards: a JSON Web Key Set (RFC 7517) with Ed25519 keys
  * (RFC 8037).
  */
 import { fromBase64url } from '../base/base64url.ts';

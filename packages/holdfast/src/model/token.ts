@@ -1,4 +1,4 @@
-/** Fencing tokens: positive safe integers that only rise. `new-history.ts` keeps them rising after a loss of data. */
+/** Fencing tokens: positive safe integers that only rise. `new-epoch.ts` keeps them rising after a loss of data. */
 import { HoldfastError } from './errors.ts';
 
 export type Token = number;

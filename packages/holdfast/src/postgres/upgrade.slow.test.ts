@@ -136,7 +136,7 @@ describe.skipIf(!hasPostgres)('upgrading a PostgreSQL schema', () => {
 
   const migrate = (url: string, token: number) =>
     withConnection({ url, hasSessionProxy: false }, ({ client }) =>
-      takeOver(client, { token, sessionId: 's', authorityName: 'a' }),
+      takeOver(client, { token, sessionId: 's', backendId: 'a' }),
     );
   const dump = (url: string, option: string) => execFileSync(locate('pg_dump')!, [option, url]);
   const load = (url: string, input: Buffer) =>
@@ -295,8 +295,8 @@ describe.skipIf(!hasPostgres)('upgrading a PostgreSQL schema', () => {
     await Promise.all([1, 2, 3].map(() => useLock(copy.url, copy.pool)));
     await migrate(copy.url, 1);
     await copy.pool.query(printSql());
-    const authority = 'select authority from holdfast.meta';
-    expect(await copy.value(authority)).not.toBe(await source.value(authority));
+    const backendId = 'select backend_id from holdfast.meta';
+    expect(await copy.value(backendId)).not.toBe(await source.value(backendId));
   });
 
   test('a data-only dump loads after the migrations', async () => {
@@ -305,8 +305,8 @@ describe.skipIf(!hasPostgres)('upgrading a PostgreSQL schema', () => {
     await copy.pool.query(printSql());
     load(copy.url, dump(source.url, '--data-only'));
     expect(await useLock(copy.url, copy.pool)).toBeGreaterThan(before);
-    const authority = 'select authority from holdfast.meta';
-    expect(await copy.value(authority)).toBe(await source.value(authority));
+    const backendId = 'select backend_id from holdfast.meta';
+    expect(await copy.value(backendId)).toBe(await source.value(backendId));
   });
 
   test('the backend gets no new name while a restore is under way', async () => {

@@ -29,6 +29,6 @@ function adviceFor(url: string): string {
   }
   // These messages omit the text, because it may contain a password.
   return /^["'\s]|:\/\//.test(url)
-    ? 'the URL of the authority begins with a quote, a space or other text before its scheme: remove it'
-    : 'the URL of the authority has no scheme: write file:./path or ./path for a directory, or postgres://… or etcd://…';
+    ? 'the URL of the backend begins with a quote, a space or other text before its scheme: remove it'
+    : 'the URL of the backend has no scheme: write file:./path or ./path for a directory, or postgres://… or etcd://…';
 }

@@ -3,7 +3,7 @@ import type {
   Backend,
   Batch,
   LockRequest,
-  HistoryRequest,
+  EpochRequest,
   Hold,
   Notice,
   OpenedSession,
@@ -31,7 +31,7 @@ export interface Requests {
   readonly followHolders: string;
   readonly followRecords: string;
   readonly status: undefined;
-  readonly beginHistory: HistoryRequest;
+  readonly beginEpoch: EpochRequest;
   readonly signToken: Hold;
 }
 
@@ -111,10 +111,10 @@ export class BackendWrapper implements Backend {
     );
   }
 
-  beginHistory(request: HistoryRequest, signal?: AbortSignal): Promise<Status> {
+  beginEpoch(request: EpochRequest, signal?: AbortSignal): Promise<Status> {
     return this.call(
-      { method: 'beginHistory', request },
-      (limit) => this.inner.beginHistory(request, limit),
+      { method: 'beginEpoch', request },
+      (limit) => this.inner.beginEpoch(request, limit),
       signal,
     );
   }

@@ -11,7 +11,7 @@ export const story = defineStory({
     // Each machine gets a backend of its own, and both backends claim to be the same one.
     `connect(await import('holdfast/testing').then(async (testing) => {
       const backend = testing.openMemoryBackend({ random: { bytes: (length) => new Uint8Array(length) } });
-      await backend.beginHistory({ after: (await backend.status()).history, above: 0, authority: 'one' });
+      await backend.beginEpoch({ after: (await backend.status()).epoch, above: 0, backendId: 'one' });
       return backend;
     })`,
   ],

@@ -11,7 +11,7 @@ import {
   type LockRequestId,
   type RequestOperation,
   compareText,
-  type HistoryRequest,
+  type EpochRequest,
   type Hold,
   Mailbox,
   type Mode,
@@ -33,7 +33,7 @@ import {
 
 interface Session extends SessionRequest {
   readonly id: SessionId;
-  readonly history: string;
+  readonly epoch: string;
   expiry?: { readonly atMs: number; cancel(): void };
   lastBatch: { readonly number: number; readonly results: readonly Result[] };
 }
@@ -56,7 +56,7 @@ export class SmallBackend implements Backend {
   /** Stands for a full disk. */
   isFull = false;
   readonly #clock: Clock;
-  readonly #status = { authority: randomId(), history: randomId(), lastToken: 0 };
+  readonly #status = { backendId: randomId(), epoch: randomId(), lastToken: 0 };
   readonly #sessions = new Map<SessionId, Session>();
   readonly #records = new Map<
     string,
@@ -72,12 +72,12 @@ export class SmallBackend implements Backend {
   }
 
   async open(request: SessionRequest): Promise<OpenedSession> {
-    const { authority, history } = this.#status;
+    const { backendId, epoch } = this.#status;
     const id = randomId();
     this.#checkOpen();
-    this.#sessions.set(id, { ...request, id, history, lastBatch: { number: 0, results: [] } });
+    this.#sessions.set(id, { ...request, id, epoch, lastBatch: { number: 0, results: [] } });
     await this.renew(id);
-    return { id, ttlMs: request.ttlMs, authority, history };
+    return { id, ttlMs: request.ttlMs, backendId, epoch };
   }
 
   async renew(id: SessionId): Promise<void> {
@@ -136,8 +136,8 @@ export class SmallBackend implements Backend {
 
   followRecords(prefix: string, signal: AbortSignal): AsyncIterable<RecordUpdate> {
     return this.#follow(signal, async () => {
-      const { history, items } = await this.records({ prefix, limit: Infinity });
-      return { history, isWhole: true, records: items, deleted: [] };
+      const { epoch, items } = await this.records({ prefix, limit: Infinity });
+      return { epoch, isWhole: true, records: items, deleted: [] };
     });
   }
 
@@ -146,12 +146,12 @@ export class SmallBackend implements Backend {
     return { ...this.#status };
   }
 
-  async beginHistory({ after, above, authority }: HistoryRequest): Promise<Status> {
+  async beginEpoch({ after, above, backendId }: EpochRequest): Promise<Status> {
     this.#checkOpen();
     const status = this.#status;
-    if (after === status.history) {
-      status.history = randomId();
-      status.authority = authority ?? status.authority;
+    if (after === status.epoch) {
+      status.epoch = randomId();
+      status.backendId = backendId ?? status.backendId;
       status.lastToken = Math.max(status.lastToken, above);
       this.#remove(({ state }) => state === 'waiting');
       this.#wakeStreams();
@@ -270,10 +270,10 @@ export class SmallBackend implements Backend {
 
   #page<T>(query: Query, keys: ReadonlySet<string>, read: (key: string) => T): Page<T> {
     this.#checkOpen();
-    const { history } = this.#status;
+    const { epoch } = this.#status;
     if ('exactly' in query)
       return {
-        history,
+        epoch,
         items: query.exactly.filter((key) => keys.has(key)).map(read),
         hasMore: false,
       };
@@ -281,7 +281,7 @@ export class SmallBackend implements Backend {
     const found = [...keys]
       .filter((key) => key.startsWith(prefix) && compareText(key, after) > 0)
       .sort(compareText);
-    return { history, items: found.slice(0, limit).map(read), hasMore: found.length > limit };
+    return { epoch, items: found.slice(0, limit).map(read), hasMore: found.length > limit };
   }
 
   /** Yields the present state, and again after each change of the backend. */
@@ -310,9 +310,9 @@ export class SmallBackend implements Backend {
     return session;
   }
 
-  /** A session of an older history can only end. */
+  /** A session of an older epoch can only end. */
   #isLive(session: Session | undefined): boolean {
-    return session?.history === this.#status.history;
+    return session?.epoch === this.#status.epoch;
   }
 
   #checkOpen(): void {

@@ -1,5 +1,5 @@
 /**
- * A worker process of the paused-holder experiment. It acquires the lock on the real authority,
+ * A worker process of the paused-holder experiment. It acquires the lock on the real backend,
  * reads, waits and writes, in a loop. Like a careful program, it checks that it holds the lock
  * before it reads. The guard protects against an expiry between that check and the write.
  */
@@ -10,7 +10,7 @@ import { current, openResourceClient, type ResourceAddress } from './resource-cl
 
 export interface Task {
   readonly address: ResourceAddress;
-  readonly authority: string;
+  readonly backendUrl: string;
   readonly name: string;
   readonly ttlMs: number;
 }
@@ -39,7 +39,7 @@ process.on('message', () => {
 });
 process.on('disconnect', () => process.exit());
 
-const client = await connect(task.authority, {
+const client = await connect(task.backendUrl, {
   ttl: task.ttlMs,
   holder: task.name,
   // Each phase has its own locks, so that no worker waits for holders of the previous phase.

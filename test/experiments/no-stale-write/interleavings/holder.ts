@@ -11,7 +11,7 @@ import { runWorker } from './worker.ts';
 /** Keeps the text short. A check looks only for the words of the last two updates. */
 const WORDS_KEPT = 5;
 
-const locks = await connect(process.env.AUTHORITY!, { ttl: '5m', log: () => {} });
+const locks = await connect(process.env.BACKEND_URL!, { ttl: '5m', log: () => {} });
 let text: Text;
 let step = (_name: string): void => {};
 /** That of the guard's `withFence`. `withLock` calls a loss `unknown`, because work may have other effects. This has none. */

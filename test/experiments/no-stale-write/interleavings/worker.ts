@@ -1,7 +1,7 @@
 /**
  * Worker processes that can be paused right before they write.
  *
- * All share one authority, an embedded store that the runner's process
+ * All share one backend, an embedded store that the runner's process
  * owns. A paused worker renews nothing, so its lease expires.
  */
 import { type ChildProcess, fork } from 'node:child_process';
@@ -48,8 +48,8 @@ export interface TaskRun {
 }
 
 /** Opens the store that grants the locks, and returns its URL for the workers. */
-export async function openAuthority(context: Context): Promise<string> {
-  const url = `file:${join(context.scratch, 'authority')}`;
+export async function openSharedBackend(context: Context): Promise<string> {
+  const url = `file:${join(context.scratch, 'backend')}`;
   const backend = await openBackend(url);
   context.cleanup(() => backend.close());
   return url;
@@ -63,11 +63,11 @@ export class Worker {
   readonly #ready = deferred<void>();
   #lastId = 0;
 
-  private constructor(context: Context, file: string, name: string, authority: string) {
+  private constructor(context: Context, file: string, name: string, backendUrl: string) {
     this.name = name;
     this.#resumeFile = join(context.scratch, `${name}-resumed`);
     this.#ready.promise.catch(() => {});
-    const env = { ...process.env, NAME: name, AUTHORITY: authority, RESUME_FILE: this.#resumeFile };
+    const env = { ...process.env, NAME: name, BACKEND_URL: backendUrl, RESUME_FILE: this.#resumeFile };
     this.#child = fork(fileURLToPath(file), { env });
     this.#child.on('message', (message: Message) => this.#receive(message));
     this.#child.once('exit', () => this.#rejectAll());
@@ -78,10 +78,10 @@ export class Worker {
   static async startAll<N extends string>(
     context: Context,
     file: string,
-    authority: string,
+    backendUrl: string,
     ...names: readonly N[]
   ): Promise<Readonly<Record<N, Worker>>> {
-    const workers = names.map((name) => new Worker(context, file, name, authority));
+    const workers = names.map((name) => new Worker(context, file, name, backendUrl));
     await Promise.all(workers.map((worker) => worker.#ready.promise));
     return Object.fromEntries(workers.map((worker) => [worker.name, worker])) as Record<N, Worker>;
   }
@@ -151,10 +151,10 @@ export class Worker {
 
 /** The main function of a worker process: runs the requested tasks until the parent ends. */
 export async function runWorker(tasks: Readonly<Record<string, Task>>): Promise<void> {
-  const { NAME: name = '', AUTHORITY: authority = '', RESUME_FILE: resumeFile = '' } = process.env;
+  const { NAME: name = '', BACKEND_URL: backendUrl = '', RESUME_FILE: resumeFile = '' } = process.env;
   const send = (message: Message): void => void process.send?.(message);
   // Without a log, it would warn of its waits.
-  const locks = await connect(authority, { ttl: TTL_MS, holder: name, log: () => {} });
+  const locks = await connect(backendUrl, { ttl: TTL_MS, holder: name, log: () => {} });
   const parent = process.ppid;
   process.on('message', (request: Request) => {
     const { id, task, details } = request;

@@ -31,10 +31,10 @@ import { UNCHECKED } from './pages.ts';
 /** The arguments of the program, as JSON. */
 export interface CandidateOptions {
   readonly region: string;
-  /** The authority of the region, for the election. */
-  readonly authority: string;
-  /** The authority of all regions, which numbers the changes of each page. */
-  readonly globalAuthority: string;
+  /** The backend of the region, for the election. */
+  readonly backendUrl: string;
+  /** The backend of all regions, which numbers the changes of each page. */
+  readonly globalBackendUrl: string;
   readonly ttlMs: number;
   readonly origin: string;
   readonly nginx: NginxCacheOptions;
@@ -75,14 +75,14 @@ subscribe('undici:request:create', count);
 subscribe('http.client.request.start', count);
 
 async function run(options: CandidateOptions): Promise<void> {
-  const { region: holder, ttlMs, authority, globalAuthority } = options;
+  const { region: holder, ttlMs, backendUrl, globalBackendUrl } = options;
   const own = { holder, waitTimeout: '1m', log: () => {} } as const;
-  const locks = await connect(authority, { ...own, ttl: ttlMs });
+  const locks = await connect(backendUrl, { ...own, ttl: ttlMs });
   const outbox = await openPurgeOutbox(options.purges, options.regions);
   let global: Promise<LockClient> | undefined;
   process.on('message', async (order: Order) => {
     if (order.type === 'change') {
-      global ??= connect(globalAuthority, { ...own, ttl: '10s' });
+      global ??= connect(globalBackendUrl, { ...own, ttl: '10s' });
       tell(await change(await global, options.origin, order.page));
     } else if (order.type === 'purge') tell(await purge(outbox, order));
     else {
@@ -99,7 +99,7 @@ async function run(options: CandidateOptions): Promise<void> {
   });
 }
 
-/** Begins again if the lock is lost, as in a long failover of the global authority. */
+/** Begins again if the lock is lost, as in a long failover of the global backend. */
 async function change(locks: LockClient, origin: string, page: string): Promise<Message> {
   for (;;) {
     try {

@@ -16,8 +16,8 @@ const CUT_OFF_MS = 2_000;
 const FAILOVER_MS_MAX = 30_000;
 
 export interface Usage {
-  /** Between the global authority and its clients. */
-  readonly authorityMessages: number;
+  /** Between the global backend and its clients. */
+  readonly backendMessages: number;
   /** Of the purge leaders, with the caches, the origin and each other. */
   readonly messages: number;
   /** Of the purge leaders that have only received purges. */
@@ -35,7 +35,7 @@ export class ContentNetwork {
   readonly numberingMs: number[] = [];
   readonly takeoversMs: number[] = [];
   readonly #context: Context;
-  /** The members of the global authority. A restarted one takes the place of its former process. */
+  /** The members of the global backend. A restarted one takes the place of its former process. */
   readonly #members: Etcd[];
   readonly #replicas: readonly Replica[];
   #readers: Readers | undefined;
@@ -91,7 +91,7 @@ export class ContentNetwork {
     const counts = await Promise.all(this.#members.map(({ url }) => countMessages(url)));
     const sum = (values: readonly number[]): number => values.reduce((a, b) => a + b, 0);
     return {
-      authorityMessages: sum(counts),
+      backendMessages: sum(counts),
       // Each request has an answer.
       messages: 2 * sum(reports.map(({ requests }) => requests)),
       processorMs: sum(reports.slice(1).map(({ processorMs }) => processorMs)),
@@ -157,7 +157,7 @@ export class ContentNetwork {
     replica.behind = 0;
   }
 
-  /** The leader of the global authority and a purge leader are killed. Then the page is changed. */
+  /** The leader of the global backend and a purge leader are killed. Then the page is changed. */
   async #failOver(region: Region, editor: Region): Promise<void> {
     const members = new Members(this.#members.map(({ url }) => url));
     const { member } = await members.leader();

@@ -1,4 +1,4 @@
-/** One region of a content network: its authority, two candidates for the purge leader, nginx and Varnish. */
+/** One region of a content network: its backend, two candidates for the purge leader, nginx and Varnish. */
 import { join } from 'node:path';
 import { openBackend } from '../../../../packages/holdfast/src/backend/open.ts';
 import { type Deferred, deferred } from '../../../../packages/holdfast/src/base/deferred.ts';
@@ -22,7 +22,7 @@ type Candidate = HostWorker<Order, Message>;
 
 /** What all regions use. */
 export interface Surroundings {
-  /** The ports of the members of the global authority. */
+  /** The ports of the members of the global backend. */
   readonly members: readonly number[];
   /** The URL of the region's replica of the origin. */
   readonly origin: string;
@@ -51,8 +51,8 @@ export class Region {
   }
 
   static async start(context: Context, name: string, around: Surroundings): Promise<Region> {
-    const authority = `file:${join(context.scratch, name)}`;
-    const backend = await openBackend(authority);
+    const backendUrl = `file:${join(context.scratch, name)}`;
+    const backend = await openBackend(backendUrl);
     context.cleanup(() => backend.close());
     const [backendPort, controlPort] = [await freePort(), await freePort()];
     const link = (port: number): Promise<CuttableProxy> => startCuttableProxy(context, port);
@@ -63,8 +63,8 @@ export class Region {
     const address = { name, url: urlOf(control), caches: [nginx.url, varnish] };
     return new Region(context, address, [...members, origin, control], {
       region: name,
-      authority,
-      globalAuthority: `etcd://${members.map(({ port }) => `127.0.0.1:${port}`).join()}`,
+      backendUrl,
+      globalBackendUrl: `etcd://${members.map(({ port }) => `127.0.0.1:${port}`).join()}`,
       ttlMs: TTL_MS,
       origin: urlOf(origin),
       nginx,
@@ -108,7 +108,7 @@ export class Region {
     return ms;
   }
 
-  /** Changes a page under its lock of the global authority. */
+  /** Changes a page under its lock of the global backend. */
   async change(page: string): Promise<Message & { readonly type: 'changed' }> {
     return await (await this.#leader.promise).ask({ type: 'change', page }, 'changed');
   }

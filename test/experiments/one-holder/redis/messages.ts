@@ -26,4 +26,4 @@ export type Command = 'delay' | 'deliver';
 
 export type Event =
   | { readonly type: 'ready' | 'delayed' | 'written' | 'refused' }
-  | { readonly type: 'granted'; readonly token: number; readonly authority: string | undefined };
+  | { readonly type: 'granted'; readonly token: number; readonly backendId: string | undefined };

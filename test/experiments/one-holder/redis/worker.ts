@@ -50,7 +50,7 @@ async function startHoldfast(): Promise<() => Promise<void>> {
     ),
   );
   const work = async (grant: Grant): Promise<void> => {
-    report({ type: 'granted', token: grant.token, authority: grant.authorityName });
+    report({ type: 'granted', token: grant.token, backendId: grant.backendId });
     // The text does not know that its grant is lost, so the database alone must refuse it.
     const text = String(grant);
     await holdfast.fence(grant);

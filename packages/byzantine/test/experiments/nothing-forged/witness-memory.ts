@@ -13,7 +13,7 @@ import { startLocalGroup } from '../../../../../test/support/witnesses.ts';
 import { ManualClock } from '../../../../holdfast/src/base/clock.ts';
 import { publicEd25519 } from '../../../../holdfast/src/base/node/ed25519.ts';
 import { connect } from '../../../../holdfast/src/client/client.ts';
-import { revisionByClock } from '../../../../holdfast/src/model/new-history.ts';
+import { revisionByClock } from '../../../../holdfast/src/model/new-epoch.ts';
 import { writeRelease, writeRequest } from '../../../src/admission/messages.ts';
 
 const NAMES_PER_STEP = 50;

@@ -57,7 +57,7 @@ export function candidateKey(lockRequest: string): string {
 
 /** Whether a key is neither a lock request nor a record. */
 export function isInternalKey(key: string): boolean {
-  return /\.holdfast\/(session|candidate)\/|^\.holdfast\/(era|authority)$|\0/.test(key);
+  return /\.holdfast\/(session|candidate)\/|^\.holdfast\/(epoch|backend-id)$|\0/.test(key);
 }
 
 export function sessionKey(namespace: string, lease: LeaseId, rest: string): Bytes {
@@ -87,16 +87,16 @@ export function parseSessionKey(key: Bytes): SessionKeys | undefined {
   };
 }
 
-/** The id contains the history number, so that any process can recognize a session of an older history. */
-export function formatSessionId(lease: LeaseId, historyNumber: number): SessionId {
-  return historyNumber === 0 ? leaseHex(lease) : `${leaseHex(lease)}-${historyNumber}`;
+/** The id contains the epoch number, so that any process can recognize a session of an older epoch. */
+export function formatSessionId(lease: LeaseId, epochNumber: number): SessionId {
+  return epochNumber === 0 ? leaseHex(lease) : `${leaseHex(lease)}-${epochNumber}`;
 }
 
 /** The lease is 0 if the id names none. */
 export function parseSessionId(id: SessionId): {
   readonly lease: LeaseId;
-  readonly historyNumber: number;
+  readonly epochNumber: number;
 } {
-  const [, hex = '0', historyNumber = '0'] = /^([0-7]?[0-9a-f]{1,15})(?:-(\d+))?$/.exec(id) ?? [];
-  return { lease: BigInt(`0x${hex}`), historyNumber: Number(historyNumber) };
+  const [, hex = '0', epochNumber = '0'] = /^([0-7]?[0-9a-f]{1,15})(?:-(\d+))?$/.exec(id) ?? [];
+  return { lease: BigInt(`0x${hex}`), epochNumber: Number(epochNumber) };
 }

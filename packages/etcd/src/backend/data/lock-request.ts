@@ -14,7 +14,7 @@ export interface Description extends Partial<Identity> {
   readonly value?: string | undefined;
   /** That of the session, which finds the note of a forced release there. */
   readonly namespace?: string | undefined;
-  readonly historyNumber?: number | undefined;
+  readonly epochNumber?: number | undefined;
   readonly tokenOffset?: number | undefined;
   readonly generation?: number | undefined;
   readonly slot?: number | undefined;
@@ -44,7 +44,7 @@ export function encodeDescription(description: Description): Bytes {
     pid,
     namespace: description.namespace || undefined,
     // The stored name of the field.
-    era: description.historyNumber || undefined,
+    epoch: description.epochNumber || undefined,
     tokenOffset: description.tokenOffset || undefined,
     generation,
     slot,
@@ -65,7 +65,7 @@ function decodeDescription(bytes: Bytes): Description | undefined {
     value: end < 0 ? undefined : text(bytes.subarray(end + 1)),
     ...asIdentity(fields),
     namespace: asText(fields.namespace) ?? '',
-    historyNumber: asCount(fields.era) ?? 0,
+    epochNumber: asCount(fields.epoch) ?? 0,
     tokenOffset: asCount(fields.tokenOffset) ?? 0,
     generation: asCount(fields.generation),
     slot: asCount(fields.slot),
@@ -96,19 +96,19 @@ export function describeCandidate(lockRequest: StoredLockRequest, kv: KeyValue |
   };
 }
 
-/** Lock requests without a description count as lock requests of the present history. */
+/** Lock requests without a description count as lock requests of the present epoch. */
 export function toLockRequest({ kv, description }: StoredLockRequest, header: Header): LockRequest {
   const present = header.tokenOffset ?? 0;
   const {
     namespace: _,
-    historyNumber = header.historyNumber,
+    epochNumber = header.epochNumber,
     tokenOffset = present,
     generation = 0,
     ...shown
   } = description;
   // An offset never falls, so a higher one was copied from another store.
   const token = kv.createRevision + Math.min(tokenOffset, present);
-  return { ...shown, token, generation, session: formatSessionId(kv.lease, historyNumber) };
+  return { ...shown, token, generation, session: formatSessionId(kv.lease, epochNumber) };
 }
 
 export function createdAt(key: Bytes, revision: Revision): Compare {

@@ -23,12 +23,12 @@ function toKv([key, value, lease = 0x7an]: Entry, at = 0): KeyValue {
 function queuesOf(...entries: Entry[]) {
   return findQueues(entries.map(toKv).reverse(), {
     revision: 99,
-    historyNumber: 2,
+    epochNumber: 2,
     tokenOffset: 1_000,
   });
 }
 
-test('a lock of etcdctl has no value, its election has one, and both are of the present history', () => {
+test('a lock of etcdctl has no value, its election has one, and both are of the present epoch', () => {
   expect(queuesOf(['jobs/7a', ''], ['boss/7a', 'me'])).toEqual([
     {
       name: 'boss',
@@ -43,8 +43,8 @@ test('a lock of etcdctl has no value, its election has one, and both are of the 
   ]);
 });
 
-test('a lock request keeps the token and the session of its history', () => {
-  const [queue] = queuesOf(['a/7a-0', { mode: 'exclusive', historyNumber: 1, tokenOffset: 500 }]);
+test('a lock request keeps the token and the session of its epoch', () => {
+  const [queue] = queuesOf(['a/7a-0', { mode: 'exclusive', epochNumber: 1, tokenOffset: 500 }]);
   expect(queue!.holders).toMatchObject([{ token: 501, session: '7a-1' }]);
 });
 

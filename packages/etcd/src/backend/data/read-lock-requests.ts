@@ -49,7 +49,7 @@ export async function readLockRequests(txn: Txn, range: KeyRange, isWanted: IsWa
   }
 }
 
-/** Also finds a holder of an older history. */
+/** Also finds a holder of an older epoch. */
 export async function readHolder(txn: Txn, hold: Hold): Promise<StoredLockRequest | undefined> {
   const { header, lockRequests } = await readQueue(txn, hold.name);
   return findHolders(lockRequests).find((lockRequest) => {

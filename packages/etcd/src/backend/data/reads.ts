@@ -66,7 +66,7 @@ export async function* followHolders(
     modRevision > last.header.revision && parseLockRequestKey(text(key))?.name === name;
   yield holders();
   const request = { ...queueRange(name), startRevision: last.header.revision + 1 };
-  for await (const { events } of store.watch(request, last.header.historyNumber, signal)) {
+  for await (const { events } of store.watch(request, last.header.epochNumber, signal)) {
     if (!events.some(({ kv }) => isNews(kv))) continue;
     last = await readQueue(txn, name);
     yield holders();
@@ -84,13 +84,13 @@ export async function* followRecords(
     range,
     Number.POSITIVE_INFINITY,
   );
-  const history = historyOf(header);
+  const epoch = epochOf(header);
   // The event of a delete does not show whether the key was a record or a lock request.
   const known = new Set(all.map(({ key }) => key));
-  yield { history, isWhole: true, records: all, deleted: [] };
+  yield { epoch, isWhole: true, records: all, deleted: [] };
   for await (const { events } of store.watch(
     { ...range, startRevision: header.revision + 1 },
-    header.historyNumber,
+    header.epochNumber,
     signal,
   )) {
     const records: StoredRecord[] = [];
@@ -102,12 +102,12 @@ export async function* followRecords(
         records.push(record);
       } else if (known.delete(key)) deleted.push(key);
     }
-    if (records.length + deleted.length > 0) yield { history, isWhole: false, records, deleted };
+    if (records.length + deleted.length > 0) yield { epoch, isWhole: false, records, deleted };
   }
 }
 
-export function historyOf({ historyNumber }: Header): string {
-  return String(historyNumber);
+export function epochOf({ epochNumber }: Header): string {
+  return String(epochNumber);
 }
 
 /** Reads at one revision, until it has `count` records or more. */
@@ -163,7 +163,7 @@ function rangeOf({ prefix, after }: PrefixQuery): KeyRange {
 
 function toPage<T>(header: Header, found: readonly T[], limit = found.length): Page<T> {
   return {
-    history: historyOf(header),
+    epoch: epochOf(header),
     items: found.slice(0, limit),
     hasMore: found.length > limit,
   };

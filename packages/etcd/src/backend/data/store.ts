@@ -1,4 +1,4 @@
-/** The key-value store as the adapter uses it. It numbers the histories of the contract. */
+/** The key-value store as the adapter uses it. It numbers the epochs of the contract. */
 
 import { type ErrorCode, HoldfastError } from 'holdfast';
 import { backendClosed, isTransient } from 'holdfast/backend';
@@ -30,30 +30,30 @@ const OUTDATED: ReadonlySet<ErrorCode> = new Set(['compacted', 'future-revision'
 
 export class Store {
   readonly kv: Kv;
-  #historyNumber: number | undefined;
-  #history = new AbortController();
+  #epochNumber: number | undefined;
+  #epoch = new AbortController();
 
   constructor(kv: Kv) {
     this.kv = kv;
   }
 
-  /** The newest history number that an answer has shown. */
-  get historyNumber(): number {
-    return this.#historyNumber ?? 0;
+  /** The newest epoch number that an answer has shown. */
+  get epochNumber(): number {
+    return this.#epochNumber ?? 0;
   }
 
-  /** Aborts when a newer history shows, and when the store closes. */
+  /** Aborts when a newer epoch shows, and when the store closes. */
   get signal(): AbortSignal {
-    return this.#history.signal;
+    return this.#epoch.signal;
   }
 
-  observe({ historyNumber }: Header): void {
-    this.#historyNumber ??= historyNumber;
-    if (historyNumber <= this.#historyNumber || this.signal.aborted) return;
-    const ended = this.#history;
-    this.#historyNumber = historyNumber;
-    this.#history = new AbortController();
-    ended.abort(newHistory());
+  observe({ epochNumber }: Header): void {
+    this.#epochNumber ??= epochNumber;
+    if (epochNumber <= this.#epochNumber || this.signal.aborted) return;
+    const ended = this.#epoch;
+    this.#epochNumber = epochNumber;
+    this.#epoch = new AbortController();
+    ended.abort(newEpoch());
   }
 
   async txn(request: TxnRequest, options?: TxnOptions): Promise<TxnResult> {
@@ -63,23 +63,23 @@ export class Store {
     return answer;
   }
 
-  /** For reads that belong together: it fails if their answers are of different histories. */
+  /** For reads that belong together: it fails if their answers are of different epochs. */
   reader(signal: AbortSignal | undefined): Txn {
-    let historyNumber: number | undefined;
+    let epochNumber: number | undefined;
     return async (request) => {
       const answer = await this.txn(request, { signal }).catch((error) =>
         Promise.reject(asTransient(error)),
       );
-      historyNumber ??= answer.header.historyNumber;
-      if (answer.header.historyNumber !== historyNumber) throw newHistory();
+      epochNumber ??= answer.header.epochNumber;
+      if (answer.header.epochNumber !== epochNumber) throw newEpoch();
       return answer;
     };
   }
 
-  /** Yields an empty batch when the watch is created, and then the changes within that history. It only ends by throwing. */
+  /** Yields an empty batch when the watch is created, and then the changes within that epoch. It only ends by throwing. */
   async *watch(
     request: WatchRequest,
-    historyNumber: number,
+    epochNumber: number,
     signal: AbortSignal,
   ): AsyncGenerator<WatchBatch, never> {
     const stop = linkAbort(signal, this.signal);
@@ -89,7 +89,7 @@ export class Store {
       let batch: WatchBatch = { header: await abortable(watch.created, stop.signal), events: [] };
       for (;;) {
         this.observe(batch.header);
-        if (this.historyNumber !== historyNumber) throw newHistory();
+        if (this.epochNumber !== epochNumber) throw newEpoch();
         yield batch;
         const next = await abortable(batches.next(), stop.signal);
         if (next.done) throw new HoldfastError('unavailable', 'a watch has ended');
@@ -104,12 +104,12 @@ export class Store {
   }
 
   close(): Promise<void> {
-    this.#history.abort(backendClosed());
+    this.#epoch.abort(backendClosed());
     return this.kv.close();
   }
 }
 
-/** Uses a transaction, because on etcd only that also reads the present history number. */
+/** Uses a transaction, because on etcd only that also reads the present epoch number. */
 export async function read(txn: Txn, ...ranges: readonly RangeRequest[]): Promise<Found> {
   const { header, results } = await txn({
     success: ranges.map((range) => ({ type: 'range', ...range })),
@@ -126,9 +126,9 @@ export function* inChunks<T>(items: readonly T[], size: number = KEYS_PER_TXN): 
   for (let at = 0; at < items.length; at += size) yield items.slice(at, at + size);
 }
 
-/** Whether the same request may succeed later. An operator ends `history-regressed`, and a server that stops cancels calls. */
+/** Whether the same request may succeed later. An operator ends `epoch-regressed`, and a server that stops cancels calls. */
 export function mayPass(error: unknown): boolean {
-  return isTransient(error) || HoldfastError.is(error, 'history-regressed', 'cancelled');
+  return isTransient(error) || HoldfastError.is(error, 'epoch-regressed', 'cancelled');
 }
 
 export function isOutdated(error: unknown): boolean {
@@ -149,6 +149,6 @@ export function ignore(code: ErrorCode): (error: unknown) => undefined {
   };
 }
 
-function newHistory(): HoldfastError {
-  return new HoldfastError('unavailable', 'a new history has begun');
+function newEpoch(): HoldfastError {
+  return new HoldfastError('unavailable', 'a new epoch has begun');
 }

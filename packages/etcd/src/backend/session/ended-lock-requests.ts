@@ -30,13 +30,13 @@ export async function watchNotes(
   revision: Revision,
   signal: AbortSignal,
 ): Promise<void> {
-  const { store, historyNumber, namespace, lease, sequence } = session;
+  const { store, epochNumber, namespace, lease, sequence } = session;
   const startRevision = revision + 1;
   const notes = { ...prefixRange(noteKey(namespace, lease)), startRevision, noDelete: true };
   const end = { key: sequence.key, startRevision, noPut: true };
   await Promise.all(
     [notes, end].map(async (request) => {
-      for await (const { events } of store.watch(request, historyNumber, signal)) {
+      for await (const { events } of store.watch(request, epochNumber, signal)) {
         if (request === end && events.length > 0) throw sessionEnded(session.id);
         for (const { kv } of events) takeNote(session, kv);
       }

@@ -90,7 +90,7 @@ function writeStep(
   areHeld: readonly Compare[],
 ): Step {
   const areExpected = expect.map(({ key, version }): Compare => {
-    // No record of this history has such a version, and no revision is below 0.
+    // No record of this epoch has such a version, and no revision is below 0.
     if (version > 0 && version <= tokenOffset)
       return { key: utf8(key), target: 'mod', result: '<', value: 0 };
     return unchanged({ key: utf8(key), modRevision: version === 0 ? 0 : version - tokenOffset });
@@ -128,7 +128,7 @@ async function proclaim(session: Session, id: LockRequestId, value: string): Pro
 
 /** The lock request keeps its key, and so its place and token. Only its lease and description change. */
 async function move(session: Session, id: LockRequestId, hold: Hold): Promise<Result> {
-  const { lockRequests, lease, namespace, by, historyNumber } = session;
+  const { lockRequests, lease, namespace, by, epochNumber } = session;
   for (;;) {
     const holder = await readForRewrite(session, hold);
     if (!holder) return NOT_HELD;
@@ -137,12 +137,12 @@ async function move(session: Session, id: LockRequestId, hold: Hold): Promise<Re
       ...asHeld(holder),
       ...by,
       namespace,
-      historyNumber,
+      epochNumber,
       tokenOffset: session.tokenOffset,
       generation: hold.generation + 1,
     };
     const place: Place = { id, name: hold.name, key, description, revision: 0 };
-    const former = session.sibling(formatSessionId(holder.kv.lease, historyNumber));
+    const former = session.sibling(formatSessionId(holder.kv.lease, epochNumber));
     const formerPlace = former?.lockRequests.find(hold.name, createRevision);
     let isMoved = false;
     lockRequests.add(id, { places: [place] });
@@ -201,13 +201,13 @@ async function change(
   return outcome!.succeeded;
 }
 
-/** A holder of an older history may have been replaced in the part that was lost. */
+/** A holder of an older epoch may have been replaced in the part that was lost. */
 async function readLiveHolder(
-  { read, historyNumber }: Session,
+  { read, epochNumber }: Session,
   hold: Hold,
 ): Promise<StoredLockRequest | undefined> {
   const holder = await readHolder(read, hold);
-  return (holder?.description.historyNumber ?? historyNumber) === historyNumber
+  return (holder?.description.epochNumber ?? epochNumber) === epochNumber
     ? holder
     : undefined;
 }

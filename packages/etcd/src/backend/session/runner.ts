@@ -89,6 +89,6 @@ export class SessionRunner {
     const found = await session.store.kv
       .leaseInfo(session.lease, { signal })
       .catch(ignore('lease-not-found'));
-    if (found?.header.historyNumber !== session.historyNumber) throw sessionEnded(session.id);
+    if (found?.header.epochNumber !== session.epochNumber) throw sessionEnded(session.id);
   }
 }

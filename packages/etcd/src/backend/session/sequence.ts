@@ -58,7 +58,7 @@ export interface Plan extends Step {
 
 /** The value of the sequence key after a transaction that only used up its number. */
 const SKIPPED = EMPTY;
-/** What the sequence, the history number, and a server in front of etcd add to a transaction. */
+/** What the sequence, the epoch number, and a server in front of etcd add to a transaction. */
 const RESERVED_OPERATIONS = 10;
 
 /** Counts steps against the limits of one transaction. etcd adds up the longest list of each level. */

@@ -40,7 +40,7 @@ const RESPONSE_MS_MAX = 5_000;
 export class Session {
   readonly id: SessionId;
   readonly lease: LeaseId;
-  readonly historyNumber: number;
+  readonly epochNumber: number;
   readonly tokenOffset: number;
   readonly namespace: string;
   readonly by: Identity;
@@ -57,7 +57,7 @@ export class Session {
   constructor(init: SessionInit) {
     this.id = init.id;
     this.lease = init.lease;
-    this.historyNumber = init.header.historyNumber;
+    this.epochNumber = init.header.epochNumber;
     this.tokenOffset = init.header.tokenOffset ?? 0;
     this.namespace = init.namespace;
     this.by = init.by;
@@ -87,7 +87,7 @@ export class Session {
     const {
       by: { holder, host, pid },
       namespace,
-      historyNumber,
+      epochNumber,
       tokenOffset,
     } = this;
     return {
@@ -97,7 +97,7 @@ export class Session {
       host,
       pid,
       namespace,
-      historyNumber,
+      epochNumber,
       tokenOffset,
       sinceMs: this.time.clock.wall(),
     };
@@ -115,7 +115,7 @@ export class Session {
 
   ensureLive(): void {
     if (this.#lost) throw this.#lost;
-    if (this.store.historyNumber > this.historyNumber) throw sessionEnded(this.id);
+    if (this.store.epochNumber > this.epochNumber) throw sessionEnded(this.id);
   }
 
   /** Stops all work for the session. Its lease stays, so that its holders stop first. */
@@ -130,19 +130,19 @@ export class Session {
   /** Returns the error that the client should get for a failure of the store. */
   explain(error: unknown): HoldfastError {
     const hasEnded =
-      this.store.historyNumber > this.historyNumber || HoldfastError.is(error, 'lease-not-found');
+      this.store.epochNumber > this.epochNumber || HoldfastError.is(error, 'lease-not-found');
     return hasEnded ? sessionEnded(this.id) : HoldfastError.from(asTransient(error));
   }
 
   async #txn(request: TxnRequest, signal?: AbortSignal): Promise<TxnResult> {
     this.ensureLive();
-    const readInHistory = attachesLease(request) ? this.historyNumber : undefined;
-    const answer = await this.store.txn(request, { signal, readInHistory }).catch((error) => {
-      throw readInHistory !== undefined && HoldfastError.is(error, 'compacted')
+    const readInEpoch = attachesLease(request) ? this.epochNumber : undefined;
+    const answer = await this.store.txn(request, { signal, readInEpoch }).catch((error) => {
+      throw readInEpoch !== undefined && HoldfastError.is(error, 'compacted')
         ? sessionEnded(this.id)
         : error;
     });
-    if (answer.header.historyNumber !== this.historyNumber)
+    if (answer.header.epochNumber !== this.epochNumber)
       throw withOutcome(sessionEnded(this.id), 'unknown');
     return answer;
   }

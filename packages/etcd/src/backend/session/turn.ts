@@ -237,7 +237,7 @@ async function waitForProgress(
   const showsConfirmation =
     blocker.description.mode === 'exclusive' &&
     blocker.description.value === undefined &&
-    blocker.description.historyNumber !== undefined;
+    blocker.description.epochNumber !== undefined;
   let isOldest =
     (ahead.isWhole && blocker === lockRequests[0]) || (showsConfirmation && isConfirmed(blocker));
   for await (const change of watchLockRequests(session, { lockRequests: [blocker], revision }, signal)) {
@@ -249,7 +249,7 @@ async function waitForProgress(
 
 /** Yields the changes of lock requests of one queue since a revision. */
 async function* watchLockRequests(
-  { store, historyNumber, sendOnce }: Session,
+  { store, epochNumber, sendOnce }: Session,
   { lockRequests, revision }: Omit<Ahead, 'isWhole'>,
   signal: AbortSignal,
 ): AsyncGenerator<'put' | 'delete'> {
@@ -258,7 +258,7 @@ async function* watchLockRequests(
   const keys = new Set(lockRequests.map(({ key }) => key));
   let isNew = true;
   // etcd serves a watch that starts in the past only every 100 ms. So this one starts now, and a read covers the gap.
-  for await (const { header, events } of store.watch(range, historyNumber, signal)) {
+  for await (const { header, events } of store.watch(range, epochNumber, signal)) {
     if (isNew && header.revision > revision) {
       const { kvs } = await read(sendOnce, {
         ...range,

@@ -31,8 +31,8 @@ async function holdfast(place: string, line: string, input = ''): Promise<Ran> {
 
 /** The additional rights that users need on a real etcd. See docs/reference/etcd.md. */
 const ETCD_RIGHTS = [
-  'read .holdfast/era',
-  'read .holdfast/authority',
+  'read .holdfast/epoch',
+  'read .holdfast/backend-id',
   'readwrite .holdfast/session/ --prefix',
 ];
 

@@ -128,7 +128,7 @@ describe.skipIf(!installed('etcd', 'etcdctl', 'openssl'))('with a real etcd', ()
       kv.txn({ success: [{ type: 'put', key }] }, { signal }),
       kv.range({ key }, { signal }),
       kv.keepAlive(1n, { signal }),
-      kv.raiseHistory(1, { signal }),
+      kv.raiseEpoch(1, { signal }),
       open(`etcd://127.0.0.1:${port}`, { signal, clock }),
       open(`etcd://user:secret@127.0.0.1:${port}`, { signal, clock }),
     ];

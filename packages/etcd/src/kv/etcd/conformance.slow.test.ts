@@ -45,7 +45,7 @@ function urlOf(servers: readonly { readonly url: string }[]): string {
 
 const GROUPS_ON_THREE: ReadonlySet<string> = new Set([
   ...['transaction', 'transaction: nested', 'lease: keys', 'lease: life'],
-  ...['watch: start', 'watch: events', 'watch: end', 'abort', 'history number and status', 'close'],
+  ...['watch: start', 'watch: events', 'watch: end', 'abort', 'epoch number and status', 'close'],
 ]);
 
 /** Excludes cases that compact: they affect the history of all others, and take long on three members. */

@@ -2,7 +2,7 @@
  * The kv for an etcd cluster or a Holdfast server.
  *
  * The operations of the contract are those of etcd, so most of this code converts requests and answers. It
- * adds the history number (`history/history.ts`), failover, and watches that survive their connection.
+ * adds the epoch number (`epoch/epoch.ts`), failover, and watches that survive their connection.
  */
 
 import { type Clock, HoldfastError } from 'holdfast';
@@ -23,7 +23,7 @@ import {
   txnToWire,
 } from '../../wire/messages/convert.ts';
 import {
-  AuthorityService,
+  ExtensionsService,
   KVService,
   LeaseService,
   MaintenanceService,
@@ -39,7 +39,7 @@ import type {
   TxnOptions,
   WatchOptions,
 } from '../contract.ts';
-import { checkHistory, historyMetadata } from '../model/history.ts';
+import { checkEpoch, epochMetadata } from '../model/epoch.ts';
 import {
   LEASE_ID_MAX,
   LEASE_TTL_MS_MAX,
@@ -65,13 +65,13 @@ import { refusalOfWatch, type Watch, type WatchRequest } from '../model/watch/wa
 import { checkRange, checkTxn } from '../mvcc/check.ts';
 import { Channel } from './channel.ts';
 import { type EtcdConfig, hasRestrictedRights } from './config.ts';
-import { compareHistory, isSerializableRead } from './history/comparison.ts';
-import { History } from './history/history.ts';
-import { HistoryRequests } from './history/requests.ts';
+import { compareEpoch, isSerializableRead } from './epoch/comparison.ts';
+import { Epoch } from './epoch/epoch.ts';
+import { EpochRequests } from './epoch/requests.ts';
 import { readAlarms, readStatus } from './member-status.ts';
 import { nameRefusedKeys } from './refused-keys.ts';
 import { RenewalLimits, renewLease } from './renew-lease.ts';
-import { createTokenSigner, isHoldfastServer, readAuthorityName } from './server-extensions.ts';
+import { createTokenSigner, isHoldfastServer, readBackendId } from './server-extensions.ts';
 import { watchSpace } from './space-warning.ts';
 import { progressOvertakesEvents, versionWarning } from './versions.ts';
 import { findCompactRevision, hasFirstRevision } from './watch/compact-revision.ts';
@@ -85,13 +85,13 @@ export class EtcdKv implements Kv {
   readonly capabilities: Capabilities;
   readonly operator?: Operator;
   readonly tokenSigner?: TokenSigner;
-  readonly authorityName?: () => Promise<string | undefined>;
+  readonly backendId?: () => Promise<string | undefined>;
   /** Calls any method of the server, with the login of this kv. */
   readonly unary: Channel['unary'];
   readonly #channel: Channel;
   readonly #clock: Clock;
-  readonly #history: History;
-  readonly #historyRequests: HistoryRequests;
+  readonly #epoch: Epoch;
+  readonly #epochRequests: EpochRequests;
   readonly #watches: WatchGroups;
   /** Absent for a Holdfast server, which compacts itself. */
   readonly #stopWatchingSpace: (() => void) | undefined;
@@ -110,11 +110,11 @@ export class EtcdKv implements Kv {
   }
 
   static async #connect(config: EtcdConfig, channel: Channel, clock: Clock): Promise<EtcdKv> {
-    const serverSendsHistory = await isHoldfastServer(channel);
-    const version = serverSendsHistory ? undefined : (await readStatus(channel))?.version;
+    const serverSendsEpoch = await isHoldfastServer(channel);
+    const version = serverSendsEpoch ? undefined : (await readStatus(channel))?.version;
     const warning = version === undefined ? undefined : versionWarning(version);
-    const kv = new EtcdKv(config, channel, clock, new History(serverSendsHistory), version);
-    await kv.#historyRequests.readEnd();
+    const kv = new EtcdKv(config, channel, clock, new Epoch(serverSendsEpoch), version);
+    await kv.#epochRequests.readEnd();
     if (warning) config.onWarning?.(warning);
     return kv;
   }
@@ -123,46 +123,46 @@ export class EtcdKv implements Kv {
     config: EtcdConfig,
     channel: Channel,
     clock: Clock,
-    history: History,
+    epoch: Epoch,
     version: string | undefined,
   ) {
     this.#channel = channel;
     this.#renewalLimits = new RenewalLimits(channel.attemptMs);
     this.#clock = clock;
-    this.#history = history;
-    this.#historyRequests = new HistoryRequests(channel, history, clock, () => {
+    this.#epoch = epoch;
+    this.#epochRequests = new EpochRequests(channel, epoch, clock, () => {
       for (const watches of this.#watches.all) watches.failOutdated();
     });
     this.unary = channel.unary.bind(channel);
-    if (history.serverSendsHistory) {
+    if (epoch.serverSendsEpoch) {
       this.tokenSigner = createTokenSigner(channel);
-      this.authorityName = () => readAuthorityName(channel);
+      this.backendId = () => readBackendId(channel);
     }
-    const headerOf = history.header.bind(history);
+    const headerOf = epoch.header.bind(epoch);
     const memory = new QueueMemory(config.watchBytesMax);
     this.#watches = new WatchGroups({
       channel,
       clock: inBackground(clock),
       memory,
       headerOf,
-      readEnd: (seen) => this.#historyRequests.readEnd(seen),
+      readEnd: (seen) => this.#epochRequests.readEnd(seen),
       readQuiet: (watch) => this.#readQuiet(watch),
       isProgressEarly: version !== undefined && progressOvertakesEvents(version),
-      mayIgnoreProgress: !history.serverSendsHistory,
+      mayIgnoreProgress: !epoch.serverSendsEpoch,
     });
     this.capabilities = {
       name: 'etcd',
       // etcd raises shorter leases to two seconds with its default election timeout.
-      leaseTtlMsMin: history.serverSendsHistory ? 1_000 : 2_000,
+      leaseTtlMsMin: epoch.serverSendsEpoch ? 1_000 : 2_000,
       leaseTtlMsStep: 1_000,
       keyBytesMax: config.keyBytesMax ?? config.requestBytesMax ?? REQUEST_BYTES_MAX,
       requestBytesMax: config.requestBytesMax ?? REQUEST_BYTES_MAX,
-      // The comparison of the history number may need one more level of nesting (`history/comparison.ts`).
+      // The comparison of the epoch number may need one more level of nesting (`epoch/comparison.ts`).
       operationsMax:
-        (config.operationsMax ?? OPERATIONS_MAX) - (history.serverSendsHistory ? 0 : 1),
-      skipsNestedPermissions: !history.serverSendsHistory && hasRestrictedRights(config),
+        (config.operationsMax ?? OPERATIONS_MAX) - (epoch.serverSendsEpoch ? 0 : 1),
+      skipsNestedPermissions: !epoch.serverSendsEpoch && hasRestrictedRights(config),
     };
-    if (!history.serverSendsHistory) {
+    if (!epoch.serverSendsEpoch) {
       const { onWarning = (text) => process.emitWarning(text) } = config;
       this.#stopWatchingSpace = watchSpace(channel, clock, onWarning);
     }
@@ -170,7 +170,7 @@ export class EtcdKv implements Kv {
 
   /** The cluster id that `status` reports, without the several requests that `status` sends. */
   get clusterId(): bigint {
-    return this.#history.clusterId;
+    return this.#epoch.clusterId;
   }
 
   async range(request: RangeRequest, { signal }: CallOptions = {}): Promise<RangeResult> {
@@ -181,12 +181,12 @@ export class EtcdKv implements Kv {
       .catch((error: unknown) => {
         const read = { success: [{ type: 'range', ...request }] } as const;
         return this.#addCompactRevision(
-          nameRefusedKeys(error, read, this.#history.serverSendsHistory),
+          nameRefusedKeys(error, read, this.#epoch.serverSendsEpoch),
         );
       });
     const header = request.serializable
-      ? this.#history.header(response.header)
-      : this.#history.confirm(response.header, start);
+      ? this.#epoch.header(response.header)
+      : this.#epoch.confirm(response.header, start);
     return { ...rangeResultToModel(response), header };
   }
 
@@ -232,7 +232,7 @@ export class EtcdKv implements Kv {
     );
     const grantedMs = ttlToModel(TTL);
     this.#renewalLimits.set(ID, grantedMs);
-    return { header: this.#history.confirm(header, start), id: ID, ttlMs: grantedMs };
+    return { header: this.#epoch.confirm(header, start), id: ID, ttlMs: grantedMs };
   }
 
   async keepAlive(id: LeaseId, { signal }: CallOptions = {}): Promise<LeaseRenewal> {
@@ -242,10 +242,10 @@ export class EtcdKv implements Kv {
       const renewing = renewLease(this.#channel, options);
       const { header, TTL } = await abortable(renewing, signal);
       this.#renewalLimits.set(id, ttlToModel(TTL));
-      // Reads the history number, so that a client that only renews still notices a new history or a restored cluster.
-      if (!this.#history.serverSendsHistory)
-        await abortable(this.#historyRequests.readEnd(), signal);
-      return { header: this.#history.header(header), id, ttlMs: ttlToModel(TTL) };
+      // Reads the epoch number, so that a client that only renews still notices a new epoch or a restored cluster.
+      if (!this.#epoch.serverSendsEpoch)
+        await abortable(this.#epochRequests.readEnd(), signal);
+      return { header: this.#epoch.header(header), id, ttlMs: ttlToModel(TTL) };
     } catch (error) {
       if (signal?.aborted) throw abortError(signal, 'unknown');
       if (this.#closed) throw backendClosed();
@@ -260,7 +260,7 @@ export class EtcdKv implements Kv {
       { ID: id },
       { effect: 'write', signal },
     );
-    return this.#history.confirm(header, start);
+    return this.#epoch.confirm(header, start);
   }
 
   async leaseInfo(
@@ -277,7 +277,7 @@ export class EtcdKv implements Kv {
       throw new HoldfastError('lease-not-found', `lease ${leaseHex(id)} does not exist`);
     }
     return {
-      header: this.#history.header(found.header),
+      header: this.#epoch.header(found.header),
       id,
       grantedTtlMs: ttlToModel(found.grantedTTL),
       remainingTtlMs: ttlToModel(found.TTL),
@@ -293,14 +293,14 @@ export class EtcdKv implements Kv {
     const { header } = await this.#channel
       .unary(KVService.Compact, { revision, physical }, { effect: 'write', signal })
       .catch((error: unknown) => this.#addCompactRevision(error));
-    return this.#history.confirm(header, start);
+    return this.#epoch.confirm(header, start);
   }
 
-  async raiseHistory(historyNumber: number, { signal, above }: RaiseOptions = {}): Promise<Header> {
+  async raiseEpoch(epochNumber: number, { signal, above }: RaiseOptions = {}): Promise<Header> {
     if (this.#closed) throw backendClosed();
     if (signal?.aborted) throw abortError(signal, 'rejected');
     try {
-      return await abortable(this.#historyRequests.raise(historyNumber, { signal, above }), signal);
+      return await abortable(this.#epochRequests.raise(epochNumber, { signal, above }), signal);
     } catch (error) {
       throw signal?.aborted ? abortError(signal, 'unknown') : error;
     }
@@ -308,11 +308,11 @@ export class EtcdKv implements Kv {
 
   async status({ signal }: CallOptions = {}): Promise<Status> {
     this.#enter(signal);
-    // A member's own status may lag, and has no history number.
-    const header = await this.#historyRequests.readEnd(0, signal);
+    // A member's own status may lag, and has no epoch number.
+    const header = await this.#epochRequests.readEnd(0, signal);
     const found = await readStatus(this.#channel, signal);
     const alarms = await readAlarms(this.#channel, signal);
-    const isWhole = !this.#history.serverSendsHistory && (await hasFirstRevision(this.#channel));
+    const isWhole = !this.#epoch.serverSendsEpoch && (await hasFirstRevision(this.#channel));
     return {
       header,
       clusterId: found?.header?.clusterId ?? this.clusterId,
@@ -329,7 +329,7 @@ export class EtcdKv implements Kv {
 
   /** Streams a backup of a Holdfast server, without its final digest. Errors: `unsupported` for etcd. */
   async *snapshot(): AsyncGenerator<Uint8Array> {
-    if (!this.#history.serverSendsHistory) {
+    if (!this.#epoch.serverSendsEpoch) {
       throw new HoldfastError(
         'unsupported',
         'this is etcd, not a Holdfast server: back it up with etcdctl snapshot save',
@@ -348,8 +348,8 @@ export class EtcdKv implements Kv {
   }
 
   async checkCopy({ signal }: CallOptions = {}): Promise<void> {
-    if (!this.#history.serverSendsHistory) return;
-    await this.#channel.unary(AuthorityService.CheckCopy, {}, { effect: 'read', signal });
+    if (!this.#epoch.serverSendsEpoch) return;
+    await this.#channel.unary(ExtensionsService.CheckCopy, {}, { effect: 'read', signal });
   }
 
   async close(): Promise<void> {
@@ -364,17 +364,17 @@ export class EtcdKv implements Kv {
     return this.close();
   }
 
-  #enter(signal: AbortSignal | undefined): ReturnType<History['begin']> {
+  #enter(signal: AbortSignal | undefined): ReturnType<Epoch['begin']> {
     const refusal = this.#refusal(signal);
     if (refusal) throw refusal;
-    return this.#history.begin();
+    return this.#epoch.begin();
   }
 
   #refusal(signal: AbortSignal | undefined): HoldfastError | undefined {
     if (this.#closed) return backendClosed();
     if (signal?.aborted) return abortError(signal, 'rejected');
-    const { regressed } = this.#history;
-    if (regressed) this.#historyRequests.recheck();
+    const { regressed } = this.#epoch;
+    if (regressed) this.#epochRequests.recheck();
     return regressed;
   }
 
@@ -383,23 +383,23 @@ export class EtcdKv implements Kv {
     const writes = mayWrite(request);
     const effect = writes ? 'write' : 'read';
     const send = (one: TxnRequest): Promise<TxnResult> => {
-      checkHistory(options.readInHistory, this.#history.historyNumber);
+      checkEpoch(options.readInEpoch, this.#epoch.epochNumber);
       return this.#txn(one, effect, options);
     };
-    if (this.#history.serverSendsHistory) return send(request);
-    if (!writes) return this.#historyRequests.sendRead(request, send);
+    if (this.#epoch.serverSendsEpoch) return send(request);
+    if (!writes) return this.#epochRequests.sendRead(request, send);
     if (!attachesLease(request)) return send(request);
     const { operationsMax } = this.capabilities;
-    return this.#historyRequests.send(async (unchanged) => {
-      const guarded = compareHistory(request, unchanged, operationsMax);
+    return this.#epochRequests.send(async (unchanged) => {
+      const guarded = compareEpoch(request, unchanged, operationsMax);
       return guarded.unwrap(await send(guarded.request));
     });
   }
 
   #txn(request: TxnRequest, effect: CallEffect, options: TxnOptions): Promise<TxnResult> {
-    const { signal, readInHistory } = options;
-    const sendsHistory = readInHistory !== undefined && this.#history.serverSendsHistory;
-    const metadata = sendsHistory ? historyMetadata(readInHistory) : undefined;
+    const { signal, readInEpoch } = options;
+    const sendsEpoch = readInEpoch !== undefined && this.#epoch.serverSendsEpoch;
+    const metadata = sendsEpoch ? epochMetadata(readInEpoch) : undefined;
     const start = this.#enter(signal);
     return this.#channel
       .unary(KVService.Txn, txnToWire(request), { effect, signal, metadata })
@@ -407,17 +407,17 @@ export class EtcdKv implements Kv {
         (response) => {
           const header =
             effect === 'read' && isSerializableRead(request)
-              ? this.#history.header(response.header)
-              : this.#history.confirm(response.header, start);
+              ? this.#epoch.header(response.header)
+              : this.#epoch.confirm(response.header, start);
           return txnResultToModel(response, header);
         },
         (error) => {
           // etcd applies the write that fills the quota, but answers it with the same error as the writes
           // that it refuses.
           const mayBeApplied = effect === 'write' && HoldfastError.is(error, 'no-space');
-          if (mayBeApplied && !this.#history.serverSendsHistory)
+          if (mayBeApplied && !this.#epoch.serverSendsEpoch)
             throw withOutcome(error, 'unknown');
-          throw nameRefusedKeys(error, request, this.#history.serverSendsHistory);
+          throw nameRefusedKeys(error, request, this.#epoch.serverSendsEpoch);
         },
       );
   }

@@ -1,14 +1,14 @@
-/** The extensions of Holdfast servers to the etcd protocol: the name of the authority, and signed tokens. */
+/** The extensions of Holdfast servers to the etcd protocol: the backend ID, and signed tokens. */
 import { HoldfastError } from 'holdfast';
-import { AuthorityService } from '../../wire/messages/methods.ts';
+import { ExtensionsService } from '../../wire/messages/methods.ts';
 import { attachedStatus, FAILED_PRECONDITION } from '../../wire/messages/status.ts';
 import type { TokenSigner } from '../model/token.ts';
 import type { Channel } from './channel.ts';
 
 /** Returns `undefined` if the server is an earlier version. */
-export async function readAuthorityName(channel: Channel): Promise<string | undefined> {
+export async function readBackendId(channel: Channel): Promise<string | undefined> {
   try {
-    return (await channel.unary(AuthorityService.Identify, {}, { effect: 'read' })).name;
+    return (await channel.unary(ExtensionsService.Identify, {}, { effect: 'read' })).name;
   } catch (error) {
     if (HoldfastError.is(error, 'unsupported')) return undefined;
     throw error;
@@ -20,7 +20,7 @@ export function createTokenSigner(channel: Channel): TokenSigner {
     // Signing changes nothing, so the request may be repeated.
     async signToken(request, { signal } = {}) {
       const signedToken = await channel
-        .unary(AuthorityService.SignToken, request, { effect: 'read', signal })
+        .unary(ExtensionsService.SignToken, request, { effect: 'read', signal })
         .catch(toGrantLost);
       const { signed, token, tenant, resource, holder, validMs } = signedToken;
       return { signed, token, tenant, resource, holder, validMs };
@@ -28,7 +28,7 @@ export function createTokenSigner(channel: Channel): TokenSigner {
     async rotate({ discard = false } = {}) {
       const effect = { effect: 'write' as const };
       const { keyId, published } = await channel.unary(
-        AuthorityService.RotateSigningKeys,
+        ExtensionsService.RotateSigningKeys,
         { discard },
         effect,
       );
@@ -47,7 +47,7 @@ function toGrantLost(error: unknown): never {
 /** Whether this is a Holdfast server. It has a service that etcd does not have. */
 export async function isHoldfastServer(channel: Channel): Promise<boolean> {
   try {
-    await channel.unary(AuthorityService.RaiseHistory, { historyNumber: 0 }, { effect: 'read' });
+    await channel.unary(ExtensionsService.RaiseEpoch, { epochNumber: 0 }, { effect: 'read' });
     return true;
   } catch (error) {
     if (HoldfastError.is(error, 'unsupported')) return false;

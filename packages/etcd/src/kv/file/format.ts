@@ -4,9 +4,9 @@ import { invalidArgument } from 'holdfast/backend';
 import {
   type Bytes,
   type Format,
-  HISTORY_NUMBER_MAX,
-  historyNumberByClock,
-  type KnownHistory,
+  EPOCH_NUMBER_MAX,
+  epochNumberByClock,
+  type KnownEpoch,
   revisionAfterLoss,
   revisionByClock,
   type Table,
@@ -42,25 +42,25 @@ export const SERVER_FORMAT: Format = {
     const state = table.get(STATE_KEY);
     return state && decodeState(state);
   },
-  beginHistory,
+  beginEpoch,
 };
 
 /**
- * Raises revision and history number so that every new token is above all earlier ones. If the clock is behind, new tokens are
- * above the known ones only. Errors: `invalid-argument` after the last history number.
+ * Raises revision and epoch number so that every new token is above all earlier ones. If the clock is behind, new tokens are
+ * above the known ones only. Errors: `invalid-argument` after the last epoch number.
  */
-function beginHistory(table: Table, known: KnownHistory, wallMs: number): State {
+function beginEpoch(table: Table, known: KnownEpoch, wallMs: number): State {
   const state = decodeState(table.get(STATE_KEY));
   const revision = Math.max(state.revision, known.revision);
   const isClockBehind = revisionByClock(wallMs) <= revision || wallMs < known.atMs;
-  const highest = Math.max(state.historyNumber, known.historyNumber);
-  const historyNumber = Math.max(highest + (isClockBehind ? 1 : 0), historyNumberByClock(wallMs));
-  if (historyNumber > HISTORY_NUMBER_MAX) {
-    throw invalidArgument(`there is no history number after ${HISTORY_NUMBER_MAX}`);
+  const highest = Math.max(state.epochNumber, known.epochNumber);
+  const epochNumber = Math.max(highest + (isClockBehind ? 1 : 0), epochNumberByClock(wallMs));
+  if (epochNumber > EPOCH_NUMBER_MAX) {
+    throw invalidArgument(`there is no epoch number after ${EPOCH_NUMBER_MAX}`);
   }
   const first = revisionAfterLoss(revision, wallMs);
-  // A watch from the lost history then fails with `compacted`, instead of waiting for a revision with another meaning.
-  const next = { ...state, revision: first, compactRevision: first, historyNumber };
+  // A watch from the lost epoch then fails with `compacted`, instead of waiting for a revision with another meaning.
+  const next = { ...state, revision: first, compactRevision: first, epochNumber };
   table.put(STATE_KEY, encodeState(next));
   forbidRenewals(table);
   return next;
@@ -68,14 +68,14 @@ function beginHistory(table: Table, known: KnownHistory, wallMs: number): State 
 
 /**
  * Makes all leases non-renewable, so that they expire. Their locks may have been released or passed on in the
- * lost history. The history number does not always reveal that, because a second restore on the same day keeps it.
+ * lost epoch. The epoch number does not always reveal that, because a second restore on the same day keeps it.
  */
 function forbidRenewals(table: Table): void {
   const records: [key: Bytes, record: Bytes][] = [];
   table.scan(LEASES_START, LEASES_END, (key, record) => records.push([key, record]) > 0);
   for (const [key, record] of records) {
     const { ttlMs, remainingMs } = decodeLease(record);
-    // A holder may have renewed its lease in the lost history, so the countdown starts again.
+    // A holder may have renewed its lease in the lost epoch, so the countdown starts again.
     table.put(
       key,
       encodeLease({ ttlMs: 0, remainingMs: remainingMs && Math.max(ttlMs, remainingMs) }),

@@ -55,44 +55,44 @@ export async function openFileKv(path: string, options: InternalFileOptions = {}
     const revision = revisionByClock((options.clock ?? systemClock).wall());
     kv = await embeddedKv({ ...rules, store, term: BigInt(term), firstRevision: revision }, 'file');
     const known = readProgressFile(path) ?? NO_RECORD;
-    // A restore may have been interrupted after it recorded its history number and before it replaced the data. Use
-    // the recorded history number, or the next one if the clock is behind the recorded revision.
-    const nextNumber = known.historyNumber + (revision <= known.revision ? 1 : 0);
+    // A restore may have been interrupted after it recorded its epoch number and before it replaced the data. Use
+    // the recorded epoch number, or the next one if the clock is behind the recorded revision.
+    const nextNumber = known.epochNumber + (revision <= known.revision ? 1 : 0);
     const { header } = await kv.status();
-    const { historyNumber } =
-      header.historyNumber < known.historyNumber
-        ? await kv.raiseHistory(nextNumber, { above: known.revision })
+    const { epochNumber } =
+      header.epochNumber < known.epochNumber
+        ? await kv.raiseEpoch(nextNumber, { above: known.revision })
         : header;
     // Recorded in advance: the first write raises the revision to the clock, and the process may end right after it.
-    store.record({ historyNumber, revision });
+    store.record({ epochNumber, revision });
   } catch (error) {
     await (kv ?? store).close().catch(() => {});
     // Only a takeover makes a new store unavailable. The caller may try again.
     throw HoldfastError.is(error, 'unavailable') ? ownedElsewhere() : error;
   }
-  const { raiseHistory } = kv;
+  const { raiseEpoch } = kv;
   return {
     ...kv,
     path,
     socket,
     prepareClose: () => store.prepareClose(),
-    raiseHistory: async (historyNumber, call) => {
-      checkRaise(historyNumber, call?.above);
-      if (call?.signal?.aborted) return await raiseHistory(historyNumber, call);
-      recordHistory(store, historyNumber, call?.above);
-      // After a failure, the next start raises the history number.
-      return await raiseHistory(historyNumber, call).catch((error) =>
+    raiseEpoch: async (epochNumber, call) => {
+      checkRaise(epochNumber, call?.above);
+      if (call?.signal?.aborted) return await raiseEpoch(epochNumber, call);
+      recordEpoch(store, epochNumber, call?.above);
+      // After a failure, the next start raises the epoch number.
+      return await raiseEpoch(epochNumber, call).catch((error) =>
         Promise.reject(withOutcome(error, 'unknown')),
       );
     },
   };
 }
 
-/** Call this before a history number is used, because a restore must know how far these numbers and tokens have risen. */
-function recordHistory(store: OpenedStore['store'], historyNumber: number, revision = 0): void {
+/** Call this before an epoch number is used, because a restore must know how far these numbers and tokens have risen. */
+function recordEpoch(store: OpenedStore['store'], epochNumber: number, revision = 0): void {
   try {
     store.ensureReadable();
-    store.record({ historyNumber, revision });
+    store.record({ epochNumber, revision });
   } catch (error) {
     throw storageFailed(error, 'rejected');
   }

@@ -9,7 +9,7 @@ import type { KeyRange } from './range.ts';
 import type { Header, LeaseId } from './transaction.ts';
 
 export interface LeaseGrantRequest {
-  /** If it is 0n or absent, the authority chooses an id. */
+  /** If it is 0n or absent, the server chooses an id. */
   readonly id?: LeaseId;
   /** Raised to the minimum of the kv. The answer has the granted TTL. */
   readonly ttlMs: number;
@@ -24,7 +24,7 @@ export interface LeaseGrant {
 export interface LeaseRenewal {
   readonly header: Header;
   readonly id: LeaseId;
-  /** The remaining time, counted from when the authority handled the renewal. */
+  /** The remaining time, counted from when the server handled the renewal. */
   readonly ttlMs: number;
 }
 

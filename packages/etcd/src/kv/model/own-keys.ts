@@ -2,13 +2,13 @@
 import { type Bytes, utf8 } from 'holdfast/internal';
 
 /**
- * The history number and the token offset of etcd, as two decimal numbers with a space between them. They belong to the
- * history of that cluster and are never copied to another store.
+ * The epoch number and the token offset of etcd, as two decimal numbers with a space between them. They belong to the
+ * epoch of that cluster and are never copied to another store.
  */
-export const HISTORY_KEY: Bytes = utf8('.holdfast/era');
+export const EPOCH_KEY: Bytes = utf8('.holdfast/epoch');
 
-/** The name of the authority (`kv/authority-name.ts`). A copy of the store keeps it. */
-export const AUTHORITY_KEY: Bytes = utf8('.holdfast/authority');
+/** The backend ID (`kv/backend-id.ts`). A copy of the store keeps it. */
+export const BACKEND_ID_KEY: Bytes = utf8('.holdfast/backend-id');
 
 /** `\0token`: the keys that sign login tokens. */
 export const TOKEN_KEYS_KEY: Bytes = utf8('\0token');

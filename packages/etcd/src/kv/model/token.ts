@@ -10,14 +10,14 @@ export function tokenAt(
   return revision + tokenOffset;
 }
 
-/** Asks the authority to sign the token of a lock or an election. */
+/** Asks the server to sign the token of a lock or an election. */
 interface SignRequest {
   readonly key: Bytes;
   readonly lease: bigint;
   readonly token: Token;
 }
 
-/** An authority that can sign tokens. */
+/** A server that can sign tokens. */
 export interface TokenSigner {
   /** Errors: `lock-lost` if the key is not held with this token; `lease-not-found`. */
   signToken(

@@ -21,11 +21,11 @@ export interface KeyValue {
   readonly lease: LeaseId;
 }
 
-/** The revision and history number of the store at the time of an answer. */
+/** The revision and epoch number of the store at the time of an answer. */
 export interface Header {
   readonly revision: Revision;
-  /** Identifies the history. It rises when changes may have been lost, and sessions end with it. */
-  readonly historyNumber: number;
+  /** Identifies the epoch. It rises when changes may have been lost, and sessions end with it. */
+  readonly epochNumber: number;
   /** A token is a revision plus this. Absent for 0: only etcd needs it, whose revisions a client cannot raise. */
   readonly tokenOffset?: number | undefined;
 }

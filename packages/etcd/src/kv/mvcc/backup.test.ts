@@ -8,7 +8,7 @@ import { OrderedTable } from '../../../../holdfast/src/storage/table/ordered-tab
 import { dump } from './backup.ts';
 import { encodeState, FRESH_STATE, STATE_KEY } from './layout.ts';
 
-const STATE = { ...FRESH_STATE, revision: 42, historyNumber: 3 };
+const STATE = { ...FRESH_STATE, revision: 42, epochNumber: 3 };
 
 function table(entries: number, valueBytes = 10): OrderedTable {
   const filled = new OrderedTable();

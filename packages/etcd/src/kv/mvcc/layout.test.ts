@@ -47,7 +47,7 @@ test('a version, a log line and the state read back as what was written', () => 
       const state = {
         revision: mod,
         compactRevision: create,
-        historyNumber: mod % 32_768,
+        epochNumber: mod % 32_768,
         isNoSpaceForced: false,
         noSpace: mod % 2 === 0,
         corrupt: create % 2 === 0,

@@ -6,7 +6,7 @@
  *                                       version it left behind and the version it replaced
  *   l <lease id>         a lease:       ttl remaining
  *   a <lease id> <key>   key attached to the lease
- *   s                    the state:     revision compacted historyNumber alarms
+ *   s                    the state:     revision compacted epochNumber alarms
  *   c                    the identity of the store
  *
  * The log has the version before and after each change, so it contains all past revisions. Watches read their
@@ -306,7 +306,7 @@ export function decodeLease(record: Bytes): StoredLease {
 export interface State {
   readonly revision: Revision;
   readonly compactRevision: Revision;
-  readonly historyNumber: number;
+  readonly epochNumber: number;
   /** Puts are refused: the last one found no space, or an administrator set the alarm. */
   readonly noSpace: boolean;
   /** An administrator set the alarm, so it is not cleared automatically. */
@@ -318,7 +318,7 @@ export interface State {
 export const FRESH_STATE: State = {
   revision: 1,
   compactRevision: 0,
-  historyNumber: 0,
+  epochNumber: 0,
   noSpace: false,
   isNoSpaceForced: false,
   corrupt: false,
@@ -326,20 +326,20 @@ export const FRESH_STATE: State = {
 
 /** Avoids object spread, which would cost several microseconds for each commit. */
 export function withRevision(state: State, revision: Revision): State {
-  const { compactRevision, historyNumber, noSpace, isNoSpaceForced, corrupt } = state;
-  return { revision, compactRevision, historyNumber, noSpace, isNoSpaceForced, corrupt };
+  const { compactRevision, epochNumber, noSpace, isNoSpaceForced, corrupt } = state;
+  return { revision, compactRevision, epochNumber, noSpace, isNoSpaceForced, corrupt };
 }
 
-export function headerOf({ revision, historyNumber }: State): Header {
-  return { revision, historyNumber };
+export function headerOf({ revision, epochNumber }: State): Header {
+  return { revision, epochNumber };
 }
 
 export function encodeState(state: State): Bytes {
   const out = allocate(15);
   putUint48(out, 0, state.revision);
   putUint48(out, 6, state.compactRevision);
-  out[12] = state.historyNumber >>> 8;
-  out[13] = state.historyNumber;
+  out[12] = state.epochNumber >>> 8;
+  out[13] = state.epochNumber;
   out[14] = (state.noSpace ? 1 : 0) | (state.corrupt ? 2 : 0) | (state.isNoSpaceForced ? 4 : 0);
   return out;
 }
@@ -349,7 +349,7 @@ export function decodeState(record: Bytes | undefined): State {
   return {
     revision: getUint48(record, 0),
     compactRevision: getUint48(record, 6),
-    historyNumber: record[12]! * 0x100 + record[13]!,
+    epochNumber: record[12]! * 0x100 + record[13]!,
     noSpace: (record[14]! & 1) !== 0,
     isNoSpaceForced: (record[14]! & 4) !== 0,
     corrupt: (record[14]! & 2) !== 0,

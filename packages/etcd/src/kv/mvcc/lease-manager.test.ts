@@ -1,4 +1,4 @@
-/** After a pause, the authority reads the waiting renewals before it ends leases. */
+/** After a pause, the server reads the waiting renewals before it ends leases. */
 import { setImmediate as nextTurn } from 'node:timers/promises';
 import { afterEach, beforeEach, describe, expect, it, vi } from 'vitest';
 import { turn } from '../../../../../test/support/waiting.ts';
@@ -43,7 +43,7 @@ async function living(): Promise<LeaseId[]> {
   return [...(await kv.operator!.leases())];
 }
 
-describe('after a pause of the authority', () => {
+describe('after a pause of the server', () => {
   it('renewals that waited count, and leases without one end soon', async () => {
     const renewed = await grant();
     await grant();

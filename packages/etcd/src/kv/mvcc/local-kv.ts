@@ -18,7 +18,7 @@ import {
   waitAtMost,
 } from 'holdfast/internal';
 import type { CallOptions, StoreHash, TxnOptions, WatchOptions } from '../contract.ts';
-import { checkHistory } from '../model/history.ts';
+import { checkEpoch } from '../model/epoch.ts';
 import type {
   LeaseGrant,
   LeaseGrantRequest,
@@ -194,11 +194,11 @@ export class LocalKv {
       if (counts.writes === 0) return this.#reader.txn(request, call, counts.pastReads > 0);
       this.#ensureWritable(undefined);
       const write = (writer: Writer): TxnResult | Promise<TxnResult> => {
-        checkHistory(call.readInHistory, writer.historyNumber);
+        checkEpoch(call.readInEpoch, writer.epochNumber);
         if (counts.puts > 0) this.#requireSpace(writer, request);
         const { succeeded, results, revision, unfinished } = writer.txn(request, call.onlyIfCheap);
         const result = {
-          header: { revision, historyNumber: writer.historyNumber },
+          header: { revision, epochNumber: writer.epochNumber },
           succeeded,
           results,
         };
@@ -262,7 +262,7 @@ export class LocalKv {
   async revokeLease(id: LeaseId, call: CallOptions = {}): Promise<Header> {
     this.#ensureWritable(call.signal);
     const revision = await this.#leaseManager.revoke(id, call);
-    return { revision, historyNumber: this.#hub.state.historyNumber };
+    return { revision, epochNumber: this.#hub.state.epochNumber };
   }
 
   async leaseInfo(id: LeaseId, call: CallOptions & LeaseKeysRequest = {}): Promise<LeaseInfo> {
@@ -302,14 +302,14 @@ export class LocalKv {
     return this.#header();
   }
 
-  async raiseHistory(
-    historyNumber: number,
+  async raiseEpoch(
+    epochNumber: number,
     call: CallOptions & { readonly above?: Revision | undefined } = {},
   ): Promise<Header> {
     this.#ensureWritable(call.signal);
-    checkRaise(historyNumber, call.above);
+    checkRaise(epochNumber, call.above);
     await this.#committer.submit((writer) => {
-      if (historyNumber > writer.historyNumber) writer.updateState({ historyNumber });
+      if (epochNumber > writer.epochNumber) writer.updateState({ epochNumber });
       writer.skipTo(call.above ?? 0);
     }, call);
     return this.#header();

@@ -2,7 +2,7 @@
 import { afterEach, beforeEach, expect, test } from 'vitest';
 import { utf8 } from '../../../../holdfast/src/base/bytes.ts';
 import { inBackground, ManualClock } from '../../../../holdfast/src/base/clock.ts';
-import { revisionByClock } from '../../../../holdfast/src/model/new-history.ts';
+import { revisionByClock } from '../../../../holdfast/src/model/new-epoch.ts';
 import { embeddedOptions } from '../embedded-options.ts';
 import { MemoryStore } from '../memory/store.ts';
 import type { Revision } from '../model/transaction.ts';
@@ -70,7 +70,7 @@ test('a watch that has seen everything before the restart gets the next event', 
   expect(value.events).toMatchObject([{ kv: { modRevision: next } }]);
 });
 
-test('a watch of a lost history ends, before the first write and after it', async () => {
+test('a watch of a lost epoch ends, before the first write and after it', async () => {
   for (let round = 0; round < 2; round++) {
     const lost = kv.watch({ key: utf8('k'), startRevision: last + 2 });
     const failure = await lost[Symbol.asyncIterator]()

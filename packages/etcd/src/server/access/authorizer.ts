@@ -8,7 +8,7 @@ import { HoldfastError } from 'holdfast';
 import { type Bytes, compareBytes } from 'holdfast/internal';
 import { parseSessionKey } from '../../backend/data/keys.ts';
 import { IdMap } from '../../base/id-map.ts';
-import { AUTHORITY_KEY } from '../../kv/model/own-keys.ts';
+import { BACKEND_ID_KEY } from '../../kv/model/own-keys.ts';
 import {
   contains,
   fromKey,
@@ -178,7 +178,7 @@ export class Authorizer {
   #isGranted(user: User, { right, range }: Requirement): boolean {
     // A new name concerns the locks of all users, because guards refuse the grants of a store with another name.
     const renames =
-      right === 'write' && isSingle(range) && compareBytes(range.key, AUTHORITY_KEY) === 0;
+      right === 'write' && isSingle(range) && compareBytes(range.key, BACKEND_ID_KEY) === 0;
     const wanted = renames ? PUBLIC_KEYS : requestedInterval(range);
     return covers(this.#intervalsOf(user, right), wanted);
   }
@@ -265,7 +265,7 @@ export class Authorizer {
 
 /**
  * Undefined if the user was deleted, or the token belongs to an earlier password or user, or to a
- * revision that does not exist: it was issued in a history that is lost, or it is forged.
+ * revision that does not exist: it was issued in an epoch that is lost, or it is forged.
  */
 function userOf(state: AccessState, { user: name, revision }: Identity): User | undefined {
   const user = name === undefined ? undefined : state.users.get(name);

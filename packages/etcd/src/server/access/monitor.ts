@@ -28,7 +28,7 @@ export class AccessMonitor {
   readonly #reads = new SharedReads<void>();
   readonly #stop = new AbortController();
   /** The copy has all changes up to this revision. */
-  #confirmed: Header = { historyNumber: 0, revision: 0 };
+  #confirmed: Header = { epochNumber: 0, revision: 0 };
 
   constructor(options: AccessMonitorOptions) {
     this.#options = options;
@@ -51,8 +51,8 @@ export class AccessMonitor {
   }
 
   /** Like `confirm`, for the changes up to a revision that the store has reported. */
-  async confirmUpTo({ historyNumber, revision }: Header): Promise<void> {
-    if (historyNumber !== this.#confirmed.historyNumber || revision > this.#confirmed.revision)
+  async confirmUpTo({ epochNumber, revision }: Header): Promise<void> {
+    if (epochNumber !== this.#confirmed.epochNumber || revision > this.#confirmed.revision)
       await this.confirm();
   }
 

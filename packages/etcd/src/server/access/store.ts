@@ -193,7 +193,7 @@ export class AccessStore {
 
 /** Each change rewrites the record, which is the first key, or deletes a marker. */
 function versionOf({ header, kvs, count }: RangeResult): string {
-  return `${header.historyNumber} ${kvs[0]?.modRevision} ${count}`;
+  return `${header.epochNumber} ${kvs[0]?.modRevision} ${count}`;
 }
 
 /** Explains `request-too-large`: the client's request is short, and it is the record of all users that is too large. */

@@ -22,7 +22,7 @@ import {
 } from '../../wire/messages/convert.ts';
 import type { MessageType, Method } from '../../wire/messages/descriptor.ts';
 import {
-  AuthorityService,
+  ExtensionsService,
   KVService,
   LeaseService,
   WatchService,
@@ -66,9 +66,9 @@ export function callerKv(caller: Caller, capabilities: Capabilities): Kv {
       throw new HoldfastError('lease-not-found', 'the lease has ended');
     },
     watch: (request) => watch(caller, request),
-    authorityName: async () => (await call(AuthorityService.Identify, {})).name,
+    backendId: async () => (await call(ExtensionsService.Identify, {})).name,
     compact: unsupported,
-    raiseHistory: unsupported,
+    raiseEpoch: unsupported,
     status: unsupported,
     close: async () => {},
     [Symbol.asyncDispose]: async () => {},

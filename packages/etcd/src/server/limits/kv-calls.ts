@@ -5,7 +5,7 @@
 
 import { SharedReads } from 'holdfast/internal';
 import { type Kv, type Operator, TOO_COSTLY, type TxnOptions } from '../../kv/contract.ts';
-import { HISTORY_HEADER } from '../../kv/model/history.ts';
+import { EPOCH_HEADER } from '../../kv/model/epoch.ts';
 import type { LeaseInfo } from '../../kv/model/lease.ts';
 import type { Status } from '../../kv/model/status.ts';
 import type {
@@ -89,12 +89,12 @@ export class KvCalls {
   async txn(view: Kv, request: TxnRequest, call: Call, options?: Recheck): Promise<TxnResult> {
     if (!this.#options.kv.synchronous) checkRemoteWork(request, view.capabilities.operationsMax);
     const authorize = options?.authorize;
-    const historyNumber = call.header(HISTORY_HEADER);
-    const readInHistory = historyNumber === undefined ? undefined : Number(historyNumber);
+    const epochNumber = call.header(EPOCH_HEADER);
+    const readInEpoch = epochNumber === undefined ? undefined : Number(epochNumber);
     const send: Send<TxnResult> = (onlyIfCheap) => {
       authorize?.();
       // A signal would hide the outcome of a write that has begun. Quotas and clean-up need that outcome.
-      return view.txn(request, { authorize, onlyIfCheap, readInHistory });
+      return view.txn(request, { authorize, onlyIfCheap, readInEpoch });
     };
     const bytes = countOperations(request) * OPERATION_BYTES;
     try {

@@ -11,7 +11,7 @@ import { type Handler, unary } from './service.ts';
 
 export function clusterService(backend: Backend): Handler[] {
   // etcd's responses about members have no revision.
-  const header = { ...backend.header({ revision: 0, historyNumber: 0 }) };
+  const header = { ...backend.header({ revision: 0, epochNumber: 0 }) };
   const self = (): MemberInit => ({
     ID: backend.memberIdentity.memberId,
     name: backend.options.name,

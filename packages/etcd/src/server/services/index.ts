@@ -2,7 +2,7 @@
 import { METHODS } from '../../wire/messages/methods.ts';
 import type { Backend } from '../backend.ts';
 import { authService } from './auth.ts';
-import { authorityService } from './authority.ts';
+import { extensionsService } from './extensions.ts';
 import { clusterService } from './cluster.ts';
 import { failClosed } from './fail-closed.ts';
 import { healthService } from './health.ts';
@@ -22,7 +22,7 @@ export function services(backend: Backend): ReadonlyMap<string, Handler> {
     ...maintenanceService(backend),
     ...authService(backend),
     ...lockAndElectionServices(backend),
-    ...authorityService(backend),
+    ...extensionsService(backend),
   ]
     .map((handler) => backend.adminLog.logged(handler))
     .map((handler) => failClosed(handler, backend))

@@ -288,7 +288,7 @@ class WatchStream {
   }
 
   #refuse(cancelReason: string): void {
-    const header = this.#backend.header({ revision: 0, historyNumber: 0 });
+    const header = this.#backend.header({ revision: 0, epochNumber: 0 });
     this.#send({ header, watchId: REFUSED_ID, created: true, canceled: true, cancelReason });
   }
 
@@ -330,7 +330,7 @@ class WatchStream {
     if (!this.#remove(running)) return;
     const { compactRevision } = HoldfastError.is(error, 'compacted') ? error.details : {};
     this.#send({
-      header: this.#backend.header({ revision: 0, historyNumber: 0 }),
+      header: this.#backend.header({ revision: 0, epochNumber: 0 }),
       watchId: running.id,
       canceled: true,
       compactRevision,
@@ -343,7 +343,7 @@ class WatchStream {
     const running = this.#running.get(id);
     if (!running) return;
     this.#stop(running);
-    const header = this.#backend.header({ revision: running.sentRevision, historyNumber: 0 });
+    const header = this.#backend.header({ revision: running.sentRevision, epochNumber: 0 });
     this.#send({ header, watchId: id, canceled: true });
   }
 
@@ -439,7 +439,7 @@ class WatchStream {
       if (this.#running.get(running.id) !== running || this.#mayRead(running)) continue;
       this.#stop(running);
       this.#send({
-        header: this.#backend.header({ revision: 0, historyNumber: 0 }),
+        header: this.#backend.header({ revision: 0, epochNumber: 0 }),
         watchId: running.id,
         canceled: true,
         cancelReason: 'etcdserver: permission denied',

@@ -2,12 +2,12 @@
  * The keys that sign tokens, and their rotation. Pure functions: time and new keys are
  * arguments.
  *
- *   signing   signs tokens, in one history only
+ *   signing   signs tokens, in one epoch only
  *   next      signs after the next rotation; published early, so that guards know it in time
  *   retired   public keys only; published until every token they signed has expired
  *
- * No key signs in a later history than the one it was made in. A restored copy of a store has a higher
- * history number, so it signs with new keys, and guards of the original store reject its tokens.
+ * No key signs in a later epoch than the one it was made in. A restored copy of a store has a higher
+ * epoch number, so it signs with new keys, and guards of the original store reject its tokens.
  */
 
 import { HoldfastError } from 'holdfast';
@@ -27,14 +27,14 @@ export interface Keyring {
   readonly signing: KeyPair;
   readonly next: KeyPair;
   readonly retired: readonly RetiredKey[];
-  readonly historyNumber: number;
+  readonly epochNumber: number;
   /** Wall-clock time since which `signing` signs. */
   readonly sinceMs: number;
 }
 
 export interface Moment {
   readonly wallMs: number;
-  readonly historyNumber: number;
+  readonly epochNumber: number;
 }
 
 export type MakeKey = () => KeyPair;
@@ -46,30 +46,30 @@ const CLOCKS_APART_MS_MAX = 3_600_000;
 /** Beyond this number, the oldest retired keys are dropped even before they expire. */
 const RETIRED_MAX = 100;
 
-export function newKeyring({ wallMs, historyNumber }: Moment, make: MakeKey): Keyring {
-  return { signing: make(), next: make(), retired: [], historyNumber, sinceMs: wallMs };
+export function newKeyring({ wallMs, epochNumber }: Moment, make: MakeKey): Keyring {
+  return { signing: make(), next: make(), retired: [], epochNumber, sinceMs: wallMs };
 }
 
 /** Promotes the next key to signing, and keeps only the public half of the previous one. */
 export function rotateKeyring(keyring: Keyring, moment: Moment, make: MakeKey): Keyring {
-  const { wallMs, historyNumber } = moment;
+  const { wallMs, epochNumber } = moment;
   const { id, public: x } = keyring.signing;
   const untilMs = wallMs + SIGNED_TOKEN_LIFE_MS_MAX + CLOCKS_APART_MS_MAX;
   return {
-    // In a new history, do not promote `next`: copies of the store from the older history have that key, too.
-    signing: historyNumber > keyring.historyNumber ? make() : keyring.next,
+    // In a new epoch, do not promote `next`: copies of the store from the older epoch have that key, too.
+    signing: epochNumber > keyring.epochNumber ? make() : keyring.next,
     next: make(),
     retired: [
       { id, public: x, untilMs },
       ...keyring.retired.filter((key) => key.untilMs > wallMs).slice(0, RETIRED_MAX - 1),
     ],
-    historyNumber: Math.max(historyNumber, keyring.historyNumber),
+    epochNumber: Math.max(epochNumber, keyring.epochNumber),
     sinceMs: wallMs,
   };
 }
 
-export function isRotationDue(keyring: Keyring, { wallMs, historyNumber }: Moment): boolean {
-  return historyNumber > keyring.historyNumber || wallMs - keyring.sinceMs >= ROTATE_MS;
+export function isRotationDue(keyring: Keyring, { wallMs, epochNumber }: Moment): boolean {
+  return epochNumber > keyring.epochNumber || wallMs - keyring.sinceMs >= ROTATE_MS;
 }
 
 /** The public keys for guards, the signing key first. */
@@ -78,11 +78,11 @@ export function publicKeys({ signing, next, retired }: Keyring, wallMs: number):
   return [signing, next, ...still].map(({ id, public: x }) => ({ id, public: x }));
 }
 
-/** The record has the history number in its field `era`. */
-type StoredKeyring = Omit<Keyring, 'historyNumber'> & { readonly era: number };
+/** The record has the epoch number in its field `epoch`. */
+type StoredKeyring = Omit<Keyring, 'epochNumber'> & { readonly epoch: number };
 
-export function encodeKeyring({ historyNumber, ...keyring }: Keyring): Bytes {
-  return utf8(JSON.stringify({ ...keyring, era: historyNumber } satisfies StoredKeyring));
+export function encodeKeyring({ epochNumber, ...keyring }: Keyring): Bytes {
+  return utf8(JSON.stringify({ ...keyring, epoch: epochNumber } satisfies StoredKeyring));
 }
 
 /** Throws on a damaged record instead of replacing it: new keys would invalidate live tokens. */
@@ -98,7 +98,7 @@ export function decodeKeyring(stored: Bytes): Keyring {
   }
 }
 
-function check({ signing, next, retired, era: historyNumber, sinceMs }: StoredKeyring): Keyring {
+function check({ signing, next, retired, epoch: epochNumber, sinceMs }: StoredKeyring): Keyring {
   const isPublic = (key: PublicSigningKey): boolean =>
     isKeyId(key.id) && typeof key.public === 'string';
   const isPair = (key: KeyPair): boolean => isPublic(key) && typeof key.secret === 'string';
@@ -106,7 +106,7 @@ function check({ signing, next, retired, era: historyNumber, sinceMs }: StoredKe
   if (!isPair(signing) || !isPair(next) || !retired.every(isRetired)) {
     throw new TypeError('a key has missing or invalid fields');
   }
-  if (!Number.isSafeInteger(historyNumber) || !Number.isFinite(sinceMs))
-    throw new TypeError('the history number or the start time is invalid');
-  return { signing, next, retired, historyNumber, sinceMs };
+  if (!Number.isSafeInteger(epochNumber) || !Number.isFinite(sinceMs))
+    throw new TypeError('the epoch number or the start time is invalid');
+  return { signing, next, retired, epochNumber, sinceMs };
 }

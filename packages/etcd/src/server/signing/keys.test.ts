@@ -119,12 +119,12 @@ describe('signing keys', () => {
     expect(after.filter((id) => before.includes(id))).toEqual([]);
   });
 
-  test('sign tokens of one history: a restored copy signs with other keys than its original', async () => {
+  test('sign tokens of one epoch: a restored copy signs with other keys than its original', async () => {
     const keys = server();
     const before = await idsOf(keys);
-    await kv.raiseHistory(1);
-    const { keyId, historyNumber } = await keys.signer();
-    expect(historyNumber).toBe(1);
+    await kv.raiseEpoch(1);
+    const { keyId, epochNumber } = await keys.signer();
+    expect(epochNumber).toBe(1);
     // A backup may hold the secret of the next key.
     expect(before).not.toContain(keyId);
     expect(await idsOf(keys)).toContain(before[0]);
@@ -138,7 +138,7 @@ describe('signing keys', () => {
     expect(await idsOf(server(behind))).toContain(first);
   });
 
-  test('keep signing when due while the disk is full, but not in another history', async () => {
+  test('keep signing when due while the disk is full, but not in another epoch', async () => {
     const first = (await server().signer()).keyId;
     const full = new SigningKeys({
       kv: new FullKv(kv),
@@ -147,7 +147,7 @@ describe('signing keys', () => {
     });
     clock.advance(31 * DAY_MS);
     expect((await full.signer()).keyId).toBe(first);
-    await kv.raiseHistory(1);
+    await kv.raiseEpoch(1);
     await expect(full.signer()).rejects.toMatchObject({ code: 'no-space' });
   });
 
@@ -161,8 +161,8 @@ describe('signing keys', () => {
 describe('a damaged record of signing keys', () => {
   const DAMAGED = [
     ...['', 'null', '[]', '{}', '{"signing":1}', 'x'],
-    '{"signing":{"id":"a","public":"x"},"next":{},"retired":[],"era":0,"sinceMs":0}',
-    '{"signing":{"id":"a","public":"x","secret":"y"},"next":{"id":"b","public":"x","secret":"y"},"retired":[],"era":0}',
+    '{"signing":{"id":"a","public":"x"},"next":{},"retired":[],"epoch":0,"sinceMs":0}',
+    '{"signing":{"id":"a","public":"x","secret":"y"},"next":{"id":"b","public":"x","secret":"y"},"retired":[],"epoch":0}',
   ];
 
   test.each(DAMAGED)('is refused and left as it is: %j', async (value) => {
@@ -183,7 +183,7 @@ describe('a damaged record of signing keys', () => {
         signing: { id: 'a', public: 'x', secret: 'y' },
         next: { id: 'b', public: 'x', secret: 'y' },
         retired: [],
-        historyNumber: 0,
+        epochNumber: 0,
         sinceMs: clock.wall(),
       }),
     );

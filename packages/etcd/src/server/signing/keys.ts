@@ -34,12 +34,12 @@ export interface SigningKeysOptions {
   readonly onRotate: (keyId: string) => void;
 }
 
-/** A key to sign with, and the history of the tokens it may sign. */
+/** A key to sign with, and the epoch of the tokens it may sign. */
 export interface Signer {
   readonly keyId: string;
   /** Its public half, base64url. */
   readonly publicKey: string;
-  readonly historyNumber: number;
+  readonly epochNumber: number;
   sign(signed: Bytes): Bytes;
 }
 
@@ -71,7 +71,7 @@ export class SigningKeys {
     return {
       keyId: id,
       publicKey,
-      historyNumber: keyring.historyNumber,
+      epochNumber: keyring.epochNumber,
       sign: (signed) => sign(null, signed, key),
     };
   }
@@ -101,7 +101,7 @@ export class SigningKeys {
       return await this.#change((stored, moment) => {
         const present = stored && decodeKeyring(stored);
         if (!present) return newKeyring(moment, makeKey);
-        usable = present.historyNumber === moment.historyNumber ? present : undefined;
+        usable = present.epochNumber === moment.epochNumber ? present : undefined;
         const due = isRotationDue(present, moment);
         return due ? rotateKeyring(present, moment, makeKey) : present;
       });
@@ -116,7 +116,7 @@ export class SigningKeys {
     const { kv, clock, onRotate } = this.#options;
     for (let attempt = 0; attempt < CHANGE_ATTEMPTS; attempt++) {
       const { value, modRevision, header } = await this.#read();
-      const next = transition(value, { wallMs: clock.wall(), historyNumber: header.historyNumber });
+      const next = transition(value, { wallMs: clock.wall(), epochNumber: header.epochNumber });
       const encoded = encodeKeyring(next);
       if (value && equalBytes(encoded, value)) return next;
       const unchanged = { target: 'mod', result: '=', value: modRevision } as const;

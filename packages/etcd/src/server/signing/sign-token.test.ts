@@ -1,4 +1,4 @@
-/** Events between the steps of signing: a raised history number, a paused server, an expired lease. */
+/** Events between the steps of signing: a raised epoch number, a paused server, an expired lease. */
 import { afterEach, beforeEach, describe, expect, test } from 'vitest';
 import { equalBytes, utf8 } from '../../../../holdfast/src/base/bytes.ts';
 import { ManualClock } from '../../../../holdfast/src/base/clock.ts';
@@ -73,16 +73,16 @@ const signedToken = (own: { key: Uint8Array; lease: bigint }, token = 0): Promis
   signToken(backend, { ...own, token }, call);
 
 describe('a signed token', () => {
-  test('made while the history number is raised keeps its token, and has the key of the new history', async () => {
+  test('made while the epoch number is raised keeps its token, and has the key of the new epoch', async () => {
     const own = await requestLock('orders/42');
     const { claims: before } = await signedToken(own);
     let raises = 0;
     kv.interrupt = async () => {
-      if (raises++ === 0) await kv.raiseHistory(1);
+      if (raises++ === 0) await kv.raiseEpoch(1);
     };
     const { claims, signed: text } = await signedToken(own);
     expect(claims.token).toBe(before.token);
-    expect((await backend.signingKeys.signer()).historyNumber).toBe(1);
+    expect((await backend.signingKeys.signer()).epochNumber).toBe(1);
     expect((await backend.signingKeys.signer()).keyId).toBe(text.split('.')[1]);
   });
 

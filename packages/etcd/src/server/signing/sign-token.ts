@@ -25,7 +25,7 @@ export interface SigningResult {
 }
 
 const HOLDER_LENGTH_MAX = 200;
-/** Attempts when the history number is raised between reading the lock request and reading the key. */
+/** Attempts when the epoch number is raised between reading the lock request and reading the key. */
 const ATTEMPTS_MAX = 4;
 
 export async function signToken(backend: Backend, request: LockRequestRef, call: Call): Promise<SigningResult> {
@@ -35,10 +35,10 @@ export async function signToken(backend: Backend, request: LockRequestRef, call:
     const wallMs = backend.options.clock.wall();
     const { token, resource, lease, header } = await heldLockRequest(backend, request, call);
     // This follows `heldLockRequest`, so that a caller without permission consumes none of its tenant's quota.
-    const authority = await backend.authorityName(call);
+    const backendId = await backend.backendId(call);
     const validMs = await remainingLifeMs(backend, lease, call);
     const signer = await backend.admission.cheap(call, () => backend.signingKeys.signer());
-    if (header.historyNumber !== signer.historyNumber) continue;
+    if (header.epochNumber !== signer.epochNumber) continue;
     // The signed token names the caller's tenant, so the lock request must be one of that tenant.
     backend.authorizeAgain(call, view, []);
     const claims: SignedTokenClaims = {
@@ -46,12 +46,12 @@ export async function signToken(backend: Backend, request: LockRequestRef, call:
       tenant: backend.authorizer.tenantOf(call.identity) ?? '',
       resource,
       holder: holderOf(call, lease),
-      authority,
+      backendId,
       expiresAtMs: wallMs + validMs,
     };
     return { header, claims, validMs, signed: writeSignedToken(claims, signer.keyId, signer.sign) };
   }
-  throw new HoldfastError('conflict', 'the history number keeps being raised; try again');
+  throw new HoldfastError('conflict', 'the epoch number keeps being raised; try again');
 }
 
 /** The remaining lifetime of the lease, without further renewals, up to the limit of guards. */
@@ -64,7 +64,7 @@ async function remainingLifeMs(backend: Backend, lease: LeaseId, call: Call): Pr
   throw new HoldfastError('lease-not-found', `lease ${leaseHex(lease)} has ended`);
 }
 
-/** Only what the authority has verified: the lease, and the user if access control is on. */
+/** Only what the server has verified: the lease, and the user if access control is on. */
 function holderOf({ identity }: Call, lease: LeaseId): string {
   const of = `lease ${leaseHex(lease)}`;
   return identity.user === undefined ? of : `${identity.user.slice(0, HOLDER_LENGTH_MAX)}, ${of}`;

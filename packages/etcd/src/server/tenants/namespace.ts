@@ -265,7 +265,7 @@ export function namespaced(
     revokeLease: (id, call) => writes.add(kv.revokeLease(id, optionsOf(id, call))),
     leaseInfo: (id, call) => leaseInfo(kv, namespace, id, call),
     compact: (revision, call) => kv.compact(revision, call),
-    raiseHistory: (historyNumber, call) => kv.raiseHistory(historyNumber, call),
+    raiseEpoch: (epochNumber, call) => kv.raiseEpoch(epochNumber, call),
     status: (call) => kv.status(call),
     ...(synchronous && {
       synchronous: {

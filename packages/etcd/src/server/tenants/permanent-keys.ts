@@ -1,13 +1,13 @@
 /**
- * Keeps the name and the history number of a store when clients delete keys. Without them, new tokens could be lower than
+ * Keeps the name and the epoch number of a store when clients delete keys. Without them, new tokens could be lower than
  * earlier ones, and guards would refuse every grant.
  *
  * A delete of a range that contains such a key becomes a nested transaction, which deletes the parts around it.
  */
 
 import { invalidArgument } from 'holdfast/backend';
-import { AUTHORITY_NAME_LENGTH_MAX, equalBytes } from 'holdfast/internal';
-import { AUTHORITY_KEY, HISTORY_KEY } from '../../kv/model/own-keys.ts';
+import { BACKEND_ID_LENGTH_MAX, equalBytes } from 'holdfast/internal';
+import { BACKEND_ID_KEY, EPOCH_KEY } from '../../kv/model/own-keys.ts';
 import { fromKey, includesKey, interval, isEmptyInterval, keyAfter } from '../../kv/model/range.ts';
 import type {
   DeleteOperation,
@@ -21,11 +21,11 @@ import type {
 import { someOperation } from '../../kv/model/txn-contents.ts';
 
 /** In byte order. */
-const PERMANENT_KEYS = [AUTHORITY_KEY, HISTORY_KEY] as const;
+const PERMANENT_KEYS = [BACKEND_ID_KEY, EPOCH_KEY] as const;
 const NONE: readonly never[] = [];
 
 /**
- * Returns the same request if it changes no permanent key. Throws if it puts the history number, or a name that
+ * Returns the same request if it changes no permanent key. Throws if it puts the epoch number, or a name that
  * is too long or would end with a lease.
  */
 export function keepPermanentKeys<T extends TxnRequest>(request: T): T {
@@ -40,11 +40,11 @@ function changesPermanentKey(operation: PlainOperation): boolean {
   if (operation.type === 'put') {
     const { key, value, lease = 0n } = operation;
     // With a lease, the name would end with it. A long name would be sent to every client.
-    const isBadName = lease !== 0n || (value?.length ?? 0) > AUTHORITY_NAME_LENGTH_MAX;
-    return equalBytes(key, HISTORY_KEY) || (isBadName && equalBytes(key, AUTHORITY_KEY));
+    const isBadName = lease !== 0n || (value?.length ?? 0) > BACKEND_ID_LENGTH_MAX;
+    return equalBytes(key, EPOCH_KEY) || (isBadName && equalBytes(key, BACKEND_ID_KEY));
   }
   if (operation.type === 'range') return false;
-  return includesKey(operation, AUTHORITY_KEY) || includesKey(operation, HISTORY_KEY);
+  return includesKey(operation, BACKEND_ID_KEY) || includesKey(operation, EPOCH_KEY);
 }
 
 function keepIn<T extends TxnRequest>(request: T): T {
@@ -57,7 +57,7 @@ function keepInOne(operation: Operation): Operation {
   if (operation.type === 'delete') return deleteAround(operation);
   if (operation.type === 'put' && changesPermanentKey(operation)) {
     throw invalidArgument(
-      'the server keeps its history number and its name under these keys: begin a history with holdfast store advance, and set a name without a lease, of at most 64 bytes',
+      'the server keeps its epoch number and its name under these keys: begin an epoch with holdfast store advance, and set a name without a lease, of at most 64 bytes',
     );
   }
   return operation;

@@ -118,7 +118,7 @@ class PastRevisions {
     const { header, compactRevision } = await this.#kv.status();
     this.#endPartIfFull(header);
     this.#parts = this.#parts.filter(
-      ({ end }) => end.historyNumber === header.historyNumber && end.revision > compactRevision,
+      ({ end }) => end.epochNumber === header.epochNumber && end.revision > compactRevision,
     );
   }
 }

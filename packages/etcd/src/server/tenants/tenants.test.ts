@@ -115,11 +115,11 @@ describe('keys', () => {
   });
 
   test.each([undefined, 'a'])(
-    'of a store that hold its name and history number survive all deletes (tenant %s)',
+    'of a store that hold its name and epoch number survive all deletes (tenant %s)',
     async (tenant) => {
       const view = tenants().view(tenant);
-      const [name, historyKey] = ['.holdfast/authority', '.holdfast/era'];
-      const stored = tenant === undefined ? historyKey : `\0t/a/k/${historyKey}`;
+      const [name, epochKey] = ['.holdfast/backend-id', '.holdfast/epoch'];
+      const stored = tenant === undefined ? epochKey : `\0t/a/k/${epochKey}`;
       await put(kv, stored, '7');
       await put(view, name, 'former');
       await put(view, name, 'n');
@@ -130,24 +130,24 @@ describe('keys', () => {
         [{ success: [nested] }, (result: unknown) => [{ results: [result] }]],
         [{ compare: [IS_FALSE], failure: [remove] }, (result: unknown) => [result]],
       ] as const) {
-        const others = ['-', '.holdfast/b', `${historyKey}/1`, 'x'];
+        const others = ['-', '.holdfast/b', `${epochKey}/1`, 'x'];
         for (const key of others) await put(view, key);
         const prevKvs = others.map((key) => expect.objectContaining({ key: utf8(key) }));
         const { results } = await view.txn(request);
         expect(results).toMatchObject(wrap({ type: 'delete', deleted: 4, prevKvs }));
-        expect(await keys(view)).toEqual([name, historyKey]);
+        expect(await keys(view)).toEqual([name, epochKey]);
       }
-      for (const key of [name, historyKey].map(utf8)) {
+      for (const key of [name, epochKey].map(utf8)) {
         const { results } = await view.txn({ success: [{ type: 'delete', key }] });
         expect(results).toEqual([{ type: 'delete', deleted: 0, prevKvs: [] }]);
       }
-      await expect(put(view, historyKey, '0')).rejects.toThrow(
-        'begin a history with holdfast store advance',
+      await expect(put(view, epochKey, '0')).rejects.toThrow(
+        'begin an epoch with holdfast store advance',
       );
       const { id } = await view.grantLease({ ttlMs: 10_000 });
       await expect(put(view, name, 'n', id)).rejects.toThrow('set a name without a lease');
       await expect(put(view, name, 'n'.repeat(65))).rejects.toThrow('at most 64 bytes');
-      expect(await keys(view)).toEqual([name, historyKey]);
+      expect(await keys(view)).toEqual([name, epochKey]);
     },
   );
 });
@@ -204,10 +204,10 @@ describe('leases', () => {
     expect(await kv.operator!.leases()).toEqual([]);
   });
 
-  test('a tenant can neither compact the shared revisions nor begin a history', async () => {
+  test('a tenant can neither compact the shared revisions nor begin an epoch', async () => {
     const a = tenants().view('a');
     await expect(a.compact(1)).rejects.toMatchObject({ code: 'permission-denied' });
-    await expect(a.raiseHistory(3)).rejects.toMatchObject({ code: 'permission-denied' });
+    await expect(a.raiseEpoch(3)).rejects.toMatchObject({ code: 'permission-denied' });
     expect(a.operator).toBeUndefined();
   });
 });

@@ -137,7 +137,7 @@ function tenantView({ own, leases, quotas }: ViewOptions): Kv {
       return own.leaseInfo(id, call);
     },
     compact: () => Promise.reject(notForTenants()),
-    raiseHistory: () => Promise.reject(notForTenants()),
+    raiseEpoch: () => Promise.reject(notForTenants()),
   };
 }
 

@@ -56,7 +56,7 @@ test('while long events are sent, the outlet is full, and later messages follow 
   let heard = 0;
   outlet.onRoom = () => heard++;
   const kv = { key: utf8('k'), createRevision: 1, modRevision: 1, version: 1, lease: 0n };
-  const header = { revision: 1, historyNumber: 0 };
+  const header = { revision: 1, epochNumber: 0 };
   const put = (bytes: number): WatchBatch => ({
     header,
     events: [{ type: 'put', kv: { ...kv, value: new Uint8Array(bytes) } }],
@@ -79,7 +79,7 @@ function send(outlet: ObjectOutlet, length: number): void {
   const [key, value] = [new Uint8Array(0), new Uint8Array(length)];
   const kv = { key, value, createRevision: 1, modRevision: 1, version: 1, lease: 0n };
   const batch: WatchBatch = {
-    header: { revision: 1, historyNumber: 0 },
+    header: { revision: 1, epochNumber: 0 },
     events: [{ type: 'put', kv }],
   };
   outlet.sendEvents({ id: 1, fragment: false }, batch);
@@ -137,7 +137,7 @@ test('JSON streams share the converted events of a batch', async () => {
     lease: 0n,
   };
   const batch: WatchBatch = {
-    header: { revision: 1, historyNumber: 0 },
+    header: { revision: 1, epochNumber: 0 },
     events: [{ type: 'put', kv }],
   };
   const eventsOf = async (id: number): Promise<unknown> => {
@@ -153,7 +153,7 @@ test('JSON streams share the converted events of a batch', async () => {
 test('a long batch counts for one JSON stream at a time', async () => {
   const kv = { key: utf8('k'), createRevision: 1, modRevision: 1, version: 1, lease: 0n };
   const events = [{ type: 'put', kv: { ...kv, value: new Uint8Array(1e6) } }] as const;
-  const batch: WatchBatch = { header: { revision: 1, historyNumber: 0 }, events };
+  const batch: WatchBatch = { header: { revision: 1, epochNumber: 0 }, events };
   const megabytes = [0, 0, 0];
   const readers = megabytes.map((_, i) => {
     const outlet = new ObjectOutlet(BACKEND, (bytes) => (megabytes[i] = Math.round(bytes / 1e6)));

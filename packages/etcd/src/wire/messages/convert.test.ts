@@ -37,22 +37,22 @@ function code(work: () => unknown): string | undefined {
 }
 
 describe('a header', () => {
-  test('preserves revision and history number, and its term increases with that number', () => {
+  test('preserves revision and epoch number, and its term increases with that number', () => {
     let last = 0;
-    for (const historyNumber of [0, 1, 7, 2 ** 15 - 1]) {
-      const wire = headerToWire({ revision: 2 ** 48 - 1, historyNumber }, IDENTITY);
+    for (const epochNumber of [0, 1, 7, 2 ** 15 - 1]) {
+      const wire = headerToWire({ revision: 2 ** 48 - 1, epochNumber }, IDENTITY);
       const read = decode(ResponseHeader, encode(ResponseHeader, wire));
-      expect(headerToModel(read)).toEqual({ revision: 2 ** 48 - 1, historyNumber });
+      expect(headerToModel(read)).toEqual({ revision: 2 ** 48 - 1, epochNumber });
       expect(read.clusterId).toBe(IDENTITY.clusterId);
       expect(read.raftTerm).toBeGreaterThan(last);
       last = read.raftTerm;
     }
   });
 
-  test('from etcd has history number 0; a revision beyond 48 bits is refused', () => {
+  test('from etcd has epoch number 0; a revision beyond 48 bits is refused', () => {
     const header = { clusterId: 1n, memberId: 1n, revision: 9, raftTerm: 400, tokenOffset: 0 };
-    expect(headerToModel(header)).toEqual({ revision: 9, historyNumber: 0 });
-    expect(headerToModel(undefined)).toEqual({ revision: 0, historyNumber: 0 });
+    expect(headerToModel(header)).toEqual({ revision: 9, epochNumber: 0 });
+    expect(headerToModel(undefined)).toEqual({ revision: 0, epochNumber: 0 });
     expect(code(() => headerToModel({ ...header, revision: 2 ** 48 }))).toBe('internal');
   });
 });
@@ -140,7 +140,7 @@ test('the headers in a transaction result are those of etcd', () => {
     lease: 9n,
   };
   const result: TxnResult = {
-    header: { revision: 8, historyNumber: 1 },
+    header: { revision: 8, epochNumber: 1 },
     succeeded: true,
     results: [
       { type: 'put', prevKv: kv },

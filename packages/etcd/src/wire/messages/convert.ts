@@ -68,8 +68,8 @@ export interface Identity {
 }
 
 /**
- * `raftTerm` carries the history number in its upper 32 bits, which etcd's term (a count of elections) never
- * reaches. Clients of etcd see a term that only increases, and Holdfast can read the history number.
+ * `raftTerm` carries the epoch number in its upper 32 bits, which etcd's term (a count of elections) never
+ * reaches. Clients of etcd see a term that only increases, and Holdfast can read the epoch number.
  */
 const TERM_SPAN = 2 ** 32;
 
@@ -78,17 +78,17 @@ export function headerToWire(header: Header, identity: Identity): ResponseHeader
     clusterId: identity.clusterId,
     memberId: identity.memberId,
     revision: header.revision,
-    raftTerm: header.historyNumber * TERM_SPAN + identity.term,
+    raftTerm: header.epochNumber * TERM_SPAN + identity.term,
     tokenOffset: header.tokenOffset ?? 0,
   };
 }
 
-/** An answer without a header counts as revision 0 of history number 0. */
+/** An answer without a header counts as revision 0 of epoch number 0. */
 export function headerToModel(header: ResponseHeader | undefined): Header {
-  if (header === undefined) return { revision: 0, historyNumber: 0 };
+  if (header === undefined) return { revision: 0, epochNumber: 0 };
   const own = {
     revision: checkRevision(header.revision),
-    historyNumber: Math.floor(header.raftTerm / TERM_SPAN),
+    epochNumber: Math.floor(header.raftTerm / TERM_SPAN),
   };
   return header.tokenOffset ? { ...own, tokenOffset: header.tokenOffset } : own;
 }

@@ -7,7 +7,7 @@
  *   KVService.Range …               one method with its exact types
  */
 import type { Method } from './descriptor.ts';
-import { AuthorityService } from './gen/authority.ts';
+import { ExtensionsService } from './gen/extensions.ts';
 import { ElectionService } from './gen/election.ts';
 import { HealthService } from './gen/health.ts';
 import { LockService } from './gen/lock.ts';
@@ -21,7 +21,7 @@ import {
 } from './gen/rpc.ts';
 
 export {
-  AuthorityService,
+  ExtensionsService,
   AuthService,
   ClusterService,
   ElectionService,
@@ -43,7 +43,7 @@ export const METHODS: readonly Method[] = [
   LockService,
   ElectionService,
   HealthService,
-  AuthorityService,
+  ExtensionsService,
 ].flatMap((service) => Object.values(service) as Method[]);
 
 export const METHOD_BY_JSON_PATH: ReadonlyMap<string, Method> = new Map(

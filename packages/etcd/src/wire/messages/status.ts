@@ -198,8 +198,8 @@ const BY_ERROR: Readonly<Record<ErrorCode, StatusName | number>> = {
   'store-in-use': UNAVAILABLE,
   'not-found': UNAVAILABLE,
   'storage-failed': UNAVAILABLE,
-  // The request may have been applied, and the gateway continues when the history number is raised.
-  'history-regressed': UNAVAILABLE,
+  // The request may have been applied, and the gateway continues when the epoch number is raised.
+  'epoch-regressed': UNAVAILABLE,
   'not-acquired': ABORTED,
   'session-lost': FAILED_PRECONDITION,
   'lock-lost': FAILED_PRECONDITION,

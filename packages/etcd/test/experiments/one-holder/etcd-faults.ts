@@ -1,5 +1,5 @@
 /**
- * Kills, stops and partitions the members of a three-member etcd cluster that serves as authority.
+ * Kills, stops and partitions the members of a three-member etcd cluster that serves as the backend.
  *
  * Eight client processes take one lock. Each holder writes a register that keeps the highest token,
  * and puts a key into the cluster. Some holders are stopped past their lease. Requirements: no

@@ -1,5 +1,5 @@
 /**
- * Conformance cases for compaction, quota and alarms, limits, aborts, history number, status, restart and
+ * Conformance cases for compaction, quota and alarms, limits, aborts, epoch number, status, restart and
  * close.
  */
 
@@ -23,7 +23,7 @@ export function keepingCases(): readonly ConformanceCase[] {
     ...group('quota', QUOTA),
     ...group('limits', LIMITS),
     ...group('abort', ABORT),
-    ...group('history number and status', STATUS),
+    ...group('epoch number and status', STATUS),
     ...group('restart', RESTART),
     ...group('close', CLOSE),
   ];
@@ -328,7 +328,7 @@ const ABORT = [
 
 const STATUS = [
   {
-    name: 'every response has the newest revision and the history number',
+    name: 'every response has the newest revision and the epoch number',
     run: async (store: TestStore) => {
       const { header } = await store.run(store.putOp('a', '1'));
       const status = await store.kv.status();
@@ -356,32 +356,32 @@ const STATUS = [
     },
   },
   {
-    name: 'raiseHistory raises the history number, never lowers it, and takes no revision',
-    needs: ['history'] as readonly KvFeature[],
+    name: 'raiseEpoch raises the epoch number, never lowers it, and takes no revision',
+    needs: ['epoch'] as readonly KvFeature[],
     run: async (store: TestStore) => {
       const { header } = await store.range();
-      const raised = await store.kv.raiseHistory(header.historyNumber + 3);
-      expectEqual(raised.historyNumber, header.historyNumber + 3);
+      const raised = await store.kv.raiseEpoch(header.epochNumber + 3);
+      expectEqual(raised.epochNumber, header.epochNumber + 3);
       expectEqual(
-        (await store.kv.raiseHistory(header.historyNumber + 1)).historyNumber,
-        header.historyNumber + 3,
+        (await store.kv.raiseEpoch(header.epochNumber + 1)).epochNumber,
+        header.epochNumber + 3,
       );
-      expectEqual((await store.kv.raiseHistory(0)).historyNumber, header.historyNumber + 3);
+      expectEqual((await store.kv.raiseEpoch(0)).epochNumber, header.epochNumber + 3);
       const after = await store.run(store.putOp('a', '1'));
-      expectEqual(after.header.historyNumber, header.historyNumber + 3);
+      expectEqual(after.header.epochNumber, header.epochNumber + 3);
       expectTrue(after.header.revision > header.revision, 'revisions go on rising');
     },
   },
   {
-    name: 'raiseHistory raises tokens above a given one, and never lowers them',
-    needs: ['history'] as readonly KvFeature[],
+    name: 'raiseEpoch raises tokens above a given one, and never lowers them',
+    needs: ['epoch'] as readonly KvFeature[],
     run: async (store: TestStore) => {
-      const raised = await store.kv.raiseHistory((await store.range()).header.historyNumber + 1);
+      const raised = await store.kv.raiseEpoch((await store.range()).header.epochNumber + 1);
       const above = tokenAt(raised, raised.revision) + 2 ** 30;
-      await store.kv.raiseHistory(raised.historyNumber, { above });
-      await store.kv.raiseHistory(raised.historyNumber + 2, { above: 1 });
+      await store.kv.raiseEpoch(raised.epochNumber, { above });
+      await store.kv.raiseEpoch(raised.epochNumber + 2, { above: 1 });
       await expectError(
-        store.kv.raiseHistory(1, { above: 2 ** 48 }),
+        store.kv.raiseEpoch(1, { above: 2 ** 48 }),
         ['invalid-argument'],
         'rejected',
       );
@@ -390,27 +390,27 @@ const STATUS = [
     },
   },
   {
-    name: 'an invalid history number is refused',
-    needs: ['history'] as readonly KvFeature[],
+    name: 'an invalid epoch number is refused',
+    needs: ['epoch'] as readonly KvFeature[],
     run: async (store: TestStore) => {
       const { header } = await store.range();
-      for (const historyNumber of [2 ** 15, -1, 1.5]) {
-        await expectError(store.kv.raiseHistory(historyNumber), ['invalid-argument'], 'rejected');
+      for (const epochNumber of [2 ** 15, -1, 1.5]) {
+        await expectError(store.kv.raiseEpoch(epochNumber), ['invalid-argument'], 'rejected');
       }
-      expectEqual((await store.range()).header.historyNumber, header.historyNumber);
+      expectEqual((await store.range()).header.epochNumber, header.epochNumber);
     },
   },
   {
-    name: 'the batches of a watch have the current history number',
-    needs: ['history'] as readonly KvFeature[],
+    name: 'the batches of a watch have the current epoch number',
+    needs: ['epoch'] as readonly KvFeature[],
     run: async (store: TestStore) => {
       const follower = await store.watch();
-      const { historyNumber } = await store.kv.raiseHistory(
-        (await store.range()).header.historyNumber + 1,
+      const { epochNumber } = await store.kv.raiseEpoch(
+        (await store.range()).header.epochNumber + 1,
       );
       await store.put('a', '1');
       await follower.take(1);
-      expectEqual(follower.batches.at(-1)?.header.historyNumber, historyNumber);
+      expectEqual(follower.batches.at(-1)?.header.epochNumber, epochNumber);
     },
   },
 ];
@@ -419,7 +419,7 @@ const reopen: readonly KvFeature[] = ['reopen'];
 
 const RESTART = [
   {
-    name: 'a restart keeps every key, its past revisions, the revision and the history number',
+    name: 'a restart keeps every key, its past revisions, the revision and the epoch number',
     needs: reopen,
     run: async (store: TestStore) => {
       const base = await store.revision();
@@ -427,7 +427,7 @@ const RESTART = [
       await store.put('a', '2');
       await store.put('b', '1');
       await store.remove('b');
-      await store.kv.raiseHistory(2);
+      await store.kv.raiseEpoch(2);
       const before = await store.range();
       const past = await store.range({ revision: base + 3 });
       const identity = (await store.kv.status()).clusterId;

@@ -21,8 +21,8 @@ export type KvFeature =
   | 'compaction'
   /** The store has an `operator`. */
   | 'operator'
-  /** The case may raise the history number. */
-  | 'history';
+  /** The case may raise the epoch number. */
+  | 'epoch';
 
 interface OpenOptions {
   /** The space quota in bytes. Set for cases that need `quota`. */

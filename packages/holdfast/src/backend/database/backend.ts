@@ -1,14 +1,14 @@
 /** The backend on PostgreSQL and on Redis. The rules run in the database, and each method is one request. */
 import { refProcess, unrefProcess } from '../../base/node/system.ts';
 import { HoldfastError } from '../../model/errors.ts';
-import { checkRaise } from '../../model/new-history.ts';
+import { checkRaise } from '../../model/new-epoch.ts';
 import type {
   Backend,
   BackendLocation,
   Batch,
   LockRequest,
   LockRequestId,
-  HistoryRequest,
+  EpochRequest,
   Notice,
   OpenedSession,
   Operation,
@@ -111,18 +111,18 @@ export class DatabaseBackend implements Backend {
     return (await this.#call('status', {}, signal)).response;
   }
 
-  async beginHistory(request: HistoryRequest, signal?: AbortSignal): Promise<Status> {
+  async beginEpoch(request: EpochRequest, signal?: AbortSignal): Promise<Status> {
     checkRaise(0, request.above);
-    const { response } = await this.#call('history', request, signal);
+    const { response } = await this.#call('epoch', request, signal);
     this.#database.subscriptions.markAllStale();
     return response;
   }
 
   async locate(): Promise<BackendLocation | undefined> {
     if (!this.#database.locate) return undefined;
-    const { authority } = await this.status();
+    const { backendId } = await this.status();
     refProcess();
-    return { ...(await this.#database.locate().finally(unrefProcess)), authority: authority! };
+    return { ...(await this.#database.locate().finally(unrefProcess)), backendId: backendId! };
   }
 
   disconnect(): void {

@@ -28,7 +28,7 @@ export interface Database {
    * lost, and `undefined` without a channel.
    */
   listen(): Promise<unknown> | undefined;
-  locate?(): Promise<Omit<BackendLocation, 'authority'>>;
+  locate?(): Promise<Omit<BackendLocation, 'backendId'>>;
   /** Closes the connections, which makes their requests fail. The next request opens them again. */
   disconnect(): void;
   close(): void;

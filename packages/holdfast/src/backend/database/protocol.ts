@@ -3,7 +3,7 @@ import type {
   Batch,
   LockRequest,
   LockRequestId,
-  HistoryRequest,
+  EpochRequest,
   Notice,
   OpenedSession,
   Page,
@@ -34,7 +34,7 @@ export interface Calls {
   holders: [{ name: string }, { holders: LockRequest[]; firstWaiter: number | null }];
   changes: [{ prefix: string; cursor: unknown }, RecordUpdate & { cursor: unknown }];
   status: [object, Status];
-  history: [HistoryRequest, Status];
+  epoch: [EpochRequest, Status];
 }
 
 export interface Reply<T> {

@@ -81,7 +81,7 @@ export class Subscriptions {
 
   /**
    * Passes a notification on without checking it, which is safe only if the server lets none but writers notify. A
-   * notification without an address announces a new history.
+   * notification without an address announces a new epoch.
    */
   onNotification(payload: string): void {
     const message = parseObject(payload) as (Address & { notice?: Notice }) | undefined;

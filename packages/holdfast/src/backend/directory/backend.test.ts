@@ -199,7 +199,7 @@ describe('an owner in another process', () => {
   test('whose directory cannot be taken over for a while: all calls wait for one takeover', async () => {
     const child = await ownerElsewhere();
     const guest = await member();
-    const progressFile = join(directory, 'era');
+    const progressFile = join(directory, 'epoch');
     const sound = readFileSync(progressFile);
     writeFileSync(progressFile, 'damaged');
     child.kill('SIGKILL');

@@ -17,7 +17,7 @@ import type {
   Backend,
   Batch,
   LockRequest,
-  HistoryRequest,
+  EpochRequest,
   Notice,
   OpenedSession,
   Page,
@@ -127,8 +127,8 @@ export class DirectoryBackend implements Backend {
     return this.#call('status', null, signal);
   }
 
-  beginHistory(request: HistoryRequest, signal?: AbortSignal): Promise<Status> {
-    return this.#call('beginHistory', request, signal);
+  beginEpoch(request: EpochRequest, signal?: AbortSignal): Promise<Status> {
+    return this.#call('beginEpoch', request, signal);
   }
 
   /** One snapshot of the store. Errors: `unavailable` if the owner changes meanwhile. */

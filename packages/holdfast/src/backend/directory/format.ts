@@ -1,7 +1,7 @@
 /** The format of a directory that programs share. Its records are described in `rows.ts`. */
 import { toHex } from '../../base/bytes.ts';
 import { systemRandom } from '../../base/node/system.ts';
-import { revisionAfterLoss } from '../../model/new-history.ts';
+import { revisionAfterLoss } from '../../model/new-epoch.ts';
 import type { Format } from '../../storage/file/format.ts';
 import { Machine } from '../local/machine.ts';
 import { Rows, readCounters } from './rows.ts';
@@ -12,17 +12,17 @@ export const LOCKS_FORMAT: Format = {
 
   progress(table) {
     const counters = readCounters(table);
-    return counters && { historyNumber: 0, revision: counters.lastToken };
+    return counters && { epochNumber: 0, revision: counters.lastToken };
   },
 
-  beginHistory(table, known, wallMs) {
+  beginEpoch(table, known, wallMs) {
     const rows = new Rows(table);
     const saved = rows.load();
-    const { history: after, lastToken } = saved.counters;
+    const { epoch: after, lastToken } = saved.counters;
     const above = revisionAfterLoss(Math.max(lastToken, known.revision), wallMs);
-    new Machine(rows, saved, () => {}).beginHistory({ after, above }, toHex(systemRandom.bytes(8)));
-    // A holder may have renewed its session in the lost history, so the countdown starts again.
+    new Machine(rows, saved, () => {}).beginEpoch({ after, above }, toHex(systemRandom.bytes(8)));
+    // A holder may have renewed its session in the lost epoch, so the countdown starts again.
     for (const { id } of saved.sessions) rows.deleteCountdown(id);
-    return { historyNumber: 0, revision: above };
+    return { epochNumber: 0, revision: above };
   },
 };

@@ -3,13 +3,13 @@ import { linkAbort } from '../../base/abort.ts';
 import { sleep, waitAtMost } from '../../base/clock.ts';
 import { backgroundClock } from '../../base/node/system.ts';
 import { backendClosed, HoldfastError } from '../../model/errors.ts';
-import { checkRaise } from '../../model/new-history.ts';
+import { checkRaise } from '../../model/new-epoch.ts';
 import { backupTooSlow, encodeBackup } from '../../storage/backup.ts';
 import { ownedElsewhere, storageFailed } from '../../storage/file/errors.ts';
 import { openStore } from '../../storage/file/open-store.ts';
 import { readProgressFile } from '../../storage/file/progress-file.ts';
 import type { FileStore } from '../../storage/file/store.ts';
-import type { HistoryRequest, Status } from '../contract.ts';
+import type { EpochRequest, Status } from '../contract.ts';
 import { LocalBackend } from '../local/backend.ts';
 import { LOCKS_FORMAT } from './format.ts';
 import type { DirectorySettings } from './options.ts';
@@ -132,9 +132,9 @@ class OwnerBackend extends LocalBackend {
     }
   }
 
-  override async beginHistory(request: HistoryRequest): Promise<Status> {
+  override async beginEpoch(request: EpochRequest): Promise<Status> {
     checkRaise(0, request.above);
-    const status = await super.beginHistory(request);
+    const status = await super.beginEpoch(request);
     try {
       // A restore must know how far tokens have risen.
       this.#files.record({ revision: status.lastToken });

@@ -13,7 +13,7 @@ export const PROPERTIES: Properties = { name: 'directory', allowsPermanentRecord
 export interface Calls
   extends Pick<
     LocalBackend,
-    'open' | 'renew' | 'end' | 'apply' | 'queues' | 'records' | 'beginHistory'
+    'open' | 'renew' | 'end' | 'apply' | 'queues' | 'records' | 'beginEpoch'
   > {
   status(nothing: null): ReturnType<LocalBackend['status']>;
   /** Also the heartbeat. It does not wait for the disk, because another owner would have the same one. */

@@ -161,7 +161,7 @@ test.each(['restore', 'copy'])(
     const [path, target] = [temporaryDirectory(), temporaryDirectory()];
     const clock = new ManualClock();
     const backend = await member(path, { clock });
-    const { id: session, authority, history } = await backend.open({ ...SESSION, life: 'ttl' });
+    const { id: session, backendId, epoch } = await backend.open({ ...SESSION, life: 'ttl' });
     await backend.apply({ session, number: 1, operations: [lockRequest('held')] });
     const before = await connect(backend);
     const terms = { owner: 'ann', ttl: '5m' };
@@ -183,8 +183,8 @@ test.each(['restore', 'copy'])(
     expect(await after.tryAcquire('owned')).toBeUndefined();
     const page = await after.backend.queues({ exactly: ['held'] });
     expect(page.items[0]?.holders[0]?.ttlLeftMs).toBe(SESSION.ttlMs);
-    expect(page.history).not.toBe(history);
-    expect(await after.backend.status()).toMatchObject({ authority });
+    expect(page.epoch).not.toBe(epoch);
+    expect(await after.backend.status()).toMatchObject({ backendId });
   },
 );
 
@@ -192,7 +192,7 @@ test('a restore stays above tokens that were ahead of the clock', async () => {
   const path = temporaryDirectory();
   const backend = await member(path);
   const backup = await buffer(backend.backup());
-  await backend.beginHistory({ after: (await backend.status()).history, above: 2 ** 47 });
+  await backend.beginEpoch({ after: (await backend.status()).epoch, above: 2 ** 47 });
   await backend.close();
   await restore([backup], path);
   expect((await (await member(path)).status()).lastToken).toBeGreaterThan(2 ** 47);

@@ -7,7 +7,7 @@
  * the countdown. A session that outlives processes always has one, because it must also expire without an owner.
  */
 import { toHex } from '../../base/bytes.ts';
-import { revisionByClock } from '../../model/new-history.ts';
+import { revisionByClock } from '../../model/new-epoch.ts';
 import type { FileStore } from '../../storage/file/store.ts';
 import type { Table } from '../../storage/table.ts';
 import type { Operation, SessionId } from '../contract.ts';
@@ -55,8 +55,8 @@ export class DurableStore extends Rows implements LocalStore {
     const newId = (): string => toHex(random.bytes(8));
     const storeId = this.getStoreId() ?? newId();
     const counters = readCounters(this.table) ?? {
-      authority: newId(),
-      history: newId(),
+      backendId: newId(),
+      epoch: newId(),
       lastToken: 0,
       lastSession: 0,
     };

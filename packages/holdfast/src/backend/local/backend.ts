@@ -7,7 +7,7 @@ import {
   type Backend,
   type Batch,
   type LockRequest,
-  type HistoryRequest,
+  type EpochRequest,
   type Notice,
   type OpenedSession,
   type Operation,
@@ -167,8 +167,8 @@ export class LocalBackend implements Backend {
   async *followRecords(prefix: string, signal: AbortSignal): AsyncIterable<RecordUpdate> {
     const mailbox = this.#ofPrefixes.join(prefix);
     try {
-      const { history, items } = await this.records({ prefix, limit: Number.POSITIVE_INFINITY });
-      yield { history, isWhole: true, records: items, deleted: [] };
+      const { epoch, items } = await this.records({ prefix, limit: Number.POSITIVE_INFINITY });
+      yield { epoch, isWhole: true, records: items, deleted: [] };
       // Keys are taken and read in one step, so that no write is split.
       while (await mailbox.wait(signal)) {
         const update = await this.#commit(
@@ -186,10 +186,10 @@ export class LocalBackend implements Backend {
     return this.#commit(() => this.#machine.status());
   }
 
-  beginHistory(request: HistoryRequest): Promise<Status> {
+  beginEpoch(request: EpochRequest): Promise<Status> {
     return this.#commit(() => {
-      if (this.#machine.beginHistory(request, toHex(this.#random.bytes(8)))) {
-        this.#failFollowers(new HoldfastError('unavailable', 'a new history has begun'));
+      if (this.#machine.beginEpoch(request, toHex(this.#random.bytes(8)))) {
+        this.#failFollowers(new HoldfastError('unavailable', 'a new epoch has begun'));
       }
       return this.#machine.status();
     });
@@ -221,10 +221,10 @@ export class LocalBackend implements Backend {
   }
 
   #readChanged(keys: readonly string[]): RecordUpdate {
-    const { history, items } = this.#machine.records({ exactly: keys });
+    const { epoch, items } = this.#machine.records({ exactly: keys });
     const present = new Set(items.map(({ key }) => key));
     return {
-      history,
+      epoch,
       isWhole: false,
       records: items,
       deleted: keys.filter((key) => !present.has(key)),

@@ -9,7 +9,7 @@ import type {
   LockRequest,
   LockRequestId,
   RequestOperation,
-  HistoryRequest,
+  EpochRequest,
   Hold,
   Mode,
   Notice,
@@ -79,17 +79,17 @@ export class Machine {
   }
 
   open({ ttlMs, life, by, opener }: LocalSessionRequest): OpenedSession {
-    const { authority, history } = this.#counters;
-    const id = `${history}-${++this.#counters.lastSession}`;
-    const row = { id, history, ttlMs, life, by, opener, number: 0, results: [] };
+    const { backendId, epoch } = this.#counters;
+    const id = `${epoch}-${++this.#counters.lastSession}`;
+    const row = { id, epoch, ttlMs, life, by, opener, number: 0, results: [] };
     this.#addSession(row);
     this.#tables.saveSession(row);
     this.#tables.saveCounters(this.#counters);
-    return { id, ttlMs, authority, history };
+    return { id, ttlMs, backendId, epoch };
   }
 
   isLive(id: SessionId): boolean {
-    return this.#sessions.get(id)?.row.history === this.#counters.history;
+    return this.#sessions.get(id)?.row.epoch === this.#counters.epoch;
   }
 
   end(id: SessionId, wallMs: number): void {
@@ -149,16 +149,16 @@ export class Machine {
   }
 
   status(): Status {
-    const { authority, history, lastToken } = this.#counters;
-    return { authority, history, lastToken };
+    const { backendId, epoch, lastToken } = this.#counters;
+    return { backendId, epoch, lastToken };
   }
 
   /** Returns whether it has begun. */
-  beginHistory({ after, above, authority }: HistoryRequest, history: string): boolean {
+  beginEpoch({ after, above, backendId }: EpochRequest, epoch: string): boolean {
     const counters = this.#counters;
-    if (after !== counters.history) return false;
-    counters.history = history;
-    counters.authority = authority ?? counters.authority;
+    if (after !== counters.epoch) return false;
+    counters.epoch = epoch;
+    counters.backendId = backendId ?? counters.backendId;
     counters.lastToken = Math.max(counters.lastToken, above);
     this.#tables.saveCounters(counters);
     for (const { waiters } of this.#queues.values()) {
@@ -337,7 +337,7 @@ export class Machine {
     return place?.generation === generation ? place : undefined;
   }
 
-  /** A holder of an older history may have been replaced in the part that was lost. */
+  /** A holder of an older epoch may have been replaced in the part that was lost. */
   #findLive(hold: Hold): Place | undefined {
     const place = this.#find(hold);
     return place && this.isLive(place.session) ? place : undefined;
@@ -372,7 +372,7 @@ export class Machine {
   #page<F, T>(query: Query, found: readonly F[], toItem: (one: F) => T): Page<T> {
     const limit = 'limit' in query ? query.limit : found.length;
     const items = found.slice(0, limit).map(toItem);
-    return { history: this.#counters.history, items, hasMore: found.length > limit };
+    return { epoch: this.#counters.epoch, items, hasMore: found.length > limit };
   }
 }
 

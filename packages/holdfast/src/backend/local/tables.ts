@@ -12,8 +12,8 @@ import type {
 } from '../contract.ts';
 
 export interface Counters {
-  authority: string;
-  history: string;
+  backendId: string;
+  epoch: string;
   lastToken: Token;
   lastSession: number;
 }
@@ -25,7 +25,7 @@ export interface LocalSessionRequest extends SessionRequest {
 
 export interface SessionRow extends Omit<LocalSessionRequest, 'namespace'> {
   readonly id: SessionId;
-  readonly history: string;
+  readonly epoch: string;
   /** The number and the results of the last batch. */
   number: number;
   results: readonly Result[];

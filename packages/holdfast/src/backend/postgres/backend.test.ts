@@ -230,13 +230,13 @@ describe.skipIf(!hasPostgres)('the PostgreSQL backend', () => {
     },
   );
 
-  test('no copy of the request for a new history is acknowledged without the standby', async () => {
+  test('no copy of the request for a new epoch is acknowledged without the standby', async () => {
     await using server = await startPostgres();
     await using backend = await open(server.url);
-    const request = { after: (await backend.status()).history, above: 1_000 };
+    const request = { after: (await backend.status()).epoch, above: 1_000 };
     await loseStandby(server);
     for (let copy = 0; copy < 2; copy++) {
-      await expect(whileCancellingWaits(server, backend.beginHistory(request))).rejects.toThrow(
+      await expect(whileCancellingWaits(server, backend.beginEpoch(request))).rejects.toThrow(
         'synchronous standby',
       );
     }

@@ -24,7 +24,7 @@ export class Confirmations {
     this.#read = read;
   }
 
-  /** A notification without an address announces a new history. */
+  /** A notification without an address announces a new epoch. */
   onNotification(payload: string): void {
     const { kind, topic, id } = (parseObject(payload) ?? {}) as Partial<Address & { id: LockRequestId }>;
     if (typeof kind !== 'string' || typeof topic !== 'string') this.#subscriptions.markAllStale();

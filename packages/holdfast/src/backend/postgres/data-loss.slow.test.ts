@@ -1,4 +1,4 @@
-/** Failovers, dumps and snapshots: a new history begins, and tokens keep rising. */
+/** Failovers, dumps and snapshots: a new epoch begins, and tokens keep rising. */
 import { execFileSync } from 'node:child_process';
 import { describe, expect, onTestFinished, test } from 'vitest';
 import { locate } from '../../../../../scripts/packages.mjs';
@@ -38,14 +38,14 @@ describe.skipIf(!hasPostgres)('PostgreSQL after a loss of data', () => {
     await using client = await connect(url);
     return await client.withLock('printer', ({ token, session }) => ({
       token,
-      history: session.history,
+      epoch: session.epoch,
     }));
   }
 
-  function expectNewHistories(grants: readonly { token: number; history: string }[]): void {
+  function expectNewEpochs(grants: readonly { token: number; epoch: string }[]): void {
     for (const [at, { token }] of grants.entries())
       expect(token).toBeGreaterThan(grants[at - 1]?.token ?? 0);
-    expect(new Set(grants.map(({ history }) => history)).size).toBe(grants.length);
+    expect(new Set(grants.map(({ epoch }) => epoch)).size).toBe(grants.length);
   }
 
   test('after failovers to standbys that lag, every new token is above every lost one', async () => {
@@ -70,7 +70,7 @@ describe.skipIf(!hasPostgres)('PostgreSQL after a loss of data', () => {
       proxy.cut();
       grants.push(await grantOnce(url));
     }
-    expectNewHistories(grants);
+    expectNewEpochs(grants);
     await eventually(() => view.size === 0 && !held.held, 'the client to notice');
     expect(await client.tryAcquire('kept')).toBeFalsy();
   });
@@ -83,7 +83,7 @@ describe.skipIf(!hasPostgres)('PostgreSQL after a loss of data', () => {
       grants.push(await grantOnce());
       dumps.push(dump());
     }
-    expectNewHistories(grants);
+    expectNewEpochs(grants);
   });
 
   test('a waiting call and a view go on after a restore', async () => {
@@ -134,7 +134,7 @@ describe.skipIf(!hasPostgres)('PostgreSQL after a loss of data', () => {
     await openSession(app);
   });
 
-  test('a snapshot begins a new history if a client misses a batch, or the operator says so', async () => {
+  test('a snapshot begins a new epoch if a client misses a batch, or the operator says so', async () => {
     const grants = [await grantOnce()];
     await using backend = await open(servers.direct.url);
     const session = await openSession(backend);
@@ -143,7 +143,7 @@ describe.skipIf(!hasPostgres)('PostgreSQL after a loss of data', () => {
     await expect(backend.renew(session.id)).rejects.toMatchObject({ code: 'session-lost' });
     grants.push(await grantOnce());
     await sql(`delete from holdfast.stripe; update holdfast.meta set incarnation = ''`);
-    expectNewHistories([...grants, await grantOnce()]);
+    expectNewEpochs([...grants, await grantOnce()]);
   });
 
   test('a lock whose renewals were lost stays taken for a TTL', async () => {
@@ -155,7 +155,7 @@ describe.skipIf(!hasPostgres)('PostgreSQL after a loss of data', () => {
     expect(await other.tryAcquire('renewed')).toBeUndefined();
   });
 
-  test('a restart is no loss: history and sessions continue', async () => {
+  test('a restart is no loss: epoch and sessions continue', async () => {
     await using before = await open(servers.direct.url);
     const { id } = await openSession(before);
     await before.close();

@@ -126,7 +126,7 @@ export class PostgresDatabase implements Database {
     return this.#listening;
   }
 
-  async locate(): Promise<Omit<BackendLocation, 'authority'>> {
+  async locate(): Promise<Omit<BackendLocation, 'backendId'>> {
     const { schema, role } = this.#options;
     const server = await this.#query(this.#main, `select ${SERVER_ID} as reply`, {});
     return { schema, role, server: server! };

@@ -79,7 +79,7 @@ describe.skipIf(!hasPostgres)('plain batches on PostgreSQL', () => {
     expect((result as { token: number }).token).toBeGreaterThan(present);
   });
 
-  test('a session that is overdue, or of an earlier history, gets no lock', async () => {
+  test('a session that is overdue, or of an earlier epoch, gets no lock', async () => {
     await using backend = await open(servers.direct.url, { schema: 'ended' });
     for (const change of [`deadline set expires = now()`, `meta set incarnation = ''`]) {
       const session = await openSession(backend);
@@ -140,7 +140,7 @@ describe.skipIf(!hasPostgres)('plain batches on PostgreSQL', () => {
       onTestFinished(() => server.stop());
       await using backend = await open(server.url);
       const session = await openSession(backend);
-      const { history } = await backend.status();
+      const { epoch } = await backend.status();
       const names = async () =>
         (await server.psql(`select string_agg(name, '' order by name) from holdfast.lock_request`)).stdout;
       await session.apply(lockRequest(1, 'a'), lockRequest(2, 'b'), lockRequest(3, 'c'));
@@ -171,7 +171,7 @@ describe.skipIf(!hasPostgres)('plain batches on PostgreSQL', () => {
       );
       expect(await names()).toBe(next === 'batch' ? 'cd' : 'c');
       await session.apply(release(3));
-      expect((await backend.status()).history).toBe(history);
+      expect((await backend.status()).epoch).toBe(epoch);
     },
   );
 

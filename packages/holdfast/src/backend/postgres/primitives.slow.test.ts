@@ -10,8 +10,8 @@ import { open } from './open.ts';
 
 /** Long enough that no session is lost on a busy machine. */
 const TTL_MS = 3_000;
-/** Groups that begin a new history, so each of their cases has a schema of its own. */
-const ALONE = /restored|history/;
+/** Groups that begin a new epoch, so each of their cases has a schema of its own. */
+const ALONE = /restored|epoch/;
 
 describe.skipIf(!hasPostgres)('primitives on PostgreSQL', () => {
   const { servers } = usePostgres();

@@ -211,7 +211,7 @@ describe.skipIf(!installed('redis-server'))('the backend on Redis', () => {
     await joinWith('volatile-lru', '1gb');
   });
 
-  test.for(['prefix=a}b', 'replicas=-1', 'acceptLoss=yes', 'authority='])(
+  test.for(['prefix=a}b', 'replicas=-1', 'acceptLoss=yes', 'backendId='])(
     '%s is refused',
     async (query) => {
       await expect(connect(`${server.url}?${query}`)).rejects.toMatchObject({

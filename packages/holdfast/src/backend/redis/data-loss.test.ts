@@ -82,7 +82,7 @@ describe.skipIf(!installed('redis-server')).concurrent('a Redis that loses data'
       expect(performance.now() - lostAtMs).toBeGreaterThan(TTL_MS * 0.75);
       expect(old.held).toBe(false);
       expect(next.token).toBeGreaterThan(old.token);
-      expect(next.authorityName).toBe(old.authorityName);
+      expect(next.backendId).toBe(old.backendId);
     },
   );
 
@@ -170,12 +170,12 @@ describe.skipIf(!installed('redis-server')).concurrent('a Redis that loses data'
   test('clients carry raised tokens and a new name across a flush', async (context) => {
     const { server, join } = await setUp(context);
     const { backend } = await join();
-    const { history, lastToken } = await backend.status();
-    await backend.beginHistory({ after: history, above: lastToken + 1e10, authority: 'shop' });
+    const { epoch, lastToken } = await backend.status();
+    await backend.beginEpoch({ after: epoch, above: lastToken + 1e10, backendId: 'shop' });
     await server.command('FLUSHALL');
     expect((await backend.status()).lastToken).toBeGreaterThan(lastToken + 1e10);
-    await expect(join()).rejects.toThrow('?authority=shop');
-    await join({}, '?authority=shop');
+    await expect(join()).rejects.toThrow('?backendId=shop');
+    await join({}, '?backendId=shop');
   });
 
   test('the first replica and a flush of the scripts end no lock', async (context) => {

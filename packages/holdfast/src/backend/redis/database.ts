@@ -34,15 +34,15 @@ export interface RedisSettings {
   readonly clock: Clock;
   readonly channel: string;
   readonly names: Names;
-  readonly authority: string;
+  readonly backendId: string;
   readonly replicas: number;
   readonly acceptLoss: boolean;
 }
 
 /** The state of Redis in its last reply. Each request sends it back, so that the script can detect a loss of data. */
 interface Seen {
-  readonly authority: string;
-  readonly history?: string;
+  readonly backendId: string;
+  readonly epoch?: string;
   token?: number;
   /** The time of the reply, by the clock of Redis. */
   readonly atMs?: number;
@@ -52,7 +52,7 @@ interface Seen {
 /** A poll lists at most this many names. With more, it reads all lock requests of its session, page by page. */
 const POLLED_NAMES_MAX = 100;
 /** The requests that wait until the configured number of replicas has their changes. */
-const REPLICATED: ReadonlySet<keyof Calls> = new Set(['open', 'renew', 'apply', 'history']);
+const REPLICATED: ReadonlySet<keyof Calls> = new Set(['open', 'renew', 'apply', 'epoch']);
 /** After `INFO` has failed, the script does without it for this long, because Redis logs each refusal. */
 const INFO_RETRY_MS = 3_600_000;
 /** Sessions can expire without a call, so only this many are remembered: those with the latest batches. */
@@ -82,7 +82,7 @@ export class RedisDatabase implements Database {
     this.clock = settings.clock;
     this.channel = settings.channel;
     this.#settings = settings;
-    this.#seen = { authority: settings.authority };
+    this.#seen = { backendId: settings.backendId };
   }
 
   call<T extends keyof Calls>(
@@ -216,11 +216,11 @@ export class RedisDatabase implements Database {
   }
 
   #remember(seen: Seen): void {
-    const { history } = this.#seen;
+    const { epoch } = this.#seen;
     this.#seen = seen;
-    if (!history || history === seen.history) return;
+    if (!epoch || epoch === seen.epoch) return;
     // The subscriber must reconnect. It may still be on the earlier primary, which goes on answering its pings.
-    this.#subscriber?.connection.end(new Error('a new history has begun'));
+    this.#subscriber?.connection.end(new Error('a new epoch has begun'));
     this.subscriptions.markAllStale();
   }
 
@@ -267,7 +267,7 @@ export class RedisDatabase implements Database {
       if (response.hasMore) continue;
       const records = [...changes.values()].filter((record) => record !== undefined);
       const deleted = isWhole ? [] : [...changes.keys()].filter((key) => !changes.get(key));
-      return { response: { history: response.history, cursor, isWhole, records, deleted }, dueMs };
+      return { response: { epoch: response.epoch, cursor, isWhole, records, deleted }, dueMs };
     }
   }
 }

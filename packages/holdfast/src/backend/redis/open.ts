@@ -19,7 +19,7 @@ export interface RedisOptions {
   /** The two keys are `{prefix}:data` and `{prefix}:index`, after the `keyPrefix` of a client. @default 'holdfast' */
   readonly prefix?: string | undefined;
   /** The name by which guards tell this backend from others. Redis may forget it, so all processes must know it. @default `redis-${prefix}` */
-  readonly authority?: string | undefined;
+  readonly backendId?: string | undefined;
   /** Lock requests and renewals wait for so many replicas. Without them, nothing is granted. @default 0 */
   readonly replicas?: number | undefined;
   /** Allows unique names, counters, stock, cells and transactions, although Redis can forget their writes. */
@@ -34,7 +34,7 @@ export interface RedisOptions {
 
 export const URL_OPTIONS: OptionNames<RedisOptions> = {
   prefix: 'string',
-  authority: 'string',
+  backendId: 'string',
   replicas: 'number',
   acceptLoss: 'boolean',
   signal: true,
@@ -42,7 +42,7 @@ export const URL_OPTIONS: OptionNames<RedisOptions> = {
   random: true,
 };
 
-type StoreOption = 'prefix' | 'authority' | 'replicas' | 'acceptLoss';
+type StoreOption = 'prefix' | 'backendId' | 'replicas' | 'acceptLoss';
 
 export async function open(
   given: string | RedisTarget,
@@ -58,10 +58,10 @@ export async function open(
   const database = new RedisDatabase({ connector, clock, channel, ...settings });
   try {
     const ask = () => database.check(signal);
-    const { authority } = await makeFirstContact(ask, { clock, random, signal, onRetry });
-    if (authority === settings.authority) return new DatabaseBackend(database);
+    const { backendId } = await makeFirstContact(ask, { clock, random, signal, onRetry });
+    if (backendId === settings.backendId) return new DatabaseBackend(database);
     throw invalidArgument(
-      `the backend in this Redis is named "${authority}", and this process expects "${settings.authority}". If it is the right Redis, add ?authority=${authority} to the URL, or rename it with holdfast store adopt. All processes must know the name, because Redis may forget it`,
+      `the backend in this Redis is named "${backendId}", and this process expects "${settings.backendId}". If it is the right Redis, add ?backendId=${backendId} to the URL, or rename it with holdfast store adopt. All processes must know the name, because Redis may forget it`,
     );
   } catch (error) {
     database.close();
@@ -90,8 +90,8 @@ export function parseSettings(
   return {
     prefix,
     names: createNames(prefix, readKeyPrefix(given)),
-    authority:
-      take('authority', /^[!-~]{1,64}$/, 'up to 64 characters of ASCII') ?? `redis-${prefix}`,
+    backendId:
+      take('backendId', /^[!-~]{1,64}$/, 'up to 64 characters of ASCII') ?? `redis-${prefix}`,
     replicas: Number(take('replicas', /^\d{1,2}$/, 'a small whole number') ?? 0),
     acceptLoss: take('acceptLoss', /^(true|false)$/, 'true or false') === 'true',
     target: query.size > 0 ? `${address}?${query}` : (address ?? given),

@@ -109,29 +109,29 @@ describe.skipIf(!installed('redis-server'))('a restricted Redis', () => {
     await expect(connect(server.url)).rejects.toMatchObject(refused(/cmsgpack.*Valkey/));
   });
 
-  test('clients with and without INFO share one history and the short path, and add nothing to the ACL log', async () => {
+  test('clients with and without INFO share one epoch and the short path, and add nothing to the ACL log', async () => {
     await using server = await startRedis(TWO_USERS);
     await using limited = await connect(limitedUrl(server));
-    const { history } = await limited.backend.status();
+    const { epoch } = await limited.backend.status();
     await using full = await connect(server.url);
     const refusals = await countRefusals(server);
     for (let round = 0; round < 50; round++)
       for (const locks of [limited, full]) await locks.withLock('a', () => {});
     expect((await countPaths(server)).short).toBeGreaterThan(150);
     expect(await countRefusals(server)).toBe(refusals);
-    expect((await full.backend.status()).history).toBe(history);
+    expect((await full.backend.status()).epoch).toBe(epoch);
   });
 
   test('a client without INFO hides no restart from one that has it', async () => {
     await using server = await startRedis({ ...TWO_USERS, appendFsync: 'always' });
-    const readHistory = async (url: string) => {
+    const readEpoch = async (url: string) => {
       await using backend = await open(url);
-      return (await backend.status()).history;
+      return (await backend.status()).epoch;
     };
-    const history = await readHistory(server.url);
+    const epoch = await readEpoch(server.url);
     await using _restarted = await server.kill().then(server.restart);
-    expect(await readHistory(limitedUrl(server))).toBe(history);
-    expect(await readHistory(server.url)).not.toBe(history);
+    expect(await readEpoch(limitedUrl(server))).toBe(epoch);
+    expect(await readEpoch(server.url)).not.toBe(epoch);
   });
 
   test('a session outlasts the loss of the right to INFO, which is tried again after an hour', async () => {

@@ -124,7 +124,7 @@ describe.skipIf(!installed('redis-server'))('the short path on Redis', () => {
     const before = await backend.status();
     await server.command('DEL', '{holdfast}:index');
     await send(lockRequest(1, 'a')).catch(() => {});
-    expect((await backend.status()).history).not.toBe(before.history);
+    expect((await backend.status()).epoch).not.toBe(before.epoch);
   });
 
   test('such an index is not taken for foreign data when the other key is deleted too', async () => {
@@ -133,7 +133,7 @@ describe.skipIf(!installed('redis-server'))('the short path on Redis', () => {
     await server.command('DEL', '{holdfast}:index');
     await send(lockRequest(1, 'a'));
     await server.command('DEL', '{holdfast}:data');
-    expect((await backend.status()).history).not.toBe(before.history);
+    expect((await backend.status()).epoch).not.toBe(before.epoch);
   });
 
   test('a promotion that closes no connection is noticed by the next batch', async () => {

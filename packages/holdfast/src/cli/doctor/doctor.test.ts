@@ -61,10 +61,10 @@ test('the doctor and the metrics name a failing schedule in a namespace', async 
   expect(await registry.metrics()).toContain('holdfast_findings{kind="unread"} 1');
 });
 
-test('after a restore without a new history, the advice is to begin one', () => {
-  const [known, authorityName] = [[{ token: 9, authority: 'a' }], 'a'];
-  expect(compareWithGuard('x', known, { token: 10, authorityName }).state).toBe('ok');
-  expect(compareWithGuard('x', known, { token: 9, authorityName })).toMatchObject({
+test('after a restore without a new epoch, the advice is to begin one', () => {
+  const [known, backendId] = [[{ token: 9, backendId: 'a' }], 'a'];
+  expect(compareWithGuard('x', known, { token: 10, backendId }).state).toBe('ok');
+  expect(compareWithGuard('x', known, { token: 9, backendId })).toMatchObject({
     state: 'fault',
     advice: expect.stringContaining('holdfast store advance --above 9'),
   });
@@ -152,9 +152,9 @@ test('a healthy server has no fault', async () => {
   expect(code).toBe(0);
 });
 
-test('a token without the name of an authority is compared with those of any store', () => {
-  const fresh = { token: 5, authorityName: 'a' };
+test('a token without a backend ID is compared with those of any store', () => {
+  const fresh = { token: 5, backendId: 'a' };
   expect(compareWithGuard('x', [{ token: 9 }], fresh).state).toBe('fault');
-  expect(compareWithGuard('x', [{ token: 9, authority: 'b' }], { token: 5 }).state).toBe('fault');
-  expect(compareWithGuard('x', [{ token: 9, authority: 'b' }], fresh).state).toBe('warning');
+  expect(compareWithGuard('x', [{ token: 9, backendId: 'b' }], { token: 5 }).state).toBe('fault');
+  expect(compareWithGuard('x', [{ token: 9, backendId: 'b' }], fresh).state).toBe('warning');
 });

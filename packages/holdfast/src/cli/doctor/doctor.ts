@@ -110,7 +110,7 @@ async function measure(locks: LockClient): Promise<{ latency: Finding; grant: Fr
   do {
     const beganMs = performance.now();
     const held = await locks.acquire(`holdfast-doctor/${process.pid}`);
-    grant = { token: held.token, authorityName: held.authorityName };
+    grant = { token: held.token, backendId: held.backendId };
     await held.release();
     times.push(performance.now() - beganMs);
   } while (times.length < CYCLES);

@@ -7,22 +7,22 @@ const CHECK = 'guard';
 /** A grant that was just made. */
 export interface FreshGrant {
   readonly token: Token;
-  readonly authorityName?: string | undefined;
+  readonly backendId?: string | undefined;
 }
 
-/** The highest token of one authority that a guard has admitted. */
+/** The highest token of one backend that a guard has admitted. */
 export interface KnownToken {
   readonly token: Token;
-  readonly authority?: string | undefined;
+  readonly backendId?: string | undefined;
 }
 
 export function compareWithGuard(
   place: string,
   known: readonly KnownToken[],
-  { token, authorityName }: FreshGrant,
+  { token, backendId }: FreshGrant,
 ): Finding {
-  const isOwn = ({ authority }: KnownToken): boolean =>
-    !authority || !authorityName || authority === authorityName;
+  const isOwn = (mark: KnownToken): boolean =>
+    !mark.backendId || !backendId || mark.backendId === backendId;
   const higher = known.find((mark) => isOwn(mark) && mark.token >= token);
   if (higher) {
     const text = `${place} has admitted the token ${higher.token}, and new locks get ${token}, which it refuses`;
@@ -31,7 +31,7 @@ export function compareWithGuard(
   }
   const other = known.find((mark) => !isOwn(mark));
   if (!other) return ok(CHECK, `${place} accepts new locks`);
-  const text = `${place} knows locks of another store, ${other.authority}, and refuses those of this one there`;
-  const advice = `use the URL of that store. If it is lost: holdfast store adopt STORE ${other.authority}`;
+  const text = `${place} knows locks of another store, ${other.backendId}, and refuses those of this one there`;
+  const advice = `use the URL of that store. If it is lost: holdfast store adopt STORE ${other.backendId}`;
   return warning(CHECK, text, advice);
 }

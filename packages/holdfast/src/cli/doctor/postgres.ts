@@ -11,7 +11,7 @@ const CONNECT_MS_MAX = 5_000;
 const ABOUT = `select pg_backend_pid() as pid, current_setting('server_version') as version,
   (extract(epoch from clock_timestamp()) * 1000)::text as ms, ${IS_DURABLE} as durable,
   exists (select from pg_tables where schemaname = 'holdfast_guard' and tablename = 'mark') as guarded`;
-const MARKS = `select (select name from holdfast_guard.authority order by at limit 1) as authority,
+const MARKS = `select (select backend_id from holdfast_guard.namespace_backend order by at limit 1) as "backendId",
   greatest(0, (select token from holdfast_guard.floor), (select max(mark) from holdfast_guard.mark),
     (select max(token) from holdfast_guard.reader))::text as token`;
 
@@ -24,7 +24,7 @@ interface About {
 }
 
 interface MarkRow {
-  readonly authority: string | null;
+  readonly backendId: string | null;
   readonly token: string;
 }
 
@@ -85,9 +85,9 @@ function checkPooler(isDirect: boolean): Finding {
 async function checkGuardTables(connection: Connection, grant: FreshGrant): Promise<Finding> {
   try {
     const rows = await read<MarkRow>(connection, MARKS);
-    const known = rows.map(({ token, authority }) => ({
+    const known = rows.map(({ token, backendId }) => ({
       token: Number(token),
-      authority: authority ?? undefined,
+      backendId: backendId ?? undefined,
     }));
     return compareWithGuard('this database', known, grant);
   } catch (error) {

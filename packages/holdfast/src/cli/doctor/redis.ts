@@ -55,7 +55,7 @@ async function checkServer(link: Link, settings: Settings): Promise<Finding[]> {
     ...(info.connected_slaves
       ? [checkReplicas(Number(info.connected_slaves), settings.replicas)]
       : []),
-    checkAuthority(settings),
+    checkBackendId(settings),
   ];
 }
 
@@ -99,12 +99,12 @@ function checkReplicas(connected: number, awaited: number): Finding {
   return warning('replicas', text, advice);
 }
 
-function checkAuthority({ authority, prefix }: Settings): Finding {
-  if (authority !== `redis-${prefix}`)
-    return ok('authority', `guards know this Redis as ${authority}`);
+function checkBackendId({ backendId, prefix }: Settings): Finding {
+  if (backendId !== `redis-${prefix}`)
+    return ok('backend ID', `guards know this Redis as ${backendId}`);
   const text =
     'it has the default name, so guards cannot tell it from another Redis, such as that of staging';
   const advice =
-    'before a guard has seen it, choose a name with holdfast store adopt URL NAME, and add ?authority=NAME to the URL';
-  return warning('authority', text, advice);
+    'before a guard has seen it, choose a name with holdfast store adopt URL NAME, and add ?backendId=NAME to the URL';
+  return warning('backend ID', text, advice);
 }

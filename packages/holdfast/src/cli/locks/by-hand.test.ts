@@ -130,7 +130,7 @@ test('break with a token ends only that holder', async () => {
 });
 
 test('a lock that was taken by hand is renewed, and released once', async () => {
-  await server.kv.raiseHistory(2);
+  await server.kv.raiseEpoch(2);
   const grant = await taken('deploy', '--ttl', '5m');
   expect((await server.run(who, 'deploy')).out).toContain(`@${hostname()}`);
   const held = Number((await server.run(token, 'deploy')).out);

@@ -3,8 +3,8 @@ import { Command } from '../command.ts';
 import { ABOVE_OPTION } from '../options.ts';
 import { printResult } from '../output.ts';
 import { isRedis } from '../stores.ts';
-import { beginHistory } from './begin-history.ts';
-import { adviseAuthority } from './open-store.ts';
+import { beginEpoch } from './begin-epoch.ts';
+import { adviseBackendId } from './open-store.ts';
 
 export const command = new Command('adopt')
   .description(`let a new store replace one that is lost
@@ -18,18 +18,18 @@ store, and raises its tokens above all former ones. Afterwards restart the progr
 Use it only if the former store is lost for good: two stores with one name would grant the same lock twice.
 The clock of this machine must be right. If the former store was ahead of it, pass its highest token as --above.`)
   .argument('<store>')
-  .argument('<authority>')
+  .argument('<backend-id>')
   .option(...ABOVE_OPTION)
-  .option('--json', 'print {"authority":"5f0c93b1a4e7d260","above":22020974584102}')
-  .handle(async ({ store, authority: name, ...values }) => {
+  .option('--json', 'print {"backendId":"5f0c93b1a4e7d260","above":22020974584102}')
+  .handle(async ({ store, 'backend-id': name, ...values }) => {
     if (!/^[\w.:-]{1,64}$/.test(name)) {
       throw invalidArgument(
-        `${JSON.stringify(name)} is not the name of an authority: take it from the guard's error message`,
+        `${JSON.stringify(name)} is not a backend ID: take it from the guard's error message`,
       );
     }
-    const above = await beginHistory(store, { authority: name, above: values.above });
-    const text = `${store} is now the authority ${name}, with tokens above ${above}: restart the programs that use it`;
-    const advice = isRedis(store) ? `. ${adviseAuthority(name)}` : '';
-    printResult(values.json, text + advice, { authority: name, above });
+    const above = await beginEpoch(store, { backendId: name, above: values.above });
+    const text = `${store} now has the backend ID ${name}, with tokens above ${above}: restart the programs that use it`;
+    const advice = isRedis(store) ? `. ${adviseBackendId(name)}` : '';
+    printResult(values.json, text + advice, { backendId: name, above });
     return 0;
   });

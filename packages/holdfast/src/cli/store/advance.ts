@@ -2,7 +2,7 @@ import { urlOf } from '../client-options.ts';
 import { Command } from '../command.ts';
 import { ABOVE_OPTION, URL_OPTION } from '../options.ts';
 import { printResult } from '../output.ts';
-import { beginHistory } from './begin-history.ts';
+import { beginEpoch } from './begin-epoch.ts';
 
 export const command = new Command('advance')
   .description(`raise the tokens after a restore, so that guards accept new grants
@@ -17,7 +17,7 @@ holders acquire them again.`)
   .option('--json', 'print {"above":22020974584102}')
   .option(...URL_OPTION)
   .handle(async (values) => {
-    const above = await beginHistory(urlOf(values), { above: values.above });
+    const above = await beginEpoch(urlOf(values), { above: values.above });
     printResult(values.json, `new tokens are above ${above}`, { above });
     return 0;
   });

@@ -6,7 +6,7 @@ import { Command } from '../command.ts';
 import { loadServerStores } from '../etcd-package.ts';
 import { printResult } from '../output.ts';
 import { describeStore, isRedis } from '../stores.ts';
-import { adviseAuthority, isServerStore, openStore } from './open-store.ts';
+import { adviseBackendId, isServerStore, openStore } from './open-store.ts';
 
 export const command = new Command('copy')
   .description(`copy a store to another one, with any backends
@@ -41,10 +41,10 @@ new URL as it is. It's safe to interrupt a move, and to run it again.`)
     }
     const copyStore: typeof copyRecords =
       forServer && isServerStore(from) ? (await loadServerStores()).copyKeys : copyRecords;
-    const { authority, ...counts } = await copyStore(from, to, { forServer, intoNonEmpty });
+    const { backendId, ...counts } = await copyStore(from, to, { forServer, intoNonEmpty });
     const parts = Object.entries(counts).map(([what, count]) => `${count} ${what}`);
-    const advice = authority ? `. ${adviseAuthority(authority)}` : '';
-    printResult(json, `copied ${parts.join(' and ')}${advice}`, { ...counts, authority });
+    const advice = backendId ? `. ${adviseBackendId(backendId)}` : '';
+    printResult(json, `copied ${parts.join(' and ')}${advice}`, { ...counts, backendId });
     return 0;
   });
 
@@ -54,7 +54,7 @@ interface Options extends CopyOptions {
 
 type Summary = (Copied | { readonly keys: number; readonly leases: number }) & {
   /** Only if the users of the target must name it. */
-  readonly authority?: string | undefined;
+  readonly backendId?: string | undefined;
 };
 
 const CREATE = { create: true };
@@ -65,7 +65,7 @@ async function copyRecords(from: string, to: string, options: Options): Promise<
     : openStore(from));
   await using target = await openToFill(to, options.forServer);
   const copied = await copy(source, target, options);
-  return isRedis(to) ? { ...copied, authority: (await target.status()).authority } : copied;
+  return isRedis(to) ? { ...copied, backendId: (await target.status()).backendId } : copied;
 }
 
 async function openToFill(url: string, forServer: boolean): Promise<Backend> {

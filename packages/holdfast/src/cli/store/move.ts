@@ -42,27 +42,27 @@ export async function move({
   await using source = await openBackend(from, { create: false });
   await using target = await openTarget();
   const [old, next] = [await source.status(), await target.status()];
-  if (old.authority === retiredName(next)) return undefined;
-  if (old.authority!.startsWith(MOVED_TO))
+  if (old.backendId === retiredName(next)) return undefined;
+  if (old.backendId!.startsWith(MOVED_TO))
     throw invalidArgument(
-      `Nothing was copied, because the locks in this database have already moved (${old.authority}). The second URL points to a different backend, or to one that has been restarted or restored since. To move the locks again, copy them from where they are now`,
+      `Nothing was copied, because the locks in this database have already moved (${old.backendId}). The second URL points to a different backend, or to one that has been restarted or restored since. To move the locks again, copy them from where they are now`,
     );
-  if (old.history === next.history)
+  if (old.epoch === next.epoch)
     throw invalidArgument(
       'Both URLs point to the same store. Pass the new backend as the second URL',
     );
   // Redis can lose its ID with its data, so its clients take the ID from their URL. Keeping the ID keeps that URL valid.
-  const options = { intoNonEmpty, resumes: true, keepsAuthority: isRedis(to) };
+  const options = { intoNonEmpty, resumes: true, keepsBackendId: isRedis(to) };
   const copied = await copy(source, target, options);
   await switchOver(from, old, await target.status());
   return copied;
 }
 
-/** All Redis servers have the same ID by default, so only the history tells which one received the locks. */
-function retiredName({ authority, history }: Status): string {
-  const hash = createHash('sha256').update(String(history)).digest('hex');
+/** All Redis servers have the same ID by default, so only the epoch tells which one received the locks. */
+function retiredName({ backendId, epoch }: Status): string {
+  const hash = createHash('sha256').update(String(epoch)).digest('hex');
   // An ID can have 64 characters.
-  return `${MOVED_TO}${authority!.slice(0, 46)}-${hash.slice(0, 8)}`;
+  return `${MOVED_TO}${backendId!.slice(0, 46)}-${hash.slice(0, 8)}`;
 }
 
 async function switchOver(connectionString: string, old: Status, next: Status): Promise<void> {
@@ -84,32 +84,32 @@ async function switchOver(connectionString: string, old: Status, next: Status): 
 }
 
 async function switchGuard(query: Query, old: Status, next: Status): Promise<void> {
-  const [oldName, newName] = [literal(old.authority), literal(next.authority)];
+  const [oldName, newName] = [literal(old.backendId), literal(next.backendId)];
   // Every transaction under a lock has read `backend`, so locking that table waits for all of them. Its rows then reject
   // every token that the old backend issued, even one that's presented without a backend ID. The empty update of `floor`
   // fails the transactions whose snapshot is too old to see this change.
   await query(`lock table holdfast_guard.backend in access exclusive mode;
-    insert into holdfast_guard.backend (authority, last_token)
+    insert into holdfast_guard.backend (backend_id, last_token)
       select distinct unnest(array[${oldName}, ${newName}]), ${old.lastToken}
-      on conflict (authority) do update set schema = null, last_token = greatest(backend.last_token, excluded.last_token);
+      on conflict (backend_id) do update set schema = null, last_token = greatest(backend.last_token, excluded.last_token);
     update holdfast_guard.floor set token = token;
-    update holdfast_guard.authority set name = ${newName} where name = ${oldName};
-    insert into holdfast_guard.authority (namespace, name, at)
-      select '', ${newName}, clock_timestamp() where not exists (select from holdfast_guard.authority)`);
+    update holdfast_guard.namespace_backend set backend_id = ${newName} where backend_id = ${oldName};
+    insert into holdfast_guard.namespace_backend (namespace, backend_id, at)
+      select '', ${newName}, clock_timestamp() where not exists (select from holdfast_guard.namespace_backend)`);
 }
 
 /** Ends the old backend's sessions and renames it. Errors: `conflict` if it has issued a token since the copy. */
 async function retire(query: Query, old: Status, next: Status): Promise<void> {
   await query('lock table holdfast.session in exclusive mode');
   const isUnchanged = await query(
-    `select (history = ${literal(old.history)} and holdfast.last_token() = ${old.lastToken})::text as result from holdfast.meta`,
+    `select (epoch = ${literal(old.epoch)} and holdfast.last_token() = ${old.lastToken})::text as result from holdfast.meta`,
   );
   if (isUnchanged !== 'true')
     throw new HoldfastError(
       'conflict',
       "The locks weren't moved, because a process is still taking locks in PostgreSQL. Stop it and run this command again",
     );
-  await query(`select holdfast.begin_history(${literal(old.history)}, 0, ${literal(retiredName(next))});
+  await query(`select holdfast.begin_epoch(${literal(old.epoch)}, 0, ${literal(retiredName(next))});
     delete from holdfast.lock_request`);
 }
 

@@ -27,6 +27,6 @@ export async function openStore(
 }
 
 /** Redis can lose its name with its data, so each of its clients must know the name. */
-export function adviseAuthority(name: string): string {
-  return `From now on, use its URL with ?authority=${encodeURIComponent(name)}`;
+export function adviseBackendId(name: string): string {
+  return `From now on, use its URL with ?backendId=${encodeURIComponent(name)}`;
 }

@@ -16,7 +16,7 @@ records are intact; otherwise the output says what is damaged. Changes nothing.`
   .argument('[directory]')
   .option(
     '--json',
-    'print what was found, such as {"revision":33,"historyNumber":0,"records":40,…}',
+    'print what was found, such as {"revision":33,"epochNumber":0,"records":40,…}',
   )
   .handle(async ({ directory: place = './holdfast-data', ...values }) => {
     if (statSync(place, { throwIfNoEntry: false })?.isFile()) {

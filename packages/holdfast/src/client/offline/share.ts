@@ -1,8 +1,8 @@
 /**
- * A share of a stock: the right to take a number of units without asking the authority, without a time limit and even
+ * A share of a stock: the right to take a number of units without asking the backend, without a time limit and even
  * offline. `locks.stock(name).share(size)` hands it out.
  *
- * Guards treat each share as a separate lock, such as `seats/9f86d081884c7d65`. If the authority reclaims the share of
+ * Guards treat each share as a separate lock, such as `seats/9f86d081884c7d65`. If the backend reclaims the share of
  * a lost process, a newer token of this lock makes guards refuse everything that the process has not recorded by then.
  */
 import { HoldfastError, invalidArgument } from '../../model/errors.ts';
@@ -14,9 +14,9 @@ export interface ShareInit {
   /** The name of the stock with the namespace, a slash, and the id of the share. */
   readonly lock: string;
   readonly token: Token;
-  readonly authorityName?: string | undefined;
+  readonly backendId?: string | undefined;
   readonly holder?: string | undefined;
-  /** The number of units that the authority has handed out with this share. */
+  /** The number of units that the backend has handed out with this share. */
   readonly size: number;
 }
 
@@ -25,7 +25,7 @@ export class Share {
   /** The name of the lock, for guards. */
   readonly lock: string;
   readonly token: Token;
-  readonly authorityName: string | undefined;
+  readonly backendId: string | undefined;
   readonly holder: string | undefined;
   /** Tells guards that no lease stands behind the token. */
   readonly isPermanent = true;
@@ -34,10 +34,10 @@ export class Share {
   #used: number;
   #held = true;
 
-  constructor({ lock, token, authorityName, holder, size }: ShareInit, used = 0) {
+  constructor({ lock, token, backendId, holder, size }: ShareInit, used = 0) {
     this.lock = lock;
     this.token = token;
-    this.authorityName = authorityName;
+    this.backendId = backendId;
     this.holder = holder;
     this.#size = size;
     this.#used = used;
@@ -50,7 +50,7 @@ export class Share {
    */
   static resume(text: string, { used }: { readonly used: number }): Share {
     const data = parseGrant(text);
-    const { locks, token, authorityName, holder, ensureHeld } = validateGrant(data);
+    const { locks, token, backendId, holder, ensureHeld } = validateGrant(data);
     ensureHeld?.();
     const { size } = data as { readonly size?: unknown };
     const [lock] = locks ?? [];
@@ -60,7 +60,7 @@ export class Share {
     if (!Number.isSafeInteger(used)) {
       throw invalidArgument(`used: expected a whole number, got ${used}`);
     }
-    return new Share({ lock, token, authorityName, holder, size }, used);
+    return new Share({ lock, token, backendId, holder, size }, used);
   }
 
   /** Identifies the share within its stock. Record it with each unit, so that the units of a lost process can be counted. */
@@ -86,7 +86,7 @@ export class Share {
     return this.#held;
   }
 
-  /** Throws `lock-lost` if the share was released, or taken back by the authority as far as this process knows. */
+  /** Throws `lock-lost` if the share was released, or taken back by the backend as far as this process knows. */
   readonly ensureHeld = (): void => {
     if (this.#held) return;
     const text = `"${this.lock}": this share has been released or taken back`;
@@ -107,7 +107,7 @@ export class Share {
     this.#used -= checkAmount(amount);
   }
 
-  /** For `Stock`: the authority has handed out this many units in total. @internal */
+  /** For `Stock`: the backend has handed out this many units in total. @internal */
   confirmSize(size: number): void {
     // The answers to concurrent requests may arrive in any order.
     this.#size = Math.max(this.#size, size);
@@ -119,8 +119,8 @@ export class Share {
   }
 
   toJSON(): object {
-    const { lock, token, authorityName, holder, size, held, isPermanent } = this;
-    return { lock, token, authorityName, holder, size, held, isPermanent };
+    const { lock, token, backendId, holder, size, held, isPermanent } = this;
+    return { lock, token, backendId, holder, size, held, isPermanent };
   }
 
   /** The text for guards in other processes, and for `Share.resume`. */

@@ -40,11 +40,11 @@ export class Barrier {
   wait(options: WaitOptions = {}): Promise<void> {
     const { reader, namespace } = this.#context;
     return withLimits(this.#context, options, async (signal) => {
-      const { history, items } = await reader.records({ exactly: [namespace + this.#key] }, signal);
+      const { epoch, items } = await reader.records({ exactly: [namespace + this.#key] }, signal);
       if (!items[0]) return;
       try {
         // The record is never rewritten, so a new version shows that the barrier was open in between.
-        if (mayWait(options)) return await reader.waitForChange(items[0], history, signal);
+        if (mayWait(options)) return await reader.waitForChange(items[0], epoch, signal);
       } catch (error) {
         if (!hasTimedOut(signal)) throw error;
       }

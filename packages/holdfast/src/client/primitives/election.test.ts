@@ -1,7 +1,7 @@
 import { once } from 'node:events';
 import { setTimeout as pause } from 'node:timers/promises';
 import { beforeEach, describe, expect, it, onTestFinished, vi } from 'vitest';
-import { beginHistory, NEVER_ARRIVES } from '../../../../../test/support/clients.ts';
+import { beginEpoch, NEVER_ARRIVES } from '../../../../../test/support/clients.ts';
 import type { Backend } from '../../backend/contract.ts';
 import { openMemoryBackend } from '../../backend/memory.ts';
 import { ManualClock } from '../../base/clock.ts';
@@ -168,17 +168,17 @@ describe('an election', () => {
     expect([line.holder.token, claim.token]).toEqual([expect.any(Number), expect.any(Number)]);
   });
 
-  it('shows the tokens of leaders and holders even in a new history', async () => {
+  it('shows the tokens of leaders and holders even in a new epoch', async () => {
     const locks = connect('a');
     const leader = await locks.election('e').campaign({ value: 'here' });
     const lock = await locks.acquire('l');
-    await beginHistory(backend);
+    await beginEpoch(backend);
     const seen = await connect('b').election('e').leader();
     expect([seen?.token, seen?.value]).toEqual([leader.token, 'here']);
     expect((await connect('b').inspect('l')).holder?.token).toBe(lock.token);
     const next = await locks.acquire('m');
     expect((await connect('b').inspect('m')).holder?.token).toBe(next.token);
-    expect(next.session.history).not.toBe(lock.session.history);
+    expect(next.session.epoch).not.toBe(lock.session.epoch);
     const many = await connect('c').acquire(['x', 'y']);
     expect((await connect('b').inspect('y')).holder?.token).toBe(many.token);
   });

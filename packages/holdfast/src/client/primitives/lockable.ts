@@ -119,7 +119,7 @@ const ACQUIRE_OPTIONS: OptionNames<AcquireOptions> = {
  * holder.
  */
 const TRY_FENCE_MS = 10_000;
-/** How often a lock is acquired again after `token-too-old`. If new tokens stay too old, the backend has lost its history. */
+/** How often a lock is acquired again after `token-too-old`. If new tokens stay too old, the backend has lost its data. */
 const TOO_OLD_RETRIES = 2;
 
 export class Lockable<G extends Grant> {

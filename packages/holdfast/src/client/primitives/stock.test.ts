@@ -90,7 +90,7 @@ it('a stock cannot be reduced below what is free', async () => {
   await expect(seats.add(0.5)).rejects.toMatchObject({ code: 'invalid-argument' });
 });
 
-it('a share that is released to a restored authority takes its lost refill from the free units', async () => {
+it('a share that is released to a restored backend takes its lost refill from the free units', async () => {
   const seats = locks.stock('seats');
   await seats.add(10);
   const share = await seats.share(4);

@@ -74,14 +74,14 @@ export class Stock {
     checkAmount(size);
     const id = toHex(this.#context.random.bytes(8));
     return await withLimits(this.#context, options, async (signal) => {
-      const authorityName = await this.#authorityName(signal);
+      const backendId = await this.#backendId(signal);
       try {
         const opening = commit(
           this.#context,
           (transaction) => this.#open(transaction, id, size),
           signal,
         );
-        return this.#describe(id, await opening, authorityName);
+        return this.#describe(id, await opening, backendId);
       } catch (error) {
         if (HoldfastError.from(error).outcome === 'unknown') this.#returnLater(id).catch(() => {});
         throw error;
@@ -202,18 +202,18 @@ export class Stock {
     });
   }
 
-  async #authorityName(signal: AbortSignal): Promise<string | undefined> {
-    return (await this.#context.sessions.forWrite(signal)).authority;
+  async #backendId(signal: AbortSignal): Promise<string | undefined> {
+    return (await this.#context.sessions.forWrite(signal)).backendId;
   }
 
   #describe(
     id: string,
     { result: { size }, version: token }: Commit<ShareRecord>,
-    authorityName: string | undefined,
+    backendId: string | undefined,
   ): Share {
     const { namespace, identity } = this.#context;
     const lock = `${namespace}${this.name}/${id}`;
-    return new Share({ lock, token, authorityName, holder: identity.holder, size });
+    return new Share({ lock, token, backendId, holder: identity.holder, size });
   }
 
   async #refill(share: Share, amount: number, signal: AbortSignal): Promise<number> {
@@ -243,10 +243,10 @@ export class Stock {
       if (record) transaction.put(this.#key(id), JSON.stringify({ ...record, reclaimed: true }));
       return record;
     };
-    const authorityName = await this.#authorityName(signal);
+    const backendId = await this.#backendId(signal);
     const { result, version } = await commit(this.#context, mark, signal);
     if (!result) return undefined;
-    const share = this.#describe(id, { result, version }, authorityName);
+    const share = this.#describe(id, { result, version }, backendId);
     share.take(share.size);
     return share;
   }

@@ -1,7 +1,7 @@
 /** Transactions with concurrent writers. */
 
 import { expect, it, vi } from 'vitest';
-import { beginHistory, NEVER_ARRIVES, setUp } from '../../../../../test/support/clients.ts';
+import { beginEpoch, NEVER_ARRIVES, setUp } from '../../../../../test/support/clients.ts';
 import { openMemoryBackend } from '../../backend/memory.ts';
 import { LockClient } from '../client.ts';
 import type { Transaction } from './transact.ts';
@@ -26,14 +26,14 @@ it('the work never sees a state that did not exist, even if it catches errors', 
   expect(seen).toEqual(['conflict', ['0', '100']]);
 });
 
-it('a transaction runs again in a new history, where a version may stand for another value', async () => {
+it('a transaction runs again in a new epoch, where a version may stand for another value', async () => {
   const { locks, backend, tables, finish } = await setUp();
   await locks.cell('x').compareAndSet(0, 'lost');
   const work = async (transaction: Transaction): Promise<void> => {
     const read = (await transaction.get('x'))!;
     if (read.value === 'lost') {
       tables.saveRecord({ ...read, value: 'restored' });
-      await beginHistory(backend);
+      await beginEpoch(backend);
     }
     transaction.put('x', `${read.value}+`);
   };

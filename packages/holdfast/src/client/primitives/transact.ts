@@ -24,8 +24,8 @@ export interface Transaction {
   delete(key: string): void;
   /** The transaction fails with `lock-lost` unless the grant is held at its end. */
   require(grant: Grant): void;
-  /** The history of the reads. @internal */
-  readonly history: string | undefined;
+  /** The epoch of the reads. @internal */
+  readonly epoch: string | undefined;
 }
 
 type TransactCallback<T> = (transaction: Transaction) => T | Promise<T>;
@@ -69,7 +69,7 @@ export async function commit<T>(
 }
 
 class Run implements Transaction {
-  history: string | undefined;
+  epoch: string | undefined;
   readonly #context: ClientContext;
   readonly #signal: AbortSignal;
   readonly #wanted = new Set<string>();
@@ -145,11 +145,11 @@ class Run implements Transaction {
   async #readWanted(): Promise<void> {
     if (this.#reads.size === this.#wanted.size) return;
     const exactly = [...this.#wanted];
-    const { history, items } = await this.#context.reader.records({ exactly }, this.#signal);
+    const { epoch, items } = await this.#context.reader.records({ exactly }, this.#signal);
     const found = new Map(items.map((record) => [record.key, record]));
-    this.history ??= history;
+    this.epoch ??= epoch;
     this.#hasConflict =
-      history !== this.history ||
+      epoch !== this.epoch ||
       [...this.#reads].some(([key, read]) => read?.version !== found.get(key)?.version);
     if (this.#hasConflict)
       throw new HoldfastError('conflict', 'a key has changed, so the transaction runs again');
@@ -165,7 +165,7 @@ class Run implements Transaction {
     const changes = [...this.#changes.values()];
     // Reads alone are committed too: that orders them after the earlier writes of this client, even abandoned ones.
     if (holds.length + expect.length + changes.length === 0) return 0;
-    const request = { expect, holds, changes, history: this.history };
+    const request = { expect, holds, changes, epoch: this.epoch };
     const response = await write(this.#context, request, this.#signal);
     if (response.type === 'not-held')
       throw new HoldfastError(

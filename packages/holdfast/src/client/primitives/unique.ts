@@ -1,7 +1,7 @@
 /**
  * Permanent unique claims, such as user names or invoice numbers. The first claimant keeps the name until it releases
  * it. The token is the version of the record. In a restored or copied store it may be below the marks of guards, so in a
- * new history the record is written again.
+ * new epoch the record is written again.
  */
 
 import type { StoredRecord } from '../../backend/contract.ts';
@@ -39,7 +39,7 @@ export class Unique {
       const present = await transaction.get(this.#key);
       if (present && ownerOf(present) !== by)
         throw new HoldfastError('already-exists', `"${this.name}" belongs to ${ownerOf(present)}`);
-      const value = JSON.stringify({ by, history: transaction.history });
+      const value = JSON.stringify({ by, epoch: transaction.epoch });
       if (present?.value === value) return present.version;
       transaction.put(this.#key, value);
       return undefined;

@@ -1,6 +1,6 @@
 /** How a view catches up, fails and ends. */
 import { expect, it } from 'vitest';
-import { beginHistory, NEVER_ARRIVES, setUp } from '../../../../../test/support/clients.ts';
+import { beginEpoch, NEVER_ARRIVES, setUp } from '../../../../../test/support/clients.ts';
 import { failWith } from '../../testing/verdicts.ts';
 
 it('a view has the keys of its namespace in byte order, whatever the order of their writes', async () => {
@@ -12,13 +12,13 @@ it('a view has the keys of its namespace in byte order, whatever the order of th
   expect(all.get('app/k/a')).toBeDefined();
 });
 
-it('a view reads the records again in a new history', async () => {
+it('a view reads the records again in a new epoch', async () => {
   const { locks, backend, tables, finish } = await setUp();
   await locks.cell('a').compareAndSet(0, 'lost');
   const changes = locks.view('').changes();
   expect((await changes.next()).value!.size).toBe(1);
   tables.deleteRecord('a');
-  await beginHistory(backend);
+  await beginEpoch(backend);
   expect((await finish(changes.next())).value!.size).toBe(0);
 });
 

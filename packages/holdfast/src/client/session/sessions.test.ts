@@ -1,7 +1,7 @@
 /** When sessions begin and end. */
 import { describe, expect, it, vi } from 'vitest';
 import { trackSettlement } from '../../../../../test/suites/primitives/world.ts';
-import { beginHistory, setUp, TTL_MS } from '../../../../../test/support/clients.ts';
+import { beginEpoch, setUp, TTL_MS } from '../../../../../test/support/clients.ts';
 import { delay, dropRequest, onMethod } from '../../testing/verdicts.ts';
 
 it('a client that holds nothing sends nothing after one TTL, and can go on', async () => {
@@ -46,10 +46,10 @@ it('`close` ends the session although the first request is lost', async () => {
   expect(await queues()).toEqual([]);
 });
 
-it('in a new history, a holder has time to stop before its lock is free', async () => {
+it('in a new epoch, a holder has time to stop before its lock is free', async () => {
   const { locks, other, backend, pass, finish } = await setUp();
   const grant = await locks.acquire('x');
-  await beginHistory(backend);
+  await beginEpoch(backend);
   await pass(TTL_MS / 2);
   expect([grant.lossReason, await other.tryAcquire('x')]).toEqual(['revoked', undefined]);
   await finish(other.acquire('x'), TTL_MS / 2);
@@ -99,7 +99,7 @@ it('a waiter that closes causes no lock-delay', async () => {
 it('a lost session ends as soon as its last grant is released', async () => {
   const { locks, other, backend, pass } = await setUp();
   const [first, last] = [await locks.acquire('x'), await locks.acquire('y')];
-  await beginHistory(backend);
+  await beginEpoch(backend);
   await pass(TTL_MS / 2);
   await first.release();
   await pass();

@@ -98,7 +98,7 @@ export class Sessions {
     const isSeparate = delayMs > 0 || this.#context.backend.properties.hasSessionPerLockRequest;
     const key = isSeparate ? `lock-request ${++this.#separateLockRequests}` : `${ttlMs}`;
     const session = this.#find(key) ?? (await this.#open({ key, ttlMs, delayMs }, signal));
-    if (session.authority === undefined) this.#warnOfMissingName();
+    if (session.backendId === undefined) this.#warnOfMissingName();
     return session;
   }
 
@@ -244,8 +244,8 @@ export class Sessions {
     if (this.#hasWarnedOfName) return;
     this.#hasWarnedOfName = true;
     const text =
-      'grants of this client carry no authority name, so guards cannot detect another authority: allow the user to read the key';
-    this.#context.log('warn', text, { key: '.holdfast/authority' });
+      'grants of this client carry no backend ID, so guards cannot detect another backend: allow the user to read the key';
+    this.#context.log('warn', text, { key: '.holdfast/backend-id' });
   }
 
   /** Asks the backend for a new session. `patienceMs` takes the place of the TTL in setting the pace of retries. */

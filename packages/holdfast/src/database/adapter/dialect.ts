@@ -1,14 +1,14 @@
 /** The dialect of a database that keeps marks as texts in a table. The guard compares the tokens itself. */
 import type { LockGrant } from '../../guard/grants/verified-grant.ts';
 import type { Sweep } from '../../guard/marks/pruning.ts';
-import { ensureComparable, otherAuthorityError } from '../../guard/marks/mark.ts';
+import { ensureComparable, otherBackendError } from '../../guard/marks/mark.ts';
 import { HoldfastError, invalidArgument, withOutcome } from '../../model/errors.ts';
 import type { Database, DialectSource } from '../database.ts';
 import type { Connection, Dialect, Limits } from '../dialect.ts';
 import type { TokenCheck, Transaction } from '../transaction.ts';
 import type { BuiltInAdapter } from './built-in.ts';
 import { AdapterConnection, adapterError } from './connection.ts';
-import { findUnused, pruneMarks, Marks, pinAuthority, readAuthority } from './marks.ts';
+import { findUnused, pruneMarks, Marks, pinBackendId, readBackendId } from './marks.ts';
 import { probeAdapter } from './probe.ts';
 import { runStatements } from './run-statements.ts';
 
@@ -48,16 +48,16 @@ class AdapterDialect<Tx> implements Dialect {
     await probeAdapter(this.#adapter, this.#database);
   }
 
-  async checkBackend(authority: string): Promise<void> {
-    const pinned = await runStatements(this.#database, readAuthority, {});
-    if (pinned && pinned !== authority) throw otherAuthorityError(authority, pinned);
+  async checkBackend(backendId: string): Promise<void> {
+    const pinned = await runStatements(this.#database, readBackendId, {});
+    if (pinned && pinned !== backendId) throw otherBackendError(backendId, pinned);
   }
 
   createConnection(transaction: Transaction): Connection {
     return new AdapterConnection(this.#adapter, this.#marks, transaction);
   }
 
-  async pinAuthority(grant: LockGrant, limits: Limits): Promise<void> {
+  async pinBackendId(grant: LockGrant, limits: Limits): Promise<void> {
     if (this.#marks.needsPin(grant)) await this.#pin(grant, limits);
   }
 
@@ -110,14 +110,14 @@ class AdapterDialect<Tx> implements Dialect {
   /** The pin has a short transaction of its own. In that of the work, its row would block the holders of all locks. */
   async #pin(grant: LockGrant, limits: Limits): Promise<void> {
     try {
-      this.#marks.authority = await runStatements(
+      this.#marks.backendId = await runStatements(
         this.#database,
-        (texts) => pinAuthority(texts, grant.authority!),
+        (texts) => pinBackendId(texts, grant.backendId!),
         limits,
       );
     } catch (error) {
       throw withOutcome(error, 'rejected');
     }
-    ensureComparable({ authority: this.#marks.authority }, grant);
+    ensureComparable({ backendId: this.#marks.backendId }, grant);
   }
 }

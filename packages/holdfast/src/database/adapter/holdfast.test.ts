@@ -305,9 +305,9 @@ describe.skipIf(!installed(...postgresCommands))('a database adapter', () => {
     await holdfast.withFence(held(1, ['c', 'a']), nothing);
   });
 
-  test('the first authority is pinned for all names, and its row blocks no other holder', async () => {
+  test('the first backend ID is pinned for all names, and its row blocks no other holder', async () => {
     const { holdfast, open } = await start();
-    const of = (authorityName: string, lock: string) => ({ ...held(1, lock), authorityName });
+    const of = (backendId: string, lock: string) => ({ ...held(1, lock), backendId });
     const wake = await stayInside(holdfast, of('first', 'a'));
     const codes: string[] = [];
     const other = open({ onReject: ({ error }) => codes.push(error.code) });

@@ -1,5 +1,5 @@
 /**
- * What the guard keeps in the table of an adapter: a mark for each lock, the pinned authority, and the floor of the
+ * What the guard keeps in the table of an adapter: a mark for each lock, the pinned backend ID, and the floor of the
  * forgotten marks. A holder's transaction locks only its own marks, so holders of different locks never wait for each other.
  */
 
@@ -11,21 +11,21 @@ import type { Sweep } from '../../guard/marks/pruning.ts';
 import { type Access, ensureComparable, highestToken, type Mark } from '../../guard/marks/mark.ts';
 import { markKey, parseMark, raiseMark } from '../../guard/marks/mark-text.ts';
 import { parseToken } from '../../model/token.ts';
-import { isTestAuthority } from '../../test-authority.ts';
+import { isTestBackendId } from '../../test-backend-id.ts';
 import type { DialectHost, Text, Texts } from '../dialect.ts';
 import type { TokenCheck } from '../transaction.ts';
 import type { BuiltInAdapter, WantedMark } from './built-in.ts';
 import { createTexts } from './texts.ts';
 
-export const AUTHORITY = 'authority';
+export const BACKEND_ID = 'backend-id';
 export const FLOOR = 'floor';
 const MARK_KEY = /^[0-9a-f]{64}$/;
 /** Limits how long a sweep keeps rows locked. */
 const PAGE_ROWS = 100;
 
 export class Marks<Tx> {
-  /** The pinned authority, once this process has seen it committed. */
-  authority: string | undefined;
+  /** The pinned backend ID, once this process has seen it committed. */
+  backendId: string | undefined;
   readonly #adapter: BuiltInAdapter<Tx>;
   readonly #verifier: GrantVerifier;
   readonly #refreshMs: number | undefined;
@@ -36,8 +36,8 @@ export class Marks<Tx> {
     this.#refreshMs = pruning?.intervalMs;
   }
 
-  needsPin({ authority }: LockGrant): boolean {
-    return Boolean(authority) && authority !== this.authority && !isTestAuthority(authority);
+  needsPin({ backendId }: LockGrant): boolean {
+    return Boolean(backendId) && backendId !== this.backendId && !isTestBackendId(backendId);
   }
 
   /**
@@ -45,7 +45,7 @@ export class Marks<Tx> {
    * mark can be stored before it is compared. Errors: `stale-token`, `token-too-old`, `wrong-lock`, `lock-lost`, `corrupt`.
    */
   raiseFirst(tx: Tx, tokenCheck: TokenCheck, access: Access): Promise<void> {
-    const isUsual = access === 'reusable' && !isTestAuthority(tokenCheck.grants[0]!.authority);
+    const isUsual = access === 'reusable' && !isTestBackendId(tokenCheck.grants[0]!.backendId);
     const canSwap = this.#adapter.lockMarks !== undefined;
     return this.#raise(tx, tokenCheck, { access, isEager: isUsual && canSwap });
   }
@@ -55,14 +55,14 @@ export class Marks<Tx> {
     const grant = tokenCheck.grants[0]!;
     if (this.needsPin(grant)) {
       const texts = createTexts(this.#adapter, (request) => request(tx));
-      ensureComparable({ authority: await pinAuthority(texts, grant.authority!) }, grant);
+      ensureComparable({ backendId: await pinBackendId(texts, grant.backendId!) }, grant);
     }
     await this.#raise(tx, tokenCheck, { access: 'reusable', isEager: false });
   }
 
   /** Whether this grant is the newest writer. */
   async isRaised(tx: Tx, grant: LockGrant): Promise<boolean> {
-    const key = isTestAuthority(grant.authority) ? testKey(grant) : markKey(grant);
+    const key = isTestBackendId(grant.backendId) ? testKey(grant) : markKey(grant);
     return parseMark(await this.#adapter.readMark(tx, key))?.token === grant.token;
   }
 
@@ -82,7 +82,7 @@ export class Marks<Tx> {
     }));
     // All locks come before the first read, which fixes the snapshot in some databases.
     const stored = await this.#lock(tx, wanted, graceMs);
-    if (isTestAuthority(grants[0]!.authority)) return await this.#raiseForTest(tx, grants, access);
+    if (isTestBackendId(grants[0]!.backendId)) return await this.#raiseForTest(tx, grants, access);
     const floor = wanted.every(({ key }) => stored.get(key))
       ? undefined
       : await this.#readFloor(tx);
@@ -100,7 +100,7 @@ export class Marks<Tx> {
     for (const grant of grants) {
       const key = testKey(grant);
       const stored = parseMark(await this.#adapter.lockMark(tx, key));
-      const own = stored?.authority === grant.authority ? stored : undefined;
+      const own = stored?.backendId === grant.backendId ? stored : undefined;
       const text = raiseMark(own, grant, { verifier: this.#verifier, access });
       if (text !== undefined) await this.#adapter.saveMark(tx, key, text);
     }
@@ -135,15 +135,15 @@ export function parseFloor(text: Text): Mark | undefined {
   return text ? { token: parseToken(text), isFloor: true } : undefined;
 }
 
-export function readAuthority(texts: Texts): Promise<Text> {
-  return texts.read(AUTHORITY);
+export function readBackendId(texts: Texts): Promise<Text> {
+  return texts.read(BACKEND_ID);
 }
 
-/** Pins this authority if it is the first. Returns the pinned one. */
-export async function pinAuthority(texts: Texts, authority: string): Promise<string> {
-  const pinned = (await texts.read(AUTHORITY)) ?? (await texts.lock(AUTHORITY));
-  if (!pinned) await texts.save(AUTHORITY, authority);
-  return pinned || authority;
+/** Pins this backend ID if it is the first. Returns the pinned one. */
+export async function pinBackendId(texts: Texts, backendId: string): Promise<string> {
+  const pinned = (await texts.read(BACKEND_ID)) ?? (await texts.lock(BACKEND_ID));
+  if (!pinned) await texts.save(BACKEND_ID, backendId);
+  return pinned || backendId;
 }
 
 /** Reads one page of the table, in the order of the keys. `last` is absent on the last page. */

@@ -11,7 +11,7 @@
 import type { LockGrant } from '../../guard/grants/verified-grant.ts';
 import { highestToken } from '../../guard/marks/mark.ts';
 import { parseMark } from '../../guard/marks/mark-text.ts';
-import { isTestAuthority } from '../../test-authority.ts';
+import { isTestBackendId } from '../../test-backend-id.ts';
 import {
   COMMAND_SETTINGS,
   type Collection,
@@ -32,7 +32,7 @@ interface SessionRecord extends TransactionId {
   readonly locks: readonly {
     readonly key: string;
     readonly token: LockGrant['token'];
-    readonly authority: string;
+    readonly backendId: string;
   }[];
   /** The tags of the jobs, effects and `withIdempotencyKey` calls whose rows it locks. */
   readonly tags: readonly string[];
@@ -70,7 +70,7 @@ export class Evictor {
     const added = claims.map(({ key, grant }) => ({
       key,
       token: grant.token,
-      authority: grant.authority ?? '',
+      backendId: grant.backendId ?? '',
     }));
     const extend = (field: string, $literal: readonly unknown[]) => ({
       $setUnion: [{ $cond: [{ $eq: ['$number', number] }, field, []] }, { $literal }],
@@ -153,7 +153,7 @@ export class Evictor {
       .toArray();
     return rows.some((row) => {
       const [mark, grant] = [parseMark(row.mark), grants.get(row._id)!];
-      return mark && !isTestAuthority(grant.authority) && highestToken(mark) > grant.token;
+      return mark && !isTestBackendId(grant.backendId) && highestToken(mark) > grant.token;
     });
   }
 
@@ -187,17 +187,17 @@ export class Evictor {
   }
 }
 
-/** Whether the record has an older grant of the same authority, for every lock that both want. */
+/** Whether the record has an older grant of the same backend, for every lock that both want. */
 function isSuperseded({ locks }: SessionRecord, grants: ReadonlyMap<string, LockGrant>): boolean {
-  return locks.every(({ key, token, authority }) => {
+  return locks.every(({ key, token, backendId }) => {
     const grant = grants.get(key);
-    return !grant || (isComparable(authority, grant.authority) && token < grant.token);
+    return !grant || (isComparable(backendId, grant.backendId) && token < grant.token);
   });
 }
 
-/** As for marks, a grant that names no authority is taken to be of the pinned one. That of a test is never pinned. */
+/** As for marks, a grant that names no backend is taken to be of the pinned one. That of a test is never pinned. */
 function isComparable(recorded: string, own = ''): boolean {
-  return recorded === own || (!(recorded && own) && !isTestAuthority(recorded || own));
+  return recorded === own || (!(recorded && own) && !isTestBackendId(recorded || own));
 }
 
 function hasPassed(since: string, ms: number | string): object {

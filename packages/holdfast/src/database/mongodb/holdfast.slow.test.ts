@@ -215,10 +215,10 @@ describe.skipIf(!installed('mongod'))(
       expect([await resume(), await readCount()]).toEqual(['committed', 100]);
     });
 
-    test('a holder survives a newer token of another authority', async () => {
+    test('a holder survives a newer token of another backend', async () => {
       const holder = await open();
       const resume = await holder.stall((work) => holder.holdfast.withLock('a', work));
-      // Only the backend of a test gets past the pinned authority.
+      // Only the backend of a test gets past the pinned backend ID.
       await using foreign = await connect(openTestBackend());
       const other = await open({ locks: foreign });
       for (let count = 0; count < 5; count++) await foreign.withLock('a', nothing);

@@ -156,7 +156,7 @@ describe.skipIf(lacking)('a successor', () => {
     expect(await fencing).toMatchObject({ code: 'unavailable' });
   });
 
-  it('spares a newer or equal holder, one of another authority, and one of another user', async () => {
+  it('spares a newer or equal holder, one of another backend, and one of another user', async () => {
     const [holder, rival] = [await open(), await open('mysql2', 4)];
     await admin.query("create user guest@'127.0.0.1'; grant all on test.* to guest@'127.0.0.1'");
     const guest = await open('mysql2', 1, server.userUrl.replace('shop', 'guest'));
@@ -166,9 +166,9 @@ describe.skipIf(lacking)('a successor', () => {
     while ((await other.withLock(lock, (grant) => grant.token)) < token);
     const finish = await holder.hold((work) => holder.withFence(next, lock, work));
     await rival.holdfast.withLock('a', () => {});
-    // The rival remembers the pin. Without it in the table, the other authority gets as far as the mark too.
+    // The rival remembers the pin. Without it in the table, the other backend gets as far as the mark too.
     const unpin = () =>
-      admin.query("update holdfast_marks set mark = null where name = 'authority'");
+      admin.query("update holdfast_marks set mark = null where name = 'backend-id'");
     onTestFinished(async () => void (await unpin()));
     const { pool } = await guardPool();
     await unpin();

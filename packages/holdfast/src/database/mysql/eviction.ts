@@ -33,14 +33,14 @@ interface Tagged {
 
 interface Holder extends Tagged {
   readonly token: LockGrant['token'];
-  readonly authority?: string;
+  readonly backendId?: string;
 }
 
 /** A reader is not described, because a higher token may belong to another reader, which is no successor. */
 export function describeHolder(grant: LockGrant | undefined, tagged: Tagged): string | undefined {
   if (!grant || grant.isReader) return undefined;
-  const { token, authority } = grant;
-  return JSON.stringify({ token, authority, ...tagged });
+  const { token, backendId } = grant;
+  return JSON.stringify({ token, backendId, ...tagged });
 }
 
 /** The key of a temporary row, which describes a holder that has locked a mark but must not change it yet. */
@@ -90,7 +90,7 @@ export async function endOlderHolders(
     if (!row?.holder || row.version === committed.get(key)?.version) continue;
     const holder: Holder = JSON.parse(row.holder);
     if (
-      holder.authority !== grant!.authority ||
+      holder.backendId !== grant!.backendId ||
       holder.token >= grant!.token ||
       ended.has(holder.tag)
     )

@@ -1,7 +1,7 @@
 /** Creates the guard's tables, checks that the others have transactions, and writes the statements for marks. */
 
 import { HoldfastError } from '../../model/errors.ts';
-import { AUTHORITY, FLOOR } from '../adapter/marks.ts';
+import { BACKEND_ID, FLOOR } from '../adapter/marks.ts';
 import { TABLES, tableName } from '../tables/layout.ts';
 import type { Query } from './driver.ts';
 import { databaseError } from './errors.ts';
@@ -61,7 +61,7 @@ async function createTables(query: Query, present: readonly string[]): Promise<v
 
 /** Transactions of the application read these rows with a lock. For a missing row, InnoDB would lock the whole gap. */
 async function createSharedRows(query: Query): Promise<void> {
-  const shared = [{ key: AUTHORITY }, { key: FLOOR }];
+  const shared = [{ key: BACKEND_ID }, { key: FLOOR }];
   const present = await readRows(query, shared);
   const missing = shared.filter(({ key }) => !present.has(key));
   if (missing.length > 0) await query(insertSql(missing, LEAVE_AS_IT_IS));

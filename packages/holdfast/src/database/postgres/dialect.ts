@@ -3,7 +3,7 @@
 import { inspect } from 'node:util';
 import type { GrantVerifier } from '../../guard/grants/grant-verifier.ts';
 import type { Sweep } from '../../guard/marks/pruning.ts';
-import { otherAuthorityError } from '../../guard/marks/mark.ts';
+import { otherBackendError } from '../../guard/marks/mark.ts';
 import type { Store } from '../../jobs/store/contract.ts';
 import { HoldfastError, invalidArgument } from '../../model/errors.ts';
 import { versionSql } from '../../postgres/steps.ts';
@@ -84,23 +84,23 @@ class PostgresDialect implements Dialect, Server {
     this.#isReadCommitted = (this.isolation ?? usual.isolation) === 'read committed';
   }
 
-  async checkBackend(authority: string): Promise<void> {
+  async checkBackend(backendId: string): Promise<void> {
     await this.#locks?.locate();
-    const other = await this.#evaluate(call('find_other_authority', this.#namespace, authority));
+    const other = await this.#evaluate(call('find_other_backend', this.#namespace, backendId));
     if (!other) return;
-    if (!(await this.#keepsLocksOf(other))) throw otherAuthorityError(authority, other);
+    if (!(await this.#keepsLocksOf(other))) throw otherBackendError(backendId, other);
     throw new HoldfastError(
       'backend-mismatch',
-      `This database has been keeping its own locks (backend ID ${other}), so it can't accept fencing tokens from ${authority} yet. ` +
+      `This database has been keeping its own locks (backend ID ${other}), so it can't accept fencing tokens from ${backendId} yet. ` +
         'To move the locks, stop the processes that use this database and run `holdfast store copy --move POSTGRES_URL LOCKS_URL`. ' +
         'To keep them in PostgreSQL, remove the `locks` option',
     );
   }
 
-  async #keepsLocksOf(authority: string): Promise<boolean> {
+  async #keepsLocksOf(backendId: string): Promise<boolean> {
     // The query fails if the schema is missing, or if this role has never been allowed to take locks there.
-    const own = await this.#evaluate('select authority from holdfast.meta').catch(() => {});
-    return own === authority;
+    const own = await this.#evaluate('select backend_id from holdfast.meta').catch(() => {});
+    return own === backendId;
   }
 
   async hasBackend(schema = 'holdfast'): Promise<boolean> {

@@ -25,9 +25,9 @@ const held = (lock: string, token: number) => ({ lock, token, ensureHeld: () => 
 
 /** Calls the SQL function, as a program in another language does. */
 async function admit(tx: pg.PoolClient, grant: GrantData, rule = 'reusable'): Promise<void> {
-  const { lock, token, sessionId, authorityName } = grant;
-  const text = 'select holdfast_guard.fence($1, $2, $3, session => $4, authority => $5)';
-  await tx.query(text, [lock, token, rule, sessionId, authorityName]).catch((error) => {
+  const { lock, token, sessionId, backendId } = grant;
+  const text = 'select holdfast_guard.fence($1, $2, $3, session => $4, backend_id => $5)';
+  await tx.query(text, [lock, token, rule, sessionId, backendId]).catch((error) => {
     throw databaseError(error);
   });
 }
@@ -65,7 +65,7 @@ describe.skipIf(lacking)('the PostgreSQL guard on a real server', () => {
   beforeEach(async () => {
     await pool.query('drop table if exists seat, account');
     await pool.query(
-      'delete from holdfast_guard.mark; delete from holdfast_guard.authority; delete from holdfast_guard.floor; insert into holdfast_guard.floor (token) values (0)',
+      'delete from holdfast_guard.mark; delete from holdfast_guard.namespace_backend; delete from holdfast_guard.floor; insert into holdfast_guard.floor (token) values (0)',
     );
     await pool.query('create table seat (id text primary key, owner text)');
     await pool.query('create table account (id text primary key, balance int)');
@@ -614,13 +614,13 @@ describe.skipIf(lacking)('the PostgreSQL guard on a real server', () => {
     await expect(writeOnce()).rejects.toThrow('each token acts only once');
   });
 
-  it('does not compare the tokens of two authorities', async () => {
-    const show = (authorityName: string): Promise<unknown> =>
-      guard.withFence({ ...held('r', 5), authorityName }, async () => {});
+  it('does not compare the tokens of two backends', async () => {
+    const show = (backendId: string): Promise<unknown> =>
+      guard.withFence({ ...held('r', 5), backendId }, async () => {});
     await show('a');
     await expect(show('b')).rejects.toMatchObject({ code: 'backend-mismatch' });
-    const read = (authorityName: string): Promise<unknown> =>
-      transaction((tx) => admitRead(tx, { ...held('other', 6), authorityName }));
+    const read = (backendId: string): Promise<unknown> =>
+      transaction((tx) => admitRead(tx, { ...held('other', 6), backendId }));
     await read('a');
     await expect(read('b')).rejects.toMatchObject({ code: 'backend-mismatch' });
   });
@@ -865,7 +865,7 @@ describe.skipIf(lacking)('the PostgreSQL guard on a real server', () => {
       await bare.query(
         `create or replace function holdfast_guard.fence(lock text, token bigint,
            rule text default 'reusable', holder text default null,
-           session text default null, authority text default null, namespace text default null,
+           session text default null, backend_id text default null, namespace text default null,
            is_permanent boolean default false, wait_ms integer default null) returns bigint
          language sql as 'select token'`,
       );

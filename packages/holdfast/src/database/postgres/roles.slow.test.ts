@@ -80,9 +80,9 @@ describe.skipIf(lacking)('roles and the PostgreSQL guard', () => {
       await using locks = await connect(asRole(url, 'app'));
       const holdfast = await createHoldfast(application, { locks });
       const { rows } = await holdfast.withLock('a', (tx) =>
-        tx.query('select authority from holdfast.meta'),
+        tx.query('select backend_id from holdfast.meta'),
       );
-      identities.add(rows[0].authority);
+      identities.add(rows[0].backend_id);
     }
     expect(identities.size).toBe(3);
   }, 60_000);

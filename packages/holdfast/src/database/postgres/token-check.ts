@@ -3,7 +3,7 @@ import type { GrantVerifier } from '../../guard/grants/grant-verifier.ts';
 import type { LockGrant } from '../../guard/grants/verified-grant.ts';
 import { ensureComparable } from '../../guard/marks/mark.ts';
 import type { HoldfastError } from '../../model/errors.ts';
-import { isTestAuthority } from '../../test-authority.ts';
+import { isTestBackendId } from '../../test-backend-id.ts';
 import { type TokenCheck, WAIT_MS } from '../transaction.ts';
 import { findServerError, STATES } from './errors.ts';
 import { call, callByName } from './literal.ts';
@@ -19,8 +19,8 @@ export function tokenCheckSql(tokenCheck: TokenCheck, idleMs?: number): string {
 }
 
 /** The name of a grant's mark. The backend of a test has marks of its own (`sql/001e-tests.sql`). */
-export function markOf({ authority, resource }: LockGrant): string {
-  return isTestAuthority(authority) ? `.holdfast/test//~${authority}/${resource}` : resource;
+export function markOf({ backendId, resource }: LockGrant): string {
+  return isTestBackendId(backendId) ? `.holdfast/test//~${backendId}/${resource}` : resource;
 }
 
 /** The calls for one grant: they end the transactions of older holders, and then compare the token with the mark. */
@@ -29,11 +29,11 @@ function listCalls(
   { rule, waitMs, graceMs }: TokenCheck,
   idleMs: number | undefined,
 ): string[] {
-  const { token, holder, session, authority, isReader = false } = grant;
-  const isTest = isTestAuthority(authority);
-  const namespace = isTest ? `~${authority}/` : (grant.namespace ?? '');
+  const { token, holder, session, backendId, isReader = false } = grant;
+  const isTest = isTestBackendId(backendId);
+  const namespace = isTest ? `~${backendId}/` : (grant.namespace ?? '');
   const lock = markOf(grant);
-  const position = { lock, token, authority };
+  const position = { lock, token, backend_id: backendId };
   const presented = {
     ...position,
     rule: isReader ? 'read' : rule,
@@ -62,9 +62,9 @@ export function explainRejection(
 ): HoldfastError {
   const { state = '', detail } = findServerError(error) ?? {};
   if (!state.startsWith('HF') || !detail || grants.length === 0) return error;
-  const { resource, authority, mark, ...rest } = JSON.parse(detail);
+  const { resource, backendId, mark, ...rest } = JSON.parse(detail);
   const grant = grants.find((one) => one.resource === resource) ?? grants[0]!;
-  ensureComparable({ authority }, grant);
+  ensureComparable({ backendId }, grant);
   if (mark !== undefined)
     return verifier.reportRejected(grant, {
       ...rest,

@@ -179,7 +179,7 @@ describe.skipIf(!hasPostgres)('transaction locks', () => {
     const url = await createDatabase();
     const { holdfast, pool } = await openWithBackend(url);
     await holdfast.withLock('a', nothing);
-    await pool.query('delete from holdfast_guard.authority');
+    await pool.query('delete from holdfast_guard.namespace_backend');
     await (await open(url, { locks: await startClient(temporaryDirectory()) })).holdfast.withLock(
       'a',
       nothing,

@@ -24,8 +24,8 @@ export class PostgresLocks implements TransactionLocks {
     this.#evaluate = evaluate;
   }
 
-  get authority(): string | undefined {
-    return this.#backend?.authority;
+  get backendId(): string | undefined {
+    return this.#backend?.backendId;
   }
 
   /** Tells the guard's SQL that the backend is in its database, if that is so. Errors: `unsupported` for a copy of it. */
@@ -56,22 +56,22 @@ export class PostgresLocks implements TransactionLocks {
   async #pin(): Promise<void> {
     const { backend, namespace } = this.#context;
     const location = await backend.locate?.();
-    if (!location) return await this.#rejectCopy((await backend.status()).authority);
-    const { schema, authority, role, server } = location;
-    // A copy of a database has the same authority, so only the running server can tell the two apart.
+    if (!location) return await this.#rejectCopy((await backend.status()).backendId);
+    const { schema, backendId, role, server } = location;
+    // A copy of a database has the same backend ID, so only the running server can tell the two apart.
     if ((await this.#evaluate(SERVER_ID)) !== server) {
       const hasRestarted = (await backend.locate!())!.server !== server;
-      return await (hasRestarted ? this.#pin() : this.#rejectCopy(authority));
+      return await (hasRestarted ? this.#pin() : this.#rejectCopy(backendId));
     }
     // The backend must be able to end a transaction whose process is paused within a statement. For that, it needs the
     // rights of the guard's role.
     const mayEnd = `pg_catalog.pg_has_role(${literal(role)}::pg_catalog.regrole::pg_catalog.oid, session_user::pg_catalog.text, 'usage')`;
-    const pin = call('pin_backend', namespace, schema, authority);
+    const pin = call('pin_backend', namespace, schema, backendId);
     if ((await this.#evaluate(`${pin} and ${mayEnd}`)) === 'true') this.#backend = location;
   }
 
-  /** Fails if the guarded database has another backend with the same authority, as after a restore or `holdfast store copy`. */
-  async #rejectCopy(authority: string | undefined): Promise<void> {
-    await this.#evaluate(call('reject_copy', authority));
+  /** Fails if the guarded database has another backend with the same backend ID, as after a restore or `holdfast store copy`. */
+  async #rejectCopy(backendId: string | undefined): Promise<void> {
+    await this.#evaluate(call('reject_copy', backendId));
   }
 }

@@ -85,7 +85,7 @@ afterAll(async () => {
 
 beforeEach(async () => {
   await owner.query(`delete from sales; delete from holdfast_guard.mark; delete from holdfast_guard.idempotency_keys;
-    delete from holdfast_guard.effects; delete from holdfast_guard.authority; drop table if exists seat;
+    delete from holdfast_guard.effects; delete from holdfast_guard.namespace_backend; drop table if exists seat;
     create table seat (id text primary key, owner text); grant select, insert, delete on seat to app`);
 });
 

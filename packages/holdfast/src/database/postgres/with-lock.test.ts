@@ -506,7 +506,7 @@ describe.skipIf(!hasPostgres)('the next holder', () => {
     await paused.query('begin');
     await locks.withLock('a', async (grant) => {
       await holdfast.fence(grant, { tx: paused });
-      const foreign = { lock: 'a', token: grant.token + 1, authorityName: 'other' };
+      const foreign = { lock: 'a', token: grant.token + 1, backendId: 'other' };
       await expect(next.fence(foreign, { waitTimeout: '300ms' })).rejects.toThrow();
       await paused.query('select 1');
     });

@@ -219,11 +219,11 @@ describe('the turnstile', () => {
     (await third).leave();
   });
 
-  it('does not abort operations because of a grant of another authority', async () => {
+  it('does not abort operations because of a grant of another backend', async () => {
     const { turnstile } = setUp({ lock: 'all' });
-    const grant = { lock: 'all', token: 5, authorityName: 'A' };
+    const grant = { lock: 'all', token: 5, backendId: 'A' };
     const inside = await turnstile.enter(grant, 'a');
-    const other = { lock: 'all', token: 9, authorityName: 'B' };
+    const other = { lock: 'all', token: 9, backendId: 'B' };
     await expect(turnstile.enter(other, 'b')).rejects.toMatchObject({ code: 'backend-mismatch' });
     await turnstile.enter(grant, 'c');
     inside.ensure();

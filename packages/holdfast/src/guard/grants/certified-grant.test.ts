@@ -78,7 +78,7 @@ test('only the certified grant itself opens the guard', async () => {
     `${grant}`,
     data,
     { ...data, signed: certificate },
-    { ...data, certifiedBy: witnesses.authority },
+    { ...data, certifiedBy: witnesses.backendId },
   ])
     await refuse(shown);
   for (const shown of [certificate, grant.token]) await refuse(shown, 'invalid-token');

@@ -81,13 +81,13 @@ export function ensureUnexpired({ lock, token, expiresAtMs }: LeaseClaims, clock
   throw new HoldfastError('lock-lost', text, { token });
 }
 
-function toGrant({ lock, token, key, holder }: LeaseClaims, { authority }: Witnesses): ParsedGrant {
+function toGrant({ lock, token, key, holder }: LeaseClaims, { backendId }: Witnesses): ParsedGrant {
   return {
     locks: [lock],
     kind: 'lock',
     token,
     sessionId: key,
     holder: holder.split('+')[0],
-    certifiedBy: authority,
+    certifiedBy: backendId,
   };
 }

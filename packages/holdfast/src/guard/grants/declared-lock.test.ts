@@ -93,9 +93,9 @@ function refusesAnotherLock(start: () => Act, hasOneClient = false): void {
     await expect(one({}, lock)).rejects.toThrow('protected by the semaphore "printer"');
   });
 
-  it('does not compare the tokens of two authorities', async () => {
+  it('does not compare the tokens of two backends', async () => {
     const act = start();
-    const show = (authorityName: string) => act({}, { lock: 'printer', token: 5, authorityName });
+    const show = (backendId: string) => act({}, { lock: 'printer', token: 5, backendId });
     await show('a');
     await expect(show('b')).rejects.toThrow('their tokens cannot be compared');
     await show('a');

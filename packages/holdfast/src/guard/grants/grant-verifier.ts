@@ -62,7 +62,7 @@ interface GrantContent {
   readonly slot: number | undefined;
   readonly token: Token;
   readonly holder: string | undefined;
-  readonly authority?: string | undefined;
+  readonly backendId?: string | undefined;
   readonly session?: string | undefined;
   readonly isSignedToken?: boolean;
 }
@@ -252,7 +252,7 @@ export class GrantVerifier {
       if (expected.mustBeLive && !live) throw lockNotNamed();
       const content = await this.#checkSignedToken(parsed, expected.lock);
       this.#checkLock(content, expected);
-      const { locks, kind, slot, token, session, authority, isSignedToken = false } = content;
+      const { locks, kind, slot, token, session, backendId, isSignedToken = false } = content;
       const holder = shorten(content.holder);
       const isReader = mode === 'read';
       const grant = {
@@ -260,7 +260,7 @@ export class GrantVerifier {
         session,
         holder,
         isSignedToken,
-        authority,
+        backendId,
         // A signed token does not cover the namespace.
         namespace: isSignedToken && !live ? undefined : parsed.namespace,
         isPermanent: parsed.isPermanent,
@@ -290,7 +290,7 @@ export class GrantVerifier {
   }
 
   async #checkSignedToken(parsed: ParsedGrant, lock: string | undefined): Promise<GrantContent> {
-    const { locks, token, holder, kind, slot, authorityName, sessionId, live } = parsed;
+    const { locks, token, holder, kind, slot, backendId, sessionId, live } = parsed;
     const rule = this.#options.signedTokens;
     const signed = parsed.signed ?? (rule?.required ? (await live?.signedToken?.())?.signed : undefined);
     if (signed === undefined && rule?.required) {
@@ -300,7 +300,7 @@ export class GrantVerifier {
     if (signed === undefined || !rule) {
       // A guard without keys accepts a plain token that comes with a signed token, but reads no token from the signed token itself.
       if (locks && token !== undefined)
-        return { locks, kind, slot, token, holder, authority: authorityName, session: sessionId };
+        return { locks, kind, slot, token, holder, backendId, session: sessionId };
       throw new HoldfastError('token-unsigned', 'this guard has no keys to verify a signed token with', {
         signedToken: 'unknown-key',
       });

@@ -31,7 +31,7 @@ export interface RejectEvent extends Omit<AcceptEvent, 'token'> {
 
 /** @beta */
 export interface SignedTokenRule {
-  /** A fixed set of keys, or keys that are fetched from their authority (`fetchSigningKeys`). */
+  /** A fixed set of keys, or keys that are fetched from their server (`fetchSigningKeys`). */
   readonly keys: SigningKeySet & { ready?(signedToken: string): Promise<void> };
   /**
    * Refuse received grants without a signature, and fetch one for a grant that this process holds. Otherwise a signed token is
@@ -43,7 +43,7 @@ export interface SignedTokenRule {
    * create a lock of any name.
    */
   readonly tenant?: string | undefined;
-  /** The largest difference between the clocks of the guard and the authority. @default 0 */
+  /** The largest difference between the clocks of the guard and the server. @default 0 */
   readonly skew?: Duration | undefined;
 }
 

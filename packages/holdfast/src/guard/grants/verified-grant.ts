@@ -7,13 +7,13 @@ export interface VerifiedGrant {
   readonly resource: string;
   readonly token: Token;
   readonly holder: string | undefined;
-  /** Whether the guard has verified the authority's signature. Any client can invent a grant without one. */
+  /** Whether the guard has verified the server's signature. Any client can invent a grant without one. */
   readonly isSignedToken?: boolean;
   readonly session?: string | undefined;
-  readonly authority?: string | undefined;
+  readonly backendId?: string | undefined;
   readonly namespace?: string | undefined;
   readonly isPermanent?: boolean | undefined;
-  /** The witnesses whose certificate the guard has verified. Such a grant has no `authority`. */
+  /** The witnesses whose certificate the guard has verified. Such a grant has no `backendId`. */
   readonly certifiedBy?: string | undefined;
   /** The number of a signed request. The mark that `lockMark` names admits each number once, which prevents replays. */
   readonly useNumber?: number | undefined;

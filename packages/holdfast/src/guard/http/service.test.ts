@@ -128,7 +128,7 @@ describe.each<[string, typeof inHandler]>([
     );
   });
 
-  it('reports each refusal once, and pins one authority for all resources', async () => {
+  it('reports each refusal once, and pins one backend ID for all resources', async () => {
     const refused: string[] = [];
     const [begun, finish] = [deferred<void>(), deferred<void>()];
     const hanging = storage(() => {
@@ -145,12 +145,12 @@ describe.each<[string, typeof inHandler]>([
       const { status } = await fetch(url + path, { method: 'PUT', headers });
       return [status, ...refused.splice(0)];
     };
-    const older = put('/list', { ...held(2), authorityName: 'A' });
+    const older = put('/list', { ...held(2), backendId: 'A' });
     await begun.promise;
     expect(await put('/list')).toEqual([428, 'invalid-token']);
     expect(await put('/a//b', held(2))).toEqual([400, 'invalid-argument']);
     expect(await put('/list', held(1))).toEqual([409, 'stale-token']);
-    expect(await put('/new', { ...held(9, 'new'), authorityName: 'B' })).toEqual([
+    expect(await put('/new', { ...held(9, 'new'), backendId: 'B' })).toEqual([
       403,
       'backend-mismatch',
     ]);

@@ -125,11 +125,11 @@ describe('stored marks', () => {
     }
   });
 
-  it('pin one authority, also for new names', async () => {
+  it('pin one backend ID, also for new names', async () => {
     for (const store of [new MemoryMarks(), FileMarks.open(fresh())]) {
       const onReject = vi.fn();
-      const raise = (authority: string, name: string) =>
-        store.raise({ ...grant(5, name), authority, onReject }, 'reusable', 1);
+      const raise = (backendId: string, name: string) =>
+        store.raise({ ...grant(5, name), backendId, onReject }, 'reusable', 1);
       await raise('real', 'old');
       await expect(raise('other', 'new')).rejects.toMatchObject({ code: 'backend-mismatch' });
       expect(onReject).toHaveBeenCalledOnce();

@@ -33,8 +33,8 @@ export interface MarkStore {
   close(): Promise<void>;
 }
 
-/** The key of the name of the first admitted authority. */
-const AUTHORITY = 'authority';
+/** The key of the first admitted backend ID. */
+const BACKEND_ID = 'backend-id';
 /** The key of the witnesses of the first certified grant. From then on, the marks admit no other grants. */
 const WITNESSES = 'witnesses';
 /** The key of the highest token of all forgotten marks. */
@@ -63,10 +63,10 @@ function raiseMarks(marks: Marks, grant: VerifiedGrant, use: Use): MarkVerdict {
     const text = `these marks admit only grants that ${witnesses} has certified: open all their guards with the same option \`witnesses\``;
     rejectGrant(grant, new HoldfastError('wrong-lock', text));
   }
-  const authority = marks.get(AUTHORITY) as string | undefined;
+  const backendId = marks.get(BACKEND_ID) as string | undefined;
   // Each permit has a mark of its own, so the declared lock is stored in the mark of the resource.
   const shared = permitOf === undefined ? undefined : markIn(marks, permitOf);
-  ensureComparable({ authority, lock: shared?.lock }, grant);
+  ensureComparable({ backendId, lock: shared?.lock }, grant);
   const own = markIn(marks, resource);
   const verdict = compareWithMark(
     own.isFloor ? standIn(marks, own, grant) : own,
@@ -91,7 +91,7 @@ function raiseMarks(marks: Marks, grant: VerifiedGrant, use: Use): MarkVerdict {
     store(marks, permitOf, { mark, raised: shared?.lock === undefined, ...use });
   }
   store(marks, resource, { ...verdict, ...use });
-  if (grant.authority && !authority) marks.put(AUTHORITY, grant.authority);
+  if (grant.backendId && !backendId) marks.put(BACKEND_ID, grant.backendId);
   if (certifiedBy && !witnesses) marks.put(WITNESSES, certifiedBy);
   return verdict;
 }

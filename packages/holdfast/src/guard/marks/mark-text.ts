@@ -6,8 +6,8 @@ import type { VerifiedGrant } from '../grants/verified-grant.ts';
 import { type Access, compareWithMark, decodeMark, ensureComparable, type Mark } from './mark.ts';
 
 export interface TextMark extends Mark {
-  /** The authority of the token, so that no token of another authority is compared with it. */
-  readonly authority?: string | undefined;
+  /** The backend ID of the token, so that no token of another backend is compared with it. */
+  readonly backendId?: string | undefined;
 }
 
 /** The key is a hash, because stores limit the length of keys, and some ignore case and accents. */
@@ -20,7 +20,7 @@ export function parseMark(text: string | null | undefined): TextMark | undefined
   if (text === undefined || text === null) return undefined;
   try {
     const stored = JSON.parse(text);
-    return { ...decodeMark(stored)!, authority: stored.authority };
+    return { ...decodeMark(stored)!, backendId: stored.backendId };
   } catch (cause) {
     const problem = `${JSON.stringify(String(text).slice(0, 100))} is no mark: the resource must return the whole text that it has stored, or undefined`;
     throw new HoldfastError('corrupt', problem, { cause });
@@ -45,6 +45,6 @@ export function raiseMark(
   const { accepted, raised, mark } = compareWithMark(stored, grant, access, atMs);
   if (!accepted) throw verifier.reportRejected(grant, mark);
   if (!raised && atMs - (mark.atMs ?? 0) <= refreshMs) return undefined;
-  const authority = stored?.authority ?? grant.authority;
-  return JSON.stringify({ name: grant.resource, ...mark, atMs, authority });
+  const backendId = stored?.backendId ?? grant.backendId;
+  return JSON.stringify({ name: grant.resource, ...mark, atMs, backendId });
 }

@@ -129,24 +129,24 @@ function staleText(mark: Mark, grant: VerifiedGrant): string {
   return by || at ? `${text} (raised${by}${at})` : text;
 }
 
-/** Only tokens of the same lock, and of the authority that the guard has pinned, can be compared. Errors: `wrong-lock`, `backend-mismatch`. */
+/** Only tokens of the same lock, and of the backend that the guard has pinned, can be compared. Errors: `wrong-lock`, `backend-mismatch`. */
 export function ensureComparable(
-  known: { readonly authority?: string | undefined; readonly lock?: string | undefined },
+  known: { readonly backendId?: string | undefined; readonly lock?: string | undefined },
   grant: VerifiedGrant,
 ): void {
-  const { authority, lock, resource, permitOf = resource } = grant;
+  const { backendId, lock, resource, permitOf = resource } = grant;
   if (lock && known.lock && lock !== known.lock) {
     const text = `${permitOf} is protected by the ${quoted(known.lock)}, and this guard was opened for the ${quoted(lock)}: open all guards of it with the same lock`;
     rejectGrant(grant, new HoldfastError('wrong-lock', text));
   }
-  if (!authority || !known.authority || authority === known.authority) return;
-  rejectGrant(grant, otherAuthorityError(authority, known.authority));
+  if (!backendId || !known.backendId || backendId === known.backendId) return;
+  rejectGrant(grant, otherBackendError(backendId, known.backendId));
 }
 
-export function otherAuthorityError(granted: string, known: string): HoldfastError {
+export function otherBackendError(granted: string, known: string): HoldfastError {
   return new HoldfastError(
     'backend-mismatch',
-    `the grant is of the authority ${granted}, and ${known} was here before: their tokens cannot be compared. ` +
+    `the grant is of the backend ${granted}, and ${known} was here before: their tokens cannot be compared. ` +
       'Does this process use another directory or URL for its locks than the others? Then connect to theirs, and pass that client to the guard as `locks`. In tests, give each backend in memory a fresh resource. ' +
       `Has a client invented the name ${known}? Then remove it (docs/reference/guards.md, "Removing a mark"). ` +
       'To move to another store, copy the old one: holdfast store copy OLD NEW. ' +

@@ -1,7 +1,7 @@
 /** When a guard forgets unused marks. The highest forgotten token is the *floor*, which stands in for all of them. */
 import { type Duration, parseDurationStrict } from '../../model/duration.ts';
 import { invalidArgument } from '../../model/errors.ts';
-import { revisionByClock } from '../../model/new-history.ts';
+import { revisionByClock } from '../../model/new-epoch.ts';
 import type { Token } from '../../model/token.ts';
 
 /** A guard may forget the marks that were stored before `beforeMs`, and have no token above `tokenMax`. */

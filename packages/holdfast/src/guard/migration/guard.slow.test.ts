@@ -89,7 +89,7 @@ describe.skipIf(!installed(...postgresCommands, 'pgbouncer', 'openssl'))(
     });
 
     async function nextMigrator(changes = {}, target = database) {
-      const migrator = { token: ++token, sessionId: `s${token}`, authorityName: 'a', ...changes };
+      const migrator = { token: ++token, sessionId: `s${token}`, backendId: 'a', ...changes };
       await withConnection(target, ({ client }) => takeOver(client, migrator));
       const proxy = new MigrationProxy(target, migrator);
       onTestFinished(() => proxy[Symbol.dispose]());
@@ -135,7 +135,7 @@ describe.skipIf(!installed(...postgresCommands, 'pgbouncer', 'openssl'))(
         code: 'stale-token',
       });
       await expect(nextMigrator({ token: mark })).rejects.toMatchObject({ code: 'stale-token' });
-      await expect(nextMigrator({ authorityName: 'b' })).rejects.toMatchObject({
+      await expect(nextMigrator({ backendId: 'b' })).rejects.toMatchObject({
         code: 'backend-mismatch',
       });
     });

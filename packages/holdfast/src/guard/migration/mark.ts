@@ -15,7 +15,7 @@ import { compareVersion, retryWhileBusy } from '../../postgres/upgrade.ts';
 import { type Backend, execute, type MigrationConnection } from './database.ts';
 import { SOURCES } from './sql/gen/sources.ts';
 
-export type Migrator = Pick<GrantRecord, 'token' | 'sessionId' | 'authorityName'>;
+export type Migrator = Pick<GrantRecord, 'token' | 'sessionId' | 'backendId'>;
 
 const END_MS_MAX = 60_000;
 const END_POLL_MS = 50;
@@ -79,21 +79,21 @@ async function setBackends(
 /** Returns the backends of earlier migrators. They stay listed until they are gone, since this one may be paused too. */
 async function raiseMark(
   client: Client,
-  { token, sessionId, authorityName = '' }: Migrator,
+  { token, sessionId, backendId = '' }: Migrator,
 ): Promise<Backend[]> {
-  type Row = { authority: string; token: string; session: string; backends: Backend[] };
+  type Row = { backend_id: string; token: string; session: string; backends: Backend[] };
   const [row] = await execute<Row>(
     client,
-    `insert into holdfast_migration.mark as mark (authority, token, session)
-     values (${client.escapeLiteral(authorityName)}, ${token}, ${client.escapeLiteral(sessionId)})
+    `insert into holdfast_migration.mark as mark (backend_id, token, session)
+     values (${client.escapeLiteral(backendId)}, ${token}, ${client.escapeLiteral(sessionId)})
      on conflict (is_only) do update set token = excluded.token, session = excluded.session
-       where mark.authority = excluded.authority and mark.token < excluded.token;
+       where mark.backend_id = excluded.backend_id and mark.token < excluded.token;
      select * from holdfast_migration.mark`,
   );
-  const { authority, session, backends } = row!;
+  const { backend_id: pinned, session, backends } = row!;
   const mark = Number(row!.token);
-  if (authority !== authorityName) {
-    const text = `earlier migrations of this database took their lock elsewhere (${authority}): use the same --url everywhere. To change it, make sure that no migration runs, then DELETE FROM holdfast_migration.mark`;
+  if (pinned !== backendId) {
+    const text = `earlier migrations of this database took their lock elsewhere (${pinned}): use the same --url everywhere. To change it, make sure that no migration runs, then DELETE FROM holdfast_migration.mark`;
     throw new HoldfastError('backend-mismatch', text);
   }
   if (mark === token && session === sessionId) return backends;

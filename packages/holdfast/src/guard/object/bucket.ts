@@ -60,7 +60,7 @@ export class GuardedBucket {
   readonly #verifier: GrantVerifier;
   readonly #random: Random;
   readonly #prefix: string;
-  #authority: string | undefined;
+  #backendId: string | undefined;
 
   constructor(
     store: ObjectStore,
@@ -79,11 +79,11 @@ export class GuardedBucket {
     ensureSameLock(await this.#storeOnce('lock', lock), lock, 'this bucket');
   }
 
-  /** Errors: `wrong-lock` if a grant of another authority came first. */
-  async pinAuthority(grant: VerifiedGrant): Promise<void> {
-    if (!grant.authority || grant.authority === this.#authority) return;
-    this.#authority = await this.#storeOnce('authority', grant.authority);
-    ensureComparable({ authority: this.#authority }, grant);
+  /** Errors: `wrong-lock` if a grant of another backend came first. */
+  async pinBackendId(grant: VerifiedGrant): Promise<void> {
+    if (!grant.backendId || grant.backendId === this.#backendId) return;
+    this.#backendId = await this.#storeOnce('backend-id', grant.backendId);
+    ensureComparable({ backendId: this.#backendId }, grant);
   }
 
   async write(grant: VerifiedGrant, data: Uint8Array | string, rule: TokenRule): Promise<void> {

@@ -484,9 +484,9 @@ describe('the object store guard', () => {
     expect(forbidden).toBe(1);
   });
 
-  it('pins one authority for all names', async () => {
-    const write = async (authorityName: string, name: string) =>
-      (await open()).withFence({ ...held(5), authorityName }, (objects) =>
+  it('pins one backend ID for all names', async () => {
+    const write = async (backendId: string, name: string) =>
+      (await open()).withFence({ ...held(5), backendId }, (objects) =>
         objects.write(name, 'x'),
       );
     await write('real', 'old');

@@ -72,7 +72,7 @@ export async function guardObjects(
   const guard = createGuard<Objects>(options, {
     async open(presented, scope, { lock }) {
       const grants = await verifier.verify(presented, { lock });
-      await bucket.pinAuthority(grants[0]!);
+      await bucket.pinBackendId(grants[0]!);
       const grantFor = (name: string): VerifiedGrant => {
         if (typeof name !== 'string' || name.length > NAME_LENGTH_MAX || name.startsWith(prefix)) {
           throw invalidArgument(

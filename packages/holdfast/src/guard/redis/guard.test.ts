@@ -318,12 +318,12 @@ describe.skipIf(!installed('redis-server'))('the Redis guard on a real server (D
     }
   });
 
-  it('pins one authority for all locks', async () => {
-    await guard.fence({ lock: 'a', token: 5, authorityName: 'first' });
+  it('pins one backend ID for all locks', async () => {
+    await guard.fence({ lock: 'a', token: 5, backendId: 'first' });
     await expect(
-      guard.fence({ lock: 'b', token: 9, authorityName: 'second' }),
+      guard.fence({ lock: 'b', token: 9, backendId: 'second' }),
     ).rejects.toMatchObject({ code: 'backend-mismatch' });
-    await guard.fence({ lock: 'b', token: 6, authorityName: 'first' });
+    await guard.fence({ lock: 'b', token: 6, backendId: 'first' });
   });
 
   it.each(RULE_CASES)('$name', async ({ floor, steps }) => {
@@ -412,10 +412,10 @@ describe.skipIf(!installed('redis-server'))('the Redis guard on a real server (D
     await expect(entry).rejects.toMatchObject({ code: 'deadline-exceeded', outcome: 'rejected' });
   });
 
-  it('refuses another authority for every permit of a semaphore', async () => {
+  it('refuses another backend for every permit of a semaphore', async () => {
     const permits = await guardRedis(client, { kind: 'semaphore' });
-    const show = (slot: number, authorityName: string): Promise<unknown> =>
-      runWith(permits, { kind: 'semaphore', slot, authorityName, ...held(5) }, set(authorityName));
+    const show = (slot: number, backendId: string): Promise<unknown> =>
+      runWith(permits, { kind: 'semaphore', slot, backendId, ...held(5) }, set(backendId));
     await show(0, 'first');
     await expect(show(1, 'second')).rejects.toMatchObject({ code: 'backend-mismatch' });
     await show(1, 'first');
@@ -447,7 +447,7 @@ describe.skipIf(!installed('redis-server'))('the Redis guard on a real server (D
       slot: 0,
       lock: 'pool',
       token: 5,
-      authorityName: 'a',
+      backendId: 'a',
     } as const;
     await runWith(permits, grant, set('first'));
     const marks = await client.keys('holdfast:mark:*');
@@ -478,10 +478,10 @@ describe.skipIf(!installed('redis-server'))('the Redis guard on a real server (D
       await expect.poll(() => member.cluster('INFO'), { timeout: 10_000 }).toContain('state:ok');
       for (const kind of ['lock', 'semaphore'] as const) {
         const clustered = await guardRedis(member, { kind });
-        const write = (token: number, authorityName: string) =>
+        const write = (token: number, backendId: string) =>
           runWith(
             clustered,
-            { ...held(token), authorityName, ...(kind === 'semaphore' && { kind, slot: 3 }) },
+            { ...held(token), backendId, ...(kind === 'semaphore' && { kind, slot: 3 }) },
             set('x'),
           );
         await write(5, 'a');
@@ -502,13 +502,13 @@ describe.skipIf(!installed('redis-server'))('the Redis guard on a real server (D
     expect(settled.filter(({ status }) => status === 'fulfilled')).toHaveLength(1);
   });
 
-  it('refuses another lock, and another authority', async () => {
+  it('refuses another lock, and another backend', async () => {
     await expect(guard.withFence({ lock: 'x', token: 9 }, () => {}, { lock: 'r' })).rejects.toThrow(
       'lock "r"',
     );
     await expect(guard.withFence(held(9), () => {})).rejects.toThrow('say which one');
-    await runWith(guard, { ...held(6), authorityName: 'a' }, set('a'));
-    const other = runWith(guard, { ...held(7), authorityName: 'b' }, set('b'));
+    await runWith(guard, { ...held(6), backendId: 'a' }, set('a'));
+    const other = runWith(guard, { ...held(7), backendId: 'b' }, set('b'));
     await expect(other).rejects.toMatchObject({ code: 'backend-mismatch' });
     expect(await client.get('{r}')).toBe('a');
   });

@@ -99,7 +99,7 @@ export class RedisMarks {
 
   async fence(grants: readonly VerifiedGrant[]): Promise<void> {
     const grant = grants[0]!;
-    if (this.#isCluster && grant.authority) {
+    if (this.#isCluster && grant.backendId) {
       this.#ensureAccepted(grants, await this.#checkToken(grant, [], { access: 'read' }));
     }
     await this.read(grants, {});
@@ -137,7 +137,7 @@ export class RedisMarks {
     return this.#ensureAccepted(grants, response);
   }
 
-  /** Without `marks`, it only pins the authority. */
+  /** Without `marks`, it only pins the backend ID. */
   #checkToken(
     grant: VerifiedGrant,
     marks: readonly VerifiedGrant[],
@@ -147,7 +147,7 @@ export class RedisMarks {
     const call = {
       token: String(grant.token),
       session: grant.session,
-      authority: grant.authority,
+      backendId: grant.backendId,
       // A shortened name may end within a character, which the JSON parser of Redis refuses.
       holder: grant.holder?.toWellFormed(),
       atMs: String(this.#verifier.clock.wall()),
@@ -182,7 +182,7 @@ export class RedisMarks {
     if (kind === RESPONSE.rejected)
       throw this.#verifier.reportRejected(grants[Number(first) - 1]!, parseMark(second));
     if (kind === RESPONSE.commandFailed) throw commandError(Number(first), second);
-    if (kind === RESPONSE.otherAuthority) ensureComparable({ authority: first }, grants[0]!);
+    if (kind === RESPONSE.otherBackend) ensureComparable({ backendId: first }, grants[0]!);
     const text = `the commands for ${grants[0]!.resource} were carried out, and their answers were lost`;
     throw new HoldfastError('unavailable', text, { outcome: 'unknown' });
   }

@@ -2,7 +2,7 @@
  * The guard's scripts in `lua/`. Redis runs no other command during a script. Lua compares all tokens exactly, but formats
  * numbers with only 14 digits, so the scripts store and return the text that they were given.
  *
- * A mark is a hash with the fields of `Mark`. Two keys belong to the whole guard: a hash with `authority` and `floor`,
+ * A mark is a hash with the fields of `Mark`. Two keys belong to the whole guard: a hash with `backendId` and `floor`,
  * and a sorted set with the last use of each mark that may be forgotten.
  */
 
@@ -17,8 +17,8 @@ export const RESPONSE = {
   rejected: 0,
   /** The answers of the commands. */
   accepted: 1,
-  /** The pinned authority. */
-  otherAuthority: 2,
+  /** The pinned backend ID. */
+  otherBackend: 2,
   /** Nothing: this run was already carried out. */
   repeated: 3,
   /** The number of the command, and its error. */

@@ -68,7 +68,7 @@ export interface ResourceScope {
 export interface ResourceGuard<Handle> extends Guard<Handle>, Fenceable {}
 
 /** The name of the backend is stored like a mark, under a key that no lock has. */
-const AUTHORITY_KEY = '0'.repeat(64);
+const BACKEND_ID_KEY = '0'.repeat(64);
 
 /** Makes a guard of a resource. Errors: `invalid-argument`. @beta */
 export function guardResource<Handle>(
@@ -123,15 +123,15 @@ export function guardResource<Handle>(
   }
 
   /** Without one pin for the whole resource, a process with the wrong backend would take every name that has no mark yet. */
-  async function pinAuthority(grant: LockGrant, signal: AbortSignal): Promise<void> {
-    const { authority } = grant;
-    if (!authority || authority === pinned) return;
+  async function pinBackendId(grant: LockGrant, signal: AbortSignal): Promise<void> {
+    const { backendId } = grant;
+    if (!backendId || backendId === pinned) return;
     const raise: MarkCheck['raise'] = (stored) => {
-      ensureComparable({ authority: stored ?? undefined }, grant);
-      return authority;
+      ensureComparable({ backendId: stored ?? undefined }, grant);
+      return backendId;
     };
-    await resource.fence([{ key: AUTHORITY_KEY, resource: undefined, raise }], signal);
-    pinned = authority;
+    await resource.fence([{ key: BACKEND_ID_KEY, resource: undefined, raise }], signal);
+    pinned = backendId;
   }
 
   async function fence(grants: readonly LockGrant[], entry: FenceOptions): Promise<void> {
@@ -145,7 +145,7 @@ export function guardResource<Handle>(
     );
     try {
       signal.throwIfAborted();
-      await abortable(pinAuthority(grants[0]!, signal), signal);
+      await abortable(pinBackendId(grants[0]!, signal), signal);
       await abortable(resource.fence(toChecks(grants), signal), signal);
     } catch (error) {
       throw signal.aborted ? abortError(signal, 'rejected') : error;

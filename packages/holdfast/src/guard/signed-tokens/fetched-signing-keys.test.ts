@@ -12,8 +12,8 @@ import { generateSigningKey, type SigningKey, signingKeySet, signToken } from '.
 const URL = 'http://127.0.0.1:2379';
 const [one, two] = [generateSigningKey('one'), generateSigningKey('two')];
 
-/** A fake server of an authority, which can be unreachable. */
-class Authority {
+/** A fake server, which can be unreachable. */
+class FakeServer {
   readonly clock = new ManualClock();
   readonly asked: string[] = [];
   keys: readonly SigningKey[] = [one];
@@ -50,53 +50,53 @@ async function codeOf(run: Promise<unknown>): Promise<string> {
 
 describe('fetched keys', () => {
   it('come from the well-known address, or from a given one', async () => {
-    const authority = new Authority();
-    await authority.fetchKeys();
-    await authority.fetchKeys({}, 'https://keys.example/ours');
-    expect(authority.asked).toEqual([
+    const server = new FakeServer();
+    await server.fetchKeys();
+    await server.fetchKeys({}, 'https://keys.example/ours');
+    expect(server.asked).toEqual([
       `${URL}/.well-known/holdfast-signing-keys`,
       'https://keys.example/ours',
     ]);
   });
 
   it('are refused if they could be forged on the way', async () => {
-    const authority = new Authority();
+    const server = new FakeServer();
     for (const url of ['http://10.0.0.1:2379', 'http://localhost.example/', 'ftp://x', 'x', '']) {
-      expect([url, await codeOf(authority.fetchKeys({}, url))]).toEqual([url, 'invalid-argument']);
+      expect([url, await codeOf(server.fetchKeys({}, url))]).toEqual([url, 'invalid-argument']);
     }
-    await authority.fetchKeys({ insecure: true }, 'http://10.0.0.1:2379');
+    await server.fetchKeys({ insecure: true }, 'http://10.0.0.1:2379');
     for (const url of ['http://localhost:1', 'http://127.0.0.2', 'http://[::1]:2379']) {
-      await authority.fetchKeys({}, url);
+      await server.fetchKeys({}, url);
     }
   });
 
   it('are fetched once for an unknown key, however many calls need it', async () => {
-    const authority = new Authority();
-    const keys = await authority.fetchKeys();
-    authority.keys = [two, one];
-    authority.clock.advance(5_000);
+    const server = new FakeServer();
+    const keys = await server.fetchKeys();
+    server.keys = [two, one];
+    server.clock.advance(5_000);
     await Promise.all(Array.from({ length: 50 }, () => keys.ready(signedBy(two))));
     expect([...keys.verifiers.keys()]).toEqual(['two', 'one']);
-    expect(authority.asked).toHaveLength(2);
+    expect(server.asked).toHaveLength(2);
   });
 
   it('are fetched at a limited rate, whatever signed tokens are presented', async () => {
-    const authority = new Authority();
-    const keys = await authority.fetchKeys();
+    const server = new FakeServer();
+    const keys = await server.fetchKeys();
     for (let at = 0; at < 1_000; at++) {
-      authority.clock.advance(20);
+      server.clock.advance(20);
       await keys.ready(signedBy(generateSigningKey(`invented-${at}`)));
     }
-    expect(authority.asked.length).toBeLessThanOrEqual(1 + 20_000 / 5_000);
+    expect(server.asked.length).toBeLessThanOrEqual(1 + 20_000 / 5_000);
   });
 
   it('are not fetched for a malformed signed token', async () => {
-    const authority = new Authority();
-    const keys = await authority.fetchKeys();
-    authority.clock.advance(5_000);
+    const server = new FakeServer();
+    const keys = await server.fetchKeys();
+    server.clock.advance(5_000);
     await keys.ready('hf1');
     await keys.ready('no signed token at all');
-    expect(authority.asked).toHaveLength(1);
+    expect(server.asked).toHaveLength(1);
   });
 
   it('are not taken from the target of a redirect', async () => {
@@ -113,22 +113,22 @@ describe('fetched keys', () => {
   });
 
   it('are fetched again when they are old, and a discarded key becomes invalid', async () => {
-    const authority = new Authority();
-    authority.keys = [one, two];
+    const server = new FakeServer();
+    server.keys = [one, two];
     const headers = { 'cache-control': 'max-age=60' };
-    authority.respond = () => new Response(writeSigningKeys(authority.keys), { headers });
-    const keys = await authority.fetchKeys();
-    authority.keys = [two];
-    authority.clock.advance(59_999);
+    server.respond = () => new Response(writeSigningKeys(server.keys), { headers });
+    const keys = await server.fetchKeys();
+    server.keys = [two];
+    server.clock.advance(59_999);
     await keys.ready(signedBy(one));
     expect(keys.verifiers.has('one')).toBe(true);
-    authority.clock.advance(1);
+    server.clock.advance(1);
     await keys.ready(signedBy(one));
     expect(keys.verifiers.has('one')).toBe(false);
   });
 
   it('are cached for their `max-age` up to an hour, and for five minutes without one', async () => {
-    const authority = new Authority();
+    const server = new FakeServer();
     for (const [header, ageMs] of [
       ['public, max-age=10', 10_000],
       ['max-age=99999999', 3_600_000],
@@ -136,37 +136,37 @@ describe('fetched keys', () => {
       [undefined, 300_000],
     ] as const) {
       const headers = header === undefined ? {} : { 'cache-control': header };
-      authority.respond = () => new Response(writeSigningKeys(authority.keys), { headers });
-      const keys = await authority.fetchKeys();
-      authority.asked.length = 0;
-      authority.clock.advance(ageMs - 1);
+      server.respond = () => new Response(writeSigningKeys(server.keys), { headers });
+      const keys = await server.fetchKeys();
+      server.asked.length = 0;
+      server.clock.advance(ageMs - 1);
       await keys.ready(signedBy(one));
-      expect([header, authority.asked.length]).toEqual([header, 0]);
-      authority.clock.advance(1);
+      expect([header, server.asked.length]).toEqual([header, 0]);
+      server.clock.advance(1);
       await keys.ready(signedBy(one));
-      expect([header, authority.asked.length]).toEqual([header, 1]);
+      expect([header, server.asked.length]).toEqual([header, 1]);
     }
   });
 
-  it('remain valid for a limited time while the authority cannot be reached, and unknown keys fail', async () => {
-    const authority = new Authority();
-    const keys = await authority.fetchKeys({ keepFor: 3_600_000 });
-    authority.away = true;
-    authority.clock.advance(1_800_000);
+  it('remain valid for a limited time while the server cannot be reached, and unknown keys fail', async () => {
+    const server = new FakeServer();
+    const keys = await server.fetchKeys({ keepFor: 3_600_000 });
+    server.away = true;
+    server.clock.advance(1_800_000);
     expect(await codeOf(keys.ready(signedBy(one)))).toBe('fine');
     expect(await codeOf(keys.ready(signedBy(two)))).toBe('unavailable');
-    authority.clock.advance(1_800_000);
+    server.clock.advance(1_800_000);
     expect(await codeOf(keys.ready(signedBy(one)))).toBe('unavailable');
-    authority.away = false;
-    authority.clock.advance(5_000);
+    server.away = false;
+    server.clock.advance(5_000);
     expect(await codeOf(keys.ready(signedBy(one)))).toBe('fine');
   });
 
   it('must be fetched at the start, unless `initial` provides them', async () => {
-    const authority = new Authority();
-    authority.away = true;
-    expect(await codeOf(authority.fetchKeys())).toBe('unavailable');
-    const keys = await authority.fetchKeys({ initial: [one] });
+    const server = new FakeServer();
+    server.away = true;
+    expect(await codeOf(server.fetchKeys())).toBe('unavailable');
+    const keys = await server.fetchKeys({ initial: [one] });
     await keys.ready(signedBy(one));
     expect(keys.verifiers.has('one')).toBe(true);
   });
@@ -175,32 +175,32 @@ describe('fetched keys', () => {
     { bytes: 65_536, code: 'fine' },
     { bytes: 65_537, code: 'unavailable' },
   ])('are limited to 64 KiB: a response of $bytes bytes gives $code', async ({ bytes, code }) => {
-    const authority = new Authority();
-    authority.respond = () => new Response(writeSigningKeys(authority.keys).padEnd(bytes));
-    expect(await codeOf(authority.fetchKeys())).toBe(code);
+    const server = new FakeServer();
+    server.respond = () => new Response(writeSigningKeys(server.keys).padEnd(bytes));
+    expect(await codeOf(server.fetchKeys())).toBe(code);
   });
 
   it('are refused if the answer is invalid or late', async () => {
-    const authority = new Authority();
+    const server = new FakeServer();
     const answers: (() => Response | Promise<Response>)[] = [
-      () => new Response(writeSigningKeys(authority.keys), { status: 404 }),
+      () => new Response(writeSigningKeys(server.keys), { status: 404 }),
       () => new Response('<html>'),
       () => new Response('{}'),
     ];
     for (const respond of answers) {
-      authority.respond = respond;
-      expect(await codeOf(authority.fetchKeys())).toBe('unavailable');
+      server.respond = respond;
+      expect(await codeOf(server.fetchKeys())).toBe('unavailable');
     }
     const unanswered = fetchSigningKeys(URL, {
-      clock: authority.clock,
+      clock: server.clock,
       fetch: ((_url: unknown, { signal }: { signal: AbortSignal }) =>
         new Promise((_resolve, reject) => {
           signal.addEventListener('abort', () => reject(signal.reason));
         })) as unknown as typeof globalThis.fetch,
     });
-    authority.clock.advance(2_000);
+    server.clock.advance(2_000);
     expect(await codeOf(unanswered)).toBe('unavailable');
-    expect(authority.clock.pending).toBe(0);
+    expect(server.clock.pending).toBe(0);
   });
 });
 
@@ -214,14 +214,14 @@ const verifiedToken = async (
 
 describe('a verifier with fetched keys', () => {
   it('fetches the key of a signed token before it verifies it', async () => {
-    const authority = new Authority();
-    const keys = await authority.fetchKeys();
+    const server = new FakeServer();
+    const keys = await server.fetchKeys();
     const verifier = new GrantVerifier('test', {
-      clock: authority.clock,
+      clock: server.clock,
       signedTokens: { keys, required: true },
     });
-    authority.keys = [two];
-    authority.clock.advance(5_000);
+    server.keys = [two];
+    server.clock.advance(5_000);
     expect(await verifiedToken(verifier, signedBy(two))).toBe(34);
     expect(await codeOf(verifiedToken(verifier, { token: 34, signed: signedBy(one) }))).toBe(
       'unknown-key',

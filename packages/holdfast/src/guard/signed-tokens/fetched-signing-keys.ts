@@ -1,8 +1,8 @@
 /**
- * Fetches the public keys of an authority from its server, and caches them.
+ * Fetches the public keys of a server, and caches them.
  *
  * The keys are fetched again when they are old, and when a signed token names an unknown key. The rate is limited, so that
- * clients with invented key ids cannot make a guard flood its authority. While the authority cannot be reached, the
+ * clients with invented key ids cannot make a guard flood its server. While the server cannot be reached, the
  * guard uses the cached keys for up to `keepFor`.
  */
 
@@ -24,7 +24,7 @@ import { type SigningKeySet, signingKeySet } from './signed-token.ts';
 export interface FetchSigningKeysOptions {
   /** A copy of the keys, to start without a connection. */
   readonly initial?: readonly PublicSigningKey[] | undefined;
-  /** How long cached keys are valid while the authority does not answer. @default 1 day */
+  /** How long cached keys are valid while the server does not answer. @default 1 day */
   readonly keepFor?: Duration | undefined;
   /** @default '2s' */
   readonly timeout?: Duration | undefined;
@@ -53,7 +53,7 @@ const DOCUMENT_BYTES_MAX = 65_536;
 const LOOPBACK = /^(localhost|127(\.\d{1,3}){3}|\[::1\])$/;
 
 /**
- * Fetches the keys of an authority. `url` is the address of its server, or the complete address of the keys. With
+ * Fetches the keys of a server. `url` is the server's address, or the complete address of the keys. With
  * `https` it takes `?ca=FILE&cert=FILE&key=FILE`. Errors: `unavailable` when they cannot be fetched and `initial` is missing.
  * @beta
  */
@@ -121,7 +121,7 @@ export class FetchedSigningKeys implements SigningKeySet {
 
   /**
    * Fetches the keys if that is needed to verify this signed token. Errors: `unavailable` when the key is unknown, or all
-   * keys are too old, and the authority does not answer.
+   * keys are too old, and the server does not answer.
    */
   async ready(signedToken: string): Promise<void> {
     const keyId = keyIdOf(signedToken);
@@ -157,7 +157,7 @@ export class FetchedSigningKeys implements SigningKeySet {
       const { message } = HoldfastError.from(cause);
       this.#failure = new HoldfastError(
         'unavailable',
-        `cannot get the authority's keys from ${this.#address.href}: ${message}`,
+        `cannot get the server's keys from ${this.#address.href}: ${message}`,
         { cause },
       );
     }

@@ -13,7 +13,7 @@ import {
   writeSignedToken,
 } from '../../model/signed-token.ts';
 
-/** A key pair. `public` and `secret` are 32 bytes each, in base64url. Only the authority has the secret. @beta */
+/** A key pair. `public` and `secret` are 32 bytes each, in base64url. Only the server has the secret. @beta */
 export interface SigningKey {
   readonly id: string;
   readonly public: string;
@@ -52,7 +52,7 @@ export function signingKeySet(keys: readonly SigningKey[]): SigningKeySet {
   return { signer, verifiers };
 }
 
-/** For other authorities and for tests. A Holdfast server signs its tokens itself. */
+/** For other servers and for tests. A Holdfast server signs its tokens itself. */
 export function signToken({ signer }: SigningKeySet, claims: SignedTokenClaims): string {
   if (!signer) throw invalidArgument('no key of this set can sign');
   return writeSignedToken(claims, signer.id, (signed) => sign(null, signed, signer.key));

@@ -98,10 +98,10 @@ export class RequestCopy {
   async waitForLaterCopies(signal: AbortSignal): Promise<void> {
     const { reader } = this.context;
     for (;;) {
-      const { items, history } = await reader.records({ exactly: [this.#newestKey] }, signal);
+      const { items, epoch } = await reader.records({ exactly: [this.#newestKey] }, signal);
       const [newest] = items;
       if (!newest || readSigned(this.request, newest) === this.session.id) return;
-      await reader.waitForChange(newest, history, signal);
+      await reader.waitForChange(newest, epoch, signal);
     }
   }
 
@@ -114,7 +114,7 @@ export class RequestCopy {
     const record = {
       token: hold.token,
       sessionId: session.id,
-      authorityName: session.authority,
+      backendId: session.backendId,
       holder: request.holder,
       ttlMs: request.ttlMs,
     };

@@ -113,7 +113,7 @@ class LockApi {
     const record = await acquire(this.#context, request).finally(() => {
       this.#waitsLeft += waits;
     });
-    const { token, holder, sessionId, authorityName } = record;
+    const { token, holder, sessionId, backendId } = record;
     const handle = { name, secret, token };
     const lock = this.#context.namespace + name;
     return {
@@ -122,7 +122,7 @@ class LockApi {
         (limit) => renew(this.#context, { ...handle, record }, limit),
         signal,
       ),
-      grant: { lock, token, holder, generation: 0, sessionId, authorityName },
+      grant: { lock, token, holder, generation: 0, sessionId, backendId },
     };
   }
 

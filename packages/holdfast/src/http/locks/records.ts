@@ -27,7 +27,7 @@ export interface Handle extends AcquireId {
 export interface AcquireRecord {
   readonly token: Token;
   readonly sessionId: string;
-  readonly authorityName: string | undefined;
+  readonly backendId: string | undefined;
   readonly holder: string;
   /** As requested. The backend may have rounded it up. */
   readonly ttlMs: number;

@@ -30,7 +30,7 @@ import { remainingMs, toLockRequest, toObjectName } from './lease.ts';
 
 interface AdapterContext extends CandidateContext {
   readonly random: Random;
-  readonly authority: string;
+  readonly backendId: string;
 }
 
 interface Session extends SessionRequest {
@@ -44,7 +44,7 @@ interface Session extends SessionRequest {
 
 const POLL_MS_MAX = 1_000;
 const READ_MS_MAX = 5_000;
-const HISTORY = 'kubernetes';
+const EPOCH = 'kubernetes';
 
 export class LeaseAdapter implements Backend {
   readonly properties: Properties = {
@@ -55,7 +55,7 @@ export class LeaseAdapter implements Backend {
   };
   readonly records: () => Promise<never> = async () => throwUnsupported();
   readonly status: () => Promise<never> = this.records;
-  readonly beginHistory: () => Promise<never> = this.records;
+  readonly beginEpoch: () => Promise<never> = this.records;
   readonly followRecords: () => never = throwUnsupported;
   readonly #context: AdapterContext;
   readonly #sessions = new Map<string, Session>();
@@ -72,7 +72,7 @@ export class LeaseAdapter implements Backend {
       notices: new Mailbox(),
       released: new AbortController(),
     });
-    return { id, ttlMs: request.ttlMs, authority: this.#context.authority, history: HISTORY };
+    return { id, ttlMs: request.ttlMs, backendId: this.#context.backendId, epoch: EPOCH };
   }
 
   async renew(id: string, signal: AbortSignal): Promise<void> {
@@ -111,7 +111,7 @@ export class LeaseAdapter implements Backend {
       const holder = await this.#readHolder(name, signal);
       if (holder) items.push({ name, holders: [holder], waiters: [] });
     }
-    return { history: HISTORY, items, hasMore: false };
+    return { epoch: EPOCH, items, hasMore: false };
   }
 
   async *followHolders(name: string, signal: AbortSignal): AsyncIterable<LockRequest[]> {

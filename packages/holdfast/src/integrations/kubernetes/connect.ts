@@ -3,7 +3,7 @@ import { abortAfter } from '../../base/clock.ts';
 import { systemClock, systemRandom } from '../../base/node/system.ts';
 import { connectWith, type LockClient, type LockClientOptions } from '../../client/client.ts';
 import { errorMessage, HoldfastError, invalidArgument } from '../../model/errors.ts';
-import { AUTHORITY_NAME_LENGTH_MAX } from '../../model/grant.ts';
+import { BACKEND_ID_LENGTH_MAX } from '../../model/grant.ts';
 import { checkOptions } from '../../model/options.ts';
 import { checkPeer } from '../../peer.ts';
 import { LeaseAdapter } from './adapter.ts';
@@ -17,7 +17,7 @@ export interface ClusterOptions {
   /** The Kubernetes namespace of the Leases. Default: that of the pod, or of the current context. */
   readonly namespace?: string | undefined;
   /** The name that guards pin. Default `kubernetes-NAMESPACE`. */
-  readonly authority?: string | undefined;
+  readonly backendId?: string | undefined;
   /** Added to each token. Raise it in all processes after the cluster was rebuilt or restored. Default 0. */
   readonly tokenOffset?: number | undefined;
 }
@@ -30,7 +30,7 @@ export async function connectCluster(
   const {
     kubeConfig = await loadKubeConfig(),
     namespace: given,
-    authority: named,
+    backendId: named,
     tokenOffset = 0,
     ...rest
   } = options;
@@ -38,11 +38,11 @@ export async function connectCluster(
     throw invalidArgument('kubeConfig: expected a KubeConfig of @kubernetes/client-node');
   const namespace =
     given ?? kubeConfig.getContextObject(kubeConfig.getCurrentContext())?.namespace ?? 'default';
-  const authority = named ?? toObjectName(`kubernetes-${namespace}`, AUTHORITY_NAME_LENGTH_MAX);
+  const backendId = named ?? toObjectName(`kubernetes-${namespace}`, BACKEND_ID_LENGTH_MAX);
   if (!/^[a-z0-9-]{1,63}$/.test(namespace))
     throw invalidArgument(`namespace: "${namespace}" is not the name of a Kubernetes namespace`);
-  if (!(authority.length > 0 && authority.length <= AUTHORITY_NAME_LENGTH_MAX))
-    throw invalidArgument(`authority: expected 1 to ${AUTHORITY_NAME_LENGTH_MAX} characters`);
+  if (!(backendId.length > 0 && backendId.length <= BACKEND_ID_LENGTH_MAX))
+    throw invalidArgument(`backendId: expected 1 to ${BACKEND_ID_LENGTH_MAX} characters`);
   if (!Number.isSafeInteger(tokenOffset) || tokenOffset < 0)
     throw invalidArgument('tokenOffset: expected a whole number from 0');
   const { clock = systemClock, random = systemRandom } = rest;
@@ -50,16 +50,16 @@ export async function connectCluster(
   return await connectWith(`kubernetes://${namespace}`, rest, async (_url, parts) => {
     const limit = abortAfter(clock, CONNECT_MS_MAX, undefined, parts?.signal as AbortSignal);
     await api.checkRights(limit.signal).finally(limit.unlink);
-    return new LeaseAdapter({ api, clock, random, authority, tokenOffset });
+    return new LeaseAdapter({ api, clock, random, backendId, tokenOffset });
   });
 }
 
-/** `kubernetes://NAMESPACE?authority=NAME&tokenOffset=NUMBER`, where each part is optional. */
+/** `kubernetes://NAMESPACE?backendId=NAME&tokenOffset=NUMBER`, where each part is optional. */
 export function parseClusterUrl(url: string): ClusterOptions {
   const [, namespace, search] = /^kubernetes:(?:\/\/)?([^?]*?)\/?(\?.*)?$/is.exec(url)!;
-  const query: { authority?: string | undefined; tokenOffset?: string | undefined } =
+  const query: { backendId?: string | undefined; tokenOffset?: string | undefined } =
     Object.fromEntries(new URLSearchParams(search));
-  checkOptions(query, { authority: 'string', tokenOffset: 'string' });
+  checkOptions(query, { backendId: 'string', tokenOffset: 'string' });
   return {
     ...query,
     namespace: namespace || undefined,

@@ -84,7 +84,7 @@ export class Lease {
     return {
       lock: this.lock,
       token: this.token,
-      authorityName: this.#lockRequests.shift.session!.authority,
+      backendId: this.#lockRequests.shift.session!.backendId,
       sessionId: this.#sessionId,
       holder: this.#context.identity.holder,
       held: this.remainingMs > 0,

@@ -415,12 +415,12 @@ describe.skipIf(!installed('redis-server')).concurrent('holdfast/redlock', () =>
     expect((await locks.backend.queues({ prefix: '', limit: 9 })).items).toEqual([]);
   });
 
-  test('in a new history a release fails, but frees its lock and not the neighbour', async () => {
+  test('in a new epoch a release fails, but frees its lock and not the neighbour', async () => {
     const client = newClient();
     const redlock = new Redlock([client]);
     await using locks = await connect(client);
     const [a] = await Promise.all(['a', 'b'].map((name) => redlock.acquire([name], LONG_MS)));
-    await locks.backend.beginHistory({ after: (await locks.backend.status()).history, above: 0 });
+    await locks.backend.beginEpoch({ after: (await locks.backend.status()).epoch, above: 0 });
     await expect(a!.release()).rejects.toMatchObject(FAILED);
     expect((await locks.backend.queues({ prefix: '', limit: 9 })).items).toMatchObject([
       { name: 'b' },

@@ -58,7 +58,7 @@ function ensureNothingIsLost(path: string): void {
   if (!readProgressFile(path)) return;
   throw new HoldfastError(
     'corrupt',
-    `the data of the store at ${path} is gone, and only its file "era" is left: restore a backup. Or ` +
+    `the data of the store at ${path} is gone, and only its file "epoch" is left: restore a backup. Or ` +
       'delete that file to create a new store. Guards refuse its grants until they accept it in place of ' +
       'the old one ("holdfast store adopt")',
   );

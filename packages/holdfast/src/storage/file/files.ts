@@ -8,7 +8,7 @@
  *   spare-<term>                   reserved disk space for the next checkpoint
  *   held-<term>                    the same, but the former owner may still write to it
  *   spare-journal                  an empty segment for the journal of the next owner
- *   era                            how far the store has come; see `progress-file.ts`
+ *   epoch                          how far the store has come; see `progress-file.ts`
  *   draft-…                        a file that a process is writing
  *   *.sock, process-…              sockets of owners, and of all processes that share the directory
  */
@@ -74,7 +74,7 @@ export function formerOwnersIn(directory: string): [term: number, random: number
 
 /** Files that an empty directory may contain: of an interrupted start, a mount point, or an editor. */
 export const HARMLESS: RegExp =
-  /^(\..*|lost\+found|era|(owner|former)-[\d-]+|draft-.*|(spare|held)-.*|process-[0-9a-f]+|.*\.sock~?)$/;
+  /^(\..*|lost\+found|epoch|(owner|former)-[\d-]+|draft-.*|(spare|held)-.*|process-[0-9a-f]+|.*\.sock~?)$/;
 
 /** Removes segments that a checkpoint has made superfluous. */
 export async function removeSegmentsBefore(directory: string, first: SegmentName): Promise<void> {
@@ -102,7 +102,7 @@ function numbersIn(directory: string, pattern: RegExp): [number, number][] {
 /** Removes the unfinished files of owners before `term`. */
 export function removeLeftovers(directory: string, term: number): void {
   for (const name of readdirSync(directory)) {
-    const [, found] = /^draft-(?:journal|era)-([0-9]+)/.exec(name) ?? [];
+    const [, found] = /^draft-(?:journal|epoch)-([0-9]+)/.exec(name) ?? [];
     if (found && Number(found) < term) rmSync(join(directory, name), { force: true });
   }
 }

@@ -14,17 +14,17 @@ export interface Format {
   /** `undefined` if the table has granted no token in this format. */
   progress(table: TableReader): Progress | undefined;
   /** For a backup or a copy: makes all later tokens higher than the known ones, and lets no session be renewed. */
-  beginHistory(table: Table, known: KnownHistory, wallMs: number): Progress;
+  beginEpoch(table: Table, known: KnownEpoch, wallMs: number): Progress;
 }
 
 interface Progress {
-  /** 0 in a format without history numbers. */
-  readonly historyNumber: number;
+  /** 0 in a format without epoch numbers. */
+  readonly epochNumber: number;
   /** The highest token. */
   readonly revision: number;
 }
 
-export interface KnownHistory extends Progress {
+export interface KnownEpoch extends Progress {
   /** Wall-clock time of the last record about the store. */
   readonly atMs: number;
 }

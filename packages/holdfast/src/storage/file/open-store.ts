@@ -41,7 +41,7 @@ export interface OpenStoreOptions extends OwnershipOptions, StoreTestOptions {
   /** The store is always prepared for a request of this size. A commit must announce a larger one. */
   readonly requestBytesMax: number;
   readonly segmentBytesMax?: number | undefined;
-  /** Dates the new history of a copied directory. Ownership always uses the machine's clock. */
+  /** Dates the new epoch of a copied directory. Ownership always uses the machine's clock. */
   readonly clock?: Clock | undefined;
 }
 
@@ -106,12 +106,12 @@ async function openOwned(
       ...readProgressFile(directory),
       atMs: progressFileWrittenAtMs(directory),
     };
-    const { historyNumber, revision } = format.beginHistory(
+    const { epochNumber, revision } = format.beginEpoch(
       loaded.table,
       known,
       (options.clock ?? systemClock).wall(),
     );
-    raiseProgressFile(directory, ownership.term, { historyNumber, revision });
+    raiseProgressFile(directory, ownership.term, { epochNumber, revision });
   }
   const journal = await openJournal(owned, { loaded, checkpoints, isCopy }, options);
   try {

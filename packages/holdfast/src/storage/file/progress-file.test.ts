@@ -15,16 +15,16 @@ test('an owner that is stopped while it creates the record does not erase that o
   try {
     // The first owner has created its draft and not written to it yet.
     vi.mocked(directories.setPermissions).mockImplementationOnce(() => {
-      raiseProgressFile(directory, 2, { historyNumber: 3, term: 2, sequence: 7 });
+      raiseProgressFile(directory, 2, { epochNumber: 3, term: 2, sequence: 7 });
     });
-    raiseProgressFile(directory, 1, { historyNumber: 1, term: 1, sequence: 9 });
+    raiseProgressFile(directory, 1, { epochNumber: 1, term: 1, sequence: 9 });
     expect(readProgressFile(directory)).toEqual({
-      historyNumber: 3,
+      epochNumber: 3,
       term: 2,
       sequence: 9,
       revision: 0,
     });
-    expect(readdirSync(directory)).toEqual(['era']);
+    expect(readdirSync(directory)).toEqual(['epoch']);
   } finally {
     rmSync(directory, { recursive: true, force: true });
   }

@@ -7,7 +7,7 @@
  *
  * One more line identifies the file itself by its inode, so that a copied directory is noticed. It is
  * written last, after the data of a new, copied or restored store is durable. If it is missing or wrong,
- * the data may be stale, and the next start begins a new history. Checkpoints store the same id, so that a
+ * the data may be stale, and the next start begins a new epoch. Checkpoints store the same id, so that a
  * checkpoint from another directory is detected.
  */
 import { fdatasyncSync, linkSync, readFileSync, rmSync, statSync, writeSync } from 'node:fs';
@@ -22,11 +22,11 @@ import {
 } from '../../base/node/directories.ts';
 import { fileIdentity } from '../../base/node/file-system.ts';
 import { HoldfastError } from '../../model/errors.ts';
-import { HISTORY_NUMBER_MAX } from '../../model/new-history.ts';
+import { EPOCH_NUMBER_MAX } from '../../model/new-epoch.ts';
 import { damagedFile } from './errors.ts';
 
-/** This name is part of the stored format, as is the same word before the history number of each line. */
-export const PROGRESS_FILE = 'era';
+/** This name is part of the stored format, as is the same word before the epoch number of each line. */
+export const PROGRESS_FILE = 'epoch';
 /** All lines fit into one sector, which a disk writes atomically. */
 const LINES = 5;
 const LINE_LENGTH = 96;
@@ -34,8 +34,8 @@ const INODE_LINE = /^file ([0-9]+) *$/;
 const INODE_LINE_LENGTH = 32;
 
 export interface ProgressRecord {
-  /** The highest history number this directory has seen. */
-  readonly historyNumber: number;
+  /** The highest epoch number this directory has seen. */
+  readonly epochNumber: number;
   /** The term of the newest owner that may have answered a request. */
   readonly term: number;
   /** Number of an acknowledged batch; up to about a second behind. */
@@ -47,9 +47,9 @@ export interface ProgressRecord {
   readonly revision: number;
 }
 
-export const NO_RECORD: ProgressRecord = { historyNumber: 0, term: 0, sequence: 0, revision: 0 };
+export const NO_RECORD: ProgressRecord = { epochNumber: 0, term: 0, sequence: 0, revision: 0 };
 
-const LINE = /^(era (\d{1,5}) owner (\d{1,15}) batch (\d{1,15}) revision (\d{1,15})) (\d+) *$/;
+const LINE = /^(epoch (\d{1,5}) owner (\d{1,15}) batch (\d{1,15}) revision (\d{1,15})) (\d+) *$/;
 
 export function readProgressFile(directory: string): ProgressRecord | undefined {
   const lines = readLines(directory)?.filter((line) => !INODE_LINE.test(line));
@@ -68,7 +68,7 @@ export function isOriginal(directory: string): boolean {
   return line?.trimEnd() === inodeLine(directory).trimEnd();
 }
 
-/** Writes the inode line. Call this when the data of a new store or a new history is durable. */
+/** Writes the inode line. Call this when the data of a new store or a new epoch is durable. */
 export function recordInode(directory: string): void {
   if (isOriginal(directory)) return;
   withFile(join(directory, PROGRESS_FILE), 'r+', (fd) => {
@@ -104,16 +104,16 @@ export function progressFileWrittenAtMs(directory: string): number {
 }
 
 function parseLine(line: string): ProgressRecord {
-  const [, text = '', historyNumber, term, sequence, revision, sum] = LINE.exec(line) ?? [];
+  const [, text = '', epochNumber, term, sequence, revision, sum] = LINE.exec(line) ?? [];
   if (
     text === '' ||
-    Number(historyNumber) > HISTORY_NUMBER_MAX ||
+    Number(epochNumber) > EPOCH_NUMBER_MAX ||
     crc32c(utf8(text)) !== Number(sum)
   ) {
     throw damagedFile(PROGRESS_FILE);
   }
   return {
-    historyNumber: Number(historyNumber),
+    epochNumber: Number(epochNumber),
     term: Number(term),
     sequence: Number(sequence),
     revision: Number(revision),
@@ -122,15 +122,15 @@ function parseLine(line: string): ProgressRecord {
 
 function highest(a: ProgressRecord, b: Partial<ProgressRecord>): ProgressRecord {
   return {
-    historyNumber: Math.max(a.historyNumber, b.historyNumber ?? 0),
+    epochNumber: Math.max(a.epochNumber, b.epochNumber ?? 0),
     term: Math.max(a.term, b.term ?? 0),
     sequence: Math.max(a.sequence, b.sequence ?? 0),
     revision: Math.max(a.revision, b.revision ?? 0),
   };
 }
 
-function formatLine({ historyNumber, term, sequence, revision }: ProgressRecord): string {
-  const text = `era ${historyNumber} owner ${term} batch ${sequence} revision ${revision}`;
+function formatLine({ epochNumber, term, sequence, revision }: ProgressRecord): string {
+  const text = `epoch ${epochNumber} owner ${term} batch ${sequence} revision ${revision}`;
   return `${`${text} ${crc32c(utf8(text))}`.padEnd(LINE_LENGTH - 1)}\n`;
 }
 

@@ -2,13 +2,13 @@
  * Restores a store from the table of a backup. One rename replaces the old store by the new one.
  *
  * New tokens are above each of these: those of the backup, those used in this directory, the clock, and `above`.
- * The new history number and revision are recorded before the rename.
+ * The new epoch number and revision are recorded before the rename.
  */
 import { EMPTY } from '../../base/bytes.ts';
 import type { Clock } from '../../base/clock.ts';
 import { systemClock } from '../../base/node/system.ts';
 import { HoldfastError } from '../../model/errors.ts';
-import { checkRaise } from '../../model/new-history.ts';
+import { checkRaise } from '../../model/new-epoch.ts';
 import type { Token } from '../../model/token.ts';
 import type { OrderedTable } from '../table/ordered-table.ts';
 import { Checkpoints } from './checkpoint/checkpoints.ts';
@@ -35,8 +35,8 @@ export interface RestoreOptions {
 }
 
 export interface Restored {
-  readonly historyNumber: number;
-  /** The first revision of the restored history. Everything before it counts as compacted. */
+  readonly epochNumber: number;
+  /** The first revision of the restored epoch. Everything before it counts as compacted. */
   readonly revision: number;
   readonly records: number;
 }
@@ -55,10 +55,10 @@ export async function restoreTable(
     const known = knownProgress(directory, above);
     const revision = Math.max(known.revision, above);
     const highest = { ...known, revision, atMs: progressFileWrittenAtMs(directory) };
-    const next = format.beginHistory(table, highest, clock.wall());
+    const next = format.beginEpoch(table, highest, clock.wall());
     const { term } = ownership;
     raiseProgressFile(directory, term, {
-      historyNumber: next.historyNumber,
+      epochNumber: next.epochNumber,
       revision: next.revision,
     });
     const start = startWithoutJournal(term, { term, sequence: known.sequence + 1, sum: 0 });
@@ -67,7 +67,7 @@ export async function restoreTable(
     await checkpoints.close();
     recordInode(directory);
     await removeSegmentsBefore(directory, start.segment);
-    return { historyNumber: next.historyNumber, revision: next.revision, records };
+    return { epochNumber: next.epochNumber, revision: next.revision, records };
   } finally {
     await owned.close();
   }
@@ -85,7 +85,7 @@ function knownProgress(directory: string, above: number): ProgressRecord {
     }
     throw new HoldfastError(
       'corrupt',
-      'the file "era" of the store is damaged; it records how far tokens have risen. Restore ' +
+      'the file "epoch" of the store is damaged; it records how far tokens have risen. Restore ' +
         'with --above and the highest token that a guard has seen',
       { cause: error },
     );

@@ -10,7 +10,7 @@ import { storeInUse } from './take-directory.ts';
 export interface VerifiedStore {
   readonly format: FormatName;
   readonly revision: number;
-  readonly historyNumber: number;
+  readonly epochNumber: number;
   readonly records: number;
   readonly bytes: number;
   /** Batches that the next start replays from the journal. */
@@ -24,10 +24,10 @@ export async function verifyFiles(path: string, format: Format): Promise<Verifie
     const owner = ownerOf(path);
     if (owner && (await probeSocket(path, owner.socket)) === 'alive') throw storeInUse(path, owner);
     const { table, batches } = await loadStore(path, format);
-    const { revision, historyNumber } = format.progress(table) ?? { revision: 0, historyNumber: 0 };
+    const { revision, epochNumber } = format.progress(table) ?? { revision: 0, epochNumber: 0 };
     return {
       revision,
-      historyNumber,
+      epochNumber,
       records: table.count(new Uint8Array(0), undefined),
       bytes: table.recordBytes,
       journalBatches: batches,

@@ -21,7 +21,7 @@ export interface BackendFixture {
   dispose(): Promise<void>;
 }
 
-/** `isAlone`: the case needs a store and backends of its own, because it begins a history, fills the store, or closes. @beta */
+/** `isAlone`: the case needs a store and backends of its own, because it begins an epoch, fills the store, or closes. @beta */
 export type OpenBackendFixture = (options: {
   readonly isAlone: boolean;
 }) => Promise<BackendFixture>;

@@ -52,10 +52,10 @@ export class Model {
   readonly #trueNotices = new Set<string>();
 
   constructor(ids: readonly SessionId[]) {
-    const counters = { authority: '', history: '', lastToken: 0, lastSession: 0 };
+    const counters = { backendId: '', epoch: '', lastToken: 0, lastSession: 0 };
     const sessions = ids.map((id) => ({
       id,
-      history: '',
+      epoch: '',
       ttlMs: 0,
       life: 'ttl' as const,
       by: IDENTITY,

@@ -4,7 +4,7 @@ import { invalidArgument } from '../../model/errors.ts';
 import type { SuiteCase } from '../suite-case.ts';
 import { LOCK_REQUESTS } from './cases/lock-requests.ts';
 import { FULL_STORE, LARGEST } from './cases/limits.ts';
-import { NEW_HISTORY } from './cases/new-history.ts';
+import { NEW_EPOCH } from './cases/new-epoch.ts';
 import { READS, RECORDS } from './cases/records.ts';
 import { BATCHES, CLOSING, SESSIONS } from './cases/sessions.ts';
 import { checkConcurrentHistories } from './concurrent.ts';
@@ -63,7 +63,7 @@ export function namedCases(open: OpenBackendFixture): SuiteCase[] {
     ...list('records', RECORDS),
     ...list('reads', READS),
     ...list('limits', LARGEST),
-    ...list('a new history', NEW_HISTORY, { isAlone: true }),
+    ...list('a new epoch', NEW_EPOCH, { isAlone: true }),
     ...list('a full store', FULL_STORE, { isAlone: true }),
     ...list('closing', CLOSING, { isAlone: true }),
   ];

@@ -96,14 +96,14 @@ export const FENCING_CASES: readonly Case[] = [
     },
   },
   {
-    name: 'the same token of another session, and a token of another authority, are refused',
+    name: 'the same token of another session, and a token of another backend, are refused',
     needs: ['grantData'],
     async run(scene) {
       const grant = await scene.variants();
       await scene.write(grant(), 'first');
       await scene.expectRejection(grant({ sessionId: 'other' }));
       await scene.expectRejection(
-        grant({ authorityName: 'other', token: TOKEN_MAX }),
+        grant({ backendId: 'other', token: TOKEN_MAX }),
         'backend-mismatch',
       );
       assert.equal(await scene.value(), 'first');

@@ -71,7 +71,7 @@ export type GuardFeature =
   | 'interruption'
   /** The guard calls `onAccept` and `onReject`. */
   | 'reports'
-  /** The guard reads grants as data, so the suite can change their token, session and authority. */
+  /** The guard reads grants as data, so the suite can change their token, session and backend ID. */
   | 'grantData'
   /** The guard checks that a value is a grant of the right lock. */
   | 'verification';

@@ -4,7 +4,7 @@ import { setTimeout as pause } from 'node:timers/promises';
 import { draftLease } from '../../../../../../test/support/servers/witnesses.ts';
 import { openBackend } from '../../../../../holdfast/src/backend/open.ts';
 import { systemClock } from '../../../../../holdfast/src/base/node/system.ts';
-import { revisionByClock } from '../../../../../holdfast/src/model/new-history.ts';
+import { revisionByClock } from '../../../../../holdfast/src/model/new-epoch.ts';
 import { writeRelease } from '../../../../src/admission/messages.ts';
 import { imitateGrant, type Scene } from './scene.ts';
 

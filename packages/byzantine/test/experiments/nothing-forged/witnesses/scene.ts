@@ -98,11 +98,11 @@ export function imitateGrant(
   certificate: string,
 ): NamedGrant {
   const { lock, token, key, group } = claims;
-  const authority = `witnesses-${group}`;
+  const backendId = `witnesses-${group}`;
   const certification: Certification = {
     token,
     key,
-    authority,
+    backendId,
     certificate,
     isLive: true,
     ended: new AbortController().signal,
@@ -114,7 +114,7 @@ export function imitateGrant(
     lock,
     token,
     sessionId: key,
-    authorityName: authority,
+    backendId,
     certification,
     ensureHeld: () => {},
   };
@@ -154,7 +154,7 @@ async function openGuards(context: Context, witnesses: Witnesses): Promise<Guard
         lock,
         token,
         sessionId: key,
-        authorityName: witnesses.authority,
+        backendId: witnesses.backendId,
       });
       let writes = 0;
       for (const text of [certificate, data, `${token}`]) {

@@ -3,7 +3,7 @@ import type { Clock } from 'holdfast';
 import { backendClosed } from 'holdfast/backend';
 import { deferred } from 'holdfast/internal';
 import { KVService, WatchService } from '../../../wire/messages/methods.ts';
-import { HISTORY_KEY } from '../../model/own-keys.ts';
+import { EPOCH_KEY } from '../../model/own-keys.ts';
 import type { Revision } from '../../model/transaction.ts';
 import type { Channel } from '../channel.ts';
 
@@ -24,7 +24,7 @@ export async function findCompactRevision(channel: Channel, clock: Clock): Promi
   });
   const cancel = clock.wakeAt(clock.now() + COMPACT_REVISION_MS, () => found.resolve(0));
   try {
-    call.send({ createRequest: { key: HISTORY_KEY, startRevision: 1 } });
+    call.send({ createRequest: { key: EPOCH_KEY, startRevision: 1 } });
     return await found.promise;
   } finally {
     cancel();
@@ -37,7 +37,7 @@ export async function findCompactRevision(channel: Channel, clock: Clock): Promi
  * for its timeout. Only for etcd: a Holdfast server would undo all its revisions to answer this read.
  */
 export function hasFirstRevision(channel: Channel): Promise<boolean> {
-  return channel.unary(KVService.Range, { key: HISTORY_KEY, revision: 1 }, { effect: 'read' }).then(
+  return channel.unary(KVService.Range, { key: EPOCH_KEY, revision: 1 }, { effect: 'read' }).then(
     () => true,
     () => false,
   );

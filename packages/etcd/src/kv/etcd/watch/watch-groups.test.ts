@@ -34,7 +34,7 @@ function openGroups() {
     };
   };
   const channel = { stream, onReplaced() {}, replace() {}, forgetOldLogin: vi.fn(() => false) };
-  const header = { revision: 4, historyNumber: 0 };
+  const header = { revision: 4, epochNumber: 0 };
   const groups = new WatchGroups({
     channel: channel as unknown as Channel,
     clock,
@@ -93,12 +93,12 @@ test('a watch that a server cancels at its shutdown continues from its position 
   expect(moved.hasEnded).toBe(false);
 });
 
-test('a watch fails if the history number has risen while its stream was broken, unless it had no position yet', async () => {
+test('a watch fails if the epoch number has risen while its stream was broken, unless it had no position yet', async () => {
   const { header, streams, watch, resume } = openGroups();
   const [placed, waiting] = [watch(), watch()];
   streams[0]!.onMessage({ created: true });
   streams[0]!.onEnd(undefined);
-  header.historyNumber = 1;
+  header.epochNumber = 1;
   await resume();
   expect([placed.hasEnded, waiting.hasEnded]).toEqual([true, false]);
   await expect(placed[Symbol.asyncIterator]().next()).rejects.toMatchObject({ code: 'compacted' });

@@ -25,7 +25,7 @@ export class EtcdWatch implements WatchProducer {
   #next: Revision;
   /** Nothing in the range changed from `#next` to this revision. */
   #quietUntil: Revision = 0;
-  #seen: Header = { revision: 0, historyNumber: 0 };
+  #seen: Header = { revision: 0, epochNumber: 0 };
   #paused = false;
   #isProgressWanted = false;
 
@@ -54,7 +54,7 @@ export class EtcdWatch implements WatchProducer {
     return Math.max(this.#next - 1, this.#quietUntil);
   }
 
-  /** The newest header of the watch. If the history number has changed since, its position is outdated. */
+  /** The newest header of the watch. If the epoch number has changed since, its position is outdated. */
   get seen(): Header {
     return this.#seen;
   }

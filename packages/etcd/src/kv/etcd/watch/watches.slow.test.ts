@@ -15,7 +15,7 @@ import { QueueMemory } from '../../model/watch/queue.ts';
 import type { Watch } from '../../model/watch/watch.ts';
 import { Channel } from '../channel.ts';
 import type { EtcdOptions } from '../config.ts';
-import { HistoryRequests } from '../history/requests.ts';
+import { EpochRequests } from '../epoch/requests.ts';
 import { open } from '../open.ts';
 import { progressOvertakesEvents } from '../versions.ts';
 import { EtcdWatch } from './watch.ts';
@@ -26,8 +26,8 @@ it('a watch continues after the last progress notification', () => {
   const owner = { create: ignore, cancel: ignore, readerEnded: ignore, progress: ignore, memory };
   const watch = new EtcdWatch({ key: utf8('quiet') }, owner);
   expect(watch.requestFromHere().startRevision).toBe(0);
-  watch.wasCreated({ revision: 4, historyNumber: 0 });
-  watch.receive({ header: { revision: 9, historyNumber: 0 }, events: [] });
+  watch.wasCreated({ revision: 4, epochNumber: 0 });
+  watch.receive({ header: { revision: 9, epochNumber: 0 }, events: [] });
   expect(watch.requestFromHere().startRevision).toBe(10);
 });
 
@@ -37,9 +37,9 @@ it('progress on a new stream does not move a watch that is not resumed yet', asy
   onTestFinished(() => proxy.close());
   await using kv = await open(`etcd://127.0.0.1:${proxy.port}`);
   const mayResume = deferred<void>();
-  const { readEnd } = HistoryRequests.prototype;
-  using resuming = vi.spyOn(HistoryRequests.prototype, 'readEnd');
-  resuming.mockImplementation(function (this: HistoryRequests, ...args) {
+  const { readEnd } = EpochRequests.prototype;
+  using resuming = vi.spyOn(EpochRequests.prototype, 'readEnd');
+  resuming.mockImplementation(function (this: EpochRequests, ...args) {
     return mayResume.promise.then(() => readEnd.apply(this, args));
   });
   const resumed = kv.watch({ key: utf8('missed') });

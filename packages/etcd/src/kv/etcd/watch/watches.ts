@@ -2,7 +2,7 @@
  * Runs watches on one stream.
  *
  * Each watch knows the next revision that it needs. When the stream ends, a new one is opened, and all
- * watches are created again from there, so that each event arrives exactly once. If the history was replaced
+ * watches are created again from there, so that each event arrives exactly once. If the epoch was replaced
  * meanwhile, watches fail with `compacted`, so that their readers read the keys again. The watch of a slow
  * reader is cancelled at the server and created again later.
  */
@@ -42,7 +42,7 @@ export interface WatchesOptions {
   readonly clock: Clock;
   readonly memory: QueueMemory;
   readonly headerOf: (header: ResponseHeader | undefined) => Header;
-  /** Reads the newest revision. Fails if it is below `seen`, because of a restore (`History`). */
+  /** Reads the newest revision. Fails if it is below `seen`, because of a restore (`Epoch`). */
   readonly readEnd: (seen: Revision) => Promise<Header>;
   /** Returns the newest revision if nothing in the range of the watch has changed since its position. */
   readonly readQuiet: (watch: EtcdWatch) => Promise<Header | undefined>;
@@ -114,7 +114,7 @@ export class Watches {
     for (const watch of this.#watches) watch.requestProgress();
   }
 
-  /** Fails all watches after the history was replaced, because their positions are meaningless now. */
+  /** Fails all watches after the epoch was replaced, because their positions are meaningless now. */
   failOutdated(): void {
     for (const watch of [...this.#watches]) watch.queue.fail(outdated());
   }
@@ -324,7 +324,7 @@ export class Watches {
     for (const watch of [...this.#watches]) {
       // A watch that was opened, or whose reader continued, during the pause is on the new stream already.
       if (watch.paused || this.#stream?.byId.get(watch.id) === watch) continue;
-      const isOutdated = watch.seen.revision > 0 && watch.seen.historyNumber < end.historyNumber;
+      const isOutdated = watch.seen.revision > 0 && watch.seen.epochNumber < end.epochNumber;
       if (isOutdated) watch.queue.fail(outdated());
       else this.#create(watch);
     }
@@ -349,7 +349,7 @@ function keyTooLarge(bytes: number): HoldfastError {
 }
 
 function outdated(): HoldfastError {
-  const message = 'the history was replaced, as by a restore, and may lack changes; read anew';
+  const message = 'the epoch was replaced, as by a restore, and may lack changes; read anew';
   return new HoldfastError('compacted', message);
 }
 

@@ -9,7 +9,7 @@ const BROKEN = new HoldfastError('unavailable', 'broken');
 function batch(revision: number): WatchBatch {
   const versions = { createRevision: revision, modRevision: revision, version: 1, lease: 0n };
   const kv = { key: utf8('key'), value: utf8('value'), ...versions };
-  return { header: { revision, historyNumber: 0 }, events: [{ type: 'put', kv }] };
+  return { header: { revision, epochNumber: 0 }, events: [{ type: 'put', kv }] };
 }
 
 /** A queue, and the calls that its producer has received. */
@@ -149,7 +149,7 @@ test('queues share a memory, and each may use as much as it leaves free', async 
 test('a watch that ends before it was created rejects `created`', async () => {
   const { queue } = createQueue();
   await queue.close();
-  queue.confirmCreated({ revision: 1, historyNumber: 0 });
+  queue.confirmCreated({ revision: 1, epochNumber: 0 });
   await expect(queue.created).rejects.toMatchObject({ code: 'closed' });
   const refused = refusedWatch(BROKEN);
   await expect(refused.created).rejects.toBe(BROKEN);
@@ -159,7 +159,7 @@ test('a watch that ends before it was created rejects `created`', async () => {
 test('an abort signal fails the watch, and is not watched after the end', async () => {
   const aborting = new AbortController();
   const { queue } = createQueue();
-  queue.failOnAbort(aborting.signal).confirmCreated({ revision: 1, historyNumber: 0 });
+  queue.failOnAbort(aborting.signal).confirmCreated({ revision: 1, epochNumber: 0 });
   const next = queue[Symbol.asyncIterator]().next();
   aborting.abort();
   await expect(next).rejects.toMatchObject({ code: 'cancelled' });

@@ -7,7 +7,7 @@ import type { Watch, WatchBatch } from './watch.ts';
 const BROKEN = new HoldfastError('unavailable', 'broken');
 
 function batch(revision: number): WatchBatch {
-  return { header: { revision, historyNumber: 0 }, events: [] };
+  return { header: { revision, epochNumber: 0 }, events: [] };
 }
 
 function createQueue(): WatchQueue {
@@ -36,8 +36,8 @@ for (const [name, view] of [
     const parts = [[], [1], [], [3, 3.5], [4]];
     const convert = ({ header }: WatchBatch) => parts[header.revision]!.map(batch);
     const watch = relayWatch(view(inner), { convert });
-    inner.confirmCreated({ revision: 7, historyNumber: 0 });
-    expect(await watch.created).toEqual({ revision: 7, historyNumber: 0 });
+    inner.confirmCreated({ revision: 7, epochNumber: 0 });
+    expect(await watch.created).toEqual({ revision: 7, epochNumber: 0 });
     for (const revision of [1, 2, 3, 4]) inner.push(batch(revision));
     expect(inner.isEmpty).toBe(false);
     inner.fail(BROKEN);
@@ -57,7 +57,7 @@ for (const [name, view] of [
     await watch.close();
     expect(closed.hasEnded).toBe(true);
     const failing = relayWatch(view(failed), { onEnd: () => ends.push('failed') });
-    failed.confirmCreated({ revision: 1, historyNumber: 0 });
+    failed.confirmCreated({ revision: 1, epochNumber: 0 });
     await failing.created;
     failed.fail(BROKEN);
     await expect(failing[Symbol.asyncIterator]().next()).rejects.toBe(BROKEN);

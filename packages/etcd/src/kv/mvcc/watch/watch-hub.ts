@@ -36,7 +36,7 @@ export class WatchHub implements WatchSource {
   #state: State;
   /**
    * The first commit after a start skips the revisions between `from` and `to`. A watch that starts at a skipped
-   * revision comes from a lost history.
+   * revision comes from a lost epoch.
    */
   readonly #gap: { readonly from: Revision; readonly to: Revision };
   readonly #store: Pick<Store, 'committed'>;

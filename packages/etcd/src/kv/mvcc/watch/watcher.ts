@@ -134,7 +134,7 @@ export class Watcher implements WatchProducer {
     const events = this.#gathered;
     if (events.length > 0) {
       this.dropGathered();
-      const header = { revision, historyNumber: this.#source.state.historyNumber };
+      const header = { revision, epochNumber: this.#source.state.epochNumber };
       if (!this.queue.offer(this.#source.share(this, { header, events }))) return false;
       this.#isQuiet = false;
     }

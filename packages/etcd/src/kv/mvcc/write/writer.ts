@@ -154,8 +154,8 @@ export class Writer implements LeaseKeys {
     return this.#state;
   }
 
-  get historyNumber(): number {
-    return this.#state.historyNumber;
+  get epochNumber(): number {
+    return this.#state.epochNumber;
   }
 
   get alarm(): Pick<State, 'noSpace' | 'isNoSpaceForced'> {
@@ -166,7 +166,7 @@ export class Writer implements LeaseKeys {
     return this.#table;
   }
 
-  /** Changes the compact revision, the history number or the alarms. */
+  /** Changes the compact revision, the epoch number or the alarms. */
   updateState(change: Partial<Omit<State, 'revision'>>): void {
     this.#state = { ...this.state, ...change };
   }

@@ -277,7 +277,7 @@ export const MUTANTS: readonly Mutant[] = [
     wrap: watchMutant(({ startRevision = 0 }, { revision }) => {
       let early = startRevision > revision + 1;
       return (batch) => {
-        const below = early ? [{ header: { revision, historyNumber: 0 }, events: [] }] : [];
+        const below = early ? [{ header: { revision, epochNumber: 0 }, events: [] }] : [];
         early = false;
         return [...below, batch];
       };

@@ -6,9 +6,9 @@
 -- One row, which the first request creates. Batches read it but never lock it.
 create table holdfast.meta (
   is_only boolean primary key default true check (is_only),
-  authority text not null,
-  history text not null,
-  -- All tokens of this history are higher.
+  backend_id text not null,
+  epoch text not null,
+  -- All tokens of this epoch are higher.
   floor bigint not null default 0,
   -- Changes when data may have been lost. It was last compared for this start of the server and this table.
   incarnation text not null,
@@ -23,7 +23,7 @@ create table holdfast.session (
   identity jsonb not null,
   -- Where its opener listens. Null behind a pooler.
   channel text,
-  -- False once a new history has begun.
+  -- False once a new epoch has begun.
   is_live boolean not null default true,
   -- The number and the results of the last batch. The results of a plain batch are null, and follow from its lock requests.
   batch bigint not null default 0,

@@ -1,4 +1,4 @@
--- Tokens and histories. Tokens follow the clock, so they also rise across a loss of data that is not detected.
+-- Tokens and epochs. Tokens follow the clock, so they also rise across a loss of data that is not detected.
 
 -- The token that the clock suggests: the time since 2020, in steps of 10 microseconds.
 create function holdfast.clock_token() returns bigint language sql as $$
@@ -41,7 +41,7 @@ $$;
 
 create function holdfast.status() returns jsonb language sql stable
 set search_path = pg_catalog, pg_temp as $$
-  select jsonb_build_object('authority', authority, 'history', history, 'lastToken', holdfast.last_token())
+  select jsonb_build_object('backendId', backend_id, 'epoch', epoch, 'lastToken', holdfast.last_token())
   from holdfast.meta
 $$;
 
@@ -50,15 +50,15 @@ set search_path = pg_catalog, pg_temp as $$
   select left(encode(sha256(uuid_send(gen_random_uuid())), 'hex'), 16)
 $$;
 
--- Begins a new history if the present one is `after`. Returns messages for all listeners.
-create function holdfast.begin_history(after text, above bigint, new_authority text) returns jsonb[] language plpgsql
+-- Begins a new epoch if the present one is `after`. Returns messages for all listeners.
+create function holdfast.begin_epoch(after text, above bigint, new_backend_id text) returns jsonb[] language plpgsql
 set search_path = pg_catalog, pg_temp as $$
 begin
   -- This table lock waits for running batches, and keeps new ones out.
   lock table holdfast.session in exclusive mode;
-  update holdfast.meta set history = holdfast.random_name(), floor = greatest(holdfast.last_token(), above),
-    authority = coalesce(new_authority, authority)
-  where history = after;
+  update holdfast.meta set epoch = holdfast.random_name(), floor = greatest(holdfast.last_token(), above),
+    backend_id = coalesce(new_backend_id, backend_id)
+  where epoch = after;
   if not found then
     -- The standby may lack the commit of an earlier copy of this request. This empty update makes the present commit
     -- wait for the standby.
@@ -91,14 +91,14 @@ begin
   -- This lock fails at once while a restore has uncommitted rows, because waiting could deadlock with the restore.
   lock table holdfast.meta, holdfast.deadline, holdfast.stripe, holdfast.lock_request, holdfast.record, holdfast.tombstone
   in share mode nowait;
-  insert into holdfast.meta (authority, history, incarnation)
+  insert into holdfast.meta (backend_id, epoch, incarnation)
   select holdfast.random_name(), holdfast.random_name(), holdfast.incarnation()
   where not exists (select from holdfast.meta union all select from holdfast.session union all select from holdfast.deadline
     union all select from holdfast.stripe union all select from holdfast.lock_request union all select from holdfast.record
     union all select from holdfast.tombstone);
 end $$;
 
--- Begins a new history if data may have been lost.
+-- Begins a new epoch if data may have been lost.
 create function holdfast.check_incarnation() returns jsonb[] language plpgsql
 set search_path = pg_catalog, pg_temp as $$
 declare
@@ -112,10 +112,10 @@ begin
   if not found or not holdfast.is_complete() then raise undefined_table using message = 'the schema is incomplete'; end if;
   if known.incarnation <> holdfast.incarnation() then
     above := holdfast.last_token();
-    -- If the clock is behind the known tokens, it gives no bound for the lost ones. The new history then skips far
+    -- If the clock is behind the known tokens, it gives no bound for the lost ones. The new epoch then skips far
     -- ahead.
     if above > holdfast.clock_token() then above := above + 1000000000; end if;
-    messages := holdfast.begin_history(known.history, above, null);
+    messages := holdfast.begin_epoch(known.epoch, above, null);
     -- Renewals may be lost too. Each session gets a full TTL again, so that its holder still stops first.
     update holdfast.deadline set renewed = clock_timestamp(), expires = clock_timestamp() + ttl where expires > 'epoch';
     -- Tombstones are ordered by transaction ids, which may come from another cluster and mean nothing here.

@@ -124,7 +124,7 @@ begin
   return '{"type": "done"}';
 end $$;
 
--- Whether the hold exists in a live session. A holder of an older history does not count, because the lost data may
+-- Whether the hold exists in a live session. A holder of an older epoch does not count, because the lost data may
 -- have had its successor.
 create function holdfast.is_held(hold jsonb) returns boolean language plpgsql
 set search_path = pg_catalog, pg_temp as $$

@@ -9,19 +9,19 @@ begin
   -- While the synchronous standby is away, a commit waits even after its client has left. This lock makes the client's
   -- retries time out, so that they do not pile up as waiting commits.
   perform pg_advisory_xact_lock(hashtextextended(request ->> 'by', 0));
-  -- This insert blocks the table lock of `begin_history`, so no new history can begin before the commit.
+  -- This insert blocks the table lock of `begin_epoch`, so no new epoch can begin before the commit.
   insert into holdfast.session (id, identity, channel) values (me, request -> 'by', request ->> 'channel');
   insert into holdfast.deadline values (me, life, clock_timestamp(), clock_timestamp() + life);
-  if exists (select from holdfast.meta where starts_with(authority, 'moved-to-')) then
+  if exists (select from holdfast.meta where starts_with(backend_id, 'moved-to-')) then
     raise exception using errcode = 'HF007', message = 'the locks were moved out of this database with '
       '`holdfast store copy --move`. Point the `locks` option, or the URL of this client, at their new backend';
   end if;
-  return (select jsonb_build_object('id', me, 'ttlMs', request -> 'ttlMs', 'authority', authority, 'history', history)
+  return (select jsonb_build_object('id', me, 'ttlMs', request -> 'ttlMs', 'backendId', backend_id, 'epoch', epoch)
     from holdfast.meta);
 end $$;
 
 -- Whether the session is live. If the client has an answer for a batch that the database does not know, data was lost,
--- as after the restore of a disk snapshot. Clearing `incarnation` makes the next request begin a new history.
+-- as after the restore of a disk snapshot. Clearing `incarnation` makes the next request begin a new epoch.
 create function holdfast.can_continue(known holdfast.session, request jsonb) returns boolean language plpgsql
 set search_path = pg_catalog, pg_temp as $$
 begin

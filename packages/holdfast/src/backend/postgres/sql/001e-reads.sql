@@ -51,7 +51,7 @@ set search_path = pg_catalog, pg_temp as $$
 declare
   size int := least((query ->> 'limit')::bigint, cardinality(items));
 begin
-  return jsonb_build_object('history', (select history from holdfast.meta), 'items', items[1 : size],
+  return jsonb_build_object('epoch', (select epoch from holdfast.meta), 'items', items[1 : size],
     'hasMore', cardinality(items) > size);
 end $$;
 
@@ -108,7 +108,7 @@ create function holdfast.read_changes(prefix text, previous jsonb) returns jsonb
 set search_path = pg_catalog, pg_temp as $$
 declare
   known holdfast.meta := (select m from holdfast.meta m);
-  run text := concat(known.history, '/', holdfast.ms(known.checked_start));
+  run text := concat(known.epoch, '/', holdfast.ms(known.checked_start));
   present pg_snapshot := pg_current_snapshot();
   seen pg_snapshot := previous ->> 'snapshot';
   -- The transactions that have ended since: those that were running, and those from `first_new` on.
@@ -132,6 +132,6 @@ begin
     records := holdfast.read_records(jsonb_build_object('exactly', keys)) -> 'items';
   end if;
   return jsonb_build_object('cursor', jsonb_build_object('run', run, 'snapshot', present::text),
-    'history', known.history, 'isWhole', is_whole, 'records', records,
+    'epoch', known.epoch, 'isWhole', is_whole, 'records', records,
     'deleted', array(select unnest(keys) except select jsonb_array_elements(records) ->> 'key'));
 end $$;

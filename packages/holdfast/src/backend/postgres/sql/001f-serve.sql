@@ -49,8 +49,8 @@ begin
       insert into holdfast.follower values (request ->> 'kind', request ->> 'topic', request ->> 'channel', now() + interval '1 min')
       on conflict (kind, topic, channel) do update set expires = excluded.expires;
       done.response := 'true';
-    when 'history' then
-      done.messages := holdfast.begin_history(request ->> 'after', (request -> 'above')::bigint, request ->> 'authority');
+    when 'epoch' then
+      done.messages := holdfast.begin_epoch(request ->> 'after', (request -> 'above')::bigint, request ->> 'backendId');
       done.response := holdfast.status();
   end case;
   return done;

@@ -137,7 +137,7 @@ begin
     exit when cardinality(done.names) = 64;
   end loop;
   if done.names is null then return done; end if;
-  -- This table lock keeps a new history from beginning before the commit.
+  -- This table lock keeps a new epoch from beginning before the commit.
   lock table holdfast.session in row share mode;
   perform holdfast.lock_stripes(done.names, 0, 0);
   foreach queue in array done.names loop done.messages := done.messages || holdfast.promote(queue, true); end loop;

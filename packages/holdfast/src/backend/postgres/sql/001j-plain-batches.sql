@@ -5,7 +5,7 @@
 create type holdfast.plain_outcome as (reply text, messages jsonb[], names text[]);
 
 -- `kinds` has a letter for each operation: r releases, w lock requests and waits, t tries. A null reply sends the client to the
--- general path, and nothing has changed then. That path handles repeats, expiry, new histories and lost releases.
+-- general path, and nothing has changed then. That path handles repeats, expiry, new epochs and lost releases.
 -- `tokens` has the token of each lock request that holds its name, the negative token of one that waits, and otherwise 0.
 create function holdfast.apply_plain(me text, number bigint, lock_ms text, kinds text, ids bigint[], names text[])
 returns holdfast.plain_outcome language plpgsql

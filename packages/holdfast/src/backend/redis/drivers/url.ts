@@ -42,7 +42,7 @@ function parseFamily(query: URLSearchParams): number {
   const [unknown] = [...query].find((pair) => !/^family=[046]$/.test(pair.join('='))) ?? [];
   if (unknown === undefined) return Number(query.get('family'));
   throw invalidArgument(
-    `cannot use ${JSON.stringify(unknown)} in a Redis URL, which takes prefix, authority, replicas, acceptLoss and family: for settings of the driver, pass its client`,
+    `cannot use ${JSON.stringify(unknown)} in a Redis URL, which takes prefix, backendId, replicas, acceptLoss and family: for settings of the driver, pass its client`,
   );
 }
 

@@ -35,20 +35,20 @@ local function applyShort()
   end
   local found = call('HMGET', DATA, unpack(fields))
   if not found[1] or not found[2] then return end
-  local lastToken, history, replicationId, fromMs, untilMs, isFollowed = unpackRow(found[1])
-  local lastNumber, _, sessionHistory = unpackRow(found[2])
+  local lastToken, epoch, replicationId, fromMs, untilMs, isFollowed = unpackRow(found[1])
+  local lastNumber, _, sessionEpoch = unpackRow(found[2])
   -- The general path handles every sign of a loss: another server, or a client that has seen a later token.
   if CALLS_INFO and not (replication:find(replicationId, 1, true) and replication:find('role:master', 1, true)) then return end
   if words[4] + 0 > lastToken then return end
   -- The general path has stored in the row `gate` a period in which nothing expires. Within that period, every session
-  -- of this history is live.
-  if wallMs < fromMs or wallMs >= untilMs or sessionHistory ~= history or number ~= lastNumber + 1 then return end
+  -- of this epoch is live.
+  if wallMs < fromMs or wallMs >= untilMs or sessionEpoch ~= epoch or number ~= lastNumber + 1 then return end
 
   local token = clockToken > lastToken and clockToken or lastToken + 1
-  local gate = pack(token, history, replicationId, fromMs, untilMs, isFollowed)
+  local gate = pack(token, epoch, replicationId, fromMs, untilMs, isFollowed)
   -- `put` collects the arguments of HSET. Its zeros reserve room for one operation, because Lua copies a table that
   -- grows.
-  local put, putCount = { 'gate', gate, fields[2], pack(number, token, history), 0, 0, 0, 0 }, 4
+  local put, putCount = { 'gate', gate, fields[2], pack(number, token, epoch), 0, 0, 0, 0 }, 4
   local goneCount, addedEntries, goneRows, goneEntries, holderInfix = 0, nil, nil, nil, nil
   for at = 3, last do
     local field, row, name = fields[at], found[at], words[2 * at]

@@ -155,7 +155,7 @@ local function findHolder(hold)
   if (lockRequest.generation or 0) == hold.generation then return lockRequest, place end
 end
 
--- Finds a holder whose session is live. A holder of an older history does not count, because the lost data may have had
+-- Finds a holder whose session is live. A holder of an older epoch does not count, because the lost data may have had
 -- its successor.
 local function findLiveHolder(hold)
   local lockRequest, place = findHolder(hold)

@@ -100,9 +100,9 @@ local function apply(id, session, batch)
     results = list(results)
     if session.hasRequested then rememberTtl(session.ttlMs) end
     save('s' .. id, session)
-    -- The history in this row opens the short path to the session. It is stored only after a first lock request, because only
+    -- The epoch in this row opens the short path to the session. It is stored only after a first lock request, because only
     -- the general path remembers the session's TTL.
-    saveValues('b' .. id, batch.number, results, session.hasRequested and session.history)
+    saveValues('b' .. id, batch.number, results, session.hasRequested and session.epoch)
   else
     return
   end

@@ -8,7 +8,7 @@ local function readLockRequests(name, state, hasTtl)
     local lockRequest, place = resolve(name, entry)
     local session = load('s' .. lockRequest.session)
     stepsLeft = stepsLeft - 2
-    -- Waiters of an older history are dropped when their turn comes.
+    -- Waiters of an older epoch are dropped when their turn comes.
     if state == 'held' or isLive(session) then
       items[#items + 1] = quote(session.by):sub(1, -2)
         .. format(',"token":%d,"generation":%d,"session":"%s","sinceMs":%d', lockRequest.token, lockRequest.generation or 0,
@@ -51,7 +51,7 @@ local function readPage(section, query)
   local items, read = {}, section == 'q' and readQueue or readRecord
   for _, name in ipairs(query.exactly or {}) do items[#items + 1] = read(name) end
   local hasMore = not query.exactly and scan(section, query, items) ~= nil
-  return '{"history":"' .. meta.history .. '","items":' .. list(items) .. ',"hasMore":' .. tostring(hasMore) .. '}'
+  return '{"epoch":"' .. meta.epoch .. '","items":' .. list(items) .. ',"hasMore":' .. tostring(hasMore) .. '}'
 end
 
 -- A page of the lock requests of a session, with the `after` of the next page.
@@ -82,8 +82,8 @@ end
 -- The changes since the cursor, and then more records while it `isScanning`. The pages up to one without `hasMore`
 -- add up to one snapshot, because each key is read again after its last change.
 local function readChanges(prefix, cursor)
-  local isWhole = not cursor or cursor.history ~= meta.history or cursor.changes < meta.forgotten
-  if isWhole then cursor = { history = meta.history, changes = meta.changes, isScanning = true } end
+  local isWhole = not cursor or cursor.epoch ~= meta.epoch or cursor.changes < meta.forgotten
+  if isWhole then cursor = { epoch = meta.epoch, changes = meta.changes, isScanning = true } end
   local records, deleted, isRead = {}, {}, {}
   while cursor.changes < meta.changes and stepsLeft > 0 do
     cursor.changes, stepsLeft = cursor.changes + 1, stepsLeft - 0.25
@@ -98,7 +98,7 @@ local function readChanges(prefix, cursor)
     cursor.after = scan('r', { prefix = prefix, after = cursor.after }, records)
     cursor.isScanning = cursor.after ~= nil
   end
-  return format('{"history":"%s","cursor":%s,"isWhole":%s,"hasMore":%s,"records":%s,"deleted":%s}', meta.history,
+  return format('{"epoch":"%s","cursor":%s,"isWhole":%s,"hasMore":%s,"records":%s,"deleted":%s}', meta.epoch,
     quote(cursor), tostring(isWhole), tostring(cursor.isScanning or cursor.changes < meta.changes), list(records), list(deleted))
 end
 

@@ -2,13 +2,13 @@
 -- if the client must ask again, because due work has used up this call.
 
 local function readStatus()
-  return format('{"authority":%s,"history":"%s","lastToken":%d}', quote(meta.authority), meta.history, meta.lastToken)
+  return format('{"backendId":%s,"epoch":"%s","lastToken":%d}', quote(meta.backendId), meta.epoch, meta.lastToken)
 end
 
 local function openSession()
   local id, ttlMs = newId(), math.ceil(request.ttlMs)
-  renew(id, { history = meta.history, ttlMs = ttlMs, by = request.by, channel = request.channel, isStrict = request.isStrict })
-  return format('{"id":"%s","ttlMs":%d,"authority":%s,"history":"%s"}', id, ttlMs, quote(meta.authority), meta.history)
+  renew(id, { epoch = meta.epoch, ttlMs = ttlMs, by = request.by, channel = request.channel, isStrict = request.isStrict })
+  return format('{"id":"%s","ttlMs":%d,"backendId":%s,"epoch":"%s"}', id, ttlMs, quote(meta.backendId), meta.epoch)
 end
 
 local function dispatch(kind, id)
@@ -36,14 +36,14 @@ local function dispatch(kind, id)
     follow(request.kind, request.topic, request.channel)
     return 'true'
   end
-  if kind == 'history' and request.after == meta.history then
-    beginHistory(request.above)
-    meta.authority, meta.lostAt = request.authority or meta.authority, nil
+  if kind == 'epoch' and request.after == meta.epoch then
+    beginEpoch(request.above)
+    meta.backendId, meta.lostAt = request.backendId or meta.backendId, nil
   end
   return readStatus()
 end
 
-checkHistory(request.seen)
+checkEpoch(request.seen)
 local response = dispatch(request.type, request.session) or 'null'
 saveGate()
 writeEntries()
@@ -51,6 +51,6 @@ writeRows()
 -- PUBLISH may fail, for example if the user has lost the right to channels. That is ignored, because receivers also
 -- poll.
 for _, message in ipairs(messages) do redis.pcall('PUBLISH', message[1], message[2]) end
-return format('{"response":%s,"dueMs":%s,"seen":{"authority":%s,"history":"%s","token":%d,"atMs":%d%s}%s}', response,
-  meta.dueAt and format('%d', math.max(meta.dueAt - now, 0)) or 'null', quote(meta.authority), meta.history, meta.lastToken,
+return format('{"response":%s,"dueMs":%s,"seen":{"backendId":%s,"epoch":"%s","token":%d,"atMs":%d%s}%s}', response,
+  meta.dueAt and format('%d', math.max(meta.dueAt - now, 0)) or 'null', quote(meta.backendId), meta.epoch, meta.lastToken,
   now, optional('ttlMs', meta.ttlMs), optional('hasInfoFailed', CALLS_INFO and not replicationId))

@@ -1,7 +1,7 @@
 /** The times, limits and errors of a distribution, with default settings. The primitive suite has the cases for all backends. */
 import { once } from 'node:events';
 import { expect, onTestFinished, test, vi } from 'vitest';
-import { beginHistory, setUp, TTL_MS } from '../../../../../../test/support/clients.ts';
+import { beginEpoch, setUp, TTL_MS } from '../../../../../../test/support/clients.ts';
 import { faultyBackend } from '../../../testing/faults.ts';
 import {
   dropResponse,
@@ -87,7 +87,7 @@ type Scene = Awaited<ReturnType<typeof setUp>>;
 
 test.each<[string, (scene: Scene) => unknown]>([
   ['a pause of the process', ({ clock }) => clock.skip(2 * TTL_MS)],
-  ['a restore', ({ backend }) => beginHistory(backend)],
+  ['a restore', ({ backend }) => beginEpoch(backend)],
   ['a forced release', ({ other }) => other.forceRelease('s/a', { reason: 'a test' })],
 ])('after %s, hung work does not keep its name from running again', async (_, lose) => {
   const scene = await setUp();

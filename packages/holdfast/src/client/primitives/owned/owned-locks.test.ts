@@ -1,7 +1,7 @@
 /** Faults at each step of a call. The cases for all backends are in the suite of the primitives. */
 import { expect, test } from 'vitest';
 import {
-  beginHistory,
+  beginEpoch,
   NEVER_ANSWERED,
   NEVER_ARRIVES,
   setUp,
@@ -88,10 +88,10 @@ test.each(['acquire', 'renew'] as const)(
   },
 );
 
-test('a lock of an earlier history cannot be renewed, but can be released', async () => {
+test('a lock of an earlier epoch cannot be renewed, but can be released', async () => {
   const { locks, backend, finish } = await setUp();
   await locks.ownedLocks.acquire('a', FIRST);
-  await beginHistory(backend);
+  await beginEpoch(backend);
   const lost = { code: 'lock-lost', message: expect.stringContaining('release it') };
   await expect(finish(locks.ownedLocks.renew('a', FIRST))).rejects.toMatchObject(lost);
   await expect(

@@ -161,7 +161,7 @@ export class OwnedLocks {
       name: hold.name.slice(namespace.length),
       namespace: namespace || undefined,
       token: hold.token,
-      authorityName: session.authority,
+      backendId: session.backendId,
       holder: owner,
       sessionId: createHash('sha256').update(owner).digest('hex'),
       held: true,

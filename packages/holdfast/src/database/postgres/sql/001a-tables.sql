@@ -29,13 +29,13 @@ create index on holdfast_guard.reader (resource);
 
 -- The pins: whose tokens count for the locks of a namespace. The longest namespace with which the name of a lock begins
 -- decides, and of its rows the earliest. With a single row, all locks would wait for the first transaction.
-create table holdfast_guard.authority (namespace text collate "C" not null, name text not null, at timestamptz not null);
-create index on holdfast_guard.authority (namespace desc, at);
+create table holdfast_guard.namespace_backend (namespace text collate "C" not null, backend_id text not null, at timestamptz not null);
+create index on holdfast_guard.namespace_backend (namespace desc, at);
 
--- The authorities whose backend is in this database. Transaction locks raise no mark, so their lock requests are checked, too.
+-- The backends that are in this database. Transaction locks raise no mark, so their lock requests are checked, too.
 -- When the locks have moved elsewhere, an operator replaces the schema by the last token that it has granted.
 create table holdfast_guard.backend (
-  authority text primary key,
+  backend_id text primary key,
   schema text,
   last_token bigint,
   check (schema is not null or last_token is not null)
@@ -49,4 +49,4 @@ create unlogged table holdfast_guard.alone (at timestamptz not null);
 
 -- A publication of all tables would otherwise forbid deletions.
 alter table holdfast_guard.reader replica identity full;
-alter table holdfast_guard.authority replica identity full;
+alter table holdfast_guard.namespace_backend replica identity full;

@@ -8,14 +8,14 @@
 --   1220, of a follower:  shared for its transactions, and exclusive for the holder that replaces it
 
 -- Identifies the present transaction for cancel_statement.
-create function holdfast_guard.backend_id() returns text language sql stable as $body$
+create function holdfast_guard.transaction_handle() returns text language sql stable as $body$
   select pg_catalog.concat(pg_catalog.pg_backend_pid(), '/', extract(epoch from pg_catalog.now()))
 $body$;
 
-create function holdfast_guard.cancel_statement(backend_id text) returns boolean
+create function holdfast_guard.cancel_statement(handle text) returns boolean
 language sql set search_path = pg_catalog, pg_temp as $body$
   select pg_cancel_backend(pid) from pg_stat_activity
-  where concat(pid, '/', extract(epoch from xact_start)) = backend_id and state = 'active'
+  where concat(pid, '/', extract(epoch from xact_start)) = handle and state = 'active'
 $body$;
 
 -- Evaluates an expression under another role, and then returns to the present one. It has only the rights of its caller,
@@ -54,29 +54,29 @@ create function holdfast_guard.name_of(mark text) returns text language sql immu
 $body$;
 
 -- Shows a holder in pg_locks, because others cannot read its mark before the commit. The first key reveals its token to the
--- holders of the same authority, and the second to grants that name none. Any other advisory key could look like a token,
+-- holders of the same backend, and the second to grants that name none. Any other advisory key could look like a token,
 -- so the third confirms it, and ties it to the lock.
-create function holdfast_guard.show_holder(lock text, token bigint, authority text) returns boolean language sql as $body$
-  select pg_catalog.pg_try_advisory_xact_lock_shared(pg_catalog.int8xor(pg_catalog.hashtextextended(coalesce(authority, ''), 1217), token))
+create function holdfast_guard.show_holder(lock text, token bigint, backend_id text) returns boolean language sql as $body$
+  select pg_catalog.pg_try_advisory_xact_lock_shared(pg_catalog.int8xor(pg_catalog.hashtextextended(coalesce(backend_id, ''), 1217), token))
     and pg_catalog.pg_try_advisory_xact_lock_shared(pg_catalog.int8xor(pg_catalog.hashtextextended('', 1217), token))
     and pg_catalog.pg_try_advisory_xact_lock_shared(pg_catalog.hashtextextended(pg_catalog.concat(token, ' ', lock), 1218))
 $body$;
 
 -- Waits a moment for the transactions of earlier holders, and then ends their backends, whatever they are doing: they
--- have lost the lock. It spares newer holders, because this call may be late itself, and those of other authorities.
+-- have lost the lock. It spares newer holders, because this call may be late itself, and those of other backends.
 -- It runs with the rights of its caller, who may end the backends of the same role.
 create function holdfast_guard.make_way(
-  lock text, token bigint, authority text, is_reader boolean, grace_ms integer
+  lock text, token bigint, backend_id text, is_reader boolean, grace_ms integer
 ) returns boolean language plpgsql set search_path = pg_catalog, pg_temp as $body$
 declare
   mark_key bigint := hashtextextended(lock, 1216);
-  authority_key bigint := hashtextextended(coalesce(authority, ''), 1217);
+  backend_key bigint := hashtextextended(coalesce(backend_id, ''), 1217);
   usual_wait text;
 begin
   if (case when is_reader then pg_try_advisory_xact_lock_shared(mark_key) else pg_try_advisory_xact_lock(mark_key) end) then
     return true;
   end if;
-  perform holdfast_guard.show_holder(lock, token, authority);
+  perform holdfast_guard.show_holder(lock, token, backend_id);
   -- Otherwise the backend of a caller who has given up would go on waiting. Windows lacks this setting.
   perform set_config('client_connection_check_interval', '1000', true) where current_setting('dynamic_shared_memory_type') <> 'windows';
   begin
@@ -93,8 +93,8 @@ begin
       and database = (select oid from pg_database where datname = current_database())
     group by pid
     having bool_or(key = mark_key and (mode = 'ExclusiveLock' or not is_reader))
-      and array_agg(key) && array_agg(hashtextextended(concat(key # authority_key, ' ', lock), 1218))
-        filter (where key # authority_key between 0 and token - 1)
+      and array_agg(key) && array_agg(hashtextextended(concat(key # backend_key, ' ', lock), 1218))
+        filter (where key # backend_key between 0 and token - 1)
   ) earlier;
   return true;
 exception when insufficient_privilege then
@@ -107,7 +107,7 @@ $body$;
 -- Assignments are used in place of "perform", which is slower. A scan of a small table would conflict with the
 -- serializable transactions of all other locks.
 create function holdfast_guard.begin_fenced(
-  lock text, token bigint, rule text, holder text, session text, authority text,
+  lock text, token bigint, rule text, holder text, session text, backend_id text,
   namespace text, is_permanent boolean, wait_ms integer, idle_ms integer
 ) returns text
 language plpgsql security definer set search_path = pg_catalog, pg_temp set enable_seqscan = off set jit = off as $body$
@@ -147,7 +147,7 @@ begin
     end if;
   end if;
   -- The mark is locked, so a new statement finds all that the earlier holders of this lock have stored.
-  pinned := holdfast_guard.pin(name, namespace, authority);
+  pinned := holdfast_guard.pin(name, namespace, backend_id);
   setting := holdfast_guard.show_holder(lock, token, pinned);
   has_readers := exists (select from holdfast_guard.reader r where r.resource = lock);
   if rule = 'read' then
@@ -162,40 +162,40 @@ begin
   setting := holdfast_guard.replace_follower(lock, token);
   setting := set_config('lock_timeout', usual_wait, true);
   if idle_ms > 0 then setting := holdfast_guard.limit_idle(idle_ms); end if;
-  return holdfast_guard.backend_id();
+  return holdfast_guard.transaction_handle();
 end
 $body$;
 
--- Returns the authority whose tokens count for a name. The first authority that uses a namespace is pinned for it.
-create function holdfast_guard.pin(name text, namespace text, authority text) returns text
+-- Returns the backend ID whose tokens count for a name. The first backend ID that uses a namespace is pinned for it.
+create function holdfast_guard.pin(name text, namespace text, backend_id text) returns text
 language plpgsql set search_path = pg_catalog, pg_temp as $body$
 declare
-  known holdfast_guard.authority;
+  known holdfast_guard.namespace_backend;
 begin
-  select * into known from holdfast_guard.authority a
+  select * into known from holdfast_guard.namespace_backend a
   where a.namespace <= pin.name collate "C" and starts_with(pin.name, a.namespace) order by a.namespace desc, a.at limit 1;
-  if authority is null or known.name = authority and known.namespace = namespace then return known.name; end if;
-  -- A second authority may begin in a longer namespace, unless the first one has marks there. The mark that this
+  if backend_id is null or known.backend_id = backend_id and known.namespace = namespace then return known.backend_id; end if;
+  -- A second backend may begin in a longer namespace, unless the first one has marks there. The mark that this
   -- transaction has just inserted (xmax = 0) does not count.
-  if known.name <> authority and (length(known.namespace) >= length(namespace) or exists (
+  if known.backend_id <> backend_id and (length(known.namespace) >= length(namespace) or exists (
     select from holdfast_guard.mark m where starts_with(m.resource, namespace) and (m.resource <> pin.name or m.xmax <> 0)))
   then
-    raise exception using errcode = 'HF005', detail = json_build_object('authority', known.name)::text,
-      message = format('the grant is of the authority %s, and %s was here before: their tokens cannot be compared. '
-        'Keep all locks in one backend, and pass its client to the guard as `locks`', authority, known.name);
+    raise exception using errcode = 'HF005', detail = json_build_object('backendId', known.backend_id)::text,
+      message = format('the grant is of the backend %s, and %s was here before: their tokens cannot be compared. '
+        'Keep all locks in one backend, and pass its client to the guard as `locks`', backend_id, known.backend_id);
   end if;
   if (length(known.namespace) >= length(namespace)) is not true then
-    insert into holdfast_guard.authority values (namespace, authority, clock_timestamp());
+    insert into holdfast_guard.namespace_backend values (namespace, backend_id, clock_timestamp());
   end if;
-  return authority;
+  return backend_id;
 end
 $body$;
 
--- Returns the authority that would keep this one out of a namespace, if there is one. Pins nothing.
-create function holdfast_guard.find_other_authority(namespace text, authority text) returns text
+-- Returns the backend ID that would keep this one out of a namespace, if there is one. Pins nothing.
+create function holdfast_guard.find_other_backend(namespace text, backend_id text) returns text
 language plpgsql security definer set search_path = pg_catalog, pg_temp as $body$
 begin
-  perform holdfast_guard.pin(namespace, namespace, authority);
+  perform holdfast_guard.pin(namespace, namespace, backend_id);
   raise exception using errcode = 'HF009', message = 'undo';
 exception
   when sqlstate 'HF009' then return null;
@@ -309,7 +309,7 @@ $body$;
 -- Admits a token in a transaction of the caller. The rule is 'reusable', 'single-use', 'read' or 'fence'.
 create function holdfast_guard.fence(
   lock text, token bigint, rule text default 'reusable', holder text default null,
-  session text default null, authority text default null,
+  session text default null, backend_id text default null,
   namespace text default null, is_permanent boolean default false, wait_ms integer default null
 ) returns bigint
 language plpgsql security definer set search_path = pg_catalog, pg_temp set enable_seqscan = off set jit = off as $body$
@@ -324,7 +324,7 @@ begin
     raise exception using errcode = 'HF004', message = format('%L is not the name of a lock', lock);
   end if;
   perform holdfast_guard.begin_fenced(lock, token, rule, holder, nullif(session, ''),
-    nullif(authority, ''), coalesce(namespace, ''), is_permanent is true, wait_ms, 0);
+    nullif(backend_id, ''), coalesce(namespace, ''), is_permanent is true, wait_ms, 0);
   -- If this call may be alone in its transaction, a row in `alone` arms the trigger `reject_alone`. It is not alone if
   -- a function has called it, or if the query has several statements, which form one transaction even without "begin".
   -- The pattern removes strings and comments, which may contain semicolons.

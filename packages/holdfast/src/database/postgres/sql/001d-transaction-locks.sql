@@ -2,8 +2,8 @@
 -- name's advisory lock in exclusive mode, and has found no lock request (`hold_names` of the backend). It raises no mark, so a
 -- mark cannot refuse the lease holder before it. That holder is refused because its lock request is gone.
 
--- Returns whether this schema contains the backend of an authority.
-create function holdfast_guard.is_backend_of(backend text, authority text) returns boolean
+-- Returns whether this schema contains the backend with this ID.
+create function holdfast_guard.is_backend_of(backend text, backend_id text) returns boolean
 language plpgsql set search_path = pg_catalog, pg_temp as $body$
 declare
   is_same boolean;
@@ -15,41 +15,41 @@ begin
   then
     return false;
   end if;
-  execute format('select authority = $1 from %I.meta', backend) into is_same using authority;
+  execute format('select backend_id = $1 from %I.meta', backend) into is_same using backend_id;
   return is_same is true;
 end
 $body$;
 
--- Notes that the backend of an authority is in this database. Returns whether transaction locks may be used.
-create function holdfast_guard.pin_backend(namespace text, backend text, authority text) returns boolean
+-- Notes that the backend with this ID is in this database. Returns whether transaction locks may be used.
+create function holdfast_guard.pin_backend(namespace text, backend text, backend_id text) returns boolean
 language plpgsql security definer set search_path = pg_catalog, pg_temp set lock_timeout = '10s' as $body$
 declare
-  known text := (select e.schema from holdfast_guard.backend e where e.authority = pin_backend.authority);
+  known text := (select e.schema from holdfast_guard.backend e where e.backend_id = pin_backend.backend_id);
 begin
-  if not holdfast_guard.is_backend_of(backend, authority) then return false; end if;
-  if known <> backend then perform holdfast_guard.reject_copy(authority); end if;
-  perform holdfast_guard.pin(namespace, namespace, authority);
+  if not holdfast_guard.is_backend_of(backend, backend_id) then return false; end if;
+  if known <> backend then perform holdfast_guard.reject_copy(backend_id); end if;
+  perform holdfast_guard.pin(namespace, namespace, backend_id);
   if known is null then
     -- Older snapshots lack the new row of `backend`. This empty update makes their transactions fail in require_lock_request.
     update holdfast_guard.floor set token = token;
-    insert into holdfast_guard.backend values (authority, backend) on conflict on constraint backend_pkey do update set schema = excluded.schema;
+    insert into holdfast_guard.backend values (backend_id, backend) on conflict on constraint backend_pkey do update set schema = excluded.schema;
   end if;
   return true;
 exception when sqlstate 'HF005' then
-  -- Another authority is pinned. The opening of the guard, or the admission of the first grant, reports that to the user.
+  -- Another backend is pinned. The opening of the guard, or the admission of the first grant, reports that to the user.
   return false;
 end
 $body$;
 
--- Fails if a backend in this database has the same authority as the caller's backend, which is elsewhere. The guard
+-- Fails if a backend in this database has the same backend ID as the caller's backend, which is elsewhere. The guard
 -- would look for the caller's lock requests in the wrong backend, and refuse all its grants.
-create function holdfast_guard.reject_copy(authority text) returns boolean
+create function holdfast_guard.reject_copy(backend_id text) returns boolean
 language plpgsql security definer set search_path = pg_catalog, pg_temp as $body$
 declare
-  known text := (select e.schema from holdfast_guard.backend e where e.authority = reject_copy.authority);
+  known text := (select e.schema from holdfast_guard.backend e where e.backend_id = reject_copy.backend_id);
 begin
   if known is null then return true; end if;
-  raise exception using errcode = 'HF007', message = format('the schema %s of this database has the same authority as your '
+  raise exception using errcode = 'HF007', message = format('the schema %s of this database has the same backend ID as your '
     'backend, so one is a copy of the other. Connect to this one. %s', known, holdfast_guard.advice_to_move(known));
 end
 $body$;
@@ -61,8 +61,8 @@ create function holdfast_guard.advice_to_move(backend text) returns text languag
     'update holdfast_guard.backend set schema = null, last_token = %I.last_token() where schema = %L', backend, backend)
 $body$;
 
--- Completes transaction locks. `authority` is the result of the backend's hold_names: null if the names were not taken.
-create function holdfast_guard.hold(names text[], backend text, authority text, idle_ms integer) returns text
+-- Completes transaction locks. `backend_id` is the result of the backend's hold_names: null if the names were not taken.
+create function holdfast_guard.hold(names text[], backend text, backend_id text, idle_ms integer) returns text
 language plpgsql strict security definer set search_path = pg_catalog, pg_temp set enable_seqscan = off set jit = off as $body$
 declare
   held text := current_setting('holdfast.held', true);
@@ -70,8 +70,8 @@ declare
   setting text;
 begin
   foreach wanted in array names loop
-    if not exists (select from holdfast_guard.backend e where e.authority = hold.authority and e.schema = backend
-      and e.authority = (select a.name from holdfast_guard.authority a
+    if not exists (select from holdfast_guard.backend e where e.backend_id = hold.backend_id and e.schema = backend
+      and e.backend_id = (select a.backend_id from holdfast_guard.namespace_backend a
         where a.namespace <= wanted collate "C" and starts_with(wanted, a.namespace) order by a.namespace desc, a.at limit 1)
       and not exists (select from holdfast_guard.mark m where m.resource = wanted and m.is_permanent))
     then
@@ -81,7 +81,7 @@ begin
   end loop;
   setting := holdfast_guard.limit_idle(idle_ms);
   setting := set_config('holdfast.held', held, true);
-  return holdfast_guard.backend_id();
+  return holdfast_guard.transaction_handle();
 end
 $body$;
 
@@ -106,7 +106,7 @@ $body$;
 
 -- Refuses a grant of a backend in this database that no longer holds its name. The caller has the name's advisory lock,
 -- so no transaction lock can begin afterwards.
-create function holdfast_guard.require_lock_request(lock text, name text, token bigint, authority text)
+create function holdfast_guard.require_lock_request(lock text, name text, token bigint, backend_id text)
 returns boolean language plpgsql set search_path = pg_catalog, pg_temp as $body$
 declare
   known holdfast_guard.backend;
@@ -114,12 +114,12 @@ declare
   is_held boolean;
   is_pinned boolean;
 begin
-  select * into known from holdfast_guard.backend e where e.authority = require_lock_request.authority;
+  select * into known from holdfast_guard.backend e where e.backend_id = require_lock_request.backend_id;
   is_pinned := found;
   if known.schema is null then perform holdfast_guard.require_fresh_floor(); end if;
   -- With default options, nothing calls pin_backend before the first withLock, so look in the default schema.
   if not is_pinned and to_regnamespace('holdfast') is not null then
-    if holdfast_guard.is_backend_of('holdfast', authority) then known.schema := 'holdfast'; end if;
+    if holdfast_guard.is_backend_of('holdfast', backend_id) then known.schema := 'holdfast'; end if;
   end if;
   if known.schema is null then
     if (token <= known.last_token) is not true then return true; end if;
@@ -128,7 +128,7 @@ begin
   elsif to_regclass(format('%I.lock_request', known.schema)) is null then
     raise exception using errcode = 'HF007', message = format('the backend in the schema %s is gone, so its holders are unknown. '
       'Restore it, or let a new one take its place: holdfast store adopt STORE %s. If that is elsewhere, also run: update '
-      'holdfast_guard.backend set schema = null, last_token = TOKEN, where no token of the lost backend was higher', known.schema, authority);
+      'holdfast_guard.backend set schema = null, last_token = TOKEN, where no token of the lost backend was higher', known.schema, backend_id);
   end if;
   -- A lock request that has moved has held its name all along, as the lock of an owner does across renewals.
   search := format('select true from %I.lock_request where name = $1 and state = ''held'' and token = $2', known.schema);

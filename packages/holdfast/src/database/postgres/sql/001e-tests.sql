@@ -1,4 +1,4 @@
--- The grants of a test's backend in memory have marks of their own (`test-authority.ts`), in a namespace that begins with
+-- The grants of a test's backend in memory have marks of their own (`test-backend-id.ts`), in a namespace that begins with
 -- "~memory-". This function runs before the admission of such a grant.
 create function holdfast_guard.begin_test(mark text, lock text, is_writer boolean, wait_ms integer) returns boolean
 language plpgsql security definer set search_path = pg_catalog, pg_temp as $body$
@@ -15,7 +15,7 @@ begin
   if found and current_setting('transaction_isolation') = 'read committed' then
     delete from holdfast_guard.mark where ctid = any (array(select m.ctid from holdfast_guard.mark m
       where m.resource like '.holdfast/test//%' and m.at < now() - interval '1 day' for update skip locked));
-    delete from holdfast_guard.authority where ctid = any (array(select a.ctid from holdfast_guard.authority a
+    delete from holdfast_guard.namespace_backend where ctid = any (array(select a.ctid from holdfast_guard.namespace_backend a
       where a.namespace like '~memory-%' and a.at < now() - interval '1 day' for update skip locked));
   end if;
   -- As with a transaction lock, the transactions of the application wait meanwhile, and protected tables admit the writes.

@@ -125,7 +125,7 @@ declare
   -- An assignment is much cheaper than `perform`, which plans and runs a query.
   settings text := holdfast_guard.limit_idle(idle_ms);
 begin
-  return holdfast_guard.backend_id();
+  return holdfast_guard.transaction_handle();
 end
 $body$;
 

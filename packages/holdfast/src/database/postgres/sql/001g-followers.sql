@@ -5,9 +5,9 @@
 create table holdfast_guard.follower (
   resource text primary key references holdfast_guard.mark on delete cascade,
   token bigint not null,
-  -- The name of the lock, and the authority of its tokens.
+  -- The name of the lock, and the backend ID of its tokens.
   name text not null,
-  authority text,
+  backend_id text,
   is_permanent boolean not null
 );
 
@@ -29,20 +29,20 @@ end
 $body$;
 
 -- Returns the advisory key of the follower that this grant replaces, if there is one.
-create function holdfast_guard.find_older_follower(lock text, token bigint, authority text) returns bigint
+create function holdfast_guard.find_older_follower(lock text, token bigint, backend_id text) returns bigint
 language plpgsql security definer set search_path = pg_catalog, pg_temp set enable_seqscan = off set jit = off as $body$
 #variable_conflict use_variable
 begin
   return (select holdfast_guard.follower_key(lock, f.token) from holdfast_guard.follower f
-    where f.resource = lock and f.token < token and (f.authority = authority) is not false);
+    where f.resource = lock and f.token < token and (f.backend_id = backend_id) is not false);
 end
 $body$;
 
 -- Like make_way, for the transactions of a follower.
-create function holdfast_guard.evict_follower(lock text, token bigint, authority text, grace_ms integer)
+create function holdfast_guard.evict_follower(lock text, token bigint, backend_id text, grace_ms integer)
 returns boolean language plpgsql set search_path = pg_catalog, pg_temp set lock_timeout = 0 as $body$
 declare
-  key bigint := holdfast_guard.find_older_follower(lock, token, authority);
+  key bigint := holdfast_guard.find_older_follower(lock, token, backend_id);
   backend integer;
 begin
   if key is null then return true; end if;
@@ -105,10 +105,10 @@ begin
   if not known.is_permanent then
     -- A transaction lock leaves the row alone. If the lock request still exists, that transaction is about to give the name back.
     if not pg_try_advisory_xact_lock_shared(hashtextextended(known.name, 1214)) then
-      setting := holdfast_guard.require_lock_request(lock, known.name, token, known.authority);
+      setting := holdfast_guard.require_lock_request(lock, known.name, token, known.backend_id);
       setting := pg_advisory_xact_lock_shared(hashtextextended(known.name, 1214));
     end if;
-    setting := holdfast_guard.require_lock_request(lock, known.name, token, known.authority);
+    setting := holdfast_guard.require_lock_request(lock, known.name, token, known.backend_id);
   end if;
   setting := set_config('holdfast.followed', concat(current_setting('holdfast.followed', true), '<', hashtextextended(protects, 1214), '>'), true);
   return null;

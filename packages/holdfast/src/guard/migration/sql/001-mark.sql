@@ -1,7 +1,7 @@
 -- The newest migrator, and the backends that were admitted. `mark.ts` explains how they are used.
 create table holdfast_migration.mark (
   is_only boolean primary key default true check (is_only),
-  authority text not null,
+  backend_id text not null,
   token bigint not null,
   session text not null,
   backends jsonb not null default '[]'

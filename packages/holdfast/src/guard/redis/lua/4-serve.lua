@@ -2,14 +2,14 @@
 -- `call.hasGuardKeys`, and the user's. ARGV: `call` as JSON, and each command as its length and words.
 
 -- `RESPONSE` of `scripts.ts` explains these.
-local REJECTED, ACCEPTED, OTHER_AUTHORITY, REPEATED, COMMAND_FAILED = 0, 1, 2, 3, 4
+local REJECTED, ACCEPTED, OTHER_BACKEND, REPEATED, COMMAND_FAILED = 0, 1, 2, 3, 4
 
 local runs = call.run and withRun(redis.call('HGET', KEYS[1], call.run.field), call.run)
 if call.run and call.run.number and not runs then return {REPEATED} end
 local guard, uses = KEYS[call.marks + 1], KEYS[call.marks + 2]
-local authority, floor
-if call.hasGuardKeys then authority, floor = unpack(redis.call('HMGET', guard, 'authority', 'floor')) end
-if authority and call.authority and authority ~= call.authority then return {OTHER_AUTHORITY, authority} end
+local backendId, floor
+if call.hasGuardKeys then backendId, floor = unpack(redis.call('HMGET', guard, 'backendId', 'floor')) end
+if backendId and call.backendId and backendId ~= call.backendId then return {OTHER_BACKEND, backendId} end
 local marks = {}
 for i = 1, call.marks do
   marks[i] = readMark(KEYS[i], floor)
@@ -18,7 +18,7 @@ end
 -- A full Redis refuses only the first write of a script, so the writes that add data come before PERSIST.
 if runs then storeRuns(call.run.field, runs) end
 for i = 1, call.marks do raise(KEYS[i], marks[i]) end
-if call.hasGuardKeys and call.authority and not authority then redis.call('HSET', guard, 'authority', call.authority) end
+if call.hasGuardKeys and call.backendId and not backendId then redis.call('HSET', guard, 'backendId', call.backendId) end
 for i = 1, call.marks do
   if call.refreshMs and tonumber(redis.call('ZSCORE', uses, KEYS[i]) or 0) + call.refreshMs < tonumber(call.atMs) then
     redis.call('ZADD', uses, call.atMs, KEYS[i])
@@ -29,7 +29,7 @@ for i = 1, call.marks do
   -- A script that cleans up may have set an expiry on all keys.
   redis.call('PERSIST', KEYS[i])
 end
-if authority or floor then redis.call('PERSIST', guard) end
+if backendId or floor then redis.call('PERSIST', guard) end
 local responses, at = {ACCEPTED}, 2
 while at <= #ARGV do
   local count = tonumber(ARGV[at])

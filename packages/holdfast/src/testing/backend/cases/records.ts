@@ -119,7 +119,7 @@ export const READS: Cases = {
     await session.apply(put(old, ''), put(store.b, ''));
     const { items } = store.follow((signal) => store.other.followRecords(store.name('a/'), signal));
     await store.until(() => items.length > 0, 'the first update');
-    assert.deepEqual([items[0]!.isWhole, items[0]!.history], [true, session.opened.history]);
+    assert.deepEqual([items[0]!.isWhole, items[0]!.epoch], [true, session.opened.epoch]);
     assert.deepEqual([...replay(items).keys()], [old]);
     await session.apply(put(store.c, ''), put(old, null));
     await session.put(added, '', true);
@@ -177,12 +177,12 @@ async function checkQueries<T>(
   read: (query: Query) => Promise<Page<T>>,
   nameOf: (item: T) => string,
 ): Promise<void> {
-  const { history } = await store.backend.status();
+  const { epoch } = await store.backend.status();
   const prefix = store.name('');
   const expect = async (query: Query, names: readonly string[], hasMore = false): Promise<void> => {
     const page = await read(query);
     const found = page.items.map((item) => nameOf(item).slice(prefix.length));
-    assert.deepEqual([found, page.hasMore, page.history], [names, hasMore, history]);
+    assert.deepEqual([found, page.hasMore, page.epoch], [names, hasMore, epoch]);
   };
   await expect({ exactly: ['é', 'c', 'B', 'a'].map((name) => prefix + name) }, ['é', 'B', 'a']);
   await expect({ exactly: [] }, []);

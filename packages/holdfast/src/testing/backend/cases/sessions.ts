@@ -18,11 +18,11 @@ export const SESSIONS: Cases = {
     const first = await store.session(60_001);
     await first.end();
     const sessions = [first, await store.session(60_001), await store.session(60_001)];
-    const { authority, history } = await store.backend.status();
+    const { backendId, epoch } = await store.backend.status();
     assert.equal(new Set(sessions.map(({ id }) => id)).size, 3);
     for (const { opened } of sessions) {
       assert(opened.id.length <= 64 && opened.ttlMs >= 60_001);
-      assert.deepEqual([opened.authority, opened.history], [authority, history]);
+      assert.deepEqual([opened.backendId, opened.epoch], [backendId, epoch]);
     }
   },
 

@@ -1,4 +1,4 @@
-/** The history number on a real etcd: how it rises, and how a restored cluster is detected. */
+/** The epoch number on a real etcd: how it rises, and how a restored cluster is detected. */
 
 import { cp, rename, rm } from 'node:fs/promises';
 import { join } from 'node:path';
@@ -19,7 +19,7 @@ import type { Kv } from '../../contract.ts';
 import { leaseHex } from '../../model/lease.ts';
 import { tokenAt } from '../../model/token.ts';
 import { open } from '../open.ts';
-import { HistoryRequests } from './requests.ts';
+import { EpochRequests } from './requests.ts';
 
 async function server(): Promise<Etcd> {
   const started = await startEtcd();
@@ -52,18 +52,18 @@ async function grant(kv: Kv, lease: bigint): Promise<Token> {
 }
 
 describe.skipIf(!installed('etcd'))('with a real etcd', () => {
-  it('tokens only rise while many raise the history number and others are granted', async () => {
+  it('tokens only rise while many raise the epoch number and others are granted', async () => {
     const { port } = await server();
     const stores = await Promise.all([1, 2, 3, 4].map(() => kvAt(port)));
     const { id } = await stores[0]!.grantLease({ ttlMs: 60_000 });
-    const raising = [3, 1, 5, 2].map((historyNumber, i) => stores[i]!.raiseHistory(historyNumber));
+    const raising = [3, 1, 5, 2].map((epochNumber, i) => stores[i]!.raiseEpoch(epochNumber));
     const granting = stores.map(async (kv) => {
       const tokens: Token[] = [];
       for (let i = 0; i < 25; i++) tokens.push(await grant(kv, id));
       return tokens;
     });
     const headers = await Promise.all(raising);
-    expect(headers.map(({ historyNumber }, i) => historyNumber >= [3, 1, 5, 2][i]!)).toEqual([
+    expect(headers.map(({ epochNumber }, i) => epochNumber >= [3, 1, 5, 2][i]!)).toEqual([
       true,
       true,
       true,
@@ -77,22 +77,22 @@ describe.skipIf(!installed('etcd'))('with a real etcd', () => {
     expect(last).toBeGreaterThan(Math.max(...headers.map((one) => tokenAt(one, one.revision))));
   });
 
-  it('a client that only renews its lease notices that the history number was raised', async () => {
+  it('a client that only renews its lease notices that the epoch number was raised', async () => {
     const { port } = await server();
     const [idle, other] = [await kvAt(port), await kvAt(port)];
     const { id } = await idle.grantLease({ ttlMs: 60_000 });
-    await other.raiseHistory(1);
-    expect((await idle.keepAlive(id)).header.historyNumber).toBe(1);
+    await other.raiseEpoch(1);
+    expect((await idle.keepAlive(id)).header.epochNumber).toBe(1);
   });
 
-  it('a client that only reads notices that the history number was raised', async () => {
+  it('a client that only reads notices that the epoch number was raised', async () => {
     const { port } = await server();
     const [b, ...idle] = await Promise.all([1, 2, 3, 4].map(() => clientAt(port)));
     const kv = await kvAt(port);
     const { id } = await kv.grantLease({ ttlMs: 60_000 });
-    await kv.raiseHistory(1);
+    await kv.raiseEpoch(1);
     const claim = await b!.unique('invoice').claim('b');
-    // A lock of another etcd client, which stores no history number.
+    // A lock of another etcd client, which stores no epoch number.
     await kv.txn({ success: [{ type: 'put', key: utf8(`l/${leaseHex(id)}`), lease: id }] });
     const newest = await b!.acquire('orders');
     expect((await idle[0]!.backend.status()).lastToken).toBeGreaterThanOrEqual(newest.token);
@@ -101,7 +101,7 @@ describe.skipIf(!installed('etcd'))('with a real etcd', () => {
     newest.ensureHeld();
   });
 
-  it('a grant that fails by its own comparison is distinguished from one that met a higher history number', async () => {
+  it('a grant that fails by its own comparison is distinguished from one that met a higher epoch number', async () => {
     const { port } = await server();
     const [one, other] = [await kvAt(port), await kvAt(port)];
     const { id } = await one.grantLease({ ttlMs: 60_000 });
@@ -111,14 +111,14 @@ describe.skipIf(!installed('etcd'))('with a real etcd', () => {
       success: [{ type: 'put', key, lease: id }],
       failure: [{ type: 'range', key }],
     } as const;
-    await one.raiseHistory(2);
+    await one.raiseEpoch(2);
     const first = await other.txn(lockRequest);
-    expect([first.succeeded, first.header.historyNumber]).toEqual([true, 2]);
+    expect([first.succeeded, first.header.epochNumber]).toEqual([true, 2]);
     const second = await one.txn(lockRequest);
     expect([second.succeeded, second.results[0]?.type]).toEqual([false, 'range']);
   });
 
-  it('a store that was reset is refused until the history number is raised above', async () => {
+  it('a store that was reset is refused until the epoch number is raised above', async () => {
     const etcd = await server();
     const kv = await kvAt(etcd.port);
     const { id } = await kv.grantLease({ ttlMs: 60_000 });
@@ -128,24 +128,24 @@ describe.skipIf(!installed('etcd'))('with a real etcd', () => {
     await rm(join(etcd.directory, 'data'), { recursive: true });
     const reset = await etcd.restart();
     onTestFinished(() => reset.stop());
-    const regressed = { code: 'history-regressed' };
+    const regressed = { code: 'epoch-regressed' };
     await expect(kv.range({ key: utf8('x') })).rejects.toMatchObject(regressed);
     // Calls stay refused, even after the revision has caught up.
     const fresh = await kvAt(reset.port);
     for (let i = 0; i < 10; i++) await fresh.txn({ success: [{ type: 'put', key: utf8('x') }] });
     await expect(grant(kv, id)).rejects.toMatchObject(regressed);
     await expect(kv.keepAlive(id)).rejects.toMatchObject(regressed);
-    await kv.raiseHistory(1);
+    await kv.raiseEpoch(1);
     const lease = await kv.grantLease({ ttlMs: 60_000 });
     expect(await grant(kv, lease.id)).toBeGreaterThan(before);
     // A client that had seen nothing notices it with its next grant.
     expect(await grant(fresh, lease.id)).toBeGreaterThan(before);
   });
 
-  it('after a restore the history number rises above the restored one, and all clients read again', async () => {
+  it('after a restore the epoch number rises above the restored one, and all clients read again', async () => {
     const etcd = await server();
     const [data, backup] = ['data', 'backup'].map((name) => join(etcd.directory, name));
-    await (await kvAt(etcd.port)).raiseHistory(1);
+    await (await kvAt(etcd.port)).raiseEpoch(1);
     await etcd.kill();
     await cp(data!, backup!, { recursive: true });
     const original = await etcd.restart();
@@ -168,34 +168,34 @@ describe.skipIf(!installed('etcd'))('with a real etcd', () => {
     await rename(backup!, data!);
     const restored = await original.restart();
     onTestFinished(() => restored.stop());
-    expect((await kv!.raiseHistory(1)).historyNumber).toBe(2);
+    expect((await kv!.raiseEpoch(1)).epochNumber).toBe(2);
     const lease = await kv!.grantLease({ ttlMs: 60_000 });
     expect(await grant(kv!, lease.id)).toBeGreaterThan(before);
     for (const iterator of events) {
       await expect(iterator.next()).rejects.toMatchObject({ code: 'compacted' });
     }
-    // The other clients accept the history, too, without a call of their own.
+    // The other clients accept the epoch, too, without a call of their own.
     expect(await grant(other!, lease.id)).toBeGreaterThan(before);
   });
 
-  it('a watch that has seen lost revisions accepts a history number that another call adopts meanwhile', async () => {
+  it('a watch that has seen lost revisions accepts an epoch number that another call adopts meanwhile', async () => {
     const { port } = await server();
-    using readEnd = vi.spyOn(HistoryRequests.prototype, 'readEnd');
+    using readEnd = vi.spyOn(EpochRequests.prototype, 'readEnd');
     const kv = await kvAt(port);
-    const requests = readEnd.mock.contexts[0] as HistoryRequests;
-    await (await kvAt(port)).raiseHistory(1);
+    const requests = readEnd.mock.contexts[0] as EpochRequests;
+    await (await kvAt(port)).raiseEpoch(1);
     // As `Watches` does when it resumes.
     await Promise.all([requests.readEnd(), requests.readEnd(1_000)]);
-    expect((await kv.status()).header.historyNumber).toBe(1);
+    expect((await kv.status()).header.epochNumber).toBe(1);
   });
 
-  it('a transaction runs again in a new history, in which its revisions may be those of other values', async () => {
+  it('a transaction runs again in a new epoch, in which its revisions may be those of other values', async () => {
     const { port } = await server();
     const [locks, operator] = [await clientAt(port), await kvAt(port)];
     let runs = 0;
     await locks.transact(async (transaction) => {
       await transaction.get('k');
-      if (++runs === 1) await operator.raiseHistory(1);
+      if (++runs === 1) await operator.raiseEpoch(1);
       transaction.put('k', `run ${runs}`);
     });
     expect((await locks.cell('k').get())?.value).toEqual('run 2');
@@ -206,14 +206,14 @@ describe.skipIf(!installed('etcd'))('with a real etcd', () => {
     const [data, backup] = ['data', 'backup'].map((name) => join(etcd.directory, name));
     await etcd.kill();
     await cp(data!, backup!, { recursive: true });
-    const restore = async (historyNumber: number): Promise<void> => {
+    const restore = async (epochNumber: number): Promise<void> => {
       await etcd.kill();
       await rm(data!, { recursive: true });
       await cp(backup!, data!, { recursive: true });
       const restored = await etcd.restart();
       onTestFinished(() => restored.stop());
       etcd = restored;
-      await (await kvAt(etcd.port)).raiseHistory(historyNumber);
+      await (await kvAt(etcd.port)).raiseEpoch(epochNumber);
     };
     await restore(1);
     const idle = await kvAt(etcd.port);
@@ -226,13 +226,13 @@ describe.skipIf(!installed('etcd'))('with a real etcd', () => {
     expect(await grant(idle, id)).toBeGreaterThan(before);
   });
 
-  it('a client that has not noticed the new history yet cannot renew an owned lock of the old one', async () => {
+  it('a client that has not noticed the new epoch yet cannot renew an owned lock of the old one', async () => {
     const etcd = await server();
     const [first, second] = [await clientAt(etcd.port), await clientAt(etcd.port)];
     await second.acquire('other');
     const terms = { owner: 'ann', ttl: '10m' };
     await first.ownedLocks.acquire('a', terms);
-    await (await kvAt(etcd.port)).raiseHistory(1);
+    await (await kvAt(etcd.port)).raiseEpoch(1);
     await expect(second.ownedLocks.renew('a', terms)).rejects.toMatchObject({ code: 'lock-lost' });
     expect((await second.inspect('a')).holder).toMatchObject({ generation: 1 });
   });
@@ -243,14 +243,14 @@ describe.skipIf(!installed('etcd'))('with a real etcd', () => {
     onTestFinished(() => proxy.close());
     const kv = await kvAt(proxy.port);
     await using client = await connect(etcdBackend(kv), { log: () => {} });
-    await (await kvAt(restored.port)).raiseHistory(1);
+    await (await kvAt(restored.port)).raiseEpoch(1);
     proxy.target = restored.port;
     proxy.cut();
     await expect.poll(() => kv.leaseInfo(1n).catch(({ code }) => code)).toBe('lease-not-found');
-    expect((await client.acquire('a', { waitTimeout: '20s' })).session.history).toBe('1');
+    expect((await client.acquire('a', { waitTimeout: '20s' })).session.epoch).toBe('1');
   });
 
-  it('a history number that rises while a candidate waits ends the term, and the next ones have higher tokens', async () => {
+  it('an epoch number that rises while a candidate waits ends the term, and the next ones have higher tokens', async () => {
     const { port } = await server();
     const [a, b] = await Promise.all(
       ['a', 'b'].map((holder) => clientAt(port, { holder, ttl: '3s' })),
@@ -258,7 +258,7 @@ describe.skipIf(!installed('etcd'))('with a real etcd', () => {
     const first = await a!.election('e').campaign();
     const waiting = b!.election('e').campaign();
     while ((await a!.inspect('e')).waiters.length < 1) await turn();
-    await (await kvAt(port)).raiseHistory(1);
+    await (await kvAt(port)).raiseEpoch(1);
     const second = await waiting;
     expect(second.token).toBeGreaterThan(first.token);
     // This holds for a client that has written nothing since, too.
@@ -298,11 +298,11 @@ describe.skipIf(!installed('etcd'))('with a real etcd', () => {
     proxy.target = other.port;
     proxy.cut();
     const failure = await eventually(() => kv.range({ key: utf8('x') }));
-    expect(failure).toMatchObject({ code: 'history-regressed' });
+    expect(failure).toMatchObject({ code: 'epoch-regressed' });
     expect(String(failure)).toContain('another cluster');
     proxy.target = one.port;
     proxy.cut();
-    await answered(() => kv.range({ key: utf8('x') }), ['unavailable', 'history-regressed']);
+    await answered(() => kv.range({ key: utf8('x') }), ['unavailable', 'epoch-regressed']);
   });
 });
 

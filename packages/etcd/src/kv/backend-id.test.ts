@@ -1,4 +1,4 @@
-/** How a client finds the name of its authority. */
+/** How a client finds the backend ID. */
 
 import { expect, it } from 'vitest';
 import { connect } from '../../../holdfast/src/client/client.ts';
@@ -10,12 +10,12 @@ import { openMemoryKv } from './memory/kv.ts';
 it('a client that may not read the name gets grants without it, and a warning', async () => {
   await using kv = await openMemoryKv();
   const refusing = Object.assign(new KvWrapper(kv), {
-    authorityName: () => Promise.reject(new HoldfastError('permission-denied', 'refused')),
+    backendId: () => Promise.reject(new HoldfastError('permission-denied', 'refused')),
   });
   const warnings: string[] = [];
   await using locks = await connect(etcdBackend(refusing), {
     log: (_, text) => void warnings.push(text),
   });
-  expect((await locks.acquire('x')).authorityName).toBeUndefined();
-  expect(warnings).toEqual([expect.stringContaining('no authority name')]);
+  expect((await locks.acquire('x')).backendId).toBeUndefined();
+  expect(warnings).toEqual([expect.stringContaining('no backend ID')]);
 });

@@ -1,10 +1,10 @@
--- Detects that Redis has lost data, and begins a new history. Tokens follow the clock, so they also rise across a loss
+-- Detects that Redis has lost data, and begins a new epoch. Tokens follow the clock, so they also rise across a loss
 -- that is not detected.
 
 local FORMAT = '3'
 -- After a loss, nothing is granted for the longest TTL that was in use during the last hour.
 local GRACE_MS_MAX, GRACE_MS_UNKNOWN, TTL_MEMORY_MS = 60000, 10000, 3600000
--- If the clock is behind the known tokens, it gives no bound for the lost ones. A new history then skips this many
+-- If the clock is behind the known tokens, it gives no bound for the lost ones. A new epoch then skips this many
 -- tokens, which equals ten seconds.
 local TOKEN_GAP = 1000000
 
@@ -36,8 +36,8 @@ local function newId()
   return redis.sha1hex(concat({ meta.runId or '', DATA, time[1], time[2], meta.ids }, ' ')):sub(1, 16)
 end
 
-local function beginHistory(above)
-  meta.history, meta.lastToken = newId(), math.max(meta.lastToken, above)
+local function beginEpoch(above)
+  meta.epoch, meta.lastToken = newId(), math.max(meta.lastToken, above)
 end
 
 local function rememberTtl(ttlMs)
@@ -79,7 +79,7 @@ local function loadStore()
   local padding = string.rep(' ', 256)
   call('HSET', DATA, 'format', FORMAT, 'padding', padding)
   call('ZADD', INDEX, 0, '', 0, padding)
-  meta = meta or { authority = request.seen.authority, lastToken = 0, ids = 0, changes = 0, graceUntil = 0, now = 0, aheadMs = 0 }
+  meta = meta or { backendId = request.seen.backendId, lastToken = 0, ids = 0, changes = 0, graceUntil = 0, now = 0, aheadMs = 0 }
   meta.forgotten = meta.changes
   return isEvicted
 end
@@ -116,9 +116,9 @@ local function pauseGrants(seen)
   meta.graceUntil = math.max(meta.graceUntil, fromMs + (meta.ttlMs or GRACE_MS_UNKNOWN))
 end
 
--- Begins a new history if there is a sign of a loss. `seen` is the state of Redis in the last answer that this client
+-- Begins a new epoch if there is a sign of a loss. `seen` is the state of Redis in the last answer that this client
 -- has got.
-local function checkHistory(seen)
+local function checkEpoch(seen)
   if role and role ~= 'master' then error({ err = 'READONLY this is a replica' }) end
   local isEvicted = loadStore()
   local writtenAt = meta.now
@@ -127,17 +127,17 @@ local function checkHistory(seen)
   save('meta', meta)
 
   local seenToken = seen.token or 0
-  local isBehind = seenToken > meta.lastToken and (seen.history == meta.history or seenToken >= clockToken)
+  local isBehind = seenToken > meta.lastToken and (seen.epoch == meta.epoch or seenToken >= clockToken)
   local isOtherServer = hasServerChanged()
   local isLoss = isOtherServer or isEvicted or isBehind
-  if isLoss or not meta.history then
-    local startedAt = (isOtherServer or not meta.history) and not isEvicted and not wasPromoted() and readStartTime()
+  if isLoss or not meta.epoch then
+    local startedAt = (isOtherServer or not meta.epoch) and not isEvicted and not wasPromoted() and readStartTime()
     meta.lostAt, meta.startedAt = now, startedAt and writtenAt <= startedAt and startedAt or nil
     local known = math.max(meta.lastToken, seenToken)
-    beginHistory(known < clockToken and clockToken or known + TOKEN_GAP + clockToken % TOKEN_GAP)
+    beginEpoch(known < clockToken and clockToken or known + TOKEN_GAP + clockToken % TOKEN_GAP)
   end
-  -- An empty Redis may be new. It has lost its data if a client knows an earlier history.
-  if isLoss or (meta.lostAt and seen.history and seen.history ~= meta.history) then pauseGrants(seen) end
+  -- An empty Redis may be new. It has lost its data if a client knows an earlier epoch.
+  if isLoss or (meta.lostAt and seen.epoch and seen.epoch ~= meta.epoch) then pauseGrants(seen) end
 end
 
 -- Stores when the short path may run: on this server, until the next row is due, but not during a pause or if the clock
@@ -145,11 +145,11 @@ end
 local function saveGate()
   local untilMs = now < meta.graceUntil and 0 or (meta.dueAt or now) - meta.aheadMs
   local idLine, isFollowed = 'master_replid:' .. (meta.replicationId or 'unknown'), (meta.followedUntil or 0) >= now
-  saveValues('gate', meta.lastToken, meta.history, idLine, wallMs, untilMs, isFollowed)
+  saveValues('gate', meta.lastToken, meta.epoch, idLine, wallMs, untilMs, isFollowed)
 end
 
 local function isLive(session)
-  return session and session.history == meta.history and session.expiresAt > now
+  return session and session.epoch == meta.epoch and session.expiresAt > now
 end
 
 -- Moves the time at which a row needs attention. Either time may be missing. No row is due before `meta.dueAt`.

@@ -1,24 +1,24 @@
-/** Conformance cases for a new history, and for what the sessions of an older one may still do. */
+/** Conformance cases for a new epoch, and for what the sessions of an older one may still do. */
 import assert from 'node:assert/strict';
 import type { Status } from '../../../backend/contract.ts';
 import { type Cases, expectLost, put, retry, type TestStore, write } from '../test-store.ts';
 import { replay } from './records.ts';
 
 async function begin({ other }: TestStore): Promise<Status> {
-  const { history } = await retry(() => other.status());
-  return await retry(() => other.beginHistory({ after: history, above: 1 }));
+  const { epoch } = await retry(() => other.status());
+  return await retry(() => other.beginEpoch({ after: epoch, above: 1 }));
 }
 
-export const NEW_HISTORY: Cases = {
+export const NEW_EPOCH: Cases = {
   async 'tokens and versions go on above the given token'(store) {
     const before = await retry(() => store.backend.status());
     const above = before.lastToken + 1e9;
-    const status = await retry(() => store.other.beginHistory({ after: before.history, above }));
-    assert(status.history !== before.history && status.lastToken >= above);
-    assert.equal(status.authority, before.authority);
+    const status = await retry(() => store.other.beginEpoch({ after: before.epoch, above }));
+    assert(status.epoch !== before.epoch && status.lastToken >= above);
+    assert.equal(status.backendId, before.backendId);
     const { token, session } = await store.request(store.a);
     assert(token > above && (await session.put(store.b, '')) > above);
-    assert.equal(session.opened.history, status.history);
+    assert.equal(session.opened.epoch, status.epoch);
   },
 
   async 'a low token lowers nothing, and records stay'(store) {
@@ -31,18 +31,18 @@ export const NEW_HISTORY: Cases = {
     await session.expect(put(key, 'new', { expect: [{ key, version }] }), 'written');
   },
 
-  async 'a request can name the authority, and its late copy does nothing'(store) {
+  async 'a request can set the backend ID, and its late copy does nothing'(store) {
     const request = {
-      after: (await retry(() => store.backend.status())).history,
+      after: (await retry(() => store.backend.status())).epoch,
       above: 1,
-      authority: '0123456789abcdef',
+      backendId: '0123456789abcdef',
     };
-    const { history } = await retry(() => store.backend.beginHistory(request));
+    const { epoch } = await retry(() => store.backend.beginEpoch(request));
     const session = await store.session();
     const status = await retry(() =>
-      store.other.beginHistory({ ...request, authority: 'fedcba9876543210' }),
+      store.other.beginEpoch({ ...request, backendId: 'fedcba9876543210' }),
     );
-    assert.deepEqual([status.history, status.authority], [history, request.authority]);
+    assert.deepEqual([status.epoch, status.backendId], [epoch, request.backendId]);
     await session.renew();
   },
 
@@ -95,9 +95,9 @@ export const NEW_HISTORY: Cases = {
   async 'a follower gets all records again'(store) {
     const { items } = store.follow((signal) => store.backend.followRecords(store.a, signal));
     await store.until(() => items.length > 0, 'the first update');
-    const { history } = await begin(store);
+    const { epoch } = await begin(store);
     const version = await (await store.session()).put(store.a, '');
     await store.until(() => replay(items).get(store.a)?.version === version, 'the record');
-    assert(items.find((update) => update.history === history)?.isWhole);
+    assert(items.find((update) => update.epoch === epoch)?.isWhole);
   },
 };

@@ -1,6 +1,6 @@
 import { expect, onTestFinished, test, vi } from 'vitest';
 import { open } from './backend/memory.ts';
-import { isTestAuthority } from './test-authority.ts';
+import { isTestBackendId } from './test-backend-id.ts';
 
 test.each([
   ['development', true],
@@ -10,5 +10,5 @@ test.each([
   onTestFinished(() => void vi.unstubAllEnvs());
   const backend = await open('memory:');
   onTestFinished(() => backend.close());
-  expect(isTestAuthority((await backend.status()).authority)).toBe(isTest);
+  expect(isTestBackendId((await backend.status()).backendId)).toBe(isTest);
 });

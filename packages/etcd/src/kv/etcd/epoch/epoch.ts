@@ -3,8 +3,8 @@
  *
  * A restored etcd has lower revisions and would grant the same tokens again. It is detected by another
  * cluster id, or by a linearizable answer with a lower revision than one that was seen before the request was
- * sent. Then all calls fail until this client or another one raises the history number. See `comparison.ts` for how the
- * history number is stored.
+ * sent. Then all calls fail until this client or another one raises the epoch number. See `comparison.ts` for how the
+ * epoch number is stored.
  *
  * Another cluster id can also mean that a wrong server was started at the address. So calls also continue
  * when the cluster with the known id answers again, unless its own revision has decreased.
@@ -15,7 +15,7 @@ import { withOutcome } from 'holdfast/backend';
 import { type Bytes, text } from 'holdfast/internal';
 import { headerToModel } from '../../../wire/messages/convert.ts';
 import type { ResponseHeader } from '../../../wire/messages/gen/rpc.ts';
-import { HISTORY_KEY } from '../../model/own-keys.ts';
+import { EPOCH_KEY } from '../../model/own-keys.ts';
 import { tokenAt } from '../../model/token.ts';
 import type { Compare, Header, KeyValue, Revision } from '../../model/transaction.ts';
 
@@ -23,47 +23,47 @@ import type { Compare, Header, KeyValue, Revision } from '../../model/transactio
 export interface RequestStart {
   /** The newest revision that it had seen. */
   readonly seen: Revision;
-  /** The number of restored histories that it had accepted. */
+  /** The number of restored epochs that it had accepted. */
   readonly accepted: number;
-  /** The newest history number that it had seen. */
-  readonly historyNumber: number;
+  /** The newest epoch number that it had seen. */
+  readonly epochNumber: number;
 }
 
-/** The value of the key of the history number. */
-export type StoredHistory = Pick<KeyValue, 'value' | 'modRevision'>;
+/** The value of the key of the epoch number. */
+export type StoredEpoch = Pick<KeyValue, 'value' | 'modRevision'>;
 
-export function decodeHistory(kv: StoredHistory | undefined): {
-  historyNumber: number;
+export function decodeEpoch(kv: StoredEpoch | undefined): {
+  epochNumber: number;
   tokenOffset: number;
 } {
-  const [, historyNumber = 0, tokenOffset = 0] = (kv && /^(\d+) (\d+)$/.exec(text(kv.value))) ?? [];
-  return { historyNumber: Number(historyNumber), tokenOffset: Number(tokenOffset) };
+  const [, epochNumber = 0, tokenOffset = 0] = (kv && /^(\d+) (\d+)$/.exec(text(kv.value))) ?? [];
+  return { epochNumber: Number(epochNumber), tokenOffset: Number(tokenOffset) };
 }
 
-export class History {
-  /** Whether the server sends its history number in every header, as Holdfast servers do. */
-  readonly serverSendsHistory: boolean;
+export class Epoch {
+  /** Whether the server sends its epoch number in every header, as Holdfast servers do. */
+  readonly serverSendsEpoch: boolean;
   #clusterId: bigint | undefined;
   #seen: Revision = 0;
-  #historyNumber = 0;
+  #epochNumber = 0;
   #tokenOffset = 0;
   #highestToken: Token = 0;
-  #storedHistory: Bytes | undefined;
-  /** Set when the revision of the known cluster has decreased. Only a higher history number clears it. */
+  #storedEpoch: Bytes | undefined;
+  /** Set when the revision of the known cluster has decreased. Only a higher epoch number clears it. */
   #regressed: HoldfastError | undefined;
-  /** Set while the answers come from another cluster, or from a server with an older history than the client has seen. */
+  /** Set while the answers come from another cluster, or from a server with an older epoch than the client has seen. */
   #replaced: HoldfastError | undefined;
   #accepted = 0;
 
-  constructor(serverSendsHistory: boolean) {
-    this.serverSendsHistory = serverSendsHistory;
+  constructor(serverSendsEpoch: boolean) {
+    this.serverSendsEpoch = serverSendsEpoch;
   }
 
-  get historyNumber(): number {
-    return this.#historyNumber;
+  get epochNumber(): number {
+    return this.#epochNumber;
   }
 
-  /** The highest token that this client has seen, in any history. */
+  /** The highest token that this client has seen, in any epoch. */
   get highestToken(): Token {
     return this.#highestToken;
   }
@@ -76,20 +76,20 @@ export class History {
     return this.#regressed ?? this.#replaced;
   }
 
-  /** The lowest number with which a restored history is accepted; 0 if there was no restore. */
+  /** The lowest number with which a restored epoch is accepted; 0 if there was no restore. */
   get numberWanted(): number {
-    return this.regressed ? this.#historyNumber + 1 : 0;
+    return this.regressed ? this.#epochNumber + 1 : 0;
   }
 
   /** Call before a request is sent. */
   begin(): RequestStart {
-    return { seen: this.#seen, accepted: this.#accepted, historyNumber: this.#historyNumber };
+    return { seen: this.#seen, accepted: this.#accepted, epochNumber: this.#epochNumber };
   }
 
   /** Converts and checks the header of a linearizable answer to a request that was sent at `start`. */
   confirm(header: ResponseHeader | undefined, start: RequestStart): Header {
     const own = this.header(header);
-    // A new history was accepted meanwhile. `start` or this answer belongs to the old one, so the checks are skipped.
+    // A new epoch was accepted meanwhile. `start` or this answer belongs to the old one, so the checks are skipped.
     if (start.accepted !== this.#accepted) return own;
     const clusterId = header?.clusterId ?? 0n;
     this.#clusterId ??= clusterId;
@@ -98,9 +98,9 @@ export class History {
         'another cluster answers at this address. Was the server started in another folder? ' +
           'If the cluster was restored from a backup,',
       );
-    } else if (this.serverSendsHistory && own.historyNumber < start.historyNumber) {
+    } else if (this.serverSendsEpoch && own.epochNumber < start.epochNumber) {
       this.#replaced = this.#regressedError(
-        'a server with an older history answers at this address. If the store was restored,',
+        'a server with an older epoch answers at this address. If the store was restored,',
       );
     } else if (own.revision < start.seen) {
       const how = `its revision is ${own.revision}, and was ${start.seen} before`;
@@ -118,19 +118,19 @@ export class History {
   /** Converts the header of a watch, a renewal or a serializable read. It may be old, so it is not checked. */
   header(header: ResponseHeader | undefined): Header {
     const own = headerToModel(header);
-    if (!this.serverSendsHistory) return this.headerAt(own.revision);
-    // Only `accept` adopts the number of a replacement history. Adopting it earlier would raise `numberWanted`.
-    if (own.historyNumber > this.#historyNumber && this.#continuesWith(header))
-      this.#historyNumber = own.historyNumber;
+    if (!this.serverSendsEpoch) return this.headerAt(own.revision);
+    // Only `accept` adopts the number of a replacement epoch. Adopting it earlier would raise `numberWanted`.
+    if (own.epochNumber > this.#epochNumber && this.#continuesWith(header))
+      this.#epochNumber = own.epochNumber;
     return own;
   }
 
-  /** Adds the stored history number and offset to a revision of etcd. */
+  /** Adds the stored epoch number and offset to a revision of etcd. */
   headerAt(revision: Revision): Header {
-    const historyNumber = this.#historyNumber;
+    const epochNumber = this.#epochNumber;
     return this.#tokenOffset
-      ? { revision, historyNumber, tokenOffset: this.#tokenOffset }
-      : { revision, historyNumber };
+      ? { revision, epochNumber, tokenOffset: this.#tokenOffset }
+      : { revision, epochNumber };
   }
 
   #continuesWith(header: ResponseHeader | undefined): boolean {
@@ -138,26 +138,26 @@ export class History {
     return isSameCluster && !this.regressed && headerToModel(header).revision >= this.#seen;
   }
 
-  /** Sets the history number and the token offset from the current value of their key. */
-  adoptHistory(kv: StoredHistory | undefined): void {
-    this.#storedHistory = kv?.value;
-    const { historyNumber, tokenOffset } = decodeHistory(kv);
-    if (historyNumber < this.#historyNumber) return;
-    this.#historyNumber = historyNumber;
+  /** Sets the epoch number and the token offset from the current value of their key. */
+  adoptEpoch(kv: StoredEpoch | undefined): void {
+    this.#storedEpoch = kv?.value;
+    const { epochNumber, tokenOffset } = decodeEpoch(kv);
+    if (epochNumber < this.#epochNumber) return;
+    this.#epochNumber = epochNumber;
     this.#tokenOffset = tokenOffset;
   }
 
   /**
-   * A comparison that fails if the history number was raised since this client read it. It compares the value, because
+   * A comparison that fails if the epoch number was raised since this client read it. It compares the value, because
    * the key's revision may repeat after a restore.
    */
-  historyUnchanged(): Compare {
-    const value = this.#storedHistory;
-    if (value) return { key: HISTORY_KEY, target: 'value', result: '=', value };
-    return { key: HISTORY_KEY, target: 'mod', result: '=', value: 0 };
+  epochUnchanged(): Compare {
+    const value = this.#storedEpoch;
+    if (value) return { key: EPOCH_KEY, target: 'value', result: '=', value };
+    return { key: EPOCH_KEY, target: 'mod', result: '=', value: 0 };
   }
 
-  /** Accepts the current history after its number was raised. */
+  /** Accepts the current epoch after its number was raised. */
   accept(header: ResponseHeader | undefined): void {
     this.#regressed = undefined;
     this.#replaced = undefined;
@@ -169,6 +169,6 @@ export class History {
 
   #regressedError(what: string): HoldfastError {
     const message = `${what} run holdfast store advance --above ${this.#highestToken}`;
-    return new HoldfastError('history-regressed', message);
+    return new HoldfastError('epoch-regressed', message);
   }
 }

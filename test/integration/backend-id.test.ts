@@ -1,10 +1,10 @@
-/** Tests how guards treat grants of an authority that they do not know. */
+/** Tests how guards treat grants of a backend that they do not know. */
 import { mkdtempSync, rmSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { afterEach, beforeEach, describe, expect, it } from 'vitest';
 import {
-  AuthorityService,
+  ExtensionsService,
   AuthService,
   KVService,
 } from '../../packages/etcd/src/wire/messages/methods.ts';
@@ -16,7 +16,7 @@ import {
 import { copy } from '../../packages/holdfast/src/backend/copy.ts';
 import { openMemoryBackend } from '../../packages/holdfast/src/backend/memory.ts';
 import { utf8 } from '../../packages/holdfast/src/base/bytes.ts';
-import { beginHistory } from '../../packages/holdfast/src/cli/store/begin-history.ts';
+import { beginEpoch } from '../../packages/holdfast/src/cli/store/begin-epoch.ts';
 import { connect, type LockClient } from '../../packages/holdfast/src/client/client.ts';
 import type { Grant } from '../../packages/holdfast/src/client/grant.ts';
 import { type FileGuard, guardFiles } from '../../packages/holdfast/src/guard/file/index.ts';
@@ -24,7 +24,7 @@ import { type FileGuard, guardFiles } from '../../packages/holdfast/src/guard/fi
 let root: string;
 const closing: (() => Promise<unknown>)[] = [];
 beforeEach(() => {
-  root = mkdtempSync(join(tmpdir(), 'holdfast-authority-'));
+  root = mkdtempSync(join(tmpdir(), 'holdfast-backend-id-'));
 });
 afterEach(async () => {
   for (const close of closing.splice(0).reverse()) await close();
@@ -59,24 +59,24 @@ describe('locks that were deleted while the guarded data stayed', () => {
 
   it('grants of a new store are refused with instructions, whatever their token', async () => {
     const grant = await (await client(store())).acquire('orders');
-    const { lock, authorityName } = grant;
-    for (const shown of [grant, { lock, authorityName, token: old.token + 100 }]) {
+    const { lock, backendId } = grant;
+    for (const shown of [grant, { lock, backendId, token: old.token + 100 }]) {
       await expect(
         directory.withFence(shown, (dir) => dir.write('a.txt', 'new')),
       ).rejects.toMatchObject({
         code: 'backend-mismatch',
         message: expect.stringMatching(
-          `holdfast store copy OLD NEW.*holdfast store adopt STORE ${old.authorityName}`,
+          `holdfast store copy OLD NEW.*holdfast store adopt STORE ${old.backendId}`,
         ),
       });
     }
-    // Control: without the name of the authority, a higher token is accepted, whoever issued it.
+    // Control: without the backend ID, a higher token is accepted, whoever issued it.
     await directory.withFence({ lock, token: old.token + 100 }, (dir) => dir.write('a.txt', 'new'));
   });
 
   it('a new store that took the place of the old one goes on above its tokens', async () => {
     const operator = await client(store());
-    await beginHistory(store(), { authority: old.authorityName, above: 0 });
+    await beginEpoch(store(), { backendId: old.backendId, above: 0 });
     await operator.close();
     const grant = await (await client(store())).acquire('orders');
     expect(grant.token).toBeGreaterThan(old.token);
@@ -86,7 +86,7 @@ describe('locks that were deleted while the guarded data stayed', () => {
   });
 });
 
-it('a copy of the store is the same authority, with higher tokens', async () => {
+it('a copy of the store is the same backend, with higher tokens', async () => {
   const [source, target] = [openMemoryBackend(), openMemoryBackend()];
   closing.push(() => Promise.all([source.close(), target.close()]));
   await using guard = await guardFiles(join(root, 'data'), { lock: 'x' });
@@ -106,13 +106,13 @@ describe('a server with users', () => {
     await fixture.withAccessControl();
   });
 
-  it('reports one authority name to all its users, and a different one to each tenant', async () => {
+  it('reports one backend ID to all its users, and a different one to each tenant', async () => {
     const root = await fixture.as('root');
     await root.unary(AuthService.UserAdd, { name: 'acme/ann', password: PASSWORDS.ann });
     const nameFor = async (user: string, password: string): Promise<string | undefined> => {
       const login = `${encodeURIComponent(user)}:${password}`;
       const locks = await client(`etcd://${login}@127.0.0.1:${fixture.server.port}`);
-      return (await locks.backend.status()).authority;
+      return (await locks.backend.status()).backendId;
     };
     const own = await nameFor('root', PASSWORDS.root);
     expect(own).toMatch(/^[0-9a-f]{16}$/);
@@ -125,9 +125,9 @@ describe('a server with users', () => {
     const [root, ann] = [await fixture.as('root'), await fixture.as('ann')];
     const permit = (range: { key: Uint8Array; rangeEnd: Uint8Array }) =>
       root.unary(AuthService.RoleGrantPermission, { name: 'ab', perm: { permType: 2, ...range } });
-    const name = async () => (await ann.unary(AuthorityService.Identify, {})).name;
+    const name = async () => (await ann.unary(ExtensionsService.Identify, {})).name;
     const own = await name();
-    const key = utf8('.holdfast/authority');
+    const key = utf8('.holdfast/backend-id');
     const put = { key, value: utf8('other') };
     await permit({ key: utf8('.holdfast/'), rangeEnd: utf8('.holdfast0') });
     expect(await refusedCall(ann, KVService.Put, put)).toMatchObject({ code: 7 });

@@ -1,35 +1,35 @@
 /**
- * The name that identifies an authority to guards.
+ * The name that identifies a backend to guards.
  *
- * Tokens of different authorities cannot be compared. A store that was created by mistake, as in the wrong
+ * Tokens of different backends cannot be compared. A store that was created by mistake, as in the wrong
  * folder, has higher tokens than the real one and would fence it out. So each store has a random name, every
- * grant contains it, and a guard refuses the grants of another authority. Copies and backups keep the name.
+ * grant contains it, and a guard refuses the grants of another backend. Copies and backups keep the name.
  */
 
 import type { Random } from 'holdfast/backend';
 import { text, toHex, utf8 } from 'holdfast/internal';
 import type { Kv } from './contract.ts';
-import { AUTHORITY_KEY } from './model/own-keys.ts';
+import { BACKEND_ID_KEY } from './model/own-keys.ts';
 import type { RangeOperation } from './model/transaction.ts';
 
-const READ: RangeOperation = { type: 'range', key: AUTHORITY_KEY };
+const READ: RangeOperation = { type: 'range', key: BACKEND_ID_KEY };
 
 /** Creates the name if the store has none. */
-export async function readOrCreateAuthorityName({
+export async function readOrCreateBackendId({
   kv,
   random,
 }: {
   readonly kv: Kv;
   readonly random: Random;
 }): Promise<string> {
-  const known = await kv.authorityName?.();
+  const known = await kv.backendId?.();
   if (known) return known;
   const { kvs } = await kv.range(READ);
   if (kvs[0]) return text(kvs[0].value);
   const name = toHex(random.bytes(8));
   const { succeeded, results } = await kv.txn({
-    compare: [{ key: AUTHORITY_KEY, target: 'create', result: '=', value: 0 }],
-    success: [{ type: 'put', key: AUTHORITY_KEY, value: utf8(name) }],
+    compare: [{ key: BACKEND_ID_KEY, target: 'create', result: '=', value: 0 }],
+    success: [{ type: 'put', key: BACKEND_ID_KEY, value: utf8(name) }],
     failure: [READ],
   });
   const [first] = results;
@@ -37,6 +37,6 @@ export async function readOrCreateAuthorityName({
   return stored ? text(stored.value) : name;
 }
 
-export async function writeAuthorityName(kv: Kv, name: string): Promise<void> {
-  await kv.txn({ success: [{ type: 'put', key: AUTHORITY_KEY, value: utf8(name) }] });
+export async function writeBackendId(kv: Kv, name: string): Promise<void> {
+  await kv.txn({ success: [{ type: 'put', key: BACKEND_ID_KEY, value: utf8(name) }] });
 }

@@ -2,9 +2,9 @@
 import { describe, expect, onTestFinished, test } from 'vitest';
 import { utf8 } from '../../../../../holdfast/src/base/bytes.ts';
 import { openMemoryKv } from '../../memory/kv.ts';
-import { HISTORY_KEY } from '../../model/own-keys.ts';
+import { EPOCH_KEY } from '../../model/own-keys.ts';
 import type { Compare, Operation, TxnRequest } from '../../model/transaction.ts';
-import { compareHistory } from './comparison.ts';
+import { compareEpoch } from './comparison.ts';
 
 const OPERATIONS_MAX = 8;
 const key = utf8('k');
@@ -25,19 +25,19 @@ describe.each([
   async function run(txn: TxnRequest, knownNumber: string) {
     const kv = await openMemoryKv({ operationsMax: OPERATIONS_MAX });
     onTestFinished(() => kv.close());
-    await kv.txn({ success: [{ type: 'put', key: HISTORY_KEY, value: utf8('2') }] });
-    const historyNumber: Compare = {
-      key: HISTORY_KEY,
+    await kv.txn({ success: [{ type: 'put', key: EPOCH_KEY, value: utf8('2') }] });
+    const epochNumber: Compare = {
+      key: EPOCH_KEY,
       target: 'value',
       result: '=',
       value: utf8(knownNumber),
     };
-    const guarded = compareHistory(txn, historyNumber, OPERATIONS_MAX);
+    const guarded = compareEpoch(txn, epochNumber, OPERATIONS_MAX);
     const answer = guarded.unwrap(await kv.txn(guarded.request));
     return { answer, written: (await kv.range({ key })).count };
   }
 
-  test('answers as the transaction itself while the history number is the same', async () => {
+  test('answers as the transaction itself while the epoch number is the same', async () => {
     expect(await run(request(0), '2')).toMatchObject({
       answer: { header: { revision: 3 }, succeeded: true, results: [{ type: 'put' }] },
       written: 1,
@@ -48,10 +48,10 @@ describe.each([
     });
   });
 
-  test('runs neither branch after the history number was raised, and returns the new number', async () => {
+  test('runs neither branch after the epoch number was raised, and returns the new number', async () => {
     for (const version of [0, 1]) {
       const writing: TxnRequest = { ...request(version), failure: [{ type: 'put', key }] };
-      const raised = { answer: { raisedHistory: { value: utf8('2') } }, written: 0 };
+      const raised = { answer: { raisedEpoch: { value: utf8('2') } }, written: 0 };
       expect(await run(writing, '1')).toMatchObject(raised);
     }
   });

@@ -9,14 +9,14 @@ import { systemRandom } from './base/node/system.ts';
 let prefix: string | undefined;
 let count = 0;
 
-/** By the `properties` of a test's backend, which its wrappers share. Calls without a grant find the authority here. */
-export const testAuthorities = new WeakMap<object, string>();
+/** By the `properties` of a test's backend, which its wrappers share. Calls without a grant find the backend ID here. */
+export const testBackendIds = new WeakMap<object, string>();
 
-export function newTestAuthority(): string {
+export function newTestBackendId(): string {
   prefix ??= `memory-${toHex(systemRandom.bytes(8))}-`;
   return prefix + ++count;
 }
 
-export function isTestAuthority(authority: string | undefined): authority is string {
-  return prefix !== undefined && authority?.startsWith(prefix) === true;
+export function isTestBackendId(backendId: string | undefined): backendId is string {
+  return prefix !== undefined && backendId?.startsWith(prefix) === true;
 }

@@ -1,6 +1,6 @@
 /**
  * Restores random older backups into the same directory many times, or copies older files back.
- * Every later token must be greater than every token that any lost history ever issued. Some copies
+ * Every later token must be greater than every token that any lost epoch ever issued. Some copies
  * are written into the same files, like a snapshot of the disk, which nothing in the directory shows.
  *
  * The control does this with a clock before 2020. It must issue a token twice.

@@ -1,16 +1,16 @@
 /**
- * Makes transactions fail if the history number was raised.
+ * Makes transactions fail if the epoch number was raised.
  *
- * etcd has no history number, so it is stored under a key (`model/own-keys.ts`). Transactions that attach a lease,
+ * etcd has no epoch number, so it is stored under a key (`model/own-keys.ts`). Transactions that attach a lease,
  * as all grants do, also compare that key. If the transaction fails, the reason may be a comparison of the
- * caller or that of the history number. So the failure branch compares that number again:
+ * caller or that of the epoch number. So the failure branch compares that number again:
  *
- *   if    the caller's comparisons, and the history number
+ *   if    the caller's comparisons, and the epoch number
  *   then  the caller's success branch
- *   else  if the history number: the caller's failure branch; if not: read it, to try again
+ *   else  if the epoch number: the caller's failure branch; if not: read it, to try again
  */
 
-import { HISTORY_KEY } from '../../model/own-keys.ts';
+import { EPOCH_KEY } from '../../model/own-keys.ts';
 import type {
   Compare,
   KeyValue,
@@ -21,65 +21,65 @@ import type {
 } from '../../model/transaction.ts';
 import { countLongestPath } from '../../model/txn-contents.ts';
 
-/** The result of a request that failed because the history number was raised, with the current value of its key. */
-export interface HistoryRaised {
-  readonly raisedHistory: KeyValue | undefined;
+/** The result of a request that failed because the epoch number was raised, with the current value of its key. */
+export interface EpochRaised {
+  readonly raisedEpoch: KeyValue | undefined;
 }
 
-const READ_HISTORY: RangeOperation = { type: 'range', key: HISTORY_KEY };
+const READ_EPOCH: RangeOperation = { type: 'range', key: EPOCH_KEY };
 
 export interface GuardedTxn {
   readonly request: TxnRequest;
   /** The answer to the caller's own request. */
-  unwrap(answer: TxnResult): TxnResult | HistoryRaised;
+  unwrap(answer: TxnResult): TxnResult | EpochRaised;
 }
 
 /**
- * Adds the comparison of the history number. The server limits the operations of all levels together. A request that is
+ * Adds the comparison of the epoch number. The server limits the operations of all levels together. A request that is
  * close to the limit is nested as a whole, which costs only one operation.
  */
-export function compareHistory(
+export function compareEpoch(
   request: TxnRequest,
-  historyNumber: Compare,
+  epochNumber: Compare,
   operationsMax: number,
 ): GuardedTxn {
-  const flat = guardFlat(request, historyNumber);
+  const flat = guardFlat(request, epochNumber);
   return countLongestPath(flat.request) > operationsMax
-    ? guardNested(request, historyNumber)
+    ? guardNested(request, epochNumber)
     : flat;
 }
 
 function guardFlat(
   { compare = [], success = [], failure = [] }: TxnRequest,
-  historyNumber: Compare,
+  epochNumber: Compare,
 ): GuardedTxn {
   const otherwise = {
     type: 'txn',
-    compare: [historyNumber],
+    compare: [epochNumber],
     success: failure,
-    failure: [READ_HISTORY],
+    failure: [READ_EPOCH],
   } as const;
   return {
-    request: { compare: [...compare, historyNumber], success, failure: [otherwise] },
+    request: { compare: [...compare, epochNumber], success, failure: [otherwise] },
     unwrap: (answer) => {
       if (answer.succeeded) return answer;
       const inner = answer.results[0];
       if (inner?.type !== 'txn') throw new Error('a nested transaction was asked for');
-      if (!inner.succeeded) return { raisedHistory: historyIn(inner.results[0]) };
+      if (!inner.succeeded) return { raisedEpoch: epochIn(inner.results[0]) };
       return { header: answer.header, succeeded: false, results: inner.results };
     },
   };
 }
 
-function guardNested(request: TxnRequest, historyNumber: Compare): GuardedTxn {
+function guardNested(request: TxnRequest, epochNumber: Compare): GuardedTxn {
   return {
     request: {
-      compare: [historyNumber],
+      compare: [epochNumber],
       success: [{ type: 'txn', ...request }],
-      failure: [READ_HISTORY],
+      failure: [READ_EPOCH],
     },
     unwrap: ({ header, succeeded, results: [inner] }) => {
-      if (!succeeded) return { raisedHistory: historyIn(inner) };
+      if (!succeeded) return { raisedEpoch: epochIn(inner) };
       if (inner?.type !== 'txn') throw new Error('a nested transaction was asked for');
       return { header, succeeded: inner.succeeded, results: inner.results };
     },
@@ -99,16 +99,16 @@ export function isSerializableRead({ success = [], failure = [] }: TxnRequest): 
 }
 
 /**
- * Adds a read of the history number to a transaction that only reads. This also makes the answer linearizable. Returns
+ * Adds a read of the epoch number to a transaction that only reads. This also makes the answer linearizable. Returns
  * `undefined` if the caller accepts an old answer.
  */
-export function withHistory(request: TxnRequest): TxnRequest | undefined {
+export function withEpoch(request: TxnRequest): TxnRequest | undefined {
   if (isSerializableRead(request)) return undefined;
   const { compare = [], success = [], failure = [] } = request;
-  return { compare, success: [...success, READ_HISTORY], failure: [...failure, READ_HISTORY] };
+  return { compare, success: [...success, READ_EPOCH], failure: [...failure, READ_EPOCH] };
 }
 
-/** The key of the history number in the answer to `READ_HISTORY`. */
-export function historyIn(result: OperationResult | undefined): HistoryRaised['raisedHistory'] {
+/** The key of the epoch number in the answer to `READ_EPOCH`. */
+export function epochIn(result: OperationResult | undefined): EpochRaised['raisedEpoch'] {
   return result?.type === 'range' ? result.kvs[0] : undefined;
 }

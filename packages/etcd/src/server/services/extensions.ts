@@ -1,27 +1,27 @@
-/** The Authority service: Holdfast's own methods, which etcd does not have. */
+/** The Extensions service: Holdfast's own methods, which etcd does not have. */
 import { invalidArgument } from 'holdfast/backend';
-import { AuthorityService } from '../../wire/messages/methods.ts';
+import { ExtensionsService } from '../../wire/messages/methods.ts';
 import type { Backend } from '../backend.ts';
 import { publicKeys } from '../signing/keyring.ts';
 import { signToken } from '../signing/sign-token.ts';
 import { type Handler, unary } from './service.ts';
 
-export function authorityService(backend: Backend): Handler[] {
+export function extensionsService(backend: Backend): Handler[] {
   return [
-    unary(AuthorityService.RaiseHistory, async ({ historyNumber, above }, call) => {
-      if (historyNumber === 0 && above === 0) {
+    unary(ExtensionsService.RaiseEpoch, async ({ epochNumber, above }, call) => {
+      if (epochNumber === 0 && above === 0) {
         backend.authorizer.requireUser(call.identity);
         return { header: backend.header((await backend.kvCalls.status()).header) };
       }
       backend.requireOperator(call);
-      return { header: backend.header(await backend.kv.raiseHistory(historyNumber, { above })) };
+      return { header: backend.header(await backend.kv.raiseEpoch(epochNumber, { above })) };
     }),
-    unary(AuthorityService.Identify, async (_request, call) => {
+    unary(ExtensionsService.Identify, async (_request, call) => {
       backend.authorizer.requireUser(call.identity);
-      const name = await backend.authorityName(call);
+      const name = await backend.backendId(call);
       return { header: backend.header((await backend.kvCalls.status()).header), name };
     }),
-    unary(AuthorityService.CheckCopy, async (_request, call) => {
+    unary(ExtensionsService.CheckCopy, async (_request, call) => {
       const { authorizer, access, tenants } = backend;
       // The copy by a tenant's user is the export of that tenant.
       if (authorizer.tenantOf(call.identity) !== undefined) return {};
@@ -32,13 +32,13 @@ export function authorityService(backend: Backend): Handler[] {
         'a copy through this server would lack its users, roles and tenants: stop the server, and copy from its --store',
       );
     }),
-    unary(AuthorityService.SignToken, async (request, call) => {
+    unary(ExtensionsService.SignToken, async (request, call) => {
       const { header, signed, claims, validMs } = await signToken(backend, request, call);
       const { token, tenant, resource, holder, expiresAtMs: expiresMs } = claims;
       const names = { tenant, resource, holder };
       return { header: backend.header(header), signed, token, ...names, expiresMs, validMs };
     }),
-    unary(AuthorityService.RotateSigningKeys, async (request, call) => {
+    unary(ExtensionsService.RotateSigningKeys, async (request, call) => {
       backend.requireOperator(call);
       const keyring = await backend.signingKeys.rotate(request.discard);
       return {

@@ -1,0 +1,189 @@
+/** Reads and raises the epoch number of the cluster, and repeats requests that fail because it was raised. */
+
+import { type Clock, HoldfastError, type Token } from 'holdfast';
+import { checkRaise, revisionByClock, utf8 } from 'holdfast/internal';
+import { headerToModel, txnToWire } from '../../../wire/messages/convert.ts';
+import type { ResponseHeader } from '../../../wire/messages/gen/rpc.ts';
+import { ExtensionsService, KVService } from '../../../wire/messages/methods.ts';
+import type { RaiseOptions } from '../../contract.ts';
+import { EPOCH_KEY } from '../../model/own-keys.ts';
+import { tokenAt } from '../../model/token.ts';
+import type { Compare, Header, Revision, TxnRequest, TxnResult } from '../../model/transaction.ts';
+import type { Channel } from '../channel.ts';
+import { type EpochRaised, epochIn, withEpoch } from './comparison.ts';
+import { decodeEpoch, type Epoch, type StoredEpoch } from './epoch.ts';
+
+/** How often a request is sent again because another client raised the epoch number meanwhile. */
+const ATTEMPTS = 8;
+
+interface Found {
+  readonly header: ResponseHeader | undefined;
+  readonly stored: StoredEpoch | undefined;
+}
+
+export class EpochRequests {
+  readonly #channel: Channel;
+  readonly #epoch: Epoch;
+  readonly #clock: Clock;
+  readonly #onReplaced: () => void;
+  #isChecking = false;
+
+  /**
+   * `onReplaced` is called when the epoch may have been replaced, so that earlier revisions are
+   * meaningless.
+   */
+  constructor(channel: Channel, epoch: Epoch, clock: Clock, onReplaced: () => void) {
+    this.#clock = clock;
+    this.#channel = channel;
+    this.#epoch = epoch;
+    this.#onReplaced = onReplaced;
+  }
+
+  /**
+   * Reads the newest revision and the current epoch number. Fails with `epoch-regressed` if the revision is below `seen`, until
+   * the epoch number is raised.
+   */
+  async readEnd(seen: Revision = 0, signal?: AbortSignal): Promise<Header> {
+    const epoch = this.#epoch;
+    const known = epoch.begin();
+    const start = { ...known, seen: Math.max(seen, known.seen) };
+    const { header, stored } = await this.#read(signal);
+    const { revision, epochNumber } = headerToModel(header);
+    const present = epoch.serverSendsEpoch
+      ? epochNumber
+      : decodeEpoch(stored).epochNumber;
+    // Compares with `start.epochNumber`: another request may have adopted the new epoch meanwhile, but `seen` predates it.
+    const isRestored =
+      present > start.epochNumber && present >= epoch.epochNumber && revision < start.seen;
+    if (epoch.regressed ? present >= epoch.numberWanted : isRestored) {
+      this.#accept(header, stored);
+    } else {
+      epoch.confirm(header, start);
+      this.#adopt(stored);
+    }
+    return { ...epoch.header(header), epochNumber: epoch.epochNumber };
+  }
+
+  /**
+   * Checks in the background whether calls may continue (`Epoch`). They are refused until then. Switches
+   * to the next member, because the wrong epoch may be limited to the current member.
+   */
+  recheck(): void {
+    if (this.#isChecking) return;
+    this.#isChecking = true;
+    this.#channel.moveOn();
+    this.readEnd()
+      .catch(() => {})
+      .finally(() => {
+        this.#isChecking = false;
+      });
+  }
+
+  /** Raises the epoch number to at least `epochNumber`, and tokens to `above`; both also above an epoch that was replaced. */
+  async raise(epochNumber: number, { signal, above = 0 }: RaiseOptions): Promise<Header> {
+    checkRaise(epochNumber, above);
+    // Notices a restore that no earlier call has noticed.
+    await this.readEnd().catch(() => {});
+    const wanted = Math.max(epochNumber, this.#epoch.numberWanted);
+    checkRaise(wanted);
+    const known = Math.max(above, this.#epoch.regressed ? this.#epoch.highestToken : 0);
+    if (!this.#epoch.serverSendsEpoch) return this.#raiseKey(wanted, known, signal);
+    const { header } = await this.#channel.unary(
+      ExtensionsService.RaiseEpoch,
+      { epochNumber: wanted, above: known },
+      { effect: 'write', signal },
+    );
+    return this.#raised(header, undefined);
+  }
+
+  /** Sends a request that compares the epoch number, and repeats it if that number rose meanwhile. */
+  async send<T extends object>(
+    request: (epochNumber: Compare) => Promise<T | EpochRaised>,
+  ): Promise<T> {
+    for (let attempt = 0; attempt < ATTEMPTS; attempt++) {
+      const answer = await request(this.#epoch.epochUnchanged());
+      if (!('raisedEpoch' in answer)) return answer;
+      this.#adopt(answer.raisedEpoch);
+    }
+    throw new HoldfastError('conflict', 'other clients keep raising the epoch number; try again');
+  }
+
+  /** Sends a transaction that only reads. The header of the answer has the current epoch number. */
+  async sendRead(
+    request: TxnRequest,
+    send: (request: TxnRequest) => Promise<TxnResult>,
+  ): Promise<TxnResult> {
+    const asked = withEpoch(request);
+    if (!asked) return await send(request);
+    const { header, succeeded, results } = await send(asked);
+    this.#adopt(epochIn(results.at(-1)));
+    return {
+      header: this.#epoch.headerAt(header.revision),
+      succeeded,
+      results: results.slice(0, -1),
+    };
+  }
+
+  async #read(signal?: AbortSignal): Promise<Found> {
+    const options = { effect: 'read', signal } as const;
+    if (this.#epoch.serverSendsEpoch) {
+      // Raising the epoch number to 0 changes nothing, and needs no access to any key.
+      const { header } = await this.#channel.unary(
+        ExtensionsService.RaiseEpoch,
+        { epochNumber: 0 },
+        options,
+      );
+      return { header, stored: undefined };
+    }
+    const { header, kvs } = await this.#channel.unary(
+      KVService.Range,
+      { key: EPOCH_KEY },
+      options,
+    );
+    return { header, stored: kvs[0] };
+  }
+
+  async #raiseKey(wanted: number, above: Token, signal: AbortSignal | undefined): Promise<Header> {
+    const key = EPOCH_KEY;
+    for (let attempt = 0; attempt < ATTEMPTS; attempt++) {
+      const found = await this.#read(signal);
+      const stored = decodeEpoch(found.stored);
+      const newest = tokenAt(stored, headerToModel(found.header).revision);
+      if (stored.epochNumber >= wanted && newest >= above)
+        return this.#raised(found.header, found.stored);
+      // The offset changes only with the epoch number, so that all tokens of a session have the same one.
+      const epochNumber = Math.max(wanted, stored.epochNumber + 1);
+      const next = Math.max(newest, above, revisionByClock(this.#clock.wall()));
+      const value = utf8(`${epochNumber} ${stored.tokenOffset + next - newest}`);
+      const modRevision = found.stored?.modRevision ?? 0;
+      const request = txnToWire({
+        compare: [{ key, target: 'mod', result: '=', value: modRevision }],
+        success: [{ type: 'put', key, value }],
+      });
+      const options = { effect: 'write', signal } as const;
+      const { header, succeeded } = await this.#channel.unary(KVService.Txn, request, options);
+      const { revision } = headerToModel(header);
+      if (succeeded) return this.#raised(header, { value, modRevision: revision });
+    }
+    throw new HoldfastError('conflict', 'other clients keep raising the epoch number; try again');
+  }
+
+  #raised(header: ResponseHeader | undefined, kv: StoredEpoch | undefined): Header {
+    if (this.#epoch.regressed) this.#accept(header, kv);
+    else this.#epoch.adoptEpoch(kv);
+    return this.#epoch.header(header);
+  }
+
+  #accept(header: ResponseHeader | undefined, kv: StoredEpoch | undefined): void {
+    this.#epoch.accept(header);
+    this.#epoch.adoptEpoch(kv);
+    this.#onReplaced();
+  }
+
+  /** Adopts the stored epoch number. If it is higher, another client has raised it, probably after a restore. */
+  #adopt(kv: StoredEpoch | undefined): void {
+    const { epochNumber } = this.#epoch;
+    this.#epoch.adoptEpoch(kv);
+    if (this.#epoch.epochNumber > epochNumber) this.#onReplaced();
+  }
+}
