@@ -116,7 +116,7 @@ export interface Backend extends AsyncDisposable {
    */
   disconnect?(): void;
 
-  /** Closes the backend, but ends no session. Calls and streams then fail with `closed`. A second call does nothing. */
+  /** Closes the connection without ending any sessions. Calls and streams then fail with `closed`. It's safe to call twice. */
   close(): Promise<void>;
 }
 

@@ -32,7 +32,7 @@ export async function open(_url: string, options?: MemoryOptions): Promise<Backe
     : openMemoryBackend(options);
 }
 
-/** A backend for one test. Its grants leave nothing in a guarded database that hinders another backend. */
+/** Returns an in-memory lock backend for one test. Its grants leave nothing in your database that would affect another backend. */
 export function openTestBackend(options?: MemoryOptions): Backend {
   const backendId = newTestBackendId();
   const backend = openOnTables(new MemoryTables(), options, backendId);

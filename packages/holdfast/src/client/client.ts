@@ -150,8 +150,13 @@ const CLIENT_OPTIONS: OptionNames<LockClientOptions> = {
 const CLOSE_MS_MAX = 1_500;
 
 /**
- * Returns a client for a URL, a path or an open backend. `close` closes the backend only if `connect` opened it.
- * The type allows `undefined`, so that you can pass a variable of the environment; a missing one is `invalid-argument`.
+ * Connects to a lock backend, and returns a client for locks, elections, semaphores, and simple schedules. The target can be a
+ * URL, a directory, a `pg` pool, a Redis client, or an open backend. `close` only closes what `connect` opened.
+ *
+ * The type allows `undefined` so that you can pass an environment variable directly. If it isn't set, this throws
+ * `invalid-argument`.
+ *
+ * @example const locks = await connect('redis://localhost');
  */
 export async function connect(
   target: BackendTarget | Backend | undefined,
@@ -567,8 +572,10 @@ export class LockClient implements AsyncDisposable {
   readonly reportRejection = (rejection: Rejection): void => this.#rejections.report(rejection);
 
   /**
-   * Releases all grants, ends the sessions, and closes the backend if `connect` opened it. Takes at most 2 s
-   * after the drain. If the backend does not answer in this time, the sessions expire by themselves.
+   * Releases all locks and disconnects. With `drain`, it first waits that long for running callbacks. Closing takes at most 2
+   * more seconds, and if the backend doesn't respond by then, the locks expire by themselves.
+   *
+   * @example await locks.close({ drain: '15s' });
    */
   close(options: CloseOptions = {}): Promise<void> {
     checkOptions(options, { drain: true });

@@ -94,7 +94,7 @@ export class Grant implements AsyncDisposable {
     return this.#endSignal;
   }
 
-  /** Aborts when the grant ends, with a `lock-lost` error that contains the reason. */
+  /** Aborts when the lock is lost or released, so pass it to anything slow. Its reason is a `lock-lost` error that says why. */
   get signal(): AbortSignal {
     if (!this.#controller) {
       this.#controller = new AbortController();
@@ -103,7 +103,7 @@ export class Grant implements AsyncDisposable {
     return this.#controller.signal;
   }
 
-  /** The name of the lock for guards, including the namespace. A multi-lock has several. */
+  /** The lock's name as guards see it, including the namespace. It's a list if you acquired several locks together. */
   get lock(): string | readonly string[] {
     return this.context.namespace + this.name;
   }
@@ -182,7 +182,7 @@ export class Grant implements AsyncDisposable {
     else onAbort(ended, end);
   }
 
-  /** Whether the grant is held. Reads the clock. */
+  /** Whether you still hold the lock. This checks the clock, so it's accurate even right after a pause. */
   get held(): boolean {
     // `#ended` is tested again at the end, because the getters before it read the clock and may end this grant.
     return (
@@ -199,14 +199,17 @@ export class Grant implements AsyncDisposable {
     return this.held ? undefined : this.#ended?.reason;
   }
 
-  /** Throws `lock-lost` if the grant is no longer held. Synchronous; reads the clock. */
+  /**
+   * Throws `lock-lost` if you no longer hold the lock. It's synchronous and checks the clock, so it works even if the event loop
+   * was blocked. The lock can still expire right afterward, which is why writes need a guard.
+   */
   readonly ensureHeld = (): void => {
     if (!this.held) throw this.#loss();
   };
 
   /**
-   * Resolves with true as soon as another call waits for the lock, or with false when the grant ends. The backend watches
-   * the queue only during this call. Errors: `unsupported` on Kubernetes Leases.
+   * Tells you when to hand the lock over. Resolves to true as soon as someone else is waiting for it, or to false when the grant
+   * ends. Throws `unsupported` on Kubernetes Leases.
    */
   readonly wanted = async (): Promise<boolean> => {
     const { backend, reader } = this.context;
@@ -271,8 +274,10 @@ export class Grant implements AsyncDisposable {
   }
 
   /**
-   * Releases the grant. Resolves when the backend has confirmed that, or after 2 s without an answer. Then the session
-   * goes on trying, and the lock request ends with it at the latest. Idempotent, and never rejects.
+   * Releases the lock. It's safe to call twice, and it never rejects. If the backend doesn't confirm within 2 seconds, this
+   * resolves anyway and the client keeps trying in the background.
+   *
+   * @example await lock.release();
    */
   readonly release = (): Promise<void> => {
     this.#releasing ??= this.session.releaseTimeout.limit(this.#release());
@@ -298,6 +303,7 @@ export class Grant implements AsyncDisposable {
     );
   }
 
+  /** Returns the grant as plain data, which a guard in another process can check. */
   toJSON(): GrantRecord {
     const { lock, kind, mode, name, token, backendId, holder, held } = this;
     return {
@@ -314,7 +320,7 @@ export class Grant implements AsyncDisposable {
     };
   }
 
-  /** Formats the grant for guards in other processes. The text fits into an HTTP header. */
+  /** Serializes the grant for a guard in another process. The string is safe to put in an HTTP header. */
   toString(): string {
     return formatGrant(this);
   }

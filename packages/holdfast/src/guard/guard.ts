@@ -9,10 +9,14 @@ import type { PresentedGrant } from './grants/presented-grant.ts';
 
 export interface Guard<Handle> extends AsyncDisposable {
   /**
-   * Takes the lock, raises its mark, runs the work, and releases the lock. Only what the work does through its handle
-   * is protected. The resource decides the outcome: what it has accepted counts, even if the lock is lost afterwards.
-   * The call settles after the work, and keeps the lock until then, unless it has a `holdTimeout`. `stale-token` and
-   * `lock-lost` have an unknown outcome once the work has begun. Needs the option `locks`.
+   * Runs the callback while holding a lock, after fencing off all earlier holders. Only what the callback does through its
+   * handle is protected, and a write that the resource has accepted counts even if the lock is lost afterward. It needs the
+   * `locks` option.
+   *
+   * The lock is kept until the callback finishes, unless you set `holdTimeout`. Once the callback has started, `stale-token` and
+   * `lock-lost` have an unknown outcome.
+   *
+   * @example await guard.withLock('data', (files) => files.write('balance', '100'));
    */
   withLock<T>(
     name: string | readonly string[],
@@ -20,15 +24,18 @@ export interface Guard<Handle> extends AsyncDisposable {
     options?: RunOptions,
   ): Promise<T>;
   /**
-   * Raises the mark with a grant that this or another process holds, and runs the work. The handle fails once the work
-   * has ended. Errors: `stale-token`, `token-too-old`, `wrong-lock`, `invalid-token`.
+   * Runs the callback under a grant that you or another process already hold, after fencing off all earlier holders. The handle
+   * stops working when the callback finishes. Errors: `stale-token`, `token-too-old`, `wrong-lock`, `backend-mismatch`,
+   * `invalid-token`.
+   *
+   * @example await guard.withFence(leadership, (files) => files.write('state', state));
    */
   withFence<T>(
     grant: PresentedGrant,
     callback: (handle: Handle) => T | PromiseLike<T>,
     options?: FenceOptions,
   ): Promise<T>;
-  /** Closes the guard, but neither `locks` nor the client of the resource. */
+  /** Closes the guard. Your lock client and the resource's own client stay open. */
   close(): Promise<void>;
 }
 

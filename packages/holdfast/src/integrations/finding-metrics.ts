@@ -62,8 +62,9 @@ const METRICS: readonly Metric[] = [
 ];
 
 /**
- * A source is a client or a database guard, which includes its client. Each scrape reads all locks and unfinished work of
- * their namespace, so one process of an application is enough.
+ * Exports the problems that `holdfast doctor` finds, such as failed jobs and late schedules, as Prometheus metrics. Pass lock
+ * clients or `Holdfast` objects. Each scrape reads all locks and unfinished jobs in their namespace, so register this in only
+ * one process.
  */
 export function findingMetrics(
   registry: Registry<RegistryContentType>,

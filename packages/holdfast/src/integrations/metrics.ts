@@ -25,7 +25,10 @@ export interface HoldfastMetrics {
   readonly guard: GuardHooks;
 }
 
-/** Call it once for a registry. Any number of clients and guards can share the result. */
+/**
+ * Registers Prometheus metrics for locks and guards, and returns the hooks that record them. Call it once per registry, and
+ * share the result among your clients and guards.
+ */
 export function holdfastMetrics(registry: Registry<RegistryContentType>): HoldfastMetrics {
   checkPeer('prom-client');
   if (typeof registry?.registerMetric !== 'function') {

@@ -74,17 +74,20 @@ const RESOURCES = Symbol('resources');
 /** The token of the guard, for `inject`, `app.get` and `overrideProvider`. */
 export const HOLDFAST: symbol = Symbol('the option `database` of HoldfastModule');
 
-/** Injects the guard. Its `defineJob(name)` returns a handle that enqueues and reads jobs. */
+/** Injects the `Holdfast` object. Its `defineJob(name)` returns a handle that enqueues and reads jobs. */
 export function InjectHoldfast(): PropertyDecorator & ParameterDecorator {
   return Inject(HOLDFAST);
 }
 
-/** Like `locks.schedule`: the method gets the `ScheduledRun`. */
+/** Runs a method on a schedule, on one replica at a time, like `locks.schedule`. The method receives the `ScheduledRun`. */
 export function Cron(cron: Recurrence, options: CronOptions): MethodDecorator {
   return decorate({ decorator: 'Cron', cron, options });
 }
 
-/** Like `holdfast.schedule`: the method gets the transaction and the `DatabaseRun`. */
+/**
+ * Runs a method in a transaction on a schedule, and commits each run exactly once, like `holdfast.schedule`. The method receives
+ * the transaction and the `DatabaseScheduledRun`.
+ */
 export function DatabaseCron(
   cron: Recurrence,
   options: DatabaseScheduleOptions & Pick<CronOptions, 'name' | 'disabled'>,
@@ -129,7 +132,10 @@ export class HoldfastModule {
     this.#discovery = discovery;
   }
 
-  /** Errors: `invalid-argument`. */
+  /**
+   * Registers Holdfast with your application, from factories for a lock client, a `Holdfast` object, or both. Errors:
+   * `invalid-argument`.
+   */
   static forRootAsync({
     imports = [],
     inject = [],
@@ -159,7 +165,7 @@ export class HoldfastModule {
     };
   }
 
-  /** Errors: `invalid-argument`. */
+  /** Starts the schedules and job handlers that your decorators define. NestJS calls this for you. */
   onApplicationBootstrap(): void {
     const wrappers = [...this.#discovery.getProviders(), ...this.#discovery.getControllers()];
     // Several providers may name the same object.
@@ -205,8 +211,8 @@ export class HoldfastModule {
   }
 
   /**
-   * NestJS answers its last requests after this hook, and then closes its databases. So the work must end here, but client and
-   * guard must stay open. Without a signal, the caller is usually a test, which may have left locks taken.
+   * Waits for running jobs and schedules. NestJS calls this for you, and serves its last requests afterward, so the clients stay
+   * open. Without a signal, the caller is usually a test, which may have left locks held.
    */
   async beforeApplicationShutdown(signal?: string): Promise<void> {
     const { client, holdfast, drainMs } = this.#resources;
@@ -216,6 +222,7 @@ export class HoldfastModule {
     await Promise.all([stopping, holdfast?.drain(drainMs)]);
   }
 
+  /** Closes the clients. NestJS calls this for you. */
   async onApplicationShutdown(): Promise<void> {
     await this.#resources.holdfast?.close();
     await this.#resources.client?.close();

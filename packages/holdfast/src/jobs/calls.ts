@@ -256,7 +256,10 @@ export interface JobHandle<Tx, Payload = void, Result = unknown, Checkpoint = un
     id: string,
     options?: DatabaseWaitOptions,
   ): Promise<JobDetails<AsJson<Result>, AsJson<Checkpoint>> | undefined>;
-  /** This process takes no more of these jobs, and hands over those that run. A job must not await its own `stop`. */
+  /**
+   * Stops running jobs of this type in this process, and hands the running ones over to other workers. Don't await this inside
+   * the handler.
+   */
   stop(): Promise<void>;
 }
 
@@ -268,9 +271,12 @@ export interface DatabaseScheduledRun extends Pick<Job<unknown>, 'id' | 'attempt
 
 export interface DatabaseSchedule {
   readonly name: string;
-  /** Does `holdfast.schedules.trigger`, and awaits the result of that run. Errors: `conflict`, and the same ones as `enqueueAndWait`. */
+  /**
+   * Triggers the schedule like `holdfast.schedules.trigger`, and waits for the result of that run. Errors: `conflict`, and the
+   * same ones as `enqueueAndWait`.
+   */
   run(options?: TriggerOptions): Promise<unknown>;
-  /** This process runs the run that is due or running, and no later one. A run must not await its own `stop`. */
+  /** Stops the schedule in this process, after finishing a run that's due or in progress. Don't await this inside the callback. */
   stop(): Promise<void>;
 }
 
@@ -334,7 +340,12 @@ export interface JobCalls<Tx> extends JobOperations {
     handler: (payload: Payload, job: Job<Tx, NoInfer<Checkpoint>>) => Result,
     options?: JobOptions<Checkpoint>,
   ): JobHandle<Tx, Payload, Awaited<Result>, Checkpoint>;
-  /** Defines a job that a cron pattern starts, and that has one commit. */
+  /**
+   * Runs the callback in a transaction on a cron schedule. Register it on every replica, and each run's writes commit exactly
+   * once. The time zone is UTC unless you set `timeZone`. For checkpoints or external calls, use `defineJob` with `cron`.
+   *
+   * @example holdfast.schedule('billing', '0 2 1 * *', (tx, run) => bill(tx, run.scheduledAt));
+   */
   schedule(
     name: string,
     when: Recurrence,

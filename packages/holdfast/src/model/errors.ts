@@ -122,7 +122,7 @@ export class HoldfastError extends Error {
     this.details = details;
   }
 
-  /** For logs. Without this, `JSON.stringify` would drop the message. */
+  /** Returns the error as plain data for logs. Without this, `JSON.stringify` would drop the message. */
   toJSON(): Record<string, unknown> {
     const { name, code, outcome, message, cause } = this;
     const why = isError(cause) && !isHoldfastError(cause) ? errorMessage(cause) : cause;

@@ -74,7 +74,10 @@ interface HeldGrant extends GrantData {
 
 /** A guard that can refuse all earlier holders of a lock at once. `run` and `lead` take it in their option `guards`. */
 export interface Fenceable {
-  /** Raises the mark of the grant's lock durably. A single-use token stays unused. Errors: `stale-token`, `token-too-old`. */
+  /**
+   * Fences off all earlier holders, by durably advancing the lock's high-water mark to this grant's token. It doesn't use up a
+   * single-use token. Errors: `stale-token`, `token-too-old`.
+   */
   fence(grant: HeldGrant, options?: { readonly signal?: AbortSignal | undefined }): Promise<void>;
 }
 

@@ -131,7 +131,11 @@ export interface RetryOptions extends DatabaseWaitOptions {
 export interface Jobs {
   /** @beta */
   overview(options?: DatabaseWaitOptions): Promise<JobsOverview>;
-  /** Lists the states in the order of `JobState`. */
+  /**
+   * Lists jobs one page at a time, grouped by state in the order of `JobState`.
+   *
+   * @example const { items, next } = await holdfast.jobs.list({ state: 'failed' });
+   */
   list(
     options?: JobFilter &
       PageOptions & {
@@ -142,22 +146,23 @@ export interface Jobs {
         readonly stalled?: boolean | undefined;
       },
   ): Promise<ReportPage<JobReport>>;
+  /** Reads a job, including its payload, checkpoint, and result. Returns `undefined` if it doesn't exist or has been pruned. */
   get(name: string, id: string, options?: DatabaseWaitOptions): Promise<JobDetails | undefined>;
   /**
    * Makes a failed, in-doubt, cancelled, waiting, or delayed job due now, with all its retries. A job with an ordering key still
    * waits its turn, and a running job is left alone.
    */
   retry(name: string, id: string, options?: RetryOptions): Promise<void>;
-  /** Like `retry`, but it also ends a running attempt, even one that hangs. */
+  /** Runs a job again from its last checkpoint, like `retry`, but also aborts a running attempt, even one that hangs. */
   restart(name: string, id: string, options?: RetryOptions): Promise<void>;
-  /** The job commits nothing more, and begins no effect. `retry` undoes this. */
+  /** Cancels a job, so that it can't commit anything more or start an effect. `retry` undoes this. */
   cancel(name: string, id: string, options?: DatabaseWaitOptions): Promise<void>;
   /**
    * Retries the failed and in-doubt jobs, and returns how many there were. It leaves out jobs with `atMostOnce`, and jobs that a later
    * one with the same ordering key has overtaken. You can retry those one at a time.
    */
   retryFailed(options: JobFilter & DatabaseWaitOptions): Promise<number>;
-  /** Cancels the failed jobs, so that they need no person any more. Returns their number. */
+  /** Cancels the failed jobs, so that they no longer need attention, and returns how many there were. */
   cancelFailed(options: JobFilter & DatabaseWaitOptions): Promise<number>;
 }
 
@@ -217,10 +222,14 @@ export type EffectResolution =
   | 'acknowledge';
 
 export interface Effects {
-  /** The effects that are unfinished, abandoned, or have a late response; the oldest first. */
+  /** Lists the effects that are unfinished, abandoned, or have a late response, oldest first. */
   list(options?: PageOptions): Promise<ReportPage<EffectReport>>;
+  /** Reads an effect, including its payload and responses. Returns `undefined` if it doesn't exist or has been pruned. */
   get(id: string, options?: DatabaseWaitOptions): Promise<EffectDetails | undefined>;
-  /** The effect's job goes on afterwards. Errors: `not-found`; `conflict` if the effect has changed, or the resolution does not apply. */
+  /**
+   * Records your decision about an in-doubt effect, so that its job can continue. Throws `conflict` if the effect has changed
+   * since you read it or the resolution doesn't apply, and `not-found` if it doesn't exist.
+   */
   resolve(
     id: string,
     resolution: EffectResolution,
@@ -264,8 +273,9 @@ export interface TriggerOptions extends DatabaseWaitOptions {
 
 /** Errors: `not-found`. */
 export interface DatabaseSchedules {
+  /** Lists the schedules, with their last and next runs. */
   list(options?: DatabaseWaitOptions): Promise<DatabaseScheduleReport[]>;
-  /** The newest runs first. */
+  /** Lists a schedule's runs, newest first. */
   history(name: string, options?: PageOptions): Promise<ReportPage<ScheduledRunReport>>;
   /**
    * Resumes the last run if it is not completed, and retries its failed items. After a run that has ended, `extra` adds another
@@ -276,8 +286,9 @@ export interface DatabaseSchedules {
     name: string,
     options?: TriggerOptions,
   ): Promise<{ readonly id: string; readonly isExtra: boolean }>;
-  /** Skips new runs until `resume`, and holds back those that wait. */
+  /** Pauses a schedule. New runs are skipped until you call `resume`, and waiting ones are held back. */
   pause(name: string, options?: DatabaseWaitOptions): Promise<void>;
+  /** Resumes a paused schedule. */
   resume(name: string, options?: DatabaseWaitOptions): Promise<void>;
   /** Deletes a schedule with its runs. Errors: `conflict` while a live worker defines it. */
   remove(name: string, options?: DatabaseWaitOptions): Promise<void>;

@@ -25,17 +25,17 @@ import type { Rule } from './verdicts.ts';
 export interface FaultyBackend extends Backend {
   /** Installs a rule after the existing ones. @beta */
   inject(rule: Rule): InstalledFault;
-  /** Separates the caller from the backend until the fault is uninstalled. Running streams break. */
+  /** Simulates a network partition between the client and the backend, until you uninstall the fault. Open streams break. */
   partition(options?: PartitionOptions): InstalledFault;
   /** Breaks all running streams, like a lost connection. @internal */
   cutStreams(error?: HoldfastError): void;
-  /** Ends all sessions that were opened through this backend, as if they had expired. */
+  /** Makes the client lose all of its locks, as if their leases had expired. */
   expireSessions(): Promise<void>;
   /** The number of calls so far, of one method or in total. @internal */
   calls(method?: BackendMethod): number;
 }
 
-/** Wraps `backend` for one client. Closing the result closes `backend`. */
+/** Wraps a backend so that a test can inject faults for one client. Closing the wrapper closes `backend` too. */
 export function faultyBackend(backend: Backend, options: FaultOptions = {}): FaultyBackend {
   return new FaultyWrapper(backend, options);
 }

@@ -36,7 +36,7 @@ export interface PartitionOptions {
 export interface InstalledFault extends Disposable {
   /** How many calls the rule has affected. */
   readonly hits: number;
-  /** Idempotent. */
+  /** Removes the fault. It's safe to call twice. */
   uninstall(): void;
 }
 

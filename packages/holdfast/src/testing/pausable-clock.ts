@@ -53,6 +53,7 @@ export class PausableClock implements Clock {
     if (options.rate !== undefined) this.setRate(options.rate);
   }
 
+  /** Whether the clock is paused. */
   get paused(): boolean {
     return this.#pausedAtMs !== undefined;
   }
@@ -87,7 +88,7 @@ export class PausableClock implements Clock {
     };
   }
 
-  /** Pauses the clock. Idempotent. */
+  /** Simulates a frozen process by stopping the clock and its timers. It's safe to call twice. */
   pause(): void {
     this.#pausedAtMs ??= this.now();
     this.#running ??= deferred();

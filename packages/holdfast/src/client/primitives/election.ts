@@ -70,14 +70,20 @@ export class Election {
     this.#context = context;
   }
 
-  /** Waits until this candidate leads. */
+  /**
+   * Waits until this process is the leader, and returns a leadership that you must resign. Prefer `lead`, which also campaigns
+   * again after a loss.
+   */
   async campaign(options: CampaignOptions = {}): Promise<Leadership> {
     checkOptions(options, CAMPAIGN_OPTIONS);
     const { value, ...rest } = options;
     return (await takeLock(this.#context, this.#toTerms(value), { options: rest }))!;
   }
 
-  /** Leads while `callback` runs; see `withLock`. */
+  /**
+   * Runs the callback once as the leader. Unlike `lead`, it throws `lock-lost` instead of campaigning again if the leadership is
+   * lost.
+   */
   async run<T>(
     callback: (leadership: Leadership) => T | Promise<T>,
     options: LeadOptions & HoldTimeoutOption = {},
@@ -91,10 +97,16 @@ export class Election {
   }
 
   /**
-   * Leads while `callback` runs, and campaigns again if the leadership is lost before the work ends. The work
-   * should stop when the signal of its leadership aborts. Resolves when the work ends during its leadership or
-   * after `resign`, when `signal` aborts, or when the client closes. Rejects with other errors of the work, or
-   * logs them if `signal` has aborted.
+   * Runs the callback while this process is the leader. If the leadership is lost, its signal aborts, and once the callback has
+   * stopped, the process campaigns again.
+   *
+   * Resolves when the callback returns while still leading or after `resign`, when your `signal` aborts, or when the client
+   * closes. Any other error from the callback is thrown, or only logged if your `signal` has aborted.
+   *
+   * @example
+   * await locks.election('poller').lead(async ({ signal }) => {
+   *   while (!signal.aborted) await poll(signal);
+   * });
    */
   async lead(callback: (leadership: Leadership) => unknown, options: LeadOptions = {}): Promise<void> {
     checkCallback(callback);
@@ -216,6 +228,7 @@ export class Election {
     this.#context.log('error', text, { election: this.name, error });
   }
 
+  /** Returns the current leader, or `undefined` if there isn't one. */
   async leader(options: WaitOptions = {}): Promise<Leader | undefined> {
     const { reader, namespace } = this.#context;
     const { holders } = await withLimits(this.#context, options, (signal) =>
@@ -225,9 +238,9 @@ export class Election {
   }
 
   /**
-   * Yields the current leader, then each new leader or proclamation, and `undefined` while there is no leader. It may
-   * skip what is replaced quickly, and never yields an older term after a newer one. Ends when `signal` aborts or the
-   * client closes.
+   * Watches who the leader is. Yields the current leader, then each change, and `undefined` while there's no leader. It may skip
+   * a leader that's replaced quickly, but never yields an older one after a newer one. Stops when `signal` aborts or the client
+   * closes.
    */
   async *observe(options: FollowOptions = {}): AsyncGenerator<Leader | undefined, void, undefined> {
     const { reader, namespace } = this.#context;
@@ -256,7 +269,7 @@ export class Leadership extends Grant {
   readonly proclaim = (value: string, options: WaitOptions = {}): Promise<void> =>
     this.setValue(value, options);
 
-  /** Ends the leadership. The next candidate in the queue leads. Idempotent. */
+  /** Steps down, so that the next candidate becomes the leader. It's safe to call twice. */
   readonly resign = (): Promise<void> => this.release();
 }
 

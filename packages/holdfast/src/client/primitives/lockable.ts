@@ -132,29 +132,30 @@ export class Lockable<G extends Grant> {
     this.#terms = terms;
   }
 
-  /** Waits until the lock is free. */
+  /** Waits for a free permit, and returns it. You must release it, so prefer `run`. */
   acquire(options: AcquireOptions = {}): Promise<G> {
     // Only a try ends without a grant or an error.
     return this.#acquire({ options }) as Promise<G>;
   }
 
-  /** Returns `undefined` if the lock is not free. */
+  /** Like `acquire`, but returns `undefined` instead of waiting. */
   async tryAcquire(options: TryOptions = {}): Promise<G | undefined> {
     return await this.#acquire(toTryCall(options));
   }
 
   /**
-   * Acquires the lock, runs `callback`, and releases the lock. Rejects with `lock-lost` if the grant was lost
-   * before the work ended, because another holder may have run at the same time. `signal` ends the wait.
-   * While the callback runs, it aborts the signal of the grant. A nested call that waits for this lock fails with `deadlock`
-   * after 10 seconds, unless it sets `waitTimeout`.
+   * Runs the callback while holding a permit, and releases it afterward. Throws `lock-lost` if the permit was lost before the
+   * callback finished. Your `signal` cancels the wait, and once the callback is running, it aborts the grant's signal. A nested
+   * call that can't get a permit fails with `deadlock` after 10 seconds, unless it sets `waitTimeout`.
+   *
+   * @example await locks.semaphore('encoders', 2).run(({ signal }) => encode(video, signal));
    */
   async run<T>(callback: (grant: G) => T | Promise<T>, options: RunOptions = {}): Promise<T> {
     checkCallback(callback);
     return (await runWithLock(this.#context, this.#terms, { task: { callback }, options })).value as T;
   }
 
-  /** Like `run`, but does nothing if the lock is not free. */
+  /** Like `run`, but skips the callback instead of waiting. */
   async tryRun<T>(
     callback: (grant: G) => T | Promise<T>,
     options: TryRunOptions = {},

@@ -20,6 +20,7 @@ export class MultiGrant extends Grant {
     this.tokens = new Map(names.map((name) => [name, this.token]));
   }
 
+  /** The names of the locks as guards see them, including the namespace. */
   override get lock(): readonly string[] {
     return this.lockRequest.names;
   }

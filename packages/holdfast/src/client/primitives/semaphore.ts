@@ -12,6 +12,7 @@ export class Permit extends Grant {
   /** The number of the permit, from 0. Tokens are compared only within one slot. */
   readonly slot: number = this.lockRequest.slot!;
 
+  /** Returns the permit as plain data, which a guard in another process can check. */
   override toJSON(): GrantRecord {
     return { ...super.toJSON(), slot: this.slot };
   }

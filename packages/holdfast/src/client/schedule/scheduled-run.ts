@@ -35,6 +35,7 @@ export class ScheduledRun {
     this.ensureHeld = grant.ensureHeld;
   }
 
+  /** Returns the run as plain data, including its grant. */
   toJSON(): Pick<ScheduledRun, 'id' | 'name' | 'scheduledAt' | 'attempt' | 'token'> & {
     readonly grant: GrantRecord;
   } {

@@ -8,8 +8,10 @@ import { failOpening } from './errors.ts';
 import { setUp } from './setup.ts';
 
 /**
- * Guards a database of MongoDB, and creates its collections, `holdfast_*`, in it. The work gets
- * a session, and only the operations that use it are protected. Errors: `unsupported`, `permission-denied`, `unavailable`.
+ * Sets Holdfast up on a MongoDB database, and creates its `holdfast_*` collections there. Callbacks get a session, and only
+ * operations that use that session are protected. Errors: `unsupported`, `permission-denied`, `unavailable`.
+ *
+ * @example const holdfast = await createHoldfast(client.db('shop'), { locks: 'redis://localhost' });
  */
 export async function createHoldfast<D extends MongoDatabase>(
   database: D,

@@ -33,8 +33,10 @@ export interface MysqlHoldfastOptions extends HoldfastOptions {
 const POOL_SIZE = 10;
 
 /**
- * Guards the MySQL or MariaDB database of a client: TypeORM, Sequelize, MikroORM, Prisma, Drizzle, Kysely, Knex, or a pool
- * of `mysql2/promise`. Creates its tables, `holdfast_*`, if they are missing. Errors: `unsupported`, `permission-denied`, `unavailable`.
+ * Sets Holdfast up on MySQL or MariaDB, and creates its `holdfast_*` tables if they're missing. Pass a `mysql2/promise` pool, or
+ * TypeORM, Sequelize, MikroORM, Prisma, Drizzle, Kysely, or Knex. Errors: `unsupported`, `permission-denied`, `unavailable`.
+ *
+ * @example const holdfast = await createHoldfast(pool, { locks: 'redis://localhost' });
  */
 export async function createHoldfast<C extends MysqlClient>(
   client: C,

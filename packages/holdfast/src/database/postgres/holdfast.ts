@@ -31,9 +31,11 @@ export function createHoldfast<C extends PostgresClient>(
   options: PostgresHoldfastOptions & { readonly follow: FollowPlugin },
 ): Promise<Holdfast<TransactionOf<C>> & CanFollow>;
 /**
- * Guards the database of a client: Prisma, TypeORM, Sequelize, MikroORM, Drizzle, Kysely, Knex, a pool of `pg`, or
- * postgres.js. Installs the guard's schema if it is missing. Without `locks`, the locks are kept in the same
- * database. Errors: `permission-denied`, `unsupported`, `unavailable`, `wrong-lock`.
+ * Sets Holdfast up on PostgreSQL, and creates its schema if it's missing. Pass a `pg` pool, or Prisma, TypeORM, Sequelize,
+ * MikroORM, Drizzle, Kysely, Knex, or postgres.js. Locks are kept in the same database unless you set `locks`. Errors:
+ * `permission-denied`, `unsupported`, `unavailable`, `backend-mismatch`.
+ *
+ * @example const holdfast = await createHoldfast(pool);
  */
 export function createHoldfast<C extends PostgresClient>(
   client: C,

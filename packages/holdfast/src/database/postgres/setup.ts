@@ -37,8 +37,9 @@ export interface ProtectOptions {
 }
 
 /**
- * Makes the database refuse writes to a table in transactions that have shown no grant of its lock. The client must own
- * the table. A later call replaces the other options. Errors: `wrong-lock` if another lock was declared.
+ * Makes PostgreSQL itself reject writes to a table from any transaction that doesn't hold its lock, even if that code doesn't
+ * use Holdfast. The client must own the table. Calling it again replaces the other options, but throws `wrong-lock` if the lock
+ * is different.
  */
 export async function protectTable(
   client: PostgresClient,
@@ -53,7 +54,7 @@ export async function protectTable(
   await changeProtection(client, call('protect', String(table), lock, on, bypassRoles, mode));
 }
 
-/** Ends the protection of `protectTable`. */
+/** Undoes `protectTable`. */
 export async function unprotectTable(client: PostgresClient, table: string): Promise<void> {
   await changeProtection(client, call('unprotect', String(table)));
 }

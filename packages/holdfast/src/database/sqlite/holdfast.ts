@@ -26,21 +26,39 @@ import type { Synchronous } from './synchronous.ts';
 /** A database guard whose work is synchronous. For `job.saveCheckpoint` and `store`, that is checked only at run time. */
 export interface SqliteHoldfast<D>
   extends Omit<Holdfast<D>, 'withLock' | 'withFence' | 'withIdempotencyKey' | 'schedule'> {
+  /**
+   * Runs the callback in a transaction while holding a lock. Commits if it returns, and rolls back if it throws. On SQLite, the
+   * callback must be synchronous.
+   *
+   * @example await holdfast.withLock('seats/7', (tx) => book(tx, 7));
+   */
   withLock<T>(
     names: string | readonly string[],
     callback: (tx: D, context: CallbackContext) => Synchronous<T>,
     options?: Omit<DatabaseLockOptions<D>, 'tx'>,
   ): Promise<T>;
+  /**
+   * Runs the callback in a transaction that only commits if the grant's fencing token is still the newest one. On SQLite, the
+   * callback must be synchronous.
+   */
   withFence<T>(
     grant: PresentedGrant,
     callback: (tx: D, context: CallbackContext) => Synchronous<T>,
     options?: DatabaseWithFenceOptions,
   ): Promise<T>;
+  /**
+   * Runs the callback in a transaction that commits at most once for this key. Later callers get the stored result. On SQLite,
+   * the callback must be synchronous.
+   */
   withIdempotencyKey<T>(
     key: string,
     callback: (tx: D) => Synchronous<T>,
     options?: IdempotencyOptions,
   ): Promise<AsJson<T>>;
+  /**
+   * Runs the callback in a transaction on a cron schedule, and commits each run exactly once. On SQLite, the callback must be
+   * synchronous.
+   */
   schedule<T>(
     name: string,
     when: Recurrence,
@@ -50,8 +68,10 @@ export interface SqliteHoldfast<D>
 }
 
 /**
- * Guards an SQLite database, and creates its tables, `holdfast_*`, in it. Each call of `open` must return a new
- * connection, which the guard owns and closes. Errors: `invalid-argument`, `unsupported`, `unavailable`, `wrong-lock`.
+ * Sets Holdfast up on SQLite, and creates its `holdfast_*` tables there. Each call of `open` must return a new connection, which
+ * Holdfast owns and closes. Errors: `invalid-argument`, `unsupported`, `unavailable`, `backend-mismatch`.
+ *
+ * @example const holdfast = await createHoldfast(() => new Database('shop.db'), { locks: './locks' });
  */
 export async function createHoldfast<D extends SqliteDatabase>(
   open: () => D,

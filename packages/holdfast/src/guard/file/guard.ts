@@ -40,20 +40,28 @@ export interface FileGuardOptions extends GuardOptions, WitnessOption {
  * `lock-lost`, `storage-failed`; `unavailable` while a paused process is in the middle of a commit.
  */
 export interface Files {
-  /** Returns undefined if there is no such file. */
+  /** Reads a file, or returns `undefined` if it doesn't exist. */
   read(path: string): Promise<Buffer | undefined>;
+  /** Replaces a file's contents atomically, unless the fencing token is stale. */
   write(path: string, data: Uint8Array | string, options?: WriteOptions): Promise<void>;
+  /** Appends to a file, unless the fencing token is stale. */
   append(path: string, data: Uint8Array | string, options?: WriteOptions): Promise<void>;
+  /** Deletes a file, unless the fencing token is stale. */
   delete(path: string, options?: WriteOptions): Promise<void>;
-  /** Applies all changes or none. */
+  /** Applies several writes, appends, and deletes together, all or nothing. */
   commit(changes: readonly FileChange[], options?: WriteOptions): Promise<void>;
 }
 
 export interface FileGuard extends Guard<Files>, Fenceable {}
 
 /**
- * Creates the directory if it is missing, and finishes the commit of a crashed process. Errors: `unsupported`
- * on file systems without reliable locks or links; `invalid-argument` when another lock was declared.
+ * Protects the files in a directory from stale lock holders. Creates the directory if it's missing, and finishes any commit that
+ * a crashed process left behind. Throws `unsupported` on file systems without reliable locks or links, and `invalid-argument` if
+ * the directory is already guarded by a different lock.
+ *
+ * @example
+ * const guard = await guardFiles('./data', { locks, lock: 'data' });
+ * await guard.withLock('data', (files) => files.write('balance', '100'));
  */
 export async function guardFiles(
   path: string | URL,

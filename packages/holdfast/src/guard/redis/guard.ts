@@ -44,8 +44,10 @@ export interface RedisRunOptions extends WriteOptions {
 
 export interface RedisHandle {
   /**
-   * Runs commands such as `[['SET', '{orders/42}:state', 'paid']]` atomically, and returns their answers. Errors:
-   * `stale-token`, `lock-lost`, `unavailable`; `invalid-argument` for a command that Redis refuses.
+   * Runs Redis commands atomically if the fencing token is still current, and returns their replies. Errors: `stale-token`,
+   * `lock-lost`, `unavailable`, and `invalid-argument` for a command that Redis rejects.
+   *
+   * @example await redis.run([['SET', '{orders/42}:state', 'paid']]);
    */
   run(
     commands: readonly (readonly (RedisWord | number)[])[],
@@ -56,13 +58,17 @@ export interface RedisHandle {
 export interface RedisGuard extends Guard<RedisHandle>, Fenceable {}
 
 /**
- * **A guard in the same Redis as the locks loses its marks with them.** After a flush, a failover or a restart without
- * persistence, it admits a stale holder until a newer one has entered. It still refuses a holder that was only paused.
+ * Protects data in Redis from stale lock holders. The client's `keyPrefix` applies to the high-water marks and to the keys in
+ * your commands.
  *
- * The `keyPrefix` of the client comes before the marks, and before the keys in the commands.
+ * **If the guard is in the same Redis as the locks, it loses its marks along with them.** After a flush, a failover, or a
+ * restart without persistence, it accepts a stale holder until a newer one has used it. It still rejects a holder that was only
+ * paused.
  *
- * Tests the server. Errors: `unsupported` when its scripts lack `TIME` or do not compare tokens exactly, when it may evict
- * marks or is Active-Active, or when it cannot find the keys of a command for the `keyPrefix`.
+ * Throws `unsupported` if the server's scripts lack `TIME` or can't compare tokens exactly, if it may evict marks or is
+ * Active-Active, or if it can't find a command's keys for the `keyPrefix`.
+ *
+ * @example const guard = await guardRedis(redis, { locks });
  */
 export async function guardRedis(
   client: RedisClient,
