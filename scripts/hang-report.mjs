@@ -64,7 +64,9 @@ function describeProcess(pid) {
 
 /** The debugger can interrupt an endless loop, but not a blocking system call. */
 async function readStack(pid) {
-  const debug = spawn(process.execPath, ['inspect', '-p', String(pid)], { timeout: RESPONSE_MS_MAX });
+  const debug = spawn(process.execPath, ['inspect', '-p', String(pid)], {
+    timeout: RESPONSE_MS_MAX,
+  });
   let output = '';
   debug.stdout.on('data', (data) => {
     output += data;

@@ -4,8 +4,8 @@ import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { afterEach, beforeEach, describe, expect, it } from 'vitest';
 import {
-  ExtensionsService,
   AuthService,
+  ExtensionsService,
   KVService,
 } from '../../packages/etcd/src/wire/messages/methods.ts';
 import {

@@ -1,6 +1,9 @@
 /** Signing keys that are available only after a guard has fetched them, as after a key rotation. */
 import type { SignedTokenRule } from '../../packages/holdfast/src/guard/grants/guard-options.ts';
-import { type SigningKeySet, signingKeySet } from '../../packages/holdfast/src/guard/signed-tokens/signed-token.ts';
+import {
+  type SigningKeySet,
+  signingKeySet,
+} from '../../packages/holdfast/src/guard/signed-tokens/signed-token.ts';
 
 export interface LateKeys {
   readonly keys: SignedTokenRule['keys'];

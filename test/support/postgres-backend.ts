@@ -3,8 +3,8 @@ import pg from 'pg';
 import { afterAll, beforeAll, onTestFinished } from 'vitest';
 import type {
   Backend,
-  RequestOperation,
   Operation,
+  RequestOperation,
 } from '../../packages/holdfast/src/backend/contract.ts';
 import type { BackendTarget } from '../../packages/holdfast/src/backend/open.ts';
 import {

@@ -3,9 +3,9 @@
 import type { LockRequest, Queue } from '../../holdfast/src/backend/contract.ts';
 import { decodeComponent } from '../../holdfast/src/base/url.ts';
 import {
-  requesterName,
-  displayName,
   DISTRIBUTION_VALUE,
+  displayName,
+  requesterName,
 } from '../../holdfast/src/client/report/describe-queue.ts';
 import { reservedKey } from '../../holdfast/src/model/names.ts';
 
@@ -40,8 +40,10 @@ export function listReplicas(queues: readonly Queue[]): Replica[] {
   for (const { name: lock, holders, waiters } of queues) {
     const slash = lock.lastIndexOf('/');
     const [distribution, name] = [lock.slice(0, slash), decodeComponent(lock.slice(slash + 1))];
-    for (const lockRequest of holders.filter(isOfDistribution)) findOrAdd(distribution, lockRequest).held.push(name);
-    for (const lockRequest of waiters.filter(isOfDistribution)) findOrAdd(distribution, lockRequest).awaited.push(name);
+    for (const lockRequest of holders.filter(isOfDistribution))
+      findOrAdd(distribution, lockRequest).held.push(name);
+    for (const lockRequest of waiters.filter(isOfDistribution))
+      findOrAdd(distribution, lockRequest).awaited.push(name);
   }
   return [...replicas.values()].sort(
     (a, b) => a.distribution.localeCompare(b.distribution) || a.holder.localeCompare(b.holder),

@@ -22,7 +22,8 @@ export class KeyHistory {
 
   apply({ header, events, atMs }: Changes): void {
     for (const [i, { type, kv }] of events.entries()) {
-      if (type === 'put' && parseLockRequest(kv)?.name === this.#name) this.#lockRequests.set(text(kv.key), kv);
+      if (type === 'put' && parseLockRequest(kv)?.name === this.#name)
+        this.#lockRequests.set(text(kv.key), kv);
       else this.#lockRequests.delete(text(kv.key));
       // Between the events of one revision, the queue has no valid holder.
       if (events[i + 1]?.kv.modRevision !== kv.modRevision)

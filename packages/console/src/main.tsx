@@ -10,6 +10,7 @@ import { formatRoute, type Page } from './route.ts';
 import { login, loginRequired, signOut } from './session.ts';
 import { failure, isLive, pollSurvey, resetSurvey, survey } from './survey.ts';
 import { ChangesPage } from './views/changes.tsx';
+import { Distributions } from './views/distributions.tsx';
 import { Effects } from './views/effects.tsx';
 import { Jobs } from './views/jobs.tsx';
 import { Keys } from './views/keys.tsx';
@@ -21,7 +22,6 @@ import { Rejections } from './views/rejections.tsx';
 import { Schedules } from './views/schedules.tsx';
 import { Server } from './views/server.tsx';
 import { SignIn } from './views/sign-in.tsx';
-import { Distributions } from './views/distributions.tsx';
 
 const TITLES: Partial<Record<Page, string>> = {
   overview: 'Overview',
@@ -56,7 +56,12 @@ const SERVER_PAGES: readonly string[] = ['leases', 'keys', 'changes', 'server'] 
 /** A server does not know the databases of its clients. */
 const DATABASE_PAGES: readonly string[] = ['jobs', 'effects'] satisfies Page[];
 
-const BACKEND_PAGES: readonly string[] = ['locks', 'queue', 'distributions', 'rejections'] satisfies Page[];
+const BACKEND_PAGES: readonly string[] = [
+  'locks',
+  'queue',
+  'distributions',
+  'rejections',
+] satisfies Page[];
 /** Without a backend, an empty list of locks would say nothing about the application. */
 const lacksBackend = computed(() => survey.value !== undefined && !survey.value.backend);
 

@@ -31,7 +31,9 @@ export function LockRequestTtl({ name, lockRequest }: LockRequestProps): JSX.Ele
 function HolderTtl({ name, lockRequest }: LockRequestProps): JSX.Element {
   const longestMs = useRef(1);
   const { answer } = usePolling((stop) => read('queue', { name }, stop), [name]);
-  const remainingMs = answer?.holders.find(({ session }) => session === lockRequest.session)?.ttlLeftMs;
+  const remainingMs = answer?.holders.find(
+    ({ session }) => session === lockRequest.session,
+  )?.ttlLeftMs;
   if (remainingMs === undefined) return <TimeLeft left={undefined} />;
   longestMs.current = Math.max(longestMs.current, remainingMs);
   return <TimeLeft left={{ remainingMs, grantedMs: longestMs.current }} />;

@@ -179,7 +179,12 @@ describe.skipIf(!installed('chromium'))('the console', () => {
       await late.release();
       const next = await app.acquire('printer');
       await page.locator('.tenure.past').waitFor();
-      app.reportRejection({ guard: 'file', resource: 'pages', token: late.token, mark: next.token });
+      app.reportRejection({
+        guard: 'file',
+        resource: 'pages',
+        token: late.token,
+        mark: next.token,
+      });
       await page.locator('.rejection title').waitFor({ state: 'attached' });
       await page.getByRole('link', { name: 'Schedules' }).click();
       await page.locator('.row', { hasText: 'billing' }).getByText('completed on api-9').waitFor();

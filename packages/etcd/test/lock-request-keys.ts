@@ -9,6 +9,7 @@ export async function storedLockRequest(
   kv: Kv,
   { lockRequest }: Grant,
 ): Promise<Pick<KeyValue, 'key' | 'lease'> & { readonly token: number }> {
-  const { key, lease } = (await readHolder((request) => kv.txn(request), lockRequest.holds[0]!))!.kv;
+  const { key, lease } = (await readHolder((request) => kv.txn(request), lockRequest.holds[0]!))!
+    .kv;
   return { key, lease, token: lockRequest.token };
 }

@@ -1,6 +1,6 @@
 /** The public API of `holdfast`. */
 
-export type { Backend, LockRequest, Identity, Mode, StoredRecord } from './backend/contract.ts';
+export type { Backend, Identity, LockRequest, Mode, StoredRecord } from './backend/contract.ts';
 export type { DirectoryOptions } from './backend/directory/options.ts';
 export type { EtcdOptions } from './backend/etcd-options.ts';
 export type { BackendTarget } from './backend/open.ts';
@@ -17,6 +17,10 @@ export type { Share } from './client/offline/share.ts';
 export type { Barrier } from './client/primitives/barrier.ts';
 export type { Cell } from './client/primitives/cell.ts';
 export type { Counter } from './client/primitives/counter.ts';
+export type {
+  DistributeOptions,
+  Distribution,
+} from './client/primitives/distribution/distribution.ts';
 export type { Election, Leader, Leadership, LeadOptions } from './client/primitives/election.ts';
 export type { Group, GroupEvent, Member, Membership } from './client/primitives/group.ts';
 export type { LockNames, LockOptions, QueueReport } from './client/primitives/lock.ts';
@@ -25,7 +29,6 @@ export type { MultiGrant } from './client/primitives/multi-lock.ts';
 export type { OwnedLocks } from './client/primitives/owned/owned-locks.ts';
 export type { ReadWriteLock } from './client/primitives/read-write-lock.ts';
 export type { Permit, Semaphore } from './client/primitives/semaphore.ts';
-export type { Distribution, DistributeOptions } from './client/primitives/distribution/distribution.ts';
 export type { Stock, StockReport } from './client/primitives/stock.ts';
 export type { Transaction } from './client/primitives/transact.ts';
 export type { Unique, UniqueClaim } from './client/primitives/unique.ts';
@@ -68,9 +71,6 @@ export {
   type Outcome,
 } from './model/errors.ts';
 export type { Fenceable, GrantKind, GrantRecord } from './model/grant.ts';
-export { NonRetryableError } from './model/non-retryable.ts';
-export type { SignedToken } from './model/signed-token.ts';
-export type { Token } from './model/token.ts';
 export type {
   DatabaseScheduleReport,
   DatabaseSchedules,
@@ -89,3 +89,6 @@ export type {
   ReportPage,
   ScheduledRunReport,
 } from './model/jobs.ts';
+export { NonRetryableError } from './model/non-retryable.ts';
+export type { SignedToken } from './model/signed-token.ts';
+export type { Token } from './model/token.ts';

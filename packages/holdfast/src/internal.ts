@@ -67,7 +67,7 @@ export { TRY_TIMEOUT_MS } from './client/session/requests.ts';
 export { write } from './client/write.ts';
 export { lockOfPath } from './guard/grants/declared-lock.ts';
 export { checkPlaceholders, matchesLock } from './guard/grants/guard-options.ts';
-export { createGuard, type CallbackScope } from './guard/handle.ts';
+export { type CallbackScope, createGuard } from './guard/handle.ts';
 export { toProblem } from './http/locks/problems.ts';
 export {
   type Certification,
@@ -83,9 +83,9 @@ export { errorMessage } from './model/errors.ts';
 export { BACKEND_ID_LENGTH_MAX } from './model/grant.ts';
 export {
   checkRaise,
-  FIRST_MS,
   EPOCH_NUMBER_MAX,
   epochNumberByClock,
+  FIRST_MS,
   REVISION_MAX,
   REVISIONS_PER_MS,
   revisionAfterLoss,
@@ -99,8 +99,8 @@ export {
   type SignedTokenClaims,
   writeSignedToken,
 } from './model/signed-token.ts';
-export { SIGNING_KEYS_PATH, writeSigningKeys } from './model/signing-keys.ts';
 export { SIGNER_KEY } from './model/signer-key.ts';
+export { SIGNING_KEYS_PATH, writeSigningKeys } from './model/signing-keys.ts';
 export { VERSION } from './model/version.ts';
 export type { DemoButtons } from './operator/console/call.ts';
 export { CONSOLE_HEADER } from './operator/console/protocol.ts';

@@ -279,7 +279,9 @@ describe('withLock', () => {
     'advises `withFence` for a %s',
     async (kind) => {
       await using files = await open({ kind });
-      await expect(files.withLock('a', () => {})).rejects.toThrow('call withFence(grant, callback)');
+      await expect(files.withLock('a', () => {})).rejects.toThrow(
+        'call withFence(grant, callback)',
+      );
     },
   );
 

@@ -18,7 +18,11 @@ import { Turnstile } from '../src/guard/gate/turnstile.ts';
 import type { SignedTokenRule } from '../src/guard/grants/guard-options.ts';
 import { MemoryMarks } from '../src/guard/marks/mark-store.ts';
 import { guardObjects, type ObjectGuard } from '../src/guard/object/index.ts';
-import { generateSigningKey, signingKeySet, signToken } from '../src/guard/signed-tokens/signed-token.ts';
+import {
+  generateSigningKey,
+  signingKeySet,
+  signToken,
+} from '../src/guard/signed-tokens/signed-token.ts';
 import { StreamGuard } from '../src/guard/stream/guard.ts';
 
 const held = (token: number) => ({ lock: 'r', token });
@@ -57,7 +61,10 @@ async function openObjectGuard(signedTokens: SignedTokenRule): Promise<ObjectGua
 }
 
 async function connectToDevice(signedTokens: SignedTokenRule, as: string): Promise<string> {
-  const guard = new StreamGuard(new PassThrough(), new MemoryMarks(), { resource: 'r', signedTokens });
+  const guard = new StreamGuard(new PassThrough(), new MemoryMarks(), {
+    resource: 'r',
+    signedTokens,
+  });
   closing.push(() => guard.close());
   guard.server.listen(0, '127.0.0.1');
   await once(guard.server, 'listening');
@@ -69,7 +76,9 @@ async function connectToDevice(signedTokens: SignedTokenRule, as: string): Promi
   return answer.toString();
 }
 
-const OPERATIONS: Readonly<Record<string, (signedTokens: SignedTokenRule, as: string) => Promise<unknown>>> = {
+const OPERATIONS: Readonly<
+  Record<string, (signedTokens: SignedTokenRule, as: string) => Promise<unknown>>
+> = {
   'write of a directory': async (signedTokens, as) => {
     await using guard = await guardFiles(directory, { lock: 'r', signedTokens });
     await guard.withFence(as, (dir) => dir.write('f', 'x'));

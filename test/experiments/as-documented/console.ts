@@ -261,7 +261,8 @@ async function checkViews(trial: Trial): Promise<void> {
   for (const [at, [view, loaded]] of Object.entries(VIEWS).entries()) {
     await page.goto(`${address}#/${view}`);
     await page.locator(loaded).first().waitFor({ state: 'attached' });
-    if (loaded === '.lock-request p') await page.getByRole('button', { name: 'Break the lock' }).click();
+    if (loaded === '.lock-request p')
+      await page.getByRole('button', { name: 'Break the lock' }).click();
     faults.push(
       ...(await inspectView(trial, `${String(at).padStart(2, '0')}-${view.split('/')[0]}`)),
     );

@@ -19,8 +19,8 @@ import type { Token } from '../../../packages/holdfast/src/model/token.ts';
 import { faultyBackend } from '../../../packages/holdfast/src/testing/faults.ts';
 import {
   type CallNumbers,
-  dropResponse,
   dropRequest,
+  dropResponse,
   pass,
 } from '../../../packages/holdfast/src/testing/verdicts.ts';
 import type { Context, Experiment, Report } from '../../../scripts/experiment.ts';
@@ -113,7 +113,8 @@ async function outcome(
   seen.keys = (await backend.records(all)).items.map(({ key }) => key).join(' ');
   seen.queues = (await backend.queues(all)).items.map(({ name }) => name).join(' ');
   // Each lock request and each write draws one token. On etcd, other transactions do too.
-  if (store === 'memory') seen['lock requests and writes'] = String((await backend.status()).lastToken);
+  if (store === 'memory')
+    seen['lock requests and writes'] = String((await backend.status()).lastToken);
   await backend.close();
   return { seen, requests: faulty.calls(), hits: fault.hits };
 }

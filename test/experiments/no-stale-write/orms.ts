@@ -25,7 +25,14 @@ import { eventually, within } from '../../support/waiting.ts';
 import { nextMessage, startChild } from '../support/child.ts';
 import { proveOtherMajors } from './orms/other-majors.ts';
 import { checkPrismaTypes } from './orms/prisma-types.ts';
-import { book, clientsOf, describeFailure, openHoldfast, openShops, type Shop } from './orms/shop.ts';
+import {
+  book,
+  clientsOf,
+  describeFailure,
+  openHoldfast,
+  openShops,
+  type Shop,
+} from './orms/shop.ts';
 import { proveStores } from './orms/stores.ts';
 import { runGuardSuite } from './orms/suite.ts';
 

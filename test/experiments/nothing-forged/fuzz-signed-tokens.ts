@@ -5,7 +5,10 @@
  * each, which the same fuzzer must find.
  */
 
-import { fuzzSignedTokens, PLANTED } from '../../../packages/etcd/test/security/fuzz-signed-tokens.ts';
+import {
+  fuzzSignedTokens,
+  PLANTED,
+} from '../../../packages/etcd/test/security/fuzz-signed-tokens.ts';
 import type { Context, Experiment, Report } from '../../../scripts/experiment.ts';
 import { mebibytes, runChecked } from '../../support/fuzz-checks.ts';
 

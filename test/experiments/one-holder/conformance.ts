@@ -21,8 +21,8 @@ import {
 } from '../../../packages/holdfast/src/testing/backend/histories.ts';
 import {
   arriveLate,
-  dropResponse,
   dropRequest,
+  dropResponse,
   duplicate,
   repeatLate,
 } from '../../../packages/holdfast/src/testing/verdicts.ts';

@@ -348,9 +348,7 @@ test('a server obeys users and tenants', async () => {
   }
   expect(await bob.acquire({ name: 'bills/1' })).toMatchObject({ status: 403 });
   expect((await other.inspect(name)).holders).toEqual([]);
-  expect((await other.acquire({ name }, key)).grant.backendId).not.toBe(
-    held.grant.backendId,
-  );
+  expect((await other.acquire({ name }, key)).grant.backendId).not.toBe(held.grant.backendId);
   await other.release(held);
   expect(await kim.renew(held)).toMatchObject({ status: 410 });
   expect(await bob.renew(held)).toMatchObject({ status: 200 });

@@ -5,6 +5,7 @@ import { rmSync } from 'node:fs';
 import { afterAll, beforeAll, describe, test } from 'vitest';
 import { connect, type LockClient } from '../../../packages/holdfast/src/index.ts';
 import { freshDirectory } from '../../support/servers/daemon.ts';
+import { CALLBACK_CASES } from './cases/callbacks.ts';
 import { GRANT_CASES } from './cases/grants.ts';
 import { HANDLE_CASES } from './cases/handle.ts';
 import { JOB_CASES } from './cases/jobs.ts';
@@ -13,7 +14,6 @@ import { NAME_CASES } from './cases/names.ts';
 import { NESTING_CASES } from './cases/nesting.ts';
 import { POOL_CASES } from './cases/pool.ts';
 import { REPEAT_CASES } from './cases/repeats.ts';
-import { CALLBACK_CASES } from './cases/callbacks.ts';
 import {
   type DatabaseClient,
   type DatabaseName,

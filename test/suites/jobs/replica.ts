@@ -53,7 +53,10 @@ export class Replica implements Clock {
   }
 
   async open(options: HoldfastOptions): Promise<void> {
-    const log = typeof options.locks === 'object' ? undefined : (_: string, text: string) => this.logs.push(text);
+    const log =
+      typeof options.locks === 'object'
+        ? undefined
+        : (_: string, text: string) => this.logs.push(text);
     this.holdfast = await this.client.guard({ ...options, log, clock: this });
   }
 

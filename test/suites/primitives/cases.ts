@@ -1,4 +1,6 @@
 /** All cases of the primitive suite, which tests every primitive on any backend. */
+
+import { distributionCases } from './distributions.ts';
 import { electionCases } from './elections.ts';
 import { lockCases } from './locks.ts';
 import { otherCases } from './others.ts';
@@ -6,7 +8,6 @@ import { ownedCases } from './owned.ts';
 import { scheduleCases } from './schedules.ts';
 import { sessionCases } from './sessions.ts';
 import { sharedLockCases } from './shared-locks.ts';
-import { distributionCases } from './distributions.ts';
 import type { PrimitiveCase } from './world.ts';
 
 export function primitiveCases(): readonly PrimitiveCase[] {

@@ -20,11 +20,15 @@ interface ReplicaOptions {
 function startReplica(world: World, names: readonly string[], options: ReplicaOptions = {}) {
   const { client, connection } = world.connect('replica');
   const runs: { name: string; grant: Grant }[] = [];
-  const distribution = client.distribute(options.distributionName ?? 's', names, async (name, grant) => {
-    runs.push({ name, grant });
-    await once(grant.signal, 'abort');
-    await options.cleanUp;
-  });
+  const distribution = client.distribute(
+    options.distributionName ?? 's',
+    names,
+    async (name, grant) => {
+      runs.push({ name, grant });
+      await once(grant.signal, 'abort');
+      await options.cleanUp;
+    },
+  );
   const held = (): string[] =>
     runs
       .filter(({ grant }) => grant.held)
@@ -153,7 +157,9 @@ const DISTRIBUTIONS: readonly Omit<PrimitiveCase, 'group'>[] = [
     name: 'odd names run, and two distributions with the same names do not meet',
     async run(world) {
       const names = ['a', 'a/a', 'a%2Fa', '/', ' ', '..', '.holdfast', '.holdfast/a', '{ü}*\n🦊'];
-      const replicas = ['s', 's/a'].map((distributionName) => startReplica(world, names, { distributionName }));
+      const replicas = ['s', 's/a'].map((distributionName) =>
+        startReplica(world, names, { distributionName }),
+      );
       for (const replica of replicas) await untilEachHolds(world, [replica], names.length);
       for (const { held } of replicas) expectEqual(held(), [...names].sort());
     },

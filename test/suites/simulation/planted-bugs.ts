@@ -187,7 +187,9 @@ export const PLANTED_BUGS: readonly PlantedBug[] = [
     name: 'the lock is taken without checking for a holder',
     seen: 'rust etcd-client 14: every campaign completes',
     wrap: (backend) =>
-      changeOperations(backend, (one) => (one.type === 'request' ? { ...one, mode: 'shared' } : one)),
+      changeOperations(backend, (one) =>
+        one.type === 'request' ? { ...one, mode: 'shared' } : one,
+      ),
   },
   {
     name: 'a waiting lock request is marked as held',

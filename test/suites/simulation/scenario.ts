@@ -229,7 +229,8 @@ class Scenario {
     const believedMs = process.clock.toWorldMs(grant.session.remainingMs);
     void this.#world.backend.queues({ exactly: [lock] }).then(({ items }) => {
       const lockRequest = items[0]?.holders.find(({ token }) => token === grant.token);
-      if (!lockRequest) this.#world.violate(`${process.name} believes in "${lock}" without a lock request`);
+      if (!lockRequest)
+        this.#world.violate(`${process.name} believes in "${lock}" without a lock request`);
       else if (Math.floor(believedMs) > lockRequest.ttlLeftMs!)
         this.#world.violate(
           `${process.name}'s deadline in ${believedMs} ms is after the expiry in ${lockRequest.ttlLeftMs} ms`,

@@ -11,8 +11,8 @@ import {
   waitForStopSignal,
 } from 'holdfast/internal';
 import { openWitnesses } from '../group.ts';
-import { openSequencer } from '../metadata/sequencer.ts';
 import { MetadataLog, writeFilesLine } from '../metadata/log.ts';
+import { openSequencer } from '../metadata/sequencer.ts';
 import { hashTrie } from '../metadata/trie.ts';
 import { exchangeHeads } from '../metadata/witnessing.ts';
 import { parseSecretKey } from '../note.ts';

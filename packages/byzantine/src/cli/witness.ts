@@ -2,8 +2,8 @@
 
 import { Command, print, printDocument, repeated, wholeNumber } from 'holdfast/internal';
 import { REPLACEMENT_WAIT_MS } from '../admission/rules.ts';
-import { command as sequencer } from './sequencer.ts';
 import { runWitnesses } from './run.ts';
+import { command as sequencer } from './sequencer.ts';
 import { createStore, saveKey, saveShares, writeTrial } from './setup.ts';
 import { command as verify } from './verify.ts';
 

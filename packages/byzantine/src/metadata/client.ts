@@ -11,8 +11,8 @@ import {
 } from 'holdfast/internal';
 import type { WitnessGroup } from '../group.ts';
 import { checkMark, hashCommit, markKey, readMark, signCommit, type Writer } from './commit.ts';
-import type { SequencerRequest } from './sequencer.ts';
 import type { Head, MetadataLog, State } from './log.ts';
+import type { SequencerRequest } from './sequencer.ts';
 import type { Update } from './trie.ts';
 import { exchangeHeads } from './witnessing.ts';
 
@@ -61,7 +61,9 @@ export async function commitChanges(
   try {
     // A commit that is signed for an old mark can never land.
     const { atLeast } = holder;
-    let state = await retry(call, 'the sequencer', () => askSequencer(call, { atLeast, keys: [key] }));
+    let state = await retry(call, 'the sequencer', () =>
+      askSequencer(call, { atLeast, keys: [key] }),
+    );
     for (;;) {
       checkMark(state.trie, holder);
       const { number } = state.head;
@@ -105,7 +107,10 @@ function askForHeads(call: Call, offered?: Head): Promise<Head[]> {
   );
 }
 
-async function askSequencer({ log, send, signal }: Call, request: SequencerRequest): Promise<State> {
+async function askSequencer(
+  { log, send, signal }: Call,
+  request: SequencerRequest,
+): Promise<State> {
   const answer = await abortable(send(JSON.stringify(request)), signal).catch((error) => {
     throw new HoldfastError('unavailable', errorMessage(error?.cause ?? error));
   });

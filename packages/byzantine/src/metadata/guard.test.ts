@@ -8,8 +8,8 @@ import { generateSecretKey, parseSecretKey } from '../note.ts';
 import { parsePolicy } from '../policy.ts';
 import { hashContent, signCommit } from './commit.ts';
 import { guardMetadata } from './guard.ts';
-import { LogSequencer } from './sequencer.ts';
 import { MetadataLog, writeFilesLine } from './log.ts';
+import { LogSequencer } from './sequencer.ts';
 import { exchangeHeads } from './witnessing.ts';
 
 const key = parseSecretKey(generateSecretKey('example.com/orders'));
@@ -98,7 +98,10 @@ test('holders of different locks commit at once through sequencers that share a 
   const { locks, witnesses, orders } = await start();
   await Promise.all(
     [...'1234'].map(async (name) => {
-      const own = await guardMetadata(new LogSequencer(locks, witnesses, key), { locks, witnesses });
+      const own = await guardMetadata(new LogSequencer(locks, witnesses, key), {
+        locks,
+        witnesses,
+      });
       await own.withLock(`orders/${name}`, (files) => files.record(name, name));
     }),
   );

@@ -5,13 +5,13 @@ import { compareText, invalidArgument, parseDuration } from 'holdfast/backend';
 import type { Guard, GuardOptions } from 'holdfast/guard';
 import {
   abortAfter,
+  type CallbackScope,
   type Certification,
   checkOptions,
   createGuard,
   SerialQueue,
   TRY_TIMEOUT_MS,
   WAIT_OPTIONS,
-  type CallbackScope,
 } from 'holdfast/internal';
 import { postText } from '../ask.ts';
 import { requireGroup } from '../group.ts';
@@ -27,8 +27,8 @@ import {
   markKey,
 } from './commit.ts';
 import type { FileMetadata } from './file-metadata.ts';
-import type { Sequencer } from './sequencer.ts';
 import { MetadataLog, type State } from './log.ts';
+import type { Sequencer } from './sequencer.ts';
 import { type Update, writeProof } from './trie.ts';
 
 const WAIT_MS = 30_000;
@@ -78,7 +78,10 @@ export function guardMetadata(
   options: MetadataOptions,
 ): Promise<MetadataGuard>;
 /** Tests pass a sequencer of their own process. @internal */
-export function guardMetadata(sequencer: Sequencer, options: MetadataOptions): Promise<MetadataGuard>;
+export function guardMetadata(
+  sequencer: Sequencer,
+  options: MetadataOptions,
+): Promise<MetadataGuard>;
 export async function guardMetadata(
   sequencer: string | URL | Sequencer,
   options: MetadataOptions,
@@ -94,9 +97,12 @@ export async function guardMetadata(
       const late = new HoldfastError('unavailable', 'no answer came in time');
       const waitMs = parseDuration(waitTimeout, 'waitTimeout') || TRY_TIMEOUT_MS;
       const { signal, unlink } = abortAfter(group.clock, waitMs, late, given, closing.signal);
-      return await callback({ log, group, signal, send: (request) => send(request, signal) }).finally(
-        unlink,
-      );
+      return await callback({
+        log,
+        group,
+        signal,
+        send: (request) => send(request, signal),
+      }).finally(unlink);
     };
   const read = (keys: string[] | undefined, limits: WaitOptions = {}): Promise<State> => {
     checkOptions(limits, WAIT_OPTIONS);

@@ -10,8 +10,8 @@ import { connect, type LockClient } from '../../../holdfast/src/client/client.ts
 import { generateSecretKey, parseSecretKey } from '../note.ts';
 import { applyPlan } from '../signer-store.ts';
 import { guardMetadata, type MetadataGuard } from './guard.ts';
-import { openSequencer } from './sequencer.ts';
 import { MetadataLog, writeFilesLine } from './log.ts';
+import { openSequencer } from './sequencer.ts';
 import { exchangeHeads } from './witnessing.ts';
 
 // Each test verifies thousands of signatures.
@@ -40,7 +40,10 @@ async function start() {
   writeFileSync(key, secret);
   const open = async (locks: LockClient, policy?: string, holder: 'alice' | 'bob' = 'alice') => {
     const witnesses = group.open(holder, policy);
-    return await guardMetadata(await openSequencer(locks, { witnesses, key }), { locks, witnesses });
+    return await guardMetadata(await openSequencer(locks, { witnesses, key }), {
+      locks,
+      witnesses,
+    });
   };
   /** Does what `holdfast witness sequencer continue` does. Returns the new policy. */
   const continueLog = async (): Promise<string> => {

@@ -60,7 +60,10 @@ interface Stored {
 }
 
 /** Keeps a log in the backend of `locks`, until that closes. Errors: `invalid-argument`, `unsupported`, and those of `load`. */
-export async function openSequencer(locks: LockClient, options: SequencerOptions): Promise<Sequencer> {
+export async function openSequencer(
+  locks: LockClient,
+  options: SequencerOptions,
+): Promise<Sequencer> {
   checkOptions(options, { witnesses: true, key: true });
   if (!locks?.context) throw invalidArgument('locks: expected the result of `await connect(…)`');
   if (!locks.backend.properties.allowsPermanentRecords)

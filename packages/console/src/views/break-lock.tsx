@@ -2,7 +2,7 @@
 import { useSignal } from '@preact/signals';
 import type { JSX } from 'preact';
 import type { LockRequest, Queue } from '../../../holdfast/src/backend/contract.ts';
-import { requesterName, displayToken } from '../../../holdfast/src/client/report/describe-queue.ts';
+import { displayToken, requesterName } from '../../../holdfast/src/client/report/describe-queue.ts';
 import { useAction } from '../actions.tsx';
 import { act } from '../api.ts';
 

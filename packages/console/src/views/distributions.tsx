@@ -1,8 +1,8 @@
 /** The distributions page: the replicas of each `locks.distribute`, and the names that they hold or wait for. */
 import { useSignal } from '@preact/signals';
 import type { JSX } from 'preact';
-import { type Column, Search, Table } from '../parts.tsx';
 import { listReplicas, type Replica } from '../distributions.ts';
+import { type Column, Search, Table } from '../parts.tsx';
 import { survey } from '../survey.ts';
 
 const NAMES_SHOWN = 8;

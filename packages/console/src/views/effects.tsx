@@ -8,7 +8,15 @@ import { actionCount, read } from '../api.ts';
 import { linkTo, linkToJob, route } from '../navigation.ts';
 import type { Column } from '../parts.tsx';
 import { usePolling } from '../polling.ts';
-import { Advice, Facts, HiddenData, jsonCell, PagedTable, ReadError, UPDATED } from './job-parts.tsx';
+import {
+  Advice,
+  Facts,
+  HiddenData,
+  jsonCell,
+  PagedTable,
+  ReadError,
+  UPDATED,
+} from './job-parts.tsx';
 
 const SUMMARY: readonly Column<EffectReport>[] = [
   {

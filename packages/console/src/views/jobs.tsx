@@ -20,7 +20,15 @@ import { type Column, Moment, State } from '../parts.tsx';
 import { usePolling } from '../polling.ts';
 import type { Query } from '../route.ts';
 import { survey } from '../survey.ts';
-import { Advice, Facts, HiddenData, jsonCell, PagedTable, ReadError, UPDATED } from './job-parts.tsx';
+import {
+  Advice,
+  Facts,
+  HiddenData,
+  jsonCell,
+  PagedTable,
+  ReadError,
+  UPDATED,
+} from './job-parts.tsx';
 
 const PROGRESS: readonly Column<JobReport>[] = [
   { title: 'attempts', cell: ({ attempts }) => attempts, width: '4.7rem', isWide: true },

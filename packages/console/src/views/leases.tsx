@@ -5,7 +5,7 @@ import { leaseHex } from '../../../etcd/src/kv/model/lease.ts';
 import type { LeaseId } from '../../../etcd/src/kv/model/transaction.ts';
 import { LeaseService } from '../../../etcd/src/wire/messages/methods.ts';
 import type { Queue } from '../../../holdfast/src/backend/contract.ts';
-import { requesterName, displayName } from '../../../holdfast/src/client/report/describe-queue.ts';
+import { displayName, requesterName } from '../../../holdfast/src/client/report/describe-queue.ts';
 import { linkTo, route } from '../navigation.ts';
 import { type Column, EtcdctlCommand, Table, TtlBar } from '../parts.tsx';
 import { usePolling } from '../polling.ts';

@@ -3,13 +3,13 @@ import { useSignal } from '@preact/signals';
 import type { ComponentChildren, JSX } from 'preact';
 import type { LockRequest, Queue } from '../../../holdfast/src/backend/contract.ts';
 import {
-  requesterName,
   displayName,
   KINDS,
   kindOf,
+  requesterName,
 } from '../../../holdfast/src/client/report/describe-queue.ts';
 import { linkTo } from '../navigation.ts';
-import { LockRequestTtl, type Column, HeldFor, Search, Table } from '../parts.tsx';
+import { type Column, HeldFor, LockRequestTtl, Search, Table } from '../parts.tsx';
 import { survey, surveyedMs } from '../survey.ts';
 
 export function Locks(): JSX.Element {
@@ -76,13 +76,15 @@ const COLUMNS: readonly Column<Queue>[] = [
   },
   {
     title: 'lease',
-    cell: ({ name, holders: [first] }) => first && <LockRequestTtl name={name} lockRequest={first} />,
+    cell: ({ name, holders: [first] }) =>
+      first && <LockRequestTtl name={name} lockRequest={first} />,
     width: '7rem',
     isWide: true,
   },
   {
     title: 'held for',
-    cell: ({ holders: [first] }) => first && <HeldFor lockRequest={first} atMs={surveyedMs.value} />,
+    cell: ({ holders: [first] }) =>
+      first && <HeldFor lockRequest={first} atMs={surveyedMs.value} />,
     width: '5rem',
   },
   {
@@ -113,6 +115,8 @@ function holdersCell({ holders }: Queue): ComponentChildren {
 export function TokenText({ lockRequest }: { readonly lockRequest: LockRequest }): JSX.Element {
   if (lockRequest.token === 0) return <code title="a transaction needs no token">-</code>;
   return (
-    <code title="guards reject every lower token once this one has been used">{lockRequest.token}</code>
+    <code title="guards reject every lower token once this one has been used">
+      {lockRequest.token}
+    </code>
   );
 }

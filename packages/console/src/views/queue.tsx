@@ -5,9 +5,9 @@ import { useEffect, useMemo } from 'preact/hooks';
 import { parseSessionId, queueRange } from '../../../etcd/src/backend/data/keys.ts';
 import type { LockRequest, Queue } from '../../../holdfast/src/backend/contract.ts';
 import {
-  requesterName,
   displayName,
   kindOf,
+  requesterName,
 } from '../../../holdfast/src/client/report/describe-queue.ts';
 import { IfAllowed } from '../actions.tsx';
 import { actionCount, followHolders, isServer, read } from '../api.ts';
@@ -15,7 +15,7 @@ import { watchHistory } from '../changes.ts';
 import { visible } from '../clock.ts';
 import { KeyHistory } from '../key-history.ts';
 import { linkTo, route } from '../navigation.ts';
-import { Ago, asKey, LockRequestTtl, Command, HeldFor, holdfast } from '../parts.tsx';
+import { Ago, asKey, Command, HeldFor, holdfast, LockRequestTtl } from '../parts.tsx';
 import { usePolling } from '../polling.ts';
 import { gateway } from '../session.ts';
 import { survey } from '../survey.ts';
@@ -100,10 +100,20 @@ function Requesters({ queue }: { readonly queue: Queue }): JSX.Element {
     // biome-ignore lint/a11y/noNoninteractiveTabindex: a long queue must scroll by keyboard
     <section class="queue" tabIndex={0}>
       {queue.holders.map((lockRequest) => (
-        <LockRequestCard key={lockRequest.token} name={queue.name} lockRequest={lockRequest} place="holds" />
+        <LockRequestCard
+          key={lockRequest.token}
+          name={queue.name}
+          lockRequest={lockRequest}
+          place="holds"
+        />
       ))}
       {queue.waiters.map((lockRequest, i) => (
-        <LockRequestCard key={lockRequest.token} name={queue.name} lockRequest={lockRequest} place={`${i + 1}.`} />
+        <LockRequestCard
+          key={lockRequest.token}
+          name={queue.name}
+          lockRequest={lockRequest}
+          place={`${i + 1}.`}
+        />
       ))}
     </section>
   );
@@ -126,7 +136,12 @@ function LockRequestCard(props: {
         token <TokenText lockRequest={lockRequest} />
       </span>
       <span>
-        for {holds ? <HeldFor lockRequest={lockRequest} atMs={readMs} /> : <Ago ms={lockRequest.sinceMs} />}
+        for{' '}
+        {holds ? (
+          <HeldFor lockRequest={lockRequest} atMs={readMs} />
+        ) : (
+          <Ago ms={lockRequest.sinceMs} />
+        )}
       </span>
       {isServer.value ? (
         <a href={linkTo('leases', parseSessionId(lockRequest.session).lease.toString(16))}>{ttl}</a>

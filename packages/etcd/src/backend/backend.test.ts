@@ -22,7 +22,12 @@ import { etcdBackend } from './backend.ts';
 
 type Fault = 'lose the request' | 'lose the answer' | undefined;
 
-const lockRequest = (id: number, name: string, mode: Mode = 'exclusive', wait = true): Operation => ({
+const lockRequest = (
+  id: number,
+  name: string,
+  mode: Mode = 'exclusive',
+  wait = true,
+): Operation => ({
   type: 'request',
   id,
   names: [name],
@@ -118,11 +123,9 @@ describe.each(['lose the request', 'lose the answer'] as const)('if faults %s', 
 test('a refused operation spares the others of its transaction', async () => {
   const { apply, faults, expectLateCopiesToDoNothing } = await setUp();
   faults.push('lose the request');
-  expect(await apply(lockRequest(1, 'a'), write('k'.repeat(100_000), 'x'), write('b', 'x'))).toEqual([
-    'requested',
-    'request-too-large',
-    'written',
-  ]);
+  expect(
+    await apply(lockRequest(1, 'a'), write('k'.repeat(100_000), 'x'), write('b', 'x')),
+  ).toEqual(['requested', 'request-too-large', 'written']);
   await expectLateCopiesToDoNothing();
 });
 
@@ -161,7 +164,10 @@ describe('a full store', () => {
     await apply(write('a', 'x'));
     await store.operator.arm('no-space');
     const withoutLease = await open();
-    expect(await withoutLease(lockRequest(1, 'b'), write('a', null))).toEqual(['no-space', 'written']);
+    expect(await withoutLease(lockRequest(1, 'b'), write('a', null))).toEqual([
+      'no-space',
+      'written',
+    ]);
     await store.operator.disarm('no-space');
     await expect(withoutLease(lockRequest(2, 'b'))).rejects.toMatchObject({
       code: 'session-lost',

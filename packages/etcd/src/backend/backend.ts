@@ -5,9 +5,9 @@
 
 import {
   type Backend,
-  type LockRequest,
   type Clock,
   HoldfastError,
+  type LockRequest,
   type SignedToken,
   type StoredRecord,
 } from 'holdfast';
@@ -41,7 +41,7 @@ import { toLibraryError } from '../kv/model/errors.ts';
 import { tokenAt } from '../kv/model/token.ts';
 import { formatSessionId, parseSessionId } from './data/keys.ts';
 import { readHolder } from './data/read-lock-requests.ts';
-import { followHolders, followRecords, epochOf, readQueues, readRecords } from './data/reads.ts';
+import { epochOf, followHolders, followRecords, readQueues, readRecords } from './data/reads.ts';
 import { ignore, read, Store } from './data/store.ts';
 import { batchLength } from './session/batch.ts';
 import { SessionRunner } from './session/runner.ts';
@@ -182,8 +182,10 @@ class EtcdBackend implements Backend {
       (await readHolder(this.#store.reader(signal), hold))?.kv.key;
     const request = key && { key, token, lease: parseSessionId(id).lease };
     const signedToken =
-      request && (await tokenSigner.signToken(request, { signal }).catch(ignore('lease-not-found')));
-    if (!signedToken) throw new HoldfastError('lock-lost', `"${name}" is not held with token ${token}`);
+      request &&
+      (await tokenSigner.signToken(request, { signal }).catch(ignore('lease-not-found')));
+    if (!signedToken)
+      throw new HoldfastError('lock-lost', `"${name}" is not held with token ${token}`);
     return signedToken;
   }
 

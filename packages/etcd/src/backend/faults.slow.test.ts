@@ -14,8 +14,8 @@ import { connect, LockClient } from '../../../holdfast/src/client/client.ts';
 import { faultyKv } from '../../test/kv/faults.ts';
 import {
   delayResponse,
-  dropResponse,
   dropRequest,
+  dropResponse,
   duplicate,
   sometimes,
 } from '../../test/kv/verdicts.ts';

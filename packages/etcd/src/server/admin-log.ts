@@ -43,9 +43,7 @@ const ACTS = new Map([
   ),
   act(Auth.RoleRevokePermission, (request) => `${request.role} ${formatRange(request)}`),
   act(ExtensionsService.RaiseEpoch, ({ epochNumber, above }) =>
-    epochNumber === 0 && above === 0
-      ? undefined
-      : `at least ${epochNumber}, tokens above ${above}`,
+    epochNumber === 0 && above === 0 ? undefined : `at least ${epochNumber}, tokens above ${above}`,
   ),
   act(ExtensionsService.RotateSigningKeys, ({ discard }) => (discard ? 'discard' : '')),
   act(KVService.Compact, ({ revision }) => `before revision ${revision}`),

@@ -248,9 +248,7 @@ export class Backend {
   /** The caller's backend ID. Each tenant has its own, because two tenants may use the same lock name. */
   backendId(call: Call): Promise<string> {
     const kv = this.#view(call);
-    return this.admission.cheap(call, () =>
-      readOrCreateBackendId({ kv, random: systemRandom }),
-    );
+    return this.admission.cheap(call, () => readOrCreateBackendId({ kv, random: systemRandom }));
   }
 
   /**

@@ -11,8 +11,8 @@ import { type FaultyKv, faultyKv } from './faults.ts';
 import {
   delay,
   delayResponse,
-  dropResponse,
   dropRequest,
+  dropResponse,
   duplicate,
   failWith,
   onCall,

@@ -18,8 +18,8 @@ import type { WatchRequest } from '../../src/kv/model/watch/watch.ts';
 export {
   delay,
   delayResponse,
-  dropResponse,
   dropRequest,
+  dropResponse,
   duplicate,
   failWith,
   onCall,

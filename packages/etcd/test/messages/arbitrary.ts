@@ -2,8 +2,8 @@
 import fc from 'fast-check';
 import type { Field, MessageType } from '../../src/wire/messages/descriptor.ts';
 import * as auth from '../../src/wire/messages/gen/auth.ts';
-import * as extensions from '../../src/wire/messages/gen/extensions.ts';
 import * as election from '../../src/wire/messages/gen/election.ts';
+import * as extensions from '../../src/wire/messages/gen/extensions.ts';
 import * as health from '../../src/wire/messages/gen/health.ts';
 import * as kv from '../../src/wire/messages/gen/kv.ts';
 import * as lock from '../../src/wire/messages/gen/lock.ts';

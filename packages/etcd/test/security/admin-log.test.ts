@@ -4,8 +4,8 @@ import { utf8 } from '../../../holdfast/src/base/bytes.ts';
 import { ManualClock } from '../../../holdfast/src/base/clock.ts';
 import { connect } from '../../../holdfast/src/client/client.ts';
 import {
-  ExtensionsService,
   AuthService,
+  ExtensionsService,
   KVService,
   MaintenanceService,
 } from '../../src/wire/messages/methods.ts';

@@ -199,5 +199,10 @@ export const PLANTED: Readonly<Record<string, Verify>> = {
   'any future': (keys, signed, { lifeMsMax: _lifeMsMax, ...expected }, wallMs) =>
     verifySignedToken(keys, signed, expected, wallMs),
   'every key': (_keys, signed, expected, wallMs) =>
-    verifySignedToken(signingKeySet([...OURS, generateSigningKey('k3'), IMPOSTOR]), signed, expected, wallMs),
+    verifySignedToken(
+      signingKeySet([...OURS, generateSigningKey('k3'), IMPOSTOR]),
+      signed,
+      expected,
+      wallMs,
+    ),
 };

@@ -18,7 +18,11 @@ import {
   type FetchedSigningKeys,
   fetchSigningKeys,
 } from '../../../holdfast/src/guard/signed-tokens/fetched-signing-keys.ts';
-import { generateSigningKey, signingKeySet, signToken } from '../../../holdfast/src/guard/signed-tokens/signed-token.ts';
+import {
+  generateSigningKey,
+  signingKeySet,
+  signToken,
+} from '../../../holdfast/src/guard/signed-tokens/signed-token.ts';
 import { SIGNING_KEYS_PATH } from '../../../holdfast/src/model/signing-keys.ts';
 import { etcdBackend } from '../../src/backend/backend.ts';
 import type { Kv } from '../../src/kv/contract.ts';
@@ -26,7 +30,7 @@ import { openMemoryKv } from '../../src/kv/memory/kv.ts';
 import { openKv } from '../../src/kv/open.ts';
 import { serve } from '../../src/server/serve.ts';
 import type { Method } from '../../src/wire/messages/descriptor.ts';
-import { ExtensionsService, AuthService, KVService } from '../../src/wire/messages/methods.ts';
+import { AuthService, ExtensionsService, KVService } from '../../src/wire/messages/methods.ts';
 import { storedLockRequest } from '../lock-request-keys.ts';
 import { PASSWORDS, ServerFixture, type UserName } from './server-fixture.ts';
 
@@ -62,7 +66,10 @@ interface Service {
   send(token: string | number, effect: string): Promise<number>;
 }
 
-async function guarded(signedTokens: SignedTokenRule | undefined, clock = new ManualClock()): Promise<Service> {
+async function guarded(
+  signedTokens: SignedTokenRule | undefined,
+  clock = new ManualClock(),
+): Promise<Service> {
   const effects: string[] = [];
   const options = { clock, ...(signedTokens ? { signedTokens } : {}) };
   const guard = new HttpGuard(new MemoryMarks(), options);
@@ -462,7 +469,9 @@ describe('the public keys', () => {
       expect(Object.keys(key)).not.toContain('d');
     }
     const etag = response.headers.get('etag')!;
-    const again = await fetch(address() + SIGNING_KEYS_PATH, { headers: { 'if-none-match': etag } });
+    const again = await fetch(address() + SIGNING_KEYS_PATH, {
+      headers: { 'if-none-match': etag },
+    });
     expect(again.status).toBe(304);
     const posted = await fetch(address() + SIGNING_KEYS_PATH, { method: 'POST' });
     expect(posted.status).toBe(405);

@@ -11,8 +11,8 @@ import {
   type Backend,
   type Batch,
   type Change,
-  type LockRequest,
   LIMITS,
+  type LockRequest,
   type Operation,
   type SessionRequest,
   type Status,
@@ -188,7 +188,10 @@ async function copyHolders(from: Backend, to: Backend, resumes: boolean): Promis
 }
 
 /** A copied lock request gets a new token, so only its holder identifies it. One holder may have several permits. */
-function withoutCopies(lockRequests: readonly LockRequest[], copies: readonly LockRequest[]): LockRequest[] {
+function withoutCopies(
+  lockRequests: readonly LockRequest[],
+  copies: readonly LockRequest[],
+): LockRequest[] {
   const missing = [...lockRequests];
   for (const { holder, host, pid } of copies) {
     const at = missing.findIndex(
@@ -200,7 +203,14 @@ function withoutCopies(lockRequests: readonly LockRequest[], copies: readonly Lo
 }
 
 async function copyHolder(to: Backend, name: string, lockRequest: LockRequest): Promise<void> {
-  const { holder = SESSION.by.holder, host = '', pid = 0, mode, value, ttlLeftMs = 0 } = lockRequest;
+  const {
+    holder = SESSION.by.holder,
+    host = '',
+    pid = 0,
+    mode,
+    value,
+    ttlLeftMs = 0,
+  } = lockRequest;
   const ttlMs = Math.max(Math.ceil(ttlLeftMs), TTL_MS_MIN);
   const { id: session } = await to.open({ ...SESSION, ttlMs, by: { holder, host, pid } });
   await apply(

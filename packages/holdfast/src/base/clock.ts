@@ -98,7 +98,11 @@ export function setResponseTimeout(
 }
 
 /** Settles like `promise`, or resolves to `undefined` after `ms`. The work continues. */
-export function waitAtMost<T>(clock: Clock, ms: number, promise: T): Promise<Awaited<T> | undefined> {
+export function waitAtMost<T>(
+  clock: Clock,
+  ms: number,
+  promise: T,
+): Promise<Awaited<T> | undefined> {
   return new Promise((resolve, reject) => {
     const cancel = clock.wakeAt(clock.now() + ms, () => resolve(undefined));
     const settle =

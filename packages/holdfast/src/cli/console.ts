@@ -4,10 +4,10 @@ import { loopbackServer } from '../http/loopback-server.ts';
 import { consoleSite } from '../operator/console/site.ts';
 import { listenAt } from './address.ts';
 import { Command } from './command.ts';
+import { CommandStores, DATABASE_OPTION } from './jobs/stores.ts';
 import { NAMESPACE_OPTION, URL_OPTION, wholeNumber } from './options.ts';
 import { printMessage } from './output.ts';
 import { waitForStopSignal } from './signals.ts';
-import { CommandStores, DATABASE_OPTION } from './jobs/stores.ts';
 
 export const command = new Command('console')
   .description(`show locks, schedules, jobs, effects and refused writes in a browser

@@ -105,7 +105,10 @@ async function addCommands(
 }
 
 /** Names the right command if the user has left out its group, or looks for `ls` or `run` in the group `lock`. */
-function ensureNoMisplacedOptions(program: Command, [name, verb, ...rest]: readonly string[]): void {
+function ensureNoMisplacedOptions(
+  program: Command,
+  [name, verb, ...rest]: readonly string[],
+): void {
   const command = program.commands.find((one) => one.name() === name);
   if (!command) {
     const meant = program.commands

@@ -27,7 +27,7 @@ import type { Tracer } from '../base/tracer.ts';
 import { type Duration, parseDuration, parseDurationStrict } from '../model/duration.ts';
 import { HoldfastError, invalidArgument } from '../model/errors.ts';
 import { checkName, checkText } from '../model/names.ts';
-import { checkOptions, type OptionNames, ensureNoOptions } from '../model/options.ts';
+import { checkOptions, ensureNoOptions, type OptionNames } from '../model/options.ts';
 import type { AcquireOptions, TryOptions } from './acquire.ts';
 import { BackgroundReleases } from './background-releases.ts';
 import type { ClientContext } from './context.ts';
@@ -38,6 +38,7 @@ import { type LevelLogger, type Log, retryLogger, toLogFunction } from './log.ts
 import { Barrier } from './primitives/barrier.ts';
 import { Cell } from './primitives/cell.ts';
 import { Counter } from './primitives/counter.ts';
+import { type DistributeOptions, Distribution } from './primitives/distribution/distribution.ts';
 import { ensureDurable } from './primitives/durability.ts';
 import { Election } from './primitives/election.ts';
 import { Group } from './primitives/group.ts';
@@ -65,7 +66,6 @@ import type {
 import { OwnedLocks } from './primitives/owned/owned-locks.ts';
 import { ReadWriteLock } from './primitives/read-write-lock.ts';
 import { Semaphore } from './primitives/semaphore.ts';
-import { Distribution, type DistributeOptions } from './primitives/distribution/distribution.ts';
 import { Stock } from './primitives/stock.ts';
 import { type Transaction, transact } from './primitives/transact.ts';
 import { Unique } from './primitives/unique.ts';

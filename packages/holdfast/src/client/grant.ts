@@ -19,9 +19,9 @@ import type { SignedToken } from '../model/signed-token.ts';
 import type { Token } from '../model/token.ts';
 import type { ClientContext } from './context.ts';
 import { type WaitOptions, withLimits } from './limits.ts';
-import { SignedTokenCache, type SignedTokenOptions } from './signed-tokens.ts';
 import { CONFIRMATION_MS } from './session/requests.ts';
 import type { Loss, OwnLockRequest, Session } from './session/session.ts';
+import { SignedTokenCache, type SignedTokenOptions } from './signed-tokens.ts';
 
 /** The argument of the constructor of `Grant`, which primitives create. */
 export interface GrantInit {
@@ -219,9 +219,9 @@ export class Grant implements AsyncDisposable {
     }
     const { controller, signal: until, unlink } = linkAbort(this.endSignal);
     const watch = (signal: AbortSignal): Promise<void> =>
-      Promise.race(this.lockRequest.names.map((name) => reader.waitForWaiter(name, signal))).finally(() =>
-        controller.abort(),
-      );
+      Promise.race(
+        this.lockRequest.names.map((name) => reader.waitForWaiter(name, signal)),
+      ).finally(() => controller.abort());
     try {
       await withLimits(this.context, {}, watch, { until });
     } catch (error) {
@@ -238,7 +238,8 @@ export class Grant implements AsyncDisposable {
    * `unsupported` if the backend is not a Holdfast server, `lock-lost`.
    * @beta
    */
-  readonly signedToken = (options?: SignedTokenOptions): Promise<SignedToken> => this.signedAt(0, options);
+  readonly signedToken = (options?: SignedTokenOptions): Promise<SignedToken> =>
+    this.signedAt(0, options);
 
   /** Signs the token for one of the names of the lock request. @internal */
   protected async signedAt(at: number, options?: SignedTokenOptions): Promise<SignedToken> {
@@ -248,7 +249,9 @@ export class Grant implements AsyncDisposable {
         'unsupported',
         `"${this.name}": witnesses certify it, so give the guard the option \`witnesses\` instead of \`signedTokens\``,
       );
-    this.#signedTokens ??= this.lockRequest.holds.map((hold) => new SignedTokenCache(this.context, this.session, hold));
+    this.#signedTokens ??= this.lockRequest.holds.map(
+      (hold) => new SignedTokenCache(this.context, this.session, hold),
+    );
     const signedToken = await this.#signedTokens[at]!.get(options);
     this.ensureHeld();
     return signedToken;

@@ -2,8 +2,8 @@
 
 import {
   type Backend,
-  type LockRequest,
   LIMITS,
+  type LockRequest,
   type Page,
   type Query,
   type Queue,
@@ -102,11 +102,7 @@ export class Reader {
   }
 
   /** Waits until a record is deleted or replaced. Thousands of calls may wait for one, so they share a stream. */
-  waitForChange(
-    { key, version }: StoredRecord,
-    epoch: string,
-    signal: AbortSignal,
-  ): Promise<void> {
+  waitForChange({ key, version }: StoredRecord, epoch: string, signal: AbortSignal): Promise<void> {
     const follow = async (shared: AbortSignal): Promise<void> => {
       let seen = { epoch, version };
       for await (const update of this.followRecords(key, shared)) {

@@ -45,7 +45,11 @@ interface Waiters {
 const waitersByClient = new WeakMap<ClientContext, Map<string, Waiters>>();
 
 /** Returns the function to call when the wait has ended. */
-export function reportWait(context: ClientContext, wait: Wait, lockRequest: OwnLockRequest): () => void {
+export function reportWait(
+  context: ClientContext,
+  wait: Wait,
+  lockRequest: OwnLockRequest,
+): () => void {
   const { clock } = context;
   const sinceMs = clock.now();
   const byName = waitersByClient.get(context) ?? new Map<string, Waiters>();
@@ -113,7 +117,10 @@ export async function findPosition(
 }
 
 /** A binary search, because each waiter of a long queue asks. Queues are in the order of tokens. */
-function countLeading(lockRequests: readonly LockRequest[], isOlder: (lockRequest: LockRequest) => boolean): number {
+function countLeading(
+  lockRequests: readonly LockRequest[],
+  isOlder: (lockRequest: LockRequest) => boolean,
+): number {
   let [low, high] = [0, lockRequests.length];
   while (low < high) {
     const middle = (low + high) >>> 1;
@@ -138,7 +145,8 @@ function logWait(
   const lockRequest = position?.holder;
   const withoutHolder = position ? NO_HOLDER_HINT : '';
   const behind = lockRequest ? `, behind ${describeLockRequest(lockRequest)}` : withoutHolder;
-  const isOwn = !isStandby && lockRequest?.host === identity.host && lockRequest.pid === identity.pid;
+  const isOwn =
+    !isStandby && lockRequest?.host === identity.host && lockRequest.pid === identity.pid;
   const { holder, heldSinceMs } = lockRequest ?? {};
   const fields = { name, waitedMs, holder, heldSinceMs, ...(isStandby && { isStandby }) };
   log('info', `waiting for "${name}"${behind}${isOwn ? SAME_PROCESS_HINT : ''}`, fields);
@@ -153,7 +161,12 @@ export function notAcquiredError(name: string, holder: LockRequest | undefined):
   });
 }
 
-function describeLockRequest({ holder, session, sinceMs, heldSinceMs = sinceMs }: LockRequest): string {
+function describeLockRequest({
+  holder,
+  session,
+  sinceMs,
+  heldSinceMs = sinceMs,
+}: LockRequest): string {
   const who = holder ?? `session ${session}`;
   return heldSinceMs === undefined ? who : `${who} since ${new Date(heldSinceMs).toISOString()}`;
 }

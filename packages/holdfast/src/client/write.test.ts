@@ -2,7 +2,7 @@
 import { describe, expect, it, vi } from 'vitest';
 import { trackSettlement } from '../../../../test/suites/primitives/world.ts';
 import { setUp, TTL_MS } from '../../../../test/support/clients.ts';
-import { delayResponse, dropResponse, dropRequest, failWith } from '../testing/verdicts.ts';
+import { delayResponse, dropRequest, dropResponse, failWith } from '../testing/verdicts.ts';
 import type { LockClient } from './client.ts';
 
 /** The next batch is applied, but no answer arrives until the session has expired. */

@@ -5,8 +5,8 @@ import type { Job } from '../jobs/calls.ts';
 import type { GrantLike } from '../model/grant.ts';
 import type { Database } from './database.ts';
 import type { SqlClient } from './orms/bridge.ts';
-import type { ResultText, Driver, Query } from './postgres/gate.ts';
-import type { Transaction, CallbackContext } from './transaction.ts';
+import type { Driver, Query, ResultText } from './postgres/gate.ts';
+import type { CallbackContext, Transaction } from './transaction.ts';
 
 /** The value of the `follow` option. Create one with `followQueries()` from `holdfast/follow`. @beta */
 export interface FollowPlugin {

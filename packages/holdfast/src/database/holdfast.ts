@@ -14,8 +14,8 @@ import type { JobService } from '../jobs/service.ts';
 import { parseDurationStrict } from '../model/duration.ts';
 import { HoldfastError, invalidArgument } from '../model/errors.ts';
 import type { Fenceable } from '../model/grant.ts';
-import { checkOptions } from '../model/options.ts';
 import type { JobOperations } from '../model/jobs.ts';
+import { checkOptions } from '../model/options.ts';
 import type { Stores } from '../operator/stores.ts';
 import { isTestBackendId } from '../test-backend-id.ts';
 import { Call } from './call.ts';
@@ -30,7 +30,7 @@ import type {
 import { probeTx } from './orms/probe.ts';
 import { createJobService } from './tables/host.ts';
 import { transact } from './transact.ts';
-import { unwrap, WAIT_MS, type CallbackContext } from './transaction.ts';
+import { type CallbackContext, unwrap, WAIT_MS } from './transaction.ts';
 import { limitWait } from './turns.ts';
 import { withLock } from './with-lock.ts';
 
@@ -168,7 +168,9 @@ export function buildHoldfast<Tx>(
     fence: (presented, options = {}) => fence(database, presented, options),
     outside(callback) {
       if (typeof callback !== 'function') throw invalidArgument('expected outside(() => …)');
-      return database.contexts.outside(dialect.outside ? () => dialect.outside!(callback) : callback);
+      return database.contexts.outside(
+        dialect.outside ? () => dialect.outside!(callback) : callback,
+      );
     },
     console: (options) => createConsole(stores, options),
     stores,

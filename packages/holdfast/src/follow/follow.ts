@@ -9,7 +9,7 @@ import type { Connection } from '../database/dialect.ts';
 import type { DatabaseFollowOptions } from '../database/follow-hook.ts';
 import { sortNames } from '../database/leases.ts';
 import { type Request, transact, transactInternally } from '../database/transact.ts';
-import { unwrap, type CallbackContext } from '../database/transaction.ts';
+import { type CallbackContext, unwrap } from '../database/transaction.ts';
 import { ensureCanWrite, type LockGrant } from '../guard/grants/verified-grant.ts';
 import { findAttempt } from '../jobs/worker/attempt.ts';
 import { invalidArgument, withOutcome } from '../model/errors.ts';
@@ -51,7 +51,8 @@ export async function follow<T>(
   options: DatabaseFollowOptions = {},
 ): Promise<T> {
   const { database, predecessors } = host;
-  if (typeof callback !== 'function') throw invalidArgument('expected follow(name, callback, options)');
+  if (typeof callback !== 'function')
+    throw invalidArgument('expected follow(name, callback, options)');
   // A job has no token, so it gets a lock of its own.
   const attempt = findAttempt(subject);
   const given = attempt ? `jobs/${attempt.row.key}` : subject;

@@ -9,18 +9,18 @@ import type { CanFollow, Following } from '../database/follow-hook.ts';
 import type { SqlClient } from '../database/orms/bridge.ts';
 import { unsuitableLibrary } from '../database/orms/foreign.ts';
 import { chooseSender } from '../database/orms/senders.ts';
-import { markOf } from '../database/postgres/token-check.ts';
 import { evaluateUrgently } from '../database/postgres/clients/beside-pool.ts';
 import { findServerError, idleError, STATES } from '../database/postgres/errors.ts';
 import { registerExits } from '../database/postgres/follow-exits.ts';
 import {
-  type ResultText,
   type Driver,
   evaluate,
   type Query,
+  type ResultText,
   type StatementGate,
 } from '../database/postgres/gate.ts';
 import { call, literal } from '../database/postgres/literal.ts';
+import { markOf } from '../database/postgres/token-check.ts';
 import type { Transaction } from '../database/transaction.ts';
 import type { LockGrant } from '../guard/grants/verified-grant.ts';
 import { HoldfastError } from '../model/errors.ts';
@@ -28,7 +28,7 @@ import { Bypasses } from './bypass.ts';
 import { follow } from './follow.ts';
 import type { Follower, Replacement } from './follower.ts';
 import { BACKEND_ENDED, DATABASE_ID } from './pg/client.ts';
-import { hookPg, hookPrisma, ensureNoUnhookedPrisma } from './pg/patch.ts';
+import { ensureNoUnhookedPrisma, hookPg, hookPrisma } from './pg/patch.ts';
 import { Predecessors } from './predecessors.ts';
 import {
   type Check,

@@ -93,5 +93,7 @@ function chooseLock(
 /** Errors: `invalid-argument`. */
 export function checkCallback(callback: unknown): void {
   if (typeof callback === 'function') return;
-  throw invalidArgument('expected withLock(name, callback, options), with a function as the callback');
+  throw invalidArgument(
+    'expected withLock(name, callback, options), with a function as the callback',
+  );
 }

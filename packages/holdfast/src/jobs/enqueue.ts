@@ -1,8 +1,8 @@
 /** Stores new jobs. The steps are a generator, because they must also run within the synchronous transactions of SQLite. */
 import { randomId } from '../base/node/system.ts';
 import { HoldfastError, invalidArgument, withOutcome } from '../model/errors.ts';
-import { checkOptions } from '../model/options.ts';
 import type { JobId } from '../model/jobs.ts';
+import { checkOptions } from '../model/options.ts';
 import type { JobEntry } from './calls.ts';
 import type { Limits } from './host.ts';
 import { generateJobId } from './job-ids.ts';

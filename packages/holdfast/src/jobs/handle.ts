@@ -1,7 +1,7 @@
 /** What `holdfast.defineJob` returns for a job type. */
 import { invalidArgument } from '../model/errors.ts';
-import { checkOptions } from '../model/options.ts';
 import type { DatabaseWaitOptions } from '../model/jobs.ts';
+import { checkOptions } from '../model/options.ts';
 import type { EnqueueManyResult, EnqueueOptions, JobHandle } from './calls.ts';
 import { type JobList, prepareJobs, storeJobs, storeJobsWithin } from './enqueue.ts';
 import { parseLimits } from './limits.ts';

@@ -1,8 +1,8 @@
 /** The options `waitTimeout` and `signal` of the calls in this folder. */
 import { parseDuration } from '../model/duration.ts';
 import { HoldfastError, invalidArgument } from '../model/errors.ts';
-import { checkOptions, type OptionCheck } from '../model/options.ts';
 import type { DatabaseWaitOptions } from '../model/jobs.ts';
+import { checkOptions, type OptionCheck } from '../model/options.ts';
 import type { Limits } from './host.ts';
 
 export const WAIT_MS = 60_000;

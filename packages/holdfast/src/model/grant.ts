@@ -122,7 +122,13 @@ export function validateGrant(
   more: Pick<GrantData, 'holder'> = {},
 ): ValidatedGrant {
   if (typeof grant !== 'object' || grant === null) throw invalid(grant);
-  const { signed, resource, lock = resource, kind, slot } = grant as HeldGrant & Partial<SignedToken>;
+  const {
+    signed,
+    resource,
+    lock = resource,
+    kind,
+    slot,
+  } = grant as HeldGrant & Partial<SignedToken>;
   const { token, backendId, mode, sessionId, namespace, isPermanent } = grant as HeldGrant;
   // A live grant has its own `ensureHeld`. A grant parsed from text only records whether it was held.
   const { ensureHeld = (grant as HeldGrant).held === false ? throwEnded : undefined } =

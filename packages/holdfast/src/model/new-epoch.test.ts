@@ -1,5 +1,5 @@
 import { expect, test } from 'vitest';
-import { FIRST_MS, epochNumberByClock, revisionByClock } from './new-epoch.ts';
+import { epochNumberByClock, FIRST_MS, revisionByClock } from './new-epoch.ts';
 
 test('a new epoch begins 100 revisions later for each millisecond, and one number higher for each day', () => {
   expect(revisionByClock(FIRST_MS + 7)).toBe(700);

@@ -4,7 +4,12 @@ import { describe, expect, it } from 'vitest';
 import { fromBase64url, toBase64url } from '../base/base64url.ts';
 import { type Bytes, equalBytes, text, utf8 } from '../base/bytes.ts';
 import { HoldfastError } from './errors.ts';
-import { keyIdOf, readSignedToken, type SignedTokenClaims, writeSignedToken } from './signed-token.ts';
+import {
+  keyIdOf,
+  readSignedToken,
+  type SignedTokenClaims,
+  writeSignedToken,
+} from './signed-token.ts';
 import { readSigningKeys, writeSigningKeys } from './signing-keys.ts';
 import { TOKEN_MAX } from './token.ts';
 
@@ -58,7 +63,9 @@ describe('the form of a signed token', () => {
         const { resource, tenant, token, expiresAtMs } = all;
         const written = writeSignedToken(all, 'k1', sign);
         expect(keyIdOf(written)).toBe('k1');
-        expect(readSignedToken(written, { resource, tenant, token }, at(expiresAtMs - 1))).toEqual(all);
+        expect(readSignedToken(written, { resource, tenant, token }, at(expiresAtMs - 1))).toEqual(
+          all,
+        );
       }),
       { numRuns: 500 },
     );
@@ -105,7 +112,9 @@ describe('the form of a signed token', () => {
 
   it('takes no claims of another kind, even under a signature that holds', () => {
     const body = { t: 34, n: '', r: 'orders/42', h: 'h', e: 10_000 };
-    expect(fault(() => readSignedToken(signedBody(JSON.stringify(body)), own, at(0)))).toBeUndefined();
+    expect(
+      fault(() => readSignedToken(signedBody(JSON.stringify(body)), own, at(0))),
+    ).toBeUndefined();
     for (const odd of [
       { ...body, t: '34' },
       { ...body, t: 3.4 },
@@ -118,7 +127,9 @@ describe('the form of a signed token', () => {
       { ...body, e: 2 ** 60 },
       { ...body, h: undefined },
     ]) {
-      expect(fault(() => readSignedToken(signedBody(JSON.stringify(odd)), own, at(0)))).toBe('malformed');
+      expect(fault(() => readSignedToken(signedBody(JSON.stringify(odd)), own, at(0)))).toBe(
+        'malformed',
+      );
     }
     for (const odd of ['null', '[]', '7', '"x"', '{', '']) {
       expect(fault(() => readSignedToken(signedBody(odd), own, at(0)))).toBe('malformed');
@@ -198,7 +209,8 @@ describe('a set of public keys', () => {
     fc.assert(
       fc.property(fc.oneof(fc.json(), fc.string({ maxLength: 50 })), (document) => {
         try {
-          for (const key of readSigningKeys(document)) expect(fromBase64url(key.public)).toBeDefined();
+          for (const key of readSigningKeys(document))
+            expect(fromBase64url(key.public)).toBeDefined();
         } catch (error) {
           expect(HoldfastError.is(error, 'invalid-argument')).toBe(true);
         }

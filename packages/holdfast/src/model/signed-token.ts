@@ -84,7 +84,8 @@ export function isSignedToken(text: string): boolean {
 
 /** Reads the key id from a signed token without verifying anything. */
 export function keyIdOf(signedToken: string): string | undefined {
-  const [version, id] = signedToken.length <= SIGNED_TOKEN_LENGTH_MAX ? signedToken.split('.', 2) : [];
+  const [version, id] =
+    signedToken.length <= SIGNED_TOKEN_LENGTH_MAX ? signedToken.split('.', 2) : [];
   return version === VERSION && isKeyId(id) ? id : undefined;
 }
 
@@ -114,7 +115,13 @@ export function writeSignedToken(
   throw invalidArgument('the names in these claims are too long for a signed token');
 }
 
-function checkClaims({ tenant, resource, holder, backendId = '', expiresAtMs }: SignedTokenClaims): void {
+function checkClaims({
+  tenant,
+  resource,
+  holder,
+  backendId = '',
+  expiresAtMs,
+}: SignedTokenClaims): void {
   for (const name of [tenant, resource, holder, backendId]) {
     if (name.length > CLAIM_LENGTH_MAX) {
       const message = `a name in a signed token may have at most ${CLAIM_LENGTH_MAX} characters`;
@@ -181,10 +188,16 @@ function readClaims(body: Bytes): SignedTokenClaims {
   throw signedTokenError('malformed', 'its claims cannot be read');
 }
 
-function checkNames(claims: SignedTokenClaims, { resource, tenant, token }: SignedTokenExpectation): void {
+function checkNames(
+  claims: SignedTokenClaims,
+  { resource, tenant, token }: SignedTokenExpectation,
+): void {
   if (resource !== undefined && claims.resource !== resource) {
     const whose = JSON.stringify(claims.resource);
-    throw signedTokenError('other-resource', `it is for ${whose}, not for ${JSON.stringify(resource)}`);
+    throw signedTokenError(
+      'other-resource',
+      `it is for ${whose}, not for ${JSON.stringify(resource)}`,
+    );
   }
   if (tenant !== undefined && claims.tenant !== tenant) {
     const whose = claims.tenant === '' ? 'no tenant' : `tenant ${JSON.stringify(claims.tenant)}`;
@@ -214,5 +227,7 @@ function checkTime(
 }
 
 function signedTokenError(signedToken: SignedTokenFault, why: string): HoldfastError {
-  return new HoldfastError('token-unsigned', `the signed token does not hold: ${why}`, { signedToken });
+  return new HoldfastError('token-unsigned', `the signed token does not hold: ${why}`, {
+    signedToken,
+  });
 }

@@ -2,9 +2,9 @@
 import type {
   Backend,
   Batch,
-  LockRequest,
   EpochRequest,
   Hold,
+  LockRequest,
   Notice,
   OpenedSession,
   Page,

@@ -2,8 +2,8 @@ import { expect, it } from 'vitest';
 import { turn } from '../../../../test/support/waiting.ts';
 import {
   delay,
-  dropResponse,
   dropRequest,
+  dropResponse,
   failWith,
   faultyBackend,
   ManualClock,

@@ -7,8 +7,8 @@ export type { InstalledFault } from './injector.ts';
 export { PausableClock } from './pausable-clock.ts';
 export {
   delay,
-  dropResponse,
   dropRequest,
+  dropResponse,
   failWith,
   onMethod,
   type Rule,

@@ -11,8 +11,8 @@ import type { Send } from './backend-wrapper.ts';
 import type { PausableClock } from './pausable-clock.ts';
 import {
   type CallNumbers,
-  dropResponse,
   dropRequest,
+  dropResponse,
   pass,
   type Rule,
   type Verdict,

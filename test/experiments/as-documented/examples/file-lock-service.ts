@@ -28,7 +28,11 @@ export const story = defineStory({
 
     const anna = app.start('anna', 'sign.ts anna', { pauseAt: { line: 'files.write' } });
     const findLockRequest = async () => (await locks.inspect('files/report')).waiters[0];
-    await eventually(async () => Boolean(await findLockRequest()), "anna's lock request", PATIENCE_MS);
+    await eventually(
+      async () => Boolean(await findLockRequest()),
+      "anna's lock request",
+      PATIENCE_MS,
+    );
     const { token } = (await findLockRequest())!;
     first.program.child.kill('SIGKILL');
     app.say(`waits with token ${token}, and her server is killed`, 'anna');

@@ -7,12 +7,11 @@ import { type Clock, HoldfastError, type Token } from 'holdfast';
 import {
   type Backend,
   type Batch,
-  type LockRequest,
-  type LockRequestId,
-  type RequestOperation,
   compareText,
   type EpochRequest,
   type Hold,
+  type LockRequest,
+  type LockRequestId,
   Mailbox,
   type Mode,
   type Notice,
@@ -22,6 +21,7 @@ import {
   type Query,
   type Queue,
   type RecordUpdate,
+  type RequestOperation,
   type Result,
   type SessionId,
   type SessionRequest,
@@ -210,7 +210,15 @@ export class SmallBackend implements Backend {
   #request(session: Session, { id, names, mode, wait, value }: RequestOperation): Result {
     if (!wait && !names.every((name) => canHold(mode, this.#queue(name)))) return { type: 'busy' };
     const token = ++this.#status.lastToken;
-    const lockRequest = { session, id, token, generation: 0, mode, value, sinceMs: this.#clock.wall() };
+    const lockRequest = {
+      session,
+      id,
+      token,
+      generation: 0,
+      mode,
+      value,
+      sinceMs: this.#clock.wall(),
+    };
     const places = names.map((name): Place => ({ ...lockRequest, name, state: 'waiting' }));
     this.#places.push(...places);
     this.#grant();

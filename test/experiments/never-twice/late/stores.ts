@@ -11,8 +11,8 @@ import type { Random } from '../../../../packages/holdfast/src/base/random.ts';
 import { faultyBackend } from '../../../../packages/holdfast/src/testing/faults.ts';
 import {
   delay,
-  dropResponse,
   dropRequest,
+  dropResponse,
   pass,
   type Verdict,
 } from '../../../../packages/holdfast/src/testing/verdicts.ts';

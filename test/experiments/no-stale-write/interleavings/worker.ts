@@ -67,7 +67,12 @@ export class Worker {
     this.name = name;
     this.#resumeFile = join(context.scratch, `${name}-resumed`);
     this.#ready.promise.catch(() => {});
-    const env = { ...process.env, NAME: name, BACKEND_URL: backendUrl, RESUME_FILE: this.#resumeFile };
+    const env = {
+      ...process.env,
+      NAME: name,
+      BACKEND_URL: backendUrl,
+      RESUME_FILE: this.#resumeFile,
+    };
     this.#child = fork(fileURLToPath(file), { env });
     this.#child.on('message', (message: Message) => this.#receive(message));
     this.#child.once('exit', () => this.#rejectAll());
@@ -151,7 +156,11 @@ export class Worker {
 
 /** The main function of a worker process: runs the requested tasks until the parent ends. */
 export async function runWorker(tasks: Readonly<Record<string, Task>>): Promise<void> {
-  const { NAME: name = '', BACKEND_URL: backendUrl = '', RESUME_FILE: resumeFile = '' } = process.env;
+  const {
+    NAME: name = '',
+    BACKEND_URL: backendUrl = '',
+    RESUME_FILE: resumeFile = '',
+  } = process.env;
   const send = (message: Message): void => void process.send?.(message);
   // Without a log, it would warn of its waits.
   const locks = await connect(backendUrl, { ttl: TTL_MS, holder: name, log: () => {} });

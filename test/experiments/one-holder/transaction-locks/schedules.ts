@@ -105,7 +105,10 @@ async function requestDuringTransaction(world: World, cases: readonly Case[]): P
   // A lock request waits in the queue. A holder, which has got its grant too early, waits in `withFence`.
   const waiters = `select from holdfast.lock_request where name in (${names}) and state = 'waiting'
     union all select from pg_locks where locktype = 'advisory' and not granted`;
-  await fleet.until(async () => (await query(world, waiters)).length >= cases.length, 'the lock requests');
+  await fleet.until(
+    async () => (await query(world, waiters)).length >= cases.length,
+    'the lock requests',
+  );
   await pause(POLLS_MS);
   await Promise.all(
     [...transactions, ...leases].map((run) => finishAs(world, run, 'acknowledged')),

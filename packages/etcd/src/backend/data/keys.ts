@@ -33,7 +33,10 @@ export function queueRange(name: string): KeyRange {
   return prefixRange(utf8(`${name}/`));
 }
 
-export function lockRequestKey({ name, lease, isCandidate }: LockRequestKey, number: number): string {
+export function lockRequestKey(
+  { name, lease, isCandidate }: LockRequestKey,
+  number: number,
+): string {
   return `${name}/${leaseHex(lease)}-${isCandidate ? 'c' : ''}${number}`;
 }
 

@@ -3,11 +3,11 @@
  * Lock requests of etcd's clients have none, and are exclusive.
  */
 
-import type { LockRequest, Identity, Mode } from 'holdfast';
+import type { Identity, LockRequest, Mode } from 'holdfast';
 import { type Bytes, parseObject, text, utf8 } from 'holdfast/internal';
 import { startsWith } from '../../base/keys.ts';
 import type { Compare, Header, KeyValue, Revision } from '../../kv/model/transaction.ts';
-import { type LockRequestKey, formatSessionId, parseLockRequestKey } from './keys.ts';
+import { formatSessionId, type LockRequestKey, parseLockRequestKey } from './keys.ts';
 
 export interface Description extends Partial<Identity> {
   readonly mode: Mode;
@@ -89,7 +89,10 @@ export function parseLockRequest(kv: KeyValue): StoredLockRequest | undefined {
 }
 
 /** `kv` is what its `candidateKey` contains. */
-export function describeCandidate(lockRequest: StoredLockRequest, kv: KeyValue | undefined): StoredLockRequest {
+export function describeCandidate(
+  lockRequest: StoredLockRequest,
+  kv: KeyValue | undefined,
+): StoredLockRequest {
   return {
     ...lockRequest,
     description: { ...(kv && decodeDescription(kv.value)), ...lockRequest.description },

@@ -5,8 +5,13 @@ import type { Queue } from 'holdfast/backend';
 import { compareText } from 'holdfast/backend';
 import { text } from 'holdfast/internal';
 import type { Header, KeyValue } from '../../kv/model/transaction.ts';
-import { describeCandidate, parseLockRequest, type StoredLockRequest, toLockRequest } from './lock-request.ts';
 import { candidateKey } from './keys.ts';
+import {
+  describeCandidate,
+  parseLockRequest,
+  type StoredLockRequest,
+  toLockRequest,
+} from './lock-request.ts';
 
 /** The queues among any keys, in the order of their names. Includes the locks and elections of etcd's clients. */
 export function findQueues(kvs: Iterable<KeyValue>, header: Header): Queue[] {
@@ -27,7 +32,9 @@ export function describeCandidates(
 ): StoredLockRequest[] {
   const byKey = new Map(kvs.map((kv) => [text(kv.key), kv]));
   return lockRequests.map((lockRequest) =>
-    lockRequest.isCandidate ? describeCandidate(lockRequest, byKey.get(candidateKey(lockRequest.key))) : lockRequest,
+    lockRequest.isCandidate
+      ? describeCandidate(lockRequest, byKey.get(candidateKey(lockRequest.key)))
+      : lockRequest,
   );
 }
 

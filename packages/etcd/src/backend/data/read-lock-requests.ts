@@ -7,9 +7,9 @@ import type { Hold } from 'holdfast/backend';
 import { type Bytes, text, utf8 } from 'holdfast/internal';
 import { type KeyRange, keyAfter } from '../../kv/model/range.ts';
 import type { Header, KeyValue, RangeRequest, Revision } from '../../kv/model/transaction.ts';
-import { parseLockRequest, type StoredLockRequest, toLockRequest } from './lock-request.ts';
 import { candidateKey, parseLockRequestKey, queueRange } from './keys.ts';
-import { describeCandidates, findLockRequests, findHolders } from './queues.ts';
+import { parseLockRequest, type StoredLockRequest, toLockRequest } from './lock-request.ts';
+import { describeCandidates, findHolders, findLockRequests } from './queues.ts';
 import { ignore, inChunks, isOutdated, read, type Txn } from './store.ts';
 
 /** A range with more keys is read in pages. */
@@ -30,7 +30,11 @@ export function readQueue(txn: Txn, name: string): Promise<Snapshot> {
   return readLockRequests(txn, queueRange(name), (other) => other === name);
 }
 
-export async function readLockRequests(txn: Txn, range: KeyRange, isWanted: IsWanted): Promise<Snapshot> {
+export async function readLockRequests(
+  txn: Txn,
+  range: KeyRange,
+  isWanted: IsWanted,
+): Promise<Snapshot> {
   for (;;) {
     const { header, kvs, more } = await read(txn, { ...range, limit: WHOLE_KEYS_MAX });
     const { revision } = header;
@@ -42,7 +46,11 @@ export async function readLockRequests(txn: Txn, range: KeyRange, isWanted: IsWa
         .map(({ key }) => utf8(candidateKey(key)));
       // A user with rights only for the queue sees candidates as etcd's clients do.
       const descriptions = await readKeys(txn, keys, revision).catch(ignore('permission-denied'));
-      return { header, lockRequests: describeCandidates(lockRequests, descriptions ?? []), isLong: more };
+      return {
+        header,
+        lockRequests: describeCandidates(lockRequests, descriptions ?? []),
+        isLong: more,
+      };
     } catch (error) {
       if (!isOutdated(error)) throw error;
     }
@@ -63,7 +71,11 @@ export async function readOneLockRequest(
   txn: Txn,
   name: string,
   key: Bytes,
-): Promise<{ readonly header: Header; readonly lockRequest?: StoredLockRequest; readonly hasOlder?: boolean }> {
+): Promise<{
+  readonly header: Header;
+  readonly lockRequest?: StoredLockRequest;
+  readonly hasOlder?: boolean;
+}> {
   const range = queueRange(name);
   const oldest = {
     ...range,

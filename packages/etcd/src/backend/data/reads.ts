@@ -13,8 +13,8 @@ import { text, utf8 } from 'holdfast/internal';
 import { type KeyRange, keyAfter, prefixRange } from '../../kv/model/range.ts';
 import { tokenAt } from '../../kv/model/token.ts';
 import type { Header, KeyValue } from '../../kv/model/transaction.ts';
-import { parseLockRequest } from './lock-request.ts';
 import { isInternalKey, parseLockRequestKey, parseSessionId, queueRange } from './keys.ts';
+import { parseLockRequest } from './lock-request.ts';
 import { toQueues } from './queues.ts';
 import { readLockRequests, readQueue } from './read-lock-requests.ts';
 import { ignore, inChunks, read, type Store, type Txn } from './store.ts';
@@ -61,7 +61,8 @@ export async function* followHolders(
 ): AsyncGenerator<readonly LockRequest[]> {
   const txn = store.reader(signal);
   let last = await readQueue(txn, name);
-  const holders = (): readonly LockRequest[] => toQueues(last.lockRequests, last.header)[0]?.holders ?? [];
+  const holders = (): readonly LockRequest[] =>
+    toQueues(last.lockRequests, last.header)[0]?.holders ?? [];
   const isNews = ({ key, modRevision }: KeyValue): boolean =>
     modRevision > last.header.revision && parseLockRequestKey(text(key))?.name === name;
   yield holders();
@@ -150,7 +151,10 @@ async function addTtls(
     if (lease) ttls.set(session, Math.round(lease.remainingTtlMs));
   };
   for (const sessions of inChunks([...ttls.keys()])) await Promise.all(sessions.map(readTtl));
-  const withTtl = (lockRequest: LockRequest): LockRequest => ({ ...lockRequest, ttlLeftMs: ttls.get(lockRequest.session) });
+  const withTtl = (lockRequest: LockRequest): LockRequest => ({
+    ...lockRequest,
+    ttlLeftMs: ttls.get(lockRequest.session),
+  });
   return queues.map((queue) => ({ ...queue, holders: queue.holders.map(withTtl) }));
 }
 

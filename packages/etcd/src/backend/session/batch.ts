@@ -121,7 +121,9 @@ function toRejection(error: unknown): Result {
 function namesOf({ lockRequests }: Session, operation: Operation): readonly string[] {
   if (operation.type === 'request') return operation.names;
   if (operation.type === 'write') return operation.holds.map(({ name }) => name);
-  return operation.type === 'release' ? lockRequests.placesOf(operation.id).map(({ name }) => name) : [];
+  return operation.type === 'release'
+    ? lockRequests.placesOf(operation.id).map(({ name }) => name)
+    : [];
 }
 
 function keysOf(operation: Operation): readonly string[] {

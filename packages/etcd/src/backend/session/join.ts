@@ -1,9 +1,14 @@
 /** The operations `request` and `release`. The token of a lock request is the revision that creates its keys. */
-import { type LockRequestId, type RequestOperation, type Result, sessionEnded } from 'holdfast/backend';
+import {
+  type LockRequestId,
+  type RequestOperation,
+  type Result,
+  sessionEnded,
+} from 'holdfast/backend';
 import { utf8 } from 'holdfast/internal';
 import type { Compare, PlainOperation } from '../../kv/model/transaction.ts';
-import { encodeDescription } from '../data/lock-request.ts';
 import { queueRange } from '../data/keys.ts';
+import { encodeDescription } from '../data/lock-request.ts';
 import { isFree } from '../data/queues.ts';
 import { readQueue } from '../data/read-lock-requests.ts';
 import { hasEnded, type Place } from './own-lock-requests.ts';
@@ -56,7 +61,11 @@ export function planRelease({ lockRequests, lease }: Session, id: LockRequestId)
   };
 }
 
-function planJoin(session: Session, operation: RequestOperation, compare: readonly Compare[]): Plan {
+function planJoin(
+  session: Session,
+  operation: RequestOperation,
+  compare: readonly Compare[],
+): Plan {
   const { lockRequests, lease } = session;
   const { id, names, mode, value, wait } = operation;
   const description = session.describe(mode, value);

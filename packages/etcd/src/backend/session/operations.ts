@@ -1,9 +1,10 @@
 /** Translates the operations of the contract into steps of transactions. Lock requests and releases are in `join.ts`. */
 
 import { HoldfastError } from 'holdfast';
-import type { LockRequestId, Hold, Operation, Result, WriteOperation } from 'holdfast/backend';
+import type { Hold, LockRequestId, Operation, Result, WriteOperation } from 'holdfast/backend';
 import { crc32c, utf8 } from 'holdfast/internal';
 import type { Compare, PlainOperation } from '../../kv/model/transaction.ts';
+import { candidateKey, formatSessionId, noteKey } from '../data/keys.ts';
 import {
   createdAt,
   type Description,
@@ -12,7 +13,6 @@ import {
   type StoredLockRequest,
   unchanged,
 } from '../data/lock-request.ts';
-import { candidateKey, formatSessionId, noteKey } from '../data/keys.ts';
 import { lacksSlot } from '../data/queues.ts';
 import { readHolder, readQueue } from '../data/read-lock-requests.ts';
 import { planLockRequest, planRelease } from './join.ts';
@@ -207,16 +207,18 @@ async function readLiveHolder(
   hold: Hold,
 ): Promise<StoredLockRequest | undefined> {
   const holder = await readHolder(read, hold);
-  return (holder?.description.epochNumber ?? epochNumber) === epochNumber
-    ? holder
-    : undefined;
+  return (holder?.description.epochNumber ?? epochNumber) === epochNumber ? holder : undefined;
 }
 
 /** Rewriting a permit must not store its slot before those of older permits. */
-async function readForRewrite(session: Session, hold: Hold): Promise<StoredLockRequest | undefined> {
+async function readForRewrite(
+  session: Session,
+  hold: Hold,
+): Promise<StoredLockRequest | undefined> {
   for (;;) {
     const holder = await readLiveHolder(session, hold);
-    if (holder?.description.slot === undefined || !lacksSlot(parseLockRequest(holder.kv)!)) return holder;
+    if (holder?.description.slot === undefined || !lacksSlot(parseLockRequest(holder.kv)!))
+      return holder;
     const { lockRequests } = await readQueue(session.read, hold.name);
     await storeSlots(session, session.read, lockRequests);
   }

@@ -3,8 +3,8 @@
 import type { LockRequestId, Mailbox, Notice } from 'holdfast/backend';
 import { type Bytes, utf8 } from 'holdfast/internal';
 import type { LeaseId, Revision } from '../../kv/model/transaction.ts';
-import type { Description } from '../data/lock-request.ts';
 import { candidateKey, lockRequestKey } from '../data/keys.ts';
+import type { Description } from '../data/lock-request.ts';
 
 /** A lock request in one of its queues. */
 export interface Place {

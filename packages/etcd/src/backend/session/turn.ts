@@ -19,6 +19,7 @@ import type {
   RangeOperation,
   Revision,
 } from '../../kv/model/transaction.ts';
+import { queueRange } from '../data/keys.ts';
 import {
   createdAt,
   encodeDescription,
@@ -26,11 +27,10 @@ import {
   type StoredLockRequest,
   unchanged,
 } from '../data/lock-request.ts';
-import { queueRange } from '../data/keys.ts';
 import {
   countHolders,
-  findLockRequests,
   findHolders,
+  findLockRequests,
   freeSlots,
   isFree,
   lacksSlot,
@@ -147,7 +147,9 @@ export async function storeSlots(
   queue: readonly StoredLockRequest[],
 ): Promise<boolean> {
   const heldSinceMs = time.clock.wall();
-  for (const lockRequests of inChunks(findHolders(queue).filter((_, at) => lacksSlot(queue[at]!)))) {
+  for (const lockRequests of inChunks(
+    findHolders(queue).filter((_, at) => lacksSlot(queue[at]!)),
+  )) {
     const success = lockRequests.map(({ kv: { key }, description }): PutOperation => {
       return {
         type: 'put',
@@ -156,7 +158,10 @@ export async function storeSlots(
         ignoreLease: true,
       };
     });
-    const { succeeded } = await txn({ compare: lockRequests.map(({ kv }) => unchanged(kv)), success });
+    const { succeeded } = await txn({
+      compare: lockRequests.map(({ kv }) => unchanged(kv)),
+      success,
+    });
     if (!succeeded) return false;
   }
   return true;
@@ -167,17 +172,28 @@ async function readAhead(txn: Txn, place: Place): Promise<Ahead> {
   const ahead = findAhead(place, newest.header.revision, newest);
   if (ahead) return ahead;
   const { header, lockRequests } = await readQueue(txn, place.name);
-  return { revision: header.revision, lockRequests: olderLockRequests(place, lockRequests), isWhole: true };
+  return {
+    revision: header.revision,
+    lockRequests: olderLockRequests(place, lockRequests),
+    isWhole: true,
+  };
 }
 
-function olderLockRequests({ name, revision }: Place, lockRequests: readonly StoredLockRequest[]): StoredLockRequest[] {
-  return lockRequests.filter((lockRequest) => lockRequest.name === name && lockRequest.kv.createRevision < revision);
+function olderLockRequests(
+  { name, revision }: Place,
+  lockRequests: readonly StoredLockRequest[],
+): StoredLockRequest[] {
+  return lockRequests.filter(
+    (lockRequest) => lockRequest.name === name && lockRequest.kv.createRevision < revision,
+  );
 }
 
 function decidesTurn(mode: Mode, newest: readonly StoredLockRequest[]): boolean {
   if (mode === 'exclusive') return newest.length > 0;
   if (mode === 'shared')
-    return newest.some((lockRequest) => lockRequest.description.mode !== 'shared' || isConfirmed(lockRequest));
+    return newest.some(
+      (lockRequest) => lockRequest.description.mode !== 'shared' || isConfirmed(lockRequest),
+    );
   return countHolders(newest) < newest.length;
 }
 
@@ -227,8 +243,10 @@ async function waitForProgress(
   const { mode } = place.description;
   if (typeof mode === 'object') {
     // Any holder can free a permit, so the first waiter watches them all.
-    const watched = countHolders(lockRequests) === lockRequests.length ? lockRequests : lockRequests.slice(-1);
-    for await (const _ of watchLockRequests(session, { lockRequests: watched, revision }, signal)) break;
+    const watched =
+      countHolders(lockRequests) === lockRequests.length ? lockRequests : lockRequests.slice(-1);
+    for await (const _ of watchLockRequests(session, { lockRequests: watched, revision }, signal))
+      break;
     return undefined;
   }
   const blocker = lockRequests.findLast(
@@ -240,7 +258,11 @@ async function waitForProgress(
     blocker.description.epochNumber !== undefined;
   let isOldest =
     (ahead.isWhole && blocker === lockRequests[0]) || (showsConfirmation && isConfirmed(blocker));
-  for await (const change of watchLockRequests(session, { lockRequests: [blocker], revision }, signal)) {
+  for await (const change of watchLockRequests(
+    session,
+    { lockRequests: [blocker], revision },
+    signal,
+  )) {
     if (change === 'delete') break;
     isOldest ||= showsConfirmation;
   }
@@ -254,7 +276,8 @@ async function* watchLockRequests(
   signal: AbortSignal,
 ): AsyncGenerator<'put' | 'delete'> {
   const newest = lockRequests.at(-1)!;
-  const range: KeyRange = lockRequests.length === 1 ? { key: newest.kv.key } : queueRange(newest.name);
+  const range: KeyRange =
+    lockRequests.length === 1 ? { key: newest.kv.key } : queueRange(newest.name);
   const keys = new Set(lockRequests.map(({ key }) => key));
   let isNew = true;
   // etcd serves a watch that starts in the past only every 100 ms. So this one starts now, and a read covers the gap.

@@ -158,8 +158,7 @@ export class EtcdKv implements Kv {
       keyBytesMax: config.keyBytesMax ?? config.requestBytesMax ?? REQUEST_BYTES_MAX,
       requestBytesMax: config.requestBytesMax ?? REQUEST_BYTES_MAX,
       // The comparison of the epoch number may need one more level of nesting (`epoch/comparison.ts`).
-      operationsMax:
-        (config.operationsMax ?? OPERATIONS_MAX) - (epoch.serverSendsEpoch ? 0 : 1),
+      operationsMax: (config.operationsMax ?? OPERATIONS_MAX) - (epoch.serverSendsEpoch ? 0 : 1),
       skipsNestedPermissions: !epoch.serverSendsEpoch && hasRestrictedRights(config),
     };
     if (!epoch.serverSendsEpoch) {
@@ -180,9 +179,7 @@ export class EtcdKv implements Kv {
       .unary(KVService.Range, rangeToWire(request), { effect: 'read', signal })
       .catch((error: unknown) => {
         const read = { success: [{ type: 'range', ...request }] } as const;
-        return this.#addCompactRevision(
-          nameRefusedKeys(error, read, this.#epoch.serverSendsEpoch),
-        );
+        return this.#addCompactRevision(nameRefusedKeys(error, read, this.#epoch.serverSendsEpoch));
       });
     const header = request.serializable
       ? this.#epoch.header(response.header)
@@ -243,8 +240,7 @@ export class EtcdKv implements Kv {
       const { header, TTL } = await abortable(renewing, signal);
       this.#renewalLimits.set(id, ttlToModel(TTL));
       // Reads the epoch number, so that a client that only renews still notices a new epoch or a restored cluster.
-      if (!this.#epoch.serverSendsEpoch)
-        await abortable(this.#epochRequests.readEnd(), signal);
+      if (!this.#epoch.serverSendsEpoch) await abortable(this.#epochRequests.readEnd(), signal);
       return { header: this.#epoch.header(header), id, ttlMs: ttlToModel(TTL) };
     } catch (error) {
       if (signal?.aborted) throw abortError(signal, 'unknown');
@@ -415,8 +411,7 @@ export class EtcdKv implements Kv {
           // etcd applies the write that fills the quota, but answers it with the same error as the writes
           // that it refuses.
           const mayBeApplied = effect === 'write' && HoldfastError.is(error, 'no-space');
-          if (mayBeApplied && !this.#epoch.serverSendsEpoch)
-            throw withOutcome(error, 'unknown');
+          if (mayBeApplied && !this.#epoch.serverSendsEpoch) throw withOutcome(error, 'unknown');
           throw nameRefusedKeys(error, request, this.#epoch.serverSendsEpoch);
         },
       );

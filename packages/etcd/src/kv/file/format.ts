@@ -3,9 +3,9 @@
 import { invalidArgument } from 'holdfast/backend';
 import {
   type Bytes,
-  type Format,
   EPOCH_NUMBER_MAX,
   epochNumberByClock,
+  type Format,
   type KnownEpoch,
   revisionAfterLoss,
   revisionByClock,

@@ -15,8 +15,8 @@ import {
 import { queueKeyOf } from '../../wire/net/limits/client-group.ts';
 import type { Backend } from '../backend.ts';
 import type { ServerMetrics } from '../metrics/server-metrics.ts';
-import { signingKeysPage } from '../signing/page.ts';
 import { EMULATED_VERSION } from '../services/maintenance.ts';
+import { signingKeysPage } from '../signing/page.ts';
 import { callerKv } from './caller-kv.ts';
 import { isConsolePath, redirectToConsole, serveConsole } from './console.ts';
 import { type Exchange, type Page, page, respond } from './exchange.ts';

@@ -8,7 +8,13 @@ import { prefixRange } from '../../kv/model/range.ts';
 import type { Header, KeyValue, LeaseId, Revision } from '../../kv/model/transaction.ts';
 import { weighEvents } from '../../kv/model/watch/watch.ts';
 import type { ScheduledKv } from '../limits/kv-calls.ts';
-import { type LockRequest, type LockRequestParams, requestLock, leaseOf, linePrefix } from './line.ts';
+import {
+  type LockRequest,
+  type LockRequestParams,
+  leaseOf,
+  linePrefix,
+  requestLock,
+} from './line.ts';
 
 /**
  * Identifies one term of a leader. The key alone does not: with the same lease, a later term has

@@ -75,7 +75,10 @@ export function leaseOf(key: Bytes): LeaseId | undefined {
 }
 
 /** Joins the line, waits until the lock request is first, and returns it. */
-export async function requestLock(kv: ScheduledKv, request: LockRequestParams): Promise<LockRequest> {
+export async function requestLock(
+  kv: ScheduledKv,
+  request: LockRequestParams,
+): Promise<LockRequest> {
   const prefix = linePrefix(request.name);
   request.signal.throwIfAborted();
   const joined = await join(kv, prefix, request);
@@ -85,7 +88,8 @@ export async function requestLock(kv: ScheduledKv, request: LockRequestParams): 
     return await waitForTurn(kv, prefix, joined.lockRequest, request);
   } catch (error) {
     const isUnavailable = request.signal.aborted && !request.abandoned.aborted;
-    if (!joined.mayBeHeld && !isUnavailable) await deleteLockRequest(request.withoutQuotas, joined.lockRequest);
+    if (!joined.mayBeHeld && !isUnavailable)
+      await deleteLockRequest(request.withoutQuotas, joined.lockRequest);
     throw error;
   }
 }
@@ -175,7 +179,11 @@ async function waitUntilFirst(
   }
 }
 
-async function exists(kv: ScheduledKv, lockRequest: LockRequest, signal: AbortSignal): Promise<boolean> {
+async function exists(
+  kv: ScheduledKv,
+  lockRequest: LockRequest,
+  signal: AbortSignal,
+): Promise<boolean> {
   const { kvs } = await kv.range({ key: lockRequest.key, keysOnly: true }, { signal });
   return kvs[0]?.createRevision === lockRequest.createRevision;
 }

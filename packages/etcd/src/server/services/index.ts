@@ -2,8 +2,8 @@
 import { METHODS } from '../../wire/messages/methods.ts';
 import type { Backend } from '../backend.ts';
 import { authService } from './auth.ts';
-import { extensionsService } from './extensions.ts';
 import { clusterService } from './cluster.ts';
+import { extensionsService } from './extensions.ts';
 import { failClosed } from './fail-closed.ts';
 import { healthService } from './health.ts';
 import { kvService } from './kv.ts';

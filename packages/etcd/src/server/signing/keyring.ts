@@ -73,7 +73,10 @@ export function isRotationDue(keyring: Keyring, { wallMs, epochNumber }: Moment)
 }
 
 /** The public keys for guards, the signing key first. */
-export function publicKeys({ signing, next, retired }: Keyring, wallMs: number): PublicSigningKey[] {
+export function publicKeys(
+  { signing, next, retired }: Keyring,
+  wallMs: number,
+): PublicSigningKey[] {
   const still = retired.filter(({ untilMs }) => untilMs > wallMs);
   return [signing, next, ...still].map(({ id, public: x }) => ({ id, public: x }));
 }

@@ -58,8 +58,13 @@ export async function heldLockRequest(
     if (call.signal.aborted) throw abortError(call.signal, 'rejected');
     return await backend.txn(read, call);
   };
-  const { lockRequest: stored, header, hasOlder } = await readOneLockRequest(send, lockRequest.resource, key);
-  if (stored?.kv.lease !== lockRequest.lease) throw notHeld('there is no lock request of this lease');
+  const {
+    lockRequest: stored,
+    header,
+    hasOlder,
+  } = await readOneLockRequest(send, lockRequest.resource, key);
+  if (stored?.kv.lease !== lockRequest.lease)
+    throw notHeld('there is no lock request of this lease');
   if (stored.description.mode !== 'exclusive') {
     throw invalidArgument(
       'only exclusive locks and elections can be signed, not permits or read locks',
@@ -82,7 +87,8 @@ async function requireOwner(backend: Backend, lease: LeaseId, call: Call): Promi
   const owner = await backend.admission.cheap(call, () =>
     backend.leaseOwners.find(lease, identity.user),
   );
-  if (owner !== undefined && owner !== identity.user) throw notHeld('another user holds the lock request');
+  if (owner !== undefined && owner !== identity.user)
+    throw notHeld('another user holds the lock request');
 }
 
 function parseLockRequest({ key, lease }: LockRequestRef): ParsedLockRequest {
@@ -93,7 +99,9 @@ function parseLockRequest({ key, lease }: LockRequestRef): ParsedLockRequest {
   }
   const resource = resourceOf(key.subarray(0, slash));
   if (lease !== 0n && lease !== named) {
-    throw notHeld(`the lock request belongs to lease ${leaseHex(named)}, not to ${leaseHex(lease)}`);
+    throw notHeld(
+      `the lock request belongs to lease ${leaseHex(named)}, not to ${leaseHex(lease)}`,
+    );
   }
   return { resource, lease: named };
 }

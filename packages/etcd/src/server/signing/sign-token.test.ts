@@ -62,7 +62,10 @@ beforeEach(async () => {
 afterEach(() => kv.close());
 
 /** Adds a lock request with a new lease. The first lock request under a name is the holder's. */
-async function requestLock(name: string, ttlMs = 30_000): Promise<{ key: Uint8Array; lease: bigint }> {
+async function requestLock(
+  name: string,
+  ttlMs = 30_000,
+): Promise<{ key: Uint8Array; lease: bigint }> {
   const { id } = await kv.grantLease({ ttlMs });
   const key = utf8(`${name}/${id.toString(16)}`);
   await kv.txn({ success: [{ type: 'put', key, lease: id }] });
@@ -153,7 +156,9 @@ describe('a signed token', () => {
     for (const name of [[0xff], [0xef, 0xbb, 0xbf, 0x61], [0xc3], [0xed, 0xa0, 0x80]]) {
       const key = Uint8Array.from([...name, ...tail]);
       await kv.txn({ success: [{ type: 'put', key, lease: id }] });
-      await expect(signedToken({ key, lease: id })).rejects.toMatchObject({ code: 'invalid-argument' });
+      await expect(signedToken({ key, lease: id })).rejects.toMatchObject({
+        code: 'invalid-argument',
+      });
     }
     const long = await requestLock('x'.repeat(513));
     await expect(signedToken(long)).rejects.toMatchObject({ code: 'invalid-argument' });

@@ -15,7 +15,7 @@ import { leaseHex } from '../../kv/model/lease.ts';
 import type { Header, LeaseId } from '../../kv/model/transaction.ts';
 import type { Backend } from '../backend.ts';
 import type { Call } from '../call.ts';
-import { type LockRequestRef, heldLockRequest } from './lock-request.ts';
+import { heldLockRequest, type LockRequestRef } from './lock-request.ts';
 
 export interface SigningResult {
   readonly header: Header;
@@ -28,7 +28,11 @@ const HOLDER_LENGTH_MAX = 200;
 /** Attempts when the epoch number is raised between reading the lock request and reading the key. */
 const ATTEMPTS_MAX = 4;
 
-export async function signToken(backend: Backend, request: LockRequestRef, call: Call): Promise<SigningResult> {
+export async function signToken(
+  backend: Backend,
+  request: LockRequestRef,
+  call: Call,
+): Promise<SigningResult> {
   backend.authorizer.requireUser(call.identity);
   const view = backend.view(call);
   for (let attempt = 0; attempt < ATTEMPTS_MAX; attempt++) {

@@ -7,8 +7,8 @@
  *   KVService.Range …               one method with its exact types
  */
 import type { Method } from './descriptor.ts';
-import { ExtensionsService } from './gen/extensions.ts';
 import { ElectionService } from './gen/election.ts';
+import { ExtensionsService } from './gen/extensions.ts';
 import { HealthService } from './gen/health.ts';
 import { LockService } from './gen/lock.ts';
 import {
@@ -21,10 +21,10 @@ import {
 } from './gen/rpc.ts';
 
 export {
-  ExtensionsService,
   AuthService,
   ClusterService,
   ElectionService,
+  ExtensionsService,
   HealthService,
   KVService,
   LeaseService,

@@ -50,7 +50,8 @@ export async function* followNotices(
       session,
       names,
     });
-    if (response.ahead !== position.ahead) position = { ahead: response.ahead, sinceMs: clock.now() };
+    if (response.ahead !== position.ahead)
+      position = { ahead: response.ahead, sinceMs: clock.now() };
     return { notices: response.notices, dueMs };
   };
 
@@ -104,7 +105,10 @@ class KnownLockRequests {
   }
 
   /** Returns the notices to pass on, and whether a lock request has joined a queue. */
-  update({ notices, released = [] }: LockRequestChanges): { notices: Notice[]; hasJoined: boolean } {
+  update({ notices, released = [] }: LockRequestChanges): {
+    notices: Notice[];
+    hasJoined: boolean;
+  } {
     const current = notices.filter((lockRequest) => this.#note(lockRequest));
     for (const id of released) {
       for (const name of this.#waiting.get(id) ?? []) this.#stopWaiting(id, name);

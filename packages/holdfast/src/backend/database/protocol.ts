@@ -1,9 +1,9 @@
 /** The requests and answers of the code in the database: `postgres/sql/001f-serve.sql` and `redis/lua/7-serve.lua`. */
 import type {
   Batch,
+  EpochRequest,
   LockRequest,
   LockRequestId,
-  EpochRequest,
   Notice,
   OpenedSession,
   Page,

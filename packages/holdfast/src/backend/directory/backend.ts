@@ -16,8 +16,8 @@ import type { StoreTestOptions } from '../../storage/file/open-store.ts';
 import type {
   Backend,
   Batch,
-  LockRequest,
   EpochRequest,
+  LockRequest,
   Notice,
   OpenedSession,
   Page,

@@ -12,11 +12,11 @@ import type { SessionId } from '../contract.ts';
 import { startHeartbeat } from './heartbeat.ts';
 import { isStopped, processorWaitMs } from './owner-process.ts';
 import {
-  type OwnerResponse,
   type Argument,
   type Calls,
   type Item,
   type Membership,
+  type OwnerResponse,
   type Request,
   receive,
   type Streams,

@@ -6,8 +6,8 @@ import { backendClosed, HoldfastError } from '../../model/errors.ts';
 import {
   type Backend,
   type Batch,
-  type LockRequest,
   type EpochRequest,
+  type LockRequest,
   type Notice,
   type OpenedSession,
   type Operation,
@@ -208,7 +208,9 @@ export class LocalBackend implements Backend {
 
   /** Reads come this way too, because the machine is ahead of the disk. */
   #commit<T>(callback: () => T, operations?: readonly Operation[]): Promise<T> {
-    return this.#isClosed ? Promise.reject(backendClosed()) : this.#store.commit(callback, operations);
+    return this.#isClosed
+      ? Promise.reject(backendClosed())
+      : this.#store.commit(callback, operations);
   }
 
   #startCountdown(session: SessionId, ttlMs: number, leftMs = ttlMs): void {

@@ -6,11 +6,10 @@ import { utf8 } from '../../base/bytes.ts';
 import { compareText } from '../../base/text.ts';
 import type {
   Batch,
-  LockRequest,
-  LockRequestId,
-  RequestOperation,
   EpochRequest,
   Hold,
+  LockRequest,
+  LockRequestId,
   Mode,
   Notice,
   OpenedSession,
@@ -18,6 +17,7 @@ import type {
   Page,
   Query,
   Queue,
+  RequestOperation,
   Result,
   SessionId,
   Status,
@@ -95,7 +95,8 @@ export class Machine {
   end(id: SessionId, wallMs: number): void {
     const session = this.#sessions.get(id);
     if (!session) return;
-    for (const lockRequest of session.lockRequests.keys()) this.#release(session, lockRequest, wallMs);
+    for (const lockRequest of session.lockRequests.keys())
+      this.#release(session, lockRequest, wallMs);
     for (const key of session.ephemeralKeys) this.#deleteRecord(key);
     this.#sessions.delete(id);
     this.#tables.deleteSession(id);
@@ -117,7 +118,9 @@ export class Machine {
 
   /** Returns `undefined` for a session that has ended. */
   notices(id: SessionId): Notice[] | undefined {
-    return this.isLive(id) ? noticesOf([...this.#session(id).lockRequests.values()].flat()) : undefined;
+    return this.isLive(id)
+      ? noticesOf([...this.#session(id).lockRequests.values()].flat())
+      : undefined;
   }
 
   holders(name: string): LockRequest[] {

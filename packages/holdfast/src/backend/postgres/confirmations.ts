@@ -26,7 +26,9 @@ export class Confirmations {
 
   /** A notification without an address announces a new epoch. */
   onNotification(payload: string): void {
-    const { kind, topic, id } = (parseObject(payload) ?? {}) as Partial<Address & { id: LockRequestId }>;
+    const { kind, topic, id } = (parseObject(payload) ?? {}) as Partial<
+      Address & { id: LockRequestId }
+    >;
     if (typeof kind !== 'string' || typeof topic !== 'string') this.#subscriptions.markAllStale();
     else if (kind === 'session' && Number.isSafeInteger(id)) this.#add(topic, id!);
     else this.#subscriptions.tell({ kind, topic }, 'stale');

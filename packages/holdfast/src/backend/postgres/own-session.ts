@@ -5,9 +5,9 @@
 import type {
   Batch,
   LockRequestId,
-  RequestOperation,
   Notice,
   Operation,
+  RequestOperation,
   Result,
   SessionRequest,
 } from '../contract.ts';
@@ -73,7 +73,11 @@ export class OwnSession {
   }
 
   /** Records the answer to a batch. A second answer to the same batch changes nothing. */
-  noteResponse({ number, operations }: Batch, results: readonly Result[], isFlushed: boolean): void {
+  noteResponse(
+    { number, operations }: Batch,
+    results: readonly Result[],
+    isFlushed: boolean,
+  ): void {
     if (number <= (this.#unflushed?.number ?? this.#responded)) return;
     if (isFlushed) this.#responded = number;
     this.#unflushed = isFlushed ? undefined : { number, ids: this.#unflushed?.ids ?? [] };

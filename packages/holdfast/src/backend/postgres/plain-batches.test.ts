@@ -1,10 +1,10 @@
 /** The short path: what it flushes, what a crash can undo, and when it leaves a batch to the general path. */
 import { describe, expect, onTestFinished, test } from 'vitest';
 import {
-  lockRequest,
   connectPg,
   countingPool,
   hasPostgres,
+  lockRequest,
   openSession,
   ROUTES,
   startClient,
@@ -52,7 +52,9 @@ describe.skipIf(!hasPostgres)('plain batches on PostgreSQL', () => {
     const sessions = [await openSession(one), await openSession(other)];
     const blocker = await connectPg(servers.direct.url);
     await blocker.query(`begin; select holdfast.lock_stripes('{careful}', 0, 0)`);
-    const batches = sessions.map((session) => session.apply(lockRequest(1, 'careful', { wait: false })));
+    const batches = sessions.map((session) =>
+      session.apply(lockRequest(1, 'careful', { wait: false })),
+    );
     await expect.poll(() => sql('select count(*) from pg_locks where not granted')).toBe('2');
     await blocker.query('rollback');
     const types = (await Promise.all(batches)).map(([result]) => result!.type);
@@ -84,7 +86,9 @@ describe.skipIf(!hasPostgres)('plain batches on PostgreSQL', () => {
     for (const change of [`deadline set expires = now()`, `meta set incarnation = ''`]) {
       const session = await openSession(backend);
       await sql(`update ended.${change}`);
-      await expect(session.apply(lockRequest(1, 'a'))).rejects.toMatchObject({ code: 'session-lost' });
+      await expect(session.apply(lockRequest(1, 'a'))).rejects.toMatchObject({
+        code: 'session-lost',
+      });
     }
   });
 
@@ -142,7 +146,8 @@ describe.skipIf(!hasPostgres)('plain batches on PostgreSQL', () => {
       const session = await openSession(backend);
       const { epoch } = await backend.status();
       const names = async () =>
-        (await server.psql(`select string_agg(name, '' order by name) from holdfast.lock_request`)).stdout;
+        (await server.psql(`select string_agg(name, '' order by name) from holdfast.lock_request`))
+          .stdout;
       await session.apply(lockRequest(1, 'a'), lockRequest(2, 'b'), lockRequest(3, 'c'));
       // These processes would write the log, so a kill could not undo anything.
       const writers = await server.psql(`select pid from pg_stat_activity

@@ -5,11 +5,11 @@ import { sqlState } from '../../postgres/driver.ts';
 import { PIN_SEARCH_PATH } from '../../postgres/facts.ts';
 import {
   ENCODING,
+  ensureNotLookalike,
+  ensureNotPglite,
   IS_DURABLE,
   notDurableError,
   PRODUCT,
-  ensureNotLookalike,
-  ensureNotPglite,
   requireUtf8,
 } from '../../postgres/platforms.ts';
 import { type Schema, stepsSql, toSteps, versionSql } from '../../postgres/steps.ts';

@@ -3,10 +3,10 @@ import type pg from 'pg';
 import { beforeAll, describe, expect, test } from 'vitest';
 import { runCommand } from '../../../../../test/support/commands.ts';
 import {
-  lockRequest,
   connectPg,
   hasPooler,
   hasPostgres,
+  lockRequest,
   openSession,
   ROUTES,
   startClient,
@@ -65,7 +65,9 @@ describe.skipIf(!hasPostgres)('a transaction that holds a name', () => {
   }
 
   const statesOf = (name: string) =>
-    sql(`select string_agg(state, ' ' order by token) from holdfast.lock_request where name = '${name}'`);
+    sql(
+      `select string_agg(state, ' ' order by token) from holdfast.lock_request where name = '${name}'`,
+    );
 
   describe.each(Object.keys(KINDS))('and a lock request that is %s', (kind) => {
     test('a try is busy, also when it is repeated after the commit', async () => {

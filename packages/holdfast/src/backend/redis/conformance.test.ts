@@ -81,7 +81,11 @@ const openForShortPath: typeof open = async (target, options) => {
       mode: 'exclusive',
       wait: true,
     } as const;
-    await apply({ session: opened.id, number: 1, operations: [lockRequest, { type: 'release', id: 0 }] });
+    await apply({
+      session: opened.id,
+      number: 1,
+      operations: [lockRequest, { type: 'release', id: 0 }],
+    });
     return opened;
   };
   return backend;

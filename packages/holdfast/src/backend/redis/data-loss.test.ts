@@ -144,7 +144,13 @@ describe.skipIf(!installed('redis-server')).concurrent('a Redis that loses data'
     // The second lock request takes the short path.
     for (const number of [1, 2]) {
       const names = [`n${number}`];
-      const lockRequest = { type: 'request', id: number, names, mode: 'exclusive', wait: false } as const;
+      const lockRequest = {
+        type: 'request',
+        id: number,
+        names,
+        mode: 'exclusive',
+        wait: false,
+      } as const;
       await backend.apply({ session: id, number, operations: [lockRequest] });
     }
     await server.command('SAVE');

@@ -227,11 +227,14 @@ export class RedisDatabase implements Database {
   async #readNotices({ session, names }: Calls['notices'][0]): Promise<Reply<Calls['notices'][1]>> {
     const notices: LockRequestState[] = [];
     for (let after: string | undefined; ; ) {
-      const reply: Reply<{ notices: LockRequestState[]; after?: string }> = await this.#send('notices', {
-        session,
-        after,
-        names: names && names.length <= POLLED_NAMES_MAX ? names : undefined,
-      });
+      const reply: Reply<{ notices: LockRequestState[]; after?: string }> = await this.#send(
+        'notices',
+        {
+          session,
+          after,
+          names: names && names.length <= POLLED_NAMES_MAX ? names : undefined,
+        },
+      );
       notices.push(...reply.response.notices);
       after = reply.response.after;
       if (!after) return { response: { notices, ahead: 0 }, dueMs: reply.dueMs };
@@ -247,7 +250,8 @@ export class RedisDatabase implements Database {
       const rest = { prefix, after: items.at(-1)?.name ?? after, limit: limit - items.length };
       const { response, dueMs } = await this.#send<Page<Queue>>('queues', rest, signal);
       items.push(...response.items);
-      if (!response.hasMore || items.length >= limit) return { response: { ...response, items }, dueMs };
+      if (!response.hasMore || items.length >= limit)
+        return { response: { ...response, items }, dueMs };
     }
   }
 

@@ -64,7 +64,10 @@ describe.skipIf(!installed('redis-server'))('the short path on Redis', () => {
             return { type: 'release', id: ids.splice(random.integer(0, ids.length), 1)[0]! };
           ids.push(++lastId);
           const mode = random.chance(0.05) ? 'shared' : 'exclusive';
-          return { ...lockRequest(lastId, `n${random.integer(0, 24)}`, step % 3 > 0), mode } as Operation;
+          return {
+            ...lockRequest(lastId, `n${random.integer(0, 24)}`, step % 3 > 0),
+            mode,
+          } as Operation;
         });
         const results = await ours.send(...operations);
         expect(withoutTokens(results)).toEqual(withoutTokens(await theirs.send(...operations)));

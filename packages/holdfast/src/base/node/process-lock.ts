@@ -133,7 +133,10 @@ export class ProcessLock {
     }
   }
 
-  async #runWithFile<T>(callback: () => T | Promise<T>, signal: AbortSignal | undefined): Promise<T> {
+  async #runWithFile<T>(
+    callback: () => T | Promise<T>,
+    signal: AbortSignal | undefined,
+  ): Promise<T> {
     const path = join(this.#directory, HOLDER);
     const fd = await lockFile(path, this.#clock, signal);
     try {

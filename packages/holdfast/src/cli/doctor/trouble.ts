@@ -3,9 +3,9 @@
 import type { LockClient } from '../../client/client.ts';
 import { type Diagnosis, diagnose, type Gap } from '../../operator/diagnosis/diagnose.ts';
 import { ADVICE, type FindingKind, PASSING_KINDS } from '../../operator/diagnosis/findings.ts';
-import { describeStore } from '../stores.ts';
 import { describeFinding, describeNamespaces, listCommands } from '../jobs/print.ts';
 import type { CommandStores } from '../jobs/stores.ts';
+import { describeStore } from '../stores.ts';
 import { type Finding, fault, ok, warning } from './finding.ts';
 
 const SHOWN_PER_KIND = 10;

@@ -25,7 +25,9 @@ rotation.handle(rotate);
 async function rotate(values: typeof rotation.values): Promise<number> {
   const { discard = false, json } = values;
   const server = serverUrl(values.server);
-  const { keyId, published } = await (await loadServerStores()).rotateSigningKeys(server, { discard });
+  const { keyId, published } = await (await loadServerStores()).rotateSigningKeys(server, {
+    discard,
+  });
   const text = `${keyId} signs from now on; published: ${published.join(', ')}`;
   printResult(json, text, { keyId, published });
   return 0;

@@ -79,7 +79,8 @@ export async function ensureNotOwnLock(
   if (own.length === 0) return;
   // The environment variables may have outlived the lock, or belong to another backend.
   const holders = (await readLocksNamed(locks, name)).flatMap((queue) => queue.holders);
-  if (!holders.some((lockRequest) => own.some(({ holder }) => holder === lockRequest.holder))) return;
+  if (!holders.some((lockRequest) => own.some(({ holder }) => holder === lockRequest.holder)))
+    return;
   const text = `"${name}" would wait for itself: this command already runs under it. Leave out the inner lock, or use another name`;
   throw new HoldfastError('deadlock', text, { cycle: [name] });
 }

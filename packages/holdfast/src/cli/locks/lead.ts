@@ -60,7 +60,8 @@ started again in the next term. When the command ends by itself, holdfast ends w
       exportUrlToChildren(values);
       warnIfLocal(values);
       await ensureNotOwnLock(locks, name);
-      while (!hasEnded && !signal.aborted) await locks.election(name).lead(callback, { value, signal });
+      while (!hasEnded && !signal.aborted)
+        await locks.election(name).lead(callback, { value, signal });
     } catch (error) {
       if (runner.exitCode === undefined) throw error;
     }

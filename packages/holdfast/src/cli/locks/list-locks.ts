@@ -4,7 +4,7 @@ import type { LockRequest, Page, Query, Queue } from '../../backend/contract.ts'
 import { readPages } from '../../backend/pages.ts';
 import { compareText, escapeControls } from '../../base/text.ts';
 import type { LockClient } from '../../client/client.ts';
-import { requesterName, displayName, kindOf } from '../../client/report/describe-queue.ts';
+import { displayName, kindOf, requesterName } from '../../client/report/describe-queue.ts';
 import { HoldfastError } from '../../model/errors.ts';
 import { reservedKey } from '../../model/names.ts';
 import { request } from '../requests.ts';

@@ -1,8 +1,8 @@
 import {
-  requesterName,
   displayName,
   displayToken,
   kindOf,
+  requesterName,
 } from '../../client/report/describe-queue.ts';
 import { Command } from '../command.ts';
 import { URL_OPTION } from '../options.ts';

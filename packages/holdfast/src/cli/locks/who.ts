@@ -1,7 +1,7 @@
 /** `holdfast lock who`: shows the holder of a lock, and the clients that wait for it. */
 
 import type { LockRequest } from '../../backend/contract.ts';
-import { requesterName, displayToken } from '../../client/report/describe-queue.ts';
+import { displayToken, requesterName } from '../../client/report/describe-queue.ts';
 import { Command } from '../command.ts';
 import { EXIT } from '../exit-codes.ts';
 import { URL_OPTION } from '../options.ts';
@@ -36,5 +36,11 @@ The exit code is ${EXIT.free} if the lock is free.`)
 function row(state: string, lockRequest: LockRequest): string[] {
   const atMs = lockRequest.heldSinceMs ?? lockRequest.sinceMs;
   const since = atMs === undefined ? '' : new Date(atMs).toISOString();
-  return [state, displayToken(lockRequest), since, requesterName(lockRequest), lockRequest.value ?? ''];
+  return [
+    state,
+    displayToken(lockRequest),
+    since,
+    requesterName(lockRequest),
+    lockRequest.value ?? '',
+  ];
 }

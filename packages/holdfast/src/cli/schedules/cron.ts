@@ -9,11 +9,11 @@ import {
   type ScheduleControl,
 } from '../../operator/schedules.ts';
 import { EXIT } from '../exit-codes.ts';
+import { formatCommand, indent } from '../jobs/print.ts';
+import { addStoreOptions, type CommandStores, LIMITS, withStores } from '../jobs/stores.ts';
 import { table } from '../locks/list-locks.ts';
 import { oneOf, wholeNumber } from '../options.ts';
 import { type Lines, printResult } from '../output.ts';
-import { formatCommand, indent } from '../jobs/print.ts';
-import { addStoreOptions, type CommandStores, LIMITS, withStores } from '../jobs/stores.ts';
 import { cronCommand, runSchedules } from './run-schedules.ts';
 
 export const command = cronCommand

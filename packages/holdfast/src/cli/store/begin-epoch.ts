@@ -10,10 +10,7 @@ import { request } from '../requests.ts';
 import { openStore } from './open-store.ts';
 
 /** Later tokens are above the clock, above `above`, and above the token that is returned. */
-export async function beginEpoch(
-  url: string,
-  wanted: Omit<EpochRequest, 'after'>,
-): Promise<Token> {
+export async function beginEpoch(url: string, wanted: Omit<EpochRequest, 'after'>): Promise<Token> {
   checkRaise(0, wanted.above);
   await using backend = await openStore(url);
   await using locks = await connect(backend);

@@ -14,10 +14,7 @@ export const command = new Command('verify')
 The directory is ./holdfast-data by default. No other process may use it at the same time. The exit code is 0 if all
 records are intact; otherwise the output says what is damaged. Changes nothing.`)
   .argument('[directory]')
-  .option(
-    '--json',
-    'print what was found, such as {"revision":33,"epochNumber":0,"records":40,…}',
-  )
+  .option('--json', 'print what was found, such as {"revision":33,"epochNumber":0,"records":40,…}')
   .handle(async ({ directory: place = './holdfast-data', ...values }) => {
     if (statSync(place, { throwIfNoEntry: false })?.isFile()) {
       const text = `${place} is a file: name the directory of a store. To check a backup, restore it; for a proof, see holdfast witness verify`;

@@ -36,7 +36,8 @@ export async function acquireCertified(
         throw hasTimedOut(signal) ? notCertifiedError(name, rejection) : error;
       });
     // The process may have been paused meanwhile.
-    if (certification?.isLive && session.alive && !lockRequest.loss) return { lockRequest, certification };
+    if (certification?.isLive && session.alive && !lockRequest.loss)
+      return { lockRequest, certification };
     await certification?.release();
     await giveBack();
     if (!certification) return {};

@@ -7,7 +7,7 @@ import { toText } from '../../base/thrown.ts';
 import { checkWitnesses } from '../../model/certification.ts';
 import { HoldfastError } from '../../model/errors.ts';
 import { checkName, checkText } from '../../model/names.ts';
-import { checkOptions, checkCallback, type OptionNames } from '../../model/options.ts';
+import { checkCallback, checkOptions, type OptionNames } from '../../model/options.ts';
 import type { HoldTimeoutOption } from '../../model/timeout.ts';
 import type { Token } from '../../model/token.ts';
 import type { AcquireOptions } from '../acquire.ts';
@@ -108,7 +108,10 @@ export class Election {
    *   while (!signal.aborted) await poll(signal);
    * });
    */
-  async lead(callback: (leadership: Leadership) => unknown, options: LeadOptions = {}): Promise<void> {
+  async lead(
+    callback: (leadership: Leadership) => unknown,
+    options: LeadOptions = {},
+  ): Promise<void> {
     checkCallback(callback);
     checkOptions(options, LEAD_OPTIONS);
     await this.#untilDrain(options, (linked) => this.#lead(callback, linked));

@@ -138,7 +138,9 @@ export class Membership extends Grant {
 
 /** The record only informs. If it cannot be written, for instance to a full store, the member leaves without it. */
 async function sayFarewell({ context, name, lockRequest }: GrantInit): Promise<void> {
-  const changes = [{ key: farewellKey(context, name, lockRequest.token), value: '', isEphemeral: true }];
+  const changes = [
+    { key: farewellKey(context, name, lockRequest.token), value: '', isEphemeral: true },
+  ];
   const say = async (signal: AbortSignal): Promise<void> => {
     const session = await context.sessions.openUnrenewed(FAREWELL_TTL_MS, signal);
     await session.send({ type: 'write', expect: [], holds: lockRequest.holds, changes }, signal);

@@ -19,8 +19,8 @@ import { type HoldTimeoutOption, Timeout } from '../../model/timeout.ts';
 import {
   type AcquireOptions,
   acquire,
-  type LockRequestParams,
   IS_DEFAULT_WAIT,
+  type LockRequestParams,
   type TryOptions,
 } from '../acquire.ts';
 import type { ClientContext } from '../context.ts';
@@ -152,7 +152,8 @@ export class Lockable<G extends Grant> {
    */
   async run<T>(callback: (grant: G) => T | Promise<T>, options: RunOptions = {}): Promise<T> {
     checkCallback(callback);
-    return (await runWithLock(this.#context, this.#terms, { task: { callback }, options })).value as T;
+    return (await runWithLock(this.#context, this.#terms, { task: { callback }, options }))
+      .value as T;
   }
 
   /** Like `run`, but skips the callback instead of waiting. */
@@ -161,7 +162,10 @@ export class Lockable<G extends Grant> {
     options: TryRunOptions = {},
   ): Promise<TryResult<T>> {
     checkCallback(callback);
-    return await runWithLock(this.#context, this.#terms, { ...toTryCall(options), task: { callback } });
+    return await runWithLock(this.#context, this.#terms, {
+      ...toTryCall(options),
+      task: { callback },
+    });
   }
 
   /**
@@ -293,7 +297,9 @@ async function holdAndRelease<G extends Grant, T>(grant: G, attempt: Attempt<G, 
   try {
     grant.ensureHeld();
     const callback = () => fenceAndRun(grant, attempt);
-    const inSpan = instrumentation ? () => instrumentation.runInHoldSpan(grant, callback) : callback;
+    const inSpan = instrumentation
+      ? () => instrumentation.runInHoldSpan(grant, callback)
+      : callback;
     return await abortable(running.run(grant.lockRequest.keys, inSpan), limit?.signal);
   } finally {
     limit?.cancel();

@@ -9,8 +9,8 @@ import type { Backend } from '../../backend/contract.ts';
 import { openMemoryBackend } from '../../backend/memory.ts';
 import { type FileGuard, guardFiles } from '../../guard/file/index.ts';
 import {
-  dropResponse,
   dropRequest,
+  dropResponse,
   type FaultyBackend,
   faultyBackend,
   type InstalledFault,

@@ -167,7 +167,10 @@ export class Stock {
     return reservedKey('stock', this.name, id === undefined ? 'free' : `share/${id}`);
   }
 
-  #transact<T>(options: WaitOptions, callback: (transaction: Transaction) => Promise<T>): Promise<T> {
+  #transact<T>(
+    options: WaitOptions,
+    callback: (transaction: Transaction) => Promise<T>,
+  ): Promise<T> {
     return transact(this.#context, callback, options);
   }
 

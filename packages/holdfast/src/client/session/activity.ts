@@ -18,7 +18,10 @@ export class Activity {
 }
 
 /** For code that sends requests to the backend directly, and not through the client. */
-export function asActivity<T>(activity: Activity | undefined, callback: () => Promise<T>): Promise<T> {
+export function asActivity<T>(
+  activity: Activity | undefined,
+  callback: () => Promise<T>,
+): Promise<T> {
   activity?.begin();
   return callback().finally(() => activity?.end());
 }

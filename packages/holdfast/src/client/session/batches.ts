@@ -155,7 +155,8 @@ export class Batches {
       for (const [at, result] of results.entries()) {
         const entry = entries[at]!;
         entry.cleanUp?.();
-        if (result.type === 'rejected') entry.reject(new HoldfastError(result.code, result.message));
+        if (result.type === 'rejected')
+          entry.reject(new HoldfastError(result.code, result.message));
         else entry.resolve(result);
       }
     } catch (thrown) {

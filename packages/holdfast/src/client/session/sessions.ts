@@ -10,7 +10,7 @@ import { SharedCalls } from '../../base/shared-calls.ts';
 import type { Certification } from '../../model/certification.ts';
 import { type Duration, parseDurationStrict } from '../../model/duration.ts';
 import { HoldfastError, invalidArgument } from '../../model/errors.ts';
-import { type OperationResponse, Batches } from './batches.ts';
+import { Batches, type OperationResponse } from './batches.ts';
 import type { SessionContext } from './context.ts';
 import { Health, type HealthCheck } from './health.ts';
 import { Session } from './session.ts';

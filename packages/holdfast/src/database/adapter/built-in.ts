@@ -3,9 +3,9 @@
 import type { LockGrant } from '../../guard/grants/verified-grant.ts';
 import type { Store } from '../../jobs/store/contract.ts';
 import type { Statement } from '../../jobs/store/statements.ts';
+import type { CallbackHooks } from '../callback-hooks.ts';
 import type { Dialect, Text } from '../dialect.ts';
 import type { TokenCheck } from '../transaction.ts';
-import type { CallbackHooks } from '../callback-hooks.ts';
 import type { DatabaseAdapter, TransactionScope } from './contract.ts';
 
 export interface BuiltInAdapter<Tx>

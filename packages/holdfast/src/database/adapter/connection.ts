@@ -3,10 +3,10 @@
 import { type LockGrant, rejectGrant } from '../../guard/grants/verified-grant.ts';
 import { matchedNoRow, type Statement } from '../../jobs/store/statements.ts';
 import { errorMessage, HoldfastError } from '../../model/errors.ts';
+import type { CallbackHooks } from '../callback-hooks.ts';
 import type { Connection, Text, Texts } from '../dialect.ts';
 import { lostCommitError } from '../errors.ts';
-import type { TokenCheck, Obstacle, Transaction } from '../transaction.ts';
-import type { CallbackHooks } from '../callback-hooks.ts';
+import type { Obstacle, TokenCheck, Transaction } from '../transaction.ts';
 import type { BuiltInAdapter } from './built-in.ts';
 import type { Marks } from './marks.ts';
 import { createTexts } from './texts.ts';

@@ -1,14 +1,14 @@
 /** The dialect of a database that keeps marks as texts in a table. The guard compares the tokens itself. */
 import type { LockGrant } from '../../guard/grants/verified-grant.ts';
-import type { Sweep } from '../../guard/marks/pruning.ts';
 import { ensureComparable, otherBackendError } from '../../guard/marks/mark.ts';
+import type { Sweep } from '../../guard/marks/pruning.ts';
 import { HoldfastError, invalidArgument, withOutcome } from '../../model/errors.ts';
 import type { Database, DialectSource } from '../database.ts';
 import type { Connection, Dialect, Limits } from '../dialect.ts';
 import type { TokenCheck, Transaction } from '../transaction.ts';
 import type { BuiltInAdapter } from './built-in.ts';
 import { AdapterConnection, adapterError } from './connection.ts';
-import { findUnused, pruneMarks, Marks, pinBackendId, readBackendId } from './marks.ts';
+import { findUnused, Marks, pinBackendId, pruneMarks, readBackendId } from './marks.ts';
 import { probeAdapter } from './probe.ts';
 import { runStatements } from './run-statements.ts';
 

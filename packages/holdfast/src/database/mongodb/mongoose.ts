@@ -4,8 +4,8 @@
  */
 import { AsyncLocalStorage } from 'node:async_hooks';
 import { HoldfastError, invalidArgument } from '../../model/errors.ts';
-import type { Foreign } from '../orms/foreign.ts';
 import type { CallbackHooks } from '../callback-hooks.ts';
+import type { Foreign } from '../orms/foreign.ts';
 import { MARKS, type Session } from './clients.ts';
 import { versionError } from './errors.ts';
 import { interceptWrites } from './mongoose-writes.ts';

@@ -53,7 +53,10 @@ export async function createHoldfast<C extends MysqlClient>(
   const adapter = await openAdapter(driver, poolSize, (query) =>
     prepareTables(query, unprotectedTables),
   );
-  return await openHoldfast({ ...adapterSource(adapter), sql: await describeClient(client) }, options);
+  return await openHoldfast(
+    { ...adapterSource(adapter), sql: await describeClient(client) },
+    options,
+  );
 }
 
 /** Without `prepare`, it changes nothing in the database. */

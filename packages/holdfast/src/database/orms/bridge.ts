@@ -2,8 +2,9 @@
  * A bridge connects an ORM or a query builder to the guards for PostgreSQL and MySQL. The guard borrows a connection from
  * the library's pool, and the library makes its own transaction object on a view of it that checks every statement.
  */
-import type { ContextSupport } from '../context/contract.ts';
+
 import type { CallbackHooks } from '../callback-hooks.ts';
+import type { ContextSupport } from '../context/contract.ts';
 import type { Foreign } from './foreign.ts';
 
 /**

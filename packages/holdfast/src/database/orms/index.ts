@@ -20,7 +20,9 @@ export type OrmClient =
  * An ORM's own type of transaction. Of several overloads, TypeScript matches the last ones. The callbacks return `never`,
  * so that they fit any result that a client expects.
  */
-export type OrmTransaction<C> = C extends { $transaction(callback: (tx: infer Tx) => never): unknown }
+export type OrmTransaction<C> = C extends {
+  $transaction(callback: (tx: infer Tx) => never): unknown;
+}
   ? Tx
   : C extends { createQueryRunner: unknown; manager: infer Tx }
     ? Tx

@@ -1,8 +1,8 @@
 /** The bridge to Knex. */
 import { closeExit } from '../context/scope.ts';
 import type { Bridge } from './bridge.ts';
-import { type Foreign, requireMembers } from './foreign.ts';
 import { forbidEnd } from './callback.ts';
+import { type Foreign, requireMembers } from './foreign.ts';
 
 export function knexBridge(knex: Foreign): Bridge {
   const { client } = knex;

@@ -5,15 +5,15 @@
 
 import { captureContexts } from '../../base/node/async-context.ts';
 import { controlError } from '../../guard/contract.ts';
+import type { CallbackHooks } from '../callback-hooks.ts';
 import type { Context } from '../context/contract.ts';
 import { closeExit } from '../context/scope.ts';
-import type { CallbackHooks } from '../callback-hooks.ts';
 import type { Bridge, Transact } from './bridge.ts';
+import { transactWithEvents } from './callback.ts';
 import { type Foreign, requireMembers, unsuitableLibrary } from './foreign.ts';
 import { knexBridge } from './knex.ts';
 import { bindKysely, kyselyBridge } from './kysely.ts';
 import { ensureNoUnsavedEntities } from './mikro-orm-caller.ts';
-import { transactWithEvents } from './callback.ts';
 
 const CONTROL: readonly PropertyKey[] = ['begin', 'commit', 'rollback'];
 /** The methods of a connection that return its query builder, in versions 6 and 7. */

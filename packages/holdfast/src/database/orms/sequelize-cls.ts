@@ -4,7 +4,7 @@
  */
 import { invalidArgument } from '../../model/errors.ts';
 import type { Context } from '../context/contract.ts';
-import { findTransaction, ensureNoExit, setUntilCommit } from '../context/scope.ts';
+import { ensureNoExit, findTransaction, setUntilCommit } from '../context/scope.ts';
 import type { Transaction } from '../transaction.ts';
 import type { Foreign } from './foreign.ts';
 

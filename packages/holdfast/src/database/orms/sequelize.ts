@@ -1,9 +1,9 @@
 /** The bridge to Sequelize. The work gets a `Transaction`, which is also that of its context under `Sequelize.useCLS`. */
 
 import type { Bridge } from './bridge.ts';
+import { forbidEnd } from './callback.ts';
 import { type Foreign, requireMembers } from './foreign.ts';
 import { closeExits, findContext } from './sequelize-cls.ts';
-import { forbidEnd } from './callback.ts';
 
 const DRIVERS: Readonly<Record<string, Bridge['driver']>> = {
   postgres: 'pg',

@@ -2,8 +2,8 @@
 import { invalidArgument } from '../../model/errors.ts';
 import { closeExit } from '../context/scope.ts';
 import type { Bridge } from './bridge.ts';
-import { type Foreign, requireMembers } from './foreign.ts';
 import { transactWithEvents } from './callback.ts';
+import { type Foreign, requireMembers } from './foreign.ts';
 
 const DRIVERS: Readonly<Record<string, Bridge['driver']>> = {
   postgres: 'pg',

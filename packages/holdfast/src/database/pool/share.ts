@@ -224,7 +224,9 @@ export class PoolShare {
   #findSlots(callbacks: readonly RunningCallback[]): Slot[] {
     return callbacks
       .filter(({ keys }) => keys.has(this.key))
-      .flatMap((callback) => [...this.#granted].filter((slot) => slot.transaction?.running === callback));
+      .flatMap((callback) =>
+        [...this.#granted].filter((slot) => slot.transaction?.running === callback),
+      );
   }
 
   #grantFreeSlots(): void {

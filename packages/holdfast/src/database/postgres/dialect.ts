@@ -2,8 +2,8 @@
 
 import { inspect } from 'node:util';
 import type { GrantVerifier } from '../../guard/grants/grant-verifier.ts';
-import type { Sweep } from '../../guard/marks/pruning.ts';
 import { otherBackendError } from '../../guard/marks/mark.ts';
+import type { Sweep } from '../../guard/marks/pruning.ts';
 import type { Store } from '../../jobs/store/contract.ts';
 import { HoldfastError, invalidArgument } from '../../model/errors.ts';
 import { versionSql } from '../../postgres/steps.ts';
@@ -12,16 +12,16 @@ import type { Connection, Dialect, DialectHost } from '../dialect.ts';
 import type { Following } from '../follow-hook.ts';
 import { chooseSender } from '../orms/index.ts';
 import type { TokenCheck, Transaction } from '../transaction.ts';
-import { tokenCheckSql, explainRejection } from './token-check.ts';
 import { probeClient } from './clients/probe.ts';
 import { PostgresConnection, type Server } from './connection.ts';
 import { databaseError } from './errors.ts';
 import { runOutside } from './follow-exits.ts';
-import type { ResultText, Driver } from './gate.ts';
+import type { Driver, ResultText } from './gate.ts';
 import { evaluate } from './gate.ts';
 import { call } from './literal.ts';
 import { checkServer, prepareDatabase, type ServerUse } from './setup.ts';
 import { postgresStore } from './store.ts';
+import { explainRejection, tokenCheckSql } from './token-check.ts';
 import { PostgresLocks } from './transaction-locks.ts';
 
 interface Settings extends ServerUse {

@@ -8,10 +8,10 @@ import { controlError } from '../../guard/contract.ts';
 import { HoldfastError } from '../../model/errors.ts';
 import type { PgModule } from '../../postgres/driver.ts';
 import { isStandbyWarning, UNCONFIRMED_COMMIT } from '../../postgres/facts.ts';
+import type { CallbackHooks } from '../callback-hooks.ts';
 import { endedError, silentConnectionError } from '../errors.ts';
 import { RunningStatements } from '../running-statements.ts';
 import { type Obstacle, Transaction, type TransactionDriver, unwrap } from '../transaction.ts';
-import type { CallbackHooks } from '../callback-hooks.ts';
 import {
   commitError,
   databaseError,

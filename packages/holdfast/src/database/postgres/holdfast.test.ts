@@ -13,7 +13,11 @@ import {
   startPostgres,
 } from '../../../../../test/support/servers/postgres.ts';
 import type { PresentedGrant } from '../../guard/grants/presented-grant.ts';
-import { generateSigningKey, signingKeySet, signToken } from '../../guard/signed-tokens/signed-token.ts';
+import {
+  generateSigningKey,
+  signingKeySet,
+  signToken,
+} from '../../guard/signed-tokens/signed-token.ts';
 import type { GrantData } from '../../model/grant.ts';
 import { databaseError } from './errors.ts';
 import { createHoldfast, type Holdfast, protectTable, unprotectTable } from './index.ts';
@@ -828,7 +832,12 @@ describe.skipIf(lacking)('the PostgreSQL guard on a real server', () => {
     await expect(strict.fence({ lock: 'r', token: 2 ** 52 })).rejects.toMatchObject({
       code: 'token-unsigned',
     });
-    const lockRequests = { tenant: '', resource: 'r', holder: 'h', expiresAtMs: Date.now() + 60_000 };
+    const lockRequests = {
+      tenant: '',
+      resource: 'r',
+      holder: 'h',
+      expiresAtMs: Date.now() + 60_000,
+    };
     const signedToken = signToken(keys, { ...lockRequests, token: 7 });
     await strict.withFence(signedToken, () => {}, { lock: 'r' });
     expect(await markOf(pool, 'r')).toBe(7);

@@ -6,11 +6,11 @@ import { checkOptions } from '../../model/options.ts';
 import { PIN_SEARCH_PATH } from '../../postgres/facts.ts';
 import {
   ENCODING,
+  ensureNotLookalike,
+  ensureNotPglite,
   IS_DURABLE,
   notDurableError,
   PRODUCT,
-  ensureNotLookalike,
-  ensureNotPglite,
   requireUtf8,
 } from '../../postgres/platforms.ts';
 import { versionSql } from '../../postgres/steps.ts';

@@ -43,7 +43,10 @@ const insert = (tx: Pick<pg.Pool, 'query'>, customer = 'ann') =>
   tx.query(`insert into sales (seat, customer) values ('1', $1)`, [customer]);
 const insertAnn = (tx: pg.PoolClient) => insert(tx);
 
-async function openHoldfast<C extends PostgresClient>(client: C, options?: PostgresHoldfastOptions) {
+async function openHoldfast<C extends PostgresClient>(
+  client: C,
+  options?: PostgresHoldfastOptions,
+) {
   const holdfast = await createHoldfast(client, options);
   onTestFinished(() => holdfast.close());
   return holdfast;

@@ -152,7 +152,8 @@ export class WatchedClient {
     const due = !transaction.isChecked && statements.some(needsCheck) ? own.filter(isEnforced) : [];
     const mayWrite = statements.some((one) => needsCheck(one) && !isControl(one));
     const forbidding = mayWrite ? newer.find(isEnforced) : undefined;
-    if (forbidding && statements.some(isControl)) return rejectQuery(query, outlivesError(forbidding));
+    if (forbidding && statements.some(isControl))
+      return rejectQuery(query, outlivesError(forbidding));
     const carriesCheck = due.length > 0 || forbidding !== undefined;
     // PostgreSQL forbids a procedure to commit if its text has other statements, such as the check.
     const mayCommit = this.#status === 'I' && !isSimple;

@@ -30,10 +30,10 @@ import { attempts } from '../attempts.ts';
 import { GrantVerifier } from '../grants/grant-verifier.ts';
 import {
   checkGuardOptions,
-  type GuardOptions,
-  lockOf,
   ensureNoPruning,
   ensureNotSemaphore,
+  type GuardOptions,
+  lockOf,
 } from '../grants/guard-options.ts';
 import type { PresentedGrant } from '../grants/presented-grant.ts';
 import { rejectGrant, type VerifiedGrant } from '../grants/verified-grant.ts';

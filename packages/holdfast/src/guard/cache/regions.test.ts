@@ -21,7 +21,11 @@ afterEach(async () => {
 });
 
 /** A region whose caches store nothing. `broken` gives, for each cache, how many purges it refuses. */
-async function startRegion(name: string, broken: readonly number[], signedTokens?: SignedTokenRule) {
+async function startRegion(
+  name: string,
+  broken: readonly number[],
+  signedTokens?: SignedTokenRule,
+) {
   const origin = await listening(
     createServer((_, response) => response.setHeader('cache-control', 'no-store').end()),
     closing,
@@ -33,7 +37,12 @@ async function startRegion(name: string, broken: readonly number[], signedTokens
     };
     return { url: `${origin}/?${i}`, purge };
   });
-  const agent = new CacheAgent(new MemoryMarks(), { origin, caches, purgeTimeout: 1, signedTokens });
+  const agent = new CacheAgent(new MemoryMarks(), {
+    origin,
+    caches,
+    purgeTimeout: 1,
+    signedTokens,
+  });
   const control = createServer((request, response) => void agent.control(request, response));
   const url = await listening(control, closing);
   const region: CacheRegion = { name, url, caches: caches.map((cache) => cache.url) };
@@ -236,7 +245,9 @@ it('an outbox keeps a purge after its signed token has expired, until a later ho
     return signToken(keys, { token, tenant: '', resource: 'page', holder: 'h', expiresAtMs });
   };
   const outbox = outboxes()([region]);
-  const refused = [{ error: { message: expect.stringContaining('the signed token does not hold') } }];
+  const refused = [
+    { error: { message: expect.stringContaining('the signed token does not hold') } },
+  ];
   expect(await outbox.purge(sign(7, -1), '/page')).toMatchObject(refused);
   expect(await outbox.retry()).toMatchObject(refused);
   expect(await outbox.retry()).toMatchObject(refused);

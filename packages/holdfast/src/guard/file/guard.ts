@@ -17,7 +17,7 @@ import {
 } from '../grants/guard-options.ts';
 import type { LockGrant } from '../grants/verified-grant.ts';
 import type { FenceOptions, Guard } from '../guard.ts';
-import { createGuard, ruleOf, type CallbackScope, type WriteOptions } from '../handle.ts';
+import { type CallbackScope, createGuard, ruleOf, type WriteOptions } from '../handle.ts';
 import { stillLocked } from '../marks/mark-table.ts';
 import { checkChanges, type FileChange } from './changes.ts';
 import { type FileStep, GuardedDirectory } from './directory.ts';

@@ -292,7 +292,8 @@ export class GrantVerifier {
   async #checkSignedToken(parsed: ParsedGrant, lock: string | undefined): Promise<GrantContent> {
     const { locks, token, holder, kind, slot, backendId, sessionId, live } = parsed;
     const rule = this.#options.signedTokens;
-    const signed = parsed.signed ?? (rule?.required ? (await live?.signedToken?.())?.signed : undefined);
+    const signed =
+      parsed.signed ?? (rule?.required ? (await live?.signedToken?.())?.signed : undefined);
     if (signed === undefined && rule?.required) {
       const text = 'this guard admits only signed tokens: show `await grant.signedToken()`';
       throw new HoldfastError('token-unsigned', text, { signedToken: 'missing' });
@@ -301,9 +302,13 @@ export class GrantVerifier {
       // A guard without keys accepts a plain token that comes with a signed token, but reads no token from the signed token itself.
       if (locks && token !== undefined)
         return { locks, kind, slot, token, holder, backendId, session: sessionId };
-      throw new HoldfastError('token-unsigned', 'this guard has no keys to verify a signed token with', {
-        signedToken: 'unknown-key',
-      });
+      throw new HoldfastError(
+        'token-unsigned',
+        'this guard has no keys to verify a signed token with',
+        {
+          signedToken: 'unknown-key',
+        },
+      );
     }
     await rule.keys.ready?.(signed);
     const { tenant = '', skew = 0 } = rule;
@@ -357,7 +362,8 @@ function checkLength(resource: string): void {
 export function pickGrant(grants: readonly LockGrant[], needed: DeclaredLock): LockGrant {
   const held = grants.map(({ lockName }) => lockName);
   return (
-    grants[held.indexOf(needed.lock)] ?? rejectGrant(grants[0]!, wrongLock(needed, needed.kind, held))
+    grants[held.indexOf(needed.lock)] ??
+    rejectGrant(grants[0]!, wrongLock(needed, needed.kind, held))
   );
 }
 

@@ -39,7 +39,9 @@ const rejectionOf = (name: string): object => ({
 test.each(Object.entries(GUARDS))('%s: an unknown option is refused', async (_name, open) => {
   const rule = { keys: signingKeySet([]), require: true };
   await expect((async () => open({ lok: 'a' }))()).rejects.toMatchObject(rejectionOf('lok'));
-  await expect((async () => open({ signedTokens: rule }))()).rejects.toMatchObject(rejectionOf('require'));
+  await expect((async () => open({ signedTokens: rule }))()).rejects.toMatchObject(
+    rejectionOf('require'),
+  );
 });
 
 test.each<[string, string, () => unknown]>([

@@ -157,7 +157,8 @@ function checkSignedTokenRule(rule: SignedTokenRule): void {
   checkOptions(rule, SIGNED_TOKEN_RULE);
   parseDuration(rule.skew ?? 0, 'signedTokens.skew');
   if (rule.keys?.verifiers) return;
-  const text = 'signedTokens.keys: expected the result of `signingKeySet(…)` or of `await fetchSigningKeys(…)`';
+  const text =
+    'signedTokens.keys: expected the result of `signingKeySet(…)` or of `await fetchSigningKeys(…)`';
   throw invalidArgument(text);
 }
 

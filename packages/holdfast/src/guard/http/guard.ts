@@ -100,12 +100,20 @@ export class HttpGuard {
     const parts = { headers: headersOf(request), method: request.method };
     if (publicReads && isRead(parts) && !parts.headers[TOKEN_HEADER]) {
       const { signal } = new AbortController();
-      return await callback({ resource, token: NO_MARK, holder: undefined, signal, ensure: () => {} });
+      return await callback({
+        resource,
+        token: NO_MARK,
+        holder: undefined,
+        signal,
+        ensure: () => {},
+      });
     }
     const signed =
       this.#signatures &&
       (await this.#signatures.verify(request).catch((error) => {
-        throw rejection(this.#turnstile.verifier.reportError({ resource, holder: undefined }, error));
+        throw rejection(
+          this.#turnstile.verifier.reportError({ resource, holder: undefined }, error),
+        );
       }));
     const { cancel, leave, ...accepted } = await acceptRequest(
       this.#turnstile,

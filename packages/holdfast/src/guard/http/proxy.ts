@@ -30,7 +30,7 @@ import {
 } from '../gate/turnstile.ts';
 import { checkGuardOptions } from '../grants/guard-options.ts';
 import { FileMarks } from '../marks/mark-store.ts';
-import { respond, cutOffWhenStalled, waitForPipeline } from './connection.ts';
+import { cutOffWhenStalled, respond, waitForPipeline } from './connection.ts';
 import { acceptRequest } from './guard.ts';
 import {
   addClientAddress,

@@ -90,7 +90,8 @@ export async function guardedService(
 }
 
 function checkSignedService({ url, sendSignedTokens }: Service): void {
-  if (sendSignedTokens) throw invalidArgument('a certified grant needs no signature: remove `sendSignedTokens`');
+  if (sendSignedTokens)
+    throw invalidArgument('a certified grant needs no signature: remove `sendSignedTokens`');
   if (url.protocol === 'https:' || /^(localhost|127(\.\d+){3}|\[::1\])$/.test(url.hostname)) return;
   throw invalidArgument(
     `with witnesses, use https: the network could forge the answers of ${url.origin}`,

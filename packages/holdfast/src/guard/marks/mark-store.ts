@@ -7,7 +7,6 @@ import type { Token } from '../../model/token.ts';
 import { NO_MARK } from '../fence.ts';
 import type { GuardOptions } from '../grants/guard-options.ts';
 import { rejectGrant, type VerifiedGrant } from '../grants/verified-grant.ts';
-import { Pruning } from './pruning.ts';
 import {
   type Access,
   compareWithMark,
@@ -19,6 +18,7 @@ import {
   undoneMark,
 } from './mark.ts';
 import { MarkTable, type TableAccess, type TableReader } from './mark-table.ts';
+import { Pruning } from './pruning.ts';
 import { addNumber } from './used-numbers.ts';
 
 export interface MarkStore {
@@ -112,8 +112,7 @@ function store(
   { mark, raised, atMs, pruning }: Use & { readonly mark: Mark; readonly raised: boolean },
 ): void {
   const stored = marks.get(MARK + name) as Entry | undefined;
-  const isAging =
-    stored?.isPrunable && (!pruning || atMs - (mark.atMs ?? 0) > pruning.intervalMs);
+  const isAging = stored?.isPrunable && (!pruning || atMs - (mark.atMs ?? 0) > pruning.intervalMs);
   if (stored && !raised && !isAging) return;
   marks.put(MARK + name, { ...mark, atMs, ...(pruning && { isPrunable: true }) });
 }
@@ -203,11 +202,7 @@ export class FileMarks implements MarkStore {
     let count = 0;
     for (const key of this.#table.keys()) {
       const mark = key.startsWith(MARK) ? (table.get(key) as Entry | undefined) : undefined;
-      if (
-        !mark?.isPrunable ||
-        (mark.atMs ?? 0) >= sweep.beforeMs ||
-        highestToken(mark) > tokenMax
-      )
+      if (!mark?.isPrunable || (mark.atMs ?? 0) >= sweep.beforeMs || highestToken(mark) > tokenMax)
         continue;
       table.put(FLOOR, Math.max(highestToken(mark), (table.get(FLOOR) as Token) ?? NO_MARK));
       table.remove(key);

@@ -107,7 +107,8 @@ export class ObjectStore {
 
   async delete(key: string): Promise<void> {
     const response = await this.#exchange('DELETE', key);
-    if (response.status >= 300 && response.status !== 404) throw statusError('DELETE', response, 'unknown');
+    if (response.status >= 300 && response.status !== 404)
+      throw statusError('DELETE', response, 'unknown');
   }
 
   async #exchange(method: string, key: string, content: Content = {}): Promise<StoreResponse> {

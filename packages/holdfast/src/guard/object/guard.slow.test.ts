@@ -486,9 +486,7 @@ describe('the object store guard', () => {
 
   it('pins one backend ID for all names', async () => {
     const write = async (backendId: string, name: string) =>
-      (await open()).withFence({ ...held(5), backendId }, (objects) =>
-        objects.write(name, 'x'),
-      );
+      (await open()).withFence({ ...held(5), backendId }, (objects) => objects.write(name, 'x'));
     await write('real', 'old');
     await expect(write('other', 'new')).rejects.toMatchObject({ code: 'backend-mismatch' });
     await write('real', 'new');

@@ -8,7 +8,11 @@ import { invalidArgument } from '../../model/errors.ts';
 import { NAME_LENGTH_MAX } from '../../model/signed-token.ts';
 import { declaredLock, lockOfPath } from '../grants/declared-lock.ts';
 import { GrantVerifier, pickGrant } from '../grants/grant-verifier.ts';
-import { checkGuardOptions, type GuardOptions, ensureNotSemaphore } from '../grants/guard-options.ts';
+import {
+  checkGuardOptions,
+  ensureNotSemaphore,
+  type GuardOptions,
+} from '../grants/guard-options.ts';
 import type { VerifiedGrant } from '../grants/verified-grant.ts';
 import type { Guard } from '../guard.ts';
 import { createGuard, ruleOf, type WriteOptions } from '../handle.ts';

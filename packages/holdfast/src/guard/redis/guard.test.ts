@@ -320,9 +320,9 @@ describe.skipIf(!installed('redis-server'))('the Redis guard on a real server (D
 
   it('pins one backend ID for all locks', async () => {
     await guard.fence({ lock: 'a', token: 5, backendId: 'first' });
-    await expect(
-      guard.fence({ lock: 'b', token: 9, backendId: 'second' }),
-    ).rejects.toMatchObject({ code: 'backend-mismatch' });
+    await expect(guard.fence({ lock: 'b', token: 9, backendId: 'second' })).rejects.toMatchObject({
+      code: 'backend-mismatch',
+    });
     await guard.fence({ lock: 'b', token: 6, backendId: 'first' });
   });
 

@@ -7,10 +7,10 @@ import { TOKEN_MAX, type Token } from '../../model/token.ts';
 import type { TokenRule } from '../fence.ts';
 import type { GrantVerifier } from '../grants/grant-verifier.ts';
 import { ensureCanWrite, type VerifiedGrant } from '../grants/verified-grant.ts';
-import { Pruning } from '../marks/pruning.ts';
 import { type Access, ensureComparable, fenceAccess, type Mark } from '../marks/mark.ts';
+import { Pruning } from '../marks/pruning.ts';
 import { evaluate, type RedisWord, type Send, unsuitable } from './client.ts';
-import { CHECK_TOKEN, RESPONSE, COUNT_KEYS, SWEEP, SWEPT_MARKS_MAX } from './scripts.ts';
+import { CHECK_TOKEN, COUNT_KEYS, RESPONSE, SWEEP, SWEPT_MARKS_MAX } from './scripts.ts';
 
 /** The most unanswered runs that one guard may have for one mark. */
 const RUNS_OPEN_MAX = 32;
@@ -238,7 +238,9 @@ export class RedisMarks {
       const grant = { resource, token, holder: undefined };
       // Only a numbered run calls TIME.
       const run = { field: this.#runsField, number: ++number, lowestOpen: number };
-      return Number((await this.#checkToken(grant, [grant], { access, run }))[0]) === RESPONSE.accepted;
+      return (
+        Number((await this.#checkToken(grant, [grant], { access, run }))[0]) === RESPONSE.accepted
+      );
     };
     try {
       if (!(await accepts(TOKEN_MAX, 'reusable'))) throw unsuitable('it refused the first token');

@@ -35,6 +35,11 @@ function script(...files: readonly (keyof typeof SOURCES)[]): Script {
   return { source, sha: createHash('sha1').update(source).digest('hex') };
 }
 
-export const CHECK_TOKEN: Script = script('1-rule.lua', '2-runs.lua', '3-key-prefix.lua', '4-serve.lua');
+export const CHECK_TOKEN: Script = script(
+  '1-rule.lua',
+  '2-runs.lua',
+  '3-key-prefix.lua',
+  '4-serve.lua',
+);
 export const COUNT_KEYS: Script = script('count-keys.lua');
 export const SWEEP: Script = script('sweep.lua');

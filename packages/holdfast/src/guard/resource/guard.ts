@@ -9,10 +9,10 @@ import { checkRule, type TokenRule } from '../fence.ts';
 import { GrantVerifier, pickGrant } from '../grants/grant-verifier.ts';
 import {
   checkGuardOptions,
-  type GuardOptions,
-  lockOf,
   ensureNoPruning,
   ensureNotSemaphore,
+  type GuardOptions,
+  lockOf,
   resourceOf,
 } from '../grants/guard-options.ts';
 import type { LockGrant } from '../grants/verified-grant.ts';

@@ -248,7 +248,9 @@ describe('a verifier with fixed keys', () => {
     const rule = { keys: signingKeySet([one]), required: true };
     const clock = new ManualClock();
     expect(
-      await codeOf(verifiedToken(new GrantVerifier('test', { clock, signedTokens: rule }), of('shop'))),
+      await codeOf(
+        verifiedToken(new GrantVerifier('test', { clock, signedTokens: rule }), of('shop')),
+      ),
     ).toBe('other-tenant');
     const shop = new GrantVerifier('test', { clock, signedTokens: { ...rule, tenant: 'shop' } });
     expect(await verifiedToken(shop, of('shop'))).toBe(3);

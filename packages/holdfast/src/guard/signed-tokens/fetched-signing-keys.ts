@@ -17,7 +17,11 @@ import { type Duration, parseDuration } from '../../model/duration.ts';
 import { HoldfastError, invalidArgument } from '../../model/errors.ts';
 import { checkOptions, type OptionNames } from '../../model/options.ts';
 import { keyIdOf } from '../../model/signed-token.ts';
-import { type PublicSigningKey, readSigningKeys, SIGNING_KEYS_PATH } from '../../model/signing-keys.ts';
+import {
+  type PublicSigningKey,
+  readSigningKeys,
+  SIGNING_KEYS_PATH,
+} from '../../model/signing-keys.ts';
 import { type SigningKeySet, signingKeySet } from './signed-token.ts';
 
 /** @beta */

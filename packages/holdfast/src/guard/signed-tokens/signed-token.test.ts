@@ -42,14 +42,18 @@ describe('a signed token', () => {
 
   it('is refused for another resource, tenant or token, and when it has expired', () => {
     const signedToken = signToken(keys, claims);
-    expect(refusal(() => verifySignedToken(keys, signedToken, { resource: 'orders/43' }, 0))).toContain(
-      'orders/42',
+    expect(
+      refusal(() => verifySignedToken(keys, signedToken, { resource: 'orders/43' }, 0)),
+    ).toContain('orders/42');
+    expect(
+      refusal(() => verifySignedToken(keys, signedToken, { ...expected, tenant: 'bank' }, 0)),
+    ).toContain('tenant');
+    expect(
+      refusal(() => verifySignedToken(keys, signedToken, { ...expected, token: 35 }, 0)),
+    ).toContain('35');
+    expect(refusal(() => verifySignedToken(keys, signedToken, expected, 10_000))).toContain(
+      'expired',
     );
-    expect(refusal(() => verifySignedToken(keys, signedToken, { ...expected, tenant: 'bank' }, 0))).toContain(
-      'tenant',
-    );
-    expect(refusal(() => verifySignedToken(keys, signedToken, { ...expected, token: 35 }, 0))).toContain('35');
-    expect(refusal(() => verifySignedToken(keys, signedToken, expected, 10_000))).toContain('expired');
   });
 
   it('is refused when its key is unknown, or another key has the same id', () => {

@@ -28,10 +28,10 @@ import { rejectionText } from '../fence.ts';
 import { GrantVerifier } from '../grants/grant-verifier.ts';
 import {
   checkGuardOptions,
-  type GuardOptions,
-  lockOf,
   ensureNoPruning,
   ensureNotSemaphore,
+  type GuardOptions,
+  lockOf,
 } from '../grants/guard-options.ts';
 import { presentedFromText } from '../grants/presented-grant.ts';
 import { rejectGrant, type VerifiedGrant } from '../grants/verified-grant.ts';

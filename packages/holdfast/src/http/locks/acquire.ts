@@ -38,8 +38,9 @@ async function findOrCommit(
   request: AcquireRequest,
 ): Promise<AcquireRecord> {
   const { clock } = context;
-  const step = <T>(callback: (...args: [ClientContext, AcquireRequest, AbortSignal]) => Promise<T>) =>
-    inTime({ context, request }, (signal) => callback(context, request, signal));
+  const step = <T>(
+    callback: (...args: [ClientContext, AcquireRequest, AbortSignal]) => Promise<T>,
+  ) => inTime({ context, request }, (signal) => callback(context, request, signal));
   const startMs = clock.now();
   // A request that only tries still needs time for the answer of a later copy.
   const untilMs = startMs + Math.max(request.waitMs, RESPONSE_MS_MAX);

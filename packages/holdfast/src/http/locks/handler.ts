@@ -59,7 +59,9 @@ export function lockApiHandler(
       if (request.headers.has('origin'))
         throw new HoldfastError('permission-denied', 'web pages may not use locks: send no Origin');
       await checkAccess(request, options);
-      return Response.json(await api.respond(request), { headers: { 'cache-control': 'no-store' } });
+      return Response.json(await api.respond(request), {
+        headers: { 'cache-control': 'no-store' },
+      });
     } catch (error) {
       const problem = toProblem(error);
       // This use also keeps the request in memory. The signal of a collected request no longer aborts.

@@ -6,9 +6,8 @@
 import {
   type Backend,
   type Batch,
-  type LockRequest,
-  type RequestOperation,
   isTransient,
+  type LockRequest,
   type Notice,
   type OpenedSession,
   type Operation,
@@ -16,6 +15,7 @@ import {
   type Properties,
   type Query,
   type Queue,
+  type RequestOperation,
   type Result,
   type SessionRequest,
   sessionEnded,
@@ -115,7 +115,11 @@ export class LeaseAdapter implements Backend {
   }
 
   async *followHolders(name: string, signal: AbortSignal): AsyncIterable<LockRequest[]> {
-    for (let last: LockRequest | undefined; ; await sleep(this.#context.clock, POLL_MS_MAX, signal)) {
+    for (
+      let last: LockRequest | undefined;
+      ;
+      await sleep(this.#context.clock, POLL_MS_MAX, signal)
+    ) {
       const holder = await this.#readHolder(name, signal);
       // client-go records no token, and the version that stands for it rises with each renewal.
       last = holder && holder.session === last?.session ? { ...holder, token: last.token } : holder;
@@ -159,7 +163,11 @@ export class LeaseAdapter implements Backend {
     }
   }
 
-  async #request(session: Session, operation: RequestOperation, signal: AbortSignal): Promise<Result> {
+  async #request(
+    session: Session,
+    operation: RequestOperation,
+    signal: AbortSignal,
+  ): Promise<Result> {
     const { id, names, mode, value, wait } = operation;
     if (mode !== 'exclusive' || names.length > 1) throwUnsupported();
     const { by, ttlMs } = session;
@@ -203,7 +211,9 @@ export class LeaseAdapter implements Backend {
     const { lease, serverMs } = await api
       .get(toObjectName(name), limit.signal)
       .finally(limit.unlink);
-    return lease && remainingMs(lease, serverMs) > 0 ? toLockRequest(lease, tokenOffset) : undefined;
+    return lease && remainingMs(lease, serverMs) > 0
+      ? toLockRequest(lease, tokenOffset)
+      : undefined;
   }
 }
 

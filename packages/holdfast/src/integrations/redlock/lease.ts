@@ -127,7 +127,9 @@ export class Lease {
     const wasHeld = this.remainingMs > 0;
     this.#lose(wasHeld ? 'the lock was released' : EXPIRED);
     const { changeKeys } = this.#resources;
-    const releasing = changeKeys ? this.#releaseWithKeys(changeKeys) : this.#free(this.#lockRequests);
+    const releasing = changeKeys
+      ? this.#releaseWithKeys(changeKeys)
+      : this.#free(this.#lockRequests);
     if (wasHeld) return await releasing;
     const steps = [releasing, this.#unconfirmed && this.#free(this.#unconfirmed)];
     await waitAtMost(this.#context.clock, CLEAN_UP_MS, Promise.allSettled(steps));
@@ -230,7 +232,10 @@ export async function move(
 }
 
 /** Resolves to whether all lock requests were intact. */
-export function releaseLockRequests({ shift, ids }: Pick<LockRequests, 'shift' | 'ids'>): Promise<boolean> {
+export function releaseLockRequests({
+  shift,
+  ids,
+}: Pick<LockRequests, 'shift' | 'ids'>): Promise<boolean> {
   if (ids.length === 1) return shift.release(ids[0]!);
   return Promise.all(ids.map((id) => shift.release(id))).then((all) => all.every(Boolean));
 }

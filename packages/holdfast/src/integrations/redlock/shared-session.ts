@@ -2,14 +2,14 @@
 
 import type {
   Backend,
-  LockRequestId,
   Identity,
+  LockRequestId,
   OpenedSession,
   Operation,
 } from '../../backend/contract.ts';
 import { abortable } from '../../base/abort.ts';
 import { abortAfter, type Clock } from '../../base/clock.ts';
-import { type OperationResponse, Batches } from '../../client/session/batches.ts';
+import { Batches, type OperationResponse } from '../../client/session/batches.ts';
 import { RESPONSE_MS_MAX, type Requests } from '../../client/session/requests.ts';
 import { HoldfastError } from '../../model/errors.ts';
 

@@ -13,7 +13,7 @@ import { withOutcome } from '../../model/errors.ts';
 import type { Token } from '../../model/token.ts';
 import { checkClient } from '../check-client.ts';
 import { unescapeName } from '../names.ts';
-import { type WebLockRequest, stolenError, take } from './take.ts';
+import { stolenError, take, type WebLockRequest } from './take.ts';
 
 /** @beta */
 export type WebLockMode = 'exclusive' | 'shared';

@@ -19,8 +19,8 @@ import {
   requirePermission,
   WAIT_MS,
 } from './call.ts';
-import { shortenLockRequest, shortenQueue } from './lock-requests.ts';
 import { JOB_ACTIONS, JOB_READS } from './jobs.ts';
+import { shortenLockRequest, shortenQueue } from './lock-requests.ts';
 import { forgetSurvey, readOverview } from './overview.ts';
 import type { Action, Reads } from './protocol.ts';
 

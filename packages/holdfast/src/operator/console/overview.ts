@@ -52,7 +52,12 @@ export function forgetSurvey(stores: Stores): void {
   latest.delete(stores);
 }
 
-function toOverview({ schedules, effects, examples, ...overview }: JobsDiagnosis): Overview['database'] {
+function toOverview({
+  schedules,
+  effects,
+  examples,
+  ...overview
+}: JobsDiagnosis): Overview['database'] {
   return overview;
 }
 

@@ -24,7 +24,9 @@ export function findStuck(queues: readonly Queue[], nowMs: number): Queue[] {
     .filter(({ holders, waiters }) => waiters.length > 0 && holders.every(isOld))
     .map((queue) => ({
       ...queue,
-      waiters: queue.waiters.filter((lockRequest) => lockRequest.value === undefined && isOld(lockRequest)),
+      waiters: queue.waiters.filter(
+        (lockRequest) => lockRequest.value === undefined && isOld(lockRequest),
+      ),
     }))
     .filter(({ waiters }) => waiters.length > 0);
 }
@@ -68,7 +70,9 @@ function listWaits(stuck: readonly Queue[]): Waits {
   const all = stuck.flatMap(({ name, waiters }) =>
     waiters.filter(({ pid }) => pid).map((lockRequest) => ({ name, lockRequest })),
   );
-  for (const { name, lockRequest } of all.sort((a, b) => b.lockRequest.sinceMs! - a.lockRequest.sinceMs!)) {
+  for (const { name, lockRequest } of all.sort(
+    (a, b) => b.lockRequest.sinceMs! - a.lockRequest.sinceMs!,
+  )) {
     const process = requesterName(lockRequest);
     const asked = waits.get(process) ?? new Map();
     if (!asked.has(name)) waits.set(process, asked.set(name, lockRequest.sinceMs));

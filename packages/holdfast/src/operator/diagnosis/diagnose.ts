@@ -2,8 +2,8 @@
 import { errorMessage } from '../../model/errors.ts';
 import { readWithin, type Stores } from '../stores.ts';
 import type { Finding } from './findings.ts';
-import { listJobFindings, type JobsDiagnosis } from './job-findings.ts';
-import { EFFECTS_MAX, diagnoseJobs } from './jobs.ts';
+import { type JobsDiagnosis, listJobFindings } from './job-findings.ts';
+import { diagnoseJobs, EFFECTS_MAX } from './jobs.ts';
 import { type Survey, survey } from './locks.ts';
 
 /** Something that could not be looked at. Only without gaps does a lack of findings mean that all is well. */

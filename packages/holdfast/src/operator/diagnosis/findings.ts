@@ -4,8 +4,8 @@ import type { Queue } from '../../backend/contract.ts';
 import { requesterName } from '../../client/report/describe-queue.ts';
 import type { RejectionRecord } from '../../client/report/rejection-record.ts';
 import { LATE_MS_MAX } from '../../client/schedule/expression.ts';
-import type { Token } from '../../model/token.ts';
 import type { JobState } from '../../model/jobs.ts';
+import type { Token } from '../../model/token.ts';
 import type { LockSchedule } from '../lock-schedules.ts';
 import { type CycleStep, findCycles, findStuck } from './deadlocks.ts';
 
@@ -103,7 +103,9 @@ export function listFindings(seen: Observations): Finding[] {
   const inCycles = new Set(cycles.flat().map(({ name }) => name));
   return [
     ...cycles.map(describeCycle),
-    ...rejections.filter(({ lastMs }) => atMs - lastMs < RECENT_REJECTION_MS).map(describeRejection),
+    ...rejections
+      .filter(({ lastMs }) => atMs - lastMs < RECENT_REJECTION_MS)
+      .map(describeRejection),
     ...schedules.flatMap(checkFailure),
     ...schedules.flatMap((one) => checkOverdue(one, atMs)),
     ...findLongWaits(seen).filter(({ name }) => !inCycles.has(name)),

@@ -8,7 +8,7 @@ import type {
   PageOptions,
   ReportPage,
 } from '../../model/jobs.ts';
-import { type Blocker, listDoubtedJobs, type JobsDiagnosis } from './job-findings.ts';
+import { type Blocker, type JobsDiagnosis, listDoubtedJobs } from './job-findings.ts';
 
 const PAGE_LENGTH = 1_000;
 /** More effects would only raise the counts of the findings. */

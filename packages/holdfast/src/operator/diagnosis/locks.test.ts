@@ -163,7 +163,11 @@ test('the search for cycles looks at each lock request only a few times', () => 
     findCycles([{ name: 'a', holders: Array(1_000).fill(lockRequest), waiters: [] }, ...awaited]),
   ).toEqual([]);
   expect(looks).toBeLessThan(10_000);
-  const inOneProcess = ['a', 'b'].map((name) => ({ name, holders: [lockRequest], waiters: [lockRequest] }));
+  const inOneProcess = ['a', 'b'].map((name) => ({
+    name,
+    holders: [lockRequest],
+    waiters: [lockRequest],
+  }));
   expect(findCycles(inOneProcess)).toMatchObject([[{ name: 'a' }, { name: 'b' }]]);
 });
 

@@ -105,11 +105,7 @@ export function progressFileWrittenAtMs(directory: string): number {
 
 function parseLine(line: string): ProgressRecord {
   const [, text = '', epochNumber, term, sequence, revision, sum] = LINE.exec(line) ?? [];
-  if (
-    text === '' ||
-    Number(epochNumber) > EPOCH_NUMBER_MAX ||
-    crc32c(utf8(text)) !== Number(sum)
-  ) {
+  if (text === '' || Number(epochNumber) > EPOCH_NUMBER_MAX || crc32c(utf8(text)) !== Number(sum)) {
     throw damagedFile(PROGRESS_FILE);
   }
   return {

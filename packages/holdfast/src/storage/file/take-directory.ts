@@ -17,7 +17,7 @@ import {
 import { systemClock } from '../../base/node/system.ts';
 import { HoldfastError } from '../../model/errors.ts';
 import { readFormatName } from './checkpoint/format.ts';
-import { type DirectoryOptions, prepareDirectory, ensureNotRoot } from './directory.ts';
+import { type DirectoryOptions, ensureNotRoot, prepareDirectory } from './directory.ts';
 import { checkFormat, openingFailed, ownedElsewhere } from './errors.ts';
 import type { Format } from './format.ts';
 import {

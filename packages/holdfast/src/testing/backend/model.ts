@@ -4,8 +4,8 @@
  */
 import assert from 'node:assert/strict';
 import type {
-  LockRequest,
   Hold,
+  LockRequest,
   Notice,
   Operation,
   Queue,
@@ -83,7 +83,11 @@ export class Model {
       result.type === expected?.type,
       `${operation.type}: expected ${expected?.type}, got ${result.type}`,
     );
-    if (operation.type === 'request' && result.type === 'requested' && expected.type === 'requested') {
+    if (
+      operation.type === 'request' &&
+      result.type === 'requested' &&
+      expected.type === 'requested'
+    ) {
       for (const name of operation.names) this.#tokens.add(name, result.token, expected.token);
     }
     if (operation.type === 'write' && result.type === 'written' && expected.type === 'written') {

@@ -2,8 +2,8 @@
 import { randomInt } from 'node:crypto';
 import { invalidArgument } from '../../model/errors.ts';
 import type { SuiteCase } from '../suite-case.ts';
-import { LOCK_REQUESTS } from './cases/lock-requests.ts';
 import { FULL_STORE, LARGEST } from './cases/limits.ts';
+import { LOCK_REQUESTS } from './cases/lock-requests.ts';
 import { NEW_EPOCH } from './cases/new-epoch.ts';
 import { READS, RECORDS } from './cases/records.ts';
 import { BATCHES, CLOSING, SESSIONS } from './cases/sessions.ts';

@@ -5,15 +5,15 @@ import { setImmediate as nextTurn, setTimeout as pause } from 'node:timers/promi
 import {
   type Backend,
   type Batch,
-  type LockRequestId,
-  type RequestOperation,
   type Hold,
   type Identity,
   isTransient,
+  type LockRequestId,
   type Notice,
   type OpenedSession,
   type Operation,
   type Queue,
+  type RequestOperation,
   type Result,
   type StoredRecord,
   type WriteOperation,
@@ -93,7 +93,10 @@ export class TestStore {
   }
 
   /** Lock requests on a new session. */
-  async request(names: string | readonly string[], options?: LockRequestOptions): Promise<TestLockRequest> {
+  async request(
+    names: string | readonly string[],
+    options?: LockRequestOptions,
+  ): Promise<TestLockRequest> {
     return await (await this.session()).request(names, options);
   }
 
@@ -227,7 +230,10 @@ export class TestSession {
     return result as Result & { type: T };
   }
 
-  requesting(names: string | readonly string[], options: LockRequestOptions = {}): RequestOperation {
+  requesting(
+    names: string | readonly string[],
+    options: LockRequestOptions = {},
+  ): RequestOperation {
     return {
       type: 'request',
       id: this.nextId(),
@@ -238,7 +244,10 @@ export class TestSession {
     };
   }
 
-  async request(names: string | readonly string[], options?: LockRequestOptions): Promise<TestLockRequest> {
+  async request(
+    names: string | readonly string[],
+    options?: LockRequestOptions,
+  ): Promise<TestLockRequest> {
     const operation = this.requesting(names, options);
     this.listen();
     const { token } = await this.expect(operation, 'requested');

@@ -1,6 +1,6 @@
 /** Makes random operations on a few names. They refer to recent lock requests and versions, which may have ended meanwhile. */
 
-import type { LockRequestId, Hold, Mode, Operation, Result } from '../../backend/contract.ts';
+import type { Hold, LockRequestId, Mode, Operation, Result } from '../../backend/contract.ts';
 import type { Random } from '../../base/random.ts';
 import type { Token } from '../../model/token.ts';
 import { type TestSession, type TestStore, write } from './test-store.ts';
@@ -39,10 +39,13 @@ export class Workload {
 
   next(session: TestSession): Operation {
     const random = this.#random;
-    const own = this.lockRequests.filter((lockRequest) => lockRequest.session === session && !lockRequest.isReleased);
+    const own = this.lockRequests.filter(
+      (lockRequest) => lockRequest.session === session && !lockRequest.isReleased,
+    );
     const leaders = own.filter(({ hasValue }) => hasValue);
     const movable = this.lockRequests.filter(
-      (lockRequest) => lockRequest.session !== session && lockRequest.holds.length === 1 && !lockRequest.hasValue,
+      (lockRequest) =>
+        lockRequest.session !== session && lockRequest.holds.length === 1 && !lockRequest.hasValue,
     );
     const type = random.pick([
       'request',
@@ -93,7 +96,9 @@ export class Workload {
   }
 
   find(session: TestSession, id: LockRequestId): KnownLockRequest | undefined {
-    return this.lockRequests.find((lockRequest) => lockRequest.session === session && lockRequest.id === id);
+    return this.lockRequests.find(
+      (lockRequest) => lockRequest.session === session && lockRequest.id === id,
+    );
   }
 
   #request(session: TestSession): Operation {
@@ -113,7 +118,8 @@ export class Workload {
     const versions = [...this.#versions.slice(-3), { key: random.pick(this.names), version: 0 }];
     return write({
       expect: random.chance(0.6) ? [random.pick(versions)] : [],
-      holds: this.lockRequests.length > 0 && random.chance(0.3) ? [this.#hold(this.lockRequests)] : [],
+      holds:
+        this.lockRequests.length > 0 && random.chance(0.3) ? [this.#hold(this.lockRequests)] : [],
       changes: this.#someNames(2).map((key) =>
         random.chance(0.25)
           ? { key, value: null }

@@ -26,13 +26,13 @@ import {
   signCommit,
 } from '../../../../src/metadata/commit.ts';
 import { guardMetadata } from '../../../../src/metadata/guard.ts';
-import { LogSequencer } from '../../../../src/metadata/sequencer.ts';
 import {
   MetadataLog,
   type State,
   writeFilesLine,
   writeHead,
 } from '../../../../src/metadata/log.ts';
+import { LogSequencer } from '../../../../src/metadata/sequencer.ts';
 import {
   hashTrie,
   lookUp,
@@ -291,7 +291,9 @@ async function tryRollbacks(sequencer: LyingSequencer): Promise<number> {
   const acknowledged = await orders.withLock('orders/1', (files) =>
     hide(() => files.record('1.json', 'paid')),
   );
-  return acknowledged + (await hide(() => sequencer.apply(bob([UNPAID])).then(() => orders.list())));
+  return (
+    acknowledged + (await hide(() => sequencer.apply(bob([UNPAID])).then(() => orders.list())))
+  );
 }
 
 /**

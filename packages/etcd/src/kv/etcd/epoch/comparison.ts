@@ -44,9 +44,7 @@ export function compareEpoch(
   operationsMax: number,
 ): GuardedTxn {
   const flat = guardFlat(request, epochNumber);
-  return countLongestPath(flat.request) > operationsMax
-    ? guardNested(request, epochNumber)
-    : flat;
+  return countLongestPath(flat.request) > operationsMax ? guardNested(request, epochNumber) : flat;
 }
 
 function guardFlat(

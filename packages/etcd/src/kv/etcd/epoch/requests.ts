@@ -49,9 +49,7 @@ export class EpochRequests {
     const start = { ...known, seen: Math.max(seen, known.seen) };
     const { header, stored } = await this.#read(signal);
     const { revision, epochNumber } = headerToModel(header);
-    const present = epoch.serverSendsEpoch
-      ? epochNumber
-      : decodeEpoch(stored).epochNumber;
+    const present = epoch.serverSendsEpoch ? epochNumber : decodeEpoch(stored).epochNumber;
     // Compares with `start.epochNumber`: another request may have adopted the new epoch meanwhile, but `seen` predates it.
     const isRestored =
       present > start.epochNumber && present >= epoch.epochNumber && revision < start.seen;
@@ -135,11 +133,7 @@ export class EpochRequests {
       );
       return { header, stored: undefined };
     }
-    const { header, kvs } = await this.#channel.unary(
-      KVService.Range,
-      { key: EPOCH_KEY },
-      options,
-    );
+    const { header, kvs } = await this.#channel.unary(KVService.Range, { key: EPOCH_KEY }, options);
     return { header, stored: kvs[0] };
   }
 

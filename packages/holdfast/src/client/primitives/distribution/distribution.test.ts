@@ -42,14 +42,17 @@ function start(
 test.each([
   ['returns', () => {}, []],
   ['throws', () => Promise.reject(new Error('no feed')), ['"s/a": the work failed: no feed']],
-])('work that %s starts again after the restart delay, with a higher token', async (_, work, lines) => {
-  const { locks, pass, logged } = await setUp();
-  const { grants } = start(locks, { names: ['a'], work });
-  await pass(4_999);
-  expect([grants.length, logged]).toEqual([1, lines]);
-  await pass(RESTART_DELAY_MS_MAX - 4_999);
-  expect(grants[1]!.token).toBeGreaterThan(grants[0]!.token);
-});
+])(
+  'work that %s starts again after the restart delay, with a higher token',
+  async (_, work, lines) => {
+    const { locks, pass, logged } = await setUp();
+    const { grants } = start(locks, { names: ['a'], work });
+    await pass(4_999);
+    expect([grants.length, logged]).toEqual([1, lines]);
+    await pass(RESTART_DELAY_MS_MAX - 4_999);
+    expect(grants[1]!.token).toBeGreaterThan(grants[0]!.token);
+  },
+);
 
 test('work starts only when its guards have fenced', async () => {
   const { locks, pass, logged } = await setUp();

@@ -60,9 +60,15 @@ export class Distribution implements AsyncDisposable {
   #recordChanged = deferred<void>();
 
   /** @internal */
-  constructor(name: string, context: ClientContext, { names, callback, options }: DistributionInit) {
+  constructor(
+    name: string,
+    context: ClientContext,
+    { names, callback, options }: DistributionInit,
+  ) {
     if (typeof callback !== 'function')
-      throw invalidArgument('expected distribute(name, names, callback), with a function as the callback');
+      throw invalidArgument(
+        'expected distribute(name, names, callback), with a function as the callback',
+      );
     if (context.closing()) throw closedError();
     this.name = checkName(name, context.namespace);
     this.#context = context;

@@ -65,13 +65,19 @@ async function runOnce(context: ClientContext, worker: Worker): Promise<void> {
 }
 
 /** Runs the work, logs its failure, and watches that it ends after its signal. */
-async function superviseCallback(grant: Grant, { distribution, callback, stopTimeoutMs }: Worker): Promise<void> {
+async function superviseCallback(
+  grant: Grant,
+  { distribution, callback, stopTimeoutMs }: Worker,
+): Promise<void> {
   const { name, signal } = grant;
   const { clock, log } = grant.context;
   const onLate = (): void => {
     if (stopTimeoutMs !== undefined && grant.held) void grant.release();
     const effect = grant.held ? 'keeps its lock; set `stopTimeout` to limit that' : 'has no lock';
-    log('error', `"${name}": the work goes on after its signal, and ${effect}`, { distribution, name });
+    log('error', `"${name}": the work goes on after its signal, and ${effect}`, {
+      distribution,
+      name,
+    });
   };
   let cancel = onAbort(signal, () => {
     cancel = clock.wakeAt(clock.now() + (stopTimeoutMs ?? LATE_CALLBACK_MS), onLate, true);
@@ -80,7 +86,11 @@ async function superviseCallback(grant: Grant, { distribution, callback, stopTim
     await callback(grant);
   } catch (error) {
     if (signal.aborted && isStopError(error, signal)) return;
-    log('error', `"${name}": the work failed: ${errorMessage(error)}`, { distribution, name, error });
+    log('error', `"${name}": the work failed: ${errorMessage(error)}`, {
+      distribution,
+      name,
+      error,
+    });
   } finally {
     cancel();
   }

@@ -2,7 +2,7 @@
 import { expect, it } from 'vitest';
 import { setUp, TTL_MS } from '../../../../../../test/support/clients.ts';
 import type { Rule, Verdict } from '../../../testing/verdicts.ts';
-import { delayResponse, dropResponse, dropRequest, onMethod } from '../../../testing/verdicts.ts';
+import { delayResponse, dropRequest, dropResponse, onMethod } from '../../../testing/verdicts.ts';
 
 /** Cuts the connection when a lock request moves. `first` is the verdict for the request that moves it. */
 function cutAtMove(first: Verdict = dropRequest()): Rule {

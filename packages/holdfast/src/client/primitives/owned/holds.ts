@@ -6,7 +6,7 @@
  * All names in this file include the namespace.
  */
 
-import type { LockRequest, Hold, SessionId } from '../../../backend/contract.ts';
+import type { Hold, LockRequest, SessionId } from '../../../backend/contract.ts';
 import { waitAtMost } from '../../../base/clock.ts';
 import { HoldfastError } from '../../../model/errors.ts';
 import type { ClientContext } from '../../context.ts';

@@ -24,7 +24,10 @@ export type TransactionOf<C> = C extends {
   connect: { (): Promise<infer Tx>; (callback: never): void };
 }
   ? Tx
-  : C extends { unsafe: unknown; begin(options: string, callback: (tx: infer Tx) => never): unknown }
+  : C extends {
+        unsafe: unknown;
+        begin(options: string, callback: (tx: infer Tx) => never): unknown;
+      }
     ? Tx
     : OrmTransaction<C>;
 

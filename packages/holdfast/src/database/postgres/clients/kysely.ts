@@ -10,7 +10,7 @@ import type { KyselyBridge } from '../../orms/bridge.ts';
 import type { Foreign } from '../../orms/foreign.ts';
 import { compile } from '../../orms/kysely.ts';
 import { unsuitableClient } from '../errors.ts';
-import type { ResultText, Driver, StatementGate } from '../gate.ts';
+import type { Driver, ResultText, StatementGate } from '../gate.ts';
 import { AutocommitSession } from './autocommit.ts';
 import { runOnConnection } from './pg.ts';
 

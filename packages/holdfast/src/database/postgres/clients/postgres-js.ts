@@ -6,14 +6,17 @@
 import { readFile } from 'node:fs/promises';
 import { dirname } from 'node:path';
 import { finished } from 'node:stream/promises';
+import { awaitEach } from '../../callback-hooks.ts';
 import { endedError } from '../../errors.ts';
 import type { Wrap } from '../../orms/bridge.ts';
 import type { Foreign } from '../../orms/foreign.ts';
-import { awaitEach } from '../../callback-hooks.ts';
 import { findServerError } from '../errors.ts';
 import type { Driver, StatementGate } from '../gate.ts';
 
-export function postgresJsDriver(sql: Foreign, wrap: Wrap = (tx, callback) => callback(tx)): Driver {
+export function postgresJsDriver(
+  sql: Foreign,
+  wrap: Wrap = (tx, callback) => callback(tx),
+): Driver {
   const transact = async (gate: StatementGate): Promise<void> => {
     let hasBegun = false;
     const begin = async (): Promise<void> => {

@@ -4,7 +4,7 @@ import { classesOf } from '../../../postgres/driver.ts';
 import type { Foreign } from '../../orms/foreign.ts';
 import { transactWithPrisma } from '../../orms/prisma.ts';
 import { findServerError } from '../errors.ts';
-import type { ResultText, Driver, StatementGate } from '../gate.ts';
+import type { Driver, ResultText, StatementGate } from '../gate.ts';
 import { mendConnectionLeak } from './prisma-6.ts';
 
 export async function prismaDriver(prisma: Foreign): Promise<Driver> {

@@ -5,7 +5,7 @@
 import type { Clock } from '../../../base/clock.ts';
 import { HoldfastError } from '../../../model/errors.ts';
 import { databaseError, findServerError, unsuitableClient } from '../errors.ts';
-import type { ResultText, Driver, Query } from '../gate.ts';
+import type { Driver, Query, ResultText } from '../gate.ts';
 import { runScript } from '../gate.ts';
 import { literal } from '../literal.ts';
 
@@ -52,7 +52,10 @@ export async function probeClient(
         rollback,
       );
     }
-    if (!HoldfastError.is(rejection, 'stale-token') || findServerError(rejection)?.detail !== '{}') {
+    if (
+      !HoldfastError.is(rejection, 'stale-token') ||
+      findServerError(rejection)?.detail !== '{}'
+    ) {
       throw unsuitableClient('it does not report the errors of the database', rejection);
     }
     return JSON.parse(settings!);

@@ -11,7 +11,11 @@ const permits = (count: number) => ({ mode: { permits: count } });
 export const LOCK_REQUESTS: Cases = {
   async 'exclusive lock requests hold a name one by one, in the order of their tokens'(store) {
     const first = await store.request(store.a);
-    const lockRequests = [first, await store.request(store.a), await first.session.request(store.a)];
+    const lockRequests = [
+      first,
+      await store.request(store.a),
+      await first.session.request(store.a),
+    ];
     let last = 0;
     for (const [at, lockRequest] of lockRequests.entries()) {
       assert(Number.isSafeInteger(lockRequest.token) && lockRequest.token > last);
@@ -35,7 +39,9 @@ export const LOCK_REQUESTS: Cases = {
     await store.held(third);
   },
 
-  async 'a release of an unknown id is done, and spares the lock requests of other sessions'(store) {
+  async 'a release of an unknown id is done, and spares the lock requests of other sessions'(
+    store,
+  ) {
     const holder = await store.request(store.a);
     await store.release({ ...holder, session: await store.session() });
     await store.release({ ...holder, id: 99 });
@@ -115,7 +121,10 @@ export const LOCK_REQUESTS: Cases = {
     await session.expect(session.requesting([store.a, store.b], TRY), 'busy');
     await store.expectQueue(store.a, []);
     await store.expectQueue(store.b, [holder]);
-    const { notices } = await session.expect(session.requesting([store.a, store.c], TRY), 'requested');
+    const { notices } = await session.expect(
+      session.requesting([store.a, store.c], TRY),
+      'requested',
+    );
     assert.deepEqual(notices.map(({ name }) => name).sort(), [store.a, store.c]);
   },
 

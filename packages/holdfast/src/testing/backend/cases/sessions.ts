@@ -32,7 +32,9 @@ export const SESSIONS: Cases = {
     assert((await store.queue(store.a)).holders[0]!.ttlLeftMs! > 0.99 * yearMs);
   },
 
-  async 'any process can end a session with its lock requests and ephemeral records, also twice'(store) {
+  async 'any process can end a session with its lock requests and ephemeral records, also twice'(
+    store,
+  ) {
     const { session } = await store.request(store.a);
     await session.request(store.a);
     await session.put(store.b, 'ephemeral', true);
