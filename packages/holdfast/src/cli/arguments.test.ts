@@ -68,7 +68,7 @@ test('an address has a port up to 65535, and may have a host', () => {
 
 test.each([
   ['rnu', 'Did you mean run?'],
-  ['run a --wiat 5s -- true', '(Did you mean --wait-timeout?): see holdfast run --help'],
+  ['run a --wiat-timeout 5s -- true', '(Did you mean --wait-timeout?): see holdfast run --help'],
   ['who a', 'write holdfast lock who'],
   ['help backup', 'write holdfast store backup'],
   ['verify', 'holdfast store verify or holdfast witness verify'],

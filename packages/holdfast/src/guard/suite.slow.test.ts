@@ -129,7 +129,7 @@ describe('the list of suites', () => {
   const root = new URL('..', import.meta.url);
   const covered = SUITES.flatMap(([files]) => files.split(', '));
 
-  /** A guard is a folder of `guard/`, or any file that exports a function such as `guardFiles`. */
+  /** A guard is a folder of `guard/`, or any file that exports a function such as `guardFiles` or `createHoldfast`. */
   function findUncovered(files: readonly string[]): string[] {
     const sources = ['', '../../byzantine/src/']
       .flatMap((folder) =>
@@ -140,7 +140,7 @@ describe('the list of suites', () => {
       .filter((path) => /(?<!\.test)\.ts$/.test(path));
     const folders = sources.flatMap((path) => path.match(/^guard\/[^/]+\//) ?? []);
     const openers = sources.filter((path) =>
-      /^export (async )?function guard(ed)?[A-Z]/m.test(readFileSync(new URL(path, root), 'utf8')),
+      /^export (async )?function (guard(ed)?[A-Z]|createHoldfast)/m.test(readFileSync(new URL(path, root), 'utf8')),
     );
     return [...new Set([...folders, ...openers])].filter(
       (guard) => !SHARED_PARTS.includes(guard) && !files.some((file) => file.startsWith(guard)),

@@ -233,7 +233,7 @@ describe('operations in several processes', () => {
   it('of readers overlap, and a writer waits for them', async () => {
     const grant = { lock: 'r', kind: 'read-write-lock', mode: 'read', token: 33 } as const;
     const other = await start(`
-      await new Turnstile(marks, { kind: 'read-write-lock' }).withFence(${JSON.stringify(grant)}, 'r', 'fence');
+      await new Turnstile(marks, { kind: 'read-write-lock' }).enter(${JSON.stringify(grant)}, 'r', 'fence');
       process.on('message', () => {});
       process.send('in');
     `);

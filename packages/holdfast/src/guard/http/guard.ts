@@ -151,7 +151,7 @@ export class HttpGuard {
   }
 }
 
-/** A target without a rule is only fenced, whatever the method. Errors: those of `Turnstile.withFence`, as a `rejection`. */
+/** A target without a rule is only fenced, whatever the method. Errors: those of `Turnstile.enter`, as a `rejection`. */
 export async function acceptRequest(
   turnstile: Turnstile,
   request: AnyRequest<IncomingHttpHeaders> & { readonly use?: SignedUse },
