@@ -64,7 +64,7 @@ function writeProject(folder, entries) {
   );
   file(
     'one-copy.cjs',
-    `import('holdfast').then(({ Client }) => require('node:assert').equal(Client, require('holdfast').Client));`,
+    `import('holdfast').then(({ LockClient }) => require('node:assert').equal(LockClient, require('holdfast').LockClient));`,
   );
   // The hook sees imports, and the cache has what was required.
   file(

@@ -63,6 +63,7 @@ async function tokensOf(backend: Backend): Promise<Token[]> {
     await locks.semaphore('semaphore', 1).acquire(),
     await locks.group('group').join({ value: 'me' }),
   ];
+  await locks.ownedLocks.release('lock', { owner: 'me' });
   return grants.map((grant) => grant.token);
 }
 

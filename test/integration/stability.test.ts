@@ -31,7 +31,7 @@ test.each(experimental)('each name that only $name exports is tagged @beta', (en
 });
 
 test('code that uses an experimental entry point or method is in a page or section that says so', () => {
-  const methods = ['Client', 'Grant', 'Holdfast'].flatMap((type) => {
+  const methods = ['LockClient', 'Grant', 'Holdfast'].flatMap((type) => {
     const [members] = new RegExp(`^\\w+ ${type}\\b.*?^\\}`, 'ms').exec(REPORT)!;
     return members.match(/(?<=\/\/ @beta.*\n +(?:readonly )?)\w+(?=[(<:])/g)!;
   });

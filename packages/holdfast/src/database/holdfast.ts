@@ -85,7 +85,7 @@ export interface Holdfast<Tx>
    * An effect's call that's already running gets its full `timeout`. Your pool or ORM stays open, and so does a lock client
    * that you passed in.
    *
-   * @example await db.close({ drain: '15s' });
+   * @example await holdfast.close({ drain: '15s' });
    */
   close(options?: CloseOptions): Promise<void>;
   /** The first half of `close`. Afterwards locks, `withIdempotencyKey` and `enqueue` still work, for the last requests of a server. @internal */

@@ -72,7 +72,7 @@ export function findingMetrics(
 ): void {
   if (typeof registry?.registerMetric !== 'function' || sources.length === 0)
     throw invalidArgument(
-      'expected findingMetrics(registry, locks) or findingMetrics(registry, db), with a registry of prom-client',
+      'expected findingMetrics(registry, locks) or findingMetrics(registry, holdfast), with a registry of prom-client',
     );
   const stores = sources.map(findStores);
   // A registry collects its gauges at the same time, so they share one reading.

@@ -154,7 +154,7 @@ export class HoldfastModule {
     const resources: FactoryProvider<Resources> = {
       provide: RESOURCES,
       inject: [LockClient, HOLDFAST].map((token) => ({ token, optional: true })),
-      useFactory: (client, db) => ({ client, holdfast: db, drainMs }),
+      useFactory: (client, holdfast) => ({ client, holdfast, drainMs }),
     };
     return {
       module: HoldfastModule,

@@ -87,7 +87,7 @@ export class Loop {
     const { host, closed } = this.#tables;
     if (closed.aborted || host.clock.now() < this.#loggedAtMs + LOG_EVERY_MS) return;
     this.#loggedAtMs = host.clock.now();
-    const text = `could not ${this.#what}, and keeps trying until db.close(): ${errorMessage(error)}`;
+    const text = `could not ${this.#what}, and keeps trying until holdfast.close(): ${errorMessage(error)}`;
     host.log('error', `${host.holder} ${text}`, { error, worker: host.holder });
   }
 }

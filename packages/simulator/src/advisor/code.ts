@@ -70,7 +70,7 @@ export function writeCode(
   } else {
     const { open, module, target, handle } =
       GUARDS[liars > 0 || resource === 'rows' ? 'service' : resource];
-    imports.push([open, `holdfast/guard/${module}`]);
+    imports.push([open, `holdfast/${open === 'createHoldfast' ? '' : 'guard/'}${module}`]);
     lines.push(
       `const orders = await ${open}(${target}, { locks${liars > 0 ? ', witnesses' : ''} });`,
       `await orders.withLock('orders/42', (${handle}) => work(${handle}));`,

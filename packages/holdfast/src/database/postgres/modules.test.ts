@@ -27,7 +27,7 @@ describe.skipIf(!hasPostgres)('a program that uses locks, jobs, and schedules on
       holdfast.schedule('billing', '0 2 1 1 *', () => {});
       const serveConsole = holdfast.console({ path: '/console', authorize: () => true });
       ${extraCode}
-      await db.close();
+      await holdfast.close();
       await pool.end();`);
     expect(loaded).toContain('database/holdfast.ts');
     return loaded.filter((name) => OPTIONAL.some((pattern) => pattern.test(name)));
