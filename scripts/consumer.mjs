@@ -118,7 +118,7 @@ function writeProject(folder, entries) {
     `export const billing = holdfast.schedule('billing', '0 2 1 * *', () => {});`,
     `export const reports = [imports.get('a'), holdfast.jobs.list(), holdfast.effects.get('a')] as const;`,
     `export const lock = holdfast.locks.acquire('a');`,
-    `export const grants = [lock.acquire(), lock.inspect(), holdfast.locks.election('a').campaign()] as const;`,
+    `export const grants = [lock, holdfast.locks.acquire(['a', 'b']), holdfast.locks.inspect('a'), holdfast.locks.election('a').campaign()] as const;`,
   );
   file(
     'use.ts',

@@ -157,8 +157,8 @@ describe.skipIf(!isInstalled)('a job that was started twice (needs PostgreSQL an
 
   test('a worker that was paused within a step has no second effect', async () => {
     const paused = COMMON.replace('{ locks }', "{ locks, idleTimeout: '1s' }").replace(
-      '(step, work,',
-      '(step, (tx) => pause(step).then(() => work(tx)),',
+      '(step, callback,',
+      '(step, (tx) => pause(step).then(() => callback(tx)),',
     );
     await pauseWithinStep(paused);
     expect(await countEffects()).toEqual([1, 1]);

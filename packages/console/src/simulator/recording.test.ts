@@ -92,6 +92,6 @@ test('the timer of a sleeping laptop stands still only if its clock does', () =>
 test('the list of writes keeps the latest late write when later ones push it out', () => {
   const rows = (rowsMax: number): string[] =>
     summarizeWrites(open().writes, rowsMax).map(({ write, count }) => `${count} ${write.result}`);
-  expect(rows(5)).toEqual(['2 accepted', '2 accepted', '1 refused', '15 accepted']);
-  expect(rows(1)).toEqual(['1 refused']);
+  expect(rows(5)).toEqual(['2 accepted', '2 accepted', '1 rejected', '15 accepted']);
+  expect(rows(1)).toEqual(['1 rejected']);
 });

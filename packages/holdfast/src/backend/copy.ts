@@ -35,7 +35,7 @@ export interface Copied {
 }
 
 /** The client's records that end with a session: refusals, summaries, farewells, acquires over HTTP and running ticks. A copy would never end. */
-const EPHEMERAL = /\.holdfast\/(refused|summary|farewell|http|schedule\/[^/]+)\//;
+const EPHEMERAL = /\.holdfast\/(rejected|summary|farewell|http|schedule\/[^/]+)\//;
 const SESSION: SessionRequest = {
   ttlMs: 60_000,
   life: 'ttl',

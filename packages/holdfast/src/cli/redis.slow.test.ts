@@ -130,7 +130,7 @@ describe.skipIf(!installed('redis-server'))('on Redis', () => {
       memory: 'ok',
       persistence: 'warning',
       replicas: 'ok',
-      backendId: 'warning',
+      'backend ID': 'warning',
     });
     expect(states(await checkRedis(`${url}?replicas=1`)).replicas).toBe('fault');
     await using _replica = await startReplica(server);

@@ -140,7 +140,9 @@ describe('the list of suites', () => {
       .filter((path) => /(?<!\.test)\.ts$/.test(path));
     const folders = sources.flatMap((path) => path.match(/^guard\/[^/]+\//) ?? []);
     const openers = sources.filter((path) =>
-      /^export (async )?function (guard(ed)?[A-Z]|createHoldfast)/m.test(readFileSync(new URL(path, root), 'utf8')),
+      /^export (async )?function (guard(ed)?[A-Z]|createHoldfast)/m.test(
+        readFileSync(new URL(path, root), 'utf8'),
+      ),
     );
     return [...new Set([...folders, ...openers])].filter(
       (guard) => !SHARED_PARTS.includes(guard) && !files.some((file) => file.startsWith(guard)),

@@ -126,7 +126,9 @@ it('says which type an option has', async () => {
 
 it('names the options that exist', async () => {
   const call = locks.acquire('x', { timeout: 100 } as never);
-  await expect(call).rejects.toThrow('there is no option "timeout"; the options are: waitTimeout, signal');
+  await expect(call).rejects.toThrow(
+    'there is no option "timeout"; the options are: waitTimeout, signal',
+  );
 });
 
 it.each([

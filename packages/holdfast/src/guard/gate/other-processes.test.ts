@@ -109,7 +109,7 @@ describe('operations in several processes', () => {
     const other = await start(HOLDER);
     expect(await answerOf(other)).toBe('in');
     const [grant] = await new GrantVerifier('stream', {}).verify(held(34), { resource: 'r' });
-    expect(await marks.raise(grant, 'reusable', 0)).toMatchObject({ admitted: true });
+    expect(await marks.raise(grant, 'reusable', 0)).toMatchObject({ accepted: true });
     const newer = new Turnstile(marks, { clock }).enter(held(34), 'r');
     // It waits.
     await expect.poll(() => clock.pending, SOON).toBe(1);

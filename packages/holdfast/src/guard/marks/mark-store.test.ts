@@ -82,7 +82,7 @@ describe('stored marks', () => {
     for (const each of [one, two]) expect(await each).toMatchObject({ code: 'unavailable' });
     paused.resolve();
     await holding;
-    expect(await marks.raise(grant(1), 'reusable', 1)).toMatchObject({ admitted: true });
+    expect(await marks.raise(grant(1), 'reusable', 1)).toMatchObject({ accepted: true });
     expect(clock.pending).toBe(0);
     await marks.close();
   });
@@ -99,8 +99,8 @@ describe('stored marks', () => {
       throw new Error('no');
     });
     await expect(failed).rejects.toThrow('no');
-    expect((await Promise.all(raised)).every(({ accepted: admitted }) => admitted)).toBe(true);
-    expect(await repeated).toMatchObject({ admitted: false });
+    expect((await Promise.all(raised)).every(({ accepted }) => accepted)).toBe(true);
+    expect(await repeated).toMatchObject({ accepted: false });
     await marks.close();
     expect(readFileSync(join(root, 'marks'), 'utf8').split('\n').length).toBeLessThan(10);
     const again = MarkTable.open(root);
@@ -133,7 +133,7 @@ describe('stored marks', () => {
       await raise('real', 'old');
       await expect(raise('other', 'new')).rejects.toMatchObject({ code: 'backend-mismatch' });
       expect(onReject).toHaveBeenCalledOnce();
-      expect(await raise('real', 'new')).toMatchObject({ admitted: true });
+      expect(await raise('real', 'new')).toMatchObject({ accepted: true });
       await store.close();
     }
   });
@@ -148,9 +148,9 @@ describe('stored marks', () => {
     await raise(3, 'busy', 4);
     expect(await marks.mark('lower')).toMatchObject({ token: 7 });
     await raise(20, 'other', 7);
-    expect(await raise(8, 'idle', 7)).toMatchObject({ admitted: false, mark: { isFloor: true } });
-    expect(await raise(3, 'busy', 7)).toMatchObject({ admitted: true });
-    expect(await raise(10, 'idle', 7)).toMatchObject({ admitted: true });
+    expect(await raise(8, 'idle', 7)).toMatchObject({ accepted: false, mark: { isFloor: true } });
+    expect(await raise(3, 'busy', 7)).toMatchObject({ accepted: true });
+    expect(await raise(10, 'idle', 7)).toMatchObject({ accepted: true });
     await marks.close();
     // A guard without the option obeys the floor, too.
     const again = FileMarks.open(root);
@@ -201,7 +201,7 @@ describe('stored marks', () => {
             const admitted = rule === 'reusable' ? token >= before : token > before;
             const expected = { admitted, mark: Math.max(before, token) };
             const verdict = await store.raise(grant(token, resource), rule, 1);
-            expect(verdict.accepted).toBe(expected.admitted);
+            expect(verdict.accepted).toBe(expected.accepted);
             expect(verdict.mark.token).toBe(expected.mark);
             marks[resource as 'a'] = expected.mark;
           }
