@@ -148,7 +148,7 @@ describe.skipIf(!installed('redis-server'))('on Redis', () => {
       memory: 'fault',
       persistence: 'ok',
       replicas: 'warning',
-      backendId: 'ok',
+      'backend ID': 'ok',
     });
     await server.command('HIDDEN', 'SET', 'maxmemory-policy', 'noeviction', 'maxmemory', 1);
     expect(states(JSON.parse((await run('doctor', '--json')).out))).toMatchObject({

@@ -198,8 +198,8 @@ describe('stored marks', () => {
           const marks = { a: 0, b: 0 };
           for (const { token, rule, resource } of list) {
             const before = marks[resource as 'a'];
-            const admitted = rule === 'reusable' ? token >= before : token > before;
-            const expected = { admitted, mark: Math.max(before, token) };
+            const accepted = rule === 'reusable' ? token >= before : token > before;
+            const expected = { accepted, mark: Math.max(before, token) };
             const verdict = await store.raise(grant(token, resource), rule, 1);
             expect(verdict.accepted).toBe(expected.accepted);
             expect(verdict.mark.token).toBe(expected.mark);
