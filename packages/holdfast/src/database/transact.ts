@@ -7,7 +7,7 @@ import { systemRandom } from '../base/node/system.ts';
 import { clampWait } from '../guard/contract.ts';
 import type { LockGrant } from '../guard/grants/verified-grant.ts';
 import type { Commit } from '../jobs/host.ts';
-import { isTemporary, waitError } from '../jobs/limits.ts';
+import { waitError } from '../jobs/limits.ts';
 import { HoldfastError } from '../model/errors.ts';
 import { Call } from './call.ts';
 import type { Database, OpenTransaction } from './database.ts';
@@ -238,9 +238,7 @@ class Round {
       return await body(transaction);
     }, [pool.key]);
     if (result.kind === 'committed' && grants.length > 0) database.sweepIfDue();
-    // A call with a row retries, and needs to know about the pause itself.
-    if (result.kind !== 'error' || this.#request.row) return result as Result<T>;
-    return { kind: 'error', error: blameLostLock(result.error, transaction) };
+    return result as Result<T>;
   }
 
   #createTransaction({ grants, waitMs, untilMs }: Locks): OpenTransaction {
@@ -263,19 +261,6 @@ class Round {
     if (row) transaction.abortOn(options.signal);
     else transaction.stopOn(options.signal);
     return transaction;
-  }
-}
-
-/** After a long pause, the first thing a holder notices may be its closed connection. What matters more is that the lock is gone. */
-function blameLostLock(error: unknown, transaction: OpenTransaction): unknown {
-  const isSymptom = isTemporary(error) && error.outcome === 'rejected' && error.code !== 'conflict';
-  if (!isSymptom || !transaction.keepAlive.wasPaused || transaction.isCallbackError(error))
-    return error;
-  try {
-    for (const grant of transaction.plan.grants) grant.ensureHeld?.();
-    return error;
-  } catch (loss) {
-    return loss;
   }
 }
 

@@ -1,8 +1,10 @@
 /** What is particular to `withLock` on PostgreSQL. `test/suites/database` has what all databases share. */
+import { spawn } from 'node:child_process';
 import { once } from 'node:events';
 import { setTimeout as pause } from 'node:timers/promises';
 import type pg from 'pg';
 import { afterAll, beforeAll, beforeEach, describe, expect, it, onTestFinished } from 'vitest';
+import { SOURCE_FLAGS } from '../../../../../scripts/source.mjs';
 import { ORMS, type Orm } from '../../../../../test/support/orms/clients.ts';
 import { customersOf, openPool } from '../../../../../test/support/orms/database.ts';
 import { hasPostgres, startClient } from '../../../../../test/support/postgres-backend.ts';
@@ -560,5 +562,38 @@ describe.skipIf(!hasPostgres)('the next holder', () => {
       ]);
     });
     expect(await customers()).toHaveLength(3);
+  });
+});
+
+describe.skipIf(!hasPostgres || process.platform === 'win32')('a frozen withLock holder', () => {
+  /** Stops a real process for three seconds inside its callback, and returns the code of the error that it gets. */
+  async function freeze(name: string, options: object): Promise<string> {
+    const program = `
+      import pg from 'pg';
+      import { createHoldfast } from 'holdfast/postgres';
+      const pool = new pg.Pool({ connectionString: '${server.url}' }).on('error', () => {});
+      const holdfast = await createHoldfast(pool, { idleTimeout: '1s', log() {} });
+      const wait = (_, { signal }) => new Promise((resolve) => {
+        signal.addEventListener('abort', resolve);
+        process.send('holding');
+      });
+      await holdfast.withLock('${name}', wait, ${JSON.stringify(options)}).catch(({ code }) => process.send(code));`;
+    const flags = [...SOURCE_FLAGS, '--input-type=module', '-e', program];
+    const child = spawn(process.execPath, flags, { stdio: ['ignore', 'ignore', 'inherit', 'ipc'] });
+    onTestFinished(() => void child.kill('SIGKILL'));
+    await once(child, 'message');
+    await pause(100);
+    child.kill('SIGSTOP');
+    await pause(3_000);
+    child.kill('SIGCONT');
+    return (await once(child, 'message'))[0];
+  }
+
+  it.each([
+    ['lock-lost', 'a transaction lock', {}],
+    ['lock-lost', 'a lease that has expired', { ttl: '2s' }],
+    ['deadline-exceeded', 'a lease that it still holds', { ttl: '1m' }],
+  ])('gets %s with %s', async (code, name, options) => {
+    expect(await freeze(name, options)).toBe(code);
   });
 });
