@@ -63,7 +63,7 @@ const showConsole = holdfast.console({
 });
 app.all('/admin/locks', (c) => showConsole(c.req.raw));
 app.post('/admin/report', async (c) => {
-  await nightly.run({ extra: true });
+  await nightly.triggerAndWait({ extra: true });
   return c.redirect('/', 303);
 });
 

@@ -126,7 +126,7 @@ describe.skipIf(!hasPostgres || !installed('mariadbd')).each(DATABASES)('on $nam
             })
             .enqueueAndWait(undefined, { id: 'one' }),
         (store) => holdfast.effect(id(), () => 1, { payload: null, store }),
-        (work) => holdfast.schedule(id(), '0 0 1 1 *', work).run({ extra: true }),
+        (work) => holdfast.schedule(id(), '0 0 1 1 *', work).triggerAndWait({ extra: true }),
       ];
       let failures = 0;
       for (const run of kinds) {

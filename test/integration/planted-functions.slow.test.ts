@@ -167,7 +167,7 @@ describe.skipIf(!installed(...postgresCommands))(
         code: 'stale-token',
       });
       await locks.counter('sold').add();
-      await pool.query('table holdfast.holders; table holdfast.schedules');
+      await pool.query('table holdfast.holders; table holdfast.lock_schedules');
 
       await holdfast.withLock('seats/2', async (tx) => {
         await tx.query('insert into seats values (2)');

@@ -93,7 +93,7 @@ test.skipIf(!installed(...postgresCommands))('a transaction that bills once a mo
     const pool = new pg.Pool({ connectionString: '${server.url}' });
     await pool.query("create table customers as select 'ann' as customer; create table bills (customer text, month text)");`;
   const after = `
-    for (const _ of [1, 2]) await bills.run({ extra: true });
+    for (const _ of [1, 2]) await bills.triggerAndWait({ extra: true });
     console.log((await pool.query('select customer from bills')).rows.map((row) => row.customer).join());
     process.exit();`;
   const code = example('holdfast.schedule(').replace('holdfast.schedule', 'const bills = $&');

@@ -8,7 +8,7 @@ import {
   type VerifierKey,
 } from '../../packages/byzantine/src/note.ts';
 import { parsePolicy } from '../../packages/byzantine/src/policy.ts';
-import { answer } from '../../packages/byzantine/src/requests.ts';
+import { handleRequest } from '../../packages/byzantine/src/requests.ts';
 import { dealShares } from '../../packages/byzantine/src/threshold/threshold.ts';
 import { createWitness, Witness } from '../../packages/byzantine/src/witness.ts';
 import type { Backend } from '../../packages/holdfast/src/backend/contract.ts';
@@ -74,7 +74,7 @@ export async function startLocalGroup({
     backends.map((backend, i) => Witness.open(backend, { ...options, share: dealt?.files[i] })),
   );
   const deliver = async ({ to, path, body }: Sent): Promise<Response> => {
-    const { status, text } = await answer(members[NAMES.indexOf(to)]!, {
+    const { status, text } = await handleRequest(members[NAMES.indexOf(to)]!, {
       method: 'POST',
       path,
       body,

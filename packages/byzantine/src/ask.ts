@@ -24,7 +24,7 @@ const REFUSALS: Readonly<Record<number, ErrorCode>> = {
   403: 'permission-denied',
   409: 'stale-token',
 };
-const ANSWER_LENGTH_MAX = 65_536;
+const RESPONSE_LENGTH_MAX = 65_536;
 const REASON_LENGTH_MAX = 200;
 
 export interface AskOptions {
@@ -77,7 +77,7 @@ export async function askWitnesses<T>(
       result.resolve([...answers.values()]);
       return;
     }
-    const code = agreedRefusal({ witnesses, quorum }, failures);
+    const code = agreedRejection({ witnesses, quorum }, failures);
     if (!code && answers.size + failures.size < witnesses.length) return;
     const reasons = [...failures].map(([{ name }, { message }]) => `${name}: ${message}`).sort();
     const text = `too few witnesses have signed (${reasons.join('; ')})`;
@@ -133,7 +133,7 @@ function postTo(
 ): Post {
   if (!url) throw invalidArgument(`the policy has no URL of ${name}`);
   return (path, body) =>
-    postText(`${url}/${path}`, body, { fetch, signal, bytesMax: ANSWER_LENGTH_MAX });
+    postText(`${url}/${path}`, body, { fetch, signal, bytesMax: RESPONSE_LENGTH_MAX });
 }
 
 /** Errors: those of `Post` and of `fetch`. */
@@ -174,7 +174,7 @@ function reasonOf(error: unknown): HoldfastError {
 }
 
 /** A refusal by so many witnesses that the others are no quorum. */
-function agreedRefusal(
+function agreedRejection(
   { witnesses, quorum }: Pick<Policy, 'witnesses' | 'quorum'>,
   failures: ReadonlyMap<KnownWitness, HoldfastError>,
 ): ErrorCode | undefined {

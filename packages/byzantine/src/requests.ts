@@ -5,8 +5,8 @@
  */
 import { HoldfastError } from 'holdfast';
 import { parseCheckpoint, parseHashes, parseSize } from './checkpoint.ts';
-import { answerGetLeaves, answerPutLeaves } from './metadata/transfer.ts';
-import { answerHead, answerSignCommit } from './metadata/witnessing.ts';
+import { handleGetLeaves, handlePutLeaves } from './metadata/transfer.ts';
+import { handleHead, handleSignCommit } from './metadata/witnessing.ts';
 import { verifyNote } from './note.ts';
 import { EMPTY_TREE, isConsistent } from './tree.ts';
 import type { Witness } from './witness.ts';
@@ -46,14 +46,14 @@ const POSTS: Readonly<Record<string, (witness: Witness, body: string) => Promise
   '/sign-share': (witness, body) => witness.signShare(body),
   '/release': (witness, body) => witness.votes.release(body).then(() => ''),
   '/add-checkpoint': async (witness, body) => `${await addCheckpoint(witness, body)}\n`,
-  '/sign-commit': answerSignCommit,
-  '/head': answerHead,
-  '/put-leaves': answerPutLeaves,
-  '/get-leaves': answerGetLeaves,
+  '/sign-commit': handleSignCommit,
+  '/head': handleHead,
+  '/put-leaves': handlePutLeaves,
+  '/get-leaves': handleGetLeaves,
 };
 
 /** Never throws. */
-export async function answer(
+export async function handleRequest(
   witness: Witness,
   { method, path, body }: { readonly method: string; readonly path: string; readonly body: string },
 ): Promise<WitnessResponse> {
@@ -65,11 +65,11 @@ export async function answer(
     if (found !== undefined) return { status: 200, text: found };
     throw new Refusal(404, 'there is nothing here');
   } catch (error) {
-    return refuse(error);
+    return toErrorResponse(error);
   }
 }
 
-export function refuse(error: unknown): WitnessResponse {
+export function toErrorResponse(error: unknown): WitnessResponse {
   if (error instanceof Refusal) {
     const { status, type, message } = error;
     return { status, text: `${message}\n`, ...(type ? { type } : {}) };

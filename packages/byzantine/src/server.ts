@@ -5,7 +5,12 @@ import type { Socket } from 'node:net';
 import type { TlsOptions } from 'node:tls';
 import { type Bytes, concatBytes } from 'holdfast/internal';
 import type { Sequencer } from './metadata/sequencer.ts';
-import { answer, BODY_BYTES_MAX, refuse, type WitnessResponse } from './requests.ts';
+import {
+  BODY_BYTES_MAX,
+  handleRequest,
+  toErrorResponse,
+  type WitnessResponse,
+} from './requests.ts';
 import type { Witness } from './witness.ts';
 
 const CONNECTIONS_MAX = 1_000;
@@ -18,12 +23,12 @@ const TIMES = {
 
 /** The server does not listen yet. */
 export function witnessServer(witness: Witness, tls?: TlsOptions): Server {
-  return textServer((asked) => answer(witness, asked), tls);
+  return textServer((asked) => handleRequest(witness, asked), tls);
 }
 
 export function sequencerServer(sequencer: Sequencer): Server {
   return textServer(({ body }) =>
-    sequencer.answer(body).then((text) => ({ status: 200, text }), refuse),
+    sequencer.handle(body).then((text) => ({ status: 200, text }), toErrorResponse),
   );
 }
 

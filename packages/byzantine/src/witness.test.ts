@@ -22,7 +22,7 @@ import { writeRequest } from './admission/messages.ts';
 import { parseCheckpoint, writeCheckpointText } from './checkpoint.ts';
 import { LOG_KEY, parseNote, signerKey, signNote, toBase64, verifyNote } from './note.ts';
 import { parsePolicy } from './policy.ts';
-import { answer } from './requests.ts';
+import { handleRequest } from './requests.ts';
 import { witnessServer } from './server.ts';
 import { EMPTY_TREE, hashLeaf } from './tree.ts';
 import { createWitness, Witness } from './witness.ts';
@@ -112,7 +112,7 @@ test('a witness signs a checkpoint only if the log continues the last one', asyn
     const { size } = parseCheckpoint(signed);
     const proof = proofFrom === 0 ? [] : consistencyProof(proofFrom, size, leaves);
     const body = [`old ${old}`, ...proof.map(toBase64), '', signed].join('\n');
-    return await answer(witness, { method: 'POST', path: '/add-checkpoint', body });
+    return await handleRequest(witness, { method: 'POST', path: '/add-checkpoint', body });
   };
   const five = await note(5);
   const first = await add(0, 0, five);
@@ -132,7 +132,7 @@ test('a witness signs a checkpoint only if the log continues the last one', asyn
   expect((await add(5, 5, await note(9, impostor))).status).toBe(403);
   expect((await add(5, 5, await note(9))).status).toBe(200);
   const path = '/7f0bbb9d2ae8ad1b4d9e5c4a3f0d1e2c3b4a59687766554433221100ffeeddcc/checkpoint';
-  expect(await answer(witness, { method: 'GET', path, body: '' })).toMatchObject({
+  expect(await handleRequest(witness, { method: 'GET', path, body: '' })).toMatchObject({
     status: 404,
   });
   const empty = signerKey('example.com/log', LOG_KEY, generateEd25519());
@@ -140,7 +140,7 @@ test('a witness signs a checkpoint only if the log continues the last one', asyn
   const other = await open(openMemoryBackend(), empty);
   const body = `old 0\n\n${text}\n${signNote(text, empty)}\n`;
   const request = { method: 'POST', path: '/add-checkpoint', body };
-  expect((await answer(other, request)).status).toBe(200);
+  expect((await handleRequest(other, request)).status).toBe(200);
 });
 
 test('a witness shows the last checkpoint that it has signed, under the hash of the origin', async () => {
@@ -148,7 +148,8 @@ test('a witness shows the last checkpoint that it has signed, under the hash of 
   const witness = await open(backend);
   const text = writeCheckpointText(log.name, { size: 1, root: hashLeaf('a') });
   const note = `${text}\n${signNote(text, log)}\n`;
-  const ask = (method: string, path: string, body = '') => answer(witness, { method, path, body });
+  const ask = (method: string, path: string, body = '') =>
+    handleRequest(witness, { method, path, body });
   const path = `/${createHash('sha256').update(log.name).digest('hex')}/checkpoint`;
   expect((await ask('POST', '/add-checkpoint', `new 0\n\n${note}`)).status).toBe(400);
   expect((await ask('GET', '/add-checkpoint', `old 0\n\n${note}`)).status).toBe(404);
@@ -169,12 +170,12 @@ test('a witness gives no signature if it could not store its decision', async ()
   spy.mockImplementation((batch) =>
     apply({ ...batch, operations: batch.operations.map((one) => ({ ...one, ...never })) }),
   );
-  expect(await answer(witness, request)).toEqual({
+  expect(await handleRequest(witness, request)).toEqual({
     status: 503,
     text: expect.stringContaining('try again'),
   });
   spy.mockRestore();
-  expect((await answer(witness, request)).status).toBe(200);
+  expect((await handleRequest(witness, request)).status).toBe(200);
 });
 
 test('the server of a witness reads up to 128 KiB, and only UTF-8', async () => {

@@ -24,7 +24,7 @@ export type {
 export type { Election, Leader, Leadership, LeadOptions } from './client/primitives/election.ts';
 export type { Group, GroupEvent, Member, Membership } from './client/primitives/group.ts';
 export type { LockNames, LockOptions, QueueReport } from './client/primitives/lock.ts';
-export type { RunOptions, TryResult } from './client/primitives/lockable.ts';
+export type { TryResult, WithLockOptions } from './client/primitives/lockable.ts';
 export type { MultiGrant } from './client/primitives/multi-lock.ts';
 export type { OwnedLocks } from './client/primitives/owned/owned-locks.ts';
 export type { ReadWriteLock } from './client/primitives/read-write-lock.ts';

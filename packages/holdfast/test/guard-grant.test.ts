@@ -3,6 +3,7 @@ import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { afterEach, beforeEach, describe, expect, it, test, vi } from 'vitest';
 import { markOf } from '../../../test/support/marks.ts';
+import { MemoryMarks } from '../../../test/support/memory-marks.ts';
 import { runOnce } from '../../../test/support/schedules.ts';
 import { ObjectServer } from '../../../test/support/servers/object-server.ts';
 import { ManualClock } from '../src/base/clock.ts';
@@ -11,7 +12,6 @@ import { type FileGuard, guardFiles } from '../src/guard/file/index.ts';
 import { HttpGuard } from '../src/guard/http/guard.ts';
 import { guardHttp } from '../src/guard/http/index.ts';
 import type { RejectEvent } from '../src/guard/index.ts';
-import { MemoryMarks } from '../src/guard/marks/mark-store.ts';
 import { guardObjects } from '../src/guard/object/index.ts';
 
 let root: string;

@@ -3,6 +3,7 @@
  * Otherwise it would refuse real holders after each key rotation. The tests of the Redis and
  * PostgreSQL guards cover the same.
  */
+
 import { once } from 'node:events';
 import { mkdtempSync, rmSync } from 'node:fs';
 import { type AddressInfo, createConnection } from 'node:net';
@@ -11,23 +12,19 @@ import { join } from 'node:path';
 import { PassThrough } from 'node:stream';
 import { afterEach, beforeEach, describe, expect, test } from 'vitest';
 import { lateKeys } from '../../../test/support/late-keys.ts';
+import { MemoryMarks } from '../../../test/support/memory-marks.ts';
 import { ObjectServer } from '../../../test/support/servers/object-server.ts';
+import { generateSigningKey, signerKeySet, signToken } from '../../../test/support/signing.ts';
 import { CacheAgent } from '../src/guard/cache/agent.ts';
 import { guardFiles } from '../src/guard/file/index.ts';
 import { Turnstile } from '../src/guard/gate/turnstile.ts';
 import type { SignedTokenRule } from '../src/guard/grants/guard-options.ts';
-import { MemoryMarks } from '../src/guard/marks/mark-store.ts';
 import { guardObjects, type ObjectGuard } from '../src/guard/object/index.ts';
-import {
-  generateSigningKey,
-  signingKeySet,
-  signToken,
-} from '../src/guard/signed-tokens/signed-token.ts';
 import { StreamGuard } from '../src/guard/stream/guard.ts';
 
 const held = (token: number) => ({ lock: 'r', token });
 
-const signing = signingKeySet([generateSigningKey('k')]);
+const signing = signerKeySet([generateSigningKey('k')]);
 const closing: (() => unknown)[] = [];
 let directory: string;
 

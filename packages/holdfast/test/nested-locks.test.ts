@@ -1,9 +1,11 @@
 /** Calls that take a lock while another grant is held. Only the option `within` connects them. */
+
 import { once } from 'node:events';
 import type { AddressInfo } from 'node:net';
 import express from 'express';
 import pg from 'pg';
 import { beforeEach, expect, onTestFinished, test, vi } from 'vitest';
+import { statsOf } from '../../../test/support/client-stats.ts';
 import { freshDirectory, installed } from '../../../test/support/servers/daemon.ts';
 import { postgresCommands, startPostgres } from '../../../test/support/servers/postgres.ts';
 import { ManualClock } from '../src/base/clock.ts';
@@ -156,5 +158,5 @@ test('an inner lock keeps its session from being closed as idle until it is rele
   for (let i = 2; i < 12; i++) await locks.withLock('x', () => {}, { ttl: `${i}m` });
   expect(await other.tryAcquire('inner')).toBeUndefined();
   await inner.release();
-  expect(locks.stats().grants).toBe(0);
+  expect(statsOf(locks).grants).toBe(0);
 });

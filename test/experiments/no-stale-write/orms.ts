@@ -343,7 +343,7 @@ async function restartDuringRun(world: World): Promise<Seen[]> {
     if (isGuarded) {
       await holdfast
         .schedule(name, when, job)
-        .run({ extra: true })
+        .triggerAndWait({ extra: true })
         .catch(() => {});
       return (await holdfast.schedules.history(name)).items.map(({ state }) => state);
     }

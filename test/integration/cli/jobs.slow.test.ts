@@ -192,7 +192,7 @@ async function failBilling(holdfast: Guard) {
   const dues = CUSTOMERS.map((id) => ({ id, payload: SECRET }));
   await holdfast
     .schedule('billing', RARELY, (tx) => invoices.enqueueMany(dues, { tx }))
-    .run({ extra: true });
+    .triggerAndWait({ extra: true });
   await reach(holdfast, 'invoice', { failed: 2, 'in-doubt': 1 });
   const fix = (): void => {
     isBroken = false;
@@ -316,7 +316,7 @@ describe.skipIf(!installed(...postgresCommands))('on PostgreSQL', () => {
       (_, { id }) => runs.push(id) < 3 && fail(),
       NO_RETRIES,
     );
-    await expect(billing.run({ extra: true })).rejects.toThrow();
+    await expect(billing.triggerAndWait({ extra: true })).rejects.toThrow();
     expect(await expectFindings(holdfast, ['failed-job'])).toContain('the run "billing"');
     expect((await run('cron ls')).out).toContain('latest: failed');
     await run('cron run billing');
@@ -338,12 +338,12 @@ describe.skipIf(!installed(...postgresCommands))('on PostgreSQL', () => {
     const { url, holdfast, expectFindings } = await start();
     let isBroken = true;
     const sync = holdfast.schedule('sync', RARELY, () => isBroken && fail(), NO_RETRIES);
-    await expect(sync.run({ extra: true })).rejects.toThrow();
+    await expect(sync.triggerAndWait({ extra: true })).rejects.toThrow();
     expect(await expectFindings(holdfast, ['failed-job'])).toContain('jobs retry sync --failed');
     const { id } = (await holdfast.jobs.list()).items[0]!;
     await holdfast.jobs.cancel('sync', id);
     isBroken = false;
-    await sync.run({ extra: true });
+    await sync.triggerAndWait({ extra: true });
     await query(url, `update holdfast_guard.jobs set state = 'failed' where id = '${id}'`);
     expect(await expectFindings(holdfast, ['failed-job'])).not.toContain('jobs retry');
   });
@@ -352,7 +352,9 @@ describe.skipIf(!installed(...postgresCommands))('on PostgreSQL', () => {
     const { holdfast, run } = await start();
     const work = vi.fn(fail);
     await expect(
-      holdfast.defineJob('mail', work, { cron: RARELY, atMostOnce: true }).run({ extra: true }),
+      holdfast
+        .defineJob('mail', work, { cron: RARELY, atMostOnce: true })
+        .triggerAndWait({ extra: true }),
     ).rejects.toThrow();
     const { id } = (await holdfast.jobs.list()).items[0]!;
     expect((await run('jobs retry mail --failed')).out).toMatch(/Made 0 .*atMostOnce/);
@@ -429,7 +431,7 @@ describe.skipIf(!installed(...postgresCommands))('on PostgreSQL', () => {
   test('a stalled job, a name without a worker and a late schedule each need a person', async () => {
     const { url, holdfast, run, openHoldfast, expectFindings } = await start();
     const gone = await openHoldfast();
-    await gone.schedule('billing', RARELY, () => {}).run({ extra: true });
+    await gone.schedule('billing', RARELY, () => {}).triggerAndWait({ extra: true });
     await gone.close();
     await run('cron run billing --extra');
     await holdfast.defineJob('mail').enqueue(undefined, { id: 'a' });
@@ -594,7 +596,7 @@ describe.skipIf(!installed(...postgresCommands))('on PostgreSQL', () => {
 
   test('the schedules of both stores are shown, and removing a name in both needs a choice', async () => {
     const { holdfast, run } = await start();
-    await holdfast.schedule('billing', RARELY, () => {}).run({ extra: true });
+    await holdfast.schedule('billing', RARELY, () => {}).triggerAndWait({ extra: true });
     await runOnce(holdfast.locks, 'billing');
     expect(await run('cron rm billing')).toEqual(failed(EXIT.usage, '--store'));
     await run('cron pause billing');

@@ -39,7 +39,7 @@ const billing = holdfast.schedule(
   (tx, run) => record(tx, run.scheduledAt instanceof Date ? 'bill' : 'no date'),
   { timeZone: 'UTC' },
 );
-await billing.run({ extra: true });
+await billing.triggerAndWait({ extra: true });
 
 const slot = await holdfast.semaphore('encoders', 2).run((permit) => permit.slot);
 let hasLed = false;

@@ -1,5 +1,7 @@
 /** Primitive cases for sessions: renewal, and the loss of a lease. */
+
 import { HoldfastError } from '../../../packages/holdfast/src/model/errors.ts';
+import { statsOf } from '../../support/client-stats.ts';
 import { expectEqual, expectError, expectTrue } from '../expect.ts';
 import type { PrimitiveCase, World } from './world.ts';
 
@@ -57,7 +59,7 @@ const SESSIONS = [
       await world.fixture.backend.end(grant.sessionId);
       await world.until(() => !grant.held, 'the loss');
       expectEqual(grant.lossReason, 'revoked');
-      expectEqual(client.stats().sessions, 0);
+      expectEqual(statsOf(client).sessions, 0);
     },
   },
   {
@@ -106,7 +108,7 @@ const SESSIONS = [
       await world.advance(world.ttlMs);
       const calls = connection.calls();
       await world.advance(world.ttlMs);
-      expectEqual([connection.calls(), client.stats().sessions], [calls, 0]);
+      expectEqual([connection.calls(), statsOf(client).sessions], [calls, 0]);
     },
   },
   {

@@ -91,7 +91,7 @@ export function testDatabaseSchedules(name: StoreName): void {
     const schedules = Array.from({ length: 10 }, (_, i) =>
       ten.holdfast.schedule(`idle-${i}`, EACH_MINUTE, () => {}),
     );
-    await Promise.all(schedules.map((schedule) => schedule.run({ extra: true })));
+    await Promise.all(schedules.map((schedule) => schedule.triggerAndWait({ extra: true })));
     const count = async () => {
       for (const { statements } of [one, ten]) statements.length = 0;
       await eventually(() => one.statements.length >= 6, 'some polls', 40_000);

@@ -1,6 +1,7 @@
 /** A database as in production: one role owns the schemas, another runs the application, and neither is a superuser. */
+
 import pg from 'pg';
-import { installSql } from '../../../packages/holdfast/src/database/postgres/sql/schema.ts';
+import { installSql } from '../guard-schema.ts';
 import type { Postgres } from '../servers/postgres.ts';
 
 export function asRole(url: string, role: 'migrator' | 'app'): string {

@@ -138,7 +138,7 @@ export const MONGO_CASES: Cases<MongoFixture> = {
         });
       await write(session, 'a', `${(await read(session, 'a')) ?? ''}x`);
     };
-    await holdfast.schedule('a', '0 0 1 1 *', job).run({ extra: true });
+    await holdfast.schedule('a', '0 0 1 1 *', job).triggerAndWait({ extra: true });
     assert.deepEqual([runs, await readAll()], [2, { a: 'x' }]);
     await assert.rejects(holdfast.withFence(held(1, 'b'), job), {
       code: 'unavailable',

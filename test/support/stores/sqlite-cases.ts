@@ -109,7 +109,7 @@ const CASES: Cases<SqliteFixture> = {
     await assert.rejects(holdfast.withLock('a', work), { ...NOT_SYNCHRONOUS, outcome: 'rejected' });
     await assert.rejects(holdfast.withIdempotencyKey('o', work), NOT_SYNCHRONOUS);
     await assert.rejects(
-      holdfast.schedule('s', YEARLY, work).run({ extra: true }),
+      holdfast.schedule('s', YEARLY, work).triggerAndWait({ extra: true }),
       /must be synchronous/,
     );
     await assert.rejects(
@@ -255,7 +255,7 @@ const CASES: Cases<SqliteFixture> = {
       await holdfast.fence(held(2, 'b'));
       await assert.rejects(holdfast.withFence(held(1, 'b'), work), { code: 'stale-token' });
       await holdfast.withIdempotencyKey('o', work, { lock: 'a' });
-      await holdfast.schedule('s', YEARLY, work).run({ extra: true });
+      await holdfast.schedule('s', YEARLY, work).triggerAndWait({ extra: true });
       await holdfast
         .defineJob('j', (_, job) => job.saveCheckpoint(1, work), { initialCheckpoint: 0 })
         .enqueueAndWait(undefined, { id: 'a' });

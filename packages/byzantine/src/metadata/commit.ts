@@ -105,7 +105,7 @@ function isChange(change: unknown): boolean {
 }
 
 /** Returns the updates of the trie. Errors: `stale-token`, and those of `checkPaths`. */
-export function admitCommit(
+export function acceptCommit(
   log: MetadataLog,
   { trie }: State,
   { commit, writer }: { readonly commit: Commit; readonly writer: Writer },

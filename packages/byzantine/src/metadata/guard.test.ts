@@ -26,8 +26,8 @@ async function start() {
   });
   const witnesses = group.open('alice');
   const sequencer = new LogSequencer(locks, witnesses, key);
-  const open = (answer = (request: string) => sequencer.answer(request)) =>
-    guardMetadata({ answer }, { locks, witnesses });
+  const open = (answer = (request: string) => sequencer.handle(request)) =>
+    guardMetadata({ handle: answer }, { locks, witnesses });
   const orders = await open();
   const record = (data: string, guard = orders, signal?: AbortSignal) =>
     guard.withLock('orders/42', (files) => files.record('42.json', data), { signal });
@@ -114,14 +114,14 @@ test('a commit that the sequencer applies and denies is applied once, and acknow
   await record(
     'paid',
     await open(async (request) => {
-      const answer = await sequencer.answer(request);
+      const answer = await sequencer.handle(request);
       if (hasDenied || !isWrite(request)) return answer;
       hasDenied = true;
       await orders.withLock('orders/7', () => {});
       throw new Error('refused');
     }),
   );
-  expect(log.readState(await sequencer.answer(EVERYTHING)).head.number).toBe(3);
+  expect(log.readState(await sequencer.handle(EVERYTHING)).head.number).toBe(3);
 });
 
 test.each([
@@ -132,15 +132,15 @@ test.each([
   const giveUp = new AbortController();
   let withheld = '';
   const guard = await open(async (request) => {
-    if (!isWrite(request)) return await sequencer.answer(request);
+    if (!isWrite(request)) return await sequencer.handle(request);
     withheld = request;
     giveUp.abort();
     throw new Error('refused');
   });
   await expect(record('late', guard, giveUp.signal)).rejects.toMatchObject({ outcome: 'unknown' });
   await (isFenced
-    ? orders.withLock('orders/42', () => sequencer.answer(withheld))
-    : sequencer.answer(withheld));
+    ? orders.withLock('orders/42', () => sequencer.handle(withheld))
+    : sequencer.handle(withheld));
   await orders.verify('42.json', content);
 });
 
@@ -149,7 +149,7 @@ test('the answers to an earlier commit do not acknowledge an equal one', async (
   await using grant = await locks.acquire('orders/42', { witnesses, ttl: '1m' });
   const answers: string[] = [];
   const recording = await open(
-    async (request) => answers[answers.push(await sequencer.answer(request)) - 1]!,
+    async (request) => answers[answers.push(await sequencer.handle(request)) - 1]!,
   );
   const replaying = await open(async () => answers.shift() ?? '');
   for (const data of ['busy', 'idle'])
@@ -164,7 +164,7 @@ test('commits under different locks do not make each other sign again', async ()
   let writes = 0;
   const guard = await open((request) => {
     if (isWrite(request)) writes++;
-    return sequencer.answer(request);
+    return sequencer.handle(request);
   });
   await Promise.all(
     [...'12345678'].map((name) =>
@@ -180,7 +180,7 @@ test('parallel work under one grant takes turns', async () => {
   let commits = 0;
   const guard = await open((request) => {
     if (JSON.parse(request).commit) commits++;
-    return sequencer.answer(request);
+    return sequencer.handle(request);
   });
   await Promise.all(
     [...'abcd'].map((type) => guard.withFence(grant, (files) => files.record(`42.${type}`, ''))),
@@ -192,7 +192,7 @@ test('a holder goes on with a sequencer that has stood by', async () => {
   const { locks, witnesses, sequencer, open } = await start();
   const sequencers = [sequencer, new LogSequencer(locks, witnesses, key)];
   await sequencers[1]!.load();
-  const guard = await open((request) => sequencers[0]!.answer(request));
+  const guard = await open((request) => sequencers[0]!.handle(request));
   await guard.withLock('orders/42', async (files) => {
     await files.record('42.json', 'first');
     sequencers.shift();
@@ -204,10 +204,10 @@ test('a commit that a later one hides is not signed again, and ends its handle',
   const { locks, witnesses, sequencer, open, orders } = await start();
   await using grant = await locks.acquire('orders/42', { witnesses });
   const guard = await open(async (request) => {
-    await sequencer.answer(request);
+    await sequencer.handle(request);
     if (isWrite(request))
       await orders.withFence(grant, (files) => files.record('42.json', 'second'));
-    return await sequencer.answer(request);
+    return await sequencer.handle(request);
   });
   await guard.withFence(grant, async (files) => {
     await expect(files.record('42.json', 'first')).rejects.toMatchObject({ outcome: 'unknown' });
@@ -220,7 +220,7 @@ test('an old state is refused, also with the old answers of the witnesses', asyn
   const { group, sequencer, open, record } = await start();
   const answers = new Map<string, string>();
   await record('unpaid');
-  const old = await sequencer.answer(EVERYTHING);
+  const old = await sequencer.handle(EVERYTHING);
   const reader = await open(async () => old);
   group.network = async (sent) =>
     new Response(answers.set(sent.to, await (await group.deliver(sent)).text()).get(sent.to));
@@ -238,7 +238,7 @@ test('a witness signs one valid commit for each number, and a refusal changes no
   const { group, locks, witnesses, sequencer, log } = await start();
   await using grant = await locks.acquire('orders/42', { witnesses });
   const writer = await witnesses.verify(grant.certification!.certificate);
-  const state = log.readState(await sequencer.answer(EVERYTHING));
+  const state = log.readState(await sequencer.handle(EVERYTHING));
   const sign = (...paths: string[]) =>
     signCommit(
       {
@@ -276,10 +276,10 @@ test('a successor log includes a commit that was certified but not stored, and s
   const { group, locks, witnesses, sequencer, open, record, log } = await start();
   const giveUp = new AbortController();
   const guard = await open(async (request) => {
-    if (!isWrite(request)) return await sequencer.answer(request);
+    if (!isWrite(request)) return await sequencer.handle(request);
     group.network = (sent) =>
       group.deliver(sent).then((answer) => (sent.path === '/head' ? down() : answer));
-    return await sequencer.answer(request).finally(() => giveUp.abort());
+    return await sequencer.handle(request).finally(() => giveUp.abort());
   });
   await expect(record('paid', guard, giveUp.signal)).rejects.toMatchObject({ outcome: 'unknown' });
   group.network = group.deliver;

@@ -33,7 +33,7 @@ import { type Update, writeProof } from './trie.ts';
 
 const WAIT_MS = 30_000;
 /** A list of all files comes in one answer. */
-const ANSWER_BYTES_MAX = 2 ** 27;
+const RESPONSE_BYTES_MAX = 2 ** 27;
 
 /** @beta */
 export interface MetadataOptions extends Pick<GuardOptions, 'locks'> {
@@ -138,12 +138,12 @@ function connectSequencer(
   sequencer: string | URL | Sequencer,
   fetch = globalThis.fetch,
 ): (request: string, signal: AbortSignal) => Promise<string> {
-  if (typeof (sequencer as Sequencer)?.answer === 'function')
-    return async (request) => (sequencer as Sequencer).answer(request);
+  if (typeof (sequencer as Sequencer)?.handle === 'function')
+    return async (request) => (sequencer as Sequencer).handle(request);
   if (!/^https?:\/\//.test(`${sequencer}`))
     throw invalidArgument('sequencer: expected the URL of `holdfast witness sequencer run`');
   return (body, signal) =>
-    postText(`${sequencer}`, body, { fetch, signal, bytesMax: ANSWER_BYTES_MAX });
+    postText(`${sequencer}`, body, { fetch, signal, bytesMax: RESPONSE_BYTES_MAX });
 }
 
 async function verifyHolder(

@@ -14,7 +14,7 @@ import { parseSecretKey, type SignerKey, signNote } from '../note.ts';
 import type { KnownWitness } from '../policy.ts';
 import { BODY_BYTES_MAX } from '../requests.ts';
 import { applyPlan, put, readRecords, unchanged } from '../signer-store.ts';
-import { admitCommit, CHANGES_MAX, markKey, readCommit, readMark } from './commit.ts';
+import { acceptCommit, CHANGES_MAX, markKey, readCommit, readMark } from './commit.ts';
 import { leafChange, readLeaves, splitWrites } from './leaves.ts';
 import { type Head, MetadataLog, type State } from './log.ts';
 import { listChanges } from './parts.ts';
@@ -27,7 +27,7 @@ const WAITING_MAX = 1_000;
 /** @beta */
 export interface Sequencer {
   /** Answers a request of `guardMetadata`, over any transport. */
-  answer(request: string): Promise<string>;
+  handle(request: string): Promise<string>;
 }
 
 export interface SequencerOptions {
@@ -106,7 +106,7 @@ export class LogSequencer implements Sequencer {
     return { log: this.#log, key: this.#key, clock, fetch, signal: this.#locks.context.closed };
   }
 
-  async answer(request: string): Promise<string> {
+  async handle(request: string): Promise<string> {
     const { commit, keys, atLeast } = parseObject(request) ?? {};
     if (commit) return await this.#commit(commit);
     const areKeys =
@@ -136,7 +136,7 @@ export class LogSequencer implements Sequencer {
       const { head, trie } = this.#state!;
       // Otherwise the mark shows the holder which commit has come instead.
       if (commit.previous === readMark(trie, writer).digest) {
-        const updates = admitCommit(this.#log, { head, trie }, signed);
+        const updates = acceptCommit(this.#log, { head, trie }, signed);
         const { checkpoint } = this.#log.draftHead(head, hashTrie(update(trie, updates)));
         const before = this.#prove(updates.map(([key]) => key));
         const proposal = { ...before, commit, signature: signNote(checkpoint, this.#key) };

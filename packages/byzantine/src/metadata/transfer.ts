@@ -70,7 +70,7 @@ export class LeafSupplier {
   }
 }
 
-export async function answerPutLeaves(witness: Witness, request: string): Promise<string> {
+export async function handlePutLeaves(witness: Witness, request: string): Promise<string> {
   const { replica, fields } = readRequest(witness, 'put-leaves', request);
   const gaps = await replica.receive(replica.log.readHead(fields.head), readParts(fields.parts));
   return JSON.stringify({ gaps });
@@ -109,7 +109,7 @@ export async function fetchLeaves(link: Link, root: string, known: Trie): Promis
   }
 }
 
-export async function answerGetLeaves(witness: Witness, request: string): Promise<string> {
+export async function handleGetLeaves(witness: Witness, request: string): Promise<string> {
   const { replica, fields } = readRequest(witness, 'get-leaves', request);
   const trie = await replica.find(fields.root);
   return JSON.stringify({ parts: writeParts(trie, fields.gaps) });

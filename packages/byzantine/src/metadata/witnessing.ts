@@ -19,7 +19,7 @@ import { parseCheckpoint } from '../checkpoint.ts';
 import { parseNote, type SignerKey, type VerifierKey, verifyNote } from '../note.ts';
 import type { KnownWitness } from '../policy.ts';
 import type { Witness } from '../witness.ts';
-import { admitCommit, type Commit, readCommit } from './commit.ts';
+import { acceptCommit, type Commit, readCommit } from './commit.ts';
 import { type DraftHead, type Head, type MetadataLog, writeHead } from './log.ts';
 import { headKey } from './replica.ts';
 import { hashJson, hashTrie, type Proof, update } from './trie.ts';
@@ -47,13 +47,13 @@ export async function certifyCommit(
 }
 
 /** The witness computes the new root itself, and signs one checkpoint for each number. */
-export async function answerSignCommit(witness: Witness, request: string): Promise<string> {
+export async function handleSignCommit(witness: Witness, request: string): Promise<string> {
   const proposal = parseObject(request);
   const signed = await readCommit(proposal?.commit, witness.votes.certificates);
   const replica = witness.replicaOf(signed.commit.origin);
   const { log } = replica;
   const state = log.readState(request);
-  const updates = admitCommit(log, state, signed);
+  const updates = acceptCommit(log, state, signed);
   const trie = update(state.trie, updates);
   const draft = log.draftHead(state.head, hashTrie(trie));
   const line = checkSignature(draft, proposal?.signature, log.line.key);
@@ -112,7 +112,7 @@ export async function exchangeHeads(
   return (await askWitnesses(log.policy, ask, options)).toSorted((a, b) => b.number - a.number);
 }
 
-export async function answerHead(witness: Witness, request: string): Promise<string> {
+export async function handleHead(witness: Witness, request: string): Promise<string> {
   const { origin, head, mayHaveEnded } = parseObject(request) ?? {};
   if (typeof origin !== 'string')
     throw invalidArgument('this is not a request for the head of a log');
@@ -121,10 +121,10 @@ export async function answerHead(witness: Witness, request: string): Promise<str
     await (head ? replica.receive(replica.log.readHead(head), []) : replica.ensureCurrent());
   }
   const stored = await witness.store.get(headKey(origin));
-  return writeHeadAnswer(request, stored?.value ?? '', witness.key);
+  return writeHeadResponse(request, stored?.value ?? '', witness.key);
 }
 
-export function writeHeadAnswer(request: string, head: string, { secret }: SignerKey): string {
+export function writeHeadResponse(request: string, head: string, { secret }: SignerKey): string {
   return JSON.stringify({
     head,
     signature: toBase64url(sign(null, signedBytes(request, head), secret)),

@@ -113,7 +113,7 @@ const LOCK_COLUMNS: readonly Column<LockSchedule>[] = [
   },
   {
     title: 'last success',
-    cell: ({ lastSuccessMs }) => <Moment ms={lastSuccessMs} />,
+    cell: ({ lastCompletedMs }) => <Moment ms={lastCompletedMs} />,
     width: '7rem',
     isWide: true,
   },

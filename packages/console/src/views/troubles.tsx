@@ -40,7 +40,7 @@ export function TroubleCard({ count, first }: Trouble): JSX.Element {
       <ul class="plain">
         {first.map((finding, at) => (
           <li key={`${at} ${finding.name}`}>
-            {page ? <LinkedFinding {...finding} page={page} /> : <WorkFinding {...finding} />}
+            {page ? <LinkedFinding {...finding} page={page} /> : <JobFinding {...finding} />}
           </li>
         ))}
         {count > first.length && (
@@ -64,7 +64,7 @@ function LinkedFinding({
   return <a href={linkTo(page, page === 'rejections' ? '' : name)}>{text}</a>;
 }
 
-function WorkFinding({ text, error, remedies = [] }: Finding): JSX.Element {
+function JobFinding({ text, error, remedies = [] }: Finding): JSX.Element {
   return (
     <>
       <p>{text}</p>

@@ -124,7 +124,7 @@ async function pauseHolder(
   return 'The demo has ended.';
 }
 
-/** Two transfers lock the same accounts in opposite orders. With `run`, one process would notice that and refuse it. */
+/** Two transfers lock the same accounts in opposite orders. With `withLock`, one process would notice that and refuse it. */
 async function causeDeadlock(one: LockClient, other: LockClient): Promise<string> {
   const transfer = async (locks: LockClient, from: string, to: string): Promise<void> => {
     await using grant = await locks.acquire(from, { waitTimeout: '1s' });

@@ -3,15 +3,14 @@
  * for other resources. A reference model that knows every issued signed token determines the expected
  * result.
  */
+
 import { createHmac } from 'node:crypto';
 import { heartbeat } from '../../../../test/support/fuzz-checks.ts';
+import { generateSigningKey, signerKeySet, signToken } from '../../../../test/support/signing.ts';
 import { type Bytes, text, utf8 } from '../../../holdfast/src/base/bytes.ts';
 import { type Random, seededRandom } from '../../../holdfast/src/base/random.ts';
 import {
-  generateSigningKey,
   type SigningKeySet,
-  signingKeySet,
-  signToken,
   verifySignedToken,
 } from '../../../holdfast/src/guard/signed-tokens/signed-token.ts';
 import { HoldfastError } from '../../../holdfast/src/model/errors.ts';
@@ -32,8 +31,8 @@ const NAMES = ['', 'a', 'b', 'orders/42', 'orders/4', 'shop', '\u{1f512}', '"', 
 /** Two trusted keys, and an untrusted one with the id of one of them. */
 const OURS = [generateSigningKey('k1'), generateSigningKey('k2')];
 const IMPOSTOR = generateSigningKey('k1');
-const KNOWN: SigningKeySet = signingKeySet(OURS.map(({ id, public: x }) => ({ id, public: x })));
-const SIGNERS = [...OURS, IMPOSTOR, generateSigningKey('k3')].map((key) => signingKeySet([key]));
+const KNOWN: SigningKeySet = signerKeySet(OURS.map(({ id, public: x }) => ({ id, public: x })));
+const SIGNERS = [...OURS, IMPOSTOR, generateSigningKey('k3')].map((key) => signerKeySet([key]));
 
 function randomClaims(random: Random): SignedTokenClaims {
   return {
@@ -141,7 +140,7 @@ function documents(random: Random): void {
   const sound = utf8(writeSigningKeys(OURS));
   const document = text(random.chance(0.2) ? sound : mutate(sound, random));
   try {
-    signingKeySet(readSigningKeys(document));
+    signerKeySet(readSigningKeys(document));
   } catch (error) {
     if (!HoldfastError.is(error, 'invalid-argument')) throw error;
   }
@@ -180,7 +179,7 @@ export const PLANTED: Readonly<Record<string, Verify>> = {
     if (!own || !claims) return verifySignedToken(keys, signed, expected, wallMs);
     const { t, n, r, h, e } = JSON.parse(Buffer.from(claims, 'base64url').toString()) as never;
     const again = { token: t, tenant: n, resource: r, holder: h, expiresAtMs: e };
-    const resigned = signToken(signingKeySet([own]), again);
+    const resigned = signToken(signerKeySet([own]), again);
     return version === 'hf1' ? verifySignedToken(keys, resigned, expected, wallMs) : again;
   },
   'lenient base64': (keys, signed, expected, wallMs) => {
@@ -200,7 +199,7 @@ export const PLANTED: Readonly<Record<string, Verify>> = {
     verifySignedToken(keys, signed, expected, wallMs),
   'every key': (_keys, signed, expected, wallMs) =>
     verifySignedToken(
-      signingKeySet([...OURS, generateSigningKey('k3'), IMPOSTOR]),
+      signerKeySet([...OURS, generateSigningKey('k3'), IMPOSTOR]),
       signed,
       expected,
       wallMs,

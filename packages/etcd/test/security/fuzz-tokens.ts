@@ -3,15 +3,16 @@
  * request headers. Valid tokens are altered, mixed, forged and presented too late. A
  * reference model that knows every issued token determines the expected result.
  */
+
 import { createHmac, createSecretKey } from 'node:crypto';
 import { heartbeat } from '../../../../test/support/fuzz-checks.ts';
+import { MemoryMarks } from '../../../../test/support/memory-marks.ts';
 import { text, utf8 } from '../../../holdfast/src/base/bytes.ts';
 import { ManualClock } from '../../../holdfast/src/base/clock.ts';
 import { type Random, seededRandom } from '../../../holdfast/src/base/random.ts';
 import { HttpGuard } from '../../../holdfast/src/guard/http/guard.ts';
 import { problemOf } from '../../../holdfast/src/guard/http/problems.ts';
 import { TOKEN_HEADER } from '../../../holdfast/src/guard/http/tokens.ts';
-import { MemoryMarks } from '../../../holdfast/src/guard/marks/mark-store.ts';
 import {
   type AuthTokens,
   type Bearer,

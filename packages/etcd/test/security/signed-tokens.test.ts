@@ -6,6 +6,8 @@
 import { createServer, type Server } from 'node:http';
 import { afterEach, beforeEach, describe, expect, onTestFinished, test, vi } from 'vitest';
 import { listening } from '../../../../test/support/listening.ts';
+import { MemoryMarks } from '../../../../test/support/memory-marks.ts';
+import { generateSigningKey, signerKeySet, signToken } from '../../../../test/support/signing.ts';
 import { text, utf8 } from '../../../holdfast/src/base/bytes.ts';
 import { ManualClock } from '../../../holdfast/src/base/clock.ts';
 import { connect, type LockClient } from '../../../holdfast/src/client/client.ts';
@@ -13,16 +15,10 @@ import type { Grant } from '../../../holdfast/src/client/grant.ts';
 import type { SignedTokenRule } from '../../../holdfast/src/guard/grants/guard-options.ts';
 import { HttpGuard } from '../../../holdfast/src/guard/http/guard.ts';
 import { problemOf } from '../../../holdfast/src/guard/http/problems.ts';
-import { MemoryMarks } from '../../../holdfast/src/guard/marks/mark-store.ts';
 import {
   type FetchedSigningKeys,
   fetchSigningKeys,
 } from '../../../holdfast/src/guard/signed-tokens/fetched-signing-keys.ts';
-import {
-  generateSigningKey,
-  signingKeySet,
-  signToken,
-} from '../../../holdfast/src/guard/signed-tokens/signed-token.ts';
 import { SIGNING_KEYS_PATH } from '../../../holdfast/src/model/signing-keys.ts';
 import { etcdBackend } from '../../src/backend/backend.ts';
 import type { Kv } from '../../src/kv/contract.ts';
@@ -122,7 +118,7 @@ describe('a guard that requires signed tokens', () => {
   test('admits the holder of a lock and refuses every number that was only invented', async () => {
     const grant = await (await client()).acquire(RESOURCE);
     const service = await guarded({ keys: await serverKeys(), required: true }, clockAt());
-    const forger = signingKeySet([
+    const forger = signerKeySet([
       generateSigningKey((await serverKeys()).verifiers.keys().next().value!),
     ]);
     const expiresAtMs = Date.now() + 60_000;

@@ -34,8 +34,8 @@ export interface Copied {
   readonly holders: number;
 }
 
-/** The client's records that end with a session: refusals, summaries, farewells, acquires over HTTP and running ticks. A copy would never end. */
-const EPHEMERAL = /\.holdfast\/(rejected|summary|farewell|http|schedule\/[^/]+)\//;
+/** Records that expire with their session, which a copy wouldn't do: rejected writes, summaries, farewells, and HTTP lock requests. */
+const EPHEMERAL = /\.holdfast\/(rejected|summary|farewell|http)\//;
 const SESSION: SessionRequest = {
   ttlMs: 60_000,
   life: 'ttl',

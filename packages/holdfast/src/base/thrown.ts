@@ -4,6 +4,7 @@
  */
 
 export const UNPRINTABLE = "a value that can't be converted to a string";
+const CAUSES_MAX = 5;
 
 /** Returns `undefined` if the property is missing or reading it throws. */
 export function readProperty(value: unknown, name: string): unknown {
@@ -18,6 +19,21 @@ export function readProperty(value: unknown, name: string): unknown {
 export function readText(value: unknown, name: string): string | undefined {
   const property = readProperty(value, name);
   return typeof property === 'string' || typeof property === 'number' ? `${property}` : undefined;
+}
+
+/** Returns the error, followed by the errors that it wraps. Prisma, Sequelize, and Drizzle each use their own property. */
+export function listCauses(error: unknown): unknown[] {
+  const chain = [error];
+  while (chain.length < CAUSES_MAX) {
+    const last = chain.at(-1);
+    const cause =
+      readProperty(readProperty(last, 'meta'), 'driverAdapterError') ??
+      readProperty(last, 'original') ??
+      readProperty(last, 'cause');
+    if (cause === undefined) break;
+    chain.push(cause);
+  }
+  return chain;
 }
 
 /** Like `instanceof`, which throws for a revoked proxy. */

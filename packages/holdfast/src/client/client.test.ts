@@ -111,7 +111,7 @@ it('a grant that is used after its release says that its work must be awaited', 
   await using locks = await connect('memory:');
   const grant = await locks.acquire('a');
   await grant.release();
-  expect(grant.ensureHeld).toThrow('await all work that uses it before');
+  expect(grant.ensureHeld).toThrow('Await everything that uses it');
 });
 
 it.each([

@@ -58,10 +58,10 @@ import {
 import type {
   ExclusiveOptions,
   Lockable,
-  RunOptions,
   TryResult,
-  TryRunOptions,
+  TryWithLockOptions,
   TtlOptions,
+  WithLockOptions,
 } from './primitives/lockable.ts';
 import { OwnedLocks } from './primitives/owned/owned-locks.ts';
 import { ReadWriteLock } from './primitives/read-write-lock.ts';
@@ -259,13 +259,6 @@ export interface CloseOptions {
   readonly drain?: Duration | undefined;
 }
 
-export interface ClientStats {
-  /** The number of live sessions: one for each TTL in use, and for each lock request with a lock-delay. */
-  readonly sessions: number;
-  /** The number of grants that these sessions hold. */
-  readonly grants: number;
-}
-
 /** A client of one backend, with a method for each primitive. `connect` creates it. */
 export class LockClient implements AsyncDisposable {
   /** The backend that keeps the locks. Its names and keys include the namespace. @beta */
@@ -345,9 +338,9 @@ export class LockClient implements AsyncDisposable {
   async withLock<T, Names extends LockNames = LockNames>(
     names: Names,
     callback: (grant: GrantFor<Names>) => T | Promise<T>,
-    options?: OptionsFor<Names, RunOptions>,
+    options?: OptionsFor<Names, WithLockOptions>,
   ): Promise<T> {
-    const [lockOptions, callOptions] = splitLockOptions<RunOptions>(options);
+    const [lockOptions, callOptions] = splitLockOptions<WithLockOptions>(options);
     return await this.createLock(names, lockOptions).run(callback, callOptions);
   }
 
@@ -359,9 +352,9 @@ export class LockClient implements AsyncDisposable {
   async tryWithLock<T, Names extends LockNames = LockNames>(
     names: Names,
     callback: (grant: GrantFor<Names>) => T | Promise<T>,
-    options?: OptionsFor<Names, TryRunOptions>,
+    options?: OptionsFor<Names, TryWithLockOptions>,
   ): Promise<TryResult<T>> {
-    const [lockOptions, callOptions] = splitLockOptions<TryRunOptions>(options);
+    const [lockOptions, callOptions] = splitLockOptions<TryWithLockOptions>(options);
     return await this.createLock(names, lockOptions).tryRun(callback, callOptions);
   }
 
@@ -556,12 +549,6 @@ export class LockClient implements AsyncDisposable {
   ): Promise<T> {
     ensureDurable(this.backend, 'transact');
     return await transact(this.#context, callback, options);
-  }
-
-  /** For tests. @internal */
-  stats(): ClientStats {
-    const { live } = this.#context.sessions;
-    return { sessions: live.length, grants: live.reduce((sum, { grants }) => sum + grants, 0) };
   }
 
   /**

@@ -338,7 +338,7 @@ export class Grant implements AsyncDisposable {
     // The signal must abort before the next holder can begin.
     this.#end(
       'released',
-      'the grant was released; await all work that uses it before, and leave the release to `run` if you use that',
+      'the grant was already released. Await everything that uses it before you release it or return from `withLock`',
     );
     if (isOrderly) await beforeRelease();
     // The next holder must find the lock free at the witnesses.

@@ -2,11 +2,12 @@
  * Cancels the calls of a client. Each call gets one signal, which aborts with the caller's signal, at the end of
  * `waitTimeout`, or when the client closes. The reason of that signal is the error for the caller.
  */
+
 import { type LinkedAbort, linkAbort, onAbort } from '../base/abort.ts';
 import { refProcess, unrefProcess } from '../base/node/system.ts';
 import { type Duration, parseDuration } from '../model/duration.ts';
-import { abortError, HoldfastError, invalidArgument } from '../model/errors.ts';
-import { checkOptions, type OptionCheck, type OptionNames } from '../model/options.ts';
+import { abortError, HoldfastError } from '../model/errors.ts';
+import { checkOptions, checkSignal, type OptionCheck, type OptionNames } from '../model/options.ts';
 import type { SessionContext } from './session/context.ts';
 import { TRY_TIMEOUT_MS } from './session/requests.ts';
 
@@ -21,7 +22,7 @@ export interface WaitOptions {
   readonly signal?: AbortSignal | undefined;
 }
 
-export interface FollowOptions {
+export interface ObserveOptions {
   /** Ends the iteration without an error. */
   readonly signal?: AbortSignal | undefined;
 }
@@ -118,7 +119,7 @@ export function mayWait({ waitTimeout }: WaitOptions): boolean {
 /** Yields a stream until the caller aborts or the client closes. The process keeps running while the reader waits. */
 export async function* whileOpen<T>(
   { closed }: LimitContext,
-  options: FollowOptions,
+  options: ObserveOptions,
   stream: (signal: AbortSignal) => AsyncIterable<T>,
 ): AsyncGenerator<T, void, undefined> {
   checkOptions(options, { signal: true });
@@ -139,10 +140,4 @@ export async function* whileOpen<T>(
     controller.abort();
     await items.return?.();
   }
-}
-
-/** Errors: `invalid-argument`. */
-export function checkSignal(signal: AbortSignal | undefined): void {
-  if (!signal || typeof signal.addEventListener === 'function') return;
-  throw invalidArgument('signal: expected an AbortSignal');
 }

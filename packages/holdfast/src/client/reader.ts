@@ -10,6 +10,7 @@ import {
   type RecordUpdate,
   type StoredRecord,
 } from '../backend/contract.ts';
+import { readPages } from '../backend/pages.ts';
 import { abortable } from '../base/abort.ts';
 import { SharedCalls } from '../base/shared-calls.ts';
 import { SharedReads } from '../base/shared-reads.ts';
@@ -20,7 +21,6 @@ import { RESPONSE_MS_MAX, type Requests } from './session/requests.ts';
 
 /** More would time out in the queues of the backend, and their retries would keep those full. */
 const READS_MAX = 256;
-const PAGE_RECORDS = 1_000;
 
 export class Reader {
   readonly #backend: Backend;
@@ -75,14 +75,9 @@ export class Reader {
   /** All records with a prefix. More than a page of them is not one snapshot. */
   async list(prefix: string, signal: AbortSignal): Promise<StoredRecord[]> {
     const all: StoredRecord[] = [];
-    for (;;) {
-      const { items, hasMore } = await this.records(
-        { prefix, after: all.at(-1)?.key, limit: PAGE_RECORDS },
-        signal,
-      );
-      all.push(...items);
-      if (!hasMore) return all;
-    }
+    for await (const page of readPages((query) => this.records(query, signal), prefix))
+      all.push(...page);
+    return all;
   }
 
   /** Streams end only with an error, which may be the reason of `signal`. */

@@ -23,7 +23,7 @@ export interface Dialect {
   readonly store: Store | undefined;
   /** Prepares the database, and proves that the client works as the guard expects. */
   open(): Promise<void>;
-  /** Fails with `wrong-lock` if the database has the tokens of another backend. */
+  /** Fails with `backend-mismatch` if the database has the tokens of another backend. */
   checkBackend(backendId: string): Promise<void>;
   /** Whether a backend is installed in this schema of the database. */
   hasBackend?(schema?: string): Promise<boolean>;

@@ -1,8 +1,5 @@
 /** The errors of a transaction that are the same on every database. */
-import { readProperty, readText } from '../base/thrown.ts';
-import { errorMessage, HoldfastError } from '../model/errors.ts';
-
-const WRAPPED_MAX = 5;
+import { describeCause, HoldfastError } from '../model/errors.ts';
 
 export function notBegunError(): HoldfastError {
   const text =
@@ -36,22 +33,4 @@ export function lostCommitError(cause: unknown): HoldfastError {
 export function notRetriedError({ code, message, cause }: HoldfastError): HoldfastError {
   const text = `${message}. The work was rolled back, and is not repeated. If it loads all that it changes and has no other effects, pass { retryTransaction: true }`;
   return new HoldfastError(code, text, { cause });
-}
-
-/** Returns the error, followed by the errors that it wraps. Prisma, Sequelize, and Drizzle each use their own property. */
-export function listWrapped(error: unknown): unknown[] {
-  const chain = [];
-  for (let at = error; at && chain.length < WRAPPED_MAX; ) {
-    chain.push(at);
-    at =
-      readProperty(readProperty(at, 'meta'), 'driverAdapterError') ??
-      readProperty(at, 'original') ??
-      readProperty(at, 'cause');
-  }
-  return chain;
-}
-
-/** Node's error for a host with several addresses has a code and no message. */
-export function describeCause(error: unknown): string {
-  return errorMessage(error) || (readText(error, 'code') ?? 'no reason was given');
 }

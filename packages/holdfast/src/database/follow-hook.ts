@@ -1,5 +1,5 @@
 /** The hook that `holdfast/follow` plugs into. Nothing here loads that code, so only programs that import it pay for it. */
-import type { RunOptions } from '../client/primitives/lockable.ts';
+import type { WithLockOptions } from '../client/primitives/lockable.ts';
 import type { GrantCarrier } from '../guard/grants/presented-grant.ts';
 import type { Job } from '../jobs/calls.ts';
 import type { GrantLike } from '../model/grant.ts';
@@ -35,12 +35,12 @@ export interface CanFollow {
       | GrantCarrier
       | Pick<Job<unknown>, 'id' | 'attempt'>,
     callback: (context: CallbackContext) => T | PromiseLike<T>,
-    options?: DatabaseFollowOptions,
+    options?: FollowOptions,
   ): Promise<T>;
 }
 
 /** @beta */
-export interface DatabaseFollowOptions extends RunOptions {
+export interface FollowOptions extends WithLockOptions {
   /** The lock that the callback needs. Required for a grant that comes from another process. */
   readonly lock?: string | undefined;
 }

@@ -2,7 +2,7 @@
 
 import type { BackendTarget } from '../backend/open.ts';
 import type { LockClientOptions } from '../client/client.ts';
-import type { RunOptions } from '../client/primitives/lockable.ts';
+import type { WithLockOptions } from '../client/primitives/lockable.ts';
 import type { TokenRule } from '../guard/fence.ts';
 import {
   checkGuardOptions,
@@ -57,7 +57,7 @@ export interface HoldfastOptions
   readonly context?: TransactionContext | undefined;
 }
 
-export interface DatabaseLockOptions<Tx> extends RunOptions, RetryTransactionOption {
+export interface DatabaseLockOptions<Tx> extends WithLockOptions, RetryTransactionOption {
   /**
    * The `tx` of enclosing work. This work then runs in that transaction, which keeps the lock until it ends, and cannot
    * commit if the callback fails. `waitTimeout` is then 15 s by default.

@@ -1,12 +1,12 @@
 /** `holdfast.follow` takes a lock, commits its mark, and runs work that writes in transactions of its own (ADR 230). */
+
 import { abortable, endOf, linkAbort } from '../base/abort.ts';
 import { sleep } from '../base/clock.ts';
 import { captureContexts } from '../base/node/async-context.ts';
-import { checkSignal } from '../client/limits.ts';
 import { Call } from '../database/call.ts';
 import type { Database, OpenTransaction } from '../database/database.ts';
 import type { Connection } from '../database/dialect.ts';
-import type { DatabaseFollowOptions } from '../database/follow-hook.ts';
+import type { FollowOptions } from '../database/follow-hook.ts';
 import { sortNames } from '../database/leases.ts';
 import { type Request, transact, transactInternally } from '../database/transact.ts';
 import { type CallbackContext, unwrap } from '../database/transaction.ts';
@@ -14,7 +14,7 @@ import { ensureCanWrite, type LockGrant } from '../guard/grants/verified-grant.t
 import { findAttempt } from '../jobs/worker/attempt.ts';
 import { invalidArgument, withOutcome } from '../model/errors.ts';
 import type { GrantLike } from '../model/grant.ts';
-import { checkOptions } from '../model/options.ts';
+import { checkOptions, checkSignal } from '../model/options.ts';
 import { Follower } from './follower.ts';
 import type { Predecessors } from './predecessors.ts';
 
@@ -48,7 +48,7 @@ const GRANT_OPTIONS = { ...LIMITS, lock: 'string' } as const;
 export async function follow<T>(
   host: FollowHost,
   { subject, callback }: Task<T>,
-  options: DatabaseFollowOptions = {},
+  options: FollowOptions = {},
 ): Promise<T> {
   const { database, predecessors } = host;
   if (typeof callback !== 'function')

@@ -1,10 +1,10 @@
 /** The option `follow` of one guard on PostgreSQL: it hooks the driver, and turns running work into rules for its statements. */
+
 import { abortable } from '../base/abort.ts';
 import { abortAfter } from '../base/clock.ts';
 import { deferred } from '../base/deferred.ts';
 import type { Database } from '../database/database.ts';
 import type { Connection } from '../database/dialect.ts';
-import { describeCause } from '../database/errors.ts';
 import type { CanFollow, Following } from '../database/follow-hook.ts';
 import type { SqlClient } from '../database/orms/bridge.ts';
 import { unsuitableLibrary } from '../database/orms/foreign.ts';
@@ -23,11 +23,11 @@ import { call, literal } from '../database/postgres/literal.ts';
 import { markOf } from '../database/postgres/token-check.ts';
 import type { Transaction } from '../database/transaction.ts';
 import type { LockGrant } from '../guard/grants/verified-grant.ts';
-import { HoldfastError } from '../model/errors.ts';
+import { describeCause, HoldfastError } from '../model/errors.ts';
 import { Bypasses } from './bypass.ts';
 import { follow } from './follow.ts';
 import type { Follower, Replacement } from './follower.ts';
-import { BACKEND_ENDED, DATABASE_ID } from './pg/client.ts';
+import { CONNECTION_TERMINATED, DATABASE_ID } from './pg/client.ts';
 import { ensureNoUnhookedPrisma, hookPg, hookPrisma } from './pg/patch.ts';
 import { Predecessors } from './predecessors.ts';
 import {
@@ -114,7 +114,7 @@ export class PostgresFollowing implements Following {
       await Promise.all(checks.map(async (check) => check.settle?.(await this.#ask(check.sql))));
       throw (rules.find((rule) => rule.isStopped?.()) ?? rules.at(-1)!).createRejection();
     } catch (error) {
-      if (BACKEND_ENDED.includes(findServerError(Object(error).cause)?.state ?? ''))
+      if (CONNECTION_TERMINATED.includes(findServerError(Object(error).cause)?.state ?? ''))
         for (const rule of rules) rule.loseTransaction?.(error);
       throw error;
     } finally {
@@ -140,7 +140,7 @@ export class PostgresFollowing implements Following {
       };
     };
     const findReplacement = async (): Promise<Replacement | undefined> => {
-      // A successor kills our backend a moment before it replaces the follower, and it locks the mark before either step.
+      // A successor terminates our connection a moment before it replaces the follower, and it locks the mark before either step.
       await this.#ask(awaitMarksSql(follower.grants));
       const rejection = await this.#ask(sql);
       return rejection ? JSON.parse(rejection) : undefined;

@@ -10,7 +10,7 @@ import type { Token } from '../model/token.ts';
 
 /**
  * `reusable`: a holder may act many times under one token (token ≥ mark).
- * `single-use`: each token may act once (token > mark), as for tickets, ticks and purges.
+ * `single-use`: each token may act once (token > mark), as for tickets, scheduled runs, and purges.
  * @beta
  */
 export type TokenRule = 'reusable' | 'single-use';

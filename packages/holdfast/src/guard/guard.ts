@@ -1,7 +1,7 @@
 /** The one way to use a guard: it raises the mark first, and then gives the work a handle to read and write with. */
 
 import type { Grant } from '../client/grant.ts';
-import type { Lockable, RunOptions } from '../client/primitives/lockable.ts';
+import type { Lockable, WithLockOptions } from '../client/primitives/lockable.ts';
 import type { Duration } from '../model/duration.ts';
 import { HoldfastError, invalidArgument } from '../model/errors.ts';
 import type { GuardOptions, WitnessOption } from './grants/guard-options.ts';
@@ -21,7 +21,7 @@ export interface Guard<Handle> extends AsyncDisposable {
   withLock<T>(
     name: string | readonly string[],
     callback: (handle: Handle, grant: Grant) => T | PromiseLike<T>,
-    options?: RunOptions,
+    options?: WithLockOptions,
   ): Promise<T>;
   /**
    * Runs the callback under a grant that you or another process already hold, after fencing off all earlier holders. The handle

@@ -55,8 +55,8 @@ const METRICS: readonly Metric[] = [
     help: 'When a run of a schedule in the backend or the database last succeeded.',
     labelNames: ['schedule', 'store'],
     record(gauge, seen) {
-      for (const { name: schedule, store, lastSuccessMs } of listSchedules(seen))
-        if (lastSuccessMs) gauge.set({ schedule, store }, lastSuccessMs / 1_000);
+      for (const { name: schedule, store, lastCompletedMs } of listSchedules(seen))
+        if (lastCompletedMs) gauge.set({ schedule, store }, lastCompletedMs / 1_000);
     },
   },
 ];
@@ -111,6 +111,6 @@ function listSchedules({ locks, jobs }: Diagnosis) {
   const inBackend = (locks?.schedules ?? []).map((one) => ({ ...one, store: 'backend' }));
   const inDatabase = (jobs?.schedules ?? [])
     .map(fromDatabaseSchedule)
-    .map((one) => ({ ...one, store: 'database', lastSuccessMs: one.lastCompletedMs }));
+    .map((one) => ({ ...one, store: 'database' }));
   return [...inBackend, ...inDatabase];
 }

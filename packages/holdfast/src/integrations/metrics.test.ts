@@ -5,6 +5,7 @@ import { setTimeout as pause } from 'node:timers/promises';
 import { Registry } from 'prom-client';
 import { afterEach, beforeEach, expect, test } from 'vitest';
 import { advanceManualClock } from '../../../../test/suites/primitives/manual-time.ts';
+import { statsOf } from '../../../../test/support/client-stats.ts';
 import { runOnce } from '../../../../test/support/schedules.ts';
 import { eventually, turn } from '../../../../test/support/waiting.ts';
 import type { Backend } from '../backend/contract.ts';
@@ -122,15 +123,15 @@ test('an observer receives each acquire and each hold, and its errors are ignore
 });
 
 test('stats count the live sessions and the grants held on them', async () => {
-  expect(locks.stats()).toEqual({ sessions: 0, grants: 0 });
+  expect(statsOf(locks)).toEqual({ sessions: 0, grants: 0 });
   const grant = await locks.acquire('a');
   const both = await locks.acquire(['b', 'c']);
-  expect(locks.stats()).toEqual({ sessions: 1, grants: 2 });
+  expect(statsOf(locks)).toEqual({ sessions: 1, grants: 2 });
   await grant.release();
   await both.release();
-  expect(locks.stats()).toEqual({ sessions: 1, grants: 0 });
+  expect(statsOf(locks)).toEqual({ sessions: 1, grants: 0 });
   await locks.close();
-  expect(locks.stats()).toEqual({ sessions: 0, grants: 0 });
+  expect(statsOf(locks)).toEqual({ sessions: 0, grants: 0 });
 });
 
 test('a renewal counts as late if less than a third of the TTL was left', async () => {

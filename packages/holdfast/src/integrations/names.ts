@@ -1,6 +1,6 @@
 /**
  * Other libraries allow any text as the name of a lock. Characters that Holdfast would refuse become `%uXXXX`. Ordinary
- * names stay as they are, so that `locks.lock` and guards mean the same lock by them.
+ * names stay as they are, so that `locks.withLock` and guards mean the same lock by them.
  */
 
 const EMPTY = '%u';

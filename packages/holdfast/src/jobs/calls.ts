@@ -275,7 +275,7 @@ export interface DatabaseSchedule {
    * Triggers the schedule like `holdfast.schedules.trigger`, and waits for the result of that run. Errors: `conflict`, and the
    * same ones as `enqueueAndWait`.
    */
-  run(options?: TriggerOptions): Promise<unknown>;
+  triggerAndWait(options?: TriggerOptions): Promise<unknown>;
   /** Stops the schedule in this process, after finishing a run that's due or in progress. Don't await this inside the callback. */
   stop(): Promise<void>;
 }

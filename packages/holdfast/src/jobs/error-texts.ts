@@ -2,12 +2,12 @@
  * Turns any thrown value into text for a row, and never throws. Operators see the short forms without asking, so those
  * must not quote a query or a request.
  */
+
 import { inspect } from 'node:util';
-import { readProperty, readText, UNPRINTABLE } from '../base/thrown.ts';
+import { listCauses, readProperty, readText, UNPRINTABLE } from '../base/thrown.ts';
 import { HoldfastError } from '../model/errors.ts';
 import type { JobRow } from './store/schema.ts';
 
-const CAUSES_MAX = 5;
 const SUMMARY_LENGTH_MAX = 300;
 const DETAIL_LENGTH_MAX = 4_000;
 /** The errors of drivers and ORMs have one of these properties, and their messages may contain values. */
@@ -21,17 +21,6 @@ const DATABASE_PROPERTIES = [
   'errors',
   'stringValue',
 ];
-
-/** The error, and then its causes. */
-export function listCauses(error: unknown): unknown[] {
-  const chain = [error];
-  while (chain.length < CAUSES_MAX) {
-    const cause = readProperty(chain.at(-1), 'cause') ?? readProperty(chain.at(-1), 'original');
-    if (cause === undefined) break;
-    chain.push(cause);
-  }
-  return chain;
-}
 
 /** Only the name and the code, such as `DatabaseError 23505`. */
 export function nameError(error: unknown): string {

@@ -1,8 +1,9 @@
 /** The options `waitTimeout` and `signal` of the calls in this folder. */
+
 import { parseDuration } from '../model/duration.ts';
-import { HoldfastError, invalidArgument } from '../model/errors.ts';
+import { HoldfastError } from '../model/errors.ts';
 import type { DatabaseWaitOptions } from '../model/jobs.ts';
-import { checkOptions, type OptionCheck } from '../model/options.ts';
+import { checkOptions, checkSignal, type OptionCheck } from '../model/options.ts';
 import type { Limits } from './host.ts';
 
 export const WAIT_MS = 60_000;
@@ -17,8 +18,7 @@ export function parseLimits(
 ): Limits {
   checkOptions(options, { ...others, waitTimeout: true, signal: true });
   const { waitTimeout, signal } = options;
-  if (signal !== undefined && typeof signal?.aborted !== 'boolean')
-    throw invalidArgument('signal: expected an AbortSignal');
+  checkSignal(signal);
   if (waitTimeout === undefined || waitTimeout === Infinity) return { waitMs: waitTimeout, signal };
   const waitMs = parseDuration(waitTimeout, 'waitTimeout');
   return { waitMs: waitMs === 0 ? TRY_MS : waitMs, signal };

@@ -210,3 +210,8 @@ export function invalidArgument(message: string): HoldfastError {
 export function backendClosed(): HoldfastError {
   return new HoldfastError('closed', 'the backend has been closed');
 }
+
+/** Like `errorMessage`, but never empty. Node's error for a host with several addresses has a code and no message. */
+export function describeCause(error: unknown): string {
+  return errorMessage(error) || (readText(error, 'code') ?? 'no reason was given');
+}

@@ -72,7 +72,7 @@ interface HeldGrant extends GrantData {
   readonly ensureHeld?: () => void;
 }
 
-/** A guard that can refuse all earlier holders of a lock at once. `run` and `lead` take it in their option `guards`. */
+/** A guard that can refuse all earlier holders of a lock at once. `withLock` and `lead` take it in their option `guards`. */
 export interface Fenceable {
   /**
    * Fences off all earlier holders, by durably advancing the lock's high-water mark to this grant's token. It doesn't use up a

@@ -76,3 +76,9 @@ export function checkCallback(callback: unknown): void {
   const text = 'expected the callback, a function, as the first argument, and the options after it';
   throw invalidArgument(text);
 }
+
+/** Errors: `invalid-argument`. */
+export function checkSignal(signal: AbortSignal | undefined): void {
+  if (!signal || typeof signal.addEventListener === 'function') return;
+  throw invalidArgument('signal: expected an AbortSignal');
+}

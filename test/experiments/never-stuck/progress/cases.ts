@@ -1,4 +1,5 @@
 /** The faults. A case returns the time until the next waiter worked, and throws if it was stuck or its fault did not fire. */
+
 import assert from 'node:assert/strict';
 import type { ChildProcess } from 'node:child_process';
 import { once } from 'node:events';
@@ -8,6 +9,7 @@ import pg from 'pg';
 import { grantsSql } from '../../../../packages/holdfast/src/backend/postgres/schema.ts';
 import type { LockClient } from '../../../../packages/holdfast/src/client/client.ts';
 import { HoldfastError } from '../../../../packages/holdfast/src/model/errors.ts';
+import { statsOf } from '../../../support/client-stats.ts';
 import { eventually, within } from '../../../support/waiting.ts';
 import { poolWithoutListen } from '../../../support/without-listen.ts';
 import { ask, nextMessage } from '../../support/child.ts';
@@ -208,7 +210,7 @@ async function restart(scene: Scene): Promise<number> {
     (await scene.startWorker('killed', url, `${TTL_MS}`, 'after release'));
   const client = await scene.connect();
   await client.withLock(scene.name, () => {});
-  await eventually(() => client.stats().sessions === 0, 'the end of the idle session');
+  await eventually(() => statsOf(client).sessions === 0, 'the end of the idle session');
   if (owner) await killProcess(owner);
   else await (faults['backend restart'] ?? faults['restart without persistence'])!();
   return await measure(client.withLock(scene.name, () => {}));

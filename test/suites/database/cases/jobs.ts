@@ -32,7 +32,7 @@ export const JOB_CASES: Case[] = [
       assert.deepEqual(
         await holdfast
           .schedule(b, YEARLY, (tx) => jobs.enqueue(payload, { id: 'one', tx }))
-          .run({ extra: true }),
+          .triggerAndWait({ extra: true }),
         { id: 'one', created: true },
       );
       assert.deepEqual(await jobs.enqueueAndWait(payload, { id: 'one', ...SOON }), payload);

@@ -133,7 +133,7 @@ export const REPAIR_CASES: Case[] = cases([], {
     const schedule = holdfast.defineJob(JOB, (_, job) => job.effect('a', fail), {
       cron: '0 0 1 1 *',
     });
-    await fails(schedule.run({ extra: true }), 'in-doubt', 'unknown');
+    await fails(schedule.triggerAndWait({ extra: true }), 'in-doubt', 'unknown');
     const { job } = (await holdfast.effects.get('a'))!;
     await sleep(10);
     await holdfast.schedules.pause(JOB);
@@ -146,10 +146,10 @@ export const REPAIR_CASES: Case[] = cases([], {
       jobs.enqueue(undefined, { id: 'a', tx }),
     );
     const readEarlier = async () => (await holdfast.schedules.list())[0]!.earlierItems;
-    await schedule.run({ extra: true });
+    await schedule.triggerAndWait({ extra: true });
     await untilJob('a', 'failed');
     assert.deepEqual(await readEarlier(), {});
-    await schedule.run({ extra: true });
+    await schedule.triggerAndWait({ extra: true });
     assert.deepEqual(await readEarlier(), { failed: 1 });
   },
   async 'with idempotentFor, a job uses its retries before it is in doubt'({ holdfast }) {

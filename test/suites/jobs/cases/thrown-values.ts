@@ -38,7 +38,8 @@ export const THROWN_VALUE_CASES: Case[] = cases([], {
       () => throwHostile(current),
       NO_RETRIES,
     );
-    for (current of IDS) await fails(yearly.run({ extra: true }), 'job-failed', 'unknown');
+    for (current of IDS)
+      await fails(yearly.triggerAndWait({ extra: true }), 'job-failed', 'unknown');
   },
   async 'an effect is in doubt, whatever its call throws'({ holdfast, untilEffect }) {
     for (const id of IDS) {

@@ -255,8 +255,8 @@ describe.skipIf(!hasPostgres)('the PostgreSQL backend', () => {
       `${token}|exclusive|me`,
     );
     await shown('select name, position from shown.waiters').toBe('a|1');
-    await shown('select name, cron, next > now(), last_state is null from shown.schedules').toBe(
-      'bills/new|0 2 1 1 *|t|t',
-    );
+    await shown(
+      'select name, cron, next > now(), last_state is null from shown.lock_schedules',
+    ).toBe('bills/new|0 2 1 1 *|t|t');
   });
 });

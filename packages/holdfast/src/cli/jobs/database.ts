@@ -1,11 +1,12 @@
 /** A command's connection to the jobs, effects and schedules of a guarded database. */
+
 import { waitAtMost } from '../../base/clock.ts';
 import { systemClock } from '../../base/node/system.ts';
 import { withoutCredentials } from '../../base/url.ts';
 import { Database } from '../../database/database.ts';
 import { createJobService } from '../../database/tables/host.ts';
 import type { JobService } from '../../jobs/service.ts';
-import { errorMessage, HoldfastError } from '../../model/errors.ts';
+import { describeCause, HoldfastError } from '../../model/errors.ts';
 import type { JobOperations } from '../../model/jobs.ts';
 import { type Connection, connectTo } from './drivers.ts';
 
@@ -33,9 +34,9 @@ export class CommandDatabase {
       return found;
     } catch (cause) {
       const code = HoldfastError.is(cause) ? cause.code : 'unavailable';
-      // The error for a host with several addresses has no message.
-      const why = errorMessage(cause) || Object(cause).code;
-      throw new HoldfastError(code, `${withoutCredentials(this.#url)}: ${why}`, { cause });
+      throw new HoldfastError(code, `${withoutCredentials(this.#url)}: ${describeCause(cause)}`, {
+        cause,
+      });
     } finally {
       if (!found) this.#opening = undefined;
     }

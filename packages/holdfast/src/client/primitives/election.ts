@@ -7,15 +7,14 @@ import { toText } from '../../base/thrown.ts';
 import { checkWitnesses } from '../../model/certification.ts';
 import { HoldfastError } from '../../model/errors.ts';
 import { checkName, checkText } from '../../model/names.ts';
-import { checkCallback, checkOptions, type OptionNames } from '../../model/options.ts';
+import { checkCallback, checkOptions, checkSignal, type OptionNames } from '../../model/options.ts';
 import type { HoldTimeoutOption } from '../../model/timeout.ts';
 import type { Token } from '../../model/token.ts';
 import type { AcquireOptions } from '../acquire.ts';
 import type { ClientContext } from '../context.ts';
 import { Grant } from '../grant.ts';
 import {
-  checkSignal,
-  type FollowOptions,
+  type ObserveOptions,
   WAIT_OPTIONS,
   type WaitOptions,
   whileOpen,
@@ -245,7 +244,9 @@ export class Election {
    * a leader that's replaced quickly, but never yields an older one after a newer one. Stops when `signal` aborts or the client
    * closes.
    */
-  async *observe(options: FollowOptions = {}): AsyncGenerator<Leader | undefined, void, undefined> {
+  async *observe(
+    options: ObserveOptions = {},
+  ): AsyncGenerator<Leader | undefined, void, undefined> {
     const { reader, namespace } = this.#context;
     const follow = (signal: AbortSignal) => reader.followHolders(namespace + this.name, signal);
     let newest: Token = 0;

@@ -12,7 +12,7 @@ import { acquire } from '../acquire.ts';
 import type { ClientContext } from '../context.ts';
 import { Grant, type GrantInit } from '../grant.ts';
 import {
-  type FollowOptions,
+  type ObserveOptions,
   WAIT_OPTIONS,
   type WaitOptions,
   whileOpen,
@@ -91,7 +91,7 @@ export class Group {
    * Yields `joined` for each present member, then the changes. It may miss a member that stays only for a moment. Ends
    * when `signal` aborts or the client closes.
    */
-  events(options: FollowOptions = {}): AsyncGenerator<GroupEvent, void, undefined> {
+  events(options: ObserveOptions = {}): AsyncGenerator<GroupEvent, void, undefined> {
     return whileOpen(this.#context, options, (signal) => this.#events(signal));
   }
 

@@ -1,4 +1,5 @@
 import { expect, test, vi } from 'vitest';
+import { statsOf } from '../../../../../test/support/client-stats.ts';
 import { setUp } from '../../../../../test/support/clients.ts';
 import { deferred } from '../../base/deferred.ts';
 import { HoldfastError } from '../../model/errors.ts';
@@ -125,5 +126,5 @@ test('`tryRun` gives up on a guard that does not answer, and releases the lock',
   locks.tryWithLock('a', () => {}, { guards }).catch(failed);
   await pass(11_000);
   expect(failed.mock.calls).toMatchObject([[{ code: 'deadline-exceeded' }]]);
-  expect(locks.stats().grants).toBe(0);
+  expect(statsOf(locks).grants).toBe(0);
 });

@@ -61,9 +61,9 @@ export type TryResult<T> =
   | { readonly ran: true; readonly value: T }
   | { readonly ran: false; readonly value?: undefined };
 
-export interface RunOptions extends AcquireOptions, GuardsOption, HoldTimeoutOption {}
+export interface WithLockOptions extends AcquireOptions, GuardsOption, HoldTimeoutOption {}
 
-export interface TryRunOptions extends TryOptions, GuardsOption, HoldTimeoutOption {}
+export interface TryWithLockOptions extends TryOptions, GuardsOption, HoldTimeoutOption {}
 
 /** Describes one lock: what to request from the backend, and which class of grant to return. @internal */
 export interface LockTerms<G extends Grant>
@@ -88,7 +88,7 @@ type Use<G, T> = (grant: G, begin: () => void) => Promise<T>;
 type Task<G, T> = { readonly callback: (grant: G) => T | Promise<T> } | { readonly use: Use<G, T> };
 
 interface LockCall {
-  readonly options: RunOptions;
+  readonly options: WithLockOptions;
   /** The call ends without a grant, instead of an error, if the lock is not free. */
   readonly isTry?: boolean;
 }
@@ -150,7 +150,7 @@ export class Lockable<G extends Grant> {
    *
    * @example await locks.semaphore('encoders', 2).run(({ signal }) => encode(video, signal));
    */
-  async run<T>(callback: (grant: G) => T | Promise<T>, options: RunOptions = {}): Promise<T> {
+  async run<T>(callback: (grant: G) => T | Promise<T>, options: WithLockOptions = {}): Promise<T> {
     checkCallback(callback);
     return (await runWithLock(this.#context, this.#terms, { task: { callback }, options }))
       .value as T;
@@ -159,7 +159,7 @@ export class Lockable<G extends Grant> {
   /** Like `run`, but skips the callback instead of waiting. */
   async tryRun<T>(
     callback: (grant: G) => T | Promise<T>,
-    options: TryRunOptions = {},
+    options: TryWithLockOptions = {},
   ): Promise<TryResult<T>> {
     checkCallback(callback);
     return await runWithLock(this.#context, this.#terms, {
@@ -172,7 +172,7 @@ export class Lockable<G extends Grant> {
    * Runs the function of a guard under the lock. `run` rejects after a loss of the lock, but here a committed result
    * stands. @internal
    */
-  async use<T>(use: Use<G, T>, options: RunOptions): Promise<T> {
+  async use<T>(use: Use<G, T>, options: WithLockOptions): Promise<T> {
     return (await runWithLock(this.#context, this.#terms, { task: { use }, options })).value as T;
   }
 
@@ -246,7 +246,7 @@ export async function takeLock<G extends Grant>(
   }
 }
 
-/** Lock requests the lock within the limits of the call, and turns the lock request into a grant. */
+/** Requests the lock within the call's limits, and turns the granted request into a `Grant`. */
 async function requestLock<G extends Grant>(
   context: ClientContext,
   terms: LockTerms<G>,
@@ -374,7 +374,7 @@ function joinNames({ names }: LockTerms<Grant>): string {
   return names.join('", "');
 }
 
-function toTryCall(options: RunOptions): LockCall {
+function toTryCall(options: WithLockOptions): LockCall {
   if (options?.waitTimeout === undefined)
     return { options: { ...options, waitTimeout: 0 }, isTry: true };
   throw invalidArgument(

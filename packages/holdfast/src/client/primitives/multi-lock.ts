@@ -27,10 +27,10 @@ export class MultiGrant extends Grant {
 
   /** Like `signedToken` of a single lock, for each name. A guard accepts only the signed token of its own resource. @beta */
   async signedTokens(options?: SignedTokenOptions): Promise<ReadonlyMap<string, SignedToken>> {
-    const signedToken = [...this.tokens.keys()].map(
+    const entries = [...this.tokens.keys()].map(
       async (name, at) => [name, await this.signedAt(at, options)] as const,
     );
-    return new Map(await Promise.all(signedToken));
+    return new Map(await Promise.all(entries));
   }
 }
 

@@ -9,7 +9,7 @@ import { checkName } from '../../model/names.ts';
 import type { AcquireOptions, TryOptions } from '../acquire.ts';
 import type { ClientContext } from '../context.ts';
 import { Grant } from '../grant.ts';
-import { Lockable, type RunOptions, type TtlOptions } from './lockable.ts';
+import { Lockable, type TtlOptions, type WithLockOptions } from './lockable.ts';
 
 export type ReadWriteMode = 'read' | 'write';
 
@@ -36,12 +36,18 @@ export class ReadWriteLock {
   }
 
   /** Runs the callback while holding the lock for reading. Other readers can hold it at the same time. */
-  withReadLock<T>(callback: (grant: Grant) => T | Promise<T>, options?: RunOptions): Promise<T> {
+  withReadLock<T>(
+    callback: (grant: Grant) => T | Promise<T>,
+    options?: WithLockOptions,
+  ): Promise<T> {
     return this.#in('read').run(callback, options);
   }
 
   /** Runs the callback while holding the lock for writing, which excludes all readers and other writers. */
-  withWriteLock<T>(callback: (grant: Grant) => T | Promise<T>, options?: RunOptions): Promise<T> {
+  withWriteLock<T>(
+    callback: (grant: Grant) => T | Promise<T>,
+    options?: WithLockOptions,
+  ): Promise<T> {
     return this.#in('write').run(callback, options);
   }
 

@@ -6,7 +6,7 @@ import { compareText } from '../../base/text.ts';
 import { HoldfastError } from '../../model/errors.ts';
 import { checkText } from '../../model/names.ts';
 import type { ClientContext } from '../context.ts';
-import { type FollowOptions, type WaitOptions, whileOpen, withLimits } from '../limits.ts';
+import { type ObserveOptions, type WaitOptions, whileOpen, withLimits } from '../limits.ts';
 
 /** @beta */
 export class View implements AsyncDisposable {
@@ -63,7 +63,7 @@ export class View implements AsyncDisposable {
   }
 
   /** Yields the view after each change, until it or the client closes. Quick changes may be combined. */
-  changes(options: FollowOptions = {}): AsyncGenerator<this, void, undefined> {
+  changes(options: ObserveOptions = {}): AsyncGenerator<this, void, undefined> {
     return whileOpen(this.#context, options, (signal) => this.#changes(signal));
   }
 

@@ -124,7 +124,7 @@ export class Instrumentation {
     }
   }
 
-  /** Reports a lock that a transaction has got, and runs its work. The transaction was stopped if it has a `stopReason`. */
+  /** Reports a lock that a transaction holds, and runs its callback. The transaction was stopped if its `signal` has aborted. */
   async holdInTransaction<T>(
     { name, waitMs }: Pick<AcquireResult, 'name' | 'waitMs'>,
     transaction: { readonly signal: AbortSignal },

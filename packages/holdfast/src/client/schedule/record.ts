@@ -1,4 +1,4 @@
-/** The one record that the lock backend keeps for each schedule. The console and the view `holdfast.schedules` read it too. */
+/** The one record that the lock backend keeps for each schedule. The console and the view `holdfast.lock_schedules` read it too. */
 
 import type { StoredRecord } from '../../backend/contract.ts';
 import { isFlatObject, parseObject } from '../../base/text.ts';
@@ -12,7 +12,7 @@ export interface ScheduleRecord extends Expression {
   readonly nextMs?: number | undefined;
   readonly lastRun?: StoredRun | undefined;
   /** When a run last completed. */
-  readonly lastSuccessMs?: number | undefined;
+  readonly lastCompletedMs?: number | undefined;
 }
 
 export interface StoredRun {
@@ -52,9 +52,9 @@ export function parseRecord({ key, value }: StoredRecord): ScheduleRecord {
 function isWellFormed({ lastRun, ...record }: Partial<ScheduleRecord>): boolean {
   const isText = (value: unknown) => typeof value === 'string';
   const isTime = (value: unknown) => typeof value === 'number' && Math.abs(value) <= 8.64e15;
-  const { cron, timeZone, nextMs = 0, lastSuccessMs = 0 } = record;
+  const { cron, timeZone, nextMs = 0, lastCompletedMs = 0 } = record;
   if (!isFlatObject(record) || ![cron, timeZone].every(isText)) return false;
-  if (![nextMs, lastSuccessMs].every(isTime)) return false;
+  if (![nextMs, lastCompletedMs].every(isTime)) return false;
   return (
     lastRun === undefined ||
     (isFlatObject(lastRun) &&

@@ -1,6 +1,7 @@
 import { afterEach, beforeEach, describe, expect, test, vi } from 'vitest';
 import { GOOD_CONDITIONS } from '../../../../../test/suites/simulation/network.ts';
 import { SimulatedWorld } from '../../../../../test/suites/simulation/world.ts';
+import { statsOf } from '../../../../../test/support/client-stats.ts';
 import { sleep } from '../../base/clock.ts';
 import { HoldfastError } from '../../model/errors.ts';
 import { removeLockSchedule } from '../../operator/schedules.ts';
@@ -99,7 +100,7 @@ test('replicas send nothing between runs', async () => {
   const spies = [a, b].flatMap(({ backend }) => methods.map((name) => vi.spyOn(backend, name)));
   const count = () => spies.flatMap(({ mock }) => mock.calls as unknown[]).length;
   await until(3_590);
-  expect([count(), a.stats().sessions, b.stats().sessions]).toEqual([0, 0, 0]);
+  expect([count(), statsOf(a).sessions, statsOf(b).sessions]).toEqual([0, 0, 0]);
   await until(3_610);
   expect(count()).toBeGreaterThan(0);
   expect(started()).toEqual([0, 3_600]);

@@ -315,7 +315,7 @@ export class Schedule {
       return {
         ...record,
         ...(isOverlapped && { nextMs: this.#nextAfter(endedAtMs) }),
-        ...(result.state === 'completed' && { lastSuccessMs: endedAtMs }),
+        ...(result.state === 'completed' && { lastCompletedMs: endedAtMs }),
         lastRun: { ...run, ...result, endedAtMs },
       };
     };

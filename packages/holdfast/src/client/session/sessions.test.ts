@@ -1,6 +1,8 @@
 /** When sessions begin and end. */
+
 import { describe, expect, it, vi } from 'vitest';
 import { trackSettlement } from '../../../../../test/suites/primitives/world.ts';
+import { statsOf } from '../../../../../test/support/client-stats.ts';
 import { beginEpoch, setUp, TTL_MS } from '../../../../../test/support/clients.ts';
 import { delay, dropRequest, onMethod } from '../../testing/verdicts.ts';
 
@@ -11,7 +13,7 @@ it('a client that holds nothing sends nothing after one TTL, and can go on', asy
   const onCall = vi.fn();
   link.inject(onCall);
   await pass(10 * TTL_MS);
-  expect([onCall.mock.calls, locks.stats().sessions, logged]).toEqual([[], 0, []]);
+  expect([onCall.mock.calls, statsOf(locks).sessions, logged]).toEqual([[], 0, []]);
   expect(await locks.tryAcquire('a')).toBeDefined();
 });
 
@@ -20,7 +22,7 @@ it('a client has one session for each TTL, and ends idle ones if there are many'
   const held = await locks.acquire('held', { ttl: 5_000 });
   const waiting = locks.acquire('held', { ttl: 5_001 });
   for (let i = 2; i < 50; i++) await locks.withLock('x', () => {}, { ttl: 5_000 + i });
-  expect(locks.stats().sessions).toBeLessThanOrEqual(10);
+  expect(statsOf(locks).sessions).toBeLessThanOrEqual(10);
   expect(held.held).toBe(true);
   await held.release();
   expect((await waiting).session.ttlMs).toBe(5_001);

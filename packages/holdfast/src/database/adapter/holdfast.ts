@@ -8,7 +8,7 @@ import { adapterSource } from './dialect.ts';
 
 /**
  * Makes a guard of an adapter, whose table must exist, and proves that the adapter commits and rolls back. Errors:
- * `invalid-argument`, `unsupported`, `unavailable`, `wrong-lock`.
+ * `invalid-argument`, `unsupported`, `unavailable`, `backend-mismatch`.
  * @beta
  */
 export async function createHoldfast<Tx>(

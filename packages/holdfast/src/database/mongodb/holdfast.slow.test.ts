@@ -343,7 +343,7 @@ describe.skipIf(!installed('mongod'))(
           pause(100, session).then(add),
         ]);
       };
-      await holdfast.schedule('blip', '0 0 1 1 *', work).run({ extra: true });
+      await holdfast.schedule('blip', '0 0 1 1 *', work).triggerAndWait({ extra: true });
       expect(await readCount()).toBe(1);
     });
 

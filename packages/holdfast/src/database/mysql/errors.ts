@@ -1,7 +1,6 @@
 /** Converts the errors of MySQL and MariaDB, however the client has wrapped them. */
-import { readProperty, readText } from '../../base/thrown.ts';
+import { listCauses, readProperty, readText } from '../../base/thrown.ts';
 import { type ErrorCode, errorMessage, HoldfastError } from '../../model/errors.ts';
-import { listWrapped } from '../errors.ts';
 import type { Query } from './driver.ts';
 
 const CODES: Readonly<Record<number, ErrorCode>> = {
@@ -22,7 +21,7 @@ const CODES: Readonly<Record<number, ErrorCode>> = {
 };
 
 export function findErrorNumber(error: unknown): number {
-  for (const at of listWrapped(error)) {
+  for (const at of listCauses(error)) {
     const number = Number(
       readText(at, 'errno') ??
         readText(at, 'originalCode') ??

@@ -309,7 +309,7 @@ describe.skipIf(lacking)('the guard', () => {
       await tx.query("insert into sales (customer) values ('ann')");
       if (++runs === 1) await crashServer();
     });
-    await schedule.run({ extra: true });
+    await schedule.triggerAndWait({ extra: true });
     expect([runs, await customers()]).toEqual([2, ['ann']]);
   }, 60_000);
 });

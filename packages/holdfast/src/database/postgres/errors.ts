@@ -1,9 +1,14 @@
 /** Converts the errors of PostgreSQL, however the client has wrapped them. */
 
 import { parseObject } from '../../base/text.ts';
-import { readProperty, readText } from '../../base/thrown.ts';
-import { type ErrorCode, type ErrorDetails, HoldfastError } from '../../model/errors.ts';
-import { describeCause, listWrapped, lostCommitError } from '../errors.ts';
+import { listCauses, readProperty, readText } from '../../base/thrown.ts';
+import {
+  describeCause,
+  type ErrorCode,
+  type ErrorDetails,
+  HoldfastError,
+} from '../../model/errors.ts';
+import { lostCommitError } from '../errors.ts';
 import type { Plan } from '../transaction.ts';
 
 export interface ServerError {
@@ -15,7 +20,7 @@ export interface ServerError {
 
 /** Undefined if the error is no answer of the database or its pooler. */
 export function findServerError(error: unknown): ServerError | undefined {
-  for (const at of listWrapped(error)) {
+  for (const at of listCauses(error)) {
     // For an error from PgBouncer, postgres.js only sets `severity_local`. Prisma uses `originalCode` and `originalMessage`.
     const hasSeverity = readText(at, 'severity') || readText(at, 'severity_local');
     const state = readProperty(at, hasSeverity ? 'code' : 'originalCode');

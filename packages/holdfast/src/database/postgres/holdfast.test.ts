@@ -1,7 +1,9 @@
 /** The guard's SQL: the rule, the function `holdfast_guard.fence`, and protected tables. */
+
 import fc from 'fast-check';
 import pg from 'pg';
 import { afterAll, beforeAll, beforeEach, describe, expect, it, onTestFinished } from 'vitest';
+import { installSql } from '../../../../../test/support/guard-schema.ts';
 import { lateKeys } from '../../../../../test/support/late-keys.ts';
 import { grantOfStep, RULE_CASES } from '../../../../../test/support/rule-cases.ts';
 import { installed } from '../../../../../test/support/servers/daemon.ts';
@@ -12,17 +14,16 @@ import {
   startPgBouncer,
   startPostgres,
 } from '../../../../../test/support/servers/postgres.ts';
-import type { PresentedGrant } from '../../guard/grants/presented-grant.ts';
 import {
   generateSigningKey,
-  signingKeySet,
+  signerKeySet,
   signToken,
-} from '../../guard/signed-tokens/signed-token.ts';
+} from '../../../../../test/support/signing.ts';
+import type { PresentedGrant } from '../../guard/grants/presented-grant.ts';
 import type { GrantData } from '../../model/grant.ts';
 import { databaseError } from './errors.ts';
 import { createHoldfast, type Holdfast, protectTable, unprotectTable } from './index.ts';
 import { literal } from './literal.ts';
-import { installSql } from './sql/schema.ts';
 
 /** A grant whose holder never notices its loss. */
 const held = (lock: string, token: number) => ({ lock, token, ensureHeld: () => {} });
@@ -825,7 +826,7 @@ describe.skipIf(lacking)('the PostgreSQL guard on a real server', () => {
   });
 
   it('admits only signed tokens if they are required', async () => {
-    const keys = signingKeySet([generateSigningKey('k')]);
+    const keys = signerKeySet([generateSigningKey('k')]);
     const open = (): Promise<Holdfast<pg.PoolClient>> =>
       createHoldfast(pool, { signedTokens: { keys: lateKeys(keys).keys, required: true } });
     const strict = await open();

@@ -1,8 +1,10 @@
 /** The rights of roles on the objects of the guard. */
+
 import { execFileSync } from 'node:child_process';
 import pg from 'pg';
 import { afterAll, beforeAll, describe, expect, it, onTestFinished } from 'vitest';
 import { locate } from '../../../../../scripts/packages.mjs';
+import { installSql } from '../../../../../test/support/guard-schema.ts';
 import { ORMS } from '../../../../../test/support/orms/clients.ts';
 import { asRole, openPool, prepareShop } from '../../../../../test/support/orms/database.ts';
 import { installed } from '../../../../../test/support/servers/daemon.ts';
@@ -15,7 +17,6 @@ import {
 } from '../../../../../test/support/servers/postgres.ts';
 import { connect } from '../../client/client.ts';
 import { createHoldfast, protectTable } from './index.ts';
-import { installSql } from './sql/schema.ts';
 
 const lacking = !installed(...postgresCommands);
 

@@ -477,7 +477,9 @@ describe.skipIf(lacking)('work that takes effect once', () => {
       await sell(tx);
     };
     await Promise.all(
-      ['a', 'b'].map((name) => strict.schedule(name, '0 0 1 1 *', job).run({ extra: true })),
+      ['a', 'b'].map((name) =>
+        strict.schedule(name, '0 0 1 1 *', job).triggerAndWait({ extra: true }),
+      ),
     );
     expect(runs).toBeGreaterThan(2);
     expect(await customers()).toHaveLength(2);
@@ -497,7 +499,9 @@ describe.skipIf(lacking)('work that takes effect once', () => {
         sell(tx)
           .then(() => tx.query(statement))
           .then(() => 1n);
-      return holdfast.schedule(name, '0 0 1 1 *', job, { timeout: '300ms' }).run({ extra: true });
+      return holdfast
+        .schedule(name, '0 0 1 1 *', job, { timeout: '300ms' })
+        .triggerAndWait({ extra: true });
     };
     await expect(start('slow', 'select pg_sleep(0.6)')).rejects.toMatchObject({
       code: 'job-failed',

@@ -121,7 +121,7 @@ describe.skipIf(!hasPostgres).each(Object.entries(ORMS))('withLock with %s', (na
       await waiting;
       await alone
         .schedule(`alone ${name}`, '0 0 1 1 *', (tx) => sell(tx, 'run'))
-        .run({ extra: true });
+        .triggerAndWait({ extra: true });
       expect(await customers()).toEqual(['lease', 'ann', 'run']);
     },
   );
@@ -540,10 +540,12 @@ describe.skipIf(!hasPostgres)('the next holder', () => {
     const job = (tx: pg.PoolClient) =>
       ++runs === 1 ? tx.query('select pg_sleep(53)') : insert(tx);
     const schedule = holdfast.schedule('runaway', '0 0 1 1 *', job, { timeout: '1s' });
-    await expect(schedule.run({ waitTimeout: '8s', extra: true })).rejects.toMatchObject({
-      code: 'job-failed',
-    });
-    await schedule.run({ waitTimeout: '8s' });
+    await expect(schedule.triggerAndWait({ waitTimeout: '8s', extra: true })).rejects.toMatchObject(
+      {
+        code: 'job-failed',
+      },
+    );
+    await schedule.triggerAndWait({ waitTimeout: '8s' });
     expect(await customers()).toEqual(['ann']);
   });
 

@@ -47,7 +47,7 @@ const NOT_POSTGRES = /^(42(?!501)|0A|3F|XX)/;
 /** A refused query fails at the server, so that every library cleans up as after any other error. */
 const REJECT = `select 'holdfast has refused this statement'::integer`;
 /** A newer holder, or the idle limit, has ended the backend. */
-export const BACKEND_ENDED: readonly string[] = ['57P01', '25P03'];
+export const CONNECTION_TERMINATED: readonly string[] = ['57P01', '25P03'];
 const IDLE_LIMIT = 'idle_in_transaction_session_timeout';
 const SAVEPOINT = 'savepoint holdfast_read';
 /** Through these methods `pg` calls the callbacks and listeners of a query. */
@@ -261,8 +261,8 @@ export class WatchedClient {
     const transaction = this.#transaction;
     const isAlone = this.#status === 'I';
     replaceErrors(query, (error) => {
-      // The socket of an ended backend closes later, when the pool may have lent it to another request.
-      if (BACKEND_ENDED.includes(error.code)) this.#client.connection.emit('error', error);
+      // The socket of a terminated connection closes later, when the pool may have lent it to another request.
+      if (CONNECTION_TERMINATED.includes(error.code)) this.#client.connection.emit('error', error);
       if (error.code === '25006' && transaction.rejectedBy)
         return transaction.rejectedBy.createRejection();
       if (error.code === '25006' && transaction.isLoneQuery)
@@ -300,7 +300,7 @@ export class WatchedClient {
   }
 }
 
-/** An SQL expression that sets the idle limit, for a successor that may not end the backend. It is null if the application has its own. */
+/** An SQL expression that sets the idle limit, for a successor that may not terminate the connection. It is null if the application has its own. */
 function limitIdleSql(idleMs: number): string {
   return `case when pg_catalog.current_setting('${IDLE_LIMIT}') operator(pg_catalog.=) '0' then pg_catalog.set_config('${IDLE_LIMIT}', '${idleMs}', true) end`;
 }
@@ -310,7 +310,7 @@ function isEnforced(rule: Rule): boolean {
 }
 
 function rejectQuery(query: Foreign, error: Error, before: readonly string[] = []): Insertion {
-  replaceErrors(query, (given) => (BACKEND_ENDED.includes(given.code) ? given : error));
+  replaceErrors(query, (given) => (CONNECTION_TERMINATED.includes(given.code) ? given : error));
   return { statements: [...before, REJECT] };
 }
 

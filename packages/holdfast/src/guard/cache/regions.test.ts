@@ -4,11 +4,15 @@ import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { afterEach, expect, it } from 'vitest';
 import { listening } from '../../../../../test/support/listening.ts';
+import { MemoryMarks } from '../../../../../test/support/memory-marks.ts';
+import {
+  generateSigningKey,
+  signerKeySet,
+  signToken,
+} from '../../../../../test/support/signing.ts';
 import { inBackground, ManualClock } from '../../base/clock.ts';
 import type { SignedTokenRule } from '../grants/guard-options.ts';
-import { MemoryMarks } from '../marks/mark-store.ts';
 import { MarkTable } from '../marks/mark-table.ts';
-import { generateSigningKey, signingKeySet, signToken } from '../signed-tokens/signed-token.ts';
 import { CacheAgent, type CacheTarget } from './agent.ts';
 import { openPurgeOutbox, PurgeOutbox } from './outbox.ts';
 import { type CacheRegion, purgeRegions } from './regions.ts';
@@ -238,7 +242,7 @@ it('an outbox keeps a purge only while a repetition can help', async () => {
 });
 
 it('an outbox keeps a purge after its signed token has expired, until a later holder repeats it', async () => {
-  const keys = signingKeySet([generateSigningKey('k')]);
+  const keys = signerKeySet([generateSigningKey('k')]);
   const { agent, region } = await startRegion('east', [0], { keys, required: true });
   const sign = (token: number, lifeMs: number): string => {
     const expiresAtMs = Date.now() + lifeMs;
@@ -268,10 +272,10 @@ it('an outbox keeps an unconfirmed purge that it has sent with a new grant', asy
   const sign = (key: typeof first, token: number): string => {
     const expiresAtMs = Date.now() + 60_000;
     const grant = { token, tenant: '', resource: 'page', holder: 'h', expiresAtMs };
-    return signToken(signingKeySet([key]), grant);
+    return signToken(signerKeySet([key]), grant);
   };
-  const keys = signingKeySet([first, second]);
-  const east = await startRegion('east', [0], { keys: signingKeySet([second]), required: true });
+  const keys = signerKeySet([first, second]);
+  const east = await startRegion('east', [0], { keys: signerKeySet([second]), required: true });
   const west = await startRegion('west', [Infinity], { keys, required: true });
   const open = outboxes();
   const options = { waitTimeout: 300, renew: async () => sign(second, 9) };

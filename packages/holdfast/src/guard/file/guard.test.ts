@@ -18,11 +18,15 @@ import { pathToFileURL } from 'node:url';
 import { afterEach, beforeEach, describe, expect, it } from 'vitest';
 import { bundled } from '../../../../../scripts/bundled.ts';
 import { markOf } from '../../../../../test/support/marks.ts';
+import {
+  generateSigningKey,
+  signerKeySet,
+  signToken,
+} from '../../../../../test/support/signing.ts';
 import { ManualClock } from '../../base/clock.ts';
 import { deferred } from '../../base/deferred.ts';
 import { ProcessLock } from '../../base/node/process-lock.ts';
 import type { WriteOptions } from '../handle.ts';
-import { generateSigningKey, signingKeySet, signToken } from '../signed-tokens/signed-token.ts';
 import type { FileStep } from './directory.ts';
 import { type FileChange, type FileGuard, guardFiles } from './index.ts';
 
@@ -699,7 +703,7 @@ describe('a fenced directory', () => {
   });
 
   it('refuses an invented token of 2^52 if signed tokens are required, and still admits real ones', async () => {
-    const keys = signingKeySet([generateSigningKey('k')]);
+    const keys = signerKeySet([generateSigningKey('k')]);
     const signedTokens = { keys, required: true };
     await using directory = await guardFiles(root, { signedTokens, lock: 'disk' });
     await expect(

@@ -3,8 +3,9 @@ import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import fc from 'fast-check';
 import { describe, expect, it, vi } from 'vitest';
+import { MemoryMarks } from '../../../../../test/support/memory-marks.ts';
 import { ManualClock } from '../../base/clock.ts';
-import { FileMarks, MemoryMarks } from '../marks/mark-store.ts';
+import { FileMarks } from '../marks/mark-store.ts';
 import type { Operation } from './operations.ts';
 import { type Acceptance, Turnstile, type TurnstileOptions } from './turnstile.ts';
 

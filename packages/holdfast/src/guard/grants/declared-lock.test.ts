@@ -9,9 +9,10 @@ import { join } from 'node:path';
 import { PassThrough } from 'node:stream';
 import { afterEach, beforeEach, describe, expect, it } from 'vitest';
 import { bundled } from '../../../../../scripts/bundled.ts';
+import { MemoryMarks } from '../../../../../test/support/memory-marks.ts';
 import { guardFiles } from '../file/index.ts';
 import { guardHttp, HttpGuard } from '../http/guard.ts';
-import { FileMarks, MemoryMarks } from '../marks/mark-store.ts';
+import { FileMarks } from '../marks/mark-store.ts';
 import { guardStream } from '../stream/guard.ts';
 import type { GuardOptions } from './guard-options.ts';
 

@@ -1,13 +1,17 @@
 import { describe, expect, it } from 'vitest';
+import {
+  generateSigningKey,
+  signerKeySet,
+  signToken,
+} from '../../../../../test/support/signing.ts';
 import { ManualClock } from '../../base/clock.ts';
 import type { SignedTokenClaims } from '../../model/signed-token.ts';
-import { generateSigningKey, signingKeySet, signToken } from '../signed-tokens/signed-token.ts';
 import { GrantVerifier } from './grant-verifier.ts';
 import { presentedFromText } from './presented-grant.ts';
 
 const held = (token: number) => ({ lock: 'r', token });
 
-const keys = signingKeySet([generateSigningKey('2026-11')]);
+const keys = signerKeySet([generateSigningKey('2026-11')]);
 const claims: SignedTokenClaims = {
   token: 34,
   tenant: 'shop',

@@ -1,4 +1,5 @@
 /** Handlers of the real frameworks that make their changes in `guard.withFence`. */
+
 import { once } from 'node:events';
 import { createWriteStream } from 'node:fs';
 import { mkdtemp, rm } from 'node:fs/promises';
@@ -14,12 +15,17 @@ import fastify from 'fastify';
 import { Hono } from 'hono';
 import { afterEach, describe, expect, it, vi } from 'vitest';
 import { listening } from '../../../../../test/support/listening.ts';
+import { MemoryMarks } from '../../../../../test/support/memory-marks.ts';
+import {
+  generateSigningKey,
+  signerKeySet,
+  signToken,
+} from '../../../../../test/support/signing.ts';
 import { deferred } from '../../base/deferred.ts';
 import { HoldfastError } from '../../model/errors.ts';
 import { Turnstile } from '../gate/turnstile.ts';
-import { FileMarks, MemoryMarks } from '../marks/mark-store.ts';
+import { FileMarks } from '../marks/mark-store.ts';
 import { MarkTable } from '../marks/mark-table.ts';
-import { generateSigningKey, signingKeySet, signToken } from '../signed-tokens/signed-token.ts';
 import { HttpGuard, type RequestHandle } from './guard.ts';
 import { problemOf, rejectionOf } from './problems.ts';
 import { guardedService } from './service.ts';
@@ -346,7 +352,7 @@ describe('withFence', () => {
     const root = await mkdtemp(join(tmpdir(), 'holdfast-marks-'));
     const marks = FileMarks.open(root);
     closing.push(() => marks.close().then(() => rm(root, { recursive: true })));
-    const keys = signingKeySet([generateSigningKey('k')]);
+    const keys = signerKeySet([generateSigningKey('k')]);
     const guard = new HttpGuard(marks, { signedTokens: { keys } });
     const run = (token: string, name: string): Promise<string> =>
       guard.withFence({ headers: { 'holdfast-token': token } }, async () => 'done', {

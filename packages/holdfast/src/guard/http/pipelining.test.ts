@@ -1,4 +1,5 @@
 /** Requests that a client sends on one connection without waiting for the answers before theirs. */
+
 import { once } from 'node:events';
 import { createServer, type Server } from 'node:http';
 import { connect, type Socket } from 'node:net';
@@ -6,10 +7,10 @@ import { text } from 'node:stream/consumers';
 import { setTimeout as pause } from 'node:timers/promises';
 import { afterEach, expect, it } from 'vitest';
 import { listening } from '../../../../../test/support/listening.ts';
+import { MemoryMarks } from '../../../../../test/support/memory-marks.ts';
 import { deferred } from '../../base/deferred.ts';
 import { CacheAgent } from '../cache/agent.ts';
 import { Turnstile } from '../gate/turnstile.ts';
-import { MemoryMarks } from '../marks/mark-store.ts';
 import { proxyServer } from './proxy.ts';
 
 const closing: (() => unknown)[] = [];

@@ -1,4 +1,5 @@
 /** The decisions of the reverse proxy, and what it forwards. */
+
 import { once } from 'node:events';
 import {
   Agent,
@@ -11,13 +12,17 @@ import { connect, type Socket } from 'node:net';
 import { text } from 'node:stream/consumers';
 import { afterEach, describe, expect, it } from 'vitest';
 import { listening } from '../../../../../test/support/listening.ts';
+import { MemoryMarks } from '../../../../../test/support/memory-marks.ts';
+import {
+  generateSigningKey,
+  signerKeySet,
+  signToken,
+} from '../../../../../test/support/signing.ts';
 import { within } from '../../../../../test/support/waiting.ts';
 import { ManualClock } from '../../base/clock.ts';
 import { deferred } from '../../base/deferred.ts';
 import type { TurnstileOptions } from '../gate/turnstile.ts';
 import { Turnstile } from '../gate/turnstile.ts';
-import { MemoryMarks } from '../marks/mark-store.ts';
-import { generateSigningKey, signingKeySet, signToken } from '../signed-tokens/signed-token.ts';
 import { rejectionOf } from './problems.ts';
 import { proxyServer } from './proxy.ts';
 
@@ -129,7 +134,7 @@ describe('the reverse proxy', () => {
   });
 
   it('refuses an invented token of 2^52 if signed tokens are required, and still admits real ones', async () => {
-    const keys = signingKeySet([generateSigningKey('k')]);
+    const keys = signerKeySet([generateSigningKey('k')]);
     const effects: string[] = [];
     const url = await start(guardWith({ signedTokens: { keys, required: true } }), effects);
     expect((await post(url, String(2 ** 52), 'invented')).status).toBe(403);

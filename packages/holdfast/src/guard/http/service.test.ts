@@ -1,14 +1,19 @@
 /** A holder's `fetch` against a handler and a proxy, through the public interface. */
+
 import { createServer, type IncomingMessage, type RequestListener } from 'node:http';
 import { text } from 'node:stream/consumers';
 import { setTimeout as pause } from 'node:timers/promises';
 import { afterEach, describe, expect, it } from 'vitest';
 import { listening } from '../../../../../test/support/listening.ts';
 import { freshDirectory } from '../../../../../test/support/servers/daemon.ts';
+import {
+  generateSigningKey,
+  signerKeySet,
+  signToken,
+} from '../../../../../test/support/signing.ts';
 import { ManualClock } from '../../base/clock.ts';
 import { deferred } from '../../base/deferred.ts';
 import { connect } from '../../index.ts';
-import { generateSigningKey, signingKeySet, signToken } from '../signed-tokens/signed-token.ts';
 import {
   type GuardProxyOptions,
   guardedService,
@@ -173,7 +178,7 @@ describe.each<[string, typeof inHandler]>([
   });
 
   it('gets a signed token from a holder with the option `sendSignedTokens`', async () => {
-    const keys = signingKeySet([generateSigningKey('k')]);
+    const keys = signerKeySet([generateSigningKey('k')]);
     const url = await start(storage(), { signedTokens: { keys, required: true } });
     const claims = { tenant: '', resource: 'list', holder: 'h', expiresAtMs: Date.now() + 60_000 };
     const signed = signToken(keys, { ...claims, token: 3 });

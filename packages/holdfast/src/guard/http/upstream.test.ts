@@ -1,4 +1,5 @@
 /** The connections of the reverse proxy to its service. */
+
 import { subscribe, unsubscribe } from 'node:diagnostics_channel';
 import { once } from 'node:events';
 import { mkdtempSync, rmSync } from 'node:fs';
@@ -24,12 +25,12 @@ import { text } from 'node:stream/consumers';
 import { setTimeout as pause } from 'node:timers/promises';
 import { afterEach, describe, expect, it, vi } from 'vitest';
 import { keepAliveMs } from '../../../../../test/support/keep-alive.ts';
+import { MemoryMarks } from '../../../../../test/support/memory-marks.ts';
 import { certificate } from '../../../../etcd/test/http2/harness.ts';
 import { ManualClock } from '../../base/clock.ts';
 import { CacheAgent } from '../cache/agent.ts';
 import type { TurnstileOptions } from '../gate/turnstile.ts';
 import { Turnstile } from '../gate/turnstile.ts';
-import { MemoryMarks } from '../marks/mark-store.ts';
 import { proxyServer } from './proxy.ts';
 
 const closing: (() => unknown)[] = [];

@@ -13,12 +13,13 @@ import { join } from 'node:path';
 import { pathToFileURL } from 'node:url';
 import fc from 'fast-check';
 import { afterEach, describe, expect, it, vi } from 'vitest';
+import { MemoryMarks } from '../../../../../test/support/memory-marks.ts';
 import { ManualClock } from '../../base/clock.ts';
 import { deferred } from '../../base/deferred.ts';
 import { ProcessLock } from '../../base/node/process-lock.ts';
 import type { TokenRule } from '../fence.ts';
 import type { VerifiedGrant } from '../grants/verified-grant.ts';
-import { FileMarks, MemoryMarks } from './mark-store.ts';
+import { FileMarks } from './mark-store.ts';
 import { MarkTable } from './mark-table.ts';
 
 const roots: string[] = [];

@@ -55,7 +55,7 @@ interface Use {
 }
 
 /** Raises all marks that belong to a grant, or none. Errors: `lock-lost`, `wrong-lock`, `invalid-proof`. */
-function raiseMarks(marks: Marks, grant: VerifiedGrant, use: Use): MarkVerdict {
+export function raiseMarks(marks: Marks, grant: VerifiedGrant, use: Use): MarkVerdict {
   const { resource, permitOf, lock, lockMark, certifiedBy, useNumber } = grant;
   const { access, atMs } = use;
   const witnesses = marks.get(WITNESSES);
@@ -117,7 +117,7 @@ function store(
   marks.put(MARK + name, { ...mark, atMs, ...(pruning && { isPrunable: true }) });
 }
 
-function markIn(table: TableReader, name: string): Mark {
+export function markIn(table: TableReader, name: string): Mark {
   const mark = decodeMark(table.get(MARK + name));
   if (mark) return mark;
   const floor = table.get(FLOOR) as Token | undefined;
@@ -240,24 +240,4 @@ export function storedMark(resource: string, mark: Mark): StoredMark {
 export function restoreMark(table: TableAccess, [key, unused]: StoredMark): void {
   const present = decodeMark(table.get(key)) ?? { token: NO_MARK };
   table.put(key, undoneMark(unused, present));
-}
-
-/** For tests, and for effects that end with the process. Invented names can fill the memory. */
-export class MemoryMarks implements MarkStore {
-  readonly #marks = new Map<string, unknown>();
-
-  async raise(grant: VerifiedGrant, access: Access, atMs: number): Promise<MarkVerdict> {
-    const marks: Marks = {
-      get: (key) => this.#marks.get(key),
-      put: (key, value) => void this.#marks.set(key, value),
-    };
-    return raiseMarks(marks, grant, { access, atMs });
-  }
-
-  async mark(resource: string): Promise<Mark> {
-    return markIn(this.#marks, resource);
-  }
-
-  /** Keeps the marks, so that a late call does not admit an old token. */
-  async close(): Promise<void> {}
 }

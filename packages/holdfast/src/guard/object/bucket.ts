@@ -79,7 +79,7 @@ export class GuardedBucket {
     ensureSameLock(await this.#storeOnce('lock', lock), lock, 'this bucket');
   }
 
-  /** Errors: `wrong-lock` if a grant of another backend came first. */
+  /** Errors: `backend-mismatch` if a grant of another backend came first. */
   async pinBackendId(grant: VerifiedGrant): Promise<void> {
     if (!grant.backendId || grant.backendId === this.#backendId) return;
     this.#backendId = await this.#storeOnce('backend-id', grant.backendId);

@@ -2,10 +2,14 @@ import { setTimeout as pause } from 'node:timers/promises';
 import { afterEach, beforeEach, describe, expect, it } from 'vitest';
 import { markOf } from '../../../../../test/support/marks.ts';
 import { ObjectServer } from '../../../../../test/support/servers/object-server.ts';
+import {
+  generateSigningKey,
+  signerKeySet,
+  signToken,
+} from '../../../../../test/support/signing.ts';
 import { ManualClock } from '../../base/clock.ts';
 import { systemRandom } from '../../base/node/system.ts';
 import { HoldfastError } from '../../model/errors.ts';
-import { generateSigningKey, signingKeySet, signToken } from '../signed-tokens/signed-token.ts';
 import { guardObjects, type ObjectGuard } from './index.ts';
 
 const held = (token: number) => ({ lock: 'r', token });
@@ -527,7 +531,7 @@ describe('the object store guard', () => {
   });
 
   it('refuses an invented token of 2^52 if signed tokens are required, and still admits real ones', async () => {
-    const keys = signingKeySet([generateSigningKey('k')]);
+    const keys = signerKeySet([generateSigningKey('k')]);
     const guard = await guardObjects(
       { url: server.url },
       { lock: 'r', signedTokens: { keys, required: true } },

@@ -6,10 +6,14 @@ import { markOf } from '../../../../../test/support/marks.ts';
 import { grantOfStep, RULE_CASES } from '../../../../../test/support/rule-cases.ts';
 import { installed } from '../../../../../test/support/servers/daemon.ts';
 import { type Redis, startRedis } from '../../../../../test/support/servers/redis.ts';
+import {
+  generateSigningKey,
+  signerKeySet,
+  signToken,
+} from '../../../../../test/support/signing.ts';
 import { ManualClock } from '../../base/clock.ts';
 import { systemClock } from '../../base/node/system.ts';
 import type { GrantData } from '../../model/grant.ts';
-import { generateSigningKey, signingKeySet, signToken } from '../signed-tokens/signed-token.ts';
 import type { RedisWord } from './client.ts';
 import type { RedisRunOptions } from './guard.ts';
 import { guardRedis, type RedisGuard } from './index.ts';
@@ -618,7 +622,7 @@ describe.skipIf(!installed('redis-server'))('the Redis guard on a real server (D
   });
 
   it('refuses an invented token of 2^52 if signed tokens are required, and still admits real ones', async () => {
-    const keys = signingKeySet([generateSigningKey('k')]);
+    const keys = signerKeySet([generateSigningKey('k')]);
     const strict = await guardRedis(client, {
       signedTokens: { keys: lateKeys(keys).keys, required: true },
     });

@@ -11,7 +11,7 @@ import { SOURCES } from './lua/gen/sources.ts';
 
 export const SWEPT_MARKS_MAX = 100;
 
-/** The first item of the answer of `ADMIT`, and what follows it. */
+/** The first item of the response to `CHECK_TOKEN`, and what follows it. */
 export const RESPONSE = {
   /** The number of the mark, and the mark as JSON. */
   rejected: 0,

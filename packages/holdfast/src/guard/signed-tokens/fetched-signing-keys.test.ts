@@ -2,12 +2,17 @@ import { once } from 'node:events';
 import { createServer } from 'node:http';
 import type { AddressInfo } from 'node:net';
 import { describe, expect, it, onTestFinished } from 'vitest';
+import {
+  generateSigningKey,
+  signerKeySet,
+  signToken,
+} from '../../../../../test/support/signing.ts';
 import { ManualClock } from '../../base/clock.ts';
 import type { HoldfastError } from '../../model/errors.ts';
 import { writeSigningKeys } from '../../model/signing-keys.ts';
 import { GrantVerifier } from '../grants/grant-verifier.ts';
 import { type FetchSigningKeysOptions, fetchSigningKeys } from './fetched-signing-keys.ts';
-import { generateSigningKey, type SigningKey, signingKeySet, signToken } from './signed-token.ts';
+import type { SigningKey } from './signed-token.ts';
 
 const URL = 'http://127.0.0.1:2379';
 const [one, two] = [generateSigningKey('one'), generateSigningKey('two')];
@@ -33,7 +38,7 @@ class FakeServer {
 }
 
 const signedBy = (key: SigningKey): string =>
-  signToken(signingKeySet([key]), {
+  signToken(signerKeySet([key]), {
     token: 34,
     tenant: '',
     resource: 'r',
@@ -237,15 +242,15 @@ describe('a verifier with fixed keys', () => {
   it('needs no connection', async () => {
     const verifier = new GrantVerifier('test', {
       clock: new ManualClock(),
-      signedTokens: { keys: signingKeySet([one]), required: true },
+      signedTokens: { keys: signerKeySet([one]), required: true },
     });
     expect(await verifiedToken(verifier, signedBy(one))).toBe(34);
   });
 
   it('accepts only signed tokens of its tenant; by default, only signed tokens without a tenant', async () => {
     const claims = { token: 3, resource: 'r', holder: 'h', expiresAtMs: 1_750_000_010_000 };
-    const of = (tenant: string): string => signToken(signingKeySet([one]), { ...claims, tenant });
-    const rule = { keys: signingKeySet([one]), required: true };
+    const of = (tenant: string): string => signToken(signerKeySet([one]), { ...claims, tenant });
+    const rule = { keys: signerKeySet([one]), required: true };
     const clock = new ManualClock();
     expect(
       await codeOf(

@@ -1,10 +1,15 @@
 import { describe, expect, it } from 'vitest';
+import {
+  generateSigningKey,
+  signerKeySet,
+  signToken,
+} from '../../../../../test/support/signing.ts';
 import { HoldfastError } from '../../model/errors.ts';
 import type { SignedTokenClaims } from '../../model/signed-token.ts';
-import { generateSigningKey, signingKeySet, signToken, verifySignedToken } from './signed-token.ts';
+import { verifySignedToken } from './signed-token.ts';
 
 const key = generateSigningKey('2026-11');
-const keys = signingKeySet([key]);
+const keys = signerKeySet([key]);
 const claims: SignedTokenClaims = {
   token: 34,
   tenant: 'shop',
@@ -26,9 +31,8 @@ function refusal(run: () => unknown): string {
 
 describe('a signed token', () => {
   it('is verified with only the public key', () => {
-    const publicOnly = signingKeySet([{ id: key.id, public: key.public }]);
+    const publicOnly = signerKeySet([{ id: key.id, public: key.public }]);
     expect(verifySignedToken(publicOnly, signToken(keys, claims), expected, 9_999)).toEqual(claims);
-    expect(() => signToken(publicOnly, claims)).toThrow('no key of this set can sign');
   });
 
   it('is refused when any character of it was altered', () => {
@@ -57,34 +61,28 @@ describe('a signed token', () => {
   });
 
   it('is refused when its key is unknown, or another key has the same id', () => {
-    const signedToken = signToken(signingKeySet([generateSigningKey('other')]), claims);
+    const signedToken = signToken(signerKeySet([generateSigningKey('other')]), claims);
     expect(refusal(() => verifySignedToken(keys, signedToken, expected, 0))).toContain('not known');
-    const impostor = signToken(signingKeySet([generateSigningKey('2026-11')]), claims);
+    const impostor = signToken(signerKeySet([generateSigningKey('2026-11')]), claims);
     expect(refusal(() => verifySignedToken(keys, impostor, expected, 0))).toContain('signature');
   });
 
   it('stays valid after a rotation, while the new key signs', () => {
     const old = signToken(keys, claims);
     const next = generateSigningKey('2026-12');
-    const rotated = signingKeySet([next, { id: key.id, public: key.public }]);
+    const rotated = signerKeySet([next, { id: key.id, public: key.public }]);
     expect(verifySignedToken(rotated, old, expected, 0).token).toBe(34);
-    expect(signToken(rotated, claims)).toContain('.2026-12.');
-    refusal(() => verifySignedToken(signingKeySet([next]), old, expected, 0));
+    expect(verifySignedToken(rotated, signToken(rotated, claims), expected, 0).token).toBe(34);
+    refusal(() => verifySignedToken(signerKeySet([next]), old, expected, 0));
   });
 
   it.each([
     ['an id with a dot', { id: 'a.b' }, 'is not a key id'],
     ['a short public key', { public: 'AAAA' }, 'key 2026-11 is not an Ed25519 key'],
-    ['a short secret', { secret: 'AAAA' }, 'key 2026-11 is not an Ed25519 key'],
   ])('cannot have a key with %s', (_, wrong, why) => {
-    expect(() => signingKeySet([{ ...key, ...wrong }])).toThrow(
+    expect(() => signerKeySet([{ ...key, ...wrong }])).toThrow(
       expect.objectContaining({ code: 'invalid-argument', message: expect.stringContaining(why) }),
     );
-  });
-
-  it('is signed with the first key that has a secret', () => {
-    const set = [{ id: 'next', public: key.public }, key, generateSigningKey('older')];
-    expect(signToken(signingKeySet(set), claims)).toContain('.2026-11.');
   });
 
   it('is refused if it is malformed', () => {

@@ -8,9 +8,9 @@ import { setTimeout as pause } from 'node:timers/promises';
 import { promisify } from 'node:util';
 import { afterEach, describe, expect, it, vi } from 'vitest';
 import { keepAliveMs } from '../../../../../test/support/keep-alive.ts';
+import { MemoryMarks } from '../../../../../test/support/memory-marks.ts';
 import { ManualClock } from '../../base/clock.ts';
 import { deferred } from '../../base/deferred.ts';
-import { MemoryMarks } from '../marks/mark-store.ts';
 import { guardStream, StreamGuard, type StreamGuardOptions } from './guard.ts';
 
 const closing: (() => unknown)[] = [];

@@ -4,7 +4,11 @@ import type { AcquireOptions, TryOptions } from '../../client/acquire.ts';
 import type { LockClient, LockClientOptions } from '../../client/client.ts';
 import type { Grant } from '../../client/grant.ts';
 import type { LockNames, LockOptions } from '../../client/primitives/lock.ts';
-import type { RunOptions, TryResult, TryRunOptions } from '../../client/primitives/lockable.ts';
+import type {
+  TryResult,
+  TryWithLockOptions,
+  WithLockOptions,
+} from '../../client/primitives/lockable.ts';
 import type { LockProvider } from '../../guard/grants/guard-options.ts';
 import { HoldfastError } from '../../model/errors.ts';
 import { type ClusterOptions, connectCluster } from './connect.ts';
@@ -23,12 +27,16 @@ export interface KubernetesLockClient
     LockProvider,
     Pick<LockClient, 'inspect'> {
   /** Runs `callback` while holding a lock. Waiters poll, and get the lock in no particular order. */
-  withLock<T>(name: string, callback: Callback<T>, options?: RunOptions & LockOptions): Promise<T>;
+  withLock<T>(
+    name: string,
+    callback: Callback<T>,
+    options?: WithLockOptions & LockOptions,
+  ): Promise<T>;
   /** Like `withLock`, but skips the callback instead of waiting if the lock is taken. */
   tryWithLock<T>(
     name: string,
     callback: Callback<T>,
-    options?: TryRunOptions & LockOptions,
+    options?: TryWithLockOptions & LockOptions,
   ): Promise<TryResult<T>>;
   /** Waits for a lock and returns its grant, which you must release. */
   acquire(name: string, options?: AcquireOptions & LockOptions): Promise<Grant>;

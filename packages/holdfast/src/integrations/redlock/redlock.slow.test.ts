@@ -213,7 +213,7 @@ describe.skipIf(!installed('redis-server')).concurrent('holdfast/redlock', () =>
     await third.release();
   });
 
-  test('a waiter keeps its place in the queue of `locks.lock` for longer than its TTL', async () => {
+  test('a waiter keeps its place in the queue of `locks.withLock` for longer than its TTL', async () => {
     await using locks = await connect(newClient(server.port, 'queue:'));
     const first = await locks.acquire('a');
     const second = new Redlock([newClient(server.port, 'queue:')]).acquire(['a'], 700, WAIT);

@@ -1,6 +1,6 @@
 /** The errors of effects that wait for a decision. If `job.effect` threw one, the job remembers which effect stopped it. */
+import { listCauses } from '../../base/thrown.ts';
 import { HoldfastError } from '../../model/errors.ts';
-import { listCauses } from '../error-texts.ts';
 import type { EffectRow } from '../store/schema.ts';
 
 export interface Obstacle {

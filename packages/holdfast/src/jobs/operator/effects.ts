@@ -81,7 +81,7 @@ export function operateEffects(tables: Tables): Effects {
         );
       const next = updateEffect(tables, row, resolve(row, resolution, tables.now()));
       // After a lost answer, the change may be this very decision.
-      const outcome = await tables.repeat(limits, async (left, last) => {
+      const outcome = await tables.retry(limits, async (left, last) => {
         if ((await tables.send([next.statement], left))[0] === 1) return undefined;
         const newest = await tables.read('effects', row.key, left);
         return newest?.version === next.row.version ? undefined : (last?.outcome ?? 'rejected');

@@ -13,7 +13,7 @@ import {
 /** The rules of a schedule. Each process uses its own. */
 export interface Rules {
   readonly missed: 'skip' | 'once' | 'all';
-  /** With `all`: the number of missed runs that run at most. */
+  /** With `all`: how many missed runs to catch up on, at most. */
   readonly missedMax: number;
   readonly overlap: 'skip' | 'one-more' | 'cancel' | 'allow';
   /** The number of reports that the history keeps. */
@@ -32,9 +32,9 @@ export interface Moments extends Expression {
 export interface Situation {
   /** The moments up to this time are due. */
   readonly dueMs: number;
-  /** The number of runs that run or wait. */
+  /** How many runs are in progress or waiting. */
   readonly openCount: number;
-  /** Whether the moments have become due while the previous run ran. */
+  /** Whether the moments have become due while the previous run was in progress. */
   readonly isOverlapping: boolean;
 }
 
@@ -60,8 +60,7 @@ export const OPEN_MAX = 100;
 /** Reasons for skipping a run. */
 const MISSED = 'missed';
 export const REPLACED = 'a newer run was due';
-const OVERLAPPED = 'the previous run still ran';
-const BACK_OFF_MS_MAX = 3_600_000;
+const OVERLAPPED = 'the previous run was still in progress';
 
 /** A new expression applies from now on. Runs that are due already stay due. Returns `present` if nothing changes. */
 export function redefine(
@@ -145,13 +144,6 @@ export function findExtraMoment(nowMs: number, taken: readonly number[]): number
   let atMs = Math.floor(nowMs);
   while (isScheduled(atMs) || taken.includes(atMs)) atMs++;
   return atMs;
-}
-
-/** The pause before a retry. It doubles with each of the earlier `failures`. */
-export function findRetryPauseMs(backoffMs: number, failures: number): number {
-  // After very many failures the factor is infinite, and its product with 0 would be NaN.
-  if (backoffMs === 0) return 0;
-  return Math.min(backoffMs * 2 ** failures, Math.max(backoffMs, BACK_OFF_MS_MAX));
 }
 
 /** The moments of an expression are whole seconds, and those of extra runs are not. */

@@ -97,7 +97,7 @@ export class Scheduler {
     const { name } = timetable;
     return {
       name,
-      run: async (options = {}) =>
+      triggerAndWait: async (options = {}) =>
         await waitForResult(
           this.#worker,
           { ...parseLimits(options, { extra: 'boolean' }), name },

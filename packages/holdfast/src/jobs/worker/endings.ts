@@ -5,7 +5,6 @@ import { isNonRetryable } from '../../model/non-retryable.ts';
 import { findObstacle } from '../effects/errors.ts';
 import { describeFailure } from '../error-texts.ts';
 import { afterCrash, afterHandOver, type JobChange, toCancelled, toWaiting } from '../job-rows.ts';
-import { findRetryPauseMs } from '../schedules/rules.ts';
 import type { JobRow } from '../store/schema.ts';
 import type { Tables } from '../store/tables.ts';
 import type { Definition } from './definition.ts';
@@ -59,6 +58,7 @@ export interface Subject {
 const CONFLICT_PAUSE_MS = 100;
 const CONFLICT_PAUSE_MS_MAX = 2_000;
 const FREE_CONFLICTS_MS = 60_000;
+const BACKOFF_MS_MAX = 3_600_000;
 
 /**
  * Conflicts are normal, so they don't use up retries at first. But a job may lose every time, so they count as errors once
@@ -130,8 +130,8 @@ function afterError({ tables, definition, row }: Subject, error: unknown): JobCh
   );
   const canRetryHelp = obstacle ? obstacle.mayRetry : !isMistake;
   if (canRetryHelp && !isNonRetryable(error) && row.failures < definition.retries) {
-    const pauseMs = findRetryPauseMs(definition.backoffMs, row.failures);
-    return { ...toWaiting(row), due_at: tables.calendarNow() + Math.floor(pauseMs) };
+    const backoffMs = findBackoffMs(definition.backoffMs, row.failures);
+    return { ...toWaiting(row), due_at: tables.calendarNow() + Math.floor(backoffMs) };
   }
   if (!obstacle || row.at_most_once) return { state: 'failed' };
   const { id, state } = obstacle.effect;
@@ -171,4 +171,11 @@ export function logLapse({ host }: Tables, { name, id, attempts }: TakenJob, ms:
 function describeNextState(state: JobRow['state'] | undefined): string {
   if (state === undefined) return 'has moved on without it';
   return state === 'waiting' || state === 'suspect' ? 'will run again' : `is now ${state}`;
+}
+
+/** The delay before a retry, which doubles with each of the earlier `failures`. */
+function findBackoffMs(firstMs: number, failures: number): number {
+  // After very many failures the factor is infinite, and its product with 0 would be NaN.
+  if (firstMs === 0) return 0;
+  return Math.min(firstMs * 2 ** failures, Math.max(firstMs, BACKOFF_MS_MAX));
 }

@@ -14,7 +14,7 @@ import { BATCH_ROWS, type Tables } from '../store/tables.ts';
 import { logEnding, TAKEN_COLUMNS } from './endings.ts';
 
 const LOST_COLUMNS = TAKEN_COLUMNS.filter((name) => name !== 'payload' && name !== 'checkpoint');
-const CHECK_PARKED_EVERY_MS = 30_000;
+const CHECK_IN_DOUBT_EVERY_MS = 30_000;
 
 /**
  * Counts a crash for the running jobs of dead workers, which makes them due again. A frozen worker may keep a row locked,
@@ -70,7 +70,7 @@ export async function checkInDoubt(tables: Tables, name: string): Promise<void> 
   const decided = jobs.filter((job) => !doubts.has(job.effect_id!));
   const inDoubt = jobs.filter((job) => doubts.has(job.effect_id!));
   await change(decided, toResumed(tables));
-  await change(inDoubt, { due_at: tables.calendarNow() + CHECK_PARKED_EVERY_MS });
+  await change(inDoubt, { due_at: tables.calendarNow() + CHECK_IN_DOUBT_EVERY_MS });
 }
 
 /** An operator may have reopened the effect just before its job was cancelled, and so have found no job to resume. */

@@ -81,7 +81,7 @@ async function onPostgres(
     schedule(name: string, when: string, work: Work) {
       const run = (scheduledAt: Date) => transact((tx) => work(tx, { scheduledAt }));
       locks.schedule(name, when, ({ scheduledAt }) => run(scheduledAt));
-      return { run: () => locks.withLock(name, () => run(new Date())) };
+      return { triggerAndWait: () => locks.withLock(name, () => run(new Date())) };
     },
     async effect(id: string, call: Call, { store }: Effect) {
       await using _ = await locks.acquire(id);

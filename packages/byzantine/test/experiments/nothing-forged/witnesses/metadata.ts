@@ -40,7 +40,7 @@ import {
   update,
   writeProof,
 } from '../../../../src/metadata/trie.ts';
-import { exchangeHeads, writeHeadAnswer } from '../../../../src/metadata/witnessing.ts';
+import { exchangeHeads, writeHeadResponse } from '../../../../src/metadata/witnessing.ts';
 import { generateSecretKey, parseSecretKey, signNote } from '../../../../src/note.ts';
 
 const KEY = parseSecretKey(generateSecretKey('example.com/orders'));
@@ -263,7 +263,7 @@ async function tryRollbacks(sequencer: LyingSequencer): Promise<number> {
     if (at < 0) return await fetch(url, init);
     if (at < liars)
       return new Response(
-        writeHeadAnswer(request, JSON.parse(request).head ?? '', group.members[at]!.key),
+        writeHeadResponse(request, JSON.parse(request).head ?? '', group.members[at]!.key),
       );
     return (shown ? at < 2 * liars : at > 2 * liars)
       ? new Response('', { status: 503 })
@@ -278,7 +278,7 @@ async function tryRollbacks(sequencer: LyingSequencer): Promise<number> {
     return JSON.stringify({ head: head.text, proof: writeProof(trie) });
   };
   await using locks = await connect('memory:');
-  await using orders = await guardMetadata({ answer }, { locks, witnesses });
+  await using orders = await guardMetadata({ handle: answer }, { locks, witnesses });
   const hide = async (change: () => Promise<unknown>): Promise<number> => {
     const old = sequencer.state;
     await change();
@@ -317,7 +317,7 @@ async function replaceSequencer({ group, log, state }: LyingSequencer, liars: nu
   const kept = new Set((await orders.list()).map(({ path, sha256 }) => `${path} ${sha256}`));
   const answer = async () =>
     JSON.stringify({ head: state.head.text, proof: writeProof(state.trie) });
-  await using ended = await guardMetadata({ answer }, { witnesses: old });
+  await using ended = await guardMetadata({ handle: answer }, { witnesses: old });
   return {
     lost: listFiles(state.trie).filter(({ path, sha256 }) => !kept.has(`${path} ${sha256}`)).length,
     isEndedCurrent: (await ended.list().catch((error) => error)).code !== 'invalid-proof',

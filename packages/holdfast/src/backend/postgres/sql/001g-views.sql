@@ -16,7 +16,7 @@ from holdfast.lock_request c join holdfast.session s on s.id = c.session join ho
 where c.state = 'waiting' and d.expires > now();
 
 -- `client/schedule/record.ts` describes these records.
-create view holdfast.schedules as
+create view holdfast.lock_schedules as
 with stored as materialized (
   select regexp_match(key, '^(.*)[.]holdfast/schedule/([^/]+)$') as parts, value::json as state
   from holdfast.record where key ~ '[.]holdfast/schedule/[^/]+$'
@@ -24,7 +24,7 @@ with stored as materialized (
 select parts[1] as namespace, replace(replace(parts[2], '%2F', '/'), '%25', '%') as name,
   state ->> 'cron' as cron, state ->> 'timeZone' as time_zone,
   to_timestamp((state ->> 'nextMs')::float8 / 1000) as next,
-  to_timestamp((state ->> 'lastSuccessMs')::float8 / 1000) as last_success,
+  to_timestamp((state ->> 'lastCompletedMs')::float8 / 1000) as last_completed,
   to_timestamp((state #>> '{lastRun,scheduledAtMs}')::float8 / 1000) as last_scheduled_at,
   state #>> '{lastRun,state}' as last_state, state #>> '{lastRun,error}' as last_error
 from stored;

@@ -1,6 +1,8 @@
 /** The times, limits and errors of a distribution, with default settings. The primitive suite has the cases for all backends. */
+
 import { once } from 'node:events';
 import { expect, onTestFinished, test, vi } from 'vitest';
+import { statsOf } from '../../../../../../test/support/client-stats.ts';
 import { beginEpoch, setUp, TTL_MS } from '../../../../../../test/support/clients.ts';
 import { faultyBackend } from '../../../testing/faults.ts';
 import {
@@ -225,7 +227,7 @@ test('one session runs the longest list of long names', async () => {
   const names = Array.from({ length: 10_000 }, (_, at) => String(at).padEnd(500, 'x'));
   const { distribution } = start(locks, { names });
   await pass(1);
-  expect(locks.stats()).toEqual({ sessions: 1, grants: names.length });
+  expect(statsOf(locks)).toEqual({ sessions: 1, grants: names.length });
   expect(() => distribution.update([...names, 'a'])).toThrow(/at most 10000/);
 });
 

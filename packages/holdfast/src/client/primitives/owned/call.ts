@@ -1,7 +1,9 @@
 /** One call for locks of an owner. It takes several steps for each name, which share the caller's limits. */
+
 import { parseDuration } from '../../../model/duration.ts';
+import { checkSignal } from '../../../model/options.ts';
 import type { ClientContext } from '../../context.ts';
-import { checkSignal, type WaitOptions, withLimits } from '../../limits.ts';
+import { type WaitOptions, withLimits } from '../../limits.ts';
 
 export class OwnerCall {
   readonly context: ClientContext;

@@ -1,5 +1,7 @@
 /** Cooldowns while the backend is slow or unreachable. */
+
 import { expect, it } from 'vitest';
+import { statsOf } from '../../../../../../test/support/client-stats.ts';
 import { setUp, TTL_MS } from '../../../../../../test/support/clients.ts';
 import type { Rule, Verdict } from '../../../testing/verdicts.ts';
 import { delayResponse, dropRequest, dropResponse, onMethod } from '../../../testing/verdicts.ts';
@@ -48,7 +50,7 @@ it('a cooldown holds its lock when the response that opens its session is lost',
   const loss = link.inject(onMethod('open', dropResponse(), 2));
   expect(await finish(locks.cooldown('a', '1h'))).toBe(true);
   await pass(3 * TTL_MS);
-  expect([loss.hits, locks.stats().sessions, await other.tryAcquire('a')]).toEqual([
+  expect([loss.hits, statsOf(locks).sessions, await other.tryAcquire('a')]).toEqual([
     1,
     0,
     undefined,

@@ -35,7 +35,7 @@ const OWNER_LENGTH_MAX = 256;
 
 /**
  * Locks by name and owner, which outlive their process and are not renewed in the background. A name means the same lock
- * as in `locks.lock`.
+ * as in `locks.withLock`.
  * @beta
  */
 export class OwnedLocks {

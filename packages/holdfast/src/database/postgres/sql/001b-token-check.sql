@@ -62,9 +62,9 @@ create function holdfast_guard.show_holder(lock text, token bigint, backend_id t
     and pg_catalog.pg_try_advisory_xact_lock_shared(pg_catalog.hashtextextended(pg_catalog.concat(token, ' ', lock), 1218))
 $body$;
 
--- Waits a moment for the transactions of earlier holders, and then ends their backends, whatever they are doing: they
+-- Waits a moment for the transactions of earlier holders, and then terminates their connections, whatever they are doing: they
 -- have lost the lock. It spares newer holders, because this call may be late itself, and those of other backends.
--- It runs with the rights of its caller, who may end the backends of the same role.
+-- It runs with the rights of its caller, who may terminate connections of the same role.
 create function holdfast_guard.make_way(
   lock text, token bigint, backend_id text, is_reader boolean, grace_ms integer
 ) returns boolean language plpgsql set search_path = pg_catalog, pg_temp as $body$
@@ -77,7 +77,7 @@ begin
     return true;
   end if;
   perform holdfast_guard.show_holder(lock, token, backend_id);
-  -- Otherwise the backend of a caller who has given up would go on waiting. Windows lacks this setting.
+  -- Otherwise the server process of a caller who has given up would go on waiting. Windows lacks this setting.
   perform set_config('client_connection_check_interval', '1000', true) where current_setting('dynamic_shared_memory_type') <> 'windows';
   begin
     usual_wait := current_setting('lock_timeout');

@@ -166,7 +166,7 @@ begin
 end
 $body$;
 
--- Ends the transaction with this tag. A process id would not do, because a pooler gives the backend to others.
+-- Ends the transaction with this tag. A process id would not do, because a pooler gives the connection to others.
 create function holdfast_guard.evict(tag text) returns boolean
 language plpgsql set search_path = pg_catalog, pg_temp as $body$
 begin
@@ -179,7 +179,7 @@ exception when insufficient_privilege then
 end
 $body$;
 
--- The next four routines are the fast path for the most frequent statements, because each backend caches their plans.
+-- The next four routines are the fast path for the most frequent statements, because each connection caches their plans.
 -- `job-routines.ts` lists the columns that they support. A column that's neither set nor in `cleared` keeps its value in place,
 -- so a large payload isn't copied.
 

@@ -1,5 +1,5 @@
 /** Installs and upgrades the SQL objects of the guard, and sets their rights (rights.ts). */
-import { type Schema, stepsSql, toSteps, withRetriesSql } from '../../../postgres/steps.ts';
+import { type Schema, stepsSql, toSteps } from '../../../postgres/steps.ts';
 import { literal } from '../literal.ts';
 import { SOURCES } from './gen/sources.ts';
 import { setRightsSql } from './rights.ts';
@@ -13,12 +13,7 @@ export interface Roles {
   readonly apps?: readonly string[] | undefined;
 }
 
-/** Returns one statement for a migration tool. It can run again, and in several processes at the same time. */
-export function installSql(roles: Roles = {}): string {
-  return withRetriesSql(tryInstallSql(roles));
-}
-
-/** One attempt of `installSql`, with the errors of `stepsSql`. */
+/** One attempt to install or upgrade the schema, with the errors of `stepsSql`. `withRetriesSql` repeats it. */
 export function tryInstallSql({ owner, apps = [] }: Roles = {}): string {
   const installation = { ownerSql: literal(owner), rightsSql: setRightsSql(literal(apps)) };
   return `do $install$
