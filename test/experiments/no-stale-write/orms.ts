@@ -76,7 +76,10 @@ const PARTS: Readonly<Record<string, { run(world: World): Promise<Seen[]>; expec
     run: pauseHolder,
     expected: ['lock-lost, unknown; then taken: new', 'sold: new,old'],
   },
-  'scheduled transaction': { run: restartDuringRun, expected: ['done: ann', 'failed: no sale'] },
+  'scheduled transaction': {
+    run: restartDuringRun,
+    expected: ['completed: ann', 'failed: no sale'],
+  },
 };
 
 /** MySQL has no transaction locks, so the paused holder has lost a lease. */

@@ -77,7 +77,9 @@ describe.skipIf(!hasPostgres).concurrent('a task that the callback only started'
       await sleep(12_000);
     });
     context.expect(await task).toBe('ran');
-    context.expect(logs.filter((text) => /likely deadlock/.test(text))).toHaveLength(1);
+    context
+      .expect(logs.filter((text) => /likely deadlock.*set `waitTimeout`/.test(text)))
+      .toHaveLength(1);
   });
 
   test('runs its job, and stores its effect, once the transaction has ended', async (context) => {

@@ -8,7 +8,12 @@ import {
   type RetryPolicy,
 } from './retry.ts';
 
-const PLAIN: RetryPolicy = { mayRerunCallback: false, leaseCount: 1, recovery: undefined };
+const PLAIN: RetryPolicy = {
+  mayRerunCallback: false,
+  leaseCount: 1,
+  hasGivenGrant: false,
+  recovery: undefined,
+};
 const WITH_ROW: RetryPolicy = { ...PLAIN, mayRerunCallback: true, recovery: { waitMs: 60_000 } };
 
 function failWith(code: ErrorCode, outcome: Outcome = 'rejected'): Pick<FailedAttempt, 'failure'> {
@@ -106,7 +111,9 @@ describe('a transaction with a row', () => {
   test("takes a lost lock again, but can't replace a grant that it was given", () => {
     const attempt = { ...failWith('lock-lost'), stage: 'callback' } as const;
     expect(actionsOf(decide(WITH_ROW, attempt))).toEqual(['start-over']);
-    expect(actionsOf(decide({ ...WITH_ROW, leaseCount: 0 }, attempt))).toEqual(['fail']);
+    expect(actionsOf(decide({ ...WITH_ROW, leaseCount: 0, hasGivenGrant: true }, attempt))).toEqual(
+      ['fail'],
+    );
   });
 
   test('waits out an outage, but not a database that keeps rejecting it', () => {

@@ -6,8 +6,10 @@ import { noSlotError, notBegunError, notRetriedError } from './errors.ts';
 export interface RetryPolicy {
   /** Whether the user's callback may run again after a rollback. */
   readonly mayRerunCallback: boolean;
-  /** How many leases the call takes itself. It can take those again, but it can't replace a grant that it was given. */
+  /** How many leases the call takes before its transaction. */
   readonly leaseCount: number;
+  /** The call can take its own locks again, including those that joined its transaction, but it can't replace a grant that it was given. */
+  readonly hasGivenGrant: boolean;
   /** Set if a row keeps the transaction from committing twice, which makes it safe to retry after any kind of failure. */
   readonly recovery: Recovery | undefined;
 }
@@ -180,11 +182,11 @@ function countLoss(
   return { losses, finalError: isHopeless ? loss : undefined };
 }
 
-function mayGoAway({ leaseCount }: RetryPolicy, error: HoldfastError, hasRun: boolean): boolean {
+function mayGoAway({ hasGivenGrant }: RetryPolicy, error: HoldfastError, hasRun: boolean): boolean {
   // A conflict in the callback has already been retried as often as it may be.
   if (error.code === 'conflict') return !hasRun;
   // If a brand-new token is stale, the next one would be too.
   if (LOST_LOCK.includes(error.code))
-    return leaseCount > 0 && (hasRun || error.code !== 'stale-token');
+    return !hasGivenGrant && (hasRun || error.code !== 'stale-token');
   return error.code === 'not-acquired' || isTemporary(error);
 }

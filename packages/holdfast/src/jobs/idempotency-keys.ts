@@ -47,7 +47,7 @@ export async function runWithIdempotencyKey<T>(
   };
   const commit = { ...options, ...limits, name: id, tag, opening, callback, closing };
   for (;;) {
-    if ((await host.commit(commit)) === 'committed') return decodeValue(result);
+    if ((await tables.commit(commit)) === 'committed') return decodeValue(result);
     // If the work has returned, the known row may be its own, whose commit was not confirmed.
     const known = await tables.read('idempotency_keys', key, limits).catch((error) => {
       throw hasCallbackReturned ? withOutcome(error, 'unknown') : error;

@@ -599,3 +599,39 @@ describe.skipIf(!hasPostgres || process.platform === 'win32')('a frozen withLock
     expect(await freeze(name, options)).toBe(code);
   });
 });
+
+describe.skipIf(!hasPostgres)('a joined lease', () => {
+  it('is taken again if it is lost inside an idempotent transaction', async () => {
+    const { holdfast, locks } = await openProcess();
+    let runs = 0;
+    const book = async (tx: pg.PoolClient, { signal }: { signal: AbortSignal }) => {
+      await insert(tx);
+      if (++runs > 1) return;
+      await locks.forceRelease('joined/lost', { reason: 'test' });
+      if (!signal.aborted) await once(signal, 'abort');
+    };
+    await holdfast.withIdempotencyKey('joined/lost', (tx) =>
+      holdfast.withLock('joined/lost', book, { tx, ttl: '2s' }),
+    );
+    expect([runs, await customers()]).toEqual([2, ['ann']]);
+  });
+
+  it('is released by close, even if its callback never settles', async () => {
+    const { holdfast } = await openProcess();
+    const started = deferred<void>();
+    const hang = () => new Promise(() => started.resolve());
+    void holdfast.withLock('outer', (tx) => holdfast.withLock('inner', hang, { tx, ttl: '2s' }));
+    await started.promise;
+    await holdfast.close();
+    expect(await locks.withLock('inner', () => 'free', { waitTimeout: '4s' })).toBe('free');
+  });
+});
+
+it.skipIf(!hasPostgres)('a transaction with a row accepts waitTimeout: Infinity', async () => {
+  const { holdfast } = await openProcess();
+  const waitTimeout = Infinity;
+  await holdfast.withIdempotencyKey('forever', (tx) => insert(tx).then(() => {}), { waitTimeout });
+  const store = (tx: pg.PoolClient, customer: string) => insert(tx, customer).then(() => {});
+  await holdfast.effect('forever', () => 'bob', { payload: null, store, waitTimeout });
+  expect(await customers()).toEqual(['ann', 'bob']);
+});

@@ -18,6 +18,14 @@ language sql set search_path = pg_catalog, pg_temp as $body$
   where concat(pid, '/', extract(epoch from xact_start)) = handle and state = 'active'
 $body$;
 
+-- Terminates a holder's connection, unless it has already committed and is only waiting for the synchronous standby. Terminating
+-- it then would make its rows visible before they're replicated, and a failover could lose what others have relied on.
+create function holdfast_guard.terminate(holder_pid integer) returns boolean
+language sql set search_path = pg_catalog, pg_temp as $body$
+  select pg_terminate_backend(holder_pid)
+  where not exists (select from pg_stat_get_activity(holder_pid) where wait_event = 'SyncRep')
+$body$;
+
 -- Evaluates an expression under another role, and then returns to the present one. It has only the rights of its caller,
 -- who could set that role too. In separate statements, a parallel query of the work could run under the wrong role.
 create function holdfast_guard.evaluate_as(other_role text, expression text) returns text
@@ -87,7 +95,7 @@ begin
     return true;
   exception when lock_not_available then null;
   end;
-  perform pg_terminate_backend(pid) from (
+  perform holdfast_guard.terminate(pid) from (
     select pid from pg_locks, lateral (select classid::bigint << 32 | objid::bigint) l (key)
     where locktype = 'advisory' and objsubid = 1 and pid <> pg_backend_pid()
       and database = (select oid from pg_database where datname = current_database())

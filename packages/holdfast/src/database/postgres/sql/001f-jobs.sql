@@ -170,7 +170,7 @@ $body$;
 create function holdfast_guard.evict(tag text) returns boolean
 language plpgsql set search_path = pg_catalog, pg_temp as $body$
 begin
-  perform pg_terminate_backend(pid) from pg_locks
+  perform holdfast_guard.terminate(pid) from pg_locks
   where locktype = 'advisory' and objsubid = 1 and (classid::bigint << 32 | objid::bigint) = hashtextextended(tag, 1219)
     and database = (select oid from pg_database where datname = current_database());
   return true;

@@ -56,7 +56,7 @@ exception when lock_not_available then
   loop
     -- The work may also have used a pool with another role.
     begin
-      perform pg_terminate_backend(backend);
+      perform holdfast_guard.terminate(backend);
     exception when insufficient_privilege then null;
     end;
   end loop;
