@@ -242,7 +242,7 @@ async function resolveInBrowser(page: Page, effects: Effects): Promise<void> {
     await effects.resolve(id, resolution, { version });
   }
   await page.getByText('The effect has changed').waitFor();
-  await page.locator('.facts').getByText('in-doubt').waitFor();
+  await page.locator('.facts').getByText('in-doubt', { exact: true }).waitFor();
   await click(page, 'Decide on its present state');
   await page.getByLabel('It has happened').check();
   await page.getByLabel('as JSON').fill(JSON.stringify(RECEIPT));

@@ -12,7 +12,7 @@ export const story = defineStory({
   controls: [
     {
       change: 'provider.ts takes the same lock without follow',
-      edits: [['provider.ts', '.follow(keys, ', '.client.withLock(keys, ']],
+      edits: [['provider.ts', '.follow(keys, ', '.locks.withLock(keys, ']],
       harm: { 'lamps reserved, of 1': 2 },
     },
   ],
