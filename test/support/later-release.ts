@@ -30,7 +30,7 @@ const INCOMPATIBLE = {
       select ((date_part('epoch', clock_timestamp()) - 1577836800) * 1e3)::bigint
     $$;
     update holdfast.stripe set last = last / 100;`,
-  guard: 'update holdfast_guard.mark set mark = mark / 100, writer[1] = writer[1] / 100;',
+  guard: 'update holdfast_guard.mark set mark = mark / 100, writer = writer / 100;',
 };
 
 function addSteps(sources: object, part: 'backend' | 'guard', release: Release = 'present'): void {

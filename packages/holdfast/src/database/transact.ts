@@ -22,7 +22,7 @@ import {
   type RetryPolicy,
   type Stage,
 } from './retry.ts';
-import { type Failure, type Plan, type Result, unwrap, WAIT_MS } from './transaction.ts';
+import { type Plan, type Result, unwrap, WAIT_MS } from './transaction.ts';
 import type { Turn, TurnRequest } from './turns.ts';
 
 /** A request has at most one of `hold`, `leases`, and `verifyGrants`. */
@@ -34,8 +34,7 @@ export interface Request
   /** Returns grants that the caller got elsewhere, and that other calls in this process may be using too. */
   readonly verifyGrants?: (() => Promise<readonly LockGrant[]>) | undefined;
   /** The row that the transaction changes first, and that keeps it from committing twice. */
-  readonly row?: Recovery &
-    Pick<Commit, 'name' | 'tag' | 'opening' | 'waitForReplicas' | 'onMismatch' | 'onLoss'>;
+  readonly row?: Recovery & Pick<Commit, 'name' | 'tag' | 'opening' | 'onMismatch' | 'onLoss'>;
   /** A short transaction without a callback may take the connection that the others leave free. */
   readonly skipsQueue?: boolean;
 }
@@ -44,9 +43,6 @@ export type Body<T> = (open: OpenTransaction) => Promise<T>;
 
 /** The results that `transact` leaves to its caller. It throws errors, and deals with the other obstacles itself. */
 export type Outcome<T> = Extract<Result<T>, { kind: 'committed' | 'lock-busy' | 'row-mismatch' }>;
-
-/** Even a call that's out of time gives the replicas this long, rather than reporting an unknown outcome. */
-const REPLICA_MS_MIN = 1_000;
 
 export async function transact<T>(
   call: Call,
@@ -72,14 +68,7 @@ export async function transact<T>(
       // A call with a row can wait forever, but it starts over once a minute.
       if (row && !round) call.waitMs = Math.min(state.untilMs - clock.now(), WAIT_MS);
       round ??= new Round(call, request);
-      let result = await round.attempt(guardedBody);
-      if (result.kind === 'row-mismatch' && state.mayHaveCommitted) {
-        const limits = {
-          waitMs: Math.max(state.untilMs - clock.now(), REPLICA_MS_MIN),
-          signal: call.signal,
-        };
-        result = (await findError(row!.waitForReplicas?.(limits))) ?? result;
-      }
+      const result = await round.attempt(guardedBody);
       if (result.kind === 'committed' || result.kind === 'lock-busy') return result;
       if (result.kind === 'row-mismatch' && (await row!.onMismatch?.()) !== 'retry') return result;
 
@@ -112,15 +101,6 @@ export async function transactInternally<T>(
     return unwrap(await transact(call, { ...request, isInternal: true }, body));
   } finally {
     call.end();
-  }
-}
-
-async function findError(step: Promise<unknown> | undefined): Promise<Failure | undefined> {
-  try {
-    await step;
-    return undefined;
-  } catch (error) {
-    return { kind: 'error', error };
   }
 }
 

@@ -85,7 +85,9 @@ export async function storeJobs(
   let hasStored = false;
   try {
     return await runSteps(steps, async (statement) => {
-      const [result] = await tables.run([statement], limits);
+      // A job that a read finds counts as stored.
+      const sent = statement.kind === 'select' ? { ...statement, isConfirmed: true } : statement;
+      const [result] = await tables.run([sent], limits);
       hasStored ||= statement.kind === 'insert';
       return result;
     });

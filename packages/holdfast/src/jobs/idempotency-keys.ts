@@ -45,19 +45,30 @@ export async function runWithIdempotencyKey<T>(
     // An update would search for the row, and so conflict with the serializable transactions of other ids.
     return result === null ? [] : [put('idempotency_keys', { ...row, result })];
   };
-  const commit = { ...options, ...limits, name: id, tag, opening, callback, closing };
-  for (;;) {
-    if ((await tables.commit(commit)) === 'committed') return decodeValue(result);
-    // If the work has returned, the known row may be its own, whose commit was not confirmed.
-    const known = await tables.read('idempotency_keys', key, limits).catch((error) => {
+  const onMismatch = async () => {
+    // If the callback has returned, the known row may be its own, from a commit whose response was lost.
+    const known = await tables.readConfirmed('idempotency_keys', key, limits).catch((error) => {
       throw hasCallbackReturned ? withOutcome(error, 'unknown') : error;
     });
     if (known && (hasCallbackReturned || !tables.hasExpired(known))) {
       ensureSamePayload(known, row);
-      return decodeValue(known.result);
+      result = known.result;
+      return 'return';
     }
-    // The row has expired, so its id may run again.
+    // The row has expired or is gone, so its key may be used again.
     const expired = { key, expires_at: { atMost: tables.now() } };
     await tables.run([remove('idempotency_keys', { where: expired })], limits);
-  }
+    return 'retry';
+  };
+  await host.commit({
+    ...options,
+    ...limits,
+    name: id,
+    tag,
+    opening,
+    callback,
+    closing,
+    onMismatch,
+  });
+  return decodeValue(result);
 }

@@ -2,10 +2,15 @@
  * While the synchronous standby is down, a commit waits for it. If that wait is interrupted, PostgreSQL makes the commit visible
  * anyway, even though a failover would lose it. So finding a row isn't proof that it's safe.
  */
+import { setTimeout as pause } from 'node:timers/promises';
 import pg from 'pg';
 import { describe, expect, it, onTestFinished } from 'vitest';
 import { hasPostgres } from '../../../../../test/support/postgres-backend.ts';
-import { loseStandby, startPostgres } from '../../../../../test/support/servers/postgres.ts';
+import {
+  loseStandby,
+  startPostgres,
+  whileCancellingWaits,
+} from '../../../../../test/support/servers/postgres.ts';
 import { eventually } from '../../../../../test/support/waiting.ts';
 import { createHoldfast } from './index.ts';
 
@@ -60,9 +65,6 @@ describe.skipIf(!hasPostgres)('while the synchronous standby is down', () => {
     await eventually(isWaitingAgain, 'a second commit that waits');
     await restoreStandby();
     expect(await call).toBe('inserted');
-    expect((await pool.query('select id from holdfast_guard.idempotency_keys')).rows).toEqual([
-      { id: 'a' },
-    ]);
   });
 
   it('enqueue reports an unknown outcome, even though it can see its own job', async () => {
@@ -81,6 +83,74 @@ describe.skipIf(!hasPostgres)('while the synchronous standby is down', () => {
     const call = holdfast.effect('a', () => ++calls, { waitTimeout: '2s' });
     await Promise.all([cancelWait(), expect(call).rejects.toThrow()]);
     expect(calls).toBe(0);
+  });
+
+  it("a later call doesn't get a result that the standby lacks", async () => {
+    const { server, holdfast, cancelWait } = await start();
+    await loseStandby(server);
+    const call = () => holdfast.withIdempotencyKey('a', insertOrder, { waitTimeout: '1s' });
+    await Promise.all([cancelWait(), expect(call()).rejects.toThrow()]);
+    await expect(call()).rejects.toThrow();
+  });
+
+  it("enqueueAndWait doesn't return a result that the standby lacks", async () => {
+    const { server, pool, holdfast, restoreStandby } = await start();
+    const payments = holdfast.defineJob('pay', () => 'paid', { worker: false });
+    await payments.enqueue(undefined, { id: 'a', delay: '1h' });
+    const call = payments.enqueueAndWait(undefined, { id: 'a' });
+    await pause(500);
+    await loseStandby(server);
+    // This stands in for a worker in another process.
+    const complete = `update holdfast_guard.jobs set state = 'completed', result = '"paid"'`;
+    await whileCancellingWaits(server, pool.query(complete));
+    expect(await Promise.race([call, pause(3_000, 'still waiting')])).toBe('still waiting');
+    await restoreStandby();
+    expect(await call).toBe('paid');
+  });
+
+  it("a callback that may not run again doesn't, even if its commit is lost after it was seen", async () => {
+    const { server, pool, holdfast, restoreStandby, findWaiting, cancelWait } = await start();
+    await loseStandby(server);
+    let runs = 0;
+    const callback = (tx: pg.PoolClient) => insertOrder(tx).then(() => ++runs);
+    const call = holdfast.withIdempotencyKey('a', callback, { retryTransaction: false });
+    const rejection = expect(call).rejects.toThrow('retryTransaction');
+    await cancelWait();
+    const isReading = async () =>
+      (await pool.query('table orders')).rowCount === 1 && (await findWaiting()).length > 0;
+    await eventually(isReading, 'a read that waits');
+    // To the call, this looks like a failover to a standby that lacks the row.
+    await server.psql(
+      'set synchronous_commit = local; delete from holdfast_guard.idempotency_keys',
+    );
+    await cancelWait();
+    await restoreStandby();
+    await rejection;
+    expect(runs).toBe(1);
+  });
+
+  it("enqueues that time out don't use up the server's connections", async () => {
+    const { server, holdfast, findWaiting } = await start();
+    const emails = holdfast.defineJob('email', () => {}, { worker: false });
+    await emails.enqueue(undefined);
+    await loseStandby(server);
+    for (let i = 0; i < 16; i++)
+      await expect(emails.enqueue(undefined, { waitTimeout: '300ms' })).rejects.toThrow();
+    // The first one, and one for each row of the barrier.
+    expect((await findWaiting()).length).toBeLessThanOrEqual(9);
+  });
+
+  it("forceRelease doesn't interrupt a holder's wait", async () => {
+    const { server, pool, restoreStandby, findWaiting } = await start();
+    await using holdfast = await createHoldfast(pool, { namespace: 'own/' });
+    await holdfast.withLock('a', () => {});
+    await loseStandby(server);
+    const holder = holdfast.withLock('a', insertOrder);
+    await eventually(async () => (await findWaiting()).length > 0, 'a commit that waits');
+    await holdfast.locks.forceRelease('a', { reason: 'test', waitTimeout: '1s' }).catch(() => {});
+    const visible = (await pool.query('table orders')).rowCount;
+    await restoreStandby();
+    expect([visible, await holder]).toEqual([0, 'inserted']);
   });
 
   it("a newer holder doesn't interrupt an older holder's wait", async () => {

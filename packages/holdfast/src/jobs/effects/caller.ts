@@ -82,7 +82,7 @@ export class Caller {
       const saving = outcome.then((known) => this.#saveOutcome(intent, known));
       saving.catch(() => {});
       if (await shutdown.calls.run(() => isInTime)) return await this.#awaitSave(saving);
-      return await this.#tables.read('effects', key, limits);
+      return await this.#tables.readConfirmed('effects', key, limits);
     };
     const calling = shutdown.effects.run(intendAndCall);
     const row = abortable(calling, limits.signal);
@@ -163,7 +163,8 @@ export class Caller {
         via,
       });
       mayBeWritten = true;
-      const row = count === 1 ? intent.row : await this.#tables.read('effects', key, limits);
+      const row =
+        count === 1 ? intent.row : await this.#tables.readConfirmed('effects', key, limits);
       attempt?.confirm(current!.length > 0);
       return { row, isOwn: row?.call_id === intent.row.call_id && row.state === 'called' };
     } catch (error) {

@@ -83,7 +83,7 @@ export function operateEffects(tables: Tables): Effects {
       // After a lost answer, the change may be this very decision.
       const outcome = await tables.retry(limits, async (left, last) => {
         if ((await tables.send([next.statement], left))[0] === 1) return undefined;
-        const newest = await tables.read('effects', row.key, left);
+        const newest = await tables.readConfirmed('effects', row.key, left);
         return newest?.version === next.row.version ? undefined : (last?.outcome ?? 'rejected');
       });
       if (outcome) throw new HoldfastError('conflict', changed, { outcome });

@@ -231,7 +231,7 @@ async function decideJob(
   limits: Limits,
 ): Promise<void> {
   for (;;) {
-    const row = await tables.read('jobs', tables.keyOfJob(job.name, job.id), limits);
+    const row = await tables.readConfirmed('jobs', tables.keyOfJob(job.name, job.id), limits);
     if (!row || tables.hasExpired(row))
       throw new HoldfastError('not-found', `there is no job "${job.name}" "${job.id}"`);
     if (row.state === 'completed' || row.state === 'skipped')

@@ -142,7 +142,7 @@ export class Results {
 
   async #poll(): Promise<number | undefined> {
     for (const keys of inBatches(this.listKeys())) {
-      const read = select('jobs', { columns: COLUMNS, where: { key: keys } });
+      const read = select('jobs', { columns: COLUMNS, where: { key: keys }, isConfirmed: true });
       const [rows] = await this.#tables.send([read], { via: this.#chooseConnection() });
       const found = new Map(rows.map((row) => [row.key, row]));
       const holders = await this.#readHolders(rows.filter(({ state }) => state === 'queued'));

@@ -74,6 +74,8 @@ declare
   held record := holdfast.find_transaction(hold ->> 'name');
 begin
   if held.id is distinct from (hold -> 'generation')::bigint then return false; end if;
+  -- It has committed already. Interrupting its wait for the standby would make rows visible that a failover could lose.
+  if exists (select from pg_stat_get_activity(held.pid) where wait_event = 'SyncRep') then return false; end if;
   return pg_terminate_backend(held.pid);
 end $$;
 

@@ -118,6 +118,23 @@ create table holdfast_guard.idempotency_keys (
 );
 create index on holdfast_guard.idempotency_keys (expires_at);
 
+create table holdfast_guard.barrier (slot integer primary key);
+
+-- Returns `value` after making this transaction's commit wait for the synchronous standby, if there is one. A commit whose own
+-- wait was interrupted is visible even though a failover would lose it. The standby applies commits in order, so once it confirms
+-- this one, it also has everything that this transaction has read.
+-- A connection keeps waiting after its client has given up. Because there are only eight rows, at most eight connections pile up
+-- here while the standby is down, and the other callers get a lock timeout.
+create function holdfast_guard.confirm(value json) returns json
+language plpgsql strict security definer set search_path = pg_catalog, pg_temp as $body$
+begin
+  if current_setting('synchronous_standby_names') <> '' and not current_setting('transaction_read_only')::boolean then
+    insert into holdfast_guard.barrier values (pg_backend_pid() % 8) on conflict (slot) do update set slot = excluded.slot;
+  end if;
+  return value;
+end
+$body$;
+
 -- Begins a transaction that shows no grant.
 create function holdfast_guard.begin_callback(idle_ms integer) returns text
 language plpgsql security definer set search_path = pg_catalog, pg_temp as $body$
