@@ -144,6 +144,8 @@ describe.skipIf(!hasPostgres)('while the synchronous standby is down', () => {
     const { server, pool, restoreStandby, findWaiting } = await start();
     await using holdfast = await createHoldfast(pool, { namespace: 'own/' });
     await holdfast.withLock('a', () => {});
+    // The client's first lock opens its session, which would have to wait for the standby too.
+    await (await holdfast.locks.acquire('other')).release();
     await loseStandby(server);
     const holder = holdfast.withLock('a', insertOrder);
     await eventually(async () => (await findWaiting()).length > 0, 'a commit that waits');
