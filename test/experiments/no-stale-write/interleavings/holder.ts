@@ -21,7 +21,7 @@ let beforeFence = async (): Promise<void> => {};
 /** Its grants always claim to be held, so that only the resource can refuse them. */
 const unaware = {
   reportRejection() {},
-  lock: () => ({
+  createLock: () => ({
     use: (work: (grant: object, begin: () => void) => Promise<unknown>) =>
       locks.createLock(LOCK).use(async (grant, begin) => {
         const held = { ...grant.toJSON(), ensureHeld() {}, signal: new AbortController().signal };
