@@ -98,7 +98,7 @@ export interface Holdfast<Tx>
 
 const FENCE_OPTIONS = { lock: 'string', waitTimeout: true, signal: true } as const;
 
-/** The caller has checked the options. Errors: `backend-mismatch`, and those of `connect` and of the dialect. @internal */
+/** The caller has checked the options. Errors: `backend-mismatch`, and whatever `connect` or the dialect throws. @internal */
 export async function openHoldfast<Tx>(
   source: DialectSource,
   options: HoldfastOptions,
