@@ -124,7 +124,7 @@ class LockApi {
         (limit) => renew(this.#context, { ...handle, record }, limit),
         signal,
       ),
-      grant: { lock, token, holder, sessionId, backendId },
+      grant: { lock, token, holder, generation: 0, sessionId, backendId },
     };
   }
 
