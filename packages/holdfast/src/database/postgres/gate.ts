@@ -187,7 +187,7 @@ export class StatementGate implements TransactionDriver {
     if (state === STATES.idleTimeout) return idleError(error, plan);
     if (phase === 'committing') return commitError(error);
     const isEndedByServer = state.startsWith('57P');
-    // The last message of a server process can arrive long before the end of its connection. The rollback then gets no response.
+    // The last message of a server process can arrive long before the end of its connection. The rollback then never returns.
     const hasBackendEnded = isAborted && isEndedByServer;
     if (!this.#isLost && !hasBackendEnded) return error;
     // PgBouncer and some clients drop the reason for which the database has closed the connection.
