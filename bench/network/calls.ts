@@ -76,8 +76,8 @@ export const CALLS: Readonly<Record<string, Call>> = {
     ours: { open: withLockOnMysql, roundTrips: 10 },
     peer: { name: 'get_lock', open: getLock, roundTrips: 6 },
   },
-  once: {
-    title: 'once on PostgreSQL',
+  idempotent: {
+    title: 'idempotent transaction on PostgreSQL',
     servers: ['PostgreSQL'],
     ours: {
       open: guarded(
@@ -85,7 +85,7 @@ export const CALLS: Readonly<Record<string, Call>> = {
       ),
       roundTrips: 4,
     },
-    peer: { name: BY_HAND, open: onceByHand, roundTrips: 6 },
+    peer: { name: BY_HAND, open: idempotentByHand, roundTrips: 6 },
     rateMin: 0.8,
   },
   effect: {
@@ -183,7 +183,7 @@ function jobByHand(commits: number): Side['open'] {
   };
 }
 
-function onceByHand(setting: Setting): Run {
+function idempotentByHand(setting: Setting): Run {
   const pool = openPostgres(setting);
   return (name) =>
     transact(pool, async (tx) => {
