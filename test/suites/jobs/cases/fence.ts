@@ -244,7 +244,7 @@ export const FENCE_CASES: Case[] = [
       );
       await expectRows('once', 'page', 'store', 'end');
     },
-    async 'a once that is aborted before it has confirmed its commit has an unknown outcome'({
+    async 'withIdempotencyKey has an unknown outcome if it is aborted before confirming its commit'({
       openBehindProxy,
       writing,
       expectRows,

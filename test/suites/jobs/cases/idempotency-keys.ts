@@ -171,7 +171,7 @@ export const IDEMPOTENCY_CASES: Case[] = [
       await call;
       assert.equal(await holdfast.withIdempotencyKey('a', () => 2), 2);
     },
-    async 'a once that awaits its own id fails'({ holdfast }) {
+    async 'withIdempotencyKey fails if its callback awaits the same key'({ holdfast }) {
       await fails(
         holdfast.withIdempotencyKey('a', async () => await holdfast.withIdempotencyKey('a', fail)),
         'deadlock',

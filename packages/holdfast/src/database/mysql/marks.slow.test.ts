@@ -83,7 +83,7 @@ describe.skipIf(lacking)('other locks and ids are not blocked', () => {
     await expect(holdfast.fence(old, { lock })).rejects.toMatchObject({ code: 'stale-token' });
   });
 
-  it('by a caller of once that has waited for another, which was rolled back', async () => {
+  it('by a withIdempotencyKey call that waited for another one, which was rolled back', async () => {
     const { holdfast, useOthers } = await openEmpty();
     const racer = await guardPool();
     let racing: Promise<unknown> | undefined;

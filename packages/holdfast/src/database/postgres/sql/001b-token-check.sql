@@ -4,7 +4,7 @@
 --   1214, of the name:  shared under a lease, and exclusive for a transaction lock
 --   1216, of the mark:  shared for a reader, and otherwise exclusive
 --   1217 and 1218:  shared. They only tell others which holder this is; see show_holder.
---   1219, of the tag of a job, an effect or a once:  exclusive
+--   1219, of the tag of a job, an effect, or an idempotency key:  exclusive
 --   1220, of a follower:  shared for its transactions, and exclusive for the holder that replaces it
 
 -- Identifies the present transaction for cancel_statement.
