@@ -5,7 +5,7 @@ import { SOURCE_FLAGS } from './scripts/source.mjs';
 /** These take longest, mostly because they wait. A new clone would start some of them last, alone. */
 const FIRST = [
   /(console|locks.run)\.slow\.test\.ts$/,
-  /(primitives|conformance|conformance-file|postgres.backend|examples|demo|fuzz)(\.slow)?\.test\.ts$/,
+  /(primitives|conformance|conformance-file|postgres.backend|examples|fuzz)(\.slow)?\.test\.ts$/,
   /etcd.channel\.slow\.test\.ts$/,
   /(postgres|postgres.(transaction|with-lock))\.test\.ts$/,
   /./,

@@ -7,7 +7,7 @@ import { reportInterface } from './interface.mjs';
 import { build } from './packed.mjs';
 import { ensureInstalled } from './setup.mjs';
 
-ensureInstalled();
+await ensureInstalled();
 let error = await build();
 if (process.argv.includes('--interface')) error ??= await reportInterface({ shouldWrite: true });
 if (error !== undefined) {

@@ -1,1 +1,1 @@
-export function buildConsole(): Promise<string | undefined>;
+export function buildConsole(to?: string): Promise<string | undefined>;

@@ -7,27 +7,26 @@ import { join } from 'node:path';
 import { tool } from './tool.mjs';
 
 const FROM = 'packages/console/src';
-const TO = 'packages/console/dist';
 
 /** Resolves with undefined, or with the error output. */
-export async function buildConsole() {
+export async function buildConsole(to = 'packages/console/dist') {
   const error =
-    (await bundle('main.tsx', 'console.js', 'esm')) ??
-    (await bundle('simulator/main.tsx', 'simulator/simulator.js', 'iife')) ??
-    (await bundle('simulator/worker.ts', 'simulator/worker.js', 'iife')) ??
-    (await bundle('simulator/simulator.css', 'simulator/simulator.css'));
+    (await bundle('main.tsx', join(to, 'console.js'), 'esm')) ??
+    (await bundle('simulator/main.tsx', join(to, 'simulator/simulator.js'), 'iife')) ??
+    (await bundle('simulator/worker.ts', join(to, 'simulator/worker.js'), 'iife')) ??
+    (await bundle('simulator/simulator.css', join(to, 'simulator/simulator.css')));
   if (error !== undefined) return error;
   for (const name of ['index.html', 'console.css', 'icon.svg', 'simulator/index.html']) {
-    cpSync(join(FROM, name), join(TO, name));
+    cpSync(join(FROM, name), join(to, name));
   }
-  cpSync(join(FROM, 'icon.svg'), join(TO, 'simulator', 'icon.svg'));
+  cpSync(join(FROM, 'icon.svg'), join(to, 'simulator', 'icon.svg'));
 }
 
 function bundle(from, to, format) {
   return tool(
     'esbuild',
     join(FROM, from),
-    `--outfile=${join(TO, to)}`,
+    `--outfile=${to}`,
     ...['--bundle', '--minify', '--log-level=warning', '--jsx=automatic'],
     // The console uses pure parts of the packages. Their entry points also name code for Node.js, which the bundler drops.
     ...[

@@ -6,7 +6,7 @@ import { compile } from './compile.mjs';
 import { ensureInstalled } from './setup.mjs';
 import { runNode, runSource } from './source.mjs';
 
-ensureInstalled();
+await ensureInstalled();
 const args = process.argv.slice(2);
 process.exitCode = await (args[0] === 'bench'
   ? runNode([await compile(), ...args])

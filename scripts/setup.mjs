@@ -3,7 +3,8 @@
  * clone.
  */
 
-import { spawnSync } from 'node:child_process';
+import { spawn } from 'node:child_process';
+import { once } from 'node:events';
 import {
   cpSync,
   existsSync,
@@ -19,32 +20,43 @@ import { PUBLISHED } from './workspaces.mjs';
 const INSTALLED = 'node_modules/.package-lock.json';
 const NODE_MIN = [20, 19];
 const INSTALL_MS_MAX = 600_000;
-/** Beside the dependencies: the compiler, what is bundled, and the optional peers that commands load. */
-const FOR_RUNNING = ['esbuild', 'croner', 'preact', '@preact/signals', 'pg', 'ioredis'];
+const PROGRESS_EVERY_MS = 3_000;
+/** What `npm start` needs besides the library's dependencies: the compiler, bundled code, optional peers, and the demo's database. */
+const FOR_RUNNING = [
+  'esbuild',
+  'croner',
+  'preact',
+  '@preact/signals',
+  'pg',
+  'ioredis',
+  '@electric-sql/pglite',
+  '@electric-sql/pglite-socket',
+];
 
 const readJson = (file) => JSON.parse(readFileSync(file, 'utf8'));
 
-export function ensureInstalled() {
+export async function ensureInstalled() {
   checkNode();
   const { packages } = readJson('package-lock.json');
   // Optional packages may be missing, because they may be for other platforms.
   const paths = Object.keys(packages).filter((path) => path !== '' && !packages[path].optional);
   if (areCurrent(paths)) return;
-  console.error(`installing the tools for building and testing (${paths.length} packages) …`);
-  npm('ci', '.');
+  console.error('Installing the tools for building and testing…');
+  await npm('ci', '.', paths);
 }
 
 /** Installs only what `npm start` needs, in the versions of the lock file. */
-export function ensureRunnable() {
+export async function ensureRunnable() {
   // A developer keeps the other tools.
-  if (existsSync('node_modules/vitest')) return ensureInstalled();
+  if (existsSync('node_modules/vitest')) return await ensureInstalled();
   checkNode();
   const { devDependencies, workspaces } = readJson('package.json');
   const dependencies = Object.assign({}, ...PUBLISHED.map(({ manifest }) => manifest.dependencies));
   for (const name of FOR_RUNNING) dependencies[name] = devDependencies[name];
   const names = Object.keys(dependencies);
-  if (areCurrent(names.map((name) => `node_modules/${name}`))) return;
-  console.error(`installing ${names.join(', ')} …`);
+  const paths = names.map((name) => `node_modules/${name}`);
+  if (areCurrent(paths)) return;
+  console.error(`Installing ${names.join(', ')}…`);
   // npm cannot install a part of a project, so this part becomes a project of its own.
   const project = join('.cache', 'start');
   cpSync('package-lock.json', join(project, 'package-lock.json'));
@@ -53,7 +65,7 @@ export function ensureRunnable() {
     const manifest = join('packages', name, 'package.json');
     cpSync(manifest, join(project, manifest));
   }
-  npm('install', project);
+  await npm('install', project, paths);
   rmSync('node_modules', { recursive: true, force: true });
   renameSync(join(project, 'node_modules'), 'node_modules');
 }
@@ -65,17 +77,33 @@ function checkNode() {
   }
 }
 
-function npm(verb, cwd) {
-  // No install script of a dependency is needed; see docs/adr/0004-toolchain.md.
-  const options = ['--ignore-scripts', '--no-audit', '--no-fund', '--loglevel=error', '--progress'];
+/** Runs npm, and reports how many of the packages at `paths` have arrived. npm's own spinner only shows in a terminal, and doesn't count. */
+async function npm(verb, cwd, paths) {
+  // No dependency needs its install script. See docs/adr/0004-toolchain.md.
+  const options = [
+    '--ignore-scripts',
+    '--no-audit',
+    '--no-fund',
+    '--loglevel=error',
+    '--no-progress',
+  ];
   // Standard output belongs to the command that follows.
-  const { status } = spawnSync('npm', [verb, ...options], {
+  const child = spawn('npm', [verb, ...options], {
     cwd,
     stdio: ['ignore', 2, 2],
     timeout: INSTALL_MS_MAX,
     shell: process.platform === 'win32',
   });
-  if (status !== 0) stop(`npm ${verb} failed, see above; check that the npm registry is reachable`);
+  const progress = setInterval(() => {
+    const { length } = paths.filter((path) => existsSync(join(cwd, path, 'package.json')));
+    console.error(
+      `  ${length} of ${paths.length} packages after ${Math.round(process.uptime())} s`,
+    );
+  }, PROGRESS_EVERY_MS);
+  const [status] = await once(child, 'exit');
+  clearInterval(progress);
+  if (status !== 0)
+    stop(`npm ${verb} failed (see above). Check that the npm registry is reachable.`);
 }
 
 function areCurrent(paths) {

@@ -2,5 +2,5 @@
 import { ensureInstalled } from './setup.mjs';
 import { runSource } from './source.mjs';
 
-ensureInstalled();
+await ensureInstalled();
 process.exitCode = await runSource('scripts/site/main.ts', process.argv.slice(2));

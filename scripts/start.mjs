@@ -1,20 +1,41 @@
 /**
- * `npm start [-- COMMAND OPTIONS]`: runs `holdfast` from the sources. The default command is
- * `demo`: a server in memory, whose console can start the demonstration.
+ * `npm start [-- --port N]` runs the demo, and `npm start -- COMMAND` runs the `holdfast` command from its sources. Both
+ * install what they need first.
  */
 import { buildConsole } from './console.mjs';
+import { startDemo } from './demo.mjs';
 import { ensureRunnable } from './setup.mjs';
 import { runSource } from './source.mjs';
 
-ensureRunnable();
+await ensureRunnable();
 const args = process.argv.slice(2);
-if (!/^\w/.test(args[0] ?? '')) args.unshift('demo');
-if (['demo', 'server', 'console'].includes(args[0])) {
-  console.error('building the console …');
-  const error = await buildConsole();
-  if (error !== undefined)
-    console.error(`starting without the web console, whose build failed: ${error}`);
+if (args.length === 0 || args[0].startsWith('--port')) await runDemo();
+else process.exitCode = await runCommand();
+
+async function runDemo() {
+  try {
+    await startDemo(args.length === 0 ? undefined : parsePort());
+    process.exit(0);
+  } catch (error) {
+    console.error(error.message);
+    process.exit(1);
+  }
 }
-process.env.HOLDFAST_PROGRAM = 'npm start --';
-console.error('In this clone, write "npm start --" in place of "holdfast".');
-process.exitCode = await runSource('packages/holdfast/src/cli/main.ts', args);
+
+function parsePort() {
+  const port = Number(/^--port[ =](\d+)$/.exec(args.join(' '))?.[1]);
+  if (port <= 65_535) return port;
+  throw new Error('Pass a port from 0 to 65535, for example: npm start -- --port 8080');
+}
+
+async function runCommand() {
+  if (['server', 'console'].includes(args[0])) {
+    console.error('Building the console…');
+    const error = await buildConsole();
+    if (error !== undefined)
+      console.error(`Starting without the web console, because it failed to build: ${error}`);
+  }
+  process.env.HOLDFAST_PROGRAM = 'npm start --';
+  console.error('In this clone, write "npm start --" in place of "holdfast".');
+  return await runSource('packages/holdfast/src/cli/main.ts', args);
+}

@@ -35,7 +35,7 @@ const isAll = args.includes('--all');
 const onlyPackage = args.find((arg) => arg.startsWith('--package='))?.split('=')[1];
 const { quick, slow } = JSON.parse(readFileSync('scripts/packages-needed.json', 'utf8'));
 
-ensureInstalled();
+await ensureInstalled();
 const { parseCLI } = await import('vitest/node');
 const isQuick = !isAll && parseCLI(['vitest', 'run', ...forVitest]).filter.length === 0;
 install(isAll ? { ...quick, ...slow } : quick);

@@ -24,7 +24,6 @@ const GROUPS = ['lock', 'server', 'store', 'kv'];
 const TESTED_ELSEWHERE = [
   'migrate',
   'server run',
-  'demo',
   'console',
   'api',
   'guard',
@@ -173,7 +172,6 @@ test('each command that prints data can print JSON', () => {
     'lead',
     'migrate',
     'server run',
-    'demo',
     'console',
     'api',
     'guard',

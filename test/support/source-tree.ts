@@ -7,7 +7,7 @@ import { existsSync, readdirSync, readFileSync } from 'node:fs';
 import { join, posix } from 'node:path';
 import { LIBRARY } from '../../scripts/workspaces.mjs';
 
-const FOLDERS = ['packages', 'test', 'scripts', 'bench', 'examples'] as const;
+const FOLDERS = ['packages', 'test', 'scripts', 'bench', 'examples', 'demo'] as const;
 
 export interface SourceFile {
   readonly path: string;

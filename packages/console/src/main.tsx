@@ -1,8 +1,7 @@
 /** The entry point of the console: the header, the selected page, and the polling behind them. */
 import { computed, effect } from '@preact/signals';
 import { type JSX, render } from 'preact';
-import { useAction } from './actions.tsx';
-import { about, act, actionCount, isServer, namespace, read } from './api.ts';
+import { about, actionCount, isServer, namespace } from './api.ts';
 import { startClock, visible } from './clock.ts';
 import { pollLeases } from './leases.ts';
 import { linkTo, route, setPrefix } from './navigation.ts';
@@ -117,37 +116,12 @@ function Frame(): JSX.Element {
           </button>
         )}
       </header>
-      <DemoButtons />
       <main key={`${formatRoute(route.value)} ${count}`}>
         <Notices />
         {loginRequired.value ? <SignIn /> : about.value && <View />}
       </main>
     </>
   );
-}
-
-function DemoButtons(): JSX.Element | null {
-  const [outcome, start] = useAction();
-  if (!about.value?.demoButtons.length) return null;
-  return (
-    <aside class="tools demo">
-      {about.value.demoButtons.map((name) => (
-        <button type="button" key={name} onClick={() => void start(() => pressDemoButton(name))}>
-          {name}
-        </button>
-      ))}
-      <output>{outcome}</output>
-    </aside>
-  );
-}
-
-async function pressDemoButton(name: string): Promise<string> {
-  try {
-    return String(await act('demo', { name }));
-  } finally {
-    // The start replaces the buttons. It may also have happened in another tab.
-    about.value = await read('about', {});
-  }
 }
 
 /** Says what the pages cannot know. A server refuses a range that exceeds the rights of its user. */

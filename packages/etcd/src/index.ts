@@ -13,7 +13,6 @@ export const commandLine: EtcdCommandLine = {
     user: () => import('./cli/accounts/user.ts'),
     role: () => import('./cli/accounts/role.ts'),
     tenant: () => import('./cli/accounts/tenant.ts'),
-    demo: () => import('./cli/demo.ts'),
   },
   loadStores: () => import('./cli/stores.ts'),
 };

@@ -102,7 +102,6 @@ export {
 export { SIGNER_KEY } from './model/signer-key.ts';
 export { SIGNING_KEYS_PATH, writeSigningKeys } from './model/signing-keys.ts';
 export { VERSION } from './model/version.ts';
-export type { DemoButtons } from './operator/console/call.ts';
 export { CONSOLE_HEADER } from './operator/console/protocol.ts';
 export { consoleSite } from './operator/console/site.ts';
 export { findStores } from './operator/stores.ts';

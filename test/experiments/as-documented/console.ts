@@ -21,22 +21,15 @@ import type { Context, Experiment } from '../../../scripts/experiment.ts';
 import { waitUntilStored } from '../../support/schedules.ts';
 import { eventually } from '../../support/waiting.ts';
 import { withBackend } from '../support/backends.ts';
+import { findFaults, inspectView } from './console/accessibility.ts';
 import { CUSTOMERS, startBilling } from './console/billing.ts';
-import {
-  DESKTOP,
-  listen,
-  MOUNT,
-  openBrowser,
-  openClient,
-  startConsole,
-} from './console/browser.ts';
+import { listen, MOUNT, openBrowser, openClient, startConsole } from './console/browser.ts';
 import { FRAMEWORKS, LOGIN } from './console/frameworks.ts';
 import { EU, EXPECTED, startWorkload } from './console/workload.ts';
 
 const NAMED_MS_MAX = 10_000;
 /** Longer than it takes to find a deadlock or a hot lock. */
 const HEALTHY_MS = 7_000;
-const PHONE = { width: 390, height: 800 };
 /** Each with an element that shows that its data has come. */
 const VIEWS = {
   overview: '.cycle',
@@ -59,7 +52,6 @@ const AFTER_KILL = {
   'effect-in-doubt': /the effect "charge.2026-12.customer-/,
 };
 const RECEIPT = 'receipt-7731';
-const OVERFLOWS = `[...document.querySelectorAll('html, nav, main, .rows, .queue, .wraps .row > span')].some((part) => part.scrollWidth > part.clientWidth)`;
 
 interface Trial extends Context {
   readonly page: Page;
@@ -275,32 +267,6 @@ async function checkViews(trial: Trial): Promise<void> {
   );
 }
 
-/** Returns the faults of the present view in each size and color scheme. */
-async function inspectView({ page, options }: Trial, view: string): Promise<string[]> {
-  const faults: string[] = [];
-  for (const size of [PHONE, DESKTOP]) {
-    await page.setViewportSize(size);
-    for (const colorScheme of ['dark', 'light'] as const) {
-      await page.emulateMedia({ colorScheme });
-      const name = `${size.width}-${colorScheme}-${view}`;
-      faults.push(...(await findFaults(page)).map((fault) => `${name}: ${fault}`));
-      if (options.screenshots)
-        await page.screenshot({ path: `${options.screenshots}/${name}.png` });
-    }
-  }
-  return faults;
-}
-
-async function findFaults(page: Page): Promise<string[]> {
-  const violations = await page.evaluate<axe.Result[]>(
-    `axe.run({ resultTypes: ['violations'], preload: false }).then((all) => all.violations)`,
-  );
-  return violations
-    .filter(({ impact }) => impact === 'serious' || impact === 'critical')
-    .map(({ id, nodes }) => `${id} ${nodes[0]?.html}`)
-    .concat((await page.evaluate(OVERFLOWS)) ? 'wider than the screen' : []);
-}
-
 async function attackMounted(trial: Trial): Promise<void> {
   const { page, url, part, check } = trial;
   const locks = await openClient(trial, url, { ttl: '10m' });
@@ -351,7 +317,7 @@ async function sendEverything(address: string, token: number): Promise<void> {
     extra: 'true',
     allowActions: 'true',
   };
-  const actions = ['break', 'resume', 'run', 'pause', 'demo', '__proto__', 'about&api=break'];
+  const actions = ['break', 'resume', 'run', 'pause', '__proto__', 'about&api=break'];
   const reads = ['overview', 'queue', 'schedules', 'runs', 'may-change'];
   const disguises = [
     {},

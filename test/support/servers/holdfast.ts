@@ -28,8 +28,6 @@ export function holdfast(
   const child = spawn(process.execPath, [...nodeArgs, MAIN, ...args], {
     cwd: ROOT,
     stdio: ['ignore', 'ignore', log],
-    // The demo resumes its whole process group, which must not include what other tests have paused.
-    detached: args[0] === 'demo',
   });
   let errors = '';
   child.stderr?.on('data', (chunk: Buffer) => {

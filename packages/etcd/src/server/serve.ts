@@ -11,7 +11,7 @@ import { setImmediate as nextTurn } from 'node:timers/promises';
 import type { TlsOptions } from 'node:tls';
 import { type Clock, HoldfastError, type Tracer } from 'holdfast';
 import { invalidArgument, systemClock } from 'holdfast/backend';
-import { type DemoButtons, sleep, VERSION } from 'holdfast/internal';
+import { sleep, VERSION } from 'holdfast/internal';
 import type { GrpcServer } from '../wire/net/server/grpc-server.ts';
 import { DEFAULT_CONNECTIONS, type Http2Server, listen } from '../wire/net/server/server.ts';
 import { StoredAuthTokens } from './access/stored-tokens.ts';
@@ -44,8 +44,6 @@ export interface ServeOptions extends ServiceOptions {
   readonly tls?: TlsOptions | undefined;
   /** Serve health and metrics on a separate port without TLS. */
   readonly probes?: ProbesOptions | undefined;
-  /** Shown in the console of `holdfast demo`. */
-  readonly demoButtons?: DemoButtons | undefined;
   /** Use the common names of verified client certificates as user names. */
   readonly certificateUsers?: boolean | undefined;
   /** @default signed tokens, with keys in the store */
@@ -367,7 +365,6 @@ class Running implements RunningServer {
       backend: this.backend,
       gateway,
       metrics: this.metrics,
-      demoButtons: this.#options.demoButtons,
       hostNames: hostNames(this.#options),
       isHostTrusted: path !== undefined || this.#options.tls !== undefined,
     });

@@ -6,7 +6,7 @@ import { Command } from './command.ts';
 /** The commands in each optional package. */
 interface CommandNames {
   '@holdfast/byzantine': 'witness';
-  '@holdfast/etcd': 'run' | 'user' | 'role' | 'tenant' | 'demo';
+  '@holdfast/etcd': 'run' | 'user' | 'role' | 'tenant';
 }
 
 export interface CommandLine<Package extends keyof CommandNames> {

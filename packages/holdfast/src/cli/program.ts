@@ -53,7 +53,6 @@ const COMMANDS: Commands = {
   guard: () => import('./guards/guard.ts'),
   migrate: () => import('./guards/migrate.ts'),
   api: () => import('./locks/api.ts'),
-  demo: () => loadCommand('@holdfast/etcd', 'demo'),
   simulator: () => import('./simulator.ts'),
   completion: () => import('./completion.ts'),
 };

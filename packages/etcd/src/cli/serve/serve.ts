@@ -213,7 +213,7 @@ function isOn(name: string, value: string): boolean {
   throw invalidArgument(`the setting for --${name} is true or false, not ${value}`);
 }
 
-export function listenOn(value: string | undefined): NonNullable<ServeOptions['listen']> {
+function listenOn(value: string | undefined): NonNullable<ServeOptions['listen']> {
   if (value?.startsWith('unix:')) return { path: value.slice('unix:'.length) };
   return value === undefined ? {} : hostAndPort('listen', value);
 }

@@ -1,25 +1,13 @@
 /** Serves the console with the permissions of the user who sends the request. */
 
 import { type Clock, HoldfastError, LockClient } from 'holdfast';
-import {
-  CONSOLE_HEADER,
-  consoleSite,
-  type DemoButtons,
-  EMPTY,
-  findStores,
-  utf8,
-} from 'holdfast/internal';
+import { CONSOLE_HEADER, consoleSite, EMPTY, findStores, utf8 } from 'holdfast/internal';
 import { etcdBackend } from '../../backend/backend.ts';
 import type { Kv } from '../../kv/contract.ts';
 import { type Exchange, type Page, page, respond } from './exchange.ts';
 
 const PATH = '/console/';
 const METHODS = ['GET', 'HEAD', 'POST'];
-
-interface ConsoleOptions {
-  readonly clock: Clock;
-  readonly demoButtons: DemoButtons | undefined;
-}
 
 export function isConsolePath(path: string): boolean {
   return /^\/console(\/[\w-]+)*(\/|\.\w+)?$/.test(path);
@@ -34,11 +22,7 @@ export function redirectToConsole(): Page {
 }
 
 /** `kv` is the store as this user sees it. */
-export async function serveConsole(
-  exchange: Exchange,
-  kv: Kv,
-  { clock, demoButtons }: ConsoleOptions,
-): Promise<void> {
+export async function serveConsole(exchange: Exchange, kv: Kv, clock: Clock): Promise<void> {
   if (!METHODS.includes(exchange.method))
     return respond(exchange, page(405, 'text/plain', 'Method Not Allowed\n'));
   await using backend = etcdBackend(kv, { clock });
@@ -56,7 +40,6 @@ export async function serveConsole(
       return findStores(locks);
     },
     about: { isServer: true, label: exchange.header('host') ?? 'server' },
-    demoButtons,
     mayChange: (key) => mayWrite(kv, key),
   });
   const response = await handle(toRequest(exchange)).finally(() => locks?.close());

@@ -5,13 +5,7 @@
 
 import { isIP } from 'node:net';
 import { type Clock, HoldfastError } from 'holdfast';
-import {
-  abortAfter,
-  abortable,
-  type DemoButtons,
-  deferred,
-  SIGNING_KEYS_PATH,
-} from 'holdfast/internal';
+import { abortAfter, abortable, deferred, SIGNING_KEYS_PATH } from 'holdfast/internal';
 import { queueKeyOf } from '../../wire/net/limits/client-group.ts';
 import type { Backend } from '../backend.ts';
 import type { ServerMetrics } from '../metrics/server-metrics.ts';
@@ -24,7 +18,6 @@ import type { Gateway } from './gateway.ts';
 import { isLockPath, serveLocks } from './locks.ts';
 
 export interface EndpointOptions {
-  readonly demoButtons?: DemoButtons | undefined;
   readonly clock: Clock;
   readonly backend: Backend;
   readonly gateway: Gateway;
@@ -128,10 +121,11 @@ export class Endpoints {
     if (rpc) return gateway.serve(rpc, exchange);
     if (isLockPath(path)) return serveLocks(exchange, gateway, backend);
     if (isConsolePath(path))
-      return serveConsole(exchange, callerKv(gateway.callerOf(exchange), backend.kv.capabilities), {
-        clock: backend.options.clock,
-        demoButtons: this.#options.demoButtons,
-      });
+      return serveConsole(
+        exchange,
+        callerKv(gateway.callerOf(exchange), backend.kv.capabilities),
+        backend.options.clock,
+      );
     await this.#show(this.#pages, exchange, { path, query, number });
   }
 

@@ -30,11 +30,7 @@ const STREAM_MS_MAX = 60_000;
 
 const READS: ReadRoutes<Reads> = {
   ...JOB_READS,
-  about: ({ source, stores }) => ({
-    ...source.about,
-    namespace: stores.namespace,
-    demoButtons: [...(source.demoButtons?.keys() ?? [])],
-  }),
+  about: ({ source, stores }) => ({ ...source.about, namespace: stores.namespace }),
   overview: ({ stores, query }) => readOverview(stores, query.has('queues')),
   queue: (call) =>
     askBackend(call, ({ reader }, signal) =>
@@ -66,11 +62,6 @@ const ACTIONS: Readonly<Record<Action, Route>> = {
     return askBackend(call, (context, signal) =>
       breakHold(context, { ...hold, reason, by: 'the console' }, signal),
     );
-  },
-  demo({ source, name }) {
-    const press = source.demoButtons?.get(name);
-    if (press) return press();
-    throw new HoldfastError('not-found', 'this console has no such button');
   },
 };
 

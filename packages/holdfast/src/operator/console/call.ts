@@ -6,14 +6,10 @@ import type { About } from './protocol.ts';
 
 export const WAIT_MS = 10_000;
 
-/** By their labels. Each starts something, and returns a sentence on what to expect. */
-export type DemoButtons = ReadonlyMap<string, () => Promise<string>>;
-
 export interface ConsoleSource {
   /** A server makes a client for each request, with the namespace that the user has entered. */
   storesFor(namespace: string): Stores;
-  readonly about: Omit<About, 'namespace' | 'demoButtons'>;
-  readonly demoButtons?: DemoButtons | undefined;
+  readonly about: Omit<About, 'namespace'>;
   /** Whether the user may change what a server keeps under this key. */
   mayChange(key: string, request: Request): boolean | Promise<boolean>;
 }

@@ -29,7 +29,6 @@ export interface About {
   readonly label?: string | undefined;
   readonly namespace: string;
   readonly hasSimulator?: boolean;
-  readonly demoButtons: readonly string[];
 }
 
 export type RejectedWrite = Observations['rejections'][number];
@@ -99,4 +98,4 @@ export type JobAction =
   | 'resolve-effect';
 
 /** `POST ?api=NAME`. With `extra=true`, `run` may add a run. */
-export type Action = JobAction | 'run' | 'pause' | 'resume' | 'break' | 'demo';
+export type Action = JobAction | 'run' | 'pause' | 'resume' | 'break';

@@ -1,0 +1,80 @@
+/** The demo's main process. It starts a database and two workers, serves the console, and runs the stories. */
+import { fileURLToPath } from 'node:url';
+import { Child } from './child.ts';
+import { connect } from './connect.ts';
+import { findFreePort, listen } from './listen.ts';
+import { startProvider } from './provider.ts';
+import { createDemoServer } from './server.ts';
+import { Tour } from './tour.ts';
+
+const DEFAULT_PORT = 8420;
+
+/** Runs until `stopped` resolves. `port` defaults to 8420, or to any free port if that one is taken. */
+export async function runDemo(port: number | undefined, stopped: Promise<unknown>): Promise<void> {
+  const provider = await startProvider();
+  const locks = fileURLToPath(new URL('locks', import.meta.url));
+  const settings = { databasePort: await findFreePort(), locks, providerUrl: provider.url };
+  const database = new Child('database', {
+    file: new URL('database.mjs', import.meta.url),
+    settings,
+    // Optimizing all of PostgreSQL's WebAssembly would take longer than the demo's few queries ever will.
+    execArgv: ['--liftoff-only'],
+  });
+  const file = new URL('worker.mjs', import.meta.url);
+  const workers = [
+    new Child('worker-1', { file, settings }),
+    new Child('worker-2', { file, settings }),
+  ] as const;
+  const children = [database, ...workers];
+
+  async function start(): Promise<void> {
+    console.error('Starting an in-memory PostgreSQL database (PGlite)…');
+    await database.start();
+    const connection = await connect('console', settings);
+    const tour = new Tour({ ...connection, workers, provider });
+    for (const child of children) {
+      child.on('step', (report) => tour.addStep(report));
+      child.on('dead', () => {
+        const text = `The ${child.name} process died (${child.state.exit}).`;
+        console.error(text);
+        tour.interrupt(text);
+      });
+    }
+    console.error('Starting two workers…');
+    await Promise.all(workers.map((worker) => worker.start()));
+
+    const server = createDemoServer({
+      // The demo's server only accepts requests from this machine.
+      console: connection.holdfast.console({
+        path: '/',
+        authorize: () => true,
+        allowActions: true,
+        label: 'demo',
+      }),
+      readState: () => ({
+        stories: tour.stories,
+        database: database.state,
+        workers: workers.map(({ state }) => state),
+      }),
+      press: (button) => tour.press(button),
+      restartDeadWorkers() {
+        // If a worker dies again while it's starting, the panel shows that too.
+        for (const worker of workers)
+          if (worker.state.status === 'dead') worker.start().catch(() => {});
+      },
+    });
+    const bound = await listen(server, port ?? DEFAULT_PORT).catch((error) => {
+      if (port === undefined) return listen(server, 0);
+      throw new Error(`Can't listen on port ${port} (${error.code}). Pick another with --port.`);
+    });
+    console.error(`\nThe demo is running at http://127.0.0.1:${bound}/`);
+    console.error("Press Ctrl-C to stop it. It doesn't keep any data.\n");
+  }
+
+  try {
+    await Promise.race([start(), stopped]);
+    await stopped;
+  } finally {
+    await Promise.all(children.map((child) => child.kill()));
+  }
+}

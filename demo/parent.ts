@@ -1,0 +1,12 @@
+/** A child process's connection to the demo's main process. Importing it ties the child's life to its parent's. */
+import type { Report } from './protocol.ts';
+
+// The channel closes when the main process exits, even if it was killed.
+process.on('disconnect', () => process.exit());
+// Ctrl-C reaches every process in the terminal, and the main process stops its children itself.
+process.on('SIGINT', () => {});
+
+/** Resolves once the report has left this process, so that it arrives even if the process freezes next. */
+export function report(message: Report): Promise<void> {
+  return new Promise((resolve) => process.send!(message, () => resolve()));
+}

@@ -1,0 +1,45 @@
+/** Webhooks for one account run one at a time and in order, without holding up another account. */
+import { type Story, type StoryRun, until } from './story.ts';
+
+const EVENTS = [1, 2, 3, 4, 5];
+
+export const orderingKey: Story = {
+  id: 'ordering-key',
+  title: 'Jobs wait on an ordering key',
+  summary:
+    "Webhooks for the same account have to run one at a time, in order. They wait for each other even though workers are free, and another account's webhook doesn't.",
+  buttons: { 'Send a burst of webhooks': sendWebhooks },
+};
+
+async function sendWebhooks({ number, holdfast, pool, signal, say }: StoryRun): Promise<void> {
+  const webhooks = holdfast.defineJob<{ account: string; event: number }>('webhook');
+  const [busy, other] = [`account-${2 * number - 1}`, `account-${2 * number}`];
+  const events = [
+    ...EVENTS.map((event) => ({ account: busy, event })),
+    { account: other, event: 1 },
+  ];
+  await webhooks.enqueueMany(
+    events.map((payload) => ({
+      id: `${payload.account}/event-${payload.event}`,
+      orderingKey: payload.account,
+      payload,
+    })),
+  );
+  say({
+    text: `${EVENTS.length} events arrive for ${busy}, and then one for ${other}.`,
+    link: { text: 'Watch the jobs wait', href: `#/jobs?name=webhook&orderingKey=${busy}` },
+  });
+
+  const log = await until(signal, async () => {
+    const { rows } = await pool.query(
+      `select account, event from webhook_log where account in ('${busy}', '${other}') order by position`,
+    );
+    return rows.length >= events.length && rows;
+  });
+  const order = log.filter(({ account }) => account === busy).map(({ event }) => event);
+  const otherWaited = log.at(-1).account === other;
+  say({
+    text: `The events for ${busy} committed in the order ${order.join(', ')}, and ${other} ${otherWaited ? 'had to wait' : "didn't have to wait"} for them.`,
+    tone: `${order}` === `${EVENTS}` && !otherWaited ? 'good' : 'bad',
+  });
+}

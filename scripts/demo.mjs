@@ -1,0 +1,70 @@
+/**
+ * Bundles the demo into a temporary directory and runs it from there. Once it's up, it never reads the checkout
+ * again, so reinstalling `node_modules` or rebuilding the console can't break it.
+ */
+import { cpSync, mkdtempSync, rmSync } from 'node:fs';
+import { tmpdir } from 'node:os';
+import { join } from 'node:path';
+import { pathToFileURL } from 'node:url';
+import { buildConsole } from './console.mjs';
+
+/** PGlite looks for its WebAssembly next to its own code, and loads all of it at startup. */
+const keepPgliteInPlace = {
+  name: 'keep-pglite-in-place',
+  setup({ onResolve }) {
+    onResolve({ filter: /^@electric-sql\// }, ({ path }) => ({
+      path: import.meta.resolve(path),
+      external: true,
+    }));
+  },
+};
+
+/** Resolves once the demo has stopped. */
+export async function startDemo(port) {
+  const stopped = new Promise((resolve) => {
+    for (const signal of ['SIGINT', 'SIGTERM', 'SIGHUP']) process.on(signal, resolve);
+  });
+  const folder = mkdtempSync(join(tmpdir(), 'holdfast-demo-'));
+  process.on('exit', () => rmSync(folder, { recursive: true, force: true, maxRetries: 3 }));
+  console.error('Building the demo…');
+  await Promise.all([bundleDemo(folder), bundleConsole(folder)]);
+  const { runDemo } = await import(pathToFileURL(join(folder, 'main.mjs')).href);
+  await runDemo(port, stopped);
+}
+
+async function bundleDemo(outdir) {
+  // This file is loaded before esbuild has been installed.
+  const { build } = await import('esbuild');
+  await build({
+    entryPoints: ['demo/main.ts', 'demo/worker.ts', 'demo/database.ts'],
+    outdir,
+    outExtension: { '.js': '.mjs' },
+    bundle: true,
+    format: 'esm',
+    platform: 'node',
+    target: 'node20.19',
+    conditions: ['holdfast/source'],
+    plugins: [keepPgliteInPlace],
+    // `pg` is CommonJS, and requires Node's built-in modules.
+    banner: {
+      js: `const require = process.getBuiltinModule('module').createRequire(import.meta.url);`,
+    },
+  });
+  await build({
+    entryPoints: { panel: 'demo/panel/main.tsx' },
+    outdir,
+    bundle: true,
+    format: 'esm',
+    jsx: 'automatic',
+    jsxImportSource: 'preact',
+  });
+  cpSync('demo/panel/panel.css', join(outdir, 'panel.css'));
+}
+
+async function bundleConsole(folder) {
+  // When the library runs from its sources, it looks for the console's files in this package.
+  const built = join(folder, 'node_modules/@holdfast/console/dist');
+  const error = await buildConsole(built);
+  if (error !== undefined) throw new Error(`The console failed to build: ${error}`);
+  cpSync(join(built, 'simulator'), join(folder, 'simulator'), { recursive: true });
+}
