@@ -14,18 +14,31 @@ const settings = readSettings();
 const { pool, holdfast } = await connect(name, settings);
 
 async function book({ seat, order, freezes, isFenced }: Booking): Promise<void> {
-  await holdfast.locks.withLock(`seats/${seat}`, async (grant) => {
+  const lock = `seats/${seat}`;
+  await holdfast.locks.withLock(lock, async (grant) => {
     const { rowCount } = await holdfast.withFence(grant, (tx) =>
       tx.query('select from tickets where seat = $1', [seat]),
     );
     if (rowCount !== 0) return say('stale-write', `sees that seat ${seat} is already sold.`);
-    await say('stale-write', `gets the lock with token ${grant.token}. Seat ${seat} is free.`);
+    await say(
+      'stale-write',
+      `gets the lock with fencing token ${grant.token}. Seat ${seat} is free.`,
+    );
+    // Given the grant itself, Holdfast would notice the expired lease before it even asked the database. This plain copy,
+    // which is what you'd send to another service, shows that the database doesn't rely on that check.
+    const token = grant.toJSON();
     if (freezes) await freeze();
 
     const sell = (tx: pg.PoolClient) =>
       tx.query('insert into tickets values ($1, $2)', [seat, order]);
-    await (isFenced ? holdfast.withFence(grant, sell) : plainTransaction(sell));
-    await say('stale-write', `sells seat ${seat} to ${order}.`);
+    try {
+      await (isFenced ? holdfast.withFence(token, sell, { lock }) : plainTransaction(sell));
+      await say('stale-write', `sells seat ${seat} to ${order}.`);
+    } catch (error) {
+      if (!HoldfastError.is(error, 'stale-token')) throw error;
+      const text = `tries to sell the seat. The database has already seen token ${error.details.mark}, so it rejects the write.`;
+      await say('stale-write', text, { text: 'See the rejected write', href: '#/rejections' });
+    }
   });
 }
 
@@ -87,23 +100,13 @@ void holdfast.election('feed-poller').lead(async ({ signal }) => {
 });
 
 process.on('message', async (booking: Booking) => {
-  await book(booking).catch(explainFailedBooking);
+  await book(booking).catch((error) => {
+    const isLost = HoldfastError.is(error, 'lock-lost');
+    return say('stale-write', isLost ? 'finds out that it had lost the lock.' : `fails: ${error}`);
+  });
   await report({ type: 'booking-finished' });
 });
 await report({ type: 'running' });
-
-async function explainFailedBooking(error: unknown): Promise<void> {
-  const { code, message } = HoldfastError.from(error);
-  if (code === 'stale-token') {
-    const link = { text: 'See the rejected write', href: '#/rejections' };
-    return say(
-      'stale-write',
-      `tries to sell it, and the database rejects that: “${message}”`,
-      link,
-    );
-  }
-  await say('stale-write', `gets an error: “${message}”`);
-}
 
 /** Blocks the event loop like a long garbage collection pause, so that no timer fires and no lease is renewed. */
 async function freeze(): Promise<void> {

@@ -9,7 +9,7 @@ export const staleWrite: Story = {
     'A worker freezes while it holds the lock on a seat. Another worker sells the seat, and then the first one wakes up and tries to sell it too.',
   buttons: {
     'Freeze a lock holder': (run) => sellSeat(run, true),
-    'Try it without fencing': (run) => sellSeat(run, false),
+    'Without fencing': (run) => sellSeat(run, false),
   },
 };
 
@@ -29,5 +29,5 @@ async function sellSeat(run: StoryRun, isFenced: boolean): Promise<void> {
   const { rows } = await pool.query(`select order_id from tickets where seat = ${seat} order by 1`);
   const orders = rows.map((row) => row.order_id).join(' and ');
   if (rows.length === 1) say({ text: `Seat ${seat} was sold once, to ${orders}.`, tone: 'good' });
-  else say({ text: `Seat ${seat} was sold ${rows.length} times: ${orders}.`, tone: 'bad' });
+  else say({ text: `Seat ${seat} was sold ${rows.length} times.`, tone: 'bad' });
 }

@@ -58,7 +58,7 @@ export const experiment: Experiment = {
       'jobs wait on an ordering key': await sendWebhooks(visit),
       'the visitor resolves a payment': await resolvePayment(visit),
     };
-    const unfenced = await conclusion(await press(page, 'Try it without fencing'));
+    const unfenced = await conclusion(await press(page, 'Without fencing'));
     await openSimulator(visit);
     await killProcesses(visit);
 
