@@ -57,16 +57,16 @@ function Panel(): JSX.Element | null {
           {isCollapsed.value ? 'Show demo' : 'Hide'}
         </button>
       </div>
+      {isReachable.value && (
+        <ul class="demo-processes" aria-label="Processes">
+          {processes.map((process) => (
+            <Process key={process.name} {...process} />
+          ))}
+        </ul>
+      )}
       <Alert {...demo.value} />
       <div class="demo-body">
         <p>Pick a story to break something in these processes, and watch the console.</p>
-        {isReachable.value && (
-          <ul class="demo-processes" aria-label="Processes">
-            {processes.map((process) => (
-              <Process key={process.name} {...process} />
-            ))}
-          </ul>
-        )}
         {stories.map((story, index) => (
           <Story key={story.id} story={story} number={index + 1} isReady={isReady} />
         ))}
