@@ -24,7 +24,7 @@ const VARIANTS: Partial<Situation>[] = [
 ];
 
 test('advised code type-checks, and a wrong option does not', { timeout: 90_000 }, async () => {
-  const winner = { name: 'Coordinator', hasDeadline: true, waitMs: 1 };
+  const winner = { name: 'Central coordinator', hasDeadline: true, waitMs: 1 };
   const programs = RESOURCES.flatMap((resource) =>
     VARIANTS.map((variant) => makePlan({ ...USUAL, resource, ...variant }, winner).code),
   );

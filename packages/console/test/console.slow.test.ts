@@ -541,14 +541,14 @@ describe.skipIf(!installed('chromium'))('the console', () => {
     });
 
     test('plays a run of 16 members', async () => {
-      const page = await open('simulator/#/run?scenario=group&choice=Lamport&members=16');
+      const page = await open('simulator/#/run?scenario=group&variant=Lamport&members=16');
       await page.getByText('Nothing went wrong').waitFor();
       await page.getByRole('button', { name: 'Stop' }).waitFor();
     });
 
     test('recommends an algorithm for the system that a reader describes', async () => {
       const page = await open('simulator/#/advise');
-      await page.getByText('1. Coordinator with backup').waitFor();
+      await page.getByText('1. Primary-backup coordinator').waitFor();
       await page.getByText('Lamport: members still waited').waitFor();
       await page.locator('pre', { hasText: 'etcd://' }).waitFor();
       for (const fault of ['crash', 'pause', 'partition']) await page.getByLabel(fault).uncheck();
@@ -559,9 +559,9 @@ describe.skipIf(!installed('chromium'))('the console', () => {
       await page.waitForFunction((input) => input.value === '2', await members.elementHandle());
       await members.fill('9');
       await members.press('Enter');
-      await page.getByText('Build "Coordinator"').waitFor();
+      await page.getByText('Build "Central coordinator"').waitFor();
       const other = await open(`simulator/${new URL(page.url()).hash}`);
-      await other.getByText('Build "Coordinator"').waitFor();
+      await other.getByText('Build "Central coordinator"').waitFor();
     });
 
     test('compares algorithms, and fits on a phone in dark mode', async () => {
@@ -570,7 +570,7 @@ describe.skipIf(!installed('chromium'))('the console', () => {
       await page.getByRole('img', { name: '36 members: 105 messages' }).waitFor();
       // A crashed coordinator takes the lock with it, as in a run that the reader breaks.
       await page
-        .locator('tr', { hasText: 'Coordinator' })
+        .locator('tr', { hasText: 'Central coordinator' })
         .first()
         .getByText('stops in 3')
         .waitFor();

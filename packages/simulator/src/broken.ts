@@ -5,9 +5,9 @@
 import { bully } from './algorithms/bully.ts';
 import { lamport } from './algorithms/lamport.ts';
 import { maekawa } from './algorithms/maekawa.ts';
-import { majorityLease } from './algorithms/majority-lease.ts';
+import { paxosLease } from './algorithms/paxos-lease.ts';
 import { projectivePlane } from './algorithms/quorums.ts';
-import { termAndVote } from './algorithms/term-and-vote.ts';
+import { raftElection } from './algorithms/raft-election.ts';
 import { findProblems, type Problem } from './checks/problems.ts';
 import { simulate } from './simulate.ts';
 import { type Step, stepsOf } from './trace.ts';
@@ -67,7 +67,7 @@ export const MISTAKES: readonly Mistake[] = [
     damage: 'repeated token',
     seed: 20,
     setup: (isBroken) => ({
-      algorithm: termAndVote({ timeoutMs: 100, heartbeatEveryMs: 50 }),
+      algorithm: raftElection({ timeoutMs: 100, heartbeatEveryMs: 50 }),
       members: 3,
       medium: links({ delayMs: uniform(1, 50) }),
       workload: onceEach(0, Number.POSITIVE_INFINITY, []),
@@ -96,7 +96,7 @@ export const MISTAKES: readonly Mistake[] = [
     damage: 'stale write',
     seed: 50,
     setup: (isBroken) => ({
-      algorithm: majorityLease({ ttlMs: 500, retryAfterMs: 50 }),
+      algorithm: paxosLease({ ttlMs: 500, retryAfterMs: 50 }),
       members: 3,
       medium: links({ delayMs: constant(5) }),
       workload: onceEach(1_000, 200, [0, 1]),
@@ -110,7 +110,7 @@ export const MISTAKES: readonly Mistake[] = [
     damage: 'two holders',
     seed: 1,
     setup: (isBroken) => ({
-      algorithm: majorityLease({ ttlMs: 500, retryAfterMs: 50, ...(isBroken && { quorum: 2 }) }),
+      algorithm: paxosLease({ ttlMs: 500, retryAfterMs: 50, ...(isBroken && { quorum: 2 }) }),
       members: 4,
       medium: links({ delayMs: constant(5) }),
       workload: onceEach(50, 100, [0, 2]),

@@ -20,7 +20,7 @@ export interface Member {
   /** The number of earlier starts of this member. A real process would keep it on its disk. */
   readonly incarnation: number;
   /** The members that it can reach now, as the beacons of a radio tell it. Beacons are not counted as messages. */
-  findNeighbours(): number[];
+  findNeighbors(): number[];
 }
 
 export type Input<M extends Message = Message> =

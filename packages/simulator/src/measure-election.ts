@@ -2,7 +2,7 @@
 import { type Random, seededRandom } from '../../holdfast/src/base/random.ts';
 import { bully } from './algorithms/bully.ts';
 import { changRoberts } from './algorithms/chang-roberts.ts';
-import { termAndVote } from './algorithms/term-and-vote.ts';
+import { raftElection } from './algorithms/raft-election.ts';
 import { type Algorithm, allMembers } from './machine.ts';
 import { type MeasuredCost, mean, meanError } from './measure.ts';
 import type { Cost, Group } from './theory/costs.ts';
@@ -11,7 +11,7 @@ import {
   bullyCost,
   type ElectionCost,
   MEAN_RING,
-  TERM_AND_VOTE,
+  RAFT_ELECTION,
   WORST_RING,
 } from './theory/elections.ts';
 import { constant } from './world/laws.ts';
@@ -34,7 +34,7 @@ export interface Election {
 const RESPONSE_MS = 100;
 
 const ring = {
-  algorithm: 'Chang-Roberts',
+  algorithm: 'Chang–Roberts',
   requesters: (members: number) => allMembers({ members }),
 };
 
@@ -67,11 +67,11 @@ export const ELECTIONS: readonly Election[] = [
     runs: 500,
   },
   {
-    algorithm: 'Term and vote',
+    algorithm: 'Raft leader election',
     situation: 'one candidate',
-    theory: TERM_AND_VOTE,
+    theory: RAFT_ELECTION,
     // So long that no two members become candidates at the same time.
-    make: () => termAndVote({ timeoutMs: 1e6, heartbeatEveryMs: 1e5 }),
+    make: () => raftElection({ timeoutMs: 1e6, heartbeatEveryMs: 1e5 }),
     requesters: () => [],
   },
 ];

@@ -2,7 +2,7 @@
  * Measures what an entry costs. Requests come in an order in which every member follows every other one equally often. So with
  * constant delays the result equals the closed form, not only on average.
  */
-import type { KnownAlgorithm } from './catalogue.ts';
+import type { KnownAlgorithm } from './catalog.ts';
 import type { Cost, Group, Load } from './theory/costs.ts';
 import type { GroupEvent } from './world/events.ts';
 import { constant, exponential } from './world/laws.ts';
@@ -110,7 +110,7 @@ export function mean(values: readonly number[]): number {
 
 /** Half the width of the interval of 99.9 %. */
 export function meanError(values: readonly number[]): number {
-  const centre = mean(values);
-  const variance = mean(values.map((value) => (value - centre) ** 2));
+  const center = mean(values);
+  const variance = mean(values.map((value) => (value - center) ** 2));
   return 3.29 * Math.sqrt(variance / values.length);
 }

@@ -1,7 +1,7 @@
 import { describe, expect, test } from 'vitest';
 import { lamport } from './algorithms/lamport.ts';
-import { majorityLease } from './algorithms/majority-lease.ts';
-import { lateWrite } from './examples/late-write.ts';
+import { paxosLease } from './algorithms/paxos-lease.ts';
+import { staleWrite } from './examples/stale-write.ts';
 import { type Outcome, simulate } from './simulate.ts';
 import type { GroupEvent } from './world/events.ts';
 import { constant, exponential } from './world/laws.ts';
@@ -9,7 +9,7 @@ import { links } from './world/network.ts';
 import type { Fault, Setup } from './world/setup.ts';
 import { World } from './world/world.ts';
 
-const lease = majorityLease({ ttlMs: 1_000, retryAfterMs: 50 });
+const lease = paxosLease({ ttlMs: 1_000, retryAfterMs: 50 });
 const setup: Setup = {
   algorithm: lamport,
   members: 5,
@@ -32,7 +32,7 @@ describe('simulate', () => {
     const eventsOf = (changes: Partial<Setup>, byHand: readonly Fault[]): GroupEvent[] => {
       const events: GroupEvent[] = [];
       const group = (event: GroupEvent): void => void events.push(event);
-      const world = new World({ ...lateWrite({ checksTokens: true }), ...changes }, { group });
+      const world = new World({ ...staleWrite({ checksTokens: true }), ...changes }, { group });
       while (world.nextMs <= fault.atMs) world.step();
       for (const own of byHand) world.inject(own);
       while (world.nextMs <= 4_000) world.step();
@@ -65,7 +65,7 @@ describe('simulate', () => {
 
 describe('a holder that is paused beyond its lease', () => {
   const run = (checksTokens: boolean): Outcome =>
-    simulate(lateWrite({ checksTokens }), { untilMs: 4_000 });
+    simulate(staleWrite({ checksTokens }), { untilMs: 4_000 });
 
   test('still believes that it holds the lease', () => {
     expect(run(true).exclusion.overlaps).toMatchObject([{ members: [1, 2] }]);

@@ -1,6 +1,6 @@
 /** Runs an algorithm once, with random faults of the kinds that it claims to tolerate, and says what went wrong. */
 import { type Random, seededRandom } from '../../holdfast/src/base/random.ts';
-import type { KnownAlgorithm } from './catalogue.ts';
+import type { KnownAlgorithm } from './catalog.ts';
 import { findProblems, type Problem } from './checks/problems.ts';
 import { type Outcome, simulate } from './simulate.ts';
 import { constant, uniform } from './world/laws.ts';

@@ -12,7 +12,7 @@ import {
   TREE,
 } from '../../../packages/simulator/src/algorithms/mobile-token.ts';
 import { findDamage, MISTAKES } from '../../../packages/simulator/src/broken.ts';
-import { CATALOGUE } from '../../../packages/simulator/src/catalogue.ts';
+import { CATALOG } from '../../../packages/simulator/src/catalog.ts';
 import { compareCosts, formatRows } from '../../../packages/simulator/src/cost-table.ts';
 import { describeStep } from '../../../packages/simulator/src/trace.ts';
 import { randomSetup, runTrial } from '../../../packages/simulator/src/trial.ts';
@@ -36,7 +36,7 @@ async function run(context: Context): Promise<Report> {
   for (const line of formatRows(rows)) log(line);
   const unequal = rows.filter(({ isEqual }) => !isEqual).length;
   const trials = long ? 10_000 : 100;
-  const failures = CATALOGUE.map((entry) => {
+  const failures = CATALOG.map((entry) => {
     const seeds = Array.from({ length: trials }, (_, i) => seed + i);
     const failed = seeds.filter((own) => runTrial(entry, randomSetup(entry, own)).length > 0);
     log(`${entry.name}: ${trials} seeds, failures with ${failed.join(', ') || 'none'}`);

@@ -13,7 +13,7 @@ import {
   USUAL,
 } from '../../../simulator/src/advisor/index.ts';
 import { formatFigure } from '../../../simulator/src/scenarios/format.ts';
-import { Check, Select } from './choice-fields.tsx';
+import { Check, Select } from './fields.tsx';
 import { startTask, taskError } from './start-task.ts';
 
 const MEDIUM_TITLES: Readonly<Record<Situation['medium'], string>> = {

@@ -3,14 +3,14 @@ import { signal } from '@preact/signals';
 import type { ComponentChildren, JSX } from 'preact';
 import { useEffect } from 'preact/hooks';
 import { RUNS, TROUBLES, type Trouble } from '../../../simulator/src/advisor/index.ts';
-import { CATALOGUE, type KnownAlgorithm } from '../../../simulator/src/catalogue.ts';
-import { Select } from './choice-fields.tsx';
+import { CATALOG, type KnownAlgorithm } from '../../../simulator/src/catalog.ts';
 import { loadOf, SIZES } from './costs.ts';
+import { Select } from './fields.tsx';
 import { startTask } from './start-task.ts';
 import { Table } from './table.tsx';
 import type { SafetyResult, Tasks } from './worker.ts';
 
-const LOCKS = CATALOGUE.filter(({ purpose }) => purpose === 'lock');
+const LOCKS = CATALOG.filter(({ purpose }) => purpose === 'lock');
 
 const safety = signal<readonly SafetyResult[]>([]);
 const costs = signal<readonly Tasks['costs'][1][]>([]);

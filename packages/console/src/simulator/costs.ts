@@ -1,5 +1,5 @@
 /** What the comparison of costs covers. */
-import type { KnownAlgorithm } from '../../../simulator/src/catalogue.ts';
+import type { KnownAlgorithm } from '../../../simulator/src/catalog.ts';
 import type { Load } from '../../../simulator/src/theory/costs.ts';
 
 /** The numbers of members. */

@@ -2,7 +2,7 @@
 import { effect, signal } from '@preact/signals';
 import type { JSX, RefObject } from 'preact';
 import { useEffect, useRef } from 'preact/hooks';
-import { AXIS_HEIGHT, draw, heightOf, RESOURCE_HEIGHT, readColours, type View } from './draw.ts';
+import { AXIS_HEIGHT, draw, heightOf, RESOURCE_HEIGHT, readColors, type View } from './draw.ts';
 import { MEMBERS_MAX } from './picture.ts';
 import { change, nowMs, recording, spanMs, state } from './playback.ts';
 import { useSize } from './use-size.ts';
@@ -12,9 +12,9 @@ import { formatMember } from './words.ts';
 const PRESENT = 0.7;
 
 const darkMode = matchMedia('(prefers-color-scheme: dark)');
-const colours = signal(readColours(document.documentElement));
+const colors = signal(readColors(document.documentElement));
 darkMode.addEventListener('change', () => {
-  colours.value = readColours(document.documentElement);
+  colors.value = readColors(document.documentElement);
 });
 
 /** Draws again after each change of what is shown. */
@@ -29,7 +29,7 @@ function useDrawing(
     return effect(() => {
       const shown = recording.value;
       const [atMs, span] = [nowMs.value, spanMs.value];
-      const view = { colours: colours.value, members, rowHeight, atMs };
+      const view = { colors: colors.value, members, rowHeight, atMs };
       const { width } = size.value;
       if (!shown || width === 0) return;
       const ratio = devicePixelRatio;

@@ -11,20 +11,20 @@ export interface View {
   readonly atMs: number;
   readonly width: number;
   readonly rowHeight: number;
-  readonly colours: Colours;
+  readonly colors: Colors;
 }
 
 const NAMES = ['ink', 'faint', 'edge', 'raised', 'well', 'accent', 'late', 'alarm'] as const;
-export type Colours = Readonly<Record<(typeof NAMES)[number], string>>;
+export type Colors = Readonly<Record<(typeof NAMES)[number], string>>;
 
-/** The colours of the style sheet, for the present light or dark mode. */
-export function readColours(element: HTMLElement): Colours {
-  const colours = NAMES.map((name) => {
+/** The colors of the style sheet, for the present light or dark mode. */
+export function readColors(element: HTMLElement): Colors {
+  const colors = NAMES.map((name) => {
     element.style.color = `var(--${name})`;
     return [name, getComputedStyle(element).color];
   });
   element.style.color = '';
-  return Object.fromEntries(colours) as Colours;
+  return Object.fromEntries(colors) as Colors;
 }
 
 export const AXIS_HEIGHT = 20;
@@ -74,7 +74,7 @@ function label(canvas: Canvas, text: string, [left, middle]: Label[1]): void {
 }
 
 export function draw(context: CanvasRenderingContext2D, view: View): void {
-  const { fromMs, toMs, width, rowHeight, members, colours, atMs } = view;
+  const { fromMs, toMs, width, rowHeight, members, colors, atMs } = view;
   const canvas: Canvas = {
     ...view,
     context,
@@ -86,7 +86,7 @@ export function draw(context: CanvasRenderingContext2D, view: View): void {
   const height = heightOf(members, rowHeight);
   context.font = FONT;
   context.textBaseline = 'middle';
-  context.fillStyle = colours.raised;
+  context.fillStyle = colors.raised;
   context.fillRect(0, 0, width, height);
   drawOverlaps(canvas);
   drawRows(canvas);
@@ -94,35 +94,35 @@ export function draw(context: CanvasRenderingContext2D, view: View): void {
   const titles = drawPeriods(canvas);
   drawPartitions(canvas);
   // A later bar covers an earlier one, so its title comes first.
-  context.fillStyle = colours.ink;
+  context.fillStyle = colors.ink;
   for (const title of titles.reverse()) label(canvas, ...title);
   // The names of messages get the room that is left.
-  context.fillStyle = colours.faint;
+  context.fillStyle = colors.faint;
   for (const name of names) label(canvas, ...name);
   const now = canvas.x(atMs);
   context.globalAlpha = 1 - FUTURE;
-  context.fillStyle = colours.raised;
+  context.fillStyle = colors.raised;
   context.fillRect(now, 0, width - now, height - AXIS_HEIGHT);
   context.globalAlpha = 1;
   drawWrites(canvas);
   drawAxis(canvas);
-  context.fillStyle = colours.ink;
+  context.fillStyle = colors.ink;
   context.fillRect(now - 1, 0, 2, canvas.bottom);
 }
 
-function drawOverlaps({ context, picture, x, bottom, colours, fromMs, toMs }: Canvas): void {
+function drawOverlaps({ context, picture, x, bottom, colors, fromMs, toMs }: Canvas): void {
   for (const overlap of picture.overlaps) {
     if (overlap.toMs < fromMs || overlap.fromMs > toMs) continue;
     const [left, right] = [x(overlap.fromMs), x(overlap.toMs)];
     context.globalAlpha = 0.3;
-    context.fillStyle = colours.late;
+    context.fillStyle = colors.late;
     context.fillRect(left, 0, Math.max(1, right - left), bottom + RESOURCE_HEIGHT);
     context.globalAlpha = 1;
   }
 }
 
-function drawRows({ context, members, width, y, bottom, colours }: Canvas): void {
-  context.strokeStyle = colours.edge;
+function drawRows({ context, members, width, y, bottom, colors }: Canvas): void {
+  context.strokeStyle = colors.edge;
   context.lineWidth = 1;
   context.beginPath();
   for (let member = 0; member < members; member++) {
@@ -135,12 +135,12 @@ function drawRows({ context, members, width, y, bottom, colours }: Canvas): void
 
 /** Returns the titles of the bars that are long enough for one. */
 function drawPeriods(canvas: Canvas): Label[] {
-  const { context, picture, x, y, rowHeight, colours, fromMs, toMs } = canvas;
+  const { context, picture, x, y, rowHeight, colors, fromMs, toMs } = canvas;
   const fills = {
-    waits: colours.faint,
-    holds: colours.well,
-    paused: colours.late,
-    crashed: colours.edge,
+    waits: colors.faint,
+    holds: colors.well,
+    paused: colors.late,
+    crashed: colors.edge,
   };
   const titles: Label[] = [];
   for (const period of picture.periods) {
@@ -161,12 +161,12 @@ function drawPeriods(canvas: Canvas): Label[] {
 /** Returns the names of the messages with their places, if there are few enough to be read. */
 function drawMessages(canvas: Canvas): Label[] {
   const names: Label[] = [];
-  const { context, picture, x, y, colours, fromMs, toMs } = canvas;
+  const { context, picture, x, y, colors, fromMs, toMs } = canvas;
   const seen = picture.messages.filter(({ atMs, arrivesAtMs }) => {
     const endMs = arrivesAtMs === Number.POSITIVE_INFINITY ? atMs : arrivesAtMs;
     return atMs <= toMs && endMs >= fromMs;
   });
-  context.strokeStyle = colours.faint;
+  context.strokeStyle = colors.faint;
   context.globalAlpha = 0.4;
   context.lineWidth = 1;
   context.beginPath();
@@ -190,8 +190,8 @@ function drawMessages(canvas: Canvas): Label[] {
   return names;
 }
 
-function drawPartitions({ context, picture, x, bottom, colours }: Canvas): void {
-  context.fillStyle = colours.ink;
+function drawPartitions({ context, picture, x, bottom, colors }: Canvas): void {
+  context.fillStyle = colors.ink;
   for (const fault of picture.faults) {
     if (fault.type !== 'partition') continue;
     const left = x(fault.atMs);
@@ -200,10 +200,10 @@ function drawPartitions({ context, picture, x, bottom, colours }: Canvas): void 
 }
 
 function drawWrites(canvas: Canvas): void {
-  const { context, picture, x, width, bottom, colours, fromMs, toMs, atMs: nowMs } = canvas;
+  const { context, picture, x, width, bottom, colors, fromMs, toMs, atMs: nowMs } = canvas;
   const middle = bottom + RESOURCE_HEIGHT / 2;
   const seen = picture.writes.filter(({ atMs }) => atMs >= fromMs && atMs <= Math.min(toMs, nowMs));
-  context.fillStyle = colours.accent;
+  context.fillStyle = colors.accent;
   for (const { atMs } of seen) context.fillRect(x(atMs) - 1, middle - 6, 2, 12);
   context.font = `bold ${FONT}`;
   for (const { atMs, result } of seen.filter((write) => write.result !== 'accepted')) {
@@ -211,18 +211,18 @@ function drawWrites(canvas: Canvas): void {
     const length = context.measureText(text).width + 10;
     const left = Math.min(x(atMs) - 1, width - length);
     const hasRoom = canvas.reserve(text, left + 5, middle);
-    context.fillStyle = result === 'stale' ? colours.alarm : colours.ink;
+    context.fillStyle = result === 'stale' ? colors.alarm : colors.ink;
     context.fillRect(hasRoom ? left : x(atMs) - 1, middle - 9, hasRoom ? length : 2, 18);
-    context.fillStyle = colours.raised;
+    context.fillStyle = colors.raised;
     if (hasRoom) context.fillText(text, left + 5, middle + 1);
   }
   context.font = FONT;
 }
 
 function drawAxis(canvas: Canvas): void {
-  const { context, width, x, bottom, colours, fromMs, toMs } = canvas;
+  const { context, width, x, bottom, colors, fromMs, toMs } = canvas;
   const stepMs = roundUpMs((90 * (toMs - fromMs)) / width);
-  context.fillStyle = colours.faint;
+  context.fillStyle = colors.faint;
   for (let ms = Math.ceil(fromMs / stepMs) * stepMs; ms <= toMs; ms += stepMs) {
     context.fillRect(x(ms), bottom + RESOURCE_HEIGHT, 1, 5);
     label(canvas, formatMs(ms), [x(ms) + 4, bottom + RESOURCE_HEIGHT + 11]);

@@ -21,7 +21,7 @@ export function Figures({ scenario }: { readonly scenario: string }): JSX.Elemen
       <Table
         head={['Algorithm', 'What', 'Theory', 'Measured']}
         rows={figures.value.map((figure) => [
-          figure.choice,
+          figure.variant,
           figure.what,
           formatTheory(figure),
           formatFigure(figure.measured, figure.unit),

@@ -38,8 +38,8 @@ test.each(STAGES)('in a ring $width pixels wide, no member touches anything', (s
 });
 
 test.each(STAGES)('in an area $width pixels wide, walking members step aside', (stage) => {
-  const places = randomWalks({ members: 16, sideMetres: 100, metresPerSecond: 2, seed: 1 });
-  const area = { places, sideMetres: 100, rangeMetres: 45 };
+  const places = randomWalks({ members: 16, sideMeters: 100, metersPerSecond: 2, seed: 1 });
+  const area = { places, sideMeters: 100, rangeMeters: 45 };
   for (let atMs = 0; atMs <= 60_000; atMs += 500) {
     expect(findCollisions(layOutArea(16, stage, { area, atMs }), stage)).toEqual([]);
   }

@@ -107,7 +107,7 @@ export function layOutArea(
   const right = width - edge - (isWide ? resourceSize.width + 6 * MARGIN : 0);
   const bottom = height - edge - (isWide ? 0 : resourceSize.height + MARGIN);
   let places = Array.from({ length: count }, (_, member): Point => {
-    const [x, y] = area.places(member, atMs).map((metres) => metres / area.sideMetres);
+    const [x, y] = area.places(member, atMs).map((meters) => meters / area.sideMeters);
     return [edge + (right - edge) * x!, edge + (bottom - edge) * y!];
   });
   for (let round = 0; round < 16; round++) places = stepAside(places, 2 * radius + 8);

@@ -1,9 +1,9 @@
 /** The writes that have reached the resource, what became of each, and the switch of the guard. */
 import { computed } from '@preact/signals';
 import type { JSX } from 'preact';
-import { findSystem } from './choices.ts';
 import { hold, nowMs, pauseHolder, recording, scene, setGuard, state } from './playback.ts';
 import { countUntil } from './search.ts';
+import { findSystem } from './systems.ts';
 import { formatMember, formatToken } from './words.ts';
 import { summarizeWrites } from './write-summary.ts';
 

@@ -120,7 +120,7 @@ export function Member(props: {
   );
 }
 
-/** A dot for each vote, in the colour in which it travelled. */
+/** A dot for each vote, in the color in which it travelled. */
 function Votes({ votes }: { readonly votes: number }): JSX.Element {
   const width = 7 * votes;
   return (

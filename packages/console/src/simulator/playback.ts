@@ -1,7 +1,6 @@
 /** The run that the page shows and the time at which it stands. Only the functions of this file change them. */
 import { batch, computed, effect, signal } from '@preact/signals';
 import type { Fault } from '../../../simulator/src/world/setup.ts';
-import { findChoice } from './choices.ts';
 import { toPlayed, toSimulated } from './pace.ts';
 import type { Period } from './picture.ts';
 import type { Recording } from './recording.ts';
@@ -9,12 +8,13 @@ import { correct, formatRun, parseRun, type RunState } from './run-state.ts';
 import { findScene } from './scenes.ts';
 import { findLatest } from './search.ts';
 import { startTask } from './start-task.ts';
+import { findVariant } from './systems.ts';
 import { roundUpMs } from './words.ts';
 
 export const state = signal(parseRun(new URLSearchParams()).state);
 export const recording = signal<Recording | undefined>(undefined);
 export const scene = computed(() => findScene(state.value.scenario));
-export const endMs = computed(() => findChoice(state.value.scenario, state.value.choice).untilMs);
+export const endMs = computed(() => findVariant(state.value.scenario, state.value.variant).untilMs);
 
 /** `stopped` means that the reader has chosen the moment, so the address keeps it. */
 const mode = signal<'playing' | 'stopped' | 'ended'>('playing');

@@ -1,6 +1,6 @@
 /** The controls of time: play and stop, the slider, the speed, and how much the diagram shows. */
 import type { JSX } from 'preact';
-import { Select } from './choice-fields.tsx';
+import { Select } from './fields.tsx';
 import {
   change,
   endMs,

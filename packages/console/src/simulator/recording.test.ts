@@ -1,10 +1,10 @@
 /** Tests what the page tells and shows of real runs. */
 import { expect, test } from 'vitest';
-import { SYSTEMS } from './choices.ts';
 import { findMoment } from './moment.ts';
 import { toPlayed } from './pace.ts';
 import { type Recording, record } from './recording.ts';
 import { parseRun } from './run-state.ts';
+import { SYSTEMS } from './systems.ts';
 import { summarizeWrites } from './write-summary.ts';
 
 const open = (query: Record<string, string> = {}): Recording =>
@@ -45,17 +45,17 @@ test('the harm stays in the resource for as long as it takes to read of it', () 
 test('a guard cannot help if two leaders have the same term', () => {
   const recording = open({
     scenario: 'traffic-lights',
-    choice: 'Votes in memory that a power cut erases',
+    variant: 'Votes in memory that a power cut erases',
   });
   expect(tell(recording)).toContain('The network cuts off light B, and 8 lights crash.');
   expect(tell(recording).at(-1)).toMatch(/^With a repeated token, the late write of light B/);
 });
 
-const RUNS = SYSTEMS.flatMap(({ name: scenario, choices }) =>
-  choices.map(({ name: choice }) => ({ scenario, choice })),
+const RUNS = SYSTEMS.flatMap(({ name: scenario, variants }) =>
+  variants.map(({ name: variant }) => ({ scenario, variant })),
 );
 
-test.each(RUNS)('$scenario, $choice: the run begins healthy', (query) => {
+test.each(RUNS)('$scenario, $variant: the run begins healthy', (query) => {
   const { sentences, faults, overlaps, messages, opensAtMs } = open(query);
   const lost = messages.filter(({ arrivesAtMs }) => arrivesAtMs === Number.POSITIVE_INFINITY);
   const troubles = [...faults, ...lost]
@@ -80,8 +80,8 @@ test('during the takeover, each member shows its own term and vote', () => {
 });
 
 test('the timer of a sleeping laptop stands still only if its clock does', () => {
-  const passedMs = (choice: string): number => {
-    const recording = open({ scenario: 'laptops', choice });
+  const passedMs = (variant: string): number => {
+    const recording = open({ scenario: 'builds', variant });
     const leftMs = (atMs: number): number => findMoment(recording, atMs).members[1]!.leftMs!;
     return leftMs(1_500) - leftMs(5_000);
   };

@@ -1,12 +1,12 @@
 /** Simulates a run, and prepares all that the page needs to play it. */
 import { simulate } from '../../../simulator/src/simulate.ts';
-import { findChoice } from './choices.ts';
 import { narrate, type Sentence } from './narration.ts';
 import { makePace, type Pace, type Stop } from './pace.ts';
 import { drawTrace, MEMBERS_MAX, type Picture } from './picture.ts';
 import { type RunState, setupOf } from './run-state.ts';
 import { findScene } from './scenes.ts';
 import { findPatienceMs, recordStatus, type Status } from './statuses.ts';
+import { findVariant } from './systems.ts';
 
 export interface Recording extends Picture {
   readonly sentences: readonly Sentence[];
@@ -22,7 +22,7 @@ export function record(state: RunState): Recording {
   const { algorithm, members } = setup;
   const statuses = Array.from({ length: Math.min(members, MEMBERS_MAX) }, (): Status[] => []);
   const outcome = simulate(setup, {
-    untilMs: findChoice(state.scenario, state.choice).untilMs,
+    untilMs: findVariant(state.scenario, state.variant).untilMs,
     isTraced: true,
     inspect(host, atMs) {
       if (host.id < MEMBERS_MAX) recordStatus(statuses[host.id]!, host, { algorithm, atMs });

@@ -1,10 +1,10 @@
 /** What determines a run and its view. All of it is in the address, so that a link shows the same moment of the same run. */
 import type { Fault, Setup } from '../../../simulator/src/world/setup.ts';
-import { findChoice, findSystem, OPENING } from './choices.ts';
+import { findSystem, findVariant, OPENING } from './systems.ts';
 
 export interface RunState {
   readonly scenario: string;
-  readonly choice: string;
+  readonly variant: string;
   readonly members: number;
   readonly isGuarded: boolean;
   readonly seed: number;
@@ -21,19 +21,19 @@ const FAULTS_MAX = 50;
 
 /** Replaces what does not exist or does not fit. */
 export function correct(state: RunState): RunState {
-  const { name, sizes } = findChoice(state.scenario, state.choice);
+  const { name, sizes } = findVariant(state.scenario, state.variant);
   const members = sizes.includes(state.members)
     ? state.members
     : (sizes.find((size) => size >= MEMBERS) ?? sizes.at(-1)!);
   const faults = state.faults.filter((fault) => !('member' in fault) || fault.member < members);
   const selected = state.selected.filter((member) => member < members);
   const scenario = findSystem(state.scenario).name;
-  return { ...state, scenario, choice: name, members, faults, selected };
+  return { ...state, scenario, variant: name, members, faults, selected };
 }
 
 export function formatRun(state: RunState, atMs: number | undefined): string {
-  const { isGuarded, faults, selected, spanMs, scenario, choice, members, seed } = state;
-  const query = new URLSearchParams({ scenario, choice, members: `${members}`, seed: `${seed}` });
+  const { isGuarded, faults, selected, spanMs, scenario, variant, members, seed } = state;
+  const query = new URLSearchParams({ scenario, variant, members: `${members}`, seed: `${seed}` });
   if (!isGuarded) query.set('guard', 'no');
   if (spanMs > 0) query.set('span', `${spanMs}`);
   if (faults.length > 0) query.set('faults', JSON.stringify(faults));
@@ -49,7 +49,7 @@ export function parseRun(query: URLSearchParams): { state: RunState; atMs: numbe
   };
   const state = correct({
     scenario: query.get('scenario') ?? OPENING.name,
-    choice: query.get('choice') ?? '',
+    variant: query.get('variant') ?? '',
     members: number('members', MEMBERS),
     isGuarded: query.get('guard') !== 'no',
     seed: Math.floor(number('seed', 1)),
@@ -82,7 +82,7 @@ function isFault(value: unknown): value is Fault {
   );
 }
 
-export function setupOf({ scenario, choice, faults, ...options }: RunState): Setup {
-  const setup = findChoice(scenario, choice).setup(options);
+export function setupOf({ scenario, variant, faults, ...options }: RunState): Setup {
+  const setup = findVariant(scenario, variant).setup(options);
   return { ...setup, faults: [...(setup.faults ?? []), ...faults] };
 }

@@ -1,9 +1,9 @@
 /** The first page: a run that plays by itself, and that the reader can change and break by hand. */
 import type { JSX } from 'preact';
 import { useEffect } from 'preact/hooks';
-import { ChoiceFields } from './choice-fields.tsx';
 import { Diagram } from './diagram.tsx';
 import { Faults } from './faults.tsx';
+import { RunFields } from './fields.tsx';
 import { Figures } from './figures.tsx';
 import { Findings } from './findings.tsx';
 import { Ledger } from './ledger.tsx';
@@ -25,7 +25,7 @@ export function Run(): JSX.Element {
   return (
     <article class="run simulator">
       <h1 class="unseen">Simulator</h1>
-      <ChoiceFields state={state.value} chooseRun={chooseRun} />
+      <RunFields state={state.value} chooseRun={chooseRun} />
       {taskError.value && <p role="alert">{taskError}</p>}
       <div class="theatre">
         <Caption />

@@ -22,13 +22,13 @@ const SERVERS: Scene = {
 
 const SCENES: Readonly<Record<string, Partial<Scene>>> = {
   'ad-hoc-network': { icon: 'M4 1h8v14H4zM7 12.5h2', member: 'phone', resource: 'shared list' },
-  'content-network': { member: 'server', lock: 'the turn to purge', resource: 'origin' },
+  cdn: { member: 'server', lock: 'the turn to purge', resource: 'origin' },
   headsets: {
     icon: 'M1 5h14v7h-5l-2-2-2 2H1zM4 5q4-5 8 0',
     member: 'headset',
     resource: 'shared scene',
   },
-  laptops: { icon: LAPTOP, member: 'laptop', lock: 'the lease', resource: 'file server' },
+  builds: { icon: LAPTOP, member: 'laptop', lock: 'the lease', resource: 'file server' },
   'paused-leader': { lock: 'the lead' },
   printer: { icon: LAPTOP, member: 'laptop', resource: 'printer' },
   robots: {
@@ -53,7 +53,7 @@ const SCENES: Readonly<Record<string, Partial<Scene>>> = {
     member: 'light',
     resource: 'power line',
   },
-  switch: { member: 'host' },
+  'head-of-line-blocking': { member: 'host' },
   tenants: { member: 'server', lock: 'the lead' },
   'traffic-lights': {
     icon: 'M5 1h6v14H5zM8 4v.5M8 8v.5M8 12v.5',

@@ -4,7 +4,7 @@ import type { JSX } from 'preact';
 import { useMemo, useRef } from 'preact/hooks';
 import type { Link } from '../../../simulator/src/machine.ts';
 import { isInRange } from '../../../simulator/src/world/places.ts';
-import { Select } from './choice-fields.tsx';
+import { Select } from './fields.tsx';
 import { between, type Layout, layOutArea, layOutRing, type Size } from './layout.ts';
 import { Member } from './member.tsx';
 import { type Flight, findFlights, findMoment, findPairs, toggleCut } from './moment.ts';

@@ -2,7 +2,7 @@
 import { useSignal } from '@preact/signals';
 import { Fragment, type JSX } from 'preact';
 import { useEffect } from 'preact/hooks';
-import { lateWrite, PAUSE } from '../../../simulator/src/examples/late-write.ts';
+import { PAUSE, staleWrite } from '../../../simulator/src/examples/stale-write.ts';
 import { simulate } from '../../../simulator/src/simulate.ts';
 import { drawTrace, type Period, type Picture } from './picture.ts';
 
@@ -48,7 +48,7 @@ function makeLanes({ periods, writes }: Pick<Picture, 'periods' | 'writes'>): La
 }
 
 function run(checksTokens: boolean): Lane[] {
-  const setup = lateWrite({ checksTokens });
+  const setup = staleWrite({ checksTokens });
   return makeLanes(drawTrace(simulate(setup, { untilMs: LENGTH_MS, isTraced: true }), setup));
 }
 

@@ -9,7 +9,7 @@ import {
   type Trouble,
   USUAL,
 } from '../../../simulator/src/advisor/index.ts';
-import { CATALOGUE, findAlgorithm } from '../../../simulator/src/catalogue.ts';
+import { CATALOG, findAlgorithm } from '../../../simulator/src/catalog.ts';
 import { measureCost } from '../../../simulator/src/measure.ts';
 import { compareScenario, type Figure, SCENARIOS } from '../../../simulator/src/scenarios/index.ts';
 import { loadOf, SIZES } from './costs.ts';
@@ -49,7 +49,7 @@ const TASKS: { readonly [Name in keyof Tasks]: Perform<Name> } = {
     }
   },
   *safety() {
-    for (const entry of CATALOGUE.filter(({ purpose }) => purpose === 'lock')) {
+    for (const entry of CATALOG.filter(({ purpose }) => purpose === 'lock')) {
       const members = entry.sizes?.find((size) => size >= USUAL.members) ?? USUAL.members;
       for (const trouble of TROUBLES) {
         const damage = runWithFaults(entry, { ...USUAL, members, troubles: [trouble] });

@@ -22,7 +22,7 @@ test('advice is printed for programs, too', async () => {
   const { options } = JSON.parse(
     await print('advise', '--members', '3', '--faults', 'none', '--json'),
   );
-  expect(options[0]).toMatchObject({ name: 'Coordinator', unsafe: 0, stuck: 0 });
+  expect(options[0]).toMatchObject({ name: 'Central coordinator', unsafe: 0, stuck: 0 });
 });
 
 test('advice ends with something to use', async () => {

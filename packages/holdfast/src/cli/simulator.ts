@@ -104,7 +104,7 @@ function toJson({ scenario: { name, title, statement }, figures }: Result): obje
 
 function describe({ scenario: { title, statement }, figures }: Result): string {
   const rows = figures.map((figure) => [
-    figure.choice,
+    figure.variant,
     figure.what,
     formatTheory(figure),
     formatFigure(figure.measured, figure.unit) + (figure.agrees ? '' : ' (differs)'),

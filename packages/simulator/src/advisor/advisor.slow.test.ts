@@ -7,17 +7,17 @@ function failuresOf({ options }: Advice): string[] {
 
 test('members that fail need an algorithm that goes on without them', () => {
   const advice = advise(USUAL);
-  expect(advice.options[0]!.name).toBe('Coordinator with backup');
+  expect(advice.options[0]!.name).toBe('Primary-backup coordinator');
   expect(failuresOf(advice)).toEqual(
-    expect.arrayContaining(['Lamport', 'Ricart-Agrawala', 'Suzuki-Kasami', 'Coordinator']),
+    expect.arrayContaining(['Lamport', 'Ricart–Agrawala', 'Suzuki–Kasami', 'Central coordinator']),
   );
-  const lease = advice.options.find(({ name }) => name === 'Majority lease')!;
+  const lease = advice.options.find(({ name }) => name === 'PaxosLease')!;
   expect(lease).toMatchObject({ unsafe: 0, stuck: 0, theory: lease.measured });
 });
 
 test('on a shared radio, a large token takes longer than short messages', () => {
   const { options } = advise({ ...USUAL, members: 9, medium: 'radio', troubles: [] });
-  const [short, large] = ['Coordinator', 'Suzuki-Kasami'].map(
+  const [short, large] = ['Central coordinator', 'Suzuki–Kasami'].map(
     (wanted) => options.find(({ name }) => name === wanted)!.measured,
   );
   expect(large!.transmissions).toBeLessThan(short!.transmissions);
@@ -27,14 +27,14 @@ test('on a shared radio, a large token takes longer than short messages', () => 
 test('an antenna that reaches one member needs one partner', () => {
   const advice = advise({ ...USUAL, delayMs: 600_000, medium: 'antenna', troubles: [] });
   const waits = advice.options.map(({ name, measured }) => [name, measured.delayMs]);
-  expect(waits[0]).toEqual(['Coordinator', expect.closeTo(960_000, 3)]);
-  expect(waits).toContainEqual(['Ricart-Agrawala', expect.closeTo(4_800_000, 3)]);
+  expect(waits[0]).toEqual(['Central coordinator', expect.closeTo(960_000, 3)]);
+  expect(waits).toContainEqual(['Ricart–Agrawala', expect.closeTo(4_800_000, 3)]);
 });
 
 test('control: without checks of tokens no lease is safe against pauses', () => {
   const troubles = ['pause'] as const;
   expect(failuresOf(advise({ ...USUAL, troubles, checksTokens: false }))).toEqual(
-    expect.arrayContaining(['Coordinator', 'Coordinator with backup', 'Majority lease']),
+    expect.arrayContaining(['Central coordinator', 'Primary-backup coordinator', 'PaxosLease']),
   );
   const checked = advise({ ...USUAL, troubles }).options;
   expect(checked.filter(({ unsafe }) => unsafe > 0)).toEqual([]);
@@ -74,7 +74,10 @@ describe('advice that an engineer can follow', () => {
 
   test('30 radio sensors get an algorithm that survives crashes, and no backend', () => {
     const { use, title } = ask({ members: 30, medium: 'radio', troubles: ['crash', 'loss'] });
-    expect([use, title]).toEqual(['algorithm', 'Build "Coordinator with backup" into the members']);
+    expect([use, title]).toEqual([
+      'algorithm',
+      'Build "Primary-backup coordinator" into the members',
+    ]);
   });
 
   test('8 busy workers that pause get one server, and no ring', () => {
@@ -82,13 +85,13 @@ describe('advice that an engineer can follow', () => {
     expect(title).toBe('Use PostgreSQL, with a guard');
     expect(steps.Wait).toContain('140 ms plus their work');
     expect(reasons['Token ring']).toBe('not made for: pause');
-    expect(reasons.Coordinator).toContain('theory does not count');
+    expect(reasons['Central coordinator']).toContain('theory does not count');
   });
 
   test('8 members with partitions get no single server', () => {
     const { use, reasons } = ask({ members: 8, troubles: ['partition'] });
     expect(use).toBe('etcd');
-    expect(reasons.Coordinator).toContain('stood still during a partition in 4 of 12');
+    expect(reasons['Central coordinator']).toContain('stood still during a partition in 4 of 12');
   });
 
   test('4 members with 2 liars get 7 witnesses', () => {

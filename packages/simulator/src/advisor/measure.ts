@@ -1,5 +1,5 @@
 /** Runs an algorithm in a situation: what an entry costs there, and what goes wrong when something fails. */
-import type { KnownAlgorithm } from '../catalogue.ts';
+import type { KnownAlgorithm } from '../catalog.ts';
 import { measureCost } from '../measure.ts';
 import { type Outcome, simulate } from '../simulate.ts';
 import type { Cost } from '../theory/costs.ts';

@@ -1,6 +1,6 @@
 /** What the advisor asks about a system, and how the simulator reproduces it. */
 import { type Random, seededRandom } from '../../../holdfast/src/base/random.ts';
-import type { KnownAlgorithm } from '../catalogue.ts';
+import type { KnownAlgorithm } from '../catalog.ts';
 import { constant, uniform } from '../world/laws.ts';
 import { LOST, links, type Medium } from '../world/network.ts';
 import { airTimeMs, directedAntennas, sharedChannel } from '../world/radio.ts';

@@ -17,8 +17,8 @@ import {
   type LeaseOptions,
   type LeaseRecord,
   type LeaseState,
-  majorityLease,
-} from './majority-lease.ts';
+  paxosLease,
+} from './paxos-lease.ts';
 
 export interface BackupOptions extends CoordinatorOptions {
   readonly office: LeaseOptions;
@@ -47,7 +47,7 @@ export function coordinatorWithBackup(
   options: BackupOptions,
 ): Algorithm<BackupState, BackupMessage, LeaseRecord> {
   const lock = coordinator(options);
-  const office = majorityLease(options.office);
+  const office = paxosLease(options.office);
 
   /** Translates the outputs of the lease, and takes or leaves the office as it says. */
   function follow(

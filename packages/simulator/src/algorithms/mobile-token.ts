@@ -1,5 +1,5 @@
 /**
- * A token that circulates among members that move, join and leave. It goes to the neighbour that has not had it for the longest
+ * A token that circulates among members that move, join and leave. It goes to the neighbor that has not had it for the longest
  * time: N. Malpani, Y. Chen, N. Vaidya and J. Welch, "Distributed Token Circulation in Mobile Ad Hoc Networks", TMC 4(2), 2005.
  *
  * The token carries the links of a ring or a tree, and only its holder repairs them. A new link costs a handshake. A member
@@ -59,7 +59,7 @@ interface MobileState {
   generation: number;
   wants: boolean;
   token: Token | undefined;
-  /** The neighbour whose ACCEPT the holder waits for. */
+  /** The neighbor whose ACCEPT the holder waits for. */
   invited: number | undefined;
 }
 
@@ -104,7 +104,7 @@ export function mobileToken(
   function chooseNext(state: MobileState, now: number): Outputs {
     const { id } = state.self;
     const token = state.token!;
-    const near = state.self.findNeighbours();
+    const near = state.self.findNeighbors();
     const links = token.links.filter(
       (link) => !link.includes(id) || link.some((end) => near.includes(end)),
     );
@@ -143,7 +143,7 @@ export function mobileToken(
           return chooseNext(state, now);
         case 'timer':
           if (input.name === 'retry') return chooseNext(state, now);
-          if (state.token || self.findNeighbours().length === 0) return watch(state, now);
+          if (state.token || self.findNeighbors().length === 0) return watch(state, now);
           return receive(state, makeToken(state), now);
         case 'message': {
           const { from, message } = input;

@@ -1,5 +1,5 @@
 /**
- * Two servers, of which one is active, and a witness that only votes. It is `majorityLease` with three members: a server is
+ * Two servers, of which one is active, and a witness that only votes. It is `paxosLease` with three members: a server is
  * active while it has the votes of two, and its own vote counts. Without the witness, two servers that lose their connection
  * cannot know which of them should go on.
  */

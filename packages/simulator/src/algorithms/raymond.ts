@@ -1,7 +1,7 @@
 /**
  * K. Raymond, "A Tree-Based Algorithm for Distributed Mutual Exclusion", TOCS 7(1), 1989.
  *
- * Members form a tree. Each one knows in which direction the token is, and speaks only to its neighbours. The count of
+ * Members form a tree. Each one knows in which direction the token is, and speaks only to its neighbors. The count of
  * entries, which travels with the token, serves as the fencing token. No member may fail.
  */
 import { type Algorithm, enter, NOTHING, type Output, send } from '../machine.ts';
@@ -19,11 +19,11 @@ export type RaymondMessage =
 
 export interface RaymondState {
   readonly id: number;
-  /** The neighbour in the direction of the token, or the member itself. */
+  /** The neighbor in the direction of the token, or the member itself. */
   holder: number;
   isInside: boolean;
   hasAsked: boolean;
-  /** Neighbours, and the member itself, in the order in which they asked. */
+  /** Neighbors, and the member itself, in the order in which they asked. */
   readonly queue: number[];
   entries: number;
 }

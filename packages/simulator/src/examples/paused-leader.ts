@@ -2,7 +2,7 @@
  * The late write in an election: the leader writes to the resource with its term as the token. It is paused, the others elect a
  * new one, and it writes once more when it wakes up.
  */
-import { termAndVote } from '../algorithms/term-and-vote.ts';
+import { raftElection } from '../algorithms/raft-election.ts';
 import { simulate } from '../simulate.ts';
 import { constant, uniform } from '../world/laws.ts';
 import { links } from '../world/network.ts';
@@ -18,7 +18,7 @@ interface Options {
 
 export function pausedLeader({ members, checksTokens, seed }: Options): Setup {
   const healthy: Setup = {
-    algorithm: termAndVote({ timeoutMs: 1_200, heartbeatEveryMs: 600 }),
+    algorithm: raftElection({ timeoutMs: 1_200, heartbeatEveryMs: 600 }),
     members,
     medium: links({ delayMs: uniform(140, 180) }),
     workload: {

@@ -6,20 +6,20 @@ import { links } from '../world/network.ts';
 import { randomWalks } from '../world/places.ts';
 import { randomFaults } from '../world/random-faults.ts';
 import type { Fault, Setup } from '../world/setup.ts';
-import { type Choice, meanWaitMs, type Scenario } from './scenario.ts';
+import { meanWaitMs, type Scenario, type Variant } from './scenario.ts';
 
 const members = 16;
-const sideMetres = 100;
+const sideMeters = 100;
 export const CHURN_MS = 60_000;
 
 /** Phones leave without notice, perhaps with the token, and come back. */
 function walk(topology: Topology, seed: number): Setup {
-  const places = randomWalks({ members, sideMetres, metresPerSecond: 2, seed });
+  const places = randomWalks({ members, sideMeters, metersPerSecond: 2, seed });
   return {
     algorithm: mobileToken(topology, { answerWithinMs: 100, roundMs: 2_000 }),
     members,
     medium: links({ delayMs: constant(20) }),
-    area: { places, sideMetres, rangeMetres: 45 },
+    area: { places, sideMeters, rangeMeters: 45 },
     workload: { requests: 'each-member', thinkMs: uniform(0, 4_000), holdMs: constant(80) },
     resource: { delayMs: constant(1), checksTokens: true },
     faults: randomFaults(
@@ -40,7 +40,7 @@ export function churn(topology: Topology, seed: number): Setup {
   return { ...setup, faults: [...lateJoin, ...setup.faults!] };
 }
 
-function circulate(name: string, topology: Topology): Choice {
+function circulate(name: string, topology: Topology): Variant {
   return {
     name,
     setup: (seed) => walk(topology, seed),
@@ -71,5 +71,5 @@ export const adHocNetwork: Scenario = {
   title: 'Phones in an ad-hoc network',
   statement:
     'Phones walk about, join and leave while a token circulates. A tree replaces a broken link with one new link, but the token travels each link twice. A ring has the shorter way, but needs more new links to close again.',
-  choices: [circulate('Tree', TREE), circulate('Ring', RING)],
+  variants: [circulate('Tree', TREE), circulate('Ring', RING)],
 };

@@ -1,12 +1,12 @@
 /** Headsets for augmented reality in one room: a change must be confirmed within the 9 ms that a frame has left for it. */
 import { coordinatorWithBackup } from '../algorithms/coordinator-with-backup.ts';
-import { majorityLease } from '../algorithms/majority-lease.ts';
+import { paxosLease } from '../algorithms/paxos-lease.ts';
 import { ricartAgrawala } from '../algorithms/ricart-agrawala.ts';
 import type { Algorithm } from '../machine.ts';
 import { constant } from '../world/laws.ts';
 import { links } from '../world/network.ts';
 import type { Fault, Setup } from '../world/setup.ts';
-import { type Choice, meanWaitMs, type Prediction, type Scenario } from './scenario.ts';
+import { meanWaitMs, type Prediction, type Scenario, type Variant } from './scenario.ts';
 
 const DELAY_MS = 3;
 const WRITE_MS = 1;
@@ -21,7 +21,7 @@ const backup = coordinatorWithBackup({
 });
 
 /** Headsets 2 to 7 ask in turn. */
-function room(algorithm: Algorithm, faults: readonly Fault[] = []): Choice['setup'] {
+function room(algorithm: Algorithm, faults: readonly Fault[] = []): Variant['setup'] {
   return (seed): Setup => ({
     algorithm,
     members: 8,
@@ -51,15 +51,15 @@ export const headsets: Scenario = {
   title: 'AR headsets in one room',
   statement:
     'One headset coordinates, and a second one takes over when it fails. A change is confirmed after one round trip. A majority needs two, and two durable writes.',
-  choices: [
+  variants: [
     {
-      name: 'Coordinator with backup',
+      name: 'Primary-backup coordinator',
       setup: room(backup),
       untilMs: 4_000,
       predictions: [confirmation(2 * DELAY_MS)],
     },
     {
-      name: 'Coordinator with backup, after a crash',
+      name: 'Primary-backup coordinator, after a crash',
       // Member 1 wins the first election. It crashes at different times between two renewals of its office.
       setup: (seed) => room(backup, [{ atMs: 500 + 10 * seed, type: 'crash', member: 1 }])(seed),
       untilMs: 4_000,
@@ -80,13 +80,13 @@ export const headsets: Scenario = {
       ],
     },
     {
-      name: 'Majority lease',
-      setup: room(majorityLease({ ttlMs: TTL_MS, retryAfterMs: RETRY_MS })),
+      name: 'PaxosLease',
+      setup: room(paxosLease({ ttlMs: TTL_MS, retryAfterMs: RETRY_MS })),
       untilMs: 4_000,
       predictions: [confirmation(4 * DELAY_MS + 2 * WRITE_MS)],
     },
     {
-      name: 'Ricart-Agrawala, one headset switched off',
+      name: 'Ricart–Agrawala, one headset switched off',
       setup: room(ricartAgrawala, [{ atMs: SWITCHED_OFF_MS, type: 'crash', member: 0 }]),
       untilMs: 4_000,
       isTraced: true,

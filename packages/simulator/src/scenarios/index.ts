@@ -1,8 +1,9 @@
 /** All scenarios, in the order in which they are shown. */
 import { adHocNetwork } from './ad-hoc-network.ts';
-import { contentNetwork } from './content-network.ts';
+import { builds } from './builds.ts';
+import { cdn } from './cdn.ts';
+import { headOfLineBlocking } from './head-of-line-blocking.ts';
 import { headsets } from './headsets.ts';
-import { laptops } from './laptops.ts';
 import { lockService } from './lock-service.ts';
 import { printer } from './printer.ts';
 import { robots } from './robots.ts';
@@ -10,7 +11,6 @@ import { routers } from './routers.ts';
 import { rovers } from './rovers.ts';
 import type { Scenario } from './scenario.ts';
 import { streetlights } from './streetlights.ts';
-import { networkSwitch } from './switch.ts';
 import { tenants } from './tenants.ts';
 import { trafficLights } from './traffic-lights.ts';
 
@@ -27,9 +27,9 @@ export const SCENARIOS: readonly Scenario[] = [
   trafficLights,
   routers,
   adHocNetwork,
-  networkSwitch,
-  contentNetwork,
-  laptops,
+  headOfLineBlocking,
+  cdn,
+  builds,
   lockService,
   tenants,
 ];

@@ -18,9 +18,9 @@ export const lockService: Scenario = {
   title: 'Failover of a lock service',
   statement:
     'The order is binding: wait until the lease of the old primary has ended, begin a higher epoch, wait until its grants have ended, and only then grant. So a client that still holds the lock is never joined by a second one.',
-  choices: [
+  variants: [
     {
-      name: 'Coordinator with backup',
+      name: 'Primary-backup coordinator',
       setup: (seed) => ({
         algorithm: coordinatorWithBackup({ ttlMs: GRANT_MS, office }),
         members: 5,

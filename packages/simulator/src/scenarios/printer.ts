@@ -1,14 +1,14 @@
 /** A printer on a campus: a laptop is closed while it prints, and goes on with its job after another one has begun to print. */
-import { majorityLease } from '../algorithms/majority-lease.ts';
+import { paxosLease } from '../algorithms/paxos-lease.ts';
 import { constant } from '../world/laws.ts';
 import { links } from '../world/network.ts';
-import type { Choice, Scenario } from './scenario.ts';
+import type { Scenario, Variant } from './scenario.ts';
 
 const SECOND_MS = 1_000;
 
-function printing(checksTokens: boolean): Choice['setup'] {
+function printing(checksTokens: boolean): Variant['setup'] {
   return (seed) => ({
-    algorithm: majorityLease({ ttlMs: 10 * SECOND_MS, retryAfterMs: SECOND_MS / 2 }),
+    algorithm: paxosLease({ ttlMs: 10 * SECOND_MS, retryAfterMs: SECOND_MS / 2 }),
     members: 7,
     medium: links({ delayMs: constant(10) }),
     workload: {
@@ -35,7 +35,7 @@ export const printer: Scenario = {
   title: 'A shared printer',
   statement:
     'No algorithm can stop a page that a paused laptop prints after it wakes up, because the laptop does not know that its time is over. The printer can: it refuses every token that is lower than the highest one it has seen.',
-  choices: [
+  variants: [
     {
       name: 'The printer checks tokens',
       setup: printing(true),

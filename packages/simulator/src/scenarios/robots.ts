@@ -1,11 +1,11 @@
 /** Robots that share one charging pad, when the radio network between them splits while a robot charges. */
 import { bully } from '../algorithms/bully.ts';
-import { majorityLease } from '../algorithms/majority-lease.ts';
+import { paxosLease } from '../algorithms/paxos-lease.ts';
 import type { Algorithm } from '../machine.ts';
 import { worstFailoverMs } from '../theory/forms.ts';
 import { constant, type Law, uniform } from '../world/laws.ts';
 import { links } from '../world/network.ts';
-import { type Choice, holdersAtOnce, type Scenario } from './scenario.ts';
+import { holdersAtOnce, type Scenario, type Variant } from './scenario.ts';
 
 const DELAY_MS = 10;
 const WRITE_MS = 5;
@@ -15,7 +15,7 @@ const SPLIT_MS = 20_000;
 const REPAIR_MS = 60_000;
 
 /** `firstMs` is when robots 0 and 2 first need the pad. They charge for ten minutes. */
-function pad(algorithm: Algorithm, firstMs: Law): Choice['setup'] {
+function pad(algorithm: Algorithm, firstMs: Law): Variant['setup'] {
   return (seed) => ({
     algorithm,
     members: 5,
@@ -43,8 +43,8 @@ function pad(algorithm: Algorithm, firstMs: Law): Choice['setup'] {
 }
 
 const lease = {
-  name: 'Majority lease',
-  setup: pad(majorityLease({ ttlMs: TTL_MS, retryAfterMs: RETRY_MS }), uniform(0, 5_000)),
+  name: 'PaxosLease',
+  setup: pad(paxosLease({ ttlMs: TTL_MS, retryAfterMs: RETRY_MS }), uniform(0, 5_000)),
   untilMs: REPAIR_MS,
   isTraced: true,
   runs: 20,
@@ -55,7 +55,7 @@ export const robots: Scenario = {
   title: 'Robots at one charging pad',
   statement:
     'Two of five robots lose their connection to the others. Only the side with a majority may use the pad. With a coordinator that is elected by a timeout, both sides use it until the network is repaired.',
-  choices: [
+  variants: [
     {
       ...lease,
       predictions: [

@@ -1,12 +1,12 @@
 /** Two routers, of which one forwards packets: what happens when machines fail, or only the cable between the routers. */
 import { bully } from '../algorithms/bully.ts';
-import { majorityLease } from '../algorithms/majority-lease.ts';
 import { PAIR } from '../algorithms/pair-with-witness.ts';
+import { paxosLease } from '../algorithms/paxos-lease.ts';
 import { type Algorithm, allMembers } from '../machine.ts';
 import { quorumAvailability, witnessAvailability } from '../theory/forms.ts';
 import { constant } from '../world/laws.ts';
 import { type Delay, LOST, links } from '../world/network.ts';
-import { type Choice, combination, type Prediction, type Scenario } from './scenario.ts';
+import { combination, type Prediction, type Scenario, type Variant } from './scenario.ts';
 
 const lease = { ttlMs: 3_000, renewEveryMs: 1_000, retryAfterMs: 100 };
 const FAILURE_MS = 1_500;
@@ -16,7 +16,7 @@ const UNTIL_MS = 8_000;
 const PARTS = 4;
 const UP = 1 - 1 / PARTS;
 
-function failing(algorithm: Algorithm, members: number): Choice['setup'] {
+function failing(algorithm: Algorithm, members: number): Variant['setup'] {
   return (seed) => ({
     algorithm,
     members,
@@ -31,7 +31,7 @@ function failing(algorithm: Algorithm, members: number): Choice['setup'] {
 }
 
 /** After the cut, the routers 0 and 1 reach the witness, but not each other. */
-function cut(algorithm: Algorithm, members: number): Choice['setup'] {
+function cut(algorithm: Algorithm, members: number): Variant['setup'] {
   const delayMs: Delay = (_, { from, to }, nowMs) =>
     from + to === 1 && nowMs >= FAILURE_MS ? LOST : 1;
   return (seed) => ({ algorithm, members, seed, workload: PAIR, medium: links({ delayMs }) });
@@ -56,10 +56,10 @@ export const routers: Scenario = {
   title: 'A pair of routers',
   statement:
     'Two routers that lose sight of each other cannot know which of them should go on. A third machine that only votes decides it. The examples assume machines that work three quarters of the time.',
-  choices: [
+  variants: [
     {
       name: 'Two routers and a witness',
-      setup: failing(majorityLease(lease), 3),
+      setup: failing(paxosLease(lease), 3),
       untilMs: UNTIL_MS,
       runs: PARTS ** 3,
       isExhaustive: true,
@@ -67,7 +67,7 @@ export const routers: Scenario = {
     },
     {
       name: 'Two routers that must agree',
-      setup: failing(majorityLease(lease), 2),
+      setup: failing(paxosLease(lease), 2),
       untilMs: UNTIL_MS,
       runs: PARTS ** 2,
       isExhaustive: true,
@@ -75,7 +75,7 @@ export const routers: Scenario = {
     },
     {
       name: 'Two routers and a witness, cable cut',
-      setup: cut(majorityLease(lease), 3),
+      setup: cut(paxosLease(lease), 3),
       untilMs: UNTIL_MS,
       predictions: [active(1)],
     },

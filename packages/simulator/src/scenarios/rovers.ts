@@ -7,14 +7,14 @@ import { falseSuspicionProbability } from '../theory/forms.ts';
 import { constant, exponential, type Law } from '../world/laws.ts';
 import { links } from '../world/network.ts';
 import { directedAntennas } from '../world/radio.ts';
-import { type Choice, meanWaitMs, type Prediction, type Scenario } from './scenario.ts';
+import { meanWaitMs, type Prediction, type Scenario, type Variant } from './scenario.ts';
 
 const MINUTE_MS = 60_000;
 const DELAY_MS = 10 * MINUTE_MS;
 const ROUND_TRIP_MS = 2 * DELAY_MS;
 const MEMBERS = 5;
 
-function lock(name: string, algorithm: Algorithm, waitMs: number, messages: number): Choice {
+function lock(name: string, algorithm: Algorithm, waitMs: number, messages: number): Variant {
   return {
     name,
     setup: (seed) => ({
@@ -44,7 +44,7 @@ function lock(name: string, algorithm: Algorithm, waitMs: number, messages: numb
 }
 
 /** A rover asks a healthy leader for a sign of life, and leads itself if it has no answer in time. */
-function suspicion(timeoutMs: number, delayMs: Law): Choice['setup'] {
+function suspicion(timeoutMs: number, delayMs: Law): Variant['setup'] {
   return (seed) => ({
     algorithm: bully({ answerWithinMs: timeoutMs }),
     members: 2,
@@ -72,9 +72,9 @@ export const rovers: Scenario = {
   title: 'Mars rovers',
   statement:
     'With one antenna, each partner costs a round trip of its own. So ask one coordinator and not all others. A timeout below the round trip of 20 minutes takes every healthy leader for dead.',
-  choices: [
-    lock('Coordinator', coordinator({ ttlMs: 100 * DELAY_MS }), ROUND_TRIP_MS, 3),
-    lock('Ricart-Agrawala', ricartAgrawala, (MEMBERS - 1) * ROUND_TRIP_MS, 2 * (MEMBERS - 1)),
+  variants: [
+    lock('Central coordinator', coordinator({ ttlMs: 100 * DELAY_MS }), ROUND_TRIP_MS, 3),
+    lock('Ricart–Agrawala', ricartAgrawala, (MEMBERS - 1) * ROUND_TRIP_MS, 2 * (MEMBERS - 1)),
     {
       name: 'Timeout of 21 minutes',
       setup: suspicion(ROUND_TRIP_MS + MINUTE_MS, constant(DELAY_MS)),

@@ -13,11 +13,11 @@ export interface Scenario {
   /** What the runs show. */
   readonly statement: string;
   /** The ones that suit the system come first. */
-  readonly choices: readonly Choice[];
+  readonly variants: readonly Variant[];
 }
 
 /** A way of coordinating. */
-export interface Choice {
+export interface Variant {
   readonly name: string;
   setup(seed: number): Setup;
   readonly untilMs: number;
@@ -44,7 +44,7 @@ export interface Prediction {
 }
 
 export interface Figure extends Omit<Prediction, 'measure'> {
-  readonly choice: string;
+  readonly variant: string;
   /** The mean of all samples, or the greatest one for a limit. */
   readonly measured: number;
   /** Half of the interval that contains the true mean in 99.9 % of all cases; 0 if all samples are equal. */
@@ -53,21 +53,21 @@ export interface Figure extends Omit<Prediction, 'measure'> {
   readonly agrees: boolean;
 }
 
-export function compareScenario({ choices }: Scenario): Figure[] {
-  return choices.flatMap(compareChoice);
+export function compareScenario({ variants }: Scenario): Figure[] {
+  return variants.flatMap(compareVariant);
 }
 
-function compareChoice(choice: Choice): Figure[] {
-  const { name, runs = 1, isExhaustive = false, predictions } = choice;
+function compareVariant(variant: Variant): Figure[] {
+  const { name, runs = 1, isExhaustive = false, predictions } = variant;
   const samples = predictions.map((): number[] => []);
   for (let seed = 0; seed < runs; seed++) {
-    const outcome = simulate(choice.setup(seed), choice);
+    const outcome = simulate(variant.setup(seed), variant);
     for (const [i, { measure }] of predictions.entries()) {
       samples[i]!.push(...[measure(outcome, seed)].flat());
     }
   }
   return predictions.map(({ measure: _, ...prediction }, i) => ({
-    choice: name,
+    variant: name,
     ...prediction,
     ...summarize(prediction, samples[i]!, isExhaustive),
   }));

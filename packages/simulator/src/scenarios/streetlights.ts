@@ -6,7 +6,7 @@ import { suzukiKasami } from '../algorithms/suzuki-kasami.ts';
 import { type Algorithm, allMembers } from '../machine.ts';
 import { constant } from '../world/laws.ts';
 import { airTimeMs, sharedChannel } from '../world/radio.ts';
-import type { Choice, Scenario } from './scenario.ts';
+import type { Scenario, Variant } from './scenario.ts';
 
 const LIGHTS = 32;
 const channel = { kilobitsPerSecond: 250 };
@@ -20,7 +20,7 @@ function light(
   name: string,
   algorithm: Algorithm,
   { transmissions, meanBytes = 16 }: EntryCost,
-): Choice {
+): Variant {
   return {
     name,
     setup: (seed) => ({
@@ -60,13 +60,13 @@ export const streetlights: Scenario = {
   name: 'streetlights',
   title: 'Streetlights on one radio channel',
   statement:
-    'One transmission reaches all lights, so Suzuki-Kasami needs only two. But its token has a number for every light, and takes the channel for longer than the three short messages of a coordinator. Algorithms that wait for an answer of every light cost most.',
-  choices: [
-    light('Coordinator', coordinator({ ttlMs: 10_000 }), {
+    'One transmission reaches all lights, so Suzuki–Kasami needs only two. But its token has a number for every light, and takes the channel for longer than the three short messages of a coordinator. Algorithms that wait for an answer of every light cost most.',
+  variants: [
+    light('Central coordinator', coordinator({ ttlMs: 10_000 }), {
       transmissions: (3 * (LIGHTS - 1)) / LIGHTS,
     }),
-    light('Suzuki-Kasami', suzukiKasami, { transmissions: 2, meanBytes: (8 + 8 * LIGHTS) / 2 }),
-    light('Ricart-Agrawala', ricartAgrawala, { transmissions: LIGHTS }),
+    light('Suzuki–Kasami', suzukiKasami, { transmissions: 2, meanBytes: (8 + 8 * LIGHTS) / 2 }),
+    light('Ricart–Agrawala', ricartAgrawala, { transmissions: LIGHTS }),
     light('Lamport', lamport, { transmissions: LIGHTS + 1 }),
   ],
 };

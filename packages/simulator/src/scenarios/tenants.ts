@@ -1,20 +1,20 @@
 /** Two tenants elect their leaders among the same servers, and one of them does so all the time. */
 import { seededRandom } from '../../../holdfast/src/base/random.ts';
-import { termAndVote, type VoteMessage } from '../algorithms/term-and-vote.ts';
+import { raftElection, type VoteMessage } from '../algorithms/raft-election.ts';
 import type { Algorithm, Output } from '../machine.ts';
 import { type Outcome, simulate } from '../simulate.ts';
 import type { GroupEvent } from '../world/events.ts';
 import { constant } from '../world/laws.ts';
 import { links } from '../world/network.ts';
-import type { Choice, Prediction, Scenario } from './scenario.ts';
+import type { Prediction, Scenario, Variant } from './scenario.ts';
 
 interface TenantMessage extends VoteMessage {
   readonly tenant: number;
 }
 
-const quiet = termAndVote({ timeoutMs: 1_000, heartbeatEveryMs: 200 });
+const quiet = raftElection({ timeoutMs: 1_000, heartbeatEveryMs: 200 });
 /** Its timeout is below the interval of the signs of life. */
-const restless = termAndVote({ timeoutMs: 100, heartbeatEveryMs: 1_000 });
+const restless = raftElection({ timeoutMs: 100, heartbeatEveryMs: 1_000 });
 
 type State = ReturnType<typeof quiet.start>;
 type Record = Parameters<typeof quiet.start>[1];
@@ -52,7 +52,7 @@ function elections(
 
 const recordOf = ({ term, votedFor }: State): Record => ({ term, votedFor });
 
-function servers(tenants: readonly (typeof quiet)[], separates: boolean): Choice['setup'] {
+function servers(tenants: readonly (typeof quiet)[], separates: boolean): Variant['setup'] {
   return (seed) => ({
     algorithm: elections(tenants, separates),
     members: 3,
@@ -90,7 +90,7 @@ export const tenants: Scenario = {
   title: 'Tenants on the same servers',
   statement:
     'Every message names its tenant, and each tenant has its own terms and votes. Then one tenant has exactly the leaders that it would have alone, whatever the others do.',
-  choices: [
+  variants: [
     {
       name: 'Messages name their tenant',
       setup: servers([quiet, restless], true),

@@ -1,12 +1,12 @@
 /** Traffic lights of a green wave: they elect a coordinator, and a power cut restarts all of them but the coordinator. */
-import { termAndVote } from '../algorithms/term-and-vote.ts';
+import { raftElection } from '../algorithms/raft-election.ts';
 import { otherMembers } from '../machine.ts';
 import { simulate } from '../simulate.ts';
 import { electionTime } from '../theory/elections.ts';
 import { constant } from '../world/laws.ts';
 import { links } from '../world/network.ts';
 import type { Fault, Setup } from '../world/setup.ts';
-import type { Choice, Prediction, Scenario } from './scenario.ts';
+import type { Prediction, Scenario, Variant } from './scenario.ts';
 
 const DELAY_MS = 20;
 const WRITE_MS = 10;
@@ -14,10 +14,10 @@ const TIMEOUT_MS = 1_000;
 const CUT_MS = 5_000;
 const RESTART_MS = 8_000;
 
-function corridor(memory: 'kept' | 'lost'): Choice['setup'] {
+function corridor(memory: 'kept' | 'lost'): Variant['setup'] {
   return (seed) => {
     const healthy: Setup = {
-      algorithm: termAndVote({ timeoutMs: TIMEOUT_MS, heartbeatEveryMs: TIMEOUT_MS / 5 }),
+      algorithm: raftElection({ timeoutMs: TIMEOUT_MS, heartbeatEveryMs: TIMEOUT_MS / 5 }),
       members: 9,
       medium: links({ delayMs: constant(DELAY_MS) }),
       workload: {
@@ -55,7 +55,7 @@ export const trafficLights: Scenario = {
   title: 'Traffic lights',
   statement:
     'A light that forgets its vote in a power cut votes again in the same term. Then two coordinators have the same term, and no light can tell which command is the newer one. So votes belong in durable memory.',
-  choices: [
+  variants: [
     {
       name: 'Votes in durable memory',
       setup: corridor('kept'),

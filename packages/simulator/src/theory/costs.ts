@@ -130,15 +130,15 @@ export const TOKEN_RING: Costs = {
 };
 
 /** Two phases to all members, and the release. */
-function majorityLeaseCost(group: Group): Cost {
+function paxosLeaseCost(group: Group): Cost {
   const { members: n, writeMs } = group;
   // The member has its own vote.
   const phaseMs = roundTripMs(group, Math.floor(n / 2), n - 1) + writeMs;
   return { messages: 5 * (n - 1), transmissions: 2 + 2 * (n - 1) + 1, delayMs: 2 * phaseMs };
 }
 
-export const MAJORITY_LEASE: Costs = {
-  light: majorityLeaseCost,
+export const PAXOS_LEASE: Costs = {
+  light: paxosLeaseCost,
   // The member that waits was refused once before.
   two: ({ members: n, delayMs, writeMs }) => ({
     messages: 7 * (n - 1),

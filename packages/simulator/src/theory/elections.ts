@@ -37,7 +37,7 @@ export const WORST_RING: ElectionCost = ringCost((n) => (n * (n + 1)) / 2);
 export const MEAN_RING: ElectionCost = ringCost((n) => n * harmonic(n));
 
 /** One candidate: the questions, the answers, and the first heartbeats. Each vote is stored before it is sent. */
-export const TERM_AND_VOTE: ElectionCost = ({ members: n, delayMs, writeMs }) => ({
+export const RAFT_ELECTION: ElectionCost = ({ members: n, delayMs, writeMs }) => ({
   messages: 3 * (n - 1),
   transmissions: 1 + (n - 1) + 1,
   delayMs: 2 * delayMs + 2 * writeMs,

@@ -78,8 +78,8 @@ test('light needs 3.3 µs for a kilometre', () => {
 });
 
 test('members that walk lose their connections and find others', () => {
-  const places = randomWalks({ members: 2, sideMetres: 100, metresPerSecond: 1, seed: 3 });
-  const area = { places, sideMetres: 100, rangeMetres: 50 };
+  const places = randomWalks({ members: 2, sideMeters: 100, metersPerSecond: 1, seed: 3 });
+  const area = { places, sideMeters: 100, rangeMeters: 50 };
   const isConnected = Array.from({ length: 100 }, (_, i) => isInRange(area, [0, 1], i * 10_000));
   expect(new Set(isConnected)).toEqual(new Set([true, false]));
   expect(places(0, 5_000)).toEqual(places(0, 5_000));

@@ -3,13 +3,13 @@ import { seededRandom } from '../../../holdfast/src/base/random.ts';
 import type { Link } from '../machine.ts';
 import type { Delay } from './network.ts';
 
-/** In metres. */
+/** In meters. */
 type Place = readonly [x: number, y: number];
 
 /** Where a member is at a time. */
 export type Places = (member: number, nowMs: number) => Place;
 
-const LIGHT_METRES_PER_MS = 299_792.458;
+const LIGHT_METERS_PER_MS = 299_792.458;
 
 function distance([x, y]: Place, [otherX, otherY]: Place): number {
   return Math.hypot(x - otherX, y - otherY);
@@ -18,25 +18,25 @@ function distance([x, y]: Place, [otherX, otherY]: Place): number {
 /** The time of light from the sender to the place that the receiver has now. */
 export function lightTime(places: Places): Delay {
   return (_, { from, to }, nowMs) =>
-    distance(places(from, nowMs), places(to, nowMs)) / LIGHT_METRES_PER_MS;
+    distance(places(from, nowMs), places(to, nowMs)) / LIGHT_METERS_PER_MS;
 }
 
 /** A square in which members move. Messages between members that are out of range are lost. */
 export interface Area {
   readonly places: Places;
-  readonly sideMetres: number;
-  readonly rangeMetres: number;
+  readonly sideMeters: number;
+  readonly rangeMeters: number;
 }
 
-export function isInRange({ places, rangeMetres }: Area, [from, to]: Link, nowMs: number): boolean {
-  return distance(places(from, nowMs), places(to, nowMs)) <= rangeMetres;
+export function isInRange({ places, rangeMeters }: Area, [from, to]: Link, nowMs: number): boolean {
+  return distance(places(from, nowMs), places(to, nowMs)) <= rangeMeters;
 }
 
 export interface Walks {
   readonly members: number;
   /** The side of the square in which members move. */
-  readonly sideMetres: number;
-  readonly metresPerSecond: number;
+  readonly sideMeters: number;
+  readonly metersPerSecond: number;
   readonly seed: number;
 }
 
@@ -48,14 +48,14 @@ interface Leg {
 }
 
 /** Every member walks to random places, one after the other (the random waypoint model). */
-export function randomWalks({ members, sideMetres, metresPerSecond, seed }: Walks): Places {
+export function randomWalks({ members, sideMeters, metersPerSecond, seed }: Walks): Places {
   const random = seededRandom(seed);
   const walks = Array.from({ length: members }, () => {
     const own = random.fork();
-    const anywhere = (): Place => [own.next() * sideMetres, own.next() * sideMetres];
+    const anywhere = (): Place => [own.next() * sideMeters, own.next() * sideMeters];
     const legFrom = (from: Place, startMs: number): Leg => {
       const to = anywhere();
-      return { from, to, startMs, endMs: startMs + (distance(from, to) / metresPerSecond) * 1_000 };
+      return { from, to, startMs, endMs: startMs + (distance(from, to) / metersPerSecond) * 1_000 };
     };
     return { legs: [legFrom(anywhere(), 0)], legFrom };
   });

@@ -154,11 +154,11 @@ export class World {
 
   #start(host: Host): void {
     const { id, random, starts } = host;
-    const findNeighbours = (): number[] =>
+    const findNeighbors = (): number[] =>
       this.hosts
         .filter((other) => other !== host && other.isRunning && this.#canReach(id, other.id))
         .map((other) => other.id);
-    const self = { id, members: this.hosts.length, random, incarnation: starts, findNeighbours };
+    const self = { id, members: this.hosts.length, random, incarnation: starts, findNeighbors };
     host.state = this.#setup.algorithm.start(self, host.record);
     host.starts++;
     host.isRunning = true;

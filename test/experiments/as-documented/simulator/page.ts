@@ -5,7 +5,7 @@
  */
 import axe from 'axe-core';
 import type { Page } from 'playwright-core';
-import { SYSTEMS } from '../../../../packages/console/src/simulator/choices.ts';
+import { SYSTEMS } from '../../../../packages/console/src/simulator/systems.ts';
 import type { Context, Report } from '../../../../scripts/experiment.ts';
 import { DESKTOP, openSimulator, SIMULATOR } from './browser.ts';
 import { BEGAN_HEALTHY, FIND_FAULTS, HAS_PLAYED, stopAt, WATCH } from './page-scripts.ts';
@@ -44,10 +44,10 @@ export async function checkPage(context: Context): Promise<Report> {
 }
 
 function listRuns({ long }: Context): string[] {
-  const runs = SYSTEMS.flatMap(({ name: scenario, choices }) =>
-    choices.slice(0, long ? undefined : 1).map(({ name: choice }) => ({ scenario, choice })),
+  const runs = SYSTEMS.flatMap(({ name: scenario, variants }) =>
+    variants.slice(0, long ? undefined : 1).map(({ name: variant }) => ({ scenario, variant })),
   );
-  const largest = { scenario: 'group', choice: 'Term and vote', members: '16' };
+  const largest = { scenario: 'group', variant: 'Raft leader election', members: '16' };
   return [...runs, largest].map((run) => `${new URLSearchParams(run)}`);
 }
 

@@ -1,7 +1,7 @@
 /** Measures the simulator, in processor time, because other programs may run at the same time. */
 
 import { seededRandom } from '../../../../packages/holdfast/src/base/random.ts';
-import { CATALOGUE, findAlgorithm } from '../../../../packages/simulator/src/catalogue.ts';
+import { CATALOG, findAlgorithm } from '../../../../packages/simulator/src/catalog.ts';
 import { simulate } from '../../../../packages/simulator/src/simulate.ts';
 import { constant, exponential, uniform } from '../../../../packages/simulator/src/world/laws.ts';
 import { links } from '../../../../packages/simulator/src/world/network.ts';
@@ -34,7 +34,7 @@ export function isFastEnough(speed: Speed): boolean {
 }
 
 export function measureSpeed(): Speed {
-  const busy = CATALOGUE.filter(({ sizes, purpose }) => !sizes && purpose === 'lock').map(
+  const busy = CATALOG.filter(({ sizes, purpose }) => !sizes && purpose === 'lock').map(
     ({ make }): Setup => ({
       algorithm: make(100, MEMBERS),
       members: MEMBERS,
@@ -70,7 +70,7 @@ export function measureSpeed(): Speed {
 function minuteOf(seed: number): Setup {
   const plan = { kinds: ['crash', 'pause', 'partition'], members: MEMBERS, count: 3 } as const;
   return {
-    algorithm: findAlgorithm('Majority lease').make(200, MEMBERS),
+    algorithm: findAlgorithm('PaxosLease').make(200, MEMBERS),
     members: MEMBERS,
     medium: links({ delayMs: uniform(1, 10) }),
     workload: { requests: 'each-member', thinkMs: exponential(1_000), holdMs: uniform(50, 150) },

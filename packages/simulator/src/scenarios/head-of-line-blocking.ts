@@ -2,7 +2,7 @@
 import { tokenRing } from '../algorithms/token-ring.ts';
 import { constant } from '../world/laws.ts';
 import { frameMs, type Switch, switched } from '../world/switch.ts';
-import type { Choice, Prediction, Scenario } from './scenario.ts';
+import type { Prediction, Scenario, Variant } from './scenario.ts';
 
 const TOKEN_BYTES = 16;
 const LOAD = 0.6;
@@ -15,7 +15,7 @@ const port = {
 const tokenMs = frameMs({ ...port, discipline: 'fifo' }, TOKEN_BYTES);
 const largeMs = frameMs({ ...port, discipline: 'fifo' }, port.background.bytes);
 
-function ring(discipline: Switch['discipline']): Choice['setup'] {
+function ring(discipline: Switch['discipline']): Variant['setup'] {
   return (seed) => ({
     algorithm: { ...tokenRing(), sizeBytes: () => TOKEN_BYTES },
     members: 16,
@@ -45,12 +45,12 @@ const longestWait = (theory: number): Prediction => ({
   measure: waits,
 });
 
-export const networkSwitch: Scenario = {
-  name: 'switch',
+export const headOfLineBlocking: Scenario = {
+  name: 'head-of-line-blocking',
   title: 'A switch with large frames',
   statement:
     'A switch does not interrupt a frame that it has begun to send: 72 µs for 9 KB at 1 Gb/s. With strict priority the token waits for at most one such frame, otherwise for all that are in the queue.',
-  choices: [
+  variants: [
     {
       name: 'Strict priority for the token',
       setup: ring('strict-priority'),

@@ -1,16 +1,16 @@
 import { describe, expect, test } from 'vitest';
-import { CATALOGUE, findAlgorithm } from './catalogue.ts';
+import { CATALOG, findAlgorithm } from './catalog.ts';
 import { compareCosts } from './cost-table.ts';
 import { randomSetup, runTrial } from './trial.ts';
 
 test('every algorithm costs what theory says', () => {
   const rows = compareCosts([4, 9]);
-  expect(new Set(rows.map(({ algorithm }) => algorithm)).size).toBe(CATALOGUE.length);
+  expect(new Set(rows.map(({ algorithm }) => algorithm)).size).toBe(CATALOG.length);
   expect(rows.filter(({ isEqual }) => !isEqual)).toEqual([]);
 });
 
 describe('an algorithm survives the faults that it claims to tolerate', () => {
-  test.each(CATALOGUE)('$name', (entry) => {
+  test.each(CATALOG)('$name', (entry) => {
     // With the last two, a coordinator sleeps while another one replaces it, and renews its office after a pause.
     for (const seed of [...Array.from({ length: 30 }, (_, i) => i + 1), 5_402, 696_292_274]) {
       const problems = runTrial(entry, randomSetup(entry, seed));
@@ -20,7 +20,7 @@ describe('an algorithm survives the faults that it claims to tolerate', () => {
 
   test.each([
     ['Lamport', 'reordered', 'two holders'],
-    ['Ricart-Agrawala', 'lost', 'endless wait'],
+    ['Ricart–Agrawala', 'lost', 'endless wait'],
   ] as const)('control: %s does not survive %s messages', (name, disorder, kind) => {
     const overrated = { ...findAlgorithm(name), tolerates: [disorder] };
     const seeds = [1, 2, 3, 4, 5, 6, 7, 8];

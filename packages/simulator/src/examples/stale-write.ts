@@ -9,7 +9,7 @@ import type { Setup } from '../world/setup.ts';
 
 export const PAUSE = { atMs: 450, forMs: 1_550 };
 
-export function lateWrite({ checksTokens }: { readonly checksTokens: boolean }): Setup {
+export function staleWrite({ checksTokens }: { readonly checksTokens: boolean }): Setup {
   return {
     algorithm: coordinator({ ttlMs: 1_000 }),
     members: 3,

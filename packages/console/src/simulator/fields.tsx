@@ -1,18 +1,18 @@
 /** The fields that choose a run. */
 import type { ComponentChildren, JSX } from 'preact';
-import { findChoice, findSystem, SYSTEMS } from './choices.ts';
 import type { RunState } from './run-state.ts';
+import { findSystem, findVariant, SYSTEMS } from './systems.ts';
 
-export function ChoiceFields(props: {
+export function RunFields(props: {
   readonly state: RunState;
   readonly chooseRun: (changes: Partial<RunState>) => void;
 }): JSX.Element {
   const {
-    state: { scenario, choice, members, seed },
+    state: { scenario, variant, members, seed },
     chooseRun,
   } = props;
-  const { statement, choices } = findSystem(scenario);
-  const { sizes } = findChoice(scenario, choice);
+  const { statement, variants } = findSystem(scenario);
+  const { sizes } = findVariant(scenario, variant);
   return (
     <div class="choice">
       <div class="tools">
@@ -24,9 +24,9 @@ export function ChoiceFields(props: {
         />
         <Select
           label="Algorithm"
-          value={choice}
-          options={choices.map(({ name }) => [name, name])}
-          onChoose={(name) => chooseRun({ choice: name })}
+          value={variant}
+          options={variants.map(({ name }) => [name, name])}
+          onChoose={(name) => chooseRun({ variant: name })}
         />
         {sizes.length > 1 && (
           <Select

@@ -1,5 +1,5 @@
 /** The runs that the page offers: a paused leader, a group whose algorithm and size the reader chooses, and the scenarios of the simulator. */
-import { CATALOGUE } from '../../../simulator/src/catalogue.ts';
+import { CATALOG } from '../../../simulator/src/catalog.ts';
 import { pausedLeader } from '../../../simulator/src/examples/paused-leader.ts';
 import { SCENARIOS, type Scenario } from '../../../simulator/src/scenarios/index.ts';
 import { constant, uniform } from '../../../simulator/src/world/laws.ts';
@@ -13,7 +13,7 @@ interface RunOptions {
   readonly seed: number;
 }
 
-export interface Choice {
+export interface Variant {
   readonly name: string;
   readonly untilMs: number;
   /** The possible numbers of members. */
@@ -25,8 +25,8 @@ export interface System {
   readonly name: string;
   readonly title: string;
   readonly statement: string;
-  readonly choices: readonly Choice[];
-  /** Whether its choices differ in the guard, so that the reader has no switch for it. */
+  readonly variants: readonly Variant[];
+  /** Whether its variants differ in the guard, so that the reader has no switch for it. */
   readonly decidesGuard?: boolean;
 }
 
@@ -39,9 +39,9 @@ export const OPENING: System = {
   title: 'A paused leader',
   statement:
     'The members elect a leader, and its term is its fencing token. A paused leader cannot know that it was replaced. So the database keeps a mark, the highest token that it has seen, and its guard refuses every write with a lower one.',
-  choices: [
+  variants: [
     {
-      name: 'Term and vote',
+      name: 'Raft leader election',
       untilMs: 24_000,
       sizes: [3, 5, 7, 9],
       setup: ({ isGuarded, ...options }) => pausedLeader({ ...options, checksTokens: isGuarded }),
@@ -51,10 +51,10 @@ export const OPENING: System = {
 
 const GROUP: System = {
   name: 'group',
-  title: 'A group in one data centre',
+  title: 'A group in one data center',
   statement:
     'Members ask for one lock again and again. Pause the holder, and see what becomes of its late write.',
-  choices: CATALOGUE.map((entry) => ({
+  variants: CATALOG.map((entry) => ({
     name: entry.name,
     untilMs: 10_000,
     sizes: SIZES.filter((size) => entry.sizes?.includes(size) ?? true),
@@ -77,10 +77,10 @@ const GROUP: System = {
 
 /** A scenario whose predictions need no resource gets one, so that every run shows what becomes of its writes. */
 function toSystem(scenario: Scenario): System {
-  const decidesGuard = scenario.choices.some(
-    (choice) => choice.setup(1).resource?.checksTokens === false,
+  const decidesGuard = scenario.variants.some(
+    (variant) => variant.setup(1).resource?.checksTokens === false,
   );
-  const choices = scenario.choices.map(({ name, untilMs, setup }) => ({
+  const variants = scenario.variants.map(({ name, untilMs, setup }) => ({
     name,
     untilMs,
     sizes: [setup(1).members],
@@ -97,7 +97,7 @@ function toSystem(scenario: Scenario): System {
       };
     },
   }));
-  return { ...scenario, choices, decidesGuard };
+  return { ...scenario, variants, decidesGuard };
 }
 
 export const SYSTEMS: readonly System[] = [OPENING, GROUP, ...SCENARIOS.map(toSystem)];
@@ -107,7 +107,7 @@ export function findSystem(name: string): System {
   return SYSTEMS.find((system) => system.name === name) ?? OPENING;
 }
 
-export function findChoice(system: string, name: string): Choice {
-  const { choices } = findSystem(system);
-  return choices.find((choice) => choice.name === name) ?? choices[0]!;
+export function findVariant(system: string, name: string): Variant {
+  const { variants } = findSystem(system);
+  return variants.find((variant) => variant.name === name) ?? variants[0]!;
 }

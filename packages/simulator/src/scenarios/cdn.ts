@@ -4,7 +4,7 @@ import type { Outcome } from '../simulate.ts';
 import { overtakingProbability } from '../theory/forms.ts';
 import { constant, exponential, type Law } from '../world/laws.ts';
 import { type Delay, links } from '../world/network.ts';
-import type { Choice, Scenario } from './scenario.ts';
+import type { Scenario, Variant } from './scenario.ts';
 
 const REGIONS = 10;
 const CACHES_EACH = 1_000;
@@ -18,7 +18,7 @@ function delay(toCacheMs: Law): Delay {
   return (random, { to }) => (to > REGIONS ? toCacheMs(random) : GLOBAL_MS);
 }
 
-function purges(count: number, toCacheMs: Law, comparesTokens: boolean): Choice['setup'] {
+function purges(count: number, toCacheMs: Law, comparesTokens: boolean): Variant['setup'] {
   return (seed) => ({
     algorithm: purge({ regions: REGIONS, cachesEach: CACHES_EACH, comparesTokens }),
     members: MEMBERS,
@@ -45,12 +45,12 @@ function endsStale({ trace, entries }: Outcome): number[] {
 const random = exponential(APART_MS, REGION_MS);
 const stale = { what: 'caches that end with the older purge', unit: 'share' } as const;
 
-export const contentNetwork: Scenario = {
-  name: 'content-network',
+export const cdn: Scenario = {
+  name: 'cdn',
   title: 'A content network with 10,000 caches',
   statement:
     'One sequencer numbers all purges, and the leader of each region passes them on. If a purge overtakes another one, the number tells the cache which one is newer. Otherwise many caches end with the older one.',
-  choices: [
+  variants: [
     {
       name: 'Leaders of regions, one purge',
       setup: purges(1, constant(REGION_MS), true),

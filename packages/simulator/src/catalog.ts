@@ -5,12 +5,12 @@ import { coordinator } from './algorithms/coordinator.ts';
 import { coordinatorWithBackup } from './algorithms/coordinator-with-backup.ts';
 import { lamport } from './algorithms/lamport.ts';
 import { maekawa } from './algorithms/maekawa.ts';
-import { type LeaseOptions, majorityLease } from './algorithms/majority-lease.ts';
+import { type LeaseOptions, paxosLease } from './algorithms/paxos-lease.ts';
 import { grid } from './algorithms/quorums.ts';
+import { raftElection } from './algorithms/raft-election.ts';
 import { BINARY, LINE, raymond, STAR } from './algorithms/raymond.ts';
 import { ricartAgrawala } from './algorithms/ricart-agrawala.ts';
 import { suzukiKasami } from './algorithms/suzuki-kasami.ts';
-import { termAndVote } from './algorithms/term-and-vote.ts';
 import { tokenRing } from './algorithms/token-ring.ts';
 import { type Algorithm, allMembers } from './machine.ts';
 import * as costs from './theory/costs.ts';
@@ -44,9 +44,9 @@ const leaseOptions = (patienceMs: number): LeaseOptions => ({
   retryAfterMs: patienceMs,
 });
 
-export const CATALOGUE: readonly KnownAlgorithm[] = [
+export const CATALOG: readonly KnownAlgorithm[] = [
   {
-    name: 'Coordinator',
+    name: 'Central coordinator',
     purpose: 'lock',
     make: (patienceMs) => coordinator({ ttlMs: 5 * patienceMs }),
     tolerates: EVERYTHING,
@@ -54,7 +54,7 @@ export const CATALOGUE: readonly KnownAlgorithm[] = [
     costs: costs.COORDINATOR,
   },
   {
-    name: 'Coordinator with backup',
+    name: 'Primary-backup coordinator',
     purpose: 'lock',
     make: (patienceMs) =>
       coordinatorWithBackup({ ttlMs: 5 * patienceMs, office: leaseOptions(patienceMs) }),
@@ -71,7 +71,7 @@ export const CATALOGUE: readonly KnownAlgorithm[] = [
     costs: costs.LAMPORT,
   },
   {
-    name: 'Ricart-Agrawala',
+    name: 'Ricart–Agrawala',
     purpose: 'lock',
     make: () => ricartAgrawala,
     tolerates: [...ANY_ORDER, 'repeated'],
@@ -88,7 +88,7 @@ export const CATALOGUE: readonly KnownAlgorithm[] = [
     costs: costs.MAEKAWA_GRID,
   },
   {
-    name: 'Suzuki-Kasami',
+    name: 'Suzuki–Kasami',
     purpose: 'lock',
     make: () => suzukiKasami,
     tolerates: ANY_ORDER,
@@ -128,27 +128,27 @@ export const CATALOGUE: readonly KnownAlgorithm[] = [
     costs: costs.TOKEN_RING,
   },
   {
-    name: 'Majority lease',
+    name: 'PaxosLease',
     purpose: 'lock',
-    make: (patienceMs) => majorityLease(leaseOptions(patienceMs)),
+    make: (patienceMs) => paxosLease(leaseOptions(patienceMs)),
     tolerates: EVERYTHING,
     hasDeadline: true,
-    costs: costs.MAJORITY_LEASE,
+    costs: costs.PAXOS_LEASE,
   },
   {
-    name: 'Pair with witness',
+    name: 'PaxosLease with a witness',
     purpose: 'election',
-    make: (patienceMs) => majorityLease(leaseOptions(patienceMs)),
+    make: (patienceMs) => paxosLease(leaseOptions(patienceMs)),
     tolerates: EVERYTHING,
     hasDeadline: true,
     sizes: [3],
     requesters: [0, 1],
-    costs: costs.MAJORITY_LEASE,
+    costs: costs.PAXOS_LEASE,
   },
   {
-    name: 'Term and vote',
+    name: 'Raft leader election',
     purpose: 'election',
-    make: (patienceMs) => termAndVote({ timeoutMs: 5 * patienceMs, heartbeatEveryMs: patienceMs }),
+    make: (patienceMs) => raftElection({ timeoutMs: 5 * patienceMs, heartbeatEveryMs: patienceMs }),
     requesters: [],
     tolerates: EVERYTHING,
     hasDeadline: false,
@@ -163,7 +163,7 @@ export const CATALOGUE: readonly KnownAlgorithm[] = [
     costs: {},
   },
   {
-    name: 'Chang-Roberts',
+    name: 'Chang–Roberts',
     purpose: 'election',
     make: (_, members) => changRoberts(allMembers({ members })),
     tolerates: ANY_ORDER,
@@ -173,7 +173,7 @@ export const CATALOGUE: readonly KnownAlgorithm[] = [
 ];
 
 export function findAlgorithm(name: string): KnownAlgorithm {
-  const found = CATALOGUE.find((known) => known.name === name);
+  const found = CATALOG.find((known) => known.name === name);
   if (!found) throw new RangeError(`no algorithm "${name}"`);
   return found;
 }

@@ -86,7 +86,7 @@ export interface LeaseState {
 
 type Outputs = readonly Output<LeaseMessage, LeaseRecord>[];
 
-export function majorityLease(
+export function paxosLease(
   options: LeaseOptions,
 ): Algorithm<LeaseState, LeaseMessage, LeaseRecord> {
   const { ttlMs, retryAfterMs, renewEveryMs = ttlMs / 3, drift = 0.001 } = options;

@@ -47,7 +47,7 @@ export interface VoteState {
 
 type Outputs = readonly Output<VoteMessage, VoteRecord>[];
 
-export function termAndVote(options: VoteOptions): Algorithm<VoteState, VoteMessage, VoteRecord> {
+export function raftElection(options: VoteOptions): Algorithm<VoteState, VoteMessage, VoteRecord> {
   const { timeoutMs, heartbeatEveryMs } = options;
 
   function waitForLeader({ self }: VoteState, now: number): Output<never, never> {

@@ -1,11 +1,11 @@
 /** Build machines that are laptops and sleep most of the time: the one with the lease uploads the result. */
-import { majorityLease } from '../algorithms/majority-lease.ts';
+import { paxosLease } from '../algorithms/paxos-lease.ts';
 import { allMembers } from '../machine.ts';
 import { quorumAvailability } from '../theory/forms.ts';
 import { constant } from '../world/laws.ts';
 import { links } from '../world/network.ts';
 import type { Fault, Setup } from '../world/setup.ts';
-import { type Choice, combination, type Scenario } from './scenario.ts';
+import { combination, type Scenario, type Variant } from './scenario.ts';
 
 const LAPTOPS = 7;
 /** Each is awake a third of the time. */
@@ -15,13 +15,13 @@ const TTL_MS = 10_000;
 const ASLEEP_MS = 700;
 
 const group: Omit<Setup, 'workload' | 'faults' | 'seed'> = {
-  algorithm: majorityLease({ ttlMs: TTL_MS, retryAfterMs: 200 }),
+  algorithm: paxosLease({ ttlMs: TTL_MS, retryAfterMs: 200 }),
   members: LAPTOPS,
   medium: links({ delayMs: constant(10) }),
 };
 
 /** The laptop that has the lease sleeps for a minute, and uploads when it wakes up. */
-function sleeper(clock: 'runs' | 'stops', checksTokens: boolean): Choice['setup'] {
+function sleeper(clock: 'runs' | 'stops', checksTokens: boolean): Variant['setup'] {
   const sleep: Fault = { atMs: 2_000, type: 'pause', member: 1, forMs: 60_000, clock };
   return (seed) => ({
     ...group,
@@ -40,14 +40,14 @@ function sleeper(clock: 'runs' | 'stops', checksTokens: boolean): Choice['setup'
 
 const late = { what: 'late uploads that are accepted', unit: 'count' } as const;
 
-export const laptops: Scenario = {
-  name: 'laptops',
+export const builds: Scenario = {
+  name: 'builds',
   title: 'Laptops that sleep',
   statement:
     'Seven laptops that are awake a third of the time seldom have a majority, so let servers vote. The clock of Linux that most programs use stands still during sleep: a laptop wakes up and believes that its lease still runs.',
-  choices: [
+  variants: [
     {
-      name: 'Majority lease among the laptops',
+      name: 'PaxosLease among the laptops',
       setup: (seed) => {
         const isAwake = (member: number): boolean => combination(seed, member, PARTS) === 0;
         const everyone = allMembers(group);
