@@ -1,6 +1,6 @@
 /**
- * Well-known mistakes, each with a small setup in which it does damage. The same setup without the mistake is the
- * control. They show that the checks of the simulator can fail.
+ * Classic mistakes, each with a small setup where it causes damage. The same setup without the mistake is the control.
+ * They show that the simulator's checks can fail.
  */
 import { bully } from './algorithms/bully.ts';
 import { lamport } from './algorithms/lamport.ts';
@@ -18,10 +18,13 @@ import type { Setup, Workload } from './world/setup.ts';
 
 export interface Mistake {
   readonly name: string;
-  readonly damage: Problem['kind'];
+  readonly fixedName: string;
+  readonly damage: Exclude<Problem['kind'], 'not one leader'>;
   readonly about: string;
   /** A seed with a short trace. */
   readonly seed: number;
+  /** How much of the run is worth watching. */
+  readonly untilMs: number;
   setup(isBroken: boolean): Omit<Setup, 'seed'>;
 }
 
@@ -38,8 +41,11 @@ function onceEach(withinMs: number, holdMs: number, requesters?: readonly number
 
 export const MISTAKES: readonly Mistake[] = [
   {
-    name: 'Maekawa without the correction',
-    about: 'An arbiter does not tell the first request in its queue that an earlier one has come.',
+    name: 'Maekawa with a missing FAILED message',
+    fixedName: 'Maekawa with every FAILED message',
+    about:
+      "An arbiter doesn't tell the request at the head of its queue that an earlier request has displaced it, so the members deadlock.",
+    untilMs: 400,
     damage: 'endless wait',
     seed: 2,
     setup: (isBroken) => ({
@@ -50,8 +56,11 @@ export const MISTAKES: readonly Mistake[] = [
     }),
   },
   {
-    name: 'Lamport without links that deliver in order',
-    about: 'A reply overtakes an earlier request, so a member enters without knowing the request.',
+    name: 'Lamport without FIFO channels',
+    fixedName: 'Lamport with FIFO channels',
+    about:
+      'A reply overtakes an earlier request, so a member takes the lock without knowing about that request.',
+    untilMs: 200,
     damage: 'two holders',
     seed: 11,
     setup: (isBroken) => ({
@@ -62,8 +71,10 @@ export const MISTAKES: readonly Mistake[] = [
     }),
   },
   {
-    name: 'Votes in volatile memory',
-    about: 'A member that has started again votes a second time in the same term.',
+    name: 'Raft election with volatile votes',
+    fixedName: 'Raft election with durable votes',
+    about: 'A member forgets its vote when it restarts, and votes again in the same term.',
+    untilMs: 600,
     damage: 'repeated token',
     seed: 20,
     setup: (isBroken) => ({
@@ -78,8 +89,10 @@ export const MISTAKES: readonly Mistake[] = [
     }),
   },
   {
-    name: 'A timeout below the round trip',
-    about: 'A member leads because no answer has come yet.',
+    name: 'Bully with a timeout below the round trip',
+    fixedName: 'Bully with a timeout above the round trip',
+    about: 'A member declares itself the leader while the response is still in flight.',
+    untilMs: 60,
     damage: 'two holders',
     seed: 1,
     setup: (isBroken) => ({
@@ -90,9 +103,11 @@ export const MISTAKES: readonly Mistake[] = [
     }),
   },
   {
-    name: 'A lease without a fence',
+    name: 'PaxosLease without fencing',
+    fixedName: 'PaxosLease with fencing',
     about:
-      'A paused holder continues after its lease has ended, and the resource accepts its write.',
+      'A paused holder resumes after its lease has expired, and the resource accepts its stale write.',
+    untilMs: 2_000,
     damage: 'stale write',
     seed: 50,
     setup: (isBroken) => ({
@@ -105,8 +120,10 @@ export const MISTAKES: readonly Mistake[] = [
     }),
   },
   {
-    name: 'A quorum of half',
-    about: 'Two of four members suffice for a lease, so each side of a partition has a holder.',
+    name: 'PaxosLease with a quorum of half',
+    fixedName: 'PaxosLease with a majority quorum',
+    about: 'Two of four members are enough for a lease, so each side of a partition gets a holder.',
+    untilMs: 1_500,
     damage: 'two holders',
     seed: 1,
     setup: (isBroken) => ({
@@ -116,7 +133,7 @@ export const MISTAKES: readonly Mistake[] = [
       workload: onceEach(50, 100, [0, 2]),
       faults: [
         {
-          atMs: 0,
+          atMs: 1,
           type: 'partition',
           groups: [
             [0, 1],
@@ -142,7 +159,7 @@ export function findDamage(
   const problem = findProblems(outcome, LENGTH_MS).find(({ kind }) => kind === damage);
   if (!problem) return undefined;
   const steps = stepsOf(outcome.trace);
-  // A member that waits for ever does so until the end.
+  // A member that waits forever is still waiting when the run stops.
   if (damage === 'endless wait') return steps;
   const isDamage = (event: TraceEvent): boolean =>
     event.atMs === problem.atMs && (event.type === 'enter' || event.type === 'effect');

@@ -21,6 +21,8 @@ type Disorder = 'reordered' | 'lost' | 'repeated';
 
 export interface KnownAlgorithm {
   readonly name: string;
+  /** How it works, and where it differs from the textbook version. */
+  readonly note: string;
   readonly purpose: 'lock' | 'election';
   /**
    * `patienceMs` is longer than any member waits for an answer while nothing fails. Deadlines are derived from it.
@@ -47,6 +49,7 @@ const leaseOptions = (patienceMs: number): LeaseOptions => ({
 export const CATALOG: readonly KnownAlgorithm[] = [
   {
     name: 'Central coordinator',
+    note: "One member grants leases in FIFO order, and it's a single point of failure.",
     purpose: 'lock',
     make: (patienceMs) => coordinator({ ttlMs: 5 * patienceMs }),
     tolerates: EVERYTHING,
@@ -55,6 +58,7 @@ export const CATALOG: readonly KnownAlgorithm[] = [
   },
   {
     name: 'Primary-backup coordinator',
+    note: 'A central coordinator whose primary is chosen with PaxosLease.',
     purpose: 'lock',
     make: (patienceMs) =>
       coordinatorWithBackup({ ttlMs: 5 * patienceMs, office: leaseOptions(patienceMs) }),
@@ -64,6 +68,7 @@ export const CATALOG: readonly KnownAlgorithm[] = [
   },
   {
     name: 'Lamport',
+    note: "Lamport's algorithm orders requests by logical clock, and needs every member to respond.",
     purpose: 'lock',
     make: () => lamport,
     tolerates: ['pause', 'sleep'],
@@ -72,6 +77,7 @@ export const CATALOG: readonly KnownAlgorithm[] = [
   },
   {
     name: 'Ricart–Agrawala',
+    note: 'Ricart–Agrawala needs a reply from every member, and the holder defers its replies.',
     purpose: 'lock',
     make: () => ricartAgrawala,
     tolerates: [...ANY_ORDER, 'repeated'],
@@ -80,6 +86,7 @@ export const CATALOG: readonly KnownAlgorithm[] = [
   },
   {
     name: 'Maekawa, grid',
+    note: "Maekawa's algorithm needs votes from one row and one column of a grid.",
     purpose: 'lock',
     make: () => maekawa({ quorums: grid }),
     tolerates: ['pause', 'sleep'],
@@ -89,6 +96,7 @@ export const CATALOG: readonly KnownAlgorithm[] = [
   },
   {
     name: 'Suzuki–Kasami',
+    note: 'Suzuki–Kasami broadcasts each request, and a single token carries the queue.',
     purpose: 'lock',
     make: () => suzukiKasami,
     tolerates: ANY_ORDER,
@@ -97,6 +105,7 @@ export const CATALOG: readonly KnownAlgorithm[] = [
   },
   {
     name: 'Raymond, star',
+    note: "Raymond's algorithm passes a token along a tree, here a star.",
     purpose: 'lock',
     make: () => raymond(STAR),
     tolerates: ANY_ORDER,
@@ -105,6 +114,7 @@ export const CATALOG: readonly KnownAlgorithm[] = [
   },
   {
     name: 'Raymond, binary tree',
+    note: "Raymond's algorithm passes a token along a tree, here a binary one.",
     purpose: 'lock',
     make: () => raymond(BINARY),
     tolerates: ANY_ORDER,
@@ -113,6 +123,7 @@ export const CATALOG: readonly KnownAlgorithm[] = [
   },
   {
     name: 'Raymond, line',
+    note: "Raymond's algorithm passes a token along a tree, here a straight line.",
     purpose: 'lock',
     make: () => raymond(LINE),
     tolerates: ANY_ORDER,
@@ -121,6 +132,7 @@ export const CATALOG: readonly KnownAlgorithm[] = [
   },
   {
     name: 'Token ring',
+    note: 'A token circles the ring, and member A regenerates it after a timeout.',
     purpose: 'lock',
     make: (patienceMs, members) => tokenRing({ lostAfterMs: 2 * members * patienceMs }),
     tolerates: ['lost'],
@@ -129,6 +141,7 @@ export const CATALOG: readonly KnownAlgorithm[] = [
   },
   {
     name: 'PaxosLease',
+    note: "Unlike the paper's diskless acceptors, ours are durable, so a ballot can serve as a fencing token.",
     purpose: 'lock',
     make: (patienceMs) => paxosLease(leaseOptions(patienceMs)),
     tolerates: EVERYTHING,
@@ -137,6 +150,7 @@ export const CATALOG: readonly KnownAlgorithm[] = [
   },
   {
     name: 'PaxosLease with a witness',
+    note: 'Two members compete for the lease, and the third only votes.',
     purpose: 'election',
     make: (patienceMs) => paxosLease(leaseOptions(patienceMs)),
     tolerates: EVERYTHING,
@@ -147,6 +161,7 @@ export const CATALOG: readonly KnownAlgorithm[] = [
   },
   {
     name: 'Raft leader election',
+    note: "This is only Raft's election, without its replicated log. The term is the fencing token.",
     purpose: 'election',
     make: (patienceMs) => raftElection({ timeoutMs: 5 * patienceMs, heartbeatEveryMs: patienceMs }),
     requesters: [],
@@ -156,6 +171,7 @@ export const CATALOG: readonly KnownAlgorithm[] = [
   },
   {
     name: 'Bully',
+    note: "The highest live member leads. Bully has no fencing token, so a guard can't help.",
     purpose: 'election',
     make: (patienceMs) => bully({ answerWithinMs: patienceMs, announceEveryMs: 2 * patienceMs }),
     tolerates: ['crash', 'reordered'],
@@ -164,6 +180,7 @@ export const CATALOG: readonly KnownAlgorithm[] = [
   },
   {
     name: 'Chang–Roberts',
+    note: 'The highest ID in a ring wins. This election runs once, and has no fencing token.',
     purpose: 'election',
     make: (_, members) => changRoberts(allMembers({ members })),
     tolerates: ANY_ORDER,

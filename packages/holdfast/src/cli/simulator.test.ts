@@ -9,13 +9,23 @@ async function print(...args: readonly string[]): Promise<string> {
   return String(log.mock.lastCall);
 }
 
-test('a system is printed as a table and as JSON', async () => {
+test('a scenario is printed with a verdict for each variant, as text and as JSON', async () => {
   expect(await print('run', 'printer')).toMatch(
-    /checks nothing +late pages in the next job +1 +1$/,
+    /with fencing.*OK\. Every requirement was met.*without fencing.*job +0 +1 +1\n.*Broken\. Stale pages/s,
   );
-  const [{ name, figures }] = JSON.parse(await print('run', 'printer', '--json'));
+  const [{ name, variants }] = JSON.parse(await print('run', 'printer', '--json'));
   expect(name).toBe('printer');
-  expect(figures[0]).toMatchObject({ theory: 0, measured: 0, agrees: true });
+  expect(variants).toMatchObject([
+    { verdict: { isBroken: false } },
+    { verdict: { isBroken: true } },
+  ]);
+  expect(variants[0].figures[0]).toMatchObject({ theory: 0, measured: 0, agrees: true });
+});
+
+test('stale caches are reported as broken, even though theory predicts them', async () => {
+  expect(await print('run', 'cdn')).toMatch(
+    /Broken\. Caches left stale: 18\.\d% \(must be 0%\)\.$/,
+  );
 });
 
 test('advice is printed for programs, too', async () => {
@@ -32,8 +42,8 @@ test('advice ends with something to use', async () => {
 });
 
 test.each([
-  [['run', 'printr'], 'name one system: headsets'],
-  [['run'], "missing required argument 'system'"],
+  [['run', 'printr'], 'Unknown scenario "printr". Choose one of: headsets'],
+  [['run'], "missing required argument 'scenario'"],
   [['advise', '--members', '10001'], 'takes a whole number from 2 to 10000'],
   [['advise', '--faults', 'crash,fire'], 'takes crash, pause'],
   [['advise', '--faults', 'fire', '--faults', 'crash'], "'fire' is invalid"],

@@ -1,4 +1,4 @@
-/** `holdfast simulator`: runs algorithms of coordination in simulated systems, and recommends one for a system. */
+/** `holdfast simulator`: runs coordination algorithms in simulated systems, and recommends one for yours. */
 import {
   type Advice,
   advise,
@@ -10,12 +10,14 @@ import {
   TROUBLES,
 } from '../../../simulator/src/advisor/index.ts';
 import {
-  compareScenario,
-  type Figure,
+  ALL_SCENARIOS,
   formatFigure,
+  formatRequirement,
+  formatRuns,
   formatTheory,
-  SCENARIOS,
+  reportVariant,
   type Scenario,
+  type VariantReport,
 } from '../../../simulator/src/scenarios/index.ts';
 import { parseDuration } from '../model/duration.ts';
 import { invalidArgument } from '../model/errors.ts';
@@ -24,35 +26,37 @@ import { table } from './locks/list-locks.ts';
 import { JSON_OPTION, oneOf, wholeNumber } from './options.ts';
 import { printDocument } from './output.ts';
 
+const NAMES = ALL_SCENARIOS.map(({ name }) => name).join(', ');
+
 export const command = new Command(
   'simulator',
-).description(`compare ways of coordinating in simulated systems, and find one for yours
+).description(`compare coordination algorithms in simulated systems, and find one for yours
 
-  holdfast simulator run streetlights       what theory predicts for a system, and what a run measures
-  holdfast simulator report                 the same for all systems
+  holdfast simulator run streetlights       measure each variant of a scenario, and print its verdict
+  holdfast simulator report                 do the same for every scenario
   holdfast simulator advise --members 7 --faults crash,pause
-                                      rank all algorithms for a system like yours, and say what to use
+                                            rank the algorithms for your system, and say what to use
 
-Systems: ${SCENARIOS.map(({ name }) => name).join(', ')}`);
+Scenarios: ${NAMES}`);
 
 command
-  .verb('run', 'compare theory and measurement for one system')
-  .argument('<system>')
+  .verb('run', 'measure each variant of a scenario, and say which ones are broken')
+  .argument('<scenario>')
   .option(...JSON_OPTION)
   .handle(async (values) => {
-    const scenario = SCENARIOS.find(({ name }) => name === values.system);
+    const scenario = ALL_SCENARIOS.find(({ name }) => name === values.scenario);
     if (scenario) return show([scenario], values);
-    throw invalidArgument(`name one system: ${SCENARIOS.map(({ name }) => name).join(', ')}`);
+    throw invalidArgument(`Unknown scenario "${values.scenario}". Choose one of: ${NAMES}`);
   });
 
 command
-  .verb('report', 'compare them for all systems')
+  .verb('report', 'run every scenario')
   .option(...JSON_OPTION)
-  .handle(async (values) => show(SCENARIOS, values));
+  .handle(async (values) => show(ALL_SCENARIOS, values));
 
 const advisor = command
   .verb('advise', 'run all algorithms in a system like yours')
-  .option('--members <n>', 'how many coordinate', wholeNumber(2, MEMBERS_MAX), 5)
+  .option('--members <n>', 'how many members coordinate', wholeNumber(2, MEMBERS_MAX), 5)
   .option('--delay <duration>', 'how long a message takes', '10ms')
   .option(
     '--medium <name>',
@@ -63,7 +67,7 @@ const advisor = command
   .option('--load <name>', 'light, or saturated if some members always wait', oneOf(LOADS), 'light')
   .option(
     '--faults <list>',
-    `of ${TROUBLES.join(', ')}; or none (default: crash,pause,partition)`,
+    `any of ${TROUBLES.join(', ')}, or none (default: crash,pause,partition)`,
     parseFaults,
   )
   .option(
@@ -72,8 +76,8 @@ const advisor = command
     oneOf(RESOURCES),
     'service',
   )
-  .option('--liars <n>', 'how many members may lie', wholeNumber(0, MEMBERS_MAX), 0)
-  .option('--unchecked', 'the resource cannot compare tokens')
+  .option('--liars <n>', 'how many members may be Byzantine', wholeNumber(0, MEMBERS_MAX), 0)
+  .option('--unchecked', "the resource can't check fencing tokens")
   .option(...JSON_OPTION);
 advisor.handle(recommend);
 
@@ -83,33 +87,38 @@ function parseFaults(text: string, previous: Faults = []): Faults {
   return text === 'none' ? previous : [...previous, ...text.split(',').map(oneOf(TROUBLES))];
 }
 
-interface Result {
-  readonly scenario: Scenario;
-  readonly figures: readonly Figure[];
+interface Report extends Omit<Scenario, 'variants'> {
+  readonly variants: readonly VariantReport[];
 }
 
 function show(
   scenarios: readonly Scenario[],
   { json }: { readonly json: boolean | undefined },
 ): number {
-  const results = scenarios.map((scenario) => ({ scenario, figures: compareScenario(scenario) }));
-  if (json) printDocument(JSON.stringify(results.map(toJson)));
-  else printDocument(results.map(describe).join('\n\n\n'));
+  const reports = scenarios.map((scenario) => ({
+    ...scenario,
+    variants: scenario.variants.map(reportVariant),
+  }));
+  printDocument(json ? JSON.stringify(reports) : reports.map(describe).join('\n\n\n'));
   return 0;
 }
 
-function toJson({ scenario: { name, title, statement }, figures }: Result): object {
-  return { name, title, statement, figures };
+function describe({ title, statement, variants }: Report): string {
+  return [title, wrap(statement), ...variants.map(describeVariant)].join('\n\n');
 }
 
-function describe({ scenario: { title, statement }, figures }: Result): string {
+function describeVariant({ name, runs, verdict, figures }: VariantReport): string {
   const rows = figures.map((figure) => [
-    figure.variant,
     figure.what,
+    formatRequirement(figure),
     formatTheory(figure),
-    formatFigure(figure.measured, figure.unit) + (figure.agrees ? '' : ' (differs)'),
+    formatFigure(figure.measured, figure.unit) + (figure.agrees ? '' : ' (differs from theory)'),
   ]);
-  return `${title}\n\n${wrap(statement)}\n\n${table([['', '', 'THEORY', 'RUN'], ...rows]).join('\n')}`;
+  return [
+    `${name} (${formatRuns(runs)})`,
+    ...table([['', 'REQUIRED', 'THEORY', 'MEASURED'], ...rows]),
+    `${verdict.label}. ${verdict.reason}`,
+  ].join('\n  ');
 }
 
 function wrap(text: string): string {

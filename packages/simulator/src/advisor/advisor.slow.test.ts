@@ -61,14 +61,14 @@ describe('advice that an engineer can follow', () => {
   test('2 servers get a third machine', () => {
     const { steps, notes } = ask({ members: 2, troubles: ['crash', 'partition'] });
     expect(steps.Backend).toContain('a third machine');
-    expect(notes).toContain('the runs have a third one');
+    expect(notes).toContain('the runs add a third one');
   });
 
   test('3 regions without a guard get a lockDelay, and wait for the replication', () => {
     const { steps, code } = ask({ members: 3, delayMs: 80, checksTokens: false });
     expect(steps.Wait).toMatch(/^320 ms.*replication/);
     expect(steps.TTL).toContain('70 s');
-    expect(steps['Late writes']).toContain('A longer pause still does damage');
+    expect(steps['Stale writes']).toContain('A longer pause still does damage');
     expect(code).toContain("lockDelay: '60s'");
   });
 
@@ -83,29 +83,29 @@ describe('advice that an engineer can follow', () => {
   test('8 busy workers that pause get one server, and no ring', () => {
     const { title, steps, reasons } = ask({ members: 8, load: 'saturated', troubles: ['pause'] });
     expect(title).toBe('Use PostgreSQL, with a guard');
-    expect(steps.Wait).toContain('140 ms plus their work');
-    expect(reasons['Token ring']).toBe('not made for: pause');
-    expect(reasons['Central coordinator']).toContain('theory does not count');
+    expect(steps.Wait).toContain('140 ms plus the time that the others hold the lock');
+    expect(reasons['Token ring']).toBe('not designed for: pause');
+    expect(reasons['Central coordinator']).toContain('theory ignores');
   });
 
   test('8 members with partitions get no single server', () => {
     const { use, reasons } = ask({ members: 8, troubles: ['partition'] });
     expect(use).toBe('etcd');
-    expect(reasons['Central coordinator']).toContain('stood still during a partition in 4 of 12');
+    expect(reasons['Central coordinator']).toContain('was blocked during a partition in 4 of 12');
   });
 
   test('4 members with 2 liars get 7 witnesses', () => {
     const { title, code, notes } = ask({ members: 4, liars: 2 });
     expect(title).toContain('7 witnesses');
     expect(code).toContain('{ locks, witnesses }');
-    expect(notes).toContain('no member lies in the runs');
+    expect(notes).toContain("the runs don't include any");
   });
 
   test('5 rovers get an algorithm with a TTL of many round trips', () => {
     const { use, steps } = ask({ delayMs: 600_000 });
     expect([use, steps.TTL]).toEqual([
       'algorithm',
-      expect.stringMatching(/^12,000 s, as in the runs/),
+      expect.stringMatching(/^200 min, as in the runs/),
     ]);
   });
 

@@ -79,7 +79,7 @@ function rankAlgorithms(situation: Situation): Option[] {
 function explainExcess({ name, theory, measured }: Candidate): string {
   const isAbove = measured.messages > 1.1 * (theory.messages ?? measured.messages);
   return isAbove && findAlgorithm(name).hasDeadline
-    ? '; theory does not count its renewals and repeated requests'
+    ? '; theory ignores its renewals and retries'
     : '';
 }
 
@@ -122,14 +122,15 @@ function costOf(
 }
 
 function failure({ runs, unsafe, stuck, halted, untolerated }: Candidate): string | undefined {
-  if (unsafe) return `unsafe: the resource accepted a late write in ${unsafe} of ${runs} runs`;
-  if (stuck) return `members still waited long after the last fault in ${stuck} of ${runs} runs`;
-  if (halted) return `the majority stood still during a partition in ${halted} of ${runs} runs`;
-  return untolerated.length > 0 ? `not made for: ${untolerated.join(', ')}` : undefined;
+  if (unsafe) return `unsafe: the resource accepted a stale write in ${unsafe} of ${runs} runs`;
+  if (stuck)
+    return `members were still stuck long after the last fault in ${stuck} of ${runs} runs`;
+  if (halted) return `the majority was blocked during a partition in ${halted} of ${runs} runs`;
+  return untolerated.length > 0 ? `not designed for: ${untolerated.join(', ')}` : undefined;
 }
 
 function praise({ runs }: Candidate): string {
-  return `no late write and no endless wait in ${runs} runs, and it costs least`;
+  return `no stale writes or stuck members in ${runs} runs, at the lowest cost`;
 }
 
 /** Names what costs more than with the best one. */
@@ -158,13 +159,15 @@ function sentOn(medium: Situation['medium']): 'messages' | 'transmissions' {
 
 function notesFor(situation: Situation, isSolved: boolean): string[] {
   const notes: string[] = [];
-  if (!isSolved) notes.push('No algorithm is both safe and able to go on here.');
+  if (!isSolved) notes.push('No algorithm stays both safe and available under these faults.');
   if (needsThirdMember(situation)) {
-    notes.push('Two members cannot know which of them should go on, so the runs have a third one.');
+    notes.push("Two members can't break a tie, so the runs add a third one.");
   }
   if (situation.members > SIMULATED_MEMBERS_MAX)
-    notes.push(`The costs of the algorithms are those of ${SIMULATED_MEMBERS_MAX} members.`);
+    notes.push(`Costs were measured with ${SIMULATED_MEMBERS_MAX} members.`);
   if (situation.liars > 0)
-    notes.push('None of these algorithms survives a lie, and no member lies in the runs.');
+    notes.push(
+      "None of these algorithms tolerates Byzantine members, and the runs don't include any.",
+    );
   return notes;
 }

@@ -23,7 +23,7 @@ interface Winner {
 const TITLES: Readonly<Record<Backend, string>> = {
   postgres: 'PostgreSQL',
   redis: 'Redis',
-  etcd: 'an etcd cluster of three',
+  etcd: 'a three-node etcd cluster',
 };
 
 /** Clients give up a request after 8 s, and one request to a cluster takes four messages. */
@@ -43,8 +43,11 @@ const TRANSACTION: Plan = {
   use: 'transaction',
   title: 'A plain transaction is enough',
   steps: [
-    ['Why', 'The database locks the rows, and a client that has lost them cannot commit.'],
-    ['Timeout', 'Set idle_in_transaction_session_timeout, so that a paused client frees its rows.'],
+    ['Why', "The database locks the rows, and a client that loses its row locks can't commit."],
+    [
+      'Timeout',
+      'Set idle_in_transaction_session_timeout, so that a paused client releases its rows.',
+    ],
   ],
   code: TRANSACTION_CODE,
 };
@@ -67,18 +70,18 @@ function planBackend(situation: Situation): Plan {
       : 'a guard';
   const queue =
     situation.load === 'saturated'
-      ? ` Behind all others: ${format((situation.members - 1) * grantMs)} plus their work.`
+      ? ` At the back of the queue: ${format((situation.members - 1) * grantMs)} plus the time that the others hold the lock.`
       : '';
   return {
     use: backend,
     title: `Use ${TITLES[backend]}, with ${protection}`,
     steps: [
       ['Backend', why],
-      ['TTL', `${ttlS} s. A holder that fails blocks the lock for about ${ttlS + lockDelayS} s.`],
-      ['Late writes', describeProtection(situation)],
+      ['TTL', `${ttlS} s. A crashed holder blocks the lock for about ${ttlS + lockDelayS} s.`],
+      ['Stale writes', describeProtection(situation)],
       [
         'Wait',
-        `${format(grantMs)} for a free lock, plus writes to disk: a round trip ${trips.join(', and one ')}.${queue}`,
+        `${format(grantMs)} for an uncontended lock, plus disk writes: a round trip ${trips.join(', and one ')}.${queue}`,
       ],
     ],
     code: writeCode(situation, { backend, ttlS, lockDelayS }),
@@ -88,33 +91,36 @@ function planBackend(situation: Situation): Plan {
 function chooseBackend(situation: Situation): [Backend, why: string] {
   const { resource, members, delayMs } = situation;
   const beside =
-    'Keep the locks beside the data. A member that cannot reach this database cannot work anyway.';
+    "Keep the locks next to the data, because a member that can't reach the database can't do anything anyway.";
   if (resource === 'redis')
     return [
       'redis',
-      `${beside} Set appendonly yes and appendfsync always. A failover may lose locks, marks and data; if that is too much, move them to PostgreSQL.`,
+      `${beside} Set appendonly yes and appendfsync always. A failover may lose locks, high-water marks, and data. If you can't accept that, move them to PostgreSQL.`,
     ];
   if (resource !== 'service')
     return [
       'postgres',
-      `${beside} For a failover, use a synchronous replica, which adds a round trip.`,
+      `${beside} For failover, use a synchronous replica, which adds a round trip.`,
     ];
   if (!needsMajority(situation)) {
     return [
       'postgres',
-      'One server is enough without crashes and partitions. If you have no PostgreSQL, run `holdfast server run`.',
+      "One server is enough if you don't need to survive crashes or partitions. If you don't have PostgreSQL, run `holdfast server run`.",
     ];
   }
   const place =
     members === 2
       ? 'Run etcd on both members and on a third machine.'
-      : 'Run etcd in three places that fail separately.';
+      : 'Run etcd in three separate failure domains.';
   // etcd asks for ten round trips, and its default is one second.
   const tuning =
     delayMs > 50
       ? ` Start it with --heartbeat-interval ${Math.ceil(2 * delayMs)} --election-timeout ${Math.ceil(20 * delayMs)}.`
       : '';
-  return ['etcd', `${place} Members that reach two of them go on, and the others wait.${tuning}`];
+  return [
+    'etcd',
+    `${place} Members that can reach two of the three nodes keep working, and the rest wait.${tuning}`,
+  ];
 }
 
 const GUIDES: Readonly<Record<Situation['resource'], string>> = {
@@ -126,11 +132,11 @@ const GUIDES: Readonly<Record<Situation['resource'], string>> = {
 
 function describeProtection({ liars, checksTokens, resource }: Situation): string {
   if (liars > 0) {
-    return `Run ${3 * liars + 1} witnesses on separate machines, and let all writes pass an HTTP guard that requires ${2 * liars + 1} signatures. Holders must be honest: no lock stops a holder from writing wrong data. See docs/guides/witnesses.md.`;
+    return `Run ${3 * liars + 1} witnesses on separate machines, and send every write through an HTTP guard that requires ${2 * liars + 1} signatures. Holders must be honest: no lock stops a holder from writing wrong data. See docs/guides/witnesses.md.`;
   }
   if (checksTokens)
-    return `The guard refuses them, after a pause of any length. Set it up as in ${GUIDES[resource]}.`;
-  return `After a lost holder, the lockDelay covers a write that is up to ${LOCK_DELAY_S} s late. After a failed write, the code waits as long before it releases. A longer pause still does damage, so raise it above your longest one. Only a guard is safe: docs/guides/why-fencing.md.`;
+    return `The guard rejects them, however long the pause. To set it up, see ${GUIDES[resource]}.`;
+  return `When a holder is lost, the lockDelay covers a write that is up to ${LOCK_DELAY_S} s late. After a failed write, the code waits just as long before releasing the lock. A longer pause still does damage, so set the delay above your longest pause. Only a guard is safe: docs/guides/why-fencing.md.`;
 }
 
 function planAlgorithm(situation: Situation, { name, hasDeadline, waitMs }: Winner): Plan {
@@ -141,23 +147,23 @@ function planAlgorithm(situation: Situation, { name, hasDeadline, waitMs }: Winn
     steps: [
       [
         'Backend',
-        `None. Backends need TCP links with a delay of at most ${format(DELAY_MS_MAX)}. Port the state machine in packages/simulator/src/algorithms.${liars > 0 ? ' It trusts every member, so keep those that may lie out of the group.' : ''}`,
+        `None. Backends need TCP links with a delay of at most ${format(DELAY_MS_MAX)}. Port the state machine in packages/simulator/src/algorithms.${liars > 0 ? ' It trusts every member, so keep Byzantine members out of the group.' : ''}`,
       ],
       [
         'TTL',
         hasDeadline
-          ? `${format(5 * patienceMs(situation))}, as in the runs, which allow for many lost messages. It needs at least your longest work plus two round trips.`
+          ? `${format(5 * patienceMs(situation))}, as in the runs, which allow for many lost messages. It needs at least your longest task plus two round trips.`
           : 'None. The others wait until the holder releases.',
       ],
       [
-        'Late writes',
+        'Stale writes',
         hasDeadline
-          ? 'The resource must compare tokens, as below. If it cannot, let each new holder wait for longer than your longest pause.'
+          ? "The resource must check fencing tokens, as shown below. If it can't, make each new holder wait longer than your longest pause."
           : 'The holder releases only after the resource has confirmed its writes.',
       ],
       [
         'Wait',
-        `${format(waitMs)} ${load === 'light' ? 'for a free lock' : 'between two holders'}, measured in the runs.`,
+        `${format(waitMs)} ${load === 'light' ? 'for an uncontended lock' : 'per handoff'}, measured in the runs.`,
       ],
     ],
     code: hasDeadline ? GUARD_CODE : '',

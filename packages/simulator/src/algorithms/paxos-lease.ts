@@ -1,6 +1,6 @@
 /**
- * A lease from a majority, with fencing tokens. After M. Trencseni, "PaxosLease Revisited"; the acceptors here are
- * durable, so that the ballot of a lease is also its token: it is higher than that of every earlier lease.
+ * PaxosLease, after M. Trencseni, "PaxosLease Revisited". The paper's acceptors are diskless. Ours are durable, so every
+ * lease has a higher ballot than the one before it, and the ballot can serve as a fencing token.
  *
  * Every member is an acceptor, which votes, and a proposer, which wants the lease. While an acceptor respects the lease of one
  * owner it refuses all others in both phases, so that their attempts do not disturb a renewal. Tolerates crashes of a minority,

@@ -19,10 +19,9 @@ export class ProgressCheck {
   readonly acquire: Durations = { count: 0, sumMs: 0, greatestMs: 0 };
   /** From one holder's exit to the entry of a member that already waited: the synchronization delay. */
   readonly handover: Durations = { count: 0, sumMs: 0, greatestMs: 0 };
-  lastFaultMs = 0;
   lastEntryMs: number | undefined;
+  lastExitMs: number | undefined;
   readonly #waitingSinceMs = new Map<number, number>();
-  #lastExitMs: number | undefined;
 
   observe(event: GroupEvent): void {
     switch (event.type) {
@@ -33,14 +32,10 @@ export class ProgressCheck {
         this.#enter(event.member, event.atMs);
         break;
       case 'exit':
-        this.#lastExitMs = event.atMs;
+        this.lastExitMs = event.atMs;
         break;
       case 'fault':
-        this.lastFaultMs = event.atMs;
         if (event.fault.type === 'crash') this.#waitingSinceMs.delete(event.fault.member);
-        break;
-      case 'resume':
-        this.lastFaultMs = event.atMs;
     }
   }
 
@@ -55,7 +50,7 @@ export class ProgressCheck {
     this.lastEntryMs = atMs;
     if (sinceMs === undefined) return;
     add(this.acquire, atMs - sinceMs);
-    const exitMs = this.#lastExitMs;
+    const exitMs = this.lastExitMs;
     if (exitMs !== undefined && sinceMs <= exitMs) add(this.handover, atMs - exitMs);
   }
 }

@@ -1,4 +1,4 @@
-/** Phones that walk about, join and leave while a token circulates. A seed gives ring and tree the same walks and absences. */
+/** A mobile ad hoc network (MANET) where phones move, join, and leave while a token circulates. A seed gives the ring and the tree the same walks and outages. */
 import { seededRandom } from '../../../holdfast/src/base/random.ts';
 import { mobileToken, RING, type Topology, TREE } from '../algorithms/mobile-token.ts';
 import { constant, uniform } from '../world/laws.ts';
@@ -6,7 +6,8 @@ import { links } from '../world/network.ts';
 import { randomWalks } from '../world/places.ts';
 import { randomFaults } from '../world/random-faults.ts';
 import type { Fault, Setup } from '../world/setup.ts';
-import { meanWaitMs, type Scenario, type Variant } from './scenario.ts';
+import { meanWaitMs, staleWrites, stuckMembers } from './metrics.ts';
+import type { Scenario, Variant } from './scenario.ts';
 
 const members = 16;
 const sideMeters = 100;
@@ -47,29 +48,24 @@ function circulate(name: string, topology: Topology): Variant {
     untilMs: CHURN_MS,
     isTraced: true,
     runs: 10,
-    predictions: [
+    metrics: [
       {
-        what: 'new links in a minute',
+        what: 'Links set up per minute',
         unit: 'count',
         measure: ({ trace }) =>
           trace.filter((event) => event.type === 'send' && event.message.type === 'ACCEPT').length,
       },
-      { what: 'mean wait for the token', unit: 'ms', measure: meanWaitMs },
-      {
-        what: 'late writes accepted',
-        unit: 'count',
-        theory: 0,
-        isLimit: true,
-        measure: ({ exclusion }) => exclusion.staleEffects.length,
-      },
+      { what: 'Mean wait for the token', unit: 'ms', measure: meanWaitMs },
+      staleWrites('Stale writes accepted', 0),
+      stuckMembers('Phones stuck waiting'),
     ],
   };
 }
 
 export const adHocNetwork: Scenario = {
   name: 'ad-hoc-network',
-  title: 'Phones in an ad-hoc network',
+  title: 'Mobile ad hoc network (MANET)',
   statement:
-    'Phones walk about, join and leave while a token circulates. A tree replaces a broken link with one new link, but the token travels each link twice. A ring has the shorter way, but needs more new links to close again.',
+    "Phones move, join, and leave while a token circulates. A tree replaces a broken link with a single new one, but the token crosses every link twice per round. A ring's round is shorter, but it takes many more new links to repair.",
   variants: [circulate('Tree', TREE), circulate('Ring', RING)],
 };

@@ -1,11 +1,12 @@
-/** Build machines that are laptops and sleep most of the time: the one with the lease uploads the result. */
+/** Distributed builds on laptops that sleep most of the time. The laptop with the lease uploads the artifact. */
 import { paxosLease } from '../algorithms/paxos-lease.ts';
 import { allMembers } from '../machine.ts';
 import { quorumAvailability } from '../theory/forms.ts';
 import { constant } from '../world/laws.ts';
 import { links } from '../world/network.ts';
 import type { Fault, Setup } from '../world/setup.ts';
-import { combination, type Scenario, type Variant } from './scenario.ts';
+import { staleWrites, stuckMembers } from './metrics.ts';
+import { combination, type Metric, type Scenario, type Variant } from './scenario.ts';
 
 const LAPTOPS = 7;
 /** Each is awake a third of the time. */
@@ -38,18 +39,23 @@ function sleeper(clock: 'runs' | 'stops', checksTokens: boolean): Variant['setup
   });
 }
 
-const late = { what: 'late uploads that are accepted', unit: 'count' } as const;
+const uploads = (stale: number): Metric[] => [
+  staleWrites('Stale uploads accepted', stale),
+  stuckMembers('Laptops stuck waiting'),
+];
 
 export const builds: Scenario = {
   name: 'builds',
-  title: 'Laptops that sleep',
+  title: 'Builds on laptops that sleep',
   statement:
-    'Seven laptops that are awake a third of the time seldom have a majority, so let servers vote. The clock of Linux that most programs use stands still during sleep: a laptop wakes up and believes that its lease still runs.',
+    "Seven laptops that are each awake a third of the time rarely have a quorum, so let servers vote instead. Linux's monotonic clock also stops during sleep, so a laptop can wake up believing that it still holds its lease.",
   variants: [
     {
       name: 'PaxosLease among the laptops',
+      note: 'In this variant, a sleeping laptop is modeled as crashed.',
+      isMeantToFail: true,
       setup: (seed) => {
-        const isAwake = (member: number): boolean => combination(seed, member, PARTS) === 0;
+        const isAwake = (member: number): boolean => combination(seed, member, PARTS) === 1;
         const everyone = allMembers(group);
         return {
           ...group,
@@ -68,38 +74,35 @@ export const builds: Scenario = {
       untilMs: 1_500,
       runs: PARTS ** LAPTOPS,
       isExhaustive: true,
-      predictions: [
+      metrics: [
         {
-          what: 'time in which one can get the lease',
+          what: 'Availability of the lease',
           unit: 'share',
           theory: quorumAvailability(LAPTOPS, (LAPTOPS + 1) / 2, 1 / PARTS),
+          // A group should be at least as available as one laptop on its own.
+          required: { atLeast: 1 / PARTS },
           measure: ({ progress }) => ((progress.lastEntryMs ?? 0) > ASLEEP_MS ? 1 : 0),
         },
       ],
     },
     {
-      name: 'A clock that counts sleep',
+      name: 'Clock counts sleep, no fencing',
       setup: sleeper('runs', false),
       untilMs: 100_000,
-      predictions: [
-        { ...late, theory: 0, measure: ({ exclusion }) => exclusion.staleEffects.length },
-      ],
+      metrics: uploads(0),
     },
     {
-      name: 'A clock that stands still',
+      name: 'Clock stops during sleep, no fencing',
+      isMeantToFail: true,
       setup: sleeper('stops', false),
       untilMs: 100_000,
-      predictions: [
-        { ...late, theory: 1, measure: ({ exclusion }) => exclusion.staleEffects.length },
-      ],
+      metrics: uploads(1),
     },
     {
-      name: 'A clock that stands still, and a server that checks tokens',
+      name: 'Clock stops during sleep, with fencing',
       setup: sleeper('stops', true),
       untilMs: 100_000,
-      predictions: [
-        { ...late, theory: 0, measure: ({ exclusion }) => exclusion.staleEffects.length },
-      ],
+      metrics: uploads(0),
     },
   ],
 };

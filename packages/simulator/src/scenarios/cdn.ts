@@ -1,14 +1,16 @@
-/** A content network with ten regions of 1,000 caches each: two purges of the same page, half a second apart. */
+/** A CDN with ten regions of 1,000 caches each. Two purges of the same page go out half a second apart, each with a new version. */
 import { purge } from '../algorithms/purge.ts';
 import type { Outcome } from '../simulate.ts';
 import { overtakingProbability } from '../theory/forms.ts';
 import { constant, exponential, type Law } from '../world/laws.ts';
 import { type Delay, links } from '../world/network.ts';
-import type { Scenario, Variant } from './scenario.ts';
+import type { Metric, Scenario, Variant } from './scenario.ts';
 
-const REGIONS = 10;
-const CACHES_EACH = 1_000;
-const MEMBERS = 1 + REGIONS + REGIONS * CACHES_EACH;
+export const REGIONS = 10;
+export const CACHES_EACH = 1_000;
+const CACHES = REGIONS * CACHES_EACH;
+/** The sequencer and the regional leaders come first. */
+export const FIRST_CACHE = 1 + REGIONS;
 const GLOBAL_MS = 100;
 const REGION_MS = 20;
 const APART_MS = 500;
@@ -21,7 +23,7 @@ function delay(toCacheMs: Law): Delay {
 function purges(count: number, toCacheMs: Law, comparesTokens: boolean): Variant['setup'] {
   return (seed) => ({
     algorithm: purge({ regions: REGIONS, cachesEach: CACHES_EACH, comparesTokens }),
-    members: MEMBERS,
+    members: FIRST_CACHE + CACHES,
     medium: links({ delayMs: delay(toCacheMs), canReorder: true }),
     workload: {
       requests: 'each-member',
@@ -35,60 +37,99 @@ function purges(count: number, toCacheMs: Law, comparesTokens: boolean): Variant
   });
 }
 
-/** For each cache, whether the last purge that it carried out was an old one. */
-function endsStale({ trace, entries }: Outcome): number[] {
-  const last = new Map<number, unknown>();
-  for (const event of trace) if (event.type === 'write') last.set(event.member, event.record);
-  return [...last.values()].map((token) => (token === entries ? 0 : 1));
+export interface AppliedPurge {
+  readonly atMs: number;
+  /** Caches are numbered from 0, region by region. */
+  readonly cache: number;
+  readonly version: number;
 }
 
+/** Returns every purge that a cache applied, in time order. */
+export function listAppliedPurges({ trace }: Outcome): AppliedPurge[] {
+  return trace
+    .filter((event) => event.type === 'write')
+    .map(({ atMs, member, record }) => ({
+      atMs,
+      cache: member - FIRST_CACHE,
+      version: record as number,
+    }));
+}
+
+/** `behind` is still waiting for the latest purge. `reverted` applied an older purge on top of a newer one. Both are stale. */
+export type CacheState = 'fresh' | 'behind' | 'reverted';
+
+/** Returns the state of every cache after the given purges. */
+export function findCacheStates(applied: readonly AppliedPurge[], latest: number): CacheState[] {
+  const [current, highest] = [new Uint8Array(CACHES), new Uint8Array(CACHES)];
+  for (const { cache, version } of applied) {
+    current[cache] = version;
+    highest[cache] = Math.max(highest[cache]!, version);
+  }
+  return Array.from(current, (version, cache) => {
+    if (version === latest) return 'fresh';
+    return version < highest[cache]! ? 'reverted' : 'behind';
+  });
+}
+
+/** Every requested purge counts, so caches are also stale if a purge never got its number. */
+const staleCaches = (theory: number): Metric => ({
+  what: 'Caches left stale',
+  unit: 'share',
+  theory,
+  required: { atMost: 0 },
+  measure(outcome) {
+    const latest = outcome.trace.filter(({ type }) => type === 'request').length;
+    const states = findCacheStates(listAppliedPurges(outcome), latest);
+    return states.map((state) => (state === 'fresh' ? 0 : 1));
+  },
+});
+
 const random = exponential(APART_MS, REGION_MS);
-const stale = { what: 'caches that end with the older purge', unit: 'share' } as const;
 
 export const cdn: Scenario = {
   name: 'cdn',
-  title: 'A content network with 10,000 caches',
+  title: 'CDN with 10,000 caches',
   statement:
-    'One sequencer numbers all purges, and the leader of each region passes them on. If a purge overtakes another one, the number tells the cache which one is newer. Otherwise many caches end with the older one.',
+    'A sequencer numbers each purge, and regional leaders fan it out with the new version of the page. When one purge overtakes another, the sequence number tells a cache which is newer. Caches that ignore it end up serving the old version.',
   variants: [
     {
-      name: 'Leaders of regions, one purge',
+      name: 'One purge through regional leaders',
       setup: purges(1, constant(REGION_MS), true),
-      untilMs: 10_000,
+      untilMs: 1_000,
       isTraced: true,
-      predictions: [
+      metrics: [
+        staleCaches(0),
         {
-          what: 'messages',
+          what: 'Messages',
           unit: 'count',
           theory: 2 + (REGIONS - 1) + REGIONS * CACHES_EACH,
           measure: ({ traffic }) => traffic.messages,
         },
         {
-          what: 'time until all caches know',
+          what: 'Time to reach the last cache',
           unit: 'ms',
           // To the sequencer and back, to the other regions, and to their caches.
           theory: 2 * GLOBAL_MS + GLOBAL_MS + REGION_MS,
           measure: ({ trace }) =>
-            trace.findLast(({ type }) => type === 'receive')!.atMs -
-            trace.find(({ type }) => type === 'request')!.atMs,
+            (trace.findLast(({ type }) => type === 'write')?.atMs ?? Number.NaN) -
+            (trace.find(({ type }) => type === 'request')?.atMs ?? Number.NaN),
         },
       ],
     },
     {
-      name: 'Caches compare the numbers',
+      name: 'Two purges, caches check the order',
       setup: purges(2, random, true),
-      untilMs: 20_000,
+      untilMs: 10_000,
       isTraced: true,
-      predictions: [{ ...stale, theory: 0, measure: endsStale }],
+      metrics: [staleCaches(0)],
     },
     {
-      name: 'Caches carry out every purge',
+      name: 'Two purges, caches apply every one',
+      isMeantToFail: true,
       setup: purges(2, random, false),
-      untilMs: 20_000,
+      untilMs: 10_000,
       isTraced: true,
-      predictions: [
-        { ...stale, theory: overtakingProbability(APART_MS, APART_MS), measure: endsStale },
-      ],
+      metrics: [staleCaches(overtakingProbability(APART_MS, APART_MS))],
     },
   ],
 };

@@ -1,17 +1,20 @@
-/** Headsets for augmented reality in one room: a change must be confirmed within the 9 ms that a frame has left for it. */
+/** Augmented reality headsets in one room. A change has to be confirmed within the 9 ms that each frame has to spare. */
 import { coordinatorWithBackup } from '../algorithms/coordinator-with-backup.ts';
 import { paxosLease } from '../algorithms/paxos-lease.ts';
 import { ricartAgrawala } from '../algorithms/ricart-agrawala.ts';
 import type { Algorithm } from '../machine.ts';
+import type { Outcome } from '../simulate.ts';
 import { constant } from '../world/laws.ts';
 import { links } from '../world/network.ts';
 import type { Fault, Setup } from '../world/setup.ts';
-import { meanWaitMs, type Prediction, type Scenario, type Variant } from './scenario.ts';
+import { holdersAtOnce, stuckMembers } from './metrics.ts';
+import type { Metric, Scenario, Variant } from './scenario.ts';
 
 const DELAY_MS = 3;
 const WRITE_MS = 1;
 const TTL_MS = 250;
 const RETRY_MS = 40;
+const FRAME_BUDGET_MS = 9;
 const DRIFT = 0.001;
 const SWITCHED_OFF_MS = 1_000;
 
@@ -39,34 +42,53 @@ function room(algorithm: Algorithm, faults: readonly Fault[] = []): Variant['set
   });
 }
 
-const confirmation = (theory: number): Prediction => ({
-  what: 'time until a change is confirmed',
-  unit: 'ms',
-  theory,
-  measure: meanWaitMs,
-});
+/** The median leaves out a failover, which has its own metric. Only one headset waits at a time. */
+function medianWaitMs({ trace }: Outcome): number {
+  const waitsMs: number[] = [];
+  let requestedMs = 0;
+  for (const { type, atMs } of trace) {
+    if (type === 'request') requestedMs = atMs;
+    else if (type === 'enter') waitsMs.push(atMs - requestedMs);
+  }
+  return waitsMs.sort((a, b) => a - b)[Math.floor(waitsMs.length / 2)] ?? Number.NaN;
+}
+
+const requirements = (confirmedMs: number): Metric[] => [
+  {
+    what: 'Median time to confirm a change',
+    unit: 'ms',
+    theory: confirmedMs,
+    required: { atMost: FRAME_BUDGET_MS },
+    measure: medianWaitMs,
+  },
+  holdersAtOnce('Headsets editing at once'),
+  stuckMembers('Headsets stuck waiting'),
+];
+
+const RUN = { untilMs: 4_000, isTraced: true };
 
 export const headsets: Scenario = {
   name: 'headsets',
   title: 'AR headsets in one room',
   statement:
-    'One headset coordinates, and a second one takes over when it fails. A change is confirmed after one round trip. A majority needs two, and two durable writes.',
+    'A change has to be confirmed within 9 ms to make the next frame. A coordinator needs one round trip, and its backup takes over if it crashes. PaxosLease is too slow here, because it needs two round trips and two durable writes.',
   variants: [
     {
       name: 'Primary-backup coordinator',
       setup: room(backup),
-      untilMs: 4_000,
-      predictions: [confirmation(2 * DELAY_MS)],
+      ...RUN,
+      metrics: requirements(2 * DELAY_MS),
     },
     {
-      name: 'Primary-backup coordinator, after a crash',
+      name: 'Primary-backup coordinator, primary crashes',
       // Member 1 wins the first election. It crashes at different times between two renewals of its office.
       setup: (seed) => room(backup, [{ atMs: 500 + 10 * seed, type: 'crash', member: 1 }])(seed),
-      untilMs: 4_000,
+      ...RUN,
       runs: 20,
-      predictions: [
+      metrics: [
+        ...requirements(2 * DELAY_MS),
         {
-          what: 'longest interruption',
+          what: 'Longest interruption',
           unit: 'ms',
           isLimit: true,
           // The office ends, the backup asks for it, old grants end, and the headset repeats its question.
@@ -81,18 +103,20 @@ export const headsets: Scenario = {
     },
     {
       name: 'PaxosLease',
+      isMeantToFail: true,
       setup: room(paxosLease({ ttlMs: TTL_MS, retryAfterMs: RETRY_MS })),
-      untilMs: 4_000,
-      predictions: [confirmation(4 * DELAY_MS + 2 * WRITE_MS)],
+      ...RUN,
+      metrics: requirements(4 * DELAY_MS + 2 * WRITE_MS),
     },
     {
       name: 'Ricart–Agrawala, one headset switched off',
+      isMeantToFail: true,
       setup: room(ricartAgrawala, [{ atMs: SWITCHED_OFF_MS, type: 'crash', member: 0 }]),
-      untilMs: 4_000,
-      isTraced: true,
-      predictions: [
+      ...RUN,
+      metrics: [
+        ...requirements(2 * DELAY_MS),
         {
-          what: 'changes after that',
+          what: 'Changes after the switch-off',
           unit: 'count',
           theory: 0,
           measure: ({ trace }) =>

@@ -1,10 +1,11 @@
-/** All scenarios, in the order in which they are shown. */
+/** The scenarios, in the order they're shown. */
 import { adHocNetwork } from './ad-hoc-network.ts';
 import { builds } from './builds.ts';
 import { cdn } from './cdn.ts';
 import { headOfLineBlocking } from './head-of-line-blocking.ts';
 import { headsets } from './headsets.ts';
 import { lockService } from './lock-service.ts';
+import { mistakes } from './mistakes.ts';
 import { printer } from './printer.ts';
 import { robots } from './robots.ts';
 import { routers } from './routers.ts';
@@ -14,10 +15,12 @@ import { streetlights } from './streetlights.ts';
 import { tenants } from './tenants.ts';
 import { trafficLights } from './traffic-lights.ts';
 
-export { formatFigure, formatTheory } from './format.ts';
-export type { Figure, Scenario } from './scenario.ts';
-export { compareScenario } from './scenario.ts';
+export { type Figure, measureRun } from './figures.ts';
+export { formatFigure, formatRequirement, formatRuns, formatTheory } from './format.ts';
+export type { Metric, Scenario } from './scenario.ts';
+export { isMissed, judge, reportVariant, type VariantReport } from './verdict.ts';
 
+/** The simulated systems. */
 export const SCENARIOS: readonly Scenario[] = [
   headsets,
   rovers,
@@ -33,3 +36,6 @@ export const SCENARIOS: readonly Scenario[] = [
   lockService,
   tenants,
 ];
+
+/** Everything that the page and the terminal can run. */
+export const ALL_SCENARIOS: readonly Scenario[] = [...SCENARIOS, mistakes];

@@ -3,7 +3,8 @@ import { coordinatorWithBackup } from '../algorithms/coordinator-with-backup.ts'
 import { meanFailoverMs } from '../theory/forms.ts';
 import { constant } from '../world/laws.ts';
 import { links } from '../world/network.ts';
-import { holdersAtOnce, type Scenario } from './scenario.ts';
+import { holdersAtOnce, stuckMembers, timeToNextHolderMs } from './metrics.ts';
+import type { Scenario } from './scenario.ts';
 
 const DELAY_MS = 2;
 const GRANT_MS = 2_000;
@@ -15,9 +16,9 @@ const RUNS = 100;
 
 export const lockService: Scenario = {
   name: 'lock-service',
-  title: 'Failover of a lock service',
+  title: 'Lock service failover',
   statement:
-    'The order is binding: wait until the lease of the old primary has ended, begin a higher epoch, wait until its grants have ended, and only then grant. So a client that still holds the lock is never joined by a second one.',
+    "The backup waits for the primary's lease to expire, starts a higher epoch, and waits for the primary's grants to expire before it grants anything. That order keeps a second client from getting a lock that's still held.",
   variants: [
     {
       name: 'Primary-backup coordinator',
@@ -44,11 +45,13 @@ export const lockService: Scenario = {
         ],
       }),
       untilMs: 12_000,
+      isTraced: true,
       runs: RUNS,
-      predictions: [
-        { what: 'holders of the lock', unit: 'count', theory: 1, measure: holdersAtOnce },
+      metrics: [
+        holdersAtOnce('Holders at once', 1),
+        stuckMembers('Clients stuck waiting'),
         {
-          what: 'mean time from the crash to the next grant',
+          what: 'Failover time',
           unit: 'ms',
           theory:
             meanFailoverMs({
@@ -61,7 +64,7 @@ export const lockService: Scenario = {
             DELAY_MS +
             GRANT_MS * (1 + DRIFT) +
             DELAY_MS,
-          measure: ({ progress }) => progress.lastEntryMs! - progress.lastFaultMs,
+          measure: (outcome, { faults }) => timeToNextHolderMs(outcome, faults![0]!.atMs),
         },
       ],
     },

@@ -1,7 +1,8 @@
-/** A printer on a campus: a laptop is closed while it prints, and goes on with its job after another one has begun to print. */
+/** A campus printer. A laptop is closed in the middle of a print job, and resumes after another laptop has started printing. */
 import { paxosLease } from '../algorithms/paxos-lease.ts';
 import { constant } from '../world/laws.ts';
 import { links } from '../world/network.ts';
+import { staleWrites, stuckMembers } from './metrics.ts';
 import type { Scenario, Variant } from './scenario.ts';
 
 const SECOND_MS = 1_000;
@@ -28,23 +29,25 @@ function printing(checksTokens: boolean): Variant['setup'] {
   });
 }
 
-const latePages = { what: 'late pages in the next job', unit: 'count' } as const;
+const STALE_PAGES = "Stale pages in someone else's job";
+const stuck = stuckMembers('Laptops stuck waiting');
 
 export const printer: Scenario = {
   name: 'printer',
   title: 'A shared printer',
   statement:
-    'No algorithm can stop a page that a paused laptop prints after it wakes up, because the laptop does not know that its time is over. The printer can: it refuses every token that is lower than the highest one it has seen.',
+    "A laptop that wakes up mid-job doesn't know that its lease has expired, so no lock algorithm can stop its next page. The printer can, by rejecting any fencing token lower than the highest one it has seen.",
   variants: [
     {
-      name: 'The printer checks tokens',
+      name: 'PaxosLease with fencing',
       setup: printing(true),
       untilMs: 120 * SECOND_MS,
       runs: 5,
-      predictions: [
-        { ...latePages, theory: 0, measure: ({ exclusion }) => exclusion.staleEffects.length },
+      metrics: [
+        staleWrites(STALE_PAGES, 0),
+        stuck,
         {
-          what: 'pages that it refuses',
+          what: 'Pages rejected',
           unit: 'count',
           theory: 1,
           measure: ({ exclusion }) => exclusion.refusedEffects,
@@ -52,13 +55,12 @@ export const printer: Scenario = {
       ],
     },
     {
-      name: 'The printer checks nothing',
+      name: 'PaxosLease without fencing',
+      isMeantToFail: true,
       setup: printing(false),
       untilMs: 120 * SECOND_MS,
       runs: 5,
-      predictions: [
-        { ...latePages, theory: 1, measure: ({ exclusion }) => exclusion.staleEffects.length },
-      ],
+      metrics: [staleWrites(STALE_PAGES, 1), stuck],
     },
   ],
 };

@@ -5,7 +5,8 @@ import type { Algorithm } from '../machine.ts';
 import { worstFailoverMs } from '../theory/forms.ts';
 import { constant, type Law, uniform } from '../world/laws.ts';
 import { links } from '../world/network.ts';
-import { holdersAtOnce, type Scenario, type Variant } from './scenario.ts';
+import { holdersAtOnce, stuckMembers, timeToNextHolderMs } from './metrics.ts';
+import type { Scenario, Variant } from './scenario.ts';
 
 const DELAY_MS = 10;
 const WRITE_MS = 5;
@@ -54,14 +55,15 @@ export const robots: Scenario = {
   name: 'robots',
   title: 'Robots at one charging pad',
   statement:
-    'Two of five robots lose their connection to the others. Only the side with a majority may use the pad. With a coordinator that is elected by a timeout, both sides use it until the network is repaired.',
+    'A network partition cuts off two of five robots. With a majority quorum, only the larger side can use the charging pad. The Bully algorithm elects a leader on each side (split brain), so both use the pad until the partition heals.',
   variants: [
     {
       ...lease,
-      predictions: [
-        { what: 'robots on the pad', unit: 'count', theory: 1, measure: holdersAtOnce },
+      metrics: [
+        holdersAtOnce('Robots on the pad at once', 1),
+        stuckMembers('Robots stuck waiting'),
         {
-          what: 'new grants to the two robots',
+          what: 'New leases on the minority side',
           unit: 'count',
           theory: 0,
           measure: ({ trace }) =>
@@ -70,7 +72,7 @@ export const robots: Scenario = {
             ).length,
         },
         {
-          what: 'longest time until the majority uses the pad',
+          what: 'Longest failover to the majority side',
           unit: 'ms',
           isLimit: true,
           theory: worstFailoverMs({
@@ -79,21 +81,17 @@ export const robots: Scenario = {
             pollEveryMs: 2 * RETRY_MS,
             acquireMs: 4 * DELAY_MS + 2 * WRITE_MS,
           }),
-          measure: ({ trace }) => {
-            const next = trace.find(({ type, atMs }) => type === 'enter' && atMs > SPLIT_MS);
-            // The holder may already be on the side of the majority.
-            return next ? next.atMs - SPLIT_MS : 0;
-          },
+          // There's no failover if the holder is already on the majority side.
+          measure: (outcome) => timeToNextHolderMs(outcome, SPLIT_MS) || 0,
         },
       ],
     },
     {
-      name: 'Election by timeout (bully)',
+      name: 'Bully election',
+      isMeantToFail: true,
       setup: pad(bully({ answerWithinMs: 100, announceEveryMs: 1_000 }), constant(0)),
       untilMs: REPAIR_MS,
-      predictions: [
-        { what: 'robots on the pad', unit: 'count', theory: 2, measure: holdersAtOnce },
-      ],
+      metrics: [holdersAtOnce('Robots on the pad at once', 2)],
     },
   ],
 };

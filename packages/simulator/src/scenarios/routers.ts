@@ -1,4 +1,4 @@
-/** Two routers, of which one forwards packets: what happens when machines fail, or only the cable between the routers. */
+/** An active and a standby router: what happens when machines fail, or when only the cable between the routers does. */
 import { bully } from '../algorithms/bully.ts';
 import { PAIR } from '../algorithms/pair-with-witness.ts';
 import { paxosLease } from '../algorithms/paxos-lease.ts';
@@ -6,7 +6,8 @@ import { type Algorithm, allMembers } from '../machine.ts';
 import { quorumAvailability, witnessAvailability } from '../theory/forms.ts';
 import { constant } from '../world/laws.ts';
 import { type Delay, LOST, links } from '../world/network.ts';
-import { combination, type Prediction, type Scenario, type Variant } from './scenario.ts';
+import { endsWithLeader, holdersAtOnce } from './metrics.ts';
+import { combination, type Metric, type Scenario, type Variant } from './scenario.ts';
 
 const lease = { ttlMs: 3_000, renewEveryMs: 1_000, retryAfterMs: 100 };
 const FAILURE_MS = 1_500;
@@ -37,53 +38,47 @@ function cut(algorithm: Algorithm, members: number): Variant['setup'] {
   return (seed) => ({ algorithm, members, seed, workload: PAIR, medium: links({ delayMs }) });
 }
 
-const service = (theory: number): Prediction => ({
-  what: 'time with an active router',
-  unit: 'share',
-  theory,
-  measure: ({ holders }) => Math.min(1, holders.length),
-});
-
-const active = (theory: number): Prediction => ({
-  what: 'active routers',
-  unit: 'count',
-  theory,
-  measure: ({ holders }) => holders.length,
-});
+/** A pair should be at least as available as one router on its own. */
+const metrics = (availability: number, active: number): Metric[] => [
+  { ...endsWithLeader('Availability after the failure', UP), theory: availability },
+  holdersAtOnce('Routers active at once', active),
+];
 
 export const routers: Scenario = {
   name: 'routers',
   title: 'A pair of routers',
   statement:
-    'Two routers that lose sight of each other cannot know which of them should go on. A third machine that only votes decides it. The examples assume machines that work three quarters of the time.',
+    "Two routers that lose contact can't tell which of them should stay active, so a witness casts the deciding vote. Each machine here is up 75% of the time, and the pair should be at least that available.",
   variants: [
     {
-      name: 'Two routers and a witness',
+      name: 'PaxosLease with a witness',
       setup: failing(paxosLease(lease), 3),
       untilMs: UNTIL_MS,
       runs: PARTS ** 3,
       isExhaustive: true,
-      predictions: [service(witnessAvailability(UP, UP))],
+      metrics: metrics(witnessAvailability(UP, UP), 1),
     },
     {
-      name: 'Two routers that must agree',
+      name: 'PaxosLease without a witness',
+      isMeantToFail: true,
       setup: failing(paxosLease(lease), 2),
       untilMs: UNTIL_MS,
       runs: PARTS ** 2,
       isExhaustive: true,
-      predictions: [service(quorumAvailability(2, 2, UP))],
+      metrics: metrics(quorumAvailability(2, 2, UP), 1),
     },
     {
-      name: 'Two routers and a witness, cable cut',
+      name: 'PaxosLease with a witness, cable cut',
       setup: cut(paxosLease(lease), 3),
       untilMs: UNTIL_MS,
-      predictions: [active(1)],
+      metrics: metrics(1, 1),
     },
     {
-      name: 'The higher router that is seen (as VRRP), cable cut',
+      name: 'Bully election (like VRRP), cable cut',
+      isMeantToFail: true,
       setup: cut(bully({ answerWithinMs: 609, announceEveryMs: 1_000 }), 2),
       untilMs: UNTIL_MS,
-      predictions: [active(2)],
+      metrics: metrics(1, 2),
     },
   ],
 };

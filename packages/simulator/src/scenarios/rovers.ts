@@ -1,4 +1,4 @@
-/** Rovers on Mars and a station on Earth: a message takes ten minutes, and an antenna reaches one partner at a time. */
+/** Rovers so far apart that a message takes ten minutes, each with an antenna that reaches one partner at a time. */
 import { bully } from '../algorithms/bully.ts';
 import { coordinator } from '../algorithms/coordinator.ts';
 import { ricartAgrawala } from '../algorithms/ricart-agrawala.ts';
@@ -7,12 +7,14 @@ import { falseSuspicionProbability } from '../theory/forms.ts';
 import { constant, exponential, type Law } from '../world/laws.ts';
 import { links } from '../world/network.ts';
 import { directedAntennas } from '../world/radio.ts';
-import { meanWaitMs, type Prediction, type Scenario, type Variant } from './scenario.ts';
+import { holdersAtOnce, meanWaitMs, stuckMembers } from './metrics.ts';
+import type { Metric, Scenario, Variant } from './scenario.ts';
 
 const MINUTE_MS = 60_000;
 const DELAY_MS = 10 * MINUTE_MS;
 const ROUND_TRIP_MS = 2 * DELAY_MS;
 const MEMBERS = 5;
+const IDLE_MS = 3 * DELAY_MS;
 
 function lock(name: string, algorithm: Algorithm, waitMs: number, messages: number): Variant {
   return {
@@ -25,25 +27,27 @@ function lock(name: string, algorithm: Algorithm, waitMs: number, messages: numb
         requests: 'in-turn',
         requesters: [1, 2, 3, 4],
         requestsEach: 1,
-        thinkMs: constant(100 * DELAY_MS),
+        thinkMs: constant(IDLE_MS),
         holdMs: constant(MINUTE_MS),
       },
       seed,
     }),
-    untilMs: 500 * DELAY_MS,
-    predictions: [
-      { what: 'wait for the lock', unit: 'ms', theory: waitMs, measure: meanWaitMs },
+    untilMs: MEMBERS * (IDLE_MS + waitMs),
+    metrics: [
+      { what: 'Mean wait for the lock', unit: 'ms', theory: waitMs, measure: meanWaitMs },
       {
-        what: 'messages for each entry',
+        what: 'Messages per lock',
         unit: 'count',
         theory: messages,
         measure: ({ traffic, entries }) => traffic.messages / entries,
       },
+      holdersAtOnce('Holders at once'),
+      stuckMembers('Rovers stuck waiting'),
     ],
   };
 }
 
-/** A rover asks a healthy leader for a sign of life, and leads itself if it has no answer in time. */
+/** A rover checks on a healthy leader, and takes over if the response doesn't arrive before the timeout. */
 function suspicion(timeoutMs: number, delayMs: Law): Variant['setup'] {
   return (seed) => ({
     algorithm: bully({ answerWithinMs: timeoutMs }),
@@ -60,39 +64,45 @@ function suspicion(timeoutMs: number, delayMs: Law): Variant['setup'] {
   });
 }
 
-const falseAlarms = (theory: number): Prediction => ({
-  what: 'healthy leaders taken for dead',
+const jittery = suspicion(ROUND_TRIP_MS + 4 * MINUTE_MS, exponential(MINUTE_MS, DELAY_MS));
+
+const falseAlarms = (theory: number): Metric => ({
+  what: 'Healthy leaders declared dead',
   unit: 'share',
   theory,
-  measure: ({ exclusion }) => exclusion.overlaps.length,
+  required: { atMost: 0 },
+  measure: ({ exclusion }) => Math.min(1, exclusion.overlaps.length),
 });
 
 export const rovers: Scenario = {
   name: 'rovers',
   title: 'Mars rovers',
   statement:
-    'With one antenna, each partner costs a round trip of its own. So ask one coordinator and not all others. A timeout below the round trip of 20 minutes takes every healthy leader for dead.',
+    'A message takes 10 minutes, and an antenna reaches one partner at a time, so asking one coordinator beats asking everyone. A failure detector with a timeout below the 20-minute round trip declares every healthy leader dead.',
   variants: [
     lock('Central coordinator', coordinator({ ttlMs: 100 * DELAY_MS }), ROUND_TRIP_MS, 3),
     lock('Ricart–Agrawala', ricartAgrawala, (MEMBERS - 1) * ROUND_TRIP_MS, 2 * (MEMBERS - 1)),
     {
-      name: 'Timeout of 21 minutes',
+      name: 'Bully, 21-minute timeout',
       setup: suspicion(ROUND_TRIP_MS + MINUTE_MS, constant(DELAY_MS)),
       untilMs: 3 * ROUND_TRIP_MS,
-      predictions: [falseAlarms(0)],
+      metrics: [falseAlarms(0)],
     },
     {
-      name: 'Timeout of 19 minutes',
+      name: 'Bully, 19-minute timeout',
+      isMeantToFail: true,
       setup: suspicion(ROUND_TRIP_MS - MINUTE_MS, constant(DELAY_MS)),
       untilMs: 3 * ROUND_TRIP_MS,
-      predictions: [falseAlarms(1)],
+      metrics: [falseAlarms(1)],
     },
     {
-      name: 'Timeout of 24 minutes, random delays',
-      setup: suspicion(ROUND_TRIP_MS + 4 * MINUTE_MS, exponential(MINUTE_MS, DELAY_MS)),
+      name: 'Bully, 24-minute timeout, random delays',
+      isMeantToFail: true,
+      // Shifts the seeds so that the first run, which the page opens, is one of the few with a false alarm.
+      setup: (seed) => jittery(seed - 1),
       untilMs: 3 * ROUND_TRIP_MS,
       runs: 1_000,
-      predictions: [falseAlarms(falseSuspicionProbability(4, 1))],
+      metrics: [falseAlarms(falseSuspicionProbability(4, 1))],
     },
   ],
 };

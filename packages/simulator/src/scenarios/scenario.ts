@@ -1,109 +1,55 @@
-/**
- * The form of every scenario: a system, ways in which its members can coordinate, and what theory predicts for each way.
- * `compareScenario` runs them, and sets the measured figures beside the predicted ones.
- */
-import { mean, meanError } from '../measure.ts';
-import { type Outcome, simulate } from '../simulate.ts';
+/** The shape of every scenario: a system, the ways its members can coordinate, and what to measure for each way. */
+import type { Outcome } from '../simulate.ts';
 import type { Setup } from '../world/setup.ts';
 
 export interface Scenario {
-  /** For the command line and for URLs. */
+  /** The ID on the command line and in URLs. */
   readonly name: string;
   readonly title: string;
   /** What the runs show. */
   readonly statement: string;
-  /** The ones that suit the system come first. */
+  /** The variants that suit the system come first. */
   readonly variants: readonly Variant[];
 }
 
-/** A way of coordinating. */
+/** One way to coordinate in a scenario. */
 export interface Variant {
   readonly name: string;
+  /** What the reader should know about this variant, beyond the scenario's statement. */
+  readonly note?: string;
+  /** Marks a variant that's meant to fail. Only tests read this, because verdicts come from measurements. */
+  readonly isMeantToFail?: boolean;
   setup(seed: number): Setup;
   readonly untilMs: number;
-  /** Whether predictions need every event. */
+  /** Whether the metrics need every event. */
   readonly isTraced?: boolean;
-  /** The figures are taken from so many runs, with the seeds 0, 1, 2 and so on. The default is 1. */
+  /** How many runs to measure, with the seeds 1, 2, 3, and so on. The page opens the first one. The default is 1. */
   readonly runs?: number;
-  /** The runs are all possible cases, and not a random sample of them. */
+  /** Whether the runs cover every possible case, rather than a random sample. */
   readonly isExhaustive?: boolean;
-  readonly predictions: readonly Prediction[];
+  readonly metrics: readonly Metric[];
 }
 
 export type Unit = 'ms' | 'share' | 'count';
 
-export interface Prediction {
+export type Requirement = { readonly atMost: number } | { readonly atLeast: number };
+
+export interface Metric {
   readonly what: string;
   readonly unit: Unit;
-  /** Missing if there is no closed form. */
-  readonly theory?: number;
-  /** Theory has an upper limit, and not the mean. */
+  /** What theory predicts, if there's a closed form. A broken variant can match its prediction exactly. */
+  readonly theory?: number | undefined;
+  /** Reports the largest sample instead of the mean, and treats `theory` as an upper bound. */
   readonly isLimit?: boolean;
-  /** Returns one or more samples of a run. */
-  measure(outcome: Outcome, seed: number): number | readonly number[];
-}
-
-export interface Figure extends Omit<Prediction, 'measure'> {
-  readonly variant: string;
-  /** The mean of all samples, or the greatest one for a limit. */
-  readonly measured: number;
-  /** Half of the interval that contains the true mean in 99.9 % of all cases; 0 if all samples are equal. */
-  readonly error: number;
-  /** Whether the measured value agrees with theory. */
-  readonly agrees: boolean;
-}
-
-export function compareScenario({ variants }: Scenario): Figure[] {
-  return variants.flatMap(compareVariant);
-}
-
-function compareVariant(variant: Variant): Figure[] {
-  const { name, runs = 1, isExhaustive = false, predictions } = variant;
-  const samples = predictions.map((): number[] => []);
-  for (let seed = 0; seed < runs; seed++) {
-    const outcome = simulate(variant.setup(seed), variant);
-    for (const [i, { measure }] of predictions.entries()) {
-      samples[i]!.push(...[measure(outcome, seed)].flat());
-    }
-  }
-  return predictions.map(({ measure: _, ...prediction }, i) => ({
-    variant: name,
-    ...prediction,
-    ...summarize(prediction, samples[i]!, isExhaustive),
-  }));
-}
-
-function summarize(
-  { theory, isLimit }: Omit<Prediction, 'measure'>,
-  samples: readonly number[],
-  isExhaustive: boolean,
-): Pick<Figure, 'measured' | 'error' | 'agrees'> {
-  if (theory === undefined)
-    return { measured: mean(samples), error: meanError(samples), agrees: true };
-  // Simulated times are rounded.
-  const rounding = 1e-9 * Math.abs(theory);
-  if (isLimit) {
-    const measured = samples.reduce((a, b) => Math.max(a, b), Number.NEGATIVE_INFINITY);
-    return { measured, error: 0, agrees: measured <= theory + rounding };
-  }
-  const measured = mean(samples);
-  const error = isExhaustive ? 0 : meanError(samples);
-  return { measured, error, agrees: Math.abs(measured - theory) <= error + rounding };
-}
-
-/** The mean time from a request to the entry. */
-export function meanWaitMs({ progress: { acquire } }: Outcome): number {
-  return acquire.sumMs / acquire.count;
-}
-
-/** Whether two members believed at the same time that they hold the lock, or lead: 2 or 1. */
-export function holdersAtOnce({ exclusion }: Outcome): number {
-  return exclusion.overlaps.length > 0 ? 2 : 1;
+  /** What the system needs. A variant is broken if it misses any requirement. */
+  readonly required?: Requirement;
+  /** Returns one or more samples from a run, or `NaN` if the run had nothing to measure. */
+  measure(outcome: Outcome, setup: Setup): number | readonly number[];
 }
 
 /**
- * A digit of `seed`, from 0 to `parts - 1`. Over `parts ** members` seeds, each combination of the digits of all members occurs
- * exactly once, so that shares of these runs are exact probabilities.
+ * Returns one digit of `seed`, from 0 to `parts - 1`. Over `parts ** members` consecutive seeds, every combination of the
+ * members' digits occurs exactly once, so shares of these runs are exact probabilities.
  */
 export function combination(seed: number, member: number, parts: number): number {
   return Math.floor(seed / parts ** member) % parts;

@@ -1,12 +1,26 @@
-import { expect, test } from 'vitest';
+import { describe, expect, test } from 'vitest';
+import { MISTAKES } from '../broken.ts';
 import { simulate } from '../simulate.ts';
-import { compareScenario, SCENARIOS } from './index.ts';
+import { ALL_SCENARIOS, reportVariant } from './index.ts';
+import { mistakes } from './mistakes.ts';
 import { routers } from './routers.ts';
 
-test.each(SCENARIOS)('$title: the runs agree with theory', (scenario) => {
-  const figures = compareScenario(scenario);
-  expect(figures.length).toBeGreaterThanOrEqual(scenario.variants.length);
-  expect(figures.filter(({ agrees }) => !agrees)).toEqual([]);
+describe.each(ALL_SCENARIOS)('$title', ({ variants }) => {
+  test.each(variants)(
+    '$name matches theory, and is broken only if it is meant to be',
+    (variant) => {
+      const { figures, verdict } = reportVariant(variant);
+      expect(figures.filter(({ agrees }) => !agrees)).toEqual([]);
+      // Without a requirement, a variant could never be broken.
+      expect(figures.some(({ required }) => required)).toBe(true);
+      expect(verdict.isBroken, verdict.reason).toBe(variant.isMeantToFail ?? false);
+    },
+  );
+});
+
+test('every classic mistake can be run as a scenario', () => {
+  const failing = mistakes.variants.filter(({ isMeantToFail }) => isMeantToFail);
+  expect(failing.map(({ name }) => name)).toEqual(MISTAKES.map(({ name }) => name));
 });
 
 test('the first run of the routers shows what the witness is good for', () => {

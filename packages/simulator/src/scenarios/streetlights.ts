@@ -6,6 +6,7 @@ import { suzukiKasami } from '../algorithms/suzuki-kasami.ts';
 import { type Algorithm, allMembers } from '../machine.ts';
 import { constant } from '../world/laws.ts';
 import { airTimeMs, sharedChannel } from '../world/radio.ts';
+import { holdersAtOnce, stuckMembers } from './metrics.ts';
 import type { Scenario, Variant } from './scenario.ts';
 
 const LIGHTS = 32;
@@ -35,23 +36,24 @@ function light(
         thinkMs: constant(900),
         holdMs: constant(100),
       },
-      resource: { delayMs: constant(1), checksTokens: true },
       seed,
     }),
     untilMs: LIGHTS * 1_100,
-    predictions: [
+    metrics: [
       {
-        what: 'transmissions for each entry',
+        what: 'Transmissions per lock',
         unit: 'count',
         theory: transmissions,
         measure: ({ traffic, entries }) => traffic.transmissions / entries,
       },
       {
-        what: 'time on the channel for each entry',
+        what: 'Airtime per lock',
         unit: 'ms',
         theory: transmissions * airTimeMs(channel, meanBytes),
         measure: ({ channelMs, entries }) => channelMs / entries,
       },
+      holdersAtOnce('Lights at full power at once'),
+      stuckMembers('Lights stuck waiting'),
     ],
   };
 }
@@ -60,7 +62,7 @@ export const streetlights: Scenario = {
   name: 'streetlights',
   title: 'Streetlights on one radio channel',
   statement:
-    'One transmission reaches all lights, so Suzuki–Kasami needs only two. But its token has a number for every light, and takes the channel for longer than the three short messages of a coordinator. Algorithms that wait for an answer of every light cost most.',
+    "Every light hears every broadcast, so Suzuki–Kasami needs only two transmissions. But its token carries a counter for each light, so it uses more airtime than a coordinator's three short messages. Asking every light for permission costs the most.",
   variants: [
     light('Central coordinator', coordinator({ ttlMs: 10_000 }), {
       transmissions: (3 * (LIGHTS - 1)) / LIGHTS,

@@ -6,7 +6,8 @@ import { type Outcome, simulate } from '../simulate.ts';
 import type { GroupEvent } from '../world/events.ts';
 import { constant } from '../world/laws.ts';
 import { links } from '../world/network.ts';
-import type { Prediction, Scenario, Variant } from './scenario.ts';
+import { endsWithLeader } from './metrics.ts';
+import type { Metric, Scenario, Variant } from './scenario.ts';
 
 interface TenantMessage extends VoteMessage {
   readonly tenant: number;
@@ -74,38 +75,43 @@ function leadersOf({ trace }: Outcome): readonly GroupEvent[] {
   return trace.filter((event) => event.type === 'enter' || event.type === 'exit');
 }
 
-const undisturbed = (theory: number): Prediction => ({
-  what: 'runs in which the quiet tenant notices nothing',
+/** Compares the quiet tenant's leaders with the ones it gets in the same run without its noisy neighbor. */
+const disturbed = (theory: number): Metric => ({
+  what: 'Runs that disturb the quiet tenant',
   unit: 'share',
   theory,
-  measure: (outcome, seed) => {
+  required: { atMost: 0 },
+  measure: (outcome, setup) => {
     const limits = { untilMs: UNTIL_MS, isTraced: true };
-    const alone = simulate(servers([quiet], true)(seed), limits);
-    return JSON.stringify(leadersOf(alone)) === JSON.stringify(leadersOf(outcome)) ? 1 : 0;
+    const alone = simulate({ ...setup, algorithm: elections([quiet], true) }, limits);
+    return JSON.stringify(leadersOf(alone)) === JSON.stringify(leadersOf(outcome)) ? 0 : 1;
   },
 });
+
+const led = endsWithLeader('Quiet tenant has a leader at the end');
 
 export const tenants: Scenario = {
   name: 'tenants',
   title: 'Tenants on the same servers',
   statement:
-    'Every message names its tenant, and each tenant has its own terms and votes. Then one tenant has exactly the leaders that it would have alone, whatever the others do.',
+    "Two tenants run Raft elections on the same servers, and the noisy one holds elections nonstop. If every message carries a tenant ID, the quiet tenant gets exactly the leaders it would get alone. Only the quiet tenant's terms and votes are shown.",
   variants: [
     {
-      name: 'Messages name their tenant',
+      name: 'Messages carry a tenant ID',
       setup: servers([quiet, restless], true),
       untilMs: UNTIL_MS,
       isTraced: true,
       runs: 10,
-      predictions: [undisturbed(1)],
+      metrics: [disturbed(0), led],
     },
     {
-      name: 'Messages without a tenant',
+      name: 'Messages without a tenant ID',
+      isMeantToFail: true,
       setup: servers([quiet, restless], false),
       untilMs: UNTIL_MS,
       isTraced: true,
       runs: 10,
-      predictions: [undisturbed(0)],
+      metrics: [disturbed(1), led],
     },
   ],
 };

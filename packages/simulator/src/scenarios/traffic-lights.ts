@@ -6,7 +6,8 @@ import { electionTime } from '../theory/elections.ts';
 import { constant } from '../world/laws.ts';
 import { links } from '../world/network.ts';
 import type { Fault, Setup } from '../world/setup.ts';
-import type { Prediction, Scenario, Variant } from './scenario.ts';
+import { endsWithLeader, leadersPerTerm, timeToNextHolderMs } from './metrics.ts';
+import type { Metric, Scenario, Variant } from './scenario.ts';
 
 const DELAY_MS = 20;
 const WRITE_MS = 10;
@@ -43,28 +44,27 @@ function corridor(memory: 'kept' | 'lost'): Variant['setup'] {
   };
 }
 
-const coordinators = (theory: number): Prediction => ({
-  what: 'coordinators in one term',
-  unit: 'count',
-  theory,
-  measure: ({ exclusion }) => 1 + exclusion.repeatedTokens.length,
-});
+const requirements = (leaders: number): Metric[] => [
+  leadersPerTerm('Leaders in one term', leaders),
+  endsWithLeader('Has a leader at the end'),
+];
 
 export const trafficLights: Scenario = {
   name: 'traffic-lights',
   title: 'Traffic lights',
   statement:
-    'A light that forgets its vote in a power cut votes again in the same term. Then two coordinators have the same term, and no light can tell which command is the newer one. So votes belong in durable memory.',
+    "A light that forgets its vote in a power outage votes again in the same term. Two leaders then share a term, and nobody can tell whose command is newer. That's why Raft writes each vote to durable storage.",
   variants: [
     {
-      name: 'Votes in durable memory',
+      name: 'Raft election with durable votes',
       setup: corridor('kept'),
       untilMs: 2 * RESTART_MS,
+      isTraced: true,
       runs: 100,
-      predictions: [
-        coordinators(1),
+      metrics: [
+        ...requirements(1),
         {
-          what: 'time until a coordinator is elected',
+          what: 'Time to elect a leader',
           unit: 'ms',
           theory:
             TIMEOUT_MS *
@@ -74,15 +74,16 @@ export const trafficLights: Scenario = {
               delay: DELAY_MS / TIMEOUT_MS,
               write: WRITE_MS / TIMEOUT_MS,
             }),
-          measure: ({ progress }) => progress.lastEntryMs! - RESTART_MS,
+          measure: (outcome) => timeToNextHolderMs(outcome, RESTART_MS),
         },
       ],
     },
     {
-      name: 'Votes in memory that a power cut erases',
+      name: 'Raft election with volatile votes',
+      isMeantToFail: true,
       setup: corridor('lost'),
       untilMs: 2 * RESTART_MS,
-      predictions: [coordinators(2)],
+      metrics: requirements(2),
     },
   ],
 };

@@ -1,6 +1,7 @@
 /** What happens in a run, as data: the input of the checks, of diagrams and of printed traces. */
 import type { Message } from '../machine.ts';
 import type { Host } from './host.ts';
+import type { Queueing } from './network.ts';
 import type { Fault } from './setup.ts';
 
 /**
@@ -47,6 +48,7 @@ type DetailEvent = { readonly atMs: number } & (
       readonly message: Message;
       /** `Infinity` if the message is lost. */
       readonly arrivesAtMs: number;
+      readonly queueing: Queueing | undefined;
     }
   | {
       readonly type: 'receive';

@@ -10,6 +10,15 @@ interface Transit {
   readonly bytes: number;
 }
 
+/** How a message waited before it could leave. */
+export interface Queueing {
+  readonly waitMs: number;
+  /** At a switch: the queued frames that go before it, not counting the one being sent. */
+  readonly framesAhead?: number;
+  /** At a switch: the queued frames that it overtakes. */
+  readonly framesBehind?: number;
+}
+
 /** The state of a medium during one run. The simulator asks in the order of time. */
 export interface Network {
   /** Returns when the message arrives, or `LOST`. */
@@ -23,6 +32,8 @@ export interface Network {
   busyMs?(): number;
   /** Whether the message that was sent last arrives a second time, at another moment. */
   repeats?(): boolean;
+  /** How the last message that was sent had to wait, on a medium with queues. */
+  queueing?(): Queueing;
 }
 
 /** Makes a fresh network for one run. */

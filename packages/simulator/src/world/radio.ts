@@ -49,18 +49,24 @@ export function directedAntennas({ delayMs, antennas }: Antennas): Medium {
     const freeMs = Array.from({ length: members }, () => new Array<number>(antennas).fill(0));
     /** Until when each pair of members is in contact. */
     const contactMs = new Float64Array(members * members);
+    const departureMs = (from: number, to: number, nowMs: number): number => {
+      const pair = Math.min(from, to) * members + Math.max(from, to);
+      if (nowMs <= contactMs[pair]!) return Math.max(nowMs, contactMs[pair]! - 2 * delayMs);
+      const own = freeMs[from]!;
+      const first = own.indexOf(Math.min(...own));
+      const startMs = Math.max(own[first]!, nowMs);
+      own[first] = startMs + 2 * delayMs;
+      contactMs[pair] = own[first]!;
+      return startMs;
+    };
+    let waitMs = 0;
     return {
       arrivalMs({ from, to }, nowMs) {
-        const pair = Math.min(from, to) * members + Math.max(from, to);
-        if (nowMs <= contactMs[pair]!)
-          return Math.max(nowMs, contactMs[pair]! - 2 * delayMs) + delayMs;
-        const own = freeMs[from]!;
-        const first = own.indexOf(Math.min(...own));
-        const startMs = Math.max(own[first]!, nowMs);
-        own[first] = startMs + 2 * delayMs;
-        contactMs[pair] = own[first]!;
+        const startMs = departureMs(from, to, nowMs);
+        waitMs = startMs - nowMs;
         return startMs + delayMs;
       },
+      queueing: () => ({ waitMs }),
     };
   };
 }

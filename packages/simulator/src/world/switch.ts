@@ -4,7 +4,7 @@
  */
 import type { Random } from '../../../holdfast/src/base/random.ts';
 import { exponential } from './laws.ts';
-import { LOST, type Medium } from './network.ts';
+import { LOST, type Medium, type Queueing } from './network.ts';
 
 export interface Switch {
   readonly gigabitsPerSecond: number;
@@ -23,9 +23,20 @@ export function frameMs({ gigabitsPerSecond }: Switch, bytes: number): number {
 export function switched(options: Switch): Medium {
   return (members, random) => {
     const ports = Array.from({ length: members }, () => new Port(options, random.fork()));
-    return { arrivalMs: ({ to, bytes }, nowMs) => ports[to]!.send(bytes, nowMs) };
+    let queueing: Queueing = { waitMs: 0 };
+    return {
+      arrivalMs({ to, bytes }, nowMs) {
+        const durationMs = frameMs(options, bytes);
+        queueing = ports[to]!.enqueue(durationMs, nowMs);
+        return nowMs + queueing.waitMs + durationMs;
+      },
+      queueing: () => queueing,
+    };
   };
 }
+
+/** Other traffic starts this long before the run, so that even a short run sees typical queues. */
+const WARM_UP_MS = 5;
 
 class Port {
   readonly #options: Switch;
@@ -34,7 +45,7 @@ class Port {
   /** When the next frame of other traffic arrives. */
   #nextMs = 0;
   /** When the frame that is being sent ends. */
-  #freeMs = 0;
+  #freeMs = -WARM_UP_MS;
   /** The durations of the frames that wait. */
   readonly #waiting: number[] = [];
 
@@ -42,22 +53,23 @@ class Port {
     this.#options = options;
     this.#random = random;
     this.#backgroundMs = frameMs(options, options.background.bytes);
-    this.#nextMs = this.#pauseMs();
+    this.#nextMs = this.#pauseMs() - WARM_UP_MS;
   }
 
-  /** Returns when the message has arrived. */
-  send(bytes: number, nowMs: number): number {
+  /** A message that finds the queue full is lost, so it waits forever. */
+  enqueue(durationMs: number, nowMs: number): Queueing {
     const { discipline, queueFrames } = this.#options;
-    const durationMs = frameMs(this.#options, bytes);
     this.#advance(nowMs);
+    const frames = this.#waiting.length;
+    const busyMs = this.#freeMs - nowMs;
     if (discipline === 'strict-priority') {
       this.#freeMs += durationMs;
-      return this.#freeMs;
+      return { waitMs: busyMs, framesAhead: 0, framesBehind: frames };
     }
-    if (this.#waiting.length >= queueFrames) return LOST;
-    const aheadMs = this.#waiting.reduce((sum, ms) => sum + ms, this.#freeMs);
+    if (frames >= queueFrames) return { waitMs: LOST };
+    const waitMs = this.#waiting.reduce((sum, ms) => sum + ms, busyMs);
     this.#waiting.push(durationMs);
-    return aheadMs + durationMs;
+    return { waitMs, framesAhead: frames, framesBehind: 0 };
   }
 
   #advance(toMs: number): void {

@@ -433,7 +433,16 @@ export class World {
     const arrival = (): number =>
       isCut ? LOST : Math.max(leastMs, this.#network.arrivalMs({ from, to, bytes }, sentMs));
     const arrivesAtMs = arrival();
-    this.#observer.detail?.({ atMs: this.nowMs, type: 'send', id, from, to, message, arrivesAtMs });
+    this.#observer.detail?.({
+      atMs: this.nowMs,
+      type: 'send',
+      id,
+      from,
+      to,
+      message,
+      arrivesAtMs,
+      queueing: arrivesAtMs === LOST ? undefined : this.#network.queueing?.(),
+    });
     const event = { type: 'message', member: to, from, message, id } as const;
     if (arrivesAtMs !== LOST) this.#queue.push(arrivesAtMs, event);
     if (this.#network.repeats?.()) {

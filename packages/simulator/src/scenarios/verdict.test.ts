@@ -1,0 +1,34 @@
+import { expect, test } from 'vitest';
+import type { Figure } from './figures.ts';
+import { judge } from './verdict.ts';
+
+const stale: Figure = {
+  what: 'Stale caches',
+  unit: 'share',
+  required: { atMost: 0 },
+  theory: 0.19,
+  measured: 0.19,
+  error: 0,
+  agrees: true,
+};
+
+test('a figure that misses its requirement is broken, even if theory predicted it', () => {
+  expect(judge([{ ...stale, measured: 0 }, stale])).toEqual({
+    isBroken: true,
+    label: 'Broken',
+    reason: 'Stale caches: 19% (must be 0%).',
+  });
+});
+
+test.each([
+  [{ atMost: 0.19 }, false],
+  [{ atMost: 0.18 }, true],
+  [{ atLeast: 0.19 }, false],
+  [{ atLeast: 0.2 }, true],
+])('measuring 19%% against %j is broken: %s', (required, isBroken) => {
+  expect(judge([{ ...stale, required }]).isBroken).toBe(isBroken);
+});
+
+test("a requirement that couldn't be measured counts as missed", () => {
+  expect(judge([{ ...stale, measured: Number.NaN }]).isBroken).toBe(true);
+});
