@@ -463,11 +463,11 @@ describe.skipIf(!installed('chromium'))('the console', () => {
   describe('the simulator', () => {
     test('without motion, a run plays as one still picture for each sentence', async () => {
       const page = await open('simulator/', { reducedMotion: 'reduce' });
-      await page.locator('.sentence', { hasText: 'All is well' }).waitFor();
+      await page.locator('.sentence', { hasText: 'accepts it' }).waitFor();
       const pictures = await page.evaluate<number>(`new Promise((resolve) => {
         const seen = new Set();
         const look = () => {
-          if (!document.querySelector('.sentence').textContent.includes('All is well')) return resolve(seen.size);
+          if (!document.querySelector('.sentence').textContent.includes('accepts it')) return resolve(seen.size);
           seen.add(document.querySelector('.map').innerHTML);
           requestAnimationFrame(look);
         };
@@ -480,7 +480,7 @@ describe.skipIf(!installed('chromium'))('the console', () => {
     test('one button pauses the holder for long enough that its write comes late', async () => {
       const page = await open('simulator/#/run?scenario=group&at=0');
       await page.getByRole('button', { name: 'Pause the holder' }).click();
-      await page.getByText('The guard refuses a late write').waitFor();
+      await page.getByText('The guard rejects a stale write').waitFor();
       await page.getByRole('button', { name: 'Previous event' }).click();
       await page.getByRole('button', { name: 'Next event' }).click();
       await page.getByRole('button', { name: 'Play' }).waitFor();
@@ -496,27 +496,28 @@ describe.skipIf(!installed('chromium'))('the console', () => {
       expect(await page.locator('.bar.stale').count()).toBe(0);
       await page.clock.fastForward(12_000);
       await page.locator('.bar.stale').waitFor();
-      await page.getByText('refuses A').waitFor();
+      await page.getByText('rejects A').waitFor();
     });
 
     test('a run is played, broken by hand, and shared by its address', async () => {
       const page = await open('simulator/#/run?scenario=group');
-      await page.getByText('Nothing went wrong').waitFor();
+      await page.getByText('Verdict for this run: OK').waitFor();
       await page.getByRole('button', { name: 'Stop' }).click();
       await page.getByRole('button', { name: 'Play' }).click();
       await page.getByRole('slider', { name: 'Time' }).fill('1020');
       await page.getByRole('button', { name: 'Pause', exact: true }).click();
-      await page.getByText('The guard refuses a late write').waitFor();
+      await page.getByText('The guard rejects a stale write').waitFor();
       await page.getByRole('button', { name: 'Remove the guard' }).click();
+      await page.getByText('Verdict for this run: Broken').waitFor();
       const late = page.locator('li', { hasText: 'It replaces newer data' });
       await late.getByRole('button').click();
       for (const member of ['Select A', 'Select B']) {
         await page.getByRole('button', { name: member }).click();
       }
-      await page.getByRole('button', { name: 'Separate' }).click();
-      await page.locator('li', { hasText: 'the network cuts off members A and B' }).waitFor();
+      await page.getByRole('button', { name: 'Partition', exact: true }).click();
+      await page.locator('li', { hasText: 'a partition cuts off members A and B' }).waitFor();
       await page.waitForURL(/partition.*at=2/);
-      await page.getByText('waits until the end').first().waitFor();
+      await page.getByText('is still waiting when the run stops').first().waitFor();
       const shown = await page.locator('article').textContent();
       const other = await open(`simulator/${new URL(page.url()).hash}`);
       await other.getByText('It replaces newer data').waitFor();
@@ -526,30 +527,40 @@ describe.skipIf(!installed('chromium'))('the console', () => {
     test('a click on the map pauses a member, cuts it off and reconnects it', async () => {
       const page = await open('simulator/#/run?scenario=group&at=1020');
       await page.getByRole('button', { name: 'holds the lock' }).click();
-      await page.getByText('The guard refuses a late write').waitFor();
-      await page.getByLabel('A click on a member').selectOption('cut');
+      await page.getByText('The guard rejects a stale write').waitFor();
+      await page.getByLabel('Clicking a member').selectOption('cut');
       await page.getByRole('button', { name: 'holds the lock, paused' }).click();
       await page.locator('.broken[d^=M]').waitFor({ state: 'attached' });
       await page.getByRole('button', { name: 'cut off' }).click();
-      await page.locator('li', { hasText: 'the network is repaired' }).waitFor();
-      await page.getByLabel('A click on a member').selectOption('crash');
+      await page.locator('li', { hasText: 'the partition heals' }).waitFor();
+      await page.getByLabel('Clicking a member').selectOption('crash');
       await page.getByRole('button', { name: 'B: idle' }).click();
       await page.getByRole('button', { name: 'B: crashed' }).click();
-      await page.locator('li', { hasText: 'member B starts again' }).waitFor();
+      await page.locator('li', { hasText: 'member B restarts' }).waitFor();
       const robots = await open('simulator/#/run?scenario=robots&at=21000');
       await robots.getByRole('button', { name: 'B: cut off' }).waitFor();
     });
 
+    test('a CDN with stale caches is called broken, and shows them instead of a guard', async () => {
+      const page = await open('simulator/#/run?scenario=cdn&at=1000');
+      await page.getByText('Verdict for this run: OK').waitFor();
+      await page.getByLabel('Variant').selectOption('Two purges, caches apply every one');
+      await page.getByText('Verdict for this run: Broken').waitFor();
+      await page.getByRole('slider', { name: 'Time' }).fill('10000');
+      await page.locator('[data-state=reverted]', { hasText: /^1,8\d\d stale/ }).waitFor();
+      expect(await page.locator('.resource, .ledger').count()).toBe(0);
+    });
+
     test('plays a run of 16 members', async () => {
       const page = await open('simulator/#/run?scenario=group&variant=Lamport&members=16');
-      await page.getByText('Nothing went wrong').waitFor();
+      await page.getByText('Verdict for this run: OK').waitFor();
       await page.getByRole('button', { name: 'Stop' }).waitFor();
     });
 
     test('recommends an algorithm for the system that a reader describes', async () => {
       const page = await open('simulator/#/advise');
       await page.getByText('1. Primary-backup coordinator').waitFor();
-      await page.getByText('Lamport: members still waited').waitFor();
+      await page.getByText('Lamport: members were still stuck').waitFor();
       await page.locator('pre', { hasText: 'etcd://' }).waitFor();
       for (const fault of ['crash', 'pause', 'partition']) await page.getByLabel(fault).uncheck();
       await page.getByLabel('Medium').selectOption('radio');
@@ -572,7 +583,7 @@ describe.skipIf(!installed('chromium'))('the console', () => {
       await page
         .locator('tr', { hasText: 'Central coordinator' })
         .first()
-        .getByText('stops in 3')
+        .getByText('stuck in 3')
         .waitFor();
       for (const title of ['Advice', 'Compare', 'Step by step', 'Simulator']) {
         await page.getByRole('link', { name: title }).first().click();

@@ -17,17 +17,17 @@ import { Check, Select } from './fields.tsx';
 import { startTask, taskError } from './start-task.ts';
 
 const MEDIUM_TITLES: Readonly<Record<Situation['medium'], string>> = {
-  links: 'links',
-  radio: 'radio, which all hear',
-  antenna: 'antennas, to one at a time',
+  links: 'point-to-point links',
+  radio: 'shared radio channel',
+  antenna: 'directional antennas',
 };
 const LOAD_TITLES: Readonly<Record<Situation['load'], string>> = {
-  light: 'seldom',
+  light: 'occasionally',
   saturated: 'all the time',
 };
 const RESOURCE_TITLES: Readonly<Record<Situation['resource'], string>> = {
   service: 'a service or a device',
-  postgres: 'PostgreSQL, in long work',
+  postgres: 'PostgreSQL, in a long-running task',
   redis: 'Redis',
   rows: 'rows, in one short transaction',
 };
@@ -83,11 +83,11 @@ export function Advise({ query }: { readonly query: URLSearchParams }): JSX.Elem
   );
   return (
     <article class="run">
-      <h1>What suits your system?</h1>
-      <p>Only one member may act at a time. Describe the members, and what can fail.</p>
+      <h1>What fits your system?</h1>
+      <p>Only one member may act at a time. Describe the members and what can go wrong.</p>
       <div class="tools">
         {count(`Members (${MEMBERS.join(' to ')})`, 'members', members, MEMBERS)}
-        {count('A message takes (ms)', 'delayMs', delayMs, DELAY_MS)}
+        {count('Message delay (ms)', 'delayMs', delayMs, DELAY_MS)}
         <Select
           label="Medium"
           value={medium}
@@ -95,26 +95,26 @@ export function Advise({ query }: { readonly query: URLSearchParams }): JSX.Elem
           onChoose={(name) => change('medium', name)}
         />
         <Select
-          label="They ask for the lock"
+          label="Members need the lock"
           value={load}
           options={LOADS.map((name) => [name, LOAD_TITLES[name]])}
           onChoose={(name) => change('load', name)}
         />
         <Select
-          label="The holder changes"
+          label="The holder writes to"
           value={situation.resource}
           options={RESOURCES.map((name) => [name, RESOURCE_TITLES[name]])}
           onChoose={(name) => change('resource', name)}
         />
-        {count('Members that may lie', 'liars', liars, LIARS)}
+        {count('Byzantine members', 'liars', liars, LIARS)}
         <Check
-          label="with a guard"
+          label="The resource can check fencing tokens"
           isChecked={checksTokens}
           onChange={(isChecked) => change('guard', isChecked ? 'yes' : 'no')}
         />
       </div>
       <fieldset class="tools">
-        <legend>What can happen?</legend>
+        <legend>What can go wrong?</legend>
         {TROUBLES.map((trouble) => (
           <Check
             key={trouble}

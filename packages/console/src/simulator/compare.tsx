@@ -33,10 +33,10 @@ export function Compare({ query }: { readonly query: URLSearchParams }): JSX.Ele
   return (
     <article class="compare">
       <h1>Which algorithm fits?</h1>
-      <h2>Messages for each time that the lock is taken</h2>
+      <h2>Messages per lock acquisition</h2>
       <p>
-        The line is the formula. The dots are measured in your browser just now. The scale is
-        logarithmic.
+        The lines show what theory predicts, on a logarithmic scale. The dots were just measured in
+        your browser.
       </p>
       <Select
         label="Algorithm"
@@ -47,16 +47,17 @@ export function Compare({ query }: { readonly query: URLSearchParams }): JSX.Ele
         }}
       />
       <Chart entry={entry} />
-      <h2>What do faults do?</h2>
+      <h2>How do they handle faults?</h2>
       <p>
-        Each field stands for {RUNS} random runs with one kind of fault. ✓ means that no late write
-        was accepted, and that all members that work got the lock in the end. <i>Stops in 3</i>{' '}
-        means that in 3 runs some never got it, and <i>waits</i> that the majority stood still until
-        a partition ended. After a <i>crash</i>, one member stays away, a different one in each run.
-        With <i>leave</i>, several do, but never the first three.
+        Each cell summarizes {RUNS} random runs with one kind of fault. ✓ means that no stale write
+        was accepted and every live member eventually got the lock. <i>Stuck in 3</i> means that
+        some members never got it in 3 runs, and <i>blocked</i> means that the majority had to wait
+        for a partition to heal. With <i>crash</i>, a different member stays down in each run. With{' '}
+        <i>leave</i>, several members do, but never the first three.
       </p>
       <Table
-        head={['', ...TROUBLES]}
+        label="Faults by algorithm"
+        head={['Algorithm', ...TROUBLES]}
         rows={LOCKS.map((lock) => [
           lock.name,
           ...TROUBLES.map((trouble) => describeSafety(lock.name, trouble)),
@@ -67,7 +68,7 @@ export function Compare({ query }: { readonly query: URLSearchParams }): JSX.Ele
 }
 
 const SIZE_MAX = SIZES.at(-1)!;
-const [WIDTH, HEIGHT, EDGE, LABELS_WIDTH, LABEL_HEIGHT] = [420, 320, 34, 160, 13];
+const [WIDTH, HEIGHT, EDGE, LABELS_WIDTH, LABEL_HEIGHT] = [440, 320, 34, 180, 13];
 const x = (members: number): number => EDGE + (members / SIZE_MAX) * (WIDTH - EDGE - LABELS_WIDTH);
 
 function messagesOf(entry: KnownAlgorithm, members: number): number {
@@ -135,7 +136,7 @@ function Chart({ entry }: { readonly entry: KnownAlgorithm }): JSX.Element {
 function describeSafety(algorithm: string, trouble: Trouble): ComponentChildren {
   const result = safety.value.find((own) => own.algorithm === algorithm && own.trouble === trouble);
   if (!result) return '…';
-  if (result.unsafe > 0) return <b class="damage">late write in {result.unsafe}</b>;
-  if (result.stuck > 0) return `stops in ${result.stuck}`;
-  return result.halted > 0 ? `waits in ${result.halted}` : '✓';
+  if (result.unsafe > 0) return <b class="damage">stale write in {result.unsafe}</b>;
+  if (result.stuck > 0) return `stuck in ${result.stuck}`;
+  return result.halted > 0 ? `blocked in ${result.halted}` : '✓';
 }

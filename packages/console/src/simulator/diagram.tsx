@@ -1,21 +1,15 @@
 /** The canvas of a run, with a button for each member beside its row. */
-import { effect, signal } from '@preact/signals';
+import { effect } from '@preact/signals';
 import type { JSX, RefObject } from 'preact';
 import { useEffect, useRef } from 'preact/hooks';
-import { AXIS_HEIGHT, draw, heightOf, RESOURCE_HEIGHT, readColors, type View } from './draw.ts';
-import { MEMBERS_MAX } from './picture.ts';
-import { change, nowMs, recording, spanMs, state } from './playback.ts';
+import { colors } from './colors.ts';
+import { draw, footerHeight, type View } from './draw.ts';
+import { change, nowMs, recording, scene, spanMs, state } from './playback.ts';
 import { useSize } from './use-size.ts';
 import { formatMember } from './words.ts';
 
 /** Where in the window the present time is, unless the run begins or ends there. */
 const PRESENT = 0.7;
-
-const darkMode = matchMedia('(prefers-color-scheme: dark)');
-const colors = signal(readColors(document.documentElement));
-darkMode.addEventListener('change', () => {
-  colors.value = readColors(document.documentElement);
-});
 
 /** Draws again after each change of what is shown. */
 function useDrawing(
@@ -35,7 +29,7 @@ function useDrawing(
       const ratio = devicePixelRatio;
       const [pixels, height] = [
         Math.round(width * ratio),
-        Math.round(heightOf(members, rowHeight) * ratio),
+        Math.round((members * rowHeight + footerHeight(shown.hasResource)) * ratio),
       ];
       if (element.width !== pixels || element.height !== height) {
         element.width = pixels;
@@ -50,9 +44,11 @@ function useDrawing(
 
 export function Diagram(): JSX.Element {
   const { selected } = state.value;
-  const members = Math.min(state.value.members, MEMBERS_MAX);
+  const members = Math.min(state.value.members, scene.value.membersMax);
   const canvas = useRef<HTMLCanvasElement>(null);
   const rowHeight = members > 5 ? 18 : 20;
+  const hasResource = recording.value?.hasResource ?? false;
+  const footer = footerHeight(hasResource);
   useDrawing(canvas, { members, rowHeight });
 
   const toggle = (member: number): void => {
@@ -74,13 +70,13 @@ export function Diagram(): JSX.Element {
             {formatMember(member)}
           </button>
         ))}
-        <span style={{ height: `${RESOURCE_HEIGHT + AXIS_HEIGHT}px` }}>writes</span>
+        <span style={{ height: `${footer}px` }}>{hasResource && 'writes'}</span>
       </fieldset>
       <canvas
         ref={canvas}
         role="img"
-        aria-label="Space-time diagram. What went wrong is listed below it."
-        style={{ height: `${heightOf(members, rowHeight)}px` }}
+        aria-label="Space-time diagram. Notable events are listed below it."
+        style={{ height: `${members * rowHeight + footer}px` }}
       />
     </div>
   );

@@ -1,4 +1,5 @@
 /** Draws a part of a run as a space-time diagram: time from left to right, a row for each member, and the resource below. */
+import type { Colors } from './colors.ts';
 import type { Picture } from './picture.ts';
 import { formatMs, formatToken, roundUpMs } from './words.ts';
 
@@ -14,21 +15,8 @@ export interface View {
   readonly colors: Colors;
 }
 
-const NAMES = ['ink', 'faint', 'edge', 'raised', 'well', 'accent', 'late', 'alarm'] as const;
-export type Colors = Readonly<Record<(typeof NAMES)[number], string>>;
-
-/** The colors of the style sheet, for the present light or dark mode. */
-export function readColors(element: HTMLElement): Colors {
-  const colors = NAMES.map((name) => {
-    element.style.color = `var(--${name})`;
-    return [name, getComputedStyle(element).color];
-  });
-  element.style.color = '';
-  return Object.fromEntries(colors) as Colors;
-}
-
-export const AXIS_HEIGHT = 20;
-export const RESOURCE_HEIGHT = 24;
+const AXIS_HEIGHT = 20;
+const RESOURCE_HEIGHT = 24;
 /** How clearly one sees what comes after the present time. */
 const FUTURE = 0.35;
 const FONT = '11px system-ui, sans-serif';
@@ -37,8 +25,9 @@ const TEXT_GAP = 10;
 /** With more messages in view, their names would cover the diagram. */
 const NAMED_MESSAGES_MAX = 40;
 
-export function heightOf(members: number, rowHeight: number): number {
-  return members * rowHeight + RESOURCE_HEIGHT + AXIS_HEIGHT;
+/** The height of everything below the members' rows. */
+export function footerHeight(hasResource: boolean): number {
+  return (hasResource ? RESOURCE_HEIGHT : 0) + AXIS_HEIGHT;
 }
 
 interface Canvas extends View {
@@ -48,6 +37,8 @@ interface Canvas extends View {
   y(member: number): number;
   /** The lower edge of the members' rows. */
   readonly bottom: number;
+  /** The upper edge of the time axis. */
+  readonly axisTop: number;
   /** Takes the room for a text. Returns false if an earlier text has some of it, or if an edge would cut it. */
   reserve(text: string, left: number, middle: number): boolean;
 }
@@ -75,15 +66,16 @@ function label(canvas: Canvas, text: string, [left, middle]: Label[1]): void {
 
 export function draw(context: CanvasRenderingContext2D, view: View): void {
   const { fromMs, toMs, width, rowHeight, members, colors, atMs } = view;
+  const height = members * rowHeight + footerHeight(view.picture.hasResource);
   const canvas: Canvas = {
     ...view,
     context,
     x: (ms) => ((ms - fromMs) / (toMs - fromMs)) * width,
     y: (member) => (member + 0.5) * rowHeight,
     bottom: members * rowHeight,
+    axisTop: height - AXIS_HEIGHT,
     reserve: makeReserve(context, width),
   };
-  const height = heightOf(members, rowHeight);
   context.font = FONT;
   context.textBaseline = 'middle';
   context.fillStyle = colors.raised;
@@ -110,18 +102,18 @@ export function draw(context: CanvasRenderingContext2D, view: View): void {
   context.fillRect(now - 1, 0, 2, canvas.bottom);
 }
 
-function drawOverlaps({ context, picture, x, bottom, colors, fromMs, toMs }: Canvas): void {
+function drawOverlaps({ context, picture, x, axisTop, colors, fromMs, toMs }: Canvas): void {
   for (const overlap of picture.overlaps) {
     if (overlap.toMs < fromMs || overlap.fromMs > toMs) continue;
     const [left, right] = [x(overlap.fromMs), x(overlap.toMs)];
     context.globalAlpha = 0.3;
     context.fillStyle = colors.late;
-    context.fillRect(left, 0, Math.max(1, right - left), bottom + RESOURCE_HEIGHT);
+    context.fillRect(left, 0, Math.max(1, right - left), axisTop);
     context.globalAlpha = 1;
   }
 }
 
-function drawRows({ context, members, width, y, bottom, colors }: Canvas): void {
+function drawRows({ context, members, width, y, bottom, axisTop, colors }: Canvas): void {
   context.strokeStyle = colors.edge;
   context.lineWidth = 1;
   context.beginPath();
@@ -130,7 +122,7 @@ function drawRows({ context, members, width, y, bottom, colors }: Canvas): void 
     context.lineTo(width, y(member));
   }
   context.stroke();
-  context.strokeRect(-1, bottom, width + 2, RESOURCE_HEIGHT);
+  context.strokeRect(-1, bottom, width + 2, axisTop - bottom);
 }
 
 /** Returns the titles of the bars that are long enough for one. */
@@ -170,7 +162,7 @@ function drawMessages(canvas: Canvas): Label[] {
   context.globalAlpha = 0.4;
   context.lineWidth = 1;
   context.beginPath();
-  for (const { atMs, arrivesAtMs, from, to, type } of seen) {
+  for (const { departsAtMs: atMs, arrivesAtMs, from, to, type } of seen) {
     const isLost = arrivesAtMs === Number.POSITIVE_INFINITY;
     // A lost message is a short piece of its way with a cross.
     const [endX, endY] = isLost
@@ -207,7 +199,7 @@ function drawWrites(canvas: Canvas): void {
   for (const { atMs } of seen) context.fillRect(x(atMs) - 1, middle - 6, 2, 12);
   context.font = `bold ${FONT}`;
   for (const { atMs, result } of seen.filter((write) => write.result !== 'accepted')) {
-    const text = result === 'stale' ? 'harm' : 'rejected';
+    const text = result === 'stale' ? 'stale' : 'rejected';
     const length = context.measureText(text).width + 10;
     const left = Math.min(x(atMs) - 1, width - length);
     const hasRoom = canvas.reserve(text, left + 5, middle);
@@ -220,11 +212,11 @@ function drawWrites(canvas: Canvas): void {
 }
 
 function drawAxis(canvas: Canvas): void {
-  const { context, width, x, bottom, colors, fromMs, toMs } = canvas;
+  const { context, width, x, axisTop, colors, fromMs, toMs } = canvas;
   const stepMs = roundUpMs((90 * (toMs - fromMs)) / width);
   context.fillStyle = colors.faint;
   for (let ms = Math.ceil(fromMs / stepMs) * stepMs; ms <= toMs; ms += stepMs) {
-    context.fillRect(x(ms), bottom + RESOURCE_HEIGHT, 1, 5);
-    label(canvas, formatMs(ms), [x(ms) + 4, bottom + RESOURCE_HEIGHT + 11]);
+    context.fillRect(x(ms), axisTop, 1, 5);
+    label(canvas, formatMs(ms), [x(ms) + 4, axisTop + 11]);
   }
 }

@@ -16,17 +16,18 @@ export function Faults(): JSX.Element {
     ['Pause', members.map((member) => ({ type: 'pause', member, ...lasting, clock: 'runs' }))],
     ['Delay messages', members.map((member) => ({ type: 'delay', member, ...lasting }))],
     ['Crash', members.map((member) => ({ type: 'crash', member }))],
-    ['Start again', members.map((member) => ({ type: 'restart', member, memory: 'kept' }))],
-    ['Separate', members.length ? [{ type: 'partition', groups: [members, others] }] : []],
-    ['Reconnect all', [{ type: 'partition', groups: [] }]],
+    ['Restart', members.map((member) => ({ type: 'restart', member, memory: 'kept' }))],
+    ['Partition', members.length ? [{ type: 'partition', groups: [members, others] }] : []],
+    ['Heal partition', [{ type: 'partition', groups: [] }]],
   ];
   return (
     <section>
-      <h2>What should go wrong now?</h2>
+      <h2>Inject a fault</h2>
       <p>
-        {members.length === 0 && 'Select members by their letters beside the diagram.'}
-        {isHolder && `This happens to the holder, ${names}, or to those you select.`}
-        {!isHolder && members.length > 0 && `This happens to ${names}.`}
+        {members.length === 0 && 'Select members by clicking their letters next to the diagram.'}
+        {isHolder &&
+          `The fault hits the current holder, ${names}, unless you select other members.`}
+        {!isHolder && members.length > 0 && `The fault hits ${names}.`}
       </p>
       <div class="tools">
         {buttons.map(([title, faults]) => (
@@ -40,10 +41,11 @@ export function Faults(): JSX.Element {
           </button>
         ))}
         <label>
-          Pause and delay last{' '}
+          Pause or delay for{' '}
           <input
             type="number"
-            min="1"
+            min="0"
+            step="any"
             value={forMs}
             onChange={({ currentTarget: { valueAsNumber } }) => {
               typedMs.value = valueAsNumber > 0 ? valueAsNumber : undefined;

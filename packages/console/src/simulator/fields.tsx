@@ -12,18 +12,18 @@ export function RunFields(props: {
     chooseRun,
   } = props;
   const { statement, variants } = findSystem(scenario);
-  const { sizes } = findVariant(scenario, variant);
+  const { sizes, note } = findVariant(scenario, variant);
   return (
     <div class="choice">
       <div class="tools">
         <Select
-          label="System"
+          label="Scenario"
           value={scenario}
           options={SYSTEMS.map(({ name, title }) => [name, title])}
           onChoose={(name) => chooseRun({ scenario: name, isGuarded: true })}
         />
         <Select
-          label="Algorithm"
+          label="Variant"
           value={variant}
           options={variants.map(({ name }) => [name, name])}
           onChoose={(name) => chooseRun({ variant: name })}
@@ -40,7 +40,9 @@ export function RunFields(props: {
           Another run
         </button>
       </div>
-      <p class="faint">{statement}</p>
+      <p class="faint">
+        {statement} {note}
+      </p>
     </div>
   );
 }

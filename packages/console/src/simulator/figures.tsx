@@ -1,30 +1,58 @@
-/** The figures of a scenario: what theory predicts for each way of coordinating, beside what was measured. */
-import { useSignal } from '@preact/signals';
+/** Every variant of a scenario with its verdict and measurements, exactly as `holdfast simulator run` reports them. */
+import { signal } from '@preact/signals';
 import type { JSX } from 'preact';
 import { useEffect } from 'preact/hooks';
-import { type Figure, formatFigure, formatTheory } from '../../../simulator/src/scenarios/index.ts';
+import {
+  formatFigure,
+  formatRequirement,
+  formatRuns,
+  formatTheory,
+  isMissed,
+  type VariantReport,
+} from '../../../simulator/src/scenarios/index.ts';
 import { startTask } from './start-task.ts';
 import { Table } from './table.tsx';
 
+/** Fills up one variant at a time. */
+export const reports = signal<readonly VariantReport[]>([]);
+
 export function Figures({ scenario }: { readonly scenario: string }): JSX.Element | null {
-  const figures = useSignal<readonly Figure[]>([]);
   useEffect(() => {
-    figures.value = [];
-    return startTask('figures', scenario, (result) => {
-      figures.value = result;
+    reports.value = [];
+    return startTask('reports', scenario, (report) => {
+      reports.value = [...reports.value, report];
     });
   }, [scenario]);
-  if (figures.value.length === 0) return null;
+  if (reports.value.length === 0) return null;
   return (
     <section>
-      <h2>Theory and measurement</h2>
+      <h2>All variants</h2>
+      <p class="faint">These are measured in your browser, without any faults that you add.</p>
+      <div class="reports">
+        {reports.value.map((report) => (
+          <Report key={report.name} {...report} />
+        ))}
+      </div>
+    </section>
+  );
+}
+
+function Report({ name, runs, verdict, figures }: VariantReport): JSX.Element {
+  return (
+    <section class="panel report" data-broken={verdict.isBroken}>
+      <h3>
+        <span class="badge">{verdict.label}</span> {name} <small>{formatRuns(runs)}</small>
+      </h3>
       <Table
-        head={['Algorithm', 'What', 'Theory', 'Measured']}
-        rows={figures.value.map((figure) => [
-          figure.variant,
+        label={name}
+        head={['Metric', 'Required', 'Theory', 'Measured']}
+        rows={figures.map((figure) => [
           figure.what,
+          formatRequirement(figure),
           formatTheory(figure),
-          formatFigure(figure.measured, figure.unit),
+          <span key="measured" class={isMissed(figure) ? 'missed' : ''}>
+            {formatFigure(figure.measured, figure.unit)}
+          </span>,
         ])}
       />
     </section>

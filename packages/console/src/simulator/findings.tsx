@@ -1,4 +1,4 @@
-/** What a run shows, as text: who believed to hold the lock at the same time, and which late writes came. */
+/** Lists a run's notable events: overlapping holders, endless waits, and stale writes. */
 import type { JSX } from 'preact';
 import type { Picture } from './picture.ts';
 import { formatMember, formatMs } from './words.ts';
@@ -18,7 +18,7 @@ function findAll({ overlaps, writes, periods, endMs }: Picture): Finding[] {
   const isHeld = periods.some(({ state, toMs }) => state === 'holds' && toMs === endMs);
   return [
     ...first.map(({ fromMs: atMs, members: [former, next] }) => {
-      const text = `${formatMember(next)} gets the lock. ${formatMember(former)} still believes that it has it.`;
+      const text = `${formatMember(next)} gets the lock while ${formatMember(former)} still thinks it has it.`;
       return { atMs, text };
     }),
     ...periods
@@ -26,14 +26,14 @@ function findAll({ overlaps, writes, periods, endMs }: Picture): Finding[] {
       .filter(({ toMs }) => toMs === endMs)
       .map(({ member, fromMs: atMs }) => ({
         atMs,
-        text: `${formatMember(member)} waits until the end.`,
+        text: `${formatMember(member)} is still waiting when the run stops.`,
       })),
     ...writes
       .filter(({ result }) => result !== 'accepted')
       .map(({ atMs, member, result }) => {
         const isDamage = result === 'stale';
-        const accepted = `A late write of ${formatMember(member)} is accepted. It replaces newer data.`;
-        const rejected = `The guard refuses a late write of ${formatMember(member)}.`;
+        const accepted = `A stale write from ${formatMember(member)} is accepted. It replaces newer data.`;
+        const rejected = `The guard rejects a stale write from ${formatMember(member)}.`;
         return { atMs, isDamage, text: isDamage ? accepted : rejected };
       }),
   ].sort((a, b) => a.atMs - b.atMs);
@@ -46,14 +46,10 @@ export function Findings(props: {
   const { picture, moveTo } = props;
   if (!picture) return null;
   const findings = findAll(picture);
-  const entries = picture.periods.filter(({ state }) => state === 'holds').length;
   return (
     <section class="findings" aria-live="polite">
-      <h2>The whole run</h2>
-      <p>
-        Entries: {entries}. Messages: {picture.messageCount.toLocaleString('en')}.{' '}
-        {findings.length === 0 && 'Nothing went wrong.'}
-      </p>
+      <h2>Events in this run</h2>
+      <p>The members sent {picture.messageCount.toLocaleString('en')} messages.</p>
       <ul class="plain">
         {findings.slice(0, SHOWN_MAX).map(({ atMs, text, isDamage }) => (
           <li key={`${atMs} ${text}`} class={isDamage ? 'rejected' : ''}>

@@ -9,7 +9,7 @@ const STAGES = [
   { width: 360, height: 350 },
 ];
 
-function findCollisions({ places, radius, resource, resourceSize }: Layout, stage: Size): string[] {
+function findCollisions({ places, radius, center, centerSize }: Layout, stage: Size): string[] {
   return places.flatMap(([x, y], member) => {
     const outside = (distance: number, side: number): number =>
       Math.max(0, Math.abs(distance) - side / 2);
@@ -17,8 +17,8 @@ function findCollisions({ places, radius, resource, resourceSize }: Layout, stag
       edge: Math.min(x, y, stage.width - x, stage.height - y) < radius,
       resource:
         Math.hypot(
-          outside(x - resource[0], resourceSize.width),
-          outside(y - resource[1], resourceSize.height),
+          outside(x - center[0], centerSize.width),
+          outside(y - center[1], centerSize.height),
         ) < radius,
       member: places
         .slice(0, member)

@@ -15,8 +15,9 @@ export interface Layout {
   readonly isWide: boolean;
   readonly radius: number;
   readonly places: readonly Point[];
-  readonly resource: Point;
-  readonly resourceSize: Size;
+  /** A spot that the members leave free, for the resource or the message in flight. */
+  readonly center: Point;
+  readonly centerSize: Size;
 }
 
 const WIDE = 720;
@@ -38,7 +39,8 @@ export function layOutRing(count: number, { width, height }: Size): Layout {
   const [besides, below] = { full: [LABEL_WIDTH, 0], compact: [16, 18], dense: [0, 0] }[detail];
   const radiusX = Math.min(width / 2 - radius - MARGIN - besides!, 1.1 * height);
   const radiusY = (height - below!) / 2 - radius - MARGIN;
-  const ring = detail === 'full' ? spreadRows(count) : spreadEvenly(count, radiusX / radiusY);
+  const ring =
+    detail === 'full' || count === 2 ? spreadRows(count) : spreadEvenly(count, radiusX / radiusY);
   // A ring with an odd number has no member at the bottom, so it is stretched to fill the stage.
   const stretch = 2 / (1 + Math.max(0.5, ...ring.map(([, y]) => y)));
   const toStage = ([x, y]: Point): Point => [
@@ -46,18 +48,18 @@ export function layOutRing(count: number, { width, height }: Size): Layout {
     radius + MARGIN + radiusY * (y + 1) * stretch,
   ];
   const [, middle] = toStage([0, count > 6 ? 1 / stretch - 1 : 0]);
-  const resourceSize = sizeResource(isWide);
+  const centerSize = sizeCenter(isWide);
   return {
     detail,
     isWide,
     radius,
     places: ring.map(toStage),
-    resource: [width / 2, middle],
-    resourceSize,
+    center: [width / 2, middle],
+    centerSize,
   };
 }
 
-function sizeResource(isWide: boolean): Size {
+function sizeCenter(isWide: boolean): Size {
   return isWide ? { width: 152, height: 96 } : { width: 112, height: 80 };
 }
 
@@ -65,8 +67,8 @@ function sizeResource(isWide: boolean): Size {
 function spreadRows(count: number): Point[] {
   if (count === 2)
     return [
-      [-0.9, -0.7],
-      [0.9, -0.7],
+      [-0.9, -0.55],
+      [0.9, -0.55],
     ];
   return Array.from({ length: count }, (_, member) => {
     const turn = member / count;
@@ -98,20 +100,20 @@ export function layOutArea(
   { area, atMs }: { readonly area: Area; readonly atMs: number },
 ): Layout {
   const isWide = width >= WIDE;
-  const resourceSize = sizeResource(isWide);
+  const centerSize = sizeCenter(isWide);
   const radius = isWide ? 24 : 13;
   const edge = radius + MARGIN;
-  const resource: Point = isWide
-    ? [width - resourceSize.width / 2 - 2 * MARGIN, height / 2]
-    : [width / 2, height - resourceSize.height / 2 - MARGIN];
-  const right = width - edge - (isWide ? resourceSize.width + 6 * MARGIN : 0);
-  const bottom = height - edge - (isWide ? 0 : resourceSize.height + MARGIN);
+  const center: Point = isWide
+    ? [width - centerSize.width / 2 - 2 * MARGIN, height / 2]
+    : [width / 2, height - centerSize.height / 2 - MARGIN];
+  const right = width - edge - (isWide ? centerSize.width + 6 * MARGIN : 0);
+  const bottom = height - edge - (isWide ? 0 : centerSize.height + MARGIN);
   let places = Array.from({ length: count }, (_, member): Point => {
     const [x, y] = area.places(member, atMs).map((meters) => meters / area.sideMeters);
     return [edge + (right - edge) * x!, edge + (bottom - edge) * y!];
   });
   for (let round = 0; round < 16; round++) places = stepAside(places, 2 * radius + 8);
-  return { detail: 'dense', isWide, radius, places, resource, resourceSize };
+  return { detail: 'dense', isWide, radius, places, center, centerSize };
 }
 
 /** Moves each member away from those that cover it. */
@@ -134,14 +136,14 @@ export function between([x, y]: Point, [toX, toY]: Point, part: number): Point {
 
 /** The way of a write: from the rim of a member to just before the resource. */
 export function findWay(layout: Layout, member: number): readonly [from: Point, to: Point] {
-  const { resource, resourceSize, radius, detail } = layout;
+  const { center, centerSize, radius, detail } = layout;
   const place = layout.places[member]!;
-  const [x, y] = [Math.abs(place[0] - resource[0]), Math.abs(place[1] - resource[1])];
+  const [x, y] = [Math.abs(place[0] - center[0]), Math.abs(place[1] - center[1])];
   // Half of the room that a write takes, with or without its token.
   const [roomX, roomY] = detail === 'full' ? [44, 15] : [9, 9];
   const clear = (width: number, height: number): number =>
     Math.min((width / 2 + roomX) / x, (height / 2 + roomY) / y);
-  const end = 1 - clear(resourceSize.width, resourceSize.height);
+  const end = 1 - clear(centerSize.width, centerSize.height);
   const start = Math.min(end, clear(2 * radius, 2 * radius));
-  return [between(place, resource, start), between(place, resource, end)];
+  return [between(place, center, start), between(place, center, end)];
 }

@@ -7,7 +7,7 @@ import { capitalize, formatMember, formatRunningMs, formatToken } from './words.
 
 const STATES = {
   holds: 'holds the lock',
-  waits: 'waits',
+  waits: 'waiting',
   paused: 'paused',
   crashed: 'crashed',
   cut: 'cut off',
@@ -20,7 +20,7 @@ function describeRole({ states, status }: MemberNow): string {
   if (trouble === 'paused' && states.includes('holds')) return `paused ${holder}`;
   if (trouble) return STATES[trouble];
   if (states.includes('holds')) return holder;
-  return status?.role ?? (states.includes('waits') ? 'waits' : '');
+  return status?.role ?? (states.includes('waits') ? 'waiting' : '');
 }
 
 function describeTerm({ status, token }: MemberNow): string {
@@ -66,7 +66,7 @@ export function Member(props: {
   const state = states.map((name) => STATES[name]).join(', ') || 'idle';
   const summary = [`${letter}: ${state}`, standing].filter(Boolean).join('; ');
   const share = status?.timer ? Math.min(1, leftMs / status.timer.totalMs || 0) : 0;
-  const side = x < layout.resource[0] - 1 ? 'left' : 'right';
+  const side = x < layout.center[0] - 1 ? 'left' : 'right';
   return (
     <div
       class={`member ${side} ${states.join(' ')}`}

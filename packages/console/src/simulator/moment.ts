@@ -96,17 +96,19 @@ const KINDS: Readonly<Record<string, Flight['kind']>> = {
 /** The stage draws those of the latest messages that are still on their way. */
 const FLIGHTS_MAX = 400;
 
-export function findFlights(recording: Recording, nowMs: number): Flight[] {
+/** With `isExact`, messages move in simulated time, even if that's too fast to see. */
+export function findFlights(recording: Recording, nowMs: number, isExact: boolean): Flight[] {
   const sent = countUntil(recording.messages, nowMs, ({ atMs }) => atMs);
   return recording.messages
     .slice(Math.max(0, sent - FLIGHTS_MAX), sent)
-    .flatMap(({ atMs, arrivesAtMs, from, to, type }): Flight[] => {
+    .flatMap(({ departsAtMs: atMs, arrivesAtMs, from, to, type }): Flight[] => {
+      if (atMs > nowMs) return [];
       const isLost = arrivesAtMs === Number.POSITIVE_INFINITY;
       const kind = isLost ? 'lost' : (KINDS[type] ?? 'message');
       // A token that is drawn for longer than it travels would be in several places at once.
       if (kind === 'grant' && nowMs >= arrivesAtMs) return [];
       const part =
-        kind === 'grant'
+        kind === 'grant' || (isExact && !isLost)
           ? (nowMs - atMs) / (arrivesAtMs - atMs)
           : findProgress(recording, [atMs, isLost ? atMs : arrivesAtMs], nowMs);
       return part < 1 ? [{ from, to, kind, part: isLost ? part / 2 : part }] : [];

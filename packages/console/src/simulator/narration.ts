@@ -1,38 +1,25 @@
-/** Tells a run in sentences, each of which says what has just happened. All of them follow from the events of the run. */
+/** Narrates a run in sentences that each say what just happened. They all follow from the run's events. */
 import type { Fault } from '../../../simulator/src/world/setup.ts';
 import type { MemberPeriod, Picture, Write } from './picture.ts';
 import type { Scene } from './scenes.ts';
+import { type Draft, READ_MS, type Run, type Sentence } from './sentence.ts';
+import { tellDepartures, tellPurges, tellQueueing, tellRepairs } from './view-narration.ts';
 import { capitalize, formatMember, formatMs, formatToken } from './words.ts';
 
-/** How long each kind of sentence stays. Of several sentences at the same time, the later kind in this list is told. */
-const READ_MS = {
-  routine: 1_400,
-  change: 1_800,
-  healthy: 2_400,
-  fault: 2_200,
-  late: 2_200,
-  rejected: 4_000,
-  harm: 4_000,
+type Narrator = (run: Run) => Draft[];
+
+const LOCK_NARRATORS = [tellRequests, tellCoordinators, tellElections, tellHolders, tellWrites];
+
+/** In an ad hoc network, hundreds of routine handoffs would bury the repairs. */
+const tellTakeovers: Narrator = (run) => tellHolders(run).filter(({ tone }) => tone !== 'routine');
+
+const NARRATORS: Readonly<Record<Scene['view'], readonly Narrator[]>> = {
+  members: LOCK_NARRATORS,
+  mesh: [tellRepairs, tellTakeovers, tellWrites],
+  delay: [tellHolders, tellDepartures],
+  caches: [tellPurges],
+  queue: [tellQueueing],
 };
-
-type Tone = keyof typeof READ_MS;
-
-export interface Sentence {
-  readonly atMs: number;
-  readonly tone: Tone;
-  readonly text: string;
-  readonly readMs: number;
-  /** The late write that the sentence is about. */
-  readonly write?: Write;
-}
-
-type Draft = Omit<Sentence, 'readMs'>;
-
-interface Run extends Picture {
-  readonly scene: Scene;
-  readonly holds: readonly MemberPeriod[];
-  name(member: number): string;
-}
 
 /** Returns the sentences in the order of time. The first one is at 0, and no two have the same time. */
 export function narrate(picture: Picture, scene: Scene): Sentence[] {
@@ -43,19 +30,11 @@ export function narrate(picture: Picture, scene: Scene): Sentence[] {
   const start = `All ${picture.members.toLocaleString('en')} ${scene.member}s start healthy`;
   const drafts: Draft[] = [
     { atMs: 0, tone: 'healthy', text: start },
-    ...[
-      tellRequests,
-      tellCoordinators,
-      tellElections,
-      tellHolders,
-      tellFaults,
-      tellLoss,
-      tellWrites,
-    ].flatMap((tell) => tell(run)),
+    ...[tellFaults, tellLoss, ...NARRATORS[scene.view]].flatMap((tell) => tell(run)),
   ];
   return drafts
     .sort((a, b) => a.atMs - b.atMs || tones.indexOf(b.tone) - tones.indexOf(a.tone))
-    .filter(({ atMs }, i) => atMs !== drafts[i - 1]?.atMs)
+    .filter(({ atMs }, i) => atMs <= picture.endMs && atMs !== drafts[i - 1]?.atMs)
     .map((draft) => ({
       ...draft,
       text: `${capitalize(draft.text)}.`,
@@ -79,7 +58,7 @@ function tellRequests({ periods, name, scene: { lock } }: Run): Draft[] {
     const { state, member, fromMs: atMs, toMs } = period;
     if (state === 'waits' && atMs > (latest?.toMs ?? 0)) {
       tellRelease();
-      drafts.push({ atMs, tone: 'routine', text: `${name(member)} asks for ${lock}` });
+      drafts.push({ atMs, tone: 'routine', text: `${name(member)} requests ${lock}` });
     }
     if (toMs >= (latest?.toMs ?? 0)) latest = period;
   }
@@ -111,26 +90,33 @@ function tellElections({ statuses, name }: Run): Draft[] {
   return candidacies
     .filter(({ term }, i) => term !== candidacies[i - 1]?.term)
     .map(({ atMs, term, member }) => {
-      const text = `The timer of ${name(member)} runs out, so it asks for votes in term ${term}`;
+      const text = `${name(member)} times out and requests votes for term ${term}`;
       return { atMs, tone: 'change', text };
     });
 }
 
-function tellHolders({ holds, overlaps, name, scene: { lock } }: Run): Draft[] {
-  return holds.flatMap(({ member, fromMs: atMs, toMs, token, why }): Draft[] => {
-    const withToken = token === undefined ? '' : ` with token ${formatToken(token)}`;
-    const former = overlaps.find(({ fromMs }) => fromMs === atMs)?.members[0];
-    const entry: Draft =
-      former === undefined
-        ? { atMs, tone: 'routine', text: `${name(member)} gets ${lock}${withToken}` }
-        : {
-            atMs,
-            tone: 'change',
-            text: `${name(member)} takes over${withToken}, while ${formatMember(former)} still believes that it has ${lock}`,
-          };
-    if (why !== 'expired') return [entry];
-    return [entry, { atMs: toMs, tone: 'change', text: `${name(member)} gives up ${lock}` }];
+function tellHolders(run: Run): Draft[] {
+  return run.holds.flatMap((hold): Draft[] => {
+    const entry: Draft = { atMs: hold.fromMs, ...describeEntry(run, hold) };
+    if (hold.why !== 'expired') return [entry];
+    const text = `${run.name(hold.member)} gives up ${run.scene.lock}`;
+    return [entry, { atMs: hold.toMs, tone: 'change', text }];
   });
+}
+
+function describeEntry(run: Run, { member, fromMs, token }: MemberPeriod): Omit<Draft, 'atMs'> {
+  const [name, { lock }] = [run.name(member), run.scene];
+  const withToken = token === undefined ? '' : ` with token ${formatToken(token)}`;
+  const twin = withToken && run.holds.find((hold) => hold.token === token && hold.fromMs < fromMs);
+  if (twin) {
+    const text = `${name} gets ${lock}${withToken}, the same token that ${formatMember(twin.member)} got`;
+    return { tone: 'harm', text };
+  }
+  const former = run.overlaps.find((overlap) => overlap.fromMs === fromMs)?.members[0];
+  if (former === undefined) return { tone: 'routine', text: `${name} gets ${lock}${withToken}` };
+  const text = `${name} takes over${withToken}, but ${formatMember(former)} still thinks it has ${lock}`;
+  // Without a token, nothing can tell the two holders apart.
+  return { tone: token === undefined ? 'harm' : 'change', text };
 }
 
 function tellFaults(run: Run): Draft[] {
@@ -183,15 +169,15 @@ export function describeFaults(faults: readonly Fault[], scene: Scene): string {
     case 'crash':
       return `${names} ${verb('crashes', 'crash')}`;
     case 'restart':
-      return `${names} ${verb('starts', 'start')} again${fault.memory === 'lost' ? ' with erased memory' : ''}`;
+      return `${names} ${verb('restarts', 'restart')}${fault.memory === 'lost' ? ' with no saved state' : ''}`;
     case 'pause':
       return `${names} ${verb('is', 'are')} paused for ${formatMs(fault.forMs)}`;
     case 'delay':
-      return `the messages of ${names} are delayed for ${formatMs(fault.forMs)}`;
+      return `messages to and from ${names} are delayed for ${formatMs(fault.forMs)}`;
     case 'partition': {
-      if (fault.groups.length === 0) return 'the network is repaired';
+      if (fault.groups.length === 0) return 'the partition heals';
       const smaller = fault.groups.toSorted((a, b) => b.length - a.length).slice(1);
-      return `the network cuts off ${nameAll(smaller.flat(), scene)}`;
+      return `a partition cuts off ${nameAll(smaller.flat(), scene)}`;
     }
   }
 }
@@ -215,42 +201,42 @@ function tellWrites(run: Run): Draft[] {
     if (result === 'accepted') newest = write;
     if (told.has(`${entry} ${result}`)) return [];
     told.add(`${entry} ${result}`);
-    if (result !== 'accepted') return tellLateWrite(run, write, before ?? write);
+    if (result !== 'accepted') return tellStaleWrite(run, write, before ?? write);
     if (!before) {
-      const accepted = token === undefined ? 'its write' : `its token ${formatToken(token)}`;
-      const text = `All is well: ${name(member)} writes, and the ${scene.resource} accepts ${accepted}`;
+      const withToken = token === undefined ? '' : ` with fencing token ${formatToken(token)}`;
+      const text = `${name(member)} writes${withToken}, and the ${scene.resource} accepts it`;
       const isHealthy = !run.faults.some((fault) => fault.atMs <= atMs);
       return isHealthy ? [{ atMs, tone: 'healthy', text }] : [];
     }
     const former = holds[before.entry - 1];
     const wasReleased = former?.why === 'released' && former.toMs <= atMs;
     if (wasReleased || write.mark === undefined || write.mark === before.mark) return [];
-    const raises = run.isGuarded ? `, and raises its mark to ${formatToken(write.mark)}` : '';
-    const text = `The ${scene.resource} accepts the write of ${name(member)}${raises}`;
+    const records = run.isGuarded ? ` and records token ${formatToken(write.mark)}` : '';
+    const text = `The ${scene.resource} accepts ${name(member)}'s write${records}`;
     return [{ atMs, tone: 'change', text }];
   });
 }
 
-function tellLateWrite(run: Run, write: Write, newest: Write): Draft[] {
+function tellStaleWrite(run: Run, write: Write, newest: Write): Draft[] {
   const { atMs, sentAtMs, member, token, mark, result } = write;
   const [name, { resource }] = [run.name(member), run.scene];
   const hasWoken = run.periods.some(
     (period) => period.state === 'paused' && period.member === member && period.toMs === sentAtMs,
   );
   const withToken = token === undefined ? '' : ` with its old token ${formatToken(token)}`;
-  const text = `${name} ${hasWoken ? 'wakes up and writes late' : 'still writes'}${withToken}`;
+  const text = `${name} ${hasWoken ? 'wakes up and writes' : 'keeps writing'}${withToken}`;
   const sent: Draft = { atMs: sentAtMs, tone: 'late', text, write };
   if (result === 'rejected') {
-    const why = `token ${formatToken(token!)} is below its mark ${formatToken(mark!)}`;
-    const text = `The ${resource} refuses the late write: ${why}`;
+    const why = `token ${formatToken(token!)} is older than token ${formatToken(mark!)}`;
+    const text = `The ${resource} rejects the stale write: ${why}`;
     return [sent, { atMs, tone: 'rejected', text, write }];
   }
   const cause =
     token === undefined
       ? 'Without a token'
       : run.isGuarded
-        ? 'With a repeated token'
+        ? 'With a duplicate token'
         : 'Without a guard';
-  const harm = `${cause}, the late write of ${name} overwrites the newer data of ${run.name(newest.member)}`;
+  const harm = `${cause}, ${name}'s stale write overwrites ${run.name(newest.member)}'s newer data`;
   return [sent, { atMs, tone: 'harm', text: harm, write }];
 }

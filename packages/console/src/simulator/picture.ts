@@ -1,11 +1,13 @@
 /** Turns the events of a run into what a diagram shows: periods of each member, messages, and writes to the resource. */
 import type { Overlap } from '../../../simulator/src/checks/exclusion.ts';
-import type { Message } from '../../../simulator/src/machine.ts';
+import type { Link, Message } from '../../../simulator/src/machine.ts';
+import type { AppliedPurge } from '../../../simulator/src/scenarios/cdn.ts';
 import type { Outcome } from '../../../simulator/src/simulate.ts';
+import type { Queueing } from '../../../simulator/src/world/network.ts';
 import type { Fault, Setup } from '../../../simulator/src/world/setup.ts';
 import type { Status } from './statuses.ts';
 
-/** Of larger groups, the first members are shown. */
+/** The most members that any scenario shows. */
 export const MEMBERS_MAX = 32;
 
 export interface Period {
@@ -40,6 +42,9 @@ interface Sent {
   readonly to: number;
   readonly type: string;
   readonly links: Message['links'];
+  readonly queueing: Queueing | undefined;
+  /** When it leaves the queue, which is `atMs` on a medium without queues. */
+  readonly departsAtMs: number;
   /** `Infinity` if it is lost. */
   readonly arrivesAtMs: number;
 }
@@ -47,6 +52,7 @@ interface Sent {
 export interface Picture {
   readonly endMs: number;
   readonly members: number;
+  readonly hasResource: boolean;
   readonly isGuarded: boolean;
   readonly periods: readonly MemberPeriod[];
   readonly overlaps: readonly Overlap[];
@@ -55,6 +61,8 @@ export interface Picture {
   readonly messages: readonly Sent[];
   readonly messageCount: number;
   readonly faults: readonly Fault[];
+  /** Empty unless the scenario has caches. */
+  readonly purges: readonly AppliedPurge[];
   /** For each member that is shown, in the order of time. */
   readonly statuses: readonly (readonly Status[])[];
 }
@@ -62,7 +70,8 @@ export interface Picture {
 export function drawTrace(
   { trace, endMs, exclusion, traffic }: Outcome,
   { members, resource }: Setup,
-): Omit<Picture, 'statuses'> {
+  membersMax: number = MEMBERS_MAX,
+): Omit<Picture, 'statuses' | 'purges'> {
   const { overlaps, staleEffects } = exclusion;
   const periods: MemberPeriod[] = [];
   const writes: Write[] = [];
@@ -120,9 +129,11 @@ export function drawTrace(
         break;
       }
       case 'send': {
-        const { from, to, arrivesAtMs, message } = event;
-        if (Math.max(from, to) >= MEMBERS_MAX) break;
-        messages.push({ atMs, from, to, arrivesAtMs, type: message.type, links: message.links });
+        const { from, to, arrivesAtMs, message, queueing } = event;
+        if (Math.max(from, to) >= membersMax) break;
+        const { type, links } = message;
+        const departsAtMs = atMs + (queueing?.waitMs ?? 0);
+        messages.push({ atMs, from, to, type, links, queueing, departsAtMs, arrivesAtMs });
         break;
       }
       case 'fault':
@@ -133,5 +144,23 @@ export function drawTrace(
   periods.sort((a, b) => a.fromMs - b.fromMs);
   const isGuarded = resource?.checksTokens ?? false;
   const messageCount = traffic.messages;
-  return { endMs, members, isGuarded, periods, overlaps, writes, messages, messageCount, faults };
+  return {
+    endMs,
+    members,
+    hasResource: resource !== undefined,
+    isGuarded,
+    periods,
+    overlaps,
+    writes,
+    messages,
+    messageCount,
+    faults,
+  };
+}
+
+/** Every link that was set up in an ad hoc network, from the token's holder to the neighbor that accepted. */
+export function listNewLinks({ messages }: Picture): { atMs: number; link: Link }[] {
+  return messages
+    .filter(({ type }) => type === 'ACCEPT')
+    .map(({ atMs, from, to }) => ({ atMs, link: [to, from] }));
 }

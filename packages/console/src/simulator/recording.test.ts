@@ -13,24 +13,24 @@ const open = (query: Record<string, string> = {}): Recording =>
 const tell = ({ sentences, opensAtMs }: Recording): string[] =>
   sentences.filter(({ atMs }) => atMs >= opensAtMs).map(({ text }) => text);
 
-test('the first run tells of a pause, a takeover and a refused write within 15 seconds', () => {
+test('the first run tells of a pause, a takeover, and a rejected write within 15 seconds', () => {
   const recording = open();
   expect(tell(recording)).toEqual([
-    'All is well: member B writes, and the database accepts its token 1.',
-    'Member B is paused for 3.4 s while it has the lead.',
-    'The timer of member D runs out, so it asks for votes in term 2.',
-    'Member D takes over with token 2, while B still believes that it has the lead.',
-    'The database accepts the write of member D, and raises its mark to 2.',
-    'Member B wakes up and writes late with its old token 1.',
-    'The database refuses the late write: token 1 is below its mark 2.',
+    'Member B writes with fencing token 1, and the database accepts it.',
+    'Member B is paused for 3.4 s while it has the leader role.',
+    'Member D times out and requests votes for term 2.',
+    'Member D takes over with token 2, but B still thinks it has the leader role.',
+    "The database accepts member D's write and records token 2.",
+    'Member B wakes up and writes with its old token 1.',
+    'The database rejects the stale write: token 1 is older than token 2.',
   ]);
   const { pace, sentences, opensAtMs } = recording;
   expect(toPlayed(pace, sentences.at(-1)!.atMs) - toPlayed(pace, opensAtMs)).toBeLessThan(15_000);
 });
 
-test('without the guard, the same write does harm', () => {
+test('without the guard, the same write overwrites newer data', () => {
   expect(tell(open({ guard: 'no' })).at(-1)).toBe(
-    'Without a guard, the late write of member B overwrites the newer data of member D.',
+    "Without a guard, member B's stale write overwrites member D's newer data.",
   );
 });
 
@@ -42,13 +42,15 @@ test('the harm stays in the resource for as long as it takes to read of it', () 
   );
 });
 
-test('a guard cannot help if two leaders have the same term', () => {
+test('lights that forget their votes elect two leaders in the same term', () => {
   const recording = open({
     scenario: 'traffic-lights',
-    variant: 'Votes in memory that a power cut erases',
+    variant: 'Raft election with volatile votes',
   });
-  expect(tell(recording)).toContain('The network cuts off light B, and 8 lights crash.');
-  expect(tell(recording).at(-1)).toMatch(/^With a repeated token, the late write of light B/);
+  expect(tell(recording)).toContain('A partition cuts off light B, and 8 lights crash.');
+  expect(tell(recording).at(-1)).toBe(
+    'Light E gets the leader role with token 1, the same token that B got.',
+  );
 });
 
 const RUNS = SYSTEMS.flatMap(({ name: scenario, variants }) =>
@@ -85,8 +87,8 @@ test('the timer of a sleeping laptop stands still only if its clock does', () =>
     const leftMs = (atMs: number): number => findMoment(recording, atMs).members[1]!.leftMs!;
     return leftMs(1_500) - leftMs(5_000);
   };
-  expect(passedMs('A clock that counts sleep')).toBeCloseTo(3_500);
-  expect(passedMs('A clock that stands still')).toBeCloseTo(500);
+  expect(passedMs('Clock counts sleep, no fencing')).toBeCloseTo(3_500);
+  expect(passedMs('Clock stops during sleep, no fencing')).toBeCloseTo(500);
 });
 
 test('the list of writes keeps the latest late write when later ones push it out', () => {

@@ -1,14 +1,19 @@
 /** Simulates a run, and prepares all that the page needs to play it. */
+import { listAppliedPurges } from '../../../simulator/src/scenarios/cdn.ts';
+import { type Figure, measureRun } from '../../../simulator/src/scenarios/index.ts';
 import { simulate } from '../../../simulator/src/simulate.ts';
-import { narrate, type Sentence } from './narration.ts';
+import { narrate } from './narration.ts';
 import { makePace, type Pace, type Stop } from './pace.ts';
-import { drawTrace, MEMBERS_MAX, type Picture } from './picture.ts';
+import { drawTrace, type Picture } from './picture.ts';
 import { type RunState, setupOf } from './run-state.ts';
 import { findScene } from './scenes.ts';
+import type { Sentence } from './sentence.ts';
 import { findPatienceMs, recordStatus, type Status } from './statuses.ts';
 import { findVariant } from './systems.ts';
 
 export interface Recording extends Picture {
+  /** What the scenario's metrics measured in this run. The verdict follows from these. */
+  readonly figures: readonly Figure[];
   readonly sentences: readonly Sentence[];
   readonly pace: Pace;
   /** The page opens at the first write of a healthy group, when terms, votes and the mark have values. */
@@ -20,23 +25,34 @@ export interface Recording extends Picture {
 export function record(state: RunState): Recording {
   const setup = setupOf(state);
   const { algorithm, members } = setup;
-  const statuses = Array.from({ length: Math.min(members, MEMBERS_MAX) }, (): Status[] => []);
+  const { untilMs, metrics } = findVariant(state.scenario, state.variant);
+  const scene = findScene(state.scenario);
+  const statuses = Array.from({ length: Math.min(members, scene.membersMax) }, (): Status[] => []);
   const outcome = simulate(setup, {
-    untilMs: findVariant(state.scenario, state.variant).untilMs,
+    untilMs,
     isTraced: true,
     inspect(host, atMs) {
-      if (host.id < MEMBERS_MAX) recordStatus(statuses[host.id]!, host, { algorithm, atMs });
+      if (host.id < scene.membersMax) recordStatus(statuses[host.id]!, host, { algorithm, atMs });
     },
   });
-  const picture = { ...drawTrace(outcome, setup), statuses };
-  const sentences = narrate(picture, findScene(state.scenario));
+  const purges = scene.view === 'caches' ? listAppliedPurges(outcome) : [];
+  const picture = { ...drawTrace(outcome, setup, scene.membersMax), statuses, purges };
+  const sentences = narrate(picture, scene);
   const busyMs = [
     ...picture.messages.flatMap(({ atMs, arrivesAtMs }) => [atMs, arrivesAtMs]),
-    ...picture.writes.map(({ atMs }) => atMs),
+    ...[...picture.writes, ...purges].map(({ atMs }) => atMs),
   ];
   const pace = makePace(listStops(sentences, picture), busyMs, picture.endMs);
   const opensAtMs = sentences.findLast(({ tone }) => tone === 'healthy')?.atMs ?? 0;
-  return { ...picture, sentences, pace, opensAtMs, patienceMs: findPatienceMs(statuses.flat()) };
+  const figures = measureRun(metrics, outcome, setup);
+  return {
+    ...picture,
+    figures,
+    sentences,
+    pace,
+    opensAtMs,
+    patienceMs: findPatienceMs(statuses.flat()),
+  };
 }
 
 /** The time to read a verdict passes before the next write arrives, so that the resource still shows what the sentence says. */

@@ -21,8 +21,8 @@ export function Resource(props: Props): JSX.Element {
   const mark = writes[arrived - 1]?.mark;
   const stored = writes.findLast((write, i) => i < arrived && write.result !== 'rejected');
   const isStale = stored?.result === 'stale';
-  const [x, y] = layout.resource;
-  const { width, height } = layout.resourceSize;
+  const [x, y] = layout.center;
+  const { width, height } = layout.centerSize;
   return (
     <>
       <div
@@ -38,15 +38,15 @@ export function Resource(props: Props): JSX.Element {
           {!isGuarded ? (
             'no guard'
           ) : mark === undefined ? (
-            'no mark'
+            'no token yet'
           ) : (
             <>
-              mark <b>{formatToken(mark)}</b>
+              highest token <b>{formatToken(mark)}</b>
             </>
           )}
         </div>
         <div>
-          {stored ? `${isStale ? 'old data' : 'data'} of ${formatMember(stored.member)}` : 'empty'}
+          {stored ? `${formatMember(stored.member)}'s ${isStale ? 'stale data' : 'data'}` : 'empty'}
         </div>
       </div>
       <Parcel {...props} />

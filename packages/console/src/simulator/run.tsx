@@ -6,7 +6,7 @@ import { Faults } from './faults.tsx';
 import { RunFields } from './fields.tsx';
 import { Figures } from './figures.tsx';
 import { Findings } from './findings.tsx';
-import { Ledger } from './ledger.tsx';
+import { Panel } from './panel.tsx';
 import {
   chooseRun,
   isPlaying,
@@ -30,14 +30,14 @@ export function Run(): JSX.Element {
       <div class="theatre">
         <Caption />
         <Stage />
-        <Ledger />
+        <Panel />
         <Player />
       </div>
       <Diagram />
       <p class="faint">
-        Time runs to the right. Green bar: the member believes that it holds the lock. Thick line:
-        it waits. Thin lines: messages. Yellow background: several members believe that they hold
-        the lock. Dashed line: the network splits or is repaired.
+        Time runs from left to right. A green bar means that the member thinks it holds the lock,
+        and a thick line means that it's waiting. Thin lines are messages. A yellow background marks
+        overlapping holders, and a dashed line marks a partition starting or healing.
       </p>
       <Faults />
       <Findings picture={recording.value} moveTo={stopAt} />

@@ -1,13 +1,16 @@
-/** The world at the time shown: the members around the resource, their links, and the messages and writes on their way. */
+/** The world at the time shown. Most scenarios draw their members, links, and messages, and some have a picture of their own. */
 import { signal } from '@preact/signals';
 import type { JSX } from 'preact';
 import { useMemo, useRef } from 'preact/hooks';
 import type { Link } from '../../../simulator/src/machine.ts';
 import { isInRange } from '../../../simulator/src/world/places.ts';
+import { CacheGrid } from './cache-grid.tsx';
 import { Select } from './fields.tsx';
 import { between, type Layout, layOutArea, layOutRing, type Size } from './layout.ts';
+import { Legend } from './legend.tsx';
 import { Member } from './member.tsx';
 import { type Flight, findFlights, findMoment, findPairs, toggleCut } from './moment.ts';
+import { listNewLinks } from './picture.ts';
 import {
   forMs,
   isCalm,
@@ -20,9 +23,13 @@ import {
   state,
   strike,
 } from './playback.ts';
+import { PortQueue } from './port-queue.tsx';
 import type { Recording } from './recording.ts';
 import { Resource } from './resource.tsx';
 import { setupOf } from './run-state.ts';
+import { drawsMembers } from './scenes.ts';
+import { countUntil } from './search.ts';
+import { Transit } from './transit.tsx';
 import { useSize } from './use-size.ts';
 import { formatMs } from './words.ts';
 
@@ -32,40 +39,54 @@ export function Stage(): JSX.Element {
   const element = useRef<HTMLFieldSetElement>(null);
   const size = useSize(element).value;
   const shown = recording.value;
+  const { view } = scene.value;
+  const Picture = view === 'caches' ? CacheGrid : view === 'queue' ? PortQueue : World;
   return (
     <div class="stage">
-      <fieldset ref={element} class="map" aria-label="The members and the resource now">
-        {shown && size.width > 0 && <World shown={shown} size={size} />}
+      <fieldset ref={element} class="map" aria-label="The system at this moment">
+        {shown && size.width > 0 && <Picture shown={shown} size={size} />}
       </fieldset>
       <div class="tools">
-        <Select
-          label="A click on a member"
-          value={action.value}
-          options={[
-            ['pause', `pauses it for ${formatMs(forMs.value)}`],
-            ['crash', 'crashes or restarts it'],
-            ['cut', 'cuts it off or back in'],
-          ]}
-          onChoose={(name) => {
-            action.value = name;
-          }}
-        />
-        {shown && shown.statuses.length < shown.members && (
-          <span>
-            {shown.statuses.length} of {shown.members.toLocaleString('en')} shown
-          </span>
-        )}
-        {LEGEND}
+        {drawsMembers(scene.value) && <ClickAction />}
+        {view === 'caches' && <span>Each cell is one cache.</span>}
+        {view === 'mesh' && shown && <LinkCount shown={shown} />}
+        <Legend view={view} />
       </div>
     </div>
   );
 }
+
+function ClickAction(): JSX.Element {
+  return (
+    <Select
+      label="Clicking a member"
+      value={action.value}
+      options={[
+        ['pause', `pauses it for ${formatMs(forMs.value)}`],
+        ['crash', 'crashes or restarts it'],
+        ['cut', 'isolates or reconnects it'],
+      ]}
+      onChoose={(name) => {
+        action.value = name;
+      }}
+    />
+  );
+}
+
+function LinkCount({ shown }: { readonly shown: Recording }): JSX.Element {
+  const links = useMemo(() => listNewLinks(shown), [shown]);
+  return <span>Links set up so far: {countUntil(links, nowMs.value, ({ atMs }) => atMs)}</span>;
+}
+
+/** How long a new link stays highlighted, in simulated time. */
+const NEW_LINK_MS = 600;
 
 function World({ shown, size }: { readonly shown: Recording; readonly size: Size }): JSX.Element {
   const atMs = nowMs.value;
   const count = shown.statuses.length;
   const { area } = useMemo(() => setupOf(state.peek()), [shown]);
   const pairs = useMemo(() => (area ? [] : findPairs(shown)), [shown]);
+  const newLinks = useMemo(() => (area ? listNewLinks(shown) : []), [shown]);
   const ring = useMemo(() => layOutRing(count, size), [count, size]);
   const layout = area ? layOutArea(count, size, { area, atMs }) : ring;
   const moment = findMoment(shown, atMs);
@@ -80,10 +101,14 @@ function World({ shown, size }: { readonly shown: Recording; readonly size: Size
   const lines = (some: readonly Link[]): string =>
     some.map(([a, b]) => `M${layout.places[a]}L${layout.places[b]}`).join('');
   const alive = links.filter((link) => !link.some(isDown));
-  const way = (member: number): string => `M${layout.places[member]}L${layout.resource}`;
+  const way = (member: number): string => `M${layout.places[member]}L${layout.center}`;
   const ways = members.flatMap(({ states }, member) =>
-    states.includes('holds') ? way(member) : [],
+    shown.hasResource && states.includes('holds') ? way(member) : [],
   );
+  const repaired = newLinks
+    .filter((made) => made.atMs <= atMs && atMs < made.atMs + NEW_LINK_MS)
+    .map(({ link }) => link);
+  const hasDelay = scene.value.view === 'delay';
   const late = sentence.value?.write;
   const findFault = (member: number): NewFault => {
     if (action.value === 'cut') return { type: 'partition', groups: toggleCut(moment, member) };
@@ -102,12 +127,14 @@ function World({ shown, size }: { readonly shown: Recording; readonly size: Size
           d={lines(alive.filter((link) => !isBroken(link)))}
         />
         <path class="broken" d={lines(alive.filter(isBroken))} />
+        <path class="repaired" d={lines(repaired)} />
         <path class="way" d={ways.join('')} />
         <path class="way late" d={late ? way(late.member) : ''} />
       </svg>
       <Messages
-        flights={isCalm.value && isPlaying.value ? [] : findFlights(shown, atMs)}
+        flights={isCalm.value && isPlaying.value ? [] : findFlights(shown, atMs, hasDelay)}
         layout={layout}
+        hasTrails={hasDelay}
       />
       {members.map((now, member) => (
         <Member
@@ -117,7 +144,8 @@ function World({ shown, size }: { readonly shown: Recording; readonly size: Size
           onClick={() => strike([findFault(member)])}
         />
       ))}
-      <Resource {...{ shown, layout, atMs }} />
+      {shown.hasResource && <Resource {...{ shown, layout, atMs }} />}
+      {hasDelay && <Transit {...{ shown, layout, atMs }} />}
     </div>
   );
 }
@@ -127,13 +155,26 @@ const SHAPES = { message: 'h0', vote: 'h0', grant: 'h0', lost: 'm-4-4l8 8m0-8l-8
 function Messages(props: {
   readonly flights: readonly Flight[];
   readonly layout: Layout;
+  readonly hasTrails: boolean;
 }): JSX.Element {
   const {
     flights,
+    hasTrails,
     layout: { places },
   } = props;
   return (
     <svg class="layer" aria-hidden="true">
+      {hasTrails && (
+        <path
+          class="trail"
+          d={flights
+            .map(
+              ({ from, to, part }) =>
+                `M${places[from]}L${between(places[from]!, places[to]!, part)}`,
+            )
+            .join('')}
+        />
+      )}
       {Object.entries(SHAPES).map(([kind, shape]) => (
         <path
           key={kind}
@@ -147,23 +188,3 @@ function Messages(props: {
     </svg>
   );
 }
-
-const LEGEND = (
-  <ul class="symbols">
-    {[
-      ['ring', 'timer', 'M8 2a6 6 0 1 1-6 6'],
-      ['message', 'message', 'M8 8h0'],
-      ['vote', 'vote', 'M8 8h0'],
-      ['grant', 'lock', 'M8 8h0'],
-      ['lost', 'lost', 'M4 4l8 8m0-8l-8 8'],
-      ['broken', 'cut', 'M1 8h14'],
-    ].map(([kind, title, path]) => (
-      <li key={kind}>
-        <svg viewBox="0 0 16 16" aria-hidden="true">
-          <path class={kind} d={path} />
-        </svg>
-        {title}
-      </li>
-    ))}
-  </ul>
-);

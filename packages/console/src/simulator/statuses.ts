@@ -17,15 +17,15 @@ export interface Status extends Standing {
   readonly timer: Timer | undefined;
 }
 
-export const VOTE_TIMER = 'vote ends in';
-const LEASE_TIMER = 'lease ends in';
+export const VOTE_TIMER = 'vote expires in';
+const LEASE_TIMER = 'lease expires in';
 const ELECTION_TIMER = 'election in';
 
 /** By the names that the algorithms use. Of several timers, the page shows the first one in this list. */
 const TIMERS = Object.entries({
   expire: LEASE_TIMER,
-  'office: expire': 'office ends in',
-  'grant ends': 'grant ends in',
+  'office: expire': 'primary for',
+  'grant ends': 'grant expires in',
   vote: VOTE_TIMER,
   elect: ELECTION_TIMER,
   '0: elect': ELECTION_TIMER,
@@ -33,8 +33,8 @@ const TIMERS = Object.entries({
   'no leader': ELECTION_TIMER,
   announce: 'heartbeat in',
   '0: announce': 'heartbeat in',
-  try: 'asks again in',
-  ask: 'asks again in',
+  try: 'retries in',
+  ask: 'retries in',
   lost: 'new token in',
 });
 

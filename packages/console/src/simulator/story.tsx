@@ -1,4 +1,4 @@
-/** The late write, step by step: a worker that was frozen writes too late. One run, without and with a guard at the file. */
+/** A stale write, step by step: a frozen worker writes after its lock has expired. The same run plays with and without a guard. */
 import { useSignal } from '@preact/signals';
 import { Fragment, type JSX } from 'preact';
 import { useEffect } from 'preact/hooks';
@@ -30,7 +30,7 @@ function makeLanes({ periods, writes }: Pick<Picture, 'periods' | 'writes'>): La
     const bars = periods
       .filter(({ member }) => member === worker)
       .map(({ state, fromMs, toMs, token }) => {
-        const text = { holds: `lock ${token}`, paused: 'frozen', waits: '', crashed: '' }[state];
+        const text = { holds: `token ${token}`, paused: 'frozen', waits: '', crashed: '' }[state];
         return { kind: `${state} by-${name}`, fromMs, toMs, text };
       });
     return { about: 'Worker', name, bars };
@@ -40,7 +40,7 @@ function makeLanes({ periods, writes }: Pick<Picture, 'periods' | 'writes'>): La
   const changes = writes.filter(({ member }, i) => member !== writes[i - 1]?.member);
   const contents = changes.map(({ atMs: fromMs, member, result }) => {
     const name = nameOf(member);
-    const text = { accepted: `text of ${name}`, stale: 'old text', rejected: `refuses ${name}` };
+    const text = { accepted: `${name}'s text`, stale: 'old text', rejected: `rejects ${name}` };
     const kind = result === 'rejected' ? result : `by-${name} ${result}`;
     return { kind, fromMs, toMs: LENGTH_MS, text: text[result] };
   });
@@ -56,22 +56,21 @@ const PANELS = [
   {
     title: 'Without a guard',
     lanes: run(false),
-    verdict: 'The file takes the old text. The work of B is lost, and no program reports an error.',
+    verdict: "The file accepts the old text. B's changes are lost, and nothing reports an error.",
   },
   {
     title: 'With a guard',
     lanes: run(true),
-    verdict:
-      'The guard has already seen lock number 2, so it refuses number 1. The work of B is safe.',
+    verdict: "The guard has already seen token 2, so it rejects token 1. B's changes are safe.",
   },
 ];
 
 /** Each sentence, and how far the run is shown with it. */
 const STEPS: readonly (readonly [text: string, untilMs: number])[] = [
   ['Worker A gets the lock and saves its text.', PAUSE.atMs],
-  ['A freezes in the middle of its work, like a laptop that is closed.', 1_300],
-  ['The lock of A has run out. Worker B gets it, and saves its own text.', RESUMED_MS],
-  ['A wakes up. It does not know that time has passed, and saves its old text.', LENGTH_MS],
+  ['A freezes partway through, like a laptop with its lid closed.', 1_300],
+  ["A's lock expires. Worker B acquires it and saves its own text.", RESUMED_MS],
+  ['A wakes up with no idea that time has passed, and saves its old text.', LENGTH_MS],
 ];
 const MOVE_MS = 2_200;
 /** Each step stands still for a while, so that there is time to read. */
@@ -106,10 +105,11 @@ export function Story(): JSX.Element {
   const current = isPlaying ? Math.floor(playedMs.value! / STEP_MS) : undefined;
   return (
     <article class={isPlaying ? 'story playing' : 'story'}>
-      <h1>A lock alone does not protect your data</h1>
+      <h1>A lock alone doesn't protect your data</h1>
       <p>
-        Two workers write to the same file. Only the one that has the lock may write. If a worker is
-        silent for one second, its lock runs out, so that a crash does not block the other worker.
+        Two workers share a file, and only the one holding the lock may write to it. The lock
+        expires if its holder is unresponsive for one second, so that a crash can't block the other
+        worker.
       </p>
       <button
         type="button"
@@ -138,14 +138,13 @@ export function Story(): JSX.Element {
       </div>
       <h2>What is the guard?</h2>
       <p>
-        One comparison, made where the data is. Every lock comes with a number, and each new lock
-        has a higher one. The guard remembers the highest number that it has seen, and refuses every
-        write with a lower one. No clock, timeout or second check in the worker can replace it,
-        because a worker can freeze after any check. Engineers call this number a{' '}
-        <b>fencing token</b>.
+        It's a single comparison, made where the data lives. Every lock comes with a{' '}
+        <b>fencing token</b>, a number that increases with each new holder. The guard remembers the
+        highest token it has seen, and rejects any write with a lower one. No clock, timeout, or
+        extra check in the worker can replace it, because a worker can freeze right after any check.
       </p>
       <p>
-        <a href="#/run">Break it yourself</a>: pause, crash and separate the members of other
+        <a href="#/run">Break it yourself</a>: pause, crash, and partition the members of other
         systems, with other algorithms.
       </p>
     </article>

@@ -1,7 +1,16 @@
-/** The runs that the page offers: a paused leader, a group whose algorithm and size the reader chooses, and the scenarios of the simulator. */
+/** The runs that the page offers: a paused leader, a group with the reader's choice of algorithm and size, and the simulator's scenarios. */
 import { CATALOG } from '../../../simulator/src/catalog.ts';
 import { pausedLeader } from '../../../simulator/src/examples/paused-leader.ts';
-import { SCENARIOS, type Scenario } from '../../../simulator/src/scenarios/index.ts';
+import {
+  ALL_SCENARIOS,
+  type Metric,
+  type Scenario,
+} from '../../../simulator/src/scenarios/index.ts';
+import {
+  endsWithLeader,
+  staleWrites,
+  stuckMembers,
+} from '../../../simulator/src/scenarios/metrics.ts';
 import { constant, uniform } from '../../../simulator/src/world/laws.ts';
 import { links } from '../../../simulator/src/world/network.ts';
 import type { Setup } from '../../../simulator/src/world/setup.ts';
@@ -15,7 +24,9 @@ interface RunOptions {
 
 export interface Variant {
   readonly name: string;
+  readonly note?: string | undefined;
   readonly untilMs: number;
+  readonly metrics: readonly Metric[];
   /** The possible numbers of members. */
   readonly sizes: readonly number[];
   setup(options: RunOptions): Setup;
@@ -34,15 +45,22 @@ export interface System {
 const PATIENCE_MS = 100;
 const SIZES = [2, 3, 4, 5, 6, 7, 8, 9, 12, 16];
 
+const STALE_WRITES = staleWrites('Stale writes accepted');
+const METRICS = {
+  lock: [STALE_WRITES, stuckMembers('Members stuck waiting')],
+  election: [STALE_WRITES, endsWithLeader('Has a leader at the end')],
+};
+
 export const OPENING: System = {
   name: 'paused-leader',
   title: 'A paused leader',
   statement:
-    'The members elect a leader, and its term is its fencing token. A paused leader cannot know that it was replaced. So the database keeps a mark, the highest token that it has seen, and its guard refuses every write with a lower one.',
+    "The members run Raft's leader election (without its log), and the term is the fencing token. A paused leader can't know that it's been replaced, so a guard in the database rejects any write with a lower token than the highest one it has seen.",
   variants: [
     {
       name: 'Raft leader election',
       untilMs: 24_000,
+      metrics: METRICS.election,
       sizes: [3, 5, 7, 9],
       setup: ({ isGuarded, ...options }) => pausedLeader({ ...options, checksTokens: isGuarded }),
     },
@@ -51,12 +69,13 @@ export const OPENING: System = {
 
 const GROUP: System = {
   name: 'group',
-  title: 'A group in one data center',
-  statement:
-    'Members ask for one lock again and again. Pause the holder, and see what becomes of its late write.',
+  title: 'Any algorithm in one data center',
+  statement: 'Members compete for one lock. Pause the holder to see what happens to its writes.',
   variants: CATALOG.map((entry) => ({
     name: entry.name,
+    note: entry.note,
     untilMs: 10_000,
+    metrics: METRICS[entry.purpose],
     sizes: SIZES.filter((size) => entry.sizes?.includes(size) ?? true),
     setup: ({ members, isGuarded, seed }) => ({
       algorithm: entry.make(PATIENCE_MS, members),
@@ -75,32 +94,26 @@ const GROUP: System = {
   })),
 };
 
-/** A scenario whose predictions need no resource gets one, so that every run shows what becomes of its writes. */
 function toSystem(scenario: Scenario): System {
   const decidesGuard = scenario.variants.some(
     (variant) => variant.setup(1).resource?.checksTokens === false,
   );
-  const variants = scenario.variants.map(({ name, untilMs, setup }) => ({
+  const variants = scenario.variants.map(({ name, note, untilMs, metrics, setup }) => ({
     name,
+    note,
     untilMs,
+    metrics,
     sizes: [setup(1).members],
     setup({ seed, isGuarded }: RunOptions): Setup {
       const own = setup(seed);
-      const resource = own.resource ?? {
-        delayMs: constant(untilMs / 100_000),
-        checksTokens: true,
-        writeEveryMs: untilMs / 25,
-      };
-      return {
-        ...own,
-        resource: decidesGuard ? resource : { ...resource, checksTokens: isGuarded },
-      };
+      if (!own.resource || decidesGuard) return own;
+      return { ...own, resource: { ...own.resource, checksTokens: isGuarded } };
     },
   }));
   return { ...scenario, variants, decidesGuard };
 }
 
-export const SYSTEMS: readonly System[] = [OPENING, GROUP, ...SCENARIOS.map(toSystem)];
+export const SYSTEMS: readonly System[] = [OPENING, GROUP, ...ALL_SCENARIOS.map(toSystem)];
 
 /** Returns the first one if there is none with this name. */
 export function findSystem(name: string): System {

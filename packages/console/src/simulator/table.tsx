@@ -2,11 +2,13 @@
 import type { ComponentChildren, JSX } from 'preact';
 
 export function Table(props: {
+  readonly label: string;
   readonly head: readonly string[];
   readonly rows: readonly (readonly [name: string, ...cells: readonly ComponentChildren[]])[];
 }): JSX.Element {
   return (
-    <div class="wide-table">
+    // biome-ignore lint/a11y/noNoninteractiveTabindex: keyboard users need to scroll the table
+    <section class="wide-table" aria-label={props.label} tabIndex={0}>
       <table>
         <tr>
           {props.head.map((title) => (
@@ -24,6 +26,6 @@ export function Table(props: {
           </tr>
         ))}
       </table>
-    </div>
+    </section>
   );
 }

@@ -7,8 +7,10 @@ test('members have letters, and tokens show their epoch', () => {
 });
 
 test('a rounded time is round in the unit in which it is written', () => {
-  const times = [0.3, 130, 3_600, 700_000, 30_000_000].map((ms) => formatMs(roundUpMs(ms)));
-  expect(times).toEqual(['0.5 ms', '200 ms', '5 s', '20 min', '10 h']);
+  const times = [0.3, 130, 3_600, 250_000, 700_000, 30_000_000].map((ms) =>
+    formatMs(roundUpMs(ms)),
+  );
+  expect(times).toEqual(['0.5 ms', '200 ms', '5 s', '10 min', '20 min', '500 min']);
 });
 
 test('a timer keeps its unit while it runs down', () => {

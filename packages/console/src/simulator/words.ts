@@ -21,8 +21,7 @@ export function capitalize(text: string): string {
 const numbers = new Intl.NumberFormat('en', { maximumFractionDigits: 3 });
 
 function findUnit(ms: number): readonly [name: string, unitMs: number] {
-  if (ms >= 3_600_000) return ['h', 3_600_000];
-  if (ms >= 600_000) return ['min', 60_000];
+  if (ms >= 300_000) return ['min', 60_000];
   return ms >= 1_000 ? ['s', 1_000] : ['ms', 1];
 }
 
@@ -30,7 +29,9 @@ function findUnit(ms: number): readonly [name: string, unitMs: number] {
 export function roundUpMs(ms: number): number {
   const [, unitMs] = findUnit(ms);
   const power = unitMs * 10 ** Math.floor(Math.log10(ms / unitMs));
-  return [1, 2, 5, 10].find((factor) => factor * power >= ms * 0.999)! * power;
+  const rounded = [1, 2, 5, 10].find((factor) => factor * power >= ms * 0.999)! * power;
+  // Rounding up can cross into minutes, where 500 s isn't round.
+  return findUnit(rounded)[1] === unitMs ? rounded : roundUpMs(rounded);
 }
 
 export function formatMs(ms: number): string {

@@ -11,7 +11,11 @@ import {
 } from '../../../simulator/src/advisor/index.ts';
 import { CATALOG, findAlgorithm } from '../../../simulator/src/catalog.ts';
 import { measureCost } from '../../../simulator/src/measure.ts';
-import { compareScenario, type Figure, SCENARIOS } from '../../../simulator/src/scenarios/index.ts';
+import {
+  ALL_SCENARIOS,
+  reportVariant,
+  type VariantReport,
+} from '../../../simulator/src/scenarios/index.ts';
 import { loadOf, SIZES } from './costs.ts';
 import { type Recording, record } from './recording.ts';
 import type { RunState } from './run-state.ts';
@@ -19,7 +23,7 @@ import type { RunState } from './run-state.ts';
 /** By name: what a task gets, and what it sends. */
 export interface Tasks {
   readonly run: readonly [RunState, Recording];
-  readonly figures: readonly [scenario: string, readonly Figure[]];
+  readonly reports: readonly [scenario: string, VariantReport];
   readonly costs: readonly [algorithm: string, { readonly members: number; messages: number }];
   /** What one kind of fault does to one algorithm. */
   readonly safety: readonly [undefined, SafetyResult];
@@ -37,9 +41,9 @@ const TASKS: { readonly [Name in keyof Tasks]: Perform<Name> } = {
   *run(state) {
     yield record(state);
   },
-  *figures(name) {
-    const scenario = SCENARIOS.find((known) => known.name === name);
-    if (scenario) yield compareScenario(scenario);
+  *reports(name) {
+    const scenario = ALL_SCENARIOS.find((known) => known.name === name);
+    for (const variant of scenario?.variants ?? []) yield reportVariant(variant);
   },
   *costs(algorithm) {
     const entry = findAlgorithm(algorithm);
