@@ -1,9 +1,10 @@
 /**
- * Runs the simulator: costs against theory, all algorithms under the faults that they claim to tolerate, churn, and the speed of
- * the simulator. The control are well-known mistakes, each of which must be found.
+ * Runs the simulator: costs against theory, every algorithm under the faults it claims to tolerate, churn, and speed. The
+ * control is a set of classic mistakes, each of which must be found.
  *
- * Then it looks at every scenario of the page in Chromium (`simulator/page.ts`); `--long` looks at every algorithm of each scenario.
- * `--screenshots FOLDER` saves what it sees.
+ * Then it runs every variant of every scenario in the terminal (`simulator/verdicts.ts`) and in Chromium (`simulator/page.ts`),
+ * and checks each verdict against its measurements. `--long` also checks the layout of every variant, not just the first one
+ * in each scenario. `--screenshots FOLDER` saves what it sees.
  */
 
 import {
@@ -20,12 +21,14 @@ import type { Context, Experiment, Report, Results } from '../../../scripts/expe
 import { runChurn, withoutRepair } from './simulator/churn.ts';
 import { checkPage } from './simulator/page.ts';
 import { isFastEnough, measureSpeed } from './simulator/speed.ts';
+import { checkVerdicts, runScenarios } from './simulator/verdicts.ts';
 
 const SIZES = [4, 9, 16, 64];
 const STEPS_MAX = 30;
 
 export const experiment: Experiment = {
-  about: 'the simulator’s algorithms cost what theory says and survive faults; its page shows them',
+  about:
+    'the simulator matches theory, and its verdicts match its measurements in terminal and browser',
   needs: { chromium: 'chromium' },
   run,
 };
@@ -52,9 +55,18 @@ async function run(context: Context): Promise<Report> {
   const control = findMistakes(context);
   const broke = control.broke && unrepaired.every((count) => count > 0);
   const speed = measureSpeed();
-  const page = await checkPage(context);
+  const reports = await runScenarios();
+  const terminal = await checkVerdicts(reports, context);
+  const page = await checkPage(reports, context);
   return {
-    ok: page.ok && unequal === 0 && failures === 0 && ring === 0 && tree === 0 && broke,
+    ok:
+      page.ok &&
+      terminal.ok &&
+      unequal === 0 &&
+      failures === 0 &&
+      ring === 0 &&
+      tree === 0 &&
+      broke,
     meetsTargets: isFastEnough(speed),
     results: {
       'costs compared with theory': rows.length,
@@ -66,13 +78,15 @@ async function run(context: Context): Promise<Report> {
       'events per second': speed.eventsPerSecond,
       'events per second with checks': speed.checkedEventsPerSecond,
       'seconds for 1,000 simulated minutes': speed.minutesSeconds,
+      ...terminal.results,
       ...page.results,
     },
     control: {
       ...control,
       'violations without repair (ring, tree)': unrepaired.join(', '),
+      ...terminal.control,
       ...page.control,
-      broke: broke && page.control.broke === true,
+      broke: broke && terminal.control.broke === true && page.control.broke === true,
     },
   };
 }

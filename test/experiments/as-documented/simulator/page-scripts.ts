@@ -14,7 +14,7 @@ export const WATCH = `
     fillText.call(this, text, x, y);
   };
   new MutationObserver((_, observer) => {
-    if (!document.querySelector('.member')) return;
+    if (!document.querySelector('.map > *')) return;
     observer.disconnect();
     window.opening = {
       atMs: document.querySelector('.scrubber').valueAsNumber,
@@ -41,14 +41,14 @@ export const FIND_FAULTS = `(async () => {
     range.selectNode(node);
     for (const box of range.getClientRects()) labels.push({ text: node.data, element, box });
   }
-  const canvas = document.querySelector('canvas').getBoundingClientRect();
+  const canvas = document.querySelector('.diagram canvas').getBoundingClientRect();
   for (const { text, x, y, width, height } of drawn) {
     labels.push({ text, box: new DOMRect(canvas.x + x, canvas.y + y, width, height) });
   }
 
   const overlap = (a, b) =>
     Math.min(a.right, b.right) - Math.max(a.left, b.left) > 1 && Math.min(a.bottom, b.bottom) - Math.max(a.top, b.top) > 1;
-  const shapes = all('.full .member button, .resource');
+  const shapes = all('.full .member button, .resource, .transit');
   for (const [i, { text, element, box }] of labels.entries()) {
     for (const other of labels.slice(0, i)) {
       if (overlap(box, other.box)) faults.push('overlap: "' + text + '" and "' + other.text + '"');
@@ -65,12 +65,13 @@ export const FIND_FAULTS = `(async () => {
     box.left >= left && box.top >= top && box.right <= right && box.bottom <= bottom;
   const screen = new DOMRect(0, 0, innerWidth, innerHeight);
   const stage = document.querySelector('.map').getBoundingClientRect();
-  for (const selector of ['.member button', '.resource', '.mark', '.sentence']) {
+  for (const selector of ['.member button, .regions canvas, .queue .token', '.side > .result', '.sentence']) {
     if (all(selector).length === 0) faults.push('outside: no ' + selector);
   }
+  if (all('.resource').length !== all('.mark').length) faults.push('outside: no .mark');
   if (!document.querySelector('.sentence').textContent) faults.push('outside: no sentence');
-  const ledger = innerWidth >= 1280 ? ', .ledger li, .actions' : '';
-  for (const element of all('.member button, .label, .resource, .sentence' + ledger)) {
+  const ledger = innerWidth >= 1280 ? ', .ledger li, .measurements li, .actions' : '';
+  for (const element of all('.member button, .label, .resource, .transit, .regions > *, .tally, .queue :is(rect, text), .side > .result, .sentence' + ledger)) {
     const box = element.getBoundingClientRect();
     const isShown = within(box, screen) && (!element.closest('.map') || within(box, stage));
     if (!isShown) faults.push('outside: ' + (element.ariaLabel ?? element.textContent));

@@ -1,7 +1,7 @@
 /**
- * Looks at the page of the simulator as a visitor does. Every scenario must play when it opens and begin healthy. At several
- * moments, on a desktop and on a phone, its members, resource and sentence must be on the screen, without emoji and without
- * labels that overlap. The control plants each of these faults, and the same checks must find it.
+ * Looks at the simulator's page the way a visitor does. Every variant must show the right verdict, and every scenario must
+ * start healthy and play when it opens. At several moments, on a desktop and on a phone, its picture, caption, and verdict must
+ * be on the screen, without emoji or overlapping labels. The control plants these faults, and the same checks must find them.
  */
 import axe from 'axe-core';
 import type { Page } from 'playwright-core';
@@ -9,14 +9,16 @@ import { SYSTEMS } from '../../../../packages/console/src/simulator/systems.ts';
 import type { Context, Report } from '../../../../scripts/experiment.ts';
 import { DESKTOP, openSimulator, SIMULATOR } from './browser.ts';
 import { BEGAN_HEALTHY, FIND_FAULTS, HAS_PLAYED, stopAt, WATCH } from './page-scripts.ts';
+import { inspectReports, inspectVerdict } from './page-verdicts.ts';
+import type { TerminalReports } from './verdicts.ts';
 
 const PHONE = { width: 390, height: 800 };
 /** Shares of the length of a run. */
 const MOMENTS = [0.02, 0.15, 0.3, 0.45, 0.65, 1];
 const PLAYS_WITHIN_MS = 4_000;
-const REFUSED_WITHIN_MS = 20_000;
+const REJECTED_WITHIN_MS = 20_000;
 
-export async function checkPage(context: Context): Promise<Report> {
+export async function checkPage(reports: TerminalReports, context: Context): Promise<Report> {
   const page = await openSimulator(context);
   const faults: string[] = [];
   page.on('pageerror', ({ message }) => faults.push(`script: ${message}`));
@@ -24,31 +26,56 @@ export async function checkPage(context: Context): Promise<Report> {
 
   const story = await watchFirstRun(page, context);
   faults.push(...story.faults);
-  const queries = listRuns(context);
-  for (const query of queries) {
-    faults.push(...(await inspectRun(page, query, context)).map((fault) => `${query}: ${fault}`));
+  const runs = listRuns(context);
+  for (const { query, scenario, isFirst, checksLayout } of runs) {
+    const found = checksLayout ? await inspectRun(page, query, context) : [];
+    if (!checksLayout) await open(page, `${SIMULATOR}?${query}&at=0`);
+    found.push(...(await inspectVerdict(page, query)));
+    if (isFirst) {
+      found.push(...(await inspectReports(page, reports.get(scenario) ?? [])));
+      found.push(...(await findBarriers(page)));
+    }
+    faults.push(...found.map((fault) => `${query}: ${fault}`));
   }
   for (const fault of new Set(faults)) context.log(fault);
   const faultsOfPage = faults.length;
-  const control = await plantFaults(page);
+  const control = await plantFaults(page, reports);
   const broke = Object.values(control).every(Boolean);
   return {
     ok: faultsOfPage === 0 && broke,
     results: {
-      'seconds until the page shows a refused write': story.refusedSeconds,
-      'runs seen in the browser': queries.length,
+      'seconds until the page shows a rejected write': story.rejectedSeconds,
+      'runs seen in the browser': runs.length,
       'faults of the page': faultsOfPage,
     },
     control: { ...control, broke },
   };
 }
 
-function listRuns({ long }: Context): string[] {
-  const runs = SYSTEMS.flatMap(({ name: scenario, variants }) =>
-    variants.slice(0, long ? undefined : 1).map(({ name: variant }) => ({ scenario, variant })),
-  );
-  const largest = { scenario: 'group', variant: 'Raft leader election', members: '16' };
-  return [...runs, largest].map((run) => `${new URLSearchParams(run)}`);
+interface Run {
+  readonly query: string;
+  readonly scenario: string;
+  /** Whether it's the first variant of its scenario. */
+  readonly isFirst: boolean;
+  readonly checksLayout: boolean;
+}
+
+function listRuns({ long }: Context): Run[] {
+  const toRun = (query: Record<string, string>, isFirst: boolean, checksLayout: boolean): Run => ({
+    query: `${new URLSearchParams(query)}`,
+    scenario: query.scenario!,
+    isFirst,
+    checksLayout,
+  });
+  return [
+    ...SYSTEMS.flatMap(({ name: scenario, variants }) =>
+      variants.map(({ name: variant }, i) =>
+        toRun({ scenario, variant }, i === 0, long || i === 0),
+      ),
+    ),
+    toRun({ scenario: 'group', variant: 'Raft leader election', members: '16' }, false, true),
+    toRun({ scenario: 'paused-leader', guard: 'no' }, false, false),
+  ];
 }
 
 async function open(page: Page, address: string): Promise<void> {
@@ -56,36 +83,37 @@ async function open(page: Page, address: string): Promise<void> {
   await page.goto('about:blank');
   await page.setViewportSize(DESKTOP);
   await page.goto(address);
-  await page.locator('.resource').waitFor();
+  await page.locator('.map > *').waitFor({ state: 'attached' });
 }
 
 /** The page that opens first must tell its story without any click, and show the harm after one. */
 async function watchFirstRun(
   page: Page,
   context: Context,
-): Promise<{ faults: string[]; refusedSeconds: number }> {
+): Promise<{ faults: string[]; rejectedSeconds: number }> {
   await open(page, new URL('index.html', SIMULATOR).href);
   const startMs = performance.now();
   const faults: string[] = [];
-  for (const text of ['All is well', 'is paused', 'takes over', 'writes late', 'refuses']) {
+  for (const text of ['accepts it', 'is paused', 'takes over', 'wakes up and writes', 'rejects']) {
     await page.locator('.sentence', { hasText: text }).waitFor();
     faults.push(...(await page.evaluate<string[]>(FIND_FAULTS)));
   }
-  const refusedMs = performance.now() - startMs;
-  if (refusedMs > REFUSED_WITHIN_MS) faults.push('slow: the refusal came late');
-  await save(page, 'refused', context);
+  const rejectedMs = performance.now() - startMs;
+  if (rejectedMs > REJECTED_WITHIN_MS) faults.push('slow: the rejection took too long');
+  await save(page, 'rejected', context);
+  await page.getByRole('button', { name: 'Stop' }).click();
   faults.push(...(await findBarriers(page)));
   await page.getByRole('button', { name: 'Remove the guard' }).click();
-  await page.locator('.sentence', { hasText: 'overwrites the newer data' }).waitFor();
+  await page.locator('.sentence', { hasText: 'stale write overwrites' }).waitFor();
   await save(page, 'harm', context);
   await page.locator('.ledger [data-result=stale]').waitFor();
+  await page.getByRole('button', { name: 'Stop' }).click();
   faults.push(...(await findBarriers(page)));
-  return { faults, refusedSeconds: +(refusedMs / 1_000).toFixed(1) };
+  return { faults, rejectedSeconds: +(rejectedMs / 1_000).toFixed(1) };
 }
 
-/** Stops the run, and returns the serious findings of axe-core in light and dark. */
+/** Returns axe-core's serious findings in light and dark mode. The run must be stopped. */
 async function findBarriers(page: Page): Promise<string[]> {
-  await page.getByRole('button', { name: 'Stop' }).click();
   await page.evaluate(axe.source);
   const barriers: string[] = [];
   for (const colorScheme of ['dark', 'light'] as const) {
@@ -136,21 +164,42 @@ async function save(page: Page, name: string, { options }: Context): Promise<voi
   await page.screenshot({ path: `${options.screenshots}/${name.replaceAll(/\W+/g, '-')}.png` });
 }
 
+const has = (faults: readonly string[], kind: string): boolean =>
+  faults.some((fault) => fault.startsWith(kind));
+
+/** Makes the page of the broken CDN claim that it's fine and draw a resource, and returns which of these lies were caught. */
+async function plantLies(page: Page, reports: TerminalReports): Promise<Record<string, boolean>> {
+  const variants = reports.get('cdn')!;
+  const query = `${new URLSearchParams({ scenario: 'cdn', variant: variants.at(-1)!.name, at: '0' })}`;
+  await open(page, `${SIMULATOR}?${query}`);
+  await page.locator('.report[data-broken=true]').waitFor();
+  await page.evaluate(`{
+    document.querySelector('.side > .result h2').textContent = 'Verdict for this run: OK';
+    document.querySelector('.report[data-broken=true] .badge').textContent = 'OK';
+    document.querySelector('.tally').classList.add('resource');
+  }`);
+  const found = [...(await inspectVerdict(page, query)), ...(await inspectReports(page, variants))];
+  return {
+    'finds a false verdict': has(found, 'verdict'),
+    'finds a report that differs from the terminal': has(found, 'report'),
+    "finds a resource that the scenario doesn't have": has(found, 'resource'),
+  };
+}
+
 /** Returns for each planted fault whether the checks have found it. */
-async function plantFaults(page: Page): Promise<Record<string, boolean>> {
-  // A link to the power cut opens standing still, with eight crashed lights.
+async function plantFaults(page: Page, reports: TerminalReports): Promise<Record<string, boolean>> {
+  const lies = await plantLies(page, reports);
+  // A link to the power outage opens stopped, with eight crashed lights.
   const opening = await inspectOpening(page, 'scenario=traffic-lights&at=6000');
-  const has = (faults: readonly string[], kind: string): boolean =>
-    faults.some((fault) => fault.startsWith(kind));
   const plant = async (kind: string, script: string): Promise<boolean> => {
     const before = await page.evaluate<string[]>(FIND_FAULTS);
     await page.evaluate(script);
     return !has(before, kind) && has(await page.evaluate<string[]>(FIND_FAULTS), kind);
   };
   const select = (selector: string): string => `document.querySelector('${selector}')`;
-  await page.getByRole('button', { name: 'Play' }).click();
   await page.evaluate(`${select('img')}.removeAttribute('alt')`);
   return {
+    ...lies,
     'finds a page that stands still': has(opening, 'still'),
     'finds an unhealthy beginning': has(opening, 'unhealthy'),
     'axe-core finds an image without a text': has(await findBarriers(page), 'axe'),
