@@ -33,6 +33,8 @@ export interface KnownAlgorithm {
   readonly hasDeadline: boolean;
   /** The numbers of members with which it can run. By default any. */
   readonly sizes?: readonly number[];
+  /** The fewest members it needs, if that's more than two. */
+  readonly membersMin?: number;
   /** The members that ask for the lock, or for an election. By default all. */
   readonly requesters?: readonly number[];
   readonly costs: costs.Costs;
@@ -64,6 +66,8 @@ export const CATALOG: readonly KnownAlgorithm[] = [
       coordinatorWithBackup({ ttlMs: 5 * patienceMs, office: leaseOptions(patienceMs) }),
     tolerates: EVERYTHING,
     hasDeadline: true,
+    // A third member breaks the tie between the primary and the backup.
+    membersMin: 3,
     costs: costs.COORDINATOR_WITH_BACKUP,
   },
   {
@@ -188,6 +192,10 @@ export const CATALOG: readonly KnownAlgorithm[] = [
     costs: {},
   },
 ];
+
+export function canRunWith({ sizes, membersMin = 2 }: KnownAlgorithm, members: number): boolean {
+  return members >= membersMin && (sizes?.includes(members) ?? true);
+}
 
 export function findAlgorithm(name: string): KnownAlgorithm {
   const found = CATALOG.find((known) => known.name === name);

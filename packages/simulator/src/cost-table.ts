@@ -1,5 +1,5 @@
 /** The table of costs: what every algorithm should cost by theory, beside what it costs in a run. */
-import { CATALOG, type KnownAlgorithm } from './catalog.ts';
+import { CATALOG, canRunWith, type KnownAlgorithm } from './catalog.ts';
 import { type MeasuredCost, measureCost } from './measure.ts';
 import { ELECTIONS, measureElection } from './measure-election.ts';
 import type { Cost, Group, Load } from './theory/costs.ts';
@@ -17,7 +17,7 @@ export interface Row {
 /** All comparisons for some numbers of members. An algorithm that needs another number has a row with that one. */
 export function compareCosts(sizes: readonly number[]): Row[] {
   const locks = CATALOG.flatMap((entry) => {
-    const possible = sizes.filter((members) => entry.sizes?.includes(members) ?? true);
+    const possible = sizes.filter((members) => canRunWith(entry, members));
     return (possible.length > 0 ? possible : entry.sizes!).flatMap((members) =>
       compareLock(entry, members),
     );

@@ -1,4 +1,4 @@
-/** The world at the time shown. Most scenarios draw their members, links, and messages, and some have a picture of their own. */
+/** The world at the time shown. Most scenarios draw their members, links, and messages, and some have a custom picture. */
 import { signal } from '@preact/signals';
 import type { JSX } from 'preact';
 import { useMemo, useRef } from 'preact/hooks';

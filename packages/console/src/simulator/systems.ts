@@ -1,5 +1,5 @@
 /** The runs that the page offers: a paused leader, a group with the reader's choice of algorithm and size, and the simulator's scenarios. */
-import { CATALOG } from '../../../simulator/src/catalog.ts';
+import { CATALOG, canRunWith } from '../../../simulator/src/catalog.ts';
 import { pausedLeader } from '../../../simulator/src/examples/paused-leader.ts';
 import {
   ALL_SCENARIOS,
@@ -76,7 +76,7 @@ const GROUP: System = {
     note: entry.note,
     untilMs: 10_000,
     metrics: METRICS[entry.purpose],
-    sizes: SIZES.filter((size) => entry.sizes?.includes(size) ?? true),
+    sizes: SIZES.filter((size) => canRunWith(entry, size)),
     setup: ({ members, isGuarded, seed }) => ({
       algorithm: entry.make(PATIENCE_MS, members),
       members,

@@ -8,6 +8,7 @@ import { findFlights } from './moment.ts';
 import { listNewLinks } from './picture.ts';
 import { type Recording, record } from './recording.ts';
 import { parseRun } from './run-state.ts';
+import { findSystem } from './systems.ts';
 
 const open = (query: Record<string, string>, faults: readonly Fault[] = []): Recording =>
   record({ ...parseRun(new URLSearchParams(query)).state, faults });
@@ -24,6 +25,11 @@ describe.each(ALL_SCENARIOS)('$name', ({ name: scenario, variants }) => {
     const isDeclared = variant.setup(1).resource !== undefined;
     expect([hasResource, writes.length > 0]).toEqual([isDeclared, isDeclared]);
   });
+});
+
+test.each(findSystem('group').variants)('$name is OK in its smallest group', ({ name, sizes }) => {
+  const { figures } = open({ scenario: 'group', variant: name, members: `${sizes[0]}` });
+  expect(judge(figures).label).toBe('OK');
 });
 
 const crash = (member: number, atMs: number): Fault => ({ type: 'crash', member, atMs });

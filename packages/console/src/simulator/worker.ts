@@ -9,7 +9,7 @@ import {
   type Trouble,
   USUAL,
 } from '../../../simulator/src/advisor/index.ts';
-import { CATALOG, findAlgorithm } from '../../../simulator/src/catalog.ts';
+import { CATALOG, canRunWith, findAlgorithm } from '../../../simulator/src/catalog.ts';
 import { measureCost } from '../../../simulator/src/measure.ts';
 import {
   ALL_SCENARIOS,
@@ -47,7 +47,7 @@ const TASKS: { readonly [Name in keyof Tasks]: Perform<Name> } = {
   },
   *costs(algorithm) {
     const entry = findAlgorithm(algorithm);
-    for (const members of SIZES.filter((size) => entry.sizes?.includes(size) ?? true)) {
+    for (const members of SIZES.filter((size) => canRunWith(entry, size))) {
       const group = { members, delayMs: 8, writeMs: 0 };
       yield { members, messages: measureCost(entry, loadOf(entry), group).messages };
     }

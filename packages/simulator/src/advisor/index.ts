@@ -2,7 +2,7 @@
  * Recommends a way of coordinating. It runs every algorithm for locks in the described situation, and ranks them: first those
  * that are made for its faults and safe, then those that go on after a fault, then by cost.
  */
-import { CATALOG, findAlgorithm, type KnownAlgorithm } from '../catalog.ts';
+import { CATALOG, canRunWith, findAlgorithm, type KnownAlgorithm } from '../catalog.ts';
 import { formatFigure } from '../scenarios/format.ts';
 import type { Cost } from '../theory/costs.ts';
 import { type Damage, measureEntry, runWithFaults } from './measure.ts';
@@ -55,7 +55,7 @@ export function advise(situation: Situation): Advice {
 }
 
 function rankAlgorithms(situation: Situation): Option[] {
-  const candidates = CATALOG.filter((entry) => isPossible(entry, situation)).map((entry) =>
+  const candidates = CATALOG.filter((entry) => entry.purpose === 'lock' && canRunWith(entry, situation.members)).map((entry) =>
     examine(entry, situation),
   );
   const sound = candidates.filter((candidate) => !failure(candidate));
@@ -81,12 +81,6 @@ function explainExcess({ name, theory, measured }: Candidate): string {
   return isAbove && findAlgorithm(name).hasDeadline
     ? '; theory ignores its renewals and retries'
     : '';
-}
-
-/** The backup needs a third member that votes, and some quorums need a square number. */
-function isPossible({ name, purpose, sizes }: KnownAlgorithm, { members }: Situation): boolean {
-  if (purpose !== 'lock' || (name === 'Primary-backup coordinator' && members < 3)) return false;
-  return sizes?.includes(members) ?? true;
 }
 
 function examine(entry: KnownAlgorithm, situation: Situation): Candidate {

@@ -200,7 +200,7 @@ async function plantFaults(page: Page, reports: TerminalReports): Promise<Record
   await page.evaluate(`${select('img')}.removeAttribute('alt')`);
   return {
     ...lies,
-    'finds a page that stands still': has(opening, 'still'),
+    'finds a page that fails to play': has(opening, 'still'),
     'finds an unhealthy beginning': has(opening, 'unhealthy'),
     'axe-core finds an image without a text': has(await findBarriers(page), 'axe'),
     'finds an emoji': await plant('emoji', `${select('.brand')}.append('\\u{1F6A6}')`),
