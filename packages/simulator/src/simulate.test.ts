@@ -75,7 +75,7 @@ describe('a holder that is paused beyond its lease', () => {
     expect(run(true).exclusion).toMatchObject({ staleEffects: [], refusedEffects: 1 });
   });
 
-  test('control: its late write is accepted by a resource that does not', () => {
+  test('control: its stale write is accepted by a resource that does not', () => {
     expect(run(false).exclusion.staleEffects).toMatchObject([{ member: 1 }]);
   });
 });

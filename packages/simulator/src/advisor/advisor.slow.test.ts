@@ -5,7 +5,7 @@ function failuresOf({ options }: Advice): string[] {
   return options.filter(({ unsafe, stuck }) => unsafe + stuck > 0).map(({ name }) => name);
 }
 
-test('members that fail need an algorithm that goes on without them', () => {
+test('members that fail need an algorithm that continues without them', () => {
   const advice = advise(USUAL);
   expect(advice.options[0]!.name).toBe('Primary-backup coordinator');
   expect(failuresOf(advice)).toEqual(
@@ -109,7 +109,7 @@ describe('advice that an engineer can follow', () => {
     ]);
   });
 
-  test('rows of one database need no lock', () => {
+  test("rows of one database don't need a lock", () => {
     expect(ask({ resource: 'rows' }).title).toBe('A plain transaction is enough');
   });
 });

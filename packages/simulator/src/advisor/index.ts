@@ -1,6 +1,6 @@
 /**
  * Recommends a way of coordinating. It runs every algorithm for locks in the described situation, and ranks them: first those
- * that are made for its faults and safe, then those that go on after a fault, then by cost.
+ * that are safe and designed for its faults, then those that recover from a fault, then by cost.
  */
 import { CATALOG, canRunWith, findAlgorithm, type KnownAlgorithm } from '../catalog.ts';
 import { formatFigure } from '../scenarios/format.ts';
@@ -55,9 +55,9 @@ export function advise(situation: Situation): Advice {
 }
 
 function rankAlgorithms(situation: Situation): Option[] {
-  const candidates = CATALOG.filter((entry) => entry.purpose === 'lock' && canRunWith(entry, situation.members)).map((entry) =>
-    examine(entry, situation),
-  );
+  const candidates = CATALOG.filter(
+    (entry) => entry.purpose === 'lock' && canRunWith(entry, situation.members),
+  ).map((entry) => examine(entry, situation));
   const sound = candidates.filter((candidate) => !failure(candidate));
   const score = costOf(sound.length > 0 ? sound : candidates, situation);
   candidates.sort(

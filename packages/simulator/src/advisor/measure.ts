@@ -14,11 +14,11 @@ import {
 
 export interface Damage {
   readonly runs: number;
-  /** In how many runs the resource accepted a late write. */
+  /** In how many runs the resource accepted a stale write. */
   readonly unsafe: number;
   /** In how many runs members still waited long after the last fault. */
   readonly stuck: number;
-  /** In how many runs the majority stood still during a partition. */
+  /** In how many runs the majority was blocked during a partition. */
   readonly halted: number;
 }
 

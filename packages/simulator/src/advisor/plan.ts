@@ -1,4 +1,4 @@
-/** Turns a situation into something to use: a backend, a TTL, a protection against late writes, and the code. */
+/** Turns a situation into something to use: a backend, a TTL, protection against stale writes, and the code. */
 import { formatFigure } from '../scenarios/format.ts';
 import { type Backend, GUARD_CODE, TRANSACTION_CODE, writeCode } from './code.ts';
 import { needsMajority, needsThirdMember, patienceMs, type Situation } from './situation.ts';

@@ -6,7 +6,7 @@ import { LOST, links, type Medium } from '../world/network.ts';
 import { airTimeMs, directedAntennas, sharedChannel } from '../world/radio.ts';
 import type { Fault, Setup } from '../world/setup.ts';
 
-/** `leave`: members disappear for good at any time, but never the first three. */
+/** `leave`: members disappear permanently at any time, but never the first three. */
 export const TROUBLES = ['crash', 'pause', 'sleep', 'partition', 'loss', 'leave'] as const;
 export type Trouble = (typeof TROUBLES)[number];
 
@@ -142,7 +142,7 @@ function makeFaults(trouble: Trouble, { members, unitMs, seed }: Extent, random:
         { atMs: FAULTS * unitMs, type: 'partition', groups: [] },
       ];
     default:
-      // One after the other, so that the rest of the group goes on.
+      // One after the other, so that the rest of the group keeps working.
       return Array.from({ length: PAUSES }, (_, i) => ({
         atMs: atMs + 12 * i * unitMs,
         type: 'pause',

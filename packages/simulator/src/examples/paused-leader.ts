@@ -1,5 +1,5 @@
 /**
- * The late write in an election: the leader writes to the resource with its term as the token. It is paused, the others elect a
+ * A stale write in an election: the leader writes to the resource with its term as the token. It is paused, the others elect a
  * new one, and it writes once more when it wakes up.
  */
 import { raftElection } from '../algorithms/raft-election.ts';

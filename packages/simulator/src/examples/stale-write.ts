@@ -1,6 +1,6 @@
 /**
  * The fault that fencing tokens exist for: member 1 is paused while it holds the lock, member 2 gets the lock, and then member 1
- * wakes up in the middle of its work and writes. Member 0 grants the lock.
+ * wakes up partway through its task and writes. Member 0 grants the lock.
  */
 import { coordinator } from '../algorithms/coordinator.ts';
 import { constant, uniform } from '../world/laws.ts';

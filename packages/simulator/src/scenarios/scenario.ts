@@ -32,7 +32,7 @@ export interface Variant {
 
 export type Unit = 'ms' | 'share' | 'count';
 
-export type Requirement = { readonly atMost: number } | { readonly atLeast: number };
+type Requirement = { readonly atMost: number } | { readonly atLeast: number };
 
 export interface Metric {
   readonly what: string;

@@ -1,6 +1,6 @@
 /**
  * A store-and-forward switch of Ethernet. A message waits at the receiver's port behind frames of other traffic, unless the
- * switch sends messages of the group first. It never interrupts a frame that it has begun to send.
+ * switch sends messages of the group first. It never interrupts a frame once it starts sending it.
  */
 import type { Random } from '../../../holdfast/src/base/random.ts';
 import { exponential } from './laws.ts';
@@ -9,7 +9,7 @@ import { LOST, type Medium, type Queueing } from './network.ts';
 export interface Switch {
   readonly gigabitsPerSecond: number;
   readonly discipline: 'fifo' | 'strict-priority';
-  /** How many frames can wait at a port. Further ones are lost. */
+  /** How many frames can wait at a port. Any more are dropped. */
   readonly queueFrames: number;
   /** Other traffic at each port: which part of the time it needs, and the size of its frames without headers. */
   readonly background: { readonly load: number; readonly bytes: number };
