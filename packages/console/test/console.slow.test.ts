@@ -486,7 +486,7 @@ describe.skipIf(!installed('chromium'))('the console', () => {
       await page.getByRole('button', { name: 'Play' }).waitFor();
     });
 
-    test('shows a late write without and with a guard, step by step', async () => {
+    test('shows a stale write without and with a guard, step by step', async () => {
       const page = await open('simulator/#/story');
       await page.locator('.bar.stale').waitFor();
       await page.clock.install();
@@ -496,7 +496,7 @@ describe.skipIf(!installed('chromium'))('the console', () => {
       expect(await page.locator('.bar.stale').count()).toBe(0);
       await page.clock.fastForward(12_000);
       await page.locator('.bar.stale').waitFor();
-      await page.getByText('rejects A').waitFor();
+      await page.getByText('rejects A', { exact: true }).waitFor();
     });
 
     test('a run is played, broken by hand, and shared by its address', async () => {

@@ -8,7 +8,7 @@ import { change, nowMs, recording, scene, spanMs, state } from './playback.ts';
 import { useSize } from './use-size.ts';
 import { formatMember } from './words.ts';
 
-/** Where in the window the present time is, unless the run begins or ends there. */
+/** Where the current time sits in the window, except near the start and end of the run. */
 const PRESENT = 0.7;
 
 /** Draws again after each change of what is shown. */

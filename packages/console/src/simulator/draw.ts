@@ -17,7 +17,7 @@ export interface View {
 
 const AXIS_HEIGHT = 20;
 const RESOURCE_HEIGHT = 24;
-/** How clearly one sees what comes after the present time. */
+/** The opacity of everything after the current time. */
 const FUTURE = 0.35;
 const FONT = '11px system-ui, sans-serif';
 const LINE_HEIGHT = 14;
@@ -39,7 +39,7 @@ interface Canvas extends View {
   readonly bottom: number;
   /** The upper edge of the time axis. */
   readonly axisTop: number;
-  /** Takes the room for a text. Returns false if an earlier text has some of it, or if an edge would cut it. */
+  /** Reserves space for a label. Returns false if it would overlap an earlier label or cross an edge. */
   reserve(text: string, left: number, middle: number): boolean;
 }
 

@@ -1,4 +1,4 @@
-/** The entry point of the simulator's page. It needs no server but one for static files. */
+/** The entry point of the simulator's page. Any static file server can host it. */
 import { signal } from '@preact/signals';
 import { type JSX, render } from 'preact';
 import { Advise } from './advise.tsx';

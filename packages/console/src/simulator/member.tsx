@@ -46,7 +46,7 @@ function describeBriefly(now: MemberNow): string {
   if (stopped) return stopped;
   if (states.includes('holds')) return describeTerm(now) || describeRole(now);
   if (status?.votedFor === undefined) return describeTerm(now) || describeRole(now);
-  const term = status.term === undefined ? '' : `term ${status.term}, `;
+  const term = status.term === undefined ? 'voted ' : `term ${status.term}, `;
   return `${term}for ${formatMember(status.votedFor)}`;
 }
 

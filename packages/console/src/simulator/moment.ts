@@ -53,7 +53,7 @@ function readStatus(
 ): Pick<MemberNow, 'status' | 'leftMs'> {
   const status = findLatest(picture.statuses[member]!, atMs);
   if (!status?.timer) return { status, leftMs: undefined };
-  // A clock that stands still already shows the time at which it goes on.
+  // While a clock is stopped, its timers only start counting down again when it resumes.
   const clockMs = picture.faults.reduce((ms, fault) => {
     const stops = fault.type === 'pause' && fault.clock === 'stops' && fault.member === member;
     return stops && fault.atMs <= atMs ? Math.max(ms, fault.atMs + fault.forMs) : ms;
@@ -93,7 +93,7 @@ const KINDS: Readonly<Record<string, Flight['kind']>> = {
   ACCEPTED: 'vote',
 };
 
-/** The stage draws those of the latest messages that are still on their way. */
+/** The stage only looks at this many recent messages to find the ones in flight. */
 const FLIGHTS_MAX = 400;
 
 /** With `isExact`, messages move in simulated time, even if that's too fast to see. */

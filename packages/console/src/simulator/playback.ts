@@ -110,7 +110,7 @@ export function pauseHolder(): void {
   });
 }
 
-/** Plays the latest late write again with the other scenario of the guard, or the next one if none has come yet. */
+/** Adds or removes the guard, and replays the latest stale write, or the first one if none has happened yet. */
 export function setGuard(isGuarded: boolean): void {
   const late = recording.value?.sentences.filter(({ tone }) => tone === 'late') ?? [];
   const replayed = findLatest(late, nowMs.value) ?? late[0];
@@ -161,7 +161,7 @@ function writeAddress(): () => void {
 const openings = signal(0);
 /** Changes when the run does, and not with its view. */
 const simulated = computed(() => formatRun({ ...state.value, selected: [], spanMs: 0 }, undefined));
-/** Time stands still meanwhile, so that a new fault is seen from its beginning. */
+/** Playback waits for the simulation, so that the reader sees a new fault from the start. */
 const isSimulating = signal(false);
 
 function simulate(): () => void {

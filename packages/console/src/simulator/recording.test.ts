@@ -81,7 +81,7 @@ test('during the takeover, each member shows its own term and vote', () => {
   expect(members[2]).toMatchObject({ status: { role: 'follower', term: 2, votedFor: 2 } });
 });
 
-test('the timer of a sleeping laptop stands still only if its clock does', () => {
+test("a sleeping laptop's timer stops only if its clock does", () => {
   const passedMs = (variant: string): number => {
     const recording = open({ scenario: 'builds', variant });
     const leftMs = (atMs: number): number => findMoment(recording, atMs).members[1]!.leftMs!;
@@ -91,7 +91,7 @@ test('the timer of a sleeping laptop stands still only if its clock does', () =>
   expect(passedMs('Clock stops during sleep, no fencing')).toBeCloseTo(500);
 });
 
-test('the list of writes keeps the latest late write when later ones push it out', () => {
+test('the list of writes keeps the latest stale write when newer ones push it out', () => {
   const rows = (rowsMax: number): string[] =>
     summarizeWrites(open().writes, rowsMax).map(({ write, count }) => `${count} ${write.result}`);
   expect(rows(5)).toEqual(['2 accepted', '2 accepted', '1 rejected', '15 accepted']);

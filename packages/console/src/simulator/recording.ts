@@ -18,7 +18,7 @@ export interface Recording extends Picture {
   readonly pace: Pace;
   /** The page opens at the first write of a healthy group, when terms, votes and the mark have values. */
   readonly opensAtMs: number;
-  /** After so long, the others replace a silent holder. */
+  /** How long the others wait before replacing an unresponsive holder. */
   readonly patienceMs: number;
 }
 

@@ -1,4 +1,4 @@
-/** The resource on the stage with its mark, and the write that is on its way to it. */
+/** The resource on the stage with its high-water mark, and the write that's in flight to it. */
 import type { JSX } from 'preact';
 import { between, findWay, type Layout } from './layout.ts';
 import { findProgress } from './moment.ts';

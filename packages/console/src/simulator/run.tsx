@@ -46,7 +46,7 @@ export function Run(): JSX.Element {
   );
 }
 
-/** A screen reader tells the sentence only while the run stands still, because it could not keep up with a run that plays. */
+/** Screen readers announce the caption only while the run is stopped, because they couldn't keep up with playback. */
 function Caption(): JSX.Element {
   const { tone = '', text = '' } = sentence.value ?? {};
   return (

@@ -28,7 +28,7 @@ import type { Recording } from './recording.ts';
 import { Resource } from './resource.tsx';
 import { setupOf } from './run-state.ts';
 import { drawsMembers } from './scenes.ts';
-import { countUntil } from './search.ts';
+import { countUntil, findLatest } from './search.ts';
 import { Transit } from './transit.tsx';
 import { useSize } from './use-size.ts';
 import { formatMs } from './words.ts';
@@ -78,9 +78,6 @@ function LinkCount({ shown }: { readonly shown: Recording }): JSX.Element {
   return <span>Links set up so far: {countUntil(links, nowMs.value, ({ atMs }) => atMs)}</span>;
 }
 
-/** How long a new link stays highlighted, in simulated time. */
-const NEW_LINK_MS = 600;
-
 function World({ shown, size }: { readonly shown: Recording; readonly size: Size }): JSX.Element {
   const atMs = nowMs.value;
   const count = shown.statuses.length;
@@ -105,9 +102,8 @@ function World({ shown, size }: { readonly shown: Recording; readonly size: Size
   const ways = members.flatMap(({ states }, member) =>
     shown.hasResource && states.includes('holds') ? way(member) : [],
   );
-  const repaired = newLinks
-    .filter((made) => made.atMs <= atMs && atMs < made.atMs + NEW_LINK_MS)
-    .map(({ link }) => link);
+  // The latest link stays highlighted for as long as the caption is about it.
+  const repaired = findLatest(newLinks, atMs)?.link;
   const hasDelay = scene.value.view === 'delay';
   const late = sentence.value?.write;
   const findFault = (member: number): NewFault => {
@@ -127,7 +123,10 @@ function World({ shown, size }: { readonly shown: Recording; readonly size: Size
           d={lines(alive.filter((link) => !isBroken(link)))}
         />
         <path class="broken" d={lines(alive.filter(isBroken))} />
-        <path class="repaired" d={lines(repaired)} />
+        <path
+          class="repaired"
+          d={lines(repaired && !repaired.some(isDown) && !isBroken(repaired) ? [repaired] : [])}
+        />
         <path class="way" d={ways.join('')} />
         <path class="way late" d={late ? way(late.member) : ''} />
       </svg>

@@ -8,7 +8,7 @@ interface Timer {
   readonly totalMs: number;
   /** When it ends on the member's clock. */
   readonly localMs: number;
-  /** When it ends in the world. A clock that stands still moves this time. */
+  /** When it fires in simulated time. A stopped clock pushes this back. */
   readonly dueMs: number;
 }
 

@@ -30,7 +30,7 @@ function makeLanes({ periods, writes }: Pick<Picture, 'periods' | 'writes'>): La
     const bars = periods
       .filter(({ member }) => member === worker)
       .map(({ state, fromMs, toMs, token }) => {
-        const text = { holds: `token ${token}`, paused: 'frozen', waits: '', crashed: '' }[state];
+        const text = { holds: `lock ${token}`, paused: 'frozen', waits: '', crashed: '' }[state];
         return { kind: `${state} by-${name}`, fromMs, toMs, text };
       });
     return { about: 'Worker', name, bars };
@@ -61,7 +61,8 @@ const PANELS = [
   {
     title: 'With a guard',
     lanes: run(true),
-    verdict: "The guard has already seen token 2, so it rejects token 1. B's changes are safe.",
+    verdict:
+      "The guard has already seen lock 2, so it rejects the write from lock 1. B's changes are safe.",
   },
 ];
 
@@ -73,7 +74,7 @@ const STEPS: readonly (readonly [text: string, untilMs: number])[] = [
   ['A wakes up with no idea that time has passed, and saves its old text.', LENGTH_MS],
 ];
 const MOVE_MS = 2_200;
-/** Each step stands still for a while, so that there is time to read. */
+/** Each step pauses long enough to be read. */
 const STEP_MS = 4_200;
 
 const isCalm = matchMedia('(prefers-reduced-motion: reduce)');

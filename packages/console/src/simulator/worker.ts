@@ -1,4 +1,4 @@
-/** Simulations that take too long for the thread of the page. Each task has a worker of its own, and may send several results. */
+/** Simulations that are too slow for the page's main thread. Each task gets its own worker, and may send several results. */
 import {
   type Advice,
   advise,

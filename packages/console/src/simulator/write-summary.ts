@@ -1,4 +1,4 @@
-/** Shortens the writes of a run to a few rows, among which the latest late write always is. */
+/** Summarizes a run's writes in a few rows, which always include the latest stale write. */
 import type { Write } from './picture.ts';
 
 interface Row {
