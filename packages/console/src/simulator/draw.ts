@@ -1,4 +1,5 @@
 /** Draws a part of a run as a space-time diagram: time from left to right, a row for each member, and the resource below. */
+import type { Colors } from './colors.ts';
 import type { Picture } from './picture.ts';
 import { formatMs, formatToken, roundUpMs } from './words.ts';
 
@@ -11,25 +12,12 @@ export interface View {
   readonly atMs: number;
   readonly width: number;
   readonly rowHeight: number;
-  readonly colours: Colours;
+  readonly colors: Colors;
 }
 
-const NAMES = ['ink', 'faint', 'edge', 'raised', 'well', 'accent', 'late', 'alarm'] as const;
-export type Colours = Readonly<Record<(typeof NAMES)[number], string>>;
-
-/** The colours of the style sheet, for the present light or dark mode. */
-export function readColours(element: HTMLElement): Colours {
-  const colours = NAMES.map((name) => {
-    element.style.color = `var(--${name})`;
-    return [name, getComputedStyle(element).color];
-  });
-  element.style.color = '';
-  return Object.fromEntries(colours) as Colours;
-}
-
-export const AXIS_HEIGHT = 20;
-export const RESOURCE_HEIGHT = 24;
-/** How clearly one sees what comes after the present time. */
+const AXIS_HEIGHT = 20;
+const RESOURCE_HEIGHT = 24;
+/** The opacity of everything after the current time. */
 const FUTURE = 0.35;
 const FONT = '11px system-ui, sans-serif';
 const LINE_HEIGHT = 14;
@@ -37,8 +25,9 @@ const TEXT_GAP = 10;
 /** With more messages in view, their names would cover the diagram. */
 const NAMED_MESSAGES_MAX = 40;
 
-export function heightOf(members: number, rowHeight: number): number {
-  return members * rowHeight + RESOURCE_HEIGHT + AXIS_HEIGHT;
+/** The height of everything below the members' rows. */
+export function footerHeight(hasResource: boolean): number {
+  return (hasResource ? RESOURCE_HEIGHT : 0) + AXIS_HEIGHT;
 }
 
 interface Canvas extends View {
@@ -48,7 +37,9 @@ interface Canvas extends View {
   y(member: number): number;
   /** The lower edge of the members' rows. */
   readonly bottom: number;
-  /** Takes the room for a text. Returns false if an earlier text has some of it, or if an edge would cut it. */
+  /** The upper edge of the time axis. */
+  readonly axisTop: number;
+  /** Reserves space for a label. Returns false if it would overlap an earlier label or cross an edge. */
   reserve(text: string, left: number, middle: number): boolean;
 }
 
@@ -74,19 +65,20 @@ function label(canvas: Canvas, text: string, [left, middle]: Label[1]): void {
 }
 
 export function draw(context: CanvasRenderingContext2D, view: View): void {
-  const { fromMs, toMs, width, rowHeight, members, colours, atMs } = view;
+  const { fromMs, toMs, width, rowHeight, members, colors, atMs } = view;
+  const height = members * rowHeight + footerHeight(view.picture.hasResource);
   const canvas: Canvas = {
     ...view,
     context,
     x: (ms) => ((ms - fromMs) / (toMs - fromMs)) * width,
     y: (member) => (member + 0.5) * rowHeight,
     bottom: members * rowHeight,
+    axisTop: height - AXIS_HEIGHT,
     reserve: makeReserve(context, width),
   };
-  const height = heightOf(members, rowHeight);
   context.font = FONT;
   context.textBaseline = 'middle';
-  context.fillStyle = colours.raised;
+  context.fillStyle = colors.raised;
   context.fillRect(0, 0, width, height);
   drawOverlaps(canvas);
   drawRows(canvas);
@@ -94,35 +86,35 @@ export function draw(context: CanvasRenderingContext2D, view: View): void {
   const titles = drawPeriods(canvas);
   drawPartitions(canvas);
   // A later bar covers an earlier one, so its title comes first.
-  context.fillStyle = colours.ink;
+  context.fillStyle = colors.ink;
   for (const title of titles.reverse()) label(canvas, ...title);
   // The names of messages get the room that is left.
-  context.fillStyle = colours.faint;
+  context.fillStyle = colors.faint;
   for (const name of names) label(canvas, ...name);
   const now = canvas.x(atMs);
   context.globalAlpha = 1 - FUTURE;
-  context.fillStyle = colours.raised;
+  context.fillStyle = colors.raised;
   context.fillRect(now, 0, width - now, height - AXIS_HEIGHT);
   context.globalAlpha = 1;
   drawWrites(canvas);
   drawAxis(canvas);
-  context.fillStyle = colours.ink;
+  context.fillStyle = colors.ink;
   context.fillRect(now - 1, 0, 2, canvas.bottom);
 }
 
-function drawOverlaps({ context, picture, x, bottom, colours, fromMs, toMs }: Canvas): void {
+function drawOverlaps({ context, picture, x, axisTop, colors, fromMs, toMs }: Canvas): void {
   for (const overlap of picture.overlaps) {
     if (overlap.toMs < fromMs || overlap.fromMs > toMs) continue;
     const [left, right] = [x(overlap.fromMs), x(overlap.toMs)];
     context.globalAlpha = 0.3;
-    context.fillStyle = colours.late;
-    context.fillRect(left, 0, Math.max(1, right - left), bottom + RESOURCE_HEIGHT);
+    context.fillStyle = colors.late;
+    context.fillRect(left, 0, Math.max(1, right - left), axisTop);
     context.globalAlpha = 1;
   }
 }
 
-function drawRows({ context, members, width, y, bottom, colours }: Canvas): void {
-  context.strokeStyle = colours.edge;
+function drawRows({ context, members, width, y, bottom, axisTop, colors }: Canvas): void {
+  context.strokeStyle = colors.edge;
   context.lineWidth = 1;
   context.beginPath();
   for (let member = 0; member < members; member++) {
@@ -130,17 +122,17 @@ function drawRows({ context, members, width, y, bottom, colours }: Canvas): void
     context.lineTo(width, y(member));
   }
   context.stroke();
-  context.strokeRect(-1, bottom, width + 2, RESOURCE_HEIGHT);
+  context.strokeRect(-1, bottom, width + 2, axisTop - bottom);
 }
 
 /** Returns the titles of the bars that are long enough for one. */
 function drawPeriods(canvas: Canvas): Label[] {
-  const { context, picture, x, y, rowHeight, colours, fromMs, toMs } = canvas;
+  const { context, picture, x, y, rowHeight, colors, fromMs, toMs } = canvas;
   const fills = {
-    waits: colours.faint,
-    holds: colours.well,
-    paused: colours.late,
-    crashed: colours.edge,
+    waits: colors.faint,
+    holds: colors.well,
+    paused: colors.late,
+    crashed: colors.edge,
   };
   const titles: Label[] = [];
   for (const period of picture.periods) {
@@ -161,16 +153,16 @@ function drawPeriods(canvas: Canvas): Label[] {
 /** Returns the names of the messages with their places, if there are few enough to be read. */
 function drawMessages(canvas: Canvas): Label[] {
   const names: Label[] = [];
-  const { context, picture, x, y, colours, fromMs, toMs } = canvas;
+  const { context, picture, x, y, colors, fromMs, toMs } = canvas;
   const seen = picture.messages.filter(({ atMs, arrivesAtMs }) => {
     const endMs = arrivesAtMs === Number.POSITIVE_INFINITY ? atMs : arrivesAtMs;
     return atMs <= toMs && endMs >= fromMs;
   });
-  context.strokeStyle = colours.faint;
+  context.strokeStyle = colors.faint;
   context.globalAlpha = 0.4;
   context.lineWidth = 1;
   context.beginPath();
-  for (const { atMs, arrivesAtMs, from, to, type } of seen) {
+  for (const { departsAtMs: atMs, arrivesAtMs, from, to, type } of seen) {
     const isLost = arrivesAtMs === Number.POSITIVE_INFINITY;
     // A lost message is a short piece of its way with a cross.
     const [endX, endY] = isLost
@@ -190,8 +182,8 @@ function drawMessages(canvas: Canvas): Label[] {
   return names;
 }
 
-function drawPartitions({ context, picture, x, bottom, colours }: Canvas): void {
-  context.fillStyle = colours.ink;
+function drawPartitions({ context, picture, x, bottom, colors }: Canvas): void {
+  context.fillStyle = colors.ink;
   for (const fault of picture.faults) {
     if (fault.type !== 'partition') continue;
     const left = x(fault.atMs);
@@ -200,31 +192,31 @@ function drawPartitions({ context, picture, x, bottom, colours }: Canvas): void 
 }
 
 function drawWrites(canvas: Canvas): void {
-  const { context, picture, x, width, bottom, colours, fromMs, toMs, atMs: nowMs } = canvas;
+  const { context, picture, x, width, bottom, colors, fromMs, toMs, atMs: nowMs } = canvas;
   const middle = bottom + RESOURCE_HEIGHT / 2;
   const seen = picture.writes.filter(({ atMs }) => atMs >= fromMs && atMs <= Math.min(toMs, nowMs));
-  context.fillStyle = colours.accent;
+  context.fillStyle = colors.accent;
   for (const { atMs } of seen) context.fillRect(x(atMs) - 1, middle - 6, 2, 12);
   context.font = `bold ${FONT}`;
   for (const { atMs, result } of seen.filter((write) => write.result !== 'accepted')) {
-    const text = result === 'stale' ? 'harm' : 'rejected';
+    const text = result === 'stale' ? 'stale' : 'rejected';
     const length = context.measureText(text).width + 10;
     const left = Math.min(x(atMs) - 1, width - length);
     const hasRoom = canvas.reserve(text, left + 5, middle);
-    context.fillStyle = result === 'stale' ? colours.alarm : colours.ink;
+    context.fillStyle = result === 'stale' ? colors.alarm : colors.ink;
     context.fillRect(hasRoom ? left : x(atMs) - 1, middle - 9, hasRoom ? length : 2, 18);
-    context.fillStyle = colours.raised;
+    context.fillStyle = colors.raised;
     if (hasRoom) context.fillText(text, left + 5, middle + 1);
   }
   context.font = FONT;
 }
 
 function drawAxis(canvas: Canvas): void {
-  const { context, width, x, bottom, colours, fromMs, toMs } = canvas;
+  const { context, width, x, axisTop, colors, fromMs, toMs } = canvas;
   const stepMs = roundUpMs((90 * (toMs - fromMs)) / width);
-  context.fillStyle = colours.faint;
+  context.fillStyle = colors.faint;
   for (let ms = Math.ceil(fromMs / stepMs) * stepMs; ms <= toMs; ms += stepMs) {
-    context.fillRect(x(ms), bottom + RESOURCE_HEIGHT, 1, 5);
-    label(canvas, formatMs(ms), [x(ms) + 4, bottom + RESOURCE_HEIGHT + 11]);
+    context.fillRect(x(ms), axisTop, 1, 5);
+    label(canvas, formatMs(ms), [x(ms) + 4, axisTop + 11]);
   }
 }

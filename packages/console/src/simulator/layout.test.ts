@@ -9,7 +9,7 @@ const STAGES = [
   { width: 360, height: 350 },
 ];
 
-function findCollisions({ places, radius, resource, resourceSize }: Layout, stage: Size): string[] {
+function findCollisions({ places, radius, center, centerSize }: Layout, stage: Size): string[] {
   return places.flatMap(([x, y], member) => {
     const outside = (distance: number, side: number): number =>
       Math.max(0, Math.abs(distance) - side / 2);
@@ -17,8 +17,8 @@ function findCollisions({ places, radius, resource, resourceSize }: Layout, stag
       edge: Math.min(x, y, stage.width - x, stage.height - y) < radius,
       resource:
         Math.hypot(
-          outside(x - resource[0], resourceSize.width),
-          outside(y - resource[1], resourceSize.height),
+          outside(x - center[0], centerSize.width),
+          outside(y - center[1], centerSize.height),
         ) < radius,
       member: places
         .slice(0, member)
@@ -38,8 +38,8 @@ test.each(STAGES)('in a ring $width pixels wide, no member touches anything', (s
 });
 
 test.each(STAGES)('in an area $width pixels wide, walking members step aside', (stage) => {
-  const places = randomWalks({ members: 16, sideMetres: 100, metresPerSecond: 2, seed: 1 });
-  const area = { places, sideMetres: 100, rangeMetres: 45 };
+  const places = randomWalks({ members: 16, sideMeters: 100, metersPerSecond: 2, seed: 1 });
+  const area = { places, sideMeters: 100, rangeMeters: 45 };
   for (let atMs = 0; atMs <= 60_000; atMs += 500) {
     expect(findCollisions(layOutArea(16, stage, { area, atMs }), stage)).toEqual([]);
   }

@@ -53,7 +53,7 @@ function readStatus(
 ): Pick<MemberNow, 'status' | 'leftMs'> {
   const status = findLatest(picture.statuses[member]!, atMs);
   if (!status?.timer) return { status, leftMs: undefined };
-  // A clock that stands still already shows the time at which it goes on.
+  // While a clock is stopped, its timers only start counting down again when it resumes.
   const clockMs = picture.faults.reduce((ms, fault) => {
     const stops = fault.type === 'pause' && fault.clock === 'stops' && fault.member === member;
     return stops && fault.atMs <= atMs ? Math.max(ms, fault.atMs + fault.forMs) : ms;
@@ -93,20 +93,22 @@ const KINDS: Readonly<Record<string, Flight['kind']>> = {
   ACCEPTED: 'vote',
 };
 
-/** The stage draws those of the latest messages that are still on their way. */
+/** The stage only looks at this many recent messages to find the ones in flight. */
 const FLIGHTS_MAX = 400;
 
-export function findFlights(recording: Recording, nowMs: number): Flight[] {
+/** With `isExact`, messages move in simulated time, even if that's too fast to see. */
+export function findFlights(recording: Recording, nowMs: number, isExact: boolean): Flight[] {
   const sent = countUntil(recording.messages, nowMs, ({ atMs }) => atMs);
   return recording.messages
     .slice(Math.max(0, sent - FLIGHTS_MAX), sent)
-    .flatMap(({ atMs, arrivesAtMs, from, to, type }): Flight[] => {
+    .flatMap(({ departsAtMs: atMs, arrivesAtMs, from, to, type }): Flight[] => {
+      if (atMs > nowMs) return [];
       const isLost = arrivesAtMs === Number.POSITIVE_INFINITY;
       const kind = isLost ? 'lost' : (KINDS[type] ?? 'message');
       // A token that is drawn for longer than it travels would be in several places at once.
       if (kind === 'grant' && nowMs >= arrivesAtMs) return [];
       const part =
-        kind === 'grant'
+        kind === 'grant' || (isExact && !isLost)
           ? (nowMs - atMs) / (arrivesAtMs - atMs)
           : findProgress(recording, [atMs, isLost ? atMs : arrivesAtMs], nowMs);
       return part < 1 ? [{ from, to, kind, part: isLost ? part / 2 : part }] : [];

@@ -1,7 +1,6 @@
 /** The run that the page shows and the time at which it stands. Only the functions of this file change them. */
 import { batch, computed, effect, signal } from '@preact/signals';
 import type { Fault } from '../../../simulator/src/world/setup.ts';
-import { findChoice } from './choices.ts';
 import { toPlayed, toSimulated } from './pace.ts';
 import type { Period } from './picture.ts';
 import type { Recording } from './recording.ts';
@@ -9,12 +8,13 @@ import { correct, formatRun, parseRun, type RunState } from './run-state.ts';
 import { findScene } from './scenes.ts';
 import { findLatest } from './search.ts';
 import { startTask } from './start-task.ts';
+import { findVariant } from './systems.ts';
 import { roundUpMs } from './words.ts';
 
 export const state = signal(parseRun(new URLSearchParams()).state);
 export const recording = signal<Recording | undefined>(undefined);
 export const scene = computed(() => findScene(state.value.scenario));
-export const endMs = computed(() => findChoice(state.value.scenario, state.value.choice).untilMs);
+export const endMs = computed(() => findVariant(state.value.scenario, state.value.variant).untilMs);
 
 /** `stopped` means that the reader has chosen the moment, so the address keeps it. */
 const mode = signal<'playing' | 'stopped' | 'ended'>('playing');
@@ -110,7 +110,7 @@ export function pauseHolder(): void {
   });
 }
 
-/** Plays the latest late write again with the other scenario of the guard, or the next one if none has come yet. */
+/** Adds or removes the guard, and replays the latest stale write, or the first one if none has happened yet. */
 export function setGuard(isGuarded: boolean): void {
   const late = recording.value?.sentences.filter(({ tone }) => tone === 'late') ?? [];
   const replayed = findLatest(late, nowMs.value) ?? late[0];
@@ -161,7 +161,7 @@ function writeAddress(): () => void {
 const openings = signal(0);
 /** Changes when the run does, and not with its view. */
 const simulated = computed(() => formatRun({ ...state.value, selected: [], spanMs: 0 }, undefined));
-/** Time stands still meanwhile, so that a new fault is seen from its beginning. */
+/** Playback waits for the simulation, so that the reader sees a new fault from the start. */
 const isSimulating = signal(false);
 
 function simulate(): () => void {

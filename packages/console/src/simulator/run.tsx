@@ -1,12 +1,12 @@
 /** The first page: a run that plays by itself, and that the reader can change and break by hand. */
 import type { JSX } from 'preact';
 import { useEffect } from 'preact/hooks';
-import { ChoiceFields } from './choice-fields.tsx';
 import { Diagram } from './diagram.tsx';
 import { Faults } from './faults.tsx';
+import { RunFields } from './fields.tsx';
 import { Figures } from './figures.tsx';
 import { Findings } from './findings.tsx';
-import { Ledger } from './ledger.tsx';
+import { Panel } from './panel.tsx';
 import {
   chooseRun,
   isPlaying,
@@ -25,19 +25,19 @@ export function Run(): JSX.Element {
   return (
     <article class="run simulator">
       <h1 class="unseen">Simulator</h1>
-      <ChoiceFields state={state.value} chooseRun={chooseRun} />
+      <RunFields state={state.value} chooseRun={chooseRun} />
       {taskError.value && <p role="alert">{taskError}</p>}
       <div class="theatre">
         <Caption />
         <Stage />
-        <Ledger />
+        <Panel />
         <Player />
       </div>
       <Diagram />
       <p class="faint">
-        Time runs to the right. Green bar: the member believes that it holds the lock. Thick line:
-        it waits. Thin lines: messages. Yellow background: several members believe that they hold
-        the lock. Dashed line: the network splits or is repaired.
+        Time runs from left to right. A green bar means that the member thinks it holds the lock,
+        and a thick line means that it's waiting. Thin lines are messages. A yellow background marks
+        overlapping holders, and a dashed line marks a partition starting or healing.
       </p>
       <Faults />
       <Findings picture={recording.value} moveTo={stopAt} />
@@ -46,7 +46,7 @@ export function Run(): JSX.Element {
   );
 }
 
-/** A screen reader tells the sentence only while the run stands still, because it could not keep up with a run that plays. */
+/** Screen readers announce the caption only while the run is stopped, because they couldn't keep up with playback. */
 function Caption(): JSX.Element {
   const { tone = '', text = '' } = sentence.value ?? {};
   return (

@@ -1,4 +1,4 @@
-/** Simulations that take too long for the thread of the page. Each task has a worker of its own, and may send several results. */
+/** Simulations that are too slow for the page's main thread. Each task gets its own worker, and may send several results. */
 import {
   type Advice,
   advise,
@@ -9,9 +9,13 @@ import {
   type Trouble,
   USUAL,
 } from '../../../simulator/src/advisor/index.ts';
-import { CATALOGUE, findAlgorithm } from '../../../simulator/src/catalogue.ts';
+import { CATALOG, canRunWith, findAlgorithm } from '../../../simulator/src/catalog.ts';
 import { measureCost } from '../../../simulator/src/measure.ts';
-import { compareScenario, type Figure, SCENARIOS } from '../../../simulator/src/scenarios/index.ts';
+import {
+  ALL_SCENARIOS,
+  reportVariant,
+  type VariantReport,
+} from '../../../simulator/src/scenarios/index.ts';
 import { loadOf, SIZES } from './costs.ts';
 import { type Recording, record } from './recording.ts';
 import type { RunState } from './run-state.ts';
@@ -19,7 +23,7 @@ import type { RunState } from './run-state.ts';
 /** By name: what a task gets, and what it sends. */
 export interface Tasks {
   readonly run: readonly [RunState, Recording];
-  readonly figures: readonly [scenario: string, readonly Figure[]];
+  readonly reports: readonly [scenario: string, VariantReport];
   readonly costs: readonly [algorithm: string, { readonly members: number; messages: number }];
   /** What one kind of fault does to one algorithm. */
   readonly safety: readonly [undefined, SafetyResult];
@@ -37,19 +41,19 @@ const TASKS: { readonly [Name in keyof Tasks]: Perform<Name> } = {
   *run(state) {
     yield record(state);
   },
-  *figures(name) {
-    const scenario = SCENARIOS.find((known) => known.name === name);
-    if (scenario) yield compareScenario(scenario);
+  *reports(name) {
+    const scenario = ALL_SCENARIOS.find((known) => known.name === name);
+    for (const variant of scenario?.variants ?? []) yield reportVariant(variant);
   },
   *costs(algorithm) {
     const entry = findAlgorithm(algorithm);
-    for (const members of SIZES.filter((size) => entry.sizes?.includes(size) ?? true)) {
+    for (const members of SIZES.filter((size) => canRunWith(entry, size))) {
       const group = { members, delayMs: 8, writeMs: 0 };
       yield { members, messages: measureCost(entry, loadOf(entry), group).messages };
     }
   },
   *safety() {
-    for (const entry of CATALOGUE.filter(({ purpose }) => purpose === 'lock')) {
+    for (const entry of CATALOG.filter(({ purpose }) => purpose === 'lock')) {
       const members = entry.sizes?.find((size) => size >= USUAL.members) ?? USUAL.members;
       for (const trouble of TROUBLES) {
         const damage = runWithFaults(entry, { ...USUAL, members, troubles: [trouble] });

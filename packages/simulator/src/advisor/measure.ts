@@ -1,5 +1,5 @@
 /** Runs an algorithm in a situation: what an entry costs there, and what goes wrong when something fails. */
-import type { KnownAlgorithm } from '../catalogue.ts';
+import type { KnownAlgorithm } from '../catalog.ts';
 import { measureCost } from '../measure.ts';
 import { type Outcome, simulate } from '../simulate.ts';
 import type { Cost } from '../theory/costs.ts';
@@ -14,11 +14,11 @@ import {
 
 export interface Damage {
   readonly runs: number;
-  /** In how many runs the resource accepted a late write. */
+  /** In how many runs the resource accepted a stale write. */
   readonly unsafe: number;
   /** In how many runs members still waited long after the last fault. */
   readonly stuck: number;
-  /** In how many runs the majority stood still during a partition. */
+  /** In how many runs the majority was blocked during a partition. */
   readonly halted: number;
 }
 

@@ -1,20 +1,21 @@
 /** Two tenants elect their leaders among the same servers, and one of them does so all the time. */
 import { seededRandom } from '../../../holdfast/src/base/random.ts';
-import { termAndVote, type VoteMessage } from '../algorithms/term-and-vote.ts';
+import { raftElection, type VoteMessage } from '../algorithms/raft-election.ts';
 import type { Algorithm, Output } from '../machine.ts';
 import { type Outcome, simulate } from '../simulate.ts';
 import type { GroupEvent } from '../world/events.ts';
 import { constant } from '../world/laws.ts';
 import { links } from '../world/network.ts';
-import type { Choice, Prediction, Scenario } from './scenario.ts';
+import { endsWithLeader } from './metrics.ts';
+import type { Metric, Scenario, Variant } from './scenario.ts';
 
 interface TenantMessage extends VoteMessage {
   readonly tenant: number;
 }
 
-const quiet = termAndVote({ timeoutMs: 1_000, heartbeatEveryMs: 200 });
+const quiet = raftElection({ timeoutMs: 1_000, heartbeatEveryMs: 200 });
 /** Its timeout is below the interval of the signs of life. */
-const restless = termAndVote({ timeoutMs: 100, heartbeatEveryMs: 1_000 });
+const restless = raftElection({ timeoutMs: 100, heartbeatEveryMs: 1_000 });
 
 type State = ReturnType<typeof quiet.start>;
 type Record = Parameters<typeof quiet.start>[1];
@@ -52,7 +53,7 @@ function elections(
 
 const recordOf = ({ term, votedFor }: State): Record => ({ term, votedFor });
 
-function servers(tenants: readonly (typeof quiet)[], separates: boolean): Choice['setup'] {
+function servers(tenants: readonly (typeof quiet)[], separates: boolean): Variant['setup'] {
   return (seed) => ({
     algorithm: elections(tenants, separates),
     members: 3,
@@ -74,38 +75,43 @@ function leadersOf({ trace }: Outcome): readonly GroupEvent[] {
   return trace.filter((event) => event.type === 'enter' || event.type === 'exit');
 }
 
-const undisturbed = (theory: number): Prediction => ({
-  what: 'runs in which the quiet tenant notices nothing',
+/** Compares the quiet tenant's leaders with the ones it gets in the same run without its noisy neighbor. */
+const disturbed = (theory: number): Metric => ({
+  what: 'Runs that disturb the quiet tenant',
   unit: 'share',
   theory,
-  measure: (outcome, seed) => {
+  required: { atMost: 0 },
+  measure: (outcome, setup) => {
     const limits = { untilMs: UNTIL_MS, isTraced: true };
-    const alone = simulate(servers([quiet], true)(seed), limits);
-    return JSON.stringify(leadersOf(alone)) === JSON.stringify(leadersOf(outcome)) ? 1 : 0;
+    const alone = simulate({ ...setup, algorithm: elections([quiet], true) }, limits);
+    return JSON.stringify(leadersOf(alone)) === JSON.stringify(leadersOf(outcome)) ? 0 : 1;
   },
 });
+
+const led = endsWithLeader('Quiet tenant has a leader at the end');
 
 export const tenants: Scenario = {
   name: 'tenants',
   title: 'Tenants on the same servers',
   statement:
-    'Every message names its tenant, and each tenant has its own terms and votes. Then one tenant has exactly the leaders that it would have alone, whatever the others do.',
-  choices: [
+    "Two tenants run Raft elections on the same servers, and the noisy one holds elections nonstop. If every message carries a tenant ID, the quiet tenant gets exactly the leaders it would get alone. Only the quiet tenant's terms and votes are shown.",
+  variants: [
     {
-      name: 'Messages name their tenant',
+      name: 'Messages carry a tenant ID',
       setup: servers([quiet, restless], true),
       untilMs: UNTIL_MS,
       isTraced: true,
       runs: 10,
-      predictions: [undisturbed(1)],
+      metrics: [disturbed(0), led],
     },
     {
-      name: 'Messages without a tenant',
+      name: 'Messages without a tenant ID',
+      isMeantToFail: true,
       setup: servers([quiet, restless], false),
       untilMs: UNTIL_MS,
       isTraced: true,
       runs: 10,
-      predictions: [undisturbed(0)],
+      metrics: [disturbed(1), led],
     },
   ],
 };

@@ -154,11 +154,11 @@ export class World {
 
   #start(host: Host): void {
     const { id, random, starts } = host;
-    const findNeighbours = (): number[] =>
+    const findNeighbors = (): number[] =>
       this.hosts
         .filter((other) => other !== host && other.isRunning && this.#canReach(id, other.id))
         .map((other) => other.id);
-    const self = { id, members: this.hosts.length, random, incarnation: starts, findNeighbours };
+    const self = { id, members: this.hosts.length, random, incarnation: starts, findNeighbors };
     host.state = this.#setup.algorithm.start(self, host.record);
     host.starts++;
     host.isRunning = true;
@@ -433,7 +433,16 @@ export class World {
     const arrival = (): number =>
       isCut ? LOST : Math.max(leastMs, this.#network.arrivalMs({ from, to, bytes }, sentMs));
     const arrivesAtMs = arrival();
-    this.#observer.detail?.({ atMs: this.nowMs, type: 'send', id, from, to, message, arrivesAtMs });
+    this.#observer.detail?.({
+      atMs: this.nowMs,
+      type: 'send',
+      id,
+      from,
+      to,
+      message,
+      arrivesAtMs,
+      queueing: arrivesAtMs === LOST ? undefined : this.#network.queueing?.(),
+    });
     const event = { type: 'message', member: to, from, message, id } as const;
     if (arrivesAtMs !== LOST) this.#queue.push(arrivesAtMs, event);
     if (this.#network.repeats?.()) {

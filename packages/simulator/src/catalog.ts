@@ -5,12 +5,12 @@ import { coordinator } from './algorithms/coordinator.ts';
 import { coordinatorWithBackup } from './algorithms/coordinator-with-backup.ts';
 import { lamport } from './algorithms/lamport.ts';
 import { maekawa } from './algorithms/maekawa.ts';
-import { type LeaseOptions, majorityLease } from './algorithms/majority-lease.ts';
+import { type LeaseOptions, paxosLease } from './algorithms/paxos-lease.ts';
 import { grid } from './algorithms/quorums.ts';
+import { raftElection } from './algorithms/raft-election.ts';
 import { BINARY, LINE, raymond, STAR } from './algorithms/raymond.ts';
 import { ricartAgrawala } from './algorithms/ricart-agrawala.ts';
 import { suzukiKasami } from './algorithms/suzuki-kasami.ts';
-import { termAndVote } from './algorithms/term-and-vote.ts';
 import { tokenRing } from './algorithms/token-ring.ts';
 import { type Algorithm, allMembers } from './machine.ts';
 import * as costs from './theory/costs.ts';
@@ -21,6 +21,8 @@ type Disorder = 'reordered' | 'lost' | 'repeated';
 
 export interface KnownAlgorithm {
   readonly name: string;
+  /** How it works, and where it differs from the textbook version. */
+  readonly note: string;
   readonly purpose: 'lock' | 'election';
   /**
    * `patienceMs` is longer than any member waits for an answer while nothing fails. Deadlines are derived from it.
@@ -31,6 +33,8 @@ export interface KnownAlgorithm {
   readonly hasDeadline: boolean;
   /** The numbers of members with which it can run. By default any. */
   readonly sizes?: readonly number[];
+  /** The fewest members it needs, if that's more than two. */
+  readonly membersMin?: number;
   /** The members that ask for the lock, or for an election. By default all. */
   readonly requesters?: readonly number[];
   readonly costs: costs.Costs;
@@ -44,9 +48,10 @@ const leaseOptions = (patienceMs: number): LeaseOptions => ({
   retryAfterMs: patienceMs,
 });
 
-export const CATALOGUE: readonly KnownAlgorithm[] = [
+export const CATALOG: readonly KnownAlgorithm[] = [
   {
-    name: 'Coordinator',
+    name: 'Central coordinator',
+    note: "One member grants leases in FIFO order, and it's a single point of failure.",
     purpose: 'lock',
     make: (patienceMs) => coordinator({ ttlMs: 5 * patienceMs }),
     tolerates: EVERYTHING,
@@ -54,16 +59,20 @@ export const CATALOGUE: readonly KnownAlgorithm[] = [
     costs: costs.COORDINATOR,
   },
   {
-    name: 'Coordinator with backup',
+    name: 'Primary-backup coordinator',
+    note: 'A central coordinator whose primary is chosen with PaxosLease.',
     purpose: 'lock',
     make: (patienceMs) =>
       coordinatorWithBackup({ ttlMs: 5 * patienceMs, office: leaseOptions(patienceMs) }),
     tolerates: EVERYTHING,
     hasDeadline: true,
+    // A third member breaks the tie between the primary and the backup.
+    membersMin: 3,
     costs: costs.COORDINATOR_WITH_BACKUP,
   },
   {
     name: 'Lamport',
+    note: "Lamport's algorithm orders requests by logical clock, and needs every member to respond.",
     purpose: 'lock',
     make: () => lamport,
     tolerates: ['pause', 'sleep'],
@@ -71,7 +80,8 @@ export const CATALOGUE: readonly KnownAlgorithm[] = [
     costs: costs.LAMPORT,
   },
   {
-    name: 'Ricart-Agrawala',
+    name: 'Ricart–Agrawala',
+    note: 'Ricart–Agrawala needs a reply from every member, and the holder defers its replies.',
     purpose: 'lock',
     make: () => ricartAgrawala,
     tolerates: [...ANY_ORDER, 'repeated'],
@@ -80,6 +90,7 @@ export const CATALOGUE: readonly KnownAlgorithm[] = [
   },
   {
     name: 'Maekawa, grid',
+    note: "Maekawa's algorithm needs votes from one row and one column of a grid.",
     purpose: 'lock',
     make: () => maekawa({ quorums: grid }),
     tolerates: ['pause', 'sleep'],
@@ -88,7 +99,8 @@ export const CATALOGUE: readonly KnownAlgorithm[] = [
     costs: costs.MAEKAWA_GRID,
   },
   {
-    name: 'Suzuki-Kasami',
+    name: 'Suzuki–Kasami',
+    note: 'Suzuki–Kasami broadcasts each request, and a single token carries the queue.',
     purpose: 'lock',
     make: () => suzukiKasami,
     tolerates: ANY_ORDER,
@@ -97,6 +109,7 @@ export const CATALOGUE: readonly KnownAlgorithm[] = [
   },
   {
     name: 'Raymond, star',
+    note: "Raymond's algorithm passes a token along a tree, here a star.",
     purpose: 'lock',
     make: () => raymond(STAR),
     tolerates: ANY_ORDER,
@@ -105,6 +118,7 @@ export const CATALOGUE: readonly KnownAlgorithm[] = [
   },
   {
     name: 'Raymond, binary tree',
+    note: "Raymond's algorithm passes a token along a tree, here a binary one.",
     purpose: 'lock',
     make: () => raymond(BINARY),
     tolerates: ANY_ORDER,
@@ -113,6 +127,7 @@ export const CATALOGUE: readonly KnownAlgorithm[] = [
   },
   {
     name: 'Raymond, line',
+    note: "Raymond's algorithm passes a token along a tree, here a straight line.",
     purpose: 'lock',
     make: () => raymond(LINE),
     tolerates: ANY_ORDER,
@@ -121,6 +136,7 @@ export const CATALOGUE: readonly KnownAlgorithm[] = [
   },
   {
     name: 'Token ring',
+    note: 'A token circles the ring, and member A regenerates it after a timeout.',
     purpose: 'lock',
     make: (patienceMs, members) => tokenRing({ lostAfterMs: 2 * members * patienceMs }),
     tolerates: ['lost'],
@@ -128,27 +144,30 @@ export const CATALOGUE: readonly KnownAlgorithm[] = [
     costs: costs.TOKEN_RING,
   },
   {
-    name: 'Majority lease',
+    name: 'PaxosLease',
+    note: "Unlike the paper's diskless acceptors, ours are durable, so a ballot can serve as a fencing token.",
     purpose: 'lock',
-    make: (patienceMs) => majorityLease(leaseOptions(patienceMs)),
+    make: (patienceMs) => paxosLease(leaseOptions(patienceMs)),
     tolerates: EVERYTHING,
     hasDeadline: true,
-    costs: costs.MAJORITY_LEASE,
+    costs: costs.PAXOS_LEASE,
   },
   {
-    name: 'Pair with witness',
+    name: 'PaxosLease with a witness',
+    note: 'Two members compete for the lease, and the third only votes.',
     purpose: 'election',
-    make: (patienceMs) => majorityLease(leaseOptions(patienceMs)),
+    make: (patienceMs) => paxosLease(leaseOptions(patienceMs)),
     tolerates: EVERYTHING,
     hasDeadline: true,
     sizes: [3],
     requesters: [0, 1],
-    costs: costs.MAJORITY_LEASE,
+    costs: costs.PAXOS_LEASE,
   },
   {
-    name: 'Term and vote',
+    name: 'Raft leader election',
+    note: "This is only Raft's election, without its replicated log. The term is the fencing token.",
     purpose: 'election',
-    make: (patienceMs) => termAndVote({ timeoutMs: 5 * patienceMs, heartbeatEveryMs: patienceMs }),
+    make: (patienceMs) => raftElection({ timeoutMs: 5 * patienceMs, heartbeatEveryMs: patienceMs }),
     requesters: [],
     tolerates: EVERYTHING,
     hasDeadline: false,
@@ -156,6 +175,7 @@ export const CATALOGUE: readonly KnownAlgorithm[] = [
   },
   {
     name: 'Bully',
+    note: "The highest live member leads. Bully has no fencing token, so a guard can't help.",
     purpose: 'election',
     make: (patienceMs) => bully({ answerWithinMs: patienceMs, announceEveryMs: 2 * patienceMs }),
     tolerates: ['crash', 'reordered'],
@@ -163,7 +183,8 @@ export const CATALOGUE: readonly KnownAlgorithm[] = [
     costs: {},
   },
   {
-    name: 'Chang-Roberts',
+    name: 'Chang–Roberts',
+    note: 'The highest ID in a ring wins. This election runs once, and has no fencing token.',
     purpose: 'election',
     make: (_, members) => changRoberts(allMembers({ members })),
     tolerates: ANY_ORDER,
@@ -172,8 +193,12 @@ export const CATALOGUE: readonly KnownAlgorithm[] = [
   },
 ];
 
+export function canRunWith({ sizes, membersMin = 2 }: KnownAlgorithm, members: number): boolean {
+  return members >= membersMin && (sizes?.includes(members) ?? true);
+}
+
 export function findAlgorithm(name: string): KnownAlgorithm {
-  const found = CATALOGUE.find((known) => known.name === name);
+  const found = CATALOG.find((known) => known.name === name);
   if (!found) throw new RangeError(`no algorithm "${name}"`);
   return found;
 }

@@ -1,11 +1,12 @@
-/** Build machines that are laptops and sleep most of the time: the one with the lease uploads the result. */
-import { majorityLease } from '../algorithms/majority-lease.ts';
+/** Distributed builds on laptops that sleep most of the time. The laptop with the lease uploads the artifact. */
+import { paxosLease } from '../algorithms/paxos-lease.ts';
 import { allMembers } from '../machine.ts';
 import { quorumAvailability } from '../theory/forms.ts';
 import { constant } from '../world/laws.ts';
 import { links } from '../world/network.ts';
 import type { Fault, Setup } from '../world/setup.ts';
-import { type Choice, combination, type Scenario } from './scenario.ts';
+import { staleWrites, stuckMembers } from './metrics.ts';
+import { combination, type Metric, type Scenario, type Variant } from './scenario.ts';
 
 const LAPTOPS = 7;
 /** Each is awake a third of the time. */
@@ -15,13 +16,13 @@ const TTL_MS = 10_000;
 const ASLEEP_MS = 700;
 
 const group: Omit<Setup, 'workload' | 'faults' | 'seed'> = {
-  algorithm: majorityLease({ ttlMs: TTL_MS, retryAfterMs: 200 }),
+  algorithm: paxosLease({ ttlMs: TTL_MS, retryAfterMs: 200 }),
   members: LAPTOPS,
   medium: links({ delayMs: constant(10) }),
 };
 
 /** The laptop that has the lease sleeps for a minute, and uploads when it wakes up. */
-function sleeper(clock: 'runs' | 'stops', checksTokens: boolean): Choice['setup'] {
+function sleeper(clock: 'runs' | 'stops', checksTokens: boolean): Variant['setup'] {
   const sleep: Fault = { atMs: 2_000, type: 'pause', member: 1, forMs: 60_000, clock };
   return (seed) => ({
     ...group,
@@ -38,18 +39,23 @@ function sleeper(clock: 'runs' | 'stops', checksTokens: boolean): Choice['setup'
   });
 }
 
-const late = { what: 'late uploads that are accepted', unit: 'count' } as const;
+const uploads = (stale: number): Metric[] => [
+  staleWrites('Stale uploads accepted', stale),
+  stuckMembers('Laptops stuck waiting'),
+];
 
-export const laptops: Scenario = {
-  name: 'laptops',
-  title: 'Laptops that sleep',
+export const builds: Scenario = {
+  name: 'builds',
+  title: 'Builds on laptops that sleep',
   statement:
-    'Seven laptops that are awake a third of the time seldom have a majority, so let servers vote. The clock of Linux that most programs use stands still during sleep: a laptop wakes up and believes that its lease still runs.',
-  choices: [
+    "Seven laptops that are each awake a third of the time rarely have a quorum, so let servers vote instead. Linux's monotonic clock also stops during sleep, so a laptop can wake up believing that it still holds its lease.",
+  variants: [
     {
-      name: 'Majority lease among the laptops',
+      name: 'PaxosLease among the laptops',
+      note: 'In this variant, a sleeping laptop is modeled as crashed.',
+      isMeantToFail: true,
       setup: (seed) => {
-        const isAwake = (member: number): boolean => combination(seed, member, PARTS) === 0;
+        const isAwake = (member: number): boolean => combination(seed, member, PARTS) === 1;
         const everyone = allMembers(group);
         return {
           ...group,
@@ -68,38 +74,35 @@ export const laptops: Scenario = {
       untilMs: 1_500,
       runs: PARTS ** LAPTOPS,
       isExhaustive: true,
-      predictions: [
+      metrics: [
         {
-          what: 'time in which one can get the lease',
+          what: 'Availability of the lease',
           unit: 'share',
           theory: quorumAvailability(LAPTOPS, (LAPTOPS + 1) / 2, 1 / PARTS),
+          // A group should be at least as available as one laptop on its own.
+          required: { atLeast: 1 / PARTS },
           measure: ({ progress }) => ((progress.lastEntryMs ?? 0) > ASLEEP_MS ? 1 : 0),
         },
       ],
     },
     {
-      name: 'A clock that counts sleep',
+      name: 'Clock counts sleep, no fencing',
       setup: sleeper('runs', false),
       untilMs: 100_000,
-      predictions: [
-        { ...late, theory: 0, measure: ({ exclusion }) => exclusion.staleEffects.length },
-      ],
+      metrics: uploads(0),
     },
     {
-      name: 'A clock that stands still',
+      name: 'Clock stops during sleep, no fencing',
+      isMeantToFail: true,
       setup: sleeper('stops', false),
       untilMs: 100_000,
-      predictions: [
-        { ...late, theory: 1, measure: ({ exclusion }) => exclusion.staleEffects.length },
-      ],
+      metrics: uploads(1),
     },
     {
-      name: 'A clock that stands still, and a server that checks tokens',
+      name: 'Clock stops during sleep, with fencing',
       setup: sleeper('stops', true),
       untilMs: 100_000,
-      predictions: [
-        { ...late, theory: 0, measure: ({ exclusion }) => exclusion.staleEffects.length },
-      ],
+      metrics: uploads(0),
     },
   ],
 };

@@ -1,32 +1,32 @@
 /** The fields that choose a run. */
 import type { ComponentChildren, JSX } from 'preact';
-import { findChoice, findSystem, SYSTEMS } from './choices.ts';
 import type { RunState } from './run-state.ts';
+import { findSystem, findVariant, SYSTEMS } from './systems.ts';
 
-export function ChoiceFields(props: {
+export function RunFields(props: {
   readonly state: RunState;
   readonly chooseRun: (changes: Partial<RunState>) => void;
 }): JSX.Element {
   const {
-    state: { scenario, choice, members, seed },
+    state: { scenario, variant, members, seed },
     chooseRun,
   } = props;
-  const { statement, choices } = findSystem(scenario);
-  const { sizes } = findChoice(scenario, choice);
+  const { statement, variants } = findSystem(scenario);
+  const { sizes, note } = findVariant(scenario, variant);
   return (
     <div class="choice">
       <div class="tools">
         <Select
-          label="System"
+          label="Scenario"
           value={scenario}
           options={SYSTEMS.map(({ name, title }) => [name, title])}
           onChoose={(name) => chooseRun({ scenario: name, isGuarded: true })}
         />
         <Select
-          label="Algorithm"
-          value={choice}
-          options={choices.map(({ name }) => [name, name])}
-          onChoose={(name) => chooseRun({ choice: name })}
+          label="Variant"
+          value={variant}
+          options={variants.map(({ name }) => [name, name])}
+          onChoose={(name) => chooseRun({ variant: name })}
         />
         {sizes.length > 1 && (
           <Select
@@ -40,7 +40,9 @@ export function ChoiceFields(props: {
           Another run
         </button>
       </div>
-      <p class="faint">{statement}</p>
+      <p class="faint">
+        {statement} {note}
+      </p>
     </div>
   );
 }
