@@ -134,4 +134,20 @@ describe.each([
       await server.stop();
     }
   });
+
+  it.skipIf(!installed(...commands))(
+    'a schedule keeps a program running until it stops',
+    async () => {
+      const server = await start();
+      try {
+        const exitsInRun = `locks.schedule('a', { every: '1s' }, () => process.exit(7));`;
+        const stops = `await locks.schedule('b', { every: '1h' }, () => {}).stop();`;
+        expect(await Promise.all([run(server.url, exitsInRun), run(server.url, stops)])).toEqual([
+          7, 0,
+        ]);
+      } finally {
+        await server.stop();
+      }
+    },
+  );
 });

@@ -9,6 +9,7 @@
 import { isTransient } from '../../backend/contract.ts';
 import { abortable, type LinkedAbort, linkAbort, onAbort } from '../../base/abort.ts';
 import { inBackground, sleep } from '../../base/clock.ts';
+import { refProcess, unrefProcess } from '../../base/node/system.ts';
 import { type Duration, parseDurationStrict } from '../../model/duration.ts';
 import { HoldfastError, invalidArgument } from '../../model/errors.ts';
 import { checkOptions } from '../../model/options.ts';
@@ -118,7 +119,14 @@ export class Schedule {
     this.#callback = callback;
     this.#atMostOnce = options.atMostOnce ?? false;
     this.#stopping = linkAbort(closed, drain.signal);
-    this.ended = requests.inClientContext(() => this.#loop()).finally(this.#stopping.unlink);
+    // The backend's sockets are unreferenced, so the process would otherwise exit while the loop waits for a response.
+    refProcess();
+    this.ended = requests
+      .inClientContext(() => this.#loop())
+      .finally(() => {
+        unrefProcess();
+        this.#stopping.unlink();
+      });
     context.instrumentation?.notify((observer) => observer.onSchedule?.({ schedule: name }));
   }
 
