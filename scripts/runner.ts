@@ -82,6 +82,11 @@ async function run(kind: Kind, name: string, given: Arguments): Promise<number> 
   const missing = install({ ...experiment.needs });
   if (missing.length > 0) {
     console.error(`${name} needs these packages: ${missing.join(', ')}`);
+    const fromDebian = missing.filter((one) => !one.startsWith('conda-forge:'));
+    if (fromDebian.length > 0) {
+      console.error(`On Debian or Ubuntu, run: sudo apt-get install ${fromDebian.join(' ')}`);
+      console.error('On other systems, or without root, put their programs on your PATH.');
+    }
     return UNAVAILABLE;
   }
   const { seed, ...report } = await runWithCleanup(experiment, name, given);

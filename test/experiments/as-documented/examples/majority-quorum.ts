@@ -1,0 +1,30 @@
+/** The example partitions its own etcd cluster, so this story only reads what it prints. */
+import { countStale } from './support/application.ts';
+import { defineStory, withoutGuard } from './support/story.ts';
+
+export const story = defineStory({
+  name: 'majority-quorum',
+  about: 'the leader of three etcd members is isolated: its client is fenced off, or overwrites',
+  needs: { etcd: 'etcd-server' },
+  expected: {
+    'the minority grants a lock': false,
+    'the majority grants a higher token': true,
+    'stale writes rejected': 1,
+    'balance at the end': 150,
+  },
+  controls: [withoutGuard('partition.ts', 'file', { 'balance at the end': 70 })],
+  async drive(app, { cleanup }) {
+    const program = app.start('npm start', 'partition.ts');
+    // Unlike SIGKILL, this lets the program stop its etcd members.
+    cleanup(() => program.stop());
+    const output = await program.succeeded();
+    const numberAfter = (text: string) => Number(new RegExp(`${text} (\\d+)`).exec(output)![1]);
+    const tokenOf = (client: string) => numberAfter(`${client} gets the lock with token`);
+    return {
+      'the minority grants a lock': !output.includes("The minority can't grant a lock"),
+      'the majority grants a higher token': tokenOf('Bob') > tokenOf('Alice'),
+      'stale writes rejected': countStale(output),
+      'balance at the end': numberAfter('The balance is'),
+    };
+  },
+});
