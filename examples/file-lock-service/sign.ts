@@ -2,10 +2,10 @@
 import { connect } from 'holdfast';
 import { guardFiles } from 'holdfast/guard/file';
 
-const { HOLDFAST_URL = 'etcd://127.0.0.1:2391,127.0.0.1:2392' } = process.env;
+const { LOCK_SERVERS = 'etcd://127.0.0.1:2391,127.0.0.1:2392' } = process.env;
 const name = process.argv[2] ?? 'anna';
 
-await using locks = await connect(HOLDFAST_URL, { ttl: '5s', holder: name });
+await using locks = await connect(LOCK_SERVERS, { ttl: '5s', holder: name });
 await using shared = await guardFiles('./shared', { locks, lock: 'files/{name}' });
 
 await shared.withLock('files/report', async (files, { token }) => {

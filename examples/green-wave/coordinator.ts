@@ -8,7 +8,10 @@ const CLEARANCE_MS = 500;
 const GREEN_MS = 3_000;
 const ports = process.argv.slice(2).map(Number);
 
-await using locks = await connect(process.env.HOLDFAST_URL ?? './locks', { ttl: '5s' });
+const { HOLDFAST_URL } = process.env;
+if (!HOLDFAST_URL) throw new Error('Set HOLDFAST_URL to an etcd cluster (see README.md)');
+
+await using locks = await connect(HOLDFAST_URL, { ttl: '5s' });
 await locks.election('coordinator').lead(async (leadership) => {
   console.log(`coordinates with token ${leadership.token}`);
   await Promise.all(ports.map((port, i) => conduct(leadership, port, i * DRIVE_MS)));

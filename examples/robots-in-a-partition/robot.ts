@@ -3,7 +3,8 @@ import { createConnection } from 'node:net';
 import { text } from 'node:stream/consumers';
 import { connect } from 'holdfast';
 
-const { HOLDFAST_URL = './locks', PAD_HOST = '127.0.0.1', PAD_PORT = 4000 } = process.env;
+const { HOLDFAST_URL, PAD_HOST = '127.0.0.1', PAD_PORT = 4000 } = process.env;
+if (!HOLDFAST_URL) throw new Error('Set HOLDFAST_URL to an etcd cluster (see README.md)');
 const name = process.argv[2] ?? 'robot-1';
 
 await using locks = await connect(HOLDFAST_URL, { ttl: '5s', holder: name });

@@ -1,10 +1,9 @@
 /** Anna's lock server is killed while her request is open. She gets the lock from the next one, and is then paused. */
 import { connect } from '../../../../packages/holdfast/src/index.ts';
-import { startEtcd } from '../../../support/servers/etcd.ts';
 import { eventually } from '../../../support/waiting.ts';
 import { countStale } from './support/application.ts';
 import { PATIENCE_MS } from './support/program.ts';
-import { startServer } from './support/services.ts';
+import { startCluster, startServer } from './support/services.ts';
 import { defineStory, withoutGuard } from './support/story.ts';
 
 export const story = defineStory({
@@ -17,12 +16,10 @@ export const story = defineStory({
     'late writes refused': 1,
   },
   controls: [withoutGuard('sign.ts', 'file', { "the report has ben's name": false })],
-  async drive(app, { cleanup }) {
-    const etcd = await startEtcd();
-    cleanup(() => etcd.stop());
-    const backend = `etcd://127.0.0.1:${etcd.port}`;
+  async drive(app, context) {
+    const backend = await startCluster(app, context);
     const [first, second] = [await startServer(app, backend), await startServer(app, backend)];
-    app.env.HOLDFAST_URL = `etcd://127.0.0.1:${first.port},127.0.0.1:${second.port}`;
+    app.env.LOCK_SERVERS = `etcd://127.0.0.1:${first.port},127.0.0.1:${second.port}`;
     await using locks = await connect(`etcd://127.0.0.1:${second.port}`);
     const earlier = await locks.acquire('files/report');
 

@@ -1,5 +1,7 @@
 /** The servers that several stories need. Those of Holdfast come from the packed package. */
+import { resolve } from 'node:path';
 import type { Context } from '../../../../../scripts/experiment.ts';
+import { SOURCE_FLAGS } from '../../../../../scripts/source.mjs';
 import { freePortRange } from '../../../../support/servers/daemon.ts';
 import { type Postgres, startPostgres } from '../../../../support/servers/postgres.ts';
 import type { Application } from './application.ts';
@@ -12,6 +14,15 @@ export async function startDatabase(app: Application, { cleanup }: Context): Pro
   cleanup(() => database.stop());
   app.env.DATABASE_URL = database.url;
   return database;
+}
+
+/** Starts the program behind `npm run cluster`, and returns the URL that it tells the user to export. */
+export async function startCluster(app: Application, { cleanup }: Context): Promise<string> {
+  const command = [process.execPath, ...SOURCE_FLAGS, resolve('examples/majority-quorum/serve.ts')];
+  const program = app.start('cluster', command, { isQuiet: true });
+  // Unlike SIGKILL, this lets the program stop its etcd members.
+  cleanup(() => program.stop());
+  return (await program.printed(/export HOLDFAST_URL=(\S+)\n/))[1]!;
 }
 
 export async function startServer(

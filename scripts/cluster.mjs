@@ -1,0 +1,6 @@
+/** `npm run cluster`: runs three etcd members on this machine, for the examples that need a majority. */
+import { ensureInstalled } from './setup.mjs';
+import { runSource } from './source.mjs';
+
+ensureInstalled();
+process.exitCode = await runSource('examples/majority-quorum/serve.ts');
