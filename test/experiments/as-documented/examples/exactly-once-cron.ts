@@ -1,0 +1,30 @@
+/** A replica is frozen in the middle of a scheduled run, and resumes after another one has finished that run. */
+import { eventually } from '../../../support/waiting.ts';
+import { PATIENCE_MS } from './support/program.ts';
+import { POSTGRES_NEEDS, startDatabase } from './support/services.ts';
+import { defineStory, withoutGuard } from './support/story.ts';
+
+export const story = defineStory({
+  name: 'exactly-once-cron',
+  about: 'a replica freezes in the middle of a scheduled run: the run commits once, or twice',
+  needs: POSTGRES_NEEDS,
+  expected: { 'replicas that committed the run': 'blue' },
+  controls: [
+    withoutGuard('replica.ts', 'postgres', { 'replicas that committed the run': 'blue,red' }),
+  ],
+  async drive(app, context) {
+    const database = await startDatabase(app, context);
+    const red = app.start('red', 'replica.ts red', { pauseAt: { line: 'insert into' } });
+    await red.paused();
+    const [, scheduledAt] = await red.printed(/starts the run for (\S+)/);
+    const query = `select string_agg(replica, ',' order by replica) from payouts where scheduled_at = '${scheduledAt}'`;
+    const listCommits = async () => (await database.psql(query)).stdout;
+
+    app.start('blue', 'replica.ts blue');
+    await eventually(async () => (await listCommits()) === 'blue', 'the takeover', PATIENCE_MS);
+    await red.resume();
+    // A graceful shutdown waits for the callback, so red has had its chance to commit.
+    await red.stop();
+    return { 'replicas that committed the run': await listCommits() };
+  },
+});
