@@ -23,6 +23,7 @@ const SECTIONS: Readonly<Record<string, readonly string[]>> = {
   Tutorials: inFolder('start', 'one-machine postgres redis kubernetes'),
   Understand: [
     'guides/why-fencing',
+    'systems',
     'guides/do-you-need-this',
     'guarantees',
     'stability',
@@ -86,7 +87,9 @@ export function makeLlmsFiles(pages: Pages, sections: readonly Section[]): Pages
   ];
   const guides = sections
     .flatMap(({ items }) => items.map(({ link }) => link.slice(1)))
-    .filter((route) => /^(start|guides|from|production|guarantees|stability)\b/.test(route));
+    .filter((route) =>
+      /^(start|guides|from|production|guarantees|stability|systems)\b/.test(route),
+    );
   return new Map([
     ...pages,
     ['llms.txt', `${index.join('\n\n')}\n`],

@@ -48,6 +48,7 @@ export default defineConfig({
         link: '/guides/database',
         activeMatch: '^/(start|guides|from|production)/',
       },
+      { text: 'Systems', link: '/systems' },
       { text: 'Examples', link: '/examples/', activeMatch: '^/examples/' },
       { text: 'Reference', link: '/reference/api/', activeMatch: '^/reference/' },
       { text: 'Simulator', link: '/simulator/', target: '_self' },

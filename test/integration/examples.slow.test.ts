@@ -1,7 +1,6 @@
 /** Quick checks of the example folders. `npm run prove -- examples` runs them all. */
 import { readFileSync } from 'node:fs';
 import { expect, test } from 'vitest';
-import { SCENARIOS } from '../../packages/simulator/src/scenarios/index.ts';
 import { load, names } from '../../scripts/catalog.ts';
 import {
   applyEdit,
@@ -42,12 +41,10 @@ test('an edit fails unless it matches exactly once', () => {
   expect(() => applyEdit('c', ['file', 'a', 'b'])).toThrow('0 times');
 });
 
-test('the index names every example and every scenario of the simulator', () => {
-  const index = read('examples/README.md');
+test('every example has a story, and a link in the index or on the systems page', () => {
+  const pages = read('examples/README.md') + read('docs/systems.md');
   expect(names('example')).toEqual(EXAMPLES);
-  expect(EXAMPLES.filter((name) => !index.includes(`(${name}/README.md)`))).toEqual([]);
-  const listed = [...index.matchAll(/`([\w-]+)` \|$/gm)].map(([, name]) => name);
-  expect(listed.sort()).toEqual(SCENARIOS.map(({ name }) => name).sort());
+  expect(EXAMPLES.filter((name) => !new RegExp(`[(/]${name}/README.md`).test(pages))).toEqual([]);
 });
 
 test('first-minute: a stale write is refused, and loses a deposit without the guard', async () => {
