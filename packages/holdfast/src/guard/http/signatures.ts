@@ -40,11 +40,14 @@ const ADDED_LATER =
   /^(accept(-encoding|-language)?|cache-control|pragma|sec-fetch-mode|user-agent|trace(parent|state)|via|forwarded|x-forwarded-(for|host|port|proto)|x-real-ip|x-request-id)$/;
 
 const lastNumbers = new WeakMap<Certification, number>();
-let library: Promise<typeof import('http-message-signatures')> | undefined;
+let library: Promise<typeof import('http-message-signatures').httpbis> | undefined;
 
-async function loadLibrary() {
-  library ??= import('http-message-signatures').then((module) => module.default);
-  return (await library).httpbis;
+function loadLibrary() {
+  // This is a CommonJS package. Bundlers may put its exports under `default`, and tsx unwraps `default`.
+  library ??= import('http-message-signatures').then(
+    (module) => module.httpbis ?? module.default.httpbis,
+  );
+  return library;
 }
 
 /** Consumes the request. Errors: `lock-lost`. */
