@@ -5,6 +5,13 @@ import { toSlug } from '../../scripts/markdown.ts';
 import sections from '../.cache/pages/sidebar.json';
 
 const NOT_SEARCHED = /^(adr|files|project)\//;
+const PROPERTY_ROW = /^\| <a id="([\w-]+)"><\/a> (.+?) \|/gm;
+
+/**
+ * The search box shows only 16 results, and pages that merely mention an option would push out the
+ * API page that defines it. Indexing each property as a heading ranks it higher, and links to its row.
+ */
+const propertiesToHeadings = (text) => text.replace(PROPERTY_ROW, '\n###### $2 {:#$1:}\n\n');
 
 const isBelow = ({ items }, folder) => items[0].link.startsWith(folder);
 const openSections = (folder) =>
@@ -67,7 +74,9 @@ export default defineConfig({
       provider: 'local',
       options: {
         _render: (text, env, markdown) =>
-          NOT_SEARCHED.test(env.relativePath) ? '' : markdown.render(text, env),
+          NOT_SEARCHED.test(env.relativePath)
+            ? ''
+            : markdown.render(propertiesToHeadings(text), env),
         miniSearch: {
           searchOptions: {
             // A guide answers more questions than a signature does.

@@ -1,3 +1,4 @@
+import axe from 'axe-core';
 import type { Page } from 'playwright-core';
 import type { Context, Experiment } from '../../../scripts/experiment.ts';
 import { BUILT, buildSite, serveSite } from '../../../scripts/site/build.ts';
@@ -6,12 +7,28 @@ import { DESKTOP, openBrowser } from './console/browser.ts';
 
 const PHONE = { width: 390, height: 844 };
 const VIEWED = [
+  'systems',
   'start/postgres',
   'guides/why-fencing',
   'reference/commands',
   'benchmarks',
   'examples/seats/index',
 ];
+
+/** Terms that people search for, and the page that has to be among the first three results. */
+const SEARCHES = {
+  Byzantine: '/guides/witnesses',
+  Merkle: '/guides/witnesses',
+  CRDT: '/guides/offline',
+  Raft: '/systems',
+  Paxos: '/systems',
+  consensus: '/production/three-machines',
+  quorum: '/production/three-machines',
+  'split brain': '/production/three-machines',
+  MANET: '/systems',
+  debounce: '/guides/delays-and-ordering',
+  'threshold signatures': '/guides/threshold-signatures',
+};
 
 interface Visit extends Context {
   readonly page: Page;
@@ -20,7 +37,7 @@ interface Visit extends Context {
 }
 
 export const experiment: Experiment = {
-  about: 'the site has no dead link, and its search, late write and simulator work in Chromium',
+  about: 'the site is accessible and has no dead links, and its search and demos work in Chromium',
   needs: { chromium: 'chromium' },
   async run(context) {
     if (!context.options.built) await buildSite(context.log);
@@ -32,6 +49,7 @@ export const experiment: Experiment = {
     const works = {
       'late write': await playLateWrite(visit),
       'search and reference': await search(visit),
+      'textbook terms': await searchForTerms(visit),
       simulator: await runSimulator(visit),
     };
     for (const route of VIEWED) {
@@ -45,13 +63,18 @@ export const experiment: Experiment = {
     await visit.page.evaluate(
       `fetch('${visit.origin.replace('127.0.0.1', 'localhost')}', { mode: 'no-cors' }).catch(() => {})`,
     );
+    await visit.page.evaluate(`document.querySelector('main').append(new Image(9, 9))`);
     const control = {
+      'accessibility violations': (await findViolations(visit.page)).length,
       'dead links': findDeadLinks(planted).length - dead.length,
       'requests to other origins': visit.faults.filter((fault) =>
         fault.startsWith('another origin'),
       ).length,
     };
-    const broke = control['dead links'] === 2 && control['requests to other origins'] === 1;
+    const broke =
+      control['accessibility violations'] === 1 &&
+      control['dead links'] === 2 &&
+      control['requests to other origins'] === 1;
     const pages = [...files.keys()].filter((path) => path.endsWith('.html')).length;
     return {
       ok: broke && dead.length + faults.length === 0 && Object.values(works).every(Boolean),
@@ -103,7 +126,7 @@ async function search(visit: Visit): Promise<boolean> {
   const { page } = visit;
   for (const [words, route] of [
     ['redlock', '/from/redlock'],
-    ['idleTimeout', '/reference/api/guard-postgres'],
+    ['idleTimeout', '/reference/api/postgres'],
   ] as const) {
     await page.getByRole('button', { name: 'Search' }).click();
     await page.locator('#localsearch-input').fill(words);
@@ -112,6 +135,24 @@ async function search(visit: Visit): Promise<boolean> {
   }
   await inspectLayout(visit, 'api');
   return await page.getByRole('row', { name: /^idleTimeout.*Default: the TTL/ }).isVisible();
+}
+
+async function searchForTerms({ page, faults }: Visit): Promise<boolean> {
+  const before = faults.length;
+  for (const [term, route] of Object.entries(SEARCHES)) {
+    await page.getByRole('button', { name: 'Search' }).click();
+    await page.locator('#localsearch-input').fill(term);
+    // The box starts out with the previous search's results, so wait until this term is highlighted.
+    const highlight = page.locator('mark', { hasText: term.split(' ')[0]! });
+    await page.locator('a.result', { has: highlight }).first().waitFor();
+    const results = (await page.locator('a.result').all()).slice(0, 3);
+    const links = await Promise.all(results.map((result) => result.getAttribute('href')));
+    if (!links.some((link) => link?.startsWith(`${route}.html`))) {
+      faults.push(`"${term}" finds ${links.join(', ')} instead of ${route}`);
+    }
+    await page.keyboard.press('Escape');
+  }
+  return faults.length === before;
 }
 
 async function runSimulator({ page }: Visit): Promise<boolean> {
@@ -128,12 +169,26 @@ async function inspectLayout({ page, options, faults }: Visit, name: string): Pr
     if (await page.evaluate('document.documentElement.scrollWidth > innerWidth')) {
       faults.push(`${name} is wider than ${size.width} pixels`);
     }
-    if (!options.screenshots) continue;
     for (const colorScheme of ['dark', 'light'] as const) {
       await page.emulateMedia({ colorScheme });
+      for (const violation of await findViolations(page)) {
+        faults.push(`${name}, ${size.width} pixels, ${colorScheme}: ${violation}`);
+      }
+      if (!options.screenshots) continue;
       await page.evaluate('scrollTo(0, 0)');
       const path = `${options.screenshots}/${name}-${size.width}-${colorScheme}.png`;
       await page.screenshot({ path, fullPage: true, clip: { x: 0, y: 0, ...size, height: 2_000 } });
     }
   }
+}
+
+/** Returns the serious and critical accessibility violations that axe-core finds. */
+async function findViolations(page: Page): Promise<string[]> {
+  await page.evaluate(axe.source);
+  const violations = await page.evaluate<axe.Result[]>(
+    `axe.run({ resultTypes: ['violations'], preload: false }).then((all) => all.violations)`,
+  );
+  return violations
+    .filter(({ impact }) => impact === 'serious' || impact === 'critical')
+    .map(({ id, nodes }) => `${id} ${nodes[0]?.html}`);
 }
