@@ -13,6 +13,17 @@ const PROPERTY_ROW = /^\| <a id="([\w-]+)"><\/a> (.+?) \|/gm;
  */
 const propertiesToHeadings = (text) => text.replace(PROPERTY_ROW, '\n###### $2 {:#$1:}\n\n');
 
+/**
+ * The default theme nests the caret's button inside each sidebar heading's button, which screen
+ * readers can't present. The heading already toggles its section, so the caret is just decoration.
+ */
+const decorativeCarets = {
+  name: 'decorative-carets',
+  enforce: 'pre',
+  transform: (code, id) =>
+    id.endsWith('/VPSidebarItem.vue') ? code.replace(/class="caret"[^>]*/, 'class="caret"') : null,
+};
+
 const isBelow = ({ items }, folder) => items[0].link.startsWith(folder);
 const openSections = (folder) =>
   sections
@@ -30,7 +41,10 @@ export default defineConfig({
   // `scripts/site/dead-links.ts` checks them, with their anchors.
   ignoreDeadLinks: true,
   head: [['link', { rel: 'icon', href: '/icon.svg' }]],
-  vite: { build: { chunkSizeWarningLimit: 2_000, reportCompressedSize: false } },
+  vite: {
+    plugins: [decorativeCarets],
+    build: { chunkSizeWarningLimit: 2_000, reportCompressedSize: false },
+  },
   markdown: {
     anchor: { slugify: toSlug },
     // Braces in the text, as in "orders/{name}", are no attributes.
