@@ -7,8 +7,9 @@ import { guardedService } from 'holdfast/guard/http';
 const { LEDGER_URL = 'http://127.0.0.1:8080', POLICY = 'trial/witnesses.policy' } = process.env;
 
 // Each process has a private backend that always grants the lock, just as a Byzantine one might.
-// Only the witnesses keep two processes from holding the lock at once.
-await using locks = await connect('memory:');
+// Only the witnesses keep two processes from holding the lock at once. A certificate lasts one
+// TTL, so leave time for the slow BLS checks on a busy machine.
+await using locks = await connect('memory:', { ttl: '30s' });
 const witnesses = await openWitnesses(POLICY, { key: 'trial/alice.key' });
 const ledger = await guardedService(LEDGER_URL, { locks, witnesses });
 
