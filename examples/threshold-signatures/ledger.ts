@@ -7,7 +7,7 @@ import { Hono } from 'hono';
 
 const port = Number(process.env.PORT ?? 8080);
 
-// The policy has the public threshold key. The service needs no secret and never calls a witness.
+// The policy has the public threshold key. The service has no secrets and never calls a witness.
 const witnesses = await openWitnesses('trial/witnesses.policy');
 const guard = await guardHttp('./marks', { witnesses, origin: `http://127.0.0.1:${port}` });
 
