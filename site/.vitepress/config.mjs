@@ -5,6 +5,24 @@ import { toSlug } from '../../scripts/markdown.ts';
 import sections from '../.cache/pages/sidebar.json';
 
 const NOT_SEARCHED = /^(adr|files|project)\//;
+const PROPERTY_ROW = /^\| <a id="([\w-]+)"><\/a> (.+?) \|/gm;
+
+/**
+ * The search box shows only 16 results, and pages that merely mention an option would push out the
+ * API page that defines it. Indexing each property as a heading ranks it higher, and links to its row.
+ */
+const propertiesToHeadings = (text) => text.replace(PROPERTY_ROW, '\n###### $2 {:#$1:}\n\n');
+
+/**
+ * The default theme nests the caret's button inside each sidebar heading's button, which screen
+ * readers can't present. The heading already toggles its section, so the caret is just decoration.
+ */
+const decorativeCarets = {
+  name: 'decorative-carets',
+  enforce: 'pre',
+  transform: (code, id) =>
+    id.endsWith('/VPSidebarItem.vue') ? code.replace(/class="caret"[^>]*/, 'class="caret"') : null,
+};
 
 const isBelow = ({ items }, folder) => items[0].link.startsWith(folder);
 const openSections = (folder) =>
@@ -23,7 +41,10 @@ export default defineConfig({
   // `scripts/site/dead-links.ts` checks them, with their anchors.
   ignoreDeadLinks: true,
   head: [['link', { rel: 'icon', href: '/icon.svg' }]],
-  vite: { build: { chunkSizeWarningLimit: 2_000, reportCompressedSize: false } },
+  vite: {
+    plugins: [decorativeCarets],
+    build: { chunkSizeWarningLimit: 2_000, reportCompressedSize: false },
+  },
   markdown: {
     anchor: { slugify: toSlug },
     // Braces in the text, as in "orders/{name}", are no attributes.
@@ -48,6 +69,7 @@ export default defineConfig({
         link: '/guides/database',
         activeMatch: '^/(start|guides|from|production)/',
       },
+      { text: 'Systems', link: '/systems' },
       { text: 'Examples', link: '/examples/', activeMatch: '^/examples/' },
       { text: 'Reference', link: '/reference/api/', activeMatch: '^/reference/' },
       { text: 'Simulator', link: '/simulator/', target: '_self' },
@@ -66,7 +88,9 @@ export default defineConfig({
       provider: 'local',
       options: {
         _render: (text, env, markdown) =>
-          NOT_SEARCHED.test(env.relativePath) ? '' : markdown.render(text, env),
+          NOT_SEARCHED.test(env.relativePath)
+            ? ''
+            : markdown.render(propertiesToHeadings(text), env),
         miniSearch: {
           searchOptions: {
             // A guide answers more questions than a signature does.
