@@ -3,6 +3,7 @@
  * responses, results and whole errors. No call needs a backend.
  */
 import type { Duration } from './duration.ts';
+import type { JobBrowser } from './job-browser.ts';
 
 /** `get` stops counting a key's waiting jobs here, so that a long queue doesn't slow it down. */
 export const WAITING_FOR_KEY_MAX = 1_000;
@@ -299,4 +300,6 @@ export interface JobOperations {
   readonly jobs: Jobs;
   readonly effects: Effects;
   readonly schedules: DatabaseSchedules;
+  /** The reads behind the console's job pages. @internal */
+  readonly jobBrowser: JobBrowser;
 }

@@ -47,7 +47,11 @@ export async function requireJob(
 ): Promise<JobDetails> {
   const job = await jobs.get(name, id, limits);
   if (job) return job;
-  throw new HoldfastError('not-found', `this namespace has no job "${name}" "${id}"`);
+  throw missingJob({ name, id });
+}
+
+export function missingJob({ name, id }: JobId): HoldfastError {
+  return new HoldfastError('not-found', `this namespace has no job "${name}" "${id}"`);
 }
 
 /** Errors: `not-found`. */

@@ -86,10 +86,11 @@ export class JobCollection {
     return documents.map((document) => toRow(document, columns));
   }
 
-  async #count({ where, groupBy }: Of<'count'>): Promise<AnyRow[]> {
+  async #count({ where, groupBy, limit }: Of<'count'>): Promise<AnyRow[]> {
     const _id = toFields(groupBy, (column) => ({ $ifNull: [`$${toField(column)}`, null] }));
     const pipeline = [
       { $match: this.#toFilter({ where }) },
+      ...(limit ? [{ $limit: limit }] : []),
       { $group: { _id, count: { $sum: 1 } } },
     ];
     const groups = await this.#collection.aggregate(pipeline, this.#readOptions).toArray();

@@ -121,7 +121,7 @@ async function countRows(query: Query, statement: Of<'count'>): Promise<AnyRow[]
   const sql = new TableSql(SYNTAX, statement.table);
   const rows = await select(query, {
     columns: { ...toExpressions(statement.groupBy), count: 'count(*)' },
-    from: `${sourceSql(statement)} ${sql.filter(statement)} group by ${sql.names(statement.groupBy)}`,
+    from: sql.groups(statement, sourceSql(statement)),
   });
   return rows.map((row) => parseRow(row, sql.types));
 }

@@ -85,7 +85,7 @@ function runOnTable(
       const { groupBy } = statement;
       return read(
         [...groupBy, 'count'],
-        `select ${groupBy}, count(*) from ${source(statement)} ${sql.filter(statement)} group by ${groupBy}`,
+        `select ${groupBy}, count(*) from ${sql.groups(statement, source(statement))}`,
       );
     }
     case 'insert': {

@@ -66,6 +66,14 @@ export class TableSql {
     return selects.join(' union all ');
   }
 
+  /** The part of a count that follows `from`. */
+  groups(statement: Extract<Statement, { kind: 'count' }>, source: string): string {
+    const columns = this.names(statement.groupBy);
+    const rows = `${source} ${this.filter(statement)}`;
+    const counted = statement.limit ? `(select ${columns} from ${rows}) as counted` : rows;
+    return `${counted} group by ${columns}`;
+  }
+
   /** `where … order by … limit …` */
   filter(selection: Selection): string {
     const { where, orderBy, isDescending, after, limit } = selection;

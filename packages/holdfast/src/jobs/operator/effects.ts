@@ -22,7 +22,7 @@ import { reportState } from './reports.ts';
 /** By then, `store` has failed or its caller has died, and no other caller may come. */
 const UNATTENDED_AFTER_MS = 60_000;
 const VALUES = ['payload', 'response', 'late_responses', 'result', 'error_detail'];
-const REPORT_COLUMNS = Object.keys(COLUMNS.effects).filter(
+export const EFFECT_REPORT_COLUMNS = Object.keys(COLUMNS.effects).filter(
   (name) => !VALUES.includes(name),
 ) as (keyof EffectRow)[];
 const WORDS: readonly unknown[] = ['call-again', 'abandon', 'reopen', 'acknowledge'];
@@ -34,7 +34,7 @@ export function operateEffects(tables: Tables): Effects {
       const { limit, after } = parsePage(options, ['time', 'string']);
       const where = { expires_at: null, namespace: tables.namespace };
       const page = select('effects', {
-        columns: REPORT_COLUMNS,
+        columns: EFFECT_REPORT_COLUMNS,
         where,
         orderBy: ['first_called_at', 'id'],
         after,
@@ -92,7 +92,7 @@ export function operateEffects(tables: Tables): Effects {
   };
 }
 
-function reportEffect(row: EffectRow, job: LinkedJob | undefined, nowMs: number): EffectReport {
+export function reportEffect(row: EffectRow, job: LinkedJob | undefined, nowMs: number): EffectReport {
   const { id, key, version, calls, holder } = row;
   return {
     id,

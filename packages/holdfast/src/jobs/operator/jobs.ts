@@ -25,7 +25,7 @@ import { BATCH_ROWS, type Tables } from '../store/tables.ts';
 import { decodeValue } from '../values.ts';
 import { readKeyStatus, requeueInOrder } from './ordering-keys.ts';
 import { readOverview } from './overview.ts';
-import { cutPage, PAGE_OPTIONS, parsePage } from './pages.ts';
+import { compareBytes, cutPage, PAGE_OPTIONS, parsePage } from './pages.ts';
 import { ALL_STATES, REPORT_COLUMNS, reportJob, reportState, whereStalled } from './reports.ts';
 
 type ListOptions = NonNullable<Parameters<Jobs['list']>[0]>;
@@ -143,7 +143,7 @@ async function cancelFailed(
   return total;
 }
 
-async function listJobs(tables: Tables, options: ListOptions): ReturnType<Jobs['list']> {
+export async function listJobs(tables: Tables, options: ListOptions): ReturnType<Jobs['list']> {
   const limits = parseLimits(options, {
     ...FILTER_OPTIONS,
     ...PAGE_OPTIONS,
@@ -188,7 +188,7 @@ async function listJobs(tables: Tables, options: ListOptions): ReturnType<Jobs['
   return { items: rows.map((row) => reportJob(row, tables.now())), next };
 }
 
-function toListWhere(tables: Tables, { name, parent, orderingKey }: ListOptions): Where<JobRow> {
+export function toListWhere(tables: Tables, { name, parent, orderingKey }: ListOptions): Where<JobRow> {
   if (orderingKey === undefined) return toWhere(tables, { name, parent });
   if (name === undefined)
     throw invalidArgument("an ordering key belongs to one job type, so pass the job's name too");
@@ -212,14 +212,13 @@ function findOrder(
   };
 }
 
-/** Compares strings as bytes, like the database, so that the next page starts where this one ends. */
 function compareJobs(a: ListedRow, b: ListedRow, sorting: Sorting): number {
   if (a.state !== b.state) return ALL_STATES.indexOf(a.state) - ALL_STATES.indexOf(b.state);
   const { orderBy, isDescending } = findOrder(a.state, sorting);
   const column = orderBy.find((one) => a[one] !== b[one]) ?? 'id';
   const order =
     column === 'name' || column === 'id'
-      ? Buffer.compare(Buffer.from(a[column]), Buffer.from(b[column]))
+      ? compareBytes(a[column], b[column])
       : a[column]! - b[column]!;
   return isDescending ? -order : order;
 }

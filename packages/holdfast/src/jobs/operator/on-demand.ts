@@ -29,6 +29,13 @@ export function createOperations(tables: Tables): JobOperations {
       resume: true,
       remove: true,
     }),
+    jobBrowser: loadOnDemand(async () => (await import('./browser/index.ts')).browseJobs(tables), {
+      list: true,
+      count: true,
+      search: true,
+      activity: true,
+      history: true,
+    }),
   };
 }
 

@@ -37,3 +37,8 @@ export function cutPage<Row>(
     next: last ? Buffer.from(toCursor(last).join('\0')).toString('base64url') : undefined,
   };
 }
+
+/** Compares strings as bytes, like the database, so that the next page starts where this one ends. */
+export function compareBytes(a: string, b: string): number {
+  return Buffer.compare(Buffer.from(a), Buffer.from(b));
+}

@@ -16,7 +16,7 @@ export const ENQUEUE_OPTIONS: OptionNames<EnqueueOptions> = {
   orderingKey: 'string',
 };
 
-const KEY_LENGTH_MAX = 512;
+export const KEY_LENGTH_MAX = 512;
 const DELAY_YEARS_MAX = 100;
 const DELAY_MS_MAX = DELAY_YEARS_MAX * 365.25 * 86_400_000;
 /** A flag is backdated so that it's already due for a worker whose estimate of the database's clock is a little behind. */

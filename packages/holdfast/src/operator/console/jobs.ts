@@ -1,6 +1,7 @@
 /** The requests of the console for jobs and effects. */
 import { readBody } from '../../base/read-body.ts';
 import { HoldfastError, invalidArgument } from '../../model/errors.ts';
+import type { JobSelection } from '../../model/job-browser.ts';
 import type {
   DatabaseWaitOptions,
   JobFilter,
@@ -10,6 +11,7 @@ import type {
 } from '../../model/jobs.ts';
 import {
   type JobRepair,
+  missingJob,
   parseResolution,
   repairFailed,
   repairJob,
@@ -36,18 +38,20 @@ const readEffect = withDatabase(({ database, id, limits }) => requireEffect(data
 export const JOB_READS: ReadRoutes<JobReads> = {
   jobs: withDatabase((call) => {
     const state = (call.query.get('state') || undefined) as JobState | undefined;
-    const orderingKey = call.query.get('orderingKey') || undefined;
-    return call.database.jobs.list({
-      ...parseFilter(call),
-      ...parsePage(call),
-      state,
-      orderingKey,
-    });
+    return call.database.jobBrowser.list({ ...parseSelection(call), ...parsePage(call), state });
   }),
-  async job(call) {
-    const { payload, checkpoint, result, errorDetail, ...report } = await readJob(call);
-    return report;
-  },
+  'job-counts': withDatabase((call) => call.database.jobBrowser.count(parseSelection(call))),
+  'job-search': withDatabase(({ database, query, limits }) =>
+    database.jobBrowser.search(query.get('search') ?? '', limits),
+  ),
+  'job-activity': withDatabase(({ database, name, limits }) =>
+    database.jobBrowser.activity({ ...limits, name: name || undefined }),
+  ),
+  job: withDatabase(async ({ database, name, id, limits }) => {
+    const job = await database.jobBrowser.history({ name, id }, limits);
+    if (job) return job;
+    throw missingJob({ name, id });
+  }),
   effects: withDatabase((call) => call.database.effects.list(parsePage(call))),
   async effect(call) {
     const { payload, responses, result, errorDetail, ...report } = await readEffect(call);
@@ -107,6 +111,11 @@ function repairAll(repair: 'retry' | 'cancel'): Route {
 function parseFilter({ name, query }: Call): JobFilter {
   const parent = { name: query.get('parentName') ?? '', id: query.get('parentId') ?? '' };
   return { name: name || undefined, parent: parent.name || parent.id ? parent : undefined };
+}
+
+function parseSelection(call: JobCall): JobSelection {
+  const orderingKey = call.query.get('orderingKey') || undefined;
+  return { ...parseFilter(call), ...call.limits, orderingKey };
 }
 
 function parsePage({ query, limits }: JobCall): PageOptions {

@@ -30,6 +30,9 @@ export async function readOverview(stores: Stores, hasQueues: boolean): Promise<
     nextInMs: Math.ceil(shared.untilMs - clock.now()),
     backend: locks && stores.backendName,
     database: jobs && toOverview(jobs),
+    connected: (['backend', 'database'] as const).filter(
+      (store) => (store === 'backend' ? locks : jobs) || gaps.some((gap) => gap.store === store),
+    ),
     troubles: Object.keys(ADVICE)
       .map((kind) => findings.filter((one) => one.kind === kind))
       .filter(({ length }) => length > 0)

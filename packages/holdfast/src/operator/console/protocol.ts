@@ -1,14 +1,16 @@
 /** What the console's page and its handler agree on. Responses are JSON. Arguments are in the query, except for the response of an effect. */
 
 import type { Queue } from '../../backend/contract.ts';
+import type { JobActivity, JobHistory, JobMatches, ListedJob } from '../../model/job-browser.ts';
 import type {
   EffectDetails,
   EffectReport,
+  JobCounts,
   JobDetails,
-  JobReport,
   JobsOverview,
   ReportPage,
 } from '../../model/jobs.ts';
+import type { Gap } from '../diagnosis/diagnose.ts';
 import type { Contention, Finding, Lasting, Observations } from '../diagnosis/findings.ts';
 import type { RunRow } from '../schedule-rows.ts';
 import type { ScheduleList } from '../schedules.ts';
@@ -47,6 +49,8 @@ export interface Overview {
   /** The name of the backend, and the overview of the database. Each is absent if that store was not read. */
   readonly backend: string | undefined;
   readonly database: JobsOverview | undefined;
+  /** The stores that the console is connected to, including any that can't be read right now. */
+  readonly connected: readonly Gap['store'][];
   readonly troubles: readonly Trouble[];
   readonly gaps: readonly string[];
   readonly held: number;
@@ -65,8 +69,14 @@ export interface Overview {
 /** A job is named by `name` and `id`, an effect by `id`. Lists take `after` and `limit`. */
 export interface JobReads {
   /** Filters: `name`, `state`, `orderingKey` (with `name`), and `parentName` with `parentId` for the items of a run. */
-  readonly jobs: ReportPage<JobReport>;
-  readonly job: JobReport & Pick<JobDetails, 'keyHolder' | 'waitingForKey'>;
+  readonly jobs: ReportPage<ListedJob>;
+  /** Takes the same filters as `jobs`, except for `state`. */
+  readonly 'job-counts': JobCounts;
+  /** Takes the search text as `search`. */
+  readonly 'job-search': JobMatches;
+  /** Covers all job types, unless the query has a `name`. */
+  readonly 'job-activity': JobActivity;
+  readonly job: JobHistory;
   readonly effects: ReportPage<EffectReport>;
   readonly effect: EffectReport;
   /** Only users that may act get payloads, responses, results, checkpoints and whole errors. */
