@@ -13,11 +13,12 @@ const TO = 'packages/console/dist';
 export async function buildConsole() {
   const error =
     (await bundle('main.tsx', 'console.js', 'esm')) ??
+    (await bundle('styles/index.css', 'console.css')) ??
     (await bundle('simulator/main.tsx', 'simulator/simulator.js', 'iife')) ??
     (await bundle('simulator/worker.ts', 'simulator/worker.js', 'iife')) ??
     (await bundle('simulator/simulator.css', 'simulator/simulator.css'));
   if (error !== undefined) return error;
-  for (const name of ['index.html', 'console.css', 'icon.svg', 'simulator/index.html']) {
+  for (const name of ['index.html', 'icon.svg', 'simulator/index.html']) {
     cpSync(join(FROM, name), join(TO, name));
   }
   cpSync(join(FROM, 'icon.svg'), join(TO, 'simulator', 'icon.svg'));

@@ -13,7 +13,7 @@ export function IfAllowed(props: {
   readonly kind: 'lock' | 'schedule' | 'job' | 'effect';
   readonly name: string;
   readonly children: ComponentChildren;
-}): JSX.Element {
+}): JSX.Element | null {
   const { kind, name } = props;
   const isAllowed = useSignal<boolean | undefined>(undefined);
   useEffect(() => {
@@ -24,8 +24,10 @@ export function IfAllowed(props: {
   }, [kind, name]);
   if (isAllowed.value) return <>{props.children}</>;
   const option = about.value?.isCommand ? '--allow-actions' : 'allowActions';
-  const rejection = `You may not change this ${kind}${isServer.value ? '' : `: that needs ${option}`}.`;
-  return <p class="faint">{isAllowed.value === false && rejection}</p>;
+  const rejection = isServer.value
+    ? `You don't have permission to change this ${kind}.`
+    : `This console is read-only. To ${kind === 'job' || kind === 'effect' ? 'see data and ' : ''}make changes, use ${option}.`;
+  return isAllowed.value === false ? <p class="faint">{rejection}</p> : null;
 }
 
 /** Returns the outcome of the last action as text, and the function that starts one. */
@@ -47,7 +49,7 @@ export async function repair(
   return ((await act(action, query, body)) as Outcome).text;
 }
 
-/** With a `warning`, the action needs a confirmation. That has another place, so that a double click cannot give it. */
+/** With a `warning`, the action needs a confirmation. Its button appears somewhere else, so a double click can't press it. */
 export function ActionButton(props: {
   readonly label: string;
   readonly action: JobAction | 'run';
@@ -71,11 +73,11 @@ export function ActionButton(props: {
       {isAsking.value && (
         <div class="tools confirmation" role="alert">
           {props.warning}
-          <button type="button" onClick={send}>
+          <button type="button" class="main-action" onClick={send}>
             Confirm
           </button>
           <button type="button" onClick={toggle}>
-            Leave it
+            Never mind
           </button>
         </div>
       )}

@@ -52,9 +52,9 @@ async function send(api: string, query: Query, init: RequestInit): Promise<Respo
     fetch(`?${search}`, { ...init, headers, redirect: 'manual' }),
   );
   if (response.type === 'opaqueredirect')
-    throw new HoldfastError('unauthenticated', 'load the page again to sign in');
+    throw new HoldfastError('unauthenticated', 'reload the page to sign in');
   if (response.ok) return response;
-  const { type = '', detail = `the answer has the status ${response.status}` } = await response
+  const { type = '', detail = `the response had status ${response.status}` } = await response
     .json()
     .catch(() => ({}));
   const code = type.replace('urn:holdfast:', '');

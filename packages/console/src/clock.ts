@@ -31,6 +31,16 @@ export function formatDuration(ms: number): string {
   return `${Math.round(ms / 86_400_000)} d`;
 }
 
+/** Like `formatDuration`, but with milliseconds for anything under a second. */
+export function formatElapsed(ms: number): string {
+  return ms < 1_000 ? `${Math.max(0, Math.round(ms))} ms` : formatDuration(ms);
+}
+
+export function formatDateTime(ms: number): string {
+  const format = { dateStyle: 'medium', timeStyle: 'medium', hourCycle: 'h23' } as const;
+  return new Date(ms).toLocaleString(undefined, format);
+}
+
 export function formatTime(ms: number): string {
-  return new Date(ms).toLocaleTimeString(undefined, { hour12: false });
+  return new Date(ms).toLocaleTimeString(undefined, { hourCycle: 'h23' });
 }

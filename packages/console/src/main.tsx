@@ -2,17 +2,19 @@
 import { computed, effect } from '@preact/signals';
 import { type JSX, render } from 'preact';
 import { useAction } from './actions.tsx';
-import { about, act, actionCount, isServer, namespace, read } from './api.ts';
+import { about, act, actionCount, isServer, read } from './api.ts';
 import { startClock, visible } from './clock.ts';
+import { Header } from './header.tsx';
 import { pollLeases } from './leases.ts';
-import { linkTo, route, setPrefix } from './navigation.ts';
+import { route } from './navigation.ts';
+import { currentPage } from './pages.ts';
 import { formatRoute, type Page } from './route.ts';
-import { login, loginRequired, signOut } from './session.ts';
-import { failure, isLive, pollSurvey, resetSurvey, survey } from './survey.ts';
+import { login, loginRequired } from './session.ts';
+import { failure, pollSurvey, resetSurvey, survey } from './survey.ts';
 import { ChangesPage } from './views/changes.tsx';
 import { Distributions } from './views/distributions.tsx';
 import { Effects } from './views/effects.tsx';
-import { Jobs } from './views/jobs.tsx';
+import { Jobs } from './views/jobs/index.tsx';
 import { Keys } from './views/keys.tsx';
 import { Leases } from './views/leases.tsx';
 import { Locks } from './views/locks.tsx';
@@ -22,20 +24,7 @@ import { Rejections } from './views/rejections.tsx';
 import { Schedules } from './views/schedules.tsx';
 import { Server } from './views/server.tsx';
 import { SignIn } from './views/sign-in.tsx';
-
-const TITLES: Partial<Record<Page, string>> = {
-  overview: 'Overview',
-  locks: 'Locks',
-  distributions: 'Distributions',
-  schedules: 'Schedules',
-  jobs: 'Jobs',
-  effects: 'Effects',
-  rejections: 'Rejected writes',
-  leases: 'Leases',
-  keys: 'Keys',
-  changes: 'Changes',
-  server: 'Server',
-};
+import { trackWidth } from './width.ts';
 
 const VIEWS: Readonly<Record<Page, () => JSX.Element>> = {
   overview: Overview,
@@ -52,77 +41,19 @@ const VIEWS: Readonly<Record<Page, () => JSX.Element>> = {
   server: Server,
 };
 
-const SERVER_PAGES: readonly string[] = ['leases', 'keys', 'changes', 'server'] satisfies Page[];
-/** A server does not know the databases of its clients. */
-const DATABASE_PAGES: readonly string[] = ['jobs', 'effects'] satisfies Page[];
-
-const BACKEND_PAGES: readonly string[] = [
-  'locks',
-  'queue',
-  'distributions',
-  'rejections',
-] satisfies Page[];
-/** Without a backend, an empty list of locks would say nothing about the application. */
-const lacksBackend = computed(() => survey.value !== undefined && !survey.value.backend);
-
-function isAvailable(page: string): boolean {
-  if (lacksBackend.value && BACKEND_PAGES.includes(page)) return false;
-  return !(isServer.value ? DATABASE_PAGES : SERVER_PAGES).includes(page);
-}
-
 function Frame(): JSX.Element {
-  const { page } = route.value;
-  const { count, user } = login.value;
-  const View = isAvailable(page) ? VIEWS[page] : Overview;
-  const current = page === 'queue' ? 'locks' : page;
+  const View = VIEWS[currentPage.value];
+  // The query isn't part of the key, so that switching tabs doesn't reload the rest of the page.
+  const place = formatRoute({ ...route.value, query: undefined });
   return (
-    <>
-      <header>
-        <a class="brand" href={linkTo('overview')}>
-          <img src="?asset=icon.svg" alt="" /> Holdfast
-        </a>
-        <nav>
-          {Object.entries(TITLES)
-            .filter(([name]) => isAvailable(name))
-            .map(([name, title]) => (
-              <a
-                key={name}
-                href={linkTo(name as Page)}
-                aria-current={name === current ? 'page' : undefined}
-              >
-                {title}
-              </a>
-            ))}
-          {about.value?.hasSimulator && <a href="simulator/">Simulator</a>}
-        </nav>
-        <span class="backend faint">
-          {about.value?.label ?? survey.value?.database?.store ?? survey.value?.backend}
-          {!isServer.value && namespace.value && `, ${namespace.value}`}
-        </span>
-        {isServer.value && (
-          <label class="below">
-            namespace
-            <input
-              key={below}
-              defaultValue={below}
-              placeholder="none"
-              onChange={({ currentTarget }) => setPrefix(currentTarget.value)}
-            />
-          </label>
-        )}
-        <ConnectionStatus />
-        {user !== '' && (
-          <button type="button" onClick={signOut} aria-label={`sign out ${user}`}>
-            {user} ✕
-          </button>
-        )}
-      </header>
+    <div class="console" ref={trackWidth}>
+      <Header />
       <DemoButtons />
-      <main key={`${formatRoute(route.value)} ${count}`}>
+      <main key={`${place} ${login.value.count}`}>
         <Notices />
         {loginRequired.value ? <SignIn /> : about.value && <View />}
       </main>
-    </>
+    </div>
   );
 }
 
@@ -150,18 +81,19 @@ async function pressDemoButton(name: string): Promise<string> {
   }
 }
 
-/** Says what the pages cannot know. A server refuses a range that exceeds the rights of its user. */
+/** Says what couldn't be read. A server rejects a key range that goes beyond its user's permissions. */
 function Notices(): JSX.Element | null {
   const [error, gaps = []] = [failure.value, survey.value?.gaps];
   if (loginRequired.value) return null;
   if (error?.code === 'permission-denied' && isServer.value)
     return (
       <p role="alert">
-        You may not read every key here. Enter a namespace that you may read at the top.
+        You don't have permission to read every key. At the top, enter a namespace that you can
+        read.
       </p>
     );
-  if (error) return <p role="alert">The state cannot be read: {error.message}</p>;
-  return gaps.length > 0 ? <p class="notice">Incomplete: {gaps.join('; ')}.</p> : null;
+  if (error) return <p role="alert">Couldn't read the current state: {error.message}</p>;
+  return gaps.length > 0 ? <p class="notice">This view is incomplete: {gaps.join('; ')}.</p> : null;
 }
 
 /** What the survey depends on. It is not read again when only the page changes. */
@@ -171,12 +103,6 @@ const needsQueues = computed(() =>
   ['locks', 'queue', 'distributions', 'leases'].includes(route.value.page),
 );
 
-/** Says whether the page shows the current state. */
-function ConnectionStatus(): JSX.Element {
-  const state = failure.value ? 'failed' : isLive.value ? 'live' : 'reading';
-  return <output class={`connection ${state}`}>{failure.value ? 'not live' : state}</output>;
-}
-
 /** `/` moves the focus to the search field, and Escape leaves a field without applying it. */
 function onKey(event: KeyboardEvent): void {
   const typing = event.target instanceof HTMLInputElement ? event.target : undefined;
@@ -185,7 +111,7 @@ function onKey(event: KeyboardEvent): void {
     typing.value = typing.defaultValue;
     typing.blur();
   }
-  if (event.key !== '/' || typing) return;
+  if (event.key !== '/' || typing || event.target instanceof HTMLTextAreaElement) return;
   event.preventDefault();
   document.querySelector<HTMLInputElement>('input[type=search]')?.focus();
 }

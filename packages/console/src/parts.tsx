@@ -11,6 +11,7 @@ import { formatDuration, formatTime, now } from './clock.ts';
 import { type LeaseTime, useLease } from './leases.ts';
 import { usePolling } from './polling.ts';
 import { formatKey } from './value.ts';
+import { isNarrow } from './width.ts';
 
 export function TtlBar({ lease }: { readonly lease: LeaseId }): JSX.Element {
   return <TimeLeft left={useLease(lease)} />;
@@ -45,19 +46,33 @@ function TimeLeft({ left }: { readonly left: Omit<LeaseTime, 'atMs'> | undefined
   const share = Math.max(0, Math.min(1, left.remainingMs / left.grantedMs));
   const state = share === 0 ? 'over' : share < 1 / 3 ? 'late' : 'well';
   return (
-    <span class={`ttl ${state}`} title="until the lease ends, unless it is renewed">
+    <span class={`ttl ${state}`} title="Time until the lease expires, unless it's renewed">
       <span class="ttl-left" style={{ width: `${share * 100}%` }} />
       <span class="ttl-text">{formatDuration(left.remainingMs)}</span>
     </span>
   );
 }
 
-const GOOD = ['completed', 'running'];
-const BAD = ['late', 'failed', 'in-doubt', 'stalled'];
+const TONES: Readonly<Record<string, string>> = {
+  completed: 'good',
+  running: 'active',
+  calling: 'active',
+  'in-doubt': 'warning',
+  'late-response': 'warning',
+  stalled: 'warning',
+  paused: 'warning',
+  late: 'bad',
+  failed: 'bad',
+};
 
-/** The state of a schedule, a run or a job. */
+/** Turns `in-doubt` into `In doubt`. */
+export function labelState(state: string): string {
+  return state[0]!.toUpperCase() + state.slice(1).replace('-', ' ');
+}
+
+/** A badge with the state of a job, an effect, a schedule, or a run. */
 export function State({ of }: { readonly of: string }): JSX.Element {
-  return <span class={GOOD.includes(of) ? 'done' : BAD.includes(of) ? 'rejected' : ''}>{of}</span>;
+  return <span class={`badge ${TONES[of] ?? ''}`}>{labelState(of)}</span>;
 }
 
 /** `in 3 h`, `5 min ago`. */
@@ -69,7 +84,7 @@ export function Moment({ ms }: { readonly ms: number | undefined }): JSX.Element
 }
 
 export function Ago({ ms }: { readonly ms: number | undefined }): JSX.Element {
-  if (ms === undefined) return <span class="faint">not known</span>;
+  if (ms === undefined) return <span class="faint">unknown</span>;
   return <span title={formatTime(ms)}>{formatDuration(now.value - ms)}</span>;
 }
 
@@ -85,7 +100,7 @@ export function HeldFor({
   readonly atMs: number;
 }): JSX.Element {
   const fromMs = lockRequest.heldSinceMs ?? lockRequest.sinceMs;
-  if (fromMs === undefined) return <span class="faint">not known</span>;
+  if (fromMs === undefined) return <span class="faint">unknown</span>;
   return (
     <span title={formatTime(fromMs)}>
       {lockRequest.heldSinceMs === undefined && '≤ '}
@@ -97,18 +112,18 @@ export function HeldFor({
 /** A shell command with a button that copies it. */
 export function Command({ text }: { readonly text: string }): JSX.Element {
   const code = useRef<HTMLElement>(null);
-  const label = useSignal('copy');
+  const label = useSignal('Copy');
   const copy = async (): Promise<void> => {
     try {
       await navigator.clipboard.writeText(text);
-      label.value = 'copied';
+      label.value = 'Copied';
     } catch {
       // Browsers allow the clipboard only on pages from HTTPS or localhost. Select the text instead.
       getSelection()?.selectAllChildren(code.current!);
-      label.value = 'now Ctrl-C';
+      label.value = 'Press Ctrl-C';
     }
     setTimeout(() => {
-      label.value = 'copy';
+      label.value = 'Copy';
     }, 2_000);
   };
   return (
@@ -155,7 +170,6 @@ export function asKey(key: string): string[] {
 /** The search field, which `/` focuses. */
 export function Search(props: {
   readonly label: string;
-  readonly hint: string;
   readonly value?: string;
   readonly onSearch: (sought: string) => void;
 }): JSX.Element {
@@ -163,7 +177,7 @@ export function Search(props: {
     <input
       type="search"
       defaultValue={props.value ?? ''}
-      placeholder={`${props.hint}   /`}
+      placeholder={props.label}
       aria-label={props.label}
       onInput={({ currentTarget }) => props.onSearch(currentTarget.value)}
     />
@@ -183,7 +197,7 @@ export function OwnKeysSwitch(): JSX.Element {
   };
   return (
     <label>
-      <input type="checkbox" checked={showsOwnKeys.value} onChange={toggle} /> show internal keys
+      <input type="checkbox" checked={showsOwnKeys.value} onChange={toggle} /> Show internal keys
     </label>
   );
 }
@@ -196,14 +210,8 @@ export interface Column<T> {
   readonly isWide?: boolean;
 }
 
-const narrowScreen = matchMedia('(max-width: 55rem)');
-const isNarrow = signal(narrowScreen.matches);
-narrowScreen.addEventListener('change', () => {
-  isNarrow.value = narrowScreen.matches;
-});
-
 /** As in the style sheet. On a narrow screen the first column has two lines of its own. */
-const ROW_HEIGHT = { wide: 34, narrow: 68 };
+const ROW_HEIGHT = { wide: 38, narrow: 68 };
 /** Rows drawn above and below the visible ones, so that scrolling shows no gap. */
 const EXTRA_ROWS = 6;
 
@@ -243,7 +251,7 @@ export function Table<T>(props: {
     .join(' ');
   return (
     <div class={props.wraps ? 'table wraps' : 'table'}>
-      <div class="row head" style={{ gridTemplateColumns: template }}>
+      <div class="row head" hidden={rows.length === 0} style={{ gridTemplateColumns: template }}>
         {columns.map(({ title }) => (
           <span key={title}>{title}</span>
         ))}
@@ -251,7 +259,7 @@ export function Table<T>(props: {
       <div
         class="rows"
         ref={frame}
-        tabIndex={open ? undefined : 0}
+        tabIndex={open || props.wraps ? undefined : 0}
         onScroll={(event) => {
           top.value = event.currentTarget.scrollTop;
         }}

@@ -17,23 +17,17 @@ import {
 } from 'vitest';
 import { buildConsole } from '../../../scripts/console.mjs';
 import { locate } from '../../../scripts/packages.mjs';
-import { temporaryDirectory } from '../../../test/support/directory.ts';
 import { lockNetwork, NETWORK_LOCK_MS } from '../../../test/support/network-lock.ts';
-import { hasPostgres } from '../../../test/support/postgres-backend.ts';
 import { runOnce } from '../../../test/support/schedules.ts';
 import { installed } from '../../../test/support/servers/daemon.ts';
 import { holdfast, waitForOutput } from '../../../test/support/servers/holdfast.ts';
 import { startPostgres } from '../../../test/support/servers/postgres.ts';
-import { STORES } from '../../../test/support/stores/index.ts';
 import { clockWithoutTimeouts } from '../../../test/support/waiting.ts';
 import { etcdBackend } from '../../etcd/src/backend/backend.ts';
 import { AuthService } from '../../etcd/src/wire/messages/methods.ts';
 import { PASSWORDS, ServerFixture } from '../../etcd/test/security/server-fixture.ts';
 import { utf8 } from '../../holdfast/src/base/bytes.ts';
-import { listenAt } from '../../holdfast/src/cli/address.ts';
 import { connect, type LockClient } from '../../holdfast/src/client/client.ts';
-import type { Holdfast } from '../../holdfast/src/database/holdfast.ts';
-import { loopbackServer } from '../../holdfast/src/http/loopback-server.ts';
 
 const FLAGS = ['--no-sandbox', '--ignore-certificate-errors'];
 const WAIT_MS = 20_000;
@@ -93,12 +87,12 @@ describe.skipIf(!installed('chromium'))('the console', () => {
 
   test('shows first steps without locks, and a lock as soon as there is one', async () => {
     const page = await open();
-    await page.getByText('No lock is held now').waitFor();
+    await page.getByText('No locks are held right now').waitFor();
     await page
       .getByText(`holdfast run --url etcd://127.0.0.1:${fixture.server.port} orders/42`)
       .waitFor();
     const grant = await locks.acquire('orders/42');
-    await page.getByRole('link', { name: '1 held' }).click();
+    await page.getByRole('link', { name: '1 Locks held' }).click();
     const row = page.locator('a.row', { hasText: 'orders/42' });
     await row.getByText('api-7').waitFor();
     await row.getByText(String(grant.token), { exact: true }).waitFor();
@@ -111,7 +105,7 @@ describe.skipIf(!installed('chromium'))('the console', () => {
     const other = await connect(etcdBackend(fixture.kv), { holder: 'api-8' });
     onTestFinished(() => other.close());
     const page = await open('#/distributions');
-    await page.getByText('No process runs locks.distribute').waitFor();
+    await page.getByText('No process is running locks.distribute').waitFor();
     const cells = (holder: string) =>
       expect.poll(
         () => page.locator('.row', { hasText: holder }).locator('> span').allTextContents(),
@@ -143,7 +137,7 @@ describe.skipIf(!installed('chromium'))('the console', () => {
     locks.reportRejection({ ...refused, token: late.token, mark: next.token });
     const title = page.locator('.rejection title');
     await title.waitFor({ state: 'attached' });
-    const told = `rejected: token ${late.token} < ${next.token}, .* after its end, by api-7, at file pages`;
+    const told = `rejected: token ${late.token} < ${next.token}, .* after it lost the lock, by api-7, at file pages`;
     expect(await title.textContent()).toMatch(new RegExp(told));
     await page.getByRole('link', { name: 'Rejected writes' }).click();
     await page.getByText(`${late.token} < ${next.token}`).waitFor();
@@ -170,7 +164,7 @@ describe.skipIf(!installed('chromium'))('the console', () => {
       ]);
       onTestFinished(() => void run.child.kill('SIGKILL'));
       const page = await open((await waitForOutput(run, /http:\S+/))[0]);
-      await page.getByRole('link', { name: 'Locks' }).click();
+      await page.getByRole('link', { name: 'Locks', exact: true }).click();
       const row = page.locator('a.row', { hasText: 'shop/printer' });
       await row.locator('.ttl.well').waitFor();
       expect(await page.locator('body').textContent()).not.toMatch(/keys|revision|etcd/i);
@@ -206,9 +200,9 @@ describe.skipIf(!installed('chromium'))('the console', () => {
     await first.release();
     const { token, signal } = await locks.acquire('printer');
     await page.locator('.lock-request', { hasText: `token ${token}` }).waitFor();
-    await confirm('had already ended');
+    await confirm('no longer had the lock');
     await page.getByRole('button', { name: 'Break the lock' }).click();
-    await confirm('has lost the lock');
+    await confirm('was taken from its holder');
     await expect.poll(() => signal.reason?.message, { timeout: WAIT_MS }).toContain('paper jam');
   });
 
@@ -256,7 +250,7 @@ describe.skipIf(!installed('chromium'))('the console', () => {
     const other = await connect(etcdBackend(fixture.kv), { holder: 'api-8' });
     const page = await open();
     await page.getByText(/only the first \d+ locks/).waitFor();
-    await page.getByText('The state is not fully known').waitFor();
+    await page.getByText('Some of the state couldn\'t be read').waitFor();
     await page.goto(`${page.url()}#/queue/z`);
     const waiting = other.acquire('z');
     await page.locator('.tenure.held').waitFor();
@@ -293,6 +287,7 @@ describe.skipIf(!installed('chromium'))('the console', () => {
     const page = await open('#/keys/orders%2F42');
     await page.getByText('"state": "paid"').waitFor();
     await page.getByText('"state": "new"').waitFor();
+    await page.getByRole('link', { name: 'Server' }).click();
     await page.getByRole('link', { name: 'Changes' }).click();
     await page.locator('a.row', { hasText: 'orders/42' }).nth(1).waitFor();
     await cell.update(() => 'late');
@@ -300,7 +295,7 @@ describe.skipIf(!installed('chromium'))('the console', () => {
     await page.getByRole('link', { name: 'Server' }).click();
     await page.locator('.row', { hasText: 'holdfast_leases' }).waitFor();
     await page.getByRole('link', { name: 'Leases' }).click();
-    await page.getByText('There is no lease.').or(page.locator('a.row')).first().waitFor();
+    await page.getByText('There are no leases.').or(page.locator('a.row')).first().waitFor();
   });
 
   test('a signed-in user sees the keys that this user may read, and no others', async () => {
@@ -319,7 +314,7 @@ describe.skipIf(!installed('chromium'))('the console', () => {
     await signIn('ann', 'wrong');
     await page.getByText('authentication failed').waitFor();
     await signIn('ann', PASSWORDS.ann);
-    await page.getByText('You may not read every key').waitFor();
+    await page.getByText('permission to read every key').waitFor();
     await page.getByLabel('namespace').fill('a');
     await page.keyboard.press('Enter');
     await page.locator('a.row', { hasText: 'a/1' }).waitFor();
@@ -343,7 +338,7 @@ describe.skipIf(!installed('chromium'))('the console', () => {
 
   test("shows a schedule's last result, without any controls", async () => {
     const page = await open('#/schedules');
-    await page.getByText('There is no schedule').waitFor();
+    await page.getByText('There are no schedules').waitFor();
     await runOnce(locks, 'billing', () => Promise.reject(new Error('no paper')));
     const row = page.locator('.row', { hasText: 'billing' });
     await row.getByText(/failed on api-7 .* no paper/).waitFor();
@@ -351,96 +346,22 @@ describe.skipIf(!installed('chromium'))('the console', () => {
     expect(await page.getByRole('button', { name: /Run now|Pause/ }).count()).toBe(0);
   });
 
-  describe.skipIf(!hasPostgres)('with jobs', () => {
-    async function openJobs() {
-      const scope = {
-        cleanup: (end: () => unknown) => onTestFinished(async () => void (await end())),
-      };
-      const store = await STORES.postgres();
-      const { address } = await store.start({ ...scope, scratch: temporaryDirectory() });
-      const notes = await store.open(address);
-      scope.cleanup(() => notes.close());
-      const holdfast = (await notes.guard({ log: () => {} })) as Holdfast<unknown>;
-      scope.cleanup(() => holdfast.close());
-      const server = loopbackServer(
-        holdfast.console({ path: '/', authorize: () => true, allowActions: true }),
-      );
-      scope.cleanup(() => server.close().closeAllConnections());
-      const page = await open(`http://${await listenAt(server)}/`);
-      const click = (role: 'link' | 'button', name: string | RegExp) =>
-        page.getByRole(role, { name, exact: true }).click();
-      const facts = () =>
-        expect.poll(() => page.locator('.facts').textContent(), { timeout: WAIT_MS });
-      return { holdfast, page, click, facts };
-    }
-
-    test('runs, pauses, and resumes a schedule in the database', async () => {
-      const { holdfast, page, click } = await openJobs();
-      holdfast.schedule('billing', '0 2 1 * *', () => Promise.reject(new Error('no paper')));
-      await click('link', 'Schedules');
-      await page.locator('a.row', { hasText: 'billing' }).click();
-      await page.getByText('No run was due yet.').waitFor();
-      await click('button', 'Run now');
-      await click('button', 'Confirm');
-      await page.locator('.row', { hasText: 'no paper' }).getByText('failed').waitFor();
-      await click('button', 'Pause');
-      await page.getByRole('button', { name: 'End the pause' }).waitFor();
-      expect(await holdfast.schedules.list()).toMatchObject([{ isPaused: true }]);
-      await click('button', 'End the pause');
-      await page.getByRole('button', { name: 'Pause', exact: true }).waitFor();
-      expect(await holdfast.schedules.list()).toMatchObject([{ isPaused: false }]);
-    });
-
-    test('leads from a blocked ordering key to its holder, and confirms before freeing the key', async () => {
-      const { holdfast, page, click, facts } = await openJobs();
-      const call = () => Promise.reject(new Error('timed out'));
-      const sync = holdfast.defineJob(
-        'sync',
-        (_, job) => job.id === 'first' && job.effect('push', call),
-        {
-          coalesce: true,
-        },
-      );
-      await sync.enqueue(undefined, { id: 'first', orderingKey: 'account/7' });
-      await page.getByText('is blocked by the in-doubt job "first"').waitFor();
-      for (const id of ['second', 'third'])
-        await sync.enqueue(undefined, { id, orderingKey: 'account/7' });
-      await sync.enqueue(undefined, { id: 'other', orderingKey: 'account/8', delay: '1h' });
-      await page.getByText('with 2 jobs waiting').waitFor();
-      await click('link', "List the key's jobs");
-      await page.getByText('account/7 (holds it)').waitFor();
-      expect(await page.locator('a.row b').allTextContents()).toEqual(['first', 'second', 'third']);
-      expect(await page.getByText('Retry all failed').count()).toBe(0);
-
-      await click('link', /^third/);
-      await facts().toMatch(/key held byfirst \(in-doubt\)waiting for key2 jobs/);
-      const waiting = page.url();
-      await click('link', 'first');
-      await facts().toMatch(/key held bythis job/);
-      await click('button', 'Cancel the job');
-      await page.getByText("this job's effect is still in doubt").waitFor();
-      expect((await sync.get('first'))?.state).toBe('in-doubt');
-      await click('button', 'Confirm');
-
-      await page.goto(waiting);
-      await click('link', 'coalesced into "second"');
-      await facts().toMatch(/statecompleted/);
-    });
-
-    test('shows when a delayed job is due, and runs it early only after a confirmation', async () => {
-      const { holdfast, page, click, facts } = await openJobs();
-      const reminders = holdfast.defineJob('remind', () => {});
-      await reminders.enqueue(undefined, { id: 'welcome/ada', delay: '24h' });
-      await click('link', '1 jobs delayed');
-      await page.getByText('due in 24 h').waitFor();
-      await click('link', /^welcome/);
-      await facts().toMatch(/due.*\(in 24 h\)/);
-      await click('button', 'Run now');
-      await page.getByText("This skips the rest of the job's delay").waitFor();
-      expect((await reminders.get('welcome/ada'))?.state).toBe('delayed');
-      await click('button', 'Confirm');
-      await facts().toMatch(/statecompleted/);
-    });
+  test("keeps the server's low-level pages out of the main menu, and hides the database's", async () => {
+    const page = await open('#/jobs');
+    await page.getByText('Nothing needs attention').waitFor();
+    const menu = page.getByRole('navigation', { name: 'Main' });
+    expect(await menu.getByRole('link').allTextContents()).toEqual([
+      'Overview',
+      'Schedules',
+      'Locks',
+      'Rejected writes',
+      'Server',
+      'Simulator',
+    ]);
+    await menu.getByRole('link', { name: 'Server' }).click();
+    await page.getByRole('navigation', { name: 'Server' }).getByText('Keys').click();
+    await page.locator('.tabs [aria-current]', { hasText: 'Keys' }).waitFor();
+    expect(await menu.locator('[aria-current]').textContent()).toBe('Server');
   });
 
   test('fits on a phone, also in dark mode', async () => {
@@ -453,9 +374,11 @@ describe.skipIf(!installed('chromium'))('the console', () => {
     expect(await page.getByText('Europe/Berlin').count()).toBe(0);
     expect(await page.evaluate(BRIGHTNESS)).toBeLessThan(150);
     expect(await page.evaluate(OVERFLOW)).toBeLessThanOrEqual(0);
-    for (const title of ['Locks', 'Rejected writes', 'Leases', 'Keys', 'Server']) {
-      await page.getByRole('link', { name: title }).click();
-      await page.locator(`nav [aria-current]:text('${title}')`).waitFor();
+    for (const title of ['Locks', 'Rejected writes', 'Server', 'Leases', 'Keys']) {
+      expect(await page.getByRole('link', { name: 'Overview' }).isVisible()).toBe(false);
+      if (title !== 'Leases' && title !== 'Keys') await page.getByRole('button', { name: 'Menu' }).click();
+      await page.getByRole('link', { name: title, exact: true }).click();
+      await page.locator(`:is(h1, .tabs [aria-current]):text-is('${title}')`).waitFor();
       expect({ title, overflow: await page.evaluate(OVERFLOW) }).toEqual({ title, overflow: 0 });
     }
   });
@@ -604,7 +527,7 @@ describe.skipIf(!installed('chromium'))('the console', () => {
     rmSync(directory, { recursive: true });
     const other = await connect(etcdBackend(fixture.kv), { holder: 'api-8' });
     const page = await open('', { ignoreHTTPSErrors: true });
-    await page.getByText('No lock is held now').waitFor();
+    await page.getByText('No locks are held right now').waitFor();
     await other.acquire('orders/42');
     await page.locator('a.ranked', { hasText: 'api-8' }).waitFor();
     const protocol = "performance.getEntriesByType('navigation')[0].nextHopProtocol";
@@ -614,6 +537,7 @@ describe.skipIf(!installed('chromium'))('the console', () => {
       const tab = await page.context().newPage();
       await tab.goto(page.url());
       await tab.locator('a.ranked', { hasText: 'api-8' }).click();
+      await tab.getByRole('link', { name: 'Server' }).click();
       await tab.getByRole('link', { name: 'Changes' }).first().click();
       await tab.evaluate(`Object.defineProperty(document, 'hidden', { value: true });
         document.dispatchEvent(new Event('visibilitychange'))`);

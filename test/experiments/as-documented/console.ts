@@ -4,11 +4,12 @@
  * - On each backend, a busy and healthy application shows no trouble. Then four troubles must each be named within 10 s.
  * - Five invoices fail, and a worker is killed during a payment. The console must name these two causes, and cut off no id
  *   or key. After repairs in the browser, each customer has paid once. The control reads only the backend, and misses both.
+ * - With a million jobs on PostgreSQL, each page should load within a second, and none may scan a whole table.
  * - In each framework, a read-only console gets every action in many forms, and must change nothing. The control gets
  *   the same requests with `allowActions`, and loses its lock.
  * - axe-core checks every view, wide and narrow, light and dark. `--screenshots FOLDER` saves them.
  *
- * `--only redis,jobs,views,next` selects parts. Next.js is kept in `.cache/console`.
+ * `--only redis,jobs,million,views,next` selects parts. Next.js is kept in `.cache/console`.
  */
 
 import { setTimeout as pause } from 'node:timers/promises';
@@ -31,11 +32,13 @@ import {
   startConsole,
 } from './console/browser.ts';
 import { FRAMEWORKS, LOGIN } from './console/frameworks.ts';
+import { listPages, startBusyShop, timePage } from './console/million.ts';
 import { EU, EXPECTED, startWorkload } from './console/workload.ts';
 
 const NAMED_MS_MAX = 10_000;
 /** Longer than it takes to find a deadlock or a hot lock. */
 const HEALTHY_MS = 7_000;
+const LOAD_MS_MAX = 1_000;
 const PHONE = { width: 390, height: 800 };
 /** Each with an element that shows that its data has come. */
 const VIEWS = {
@@ -67,18 +70,21 @@ interface Trial extends Context {
   readonly part: string;
   readonly control: Record<string, boolean>;
   check(what: string, value: number, isGood: boolean): void;
+  /** Like `check`, for a speed that depends on the machine. */
+  checkTarget(what: string, value: number, isGood: boolean): void;
 }
 
 const PARTS = [
   ...['directory', 'postgres', 'redis'].map((backend) => [backend, backend, findTroubles] as const),
   ['jobs', 'postgres', repairBilling] as const,
+  ['million', 'postgres', browseMillion] as const,
   ['views', 'server', checkViews] as const,
   ...Object.keys(FRAMEWORKS).map((name) => [name, 'directory', attackMounted] as const),
 ];
 
 export const experiment: Experiment = {
   about:
-    'the console names troubles within 10 s, repairs a billing run, is accessible, and can be read-only',
+    'the console names troubles within 10 s, repairs a billing run, handles a million jobs, is accessible, and can be read-only',
   needs: { chromium: 'chromium', initdb: 'postgresql', 'redis-server': 'redis-server' },
   async run(context) {
     const { only } = context.options;
@@ -88,23 +94,28 @@ export const experiment: Experiment = {
     const results: Record<string, number> = {};
     const control: Record<string, boolean> = {};
     let ok = true;
+    let meetsTargets = true;
     for (const [part, backend, work] of parts) {
       const check: Trial['check'] = (what, value, isGood) => {
         results[`${part}: ${what}`] = value;
         ok &&= isGood;
         if (!isGood) context.log(`FAILED ${part}: ${what}: ${value}`);
       };
+      const checkTarget: Trial['check'] = (what, value, isGood) => {
+        results[`${part}: ${what}`] = value;
+        meetsTargets &&= isGood;
+      };
       context.log(part);
       page
         .removeAllListeners('pageerror')
         .on('pageerror', ({ message }) => check(message, 1, false));
       await withBackend(context, backend, async ({ url }, inner) => {
-        await work({ ...inner, page, url, part, control, check });
+        await work({ ...inner, page, url, part, control, check, checkTarget });
         await page.goto('about:blank');
       });
     }
     const broke = Object.values(control).every(Boolean);
-    return { ok: ok && broke, results, control: { broke, ...control } };
+    return { ok: ok && broke, meetsTargets, results, control: { broke, ...control } };
   },
 };
 
@@ -171,7 +182,7 @@ async function repairBilling(trial: Trial): Promise<void> {
   await page.goto(address);
   await resolveInBrowser(page, holdfast.effects);
   billing.addAddresses();
-  await click(page, 'Schedules', /^billing/, 'Run now: resume the last run');
+  await click(page, 'Schedules', /^billing/, 'Resume the last run');
   await eventually(
     async () => (await holdfast.jobs.list({ limit: 1 })).items[0]?.state === 'completed',
     'the last invoice',
@@ -212,12 +223,12 @@ async function inspectIncident(trial: Trial): Promise<void> {
   await page.evaluate(axe.source);
   for (const [view, clicks, loaded] of [
     ['overview', [], 'Retry all'],
-    ['effect', ['Open the effect'], 'It has happened'],
-    ['effects', ['Effects'], /^id$/],
+    ['effect', ['Resolve the effect'], 'It went through'],
+    ['effects', ['Effects'], 'Idempotency key'],
     ['schedules', ['Schedules'], 'items: 5 failed, 1 in-doubt'],
     ['runs', [/^billing/], /^items: 5 failed/],
-    ['items', [/items: 5 failed/], 'waits for the effect'],
-    ['jobs', ['Jobs', 'invoice', 'Next page', 'Cancel all failed'], 'First page'],
+    ['items', [/items: 5 failed/], 'waiting for the effect'],
+    ['jobs', ['Overview', /^invoice/, 'Next page', 'Cancel all failed'], 'First page'],
     ['job', ['First page', /has no address/, 'Cancel the job'], 'To undo the cancellation'],
   ] as const) {
     await click(page, ...clicks);
@@ -226,28 +237,53 @@ async function inspectIncident(trial: Trial): Promise<void> {
     faults.push(...(await inspectView(trial, `jobs-${view}`)));
   }
   await click(page, 'Retry now');
-  await page.locator('.facts').getByText('failed').waitFor();
+  await page.locator('h1').getByText('Failed', { exact: true }).waitFor();
   for (const fault of faults) log(fault);
   check('serious findings of axe-core, and overflows', faults.length, faults.length === 0);
 }
 
 /** A colleague abandons and reopens the effect meanwhile, so the page must ask before it decides the new version. */
 async function resolveInBrowser(page: Page, effects: Effects): Promise<void> {
-  await click(page, 'Open the effect');
+  await click(page, 'Resolve the effect');
   await page.getByText(/worker-1 .* may only be paused/).waitFor();
-  await page.getByLabel('It has not happened').check();
-  await page.getByLabel('had ended before I asked').waitFor();
+  await page.getByLabel("It didn't go through").check();
+  await page.getByLabel('had already exited').waitFor();
   for (const resolution of ['abandon', 'reopen'] as const) {
     const { id, version } = (await effects.list()).items[0]!;
     await effects.resolve(id, resolution, { version });
   }
-  await page.getByText('The effect has changed').waitFor();
-  await page.locator('.facts').getByText('in-doubt', { exact: true }).waitFor();
-  await click(page, 'Decide on its present state');
-  await page.getByLabel('It has happened').check();
+  await page.getByText('This effect has changed').waitFor();
+  await page.locator('h1').getByText('In doubt', { exact: true }).waitFor();
+  await click(page, 'Review it again');
+  await page.getByLabel('It went through').check();
   await page.getByLabel('as JSON').fill(JSON.stringify(RECEIPT));
   await click(page, 'Resolve');
   await page.getByText('The response is saved').waitFor();
+}
+
+async function browseMillion(trial: Trial): Promise<void> {
+  const { page, url, check, checkTarget, log } = trial;
+  const shop = await startBusyShop(trial, url);
+  const address = await listen(trial, shop.holdfast.console({ ...MOUNT, allowActions: true }));
+  const jobs = await shop.countJobs();
+  check('jobs', jobs, jobs >= 1_000_000);
+  const scansBefore = await shop.countTableScans();
+  const faults: string[] = [];
+  for (const view of listPages()) {
+    const tookMs = await timePage(page, { ...view, address, stores: shop.holdfast.stores });
+    checkTarget(`${view.name} loaded after ms`, tookMs, tookMs <= LOAD_MS_MAX);
+    if (!view.isDistinct) continue;
+    await page.evaluate(axe.source);
+    faults.push(...(await inspectView(trial, `million-${view.name.replaceAll(' ', '-')}`)));
+  }
+  for (const fault of faults) log(fault);
+  check('serious findings of axe-core, and overflows', faults.length, faults.length === 0);
+  await page.goto('about:blank');
+  const scans = (await shop.countTableScans()) - scansBefore;
+  check('scans of the jobs or effects table', scans, scans === 0);
+  await shop.searchWithoutIndex();
+  trial.control['a search without an index is counted as a table scan'] =
+    (await shop.countTableScans()) > scansBefore + scans;
 }
 
 /** On a server, which has all views but those of jobs and effects. */
@@ -284,11 +320,21 @@ async function inspectView({ page, options }: Trial, view: string): Promise<stri
       await page.emulateMedia({ colorScheme });
       const name = `${size.width}-${colorScheme}-${view}`;
       faults.push(...(await findFaults(page)).map((fault) => `${name}: ${fault}`));
-      if (options.screenshots)
-        await page.screenshot({ path: `${options.screenshots}/${name}.png` });
+      if (options.screenshots) await saveScreenshot(page, `${options.screenshots}/${name}.png`);
     }
   }
   return faults;
+}
+
+/** The page scrolls inside its main element, so the window has to grow to show all of it. */
+async function saveScreenshot(page: Page, path: string): Promise<void> {
+  const size = page.viewportSize()!;
+  const hidden = await page
+    .locator('main')
+    .evaluate((main) => main.scrollHeight - main.clientHeight);
+  await page.setViewportSize({ ...size, height: size.height + Math.min(hidden, size.height * 2) });
+  await page.screenshot({ path });
+  await page.setViewportSize(size);
 }
 
 async function findFaults(page: Page): Promise<string[]> {
@@ -317,7 +363,7 @@ async function attackMounted(trial: Trial): Promise<void> {
   await page.context().addCookies([{ name: 'user', value: 'ann', url: origin }]);
   await page.goto(`${origin}/admin/locks`);
   await page.getByRole('link', { name: 'billing' }).click();
-  await page.getByText('You may not change this lock').waitFor();
+  await page.getByText('This console is read-only').waitFor();
   await page.locator('.tenure.held').waitFor();
   await sendEverything(`${origin}/admin/locks`, token);
   const isChanged = (await readState(locks)) !== before;

@@ -218,7 +218,7 @@ test.for(Object.keys(STORES) as StoreName[])(
     const doctor = await expectFindings(holdfast, ['effect-in-doubt', 'failed-job']);
     for (const [line, expected] of [
       ['doctor', /2 jobs of "invoice" have failed.*"billing".*no paper/],
-      ['jobs', /invoice +bob +in-doubt .*waits for the effect "charge.bob"/],
+      ['jobs', /invoice +bob +in-doubt .*waiting for the effect "charge.bob"/],
       ['effects', /charge.bob +in-doubt[\s\S]*ask the provider. It may never have got the key/],
       ['cron ls', /billing .*2 failed, 1 in-doubt/],
       ['cron history billing', /completed .*2 failed, 1 in-doubt/],
@@ -580,7 +580,8 @@ describe.skipIf(!installed(...postgresCommands))('on PostgreSQL', () => {
     }
     expect([ids.length, new Set(ids).size]).toEqual([100_000, 100_000]);
     const [next] = /--after=\S+/.exec((await run('jobs --limit 7')).out)!;
-    expect(JSON.parse((await run(`jobs --json ${next}`)).out).items[0].id).toBe(ids[7]);
+    // The command lists the oldest failed job first, and the console lists the newest first.
+    expect(JSON.parse((await run(`jobs --json ${next}`)).out).items[0].id).toBe(ids.at(-8));
     expect((await follow(doctor, '--failed')).out).toContain('100000');
   });
 
@@ -645,6 +646,9 @@ describe.skipIf(!installed(...postgresCommands))('on PostgreSQL', () => {
       'overview',
       'jobs',
       'effects',
+      'job-counts',
+      'job-activity',
+      'job-search&search=cy',
       'job&name=invoice&id=cy',
       'job&name=invoice&id=ada',
       'effect&id=charge/cy',

@@ -231,6 +231,11 @@ async function expectCheapRequests(scene: Scene, meter: Meter, readsMax: number)
     await run(options);
   await jobs.enqueue(undefined, { id: randomUUID(), orderingKey: 'new', delay: '1h' });
   expect(await jobs.cancel({ orderingKey: 'new' })).toBe(1);
+  for (const state of ['waiting', 'delayed', 'completed'] as const) {
+    const page = { name: JOB, state, limit: 5 };
+    const { next: after } = await worker.holdfast.jobBrowser.list(page);
+    await worker.holdfast.jobBrowser.list({ ...page, after });
+  }
   const snoozedId = await snoozed.promise;
   await worker.holdfast.close();
   // This frees the key for the next measurement.

@@ -3,6 +3,7 @@ import { rmSync } from 'node:fs';
 import { beforeAll, test } from 'vitest';
 import { freshDirectory } from '../../support/servers/daemon.ts';
 import { type DatabaseName, LACKS, type Server } from '../database/pair.ts';
+import { BROWSER_CASES } from './cases/browser.ts';
 import { COALESCING_CASES } from './cases/coalescing.ts';
 import { DELAY_CASES } from './cases/delays.ts';
 import { EFFECT_CASES } from './cases/effects.ts';
@@ -34,6 +35,7 @@ const CASES = [
   COALESCING_CASES,
   STALL_CASES,
   OPERATOR_KEY_CASES,
+  BROWSER_CASES,
   THROWN_VALUE_CASES,
 ].flat();
 

@@ -5,6 +5,7 @@ import { newJob } from '../../../packages/holdfast/src/jobs/job-rows.ts';
 import { COLUMNS, type JobRow } from '../../../packages/holdfast/src/jobs/store/schema.ts';
 import {
   count,
+  countUpTo,
   evict,
   hold,
   insert,
@@ -169,6 +170,13 @@ function testRows(): void {
       { name: JOB, stalls_at: 1, count: 1 },
       { name: JOB, stalls_at: null, count: 2 },
     ]);
+  });
+
+  test('stops counting at a limit', async () => {
+    await run(insert('jobs', [...'abc'].map((id) => job(id))));
+    const countTo = (limit: number) => run(countUpTo('jobs', { where: waiting(), groupBy: ['name'], limit }));
+    expect(await countTo(2)).toEqual([{ name: JOB, count: 2 }]);
+    expect(await countTo(4)).toEqual([{ name: JOB, count: 3 }]);
   });
 
   test('continues a page in both directions', async () => {

@@ -26,15 +26,15 @@ export function BreakLock({ name, holders }: Omit<Queue, 'waiters'>): JSX.Elemen
     offer([]);
     void start(async () =>
       (await act('break', query))
-        ? 'The holder has lost the lock.'
-        : 'That hold had already ended.',
+        ? 'The lock was taken from its holder.'
+        : 'That holder no longer had the lock, so nothing changed.',
     );
   };
   if (offered.value.length === 0) {
     return (
       <div class="tools">
         <button type="button" disabled={holders.length === 0} onClick={() => offer(holders)}>
-          Break the lock …
+          Break the lock…
         </button>
         <output>{outcome}</output>
       </div>
@@ -58,7 +58,9 @@ export function BreakLock({ name, holders }: Omit<Queue, 'waiters'>): JSX.Elemen
       <button type="button" onClick={() => offer([])}>
         Cancel
       </button>
-      <span>The holder may work for a moment longer. Only a guard stops it for certain.</span>
+      <span>
+        The holder may keep running for a moment. Only a guard is sure to stop its writes.
+      </span>
     </form>
   );
 }

@@ -22,6 +22,7 @@ import {
 import { gateway } from '../session.ts';
 import { repeatUntilAborted, throttle } from '../timers.ts';
 import { formatKey, formatValue } from '../value.ts';
+import { SectionHeading } from './headings.tsx';
 
 const CHANGES_MAX = 2_000;
 /** How many revisions before the newest the list begins. */
@@ -33,20 +34,20 @@ interface Change {
 }
 
 const COLUMNS: readonly Column<Change>[] = [
-  { title: 'key', cell: ({ event }) => <b>{formatKey(event.kv.key)}</b>, width: '2fr' },
-  { title: 'revision', cell: ({ event }) => event.kv.modRevision, width: '10rem' },
+  { title: 'Key', cell: ({ event }) => <b>{formatKey(event.kv.key)}</b>, width: '2fr' },
+  { title: 'Revision', cell: ({ event }) => event.kv.modRevision, width: '10rem' },
   {
-    title: 'seen',
+    title: 'Seen',
     cell: ({ atMs }) => (atMs === undefined ? '' : formatTime(atMs)),
     width: '6rem',
   },
   {
-    title: 'change',
+    title: 'Change',
     cell: ({ event }) => <span class={event.type}>{event.type}</span>,
     width: '5rem',
   },
   {
-    title: 'value',
+    title: 'Value',
     cell: ({ event }) => <code>{formatValue(event.kv.value.subarray(0, 200))}</code>,
     width: '2fr',
     isWide: true,
@@ -73,7 +74,7 @@ export function ChangesPage(): JSX.Element {
     void repeatUntilAborted(controller.signal, attempt, {
       onError: (error) => {
         failed.value = error.message;
-        // Go on behind the changes that were compacted while the list was paused or disconnected.
+        // Continue after the changes that were compacted while the list was paused or disconnected.
         compactedTo = error.details.compactRevision ?? compactedTo;
         if (error.code === 'compacted') shown.value = [];
       },
@@ -82,10 +83,10 @@ export function ChangesPage(): JSX.Element {
   }, [prefix.value, paused.value, visible.value]);
   return (
     <>
+      <SectionHeading />
       <section class="tools">
         <Search
-          label="changes of keys that begin with"
-          hint="begins with"
+          label="Filter by key prefix"
           value={route.value.below}
           onSearch={(words) => {
             shown.value = [];
@@ -99,7 +100,7 @@ export function ChangesPage(): JSX.Element {
             paused.value = !paused.value;
           }}
         >
-          {paused.value ? 'resume' : 'pause'}
+          {paused.value ? 'Resume' : 'Pause'}
         </button>
         <OwnKeysSwitch />
         {failed.value !== '' && <span role="alert">{failed.value}</span>}
@@ -109,7 +110,7 @@ export function ChangesPage(): JSX.Element {
         rows={shown.value.filter(({ event }) => isKeyShown(event.kv.key))}
         id={({ event }) => `${event.kv.modRevision} ${formatKey(event.kv.key)}`}
         open={({ event }) => linkTo('keys', formatKey(event.kv.key))}
-        empty="No key has changed yet."
+        empty="No keys have changed yet."
       />
       <EtcdctlCommand words={['watch', '--prefix', ...asKey(prefix.value)]} />
     </>

@@ -4,6 +4,7 @@ import type { JSX } from 'preact';
 import { listReplicas, type Replica } from '../distributions.ts';
 import { type Column, Search, Table } from '../parts.tsx';
 import { survey } from '../survey.ts';
+import { SectionHeading } from './headings.tsx';
 
 const NAMES_SHOWN = 8;
 
@@ -15,28 +16,28 @@ export function Distributions(): JSX.Element {
     ({ held, awaited }) => !sought.value || held.some(matches) || awaited.some(matches),
   );
   const columns: Column<Replica>[] = [
-    { title: 'distribution', cell: ({ distribution }) => <b>{distribution}</b> },
+    { title: 'Distribution', cell: ({ distribution }) => <b>{distribution}</b> },
     {
-      title: 'replica',
+      title: 'Replica',
       cell: ({ holder, isMember }) => (isMember ? holder : `${holder}, leaving`),
     },
-    { title: 'holds', cell: ({ held }) => held.length.toLocaleString(), width: '4rem' },
-    { title: 'names', cell: ({ held }) => <Names all={held.filter(matches)} />, width: '3fr' },
+    { title: 'Holds', cell: ({ held }) => held.length.toLocaleString(), width: '4rem' },
+    { title: 'Names', cell: ({ held }) => <Names all={held.filter(matches)} />, width: '3fr' },
     {
-      title: 'waits for',
+      title: 'Waiting for',
       cell: ({ awaited }) => <Names all={awaited.filter(matches)} />,
       isWide: true,
     },
   ];
   const nothing = sought.value
-    ? 'No replica holds such a name now.'
-    : 'No process runs locks.distribute.';
+    ? 'No replica holds a matching name.'
+    : 'No process is running locks.distribute(…), which shares a list of names among your replicas.';
   return (
     <>
+      <SectionHeading />
       <section class="tools">
         <Search
-          label="find the replica of a name"
-          hint="name"
+          label="Find which replica has a name"
           onSearch={(words) => {
             sought.value = words.toLowerCase();
           }}
@@ -47,7 +48,7 @@ export function Distributions(): JSX.Element {
         columns={columns}
         rows={replicas}
         id={({ id }) => id}
-        empty={queues ? nothing : 'Reading …'}
+        empty={queues ? nothing : 'Loading…'}
       />
     </>
   );

@@ -19,17 +19,18 @@ import {
 import { usePolling } from '../polling.ts';
 import { gateway } from '../session.ts';
 import { formatKey, formatValue, parseKey } from '../value.ts';
+import { DetailHeading, SectionHeading } from './headings.tsx';
 
 const PAGE_SIZE = 1_000;
 const VERSIONS_MAX = 10;
 
 const COLUMNS: readonly Column<KeyValue>[] = [
-  { title: 'key', cell: ({ key }) => <b>{formatKey(key)}</b>, width: '3fr' },
-  { title: 'version', cell: ({ version }) => version, width: '4rem' },
-  { title: 'created', cell: ({ createRevision }) => createRevision, width: '10rem', isWide: true },
-  { title: 'changed', cell: ({ modRevision }) => modRevision, width: '10rem' },
+  { title: 'Key', cell: ({ key }) => <b>{formatKey(key)}</b>, width: '3fr' },
+  { title: 'Version', cell: ({ version }) => version, width: '4rem' },
+  { title: 'Created', cell: ({ createRevision }) => createRevision, width: '10rem', isWide: true },
+  { title: 'Changed', cell: ({ modRevision }) => modRevision, width: '10rem' },
   {
-    title: 'lease',
+    title: 'Lease',
     cell: ({ lease }) => (lease ? <code>{leaseHex(lease)}</code> : ''),
     width: '11rem',
     isWide: true,
@@ -57,10 +58,10 @@ function AllKeys(): JSX.Element {
   const kvs = answer?.kvs ?? [];
   return (
     <>
+      <SectionHeading />
       <section class="tools">
         <Search
-          label="keys that begin with"
-          hint="begins with"
+          label="Filter by key prefix"
           value={below}
           onSearch={(words) => {
             after.value = undefined;
@@ -70,7 +71,7 @@ function AllKeys(): JSX.Element {
         <OwnKeysSwitch />
         <span class="faint">
           {answer &&
-            `${answer.count.toLocaleString()} keys${after.value ? ' from here on' : ' in all'}`}
+            `${answer.count.toLocaleString()} keys${after.value ? ' remaining' : ' in total'}`}
         </span>
         {after.value && (
           <button
@@ -79,7 +80,7 @@ function AllKeys(): JSX.Element {
               after.value = undefined;
             }}
           >
-            from the first
+            First page
           </button>
         )}
         {answer?.more && (
@@ -89,7 +90,7 @@ function AllKeys(): JSX.Element {
               after.value = kvs.at(-1);
             }}
           >
-            the next {PAGE_SIZE.toLocaleString()}
+            Next page
           </button>
         )}
       </section>
@@ -100,11 +101,7 @@ function AllKeys(): JSX.Element {
         id={({ key }) => formatKey(key)}
         open={({ key }) => linkTo('keys', formatKey(key))}
         empty={
-          answer
-            ? kvs.length > 0
-              ? 'These are all internal keys.'
-              : 'There is no such key.'
-            : 'Reading …'
+          answer ? (kvs.length > 0 ? 'These are all internal keys.' : 'No keys match.') : 'Loading…'
         }
       />
     </>
@@ -115,15 +112,13 @@ function KeyPage({ name }: { readonly name: string }): JSX.Element {
   const { answer, error } = usePolling((signal) => readVersions(name, signal), [name]);
   return (
     <>
-      <h1>
-        <code>{name}</code>
-      </h1>
+      <DetailHeading list="keys">{name}</DetailHeading>
       {error && <p role="alert">{error.message}</p>}
-      {answer?.length === 0 && <p>There is no such key now.</p>}
+      {answer?.length === 0 && <p>This key doesn't exist.</p>}
       {answer?.map((kv, i) => (
         <section class="version" key={kv.modRevision}>
           <h2>
-            {i === 0 ? 'now' : `until revision ${answer[i - 1]!.modRevision}`}{' '}
+            {i === 0 ? 'Current value' : `Until revision ${answer[i - 1]!.modRevision}`}{' '}
             <small>
               version {kv.version}, revision {kv.modRevision}
             </small>

@@ -12,6 +12,7 @@ import { usePolling } from '../polling.ts';
 import { gateway } from '../session.ts';
 import { survey } from '../survey.ts';
 import { formatKey } from '../value.ts';
+import { DetailHeading, SectionHeading } from './headings.tsx';
 
 interface Row {
   readonly id: LeaseId;
@@ -22,13 +23,13 @@ interface Row {
 
 const COLUMNS: readonly Column<Row>[] = [
   {
-    title: 'client',
-    cell: ({ client }) => (client ? <b>{client}</b> : <span class="faint">has no lock</span>),
+    title: 'Client',
+    cell: ({ client }) => (client ? <b>{client}</b> : <span class="faint">No locks</span>),
   },
-  { title: 'lease', cell: ({ id }) => <code>{leaseHex(id)}</code>, width: '11rem', isWide: true },
-  { title: 'left', cell: ({ id }) => <TtlBar lease={id} />, width: '7rem' },
-  { title: 'holds', cell: ({ holders }) => listLocks(holders) },
-  { title: 'waits for', cell: ({ waiters }) => listLocks(waiters) },
+  { title: 'Lease', cell: ({ id }) => <code>{leaseHex(id)}</code>, width: '11rem', isWide: true },
+  { title: 'Time left', cell: ({ id }) => <TtlBar lease={id} />, width: '7rem' },
+  { title: 'Holds', cell: ({ holders }) => listLocks(holders) },
+  { title: 'Waiting for', cell: ({ waiters }) => listLocks(waiters) },
 ];
 
 /** The page of the lease has all names. */
@@ -53,13 +54,14 @@ function AllLeases(): JSX.Element {
   );
   return (
     <>
+      <SectionHeading />
       {error && <p role="alert">{error.message}</p>}
       <Table
         columns={COLUMNS}
         rows={rows.toSorted((a, b) => Number(known.has(b.id)) - Number(known.has(a.id)))}
         id={({ id }) => leaseHex(id)}
         open={({ id }) => linkTo('leases', leaseHex(id))}
-        empty={answer ? 'There is no lease.' : 'Reading …'}
+        empty={answer ? 'There are no leases.' : 'Loading…'}
       />
     </>
   );
@@ -89,12 +91,14 @@ function LeasePage({ id }: { readonly id: string }): JSX.Element {
   const gone = answer !== undefined && answer.TTL < 0;
   return (
     <>
-      <h1>
-        Lease <code>{id}</code>
-      </h1>
+      <DetailHeading list="leases">Lease {id}</DetailHeading>
       {error && <p role="alert">{error.message}</p>}
-      {gone ? <p>This lease has ended, and its keys are deleted.</p> : <TtlBar lease={lease} />}
-      <h2>Attached keys</h2>
+      {gone ? (
+        <p>This lease expired or was revoked, so its keys were deleted.</p>
+      ) : (
+        <TtlBar lease={lease} />
+      )}
+      {!gone && <h2>Attached keys</h2>}
       <ul class="plain">
         {answer?.keys.map((key) => (
           <li key={formatKey(key)}>

@@ -3,22 +3,22 @@ import type { JSX } from 'preact';
 
 export function LeaseLegend(): JSX.Element {
   return (
-    <ul class="bar-legend" aria-label="legend of the leases">
-      <li class="is-well">time until the lease ends</li>
-      <li class="is-late">its renewal is late</li>
-      <li class="is-over">it has run out</li>
+    <ul class="bar-legend" aria-label="Lease legend">
+      <li class="is-well">Time until the lease expires</li>
+      <li class="is-late">Renewal overdue</li>
+      <li class="is-over">Expired</li>
     </ul>
   );
 }
 
 export function TimelineLegend(): JSX.Element {
   return (
-    <ul class="bar-legend" aria-label="legend of the history">
-      <li class="is-well">holds now</li>
-      <li class="is-past">has held</li>
-      <li class="is-estimated">beginning or end unknown</li>
-      <li class="is-waited">waited</li>
-      <li class="is-rejected">rejected write</li>
+    <ul class="bar-legend" aria-label="History legend">
+      <li class="is-well">Current holder</li>
+      <li class="is-past">Past holder</li>
+      <li class="is-estimated">Start or end unknown</li>
+      <li class="is-waited">Waiting</li>
+      <li class="is-rejected">Rejected write</li>
     </ul>
   );
 }

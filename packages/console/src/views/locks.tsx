@@ -11,6 +11,7 @@ import {
 import { linkTo } from '../navigation.ts';
 import { type Column, HeldFor, LockRequestTtl, Search, Table } from '../parts.tsx';
 import { survey, surveyedMs } from '../survey.ts';
+import { SectionHeading } from './headings.tsx';
 
 export function Locks(): JSX.Element {
   const sought = useSignal('');
@@ -22,21 +23,21 @@ export function Locks(): JSX.Element {
     .filter((queue) => matches(queue, words));
   return (
     <>
+      <SectionHeading />
       <section class="tools">
         <Search
-          label="find a lock by its name or holder"
-          hint="name or holder"
+          label="Find a lock by name or holder"
           onSearch={(words) => {
             sought.value = words;
           }}
         />
         <select
-          aria-label="kind"
+          aria-label="Kind"
           onChange={({ currentTarget }) => {
             kind.value = currentTarget.value;
           }}
         >
-          <option value="">every kind</option>
+          <option value="">All kinds</option>
           {KINDS.map((name) => (
             <option key={name}>{name}</option>
           ))}
@@ -48,7 +49,7 @@ export function Locks(): JSX.Element {
         rows={queues}
         id={({ name }) => name}
         open={({ name }) => linkTo('queue', name)}
-        empty={all ? <NoMatch name={sought.value} /> : 'Reading …'}
+        empty={all ? <NoMatch name={sought.value} /> : 'Loading…'}
       />
     </>
   );
@@ -56,7 +57,12 @@ export function Locks(): JSX.Element {
 
 /** A lock that is free, or beyond the end of the list, has a page, too. */
 function NoMatch({ name }: { readonly name: string }): JSX.Element {
-  return <p>No lock matches. {name && <a href={linkTo('queue', name)}>Open "{name}"</a>}</p>;
+  if (!name) return <>No matching locks are held right now.</>;
+  return (
+    <>
+      No held lock matches. <a href={linkTo('queue', name)}>Open "{name}"</a>
+    </>
+  );
 }
 
 function matches({ name, holders }: Queue, words: string): boolean {
@@ -65,30 +71,30 @@ function matches({ name, holders }: Queue, words: string): boolean {
 }
 
 const COLUMNS: readonly Column<Queue>[] = [
-  { title: 'name', cell: nameCell, width: 'minmax(5rem, 2fr)' },
-  { title: 'kind', cell: kindOf, width: '8.5rem', isWide: true },
-  { title: 'held by', cell: holdersCell, width: 'minmax(5rem, 2fr)' },
+  { title: 'Name', cell: nameCell, width: 'minmax(5rem, 2fr)' },
+  { title: 'Kind', cell: kindOf, width: '8.5rem', isWide: true },
+  { title: 'Held by', cell: holdersCell, width: 'minmax(5rem, 2fr)' },
   {
-    title: 'token',
+    title: 'Token',
     cell: ({ holders: [first] }) => first && <TokenText lockRequest={first} />,
     width: '9rem',
     isWide: true,
   },
   {
-    title: 'lease',
+    title: 'Lease',
     cell: ({ name, holders: [first] }) =>
       first && <LockRequestTtl name={name} lockRequest={first} />,
     width: '7rem',
     isWide: true,
   },
   {
-    title: 'held for',
+    title: 'Held for',
     cell: ({ holders: [first] }) =>
       first && <HeldFor lockRequest={first} atMs={surveyedMs.value} />,
     width: '5rem',
   },
   {
-    title: 'waiting',
+    title: 'Waiting',
     cell: ({ waiters }) => waiters.length || <span class="faint">–</span>,
     width: '4rem',
   },
@@ -98,7 +104,9 @@ const COLUMNS: readonly Column<Queue>[] = [
 function nameCell({ name }: Queue): ComponentChildren {
   return (
     <>
-      {survey.value?.deadlocked.includes(name) && <span class="deadlocked">deadlock</span>}
+      {survey.value?.deadlocked.includes(name) && (
+        <span class="badge bad deadlocked">Deadlock</span>
+      )}
       <b>{displayName(name)}</b>
     </>
   );
@@ -113,9 +121,10 @@ function holdersCell({ holders }: Queue): ComponentChildren {
 }
 
 export function TokenText({ lockRequest }: { readonly lockRequest: LockRequest }): JSX.Element {
-  if (lockRequest.token === 0) return <code title="a transaction needs no token">-</code>;
+  if (lockRequest.token === 0)
+    return <code title="A transaction lock doesn't need a fencing token">-</code>;
   return (
-    <code title="guards reject every lower token once this one has been used">
+    <code title="Once a guard has seen this fencing token, it rejects all lower ones">
       {lockRequest.token}
     </code>
   );

@@ -1,21 +1,40 @@
-/** The first screen: what needs attention, then totals and the locks that stand out. */
+/** The first screen: what needs attention, then a summary of jobs and locks. */
 import type { JSX } from 'preact';
 import { displayName } from '../../../holdfast/src/client/report/describe-queue.ts';
-import type { JobsOverview } from '../../../holdfast/src/model/jobs.ts';
+import type { JobState, JobSummary, JobsOverview } from '../../../holdfast/src/model/jobs.ts';
 import type { Reads } from '../../../holdfast/src/operator/console/protocol.ts';
 import type { Contention, Lasting } from '../../../holdfast/src/operator/diagnosis/findings.ts';
 import { about, isServer, namespace } from '../api.ts';
 import { formatDuration } from '../clock.ts';
 import { linkTo } from '../navigation.ts';
-import { Ago, Command, holdfast } from '../parts.tsx';
+import { type Column, Command, holdfast, labelState, Table } from '../parts.tsx';
 import type { Page, Query } from '../route.ts';
-import { failure, isLive, survey, surveyedMs } from '../survey.ts';
+import { failure, isLive, survey } from '../survey.ts';
+import { ActivityChart, useActivity } from './jobs/chart.tsx';
 import { TroubleCard } from './troubles.tsx';
 
-const UNKNOWN = 'The state is not fully known';
+const UNKNOWN = "Some of the state couldn't be read";
+const UNFINISHED: readonly JobState[] = ['running', 'waiting', 'delayed', 'in-doubt', 'failed'];
+
+const TYPE_COLUMNS: readonly Column<JobSummary>[] = [
+  { title: 'Job type', cell: ({ name }) => <b>{name}</b>, width: '2fr' },
+  {
+    title: 'Workers',
+    cell: ({ workers, lacksWorker }) => <Count of={workers} isAlarming={lacksWorker} />,
+  },
+  ...UNFINISHED.map(
+    (state): Column<JobSummary> => ({
+      title: labelState(state),
+      cell: ({ counts: { [state]: count = 0 } }) => (
+        <Count of={count} isAlarming={isAlarming(state, count)} />
+      ),
+      isWide: state === 'delayed',
+    }),
+  ),
+];
 
 export function Overview(): JSX.Element {
-  if (!survey.value) return <h1>{failure.value ? UNKNOWN : 'Reading …'}</h1>;
+  if (!survey.value) return <h1>{failure.value ? UNKNOWN : 'Loading…'}</h1>;
   const { troubles, gaps, backend, database } = survey.value;
   const withoutTroubles =
     isLive.value && gaps.length === 0 ? (
@@ -31,9 +50,6 @@ export function Overview(): JSX.Element {
           <TroubleCard key={trouble.first[0]!.kind} {...trouble} />
         ))}
       </div>
-      <p class="faint">
-        {describeStores(survey.value)} {describeScope()} Read <Ago ms={surveyedMs.value} /> ago.
-      </p>
       {database && <JobTotals {...database} />}
       {backend && <LockTotals {...survey.value} />}
     </>
@@ -43,97 +59,98 @@ export function Overview(): JSX.Element {
 function JobTotals({ names, otherNamespaces }: JobsOverview): JSX.Element {
   return (
     <>
+      <h2>Jobs</h2>
       {otherNamespaces.length > 0 && (
         <p class="notice">
-          Other namespaces have unfinished work, which this console does not show:{' '}
+          This console doesn't show the unfinished jobs and effects in other namespaces:{' '}
           {otherNamespaces.map((one) => `"${one}"`).join(', ')}.
         </p>
       )}
       <section class="stats">
-        {(['delayed', 'waiting', 'running', 'in-doubt', 'failed'] as const).map((state) => (
-          <Stat
-            key={state}
-            name={`jobs ${state}`}
-            value={names.reduce((sum, { counts }) => sum + (counts[state] ?? 0), 0)}
-            page="jobs"
-            query={{ state }}
-          />
-        ))}
+        {UNFINISHED.map((state) => {
+          const count = names.reduce((sum, { counts }) => sum + (counts[state] ?? 0), 0);
+          return (
+            <Stat
+              key={state}
+              name={labelState(state)}
+              value={count}
+              isAlarming={isAlarming(state, count)}
+              page="jobs"
+              query={{ state }}
+            />
+          );
+        })}
       </section>
-    </>
-  );
-}
-
-function LockTotals({
-  held,
-  waiting,
-  schedules,
-  rejections,
-  waits,
-  holds,
-  contention,
-}: Reads['overview']): JSX.Element {
-  return (
-    <>
-      <section class="stats">
-        <Stat name="held" value={held} page="locks" />
-        <Stat name="waiting" value={waiting} page="locks" />
-        <Stat
-          name={schedules === 1 ? 'schedule' : 'schedules'}
-          value={schedules}
-          page="schedules"
+      <ActivityChart activity={useActivity('')} />
+      {names.length > 0 && (
+        <Table
+          wraps
+          columns={TYPE_COLUMNS}
+          rows={names}
+          id={({ name }) => name}
+          open={({ name }) => linkTo('jobs', '', { name })}
+          empty=""
         />
-        <Stat
-          name="rejected, last day"
-          value={rejections.reduce((sum, { times }) => sum + times, 0)}
-          page="rejections"
-        />
-      </section>
-      {held + waiting + contention.length === 0 ? (
-        <FirstSteps />
-      ) : (
-        <div class="cards">
-          <Ranking title="Longest waits" rows={waits} describe={describeLasting} />
-          <Ranking title="Longest holds" rows={holds} describe={describeLasting} />
-          <Ranking title="Most contended" rows={contention} describe={describeContention} />
-        </div>
       )}
     </>
   );
 }
 
-function describeStores({ backend, database }: Reads['overview']): string {
-  return `Locks: ${backend ?? 'none read'}. Jobs and effects: ${database?.store ?? 'none read'}.`;
+function isAlarming(state: JobState, count: number): boolean {
+  return count > 0 && (state === 'failed' || state === 'in-doubt');
 }
 
-function describeScope(): string {
-  const clients = namespace.value
-    ? `with exactly the namespace "${namespace.value}"`
-    : 'without a namespace';
-  const others = isServer.value
-    ? ' For others, enter theirs at the top.'
-    : about.value?.isCommand
-      ? ' For others, pass --namespace.'
-      : '';
-  return `Jobs, schedules, hot locks and rejected writes are those of clients ${clients}.${others}`;
+function Count(props: { readonly of: number; readonly isAlarming: boolean }): JSX.Element {
+  const quiet = props.of === 0 ? 'faint' : undefined;
+  return <span class={props.isAlarming ? 'rejected' : quiet}>{props.of.toLocaleString()}</span>;
+}
+
+function LockTotals(overview: Reads['overview']): JSX.Element {
+  const { held, waiting, schedules, rejections, waits, holds, contention, database } = overview;
+  const isIdle = held + waiting + contention.length === 0;
+  return (
+    <>
+      <h2>Locks and schedules</h2>
+      <section class="stats">
+        <Stat name="Locks held" value={held} page="locks" />
+        <Stat name="Waiting for a lock" value={waiting} page="locks" />
+        <Stat name="Schedules" value={schedules} page="schedules" />
+        <Stat
+          name="Writes rejected in 24 h"
+          value={rejections.reduce((sum, { times }) => sum + times, 0)}
+          page="rejections"
+        />
+      </section>
+      {isIdle && !database?.names.length && <FirstSteps />}
+      <div class="cards">
+        <Ranking title="Longest waits" rows={waits} describe={describeLasting} />
+        <Ranking title="Longest holds" rows={holds} describe={describeLasting} />
+        <Ranking title="Most contended" rows={contention} describe={describeContention} />
+      </div>
+    </>
+  );
 }
 
 function describeLasting({ holder, ms }: Lasting): string {
-  return `${formatDuration(ms)}, ${holder}`;
+  return `${formatDuration(ms)} · ${holder}`;
 }
 
 function describeContention({ grantsPerSecond, meanWaitMs }: Contention): string {
-  return `${grantsPerSecond.toFixed(1)} waits a second, of ${Math.round(meanWaitMs)} ms on average`;
+  return `${grantsPerSecond.toFixed(1)} waits per second, averaging ${Math.round(meanWaitMs)} ms`;
 }
 
 function Stat(props: {
   readonly name: string;
   readonly value: number;
+  readonly isAlarming?: boolean;
   readonly page: Page;
   readonly query?: Query;
 }): JSX.Element {
   return (
-    <a class="stat" href={linkTo(props.page, '', props.query)}>
+    <a
+      class={props.isAlarming ? 'stat alarming' : 'stat'}
+      href={linkTo(props.page, '', props.query)}
+    >
       <b>{props.value.toLocaleString()}</b> {props.name}
     </a>
   );
@@ -143,26 +160,30 @@ function Ranking<T extends Lasting | Contention>(props: {
   readonly title: string;
   readonly rows: readonly T[];
   readonly describe: (row: T) => string;
-}): JSX.Element {
+}): JSX.Element | null {
+  if (props.rows.length === 0) return null;
   return (
     <section class="card">
-      <h2>{props.title}</h2>
+      <h3>{props.title}</h3>
       {props.rows.map((row) => (
         <a class="ranked" key={row.name} href={linkTo('queue', row.name)}>
           <b>{displayName(row.name)}</b> <span class="faint">{props.describe(row)}</span>
         </a>
       ))}
-      {props.rows.length === 0 && <p class="faint">None at the moment.</p>}
     </section>
   );
 }
 
+/** A console that looks empty may be looking at the wrong namespace, so this is where we mention that. */
 function FirstSteps(): JSX.Element {
+  const option = about.value?.isCommand ? 'pass it with --namespace' : undefined;
+  const hint = isServer.value ? 'enter it at the top' : option;
   return (
-    <section class="first-steps">
-      <h2>No lock is held now</h2>
-      <p>Hold a lock for a minute. It appears here:</p>
+    <section class="card first-steps">
+      <h3>No locks are held right now</h3>
+      <p>To see one here, hold a lock for a minute:</p>
       <Command text={holdfast('run', `${namespace.value}orders/42`, '--', 'sleep', '60')} />
+      {hint && !namespace.value && <p class="faint">If your clients use a namespace, {hint}.</p>}
     </section>
   );
 }

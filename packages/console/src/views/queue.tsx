@@ -22,6 +22,7 @@ import { survey } from '../survey.ts';
 import { type Tenure, Tenures } from '../tenures.ts';
 import { repeatUntilAborted, throttle } from '../timers.ts';
 import { BreakLock } from './break-lock.tsx';
+import { DetailHeading } from './headings.tsx';
 import { LeaseLegend } from './legends.tsx';
 import { TokenText } from './locks.tsx';
 import { Timeline } from './timeline.tsx';
@@ -40,10 +41,10 @@ export function QueuePage(): JSX.Element {
   const queue = answer?.holders.length || answer?.waiters.length ? answer : undefined;
   return (
     <>
-      <h1>
+      <DetailHeading list="locks">
         {displayName(name)} <small>{queue && kindOf(queue)}</small>
-      </h1>
-      {error && <p role="alert">The present holder is not known: {error.message}</p>}
+      </DetailHeading>
+      {error && <p role="alert">Couldn't read the current holder: {error.message}</p>}
       <IfAllowed kind="lock" name={name}>
         <BreakLock name={name} holders={queue?.holders ?? []} />
       </IfAllowed>
@@ -53,16 +54,16 @@ export function QueuePage(): JSX.Element {
           <LeaseLegend />
         </>
       ) : (
-        <p>{answer && !error && 'It has no holder and no waiters.'}</p>
+        <p>{answer && !error && 'Nobody is holding or waiting for this lock.'}</p>
       )}
       <h2>History</h2>
       {!isServer.value && (
-        <p class="faint">Since this page was opened. Short holds may be missing.</p>
+        <p class="faint">Recorded since you opened this page. Very short holds may be missing.</p>
       )}
       <Timeline tenures={tenures} />
-      <h2>As a command</h2>
+      <h2>From the command line</h2>
       <Command text={holdfast('lock who', ...asKey(displayName(name)))} />
-      <Command text={holdfast('lock break', '--reason', 'it hangs', ...asKey(name))} />
+      <Command text={holdfast('lock break', '--reason', 'stuck', ...asKey(name))} />
     </>
   );
 }
@@ -83,7 +84,7 @@ function Awaited({
   if (!lockRequest.pid || !awaited?.length) return null;
   return (
     <p>
-      Its process waits for
+      This process is waiting for
       {awaited.slice(0, AWAITED_MAX).map((queue, at) => [
         at > 0 ? ', ' : ' ',
         <a key={queue.name} href={linkTo('queue', queue.name)}>
@@ -104,7 +105,7 @@ function Requesters({ queue }: { readonly queue: Queue }): JSX.Element {
           key={lockRequest.token}
           name={queue.name}
           lockRequest={lockRequest}
-          place="holds"
+          place="Holder"
         />
       ))}
       {queue.waiters.map((lockRequest, i) => (
@@ -112,7 +113,7 @@ function Requesters({ queue }: { readonly queue: Queue }): JSX.Element {
           key={lockRequest.token}
           name={queue.name}
           lockRequest={lockRequest}
-          place={`${i + 1}.`}
+          place={`#${i + 1}`}
         />
       ))}
     </section>
@@ -126,7 +127,7 @@ function LockRequestCard(props: {
 }): JSX.Element {
   const { name, lockRequest, place } = props;
   const readMs = useMemo(Date.now, [lockRequest]);
-  const holds = place === 'holds';
+  const holds = place === 'Holder';
   const ttl = <LockRequestTtl name={name} lockRequest={lockRequest} />;
   return (
     <div class={`lock-request ${holds ? 'holds' : 'waits'}`}>

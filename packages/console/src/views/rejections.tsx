@@ -1,46 +1,48 @@
-/** The page of the writes that guards have refused. */
+/** The page that lists the stale writes that guards rejected. */
 import type { JSX } from 'preact';
 import type { RejectedWrite } from '../../../holdfast/src/operator/console/protocol.ts';
-import { Ago, type Column, Table } from '../parts.tsx';
+import { type Column, Moment, Table } from '../parts.tsx';
 import { survey } from '../survey.ts';
 
 const COLUMNS: readonly Column<RejectedWrite>[] = [
-  { title: 'resource', cell: ({ resource }) => <b>{resource}</b> },
+  { title: 'Resource', cell: ({ resource }) => <b>{resource}</b> },
   {
-    title: 'rejected holder',
-    cell: ({ holder }) => <span class="rejected">{holder ?? 'not known'}</span>,
+    title: 'Rejected holder',
+    cell: ({ holder }) => <span class="rejected">{holder ?? 'unknown'}</span>,
   },
-  { title: 'newer holder', cell: ({ newerHolder }) => newerHolder ?? 'not known' },
+  { title: 'Newer holder', cell: ({ newerHolder }) => newerHolder ?? 'unknown' },
   {
-    title: 'tokens',
+    title: 'Tokens',
     cell: ({ token, mark }) => (
       <code>
         {token} {mark && `${token < mark ? '<' : 'against'} ${mark}`}
       </code>
     ),
-    width: '19rem',
+    width: '2fr',
     isWide: true,
   },
-  { title: 'guard', cell: ({ guard }) => guard, width: '5rem', isWide: true },
-  { title: 'times', cell: ({ times }) => times.toLocaleString(), width: '4rem', isWide: true },
-  { title: 'ago', cell: ({ lastMs }) => <Ago ms={lastMs} />, width: '4rem' },
+  { title: 'Guard', cell: ({ guard }) => guard, width: '5rem', isWide: true },
+  { title: 'Times', cell: ({ times }) => times.toLocaleString(), width: '4rem', isWide: true },
+  { title: 'When', cell: ({ lastMs }) => <Moment ms={lastMs} />, width: '6rem' },
 ];
 
 export function Rejections(): JSX.Element {
   return (
     <>
-      <p>
-        In the last day, these holders still acted after they had lost their lock. A guard rejected
-        them.
+      <h1>Rejected writes</h1>
+      <p class="faint" hidden={!survey.value?.rejections.length}>
+        In the last 24 hours, these processes tried to write after losing their lock. A guard
+        rejected their stale fencing tokens, so your data is safe.
       </p>
       <Table
+        wraps
         columns={COLUMNS}
         rows={survey.value?.rejections ?? []}
         id={(rejection) => JSON.stringify(rejection)}
         empty={
           survey.value
-            ? 'No rejection is known. Guards report them when they are opened with { locks }.'
-            : 'Reading …'
+            ? 'No writes were rejected. Guards only report here if you open them with { locks }.'
+            : 'Loading…'
         }
       />
     </>

@@ -7,10 +7,11 @@ import {
 import type { RunRow, ScheduleRow } from '../../../holdfast/src/operator/schedule-rows.ts';
 import { ActionButton, IfAllowed, useAction } from '../actions.tsx';
 import { act, actionCount, namespace, read } from '../api.ts';
-import { formatDuration, now } from '../clock.ts';
+import { formatElapsed, now } from '../clock.ts';
 import { linkTo, linkToItems, linkToJob, route } from '../navigation.ts';
 import { type Column, Command, holdfast, Moment, State, Table } from '../parts.tsx';
 import { usePolling } from '../polling.ts';
+import { DetailHeading } from './headings.tsx';
 
 const HISTORY_MAX = 100;
 
@@ -23,11 +24,13 @@ export function Schedules(): JSX.Element {
   const isShown = ({ name }: { readonly name: string }) => name === (subject || name);
   const rows = answer?.schedules.filter(isShown) ?? [];
   const lockRows = answer?.lockSchedules.filter(isShown) ?? [];
+  const isDetail = subject !== '' && rows.length === 1;
   return (
     <>
-      {error && <p role="alert">The schedules cannot be read: {error.message}</p>}
-      {answer?.gaps[0] && <p class="notice">Incomplete: {answer.gaps.join('; ')}.</p>}
-      {subject !== '' && rows.length === 1 ? (
+      {!isDetail && <h1>Schedules</h1>}
+      {error && <p role="alert">Couldn't load the schedules: {error.message}</p>}
+      {answer?.gaps[0] && <p class="notice">This list is incomplete: {answer.gaps.join('; ')}.</p>}
+      {isDetail ? (
         <SchedulePage row={rows[0]!} />
       ) : (
         (rows.length > 0 || lockRows.length === 0) && (
@@ -37,7 +40,7 @@ export function Schedules(): JSX.Element {
             rows={rows}
             id={({ name }) => name}
             open={({ name }) => linkTo('schedules', name)}
-            empty={answer ? <NoSchedules name={subject} /> : 'Reading …'}
+            empty={answer ? <NoSchedules name={subject} /> : 'Loading…'}
           />
         )
       )}
@@ -63,8 +66,8 @@ function LockSchedules({ rows }: { readonly rows: readonly LockSchedule[] }): JS
 function NoSchedules({ name }: { readonly name: string }): JSX.Element {
   return (
     <>
-      There is no schedule {name} in this namespace. Programs make them with{' '}
-      <code>holdfast.schedule(…)</code> or <code>locks.schedule(…)</code>.
+      {name ? `There's no schedule named "${name}"` : 'There are no schedules'} in this namespace.
+      Create one with <code>holdfast.schedule(…)</code> or <code>locks.schedule(…)</code>.
     </>
   );
 }
@@ -72,12 +75,12 @@ function NoSchedules({ name }: { readonly name: string }): JSX.Element {
 type Timing = Pick<ScheduleRow | LockSchedule, 'name' | 'state' | 'nextMs' | 'cron' | 'timeZone'>;
 
 const TIMING: readonly Column<Timing>[] = [
-  { title: 'name', cell: ({ name }) => <b>{name}</b>, width: 'minmax(5rem, 2fr)' },
-  { title: 'state', cell: ({ state }) => <State of={state} />, width: '5rem' },
-  { title: 'next run', cell: (row) => <NextRun of={row} />, width: '5.5rem' },
+  { title: 'Name', cell: ({ name }) => <b>{name}</b>, width: 'minmax(5rem, 2fr)' },
+  { title: 'State', cell: ({ state }) => <State of={state} />, width: '6rem' },
+  { title: 'Next run', cell: (row) => <NextRun of={row} />, width: '5.5rem' },
 ];
 const EXPRESSION: Column<Timing> = {
-  title: 'expression',
+  title: 'Expression',
   cell: ({ cron, timeZone }) => <code>{`${cron} (${timeZone})`}</code>,
   width: 'minmax(8rem, 2fr)',
   isWide: true,
@@ -86,12 +89,12 @@ const EXPRESSION: Column<Timing> = {
 const COLUMNS: readonly Column<ScheduleRow>[] = [
   ...TIMING,
   {
-    title: 'latest',
+    title: 'Last run',
     cell: ({ latest, hasFailures }) => (hasFailures ? <b class="rejected">{latest}</b> : latest),
     width: '3fr',
   },
   {
-    title: 'last success',
+    title: 'Last success',
     cell: ({ lastCompletedMs }) => <Moment ms={lastCompletedMs} />,
     width: '7rem',
     isWide: true,
@@ -102,7 +105,7 @@ const COLUMNS: readonly Column<ScheduleRow>[] = [
 const LOCK_COLUMNS: readonly Column<LockSchedule>[] = [
   ...TIMING,
   {
-    title: 'last run',
+    title: 'Last run',
     cell: (row) =>
       row.lastRun?.state === 'failed' ? (
         <b class="rejected">{describeLastRun(row)}</b>
@@ -112,7 +115,7 @@ const LOCK_COLUMNS: readonly Column<LockSchedule>[] = [
     width: '3fr',
   },
   {
-    title: 'last success',
+    title: 'Last success',
     cell: ({ lastCompletedMs }) => <Moment ms={lastCompletedMs} />,
     width: '7rem',
     isWide: true,
@@ -127,12 +130,12 @@ function NextRun({ of: { nextMs, state } }: { readonly of: Timing }): JSX.Elemen
 }
 
 const HISTORY: readonly Column<RunRow>[] = [
-  { title: 'run', cell: ({ id }) => id, width: '15rem' },
-  { title: 'result', cell: ({ state }) => <State of={state} />, width: '5rem' },
-  { title: 'took', cell: durationCell, width: '4rem', isWide: true },
-  { title: 'by', cell: ({ holder }) => holder, width: 'minmax(8rem, 1fr)', isWide: true },
+  { title: 'Run', cell: ({ id }) => id, width: '15rem' },
+  { title: 'Result', cell: ({ state }) => <State of={state} />, width: '6rem' },
+  { title: 'Duration', cell: durationCell, width: '4.5rem', isWide: true },
+  { title: 'Worker', cell: ({ holder }) => holder, width: 'minmax(8rem, 1fr)', isWide: true },
   {
-    title: 'notes',
+    title: 'Notes',
     cell: ({ notes, items }) =>
       items.failed || items['in-doubt'] ? <b class="rejected">{notes}</b> : notes,
     width: 'minmax(4rem, 2fr)',
@@ -140,8 +143,7 @@ const HISTORY: readonly Column<RunRow>[] = [
 ];
 
 function durationCell({ tookMs }: RunRow): ComponentChildren {
-  if (tookMs === undefined) return undefined;
-  return tookMs < 1_000 ? `${tookMs} ms` : formatDuration(tookMs);
+  return tookMs === undefined ? undefined : formatElapsed(tookMs);
 }
 
 function SchedulePage({ row }: { readonly row: ScheduleRow }): JSX.Element {
@@ -154,13 +156,21 @@ function SchedulePage({ row }: { readonly row: ScheduleRow }): JSX.Element {
     (state === 'completed' ? linkToItems : linkToJob)({ name, id });
   return (
     <>
-      <h1>
-        {name} <small>{`${row.cron} (${row.timeZone})`}</small>
-      </h1>
-      <p>
-        <State of={row.state} />, next run <NextRun of={row} />, last success{' '}
-        <Moment ms={row.lastCompletedMs} />
-      </p>
+      <DetailHeading list="schedules">
+        {name} <State of={row.state} />
+      </DetailHeading>
+      <dl class="facts">
+        <dt>Expression</dt>
+        <dd>{EXPRESSION.cell(row)}</dd>
+        <dt>Next run</dt>
+        <dd>
+          <NextRun of={row} />
+        </dd>
+        <dt>Last success</dt>
+        <dd>
+          <Moment ms={row.lastCompletedMs} />
+        </dd>
+      </dl>
       <IfAllowed kind="schedule" name={name}>
         <Control row={row} />
       </IfAllowed>
@@ -171,7 +181,7 @@ function SchedulePage({ row }: { readonly row: ScheduleRow }): JSX.Element {
         rows={answer ?? []}
         id={({ id }) => id}
         open={open}
-        empty={answer ? 'No run was due yet.' : 'Reading …'}
+        empty={answer ? "This schedule hasn't run yet." : 'Loading…'}
       />
     </>
   );
@@ -187,25 +197,25 @@ function Control({
   const toggle = async (): Promise<string> => {
     await act(isPaused ? 'resume' : 'pause', { name });
     return isPaused
-      ? 'It has resumed.'
-      : 'It is paused. The jobs that its runs have started go on.';
+      ? 'The schedule is active again.'
+      : 'The schedule is paused. Jobs that earlier runs enqueued will still run.';
   };
   return (
     <section class="tools">
       <ActionButton
         key={isResumable}
-        label={isResumable ? 'Run now: resume the last run' : 'Run now'}
+        label={isResumable ? 'Resume the last run' : 'Run now'}
         action="run"
         query={{ name, extra: String(!isResumable) }}
         warning={
           isResumable
             ? undefined
-            : 'There is no run to resume. An extra run does the whole work one more time.'
+            : "There's no unfinished run to resume. Running now starts an extra run from the beginning."
         }
         start={start}
       />
       <button type="button" onClick={() => void start(toggle)}>
-        {isPaused ? 'End the pause' : 'Pause'}
+        {isPaused ? 'Unpause' : 'Pause'}
       </button>
       <output>{outcome}</output>
     </section>

@@ -6,16 +6,17 @@ import { parseSamples, type Sample } from '../metrics.ts';
 import { type Column, EtcdctlCommand, Search, Table } from '../parts.tsx';
 import { usePolling } from '../polling.ts';
 import { gateway } from '../session.ts';
+import { SectionHeading } from './headings.tsx';
 
 /** The prefix of Holdfast's own metrics. */
 const OWN_PREFIX = 'holdfast_';
 const NOT_KNOWN = '–';
 
 const COLUMNS: readonly Column<Sample>[] = [
-  { title: 'metric', cell: ({ name, help }) => <b title={help}>{name}</b>, width: '2fr' },
-  { title: 'labels', cell: ({ labels }) => <code>{labels}</code>, width: '2fr' },
+  { title: 'Metric', cell: ({ name, help }) => <b title={help}>{name}</b>, width: '2fr' },
+  { title: 'Labels', cell: ({ labels }) => <code>{labels}</code>, width: '2fr' },
   {
-    title: 'value',
+    title: 'Value',
     cell: ({ value }) => value.toLocaleString(undefined, { maximumSignificantDigits: 6 }),
     width: 'minmax(4.5rem, 1fr)',
   },
@@ -32,17 +33,18 @@ export function Server(): JSX.Element {
   const error = status.error ?? members.error ?? ready.error ?? metrics.error;
   return (
     <>
+      <SectionHeading />
       {error && <p role="alert">{error.message}</p>}
       <dl class="facts">
-        <dt>ready</dt>
+        <dt>Ready</dt>
         <dd class={ready.answer?.ok ? 'done' : 'rejected'}>{ready.answer?.text ?? NOT_KNOWN}</dd>
-        <dt>alarms</dt>
+        <dt>Alarms</dt>
         <dd class={answer?.errors.length ? 'rejected' : 'done'}>
           {answer ? answer.errors.join(', ') || 'none' : NOT_KNOWN}
         </dd>
-        <dt>compatible with etcd</dt>
+        <dt>etcd API version</dt>
         <dd>{answer?.version ?? NOT_KNOWN}</dd>
-        <dt>store</dt>
+        <dt>Storage</dt>
         <dd>
           {answer
             ? `${mebibytes(answer.dbSizeInUse)} in use of ${mebibytes(answer.dbSize)}`
@@ -50,15 +52,14 @@ export function Server(): JSX.Element {
         </dd>
         {members.answer?.members.map((member) => (
           <>
-            <dt>{member.name || 'member'}</dt>
+            <dt>Member {member.name}</dt>
             <dd>{member.clientURLs.join(', ')}</dd>
           </>
         ))}
       </dl>
       <section class="tools">
         <Search
-          label="find a metric"
-          hint="metric"
+          label="Find a metric"
           value={OWN_PREFIX}
           onSearch={(words) => {
             sought.value = words;
@@ -69,7 +70,7 @@ export function Server(): JSX.Element {
         columns={COLUMNS}
         rows={samples.filter(({ name, labels }) => `${name} ${labels}`.includes(sought.value))}
         id={({ name, labels }) => `${name} ${labels}`}
-        empty={metrics.answer?.ok ? 'There is no such metric.' : NOT_KNOWN}
+        empty={metrics.answer?.ok ? 'No metrics match.' : NOT_KNOWN}
       />
       <EtcdctlCommand words={['endpoint', 'status', '-w', 'table']} />
     </>

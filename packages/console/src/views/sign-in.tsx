@@ -17,16 +17,18 @@ export function SignIn(): JSX.Element {
   };
   return (
     <form class="sign-in" onSubmit={(event) => void submit(event)}>
-      <h1>This server requires a user</h1>
+      <h1>Sign in to this server</h1>
       <label>
         Name <input name="name" autocomplete="username" required autofocus />
       </label>
       <label>
         Password <input name="password" type="password" autocomplete="current-password" required />
       </label>
-      <button type="submit">Sign in</button>
+      <button type="submit" class="main-action">
+        Sign in
+      </button>
       {rejected.value !== '' && <p role="alert">{rejected.value}</p>}
-      <p class="faint">The console shows what this user may read.</p>
+      <p class="faint">You'll only see what this user has permission to read.</p>
     </form>
   );
 }

@@ -5,13 +5,14 @@ import type { RejectedWrite } from '../../../holdfast/src/operator/console/proto
 import { formatDuration, formatTime, now } from '../clock.ts';
 import { survey } from '../survey.ts';
 import { type Bar, bars, type Extent, layOut, type Tenure } from '../tenures.ts';
+import { width as consoleWidth } from '../width.ts';
 import { TimelineLegend } from './legends.tsx';
 
 const SPANS: Readonly<Record<string, number>> = {
   '1 min': 60_000,
   '10 min': 600_000,
   '1 h': 3_600_000,
-  all: Number.POSITIVE_INFINITY,
+  All: Number.POSITIVE_INFINITY,
 };
 const ROW_HEIGHT = 30;
 const ROWS_MAX = 20;
@@ -36,8 +37,8 @@ interface Row {
 export function Timeline({ tenures }: { readonly tenures: readonly Tenure[] }): JSX.Element {
   const span = useSignal('1 min');
   const toMs = now.value;
-  const room = Math.max(1, Math.floor((innerWidth - NAMES_WIDTH) / BAR_WIDTH));
-  const isCut = span.value !== 'all' && tenures.length > room;
+  const room = Math.max(1, Math.floor((consoleWidth.value - NAMES_WIDTH) / BAR_WIDTH));
+  const isCut = span.value !== 'All' && tenures.length > room;
   const all = bars(tenures, toMs)
     .filter(({ tenure }, i) => !isCut || !tenure.ended || i >= tenures.length - room)
     .map((bar): Row => ({ bar, rejections: rejectionsOf(bar.tenure) }));
@@ -71,10 +72,10 @@ export function Timeline({ tenures }: { readonly tenures: readonly Tenure[] }): 
           </button>
         ))}
         <span class="faint">
-          Each bar shows its token.
-          {isCut && ` At most the last ${room} holds are shown.`}
+          Bars are labeled with their fencing token.
+          {isCut && ` Only the last ${room} holds are shown.`}
           {holders.length > ROWS_MAX &&
-            ` ${holders.length - ROWS_MAX} earlier holders are left out.`}
+            ` ${holders.length - ROWS_MAX} earlier holders aren't shown.`}
         </span>
       </div>
       <div class="chart">
@@ -112,7 +113,7 @@ export function Timeline({ tenures }: { readonly tenures: readonly Tenure[] }): 
       </div>
       <TimelineLegend />
       <details>
-        <summary>In words</summary>
+        <summary>Show as text</summary>
         <ul class="plain">
           {seen
             .toReversed()
@@ -168,7 +169,7 @@ function TenureBar({ bar, at, left, right }: Scale & Extent & { readonly bar: Ba
       <title>{describeTenure(bar)}</title>
       <rect class="waited" x={`${left - waited}%`} y="13" width={`${waited}%`} height="4" />
       <rect x={`${left}%`} y="3" width={`${width}%`} height={ROW_HEIGHT - 6} rx="3" />
-      {width * (innerWidth - NAMES_WIDTH) > DIGIT_WIDTH * (token.length + 1) && (
+      {width * (consoleWidth.value - NAMES_WIDTH) > DIGIT_WIDTH * (token.length + 1) && (
         <text x={`${left + width / 2}%`} y="19" text-anchor="middle">
           {token}
         </text>
@@ -177,7 +178,7 @@ function TenureBar({ bar, at, left, right }: Scale & Extent & { readonly bar: Ba
   );
 }
 
-/** A cross where the holder was refused, and a thin line to it from the end of its tenure. */
+/** A cross where the holder's write was rejected, and a thin line to it from the end of its tenure. */
 function RejectionMark(
   props: Scale & { readonly rejection: RejectedWrite; readonly bar: Bar },
 ): JSX.Element {
@@ -201,13 +202,12 @@ function describeRejection(
   const late = formatDuration(Math.max(0, lastMs - bar.toMs));
   const client = holder ?? bar.tenure.holder;
   const often = times > 1 ? `, ${times} times` : '';
-  return `rejected: token ${token}${mark ? ` < ${mark}` : ''}, ${late} after its end, by ${client}, at ${guard} ${resource}${often}`;
+  return `rejected: token ${token}${mark ? ` < ${mark}` : ''}, ${late} after it lost the lock, by ${client}, at ${guard} ${resource}${often}`;
 }
 
 function describeTenure({ tenure, fromMs, toMs }: Bar): string {
   const { heldSinceMs, endedMs, ended } = tenure;
-  const beginning =
-    heldSinceMs === undefined ? 'beginning unknown' : `from ${formatTime(heldSinceMs)}`;
+  const beginning = heldSinceMs === undefined ? 'start unknown' : `from ${formatTime(heldSinceMs)}`;
   const known = heldSinceMs === undefined ? '' : `, ${formatDuration(toMs - fromMs)}`;
   const end = !ended
     ? ` until now${known}`

@@ -23,7 +23,7 @@ const KINDS: Readonly<Record<FindingKind, readonly [title: string, page?: Page]>
   'failed-job': ['Failed jobs'],
   'in-doubt-job': ['Jobs in doubt'],
   'stalled-job': ['Stalled jobs'],
-  'no-worker': ['Jobs without a worker'],
+  'no-worker': ['Jobs with no worker'],
   'rejected-write': ['Rejected write', 'rejections'],
   'failing-schedule': ['Failing schedule', 'schedules'],
   'overdue-schedule': ['Overdue schedule', 'schedules'],
@@ -83,14 +83,18 @@ function RemedyControl({ remedy }: { readonly remedy: Remedy }): JSX.Element {
   switch (remedy.action) {
     case 'list-jobs':
       return (
-        <a href={linkTo('jobs', '', { name: remedy.name, state: remedy.state })}>List the jobs</a>
+        <a href={linkTo('jobs', '', { name: remedy.name, state: remedy.state })}>View the jobs</a>
       );
     case 'list-key':
-      return <a href={linkToOrderingKey(remedy.name, remedy.orderingKey)}>List the key's jobs</a>;
+      return <a href={linkToOrderingKey(remedy.name, remedy.orderingKey)}>View the key's jobs</a>;
     case 'list-effects':
-      return <a href={linkTo('effects')}>List the effects</a>;
+      return <a href={linkTo('effects')}>View the effects</a>;
     case 'show-effect':
-      return <a href={linkTo('effects', remedy.id)}>Open the effect</a>;
+      return (
+        <a class="main-action" href={linkTo('effects', remedy.id)}>
+          Resolve the effect
+        </a>
+      );
     default: {
       const { action, ...query } = remedy;
       return (
@@ -122,7 +126,7 @@ function Cycle({
         <li key={name}>
           <a href={linkTo('queue', name)}>{name}</a>
           <span>
-            is held by <b>{holder}</b>, which waits for
+            is held by <b>{holder}</b>, which is waiting for
           </span>
         </li>
       ))}

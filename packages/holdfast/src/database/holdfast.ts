@@ -14,7 +14,7 @@ import type { JobService } from '../jobs/service.ts';
 import { parseDurationStrict } from '../model/duration.ts';
 import { HoldfastError, invalidArgument } from '../model/errors.ts';
 import type { Fenceable } from '../model/grant.ts';
-import type { JobOperations } from '../model/jobs.ts';
+import type { JobOperations } from '../model/job-operations.ts';
 import { checkOptions } from '../model/options.ts';
 import type { Stores } from '../operator/stores.ts';
 import { isTestBackendId } from '../test-backend-id.ts';

@@ -2,7 +2,7 @@
 import { Gauge, type Registry, type RegistryContentType } from 'prom-client';
 import type { LockClient } from '../client/client.ts';
 import { invalidArgument } from '../model/errors.ts';
-import type { JobOperations } from '../model/jobs.ts';
+import type { JobOperations } from '../model/job-operations.ts';
 import { type Diagnosis, diagnose } from '../operator/diagnosis/diagnose.ts';
 import { ADVICE } from '../operator/diagnosis/findings.ts';
 import { fromDatabaseSchedule } from '../operator/schedule-rows.ts';

@@ -2,12 +2,8 @@
 import type { Recurrence } from '../client/schedule/expression.ts';
 import type { PresentedGrant } from '../guard/grants/presented-grant.ts';
 import type { Duration } from '../model/duration.ts';
-import type {
-  DatabaseWaitOptions,
-  JobDetails,
-  JobOperations,
-  TriggerOptions,
-} from '../model/jobs.ts';
+import type { JobOperations } from '../model/job-operations.ts';
+import type { DatabaseWaitOptions, JobDetails, TriggerOptions } from '../model/jobs.ts';
 import type { DatabaseScheduleOptions } from './schedules/options.ts';
 
 /** A value after it was stored as JSON: a `Date` has become a string, and an array has only its elements. */

@@ -3,7 +3,6 @@
  * responses, results and whole errors. No call needs a backend.
  */
 import type { Duration } from './duration.ts';
-import type { JobBrowser } from './job-browser.ts';
 
 /** `get` stops counting a key's waiting jobs here, so that a long queue doesn't slow it down. */
 export const WAITING_FOR_KEY_MAX = 1_000;
@@ -293,13 +292,4 @@ export interface DatabaseSchedules {
   resume(name: string, options?: DatabaseWaitOptions): Promise<void>;
   /** Deletes a schedule with its runs. Errors: `conflict` while a live worker defines it. */
   remove(name: string, options?: DatabaseWaitOptions): Promise<void>;
-}
-
-/** The part of a database guard that the console, the command and the metrics use. */
-export interface JobOperations {
-  readonly jobs: Jobs;
-  readonly effects: Effects;
-  readonly schedules: DatabaseSchedules;
-  /** The reads behind the console's job pages. @internal */
-  readonly jobBrowser: JobBrowser;
 }

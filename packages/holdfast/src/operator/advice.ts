@@ -22,11 +22,11 @@ export const JOB_STATES: readonly JobState[] = [
 ];
 
 export const DECISIONS: Readonly<Record<Decision, string>> = {
-  response: 'It has happened: store its response',
-  'call-again': 'It has not happened: allow another call',
-  abandon: 'Abandon it: call and store nothing, until it is reopened',
-  reopen: 'Reopen it: go on where it was abandoned',
-  acknowledge: 'I have dealt with the late response',
+  response: 'It went through: record its response',
+  'call-again': "It didn't go through: allow another call",
+  abandon: "Abandon it: don't call or store anything unless it's reopened",
+  reopen: 'Reopen it: continue from where it was abandoned',
+  acknowledge: "I've dealt with the late response",
 };
 
 /** The kind of finding for an effect that needs a person. */
@@ -41,15 +41,15 @@ export function adviseOnEffect(effect: EffectReport): string | undefined {
   const { state, idempotencyKey, holder, needsIntervention, mayStillCall, retryableUntilMs } =
     effect;
   if (state === 'abandoned')
-    return 'The call may have happened, and nothing is stored. To go on, reopen the effect.';
+    return 'The call may have gone through, but nothing was stored. To continue, reopen the effect.';
   if (state !== 'in-doubt') return needsIntervention ? ADVICE[findEffectKind(effect)] : undefined;
   const sentences = [
-    !needsIntervention && 'Its job is still active, and may settle this by itself.',
+    !needsIntervention && 'Its job is still active and may resolve this automatically.',
     retryableUntilMs &&
-      `Until ${new Date(retryableUntilMs).toJSON()}, the provider recognizes a repeated call, so it is enough to retry the job or to repeat the request.`,
-    `To decide, ask the provider. It may never have got the key ${idempotencyKey}, so search by the payload and the time too.`,
+      `Until ${new Date(retryableUntilMs).toJSON()}, the provider deduplicates this call, so you can simply retry the job or resend the request.`,
+    `To find out, ask the provider or look in its dashboard. Search for the idempotency key ${idempotencyKey}, and also by payload and time, in case the key was never sent.`,
     mayStillCall &&
-      `The process ${holder} may only be paused, and can still make its call. Call again only once that process has ended, and the provider has no such call after that.`,
+      `The process ${holder} may only be paused, so it could still make the call. Before you allow another one, make sure that process has exited, and then check with the provider.`,
   ];
   return sentences.filter(Boolean).join(' ');
 }
@@ -58,14 +58,14 @@ export function adviseOnJob(job: JobReport): string | undefined {
   const { state, effect, isStalled, isAtMostOnce, holdsKey } = job;
   if (state === 'in-doubt') {
     const blocked = holdsKey ? ' Until then, it blocks later jobs with the same ordering key.' : '';
-    return `The effect "${effect}" tells whether a retry helps. Otherwise resolve it, and the job resumes automatically.${blocked}`;
+    return `Check the effect "${effect}" to see whether a retry would help. If not, resolve it, and the job resumes automatically.${blocked}`;
   }
   if (state === 'cancelled')
     return effect === undefined
       ? "To undo the cancellation, retry the job. It's then due immediately, even if it was delayed."
-      : `The effect "${effect}" was abandoned. To go on, reopen it.`;
+      : `The effect "${effect}" was abandoned. To continue, reopen it.`;
   if (state === 'failed' && isAtMostOnce)
-    return 'This job has atMostOnce. Find out what it has done, and retry it only if that may happen twice. Otherwise cancel it.';
+    return "This job uses atMostOnce. Find out what it already did, and only retry it if that's safe to do twice. Otherwise, cancel it.";
   if (state === 'failed') return ADVICE['failed-job'];
   if (isWaitingForKey(job))
     return "This job runs after the earlier jobs with the same ordering key. Retrying it won't move it ahead.";
@@ -101,7 +101,7 @@ export function describeCause(job: JobReport): string | undefined {
   if (effect === undefined) return error;
   return state === 'cancelled'
     ? `the effect "${effect}" was abandoned`
-    : `waits for the effect "${effect}"`;
+    : `waiting for the effect "${effect}"`;
 }
 
 /** Such as `5 failed, 20 waiting`. */

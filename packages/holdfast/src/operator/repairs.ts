@@ -1,5 +1,6 @@
 /** The repairs that the console and the command offer. Each says what happens next, and how to undo it. */
 import { HoldfastError, invalidArgument } from '../model/errors.ts';
+import type { JobOperations } from '../model/job-operations.ts';
 import type {
   DatabaseWaitOptions,
   EffectDetails,
@@ -7,7 +8,6 @@ import type {
   JobDetails,
   JobFilter,
   JobId,
-  JobOperations,
   JobReport,
   RetryOptions,
 } from '../model/jobs.ts';
@@ -28,13 +28,13 @@ export interface Outcome {
 
 export type JobRepair = 'retry' | 'restart' | 'cancel';
 
-const GOES_ON =
-  'An in-doubt job goes on by itself. Any other effect waits for a retry of its job, or for its next caller.';
+const RESUMES =
+  "If a job was in doubt because of this effect, it resumes automatically. Otherwise, the effect continues the next time it's called.";
 const DECIDED: Readonly<Record<Decision, string>> = {
-  response: `The response is saved. ${GOES_ON}`,
-  'call-again': `Another call is allowed. ${GOES_ON}`,
+  response: `The response is saved. ${RESUMES}`,
+  'call-again': `Another call is allowed. ${RESUMES}`,
   abandon:
-    'The effect is abandoned, and a job that waits for it is cancelled. To undo that, reopen the effect.',
+    'The effect is abandoned, and any job that was waiting for it is cancelled. To undo that, reopen the effect.',
   reopen: 'The effect is open again. If it has no response, it needs another decision.',
   acknowledge: 'The late response is acknowledged. It is kept with the effect.',
 };
@@ -73,13 +73,14 @@ export async function repairJob(
   if (repair === 'cancel') {
     const job = await database.jobs.get(name, id, limits);
     await database.jobs.cancel(name, id, limits);
-    const text = 'The job is cancelled. Its commits and effects stay. To undo that, retry the job.';
+    const text =
+      'The job is cancelled. Anything it already committed or called stays in place. To undo the cancellation, retry the job.';
     return { text: text + (job ? describeCancelCaveat(job) : '') };
   }
   const before = await requireJob(database, { name, id }, limits);
   await database.jobs[repair](name, id, { ...limits, force });
   if (repair === 'retry' && before.state === 'running')
-    return { text: 'The job is running already. If it hangs, restart it.' };
+    return { text: 'The job is already running. If it hangs, restart it.' };
   if (before.effect !== undefined)
     return { text: `The job is due, but its effect may stop it again. ${adviseOnJob(before)}` };
   if (mayRunOutOfOrder(before)) return { text: `The job is due. ${OUT_OF_ORDER}` };
@@ -87,7 +88,7 @@ export async function repairJob(
     return { text: 'The job is due, and it runs as soon as it gets its ordering key.' };
   if (before.state === 'delayed')
     return { text: 'The job is due now. The rest of its delay was skipped.' };
-  return { text: 'The job is due. A worker continues it from its checkpoint.' };
+  return { text: 'The job is due. A worker will resume it from its checkpoint.' };
 }
 
 /** What a retry can't undo about a cancellation. */

@@ -119,6 +119,6 @@ function toControl(schedules: DatabaseSchedules, name: string): ScheduleControl 
 function describeRun(run: { readonly id: string; readonly isExtra: boolean }) {
   const text = run.isExtra
     ? `The extra run ${run.id} is due now.`
-    : `The run ${run.id} goes on, and its failed items are retried. No run was added.`;
+    : `Resumed the run ${run.id} and retried its failed jobs, without adding another run.`;
   return { ...run, text };
 }

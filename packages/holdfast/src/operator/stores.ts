@@ -3,7 +3,8 @@ import { abortable } from '../base/abort.ts';
 import { abortAfter, type Clock } from '../base/clock.ts';
 import type { LockClient } from '../client/client.ts';
 import { HoldfastError, invalidArgument } from '../model/errors.ts';
-import type { DatabaseWaitOptions, JobOperations } from '../model/jobs.ts';
+import type { JobOperations } from '../model/job-operations.ts';
+import type { DatabaseWaitOptions } from '../model/jobs.ts';
 
 /** The functions return `undefined` for a store that does not exist. They never create one. */
 export interface Stores {
@@ -42,7 +43,7 @@ export async function readWithin<T>(
   waitMs: number,
   read: (limits: DatabaseWaitOptions) => Promise<T>,
 ): Promise<T> {
-  const silent = new HoldfastError('unavailable', `no answer within ${waitMs} ms`);
+  const silent = new HoldfastError('unavailable', `no response within ${waitMs} ms`);
   const { signal, unlink } = abortAfter(clock, waitMs, silent);
   try {
     // The store gives up first, because its error has the reason.

@@ -26,7 +26,7 @@ export const EXPECTED: Readonly<Record<string, readonly RegExp[]>> = {
   deadlock: [/europe.*?held by api-1/, /america.*?held by api-2/],
   'hot-lock': [/"inventory" changes hands/],
   'failing-schedule': [/"billing" failed.*no paper/],
-  'rejected-write': [1, 2, 3].map((n) => new RegExp(`seat-${n}" refused api-1[^"]* after api-2`)),
+  'rejected-write': [1, 2, 3].map((n) => new RegExp(`seat-${n}" rejected api-1[^"]* after api-2`)),
 };
 
 type Write = (grant: Grant | string, lock: string) => Promise<unknown>;

@@ -1,9 +1,9 @@
 /** Each action of an operator, as a call of the library, as a request to the console, and as a command. */
+import type { JobOperations } from '../../../../packages/holdfast/src/model/job-operations.ts';
 import type {
   EffectReport,
   JobFilter,
   JobId,
-  JobOperations,
 } from '../../../../packages/holdfast/src/model/jobs.ts';
 import type { Query } from './tools.ts';
 

@@ -7,7 +7,7 @@ import { Database } from '../../database/database.ts';
 import { createJobService } from '../../database/tables/host.ts';
 import type { JobService } from '../../jobs/service.ts';
 import { describeCause, HoldfastError } from '../../model/errors.ts';
-import type { JobOperations } from '../../model/jobs.ts';
+import type { JobOperations } from '../../model/job-operations.ts';
 import { type Connection, connectTo } from './drivers.ts';
 
 const CLOSE_MS = 2_000;

@@ -92,7 +92,11 @@ export function operateEffects(tables: Tables): Effects {
   };
 }
 
-export function reportEffect(row: EffectRow, job: LinkedJob | undefined, nowMs: number): EffectReport {
+export function reportEffect(
+  row: EffectRow,
+  job: LinkedJob | undefined,
+  nowMs: number,
+): EffectReport {
   const { id, key, version, calls, holder } = row;
   return {
     id,

@@ -188,7 +188,10 @@ export async function listJobs(tables: Tables, options: ListOptions): ReturnType
   return { items: rows.map((row) => reportJob(row, tables.now())), next };
 }
 
-export function toListWhere(tables: Tables, { name, parent, orderingKey }: ListOptions): Where<JobRow> {
+export function toListWhere(
+  tables: Tables,
+  { name, parent, orderingKey }: ListOptions,
+): Where<JobRow> {
   if (orderingKey === undefined) return toWhere(tables, { name, parent });
   if (name === undefined)
     throw invalidArgument("an ordering key belongs to one job type, so pass the job's name too");

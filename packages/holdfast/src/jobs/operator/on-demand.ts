@@ -1,5 +1,5 @@
 /** `holdfast.jobs`, `holdfast.effects`, and `holdfast.schedules`. Most programs never call them, so each loads its code on first use. */
-import type { JobOperations } from '../../model/jobs.ts';
+import type { JobOperations } from '../../model/job-operations.ts';
 import type { Tables } from '../store/tables.ts';
 
 type AsyncMethods<T> = Record<keyof T, (...args: never[]) => Promise<unknown>>;

@@ -2,13 +2,8 @@
 import { readBody } from '../../base/read-body.ts';
 import { HoldfastError, invalidArgument } from '../../model/errors.ts';
 import type { JobSelection } from '../../model/job-browser.ts';
-import type {
-  DatabaseWaitOptions,
-  JobFilter,
-  JobOperations,
-  JobState,
-  PageOptions,
-} from '../../model/jobs.ts';
+import type { JobOperations } from '../../model/job-operations.ts';
+import type { DatabaseWaitOptions, JobFilter, JobState, PageOptions } from '../../model/jobs.ts';
 import {
   type JobRepair,
   missingJob,

@@ -42,7 +42,7 @@ export async function diagnose(stores: Stores, waitMs = 10_000): Promise<Diagnos
   if (jobs?.effects.length === EFFECTS_MAX)
     gaps.push({
       store: 'database',
-      text: `only ${EFFECTS_MAX} of the effects that need a person were counted`,
+      text: `only the first ${EFFECTS_MAX} effects that need manual intervention were counted`,
     });
   const findings = [...(jobs ? listJobFindings(jobs) : []), ...(locks?.findings ?? [])];
   return { atMs, locks, jobs, findings, gaps };

@@ -12,31 +12,31 @@ import { type CycleStep, findCycles, findStuck } from './deadlocks.ts';
 /** What to do about each kind, the most urgent first. */
 export const ADVICE = {
   deadlock:
-    'Break one of the locks. Then take them in one order, or pass all the names to one withLock call.',
+    'Break one of the locks. To keep this from happening again, always acquire them in the same order, or pass all the names to one withLock call.',
   'effect-in-doubt':
-    'Ask the provider whether each call has happened, and resolve its effect. Its job then goes on by itself. A retry is safe, but helps only with idempotentFor or recover.',
+    'Ask the provider whether the call went through, then resolve the effect, and its job resumes automatically. Retrying is safe, but it only helps if the effect uses idempotentFor or recover.',
   'blocked-key':
     "A job that's in doubt keeps its ordering key, so that later jobs can't overtake it. Resolve its effect to unblock the key. Canceling the job also frees the key, but later jobs then run while the effect is still in doubt.",
   'late-response':
-    'The call may have happened twice, or after it was abandoned. Check that at the provider. Then acknowledge the response, or reopen an abandoned effect to store it.',
+    'The call may have happened twice, or after it was abandoned. Check with the provider, then acknowledge the response. If the effect was abandoned, you can reopen it to store the response.',
   'unfinished-effect':
-    'The effect has a response to store, or may be called again. Retry its job if that is unfinished, or repeat the request that has made it. If nothing will call it again, finish its work by hand, and abandon it.',
+    'This effect has a response to store or is allowed to be called again, but nothing is calling it. Retry its job, or resend the request that started it. If neither is possible, finish the task manually and abandon the effect.',
   'failed-job':
-    'Remove the cause of the error, and retry. A job goes on from its checkpoint, and repeats no finished effect. Cancel a job that is no longer needed.',
+    "Fix the cause of the error, then retry. A job resumes from its checkpoint and doesn't repeat completed effects. If you no longer need a job, cancel it.",
   'in-doubt-job':
-    'The effect that has stopped the job needs no decision now. Check that a worker runs, and retry the job.',
+    "The effect that stopped this job doesn't need a decision anymore. Check that a worker is running, then retry the job.",
   'stalled-job':
     "If the job keeps failing, fix its error. If it keeps snoozing, check what it's waiting for. If it hangs, restart it, and it resumes from its checkpoint.",
   'no-worker':
-    'Start a process that defines this name in this namespace. The jobs are kept until then. If the name is a mistake, cancel them.',
+    'Start a process that defines this job type in this namespace. The jobs will wait until then. If the name is a typo, cancel them.',
   'rejected-write':
-    'The data is safe. Look for long pauses of that process, and for a TTL that is too short.',
+    'Your data is safe. Check whether that process froze for a long time, or whether the TTL is too short.',
   'failing-schedule':
     "Fix the cause of the error. A failed run isn't retried, but the next one starts as scheduled.",
   'overdue-schedule':
-    'Check that a process with this schedule runs and reaches its store. A timeout ends a run that hangs. Remove a schedule that no program defines anymore, with holdfast cron rm.',
-  'long-wait': 'Find out why the holder takes so long.',
-  'hot-lock': 'Hold it for less time, or split it into a lock for each item.',
+    'Check that a process with this schedule is running and can reach its store. If a run hangs, give the schedule a timeout. If no program defines the schedule anymore, remove it with holdfast cron rm.',
+  'long-wait': 'Find out why the holder is taking so long.',
+  'hot-lock': 'Hold the lock for less time, or split it into one lock per item.',
 } as const;
 
 export type FindingKind = keyof typeof ADVICE;
@@ -151,7 +151,7 @@ function describeRejection({
   return {
     kind: 'rejected-write',
     name: resource,
-    text: `"${resource}" refused ${who}${times > 1 ? ` ${times} times` : ''}${after}`,
+    text: `"${resource}" rejected ${who}${times > 1 ? ` ${times} times` : ''}${after}`,
   };
 }
 
@@ -167,7 +167,7 @@ function findLongWaits({ queues, atMs }: Observations): Finding[] {
         name,
         side === 'waiters'
           ? `${holder} has waited for ${span}`
-          : `${holder} has held ${span}, and callers wait`,
+          : `${holder} has held ${span}, and others are waiting`,
       );
     }
   }

@@ -26,7 +26,7 @@ export interface JobsDiagnosis extends JobsOverview {
 const EFFECT_TEXTS = {
   'effect-in-doubt': 'may or may not have happened',
   'late-response': 'got a late response',
-  'unfinished-effect': 'will not finish without a caller',
+  'unfinished-effect': "won't finish without another call",
 };
 
 export function listJobFindings(jobs: JobsDiagnosis): Finding[] {

@@ -1,8 +1,8 @@
 /** Reads as much of the jobs, effects and schedules in a database as their findings need. */
+import type { JobOperations } from '../../model/job-operations.ts';
 import type {
   DatabaseWaitOptions,
   EffectReport,
-  JobOperations,
   JobReport,
   JobSummary,
   PageOptions,

@@ -22,7 +22,7 @@ export async function readActivity(
   const groups = all.filter(
     (group) => ['completed', 'failed'].includes(group.state) && group.name === (name ?? group.name),
   );
-  const columns = ['due_at', 'started_at', 'updated_at'] as const;
+  const columns = ['started_at', 'updated_at'] as const;
   const samples = await readNewest(tables, { groups, columns }, limits);
   return { types: listTypes(all), ...summarizeActivity(samples, tables.now()) };
 }

@@ -65,25 +65,43 @@ export interface Sample<Row> {
   readonly isPartial: boolean;
 }
 
-/** Small groups are read completely, and the large ones share a fixed number of rows. */
+/**
+ * Small groups are read completely. The large ones share a fixed number of rows in proportion to how busy they are, so that their
+ * samples reach back about equally far.
+ */
 export async function readNewest<C extends Column>(
   tables: Tables,
   { groups, columns }: { groups: readonly Group[]; columns: readonly C[] },
   limits: Limits,
-): Promise<Sample<Pick<JobRow, C | 'state' | 'name'>>[]> {
-  const read = async (some: readonly Group[], limit: number) => {
-    const parts = some.map(
-      (where): UnionPart<JobRow> => ({ where, orderBy: ['due_at'], isDescending: true, limit }),
+): Promise<Sample<Pick<JobRow, C | 'state' | 'name' | 'due_at'>>[]> {
+  const read = async (wanted: readonly { group: Group; limit: number }[]) => {
+    const parts = wanted.map(
+      ({ group, limit }): UnionPart<JobRow> => ({
+        where: group,
+        orderBy: ['due_at'],
+        isDescending: true,
+        limit,
+      }),
     );
-    const all = await readParts(tables, { columns: ['state', 'name', ...columns], parts }, limits);
-    return some.map((group) => {
+    const selection = { columns: ['state', 'name', 'due_at', ...columns] as const, parts };
+    const all = await readParts(tables, selection, limits);
+    return wanted.map(({ group, limit }) => {
       const rows = all.filter(({ state, name }) => state === group.state && name === group.name);
-      return { rows, isPartial: rows.length === limit };
+      return { group, rows, isPartial: rows.length === limit };
     });
   };
-  const first = await read(groups, FIRST_READ_ROWS);
-  const large = groups.filter((_, at) => first[at]!.isPartial);
-  const share = Math.floor(NEWEST_ROWS_MAX / large.length);
-  if (share <= FIRST_READ_ROWS) return first;
-  return [...first.filter(({ isPartial }) => !isPartial), ...(await read(large, share))];
+  const first = await read(groups.map((group) => ({ group, limit: FIRST_READ_ROWS })));
+  const large = first.filter(({ isPartial }) => isPartial);
+  const total = large.reduce((sum, { rows }) => sum + findRate(rows), 0);
+  const shares = large.map(({ group, rows }) => ({
+    group,
+    limit: FIRST_READ_ROWS + Math.floor((NEWEST_ROWS_MAX * findRate(rows)) / total),
+  }));
+  return [...first.filter(({ isPartial }) => !isPartial), ...(await read(shares))];
+}
+
+/** Jobs per millisecond. Jobs that were enqueued together count as spread over a second. */
+function findRate(rows: readonly Pick<JobRow, 'due_at'>[]): number {
+  const times = rows.map(({ due_at }) => due_at);
+  return rows.length / Math.max(1_000, Math.max(...times) - Math.min(...times));
 }

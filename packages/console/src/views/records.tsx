@@ -1,48 +1,42 @@
-/** What the pages of jobs and of effects have in common: a list in pages, and the facts and data of one item. */
+/** What the pages for jobs and effects share: a paged list, a list of facts, and data that's hidden until you ask for it. */
 import { useSignal } from '@preact/signals';
 import { type ComponentChildren, Fragment, type JSX } from 'preact';
 import type { ReportPage } from '../../../holdfast/src/model/jobs.ts';
 import { useAction } from '../actions.tsx';
 import { linkTo, route } from '../navigation.ts';
-import { Ago, type Column, Table } from '../parts.tsx';
+import { type Column, Table } from '../parts.tsx';
 import type { Polled } from '../polling.ts';
 
-export const UPDATED: Column<{ readonly updatedAtMs: number }> = {
-  title: 'updated',
-  cell: ({ updatedAtMs }) => (
-    <>
-      <Ago ms={updatedAtMs} /> ago
-    </>
-  ),
-  width: '6rem',
-};
-
-/** The position in the list is a part of the route, so the browser's Back button leads to the previous page. */
+/** The position in the list is part of the route, so the browser's Back button leads to the previous page. */
 export function PagedTable<T>(props: {
   readonly polled: Polled<ReportPage<T>>;
   readonly columns: readonly Column<T>[];
   readonly open: (row: T) => string;
-  readonly empty: string;
+  readonly empty: ComponentChildren;
 }): JSX.Element {
   const { answer, error } = props.polled;
   const { page, query: { after, ...filter } = {} } = route.value;
   return (
     <>
       <ReadError of={props.polled} />
-      <Table
-        wraps
-        columns={props.columns}
-        rows={answer?.items ?? []}
-        id={props.open}
-        open={props.open}
-        empty={error ? 'Not known.' : answer ? props.empty : 'Reading …'}
-      />
-      <p class="tools links">
-        {after && <a href={linkTo(page, '', filter)}>First page</a>}
-        {answer?.next && (
-          <a href={linkTo(page, '', { ...filter, after: answer.next })}>Next page</a>
-        )}
-      </p>
+      {(answer || !error) && (
+        <Table
+          wraps
+          columns={props.columns}
+          rows={answer?.items ?? []}
+          id={props.open}
+          open={props.open}
+          empty={answer ? props.empty : 'Loading…'}
+        />
+      )}
+      {(after || answer?.next) && (
+        <p class="tools pager">
+          {after && <a href={linkTo(page, '', filter)}>First page</a>}
+          {answer?.next && (
+            <a href={linkTo(page, '', { ...filter, after: answer.next })}>Next page</a>
+          )}
+        </p>
+      )}
     </>
   );
 }
@@ -55,12 +49,12 @@ export function ReadError({
   if (!error) return null;
   return (
     <p role="alert">
-      {answer ? 'This page is out of date' : 'This page cannot be read'}: {error.message}
+      {answer ? 'This page is out of date' : "Couldn't load this page"}: {error.message}
     </p>
   );
 }
 
-/** Leaves out the columns without a value. */
+/** Leaves out the facts that have no value. */
 export function Facts<T>({
   row,
   columns,
@@ -82,11 +76,7 @@ export function Facts<T>({
   );
 }
 
-export function Advice({ text }: { readonly text: string | undefined }): JSX.Element | null {
-  return text ? <p class="notice">{text}</p> : null;
-}
-
-/** Data that may be personal or secret. The page does not even request it before a click. */
+/** Data that may be personal or secret. The page doesn't even request it until you click. */
 export function HiddenData<T>(props: {
   readonly label: string;
   readonly read: () => Promise<T>;
@@ -99,7 +89,7 @@ export function HiddenData<T>(props: {
     return '';
   };
   return (
-    <>
+    <div class="hidden-data">
       <div class="tools">
         <button type="button" onClick={() => void start(toggle)}>
           {data.value ? 'Hide' : 'Show'} {props.label}
@@ -107,10 +97,11 @@ export function HiddenData<T>(props: {
         <output>{outcome}</output>
       </div>
       {data.value && <Facts row={data.value} columns={props.columns} />}
-    </>
+    </div>
   );
 }
 
 export function jsonCell(value: unknown): ComponentChildren {
-  return <pre>{JSON.stringify(value, null, 2) ?? 'none'}</pre>;
+  if (value === undefined) return <span class="faint">None</span>;
+  return <pre>{JSON.stringify(value, null, 2)}</pre>;
 }

@@ -1,0 +1,52 @@
+/** Which pages apply to what the console is connected to, and where they appear in the navigation. */
+import { computed } from '@preact/signals';
+import { about, isServer } from './api.ts';
+import { route } from './navigation.ts';
+import type { Page } from './route.ts';
+import { failure, survey } from './survey.ts';
+
+interface PageInfo {
+  readonly title: string;
+  readonly needs?: 'backend' | 'database' | 'server';
+  /** The menu item that this page belongs to, if it isn't one itself. */
+  readonly under?: Page;
+}
+
+export const PAGE_INFO: Readonly<Record<Page, PageInfo>> = {
+  overview: { title: 'Overview' },
+  jobs: { title: 'Jobs', needs: 'database' },
+  effects: { title: 'Effects', needs: 'database' },
+  schedules: { title: 'Schedules' },
+  locks: { title: 'Locks', needs: 'backend' },
+  queue: { title: 'Lock', needs: 'backend', under: 'locks' },
+  distributions: { title: 'Distributions', needs: 'backend', under: 'locks' },
+  rejections: { title: 'Rejected writes', needs: 'backend' },
+  server: { title: 'Server', needs: 'server' },
+  leases: { title: 'Leases', needs: 'server', under: 'server' },
+  keys: { title: 'Keys', needs: 'server', under: 'server' },
+  changes: { title: 'Changes', needs: 'server', under: 'server' },
+};
+
+/** Returns `undefined` until we know. */
+function applies(page: Page): boolean | undefined {
+  const { needs } = PAGE_INFO[page];
+  if (!needs) return true;
+  if (!about.value) return undefined;
+  // A server is a backend, and doesn't know its clients' databases.
+  if (isServer.value) return needs !== 'database';
+  if (needs === 'server') return false;
+  // If nothing can be read, each page explains the error itself.
+  return survey.value?.connected.includes(needs) ?? (failure.value ? true : undefined);
+}
+
+/** A link to a page that doesn't apply shows the overview. */
+export const currentPage = computed(
+  (): Page => (applies(route.value.page) === false ? 'overview' : route.value.page),
+);
+export const currentItem = computed(() => PAGE_INFO[currentPage.value].under ?? currentPage.value);
+
+export function listMenuItems(): Page[] {
+  return (Object.keys(PAGE_INFO) as Page[]).filter(
+    (page) => !PAGE_INFO[page].under && (applies(page) || page === currentItem.value),
+  );
+}

@@ -1,0 +1,121 @@
+/** The last step of a job's story, which says where the job is now and why. */
+import type { ComponentChildren } from 'preact';
+import type { JobHistory } from '../../../../holdfast/src/model/job-browser.ts';
+import {
+  countNoun,
+  describeWaiting,
+  isWaitingForKey,
+} from '../../../../holdfast/src/operator/advice.ts';
+import { formatDateTime, now } from '../../clock.ts';
+import { linkTo, linkToJob } from '../../navigation.ts';
+import { Moment, State } from '../../parts.tsx';
+
+export interface Step {
+  readonly title: string;
+  readonly atMs?: number | undefined;
+  readonly detail?: ComponentChildren;
+  readonly error?: string | undefined;
+  readonly tone?: 'good' | 'warning' | 'bad' | 'pending';
+}
+
+export function describeStatus(job: JobHistory): Step {
+  const { name, error, effect, coalescedInto, updatedAtMs: atMs } = job;
+  const effectLink = effect && <a href={linkTo('effects', effect)}>{effect}</a>;
+  switch (job.state) {
+    case 'completed':
+      return { title: 'Completed', atMs, tone: 'good' };
+    case 'failed':
+      return { title: 'Failed', atMs, detail: describeInterruptions(job), error, tone: 'bad' };
+    case 'in-doubt':
+      return {
+        title: 'Stopped in doubt',
+        atMs,
+        detail: <>The job resumes once {effectLink} is resolved.</>,
+        tone: 'bad',
+      };
+    case 'cancelled':
+      return {
+        title: 'Cancelled',
+        atMs,
+        detail: effectLink && <>Its effect {effectLink} was abandoned.</>,
+        error: effectLink ? undefined : error,
+      };
+    case 'skipped': {
+      const into = coalescedInto && (
+        <>
+          Coalesced into <a href={linkToJob({ name, id: coalescedInto })}>{coalescedInto}</a>, which
+          runs instead.
+        </>
+      );
+      return { title: 'Skipped', atMs, detail: into || error };
+    }
+    case 'running':
+      return describeRunning(job);
+    default:
+      return { ...(isWaitingForKey(job) ? describeLine(job) : describeWait(job)), error };
+  }
+}
+
+/** These counters reset when the job makes progress or is resumed, so they're lower bounds. */
+export function describeInterruptions({ failures, crashes }: JobHistory): string | undefined {
+  const sentences = [
+    failures > 0 && `At least ${countNoun(failures, 'attempt')} threw an error.`,
+    crashes > 0 &&
+      `At least ${countNoun(crashes, 'attempt')} had to be taken over, because a worker crashed, froze, or lost its connection.`,
+  ];
+  return sentences.filter(Boolean).join(' ') || undefined;
+}
+
+function describeRunning({ isStalled, updatedAtMs }: JobHistory): Step {
+  return {
+    title: isStalled ? 'Running, but stalled' : 'Running',
+    detail: (
+      <>
+        Last progress <Moment ms={updatedAtMs} />.
+      </>
+    ),
+    tone: isStalled ? 'bad' : 'pending',
+  };
+}
+
+function describeWait(job: JobHistory): Step {
+  const { state, attempts, dueAtMs = 0 } = job;
+  const isBackingOff = attempts > 0 && dueAtMs > now.value;
+  const waiting = isBackingOff ? 'Waiting to retry' : 'Waiting for a worker';
+  return {
+    title: state === 'delayed' ? (attempts > 0 ? 'Snoozed' : 'Delayed') : waiting,
+    detail: (
+      <>
+        Due <Moment ms={dueAtMs} /> ({formatDateTime(dueAtMs)}). {describeInterruptions(job)}
+      </>
+    ),
+    tone: 'pending',
+  };
+}
+
+function describeLine({ name, orderingKey, keyHolder, ahead }: JobHistory): Step {
+  const link = (id: string) => <a href={linkToJob({ name, id })}>{id}</a>;
+  return {
+    title: 'Waiting for its ordering key',
+    detail: (
+      <>
+        {keyHolder ? (
+          <>
+            Waiting for {link(keyHolder.id)} <State of={keyHolder.state} />, which holds{' '}
+            {orderingKey}.
+          </>
+        ) : (
+          `No job holds ${orderingKey} right now.`
+        )}{' '}
+        {ahead ? (
+          <>
+            It's in line behind {describeWaiting(ahead.count)}, right after {link(ahead.lastId)}.
+          </>
+        ) : (
+          "It's next in line."
+        )}
+      </>
+    ),
+    tone: 'pending',
+  };
+}

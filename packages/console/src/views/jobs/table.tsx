@@ -1,0 +1,65 @@
+/** The table of jobs that the tabs and the search results share. */
+import type { ComponentChildren, JSX } from 'preact';
+import type { ListedJob } from '../../../../holdfast/src/model/job-browser.ts';
+import type { JobReport, ReportPage } from '../../../../holdfast/src/model/jobs.ts';
+import { describeCause, describeState } from '../../../../holdfast/src/operator/advice.ts';
+import { formatElapsed, now } from '../../clock.ts';
+import { linkToJob } from '../../navigation.ts';
+import { type Column, Moment, State } from '../../parts.tsx';
+import type { Polled } from '../../polling.ts';
+import { PagedTable } from '../records.tsx';
+
+const NONE = <span class="faint">–</span>;
+
+const ORDERING_KEY: Column<ListedJob> = {
+  title: 'Ordering key',
+  cell: ({ orderingKey }) => orderingKey ?? NONE,
+  width: '1.2fr',
+  isWide: true,
+};
+const COLUMNS: readonly Column<ListedJob>[] = [
+  { title: 'Job', cell: jobCell, width: '3fr' },
+  { title: 'Type', cell: ({ name }) => name, width: '1.2fr' },
+  ORDERING_KEY,
+  { title: 'State', cell: (job) => <State of={describeState(job)} />, width: '6rem' },
+  { title: 'Attempts', cell: ({ attempts }) => attempts || NONE, width: '4.5rem', isWide: true },
+  { title: 'Duration', cell: (job) => <Duration job={job} />, width: '4.5rem' },
+  { title: 'When', cell: whenCell, width: '7.5rem' },
+];
+
+export function JobTable(props: {
+  readonly polled: Polled<ReportPage<ListedJob>>;
+  readonly empty: ComponentChildren;
+}): JSX.Element {
+  const hasKeys = props.polled.answer?.items.some((job) => job.orderingKey !== undefined);
+  const columns = COLUMNS.filter((column) => hasKeys || column !== ORDERING_KEY);
+  return <PagedTable {...props} columns={columns} open={linkToJob} />;
+}
+
+function jobCell(job: ListedJob): ComponentChildren {
+  const note = job.waitingFor ? `waiting for job "${job.waitingFor}"` : describeCause(job);
+  return (
+    <>
+      <b>{job.id}</b>
+      {note && <small class="note">{note}</small>}
+    </>
+  );
+}
+
+function whenCell({ state, dueAtMs, startedAtMs, updatedAtMs }: ListedJob): ComponentChildren {
+  if (dueAtMs === undefined) return <Moment ms={state === 'running' ? startedAtMs : updatedAtMs} />;
+  return (
+    <>
+      due <Moment ms={dueAtMs} />
+    </>
+  );
+}
+
+/** How long the last attempt took, or has been running. In the other states, the row doesn't say when the attempt stopped. */
+export function Duration({ job }: { readonly job: JobReport }): JSX.Element {
+  const { state, startedAtMs, updatedAtMs } = job;
+  if (startedAtMs === undefined) return NONE;
+  if (state === 'running') return <>{formatElapsed(now.value - startedAtMs)}</>;
+  if (state !== 'completed' && state !== 'failed') return NONE;
+  return <>{formatElapsed(updatedAtMs - startedAtMs)}</>;
+}

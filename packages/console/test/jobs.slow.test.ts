@@ -1,0 +1,265 @@
+/** Tests the console's pages for jobs, effects, and database schedules in a real browser, with real workers. */
+
+import { type Browser, chromium } from 'playwright-core';
+import { afterAll, beforeAll, describe, expect, onTestFinished, test } from 'vitest';
+import { buildConsole } from '../../../scripts/console.mjs';
+import { locate } from '../../../scripts/packages.mjs';
+import { temporaryDirectory } from '../../../test/support/directory.ts';
+import { lockNetwork, NETWORK_LOCK_MS } from '../../../test/support/network-lock.ts';
+import { hasPostgres } from '../../../test/support/postgres-backend.ts';
+import { installed } from '../../../test/support/servers/daemon.ts';
+import { STORES } from '../../../test/support/stores/index.ts';
+import { listenAt } from '../../holdfast/src/cli/address.ts';
+import type { Holdfast } from '../../holdfast/src/database/holdfast.ts';
+import { loopbackServer } from '../../holdfast/src/http/loopback-server.ts';
+
+const WAIT_MS = 20_000;
+
+function fail(message: string): Promise<never> {
+  return Promise.reject(new Error(message));
+}
+
+describe.skipIf(!installed('chromium') || !hasPostgres)('the console with a database', () => {
+  let browser: Browser;
+
+  beforeAll(lockNetwork, NETWORK_LOCK_MS);
+  beforeAll(async () => {
+    expect(await buildConsole()).toBeUndefined();
+    const executablePath = locate('chromium')!;
+    browser = await chromium.launch({ executablePath, args: ['--no-sandbox'] });
+  });
+  afterAll(() => browser?.close());
+
+  async function start({ allowActions = true } = {}) {
+    const cleanup = (end: () => unknown) => onTestFinished(async () => void (await end()));
+    const store = await STORES.postgres();
+    const { address } = await store.start({ cleanup, scratch: temporaryDirectory() });
+    const notes = await store.open(address);
+    cleanup(() => notes.close());
+    const holdfast = (await notes.guard({ log: () => {} })) as Holdfast<unknown>;
+    cleanup(() => holdfast.close());
+    const server = loopbackServer(
+      holdfast.console({ path: '/', authorize: () => true, allowActions }),
+    );
+    cleanup(() => server.close().closeAllConnections());
+    const url = `http://${await listenAt(server)}/`;
+    const page = await browser.newPage({ viewport: { width: 1280, height: 720 } });
+    page.setDefaultTimeout(WAIT_MS);
+    const errors: string[] = [];
+    page.on('console', (line) => line.type() === 'error' && errors.push(line.text()));
+    page.on('pageerror', (error) => errors.push(error.message));
+    cleanup(() => page.close().then(() => expect(errors).toEqual([])));
+    await page.goto(url);
+    return {
+      holdfast,
+      page,
+      visit: (route: string) => page.goto(`${url}#/${route}`),
+      click: (role: 'link' | 'button', name: string | RegExp) =>
+        page.getByRole(role, { name, exact: true }).click(),
+      texts: (selector: string) =>
+        expect.poll(() => page.locator(selector).allTextContents(), { timeout: WAIT_MS }),
+    };
+  }
+
+  test('only shows the pages for locks once the database has a lock backend', async () => {
+    const { holdfast, texts } = await start();
+    const pages = ['Overview', 'Jobs', 'Effects', 'Schedules'];
+    await texts('header nav a').toEqual(pages);
+    await holdfast.locks.acquire('printer');
+    await texts('header nav a').toEqual([...pages, 'Locks', 'Rejected writes']);
+  });
+
+  test('collapses its menu when the console is narrow, even in a wide window', async () => {
+    const { page, click } = await start();
+    const jobs = page.getByRole('link', { name: 'Jobs', exact: true });
+    await jobs.waitFor();
+    await page.evaluate(`document.body.style.paddingLeft = '890px'`);
+    await jobs.waitFor({ state: 'hidden' });
+    await click('button', 'Menu');
+    await jobs.click();
+    await page.getByText('There are no jobs yet').waitFor();
+    expect(await jobs.isVisible()).toBe(false);
+  });
+
+  test('has a tab with a count for each state, a chart, and a filter for the job type', async () => {
+    const { holdfast, page, visit, click, texts } = await start();
+    const emails = holdfast.defineJob('email', (_, { id }) => id === 'bad' && fail('bounced'), {
+      retries: 0,
+    });
+    await emails.enqueueMany([{ id: 'a' }, { id: 'b' }, { id: 'bad' }]);
+    await holdfast.defineJob('export').enqueue(undefined, { id: 'later', delay: '1h' });
+    await visit('jobs');
+    const usedTabs = '.tabs a:has(.count:not(:text-is("0")))';
+    await texts(usedTabs).toEqual(['Delayed 1', 'Failed 1', 'Completed 2']);
+    await page.getByRole('img', { name: /^2 jobs completed and 1 failed/ }).waitFor();
+    expect(await page.locator('.plot rect.failed:not([height="0"])').count()).toBe(1);
+
+    await click('link', 'Failed 1');
+    await texts('a.row').toEqual([expect.stringMatching(/^badError: bounced.*Failed.*\d m?s/)]);
+    expect(await page.getByText('Retry all failed').count()).toBe(0);
+    await page.getByLabel('Job type').selectOption('email');
+    await texts(usedTabs).toEqual(['Failed 1', 'Completed 2']);
+    await click('button', 'Cancel all failed');
+    await click('button', 'Confirm');
+    await page.getByText('There are no failed jobs').waitFor();
+    await page.getByText('Cancelled 1 failed job').waitFor();
+  });
+
+  test('shows the exact size of a backlog, but caps the count of finished jobs', async () => {
+    const { holdfast, visit, texts } = await start();
+    const jobs = holdfast.defineJob('import');
+    const key = { orderingKey: 'file' };
+    await jobs.enqueueMany(Array.from({ length: 10_001 }, () => key));
+    await visit('jobs');
+    await texts('.tabs a:has-text("Waiting")').toEqual(['Waiting 10,001']);
+    await jobs.cancel(key);
+    await texts('.tabs a:has-text("Cancelled")').toEqual(['Cancelled 10,000+']);
+  });
+
+  test('finds a job by its ID or ordering key without knowing its type', async () => {
+    const { holdfast, page, visit, texts } = await start();
+    await holdfast.defineJob('email').enqueue(undefined, { id: 'order/42' });
+    await holdfast.defineJob('sync').enqueue(undefined, { id: 'event/1', orderingKey: 'acme' });
+    const search = async (text: string) => {
+      await page.getByRole('searchbox').fill(text);
+      await page.keyboard.press('Enter');
+    };
+    await visit('jobs');
+    await search(' order/42 ');
+    await texts('a.row b').toEqual(['order/42']);
+    await search('acme');
+    await texts('a.row b').toEqual(['event/1']);
+    await search('ORDER');
+    await page.getByText("There's no exact match").waitFor();
+    await texts('a.row b').toEqual(['order/42']);
+    await search('missing');
+    await page.getByText('No jobs found').waitFor();
+    await visit('jobs?orderingKey=acme');
+    await texts('a.row b').toEqual(['event/1']);
+  });
+
+  test("tells a job's story, from a failed attempt to its checkpoint and effect", async () => {
+    const { holdfast, visit, texts } = await start();
+    let attempts = 0;
+    const imports = holdfast.defineJob(
+      'import',
+      async (_, job) => {
+        if (++attempts === 1) await fail('disk full');
+        await job.saveCheckpoint(1);
+        await job.effect('notify', () => 'sent');
+      },
+      { initialCheckpoint: 0, backoff: '10ms' },
+    );
+    await imports.enqueueAndWait(undefined, { id: 'january' });
+    await visit('jobs/january?name=import');
+    await texts('.story b').toEqual([
+      'Enqueued',
+      "1 earlier attempt didn't finish",
+      'Ready to run',
+      'Attempt 2 started',
+      'Called an external API',
+      'Saved a checkpoint',
+      'Completed',
+    ]);
+  });
+
+  test("resolves an in-doubt effect on its job's page, where a click shows the real error", async () => {
+    const { holdfast, page, visit, click, texts } = await start();
+    const payments = holdfast.defineJob('pay', (_, job) =>
+      job.effect('charge/1', () => fail('socket hang up')),
+    );
+    await payments.enqueue(undefined, { id: 'order' });
+    await visit('jobs/order?name=pay');
+    await page.getByText('Did this call go through?').waitFor();
+    await texts('h1 .badge').toEqual(['In doubt']);
+    expect(await page.locator('.resolution').textContent()).not.toContain('socket hang up');
+    await click('button', 'Show the error message and payload');
+    await page.locator('.resolution').getByText('socket hang up').waitFor();
+    await page.getByLabel('It went through').check();
+    await page.getByLabel('as JSON').pressSequentially('"receipt/7"');
+    await click('button', 'Resolve');
+    await texts('h1 .badge').toEqual(['Completed']);
+    await page.getByText('The response is saved').waitFor();
+    expect((await payments.get('order'))?.result).toBe('receipt/7');
+  });
+
+  test("doesn't offer any action or data when it's read-only", async () => {
+    const { holdfast, page, visit, texts } = await start({ allowActions: false });
+    const payments = holdfast.defineJob('pay', (_, job) => job.effect('charge', () => fail('no')));
+    await payments.enqueue(undefined, { id: 'order' });
+    await visit('jobs/order?name=pay');
+    await texts('p:has-text("This console is read-only")').toHaveLength(2);
+    expect(await page.locator('main :is(button, input)').count()).toBe(0);
+  });
+
+  test('runs, pauses, and resumes a schedule in the database', async () => {
+    const { holdfast, page, click } = await start();
+    holdfast.schedule('billing', '0 2 1 * *', () => fail('no paper'));
+    await click('link', 'Schedules');
+    await page.locator('a.row', { hasText: 'billing' }).click();
+    await page.getByText("This schedule hasn't run yet.").waitFor();
+    await click('button', 'Run now');
+    await click('button', 'Confirm');
+    await page.locator('.row', { hasText: 'no paper' }).getByText('failed').waitFor();
+    await click('button', 'Pause');
+    await page.getByRole('button', { name: 'Unpause' }).waitFor();
+    expect(await holdfast.schedules.list()).toMatchObject([{ isPaused: true }]);
+    await click('button', 'Unpause');
+    await page.getByRole('button', { name: 'Pause', exact: true }).waitFor();
+    expect(await holdfast.schedules.list()).toMatchObject([{ isPaused: false }]);
+  });
+
+  test('leads from a blocked ordering key to its holder, and confirms before freeing the key', async () => {
+    const { holdfast, page, click, texts } = await start();
+    const sync = holdfast.defineJob(
+      'sync',
+      (_, job) => job.id === 'first' && job.effect('push', () => fail('timed out')),
+      { coalesce: true },
+    );
+    await sync.enqueue(undefined, { id: 'first', orderingKey: 'account/7' });
+    await page.getByText('is blocked by the in-doubt job "first"').waitFor();
+    for (const id of ['second', 'third'])
+      await sync.enqueue(undefined, { id, orderingKey: 'account/7' });
+    await sync.enqueue(undefined, { id: 'other', orderingKey: 'account/8', delay: '1h' });
+    await page.getByText('with 2 jobs waiting').waitFor();
+    await click('link', "View the key's jobs");
+    await texts('a.row b').toEqual(['first', 'second', 'third']);
+    await texts('a.row .note').toEqual([
+      'waiting for the effect "push"',
+      ...Array(2).fill('waiting for job "first"'),
+    ]);
+    expect(await page.getByText('Retry all failed').count()).toBe(0);
+
+    await click('link', /^third/);
+    await texts('.story li:last-child p').toEqual([
+      "Waiting for first In doubt, which holds account/7. It's in line behind 1 job, right after second.",
+    ]);
+    await texts('.facts').toEqual([expect.stringContaining('Waiting for the key2 jobs')]);
+    const waiting = page.url();
+    await click('link', 'first');
+    await page.getByText('(held by this job)').waitFor();
+    await click('button', 'Cancel the job');
+    await page.getByText("this job's effect is still in doubt").waitFor();
+    expect((await sync.get('first'))?.state).toBe('in-doubt');
+    await click('button', 'Confirm');
+
+    await page.goto(waiting);
+    await page.locator('.story li', { hasText: 'Coalesced into' }).getByText('second').click();
+    await texts('h1').toEqual(['second Completed']);
+  });
+
+  test('shows when a delayed job is due, and runs it early only after a confirmation', async () => {
+    const { holdfast, page, click, texts } = await start();
+    const reminders = holdfast.defineJob('remind', () => {});
+    await reminders.enqueue(undefined, { id: 'welcome/ada', delay: '24h' });
+    await click('link', '1 Delayed');
+    await page.getByText('due in 24 h').waitFor();
+    await click('link', /^welcome/);
+    await page.locator('.story').getByText('Due in 24 h').waitFor();
+    await click('button', 'Run now');
+    await page.getByText("This skips the rest of the job's delay").waitFor();
+    expect((await reminders.get('welcome/ada'))?.state).toBe('delayed');
+    await click('button', 'Confirm');
+    await texts('h1 .badge').toEqual(['Completed']);
+  });
+});
