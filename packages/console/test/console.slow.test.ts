@@ -250,7 +250,7 @@ describe.skipIf(!installed('chromium'))('the console', () => {
     const other = await connect(etcdBackend(fixture.kv), { holder: 'api-8' });
     const page = await open();
     await page.getByText(/only the first \d+ locks/).waitFor();
-    await page.getByText('Some of the state couldn\'t be read').waitFor();
+    await page.getByText("Some of the state couldn't be read").waitFor();
     await page.goto(`${page.url()}#/queue/z`);
     const waiting = other.acquire('z');
     await page.locator('.tenure.held').waitFor();
@@ -376,7 +376,8 @@ describe.skipIf(!installed('chromium'))('the console', () => {
     expect(await page.evaluate(OVERFLOW)).toBeLessThanOrEqual(0);
     for (const title of ['Locks', 'Rejected writes', 'Server', 'Leases', 'Keys']) {
       expect(await page.getByRole('link', { name: 'Overview' }).isVisible()).toBe(false);
-      if (title !== 'Leases' && title !== 'Keys') await page.getByRole('button', { name: 'Menu' }).click();
+      if (title !== 'Leases' && title !== 'Keys')
+        await page.getByRole('button', { name: 'Menu' }).click();
       await page.getByRole('link', { name: title, exact: true }).click();
       await page.locator(`:is(h1, .tabs [aria-current]):text-is('${title}')`).waitFor();
       expect({ title, overflow: await page.evaluate(OVERFLOW) }).toEqual({ title, overflow: 0 });

@@ -157,8 +157,8 @@ describe.skipIf(!installed('chromium') || !hasPostgres)('the console with a data
       "1 earlier attempt didn't finish",
       'Ready to run',
       'Attempt 2 started',
-      'Called an external API',
       'Saved a checkpoint',
+      'Called an external API',
       'Completed',
     ]);
   });
@@ -232,7 +232,7 @@ describe.skipIf(!installed('chromium') || !hasPostgres)('the console with a data
 
     await click('link', /^third/);
     await texts('.story li:last-child p').toEqual([
-      "Waiting for first In doubt, which holds account/7. It's in line behind 1 job, right after second.",
+      'Waiting for first, which holds account/7 and is in doubt. This job is in line behind 1 job, right after second.',
     ]);
     await texts('.facts').toEqual([expect.stringContaining('Waiting for the key2 jobs')]);
     const waiting = page.url();

@@ -131,12 +131,26 @@ test('PGlite can be guarded, but keeps no locks', PGLITE, async () => {
     });
     await expectToWork(holdfast);
     const job = { name: 'browsed', id: 'a' };
-    await holdfast.defineJob(job.name, (_, running) => running.effect('call', () => 1)).enqueueAndWait(undefined, { id: job.id, orderingKey: 'key' });
+    await holdfast
+      .defineJob(job.name, (_, running) => running.effect('call', () => 1))
+      .enqueueAndWait(undefined, { id: job.id, orderingKey: 'key' });
     // The console sends these at the same time, and they have to share the only connection.
     const { list, count, search, activity, history } = holdfast.jobBrowser;
     expect(
-      await Promise.all([list({ name: job.name, state: 'completed' }), count({ name: job.name }), search('key', {}), activity({ name: job.name }), history(job, {})]),
-    ).toMatchObject([{ items: [job] }, { completed: 1 }, { items: [job] }, { durations: {} }, { effects: [{ id: 'call' }] }]);
+      await Promise.all([
+        list({ name: job.name, state: 'completed' }),
+        count({ name: job.name }),
+        search('key', {}),
+        activity({ name: job.name }),
+        history(job, {}),
+      ]),
+    ).toMatchObject([
+      { items: [job] },
+      { completed: 1 },
+      { items: [job] },
+      { durations: {} },
+      { effects: [{ id: 'call' }] },
+    ]);
   } finally {
     await pool.end();
     await server.stop();

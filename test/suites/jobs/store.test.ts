@@ -173,8 +173,14 @@ function testRows(): void {
   });
 
   test('stops counting at a limit', async () => {
-    await run(insert('jobs', [...'abc'].map((id) => job(id))));
-    const countTo = (limit: number) => run(countUpTo('jobs', { where: waiting(), groupBy: ['name'], limit }));
+    await run(
+      insert(
+        'jobs',
+        [...'abc'].map((id) => job(id)),
+      ),
+    );
+    const countTo = (limit: number) =>
+      run(countUpTo('jobs', { where: waiting(), groupBy: ['name'], limit }));
     expect(await countTo(2)).toEqual([{ name: JOB, count: 2 }]);
     expect(await countTo(4)).toEqual([{ name: JOB, count: 3 }]);
   });

@@ -22,7 +22,8 @@ const UPDATED: Column<EffectReport> = {
 };
 const LAST_CALL: Column<EffectReport> = {
   title: 'Last call',
-  cell: ({ error, mayStillCall }) => (mayStillCall ? 'No response yet' : error && `Threw ${error}`),
+  cell: ({ error, mayStillCall }) =>
+    mayStillCall ? 'No response yet' : error && describeThrow(error),
   isWide: true,
 };
 const KEY: Column<EffectReport> = {
@@ -56,6 +57,11 @@ const FACTS: readonly Column<EffectReport>[] = [
   { title: 'Called by', cell: ({ holder }) => holder },
   UPDATED,
 ];
+
+/** Only the error's name is public, because its message may contain a secret. */
+function describeThrow(name: string): string {
+  return name === 'Error' ? 'Threw an error' : `Threw ${name}`;
+}
 
 export function Effects(): JSX.Element {
   const { subject, query: { after = '' } = {} } = route.value;

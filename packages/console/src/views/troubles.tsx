@@ -68,7 +68,8 @@ function JobFinding({ text, error, remedies = [] }: Finding): JSX.Element {
   return (
     <>
       <p>{text}</p>
-      {error && <code>{error}</code>}
+      {/* An effect only reports its error's name here, and the generic one says nothing. */}
+      {error && error !== 'Error' && <code>{error}</code>}
       <div class="tools">
         {remedies.map((remedy) => (
           <RemedyControl key={remedy.action} remedy={remedy} />

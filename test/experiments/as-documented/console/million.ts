@@ -90,10 +90,14 @@ export async function startBusyShop({ cleanup }: Context, url: string) {
 
   await holdfast.locks.acquire('inventory');
   await holdfast.schedule('cleanup', '0 3 * * *', () => {}).triggerAndWait({ extra: true });
-  const refunds = holdfast.defineJob('refund', async (_: unknown, job) => {
-    await job.saveCheckpoint('restocked');
-    await job.effect(`refund/${job.id}`, () => Promise.reject(new Error('socket hang up')));
-  }, { initialCheckpoint: 'new' });
+  const refunds = holdfast.defineJob(
+    'refund',
+    async (_: unknown, job) => {
+      await job.saveCheckpoint('restocked');
+      await job.effect(`refund/${job.id}`, () => Promise.reject(new Error('socket hang up')));
+    },
+    { initialCheckpoint: 'new' },
+  );
   for (const id of ['order/1042', 'order/1043'])
     await refunds.enqueue({ amount: 4_900 }, { id, orderingKey: 'customer/17' });
   await eventually(

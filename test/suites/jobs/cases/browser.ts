@@ -19,7 +19,11 @@ function label({ name, id }: JobId): string {
   return `${name} ${id}`;
 }
 
-async function listAll({ holdfast }: Scene, state: JobState, limit: number): Promise<string[]> {
+async function listAll(
+  { holdfast }: Scene,
+  state: JobState | undefined,
+  limit: number,
+): Promise<string[]> {
   const labels: string[] = [];
   let after: string | undefined;
   do {
@@ -46,7 +50,11 @@ export const BROWSER_CASES: Case[] = cases([], {
       ...inOrder.map((job, at) => ({ ...job, state: states[at % states.length]! })),
       ...finished,
     ]);
-    for (const limit of [1, 2, 100]) {
+    for (const limit of [1, 2, 5, 100]) {
+      assert.deepEqual(
+        await listAll(scene, undefined, limit),
+        [...finished.toReversed(), ...inOrder].map(label),
+      );
       assert.deepEqual(await listAll(scene, 'waiting', limit), inOrder.map(label));
       assert.deepEqual(await listAll(scene, 'failed', limit), finished.map(label).reverse());
     }

@@ -2,7 +2,7 @@
 import type { JSX } from 'preact';
 import type { JobActivity } from '../../../../holdfast/src/model/job-browser.ts';
 import { actionCount, read } from '../../api.ts';
-import { formatElapsed, formatTime } from '../../clock.ts';
+import { formatDuration, formatElapsed, formatTime, now } from '../../clock.ts';
 import { type Polled, usePolling } from '../../polling.ts';
 
 /** This is the console's most expensive read, so it's polled less often than the others. */
@@ -35,7 +35,8 @@ function Activity({ buckets, bucketMs, cutoffMs, durations }: JobActivity): JSX.
   const completed = buckets.reduce((sum, bucket) => sum + bucket.completed, 0);
   const failed = buckets.reduce((sum, bucket) => sum + bucket.failed, 0);
   if (completed + failed === 0) return <p class="faint">No jobs finished in the last 24 hours.</p>;
-  const since = formatTime(cutoffMs ?? buckets[0]!.startMs);
+  const fromMs = cutoffMs ?? buckets[0]!.startMs;
+  const since = formatTime(fromMs);
   const peak = Math.max(...buckets.map((bucket) => bucket.completed + bucket.failed));
   const interval = bucketMs < 60_000 ? `${bucketMs / 1_000} s` : `${bucketMs / 60_000} min`;
   return (
@@ -48,7 +49,7 @@ function Activity({ buckets, bucketMs, cutoffMs, durations }: JobActivity): JSX.
       </dl>
       <div class="plot">
         <small>
-          {peak.toLocaleString()} per {interval}
+          Last {formatDuration(now.value - fromMs)} · up to {peak.toLocaleString()} per {interval}
         </small>
         <svg
           role="img"
@@ -62,7 +63,7 @@ function Activity({ buckets, bucketMs, cutoffMs, durations }: JobActivity): JSX.
         </svg>
         <div class="axis">
           <small>{since}</small>
-          {cutoffMs !== undefined && <small>Most recent jobs only</small>}
+          {cutoffMs !== undefined && <small>Older jobs aren't charted</small>}
           <small>Now</small>
         </div>
       </div>

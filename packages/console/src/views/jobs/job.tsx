@@ -18,12 +18,12 @@ import { Facts, HiddenData, jsonCell, ReadError } from '../records.tsx';
 import { needsDecision, Resolution } from '../resolution.tsx';
 import { Repair } from './actions.tsx';
 import { Story } from './story.tsx';
-import { Duration } from './table.tsx';
+import { formatAttempt } from './table.tsx';
 
 const FACTS: readonly Column<JobHistory>[] = [
   { title: 'Type', cell: ({ name }) => <a href={linkTo('jobs', '', { name })}>{name}</a> },
   { title: 'Attempts', cell: ({ attempts }) => attempts },
-  { title: 'Duration', cell: (job) => <Duration job={job} /> },
+  { title: 'Duration', cell: formatAttempt },
   { title: 'Worker', cell: ({ holder }) => holder },
   {
     title: 'Ordering key',

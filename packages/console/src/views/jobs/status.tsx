@@ -8,7 +8,7 @@ import {
 } from '../../../../holdfast/src/operator/advice.ts';
 import { formatDateTime, now } from '../../clock.ts';
 import { linkTo, linkToJob } from '../../navigation.ts';
-import { Moment, State } from '../../parts.tsx';
+import { labelState, Moment } from '../../parts.tsx';
 
 export interface Step {
   readonly title: string;
@@ -101,18 +101,19 @@ function describeLine({ name, orderingKey, keyHolder, ahead }: JobHistory): Step
       <>
         {keyHolder ? (
           <>
-            Waiting for {link(keyHolder.id)} <State of={keyHolder.state} />, which holds{' '}
-            {orderingKey}.
+            Waiting for {link(keyHolder.id)}, which holds {orderingKey} and is{' '}
+            {labelState(keyHolder.state).toLowerCase()}.
           </>
         ) : (
           `No job holds ${orderingKey} right now.`
         )}{' '}
         {ahead ? (
           <>
-            It's in line behind {describeWaiting(ahead.count)}, right after {link(ahead.lastId)}.
+            This job is in line behind {describeWaiting(ahead.count)}, right after{' '}
+            {link(ahead.lastId)}.
           </>
         ) : (
-          "It's next in line."
+          'This job is next in line.'
         )}
       </>
     ),

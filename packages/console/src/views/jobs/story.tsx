@@ -76,7 +76,6 @@ function listEvents(job: JobHistory): TimedStep[] {
   const hasBecomeDue =
     job.dueAtMs === undefined && lastDueAtMs !== resumedAtMs && lastDueAtMs! <= job.updatedAtMs;
   const effects = job.effects.flatMap((one) => timed(one.firstCalledAtMs, describeEffect(one)));
-  const lastActiveMs = Math.max(startedAtMs ?? 0, ...effects.map(({ sortMs }) => sortMs));
   return [
     ...timed(resumedAtMs, {
       title: 'Resumed',
@@ -84,8 +83,8 @@ function listEvents(job: JobHistory): TimedStep[] {
     }),
     ...timed(hasBecomeDue ? lastDueAtMs : undefined, { title: 'Ready to run' }),
     ...timed(attempts > 0 ? startedAtMs : undefined, describeStart(job)),
+    ...describeProgress(job).map((step) => ({ ...step, sortMs: startedAtMs ?? 0 })),
     ...effects,
-    ...describeProgress(job).map((step) => ({ ...step, sortMs: lastActiveMs })),
   ];
 }
 
@@ -116,7 +115,7 @@ function describeProgress({ commits, hasCheckpoint, attempts }: JobHistory): Ste
   return [
     {
       title: hasCheckpoint ? 'Saved a checkpoint' : 'Committed changes',
-      detail: `${countNoun(commits, 'transaction')} committed${span}.`,
+      detail: `${countNoun(commits, 'transaction')} committed${span}. Commit times aren't recorded.`,
     },
   ];
 }

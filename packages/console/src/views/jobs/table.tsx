@@ -23,7 +23,7 @@ const COLUMNS: readonly Column<ListedJob>[] = [
   ORDERING_KEY,
   { title: 'State', cell: (job) => <State of={describeState(job)} />, width: '6rem' },
   { title: 'Attempts', cell: ({ attempts }) => attempts || NONE, width: '4.5rem', isWide: true },
-  { title: 'Duration', cell: (job) => <Duration job={job} />, width: '4.5rem' },
+  { title: 'Duration', cell: (job) => formatAttempt(job) ?? NONE, width: '4.5rem' },
   { title: 'When', cell: whenCell, width: '7.5rem' },
 ];
 
@@ -56,10 +56,9 @@ function whenCell({ state, dueAtMs, startedAtMs, updatedAtMs }: ListedJob): Comp
 }
 
 /** How long the last attempt took, or has been running. In the other states, the row doesn't say when the attempt stopped. */
-export function Duration({ job }: { readonly job: JobReport }): JSX.Element {
-  const { state, startedAtMs, updatedAtMs } = job;
-  if (startedAtMs === undefined) return NONE;
-  if (state === 'running') return <>{formatElapsed(now.value - startedAtMs)}</>;
-  if (state !== 'completed' && state !== 'failed') return NONE;
-  return <>{formatElapsed(updatedAtMs - startedAtMs)}</>;
+export function formatAttempt({ state, startedAtMs, updatedAtMs }: JobReport): string | undefined {
+  if (startedAtMs === undefined) return undefined;
+  if (state === 'running') return formatElapsed(now.value - startedAtMs);
+  if (state !== 'completed' && state !== 'failed') return undefined;
+  return formatElapsed(updatedAtMs - startedAtMs);
 }

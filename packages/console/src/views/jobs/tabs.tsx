@@ -18,6 +18,9 @@ const TABS: readonly JobState[] = [
   'skipped',
 ];
 
+/** These tabs only appear once they have a job. */
+const RARE: readonly JobState[] = ['cancelled', 'skipped'];
+
 export function StateTabs(props: {
   readonly filter: Query;
   readonly selected: string;
@@ -34,6 +37,7 @@ export function StateTabs(props: {
       <a {...linkProps('')}>All</a>
       {TABS.map((state) => {
         const count = counts?.[state] ?? 0;
+        if (count === 0 && state !== selected && RARE.includes(state)) return null;
         const isAlarming = count > 0 && (state === 'failed' || state === 'in-doubt');
         return (
           <a key={state} {...linkProps(state)}>

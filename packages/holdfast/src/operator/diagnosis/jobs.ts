@@ -10,7 +10,8 @@ import type {
 } from '../../model/jobs.ts';
 import { type Blocker, type JobsDiagnosis, listDoubtedJobs } from './job-findings.ts';
 
-const PAGE_LENGTH = 1_000;
+/** Most searches stop at one of the first rows, so the first page is short. */
+const PAGE_LENGTH = { first: 50, later: 1_000 };
 /** More effects would only raise the counts of the findings. */
 export const EFFECTS_MAX = 5_000;
 
@@ -77,7 +78,7 @@ async function findExamples(
 async function* readAll<T>(read: (page: PageOptions) => Promise<ReportPage<T>>): AsyncGenerator<T> {
   let after: string | undefined;
   do {
-    const page = await read({ after, limit: PAGE_LENGTH });
+    const page = await read({ after, limit: after ? PAGE_LENGTH.later : PAGE_LENGTH.first });
     yield* page.items;
     after = page.next;
   } while (after !== undefined);

@@ -1,6 +1,7 @@
 /** Lists and counts the jobs behind the console's tabs. */
+import { invalidArgument } from '../../../model/errors.ts';
 import { JOB_COUNT_MAX, type JobBrowser, type ListedJob } from '../../../model/job-browser.ts';
-import type { JobCounts, JobState, ReportPage } from '../../../model/jobs.ts';
+import type { JobCounts, JobReport, JobState, ReportPage } from '../../../model/jobs.ts';
 import type { Limits } from '../../host.ts';
 import { parseLimits } from '../../limits.ts';
 import type { JobRow } from '../../store/schema.ts';
@@ -21,13 +22,17 @@ import { addKeyHolders } from './key-holders.ts';
 
 type ListOptions = Parameters<JobBrowser['list']>[0];
 
-/** These jobs are listed in the order they'll run. */
-const OLDEST_FIRST: readonly (JobState | undefined)[] = ['running', 'waiting', 'delayed'];
-/** In-doubt jobs are in neither list, because workers keep moving their due time. */
-const NEWEST_FIRST: readonly (JobState | undefined)[] = [
+/** These jobs are listed in the order they'll run, and the others newest first. */
+const OLDEST_FIRST: readonly JobState[] = ['running', 'waiting', 'delayed'];
+/** The states that usually have few jobs come first, so that the others don't bury them. */
+const STATE_ORDER: readonly JobState[] = [
+  'in-doubt',
+  'running',
   'failed',
-  'cancelled',
+  'waiting',
+  'delayed',
   'completed',
+  'cancelled',
   'skipped',
 ];
 
@@ -50,26 +55,44 @@ export async function listByTime(
 ): Promise<ReportPage<ListedJob>> {
   const { state, parent, orderingKey, waitTimeout, signal } = options;
   const limits = parseLimits({ waitTimeout, signal });
-  const canMerge = !parent && !orderingKey && [...OLDEST_FIRST, ...NEWEST_FIRST].includes(state);
-  const { items, next } = canMerge
-    ? await mergeGroups(tables, options, limits)
-    : await listJobs(tables, options);
+  const list = parent || orderingKey ? listJobs : state ? listState : listAllStates;
+  const { items, next } = await list(tables, options);
   return { items: await addKeyHolders(tables, items, limits), next };
 }
 
+/** Lists one state after another. A cursor is a state, a dot, and the cursor within that state. */
+async function listAllStates(tables: Tables, options: ListOptions): Promise<ReportPage<JobReport>> {
+  const { limit } = parsePage({ limit: options.limit }, []);
+  const [first = STATE_ORDER[0], cursor] = options.after?.split('.') ?? [];
+  const start = STATE_ORDER.indexOf(first as JobState);
+  if (start < 0) throw invalidArgument('after: expected the `next` of the previous page');
+  const items: JobReport[] = [];
+  for (const state of STATE_ORDER.slice(start)) {
+    const after = (state === first && cursor) || undefined;
+    const room = limit - items.length;
+    // Once the page is full, we only need to know whether there's another job.
+    const page = await listState(tables, { ...options, state, after, limit: room || 1 });
+    if (room === 0 && page.items.length > 0) return { items, next: `${state}.` };
+    items.push(...page.items);
+    if (page.next) return { items, next: `${state}.${page.next}` };
+  }
+  return { items, next: undefined };
+}
+
 /** Reads a page from each job type, and keeps the first rows overall. */
-async function mergeGroups(tables: Tables, options: ListOptions, limits: Limits) {
-  const { limit, after } = parsePage(options, ['time', 'string', 'string']);
-  const direction = NEWEST_FIRST.includes(options.state) ? -1 : 1;
+async function listState(tables: Tables, options: ListOptions): Promise<ReportPage<JobReport>> {
+  const { name, waitTimeout, signal } = options;
   const states = ALL_STATES.filter((state) => reportState(state) === options.state);
+  // Workers keep moving an in-doubt job's due time, so we can't page by it. `listJobs` also rejects unknown states.
+  if (options.state === 'in-doubt' || states.length === 0) return await listJobs(tables, options);
+  const limits = parseLimits({ waitTimeout, signal });
+  const { limit, after } = parsePage(options, ['time', 'string', 'string']);
+  const direction = OLDEST_FIRST.includes(options.state!) ? 1 : -1;
+  const { namespace } = tables;
   const groups =
-    options.name === undefined
+    name === undefined
       ? await findGroups(tables, states, limits)
-      : states.map((state) => ({
-          state,
-          namespace: tables.namespace,
-          name: tables.checkJobName(options.name!),
-        }));
+      : states.map((state) => ({ state, namespace, name: tables.checkJobName(name) }));
   const parts = groups.map(
     (group): UnionPart<JobRow> => ({
       ...(after ? continueGroup(group, after, direction) : { where: group }),
