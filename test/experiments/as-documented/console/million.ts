@@ -37,10 +37,10 @@ export function listPages(): View[] {
     view('completed jobs of a type', 'jobs?name=sync-account&state=completed', ...TAB),
     view('ordering key', 'jobs?name=sync-account&orderingKey=account/7', ...LIST),
     view('search by ordering key', 'jobs?search=account/7', 'a.row'),
-    view('search without a match', 'jobs?search=nothing', '.empty:has-text("No jobs found")'),
+    view('search without a match', 'jobs?search=nothing', '.empty', '.links span'),
     view('job in line', 'jobs/backfill%2F39000?name=sync-account', '.story'),
     view('failed job', 'jobs/hook%2F6999?name=deliver-webhook', '.story'),
-    view('completed job', 'jobs/invoice%2F25000?name=charge-invoice', '.story a:text("charge/")'),
+    view('completed job', 'jobs/invoice%2F25000?name=charge-invoice', '.story a[href*="charge"]'),
     view('in-doubt job', 'jobs/order%2F1042?name=refund', '.decision'),
     view('effect', 'effects/refund%2Forder%2F1042', '.decision'),
     view('effects', 'effects', 'a.row'),
@@ -56,8 +56,8 @@ export function listPages(): View[] {
     view('schedule', 'schedules/cleanup', 'a.row'),
     view('locks', 'locks', 'a.row'),
     view('lock', 'queue/inventory', '.lock-request'),
-    view('distributions', 'distributions', '.empty:has-text("No process")'),
-    view('rejected writes', 'rejections', '.empty:has-text("No writes")'),
+    view('distributions', 'distributions', '.connection.live'),
+    view('rejected writes', 'rejections', '.connection.live'),
   ];
 }
 
@@ -71,12 +71,22 @@ export async function timePage(
     await page.goto('about:blank');
     forgetSurvey(stores);
     await page.goto(`${address}#/${route}`, { waitUntil: 'commit' });
-    for (const selector of selectors) await page.locator(selector).first().waitFor();
-    times.push(await page.evaluate<number>('performance.now()'));
+    times.push(await page.evaluate<number>(waitInPage(selectors)));
     // A survey that's still running would slow down the next load.
     await page.locator('.connection.live').waitFor();
   }
   return Math.round(times.sort((a, b) => a - b)[(LOADS - 1) / 2]!);
+}
+
+/** Playwright's own waits poll up to half a second apart, so the page has to take the time itself. */
+function waitInPage(selectors: readonly string[]): string {
+  return `new Promise((resolve, reject) => {
+    const selectors = ${JSON.stringify(selectors)};
+    setTimeout(() => reject(new Error('The page never showed ' + selectors)), 30_000);
+    const look = () =>
+      selectors.every((one) => document.querySelector(one)) ? resolve(performance.now()) : requestAnimationFrame(look);
+    look();
+  })`;
 }
 
 export async function startBusyShop({ cleanup }: Context, url: string) {

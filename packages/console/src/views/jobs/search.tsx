@@ -38,7 +38,7 @@ export function SearchResults({ text }: { readonly text: string }): JSX.Element 
         <SearchBox text={text} />
       </div>
       <p class="links">
-        {answer && describeMatches(answer, text)} <a href={linkTo('jobs')}>Show all jobs</a>
+        {answer && <span>{describeMatches(answer, text)}</span>} <a href={linkTo('jobs')}>Show all jobs</a>
       </p>
       {answer?.typesWithKey.map((name) => (
         <p key={name} class="links">

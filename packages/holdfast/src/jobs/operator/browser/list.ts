@@ -2,7 +2,6 @@
 import { invalidArgument } from '../../../model/errors.ts';
 import { JOB_COUNT_MAX, type JobBrowser, type ListedJob } from '../../../model/job-browser.ts';
 import type { JobCounts, JobReport, JobState, ReportPage } from '../../../model/jobs.ts';
-import type { Limits } from '../../host.ts';
 import { parseLimits } from '../../limits.ts';
 import type { JobRow } from '../../store/schema.ts';
 import { countUpTo, type UnionPart, type Value } from '../../store/statements.ts';
