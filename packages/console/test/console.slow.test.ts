@@ -341,7 +341,7 @@ describe.skipIf(!installed('chromium'))('the console', () => {
     await page.getByText('There are no schedules').waitFor();
     await runOnce(locks, 'billing', () => Promise.reject(new Error('no paper')));
     const row = page.locator('.row', { hasText: 'billing' });
-    await row.getByText(/failed on api-7 .* no paper/).waitFor();
+    await row.getByText(/Failed on api-7, .* no paper/).waitFor();
     await row.getByText('waiting').waitFor();
     expect(await page.getByRole('button', { name: /Run now|Pause/ }).count()).toBe(0);
   });

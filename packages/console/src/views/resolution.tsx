@@ -52,7 +52,7 @@ export function Resolution({ effect }: EffectProps): JSX.Element {
       <IfAllowed kind="effect" name={id}>
         <HiddenData
           key={version}
-          label={hasError ? 'the error message and payload' : 'the payload and result'}
+          label={hasError ? 'the error message and payload' : 'the payload and response'}
           read={() => read('effect-data', { id })}
           columns={DATA}
         />

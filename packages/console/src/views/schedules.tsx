@@ -106,12 +106,7 @@ const LOCK_COLUMNS: readonly Column<LockSchedule>[] = [
   ...TIMING,
   {
     title: 'Last run',
-    cell: (row) =>
-      row.lastRun?.state === 'failed' ? (
-        <b class="rejected">{describeLastRun(row)}</b>
-      ) : (
-        describeLastRun(row)
-      ),
+    cell: lastRunCell,
     width: '3fr',
   },
   {
@@ -122,6 +117,19 @@ const LOCK_COLUMNS: readonly Column<LockSchedule>[] = [
   },
   EXPRESSION,
 ];
+
+function lastRunCell(row: LockSchedule): ComponentChildren {
+  const { lastRun } = row;
+  if (!lastRun) return <span class="faint">none yet</span>;
+  const isInterrupted = lastRun.state === 'running' && row.state === 'late';
+  return (
+    <span title={describeLastRun(row)}>
+      <State of={isInterrupted ? 'interrupted' : lastRun.state} /> on {lastRun.holder},{' '}
+      <Moment ms={lastRun.endedAtMs ?? lastRun.startedAtMs} />
+      {lastRun.error && <small class="note">{lastRun.error}</small>}
+    </span>
+  );
+}
 
 /** The next run may have started since the state was read. */
 function NextRun({ of: { nextMs, state } }: { readonly of: Timing }): JSX.Element {

@@ -127,7 +127,7 @@ function Cycle({
         <li key={name}>
           <a href={linkTo('queue', name)}>{name}</a>
           <span>
-            is held by <b>{holder}</b>, which is waiting for
+            is held by <b>{holder}</b>, which waits for
           </span>
         </li>
       ))}

@@ -90,7 +90,7 @@ function RelatedJobs({ filter }: FilterProps): JSX.Element {
             <a href={linkToJob({ name: parentName, id: parentId })}>{parentId}</a> ({parentName}).
           </>
         )}{' '}
-        <a href={linkTo('jobs')}>Show all jobs</a>
+        <a href={linkTo('jobs')}>Clear the filter</a>
       </p>
       <TabbedJobs filter={filter} />
     </>

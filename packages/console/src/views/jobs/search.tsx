@@ -38,7 +38,8 @@ export function SearchResults({ text }: { readonly text: string }): JSX.Element 
         <SearchBox text={text} />
       </div>
       <p class="links">
-        {answer && <span>{describeMatches(answer, text)}</span>} <a href={linkTo('jobs')}>Show all jobs</a>
+        {answer && <span>{describeMatches(answer, text)}</span>}{' '}
+        <a href={linkTo('jobs')}>Clear the search</a>
       </p>
       {answer?.typesWithKey.map((name) => (
         <p key={name} class="links">

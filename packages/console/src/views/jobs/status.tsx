@@ -61,7 +61,7 @@ export function describeInterruptions({ failures, crashes }: JobHistory): string
   const sentences = [
     failures > 0 && `At least ${countNoun(failures, 'attempt')} threw an error.`,
     crashes > 0 &&
-      `At least ${countNoun(crashes, 'attempt')} had to be taken over, because a worker crashed, froze, or lost its connection.`,
+      `At least ${countNoun(crashes, 'attempt')} stopped because a worker crashed, froze, or lost its connection.`,
   ];
   return sentences.filter(Boolean).join(' ') || undefined;
 }

@@ -65,7 +65,8 @@ function describeEarlierAttempts(job: JobHistory): Step[] {
   const detail =
     describeInterruptions(job) ??
     "An attempt stops if it throws, snoozes, or loses its worker. The reason isn't kept once the job makes progress.";
-  return [{ title, detail, error, tone: 'warning' }];
+  const takeover = job.crashes > 0 ? ' The job was then taken over.' : '';
+  return [{ title, detail: detail + takeover, error, tone: 'warning' }];
 }
 
 function listEvents(job: JobHistory): TimedStep[] {
@@ -78,8 +79,8 @@ function listEvents(job: JobHistory): TimedStep[] {
   const effects = job.effects.flatMap((one) => timed(one.firstCalledAtMs, describeEffect(one)));
   return [
     ...timed(resumedAtMs, {
-      title: 'Resumed',
-      detail: 'An operator asked for it to run, or resolved its effect.',
+      title: 'Run requested',
+      detail: 'By an operator, or because its effect was resolved.',
     }),
     ...timed(hasBecomeDue ? lastDueAtMs : undefined, { title: 'Ready to run' }),
     ...timed(attempts > 0 ? startedAtMs : undefined, describeStart(job)),
