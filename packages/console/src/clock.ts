@@ -13,7 +13,7 @@ document.addEventListener('visibilitychange', () => {
   visible.value = !document.hidden;
 });
 
-/** Calls `onSecond` once a second, also while the tab is hidden. */
+/** Calls `onSecond` once a second, even while the tab is hidden. */
 export function startClock(onSecond: () => void): void {
   setInterval(() => {
     if (visible.value) now.value = Date.now();

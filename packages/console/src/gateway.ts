@@ -91,7 +91,7 @@ export async function orUnavailable<T>(answer: Promise<T>): Promise<T> {
     return await answer;
   } catch (error) {
     if ((error as Error).name === 'AbortError') throw error;
-    throw new HoldfastError('unavailable', 'the server does not answer', { cause: error });
+    throw new HoldfastError('unavailable', "the server isn't responding", { cause: error });
   }
 }
 

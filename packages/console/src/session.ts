@@ -9,7 +9,7 @@ const USER_KEY = 'holdfast-name';
 
 /** `count` rises with every sign-in and sign-out, so that the pages load their data again. */
 export const login = signal({ count: 0, user: sessionStorage.getItem(USER_KEY) ?? '' });
-/** Whether a call was refused because it had no valid token. */
+/** Whether a call was rejected because it had no valid token. */
 export const loginRequired = signal(false);
 
 export const gateway = new Gateway('..', {

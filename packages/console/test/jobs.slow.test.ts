@@ -1,5 +1,6 @@
 /** Tests the console's pages for jobs, effects, and database schedules in a real browser, with real workers. */
 
+import pg from 'pg';
 import { type Browser, chromium } from 'playwright-core';
 import { afterAll, beforeAll, describe, expect, onTestFinished, test } from 'vitest';
 import { buildConsole } from '../../../scripts/console.mjs';
@@ -52,6 +53,7 @@ describe.skipIf(!installed('chromium') || !hasPostgres)('the console with a data
     await page.goto(url);
     return {
       holdfast,
+      address,
       page,
       visit: (route: string) => page.goto(`${url}#/${route}`),
       click: (role: 'link' | 'button', name: string | RegExp) =>
@@ -161,6 +163,20 @@ describe.skipIf(!installed('chromium') || !hasPostgres)('the console with a data
       'Called an external API',
       'Completed',
     ]);
+  });
+
+  test('says that a job was taken over when its worker was lost', async () => {
+    const { holdfast, address, page, visit } = await start();
+    await holdfast.defineJob('import').enqueue(undefined, { id: 'january' });
+    // This is the row that a worker leaves behind when it crashes.
+    const pool = new pg.Pool({ connectionString: address });
+    await pool.query(`update holdfast_guard.jobs set state = 'running', attempts = 1, holder = 'gone', started_at = due_at,
+      worker = gen_random_uuid(), attempt_id = gen_random_uuid()`);
+    await pool.end();
+    holdfast.defineJob('import', () => {});
+    await visit('jobs/january?name=import');
+    await page.getByText(/1 attempt stopped because a worker crashed.* taken over/).waitFor();
+    await page.getByText('Attempt 2 started').waitFor();
   });
 
   test("resolves an in-doubt effect on its job's page, where a click shows the real error", async () => {

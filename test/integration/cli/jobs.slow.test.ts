@@ -219,7 +219,7 @@ test.for(Object.keys(STORES) as StoreName[])(
     for (const [line, expected] of [
       ['doctor', /2 jobs of "invoice" have failed.*"billing".*no paper/],
       ['jobs', /invoice +bob +in-doubt .*waiting for the effect "charge.bob"/],
-      ['effects', /charge.bob +in-doubt[\s\S]*ask the provider. It may never have got the key/],
+      ['effects', /charge.bob +in-doubt[\s\S]*ask the provider.*in case the key was never sent/],
       ['cron ls', /billing .*2 failed, 1 in-doubt/],
       ['cron history billing', /completed .*2 failed, 1 in-doubt/],
     ] as const) {
@@ -390,7 +390,7 @@ describe.skipIf(!installed(...postgresCommands))('on PostgreSQL', () => {
     await poll(async () => (await run('effects')).out).toContain('2 effects may or may not');
     const { out } = await run('effects');
     expect(out).toMatch(
-      new RegExp(`:${process.pid}\\)? may only be paused.*only once that process has ended`),
+      new RegExp(`:${process.pid}\\)? may only be paused.*make sure that process has exited`),
     );
     expect(out).not.toMatch(/resolve pay (reopen|acknowledge)/);
     expect(await run('effects resolve pay abandon')).toEqual(failed(EXIT.usage, '--version'));

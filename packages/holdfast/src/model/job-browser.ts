@@ -34,7 +34,7 @@ export interface JobMatches {
   readonly hasMore: boolean;
 }
 
-export interface ActivityBucket {
+interface ActivityBucket {
   readonly startMs: number;
   readonly completed: number;
   readonly failed: number;

@@ -7,7 +7,7 @@ import type { Stores } from '../stores.ts';
 import { shortenQueue } from './lock-requests.ts';
 import type { Overview } from './protocol.ts';
 
-/** The pause between surveys grows with their cost, so that an open console takes little of the backend's time. */
+/** The delay between surveys grows with their cost, so that an open console takes little of the backend's time. */
 const PAUSE_MS = { min: 1_000, perLock: 1, perSurveyMs: 4 };
 const TOP = 5;
 const ROWS_MAX = 1_000;
@@ -16,7 +16,7 @@ const NO_LOCKS = { atMs: 0, queues: [], contention: [], schedules: [], rejection
 
 const latest = new WeakMap<Stores, { readonly result: Promise<Diagnosis>; untilMs: number }>();
 
-/** Errors: those of a store, if none could be read. */
+/** Throws a store's error if no store could be read. */
 export async function readOverview(stores: Stores, hasQueues: boolean): Promise<Overview> {
   const { clock } = stores;
   const known = latest.get(stores);

@@ -19,7 +19,7 @@ import type { ScheduleList } from '../schedules.ts';
 export const CONSOLE_HEADER = 'holdfast-console';
 
 export interface About {
-  /** Whether the console is that of `holdfast server run`, whose JSON gateway adds keys, leases and the past. */
+  /** Whether `holdfast server run` serves this console. Its JSON gateway adds keys, leases, and history. */
   readonly isServer: boolean;
   /** The backend, for the commands that pages suggest. It has no credentials. */
   readonly url?: string | undefined;
@@ -27,7 +27,7 @@ export interface About {
   readonly program?: string;
   /** Whether `holdfast console` serves it, so that advice names the flags of that command. */
   readonly isCommand?: boolean;
-  /** Shown on every page in place of the names of the stores. */
+  /** Shown on every page instead of the names of the stores. */
   readonly label?: string | undefined;
   readonly namespace: string;
   readonly hasSimulator?: boolean;

@@ -197,7 +197,7 @@ test('a holder that is refused by its own deadline is shown with its successor, 
   locks.reportRejection({ guard: 'file', resource: 'a', holder: 'late', token });
   await pass(1_000);
   expect(await texts(locks)).toEqual([
-    `"a" refused late with token ${token}, after other had taken over`,
+    `"a" rejected late with token ${token}, after other had taken over`,
   ]);
   await pass(15 * 60_000);
   expect(await texts(locks)).toEqual([]);
@@ -241,7 +241,7 @@ test('a silent database is a gap, and the locks are shown all the same', async (
   const stores = { ...findStores(locks), findDatabase: () => new Promise<never>(() => {}) };
   expect(await finish(diagnose(stores), 10_000)).toMatchObject({
     locks: { queues: [{ name: 'a' }] },
-    gaps: [{ store: 'database', text: expect.stringContaining('no answer') }],
+    gaps: [{ store: 'database', text: expect.stringContaining('no response') }],
   });
 });
 
