@@ -12,11 +12,12 @@ const FROM = 'packages/console/src';
 export async function buildConsole(to = 'packages/console/dist') {
   const error =
     (await bundle('main.tsx', join(to, 'console.js'), 'esm')) ??
+    (await bundle('styles/index.css', join(to, 'console.css'))) ??
     (await bundle('simulator/main.tsx', join(to, 'simulator/simulator.js'), 'iife')) ??
     (await bundle('simulator/worker.ts', join(to, 'simulator/worker.js'), 'iife')) ??
     (await bundle('simulator/simulator.css', join(to, 'simulator/simulator.css')));
   if (error !== undefined) return error;
-  for (const name of ['index.html', 'console.css', 'icon.svg', 'simulator/index.html']) {
+  for (const name of ['index.html', 'icon.svg', 'simulator/index.html']) {
     cpSync(join(FROM, name), join(to, name));
   }
   cpSync(join(FROM, 'icon.svg'), join(to, 'simulator', 'icon.svg'));

@@ -24,7 +24,7 @@ async function loseResponse(run: StoryRun): Promise<void> {
   const [charge] = provider.chargesFor(order);
   say({ text: 'The connection drops. The payment is now in doubt.' });
   say({
-    text: `Your turn. The provider's dashboard shows that the charge went through, so tell Holdfast that it happened, and enter "${charge}" (with the quotes) as the response.`,
+    text: `Your turn. The provider's dashboard shows that the charge went through, so choose “It went through” and enter "${charge}" (with the quotes) as the response.`,
     link: { text: 'Resolve the payment', href: `#/effects/charge%2F${order}` },
   });
   run.waitForVisitor();

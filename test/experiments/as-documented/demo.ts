@@ -165,7 +165,7 @@ async function resolvePayment({ page, inspect }: Visit): Promise<boolean> {
   const story = await press(page, "Lose a payment's response");
   const [response] = /"ch_\d+"/.exec((await story.getByText('Your turn').textContent())!)!;
   await story.getByRole('link', { name: 'Resolve the payment' }).click();
-  await page.getByLabel('It has happened').check();
+  await page.getByLabel('It went through').check();
   await page.getByLabel('as JSON').fill(response);
   await inspect('payment');
   await page.getByRole('button', { name: 'Resolve', exact: true }).click();

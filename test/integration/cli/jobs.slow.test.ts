@@ -218,8 +218,8 @@ test.for(Object.keys(STORES) as StoreName[])(
     const doctor = await expectFindings(holdfast, ['effect-in-doubt', 'failed-job']);
     for (const [line, expected] of [
       ['doctor', /2 jobs of "invoice" have failed.*"billing".*no paper/],
-      ['jobs', /invoice +bob +in-doubt .*waits for the effect "charge.bob"/],
-      ['effects', /charge.bob +in-doubt[\s\S]*ask the provider. It may never have got the key/],
+      ['jobs', /invoice +bob +in-doubt .*waiting for the effect "charge.bob"/],
+      ['effects', /charge.bob +in-doubt[\s\S]*ask the provider.*in case the key was never sent/],
       ['cron ls', /billing .*2 failed, 1 in-doubt/],
       ['cron history billing', /completed .*2 failed, 1 in-doubt/],
     ] as const) {
@@ -390,7 +390,7 @@ describe.skipIf(!installed(...postgresCommands))('on PostgreSQL', () => {
     await poll(async () => (await run('effects')).out).toContain('2 effects may or may not');
     const { out } = await run('effects');
     expect(out).toMatch(
-      new RegExp(`:${process.pid}\\)? may only be paused.*only once that process has ended`),
+      new RegExp(`:${process.pid}\\)? may only be paused.*make sure that process has exited`),
     );
     expect(out).not.toMatch(/resolve pay (reopen|acknowledge)/);
     expect(await run('effects resolve pay abandon')).toEqual(failed(EXIT.usage, '--version'));
@@ -580,7 +580,8 @@ describe.skipIf(!installed(...postgresCommands))('on PostgreSQL', () => {
     }
     expect([ids.length, new Set(ids).size]).toEqual([100_000, 100_000]);
     const [next] = /--after=\S+/.exec((await run('jobs --limit 7')).out)!;
-    expect(JSON.parse((await run(`jobs --json ${next}`)).out).items[0].id).toBe(ids[7]);
+    // The command lists the oldest failed job first, and the console lists the newest first.
+    expect(JSON.parse((await run(`jobs --json ${next}`)).out).items[0].id).toBe(ids.at(-8));
     expect((await follow(doctor, '--failed')).out).toContain('100000');
   });
 
@@ -645,6 +646,9 @@ describe.skipIf(!installed(...postgresCommands))('on PostgreSQL', () => {
       'overview',
       'jobs',
       'effects',
+      'job-counts',
+      'job-activity',
+      'job-search&search=cy',
       'job&name=invoice&id=cy',
       'job&name=invoice&id=ada',
       'effect&id=charge/cy',

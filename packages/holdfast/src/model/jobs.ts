@@ -293,10 +293,3 @@ export interface DatabaseSchedules {
   /** Deletes a schedule with its runs. Errors: `conflict` while a live worker defines it. */
   remove(name: string, options?: DatabaseWaitOptions): Promise<void>;
 }
-
-/** The part of a database guard that the console, the command and the metrics use. */
-export interface JobOperations {
-  readonly jobs: Jobs;
-  readonly effects: Effects;
-  readonly schedules: DatabaseSchedules;
-}

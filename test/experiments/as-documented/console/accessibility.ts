@@ -19,11 +19,21 @@ export async function inspectView(
       await page.emulateMedia({ colorScheme });
       const name = `${size.width}-${colorScheme}-${view}`;
       faults.push(...(await findFaults(page)).map((fault) => `${name}: ${fault}`));
-      if (options.screenshots)
-        await page.screenshot({ path: `${options.screenshots}/${name}.png` });
+      if (options.screenshots) await saveScreenshot(page, `${options.screenshots}/${name}.png`);
     }
   }
   return faults;
+}
+
+/** The page scrolls inside its main element, so the window has to grow to show all of it. */
+async function saveScreenshot(page: Page, path: string): Promise<void> {
+  const size = page.viewportSize()!;
+  const hidden = await page
+    .locator('main')
+    .evaluate((main) => main.scrollHeight - main.clientHeight);
+  await page.setViewportSize({ ...size, height: size.height + Math.min(hidden, size.height * 2) });
+  await page.screenshot({ path });
+  await page.setViewportSize(size);
 }
 
 export async function findFaults(page: Page): Promise<string[]> {

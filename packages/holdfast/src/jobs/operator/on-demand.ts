@@ -1,5 +1,5 @@
 /** `holdfast.jobs`, `holdfast.effects`, and `holdfast.schedules`. Most programs never call them, so each loads its code on first use. */
-import type { JobOperations } from '../../model/jobs.ts';
+import type { JobOperations } from '../../model/job-operations.ts';
 import type { Tables } from '../store/tables.ts';
 
 type AsyncMethods<T> = Record<keyof T, (...args: never[]) => Promise<unknown>>;
@@ -28,6 +28,13 @@ export function createOperations(tables: Tables): JobOperations {
       pause: true,
       resume: true,
       remove: true,
+    }),
+    jobBrowser: loadOnDemand(async () => (await import('./browser/index.ts')).browseJobs(tables), {
+      list: true,
+      count: true,
+      search: true,
+      activity: true,
+      history: true,
     }),
   };
 }

@@ -1,14 +1,16 @@
 /** What the console's page and its handler agree on. Responses are JSON. Arguments are in the query, except for the response of an effect. */
 
 import type { Queue } from '../../backend/contract.ts';
+import type { JobActivity, JobHistory, JobMatches, ListedJob } from '../../model/job-browser.ts';
 import type {
   EffectDetails,
   EffectReport,
+  JobCounts,
   JobDetails,
-  JobReport,
   JobsOverview,
   ReportPage,
 } from '../../model/jobs.ts';
+import type { Gap } from '../diagnosis/diagnose.ts';
 import type { Contention, Finding, Lasting, Observations } from '../diagnosis/findings.ts';
 import type { RunRow } from '../schedule-rows.ts';
 import type { ScheduleList } from '../schedules.ts';
@@ -17,7 +19,7 @@ import type { ScheduleList } from '../schedules.ts';
 export const CONSOLE_HEADER = 'holdfast-console';
 
 export interface About {
-  /** Whether the console is that of `holdfast server run`, whose JSON gateway adds keys, leases and the past. */
+  /** Whether `holdfast server run` serves this console. Its JSON gateway adds keys, leases, and history. */
   readonly isServer: boolean;
   /** The backend, for the commands that pages suggest. It has no credentials. */
   readonly url?: string | undefined;
@@ -25,7 +27,7 @@ export interface About {
   readonly program?: string;
   /** Whether `holdfast console` serves it, so that advice names the flags of that command. */
   readonly isCommand?: boolean;
-  /** Shown on every page in place of the names of the stores. */
+  /** Shown on every page instead of the names of the stores. */
   readonly label?: string | undefined;
   readonly namespace: string;
   readonly hasSimulator?: boolean;
@@ -46,6 +48,8 @@ export interface Overview {
   /** The name of the backend, and the overview of the database. Each is absent if that store was not read. */
   readonly backend: string | undefined;
   readonly database: JobsOverview | undefined;
+  /** The stores that the console is connected to, including any that can't be read right now. */
+  readonly connected: readonly Gap['store'][];
   readonly troubles: readonly Trouble[];
   readonly gaps: readonly string[];
   readonly held: number;
@@ -64,8 +68,14 @@ export interface Overview {
 /** A job is named by `name` and `id`, an effect by `id`. Lists take `after` and `limit`. */
 export interface JobReads {
   /** Filters: `name`, `state`, `orderingKey` (with `name`), and `parentName` with `parentId` for the items of a run. */
-  readonly jobs: ReportPage<JobReport>;
-  readonly job: JobReport & Pick<JobDetails, 'keyHolder' | 'waitingForKey'>;
+  readonly jobs: ReportPage<ListedJob>;
+  /** Takes the same filters as `jobs`, except for `state`. */
+  readonly 'job-counts': JobCounts;
+  /** Takes the search text as `search`. */
+  readonly 'job-search': JobMatches;
+  /** Covers all job types, unless the query has a `name`. */
+  readonly 'job-activity': JobActivity;
+  readonly job: JobHistory;
   readonly effects: ReportPage<EffectReport>;
   readonly effect: EffectReport;
   /** Only users that may act get payloads, responses, results, checkpoints and whole errors. */
