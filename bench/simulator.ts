@@ -7,7 +7,7 @@ import { openSimulator, SIMULATOR } from '../test/experiments/as-documented/simu
 
 const RUNS = {
   'paused leader': 'scenario=paused-leader',
-  Lamport: 'scenario=group&variant=Lamport&members=16&span=500',
+  Lamport: 'scenario=algorithms&variant=Lamport&members=16&span=500',
   'ad-hoc network': 'scenario=ad-hoc-network',
 };
 

@@ -1,13 +1,11 @@
 /** Checks that docs/systems.md lists every required system, and that its commands and labels are true. */
 import { readFileSync } from 'node:fs';
 import { expect, test } from 'vitest';
-import { command as simulator } from '../../packages/holdfast/src/cli/simulator.ts';
 import { CATALOG } from '../../packages/simulator/src/catalog.ts';
 import { SCENARIOS } from '../../packages/simulator/src/scenarios/index.ts';
 import { load, names } from '../../scripts/catalog.ts';
 import { findBlocks } from '../../scripts/markdown.ts';
 import type { ExampleStory } from '../experiments/as-documented/examples/support/story.ts';
-import { runCommand } from '../support/commands.ts';
 
 const REQUIRED = [
   'Seat booking',
@@ -70,17 +68,13 @@ const ENTRIES = PAGE.split(/^(?=## )/m).flatMap((chapter) => {
 
 async function exists(command: string): Promise<boolean> {
   const [, script, rest = ''] = /^npm (start|run \w+) -- (.+)$/.exec(command) ?? [];
-  if (script === 'run prove') return names('prove').includes(rest);
   if (script === 'run example') {
     // `prove examples` runs every story that isn't standalone.
     if (!names('example').includes(rest)) return false;
     return !((await load('example', rest)) as ExampleStory).isStandalone;
   }
-  const [program, ...args] = rest.split(' ');
-  if (script !== 'start' || program !== 'simulator') return false;
   // The simulator's own tests run the scenarios, which takes too long to repeat here.
-  if (args[0] === 'run') return SCENARIOS.some(({ name }) => name === args.slice(1).join(' '));
-  return (await runCommand(simulator, args)).code === 0;
+  return script === 'start' && SCENARIOS.some(({ name }) => rest === `simulator run ${name}`);
 }
 
 test('the page has a labeled entry for every required system, feature, and algorithm', () => {
@@ -94,10 +88,8 @@ test.each(COMMANDS)('`%s` exists', async (command) => {
 test.each([
   'npm run example -- gone',
   'npm run example -- fedify-queue',
-  'npm run prove -- gone',
   'npm run gone -- seats',
   'npm start -- simulator run gone',
-  'npm start -- simulator advise --gone',
 ])('control: `%s` is reported', async (command) => {
   expect(await exists(command)).toBe(false);
 });

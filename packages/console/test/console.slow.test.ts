@@ -402,7 +402,7 @@ describe.skipIf(!installed('chromium'))('the console', () => {
     });
 
     test('one button pauses the holder for long enough that its write comes late', async () => {
-      const page = await open('simulator/#/run?scenario=group&at=0');
+      const page = await open('simulator/#/run?scenario=algorithms&at=0');
       await page.getByRole('button', { name: 'Pause the holder' }).click();
       await page.getByText('The guard rejects a stale write').waitFor();
       await page.getByRole('button', { name: 'Previous event' }).click();
@@ -424,7 +424,7 @@ describe.skipIf(!installed('chromium'))('the console', () => {
     });
 
     test('a run is played, broken by hand, and shared by its address', async () => {
-      const page = await open('simulator/#/run?scenario=group');
+      const page = await open('simulator/#/run?scenario=algorithms');
       await page.getByText('Verdict for this run: OK').waitFor();
       await page.getByRole('button', { name: 'Stop' }).click();
       await page.getByRole('button', { name: 'Play' }).click();
@@ -449,7 +449,7 @@ describe.skipIf(!installed('chromium'))('the console', () => {
     });
 
     test('a click on the map pauses a member, cuts it off and reconnects it', async () => {
-      const page = await open('simulator/#/run?scenario=group&at=1020');
+      const page = await open('simulator/#/run?scenario=algorithms&at=1020');
       await page.getByRole('button', { name: 'holds the lock' }).click();
       await page.getByText('The guard rejects a stale write').waitFor();
       await page.getByLabel('Clicking a member').selectOption('cut');
@@ -476,7 +476,7 @@ describe.skipIf(!installed('chromium'))('the console', () => {
     });
 
     test('plays a run of 16 members', async () => {
-      const page = await open('simulator/#/run?scenario=group&variant=Lamport&members=16');
+      const page = await open('simulator/#/run?scenario=algorithms&variant=Lamport&members=16');
       await page.getByText('Verdict for this run: OK').waitFor();
       await page.getByRole('button', { name: 'Stop' }).waitFor();
     });

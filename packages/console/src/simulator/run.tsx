@@ -19,12 +19,13 @@ import {
 import { Player } from './player.tsx';
 import { Stage } from './stage.tsx';
 import { taskError } from './start-task.ts';
+import { findSystem } from './systems.ts';
 
 export function Run(): JSX.Element {
   useEffect(startPlayback, []);
   return (
     <article class="run simulator">
-      <h1 class="unseen">Simulator</h1>
+      <h1 class="unseen">{findSystem(state.value.scenario).title}</h1>
       <RunFields state={state.value} chooseRun={chooseRun} />
       {taskError.value && <p role="alert">{taskError}</p>}
       <div class="theatre">

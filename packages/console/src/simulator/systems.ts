@@ -1,26 +1,14 @@
-/** The runs that the page offers: a paused leader, a group with the reader's choice of algorithm and size, and the simulator's scenarios. */
-import { CATALOG, canRunWith } from '../../../simulator/src/catalog.ts';
+/** The runs that the page offers: a paused leader, and the simulator's scenarios. */
+import { canRunWith, findAlgorithm } from '../../../simulator/src/catalog.ts';
 import { pausedLeader } from '../../../simulator/src/examples/paused-leader.ts';
 import {
-  ALL_SCENARIOS,
-  type Metric,
-  type Scenario,
-} from '../../../simulator/src/scenarios/index.ts';
-import {
-  endsWithLeader,
-  staleWrites,
-  stuckMembers,
-} from '../../../simulator/src/scenarios/metrics.ts';
-import { constant, uniform } from '../../../simulator/src/world/laws.ts';
-import { links } from '../../../simulator/src/world/network.ts';
+  algorithms,
+  type GroupOptions,
+  METRICS_BY_PURPOSE,
+  setUpGroup,
+} from '../../../simulator/src/scenarios/algorithms.ts';
+import { type Metric, SCENARIOS, type Scenario } from '../../../simulator/src/scenarios/index.ts';
 import type { Setup } from '../../../simulator/src/world/setup.ts';
-
-interface RunOptions {
-  readonly members: number;
-  /** Whether the resource checks tokens. */
-  readonly isGuarded: boolean;
-  readonly seed: number;
-}
 
 export interface Variant {
   readonly name: string;
@@ -29,7 +17,7 @@ export interface Variant {
   readonly metrics: readonly Metric[];
   /** The possible numbers of members. */
   readonly sizes: readonly number[];
-  setup(options: RunOptions): Setup;
+  setup(options: GroupOptions): Setup;
 }
 
 export interface System {
@@ -41,15 +29,7 @@ export interface System {
   readonly decidesGuard?: boolean;
 }
 
-/** Much longer than any answer takes. Leases last five times as long. */
-const PATIENCE_MS = 100;
 const SIZES = [2, 3, 4, 5, 6, 7, 8, 9, 12, 16];
-
-const STALE_WRITES = staleWrites('Stale writes accepted');
-const METRICS = {
-  lock: [STALE_WRITES, stuckMembers('Members stuck waiting')],
-  election: [STALE_WRITES, endsWithLeader('Has a leader at the end')],
-};
 
 export const OPENING: System = {
   name: 'paused-leader',
@@ -60,38 +40,21 @@ export const OPENING: System = {
     {
       name: 'Raft leader election',
       untilMs: 24_000,
-      metrics: METRICS.election,
+      metrics: METRICS_BY_PURPOSE.election,
       sizes: [3, 5, 7, 9],
       setup: ({ isGuarded, ...options }) => pausedLeader({ ...options, checksTokens: isGuarded }),
     },
   ],
 };
 
-const GROUP: System = {
-  name: 'group',
-  title: 'Any algorithm in one data center',
-  statement: 'Members compete for one lock. Pause the holder to see what happens to its writes.',
-  variants: CATALOG.map((entry) => ({
-    name: entry.name,
-    note: entry.note,
-    untilMs: 10_000,
-    metrics: METRICS[entry.purpose],
-    sizes: SIZES.filter((size) => canRunWith(entry, size)),
-    setup: ({ members, isGuarded, seed }) => ({
-      algorithm: entry.make(PATIENCE_MS, members),
-      members,
-      medium: links({ delayMs: uniform(5, 15) }),
-      workload: {
-        requests: 'each-member',
-        ...(entry.requesters && { requesters: entry.requesters }),
-        thinkMs: uniform(0, 400),
-        // A leader leads until it fails.
-        holdMs: entry.purpose === 'lock' ? uniform(50, 150) : constant(Number.POSITIVE_INFINITY),
-      },
-      resource: { delayMs: constant(5), checksTokens: isGuarded, writeEveryMs: 400 },
-      seed,
-    }),
-  })),
+/** In the browser, you can also choose the number of members. */
+const ALGORITHMS: System = {
+  ...algorithms,
+  variants: algorithms.variants.map((variant) => {
+    const entry = findAlgorithm(variant.name);
+    const sizes = SIZES.filter((size) => canRunWith(entry, size));
+    return { ...variant, sizes, setup: (options) => setUpGroup(entry, options) };
+  }),
 };
 
 function toSystem(scenario: Scenario): System {
@@ -104,7 +67,7 @@ function toSystem(scenario: Scenario): System {
     untilMs,
     metrics,
     sizes: [setup(1).members],
-    setup({ seed, isGuarded }: RunOptions): Setup {
+    setup({ seed, isGuarded }: GroupOptions): Setup {
       const own = setup(seed);
       if (!own.resource || decidesGuard) return own;
       return { ...own, resource: { ...own.resource, checksTokens: isGuarded } };
@@ -113,7 +76,11 @@ function toSystem(scenario: Scenario): System {
   return { ...scenario, variants, decidesGuard };
 }
 
-export const SYSTEMS: readonly System[] = [OPENING, GROUP, ...ALL_SCENARIOS.map(toSystem)];
+export const SYSTEMS: readonly System[] = [
+  OPENING,
+  ALGORITHMS,
+  ...SCENARIOS.filter((scenario) => scenario !== algorithms).map(toSystem),
+];
 
 /** Returns the first one if there is none with this name. */
 export function findSystem(name: string): System {

@@ -2,7 +2,7 @@
 import { describe, expect, test } from 'vitest';
 import { findCacheStates } from '../../../simulator/src/scenarios/cdn.ts';
 import { JUMBO_FRAME_MS } from '../../../simulator/src/scenarios/head-of-line-blocking.ts';
-import { ALL_SCENARIOS, judge } from '../../../simulator/src/scenarios/index.ts';
+import { judge, SCENARIOS } from '../../../simulator/src/scenarios/index.ts';
 import type { Fault } from '../../../simulator/src/world/setup.ts';
 import { findFlights } from './moment.ts';
 import { listNewLinks } from './picture.ts';
@@ -16,7 +16,7 @@ const open = (query: Record<string, string>, faults: readonly Fault[] = []): Rec
 const measured = ({ figures }: Recording, what: string): number =>
   figures.find((figure) => figure.what === what)!.measured;
 
-describe.each(ALL_SCENARIOS)('$name', ({ name: scenario, variants }) => {
+describe.each(SCENARIOS)('$name', ({ name: scenario, variants }) => {
   test.each(variants)('$name opens on a run that shows its verdict', (variant) => {
     const { figures, sentences, writes, hasResource } = open({ scenario, variant: variant.name });
     const { isBroken, reason } = judge(figures);
@@ -27,15 +27,18 @@ describe.each(ALL_SCENARIOS)('$name', ({ name: scenario, variants }) => {
   });
 });
 
-test.each(findSystem('group').variants)('$name is OK in its smallest group', ({ name, sizes }) => {
-  const { figures } = open({ scenario: 'group', variant: name, members: `${sizes[0]}` });
-  expect(judge(figures).label).toBe('OK');
-});
+test.each(findSystem('algorithms').variants)(
+  '$name is OK in its smallest group',
+  ({ name, sizes }) => {
+    const { figures } = open({ scenario: 'algorithms', variant: name, members: `${sizes[0]}` });
+    expect(judge(figures).label).toBe('OK');
+  },
+);
 
 const crash = (member: number, atMs: number): Fault => ({ type: 'crash', member, atMs });
 
 test.each([
-  [{ scenario: 'group', variant: 'Lamport' }, crash(0, 8_000), 'Members stuck waiting'],
+  [{ scenario: 'algorithms', variant: 'Lamport' }, crash(0, 8_000), 'Members stuck waiting'],
   [{ scenario: 'streetlights' }, crash(0, 5_000), 'Lights stuck waiting'],
   [{ scenario: 'cdn' }, crash(2, 1), 'Caches left stale: 10%'],
   [{ scenario: 'cdn' }, crash(0, 1), 'Caches left stale: 100%'],

@@ -12,8 +12,8 @@ import {
 import { CATALOG, canRunWith, findAlgorithm } from '../../../simulator/src/catalog.ts';
 import { measureCost } from '../../../simulator/src/measure.ts';
 import {
-  ALL_SCENARIOS,
   reportVariant,
+  SCENARIOS,
   type VariantReport,
 } from '../../../simulator/src/scenarios/index.ts';
 import { loadOf, SIZES } from './costs.ts';
@@ -42,7 +42,7 @@ const TASKS: { readonly [Name in keyof Tasks]: Perform<Name> } = {
     yield record(state);
   },
   *reports(name) {
-    const scenario = ALL_SCENARIOS.find((known) => known.name === name);
+    const scenario = SCENARIOS.find((known) => known.name === name);
     for (const variant of scenario?.variants ?? []) yield reportVariant(variant);
   },
   *costs(algorithm) {

@@ -10,12 +10,12 @@ import {
   TROUBLES,
 } from '../../../simulator/src/advisor/index.ts';
 import {
-  ALL_SCENARIOS,
   formatFigure,
   formatRequirement,
   formatRuns,
   formatTheory,
   reportVariant,
+  SCENARIOS,
   type Scenario,
   type VariantReport,
 } from '../../../simulator/src/scenarios/index.ts';
@@ -26,7 +26,7 @@ import { table } from './locks/list-locks.ts';
 import { JSON_OPTION, oneOf, wholeNumber } from './options.ts';
 import { printDocument } from './output.ts';
 
-const NAMES = ALL_SCENARIOS.map(({ name }) => name).join(', ');
+const NAMES = SCENARIOS.map(({ name }) => name).join(', ');
 
 export const command = new Command(
   'simulator',
@@ -44,7 +44,7 @@ command
   .argument('<scenario>')
   .option(...JSON_OPTION)
   .handle(async (values) => {
-    const scenario = ALL_SCENARIOS.find(({ name }) => name === values.scenario);
+    const scenario = SCENARIOS.find(({ name }) => name === values.scenario);
     if (scenario) return show([scenario], values);
     throw invalidArgument(`Unknown scenario "${values.scenario}". Choose one of: ${NAMES}`);
   });
@@ -52,7 +52,7 @@ command
 command
   .verb('report', 'run every scenario')
   .option(...JSON_OPTION)
-  .handle(async (values) => show(ALL_SCENARIOS, values));
+  .handle(async (values) => show(SCENARIOS, values));
 
 const advisor = command
   .verb('advise', 'run all algorithms in a system like yours')

@@ -1,5 +1,6 @@
 /** The scenarios, in the order they're shown. */
 import { adHocNetwork } from './ad-hoc-network.ts';
+import { algorithms } from './algorithms.ts';
 import { builds } from './builds.ts';
 import { cdn } from './cdn.ts';
 import { headOfLineBlocking } from './head-of-line-blocking.ts';
@@ -20,7 +21,7 @@ export { formatFigure, formatRequirement, formatRuns, formatTheory } from './for
 export type { Metric, Scenario } from './scenario.ts';
 export { isMissed, judge, reportVariant, type VariantReport } from './verdict.ts';
 
-/** The simulated systems. */
+/** Everything that the page and the terminal can run. */
 export const SCENARIOS: readonly Scenario[] = [
   headsets,
   rovers,
@@ -35,7 +36,6 @@ export const SCENARIOS: readonly Scenario[] = [
   builds,
   lockService,
   tenants,
+  algorithms,
+  mistakes,
 ];
-
-/** Everything that the page and the terminal can run. */
-export const ALL_SCENARIOS: readonly Scenario[] = [...SCENARIOS, mistakes];

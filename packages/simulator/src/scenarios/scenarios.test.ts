@@ -1,11 +1,11 @@
 import { describe, expect, test } from 'vitest';
 import { MISTAKES } from '../broken.ts';
 import { simulate } from '../simulate.ts';
-import { ALL_SCENARIOS, reportVariant } from './index.ts';
+import { reportVariant, SCENARIOS } from './index.ts';
 import { mistakes } from './mistakes.ts';
 import { routers } from './routers.ts';
 
-describe.each(ALL_SCENARIOS)('$title', ({ variants }) => {
+describe.each(SCENARIOS)('$title', ({ variants }) => {
   test.each(variants)(
     '$name matches theory, and is broken only if it is meant to be',
     (variant) => {

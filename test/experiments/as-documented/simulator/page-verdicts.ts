@@ -3,8 +3,8 @@ import type { Page } from 'playwright-core';
 import { record } from '../../../../packages/console/src/simulator/recording.ts';
 import { parseRun, setupOf } from '../../../../packages/console/src/simulator/run-state.ts';
 import {
-  ALL_SCENARIOS,
   formatFigure,
+  SCENARIOS,
   type VariantReport,
 } from '../../../../packages/simulator/src/scenarios/index.ts';
 import { missesRequirement } from './verdicts.ts';
@@ -12,7 +12,7 @@ import { missesRequirement } from './verdicts.ts';
 /** Checks the run that's open: its verdict, and that it draws a resource only if the scenario has one. */
 export async function inspectVerdict(page: Page, query: string): Promise<string[]> {
   const { state } = parseRun(new URLSearchParams(query));
-  const declared = ALL_SCENARIOS.find(({ name }) => name === state.scenario)?.variants.find(
+  const declared = SCENARIOS.find(({ name }) => name === state.scenario)?.variants.find(
     ({ name }) => name === state.variant,
   );
   const missed = record(state).figures.filter(missesRequirement);

@@ -73,7 +73,7 @@ function listRuns({ long }: Context): Run[] {
         toRun({ scenario, variant }, i === 0, long || i === 0),
       ),
     ),
-    toRun({ scenario: 'group', variant: 'Raft leader election', members: '16' }, false, true),
+    toRun({ scenario: 'algorithms', variant: 'Raft leader election', members: '16' }, false, true),
     toRun({ scenario: 'paused-leader', guard: 'no' }, false, false),
   ];
 }

@@ -5,8 +5,8 @@
 import { execFile } from 'node:child_process';
 import { promisify } from 'node:util';
 import {
-  ALL_SCENARIOS,
   type Figure,
+  SCENARIOS,
   type VariantReport,
 } from '../../../../packages/simulator/src/scenarios/index.ts';
 import type { Context, Report } from '../../../../scripts/experiment.ts';
@@ -49,7 +49,7 @@ function findLies({ verdict, figures }: VariantReport, isMeantToFail: boolean): 
 
 export async function checkVerdicts(reports: TerminalReports, { log }: Context): Promise<Report> {
   const counts = { variants: 0, broken: 0, lies: 0, noticed: 0 };
-  for (const { name, variants } of ALL_SCENARIOS) {
+  for (const { name, variants } of SCENARIOS) {
     const printed = await runCommand('run', name);
     const labels = printed.match(/(?<=^ {2})(OK|Broken)(?=\. )/gm) ?? [];
     log(`\n${printed}`);
