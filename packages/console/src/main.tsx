@@ -90,6 +90,13 @@ function onKey(event: KeyboardEvent): void {
   document.querySelector<HTMLInputElement>('input[type=search]')?.focus();
 }
 
+/** By the second click of a double click, another button may be under the pointer, such as Unpause instead of Pause. */
+function ignoreSecondClick(event: MouseEvent): void {
+  if (event.detail < 2 || !(event.target as Element).closest('main button')) return;
+  event.preventDefault();
+  event.stopPropagation();
+}
+
 effect(() => {
   selection.value;
   resetSurvey();
@@ -110,4 +117,5 @@ startClock(() => {
   void pollLeases();
 });
 addEventListener('keydown', onKey);
+addEventListener('click', ignoreSecondClick, { capture: true });
 render(<Frame />, document.body);

@@ -208,6 +208,71 @@ describe.skipIf(!installed('chromium') || !hasPostgres)('the console with a data
     expect(await page.locator('main :is(button, input)').count()).toBe(0);
   });
 
+  test("charts the newest jobs of a batch that's too large to read completely", async () => {
+    const { holdfast, address, page, visit } = await start();
+    await holdfast
+      .defineJob('bill')
+      .enqueueMany(Array.from({ length: 12_000 }, (_, at) => ({ id: `${100_000 + at}` })));
+    // The jobs share one due time, and ran in the order of their IDs.
+    const pool = new pg.Pool({ connectionString: address });
+    const ranAt = `now() - interval '5 ms' * (112000 - id::int)`;
+    await pool.query(`update holdfast_guard.jobs set state = 'completed', started_at = ${ranAt}, updated_at = ${ranAt},
+      due_at = date_trunc('second', now()) - interval '2 min', expires_at = now() + interval '1 day'`);
+    await pool.end();
+    await visit('jobs');
+    await page.getByRole('img', { name: /^10000 jobs completed/ }).waitFor();
+  });
+
+  test("doesn't retry a job that has changed since the page showed it", async () => {
+    const { holdfast, page, visit, click } = await start();
+    let runs = 0;
+    const emails = holdfast.defineJob('email', () => fail(`run ${++runs}`), { atMostOnce: true });
+    await emails.enqueue(undefined, { id: 'a' });
+    await visit('jobs/a?name=email');
+    await page.getByText('run 1').waitFor();
+    await click('button', 'Retry now');
+    await page.route(/api=job(&|$)/, () => {});
+    await holdfast.jobs.retry('email', 'a', { force: true });
+    await expect
+      .poll(() => emails.get('a'), { timeout: WAIT_MS })
+      .toMatchObject({ state: 'failed', attempts: 2 });
+    // The browser would log the rejected request as an error.
+    page.removeAllListeners('console');
+    await click('button', 'Confirm');
+    await page.getByText('the job changed after this page loaded it').waitFor();
+    expect(await emails.get('a')).toMatchObject({ state: 'failed', attempts: 2 });
+  });
+
+  test("doesn't offer to retry a job that's already in the queue", async () => {
+    const { holdfast, page, visit } = await start();
+    await holdfast.defineJob('export').enqueue(undefined, { id: 'a' });
+    await visit('jobs/a?name=export');
+    await page.getByRole('button', { name: 'Cancel the job' }).waitFor();
+    await page.getByRole('button', { name: 'Retry now' }).waitFor({ state: 'detached' });
+  });
+
+  test("says when resuming a run leaves its failed jobs alone, and a double click can't undo a pause", async () => {
+    const { holdfast, page, visit, click } = await start();
+    const emails = holdfast.defineJob('email', () => fail('bounced'), { atMostOnce: true });
+    await holdfast
+      .schedule('news', '0 2 1 * *', (tx) => emails.enqueue(undefined, { tx }))
+      .triggerAndWait({ extra: true });
+    await visit('schedules/news');
+    await page.getByText('items: 1 failed').waitFor();
+    await click('button', 'Resume the last run');
+    await page.getByText(/not all of its failed jobs were retried.*atMostOnce/).waitFor();
+
+    await click('button', 'Pause');
+    const unpause = page.getByRole('button', { name: 'Unpause' });
+    await unpause.waitFor();
+    const isSent = page.waitForRequest(/api=resume/, { timeout: 3_000 }).then(
+      () => true,
+      () => false,
+    );
+    await unpause.dispatchEvent('click', { detail: 2 });
+    expect(await isSent).toBe(false);
+  });
+
   test('runs, pauses, and resumes a schedule in the database', async () => {
     const { holdfast, page, click } = await start();
     holdfast.schedule('billing', '0 2 1 * *', () => fail('no paper'));

@@ -114,3 +114,8 @@ export function describeCounts(counts: JobCounts): string {
 export function countNoun(count: number, noun: string): string {
   return `${count} ${noun}${count === 1 ? '' : 's'}`;
 }
+
+/** Changes whenever a job starts an attempt or changes state, which is when a retry or restart would have a different meaning. */
+export function describeVersion({ state, attempts }: JobReport): string {
+  return `${state} ${attempts}`;
+}

@@ -9,6 +9,7 @@ import type {
   JobFilter,
   JobId,
   JobReport,
+  Jobs,
   RetryOptions,
 } from '../model/jobs.ts';
 import {
@@ -16,6 +17,7 @@ import {
   countNoun,
   DECISIONS,
   type Decision,
+  describeVersion,
   mayRunOutOfOrder,
   OUT_OF_ORDER,
 } from './advice.ts';
@@ -65,10 +67,17 @@ export async function requireEffect(
   throw new HoldfastError('not-found', `this namespace has no effect "${id}"`);
 }
 
+/** If you pass `seen`, which is the `describeVersion` of the job that the operator saw, a retry or restart only applies to that version. */
 export async function repairJob(
   database: JobOperations,
   repair: JobRepair,
-  { name, id, force, ...limits }: JobId & RetryOptions,
+  {
+    name,
+    id,
+    force,
+    seen,
+    ...limits
+  }: JobId & RetryOptions & { readonly seen?: string | undefined },
 ): Promise<Outcome> {
   if (repair === 'cancel') {
     const job = await database.jobs.get(name, id, limits);
@@ -78,6 +87,11 @@ export async function repairJob(
     return { text: text + (job ? describeCancelCaveat(job) : '') };
   }
   const before = await requireJob(database, { name, id }, limits);
+  if (seen !== undefined && seen !== describeVersion(before))
+    throw new HoldfastError(
+      'conflict',
+      'the job changed after this page loaded it, so nothing was done. Check its current state, and try again',
+    );
   await database.jobs[repair](name, id, { ...limits, force });
   if (repair === 'retry' && before.state === 'running')
     return { text: 'The job is already running. If it hangs, restart it.' };
@@ -112,12 +126,17 @@ export async function repairFailed(
     };
   }
   const count = await jobs.retryFailed(options);
-  const [left] = (await jobs.list({ ...options, state: 'failed', limit: 1 })).items;
-  const rest = left ? explainLeftOut(left) : '';
+  const rest = await explainLeftOut(jobs, options);
   return { count, text: `Made ${countNoun(count, 'failed or in-doubt job')} due again.${rest}` };
 }
 
-function explainLeftOut({ isAtMostOnce, orderingKey }: JobReport): string {
+/** Says why a bulk retry left a job failed. Returns an empty string if it didn't leave any out. */
+export async function explainLeftOut(
+  jobs: Jobs,
+  options: JobFilter & DatabaseWaitOptions,
+): Promise<string> {
+  const [left] = (await jobs.list({ ...options, state: 'failed', limit: 1 })).items;
+  const { isAtMostOnce, orderingKey } = left ?? {};
   if (isAtMostOnce)
     return ' A job with atMostOnce has to be retried separately, with a confirmation.';
   if (orderingKey === undefined) return '';

@@ -6,9 +6,10 @@ import { withLimits } from '../client/limits.ts';
 import { type Transaction, transact } from '../client/primitives/transact.ts';
 import { scheduleKey } from '../client/schedule/record.ts';
 import { errorMessage, HoldfastError } from '../model/errors.ts';
-import type { DatabaseSchedules, DatabaseWaitOptions } from '../model/jobs.ts';
+import type { JobOperations } from '../model/job-operations.ts';
+import type { DatabaseWaitOptions } from '../model/jobs.ts';
 import { type LockSchedule, parseSchedules, withState } from './lock-schedules.ts';
-import type { Outcome } from './repairs.ts';
+import { explainLeftOut, type Outcome } from './repairs.ts';
 import {
   fromDatabaseRun,
   fromDatabaseSchedule,
@@ -96,29 +97,32 @@ export async function removeLockSchedule(stores: Stores, name: string): Promise<
 
 /** Finds a schedule in the database. Errors: `not-found`. */
 export async function findSchedule(stores: Stores, name: string): Promise<ScheduleControl> {
-  const schedules = await readWithin(stores, WAIT_MS, async (limits) => {
-    const found = (await stores.findDatabase())?.schedules;
-    return (await found?.list(limits))?.some((one) => one.name === name) ? found : undefined;
+  const database = await readWithin(stores, WAIT_MS, async (limits) => {
+    const found = await stores.findDatabase();
+    return (await found?.schedules.list(limits))?.some((one) => one.name === name)
+      ? found
+      : undefined;
   });
-  if (schedules) return toControl(schedules, name);
+  if (database) return toControl(database, name);
   throw new HoldfastError(
     'not-found',
     `there is no schedule "${name}" in a database. Schedules from locks.schedule and holdfast cron only record their last run, which holdfast cron ls shows. For a holdfast.schedule, check the database and the \`namespace\``,
   );
 }
 
-function toControl(schedules: DatabaseSchedules, name: string): ScheduleControl {
+function toControl({ schedules, jobs }: JobOperations, name: string): ScheduleControl {
   return {
     history: async (limit) =>
       (await schedules.history(name, { ...LIMITS, limit })).items.map(fromDatabaseRun),
-    run: async (extra) => describeRun(await schedules.trigger(name, { ...LIMITS, extra })),
+    async run(extra) {
+      const run = await schedules.trigger(name, { ...LIMITS, extra });
+      if (run.isExtra) return { ...run, text: `The extra run ${run.id} is due now.` };
+      const leftOut = await explainLeftOut(jobs, { ...LIMITS, parent: { name, id: run.id } });
+      const rest = leftOut
+        ? `, but not all of its failed jobs were retried.${leftOut}`
+        : ' and retried any failed jobs, without adding another run.';
+      return { ...run, text: `Resumed the run ${run.id}${rest}` };
+    },
     change: (action) => schedules[action](name, LIMITS),
   };
-}
-
-function describeRun(run: { readonly id: string; readonly isExtra: boolean }) {
-  const text = run.isExtra
-    ? `The extra run ${run.id} is due now.`
-    : `Resumed the run ${run.id} and retried its failed jobs, without adding another run.`;
-  return { ...run, text };
 }

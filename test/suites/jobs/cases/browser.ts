@@ -1,7 +1,7 @@
 /** The reads behind the console's job pages. */
 import assert from 'node:assert/strict';
 import { type JobChange, newJob } from '../../../../packages/holdfast/src/jobs/job-rows.ts';
-import { insert } from '../../../../packages/holdfast/src/jobs/store/statements.ts';
+import { insert, update } from '../../../../packages/holdfast/src/jobs/store/statements.ts';
 import { inBatches } from '../../../../packages/holdfast/src/jobs/store/tables.ts';
 import type { JobId, JobState } from '../../../../packages/holdfast/src/model/jobs.ts';
 import { nothing } from '../../database/scene.ts';
@@ -163,5 +163,39 @@ export const BROWSER_CASES: Case[] = cases([], {
     };
     assert.deepEqual(await read(), [['0/1', '150/0'], { medianMs: 250, p95Ms: 250 }, undefined]);
     assert.deepEqual(await read('export'), [['0/1'], undefined, undefined]);
+  },
+  async "an old batch doesn't crowd recent jobs out of the chart or the search"(scene) {
+    await scene.holdfast.jobs.get(JOB, 'any');
+    const nowMs = scene.own.tables.now();
+    const completed = (name: string, id: string, agoMs: number) => {
+      const atMs = nowMs - agoMs;
+      return { name, id, state: 'completed' as const, due_at: atMs, updated_at: atMs };
+    };
+    await addRows(scene, [
+      ...range(150).map((id) => completed('newsletter', id, 3 * 86_400_000)),
+      ...range(450).map((_, at) => completed(JOB, `customer/${at}/jan`, at * 60_000)),
+    ]);
+    const { activity, search } = scene.holdfast.jobBrowser;
+    const { buckets } = await activity({});
+    assert.equal(
+      buckets.reduce((sum, bucket) => sum + bucket.completed, 0),
+      450,
+    );
+    assert.deepEqual((await search('/440/', {})).items.map(label), ['import customer/440/jan']);
+  },
+  async "the console lists an effect that's resolved long after its job stopped"(scene) {
+    const jobs = scene.holdfast.defineJob(JOB, (_, job) => job.effect('charge', fail));
+    await jobs.enqueue(undefined, { id: 'a' });
+    await scene.untilJob('a', 'in-doubt');
+    await scene.holdfast.jobs.cancel(JOB, 'a');
+    const { tables } = scene.own;
+    const set = { updated_at: tables.now() - 3_600_000 };
+    await tables.run([update('jobs', { where: { key: tables.keyOfJob(JOB, 'a') }, set })], {});
+    await scene.decide('charge', { response: null });
+    const { effects } = (await scene.holdfast.jobBrowser.history({ name: JOB, id: 'a' }, {}))!;
+    assert.deepEqual(
+      effects.map(({ id, state }) => `${id} ${state}`),
+      ['charge completed'],
+    );
   },
 });

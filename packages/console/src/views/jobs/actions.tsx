@@ -2,11 +2,13 @@
 import type { JSX } from 'preact';
 import type { JobReport } from '../../../../holdfast/src/model/jobs.ts';
 import {
+  describeVersion,
   isWaitingForKey,
   mayRunOutOfOrder,
   OUT_OF_ORDER,
 } from '../../../../holdfast/src/operator/advice.ts';
 import { ActionButton, IfAllowed, useAction } from '../../actions.tsx';
+import { now } from '../../clock.ts';
 import type { Query } from '../../route.ts';
 
 /** The outcome stays visible after the last failed job is gone, and the buttons with it. */
@@ -38,16 +40,18 @@ export function Repair({ job }: { readonly job: JobReport }): JSX.Element {
   const { name, id, state, attempts } = job;
   const [outcome, start] = useAction();
   const isOpen = state !== 'completed' && state !== 'skipped';
+  // Retrying a job that's already due would only send it to the back of the queue.
+  const isInLine = isWaitingForKey(job) || (state === 'waiting' && job.dueAtMs! <= now.value);
   const repeats = job.isAtMostOnce && attempts > 0 && state !== 'waiting' && state !== 'delayed';
   return (
     <div class="tools">
-      {isOpen && !isWaitingForKey(job) && (
+      {isOpen && !isInLine && (
         <ActionButton
           // A confirmation for one attempt must not stay open for the next one.
-          key={`${state} ${attempts}`}
+          key={describeVersion(job)}
           label={labelRetry(job)}
           action={state === 'running' ? 'restart-job' : 'retry-job'}
-          query={{ name, id, force: String(repeats) }}
+          query={{ name, id, force: String(repeats), seen: describeVersion(job) }}
           warning={
             repeats
               ? 'This job uses atMostOnce and has already started, so its side effects may happen twice.'

@@ -91,7 +91,11 @@ function listEvents(job: JobHistory): TimedStep[] {
 
 function describeStart({ attempts, holder, startedAtMs = 0, lastDueAtMs }: JobHistory): Step {
   const waitedMs = startedAtMs - (lastDueAtMs ?? Infinity);
-  const wait = waitedMs >= 0 ? `, after waiting ${formatElapsed(waitedMs)} for a worker` : '';
+  // A takeover doesn't move the due time, so for later attempts the difference would include time spent running.
+  const wait =
+    attempts === 1 && waitedMs >= 0
+      ? `, after waiting ${formatElapsed(waitedMs)} for a worker`
+      : '';
   return {
     title: attempts > 1 ? `Attempt ${attempts} started` : 'Started',
     detail: `On ${holder}${wait}.`,

@@ -93,7 +93,13 @@ function withDatabase<T>(route: (call: JobCall) => Promise<T>): (call: Call) => 
 
 function repairOne(repair: JobRepair): Route {
   return withDatabase(({ database, name, id, query, limits }) =>
-    repairJob(database, repair, { ...limits, name, id, force: query.get('force') === 'true' }),
+    repairJob(database, repair, {
+      ...limits,
+      name,
+      id,
+      force: query.get('force') === 'true',
+      seen: query.get('seen') ?? undefined,
+    }),
   );
 }
 

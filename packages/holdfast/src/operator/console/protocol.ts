@@ -96,7 +96,7 @@ export interface Reads extends JobReads {
 }
 
 /**
- * Each answers with an `Outcome`. A retry or restart takes `force=true`. The actions on all failed jobs take `name`, or
+ * Each answers with an `Outcome`. A retry or restart takes `force=true` and `seen`. The actions on all failed jobs take `name`, or
  * `parentName` with `parentId`. `resolve-effect` takes `id`, `decision` and `version`.
  */
 export type JobAction =

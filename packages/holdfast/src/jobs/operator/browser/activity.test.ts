@@ -5,7 +5,7 @@ const NOW_MS = Date.UTC(2027, 0, 3, 12, 0, 2);
 
 function finished(agoSeconds: number, tookMs = 100, state: FinishedRow['state'] = 'completed') {
   const updated_at = NOW_MS - 1_000 * agoSeconds;
-  return { state, updated_at, started_at: updated_at - tookMs, due_at: updated_at - tookMs };
+  return { state, updated_at, started_at: updated_at - tookMs };
 }
 
 test.each([0, 299, 300, 3_599, 7_200, 86_400])(

@@ -6,7 +6,7 @@ import type { Tables } from '../../store/tables.ts';
 import { ALL_STATES } from '../reports.ts';
 import { findGroups, listTypes, readNewest, type Sample } from './groups.ts';
 
-export type FinishedRow = Pick<JobRow, 'state' | 'due_at' | 'started_at' | 'updated_at'>;
+export type FinishedRow = Pick<JobRow, 'state' | 'started_at' | 'updated_at'>;
 
 const BUCKETS_MAX = 60;
 const BUCKETS_MIN = 24;
@@ -52,10 +52,9 @@ export function summarizeActivity(
   return { bucketMs, buckets, cutoffMs, durations: findDurations(rows) };
 }
 
-/** Jobs of one type start in the order they're due, so the jobs that weren't read started before the sample's first job. */
+/** Jobs of one type start in the order they're due, so the jobs that weren't read started before any in the sample. */
 function findCutoff({ rows }: Sample<FinishedRow>): number {
-  const first = rows.reduce((a, b) => (b.due_at < a.due_at ? b : a));
-  return first.started_at ?? first.updated_at;
+  return Math.min(...rows.map(({ started_at, updated_at }) => started_at ?? updated_at));
 }
 
 function findDurations(rows: readonly FinishedRow[]): JobActivity['durations'] {

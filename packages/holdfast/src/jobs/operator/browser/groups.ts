@@ -15,7 +15,7 @@ type Column = keyof JobRow;
 const PARTS_PER_READ = 100;
 /** Reading a few more index entries per step finds several small groups at once. */
 const ROWS_PER_STEP = 50;
-/** How many rows `readNewest` reads from the groups that are too large to read completely. */
+/** About how many rows `readNewest` reads, unless there are so many groups that their first reads exceed it. */
 const NEWEST_ROWS_MAX = 10_000;
 const FIRST_READ_ROWS = 100;
 
@@ -58,50 +58,61 @@ export async function readParts<C extends Column>(
   return (await tables.run(unions, limits)).flat();
 }
 
-/** The jobs of one group that were due most recently, in no particular order. */
+/** The jobs of one group that were due most recently, newest first. */
 export interface Sample<Row> {
   readonly rows: readonly Row[];
   /** Whether the group may have older jobs too. */
   readonly isPartial: boolean;
 }
 
+type SampledRow<C extends Column> = Pick<JobRow, C | 'state' | 'name' | 'due_at' | 'id'>;
+
 /**
- * Small groups are read completely. The large ones share a fixed number of rows in proportion to how busy they are, so that their
- * samples reach back about equally far.
+ * Reads the start of every group, and then keeps doubling the samples that reach back the least, until it has read enough rows.
+ * That way all samples reach back about equally far, however busy each group is.
  */
 export async function readNewest<C extends Column>(
   tables: Tables,
   { groups, columns }: { groups: readonly Group[]; columns: readonly C[] },
   limits: Limits,
-): Promise<Sample<Pick<JobRow, C | 'state' | 'name' | 'due_at'>>[]> {
-  const read = async (wanted: readonly { group: Group; limit: number }[]) => {
-    const parts = wanted.map(
-      ({ group, limit }): UnionPart<JobRow> => ({
-        where: group,
-        orderBy: ['due_at'],
-        isDescending: true,
-        limit,
-      }),
-    );
-    const selection = { columns: ['state', 'name', 'due_at', ...columns] as const, parts };
-    const all = await readParts(tables, selection, limits);
-    return wanted.map(({ group, limit }) => {
-      const rows = all.filter(({ state, name }) => state === group.state && name === group.name);
-      return { group, rows, isPartial: rows.length === limit };
-    });
-  };
-  const first = await read(groups.map((group) => ({ group, limit: FIRST_READ_ROWS })));
-  const large = first.filter(({ isPartial }) => isPartial);
-  const total = large.reduce((sum, { rows }) => sum + findRate(rows), 0);
-  const shares = large.map(({ group, rows }) => ({
-    group,
-    limit: FIRST_READ_ROWS + Math.floor((NEWEST_ROWS_MAX * findRate(rows)) / total),
-  }));
-  return [...first.filter(({ isPartial }) => !isPartial), ...(await read(shares))];
+): Promise<Sample<SampledRow<C>>[]> {
+  const samples = groups.map((group) => ({ group, rows: [] as SampledRow<C>[], isPartial: true }));
+  let room = NEWEST_ROWS_MAX;
+  for (
+    let next = samples;
+    next.length > 0 && room > 0;
+    next = findShortest(samples, tables.now())
+  ) {
+    const share = Math.floor(room / next.length);
+    const parts = next.map(({ group, rows }) => ({
+      where: group,
+      orderBy: ['due_at', 'id'] as const,
+      isDescending: true,
+      after: rows.length > 0 ? [rows.at(-1)!.due_at, rows.at(-1)!.id] : undefined,
+      limit: Math.max(FIRST_READ_ROWS, Math.min(rows.length, share)),
+    }));
+    const selection = { columns: ['state', 'name', 'due_at', 'id', ...columns] as const, parts };
+    const found = await readParts(tables, selection, limits);
+    found.sort((a, b) => b.due_at - a.due_at || compareBytes(b.id, a.id));
+    room -= found.length;
+    for (const [at, sample] of next.entries()) {
+      const { state, name } = sample.group;
+      const rows = found.filter((row) => row.state === state && row.name === name);
+      sample.rows.push(...rows);
+      sample.isPartial = rows.length === parts[at]!.limit;
+    }
+  }
+  return samples;
 }
 
-/** Jobs per millisecond. Jobs that were enqueued together count as spread over a second. */
-function findRate(rows: readonly Pick<JobRow, 'due_at'>[]): number {
-  const times = rows.map(({ due_at }) => due_at);
-  return rows.length / Math.max(1_000, Math.max(...times) - Math.min(...times));
+/** Returns the partial sample that ends closest to now, and any others that don't reach at least twice as far. */
+function findShortest<S extends Sample<Pick<JobRow, 'due_at'>>>(
+  samples: readonly S[],
+  nowMs: number,
+): S[] {
+  const partial = samples.filter(({ isPartial }) => isPartial);
+  // Delayed jobs are due in the future.
+  const reachOf = ({ rows }: S) => Math.abs(nowMs - rows.at(-1)!.due_at);
+  const shortestMs = Math.min(...partial.map(reachOf));
+  return partial.filter((sample) => reachOf(sample) <= 2 * shortestMs);
 }

@@ -70,29 +70,35 @@ async function readAhead(
 async function readEffects(tables: Tables, job: JobRow, limits: Limits): Promise<EffectReport[]> {
   if (job.attempts === 0) return [];
   const link = { namespace: job.namespace, job_name: job.name, job_id: job.id };
-  const [open, finished] = await tables.run(
+  const [open] = await tables.run(
     [
       select('effects', {
         columns: ['key'],
         where: { expires_at: null, ...link },
         limit: EFFECTS_MAX,
       }),
-      select('effects', {
-        columns: ['key', 'namespace', 'job_name', 'job_id'],
-        where: { expires_at: { atMost: findLatestExpiry(tables, job) } },
-        orderBy: ['expires_at'],
-        isDescending: true,
-        limit: FINISHED_EFFECTS_MAX,
-      }),
     ],
     limits,
   );
-  const own = finished.filter(
-    (one) => one.job_id === job.id && one.job_name === job.name && one.namespace === job.namespace,
+  const searches = listExpiries(tables, job).map((atMost) =>
+    select('effects', {
+      columns: ['key', 'namespace', 'job_name', 'job_id'],
+      where: { expires_at: { atMost } },
+      orderBy: ['expires_at'],
+      isDescending: true,
+      limit: FINISHED_EFFECTS_MAX,
+    }),
   );
+  const own = (await tables.run(searches, limits))
+    .flat()
+    .filter(
+      (one) =>
+        one.job_id === job.id && one.job_name === job.name && one.namespace === job.namespace,
+    );
   // The effect that stopped the job may have been started by another caller.
   const blocking = job.effect_id === null ? [] : [tables.keyOf(job.effect_id)];
-  const key = [...blocking, ...[...open, ...own].map((one) => one.key)].slice(0, EFFECTS_MAX);
+  const keys = new Set([...blocking, ...[...open, ...own].map((one) => one.key)]);
+  const key = [...keys].slice(0, EFFECTS_MAX);
   if (key.length === 0) return [];
   const [rows] = await tables.run(
     [select('effects', { columns: EFFECT_REPORT_COLUMNS, where: { key } })],
@@ -103,9 +109,14 @@ async function readEffects(tables: Tables, job: JobRow, limits: Limits): Promise
     .map((row) => reportEffect(row, job, tables.now()));
 }
 
-/** Effects are only indexed by when they expire, which is one retention period after they finish. */
-function findLatestExpiry(tables: Tables, job: JobRow): number {
-  if (job.state === 'completed' && job.expires_at !== null) return job.expires_at + CLOCK_SLACK_MS;
-  const untilMs = job.state === 'running' ? tables.now() : job.updated_at;
-  return untilMs + Math.max(job.retention_ms, tables.host.retentionMs) + CLOCK_SLACK_MS;
+/**
+ * Returns the expiry times to search back from. Finished effects are only indexed by when they expire, which is one retention period
+ * after they finish. That's usually by the job's last update, but an operator can also resolve an effect long after its job stopped.
+ */
+function listExpiries(tables: Tables, job: JobRow): number[] {
+  if (job.state === 'completed' && job.expires_at !== null)
+    return [job.expires_at + CLOCK_SLACK_MS];
+  const finishedMs = job.state === 'running' ? [tables.now()] : [tables.now(), job.updated_at];
+  const retentionMs = Math.max(job.retention_ms, tables.host.retentionMs);
+  return finishedMs.map((ms) => ms + retentionMs + CLOCK_SLACK_MS);
 }

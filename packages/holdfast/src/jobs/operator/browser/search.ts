@@ -65,7 +65,7 @@ async function searchRecent(
   { groups, text }: { groups: readonly Group[]; text: string },
   limits: Limits,
 ): Promise<JobReport[]> {
-  const columns = ['id', 'ordering_key', 'updated_at'] as const;
+  const columns = ['ordering_key', 'updated_at'] as const;
   const lowercase = text.toLowerCase();
   const matches = (value: string | null) => value?.toLowerCase().includes(lowercase);
   const keys = (await readNewest(tables, { groups, columns }, limits))
