@@ -27,7 +27,9 @@ export async function startDemo(port) {
   const folder = mkdtempSync(join(tmpdir(), 'holdfast-demo-'));
   process.on('exit', () => rmSync(folder, { recursive: true, force: true, maxRetries: 3 }));
   console.error('Building the demo…');
-  await Promise.all([bundleDemo(folder), bundleConsole(folder)]);
+  // Ctrl-C also kills the compiler, which shouldn't be reported as a failed build.
+  const built = Promise.all([bundleDemo(folder), bundleConsole(folder)]).then(() => true);
+  if (!(await Promise.race([built, stopped.then(() => false)]))) return;
   const { runDemo } = await import(pathToFileURL(join(folder, 'main.mjs')).href);
   await runDemo(port, stopped);
 }

@@ -9,7 +9,7 @@ import { runSource } from './source.mjs';
 
 await ensureRunnable();
 const args = process.argv.slice(2);
-if (args.length === 0 || args[0].startsWith('--port')) await runDemo();
+if (args.length === 0 || /^(--port|-p$)/.test(args[0])) await runDemo();
 else process.exitCode = await runCommand();
 
 async function runDemo() {
@@ -23,7 +23,7 @@ async function runDemo() {
 }
 
 function parsePort() {
-  const port = Number(/^--port[ =](\d+)$/.exec(args.join(' '))?.[1]);
+  const port = Number(/^(?:--port|-p)[ =](\d+)$/.exec(args.join(' '))?.[1]);
   if (port <= 65_535) return port;
   throw new Error('Pass a port from 0 to 65535, for example: npm start -- --port 8080');
 }
@@ -36,6 +36,8 @@ async function runCommand() {
       console.error(`Starting without the web console, because it failed to build: ${error}`);
   }
   process.env.HOLDFAST_PROGRAM = 'npm start --';
-  console.error('In this clone, write "npm start --" in place of "holdfast".');
+  console.error(
+    'In this clone, write "npm start --" in place of "holdfast". Plain "npm start" runs the demo.',
+  );
   return await runSource('packages/holdfast/src/cli/main.ts', args);
 }

@@ -1,5 +1,5 @@
 /** Webhooks for one account run one at a time and in order, without holding up another account. */
-import { type Story, type StoryRun, until } from './story.ts';
+import { isFinished, type Story, type StoryRun, until } from './story.ts';
 
 const EVENTS = [1, 2, 3, 4, 5];
 
@@ -18,28 +18,30 @@ async function sendWebhooks({ number, holdfast, pool, signal, say }: StoryRun): 
     ...EVENTS.map((event) => ({ account: busy, event })),
     { account: other, event: 1 },
   ];
-  await webhooks.enqueueMany(
-    events.map((payload) => ({
-      id: `${payload.account}/event-${payload.event}`,
-      orderingKey: payload.account,
-      payload,
-    })),
-  );
+  const jobs = events.map((payload) => ({
+    id: `${payload.account}/event-${payload.event}`,
+    orderingKey: payload.account,
+    payload,
+  }));
+  await webhooks.enqueueMany(jobs);
   say({
     text: `${EVENTS.length} events arrive for ${busy}, and then one for ${other}.`,
     link: { text: 'Watch the jobs wait', href: `#/jobs?name=webhook&orderingKey=${busy}` },
   });
 
-  const log = await until(signal, async () => {
-    const { rows } = await pool.query(
-      `select account, event from webhook_log where account in ('${busy}', '${other}') order by position`,
-    );
-    return rows.length >= events.length && rows;
-  });
+  for (const { id } of jobs) await until(signal, async () => isFinished(await webhooks.get(id)));
+  const { rows: log } = await pool.query(
+    `select account, event from webhook_log where account in ('${busy}', '${other}') order by position`,
+  );
   const order = log.filter(({ account }) => account === busy).map(({ event }) => event);
-  const otherWaited = log.at(-1).account === other;
+  const isInOrder = order.every((event, at) => at === 0 || event > order[at - 1]);
+  const sequence =
+    order.length > 0 ? `committed in the order ${order.join(', ')}` : "didn't commit";
+  const overtook = log.slice(0, -1).some(({ account }) => account === other);
+  const ending = overtook ? `, and ${other} didn't have to wait for them.` : '.';
+  const cancelled = log.length < jobs.length ? ' The missing events were cancelled.' : '';
   say({
-    text: `The events for ${busy} committed in the order ${order.join(', ')}, and ${other} ${otherWaited ? 'had to wait' : "didn't have to wait"} for them.`,
-    tone: `${order}` === `${EVENTS}` && !otherWaited ? 'good' : 'bad',
+    text: `The events for ${busy} ${sequence}${ending}${cancelled}`,
+    tone: isInOrder ? 'good' : 'bad',
   });
 }

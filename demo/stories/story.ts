@@ -1,5 +1,6 @@
 /** What a story is, and what it can work with. A story's conclusion always comes from reading the database afterward. */
 import { setTimeout as sleep } from 'node:timers/promises';
+import type { JobDetails } from 'holdfast';
 import type { Child } from '../child.ts';
 import type { Connection } from '../connect.ts';
 import type { Step, StoryId } from '../protocol.ts';
@@ -38,6 +39,11 @@ export async function until<T>(
     if (value) return value;
     await sleep(150, undefined, { signal });
   }
+}
+
+/** The visitor can cancel any job in the console, so a story can't count on its jobs completing. */
+export function isFinished(job: JobDetails | undefined): boolean {
+  return job === undefined || ['completed', 'failed', 'cancelled'].includes(job.state);
 }
 
 export function linkToJob(name: string, id: string): string {

@@ -75,6 +75,36 @@ test.each([
   expect(await waitForConclusion('payment')).toMatch(conclusion);
 });
 
+test.each([
+  [
+    'Send a burst of webhooks',
+    'ordering-key',
+    'webhook',
+    'account-3/event-4',
+    /order 1, 2, 3, 5.*cancelled/,
+  ],
+  [
+    'Kill a worker mid-job',
+    'crashed-worker',
+    'import',
+    'catalog-2',
+    /was cancelled after \d+ pages/,
+  ],
+] as const)(
+  '"%s" finishes when the visitor cancels its job',
+  async (button, story, name, id, conclusion) => {
+    await press(button);
+    await expect
+      .poll(async () => (await readStory(story)).steps.length, PATIENTLY)
+      .toBeGreaterThan(1);
+    await post(`?${new URLSearchParams({ api: 'cancel-job', name, id })}`, {
+      [CONSOLE_HEADER]: '1',
+    });
+    expect(await waitForConclusion(story)).toMatch(conclusion);
+    expect(await readStatuses()).toEqual(['running', 'running']);
+  },
+);
+
 test('a bad port gets an error that says what to do', async () => {
   const run = promisify(execFile)(process.execPath, ['scripts/start.mjs', '--port', 'eighty']);
   await expect(run).rejects.toThrow('Pass a port from 0 to 65535');

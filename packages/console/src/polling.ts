@@ -8,6 +8,9 @@ import { repeatUntilAborted } from './timers.ts';
 /** Between an answer and the next request. */
 const PAUSE_MS = 3_000;
 
+/** For pages that people watch while a job runs. */
+export const FAST_POLL_MS = 1_000;
+
 export interface Polled<T> {
   /** The latest answer, kept when a newer request fails. */
   readonly answer: T | undefined;

@@ -5,7 +5,7 @@ import { actionCount, read } from '../api.ts';
 import { formatDateTime } from '../clock.ts';
 import { linkTo, linkToJob, route } from '../navigation.ts';
 import { type Column, Moment, State } from '../parts.tsx';
-import { usePolling } from '../polling.ts';
+import { FAST_POLL_MS, usePolling } from '../polling.ts';
 import { DetailHeading } from './headings.tsx';
 import { Facts, PagedTable, ReadError } from './records.tsx';
 import { Resolution } from './resolution.tsx';
@@ -85,7 +85,11 @@ function EffectList({ after }: { readonly after: string }): JSX.Element {
 }
 
 function EffectPage({ id }: { readonly id: string }): JSX.Element {
-  const polled = usePolling((stop) => read('effect', { id }, stop), [actionCount.value]);
+  const polled = usePolling(
+    (stop) => read('effect', { id }, stop),
+    [actionCount.value],
+    FAST_POLL_MS,
+  );
   const { answer: effect } = polled;
   return (
     <>

@@ -30,7 +30,15 @@ export const METRICS_BY_PURPOSE: Readonly<Record<KnownAlgorithm['purpose'], read
     },
     { what: 'Mean wait for the lock', unit: 'ms', measure: meanWaitMs },
   ],
-  election: [STALE_WRITES, endsWithLeader('Has a leader at the end')],
+  election: [
+    STALE_WRITES,
+    endsWithLeader('Has a leader at the end'),
+    {
+      what: 'Messages, including heartbeats',
+      unit: 'count',
+      measure: ({ traffic }) => traffic.messages,
+    },
+  ],
 };
 
 export function setUpGroup(

@@ -3,7 +3,7 @@ import type { JSX } from 'preact';
 import { countNoun } from '../../../../holdfast/src/operator/advice.ts';
 import { actionCount, read } from '../../api.ts';
 import { linkTo, linkToJob, route } from '../../navigation.ts';
-import { usePolling } from '../../polling.ts';
+import { FAST_POLL_MS, usePolling } from '../../polling.ts';
 import type { Query } from '../../route.ts';
 import { survey } from '../../survey.ts';
 import { RepairAll } from './actions.tsx';
@@ -99,7 +99,11 @@ function RelatedJobs({ filter }: FilterProps): JSX.Element {
 
 function TabbedJobs({ filter }: FilterProps): JSX.Element {
   const { state = '', after = '' } = route.value.query ?? {};
-  const counts = usePolling((stop) => read('job-counts', filter, stop), [actionCount.value]).answer;
+  const counts = usePolling(
+    (stop) => read('job-counts', filter, stop),
+    [actionCount.value],
+    FAST_POLL_MS,
+  ).answer;
   const hasFailed = Boolean(counts?.failed);
   return (
     <>
@@ -120,6 +124,7 @@ function JobList({ query }: { readonly query: Query }): JSX.Element {
   const polled = usePolling(
     (stop) => read('jobs', { ...query, limit: PAGE_LENGTH }, stop),
     [actionCount.value],
+    FAST_POLL_MS,
   );
   const empty = Object.values(query).some(Boolean)
     ? `There are no ${query.state || 'matching'} jobs.`

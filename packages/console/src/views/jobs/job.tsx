@@ -12,7 +12,7 @@ import { IfAllowed } from '../../actions.tsx';
 import { actionCount, read } from '../../api.ts';
 import { linkTo, linkToItems, linkToOrderingKey } from '../../navigation.ts';
 import { type Column, Moment, State } from '../../parts.tsx';
-import { usePolling } from '../../polling.ts';
+import { FAST_POLL_MS, usePolling } from '../../polling.ts';
 import { DetailHeading } from '../headings.tsx';
 import { Facts, HiddenData, jsonCell, ReadError } from '../records.tsx';
 import { needsDecision, Resolution } from '../resolution.tsx';
@@ -65,7 +65,11 @@ const DATA: readonly Column<JobDetails>[] = [
 ];
 
 export function JobPage({ name, id }: JobId): JSX.Element {
-  const polled = usePolling((stop) => read('job', { name, id }, stop), [actionCount.value]);
+  const polled = usePolling(
+    (stop) => read('job', { name, id }, stop),
+    [actionCount.value],
+    FAST_POLL_MS,
+  );
   const { answer: job } = polled;
   return (
     <>
