@@ -9,8 +9,16 @@ import { Tour } from './tour.ts';
 
 const DEFAULT_PORT = 8420;
 
-/** Runs until `stopped` resolves. `port` defaults to 8420, or to any free port if that one is taken. */
-export async function runDemo(port: number | undefined, stopped: Promise<unknown>): Promise<void> {
+interface DemoOptions {
+  /** Defaults to 8420, or to any free port if that one is taken. */
+  readonly port: number | undefined;
+  /** The demo runs until this resolves. */
+  readonly stopped: Promise<unknown>;
+  /** Builds the console and the panel, which can happen while the database starts. */
+  buildPages(): Promise<void>;
+}
+
+export async function runDemo({ port, stopped, buildPages }: DemoOptions): Promise<void> {
   const provider = await startProvider();
   const locks = fileURLToPath(new URL('locks', import.meta.url));
   const settings = { databasePort: await findFreePort(), locks, providerUrl: provider.url };
@@ -29,7 +37,7 @@ export async function runDemo(port: number | undefined, stopped: Promise<unknown
 
   async function start(): Promise<void> {
     console.error('Starting an in-memory PostgreSQL database (PGlite)…');
-    await database.start();
+    await Promise.all([database.start(), buildPages()]);
     const connection = await connect('console', settings);
     const tour = new Tour({ ...connection, workers, provider });
     for (const child of children) {

@@ -28,10 +28,13 @@ export async function startDemo(port) {
   process.on('exit', () => rmSync(folder, { recursive: true, force: true, maxRetries: 3 }));
   console.error('Building the demo…');
   // Ctrl-C also kills the compiler, which shouldn't be reported as a failed build.
-  const built = Promise.all([bundleDemo(folder), bundleConsole(folder)]).then(() => true);
-  if (!(await Promise.race([built, stopped.then(() => false)]))) return;
+  const isBuilt = await Promise.race([
+    bundleDemo(folder).then(() => true),
+    stopped.then(() => false),
+  ]);
+  if (!isBuilt) return;
   const { runDemo } = await import(pathToFileURL(join(folder, 'main.mjs')).href);
-  await runDemo(port, stopped);
+  await runDemo({ port, stopped, buildPages: () => bundlePages(folder) });
 }
 
 async function bundleDemo(outdir) {
@@ -52,18 +55,19 @@ async function bundleDemo(outdir) {
       js: `const require = process.getBuiltinModule('module').createRequire(import.meta.url);`,
     },
   });
+}
+
+async function bundlePages(folder) {
+  const { build } = await import('esbuild');
   await build({
     entryPoints: { panel: 'demo/panel/main.tsx' },
-    outdir,
+    outdir: folder,
     bundle: true,
     format: 'esm',
     jsx: 'automatic',
     jsxImportSource: 'preact',
   });
-  cpSync('demo/panel/panel.css', join(outdir, 'panel.css'));
-}
-
-async function bundleConsole(folder) {
+  cpSync('demo/panel/panel.css', join(folder, 'panel.css'));
   // When the library runs from its sources, it looks for the console's files in this package.
   const built = join(folder, 'node_modules/@holdfast/console/dist');
   const error = await buildConsole(built);
