@@ -220,7 +220,7 @@ describe.skipIf(!installed('chromium') || !hasPostgres)('the console with a data
       due_at = date_trunc('second', now()) - interval '2 min', expires_at = now() + interval '1 day'`);
     await pool.end();
     await visit('jobs');
-    await page.getByRole('img', { name: /^10000 jobs completed/ }).waitFor();
+    await page.getByRole('img', { name: /^5000 jobs completed/ }).waitFor();
   });
 
   test("doesn't retry a job that has changed since the page showed it", async () => {

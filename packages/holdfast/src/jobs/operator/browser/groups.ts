@@ -16,7 +16,7 @@ const PARTS_PER_READ = 100;
 /** Reading a few more index entries per step finds several small groups at once. */
 const ROWS_PER_STEP = 50;
 /** About how many rows `readNewest` reads, unless there are so many groups that their first reads exceed it. */
-const NEWEST_ROWS_MAX = 10_000;
+const NEWEST_ROWS_MAX = 5_000;
 const FIRST_READ_ROWS = 100;
 
 /** Skips through the index from one job type to the next, so the cost doesn't depend on the number of jobs. */
