@@ -37,7 +37,7 @@ async function runCommand() {
   }
   process.env.HOLDFAST_PROGRAM = 'npm start --';
   console.error(
-    'In this clone, write "npm start --" in place of "holdfast". Plain "npm start" runs the demo.',
+    'In this checkout, write "npm start --" instead of "holdfast". Plain "npm start" runs the demo.',
   );
   return await runSource('packages/holdfast/src/cli/main.ts', args);
 }
