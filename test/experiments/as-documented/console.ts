@@ -75,8 +75,7 @@ const PARTS = [
 ];
 
 export const experiment: Experiment = {
-  about:
-    'the console names troubles within 10 s, repairs a billing run, handles a million jobs, is accessible, and can be read-only',
+  about: 'the console names troubles, repairs billing, handles a million jobs, and is accessible',
   needs: { chromium: 'chromium', initdb: 'postgresql', 'redis-server': 'redis-server' },
   async run(context) {
     const { only } = context.options;

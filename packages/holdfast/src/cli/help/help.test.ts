@@ -7,8 +7,8 @@ async function help(...path: string[]): Promise<string> {
   return out.replace(/\s+/g, ' ');
 }
 
-test('there are 20 commands, and the help lists the stable ones apart', async () => {
-  expect((await loadProgram()).commands).toHaveLength(20);
+test('there are 19 commands, and the help lists the stable ones apart', async () => {
+  expect((await loadProgram()).commands).toHaveLength(19);
   expect(await help()).toMatch(
     /Stable commands: run .*: who, break store .*Experimental commands.*: take, renew/,
   );
