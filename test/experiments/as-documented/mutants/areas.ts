@@ -7,16 +7,14 @@ export interface Area {
 
 const SOURCES = 'packages/holdfast/src';
 const TESTS = 'packages/holdfast/test';
-const CORE = ['client', 'database', 'follow', 'jobs', 'operator'].map(
-  (folder) => `${SOURCES}/${folder}/**`,
-);
+const CORE = ['client', 'database', 'jobs'].map((folder) => `${SOURCES}/${folder}/**`);
 
 export const AREAS: Readonly<Record<string, Area>> = {
   core: {
     sources: CORE,
     tests: [
       ...CORE,
-      ...['integrations', 'guard/grants', 'cli/doctor', 'cli/jobs'].map(
+      ...['follow', 'operator', 'integrations', 'guard/grants', 'cli/doctor', 'cli/jobs'].map(
         (folder) => `${SOURCES}/${folder}/**`,
       ),
       `${SOURCES}/cli/locks/by-hand.test.ts`,
@@ -37,11 +35,14 @@ export const AREAS: Readonly<Record<string, Area>> = {
         'follow/',
         'http-locks/handler',
         'implicit-transactions',
+        'moving-locks',
         'nestjs-jobs',
         'observability',
+        'ordinary-code/',
         'platforms/',
         'round-trips',
         'silent-connections',
+        'thrown-values',
       ].map((start) => `test/integration/${start}*`),
     ],
   },
