@@ -1,4 +1,4 @@
-# In the root of the repository: docker build -f deploy/Dockerfile -t holdfast:1.0.0-rc.3 .
+# In the root of the repository: docker build -f deploy/Dockerfile -t holdfast:1.0.0-rc.4 .
 FROM node:22-bookworm-slim AS build
 WORKDIR /build
 COPY . ./

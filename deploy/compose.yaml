@@ -2,7 +2,7 @@
 name: holdfast
 services:
   holdfast:
-    image: holdfast:1.0.0-rc.3
+    image: holdfast:1.0.0-rc.4
     build: { context: .., dockerfile: deploy/Dockerfile }
     restart: unless-stopped
     init: true

@@ -33,7 +33,7 @@ spec:
         seccompProfile: { type: RuntimeDefault }
       containers:
         - name: holdfast
-          image: holdfast:1.0.0-rc.3 # build deploy/Dockerfile, and name your registry here
+          image: holdfast:1.0.0-rc.4 # build deploy/Dockerfile, and name your registry here
           ports:
             - { name: client, containerPort: 2379 }
             - { name: metrics, containerPort: 9090 }

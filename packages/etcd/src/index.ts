@@ -3,7 +3,7 @@ import { checkPackageVersion, type EtcdCommandLine } from 'holdfast/internal';
 
 export { open, URL_OPTIONS } from './backend/open.ts';
 
-const VERSION = '1.0.0-rc.3';
+const VERSION = '1.0.0-rc.4';
 
 checkPackageVersion('@holdfast/etcd', VERSION);
 
