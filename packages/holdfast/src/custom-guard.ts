@@ -1,4 +1,7 @@
-/** `holdfast/guard/custom`: the contracts for guards of your own. See docs/guides/write-your-own.md. */
+/**
+ * `holdfast/guard/custom`: the building blocks for writing your own guard. See
+ * docs/guides/write-your-own.md.
+ */
 
 export type { DatabaseAdapter, TransactionScope } from './database/adapter/contract.ts';
 export { createHoldfast } from './database/adapter/holdfast.ts';

@@ -1,6 +1,7 @@
 /**
- * **Unstable.** What `@holdfast/etcd` and `@holdfast/byzantine` need beyond the library's public API. Any release may change
- * these names, which is why those packages require exactly their own version of the library. Don't import them elsewhere.
+ * **Unstable.** Exports the internals that `@holdfast/etcd` and `@holdfast/byzantine` need. Any
+ * release may change these names, which is why those packages require an exactly matching version
+ * of the library. Don't import them anywhere else.
  */
 export {
   abortable,

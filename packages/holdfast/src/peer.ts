@@ -1,6 +1,7 @@
 /**
- * Loads and checks optional peers: packages that only some users need, and install themselves. `package.json` accepts
- * every version of them, because a range would fail the install of an application that does not use the peer with us.
+ * Loads optional peer dependencies and checks their versions. `package.json` accepts any version of
+ * them, because a narrower range would break the install for an application that has the package
+ * but doesn't use it with Holdfast.
  */
 import { errorMessage, HoldfastError } from './model/errors.ts';
 import { VERSION } from './model/version.ts';
@@ -23,7 +24,10 @@ const OLDEST_PEERS: Readonly<Record<string, string>> = {
 /** Each version is read only once, because some callers check for every connection. */
 const versions = new Map<string, string | undefined>();
 
-/** Refuses a peer that is too old. A version that cannot be read passes, as in a bundle. Errors: `unsupported`. */
+/**
+ * Throws `unsupported` if the installed peer is too old. The check is skipped if the version can't
+ * be read, for example in a bundle.
+ */
 export function checkPeer(name: string): void {
   const oldest = OLDEST_PEERS[name];
   if (!oldest) return;
@@ -32,7 +36,7 @@ export function checkPeer(name: string): void {
   if (!version || version.localeCompare(oldest, 'en', { numeric: true }) >= 0) return;
   throw new HoldfastError(
     'unsupported',
-    `holdfast needs version ${oldest} or newer of "${name}", and found ${version}: npm install "${name}@^${oldest}"`,
+    `Holdfast needs version ${oldest} or newer of "${name}", but found ${version}. To upgrade, run: npm install "${name}@^${oldest}"`,
   );
 }
 
@@ -45,13 +49,13 @@ export function checkPackageVersion(name: string, version: string): void {
   );
 }
 
-/** Looks for the file, because many packages do not export their `package.json`. */
+/** Reads `package.json` from disk, because many packages don't export it. */
 function readVersion(name: string): string | undefined {
   try {
     // Bundlers would try to follow these functions if they were imported.
     const { createRequire } = process.getBuiltinModule('node:module');
     const { existsSync, readFileSync } = process.getBuiltinModule('node:fs');
-    // A CommonJS bundle has no URL.
+    // `import.meta.url` is undefined in a CommonJS bundle.
     const folders = createRequire(import.meta.url ?? __filename).resolve.paths(name);
     const file = folders?.map((folder) => `${folder}/${name}/package.json`).find(existsSync);
     return file && JSON.parse(readFileSync(file, 'utf8')).version;
@@ -61,19 +65,21 @@ function readVersion(name: string): string | undefined {
 }
 
 /**
- * Imports a package, or says how to install it. `purpose` names what needs it, such as `postgres://`. The name is not a
- * literal here, so bundlers do not treat it as a dependency. Errors: `unsupported`.
+ * Imports a peer, or throws `unsupported` with instructions for installing it. `purpose` is the
+ * feature that needs it, such as `postgres://`. Because the name isn't a string literal, bundlers
+ * don't treat the package as a dependency.
  */
 export async function importPeer<T>(name: string, purpose: string): Promise<T> {
   checkPeer(name);
   try {
-    // Some bundlers find the package all the same. Their copy cannot load in an ES module if it calls `require`.
+    // Some bundlers include the package anyway. If the bundled copy calls `require`, it can't load
+    // in an ES module, so fall back to the installed copy.
     const module = await import(name).catch(() => import(/* webpackIgnore: true */ name));
     return module.default ?? module;
   } catch (cause) {
     throw new HoldfastError(
       'unsupported',
-      `${purpose} needs the package "${name}" beside holdfast or your bundle (npm install ${name}): ${errorMessage(cause)}`,
+      `Holdfast needs the package "${name}" for ${purpose}. Install it next to holdfast or your bundle (npm install ${name}). The import failed with: ${errorMessage(cause)}`,
       { cause },
     );
   }

@@ -1,15 +1,22 @@
 /**
- * Recognizes the backends that the tests of this process keep in memory. Each of them counts its tokens from 1 and ends with
- * its test. So database guards keep their marks and runs apart, where they cannot lock the application or the next test out.
+ * Recognizes the in-memory backends that tests create in this process. Each one starts its tokens
+ * at 1 and only lasts for one test. Database guards therefore store their high-water marks and runs
+ * separately, where they can't lock out the application or the next test.
  */
 import { toHex } from './base/bytes.ts';
 import { systemRandom } from './base/node/system.ts';
 
-/** Differs from process to process, so that a grant that another process has sent is never taken for that of a test. */
+/**
+ * The prefix is random for each process, so a grant sent by another process is never mistaken for a
+ * test's grant.
+ */
 let prefix: string | undefined;
 let count = 0;
 
-/** By the `properties` of a test's backend, which its wrappers share. Calls without a grant find the backend ID here. */
+/**
+ * Lets calls that don't have a grant look up a test backend's ID. It's keyed by the backend's
+ * `properties` object, which wrappers share.
+ */
 export const testBackendIds = new WeakMap<object, string>();
 
 export function newTestBackendId(): string {

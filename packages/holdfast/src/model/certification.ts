@@ -1,21 +1,34 @@
-/** What locks and guards need of witnesses. `@holdfast/byzantine` implements it. */
+/**
+ * The interface that locks and guards use to talk to witnesses, the independent servers that cosign
+ * locks. `@holdfast/byzantine` implements it.
+ */
 import type { Bytes } from '../base/bytes.ts';
 import { type HoldfastError, invalidArgument } from './errors.ts';
 import type { Token } from './token.ts';
 
-/** The largest difference between the clocks of honest holders, witnesses and guards. */
+/** The maximum clock skew that we assume between honest holders, witnesses, and guards. */
 export const SKEW_MS = 1_000;
 export const LEASE_MS_MAX = 60_000;
 
-/** The result of `openWitnesses` from `@holdfast/byzantine`, for the option `witnesses` of locks, elections and guards. @beta */
+/**
+ * A group of independent servers that cosign locks. Get one from `openWitnesses` in
+ * `@holdfast/byzantine`, and pass it as the `witnesses` option of a lock, election, or guard.
+ * @beta
+ */
 export interface Witnesses {
-  /** The name that guards pin. */
+  /** Identifies this group of witnesses. Guards store it in place of the lock backend's ID. */
   readonly backendId: string;
-  /** Returns `undefined` if the lock is taken and the request may not wait. @internal */
+  /**
+   * Asks the witnesses for a lease. Returns `undefined` if the lock is taken and `request.wait` is
+   * false.
+   * @internal
+   */
   certify(request: CertifyRequest, signal: AbortSignal): Promise<Certification | undefined>;
   /**
-   * Checks the signatures and the holder. The caller checks the expiry, which is converted from the group's time to that of
-   * the wall clock. Errors: `invalid-proof`, `permission-denied`. @internal
+   * Verifies a certificate's signatures and its holder. Throws `invalid-proof` or
+   * `permission-denied` if a check fails. The caller must check the expiration time, which is
+   * converted from the group's clock to the wall clock.
+   * @internal
    */
   verify(certificate: string): Promise<VerifiedCertificate>;
 }
@@ -24,44 +37,53 @@ export interface CertifyRequest {
   readonly lock: string;
   readonly ttlMs: number;
   readonly wait: boolean;
-  /** Gets each attempt before its first request. Throws to prevent it. */
+  /** Called before each attempt sends its first request. Throw to prevent the attempt. */
   readonly onAttempt?: (lease: Certification) => void;
   readonly onRetry?: (error: HoldfastError) => void;
 }
 
-/** What witnesses sign. */
+/** The details of a lease that witnesses sign. */
 export interface LeaseClaims {
   readonly group: string;
   readonly lock: string;
   readonly token: Token;
-  /** The public key that the holder has made for this grant, in base64url. Guards store it as the session. */
+  /**
+   * The public key that the holder generated for this grant, in base64url. Guards store it as the
+   * session ID.
+   */
   readonly key: string;
-  /** The listed key of the holder, as `NAME+ID+KEY`. */
+  /** The holder's key as the group lists it, in the form `NAME+ID+KEY`. */
   readonly holder: string;
   readonly expiresAtMs: number;
 }
 
 export interface VerifiedCertificate extends LeaseClaims {
-  /** Whether the key of the grant has signed this. */
+  /** Checks whether the message was signed with the grant's key. */
   isSigned(message: Bytes, signature: Bytes): boolean;
 }
 
-/** A lease at the witnesses, which renews itself. */
+/** A lease granted by the witnesses. It's renewed automatically. */
 export interface Certification extends Pick<LeaseClaims, 'token' | 'key'> {
   readonly backendId: string;
-  /** The newest one. It opens nothing without a signed use. */
+  /**
+   * The latest certificate. It doesn't give access by itself, because each use must also be signed
+   * with `sign`.
+   */
   readonly certificate: string;
-  /** Reads the clock. */
+  /** Whether the lease is still valid, according to the clock right now. */
   readonly isLive: boolean;
-  /** Aborts at the deadline, and at the release. */
+  /** Aborts when the lease reaches its deadline or is released. */
   readonly ended: AbortSignal;
-  /** Signs a use. Each kind of message must begin in its own way. Errors: `lock-lost`. */
+  /**
+   * Signs one use of the lease. Each kind of message must have its own prefix, so that it can't be
+   * mistaken for another kind. Throws `lock-lost` if the lease is no longer held.
+   */
   sign(message: Bytes): Bytes;
-  /** Idempotent, limited in time, and never rejects. */
+  /** Releases the lease. It's safe to call twice, has a timeout, and never rejects. */
   release(): Promise<void>;
 }
 
-/** Errors: `invalid-argument`. */
+/** Throws `invalid-argument` if the `witnesses` option didn't come from `openWitnesses`. */
 export function checkWitnesses(witnesses: Witnesses | undefined): Witnesses | undefined {
   if (witnesses === undefined || typeof witnesses?.certify === 'function') return witnesses;
   throw invalidArgument('witnesses: expected the result of `await openWitnesses(…)`');

@@ -1,4 +1,4 @@
-/** Runs a bounded number of tasks at a time. The others wait, and have not begun yet. */
+/** Limits how many tasks run at once. Additional tasks don't start until a slot is free. */
 import { endOf } from '../base/abort.ts';
 import { IN_ORDER, type QueueKey, RoundRobin } from '../base/collections/round-robin.ts';
 import { abortError } from './errors.ts';
@@ -7,13 +7,19 @@ import { abortError } from './errors.ts';
 type OnCancel = (fail: (error: unknown) => void) => () => void;
 
 export interface SlotOptions {
-  /** A task needs one free slot to begin, and then counts as this many tasks. @default 1 */
+  /**
+   * How many slots the task occupies while it runs. It only needs one free slot to start.
+   * @default 1
+   */
   readonly weight?: number;
-  /** Waiting tasks with different keys take turns. @default in order of arrival */
+  /** Waiting tasks with different keys are served round-robin. @default FIFO order */
   readonly key?: QueueKey;
 }
 
-/** Cancels a wait when the caller's signal aborts. Reads the signal only if there is a wait. */
+/**
+ * Cancels a wait when the caller's signal aborts. `caller.signal` is only read if the task has to
+ * wait.
+ */
 export function cancelledBy(caller: { readonly signal?: AbortSignal | undefined }): OnCancel {
   return (fail) => {
     const { signal } = caller;
@@ -23,7 +29,7 @@ export function cancelledBy(caller: { readonly signal?: AbortSignal | undefined 
 }
 
 export class ConcurrencyLimit {
-  /** A change takes effect with the next call of `withFence` or `leave`. */
+  /** The number of slots. A change takes effect on the next call to `enter` or `leave`. */
   max: number;
   #running = 0;
   /** Created lazily, because most limits are never reached. */
@@ -37,7 +43,10 @@ export class ConcurrencyLimit {
     return this.#running === 0;
   }
 
-  /** Rejects immediately if the signal aborts while the task waits. A running task must check the signal itself. */
+  /**
+   * Runs the task in a slot. Rejects immediately if the signal aborts during the wait, but once the
+   * task is running, it must check the signal itself.
+   */
   async run<T>(task: () => Promise<T>, signal?: AbortSignal, key: QueueKey = IN_ORDER): Promise<T> {
     const place = this.enter(cancelledBy({ signal }), { key });
     if (place) await place;
@@ -48,7 +57,10 @@ export class ConcurrencyLimit {
     }
   }
 
-  /** Takes a slot. If none is free, returns a promise that resolves when a slot is taken. `leave` frees the slot. */
+  /**
+   * Takes a slot, which you must free with `leave`. If all slots are in use, returns a promise that
+   * resolves once you have one.
+   */
   enter(
     onCancel?: OnCancel,
     { weight = 1, key = IN_ORDER }: SlotOptions = {},

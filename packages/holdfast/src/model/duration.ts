@@ -1,7 +1,7 @@
 /** Parses durations. */
 import { invalidArgument } from './errors.ts';
 
-/** Milliseconds, or text such as `'250ms'`, `'15s'`, `'2m'`, `'1h'`, `'7d'`. */
+/** A number of milliseconds, or a string such as `'250ms'`, `'15s'`, `'2m'`, `'1h'`, or `'7d'`. */
 export type Duration = number | string;
 
 const UNITS_MS: Readonly<Record<string, number>> = {
@@ -12,19 +12,26 @@ const UNITS_MS: Readonly<Record<string, number>> = {
   d: 86_400_000,
 };
 
-/** Converts a duration to milliseconds. `what` names the option in the error. @beta */
+/**
+ * Converts a duration to milliseconds. `what` is the option name to show if the duration is
+ * invalid.
+ * @beta
+ */
 export function parseDuration(duration: Duration, what: string): number {
   const isText = typeof duration === 'string';
   const ms = typeof duration === 'number' ? duration : parseText(String(duration));
   if (ms !== undefined && Number.isFinite(ms) && ms >= 0) return ms;
   const expected = isText
-    ? 'a number with its unit, such as "500ms", "15s", "5m" or "1h"'
-    : 'milliseconds, or text such as "15s"';
+    ? 'a number with a unit, such as "500ms", "15s", "5m", or "1h"'
+    : 'milliseconds or a string such as "15s"';
   const got = isText ? JSON.stringify(duration) : duration;
   throw invalidArgument(`${what}: expected ${expected}, got ${got}`);
 }
 
-/** Like `parseDuration`, but refuses a bare number between 0 and `unitRequiredBelowMs`: the caller probably meant seconds. */
+/**
+ * Like `parseDuration`, but rejects a bare number between 0 and `unitRequiredBelowMs`, because the
+ * caller probably meant seconds.
+ */
 export function parseDurationStrict(
   duration: Duration,
   what: string,
@@ -32,7 +39,7 @@ export function parseDurationStrict(
 ): number {
   const ms = parseDuration(duration, what);
   if (typeof duration === 'string' || ms === 0 || ms >= unitRequiredBelowMs) return ms;
-  const text = `${what}: ${ms} means ${ms} ms; write '${ms}s' for seconds or '${ms}ms' for milliseconds`;
+  const text = `${what}: ${ms} means ${ms} ms, which may not be what you intended. Use '${ms}s' for seconds or '${ms}ms' for milliseconds.`;
   throw invalidArgument(text);
 }
 

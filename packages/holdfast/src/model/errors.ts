@@ -1,80 +1,121 @@
 /**
- * The errors that callers can get: one class with a closed set of codes.
+ * Defines `HoldfastError`, the one error class that callers see, and its fixed set of codes.
  *
- * Each error has an outcome. `rejected`: nothing changed. `unknown`: the operation may have been applied, so
- * check before repeating it (the primitives do). A broken invariant throws a plain `Error` instead.
+ * Every error has an outcome. `rejected` means that nothing changed. `unknown` means that the
+ * operation may have been applied, so the caller has to check before retrying, as our own
+ * primitives do. A broken internal invariant throws a plain `Error` instead.
  */
 import { isInstance, readProperty, readText, toText } from '../base/thrown.ts';
 
-/** The meaning of each code. The table in `docs/reference/errors.md` is generated from this. */
+/**
+ * What each code means and what to do about it. The table in `docs/reference/errors.md` is
+ * generated from this.
+ */
 export const ERROR_CODES = {
-  'invalid-argument': 'The request itself is wrong; it will fail again unless you change it.',
-  'request-too-large': 'The request is larger than the limit.',
-  'no-space': 'The store is full. Delete keys. On etcd, also compact and disarm the alarm.',
-  unauthenticated: 'The credentials are missing, wrong or outdated.',
-  'permission-denied': 'The caller may not do this.',
-  'resource-exhausted': 'A limit or quota does not allow this request.',
-  unavailable: 'The backend cannot be reached or cannot answer now.',
-  'deadline-exceeded': 'No answer came in time.',
-  cancelled: 'The caller aborted, or an operator has cancelled the job or abandoned the effect.',
-  closed: 'The client, backend or stream has been closed.',
+  'invalid-argument':
+    "An argument or option is invalid. Retrying won't help, so fix the value that the message names.",
+  'request-too-large':
+    'The request exceeds a size limit. Send less data, or split it into several requests.',
+  'no-space':
+    'The store is full. Delete keys to free up space. On etcd, you also need to compact the history and disarm the alarm.',
+  unauthenticated:
+    'Your credentials are missing, wrong, or expired. Check the username, password, or certificate.',
+  'permission-denied':
+    "You don't have permission for this operation. Check the privileges of the user you connect as.",
+  'resource-exhausted':
+    'The request would exceed a limit or quota. Reduce your usage, or raise the limit if it can be configured.',
+  unavailable:
+    "The lock backend or resource is unreachable or can't respond right now. Check `error.outcome`, and retry later if that's safe.",
+  'deadline-exceeded':
+    'The operation timed out. It may still have taken effect, so check `error.outcome` before retrying.',
+  cancelled: 'Your abort signal fired, or an operator cancelled the job or abandoned the effect.',
+  closed:
+    "The client, backend, or stream was already closed. If you weren't shutting down, look for a missing `await`.",
   unsupported:
-    'The backend, the resource or the file system lacks what this needs, or a newer version wrote the data.',
-  corrupt: 'Stored data is damaged or incomplete; nothing was dropped or repaired.',
-  'store-in-use': 'Another process owns this store.',
-  'not-found': 'There is no such store, file, job or effect.',
-  'storage-failed': 'The disk refused a write or a sync; the store stopped.',
+    'Your backend, resource, or file system lacks a required feature, or a newer version of Holdfast wrote the data. See the message for what to change or upgrade.',
+  corrupt:
+    "Stored data is damaged or incomplete. Holdfast hasn't deleted or repaired anything, and you may need to restore a backup.",
+  'store-in-use':
+    'Another process has this store open. Stop that process, or use a different directory.',
+  'not-found':
+    "The store, file, job, or effect doesn't exist. Check the path, or the ID and namespace.",
+  'storage-failed':
+    'A disk write or sync failed, so the store stopped. Check the disk for errors and free space.',
   'epoch-regressed':
-    'Either the backend was restored from older data (run `holdfast store advance`), or a different backend answers at its address.',
+    'The lock backend was restored from older data, or a different backend is running at its address. After a restore, run `holdfast store advance`.',
   'not-acquired':
-    'The lock, permit or leadership did not become free in time, or the stock has fewer free units than requested.',
-  'session-lost': 'The session ended; what it held is gone.',
-  'lock-lost': 'The grant is no longer held.',
-  deadlock: 'Waiting here would close a cycle of holders and waiters.',
-  'job-failed': 'A job has failed.',
-  'in-doubt': 'An effect may or may not have happened. Ask its provider, and resolve it.',
+    "The lock, permit, or leadership didn't become available in time. Retry later or raise `waitTimeout`. `locks.stock` also throws this when too few units are free.",
+  'session-lost':
+    "The client's session with the lock backend expired or was ended, so all its locks are gone. The next call opens a new session.",
+  'lock-lost':
+    'You no longer hold the lock, and another process may have it. Stop working, and acquire the lock again before you continue.',
+  deadlock:
+    'The call seems to be waiting for something that its own caller holds, directly or through other calls. Pass the existing lock or transaction to the inner code, or take all the locks in one call.',
+  'job-failed':
+    'The job failed. Look up its error with `holdfast.jobs.get`, fix the cause, and retry the job.',
+  'in-doubt':
+    'An external call (an effect) may or may not have happened. Check with the service that you called, then record what you found with `holdfast.effects.resolve`.',
   'idempotency-conflict':
-    'A job ID, effect ID, or idempotency key was already used with a different payload.',
-  conflict: 'The request conflicts with the change of another writer; the message says more.',
-  'already-exists': 'The name is already in use.',
-  'stale-token': 'The token is older than the mark; a newer holder has acted.',
+    'A job ID, effect ID, or idempotency key was already used with a different payload. Send the original payload or use a new ID.',
+  conflict:
+    "The request conflicts with the current state or with another writer's change. See the message for details, and read the latest state before retrying.",
+  'already-exists': 'The name is already in use. Choose a different one.',
+  'stale-token':
+    'The resource rejected your fencing token because it has already seen a token from a newer lock holder. Acquire the lock again before retrying.',
   'token-too-old':
-    'The guard has forgotten the marks of tokens as old as this one. Acquire the lock again.',
-  'invalid-token': 'The value is not a valid token or grant.',
-  'wrong-lock': 'The grant is for another lock than the one that protects this resource.',
+    'The fencing token is so old that the guard has pruned the data it needs to check it. Acquire the lock again to get a new token.',
+  'invalid-token':
+    "The value isn't a valid fencing token or grant. Pass the grant that `acquire` or `withLock` gave you.",
+  'wrong-lock':
+    "The lock you hold isn't the one that protects this resource. Check the lock's name and namespace.",
   'backend-mismatch':
-    "The token is from a different lock backend than the tokens this resource has seen, so they can't be compared.",
-  'token-unsigned': 'This guard requires a signed token, and the signature is missing or invalid.',
-  'invalid-proof': 'A signature, certificate or log proof failed verification.',
-  internal: 'A fault in the software; please report it.',
+    "The fencing token comes from a different lock backend than the tokens this resource has seen, so they can't be compared. Make sure that all processes use the same backend.",
+  'token-unsigned':
+    'The guard requires a signed token, and yours is unsigned, expired, or invalid. Get one from `grant.signedToken()`.',
+  'invalid-proof':
+    "A signature, certificate, or log proof failed verification. Don't trust the data, and check that you've configured the right public keys.",
+  internal:
+    'Something unexpected went wrong, probably because of a bug in Holdfast. Please report it.',
 } as const;
 
 /** The etcd package adds its private codes here. It translates them before they reach a client. */
 // biome-ignore lint/suspicious/noEmptyInterface: only an interface can be extended by another package.
 export interface PrivateErrorCodes {}
 
-/** A minor release may add codes. */
+/** Identifies what went wrong. Minor releases may add new codes. */
 export type ErrorCode = keyof typeof ERROR_CODES | keyof PrivateErrorCodes;
 export type Outcome = 'rejected' | 'unknown';
 
 export interface ErrorDetails {
-  /** With `stale-token`: the refused token and the mark that refused it. */
+  /**
+   * For `stale-token`, the fencing token that was rejected. `mark` is the highest token that the
+   * resource has seen.
+   */
   readonly token?: number;
   readonly mark?: number;
-  /** With `unavailable` from a purge: the URLs of all caches that have not confirmed it. @beta */
+  /**
+   * When a cache purge fails with `unavailable`, the URLs of the caches that didn't confirm it.
+   * @beta
+   */
   readonly caches?: readonly string[];
-  /** Why a grant or session ended. */
+  /** Why the lock is no longer held, or why the session was lost. */
   readonly reason?: LossReason;
-  /** With `deadlock`: the names in the cycle, in order. */
+  /** For `deadlock`, the names in the cycle, in order. */
   readonly cycle?: readonly string[];
-  /** With `not-acquired`: the current holder, and since when it has held the grant, in milliseconds since 1970. With `stale-token`: the holder that has raised the mark. */
+  /**
+   * For `not-acquired`, the lock's current holder, with the time it got the lock in `sinceMs` (Unix
+   * milliseconds). For `stale-token`, the newer holder whose token the resource has seen.
+   */
   readonly holder?: string | undefined;
   readonly sinceMs?: number | undefined;
-  /** With `internal`: the fault has stopped the embedded store, which must be opened again. @internal */
+  /**
+   * For `internal`, true if the error stopped the embedded store, which must be reopened.
+   * @internal
+   */
   readonly isStopped?: boolean;
-  /** With `store-in-use`: the process that owns the store. */
+  /** For `store-in-use`, the process that has the store open. */
   readonly owner?: string;
-  /** With `token-unsigned`: what is wrong with the signature. @beta */
+  /** For `token-unsigned`, why the signed token was rejected. @beta */
   readonly signedToken?: SignedTokenFault;
 }
 
@@ -92,13 +133,13 @@ export type SignedTokenFault =
 
 export type LossReason =
   | 'revoked'
-  /** The lock request was deleted while its session was alive, for example by a forced release. */
+  /** The lock was taken away while its session was still alive, for example by `forceRelease`. */
   | 'broken'
   | 'unreachable'
-  /** The process was paused, or its event loop was blocked, until the deadline had passed. */
+  /** The process was paused, or its event loop was blocked, past the lock's deadline. */
   | 'suspended'
   | 'unhealthy'
-  /** The grant that was passed as `within` has ended. */
+  /** The enclosing lock, which you passed as `within`, was lost or released. */
   | 'outer-ended'
   | 'released'
   | 'closed';
@@ -140,8 +181,9 @@ export class HoldfastError extends Error {
   }
 
   /**
-   * Returns a HoldfastError unchanged. Converts any other value to one with this outcome: aborts become `cancelled`, and
-   * the rest `internal`.
+   * Converts any thrown value to a `HoldfastError` with the given outcome. Aborts become
+   * `cancelled`, and everything else becomes `internal`. An existing `HoldfastError` is returned
+   * unchanged.
    * @internal
    */
   static from(error: unknown, outcome: Outcome = 'unknown'): HoldfastError {
@@ -165,7 +207,7 @@ export function errorMessage(error: unknown): string {
   return toText(isError(error) ? (readProperty(error, 'message') ?? error) : error);
 }
 
-/** In Jest, the errors of Node.js come from another realm, where `instanceof` does not recognize them. */
+/** `instanceof` isn't enough, because in Jest, errors thrown by Node.js come from another realm. */
 function isError(value: unknown): value is Error {
   try {
     return (
@@ -182,36 +224,48 @@ function fromForeign(error: unknown, outcome: Outcome): HoldfastError {
   return new HoldfastError(aborted ? 'cancelled' : 'internal', message, { outcome, cause: error });
 }
 
-/** Returns the signal's reason if it is a HoldfastError; otherwise `deadline-exceeded` for a timeout, or `cancelled`. @beta */
+/**
+ * Returns the error to throw for an aborted signal, with the given outcome. If the signal's reason
+ * is a `HoldfastError`, its code is kept. Otherwise the code is `deadline-exceeded` for a timeout,
+ * and `cancelled` for anything else.
+ * @beta
+ */
 export function abortError(signal: AbortSignal, outcome: Outcome): HoldfastError {
   const { reason } = signal;
   if (HoldfastError.is(reason)) return withOutcome(reason, outcome);
   const timeout = isError(reason) && readText(reason, 'name') === 'TimeoutError';
   return new HoldfastError(
     timeout ? 'deadline-exceeded' : 'cancelled',
-    timeout ? 'no answer came in time' : 'the caller aborted',
+    timeout ? 'The operation timed out.' : 'The operation was aborted by the caller.',
     { outcome, cause: reason },
   );
 }
 
-/** Returns the error with another outcome. Values that are not HoldfastErrors are returned as they are. @beta */
+/**
+ * Returns the error with the given outcome, copying it if necessary. Anything that isn't a
+ * `HoldfastError` is returned unchanged.
+ * @beta
+ */
 export function withOutcome<T>(error: T, outcome: Outcome): T | HoldfastError {
   if (!HoldfastError.is(error) || error.outcome === outcome) return error;
   const { code, message, details, cause } = error;
   return new HoldfastError(code, message, { ...details, outcome, cause });
 }
 
-/** @beta */
+/** Creates an `invalid-argument` error. @beta */
 export function invalidArgument(message: string): HoldfastError {
   return new HoldfastError('invalid-argument', message);
 }
 
-/** @beta */
+/** Creates the `closed` error that a backend throws when it's used after `close`. @beta */
 export function backendClosed(): HoldfastError {
-  return new HoldfastError('closed', 'the backend has been closed');
+  return new HoldfastError('closed', 'The lock backend has been closed.');
 }
 
-/** Like `errorMessage`, but never empty. Node's error for a host with several addresses has a code and no message. */
+/**
+ * Like `errorMessage`, but never returns an empty string. When Node.js can't connect to a host with
+ * several addresses, its error has a code but no message.
+ */
 export function describeCause(error: unknown): string {
   return errorMessage(error) || (readText(error, 'code') ?? 'no reason was given');
 }

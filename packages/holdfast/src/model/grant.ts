@@ -1,6 +1,6 @@
 /**
- * A grant as data: the name of the lock, and the token. Holders present it to guards, possibly as text from
- * another process.
+ * Serializes and validates grants. To a guard, a grant is just data: mainly a lock name and a
+ * fencing token. It may arrive as a string from another process.
  */
 import { HoldfastError } from './errors.ts';
 import type { SignedToken } from './signed-token.ts';
@@ -34,36 +34,45 @@ export interface GrantRecord {
 export const BACKEND_ID_LENGTH_MAX = 64;
 const SESSION_ID_LENGTH_MAX = 64;
 
-/** A primitive whose grants exclude each other by name. */
+/** The kinds of lock that a guard distinguishes. */
 export type LockKind = 'lock' | 'read-write-lock' | 'semaphore';
 
 export interface GrantData {
-  /** The name of the lock, including the client's namespace. A multi-lock has several names. */
+  /**
+   * The lock's name, including the client's namespace. It's a list if several locks were acquired
+   * together.
+   */
   readonly lock: string | readonly string[];
   readonly token: Token | string;
-  /** The primitive. @default 'lock' */
+  /** The kind of primitive that issued the grant. @default 'lock' */
   readonly kind?: string | undefined;
-  /** Needed for read-write locks. A `read` grant is shared with other readers. */
+  /** Required for read-write locks. A `read` grant is shared with other readers. */
   readonly mode?: 'read' | 'write' | undefined;
-  /** For semaphores: the number of the permit. */
+  /** For a semaphore, the permit's number. */
   readonly slot?: number | undefined;
-  /** The backend ID. Guards do not mix tokens of different backends. */
+  /**
+   * Identifies the lock backend that issued the token. Guards never compare tokens from different
+   * backends.
+   */
   readonly backendId?: string | undefined;
-  /** The client's namespace, with which `lock` begins. The PostgreSQL guard allows each namespace its own backend ID. */
+  /**
+   * The client's namespace, which is a prefix of `lock`. The PostgreSQL guard lets each namespace
+   * use a different lock backend.
+   */
   readonly namespace?: string | undefined;
   /**
-   * Whether the token comes from a share of a stock or from `unique`. Such a token has no lease, so no backend lists its
-   * holder.
+   * True if the token comes from `locks.stock` or `locks.unique`. These tokens don't have a lease,
+   * so the backend doesn't list a holder for them.
    */
   readonly isPermanent?: boolean | undefined;
-  /** The name of the holder, for messages. */
+  /** The holder's name, which appears in error messages. */
   readonly holder?: string | undefined;
   /**
-   * The holder's session. It tells apart two holders to whom a split brain gave the same token. A permanent token has
-   * no session.
+   * The holder's session ID. It distinguishes two holders that got the same token during a split
+   * brain. Permanent tokens don't have a session.
    */
   readonly sessionId?: string | undefined;
-  /** `false` if the grant had already ended when it was converted to this data. */
+  /** False if the lock had already been lost or released when the grant was serialized. */
   readonly held?: boolean | undefined;
 }
 
@@ -72,11 +81,15 @@ interface HeldGrant extends GrantData {
   readonly ensureHeld?: () => void;
 }
 
-/** A guard that can refuse all earlier holders of a lock at once. `withLock` and `lead` take it in their option `guards`. */
+/**
+ * A guard that can fence off all earlier holders of a lock in one step. Pass it in the `guards`
+ * option of `withLock` or `lead`.
+ */
 export interface Fenceable {
   /**
-   * Fences off all earlier holders, by durably advancing the lock's high-water mark to this grant's token. It doesn't use up a
-   * single-use token. Errors: `stale-token`, `token-too-old`.
+   * Fences off all earlier holders by durably advancing the lock's high-water mark to this grant's
+   * token. This doesn't use up a single-use token. Throws `stale-token` if the guard has seen a
+   * newer holder, or `token-too-old` if the token is too old to check.
    */
   fence(grant: HeldGrant, options?: { readonly signal?: AbortSignal | undefined }): Promise<void>;
 }
@@ -93,30 +106,36 @@ export interface ValidatedGrant
   readonly signed?: string | undefined;
 }
 
-/** Locks, multi-locks and elections of one name exclude each other, so they are one lock to a guard. */
+/**
+ * Locks, multi-locks, and elections with the same name exclude each other, so guards treat them as
+ * the same lock.
+ */
 function exclusiveKind(kind: string | undefined): string {
   return kind === undefined || kind === 'multi-lock' || kind === 'election' ? 'lock' : kind;
 }
 
-/** Formats a grant as ASCII text, which fits into an HTTP header. */
+/** Serializes a grant as ASCII-only JSON, so that it can be sent in an HTTP header. */
 export function formatGrant(grant: object): string {
   const escaped = (char: string): string =>
     `\\u${char.charCodeAt(0).toString(16).padStart(4, '0')}`;
   return JSON.stringify(grant).replace(/[\u007f-\uffff]/g, escaped);
 }
 
-/** Errors: `invalid-token`. */
+/** Parses a serialized grant. Throws `invalid-token` if it isn't a JSON object. */
 export function parseGrant(text: string): GrantData {
   try {
     const parsed: unknown = JSON.parse(text);
     if (typeof parsed === 'object' && parsed !== null) return parsed as GrantData;
   } catch {
-    // Invalid JSON gets the same error as JSON that is no object.
+    // Fall through, so that invalid JSON gets the same error as JSON that isn't an object.
   }
   throw invalid(text);
 }
 
-/** Validates a presented grant. `more` overrides its fields. Errors: `invalid-token`. */
+/**
+ * Validates a grant that was passed to a guard, and throws `invalid-token` if it's malformed.
+ * Fields in `more` override the grant's own.
+ */
 export function validateGrant(
   grant: GrantLike,
   more: Pick<GrantData, 'holder'> = {},
@@ -130,7 +149,8 @@ export function validateGrant(
     slot,
   } = grant as HeldGrant & Partial<SignedToken>;
   const { token, backendId, mode, sessionId, namespace, isPermanent } = grant as HeldGrant;
-  // A live grant has its own `ensureHeld`. A grant parsed from text only records whether it was held.
+  // A live grant has its own `ensureHeld`. A parsed grant only tells us whether it was held when it
+  // was serialized.
   const { ensureHeld = (grant as HeldGrant).held === false ? throwEnded : undefined } =
     grant as HeldGrant;
   const { holder = grant.holder } = more;
@@ -139,7 +159,7 @@ export function validateGrant(
   const isValid =
     Array.isArray(locks) &&
     locks.length > 0 &&
-    // Different names with lone surrogates can be the same name to the backend.
+    // Lone surrogates are rejected because the backend could see two different names as equal.
     locks.every((name) => typeof name === 'string' && name.isWellFormed()) &&
     [holder, backendId, kind, signed, sessionId, namespace].every(isText) &&
     locks.every((name) => name.startsWith(namespace ?? '')) &&
@@ -158,7 +178,8 @@ export function validateGrant(
     slot,
     sessionId: sessionId || undefined,
     holder,
-    // Clients in other languages send '' for a missing name. It must not replace the real backend ID.
+    // Clients in other languages send '' for a missing backend ID, which must not overwrite the
+    // real one.
     backendId: backendId || undefined,
     namespace,
     isPermanent: isPermanent === true || undefined,
@@ -169,26 +190,30 @@ export function validateGrant(
 
 function throwEnded(): never {
   const text =
-    'the grant had ended before it was shown: acquire the lock again, and await all work under it';
+    'The lock was no longer held when its grant was sent to the guard. Acquire the lock again, and await everything that uses it before releasing it.';
   throw new HoldfastError('lock-lost', text);
 }
 
-/** Without the mode, a reader could write. */
+/** The mode is required because a reader could otherwise pass as a writer. */
 function withoutMode(): HoldfastError {
   const text =
-    'a grant of a read-write lock needs its mode: show the grant itself, its text, or { lock, kind, mode, token }';
+    'The grant for a read-write lock must include its mode. Pass the grant itself, String(grant), or { lock, kind, mode, token }.';
   return new HoldfastError('invalid-token', text);
 }
 
 function invalid(shown: unknown): HoldfastError {
   if (shown instanceof Promise)
-    return new HoldfastError('invalid-token', 'this is a promise, not a grant: await `acquire`');
-  // `String` throws for an object whose `toString` is no function, as a client may send it.
+    return new HoldfastError(
+      'invalid-token',
+      'Expected a grant, but got a promise. Did you forget to await `acquire`?',
+    );
+  // Skip objects, because a client could send one whose `toString` isn't a function, and `String`
+  // would throw.
   const isNumber = typeof shown !== 'object' && /^\d+$/.test(String(shown));
   return new HoldfastError(
     'invalid-token',
     isNumber
-      ? `the number ${shown} does not say which lock it is of: show the grant itself, its text, or { lock, token }`
-      : 'this is not a grant: show what `acquire` answered, its text, or { lock, token }',
+      ? `The token ${shown} isn't enough by itself, because the guard also needs the lock's name. Pass the grant itself, String(grant), or { lock, token }.`
+      : 'This value is not a grant. Pass the grant that `acquire` returned, String(grant), or { lock, token }.',
   );
 }

@@ -12,7 +12,7 @@ import type {
   ReportPage,
 } from './jobs.ts';
 
-/** A count stops here, so this value means "this many or more". */
+/** Counting stops at this limit, so this value means "this many or more". */
 export const JOB_COUNT_MAX = 10_000;
 
 export interface JobSelection extends JobFilter, DatabaseWaitOptions {
@@ -49,7 +49,7 @@ export interface JobActivity {
   readonly buckets: readonly ActivityBucket[];
   /** Set if there were too many jobs to read. The buckets then only count the jobs that finished after this time. */
   readonly cutoffMs: number | undefined;
-  /** How long the last attempts of the completed jobs took. */
+  /** How long the completed jobs took on their final attempt. */
   readonly durations: { readonly medianMs: number; readonly p95Ms: number } | undefined;
 }
 
@@ -61,14 +61,20 @@ export interface JobHistory extends JobReport, Pick<JobDetails, 'keyHolder' | 'w
   /** When an operator or a resolved effect last resumed the job. */
   readonly resumedAtMs: number | undefined;
   readonly expiresAtMs: number | undefined;
-  /** The attempts that threw since the job last made progress. */
+  /** How many attempts have thrown since the job last made progress. */
   readonly failures: number;
   readonly hasCheckpoint: boolean;
   /** Whether the job enqueued other jobs. */
   readonly hasChildren: boolean;
-  /** The jobs that are in line before this one for its ordering key, without the key's holder. Counting stops at 1,000. */
+  /**
+   * The jobs ahead of this one in line for its ordering key, not counting the job that holds the
+   * key. Counting stops at 1,000.
+   */
   readonly ahead: { readonly count: number; readonly lastId: string } | undefined;
-  /** Oldest first. Finished effects aren't indexed by job, so those of a long job in a busy database may be missing. */
+  /**
+   * The job's effects, oldest first. Finished effects aren't indexed by job, so some may be missing
+   * for a long-running job in a busy database.
+   */
   readonly effects: readonly EffectReport[];
 }
 

@@ -2,7 +2,7 @@
 import type { JobBrowser } from './job-browser.ts';
 import type { DatabaseSchedules, Effects, Jobs } from './jobs.ts';
 
-/** The part of a database guard that the console, the command and the metrics use. */
+/** The part of a database guard that the console, the CLI, and the metrics use. */
 export interface JobOperations {
   readonly jobs: Jobs;
   readonly effects: Effects;

@@ -1,6 +1,7 @@
 /**
- * What operators see of the jobs, effects and schedules in a database, and what they can do. Only `get` shows payloads,
- * responses, results and whole errors. No call needs a backend.
+ * The operator API for inspecting and managing the jobs, effects, and schedules in a database. Only
+ * `get` returns payloads, responses, results, and full error messages. None of these calls needs a
+ * lock backend.
  */
 import type { Duration } from './duration.ts';
 
@@ -8,21 +9,21 @@ import type { Duration } from './duration.ts';
 export const WAITING_FOR_KEY_MAX = 1_000;
 
 export interface DatabaseWaitOptions {
-  /** How long to wait for the database, and for another caller with the same id. */
+  /** How long to wait for the database, or for another caller that's using the same ID. */
   readonly waitTimeout?: Duration | undefined;
   readonly signal?: AbortSignal | undefined;
 }
 
 export interface PageOptions extends DatabaseWaitOptions {
-  /** The `next` of the previous page. */
+  /** The cursor to continue from. Pass the previous page's `next`. */
   readonly after?: string | undefined;
-  /** At most 1,000. @default 100 */
+  /** The page size, up to 1,000. @default 100 */
   readonly limit?: number | undefined;
 }
 
 export interface ReportPage<T> {
   readonly items: readonly T[];
-  /** Absent on the last page. */
+  /** The cursor for the next page, or `undefined` on the last page. */
   readonly next: string | undefined;
 }
 
@@ -32,9 +33,12 @@ export interface JobId {
 }
 
 /**
- * A `waiting` job needs a free worker or its ordering key, or is backing off before a retry. A `delayed` job has a `delay` or
- * `runAt`, or was snoozed. An `in-doubt` job waits for an effect that's in doubt. A `skipped` job was coalesced into another one, or
- * is a scheduled run that was left out.
+ * The state of a job.
+ *
+ * - `waiting`: The job needs a free worker or its ordering key, or it's backing off before a retry.
+ * - `delayed`: The job has a `delay` or `runAt`, or it was snoozed.
+ * - `in-doubt`: The job is blocked by an effect that may or may not have happened.
+ * - `skipped`: The job was coalesced into another one, or it's a scheduled run that was skipped.
  */
 export type JobState =
   | 'failed'
@@ -49,39 +53,47 @@ export type JobCounts = Readonly<Partial<Record<JobState, number>>>;
 
 export interface JobReport extends JobId {
   readonly state: JobState;
-  /** The job is running, backing off, or snoozing briefly, and none of its attempts has committed for `stalledAfter`. */
+  /**
+   * True if the job hasn't committed anything for `stalledAfter`. This only applies while it's
+   * running, backing off, or snoozing briefly.
+   */
   readonly isStalled: boolean;
   readonly isAtMostOnce: boolean;
   readonly attempts: number;
   readonly commits: number;
-  /** The attempts that were lost with their worker, since the last progress. */
+  /**
+   * How many attempts were interrupted by the loss of their worker since the job last made
+   * progress.
+   */
   readonly crashes: number;
-  /** The worker of the last attempt. */
+  /** The worker that ran the latest attempt. */
   readonly holder: string | undefined;
-  /** The last error in short, or why a run was skipped. */
+  /** A summary of the latest error, or the reason a scheduled run was skipped. */
   readonly error: string | undefined;
-  /** The id of the effect whose doubt or abandonment has stopped the job. */
+  /** The ID of the in-doubt or abandoned effect that stopped the job. */
   readonly effect: string | undefined;
-  /** The job in whose transaction this one was enqueued. */
+  /** The job that enqueued this one as part of its transaction. */
   readonly parent: JobId | undefined;
   readonly orderingKey: string | undefined;
   /** True if the job holds its ordering key, so that later jobs with that key have to wait for it. */
   readonly holdsKey: boolean;
   /** The ID of the job that ran instead of this one. */
   readonly coalescedInto: string | undefined;
-  /** When a delayed or waiting job may run. */
+  /** The earliest time that a delayed or waiting job can run. */
   readonly dueAtMs: number | undefined;
   readonly startedAtMs: number | undefined;
-  /** The time of the last commit or change of state. */
+  /** When the job last committed or changed state. */
   readonly updatedAtMs: number;
 }
 
 export interface JobDetails<Result = unknown, Checkpoint = unknown> extends JobReport {
-  /** The payload is removed when the job is completed. */
+  /** The job's payload, which is deleted when the job completes. */
   readonly payload: unknown;
   readonly checkpoint: Checkpoint | undefined;
   readonly result: Result | undefined;
-  /** The whole message of the last error, with its causes. It may contain the values of a query. */
+  /**
+   * The full message of the latest error, including its causes. It may contain query parameters.
+   */
   readonly errorDetail: string | undefined;
   /** The job that holds this job's ordering key, which may be this job itself. It's undefined if the key is free or there isn't one. */
   readonly keyHolder: { readonly id: string; readonly state: JobState } | undefined;
@@ -92,44 +104,53 @@ export interface JobDetails<Result = unknown, Checkpoint = unknown> extends JobR
   readonly waitingForKey: number | undefined;
 }
 
-/** Selects the jobs of a name, or those that a job or run enqueued. */
+/** Filters jobs by type (`name`), or by the job or scheduled run that enqueued them (`parent`). */
 export interface JobFilter {
   readonly name?: string | undefined;
   readonly parent?: JobId | undefined;
 }
 
-/** The unfinished jobs of one name. @beta */
+/** A summary of the unfinished jobs of one type. @beta */
 export interface JobSummary {
   readonly name: string;
   readonly counts: JobCounts;
   readonly stalled: number;
   /** How many ordering keys are held by an in-doubt job. Later jobs with those keys can't run until it's resolved or cancelled. */
   readonly blockedKeys: number;
-  /** The live processes that poll for this name. */
+  /** How many live processes are polling for this job type. */
   readonly workers: number;
-  /** No worker defines this name, and a job has been due for a minute. A delayed job only counts from its due time. */
+  /**
+   * True if no worker handles this job type and a job has been due for a minute. For a delayed job,
+   * that minute starts at its due time.
+   */
   readonly lacksWorker: boolean;
 }
 
 /** @beta */
 export interface JobsOverview {
-  /** The database that was read, without credentials. */
+  /** Identifies the database that was read. It doesn't include credentials. */
   readonly store: string;
   readonly namespace: string;
   readonly nowMs: number;
   readonly names: readonly JobSummary[];
-  /** The other namespaces of this database that have unfinished jobs or effects. */
+  /** The other namespaces in this database that have unfinished jobs or effects. */
   readonly otherNamespaces: readonly string[];
 }
 
 export interface RetryOptions extends DatabaseWaitOptions {
-  /** Confirms that a job with `atMostOnce` may begin a second time. */
+  /** Confirms that you want to start an `atMostOnce` job a second time. */
   readonly force?: boolean | undefined;
 }
 
-/** A job always goes on from its checkpoint, and with the effects that it has had. Errors: `not-found`, `conflict`. */
+/**
+ * Inspects, retries, and cancels jobs. A retried job always resumes from its last checkpoint and
+ * keeps its recorded effects.
+ *
+ * Methods that change a job throw `not-found` if it doesn't exist, and `conflict` if its state
+ * doesn't allow the change.
+ */
 export interface Jobs {
-  /** @beta */
+  /** Summarizes the unfinished jobs and the workers for each job type. @beta */
   overview(options?: DatabaseWaitOptions): Promise<JobsOverview>;
   /**
    * Lists jobs one page at a time, grouped by state in the order of `JobState`.
@@ -149,8 +170,8 @@ export interface Jobs {
   /** Reads a job, including its payload, checkpoint, and result. Returns `undefined` if it doesn't exist or has been pruned. */
   get(name: string, id: string, options?: DatabaseWaitOptions): Promise<JobDetails | undefined>;
   /**
-   * Makes a failed, in-doubt, cancelled, waiting, or delayed job due now, with all its retries. A job with an ordering key still
-   * waits its turn, and a running job is left alone.
+   * Makes a failed, in-doubt, cancelled, waiting, or delayed job due now, and resets its retry
+   * count. A job with an ordering key still waits its turn, and a running job is left alone.
    */
   retry(name: string, id: string, options?: RetryOptions): Promise<void>;
   /** Runs a job again from its last checkpoint, like `retry`, but also aborts a running attempt, even one that hangs. */
@@ -158,8 +179,9 @@ export interface Jobs {
   /** Cancels a job, so that it can't commit anything more or start an effect. `retry` undoes this. */
   cancel(name: string, id: string, options?: DatabaseWaitOptions): Promise<void>;
   /**
-   * Retries the failed and in-doubt jobs, and returns how many there were. It leaves out jobs with `atMostOnce`, and jobs that a later
-   * one with the same ordering key has overtaken. You can retry those one at a time.
+   * Retries failed and in-doubt jobs, and returns how many it retried. It skips `atMostOnce` jobs,
+   * and jobs that were overtaken by a later job with the same ordering key. You can retry those one
+   * at a time.
    */
   retryFailed(options: JobFilter & DatabaseWaitOptions): Promise<number>;
   /** Cancels the failed jobs, so that they no longer need attention, and returns how many there were. */
@@ -170,9 +192,16 @@ export interface EffectReport {
   readonly id: string;
   /** The key that the effect's function received. The provider only knows it if that function passed it on. */
   readonly idempotencyKey: string;
-  /** `resolve` needs it, so that it decides only what the operator has seen. */
+  /**
+   * Pass this to `resolve`, so that your decision only applies if the effect hasn't changed since
+   * you read it.
+   */
   readonly version: string;
-  /** `responded` and `call-again` wait for a caller. A `late-response` has come after another response, or after `abandon`. */
+  /**
+   * The effect's state. In `responded` and `call-again`, it's waiting for your code to run the
+   * effect again. `late-response` means that a response arrived after another response, or after
+   * the effect was abandoned.
+   */
   readonly state:
     | 'calling'
     | 'in-doubt'
@@ -182,17 +211,23 @@ export interface EffectReport {
     | 'abandoned'
     | 'completed'
     | 'unused';
-  /** No process is known to finish this effect by itself. */
+  /** True if no process is expected to finish this effect automatically. */
   readonly needsIntervention: boolean;
-  /** The resolutions that apply in this state. */
+  /** The resolutions that `resolve` accepts in this state. */
   readonly actions: readonly ('response' | Extract<EffectResolution, string>)[];
-  /** The last call has not reported its end. If `holder` is only paused, it may still reach the provider. */
+  /**
+   * True if the latest call never reported back. If `holder` is only paused, its request may still
+   * reach the provider.
+   */
   readonly mayStillCall: boolean;
-  /** Present while `idempotentFor` lasts. Until then, a retry of the job or the next caller settles a doubt without a person. */
+  /**
+   * When the `idempotentFor` window closes, if it's still open. Until then, retrying the job or
+   * running the effect again resolves an in-doubt effect without manual intervention.
+   */
   readonly retryableUntilMs: number | undefined;
   readonly calls: number;
   readonly holder: string;
-  /** Only the name and code of the error, because its message may contain a secret. */
+  /** The error's name and code. The message is left out because it may contain secrets. */
   readonly error: string | undefined;
   readonly job: (JobId & { readonly state: JobState }) | undefined;
   readonly firstCalledAtMs: number;
@@ -200,9 +235,9 @@ export interface EffectReport {
 }
 
 export interface EffectDetails extends EffectReport {
-  /** The payload is removed when the effect is completed. */
+  /** The effect's payload, which is deleted when the effect completes. */
   readonly payload: unknown;
-  /** The saved responses that were not stored. */
+  /** Responses that Holdfast recorded, but that weren't committed by the `store` callback. */
   readonly responses: readonly unknown[];
   readonly result: unknown;
   /** The error that the last call threw, with its message and causes. It may contain secrets, and is erased when the effect is completed. */
@@ -210,9 +245,14 @@ export interface EffectDetails extends EffectReport {
 }
 
 /**
- * `{ response }` and `call-again` decide a doubt; a further `{ response }` corrects the first until `store` has committed it.
- * After `abandon`, callers get `cancelled`, until `reopen` undoes it.
- * `acknowledge` says that a person has dealt with the late responses. No resolution erases a response.
+ * Your decision about an effect. No resolution ever erases a response.
+ *
+ * - `{ response }`: The in-doubt call did happen, with this response. You can correct it with
+ *   another `{ response }` until the `store` callback commits it.
+ * - `call-again`: Allow the in-doubt call to be made again.
+ * - `abandon`: Give up on the effect. Callers then get a `cancelled` error.
+ * - `reopen`: Undo `abandon`.
+ * - `acknowledge`: Confirm that you've dealt with the effect's late responses.
  */
 export type EffectResolution =
   | { readonly response: unknown }
@@ -237,9 +277,12 @@ export interface Effects {
   ): Promise<void>;
 }
 
-/** A run is a job with the name of its schedule. Its id is its moment in ISO form. */
+/**
+ * One run of a schedule. A run is a job whose name is the schedule's name and whose ID is its
+ * scheduled time in ISO format.
+ */
 export interface ScheduledRunReport extends JobReport {
-  /** The jobs that it has started and that are not completed. */
+  /** Counts the jobs that this run enqueued and that haven't completed. */
   readonly items: JobCounts;
 }
 
@@ -257,30 +300,35 @@ export interface DatabaseScheduleReport {
   readonly timeZone: string;
   readonly nextMs: number | undefined;
   readonly isPaused: boolean;
-  /** A run has been due for a minute, so no process with this schedule runs. */
+  /** True if a run is a minute overdue, which means that no running process has this schedule. */
   readonly isLate: boolean;
-  /** The newest run that was not skipped. */
+  /** The most recent run that wasn't skipped. */
   readonly last: ScheduledRunReport | undefined;
   readonly lastCompletedMs: number | undefined;
-  /** The failed and in-doubt jobs that earlier runs have started. */
+  /** Counts the failed and in-doubt jobs that earlier runs enqueued. */
   readonly earlierItems: JobCounts;
 }
 
 export interface TriggerOptions extends DatabaseWaitOptions {
-  /** Confirms that the work may run one more time. A failed or unfinished run is resumed all the same. */
+  /**
+   * Starts an extra run from the beginning. If the last run failed or is unfinished, that run is
+   * resumed instead.
+   */
   readonly extra?: boolean | undefined;
 }
 
-/** Errors: `not-found`. */
+/** Inspects and controls schedules. Throws `not-found` if the schedule you name doesn't exist. */
 export interface DatabaseSchedules {
   /** Lists the schedules, with their last and next runs. */
   list(options?: DatabaseWaitOptions): Promise<DatabaseScheduleReport[]>;
   /** Lists a schedule's runs, newest first. */
   history(name: string, options?: PageOptions): Promise<ReportPage<ScheduledRunReport>>;
   /**
-   * Resumes the last run if it is not completed, and retries its failed items. After a run that has ended, `extra` adds another
-   * one instead. It works during a pause, too. Resolves as soon as the request is stored.
-   * Errors: `conflict` if there is nothing to resume.
+   * Resumes the last run if it didn't complete, and retries the failed jobs that it enqueued. If
+   * the last run is finished, pass `extra` to start another one instead.
+   *
+   * This works even while the schedule is paused, and resolves as soon as the request is saved.
+   * Throws `conflict` if there's nothing to resume and you didn't pass `extra`.
    */
   trigger(
     name: string,
@@ -290,6 +338,6 @@ export interface DatabaseSchedules {
   pause(name: string, options?: DatabaseWaitOptions): Promise<void>;
   /** Resumes a paused schedule. */
   resume(name: string, options?: DatabaseWaitOptions): Promise<void>;
-  /** Deletes a schedule with its runs. Errors: `conflict` while a live worker defines it. */
+  /** Deletes a schedule and its runs. Throws `conflict` if a running worker still defines it. */
   remove(name: string, options?: DatabaseWaitOptions): Promise<void>;
 }

@@ -1,9 +1,11 @@
 /**
- * Chooses revision and epoch number for a new or restored store, so that its tokens are above all that were granted before.
+ * Picks the starting revision and epoch number for a new or restored store, so that its fencing
+ * tokens are higher than any issued before.
  *
- * It is unknown how far tokens have risen since the backup, and the same backup may have been restored elsewhere. So
- * the clock decides. The new revision is the number of 10-microsecond steps since 2020. A store is ahead of that number
- * only if it has averaged more than 100,000 revisions a second since its start. The new epoch number is at least the number of
+ * We can't know how far tokens advanced after the backup was taken, and the same backup may have
+ * been restored elsewhere, so we derive both numbers from the clock. The new revision is the number
+ * of 10-microsecond steps since 2020. A store can only get ahead of that by averaging more than
+ * 100,000 revisions per second since it started. The new epoch number is at least the number of
  * days since 2020.
  */
 import { invalidArgument } from './errors.ts';
@@ -14,21 +16,26 @@ export const EPOCH_NUMBER_MAX: number = 2 ** 15 - 1;
 export const FIRST_MS: number = Date.UTC(2020, 0, 1);
 export const REVISIONS_PER_MS = 100;
 const REVISIONS_PER_DAY: number = 86_400_000 * REVISIONS_PER_MS;
-/** If the clock is far ahead, half of all revisions and epoch numbers are still left for normal use. */
+/**
+ * This cap leaves half of all revisions and epoch numbers for normal use, even if the clock is far
+ * in the future.
+ */
 const CLOCK_REVISION_MAX: number = (REVISION_MAX + 1) / 2;
-/** Tokens can be advanced this far, which leaves a quarter of all revisions. */
+/** The highest value that tokens can be advanced to, which leaves a quarter of all revisions. */
 const ADVANCE_MAX = 1.5 * CLOCK_REVISION_MAX;
-/** A new epoch adds at least this much to a revision that is ahead of the clock. */
+/** If the revision is already ahead of the clock, a new epoch advances it by at least this much. */
 const RESTORE_GAP = 1_000_000_000;
 
-/** Checks the arguments of `Kv.raiseEpoch`. Errors: `invalid-argument`. */
+/** Throws `invalid-argument` if the arguments to `Kv.raiseEpoch` are out of range. */
 export function checkRaise(epochNumber: number, above = 0): void {
   if (!Number.isInteger(epochNumber) || epochNumber < 0 || epochNumber > EPOCH_NUMBER_MAX) {
-    throw invalidArgument(`the epoch number ${epochNumber} is not in 0..${EPOCH_NUMBER_MAX}`);
+    throw invalidArgument(
+      `The epoch number must be an integer from 0 to ${EPOCH_NUMBER_MAX}, but got ${epochNumber}.`,
+    );
   }
   if (!Number.isInteger(above) || above < 0 || above > ADVANCE_MAX) {
     throw invalidArgument(
-      `tokens cannot be advanced to ${above}: pass a token that was granted, at most ${ADVANCE_MAX}`,
+      `Can't advance fencing tokens to ${above}. Pass a token that was actually issued, no higher than ${ADVANCE_MAX}.`,
     );
   }
 }
@@ -37,11 +44,14 @@ export function revisionByClock(wallMs: number): number {
   return Math.min(CLOCK_REVISION_MAX, Math.floor((wallMs - FIRST_MS) * REVISIONS_PER_MS));
 }
 
-/** The first revision of an epoch that follows a loss of data. `known` is the highest one that is remembered. */
+/**
+ * Returns the first revision to use after data loss. `known` is the highest revision that we still
+ * have a record of.
+ */
 export function revisionAfterLoss(known: number, wallMs: number): number {
   const byClock = revisionByClock(wallMs);
-  // The known revision may come from a clock that was ahead. Adding the time of day then still orders two restores
-  // on one day.
+  // The known revision may have come from a clock that was ahead. In that case, adding the time of
+  // day keeps two restores on the same day in order.
   return byClock > known
     ? byClock
     : known + RESTORE_GAP + (Math.max(byClock, 0) % REVISIONS_PER_DAY);

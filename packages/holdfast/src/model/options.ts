@@ -1,7 +1,13 @@
-/** Checks the names and types of options. In JavaScript, a mistyped option would otherwise have no effect. */
+/**
+ * Validates option names and types at runtime. In plain JavaScript, a misspelled option would
+ * otherwise be silently ignored.
+ */
 import { type HoldfastError, invalidArgument } from './errors.ts';
 
-/** The result of `typeof` that a value must have, or `true` if the value is checked where it is used. */
+/**
+ * The `typeof` that an option's value must have, or `true` if the code that uses the value
+ * validates it.
+ */
 export type OptionCheck = 'number' | 'string' | 'boolean' | 'function' | true;
 
 type CheckOf<V> = [V] extends [number]
@@ -26,8 +32,8 @@ type AllowsUndefined<T, K extends keyof T> =
       : false;
 
 /**
- * The names of all options of a call. The type ensures that none is missing, that simple types are checked, and that
- * `undefined` is allowed for each option that may be absent.
+ * Lists all the options that a call accepts. The type ensures that the list is complete, that
+ * simple types are checked, and that every optional property accepts `undefined`.
  */
 export type OptionNames<T> = {
   readonly [K in keyof T]-?: AllowsUndefined<T, K> extends true
@@ -35,22 +41,22 @@ export type OptionNames<T> = {
     : 'add `| undefined` to the type of this option';
 };
 
-/** Errors: `invalid-argument`. */
+/** Throws `invalid-argument` if an option is unknown or has the wrong type. */
 export function checkOptions<T extends object>(options: T, ofType: OptionNames<T>): void {
   const names = ofType as Readonly<Record<string, OptionCheck>>;
   if (typeof options !== 'object' || options === null) {
-    throw invalidOptions(`expected an object with options, got ${String(options)}`, names);
+    throw invalidOptions(`Expected an options object, but got ${String(options)}.`, names);
   }
   for (const [name, value] of Object.entries(options)) {
     if (value === undefined) continue;
     if (!Object.hasOwn(names, name)) {
-      throw invalidOptions(`there is no option ${JSON.stringify(name)}`, names);
+      throw invalidOptions(`Unknown option ${JSON.stringify(name)}.`, names);
     }
     const check = names[name]!;
-    // A negative number and NaN have no meaning in any option.
+    // None of our options accepts a negative number or NaN.
     if (check === true || (typeof value === check && !(check === 'number' && !(value >= 0))))
       continue;
-    const text = `${name}: expected a ${check}${typeof value === check ? ' from 0' : ''}, got the ${typeof value} ${String(value)}`;
+    const text = `${name}: expected a ${typeof value === check ? 'non-negative ' : ''}${check}, got the ${typeof value} ${String(value)}`;
     throw invalidArgument(text);
   }
 }
@@ -60,24 +66,27 @@ function invalidOptions(
   names: Readonly<Record<string, OptionCheck>>,
 ): HoldfastError {
   const known = Object.keys(names).join(', ');
-  return invalidArgument(`${problem}; the options are: ${known}`);
+  return invalidArgument(`${problem} Valid options are: ${known}`);
 }
 
-/** Refuses options for a primitive that takes none. In plain JavaScript, an option such as `ttl` would be ignored. */
+/**
+ * Rejects options for a primitive that doesn't take any. In plain JavaScript, an option such as
+ * `ttl` would otherwise be silently ignored.
+ */
 export function ensureNoOptions(primitive: string, extra: readonly unknown[]): void {
   if (extra.every((argument) => argument === undefined)) return;
-  const text = `locks.${primitive}() takes no options: pass them to its calls, or to connect()`;
+  const text = `locks.${primitive}() doesn't take options. Pass them to its methods or to connect() instead.`;
   throw invalidArgument(text);
 }
 
-/** Errors: `invalid-argument`. */
+/** Throws `invalid-argument` if the callback isn't a function. */
 export function checkCallback(callback: unknown): void {
   if (typeof callback === 'function') return;
-  const text = 'expected the callback, a function, as the first argument, and the options after it';
+  const text = 'The callback must be a function. Pass the callback before the options.';
   throw invalidArgument(text);
 }
 
-/** Errors: `invalid-argument`. */
+/** Throws `invalid-argument` if `signal` is set to something other than an `AbortSignal`. */
 export function checkSignal(signal: AbortSignal | undefined): void {
   if (!signal || typeof signal.addEventListener === 'function') return;
   throw invalidArgument('signal: expected an AbortSignal');

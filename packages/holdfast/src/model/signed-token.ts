@@ -1,11 +1,13 @@
 /**
- * Tokens can be signed by their server, so that a guard can reject an invented token. Without a signature,
- * a client could present 2^53-1 once and lock out all real holders for ever.
+ * Encodes and verifies signed tokens. The server signs a fencing token so that guards can reject
+ * forged ones. Without a signature, a client could send 2^53-1 once and permanently lock out every
+ * real holder. The format is:
  *
  *   hf1.KEY-ID.CLAIMS.SIGNATURE
  *
- * The claims are JSON. Claims and signature are encoded in base64url. The Ed25519 signature covers everything
- * before the last dot. A guard verifies it with public keys, without a connection to the server.
+ * The claims are JSON, and both the claims and the signature are base64url-encoded. The Ed25519
+ * signature covers everything before the last dot. Guards verify it with public keys, so they don't
+ * need a connection to the server.
  */
 import { fromBase64url, toBase64url } from '../base/base64url.ts';
 import { type Bytes, text, utf8 } from '../base/bytes.ts';
@@ -14,56 +16,65 @@ import { parseToken, type Token } from './token.ts';
 
 const VERSION = 'hf1';
 const KEY_ID = /^[A-Za-z0-9_-]{1,64}$/;
-/** Longer texts are rejected. A signed token must fit into an HTTP header. */
+/** Longer strings are rejected, because a signed token has to fit in an HTTP header. */
 const SIGNED_TOKEN_LENGTH_MAX = 4_096;
 const CLAIM_LENGTH_MAX = 512;
 
-/** The longest name of a lock, with its namespace, and of a resource. */
+/** The maximum length of a resource name, or of a lock name including its namespace. */
 export const NAME_LENGTH_MAX = 512;
 
-/** The longest validity of a signed token. If a guard sees a longer one, its clock differs from the server's. */
+/**
+ * The maximum lifetime of a signed token. If a guard sees a longer one, its clock disagrees with
+ * the server's.
+ */
 export const SIGNED_TOKEN_LIFE_MS_MAX = 600_000;
-/** The longest life that a reader accepts. Its clock may be a little behind that of the signer. */
+/**
+ * The maximum lifetime that a verifier accepts, allowing for a clock that's slightly behind the
+ * signer's.
+ */
 export const ACCEPTED_LIFE_MS_MAX: number = SIGNED_TOKEN_LIFE_MS_MAX + 60_000;
 
 export interface SignedTokenClaims {
   readonly token: Token;
-  /** Empty if there is no tenant. */
+  /** An empty string if there's no tenant. */
   readonly tenant: string;
   readonly resource: string;
   readonly holder: string;
-  /** The backend ID; absent in signed tokens of earlier versions. */
+  /** Tokens signed by earlier versions don't include the backend ID. */
   readonly backendId?: string | undefined;
-  /** On the server's wall clock. A signed token may outlive its grant until this time. */
+  /**
+   * The expiration time, on the server's wall clock. The signed token stays valid until then, even
+   * if the lock is gone.
+   */
   readonly expiresAtMs: number;
 }
 
-/** A token with its signature. Holders present it to guards as it is. */
+/** A fencing token signed by the server. Pass it to a guard as is. */
 export interface SignedToken {
   /** @beta */
   readonly token: Token;
   /** @beta */
   readonly signed: string;
-  /** The name under which a guard admits it. @beta */
+  /** The resource name that the token was signed for. @beta */
   readonly resource: string;
   /** @beta */
   readonly tenant: string;
   /** @beta */
   readonly holder: string;
-  /** How long the signed token is valid, counted from the request for it. @beta */
+  /** How long the signed token is valid, measured from when it was requested. @beta */
   readonly validMs: number;
 }
 
 export interface SignedTokenExpectation {
-  /** If absent, any resource is accepted, and the caller must check the claims. */
+  /** If omitted, any resource is accepted, and the caller must check the claims itself. */
   readonly resource?: string | undefined;
-  /** If absent, any tenant is accepted. Empty: the signed token must have no tenant. */
+  /** If omitted, any tenant is accepted. An empty string requires a token without a tenant. */
   readonly tenant?: string | undefined;
-  /** The token that was presented with the signature. The signed one must be equal. */
+  /** The plain token that was sent along with the signed one. The two must match. */
   readonly token?: Token | undefined;
-  /** The allowed difference between the clocks of guard and server. @default 0 */
+  /** The allowed clock skew between the guard and the server. @default 0 */
   readonly skewMs?: number | undefined;
-  /** The longest accepted validity. @default no limit */
+  /** The maximum remaining lifetime to accept. @default no limit */
   readonly lifeMsMax?: number | undefined;
 }
 
@@ -82,19 +93,22 @@ export function isSignedToken(text: string): boolean {
   return text.startsWith(`${VERSION}.`);
 }
 
-/** Reads the key id from a signed token without verifying anything. */
+/** Reads the key ID from a signed token without verifying anything. */
 export function keyIdOf(signedToken: string): string | undefined {
   const [version, id] =
     signedToken.length <= SIGNED_TOKEN_LENGTH_MAX ? signedToken.split('.', 2) : [];
   return version === VERSION && isKeyId(id) ? id : undefined;
 }
 
-/** Reads the token from a signed token without verifying anything. Errors: `token-unsigned`. */
+/**
+ * Reads the fencing token from a signed token without verifying it. Throws `token-unsigned` if it's
+ * malformed.
+ */
 export function tokenInSignedToken(signedToken: string): Token {
   return readClaims(splitSignedToken(signedToken).body).token;
 }
 
-/** Errors: `invalid-argument` for claims that a guard would reject. */
+/** Encodes and signs the claims. Throws `invalid-argument` if a guard would reject them. */
 export function writeSignedToken(
   claims: SignedTokenClaims,
   keyId: string,
@@ -112,7 +126,9 @@ export function writeSignedToken(
   const signed = `${VERSION}.${keyId}.${toBase64url(utf8(body))}`;
   const signedToken = `${signed}.${toBase64url(sign(utf8(signed)))}`;
   if (signedToken.length <= SIGNED_TOKEN_LENGTH_MAX) return signedToken;
-  throw invalidArgument('the names in these claims are too long for a signed token');
+  throw invalidArgument(
+    'The names in these claims are too long for a signed token. Use shorter names.',
+  );
 }
 
 function checkClaims({
@@ -124,16 +140,21 @@ function checkClaims({
 }: SignedTokenClaims): void {
   for (const name of [tenant, resource, holder, backendId]) {
     if (name.length > CLAIM_LENGTH_MAX) {
-      const message = `a name in a signed token may have at most ${CLAIM_LENGTH_MAX} characters`;
+      const message = `Names in a signed token can have at most ${CLAIM_LENGTH_MAX} characters.`;
       throw invalidArgument(message);
     }
   }
-  if (resource === '') throw invalidArgument('a signed token needs a resource');
+  if (resource === '') throw invalidArgument('A signed token needs a resource name.');
   if (Number.isSafeInteger(expiresAtMs)) return;
-  throw invalidArgument(`${expiresAtMs} is not a time in milliseconds`);
+  throw invalidArgument(
+    `The expiration time must be a whole number of milliseconds, but got ${expiresAtMs}.`,
+  );
 }
 
-/** Verifies a signed token and returns its claims. Errors: `token-unsigned` with the reason. */
+/**
+ * Verifies a signed token and returns its claims. Throws `token-unsigned` if it's invalid, with the
+ * reason in `details.signedToken`.
+ */
 export function readSignedToken(
   signedToken: string,
   expected: SignedTokenExpectation,
@@ -142,9 +163,12 @@ export function readSignedToken(
   const { keyId, signed, signature, body } = splitSignedToken(signedToken);
   const holds = verify(keyId, signed, signature);
   if (holds === undefined) {
-    throw signedTokenError('unknown-key', `its key ${JSON.stringify(keyId)} is not known here`);
+    throw signedTokenError(
+      'unknown-key',
+      `it was signed with the unknown key ${JSON.stringify(keyId)}`,
+    );
   }
-  if (!holds) throw signedTokenError('forged', 'its signature is wrong');
+  if (!holds) throw signedTokenError('forged', 'its signature is invalid');
   const claims = readClaims(body);
   checkNames(claims, expected);
   checkTime(claims.expiresAtMs, expected, wallMs);
@@ -162,7 +186,7 @@ function splitSignedToken(signedToken: string): Parts {
   const parts = signedToken.length <= SIGNED_TOKEN_LENGTH_MAX ? signedToken.split('.') : [];
   const [version, keyId = '', claims = '', tail = ''] = parts;
   if (parts.length !== 4 || version !== VERSION) {
-    throw signedTokenError('malformed', 'it is not a signed token');
+    throw signedTokenError('malformed', 'it has the wrong format');
   }
   const body = fromBase64url(claims);
   const signature = fromBase64url(tail);
@@ -185,7 +209,7 @@ function readClaims(body: Bytes): SignedTokenClaims {
   } catch {
     // Reported below.
   }
-  throw signedTokenError('malformed', 'its claims cannot be read');
+  throw signedTokenError('malformed', "its claims can't be parsed");
 }
 
 function checkNames(
@@ -200,8 +224,9 @@ function checkNames(
     );
   }
   if (tenant !== undefined && claims.tenant !== tenant) {
-    const whose = claims.tenant === '' ? 'no tenant' : `tenant ${JSON.stringify(claims.tenant)}`;
-    throw signedTokenError('other-tenant', `it is for ${whose}`);
+    const whose =
+      claims.tenant === '' ? 'without a tenant' : `for tenant ${JSON.stringify(claims.tenant)}`;
+    throw signedTokenError('other-tenant', `it was issued ${whose}`);
   }
   if (token !== undefined && claims.token !== token) {
     throw signedTokenError('other-token', `it is for token ${claims.token}, not ${token}`);
@@ -214,20 +239,23 @@ function checkTime(
   wallMs: number,
 ): void {
   const leftMs = expiresAtMs - wallMs;
-  // Written with `!`, so that `NaN` is rejected.
+  // The comparisons are negated so that `NaN` is rejected.
   if (!(leftMs + skewMs > 0)) {
-    throw signedTokenError('expired', `it expired ${-leftMs} ms ago by the clock of this machine`);
+    throw signedTokenError(
+      'expired',
+      `it expired ${-leftMs} ms ago, according to this machine's clock`,
+    );
   }
   if (!(leftMs <= lifeMsMax + skewMs)) {
     throw signedTokenError(
       'from-the-future',
-      `it is valid for ${leftMs} ms more, which is longer than any signed token: set the clock of this machine`,
+      `it is valid for another ${leftMs} ms, which exceeds the maximum lifetime. Check this machine's clock`,
     );
   }
 }
 
 function signedTokenError(signedToken: SignedTokenFault, why: string): HoldfastError {
-  return new HoldfastError('token-unsigned', `the signed token does not hold: ${why}`, {
+  return new HoldfastError('token-unsigned', `The signed token was rejected because ${why}.`, {
     signedToken,
   });
 }

@@ -1,2 +1,5 @@
-/** The record with the private key of a witness or a certified log. Backups and copies leave it out. */
+/**
+ * The record that stores the private key of a witness or a certified log. It's excluded from
+ * backups and copies.
+ */
 export const SIGNER_KEY = '.holdfast/signer';

@@ -1,18 +1,18 @@
 /**
- * The public keys that a server publishes for guards: a JSON Web Key Set (RFC 7517) with Ed25519 keys
- * (RFC 8037).
+ * Reads and writes the public keys that a server publishes for guards. The format is a JSON Web Key
+ * Set (RFC 7517) of Ed25519 keys (RFC 8037).
  */
 import { fromBase64url } from '../base/base64url.ts';
 import { invalidArgument } from './errors.ts';
 import { isKeyId } from './signed-token.ts';
 
-/** The path at which a server publishes its keys. No login is needed. */
+/** The path where a server publishes its keys. It doesn't require authentication. */
 export const SIGNING_KEYS_PATH = '/.well-known/holdfast-signing-keys';
 
 const PUBLIC_KEY_BYTES = 32;
 const KEYS_MAX = 256;
 
-/** A public key; `public` is base64url, 32 bytes. @beta */
+/** A key for verifying signed tokens. `public` is the 32-byte key in base64url. @beta */
 export interface PublicSigningKey {
   readonly id: string;
   readonly public: string;
@@ -30,11 +30,15 @@ export function writeSigningKeys(keys: readonly PublicSigningKey[]): string {
   return JSON.stringify({ keys: jwks });
 }
 
-/** Ignores keys of other types. Errors: `invalid-argument` if the document is not a key set. @beta */
+/**
+ * Parses a JSON Web Key Set, ignoring keys that aren't Ed25519. Throws `invalid-argument` if the
+ * document isn't a key set.
+ * @beta
+ */
 export function readSigningKeys(document: string): PublicSigningKey[] {
   const listed = keysIn(document);
   if (!Array.isArray(listed) || listed.length > KEYS_MAX) {
-    throw invalidArgument('this is not a set of public keys');
+    throw invalidArgument('The document is not a set of public keys. Expected a JSON Web Key Set.');
   }
   return listed.flatMap((entry: unknown) => {
     const { kty, crv, kid, x } = Object(entry) as Record<string, unknown>;

@@ -1,4 +1,4 @@
-/** The `holdTimeout` and `timeout` options, which put an end to a callback that hangs. */
+/** Implements the `holdTimeout` and `timeout` options, which give up on a callback that hangs. */
 import type { Clock } from '../base/clock.ts';
 import { type Duration, parseDurationStrict } from './duration.ts';
 import { HoldfastError, invalidArgument } from './errors.ts';
@@ -27,15 +27,18 @@ export class Timeout {
     this.#option = option;
   }
 
-  /** Errors: `invalid-argument`. */
+  /**
+   * Returns `undefined` if the option isn't set. Throws `invalid-argument` if it isn't a positive
+   * duration.
+   */
   static of(clock: Clock, duration: Duration | undefined, option: Option): Timeout | undefined {
     if (duration === undefined) return undefined;
     const ms = parseDurationStrict(duration, option);
-    if (ms === 0) throw invalidArgument(`${option}: expected more than 0`);
+    if (ms === 0) throw invalidArgument(`${option}: expected a duration greater than 0`);
     return new Timeout(clock, ms, option);
   }
 
-  /** Aborts when the time is up, with the error for the caller. */
+  /** Aborts when the time is up. Its reason is the error to throw to the caller. */
   get signal(): AbortSignal {
     return this.#controller.signal;
   }
@@ -43,7 +46,7 @@ export class Timeout {
   /** Only the first call counts, so a callback that's retried shares one timeout. */
   start(name: string): void {
     this.#cancel ??= this.#clock.wakeAt(this.#clock.now() + this.#ms, () => {
-      const text = `"${name}": the callback didn't finish within its ${this.#option} of ${this.#ms} ms`;
+      const text = `The callback for "${name}" didn't finish within its ${this.#option} of ${this.#ms} ms.`;
       this.#controller.abort(new HoldfastError('deadline-exceeded', text, { outcome: 'unknown' }));
     });
   }
