@@ -13,7 +13,10 @@ import type { Slot } from './pool/share.ts';
 import { choosePatienceMs } from './pool/spare.ts';
 import { WAIT_MS } from './transaction.ts';
 
-/** A call that keeps missing its deadline keeps its slot longer while it waits for the lock, so that it eventually has both. */
+/**
+ * How long to keep a reserved pool slot while waiting for the lock. The time grows with each missed
+ * deadline, so that the call eventually has a slot and the lock at once.
+ */
 const KEEP_SLOT_MS = [0, 4_000, 16_000];
 
 interface Caller extends CallLimits {
@@ -24,7 +27,10 @@ interface Caller extends CallLimits {
 
 export interface TakenLeases {
   readonly grants: readonly LockGrant[];
-  /** It's absent if there's no time left to start over. The transaction's own short timeout applies then. */
+  /**
+   * Undefined if there's no time left to start over. In that case, the transaction's own short
+   * timeout applies.
+   */
   readonly deadline: ConnectionDeadline | undefined;
 }
 
@@ -44,7 +50,7 @@ export class CallLeases {
     this.#leases = new Leases(call.database, call.running);
   }
 
-  /** The caller must `end` the deadline. */
+  /** Acquires the leases. The caller must call `end` on the returned deadline. */
   async take(names: readonly string[]): Promise<TakenLeases> {
     this.#countMiss();
     let slot: Slot | undefined;
@@ -61,7 +67,7 @@ export class CallLeases {
     }
   }
 
-  /** Never rejects. */
+  /** Releases the leases. Never rejects. */
   release(): Promise<unknown> {
     this.#released = Promise.all([this.#released, this.#leases.release(this.#call.options.signal)]);
     return this.#released;

@@ -1,15 +1,21 @@
-/** What a client does around the work in its own transactions: it sets an async context, flushes, and calls subscribers. */
+/**
+ * Hooks for the things a database client normally does around a transaction's callback, such as
+ * setting an async context, flushing changes, and notifying subscribers.
+ */
 
 export interface CallbackHooks {
-  /** Calls each callback of the user, and sees its result before that is awaited. */
+  /** Wraps every user callback, and sees the return value before it's awaited. */
   call?<T>(callback: () => T | PromiseLike<T>): T | PromiseLike<T>;
-  /** Surrounds the first work of a transaction, after the guard has fenced and before it commits. */
+  /** Wraps a transaction's outermost callback, after the token check and before the commit. */
   around?<T>(callback: () => Promise<T>): Promise<T>;
-  /** Runs when the call has given up its connection and its locks, so it can call the guard again. */
+  /** Runs after the connection and the locks are released, so it's free to call Holdfast again. */
   afterCommit?(): Promise<unknown>;
 }
 
-/** Work may return an array of queries, as with postgres.js. Many clients send a query only when it is awaited. */
+/**
+ * Awaits every element if the callback returned an array of queries, which postgres.js allows. Many
+ * clients don't send a query until it's awaited.
+ */
 export function awaitEach<T>(result: T | PromiseLike<T>): T | PromiseLike<T> {
   return Array.isArray(result) ? (Promise.all(result) as Promise<T>) : result;
 }

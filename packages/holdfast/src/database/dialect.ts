@@ -1,6 +1,7 @@
 /**
- * What a database supplies to the guard. A dialect knows statements and errors. The guard decides everything else: which
- * locks to take, when to stop, and what to repeat. This contract is private; the public one is `adapter/contract.ts`.
+ * The interface that each database implements for the guard. A dialect only knows its database's
+ * statements and errors. The guard decides everything else, such as which locks to take, when to
+ * stop, and what to retry. This contract is private. The public one is in `adapter/contract.ts`.
  */
 
 import type { ClientContext } from '../client/context.ts';
@@ -13,68 +14,96 @@ import type { Statement } from '../jobs/store/statements.ts';
 import type { TokenCheck, Transaction, TransactionDriver } from './transaction.ts';
 
 export interface Dialect {
-  /** The object that owns the connections. Guards with the same one share `poolSize`. */
+  /**
+   * The object that owns the connections. Guards that use the same object share one `poolSize`
+   * budget.
+   */
   readonly pool: object;
   readonly poolSize: number;
-  /** Whether the client remembers which objects it has saved. After a rollback, it would not save them again. */
+  /**
+   * Whether the client remembers which objects it has saved, in which case it wouldn't save them
+   * again after a rollback.
+   */
   readonly tracksChanges: boolean;
   readonly transactionLocks?: TransactionLocks | undefined;
-  /** The tables for jobs. An adapter of the user has none. */
+  /** The job tables. Custom adapters don't have them. */
   readonly store: Store | undefined;
-  /** Prepares the database, and proves that the client works as the guard expects. */
+  /** Prepares the database and checks that the client behaves the way the guard expects. */
   open(): Promise<void>;
-  /** Fails with `backend-mismatch` if the database has the tokens of another backend. */
+  /**
+   * Throws `backend-mismatch` if the database already uses fencing tokens from a different lock
+   * backend.
+   */
   checkBackend(backendId: string): Promise<void>;
-  /** Whether a backend is installed in this schema of the database. */
+  /** Checks whether a lock backend is installed in this schema. */
   hasBackend?(schema?: string): Promise<boolean>;
-  /** Sends nothing before the connection's `transact`. */
+  /** Creates the driver for one transaction. Nothing is sent until its `transact` is called. */
   createConnection(transaction: Transaction): Connection;
   /** Runs before a grant's transaction, and records the grant's backend ID if that hasn't happened yet. */
   pinBackendId?(grant: LockGrant, limits: Limits): Promise<void>;
-  /** Admits grants in a transaction that the application has begun. */
+  /** Checks fencing tokens inside a transaction that the application started. */
   checkForeignToken(tx: unknown, tokenCheck: TokenCheck): Promise<void>;
-  /** Forgets unused marks. Returns false if more are left. */
+  /** Prunes unused high-water marks. Returns false if there are more to prune. */
   prune(sweep: Sweep): Promise<boolean>;
-  /** Throws if this database, as it is set up, cannot join a lock to a transaction. */
+  /**
+   * Throws if the database's configuration makes it unsafe to add a lock to an open transaction.
+   */
   ensureCanJoin?(): void;
-  /** Throws if a transaction would refuse this callback. A schedule and an effect ask before they begin. */
+  /**
+   * Throws if a transaction would reject this callback. Schedules and effects use this to fail
+   * early.
+   */
   checkCallback?(callback: unknown): void;
   /** Runs `callback` outside the async context in which a library finds the guard's transaction. */
   outside?<T>(callback: () => T): T;
   close?(): unknown;
 }
 
-/** The statements of one transaction. Names of locks include their namespace. */
+/** Sends the statements for one transaction. Lock names here include their namespace. */
 export interface Connection extends TransactionDriver {
-  /** The marks of an adapter. */
+  /** The table of high-water marks. Only dialects that are built on an adapter have it. */
   readonly texts?: Texts;
   runOnTables(statements: readonly Statement[]): Promise<unknown[]>;
-  /** Like `runOnTables`, but the statements may travel with the commit. */
+  /** Like `runOnTables`, but the statements may be delayed and sent along with the commit. */
   runBeforeCommit(statements: readonly Statement[]): unknown;
-  /** Admits further grants during the work. */
+  /** Checks additional fencing tokens while the callback is running. */
   checkToken(tokenCheck: TokenCheck): Promise<void>;
-  /** Takes further transaction locks, in this order. Returns false, and takes none, if one of them needs a lease. */
+  /**
+   * Takes additional transaction locks in the given order. If any of them needs a lease, it takes
+   * none and returns false.
+   */
   tryHold?(names: readonly string[], waitMs: number): Promise<boolean>;
-  /** Returns one of these joined names that a rollback to a savepoint has released. */
+  /**
+   * Checks whether rolling back to a savepoint has released any of these joined locks, and returns
+   * one if so.
+   */
   findReleased(names: readonly string[]): Promise<Text>;
 }
 
-/** Where the backend is in the guarded database, a transaction can hold names by itself: one commit, and no lease. */
+/**
+ * When the lock backend is in the guarded database, the transaction itself can be the lock. That
+ * takes just one commit and no lease.
+ */
 export interface TransactionLocks {
-  /** The ID of the backend, once `locate` has found that transactions can hold its names. */
+  /**
+   * The backend ID. It's only set once `locate` has confirmed that transaction locks can be used.
+   */
   readonly backendId: string | undefined;
   locate(): Promise<unknown>;
 }
 
 export type Text = string | null | undefined;
 
-/** Texts under keys, in one transaction. The methods have the meaning of those for marks in `DatabaseAdapter`. */
+/**
+ * A key-value view of an adapter's table within one transaction. The methods mirror `lockMark`,
+ * `readMark`, and so on in `DatabaseAdapter`.
+ */
 export interface Texts {
   lock(key: string): Promise<Text>;
   read(key: string): Promise<Text>;
   save(key: string, text: string): Promise<unknown>;
   list(after: string, limit: number): Promise<readonly (readonly [key: string, text: string])[]>;
-  /** Locks the key itself. */
+  /** Locks the key and then deletes it. */
   delete(key: string): Promise<unknown>;
 }
 
@@ -88,6 +117,8 @@ export interface DialectHost {
   readonly verifier: GrantVerifier;
   readonly log: Log;
   readonly pruning: Pruning | undefined;
-  /** The inner parts of the client that takes the locks. A client of Kubernetes Leases does not show them. */
+  /**
+   * The lock client's internals. Undefined for Kubernetes Leases, whose client doesn't expose them.
+   */
   readonly context: ClientContext | undefined;
 }

@@ -1,36 +1,39 @@
-/** The errors of a transaction that are the same on every database. */
+/** Transaction errors that are the same on every database. */
 import { describeCause, HoldfastError } from '../model/errors.ts';
 
 export function notBegunError(): HoldfastError {
   const text =
-    'the transaction did not begin in time: is an earlier holder still inside, or is no connection free?';
+    'Timed out starting the transaction. An earlier lock holder may still have a transaction open, or the pool may have no free connections.';
   return new HoldfastError('deadline-exceeded', text);
 }
 
 export function noSlotError(): HoldfastError {
   const text =
-    'timed out waiting for a connection, because other transactions are using the pool. Shorten them, or use a larger pool';
+    'Timed out waiting for a connection because other transactions are using the pool. Shorten those transactions or use a larger pool.';
   return new HoldfastError('deadline-exceeded', text);
 }
 
 export function endedError(): HoldfastError {
-  const text = 'the transaction has ended: await each of its statements before the work returns';
+  const text =
+    'The transaction has already ended. Await all of its queries before the callback returns.';
   return new HoldfastError('closed', text);
 }
 
 export function silentConnectionError(): HoldfastError {
-  const text =
-    'the connection to the database has fallen silent, and the transaction cannot commit';
+  const text = "The database connection stopped responding, so the transaction can't commit.";
   return new HoldfastError('unavailable', text);
 }
 
 export function lostCommitError(cause: unknown): HoldfastError {
-  const text = `the answer to the commit was lost: ${describeCause(cause)}`;
+  const text = `The commit wasn't confirmed, so the transaction may or may not have committed: ${describeCause(cause)}`;
   return new HoldfastError('unavailable', text, { outcome: 'unknown', cause });
 }
 
-/** Adds the remedy to the error of a transaction whose work may not run again. */
+/**
+ * Wraps the error from a transaction that wasn't allowed to rerun its callback, and explains how to
+ * turn retries on.
+ */
 export function notRetriedError({ code, message, cause }: HoldfastError): HoldfastError {
-  const text = `${message}. The work was rolled back, and is not repeated. If it loads all that it changes and has no other effects, pass { retryTransaction: true }`;
+  const text = `The transaction was rolled back and wasn't retried. If your callback loads everything it changes and has no other side effects, you can pass { retryTransaction: true }. Cause: ${message}`;
   return new HoldfastError(code, text, { cause });
 }

@@ -47,7 +47,10 @@ export interface FollowOptions extends WithLockOptions {
 
 /** The plugin's state for one guard. */
 export interface Following {
-  /** Patches the driver, checks that the patch works, and returns the guard's `follow` method. Errors: `unsupported`. */
+  /**
+   * Patches the driver and returns the guard's `follow` method. Throws `unsupported` if the patch
+   * doesn't work.
+   */
   open(database: Database, sql: SqlClient): Promise<CanFollow['follow']>;
   /** Runs the callback of a guarded transaction, and watches for writes that bypass its `tx`. */
   watch<T>(transaction: Transaction, callback: () => T): T;

@@ -1,4 +1,4 @@
-/** The object that users call `holdfast`. It is the same on every database. */
+/** Builds the object that `createHoldfast` returns. It's the same on every database. */
 import { abortable } from '../base/abort.ts';
 import { waitAtMost } from '../base/clock.ts';
 import type { CloseOptions, LockClient } from '../client/client.ts';
@@ -78,7 +78,11 @@ export interface Holdfast<Tx>
   fence(grant: PresentedGrant, options?: DatabaseFenceOptions<Tx>): Promise<void>;
   /** Runs the callback outside the enclosing `follow` or implicit transaction, so it isn't fenced and a rollback won't undo it. */
   outside<T>(callback: () => T): T;
-  /** Returns a handler that serves the console for the locks, schedules, jobs and effects of this guard. @beta */
+  /**
+   * Returns an HTTP handler that serves the web console for this instance's locks, schedules, jobs,
+   * and effects.
+   * @beta
+   */
   console(options: ConsoleOptions): Handler;
   /**
    * Shuts down gracefully. Stops starting jobs and effects, waits up to `drain` for running callbacks, and rolls back the rest.
@@ -88,9 +92,13 @@ export interface Holdfast<Tx>
    * @example await holdfast.close({ drain: '15s' });
    */
   close(options?: CloseOptions): Promise<void>;
-  /** The first half of `close`. Afterwards locks, `withIdempotencyKey` and `enqueue` still work, for the last requests of a server. @internal */
+  /**
+   * The first half of `close`. Locks, `withIdempotencyKey`, and `enqueue` keep working afterward,
+   * so that a server can finish its last requests.
+   * @internal
+   */
   drain(drainMs: number): Promise<void>;
-  /** Whether the guard was opened with the option `follow`. @internal */
+  /** Whether this instance was created with the `follow` option. @internal */
   readonly canFollow: boolean;
   /** What the operator tools can read through this guard. @internal */
   readonly stores: Stores;
@@ -98,7 +106,11 @@ export interface Holdfast<Tx>
 
 const FENCE_OPTIONS = { lock: 'string', waitTimeout: true, signal: true } as const;
 
-/** The caller has checked the options. Errors: `backend-mismatch`, and whatever `connect` or the dialect throws. @internal */
+/**
+ * Opens a guard with options that the caller has already validated. Throws `backend-mismatch` if
+ * the database uses a different lock backend, and passes on errors from `connect` and the dialect.
+ * @internal
+ */
 export async function openHoldfast<Tx>(
   source: DialectSource,
   options: HoldfastOptions,
@@ -114,7 +126,8 @@ export async function openHoldfast<Tx>(
     await database.dialect.open();
     await probeTx(database, source.sql);
     const follow = await following?.open(database, source.sql!);
-    // A guard that has named no backend may be meant only for the grants of others.
+    // Without `locks`, the guard may only be meant to check grants from other processes, whose
+    // backend we don't know.
     if (options.locks) await checkBackend(database);
     const jobs = createJobService<Tx>(database);
     if (database.dialect.store) await jobs.open();
@@ -133,7 +146,10 @@ async function checkBackend({ locks, dialect, context }: Database): Promise<void
   await asActivity(context?.requests.activity, check);
 }
 
-/** Sends nothing to the database. `own` is the client that the guard has opened itself. */
+/**
+ * Assembles the object without touching the database. `own` is the lock client that the guard
+ * opened itself, if any.
+ */
 export function buildHoldfast<Tx>(
   database: Database,
   own?: LockClient,
@@ -152,7 +168,9 @@ export function buildHoldfast<Tx>(
     async withFence(presented, callback, options = {}) {
       checkOptions(options, { ...FENCE_OPTIONS, rule: true, retryTransaction: 'boolean' });
       if (typeof callback !== 'function')
-        throw invalidArgument('expected withFence(grant, callback, options)');
+        throw invalidArgument(
+          'withFence requires a callback. Call it as withFence(grant, callback, options).',
+        );
       const { lock, retryTransaction } = options;
       const rule = checkRule(options.rule);
       database.contexts.ensureNoEnclosingTransaction();
@@ -167,7 +185,8 @@ export function buildHoldfast<Tx>(
     canFollow: false,
     fence: (presented, options = {}) => fence(database, presented, options),
     outside(callback) {
-      if (typeof callback !== 'function') throw invalidArgument('expected outside(() => …)');
+      if (typeof callback !== 'function')
+        throw invalidArgument('outside requires a callback. Call it as outside(() => …).');
       return database.contexts.outside(
         dialect.outside ? () => dialect.outside!(callback) : callback,
       );
@@ -187,7 +206,7 @@ export function buildHoldfast<Tx>(
 async function rejectFollow(): Promise<never> {
   throw new HoldfastError(
     'unsupported',
-    "holdfast.follow isn't turned on. Import followQueries from 'holdfast/follow', and open a PostgreSQL guard with { follow: followQueries() }",
+    "holdfast.follow isn't turned on. Import followQueries from 'holdfast/follow' and pass { follow: followQueries() } to createHoldfast(). This requires PostgreSQL.",
   );
 }
 
@@ -204,7 +223,8 @@ function createConsole(stores: Stores, options: ConsoleOptions): Handler {
 /** What the console and `doctor` may read through this guard. */
 function toStores(database: Database, operations: JobOperations): Stores {
   const { clock, namespace, context, dialect, options } = database;
-  // A backend that the user has not named is installed at its first use, which a diagnosis must not be.
+  // The default lock backend is installed on first use, and running diagnostics must not trigger
+  // that.
   let hasBackend = Boolean(options.locks);
   return {
     clock,
@@ -255,7 +275,7 @@ async function drain<Tx>({ database, own, jobs }: Parts<Tx>, drainMs: number): P
   jobs.drain();
   const idle = database.drain.begin();
   if (drainMs === 0) return;
-  // The drain of a client also waits for the calls of the guard.
+  // Draining the lock client also waits for the guard's calls.
   if (own) await own.drain(drainMs);
   else await waitAtMost(database.clock, drainMs, idle);
 }

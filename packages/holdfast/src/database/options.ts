@@ -1,4 +1,4 @@
-/** The options of a database guard and of its calls. They are the same on every database. */
+/** Options for `createHoldfast` and its methods that are the same on every database. */
 
 import type { BackendTarget } from '../backend/open.ts';
 import type { LockClientOptions } from '../client/client.ts';
@@ -18,10 +18,16 @@ import type { TransactionContext } from './context/contract.ts';
 
 export interface RetryTransactionOption {
   /**
-   * Whether the work may run again after a rollback. A conflict, such as a deadlock, is then repeated until `waitTimeout` ends,
-   * or for a minute. Default: false in `withLock` and `withFence`, whose work may have other effects. It is true in `withIdempotencyKey`,
-   * `store` and `job.saveCheckpoint`, except with TypeORM, Sequelize, MikroORM, Mongoose and adapters of your own, which may
-   * take an object of the first run for saved.
+   * Whether Holdfast may run your callback again after a rollback. If true, a transaction that hits
+   * a conflict, such as a deadlock, is retried until `waitTimeout` expires, or for a minute if you
+   * didn't set one.
+   *
+   * Defaults to false for `withLock` and `withFence`, because their callbacks may have other side
+   * effects. Defaults to true for `withIdempotencyKey`, `job.saveCheckpoint`, and an effect's
+   * `store`.
+   *
+   * With TypeORM, Sequelize, MikroORM, Mongoose, and custom adapters, the default is always false,
+   * because they may treat an object from the rolled-back attempt as already saved.
    */
   readonly retryTransaction?: boolean | undefined;
 }
@@ -42,38 +48,53 @@ export interface HoldfastOptions
       | 'serverless'
     > {
   /**
-   * Where to keep the locks: a URL such as `redis://localhost`, or a client from `connect`, which stays yours to close. On
-   * PostgreSQL, the default is the database itself.
+   * Where to keep the locks. Pass a URL such as `redis://localhost`, or a lock client from
+   * `connect`. If you pass a client, you're responsible for closing it. On PostgreSQL, this
+   * defaults to the database itself.
    */
   readonly locks?: BackendTarget | LockProvider | undefined;
   /**
-   * How long a process may be paused within a transaction, before the database rolls that back. Work that only awaits
-   * something slow is not paused. Default: the TTL, and at least a second.
+   * How long your process can be paused during a transaction before the database rolls it back.
+   * Awaiting something slow doesn't count as a pause. Defaults to the TTL or one second, whichever
+   * is longer.
    */
   readonly idleTimeout?: Duration | undefined;
-  /** How long finished runs, jobs, effects and results of `withIdempotencyKey` are kept. After that, their ids can run again. @default '30d' */
+  /**
+   * How long to retain finished jobs, scheduled runs, effects, and `withIdempotencyKey` results.
+   * After that, their IDs are no longer deduplicated and can run again.
+   * @default '30d'
+   */
   readonly retention?: Duration | undefined;
-  /** Makes `tx` the current transaction of code that passes none. Sequelize, MikroORM and Mongoose need no option. */
+  /**
+   * Makes `tx` the current transaction for code that finds its transaction through async context.
+   * You don't need this option with Sequelize, MikroORM, or Mongoose.
+   */
   readonly context?: TransactionContext | undefined;
 }
 
 export interface DatabaseLockOptions<Tx> extends WithLockOptions, RetryTransactionOption {
   /**
-   * The `tx` of enclosing work. This work then runs in that transaction, which keeps the lock until it ends, and cannot
-   * commit if the callback fails. `waitTimeout` is then 15 s by default.
+   * Pass an enclosing callback's `tx` to run in that transaction instead of starting a new one. The
+   * lock is held until the transaction ends, and the transaction can't commit if your callback
+   * fails. With this option, `waitTimeout` defaults to 15 seconds.
    */
   readonly tx?: Tx | undefined;
 }
 
 export interface DatabaseWithFenceOptions extends FenceOptions, RetryTransactionOption {
-  /** With `single-use`, a token commits only one transaction. @beta @default 'reusable' */
+  /**
+   * Set this to `single-use` to let each fencing token commit only one transaction.
+   * @beta
+   * @default 'reusable'
+   */
   readonly rule?: TokenRule | undefined;
 }
 
 export interface DatabaseFenceOptions<Tx> extends FenceOptions {
   /**
-   * A transaction that you have begun yourself. On PostgreSQL and MySQL, it can also be a function that runs a statement
-   * in it and returns the rows. Call `fence` before you read, and roll back if it fails.
+   * A transaction that you started yourself. Call `fence` before you read anything, and roll back
+   * if it throws. On PostgreSQL and MySQL, you can also pass a function that runs a statement in
+   * your transaction and returns the rows.
    */
   readonly tx?: Tx | ((sql: string) => unknown) | { query(sql: string): unknown } | undefined;
 }
@@ -97,14 +118,17 @@ const OPTIONS: OptionNames<Omit<HoldfastOptions, keyof GuardOptions>> = {
   retryTransaction: 'boolean',
 };
 
-/** Returns the options that are only for the guard's own client. */
+/** Picks the options that only apply to a lock client that the guard opens itself. */
 export function pickClientOptions(options: HoldfastOptions): LockClientOptions {
   return Object.fromEntries(
     Object.keys(CLIENT_OPTIONS).map((name) => [name, Object(options)[name]]),
   );
 }
 
-/** `own` names the options that only this database has. Errors: `invalid-argument`. */
+/**
+ * Throws `invalid-argument` if an option is unknown or invalid. `own` lists the options that are
+ * specific to this database.
+ */
 export function checkDatabaseOptions<T extends HoldfastOptions>(
   options: T,
   own: OptionNames<Omit<T, keyof HoldfastOptions>>,
@@ -112,20 +136,23 @@ export function checkDatabaseOptions<T extends HoldfastOptions>(
   if (Object(options).follow !== undefined && !('follow' in own))
     throw new HoldfastError(
       'unsupported',
-      'The follow option only works on PostgreSQL. On other databases, use withLock and pass its tx to your queries',
+      'The `follow` option only works on PostgreSQL. On other databases, use withLock and pass its `tx` to your queries.',
     );
   if (typeof options !== 'object' || options === null) checkOptions<object>(options, {});
   const { locks, ...others } = options;
   checkGuardOptions<Omit<HoldfastOptions, 'locks'>>(others, { ...OPTIONS, ...own });
   const { idleTimeout } = options;
   if (idleTimeout !== undefined && parseDurationStrict(idleTimeout, 'idleTimeout') === 0)
-    throw invalidArgument('idleTimeout: expected more than 0');
-  // A pattern of names would be taken for a directory, and each machine would have its own locks.
+    throw invalidArgument('`idleTimeout` must be greater than 0.');
+  // A lock name pattern would be mistaken for a directory path, and each machine would silently get
+  // its own locks.
   if (typeof locks === 'string' && locks.includes('{name}'))
-    throw invalidArgument('locks: expected a URL; the option for a pattern of names is `lock`');
+    throw invalidArgument(
+      '`locks` must be a URL. To set a lock name pattern, use the `lock` option.',
+    );
   const ignored = Object.keys(CLIENT_OPTIONS).find((name) => Object(options)[name] !== undefined);
   if (isLockProvider(locks) && ignored)
     throw invalidArgument(
-      `${ignored} has no effect when \`locks\` is a client. Pass it to connect(), or set \`locks\` to a URL`,
+      `${ignored} has no effect when \`locks\` is a client. Pass it to connect(), or set \`locks\` to a URL.`,
     );
 }

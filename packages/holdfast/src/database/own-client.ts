@@ -1,4 +1,4 @@
-/** The client of a guard that was opened without one. */
+/** Opens a lock client for a guard that wasn't given one. */
 
 import { OnDemandBackend } from '../backend/on-demand.ts';
 import { type BackendTarget, openBackend } from '../backend/open.ts';
@@ -7,7 +7,10 @@ import { toPool } from '../postgres/driver.ts';
 import type { DialectSource } from './database.ts';
 import { type HoldfastOptions, pickClientOptions } from './options.ts';
 
-/** Without `locks`, the backend is in the guarded database if it can be, and connects when it is first used. */
+/**
+ * Without the `locks` option, this uses the guarded database as the lock backend if possible, and
+ * doesn't connect until first use.
+ */
 export async function openOwnClient(
   { reveal }: DialectSource,
   given: HoldfastOptions,
@@ -17,7 +20,7 @@ export async function openOwnClient(
   if (locks !== undefined) return await connect(locks as BackendTarget, options);
   checkClientOptions(options);
   if (!reveal) return undefined;
-  // The backend only copies how the pool connects.
+  // The backend only copies the pool's settings. It opens its own connections.
   const open = async () => await openBackend(await toPool(await reveal()), { clock, ...backend });
   const onDemand = new OnDemandBackend({ name: 'postgres', allowsPermanentRecords: true }, open);
   return new LockClient(onDemand, options, { ownsBackend: true });

@@ -1,4 +1,7 @@
-/** The statements that await an answer. On a silent connection, some clients would let them wait for ever. */
+/**
+ * Tracks statements that are waiting for a response, so that we can fail them ourselves. Some
+ * clients would wait forever on an unresponsive connection.
+ */
 import { deferred } from '../base/deferred.ts';
 
 export class RunningStatements {

@@ -267,7 +267,7 @@ class Round {
 
 function turnOfGrant(grant: LockGrant, waitMs: number | undefined): TurnRequest {
   const { token, resource, lockName: name } = grant;
-  const text = `"${name}": timed out waiting for another transaction that uses the same grant`;
+  const text = `Timed out waiting for another transaction that uses the same grant for "${name}".`;
   return {
     key: `${token} ${resource}`,
     name,

@@ -1,25 +1,31 @@
-/** Warns of work that has sent nothing through its `tx`. It has probably written through the pool, which nothing fences. */
+/**
+ * Warns when a callback never uses its `tx`. That usually means it wrote through the pool, where
+ * nothing is fenced.
+ */
 import type { Database } from './database.ts';
 
 const ADVICE = {
-  lock: 'Only what it writes through tx is protected: pass tx on, set the option context, or use holdfast.follow. For a lock without a transaction, use holdfast.locks.withLock(name, callback)',
+  lock: 'Only queries made through tx are protected. Pass tx to your queries, set the `context` option, or use holdfast.follow. If you want a lock without a transaction, use holdfast.locks.withLock(name, callback).',
   commit:
-    'Only what it writes through tx commits once, and anything else may be repeated after a crash: pass tx on, or set the option context. For a call to the outside, use an effect',
+    'Only writes made through tx commit exactly once, and anything else may run again after a crash. Pass tx to your queries or set the `context` option. To call an external API, use an effect.',
 };
-/** A program may define a schedule for each of its customers. */
+/** Warnings are capped because an application might define a schedule for every customer. */
 const WARNINGS_MAX = 100;
 
 interface UnusedTx {
   readonly kind: keyof typeof ADVICE;
   readonly name: string;
   readonly callback: unknown;
-  /** Tells schedules apart, whose callbacks all run within the same function of ours. */
+  /**
+   * Distinguishes schedules from each other, since we wrap all of their callbacks in the same
+   * function.
+   */
   readonly jobName?: string | undefined;
 }
 
 const warnedByGuard = new WeakMap<Database, Set<string>>();
 
-/** Some work rightly has nothing to write, so each callback gets only one warning. */
+/** Warns only once per callback, because some callbacks legitimately have nothing to write. */
 export function warnOfUnusedTx(
   database: Database,
   { kind, name, callback, jobName }: UnusedTx,
@@ -29,6 +35,6 @@ export function warnOfUnusedTx(
   const key = `${kind} ${jobName} ${callback}`;
   if (warned.has(key) || warned.size >= WARNINGS_MAX) return;
   warnedByGuard.set(database, warned.add(key));
-  const text = `the work of "${name}" has not used its tx. ${ADVICE[kind]}`;
+  const text = `The callback for "${name}" didn't use its tx. ${ADVICE[kind]}`;
   database.log('warn', text, { name, isAboutUsage: true });
 }

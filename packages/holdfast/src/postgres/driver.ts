@@ -1,8 +1,11 @@
-/** What the backend and the guards use of the package `pg`. The types are structural, because it is an optional peer. */
+/**
+ * The parts of `pg` that the lock backend and the guards use. The types are structural because `pg`
+ * is an optional peer dependency.
+ */
 import { invalidArgument } from '../model/errors.ts';
 import { checkPeer, importPeer } from '../peer.ts';
 
-/** A `Pool` of `pg`. */
+/** A `Pool` from the `pg` package. */
 export interface PgPool {
   readonly totalCount: number;
   connect(): Promise<PgPoolClient>;
@@ -16,10 +19,10 @@ interface PgPoolClient {
   on(event: 'error' | 'end', listener: () => void): unknown;
 }
 
-/** A `LockClient` of `pg`. */
+/** A `Client` from the `pg` package. */
 export interface PgClient {
   readonly processID?: number;
-  /** A client of `pg-native` has none. */
+  /** Undefined with `pg-native`. */
   readonly connection?: { readonly stream: { destroy(): void } };
   connect(): Promise<unknown>;
   query(
@@ -33,7 +36,7 @@ export interface PgClient {
   on(event: 'notification', listener: (message: { readonly payload?: string }) => void): unknown;
 }
 
-/** Makes the connections of a backend. */
+/** Creates connections for a lock backend. */
 export interface Connector {
   create(): PgClient;
   onConnect?(client: PgClient): Promise<void>;
@@ -44,23 +47,26 @@ export interface PgModule {
   readonly Pool: new (config: Readonly<Record<string, unknown>>) => PgPool;
 }
 
-/** Flags a client that only Holdfast uses. `holdfast.follow` leaves it alone, whichever work has caused its statements. */
+/**
+ * Flags a client that only Holdfast uses. `holdfast.follow` never fences its statements, no matter
+ * which callback triggered them.
+ */
 export const OWN_CONNECTION: symbol = Symbol.for('holdfast.postgres.own');
 
 export function flagAsOwn(client: PgClient): PgClient {
   return Object.assign(client, { [OWN_CONNECTION]: true });
 }
 
-/** The classes of the copy of `pg` that has made this pool. */
+/** Returns the classes from the copy of `pg` that created this pool. */
 export function classesOf(pool: object): PgModule {
   return { Client: (pool as PoolParts).Client!, Pool: pool.constructor as PgModule['Pool'] };
 }
 
-/** Errors: `unsupported` if the package cannot be loaded. */
+/** Imports `pg`. Throws `unsupported` if it can't be loaded. */
 export async function loadPg(): Promise<PgModule> {
   checkPeer('pg');
-  // Next.js follows this constant, and so copies `pg` into a standalone build.
-  // Because of the `try` block, no bundler fails where `pg` is missing.
+  // Next.js traces this constant, so it includes `pg` in standalone builds. The `try` block keeps
+  // bundlers from failing when `pg` isn't installed.
   const name: string = 'pg';
   try {
     const module = await import(name);
@@ -70,7 +76,10 @@ export async function loadPg(): Promise<PgModule> {
   }
 }
 
-/** Accepts a pool, or the settings for one. A new pool has no connections, so it need not be ended. */
+/**
+ * Accepts a pool or the settings for one. A new pool has no connections yet, so it doesn't need to
+ * be closed.
+ */
 export async function toPool(given: object): Promise<PgPool> {
   if ('totalCount' in given) return given as PgPool;
   return new (await loadPg()).Pool(given as Record<string, unknown>);
@@ -82,13 +91,18 @@ interface PoolParts {
   emit(event: 'connect', client: PgClient): unknown;
 }
 
-/** Connects as the pool would, but borrows nothing: work that fills the pool must not block the renewal of its locks. */
+/**
+ * Opens separate connections with the pool's settings. We don't borrow from the pool, because
+ * callbacks that exhaust it must not block their own lock renewals.
+ */
 export function connectLikePool(pool: PgPool): Connector {
   checkPeer('pg');
   const parts = pool as unknown as PoolParts;
   const { Client, options } = parts;
   if (!Client)
-    throw invalidArgument('connect: expected a Pool of the package "pg"; pass the URL instead');
+    throw invalidArgument(
+      'connect() expected a Pool from the "pg" package. Pass the connection URL instead.',
+    );
   return {
     create: () => new Client(options),
     async onConnect(client) {
@@ -101,6 +115,7 @@ export function connectLikePool(pool: PgPool): Connector {
 /** The SQLSTATE of an error that the server reported. */
 export function sqlState(error: unknown): string | undefined {
   const code = (error as { readonly code?: unknown } | undefined)?.code;
-  // System error codes, such as `EPIPE`, can have five letters too, but they contain no digit.
+  // System error codes such as `EPIPE` can also be five characters long, but they don't contain a
+  // digit.
   return typeof code === 'string' && /^(?=.*\d)[0-9A-Z]{5}$/.test(code) ? code : undefined;
 }

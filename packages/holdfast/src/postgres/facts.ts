@@ -1,8 +1,9 @@
-/** What the backend and the guard both need to know about PostgreSQL. */
+/** PostgreSQL details that both the lock backend and the guard depend on. */
 
 /**
- * The search path of all statements for PostgreSQL. It has no other schemas, because PostgreSQL prefers the operator whose
- * types match best: a `||(text, bigint)` in `public` would decide what `'a' || 1::bigint` is.
+ * The search path for all of our SQL. It excludes other schemas because PostgreSQL prefers the
+ * operator whose types match best. For example, a `||(text, bigint)` operator in `public` would
+ * hijack `'a' || 1::bigint`.
  */
 export const SEARCH_PATH = 'pg_catalog, pg_temp';
 
@@ -13,15 +14,20 @@ export const SEARCH_PATH = 'pg_catalog, pg_temp';
 export const PIN_SEARCH_PATH: string = `set local search_path = ${SEARCH_PATH}`;
 
 /**
- * If PostgreSQL's wait for a synchronous standby is cancelled or times out, the commit succeeds with a warning. That has
- * no SQLSTATE of its own, and its text is translated.
+ * Detects the warning that PostgreSQL sends when its wait for a synchronous standby is canceled or
+ * times out, in which case the commit still reports success. We match the routine name, because the
+ * warning has no specific SQLSTATE and its text is localized.
  */
 export function isStandbyWarning(notice: { readonly routine?: string }): boolean {
   return notice.routine === 'SyncRepWaitForLSN';
 }
 
-export const UNCONFIRMED_COMMIT = 'the synchronous standby has not confirmed the commit';
+export const UNCONFIRMED_COMMIT =
+  "The synchronous standby didn't confirm the commit, so a failover could lose it.";
 
-/** An SQL expression that is equal for two connections only if they reach the same database of the same running server. */
+/**
+ * A SQL expression that has the same value on two connections only if they reach the same database
+ * on the same running server.
+ */
 export const SERVER_ID = `pg_catalog.concat(extract(epoch from pg_catalog.pg_postmaster_start_time()), '/',
   (select oid from pg_catalog.pg_database where datname operator(pg_catalog.=) pg_catalog.current_database()))`;

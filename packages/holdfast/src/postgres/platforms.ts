@@ -1,7 +1,7 @@
-/** Tells the servers on which the backend and the guard can keep their promises from those that only speak the protocol. */
+/** Detects servers that speak the PostgreSQL protocol but can't support Holdfast's guarantees. */
 import { HoldfastError } from '../model/errors.ts';
 
-/** An SQL expression that names the product. It must also run on the servers that are refused. */
+/** A SQL expression for the product's name. It has to work on unsupported servers too. */
 export const PRODUCT = `case when exists (select 1 from pg_catalog.pg_proc where proname operator(pg_catalog.=) 'dsql_major_version')
   then 'Aurora DSQL' else pg_catalog.version() end`;
 
@@ -11,30 +11,33 @@ const LOOKALIKES = {
   'Aurora DSQL': /Aurora DSQL/,
 };
 
-/** `product` is the value of `PRODUCT`. Errors: `unsupported`. */
+/**
+ * Throws `unsupported` for databases that only emulate PostgreSQL. `product` is the result of
+ * `PRODUCT`.
+ */
 export function ensureNotLookalike(product: string): void {
   for (const [name, pattern] of Object.entries(LOOKALIKES)) {
     if (!pattern.test(product)) continue;
     throw new HoldfastError(
       'unsupported',
-      `this server is ${name}, and Holdfast relies on the locks and transaction ids of PostgreSQL itself: keep the locks in PostgreSQL, Redis or etcd, and write an adapter for this database with holdfast/guard/custom`,
+      `This server is ${name}, which isn't supported because Holdfast relies on PostgreSQL's own locks and transaction IDs. Keep your locks in PostgreSQL, Redis, or etcd, and write an adapter for this database with holdfast/guard/custom.`,
     );
   }
 }
 
-/** For the server that is to keep the locks. Errors: `unsupported`. */
+/** Throws `unsupported` for PGlite. Only call this for a server that will store locks. */
 export function ensureNotPglite(product: string): void {
   if (!product.includes('PGlite')) return;
   throw new HoldfastError(
     'unsupported',
-    "all connections of PGlite share one session, so it cannot keep locks: use createHoldfast(pool, { locks: 'memory:', allowUnsafe: true })",
+    "PGlite can't store locks because all of its connections share one session. Use createHoldfast(pool, { locks: 'memory:', allowUnsafe: true }).",
   );
 }
 
-/** An SQL expression for the encoding of the database. */
+/** A SQL expression for the database's encoding. */
 export const ENCODING = `pg_catalog.current_setting('server_encoding')`;
 
-/** `encoding` is the value of `ENCODING`. Errors: `unsupported`. */
+/** Throws `unsupported` unless the database uses UTF-8. `encoding` is the result of `ENCODING`. */
 export function requireUtf8(encoding: string): void {
   if (encoding === 'UTF8') return;
   throw new HoldfastError(
@@ -44,19 +47,20 @@ export function requireUtf8(encoding: string): void {
 }
 
 /**
- * An SQL expression that tells whether a commit survives a power cut. Aurora and Neon need no `fsync`, because a commit
- * waits for their storage service. On Neon that service is a standby, for which `synchronous_commit = local` does not wait.
- * Run it after `PIN_SEARCH_PATH`.
+ * A SQL expression that's true if commits survive a power failure. Run it after `PIN_SEARCH_PATH`.
+ *
+ * Aurora and Neon don't need `fsync`, because commits wait for their storage service. On Neon, that
+ * service acts as a standby, so `synchronous_commit = local` skips the wait.
  */
 export const IS_DURABLE = `(pg_catalog.current_setting('fsync') = 'on'
   or pg_catalog.to_regproc('pg_catalog.aurora_version') is not null
   or (coalesce(pg_catalog.current_setting('neon.timeline_id', true), '') <> ''
     and pg_catalog.current_setting('synchronous_commit') <> 'local'))`;
 
-/** `option` is what the failed call takes to accept the server. */
+/** `option` describes what the user can pass to accept this server anyway. */
 export function notDurableError(option: string): HoldfastError {
   return new HoldfastError(
     'unsupported',
-    `this PostgreSQL runs with fsync off, so a power cut could undo acknowledged changes: turn fsync on (on Neon, synchronous_commit), or pass ${option} if it is for development or tests`,
+    `This PostgreSQL server is running with fsync off, so a power failure could lose committed changes. Turn fsync on (on Neon, turn on synchronous_commit). For development or tests, you can pass ${option}.`,
   );
 }

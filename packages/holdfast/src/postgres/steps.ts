@@ -1,13 +1,15 @@
 /**
- * The SQL that creates and upgrades a schema of Holdfast. A schema is a list of steps, and a step consists of the `.sql`
- * files that start with its number. CONTRIBUTING.md has the rules for a new step.
+ * Generates the SQL that installs and upgrades Holdfast's schemas. A schema is a list of numbered
+ * steps, and each step consists of the `.sql` files that start with its number. CONTRIBUTING.md
+ * explains how to add one.
  *
- * The function `holdfast_version` tells how many steps a schema has, and which was the last breaking one. It is not a
- * row, because a schema-only dump has no rows. No statement here contains a question mark, which some migration tools
- * take for a parameter.
+ * The `holdfast_version` function returns how many steps have been applied and which was the last
+ * breaking one. It's a function rather than a row so that it survives a schema-only dump. None of
+ * this SQL may contain a question mark, because some migration tools treat it as a bind parameter.
  *
- * A statement that reads the catalogue sees a commit at once. But a connection looks up names in a cache, which the
- * committing transaction clears a moment later, before it releases its locks. The SQL here must be right in between.
+ * A catalog query sees another transaction's commit immediately, but name lookups go through a
+ * cache. The committing transaction invalidates that cache slightly later, just before it releases
+ * its locks. This SQL has to work correctly during that window.
  */
 import { SEARCH_PATH } from './facts.ts';
 
@@ -18,22 +20,25 @@ export interface Schema {
 }
 
 export interface Installation {
-  /** An SQL expression for the role that owns a new schema. An existing schema keeps its owner. */
+  /**
+   * A SQL expression for the role that will own a new schema. An existing schema keeps its owner.
+   */
   readonly ownerSql?: string;
-  /** A block of PL/pgSQL that sets the rights. It runs as the owner, after the steps. */
+  /** A PL/pgSQL block that sets privileges. It runs as the owner, after the steps. */
   readonly rightsSql?: string;
 }
 
 /**
- * Running processes queue behind a step that waits for a table, so the wait is short. It is also well below PostgreSQL's
- * `deadlock_timeout`, so that in a deadlock the step gives way.
+ * How long a step waits for a table lock. It's short because running processes queue up behind the
+ * step. It's also well below PostgreSQL's `deadlock_timeout`, so in a deadlock, the step is the one
+ * that backs off.
  */
 const LOCK_WAIT_MS = 200;
-/** For how long an upgrade is tried again while its tables are in use. */
+/** How long to keep retrying an upgrade while its tables are in use. */
 export const UPGRADE_MS_MAX = 30_000;
 
 export const BUSY_ADVICE =
-  'long transactions or another upgrade keep its tables locked. Nothing has changed: look for them in pg_stat_activity, and try again';
+  'its tables are locked by long-running transactions or another upgrade. Nothing was changed. Look for those transactions in pg_stat_activity, and then try again.';
 
 /** The line that marks a step as breaking. It lists the routines that older processes must no longer run. */
 const BREAKING = /^-- Breaking:(.*)$/m;
@@ -49,18 +54,23 @@ export function toSteps(files: Readonly<Record<string, string>>): string[] {
 }
 
 export function tooNewMessage(name: string): string {
-  return `a newer version of Holdfast has upgraded the schema ${name}, and this version cannot use it any more: upgrade the package holdfast in this program`;
+  // This is embedded in SQL string literals, so it must not contain an apostrophe.
+  return `A newer version of Holdfast has upgraded the schema ${name}, and this version can no longer use it. Upgrade the holdfast package in this application.`;
 }
 
 /**
- * An expression for the text "select STEPS, BREAKING", or null without the schema. It reads only the catalogue, which needs
- * no rights, and is safe with any search path. A new schema counts as missing until the connection can look up its name.
+ * Returns an expression that evaluates to the string "select STEPS, BREAKING", or null if the
+ * schema is missing. It only reads the catalog, so it doesn't need privileges and is safe with any
+ * search path. A new schema counts as missing until the connection can resolve its name.
  */
 export function versionSql(name: string): string {
   return `(select prosrc from ${versionFunction(name)} and pg_catalog.to_regnamespace('"${name}"') is not null)`;
 }
 
-/** An expression for the oid of the role that owns the objects of the schema, or null without them. */
+/**
+ * Returns an expression for the OID of the role that owns the schema's objects, or null if they
+ * don't exist.
+ */
 export function ownerSql(name: string): string {
   return `(select proowner from ${versionFunction(name)})`;
 }
@@ -71,8 +81,9 @@ function versionFunction(name: string): string {
 }
 
 /**
- * One statement that applies the missing steps, all or none. Errors: SQLSTATE 55P03 if it should be tried again, HF007 if
- * the schema has an unknown breaking step, 42501 if the role may not act as the owner.
+ * Returns a single statement that applies all missing steps atomically. It raises SQLSTATE 55P03 if
+ * it should be retried, HF007 if the schema has an unknown breaking step, and 42501 if the role
+ * can't act as the owner.
  */
 export function stepsSql(schema: Schema, installation: Installation = {}): string {
   const { name, steps } = schema;
@@ -91,7 +102,8 @@ begin
   perform set_config('lock_timeout', '${LOCK_WAIT_MS}', true);
   ${takeTurnSql(name)}
   if to_regprocedure('"${name}".holdfast_version()') is not null then
-    -- This locks the function, and so waits until the last upgrade has cleared the old version from the cache.
+    -- Commenting locks the function, so this waits until the previous upgrade has invalidated the
+    -- cached version.
     comment on function "${name}".holdfast_version() is null;
     select * into applied, breaking from "${name}".holdfast_version();
   end if;
@@ -104,12 +116,12 @@ ${steps.map((_, at) => stepSql(schema, at + 1)).join('\n')}
     language sql as 'select ${steps.length}, ${lastBreaking}';
   end if;
   if applied > ${steps.length} then
-    -- This version would revoke the rights on objects that it does not know.
-    raise warning 'the schema ${name} is newer than this SQL, so its rights are left as they are';
+    -- This version would revoke privileges on objects that were added later.
+    raise warning 'The schema ${name} is newer than this SQL, so its privileges were left unchanged.';
   else
     ${installation.rightsSql ?? 'null;'}
   end if;
-  -- The caller may have a transaction, which continues.
+  -- Restore the settings, because the caller may have more to do in this transaction.
   perform set_config('role', usual_role, true), set_config('lock_timeout', usual_wait, true),
     set_config('search_path', usual_path, true);
 exception when deadlock_detected then
@@ -118,19 +130,23 @@ end
 $steps$`;
 }
 
-/** Creates the schema, becomes its owner, and keeps other upgrades out until the transaction ends. */
+/**
+ * Creates the schema, switches to its owner, and blocks other upgrades until the transaction ends.
+ */
 function takeTurnSql(name: string): string {
   return `begin
-    -- "if not exists" would need the right to create schemas, even if an administrator has prepared this one.
+    -- "create schema if not exists" requires the create privilege even if an administrator already
+    -- created the schema.
     if not exists (select from pg_namespace where nspname = '${name}') then
       execute format('create schema "${name}" authorization %I', owner);
     end if;
     perform set_config('role', coalesce(pg_get_userbyid(${ownerSql(name)}), owner), true);
-    -- A second transaction that creates this name waits for the first. Any role could hold an advisory lock instead.
+    -- This acts as a mutex, because a second transaction that creates the same function waits for
+    -- the first. An advisory lock would let any role block upgrades.
     create function "${name}".holdfast_upgrading() returns void language sql as '';
     drop function "${name}".holdfast_upgrading();
   exception when unique_violation or duplicate_schema or invalid_schema_name then
-    raise lock_not_available using message = 'another process has just created the schema ${name}';
+    raise lock_not_available using message = 'Another process just created the schema ${name}.';
   end;`;
 }
 
@@ -151,14 +167,17 @@ function lockSql(name: string): string {
       where relnamespace = '"${name}"'::regnamespace and relkind = 'r');`;
 }
 
-/** Makes routines answer with advice. So running processes learn of a breaking step without ever asking for the version. */
+/**
+ * Replaces retired routines with stubs that raise an error asking for an upgrade. That way, running
+ * processes find out about a breaking step without polling the version.
+ */
 function retireSql(name: string, list: string): string {
   const routines = list.match(/\w+/g) ?? [];
   return `for retired in
       select oid, routine, prokind from unnest('{${routines}}'::name[]) routine
       left join pg_proc on proname = routine and pronamespace = '"${name}"'::regnamespace
     loop
-      if retired.oid is null then raise 'a breaking step names the unknown routine %', retired.routine; end if;
+      if retired.oid is null then raise 'A breaking step lists the unknown routine %.', retired.routine; end if;
       execute format('create or replace %s "${name}".%I(%s) %s language plpgsql as %L',
         case retired.prokind when 'p' then 'procedure' else 'function' end, retired.routine,
         pg_get_function_arguments(retired.oid), 'returns ' || pg_get_function_result(retired.oid),
@@ -167,8 +186,9 @@ function retireSql(name: string, list: string): string {
 }
 
 /**
- * For migration tools, which run a statement only once: repeats statements while their tables are in use. A failed
- * attempt releases all its locks. Processes pause on their own side instead, where they occupy no connection of a pooler.
+ * Wraps statements in a loop that retries while their tables are in use. Each failed attempt
+ * releases all of its locks. This is for migration tools, which only run a statement once. Holdfast
+ * itself retries on the client, so that it doesn't tie up a pooler's connection while it waits.
  */
 export function withRetriesSql(statements: string): string {
   return `do $retries$
@@ -181,7 +201,7 @@ begin
       return;
     exception when lock_not_available then
       if pg_catalog.clock_timestamp() operator(pg_catalog.>) deadline then
-        raise lock_not_available using message = 'cannot upgrade a schema of Holdfast: ${BUSY_ADVICE}';
+        raise lock_not_available using message = 'Failed to upgrade a Holdfast schema because ${BUSY_ADVICE}';
       end if;
     end;
     perform pg_catalog.pg_sleep(pg_catalog.random());

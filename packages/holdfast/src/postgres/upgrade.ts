@@ -1,4 +1,7 @@
-/** What a process does when it opens a schema: it compares the version with its own steps, and repeats a blocked upgrade. */
+/**
+ * The client side of a schema upgrade: comparing the installed version with ours, and retrying an
+ * upgrade that's blocked.
+ */
 import { backoff } from '../base/backoff.ts';
 import { systemClock, systemRandom } from '../base/node/system.ts';
 import { HoldfastError } from '../model/errors.ts';
@@ -7,14 +10,14 @@ import { BUSY_ADVICE, type Schema, tooNewMessage, UPGRADE_MS_MAX } from './steps
 const PAUSE_MS_MAX = 2_000;
 
 interface Attempts {
-  /** Finds the SQLSTATE in the error of a driver. */
+  /** Extracts the SQLSTATE from a driver's error. */
   findState(cause: unknown): unknown;
   readonly signal?: AbortSignal | undefined;
 }
 
 /**
- * `version` is the result of `versionSql`. A missing schema is `older`. Errors: `unsupported` if the schema has a breaking
- * step that this process does not know.
+ * Compares the installed `version` (the result of `versionSql`) with ours. A missing schema counts
+ * as `older`. Throws `unsupported` if the schema has a breaking step that we don't know.
  */
 export function compareVersion(
   { name, steps }: Schema,
@@ -27,8 +30,9 @@ export function compareVersion(
 }
 
 /**
- * Repeats an attempt that runs `stepsSql` while the tables are in use. The pauses follow the machine's clock, because the
- * other transactions do. Errors: `deadline-exceeded`, and those of the attempt.
+ * Retries an attempt to run `stepsSql` while the tables are in use, and eventually throws
+ * `deadline-exceeded`. Other errors are rethrown. The backoff uses the system clock, because the
+ * blocking transactions run in real time.
  */
 export async function retryWhileBusy<T>(
   { name }: Schema,
@@ -42,7 +46,7 @@ export async function retryWhileBusy<T>(
     } catch (error) {
       if (!HoldfastError.is(error) || findState(error.cause) !== '55P03') throw error;
       if (systemClock.now() > endMs) {
-        const text = `cannot upgrade the schema ${name}: ${BUSY_ADVICE}`;
+        const text = `Failed to upgrade the schema ${name} because ${BUSY_ADVICE}`;
         throw new HoldfastError('deadline-exceeded', text, { cause: error.cause });
       }
     }

@@ -1,4 +1,7 @@
-/** What the adapters of MySQL, SQLite and MongoDB can do beyond the public contract. */
+/**
+ * The extra capabilities that the MySQL, SQLite, and MongoDB adapters have beyond the public
+ * contract.
+ */
 
 import type { LockGrant } from '../../guard/grants/verified-grant.ts';
 import type { Store } from '../../jobs/store/contract.ts';
@@ -11,27 +14,36 @@ import type { DatabaseAdapter, TransactionScope } from './contract.ts';
 export interface BuiltInAdapter<Tx>
   extends Omit<DatabaseAdapter<Tx>, 'transaction'>,
     Partial<Pick<Dialect, 'tracksChanges' | 'outside' | 'close' | 'checkCallback'>> {
-  /** Whether a newer holder ends the transactions of older ones. Work under a received grant may then be slow, too. */
+  /**
+   * Whether a newer holder can kill older holders' transactions. If so, it's safe to keep a slow
+   * callback alive even when its grant came from another process.
+   */
   readonly evicts?: boolean;
   transaction(
     body: (tx: Tx, hooks?: CallbackHooks) => Promise<void>,
     scope: BuiltInScope,
   ): Promise<unknown>;
-  /** Locks the marks of an admission in this order, and returns their texts by key. It replaces `lockMark`. */
+  /**
+   * Locks all the high-water marks for a token check in the given order, and returns their values
+   * by key. Used instead of `lockMark` if it's defined.
+   */
   lockMarks?(
     tx: Tx,
     marks: readonly WantedMark[],
     graceMs: number,
   ): Promise<ReadonlyMap<string, Text>>;
-  /** The tables for jobs. */
+  /** The job tables. */
   readonly store?: Store;
-  /** Runs a statement on those tables, within a transaction of the guard. */
+  /** Runs a statement on the job tables inside a guarded transaction. */
   runOnTables?(tx: Tx, statement: Statement): Promise<unknown>;
   /** Whether one of the transaction's statements is running. */
   isBusy?(tx: Tx): boolean;
-  /** Asks on another connection whether the transaction still exists. If not, its statements fail. */
+  /**
+   * Uses another connection to check that the transaction still exists, and fails its statements if
+   * it doesn't.
+   */
   checkConnection?(tx: Tx): Promise<void>;
-  /** Stores texts under keys that this transaction has locked. */
+  /** Saves values for keys that this transaction has locked. */
   saveMarks?(tx: Tx, texts: ReadonlyMap<string, string>): Promise<unknown>;
 }
 
@@ -40,6 +52,6 @@ interface BuiltInScope extends TransactionScope, Pick<TokenCheck, 'grants' | 'gr
 export interface WantedMark {
   readonly key: string;
   readonly grant: LockGrant;
-  /** The text to store while the key is being locked. */
+  /** The value to save in the same step that locks the key. */
   readonly raised?: string | undefined;
 }

@@ -1,4 +1,7 @@
-/** Runs one transaction of the guard through an adapter. It begins by locking and raising the marks. */
+/**
+ * Runs one guarded transaction through an adapter. It starts by locking and advancing the
+ * high-water marks.
+ */
 
 import { type LockGrant, rejectGrant } from '../../guard/grants/verified-grant.ts';
 import { matchedNoRow, type Statement } from '../../jobs/store/statements.ts';
@@ -15,9 +18,12 @@ export class AdapterConnection<Tx> implements Connection {
   readonly #adapter: BuiltInAdapter<Tx>;
   readonly #marks: Marks<Tx>;
   readonly #transaction: Transaction;
-  /** A grant of each joined name. A savepoint undoes the marks of one admission together, so its names share one. */
+  /**
+   * The grant to check for each joined lock. Locks that were joined together share one, because
+   * rolling back to a savepoint undoes all of their marks at once.
+   */
   readonly #joined = new Map<string, LockGrant>();
-  /** A keep-alive that is being sent must not count as a statement of the work. */
+  /** Tracked so that a keep-alive isn't counted as one of the callback's statements. */
   #keepAlive: 'none' | 'sending' | 'sent' = 'none';
 
   constructor(adapter: BuiltInAdapter<Tx>, marks: Marks<Tx>, transaction: Transaction) {
@@ -36,7 +42,7 @@ export class AdapterConnection<Tx> implements Connection {
     const { grants, graceMs, idleMs, opening } = transaction.plan;
     const body = async (tx: Tx, hooks?: CallbackHooks): Promise<void> => {
       if (transaction.phase !== 'opening') {
-        const text = `${name}: \`transaction\` must call its body only once`;
+        const text = `The ${name} adapter's \`transaction\` method must call its body only once.`;
         throw new HoldfastError('unsupported', text, { outcome: 'unknown' });
       }
       transaction.noteConnected();
@@ -70,15 +76,17 @@ export class AdapterConnection<Tx> implements Connection {
   }
 
   /**
-   * The end of a received grant cannot be observed. Where no successor can end its transaction, only the idle limit keeps
-   * hung work from blocking all later holders. The guard stands in for a database that has no such limit.
+   * Keeps the transaction alive when that's safe. We can't tell when a grant from another process
+   * expires, so unless a newer holder can kill the transaction, only the idle timeout keeps a hung
+   * callback from blocking all later holders. If the database has no idle timeout, we enforce one
+   * here.
    */
   keepAlive(silentMs: number): void {
     const { grants, idleMs } = this.#transaction.plan;
     const mayBeSilent = this.#adapter.evicts || grants.every(({ ensureHeld }) => ensureHeld);
     if (mayBeSilent) void this.#sendKeepAlive();
     else if (!this.#adapter.keepAlive && silentMs >= idleMs) {
-      const text = `the work under a received grant has begun no statement for ${idleMs} ms, and was rolled back: await slow things before withFence, or raise idleTimeout`;
+      const text = `The transaction was rolled back because its callback didn't start a query for ${idleMs} ms while using a grant from another process. Await slow operations before calling withFence, or raise \`idleTimeout\`.`;
       this.#transaction.abort(new HoldfastError('deadline-exceeded', text));
     }
   }
@@ -92,7 +100,10 @@ export class AdapterConnection<Tx> implements Connection {
       await this.#adapter.checkConnection?.(this.#transaction.tx as Tx);
   }
 
-  /** Leases hold the locks until the work settles, so the whole transaction can end at once. */
+  /**
+   * Aborts the whole transaction right away. That's safe because the leases keep the locks held
+   * until the callback settles.
+   */
   cancelStatement(): void {
     this.#transaction.abort(this.#transaction.signal.reason);
   }
@@ -136,7 +147,7 @@ export class AdapterConnection<Tx> implements Connection {
     await this.#marks.raiseFirst(tx, this.#transaction.plan, grant.isReader ? 'read' : rule);
     if (rule === 'fence' || !grant.isReader) return;
     if (this.#adapter.rejectWrites) return void (await this.#adapter.rejectWrites(tx));
-    const text = `${this.#adapter.name} cannot keep a reader from writing: acquire the lock for writing`;
+    const text = `The ${this.#adapter.name} adapter can't make a transaction read-only, so it doesn't accept read locks. Acquire the lock for writing instead.`;
     rejectGrant(grant, new HoldfastError('unsupported', text));
   }
 
@@ -155,7 +166,10 @@ export class AdapterConnection<Tx> implements Connection {
     }
   }
 
-  /** Runs statements of the guard. Unlike those of the user, they are not awaited after an interruption. */
+  /**
+   * Runs the guard's own statements. Unlike the user's statements, we stop waiting for them if the
+   * transaction is aborted.
+   */
   async #run<T>(request: (tx: Tx) => Promise<T>): Promise<T> {
     const transaction = this.#transaction;
     try {
@@ -167,9 +181,12 @@ export class AdapterConnection<Tx> implements Connection {
   }
 }
 
-/** For a transaction that has not committed. An adapter that throws a `HoldfastError` knows the reason better. */
+/**
+ * Converts an error from a transaction that hasn't committed. A `HoldfastError` passes through,
+ * because the adapter knows the cause better than we do.
+ */
 export function adapterError(name: string, cause: unknown): HoldfastError {
   if (HoldfastError.is(cause)) return cause;
-  const text = `${name}: the transaction has failed: ${errorMessage(cause)}`;
+  const text = `The ${name} transaction failed: ${errorMessage(cause)}`;
   return new HoldfastError('unavailable', text, { cause });
 }

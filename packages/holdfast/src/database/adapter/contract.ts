@@ -1,73 +1,110 @@
-/**
- * The contract for a database with transactions. An adapter stores texts under keys of up to 64 ASCII characters, in a
- * table beside the data. The library decides what the texts mean. Jobs, effects and `withIdempotencyKey` need a built-in database.
- */
+/** The public contract for adding fencing to any database that has transactions. */
 
-/** @beta */
+/**
+ * Connects Holdfast to a database that it doesn't support out of the box. An adapter stores
+ * high-water marks in a key-value table next to your data. Keys are up to 64 ASCII characters, and
+ * values are strings that only Holdfast needs to understand.
+ *
+ * Jobs, effects, and `withIdempotencyKey` aren't available with a custom adapter.
+ * @beta
+ */
 export interface DatabaseAdapter<Tx> {
-  /** The kind of guard, for errors, reports and metrics. */
+  /** The adapter's name, as shown in errors, reports, and metrics. */
   readonly name: string;
-  /** The object that owns the connections, such as the driver's pool. Guards with the same one share `poolSize`. */
+  /**
+   * The object that owns the connections, such as the driver's pool. Holdfast instances that use
+   * the same object share one `poolSize` budget.
+   */
   readonly pool: object;
-  /** How many transactions can be open at once. Of two or more, the guards leave one free for nested calls. */
+  /**
+   * How many transactions can be open at once. If it's two or more, Holdfast leaves one free for
+   * nested calls.
+   */
   readonly poolSize: number;
   /**
-   * Begins a transaction, calls `body` once, and commits. Rolls back if `body` rejects. Resolves only after a durable commit.
+   * Begins a transaction, calls `body` once, and commits, or rolls back if `body` rejects. It must
+   * not resolve until the commit is durable.
    *
-   * `Tx` must refuse whatever would end the transaction, such as `commit`, because nothing would fence the later writes.
-   * If the connection is lost, the call rejects without waiting for `body`, so that hung work does not fill the pool.
+   * Your `Tx` must reject anything that would end the transaction, such as `commit`, because later
+   * writes wouldn't be fenced. If the connection is lost, reject without waiting for `body`, so
+   * that hung callbacks don't exhaust the pool.
    *
-   * A failed commit has an unknown outcome, unless the adapter throws a `HoldfastError` that says otherwise.
+   * Holdfast reports a failed commit as an unknown outcome, unless you throw a `HoldfastError` that
+   * says otherwise.
    */
   transaction(body: (tx: Tx) => Promise<void>, scope: TransactionScope): Promise<unknown>;
   /**
-   * Locks a key until the transaction ends, even if it has no text yet, and returns its text. In most databases, only a
-   * write takes such a lock. Later reads must see all that was committed before, as they do at `read committed`.
+   * Locks a key until the transaction ends, and returns its value. This has to work even if the key
+   * doesn't exist yet, which takes a write in most databases. Later reads must see everything that
+   * was committed before the lock was taken, as they do at `read committed`.
    *
-   * A database that cannot wait throws a `HoldfastError` with the code `conflict`, here or at its `begin`. The guard then
-   * tries again.
+   * If your database can't wait for a lock, throw a `HoldfastError` with the code `conflict`,
+   * either here or when the transaction begins. Holdfast will retry.
    */
   lockMark(tx: Tx, key: string): Promise<string | null | undefined>;
-  /** Stores the text of a key that this transaction has locked. */
+  /** Saves the value for a key that this transaction has locked. */
   saveMark(tx: Tx, key: string, mark: string): Promise<unknown>;
-  /** Returns the newest text of a key that is committed or that this transaction has saved, without a lock. */
+  /**
+   * Reads a key without locking it. Returns the value that this transaction saved, or else the
+   * latest committed value.
+   */
   readMark(tx: Tx, key: string): Promise<string | null | undefined>;
   /**
-   * Restarts the database's idle limit, so that work which awaits something slow keeps its transaction. It is not called
-   * under a received grant, but possibly while a statement runs. Without it, the database is taken to have no
-   * idle limit, and the guard itself ends silent work under a received grant.
+   * Resets the database's idle timer, so that a callback can await something slow without losing
+   * its transaction. It may be called while a statement is running, and it's never called when the
+   * grant came from another process.
+   *
+   * If you leave this out, Holdfast assumes that the database has no idle timeout. It then rolls
+   * back idle transactions itself when their grant came from another process.
    */
   keepAlive?(tx: Tx): Promise<unknown>;
-  /** Surrounds the work of each call, also of a joined one: to set an async context, flush changes, or translate errors. */
+  /**
+   * Wraps every callback, including nested calls that join the transaction. Use it to set an async
+   * context, flush changes, or translate errors.
+   */
   aroundCallback?<T>(tx: Tx, callback: () => Promise<T>): Promise<T>;
   /**
-   * For `fence(grant, { tx })`: returns a `Tx` for the marks in a transaction that the application has begun. Throws
-   * `invalid-argument` unless that is open, and its later reads will see what the previous holder has committed.
+   * Adds support for `fence(grant, { tx })`. Given a transaction that the application started, it
+   * returns a `Tx` for reading and writing high-water marks in it. Throw `invalid-argument` if the
+   * transaction isn't open, or if its later reads might miss what the previous holder committed.
    */
   adopt?(transaction: unknown): Promise<Tx>;
-  /** Makes the rest of the transaction read-only. Without it, the guard refuses the readers of a read-write lock. */
+  /**
+   * Makes the rest of the transaction read-only. If you leave this out, Holdfast rejects callers
+   * that hold a read-write lock for reading.
+   */
   rejectWrites?(tx: Tx): Promise<unknown>;
-  /** For `markRetention`: returns the first `limit` rows whose key is above `after`, in the order of their keys. */
+  /**
+   * Returns the first `limit` rows whose keys sort after `after`, in key order. Required for
+   * `markRetention`.
+   */
   listMarks?(
     tx: Tx,
     after: string,
     limit: number,
   ): Promise<readonly { readonly key: string; readonly mark: string }[]>;
-  /** For `markRetention`: deletes a key that this transaction has locked. */
+  /** Deletes a key that this transaction has locked. Required for `markRetention`. */
   deleteMark?(tx: Tx, key: string): Promise<unknown>;
 }
 
-/** @beta */
+/** The checks and timeouts that an adapter has to apply to one transaction. @beta */
 export interface TransactionScope {
   /**
-   * Throws once `body` has settled. `Tx` must call it before each statement, because the work may go on after a rollback.
-   * Such a statement would run outside the transaction, where nothing fences it.
+   * Throws once `body` has settled. Your `Tx` must call this before every statement, because the
+   * callback may keep running after a rollback. Its statements would then run outside the
+   * transaction, where nothing fences them.
    */
   ensureOpen(): void;
-  /** Aborts when the guard gives up the transaction. The adapter must then stop its running statement in the database. */
+  /**
+   * Aborts when Holdfast abandons the transaction. The adapter must then cancel any statement
+   * that's still running in the database.
+   */
   readonly signal: AbortSignal;
-  /** The database should let no statement wait longer for a row lock. */
+  /** The longest that the database should let a statement wait for a row lock. */
   readonly waitMs: number;
-  /** The database should end a transaction that is silent for so long. Otherwise a paused process blocks the next holder. */
+  /**
+   * How long the transaction can be idle before the database should roll it back. Without this
+   * timeout, a paused process blocks the next holder.
+   */
   readonly idleMs: number;
 }

@@ -1,4 +1,7 @@
-/** The dialect of a database that keeps marks as texts in a table. The guard compares the tokens itself. */
+/**
+ * The dialect for databases that use an adapter. The database only stores high-water marks as
+ * strings, and tokens are compared in JavaScript.
+ */
 import type { LockGrant } from '../../guard/grants/verified-grant.ts';
 import { ensureComparable, otherBackendError } from '../../guard/marks/mark.ts';
 import type { Sweep } from '../../guard/marks/pruning.ts';
@@ -12,7 +15,7 @@ import { findUnused, Marks, pinBackendId, pruneMarks, readBackendId } from './ma
 import { probeAdapter } from './probe.ts';
 import { runStatements } from './run-statements.ts';
 
-/** Holders may wait behind a transaction of a sweep, so it must be short. */
+/** Pruning transactions have to be short, because lock holders may be waiting behind them. */
 const SWEEP_LIMITS = { waitMs: 5_000 };
 
 export function adapterSource<Tx>(adapter: BuiltInAdapter<Tx>): DialectSource {
@@ -31,7 +34,7 @@ class AdapterDialect<Tx> implements Dialect {
   constructor(adapter: BuiltInAdapter<Tx>, database: Database) {
     this.pool = adapter.pool;
     this.poolSize = adapter.poolSize;
-    // The guard knows nothing about the client of a user's adapter.
+    // We know nothing about a custom adapter's client, so assume that retrying is unsafe.
     this.tracksChanges = adapter.tracksChanges ?? true;
     this.store = adapter.runOnTables ? adapter.store : undefined;
     this.#adapter = adapter;
@@ -43,7 +46,7 @@ class AdapterDialect<Tx> implements Dialect {
     const { name, listMarks, deleteMark } = this.#adapter;
     if (this.#database.pruning && !(listMarks && deleteMark))
       throw invalidArgument(
-        `markRetention is not supported: the adapter ${name} lacks listMarks or deleteMark`,
+        `\`markRetention\` isn't supported because the ${name} adapter is missing listMarks or deleteMark.`,
       );
     await probeAdapter(this.#adapter, this.#database);
   }
@@ -65,7 +68,7 @@ class AdapterDialect<Tx> implements Dialect {
     const adapter = this.#adapter;
     const { isReader } = tokenCheck.grants[0]!;
     if (!adapter.adopt || isReader) {
-      const text = `${adapter.name} cannot fence a transaction of yours${isReader ? ' for a reader' : ''}: call withFence(grant, callback)`;
+      const text = `The ${adapter.name} adapter can't fence your own transaction${isReader ? ' with a read lock' : ''}. Call withFence(grant, callback) instead.`;
       throw new HoldfastError('unsupported', text);
     }
     try {
@@ -83,7 +86,8 @@ class AdapterDialect<Tx> implements Dialect {
         (texts) => findUnused(texts, after, sweep),
         SWEEP_LIMITS,
       );
-      // A holder may keep one of these rows locked, which must not end the sweep of the later pages.
+      // Ignore failures, so that a holder who keeps one of these rows locked doesn't stop us from
+      // pruning later pages.
       if (keys.length > 0)
         await runStatements(
           database,
@@ -107,7 +111,10 @@ class AdapterDialect<Tx> implements Dialect {
     return this.#adapter.close?.();
   }
 
-  /** The pin has a short transaction of its own. In that of the work, its row would block the holders of all locks. */
+  /**
+   * Pins the backend ID in a short, separate transaction. Locking its row in the callback's
+   * transaction would block the holders of every other lock.
+   */
   async #pin(grant: LockGrant, limits: Limits): Promise<void> {
     try {
       this.#marks.backendId = await runStatements(

@@ -1,4 +1,4 @@
-/** Opens the guard for a database of the user's own. */
+/** `createHoldfast` for custom database adapters. */
 import { checkImplementation } from '../../guard/contract.ts';
 import { invalidArgument } from '../../model/errors.ts';
 import { type Holdfast, openHoldfast } from '../holdfast.ts';
@@ -7,8 +7,12 @@ import type { DatabaseAdapter } from './contract.ts';
 import { adapterSource } from './dialect.ts';
 
 /**
- * Makes a guard of an adapter, whose table must exist, and proves that the adapter commits and rolls back. Errors:
- * `invalid-argument`, `unsupported`, `unavailable`, `backend-mismatch`.
+ * Sets up Holdfast with a custom database adapter, and checks that the adapter really commits and
+ * rolls back. The adapter's table must already exist.
+ *
+ * Throws `invalid-argument` if the adapter is incomplete, `unsupported` if it fails the check, and
+ * `unavailable` if the database can't be reached. Throws `backend-mismatch` if the database already
+ * uses a different lock backend.
  * @beta
  */
 export async function createHoldfast<Tx>(
@@ -17,7 +21,7 @@ export async function createHoldfast<Tx>(
 ): Promise<Holdfast<Tx>> {
   checkImplementation(adapter, ['transaction', 'lockMark', 'saveMark', 'readMark']);
   if (Object(adapter.pool) !== adapter.pool)
-    throw invalidArgument('pool: expected the object that owns the connections');
+    throw invalidArgument("The adapter's `pool` must be the object that owns its connections.");
   checkDatabaseOptions(options, {});
   return await openHoldfast(adapterSource(adapter), options);
 }

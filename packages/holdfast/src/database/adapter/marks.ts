@@ -1,6 +1,7 @@
 /**
- * What the guard keeps in the table of an adapter: a mark for each lock, the pinned backend ID, and the floor of the
- * forgotten marks. A holder's transaction locks only its own marks, so holders of different locks never wait for each other.
+ * Manages an adapter's table, which holds a high-water mark for each lock, the pinned backend ID,
+ * and the floor (the highest token among all pruned marks). A transaction only locks its own marks,
+ * so holders of different locks never wait for each other.
  */
 
 import { isDeepStrictEqual } from 'node:util';
@@ -41,8 +42,10 @@ export class Marks<Tx> {
   }
 
   /**
-   * Raises the marks at the beginning of a transaction of the guard. That is rolled back after a refusal, so the usual
-   * mark can be stored before it is compared. Errors: `stale-token`, `token-too-old`, `wrong-lock`, `lock-lost`, `corrupt`.
+   * Advances the marks at the start of a guarded transaction. A rejection rolls that transaction
+   * back, so in the common case we can save the new mark before comparing it. Throws `stale-token`,
+   * `token-too-old`, `wrong-lock`, or `lock-lost` if a grant is rejected, and `corrupt` if a mark
+   * is damaged.
    */
   raiseFirst(tx: Tx, tokenCheck: TokenCheck, access: Access): Promise<void> {
     const isUsual = access === 'reusable' && !isTestBackendId(tokenCheck.grants[0]!.backendId);
@@ -50,7 +53,10 @@ export class Marks<Tx> {
     return this.#raise(tx, tokenCheck, { access, isEager: isUsual && canSwap });
   }
 
-  /** Raises the marks in a transaction that has begun earlier. A second one for the pin could wait for this one. */
+  /**
+   * Advances the marks in a transaction that's already underway. The backend ID is pinned in the
+   * same transaction, because a separate one could end up waiting for it.
+   */
   async raiseLate(tx: Tx, tokenCheck: TokenCheck): Promise<void> {
     const grant = tokenCheck.grants[0]!;
     if (this.needsPin(grant)) {
@@ -72,7 +78,7 @@ export class Marks<Tx> {
     { access, isEager }: { readonly access: Access; readonly isEager: boolean },
   ): Promise<void> {
     const verifier = this.#verifier;
-    // A mark that is stored in any case always gets the present time.
+    // If we're writing the mark anyway, always refresh its timestamp.
     const refreshMs = isEager ? -Infinity : this.#refreshMs;
     const use = { verifier, access, atMs: verifier.clock.wall(), refreshMs };
     const wanted = grants.map((grant) => ({
@@ -80,7 +86,8 @@ export class Marks<Tx> {
       grant,
       raised: isEager ? raiseMark(undefined, grant, use) : undefined,
     }));
-    // All locks come before the first read, which fixes the snapshot in some databases.
+    // Take all the locks before the first read, because in some databases that read establishes the
+    // snapshot.
     const stored = await this.#lock(tx, wanted, graceMs);
     if (isTestBackendId(grants[0]!.backendId)) return await this.#raiseForTest(tx, grants, access);
     const floor = wanted.every(({ key }) => stored.get(key))
@@ -95,7 +102,10 @@ export class Marks<Tx> {
     await this.#save(tx, changes);
   }
 
-  /** The application's marks stay locked and unchanged. Beside each of them, one more mark belongs to the latest test. */
+  /**
+   * Advances the marks for a test backend. The application's marks stay locked but unchanged, and
+   * each has a companion mark that belongs to the most recent test.
+   */
   async #raiseForTest(tx: Tx, grants: readonly LockGrant[], access: Access): Promise<void> {
     for (const grant of grants) {
       const key = testKey(grant);
@@ -106,7 +116,7 @@ export class Marks<Tx> {
     }
   }
 
-  /** Every transaction locks in the order of the keys, so that no two wait for each other. */
+  /** Locks the marks in key order, so that two transactions can't deadlock on them. */
   async #lock(
     tx: Tx,
     wanted: readonly WantedMark[],
@@ -125,7 +135,10 @@ export class Marks<Tx> {
     else for (const [key, text] of texts) await this.#adapter.saveMark(tx, key, text);
   }
 
-  /** A guard without `markRetention` reads the floor too, because another guard may forget marks. */
+  /**
+   * We read the floor even without `markRetention`, because another guard may be pruning the same
+   * table.
+   */
   async #readFloor(tx: Tx): Promise<Mark | undefined> {
     return parseFloor(await this.#adapter.readMark(tx, FLOOR));
   }
@@ -139,14 +152,17 @@ export function readBackendId(texts: Texts): Promise<Text> {
   return texts.read(BACKEND_ID);
 }
 
-/** Pins this backend ID if it is the first. Returns the pinned one. */
+/** Pins this backend ID unless one is already pinned, and returns the pinned ID. */
 export async function pinBackendId(texts: Texts, backendId: string): Promise<string> {
   const pinned = (await texts.read(BACKEND_ID)) ?? (await texts.lock(BACKEND_ID));
   if (!pinned) await texts.save(BACKEND_ID, backendId);
   return pinned || backendId;
 }
 
-/** Reads one page of the table, in the order of the keys. `last` is absent on the last page. */
+/**
+ * Finds the unused marks in one page of the table, in key order. `last` is undefined on the final
+ * page.
+ */
 export async function findUnused(
   texts: Texts,
   after: string,
@@ -160,7 +176,10 @@ export async function findUnused(
   return { keys: unused.map(([key]) => key), last };
 }
 
-/** Folds marks into the floor, except those that a holder has used since `findUnused`. */
+/**
+ * Deletes marks and raises the floor to cover them. Skips any mark that has been used since
+ * `findUnused`.
+ */
 export async function pruneMarks(
   texts: Texts,
   keys: readonly string[],

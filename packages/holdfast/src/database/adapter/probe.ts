@@ -1,4 +1,7 @@
-/** Proves that an adapter commits and rolls back. A client that only looks like a known one could do neither. */
+/**
+ * Checks at startup that an adapter really commits and rolls back. A client that only looks like a
+ * supported one might do neither.
+ */
 import { toHex } from '../../base/bytes.ts';
 import { systemRandom } from '../../base/node/system.ts';
 import { HoldfastError } from '../../model/errors.ts';
@@ -7,9 +10,11 @@ import type { BuiltInAdapter } from './built-in.ts';
 import { runStatements } from './run-statements.ts';
 
 /**
- * A process that dies during its probe may keep its row locked, so each probe has a row of its own, and deletes it. An
- * adapter that cannot delete has one row for all, whose count only rises. Errors: `unsupported`, `unavailable`,
- * `deadline-exceeded`.
+ * Throws `unsupported` if the adapter fails the check, and `unavailable` or `deadline-exceeded` if
+ * the check can't run.
+ *
+ * Each probe uses its own temporary row, because a process that dies mid-probe may leave that row
+ * locked. If the adapter can't delete rows, all probes share one row with an increasing counter.
  */
 export async function probeAdapter<Tx>(
   { name, deleteMark }: BuiltInAdapter<Tx>,
@@ -25,7 +30,7 @@ export async function probeAdapter<Tx>(
     },
     {},
   );
-  const rollback = new HoldfastError('cancelled', 'the probe rolls back');
+  const rollback = new HoldfastError('cancelled', 'The startup check is rolling back on purpose.');
   await runStatements(
     database,
     async (texts) => {
@@ -45,6 +50,6 @@ export async function probeAdapter<Tx>(
     {},
   );
   if (stored >= count) return;
-  const text = `${name}: the client does not commit and roll back as it is told. Use a supported client, and keep the marks in a table that has transactions`;
+  const text = `The ${name} client doesn't commit and roll back correctly. Use a supported client, and keep the high-water marks in a table that supports transactions.`;
   throw new HoldfastError('unsupported', text);
 }

@@ -1,4 +1,4 @@
-/** The table of an adapter, as one transaction sees it. */
+/** A key-value view of an adapter's table within one transaction. */
 import type { Texts } from '../dialect.ts';
 import type { BuiltInAdapter } from './built-in.ts';
 

@@ -1,4 +1,8 @@
-/** Makes the transaction of the work the current one: in the ORM's own context, and in that of the option `context`. */
+/**
+ * Supports implicit transactions, where code finds its transaction through async context instead of
+ * a `tx` argument. This sets the current transaction both in the ORM's own context and in the one
+ * passed as the `context` option.
+ */
 import { invalidArgument } from '../../model/errors.ts';
 import type { SqlClient } from '../orms/bridge.ts';
 import { type Foreign, unsuitableLibrary } from '../orms/foreign.ts';
@@ -17,7 +21,7 @@ export class Contexts {
   readonly #given: Context | undefined;
   readonly #prisma: Context | undefined;
 
-  /** Errors: `invalid-argument`, `unsupported`. */
+  /** Throws `invalid-argument` or `unsupported` if the context or the client can't be used. */
   constructor(pool: object, option: unknown, sql: SqlClient | undefined) {
     this.#pool = pool;
     this.#orm = sql?.bridge;
@@ -30,17 +34,22 @@ export class Contexts {
   }
 
   /**
-   * A call needs a connection of its own. If each request held one already, a burst of them would wait for each other.
-   * The guard counts its own transactions to prevent that, but cannot count those of the application.
+   * Rejects a call that's made inside one of the application's own transactions. The call needs its
+   * own connection, so a burst of requests that each already hold one could deadlock the pool. The
+   * guard prevents that for its own transactions by counting them, but it can't count the
+   * application's.
    */
   ensureNoEnclosingTransaction(): void {
     if (findTransaction(this.#pool) || !this.#isInTransaction()) return;
     throw invalidArgument(
-      'this call was started within a transaction of yours, but would commit by itself, on a second connection. Take the lock first, and call your transactional code in its work. Or leave your transaction on purpose, with holdfast.outside(() => …)',
+      'This call was made inside one of your own transactions, but it would commit separately on a second connection. Take the lock first and call your transactional code from its callback. If you do want a separate transaction, wrap the call in holdfast.outside(() => …).',
     );
   }
 
-  /** A joined call that is within its transaction already keeps its context, which may be that of a savepoint. */
+  /**
+   * Runs the callback with `transaction` as the current transaction. If it already is, as in a
+   * joined call, we keep the existing context because that may point to a savepoint.
+   */
   enter<T>(transaction: Transaction, callback: () => T): T {
     if (!this.isInUse || findTransaction(this.#pool) === transaction) return callback();
     if (!poolsWithClosedExits.has(this.#pool)) this.#orm?.closeExits();
@@ -48,7 +57,10 @@ export class Contexts {
     return this.#run(transaction, callback);
   }
 
-  /** Many clients send a query only when it is awaited, which must happen outside, too. */
+  /**
+   * Runs the callback with no current transaction. Many clients don't send a query until it's
+   * awaited, so a returned query has to be started here too.
+   */
   outside<T>(callback: () => T): T {
     const start = (): T => {
       const result: Foreign = callback();
@@ -58,7 +70,10 @@ export class Contexts {
     return isInside ? this.#run(undefined, start) : start();
   }
 
-  /** Proves that each context holds the transaction across an `await`, and can be left. Errors: `unsupported`. */
+  /**
+   * Checks that every context keeps the transaction across an `await`, and that `outside` leaves
+   * it. Throws `unsupported` otherwise.
+   */
   async probe(transaction: Transaction): Promise<void> {
     const contexts = this.#list();
     const holds = (context: Context) => context.isCurrent(transaction.tx);
@@ -67,7 +82,7 @@ export class Contexts {
       return this.outside(() => !contexts.some(holds)) && contexts.every(holds);
     });
     if (!follows)
-      throw unsuitableLibrary("its async context does not follow the guard's transaction");
+      throw unsuitableLibrary("its async context doesn't keep track of Holdfast's transaction");
   }
 
   #isInTransaction(): boolean {
@@ -99,7 +114,7 @@ export class Contexts {
         isInTransaction: () => (option.getStore() ?? client) !== client,
       };
     throw invalidArgument(
-      'context: expected the module typeorm-transactional, the TransactionHost of @nestjs-cls/transactional, or a storage with run(tx, callback) and getStore()',
+      '`context` must be the typeorm-transactional module, the TransactionHost from @nestjs-cls/transactional, or an object with run(tx, callback) and getStore() methods.',
     );
   }
 }

@@ -1,9 +1,10 @@
-/** An async context in which code that passes no `tx` finds its transaction. */
+/** Types for the async contexts that let code find its transaction without being passed a `tx`. */
 import type { Transaction } from '../transaction.ts';
 
 /**
- * Where your code finds its current transaction: the module `typeorm-transactional`, the `TransactionHost` of
- * `@nestjs-cls/transactional`, or an async storage of your own that holds `tx`.
+ * Where your code looks up its current transaction. Pass the `typeorm-transactional` module, the
+ * `TransactionHost` from `@nestjs-cls/transactional`, or your own `AsyncLocalStorage` that holds
+ * `tx`.
  */
 export type TransactionContext =
   | { initializeTransactionalContext: unknown; runOnTransactionCommit: unknown }
@@ -11,7 +12,10 @@ export type TransactionContext =
   | { run(tx: unknown, callback: () => unknown): unknown; getStore(): unknown };
 
 export interface Context {
-  /** Calls `callback` right away, with this transaction as the current one, or with none. */
+  /**
+   * Calls `callback` synchronously with this transaction as the current one. Pass `undefined` for
+   * no transaction.
+   */
   run<T>(transaction: Transaction | undefined, callback: () => T): T;
   /** Whether the application's code would find this `tx`. */
   isCurrent(tx: unknown): boolean;
@@ -19,10 +23,12 @@ export interface Context {
   isInTransaction(): boolean;
 }
 
-/** What an ORM contributes to implicit transactions. */
+/** What an ORM's bridge provides to support implicit transactions. */
 export interface ContextSupport {
   /** Returns the ORM's own context, if the application uses it. */
   readonly findContext?: () => Context | undefined;
-  /** Makes the ORM call `ensureNoExit` before it borrows a connection. It is called once for each pool. */
+  /**
+   * Patches the ORM to call `ensureNoExit` before it borrows a connection. Called once per pool.
+   */
   closeExits(): void;
 }

@@ -1,9 +1,15 @@
-/** The context of `@nestjs-cls/transactional`. Its `TransactionHost` has no public way to take a transaction that exists. */
+/**
+ * Implicit transactions for `@nestjs-cls/transactional`. This relies on internals, because
+ * `TransactionHost` has no public way to use an existing transaction.
+ */
 import { type Foreign, requireMembers } from '../orms/foreign.ts';
 import type { Context } from './contract.ts';
 import { closeExit, runInScope, setUntilCommit } from './scope.ts';
 
-/** Each propagation that leaves the current transaction calls one of these, with any adapter. */
+/**
+ * Every propagation mode that leaves the current transaction calls one of these methods, regardless
+ * of the adapter.
+ */
 const EXITS = ['runWithTransaction', 'withoutTransaction'];
 const closedHosts = new WeakSet<object>();
 

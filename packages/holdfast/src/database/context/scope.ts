@@ -1,8 +1,10 @@
 /**
- * Knows which work the running code belongs to, so that it cannot leave an implicit transaction by accident. The scope
- * admits nothing. Only a commit ends it, so the leftover tasks of failed work stay refused.
+ * Tracks which callback the running code belongs to, so that it can't leave an implicit transaction
+ * by accident. The scope is only ever used to reject statements, never to allow them. It stays in
+ * force unless the transaction commits, so tasks left over from a failed callback are still
+ * rejected.
  *
- * An *exit* is a method of a library that would run a statement outside the transaction.
+ * An *exit* is a library method that would run a statement outside the transaction.
  */
 import { AsyncLocalStorage } from 'node:async_hooks';
 import { captureContexts } from '../../base/node/async-context.ts';
@@ -10,14 +12,23 @@ import { invalidArgument } from '../../model/errors.ts';
 import type { Foreign } from '../orms/foreign.ts';
 import type { Transaction } from '../transaction.ts';
 
-/** The current transaction of each owner, which is a pool or a library. Work on one database leaves the others alone. */
+/**
+ * Maps each owner (a pool or a library) to its current transaction, so that a callback on one
+ * database doesn't affect other databases.
+ */
 type Scope = ReadonlyMap<object, Transaction | undefined>;
 
-/** Two copies of Holdfast share the storage. Otherwise one would refuse the connections of the other. */
+/**
+ * All copies of Holdfast in a process share this storage. Otherwise, one copy would stop another
+ * from borrowing connections.
+ */
 const STORAGE = Symbol.for('holdfast.database.scope');
 const shared = globalThis as { [STORAGE]?: AsyncLocalStorage<Scope> };
 
-/** The transaction whose work has started the running code. It may have ended. */
+/**
+ * Returns the transaction whose callback started the running code. That transaction may already be
+ * over.
+ */
 export function findTransaction(owner: object): Transaction | undefined {
   return shared[STORAGE]?.getStore()?.get(owner);
 }
@@ -27,23 +38,30 @@ export function runInScope<T>(
   transaction: Transaction | undefined,
   callback: () => T,
 ): T {
-  // A storage slows every promise of the process, so it is used only where a transaction is implicit.
+  // `AsyncLocalStorage` slows down every promise in the process, so we only create it once an
+  // implicit transaction needs it.
   if (findTransaction(owner) === transaction) return callback();
   shared[STORAGE] ??= new AsyncLocalStorage();
   const storage = shared[STORAGE];
   return storage.run(new Map(storage.getStore()).set(owner, transaction), callback);
 }
 
-/** Errors: `invalid-argument`, if the running code belongs to work that has not committed. */
+/**
+ * Throws `invalid-argument` if the running code belongs to a callback whose transaction hasn't
+ * committed.
+ */
 export function ensureNoExit(owner: object): void {
   const transaction = findTransaction(owner);
   if (!transaction || transaction.hasCommitted) return;
   throw invalidArgument(
-    'this would run outside the transaction of the work that has started it, where no lock protects it. Use tx or the current transaction, or leave it on purpose with holdfast.outside(() => …)',
+    "This operation would run outside the callback's transaction, where no lock protects it. Use `tx` or the current transaction. If you do want it to run unprotected, wrap it in holdfast.outside(() => …).",
   );
 }
 
-/** Puts `ensureNoExit` before an async method of one object, or only before the calls that `isExit` selects. */
+/**
+ * Patches an object's async method to call `ensureNoExit` first. Pass `isExit` to check only some
+ * of the calls.
+ */
 export function closeExit(
   owner: object,
   target: object,
@@ -53,7 +71,8 @@ export function closeExit(
   const original = Reflect.get(target, method);
   Reflect.set(target, method, async function (this: unknown, ...args: unknown[]) {
     if (isExit(args)) ensureNoExit(owner);
-    // The library may batch this call with those of other requests, which must not inherit the scope.
+    // The library may batch this call with calls from other requests, and those must not inherit
+    // our scope.
     return await runInScope(owner, undefined, () => original.apply(this, args));
   });
 }

@@ -1,4 +1,7 @@
-/** The context of typeorm-transactional. It has no public way to take a transaction that exists. */
+/**
+ * Implicit transactions for typeorm-transactional. This relies on internals, because the library
+ * has no public way to use an existing transaction.
+ */
 import { EventEmitter } from 'node:events';
 import { captureContexts } from '../../base/node/async-context.ts';
 import { HoldfastError, invalidArgument } from '../../model/errors.ts';
@@ -10,7 +13,9 @@ import { setUntilCommit } from './scope.ts';
 const SOURCE = '@transactional/data-source';
 const HOOKS = '@transactional/hook';
 
-/** `outside` leaves the work, so that the hooks of a rollback can write. */
+/**
+ * `outside` leaves the callback's scope, so that rollback hooks can still write to the database.
+ */
 export function typeormTransactionalContext(
   library: Foreign,
   source: Foreign,
@@ -18,9 +23,10 @@ export function typeormTransactionalContext(
 ): Context {
   if (!source?.[SOURCE])
     throw invalidArgument(
-      'context: call addTransactionalDataSource(dataSource) before you open the guard',
+      'To use typeorm-transactional as the `context`, call addTransactionalDataSource(dataSource) before createHoldfast().',
     );
-  // A second call keeps the application's settings, and returns its storage.
+  // Initializing again is safe. It keeps the application's settings and returns the existing
+  // storage.
   const storage = library.initializeTransactionalContext();
   requireMembers('typeorm-transactional', storage, ['get', 'set', 'context.run']);
   const key = `${SOURCE}/${source[SOURCE]}`;
@@ -42,8 +48,9 @@ export function typeormTransactionalContext(
 }
 
 /**
- * With the driver `AUTO`, the library's `run` shares one store among the parallel tasks of a request. Two calls of the
- * guard would write in each other's transaction, so each gets a copy.
+ * Gives the callback its own copy of the store. With the `AUTO` storage driver, the library's `run`
+ * shares one store among all of a request's parallel tasks, so two Holdfast calls could end up
+ * writing in each other's transactions.
  */
 function runInCopy<T>(storage: Foreign, callback: () => T): T {
   if (!storage.context.getStore) return storage.run(callback);
@@ -52,7 +59,10 @@ function runInCopy<T>(storage: Foreign, callback: () => T): T {
   return storage.context.run(copy, callback);
 }
 
-/** As in the library, the call does not await the hooks, and their errors do not fail it. */
+/**
+ * Emits the commit, rollback, and end hooks. As in the library itself, the hooks aren't awaited and
+ * their errors don't fail the call.
+ */
 function createHooks(
   transaction: Transaction,
   outside: (callback: () => unknown) => unknown,

@@ -1,7 +1,8 @@
 /**
- * The adapter for MongoDB. A write locks the document of a mark. MongoDB never waits for such a lock: the write fails if
- * another transaction has it, or has changed the document since this one's snapshot. So a transaction that gets the lock
- * sees all that earlier holders have committed.
+ * The MongoDB adapter. A transaction locks a high-water mark by writing to its document. MongoDB
+ * never waits for that lock. Instead, the write fails if another transaction holds it or has
+ * changed the document since our snapshot. This means that a transaction that gets the lock sees
+ * everything that earlier holders committed.
  */
 import { HoldfastError } from '../../model/errors.ts';
 import type { BuiltInAdapter } from '../adapter/built-in.ts';
@@ -21,13 +22,13 @@ import { MongoStore } from './store.ts';
 import { failingStuckWrites } from './stuck-writes.ts';
 import { MongoTransaction } from './transaction.ts';
 
-/** A key to lock, and the text to store at once. */
+/** A key to lock, and the value to save in the same step. */
 interface Swap {
   readonly key: string;
   readonly raised?: string | undefined;
 }
 
-/** The driver's default, for a pool without a limit. */
+/** The driver's default pool size. We also use it for unlimited pools. */
 const POOL_SIZE = 100;
 
 export function mongoAdapter({ db, mongoose }: Driver): BuiltInAdapter<Session> {
@@ -73,7 +74,8 @@ export function mongoAdapter({ db, mongoose }: Driver): BuiltInAdapter<Session> 
     outside: (callback) => (mongoose ? runOutside(mongoose, callback) : callback()),
     async adopt(own) {
       const session = requireTransaction(own);
-      // The application may use its session for further transactions, so each adoption gets an object of its own.
+      // The application may reuse its session for later transactions, so wrap it in a new object
+      // each time.
       const adopted = lendSession(session, () => {});
       transactions.set(
         adopted,
@@ -108,7 +110,10 @@ async function lockOne(
   return (await marks.findOneAndUpdate({ _id: swap.key }, toLockingUpdate(swap), options))?.mark;
 }
 
-/** The read may come before the locks, because the write fails if a document has changed since the snapshot. */
+/**
+ * It's safe to read before locking, because the write fails if a document has changed since the
+ * snapshot.
+ */
 async function lockAll(
   marks: Collection<MarkRow>,
   session: Session,
@@ -126,7 +131,7 @@ async function lockAll(
   return new Map(rows.map(({ _id, mark }) => [_id, mark]));
 }
 
-/** An update that changes nothing takes no lock. */
+/** Always increments a counter, because an update that changes nothing doesn't take a lock. */
 function toLockingUpdate({ raised }: Swap): object {
   return { $inc: { uses: 1 }, ...(raised !== undefined && { $set: { mark: raised } }) };
 }
@@ -142,6 +147,6 @@ async function saveAll(
   if ((await marks.bulkWrite(updates, { session })).matchedCount === texts.size) return;
   throw new HoldfastError(
     'corrupt',
-    `a locked document of ${MARKS} is gone: the work must not change that collection`,
+    `A document that Holdfast had locked is missing from ${MARKS}. Make sure that your callback doesn't change that collection.`,
   );
 }

@@ -1,4 +1,7 @@
-/** The drivers for `mongodb` and Mongoose. Both lead to a `Db` of the official driver, which the guard never imports. */
+/**
+ * Supports `mongodb` and Mongoose. Both give us a `Db` from the official driver, so we never have
+ * to import it.
+ */
 import { HoldfastError } from '../../model/errors.ts';
 import { checkPeer } from '../../peer.ts';
 
@@ -13,7 +16,7 @@ export type MongoDatabase =
   | { readonly connection: MongooseConnection }
   | MongooseConnection;
 
-/** The `ClientSession` of the driver's version that this database uses. */
+/** The `ClientSession` type from the driver version that this database uses. */
 export type SessionOf<D> = D extends { startSession(): Promise<infer S> }
   ? S
   : D extends { readonly client: { startSession(): infer S } }
@@ -71,7 +74,7 @@ export interface MarkRow {
 export const MARKS = 'holdfast_marks';
 export const SESSIONS = 'holdfast_sessions';
 
-/** The guard's own operations use these settings in place of those of the application's client. */
+/** The guard's own operations use these settings instead of the application's. */
 export const COMMAND_SETTINGS = {
   readPreference: 'primary',
   raw: false,
@@ -86,7 +89,10 @@ export const TRANSACTION_SETTINGS = {
   readPreference: 'primary',
 } as const;
 
-/** The concerns apply only outside transactions, where nothing in this collection has to survive a failover. */
+/**
+ * Opens a collection with weak read and write concerns. They only apply outside transactions, where
+ * nothing we write through it has to survive a failover.
+ */
 export function openCollection<Row>(db: Db, name: string): Collection<Row> {
   return db.collection(name, {
     ...COMMAND_SETTINGS,
@@ -95,7 +101,7 @@ export function openCollection<Row>(db: Db, name: string): Collection<Row> {
   });
 }
 
-/** What the primary, or a router of shards, says about itself. */
+/** Runs `hello` on the primary, or on `mongos` in a sharded cluster. */
 export function readHello(
   db: Db,
 ): Promise<{ localTime: Date; setName?: string; me?: string; msg?: string }> {
@@ -107,7 +113,7 @@ export interface Driver {
   readonly mongoose: MongooseConnection | undefined;
 }
 
-/** Errors: `unsupported`. */
+/** Finds the driver's `Db`. Throws `unsupported` if the client isn't recognized. */
 export async function chooseDriver(database: MongoDatabase): Promise<Driver> {
   const given = Object(Object(database).connection ?? database);
   const isMongoose = typeof given.asPromise === 'function';
@@ -118,6 +124,6 @@ export async function chooseDriver(database: MongoDatabase): Promise<Driver> {
     return { db, mongoose: isMongoose ? given : undefined };
   throw new HoldfastError(
     'unsupported',
-    'createHoldfast: expected `client.db(name)` of mongodb, or Mongoose after its `connect`',
+    'Unsupported database client. Pass the result of `client.db(name)` from mongodb, or pass Mongoose after calling its `connect`.',
   );
 }

@@ -1,4 +1,7 @@
-/** Creates the guard's collections and indexes. Those that exist need no right to create them, and no lock. */
+/**
+ * Creates the guard's collections and indexes. Existing ones are skipped, so they don't require
+ * create privileges or take a lock.
+ */
 import { HoldfastError } from '../../model/errors.ts';
 import { listIndexes, type NamedIndex, TABLES, tableName } from '../tables/layout.ts';
 import { type Db, MARKS, openCollection, SESSIONS } from './clients.ts';
@@ -15,7 +18,7 @@ interface Index {
 
 const COLLECTIONS: readonly (readonly [name: string, indexes: readonly Index[]])[] = [
   [MARKS, []],
-  // The server deletes the records of sessions that are no longer used.
+  // This TTL index deletes the records of sessions that are no longer in use.
   [SESSIONS, [{ name: 'aliveAt_1', key: { aliveAt: 1 }, expireAfterSeconds: 3_600 }]],
   ...TABLES.map((table) => [tableName(table), listIndexes(table).map(toIndex)] as const),
 ];
@@ -30,7 +33,10 @@ function toIndex({ name, columns, by, isPartial, isUnique }: NamedIndex): Index 
   };
 }
 
-/** Errors: `permission-denied`, and those of the driver. */
+/**
+ * Creates whatever is missing. Throws `permission-denied` if the user isn't allowed to, and passes
+ * on driver errors.
+ */
 export async function createCollections(db: Db): Promise<void> {
   const commands = (
     await Promise.all(COLLECTIONS.map(([name, indexes]) => listCommands(db, name, indexes)))
@@ -44,14 +50,17 @@ export async function createCollections(db: Db): Promise<void> {
         const remedy = commands.map((one) => `db.runCommand(${JSON.stringify(one)})`).join('; ');
         throw new HoldfastError(
           'permission-denied',
-          `createHoldfast needs the role readWrite, or an administrator must run: ${remedy}`,
+          `createHoldfast needs the readWrite role to create its collections. Grant that role, or have an administrator run: ${remedy}`,
           { cause },
         );
       });
   await Promise.all(commands.map(create));
 }
 
-/** Returns the commands for what a collection lacks. An index creates its collection too. */
+/**
+ * Returns the commands that create a missing collection or its missing indexes. Creating an index
+ * also creates its collection.
+ */
 async function listCommands(db: Db, name: string, wanted: readonly Index[]): Promise<object[]> {
   const present = await openCollection(db, name)
     .listIndexes()

@@ -1,4 +1,4 @@
-/** Maps the errors of MongoDB to those of the guard. */
+/** Converts MongoDB errors to `HoldfastError`. */
 import { readProperty, readText } from '../../base/thrown.ts';
 import { errorMessage, HoldfastError } from '../../model/errors.ts';
 
@@ -35,13 +35,16 @@ export function isConflict(error: unknown): boolean {
   return hasCode(error, CODES.lockTimeout, CODES.writeConflict, CODES.snapshotUnavailable);
 }
 
-/** The primary has applied the write, and its time limit has ended while it waited for a majority. */
+/** True if the primary applied the write, but timed out waiting for a majority to confirm it. */
 export function isUnconfirmed(error: unknown): boolean {
   const { writeConcernError, result } = Object(error);
   return Boolean(writeConcernError ?? result?.getWriteConcernError?.());
 }
 
-/** After an error with this label, even of the commit, the transaction has certainly not committed. */
+/**
+ * Checks for the label that guarantees that the transaction didn't commit, even if the error came
+ * from the commit itself.
+ */
 export function isTransient(error: unknown): boolean {
   try {
     return Object(error).hasErrorLabel?.('TransientTransactionError') === true;
@@ -52,8 +55,9 @@ export function isTransient(error: unknown): boolean {
 }
 
 /**
- * For errors before the commit. An operation fails without a label if it runs while its transaction is ended, or if the
- * network fails while it waits for a connection.
+ * Checks whether an error before the commit means that the transaction rolled back. Not all such
+ * errors are labeled as transient: there's no label if the transaction is aborted mid-operation, or
+ * if the network fails while we're waiting for a connection.
  */
 export function isRollback(error: unknown): boolean {
   const isInterrupted = hasCode(error, CODES.lifetimeExceeded, CODES.interrupted);
@@ -62,20 +66,23 @@ export function isRollback(error: unknown): boolean {
   );
 }
 
-/** Before any work of the user, every rollback counts as a conflict, so that the guard repeats its statements. */
+/**
+ * Builds the error for a rollback. Until the user's callback starts, every rollback counts as a
+ * conflict, so that the guard retries.
+ */
 export function rollbackError(cause: unknown, hasRunCallback: boolean): HoldfastError {
   if (isConflict(cause)) {
     const reason = CATALOG_CONFLICT.test(errorMessage(cause))
       ? 'a collection was created or changed while it ran. Create your collections and indexes at startup'
       : 'another writer changed the same document or took a joined lock. If you need several locks, take them all at once with withLock([a, b], callback)';
-    const text = `MongoDB rolled back the transaction because ${reason}. Reload your documents before you try again, because Mongoose may treat the rolled-back changes as already saved`;
+    const text = `MongoDB rolled back the transaction because ${reason}. Reload your documents before you try again, because Mongoose may treat the rolled-back changes as already saved.`;
     return new HoldfastError('conflict', text, { cause });
   }
-  const text = `MongoDB has rolled back, as it does for a newer holder, and after a failed operation, a lost connection, idleTimeout, or transactionLifetimeLimitSeconds: ${errorMessage(cause)}`;
+  const text = `MongoDB rolled back the transaction. This happens when a newer lock holder takes over, an operation fails, the connection is lost, or idleTimeout or transactionLifetimeLimitSeconds expires. Cause: ${errorMessage(cause)}`;
   return new HoldfastError(hasRunCallback ? 'unavailable' : 'conflict', text, { cause });
 }
 
-/** Converts the error of an operation outside a transaction. */
+/** Converts an error from an operation outside a transaction. */
 export function storeError(cause: unknown): HoldfastError {
   const text = `MongoDB: ${errorMessage(cause)}`;
   if (hasCode(cause, CODES.unauthorized))
@@ -87,14 +94,18 @@ export function storeError(cause: unknown): HoldfastError {
 }
 
 export function versionError(library: string, problem: string): HoldfastError {
-  const text = `createHoldfast: this version of ${library} ${problem}. Use mongodb 6 or 7, or Mongoose 8 or 9`;
+  const text = `Holdfast can't work with this version of ${library} because it ${problem}. Use mongodb 6 or 7, or Mongoose 8 or 9.`;
   return new HoldfastError('unsupported', text);
 }
 
 export function failOpening(cause: unknown): never {
   if (HoldfastError.is(cause)) throw cause;
   if (!hasCode(cause, CODES.unauthorized))
-    throw new HoldfastError('unavailable', `createHoldfast: ${errorMessage(cause)}`, { cause });
-  const text = 'createHoldfast needs the role readWrite, for its collections holdfast_*';
+    throw new HoldfastError(
+      'unavailable',
+      `Couldn't set up Holdfast on MongoDB: ${errorMessage(cause)}`,
+      { cause },
+    );
+  const text = 'createHoldfast needs the readWrite role to use its holdfast_* collections.';
   throw new HoldfastError('permission-denied', text, { cause });
 }

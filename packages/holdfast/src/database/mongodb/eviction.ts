@@ -1,12 +1,15 @@
 /**
- * Ends the transactions of dead and frozen processes, which MongoDB would keep for more than a minute. The server does not
- * tell which transaction has locked a document. So each transaction first writes a record, outside itself.
+ * Aborts the transactions of dead and frozen processes, which MongoDB would otherwise keep open for
+ * more than a minute. The server doesn't reveal which transaction has locked a document, so each
+ * transaction first announces its locks in a record that's written outside the transaction.
  *
- * A session has one record, which its next transaction overwrites. A record that is out of date does no harm, because an
- * abort names the number of the transaction. All times are those of the server.
+ * Each session has one record, which its next transaction overwrites. An outdated record is
+ * harmless, because an abort targets a specific transaction number. All timestamps come from the
+ * server's clock.
  *
- * Records are written with `updateMany`, which is never a retryable write. The server notes such a write for its session,
- * which the driver reuses. If the snapshot of the next transaction misses that note, its commit fails with a conflict.
+ * We write records with `updateMany` because it's never a retryable write. The server logs
+ * retryable writes per session, and the driver reuses sessions. If the next transaction's snapshot
+ * missed that log entry, its commit would fail with a conflict.
  */
 import type { LockGrant } from '../../guard/grants/verified-grant.ts';
 import { highestToken } from '../../guard/marks/mark.ts';
@@ -34,18 +37,23 @@ interface SessionRecord extends TransactionId {
     readonly token: LockGrant['token'];
     readonly backendId: string;
   }[];
-  /** The tags of the jobs, effects and `withIdempotencyKey` calls whose rows it locks. */
+  /**
+   * The tags of the jobs, effects, and `withIdempotencyKey` calls whose rows the transaction locks.
+   */
   readonly tags: readonly string[];
   readonly user: string;
   readonly recordedAt: Date;
   readonly aliveAt: Date;
-  /** Null in a transaction of the application, which sends no keep-alives. */
+  /** Null if the application started the transaction, because it doesn't send keep-alives. */
   readonly idleMs: number | null;
-  /** The database users that need not abort this transaction again. To each user, those of the others seem ended. */
+  /**
+   * The database users that don't need to abort this transaction again. It's tracked per user
+   * because other users' transactions always look finished.
+   */
   readonly endedFor: readonly string[];
 }
 
-/** How long an abort waits for a running operation, and for one that has been told to stop. */
+/** How long an abort waits for a running operation, before and after we kill that operation. */
 const RUNNING_MS_MAX = 50;
 const STOPPING_MS_MAX = 1_000;
 
@@ -61,7 +69,10 @@ export class Evictor {
     this.#user = db.client.options.credentials?.username ?? '';
   }
 
-  /** Adds claims and tags to the record of a transaction, which must do so before it locks their documents. */
+  /**
+   * Adds locks and tags to a transaction's record. Call this before locking the corresponding
+   * documents.
+   */
   record(
     { _id, number }: TransactionId,
     { claims, tags }: { readonly claims: readonly Claim[]; readonly tags: readonly string[] },
@@ -92,7 +103,10 @@ export class Evictor {
     return this.#records.updateMany(id, [{ $set: { aliveAt: '$$NOW', endedFor: [] } }]);
   }
 
-  /** Ends the other transactions that have had one of these locks for `graceMs`, under an older grant. */
+  /**
+   * Aborts other transactions that have held one of these locks for at least `graceMs` with an
+   * older token.
+   */
   async endOlder(own: TransactionId, claims: readonly Claim[], graceMs: number): Promise<void> {
     const grants = new Map(claims.map(({ key, grant }) => [key, grant]));
     const records = await this.#find({
@@ -111,8 +125,9 @@ export class Evictor {
   }
 
   /**
-   * Ends the transactions with this tag. Returns false if one belongs to another user, although it may have ended.
-   * Their records stay as they are, because a transaction may have written its record and not have begun yet.
+   * Aborts the transactions with this tag. Returns false if one belongs to another database user,
+   * even though it may already be over. The records are left unchanged, because a transaction may
+   * have written its record without having started yet.
    */
   async endTagged(tag: string): Promise<boolean> {
     const records = await this.#records.find({ tags: tag }).toArray();
@@ -127,7 +142,10 @@ export class Evictor {
     return own.length === records.length;
   }
 
-  /** Stands in for the idle limit that MongoDB lacks. Like that of other databases, it spares a running operation. */
+  /**
+   * Aborts idle transactions, since MongoDB has no idle timeout. Like the timeout in other
+   * databases, this spares a transaction that's running an operation.
+   */
   endIdle(): Promise<unknown> {
     this.#endingIdle ??= this.#find({
       idleMs: { $ne: null },
@@ -146,7 +164,10 @@ export class Evictor {
     return this.#records.find({ ...filter, endedFor: { $ne: this.#user } }).toArray();
   }
 
-  /** The grant of a test is never compared with these marks, which belong to the application. */
+  /**
+   * Checks whether any of our own grants is stale. Grants from a test backend are skipped, because
+   * these marks belong to the application.
+   */
   async #isStale(grants: ReadonlyMap<string, LockGrant>): Promise<boolean> {
     const rows = await openCollection<MarkRow>(this.#db, MARKS)
       .find({ _id: { $in: [...grants.keys()] } })
@@ -168,7 +189,10 @@ export class Evictor {
     return true;
   }
 
-  /** Returns whether this transaction was running an operation. A commit may finish, so that its outcome is known. */
+  /**
+   * Kills the transaction's running operation, and returns whether there was one. A commit is
+   * allowed to finish, so that its outcome is known.
+   */
   async #stopOperation({ _id, number }: TransactionId): Promise<boolean> {
     const admin = this.#db.admin();
     const $match = {
@@ -187,7 +211,7 @@ export class Evictor {
   }
 }
 
-/** Whether the record has an older grant of the same backend, for every lock that both want. */
+/** Checks that for every lock we both want, the record has an older token from the same backend. */
 function isSuperseded({ locks }: SessionRecord, grants: ReadonlyMap<string, LockGrant>): boolean {
   return locks.every(({ key, token, backendId }) => {
     const grant = grants.get(key);
@@ -195,7 +219,10 @@ function isSuperseded({ locks }: SessionRecord, grants: ReadonlyMap<string, Lock
   });
 }
 
-/** As for marks, a grant that names no backend is taken to be of the pinned one. That of a test is never pinned. */
+/**
+ * As in the token check, a grant without a backend ID is assumed to come from the pinned backend.
+ * Test backends are never pinned.
+ */
 function isComparable(recorded: string, own = ''): boolean {
   return recorded === own || (!(recorded && own) && !isTestBackendId(recorded || own));
 }

@@ -1,4 +1,4 @@
-/** Opens the guard for MongoDB. */
+/** `createHoldfast` for MongoDB. */
 import { adapterSource } from '../adapter/dialect.ts';
 import { type Holdfast, openHoldfast } from '../holdfast.ts';
 import { checkDatabaseOptions, type HoldfastOptions } from '../options.ts';
@@ -8,8 +8,12 @@ import { failOpening } from './errors.ts';
 import { setUp } from './setup.ts';
 
 /**
- * Sets Holdfast up on a MongoDB database, and creates its `holdfast_*` collections there. Callbacks get a session, and only
- * operations that use that session are protected. Errors: `unsupported`, `permission-denied`, `unavailable`.
+ * Sets up Holdfast on a MongoDB database, and creates its `holdfast_*` collections. Callbacks get a
+ * session, and only operations that use that session are protected.
+ *
+ * Throws `unavailable` if the database can't be reached, `permission-denied` if your user can't
+ * create or use the collections, and `unsupported` if Holdfast can't work with this client or
+ * server.
  *
  * @example const holdfast = await createHoldfast(client.db('shop'), { locks: 'redis://localhost' });
  */

@@ -1,4 +1,7 @@
-/** Translates the statements for jobs. A row is a document whose `_id` is its key. A missing field is `null`. */
+/**
+ * Translates job statements for MongoDB. Each row is a document with its key as the `_id`, and a
+ * missing field reads as `null`.
+ */
 import { COLUMNS, type Table } from '../../jobs/store/schema.ts';
 import type {
   AnyRow,
@@ -15,9 +18,15 @@ export type Document = Record<string, unknown>;
 export type TableStatement = Extract<Statement, { table: Table }>;
 type Of<Kind> = Extract<Statement, { kind: Kind }>;
 
-/** Outside a transaction, a write waits for a locked document. Inside, it fails at once. */
+/**
+ * How long a write waits for a locked document. This only applies outside a transaction, because
+ * inside one the write fails immediately.
+ */
 export const ROW_WAIT_MS = 1_000;
-/** The server has one limit for the wait and the work. Without more time, a long list might never get through. */
+/**
+ * Extra time for each additional row. The server's timeout covers both waiting and writing, so
+ * without this a large batch might never finish.
+ */
 const FURTHER_ROW_MS = 10;
 /** By default, a result of more than 101 documents takes a second request. */
 const BATCH_SIZE = 10_000;
@@ -100,7 +109,10 @@ export class JobCollection {
     }));
   }
 
-  /** An insert of a known key would roll its transaction back. `$setOnInsert` neither fails nor waits for that document. */
+  /**
+   * We upsert because inserting a duplicate key would roll back the transaction. `$setOnInsert`
+   * doesn't fail or wait if the document exists.
+   */
   async #upsert(rows: readonly AnyRow[], operator: '$set' | '$setOnInsert'): Promise<number> {
     const updates = rows.map(({ key, ...row }) => ({
       updateOne: {
@@ -156,7 +168,10 @@ export class JobCollection {
     return { maxTimeMS: this.#waitMs + (rows - 1) * FURTHER_ROW_MS };
   }
 
-  /** Each branch of a page repeats all conditions, so that it is one range of an index. */
+  /**
+   * Builds the query filter. When paginating, each `$or` branch repeats all the conditions, so that
+   * it maps to a single index range.
+   */
   #toFilter({ where, orderBy = [], after, isDescending }: Selection): Document {
     const filter = toFields(Object.keys(where), (column) =>
       this.#toCondition(column, where[column]!),
@@ -205,7 +220,7 @@ function toField(column: string): string {
 }
 
 function toRow(document: Document, columns: readonly string[]): AnyRow {
-  // `valueOf` turns a date into its number, and leaves the other values as they are.
+  // `valueOf` turns a date into milliseconds, and leaves other values unchanged.
   return Object.fromEntries(
     columns.map((column) => [column, (document[toField(column)]?.valueOf() ?? null) as Value]),
   );

@@ -1,14 +1,18 @@
 /**
- * Calls a check before each write of one Mongoose connection, by wrapping its public methods. Mongoose has no hook for
- * this. A plugin misses `Model.collection` and the models that are compiled already. A listener of `operation-start` can
- * only throw, and a document then counts as saved: Mongoose restores its changes only after a rejected promise.
+ * Runs a check before every write on a Mongoose connection by wrapping its public methods, because
+ * Mongoose has no suitable hook. A plugin would miss `Model.collection` and models that are already
+ * compiled. An `operation-start` listener can only throw synchronously, which leaves the document
+ * marked as saved, since Mongoose only restores its changes after a rejected promise.
  */
 import type { Foreign } from '../orms/foreign.ts';
 
-/** Throws to refuse a write. */
+/** Throws to reject a write. */
 type Check = (name: string, session: unknown) => void;
 
-/** Indexes are left out, because a model creates them in whichever task compiles it. */
+/**
+ * Index methods aren't included, because a model creates its indexes in whichever task happens to
+ * compile it.
+ */
 const ASYNC_WRITES = [
   'insertOne',
   'insertMany',
@@ -29,7 +33,10 @@ const DEFERRED_WRITES = ['initializeOrderedBulkOp', 'initializeUnorderedBulkOp',
 
 const intercepted = new WeakSet<object>();
 
-/** Covers the present and future collections of the connection, and of its relatives from `useDb`. Idempotent. */
+/**
+ * Intercepts writes to all current and future collections on this connection, and on related
+ * connections from `useDb`. It's safe to call twice.
+ */
 export function interceptWrites(connection: Foreign, check: Check): Foreign {
   if (intercepted.has(connection)) return connection;
   intercepted.add(connection);

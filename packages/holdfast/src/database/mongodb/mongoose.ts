@@ -1,6 +1,7 @@
 /**
- * The bridge to Mongoose, and the probe for the internals that it needs. It passes the session on as
- * Mongoose's own transactions do, and refuses the writes of the work that lack it.
+ * The bridge to Mongoose, and the startup check for the internals that it relies on. It propagates
+ * the session the same way Mongoose's own transactions do, and rejects any write from the callback
+ * that doesn't use the session.
  */
 import { AsyncLocalStorage } from 'node:async_hooks';
 import { HoldfastError, invalidArgument } from '../../model/errors.ts';
@@ -11,19 +12,30 @@ import { versionError } from './errors.ts';
 import { interceptWrites } from './mongoose-writes.ts';
 import { lendSession } from './session.ts';
 
-/** The async context of a work. Only a commit removes the session, so the leftover tasks of failed work stay refused. */
+/**
+ * A callback's async context. The session is only cleared on commit, so tasks left over from a
+ * failed callback are still rejected.
+ */
 interface Context {
   readonly client: unknown;
   readonly outer: Context | undefined;
   session: Session | undefined;
 }
 
-/** Mongoose's own storage is optional, and `connection.transaction` replaces its content. */
+/**
+ * We need our own storage, because Mongoose's is optional and `connection.transaction` overwrites
+ * it.
+ */
 const contexts = new AsyncLocalStorage<Context | undefined>();
-/** For each session that a guard has lent, the function that throws after its transaction. */
+/**
+ * Maps each session that we've handed out to a function that throws once its transaction is over.
+ */
 const checks = new WeakMap<object, () => void>();
 
-/** Calls `transact`, which resolves after the commit, with the session and the hooks for the work. */
+/**
+ * Calls `transact` with the session and hooks for the callback. `transact` must resolve after the
+ * commit.
+ */
 export async function lendToMongoose(
   connection: Foreign,
   { session, ensureOpen }: { readonly session: Session; readonly ensureOpen: () => void },
@@ -34,7 +46,8 @@ export async function lendToMongoose(
     outer: findContext(() => true),
     session,
   };
-  // Documents drop a session that has ended, and are then saved without one. That is right only after a commit.
+  // A document drops a session that reports it has ended, and is then saved without one. That's
+  // only safe after a commit.
   const lent = lendSession(session, () => (context.session ? ensureUsable(ensureOpen) : 'ended'));
   context.session = lent;
   checks.set(lent, ensureOpen);
@@ -52,13 +65,14 @@ function runIn<T>(connection: Foreign, context: Context | undefined, callback: (
   const storage = connection.base.transactionAsyncLocalStorage;
   const start = (): T => {
     const result: Foreign = callback();
-    // A query runs only when it is awaited, which would be in the context of the caller.
+    // Start a returned query here. Otherwise, it wouldn't run until it's awaited, in the caller's
+    // context.
     return (result?.exec && result.then ? result.exec() : result) as T;
   };
   return contexts.run(context, () => (storage ? storage.run(context, start) : start()));
 }
 
-/** Returns the innermost work that matches and has not committed. */
+/** Returns the innermost matching context whose transaction hasn't committed. */
 function findContext(matches: (context: Context) => boolean): Context | undefined {
   let context = contexts.getStore();
   while (context && !(context.session && matches(context))) context = context.outer;
@@ -72,14 +86,15 @@ function ensureUsable(ensureOpen: () => void): void {
     if (!HoldfastError.is(error, 'closed')) throw error;
     throw new HoldfastError(
       'closed',
-      `${error.message}. To use a document of failed work, load it again`,
+      `${error.message} To use a document from a failed callback, load it again.`,
     );
   }
 }
 
 /**
- * After a rollback, saved documents must count as changed again, or their next `save` writes nothing. Only
- * `connection.transaction` does that. Here it is given a session that it can neither repeat nor end.
+ * Marks saved documents as modified again after a rollback, or their next `save` would write
+ * nothing. Only `connection.transaction` does that, so we call it with a stub session that it can't
+ * retry or end.
  */
 function trackDocuments(
   connection: Foreign,
@@ -93,27 +108,33 @@ function trackDocuments(
   return connection.transaction.call({ base: {}, startSession: async () => view }, transact);
 }
 
-/** Refuses the writes of a work that lack its session. The check stays, because tasks can outlive their guard. */
+/**
+ * Rejects writes from a callback that don't use its session. The check is never removed, because
+ * tasks can outlive their guard.
+ */
 export function confineWrites(connection: Foreign): void {
   interceptWrites(connection, (name, session) => {
     const ensureOpen = checks.get(session as object);
     ensureOpen?.();
     if (ensureOpen || !findContext(({ client }) => client === connection.getClient())) return;
     throw invalidArgument(
-      `${name} lacks the session of the work, and would commit without the guard. Pass that session, and begin no other transaction. To write without the guard on purpose, use holdfast.outside(fn)`,
+      `${name} doesn't use the callback's session, so it would commit without being fenced. Pass that session, and don't start another transaction. If you do want an unprotected write, wrap it in holdfast.outside(fn).`,
     );
   });
 }
 
-/** Errors: `unsupported`. */
+/** Throws `unsupported` if Mongoose's internals aren't what we expect. */
 export async function probeMongoose(connection: Foreign): Promise<void> {
   for (const [problem, works] of Object.entries(PROBES))
     if (!(await works(connection).catch(() => false))) throw versionError('Mongoose', problem);
 }
 
-/** The probes compile no model, because the plugins of the application would apply to it. */
+/**
+ * Each key describes the problem if its probe fails. The probes avoid compiling a model, because
+ * the application's plugins would apply to it.
+ */
 const PROBES: Readonly<Record<string, (connection: Foreign) => Promise<boolean>>> = {
-  async 'has collections of an unknown shape'(connection) {
+  async 'has unrecognized collection internals'(connection) {
     const context = { client: connection.getClient(), outer: undefined, session: {} as Session };
     const write = async () => await connection.collection(MARKS).deleteOne({ _id: '' });
     const rejection = await contexts.run(context, write).catch((error) => error);
@@ -123,7 +144,7 @@ const PROBES: Readonly<Record<string, (connection: Foreign) => Promise<boolean>>
       Array.isArray(connection.otherDbs)
     );
   },
-  async 'does not track the documents of a transaction'(connection) {
+  async "doesn't track the documents in a transaction"(connection) {
     const session = {};
     let isTracked = false;
     await trackDocuments(connection, session, async () => {
@@ -131,7 +152,7 @@ const PROBES: Readonly<Record<string, (connection: Foreign) => Promise<boolean>>
     });
     return isTracked;
   },
-  async 'does not detach documents from an ended session'({ base }) {
+  async "doesn't detach documents from an ended session"({ base }) {
     const [document, session] = [new base.Document({}, new base.Schema({})), { hasEnded: false }];
     document.$session(session);
     session.hasEnded = true;

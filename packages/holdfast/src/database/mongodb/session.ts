@@ -1,4 +1,4 @@
-/** All that the guard does with the internals of the driver's sessions, and the probe for them. */
+/** Everything that depends on the driver's session internals, and the startup check for them. */
 import { invalidArgument } from '../../model/errors.ts';
 import {
   COMMAND_SETTINGS,
@@ -10,7 +10,10 @@ import {
 } from './clients.ts';
 import { CODES, hasCode, versionError } from './errors.ts';
 
-/** Names one transaction forever. The driver reuses the id of a session, but with a higher number. */
+/**
+ * Uniquely identifies a transaction. The driver reuses session IDs, but always with a higher
+ * transaction number.
+ */
 export interface TransactionId {
   readonly _id: unknown;
   readonly number: number;
@@ -24,13 +27,14 @@ const CONTROL: readonly PropertyKey[] = [
   'endSession',
   Symbol.asyncDispose,
 ];
-/** `TransactionTooOld`, `NoSuchTransaction` and `TransactionCommitted`. */
+/** `TransactionTooOld`, `NoSuchTransaction`, and `TransactionCommitted`. */
 const NOT_OPEN = [225, 251, 256];
 
 /**
- * Returns the session as the work sees it. After its transaction, a plain session would commit each operation by itself.
- * The driver reads `hasEnded` when an operation begins, and again right before it sends the command. Each read calls
- * `check`, which refuses the operation by throwing, or by returning `'ended'`.
+ * Wraps a session for use in a callback. Once its transaction is over, a plain session would
+ * autocommit each operation. The driver reads `hasEnded` when an operation starts, and again just
+ * before sending the command. Each read calls `check`, which can reject the operation by throwing
+ * or by returning `'ended'`.
  */
 export function lendSession(session: Session, check: () => unknown): Session {
   return new Proxy(session, {
@@ -41,20 +45,23 @@ export function lendSession(session: Session, check: () => unknown): Session {
   });
 }
 
-/** Errors: `invalid-argument`. */
+/** Throws `invalid-argument` unless `tx` is a session with an open transaction. */
 export function requireTransaction(tx: unknown): Session {
   const session = tx as Session | undefined;
   if (typeof session?.inTransaction === 'function' && session.inTransaction()) return session;
-  throw invalidArgument('tx: expected a session whose transaction has begun');
+  throw invalidArgument('`tx` must be a session with an open transaction.');
 }
 
 function throwControlError(method: PropertyKey): never {
   throw invalidArgument(
-    `session.${String(method)} is not allowed here: the guard commits when the work returns, and rolls back when it throws`,
+    `session.${String(method)} isn't allowed inside a callback. Holdfast commits when the callback returns and rolls back when it throws.`,
   );
 }
 
-/** Uses up the transaction's number at once. The driver would give it to the next transaction if this one sent nothing. */
+/**
+ * Returns the transaction's ID and reserves its number right away. Otherwise, the driver would
+ * reuse the number if this transaction sent nothing.
+ */
 export function identifyTransaction(session: Session): TransactionId {
   const key = findIncrementKey(session)!;
   session.serverSession.txnNumber += Reflect.get(session, key);
@@ -68,8 +75,8 @@ function findIncrementKey(session: Session): string | symbol | undefined {
 }
 
 /**
- * Aborts a transaction of any process with the same database user. The server first waits up to `maxTimeMS` for the
- * running operation of that session.
+ * Aborts a transaction, which can belong to any process with the same database user. The server
+ * first waits up to `maxTimeMS` for that session's running operation.
  */
 export async function abortTransaction(
   db: Db,
@@ -97,32 +104,41 @@ export async function abortTransaction(
   }
 }
 
-/** Whether a command of this session was lost in the network. It may have begun a transaction, or still be running. */
+/**
+ * Checks whether one of the session's commands hit a network error. That command may have started a
+ * transaction, or may still be running.
+ */
 export function hasLostCommand(session: Session): boolean {
   return session.serverSession.isDirty;
 }
 
-/** Ends the operation and the transaction of an own session. The driver will not reuse it, so a late kill is harmless. */
+/**
+ * Kills one of our own sessions, along with its operation and transaction. We mark it dirty so that
+ * the driver won't reuse it, which makes a delayed kill harmless.
+ */
 export function killSession(db: Db, session: Session): Promise<unknown> {
   session.serverSession.isDirty = true;
   return db.admin().command({ killSessions: [session.id] }, COMMAND_SETTINGS);
 }
 
-/** With shards, the abort may reach a router that does not know the transaction. Errors: `unsupported`. */
+/**
+ * Throws `unsupported` if the driver's sessions don't work the way we expect. Sharded clusters skip
+ * the abort check, because the abort may reach a router that doesn't know the transaction.
+ */
 export async function probeSessions(db: Db, isSharded: boolean): Promise<void> {
   const read = (session: Session) => openCollection(db, MARKS).findOne({ _id: '' }, { session });
   const session = db.client.startSession();
   try {
     if (session.serverSession?.isDirty !== false || !findIncrementKey(session))
-      throw versionError('mongodb', 'has sessions of an unknown shape');
+      throw versionError('mongodb', 'has unrecognized session internals');
     session.startTransaction(TRANSACTION_SETTINGS);
     const id = identifyTransaction(session);
     let checks = 0;
     await read(lendSession(session, () => checks++));
     if (checks < 2)
-      throw versionError('mongodb', 'does not check a session before it sends a command');
+      throw versionError('mongodb', "doesn't check a session before sending a command");
     if (!isSharded && (await abortTransaction(db, id, 0)) !== 'aborted')
-      throw versionError('mongodb', 'cannot end the transaction of another holder');
+      throw versionError('mongodb', "can't abort another lock holder's transaction");
   } finally {
     await session.endSession();
   }

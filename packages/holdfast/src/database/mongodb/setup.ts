@@ -1,11 +1,14 @@
-/** Creates the guard's collections, and refuses the servers and clients with which it cannot work. */
+/** Creates the guard's collections, and rejects unsupported servers and clients. */
 import { HoldfastError } from '../../model/errors.ts';
 import { type Driver, readHello } from './clients.ts';
 import { createCollections } from './collections.ts';
 import { confineWrites, probeMongoose } from './mongoose.ts';
 import { probeSessions } from './session.ts';
 
-/** A failover or a pause can fail any step, and can make the probe take its transaction for unknown. */
+/**
+ * Setup is retried because a failover or a pause can fail any step, or make the probe's transaction
+ * disappear.
+ */
 const ATTEMPTS_MAX = 3;
 
 export async function setUp(driver: Driver): Promise<void> {
@@ -13,7 +16,7 @@ export async function setUp(driver: Driver): Promise<void> {
     try {
       return await trySetUp(driver);
     } catch (error) {
-      // The driver has waited for a server already.
+      // Don't retry server selection errors, because the driver has already waited for a server.
       if (attempt === ATTEMPTS_MAX || Object(error).name === 'MongoServerSelectionError')
         throw error;
     }
@@ -25,7 +28,7 @@ async function trySetUp({ db, mongoose }: Driver): Promise<void> {
   const isSharded = msg === 'isdbgrid';
   if (!setName && !isSharded) {
     const text =
-      'MongoDB has transactions only in a replica set. One member is enough: start mongod with --replSet rs0, and run rs.initiate() once';
+      'MongoDB only supports transactions in a replica set. A single member is enough: start mongod with --replSet rs0, and run rs.initiate() once.';
     throw new HoldfastError('unsupported', text);
   }
   await createCollections(db);

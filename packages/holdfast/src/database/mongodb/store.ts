@@ -1,4 +1,7 @@
-/** The collections for jobs. They are those of the driver, so no setting, plugin or implicit session of Mongoose applies. */
+/**
+ * The job collections on MongoDB. We access them through the driver, so Mongoose's settings,
+ * plugins, and implicit sessions don't apply.
+ */
 import { realClock } from '../../base/node/system.ts';
 import type { Run, Store } from '../../jobs/store/contract.ts';
 import type { Statement } from '../../jobs/store/statements.ts';
@@ -22,7 +25,7 @@ import {
 import { requireTransaction } from './session.ts';
 import { failingStuckWrites } from './stuck-writes.ts';
 
-/** A failover cannot undo what is written or read with these settings. */
+/** Anything written or read with these settings survives a failover. */
 const DURABLE = {
   ...COMMAND_SETTINGS,
   readConcern: { level: 'majority' },
@@ -30,8 +33,9 @@ const DURABLE = {
 };
 
 /**
- * The server has one limit for the waits for a locked document and for a majority. A lagging majority would fail every
- * write, so after one such failure, writes get more time for a while.
+ * The server uses one timeout for both waiting on a locked document and waiting for a majority.
+ * Replication lag would make every write fail, so after one such failure, we use this longer
+ * timeout for a while.
  */
 const LAGGING_WAIT_MS = 8_000;
 const LAGGING_FOR_MS = 60_000;
@@ -40,8 +44,8 @@ const OPERATIONS_PER_SECOND_MAX = 2 ** 20;
 
 export class MongoStore implements Store {
   /**
-   * The server writes documents one by one, and a repeated insert begins again with the first. On a busy server, a longer
-   * insert would use up its time limit on the documents that it has already stored.
+   * The server writes documents one by one, and a retried insert starts over from the first. On a
+   * busy server, a larger batch would spend its whole timeout on documents that are already stored.
    */
   readonly insertRowsMax = 100;
   readonly insertsOneByOne = true;
@@ -60,7 +64,8 @@ export class MongoStore implements Store {
 
   join(tx: unknown): (statement: Statement) => Promise<unknown> {
     requireTransaction(tx);
-    // After the end of its transaction, a session of the application would commit each operation by itself.
+    // Check before every statement, because the application's session would autocommit once its
+    // transaction is over.
     return (statement) => this.runWithin(requireTransaction(tx), statement);
   }
 
@@ -70,8 +75,9 @@ export class MongoStore implements Store {
     const result = await new JobCollection(openCollection(this.#db, tableName(table)), table, {
       session,
     }).run(statement);
-    // A transaction also sees commits that no majority has yet. The caller will read why its update was refused, and must
-    // find them too. A write that changes nothing waits for them.
+    // A transaction can see commits that haven't reached a majority yet. The caller is about to
+    // read why its update matched nothing, and that read has to see those commits too. A no-op
+    // majority write waits for them to replicate.
     if (kind === 'update' && result === 0)
       await this.#runDurably({ kind: 'delete', table, where: { key: '' } });
     return result;
@@ -117,7 +123,10 @@ export class MongoStore implements Store {
     }
   }
 
-  /** The write may have waited for the transaction of a paused process. */
+  /**
+   * After a timeout, evicts idle transactions, because a paused process may have been blocking the
+   * write.
+   */
   async #fail(cause: unknown): Promise<never> {
     const error = storeError(cause);
     if (error.code === 'deadline-exceeded') await this.#evictor.endIdle().catch(() => {});

@@ -1,4 +1,7 @@
-/** One transaction in MongoDB: its record for successors, the errors of its operations, and its end. */
+/**
+ * Manages one MongoDB transaction. It writes the record that lets newer holders evict it, converts
+ * its errors, and commits or rolls back.
+ */
 import type { Db, Session } from './clients.ts';
 import { isConflict, isRollback, isTransient, rollbackError } from './errors.ts';
 import type { Claim, Evictor } from './eviction.ts';
@@ -14,12 +17,12 @@ export class MongoTransaction {
   readonly #evictor: Evictor;
   readonly #limits: Limits | undefined;
   readonly #id: TransactionId;
-  /** Until the user's work begins, the guard can repeat the transaction unnoticed. */
+  /** Until the user's callback starts, the guard can retry the transaction transparently. */
   #hasRunCallback: boolean;
   #isRecorded = false;
   #lastRequest: Promise<unknown> | undefined;
 
-  /** A transaction that the application has begun has no limits. */
+  /** Omit `limits` for a transaction that the application started. */
   constructor(session: Session, evictor: Evictor, limits?: Limits) {
     this.#session = session;
     this.#evictor = evictor;
@@ -28,15 +31,19 @@ export class MongoTransaction {
     this.#hasRunCallback = !limits;
   }
 
-  /** Awaits a request of the guard. */
+  /** Awaits one of the guard's own requests, and converts rollback errors. */
   send<T>(request: Promise<T>): Promise<T> {
     this.#lastRequest = request;
     return request.catch((error) => this.#fail(error));
   }
 
-  /** Sends requests that lock documents. `claims` names those that are the marks of grants. */
+  /**
+   * Sends a request that locks documents. `claims` lists the ones that are high-water marks, along
+   * with their grants.
+   */
   async lock<T>(claims: readonly Claim[], request: () => Promise<T>): Promise<T> {
-    // A conflict would roll back the work so far, and so would the commit of an older holder. So that one gets no grace.
+    // Once the callback has started, older holders get no grace period. Whether they commit or stay
+    // open, the conflict would roll back everything the callback has done.
     await Promise.all([this.#record(claims), this.#hasRunCallback && this.#endOlder(claims, 0)]);
     try {
       return await this.send(request());
@@ -77,7 +84,8 @@ export class MongoTransaction {
   /** Rolls back, unless the transaction has committed. */
   async end(db: Db, isStopped: boolean): Promise<void> {
     const session = this.#session;
-    // An abort would wait for the running operation. Before the first answer, the driver would not even send it.
+    // Kill the session, because an abort would wait for the running operation. The driver wouldn't
+    // even send the abort before the transaction's first response.
     const killing = (isStopped || hasLostCommand(session)) && killSession(db, session);
     await Promise.allSettled([killing, this.#lastRequest]);
     await session.endSession();
@@ -89,7 +97,10 @@ export class MongoTransaction {
     this.#isRecorded = true;
   }
 
-  /** If the server forbids this, the conflict remains, and the caller waits as for any holder. */
+  /**
+   * Evicts older holders. If the server doesn't allow that, the conflict remains and the caller
+   * waits as usual.
+   */
   async #endOlder(claims: readonly Claim[], graceMs: number): Promise<void> {
     if (claims.length > 0) await this.#evictor.endOlder(this.#id, claims, graceMs).catch(() => {});
   }

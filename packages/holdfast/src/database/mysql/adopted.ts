@@ -1,4 +1,7 @@
-/** Locks marks in a transaction of the application. There, plain reads may come from a snapshot, and only locking reads see the newest rows. */
+/**
+ * Locks high-water marks inside a transaction that the application started. In such a transaction,
+ * plain reads may come from a snapshot, and only locking reads see the latest rows.
+ */
 import { HoldfastError, invalidArgument } from '../../model/errors.ts';
 import type { Foreign } from '../orms/foreign.ts';
 import { chooseSender } from '../orms/index.ts';
@@ -10,16 +13,25 @@ import { isRow, literal, selectValue } from './sql.ts';
 import { deleteSql, insertSql, LEAVE_AS_IT_IS, readRows, updateSql } from './table.ts';
 import { isInTransaction, newTag } from './transaction.ts';
 
-/** Errors: `invalid-argument`. */
+/**
+ * Returns a function that runs queries in `tx`. Throws `invalid-argument` if `tx` isn't an open
+ * transaction.
+ */
 export async function joinTransaction(tx: Foreign): Promise<Query> {
   const query = adaptSender(chooseSender(tx));
-  // Prisma sends simultaneous statements as one batch, all of which would fail with the probe. Its `tx` lacks `$connect`.
+  // Don't probe Prisma, because it batches concurrent statements and the probe's error would fail
+  // them all. We recognize its `tx` by the missing `$connect` instead.
   const isOfPrisma = tx.$queryRawUnsafe && !tx.$connect;
   if (isOfPrisma || (await isInTransaction(query))) return query;
-  throw invalidArgument('tx: expected an open transaction; begin it before this call');
+  throw invalidArgument(
+    '`tx` must be an open transaction. Begin the transaction before making this call.',
+  );
 }
 
-/** Errors: `invalid-argument`. */
+/**
+ * Gives access to the marks from inside `tx`. Throws `invalid-argument` if `tx` isn't an open
+ * transaction.
+ */
 export async function adopt(server: Server, tx: unknown): Promise<Marks> {
   const query = withDatabaseErrors(await joinTransaction(tx));
   const tagged = { tag: await tagConnection(server, query), isAdopted: true };
@@ -29,7 +41,8 @@ export async function adopt(server: Server, tx: unknown): Promise<Marks> {
     graceMs: number,
   ): Promise<Map<string, string | undefined>> {
     const rows = requests.map(({ key, grant }) => ({ key, holder: describeHolder(grant, tagged) }));
-    // An update would bring a row into the snapshot, so other rows describe the holder until the snapshot is checked.
+    // Updating a row would pull it into the snapshot, so temporary rows identify the holder until
+    // we've checked that the snapshot is fresh.
     const standIns = rows.map(({ key, holder }) => ({ key: standInKey(key), holder }));
     const locking = query(
       insertSql(
@@ -48,7 +61,7 @@ export async function adopt(server: Server, tx: unknown): Promise<Marks> {
     if (isFresh) return new Map(rows.map(({ key }) => [key, newest.get(key)!.mark]));
     throw new HoldfastError(
       'conflict',
-      'this transaction reads a snapshot from before the last commit under the lock: roll back, and call fence before the first read',
+      "This transaction's snapshot is older than the last commit made under the lock, so it could read stale data. Roll back, and call fence before the first read.",
     );
   }
 
@@ -57,7 +70,10 @@ export async function adopt(server: Server, tx: unknown): Promise<Marks> {
   return { query, lock, read };
 }
 
-/** The guard cannot release this tag, so all transactions of a connection share one. */
+/**
+ * Tags the connection with a named lock. We never get a chance to release it, so all transactions
+ * on a connection share one tag.
+ */
 async function tagConnection(server: Server, query: Query): Promise<string> {
   await query(`set @holdfast_tag = coalesce(@holdfast_tag, ${literal(newTag(server))})`);
   return await selectValue(
@@ -66,7 +82,7 @@ async function tagConnection(server: Server, query: Query): Promise<string> {
   );
 }
 
-/** Some clients do not report the number of changed rows, so the server is asked after an update. */
+/** Some clients don't report how many rows changed, so we ask the server after each update. */
 function adaptSender(send: (text: string) => unknown): Query {
   return async function query(text: string): ReturnType<Query> {
     const rows = findRows(await send(text));
@@ -79,7 +95,10 @@ function adaptSender(send: (text: string) => unknown): Query {
   };
 }
 
-/** A client returns `{ rows }`, `[rows, fields]` or only the rows, each of which may be an array too. */
+/**
+ * Clients return `{ rows }`, `[rows, fields]`, or just the rows, and each row may itself be an
+ * array.
+ */
 function findRows(result: Foreign): readonly unknown[] {
   return (
     result?.rows ?? (Array.isArray(result?.[0]) && result[0].every(isRow) ? result[0] : result)

@@ -1,4 +1,4 @@
-/** What the guard for MySQL needs from a client. */
+/** What the MySQL guard needs from a database client. */
 
 import type { Clock } from '../../base/clock.ts';
 import type { Random } from '../../base/random.ts';
@@ -7,19 +7,19 @@ import type { Transact } from '../orms/bridge.ts';
 export type Query = (text: string) => Promise<Result>;
 
 export interface Result {
-  /** The rows of a select, in the form that the client's settings give them. */
+  /** The selected rows. Their shape depends on the client's settings. */
   readonly rows: readonly unknown[];
-  /** The number of rows that a write has changed. */
+  /** How many rows a write changed. */
   readonly changed: number;
 }
 
-/** What all transactions of a guard share. */
+/** The state shared by all of a guard's transactions. */
 export interface Server {
   readonly driver: Driver;
   readonly clock: Clock;
   readonly random: Random;
   readonly isMariaDb: boolean;
-  /** The name of the setting for the isolation level. */
+  /** The name of the isolation level variable, which differs between servers. */
   readonly isolationSetting: string;
 }
 
@@ -28,17 +28,18 @@ export interface Driver {
   readonly pool: object;
   readonly poolSize?: number | undefined;
   readonly tracksChanges?: boolean | undefined;
-  /** Lends a connection that is in no transaction. */
+  /** Borrows a connection that isn't in a transaction. */
   borrow<T>(use: (connection: Connection) => Promise<T>): Promise<T>;
   /**
-   * Opens a connection beside the pool, like the one that was last borrowed, and closes it when the signal aborts. It is
-   * absent if the client hides its settings.
+   * Opens a connection outside the pool, and closes it when the signal aborts. It copies the
+   * settings from the most recently borrowed connection. Undefined if the client hides its
+   * settings.
    */
   readonly connect?: (signal: AbortSignal) => Promise<Query>;
 }
 
 export interface Connection {
-  /** Sends a statement of the guard. */
+  /** Sends one of the guard's own statements. */
   readonly query: Query;
   /** Closes the socket, if the client can. */
   destroy?(): void;
@@ -47,9 +48,15 @@ export interface Connection {
 }
 
 export interface StatementGate {
-  /** Calls `send` after the earlier statements have ended, unless the statement is refused. */
+  /**
+   * Calls `send` once all earlier statements have finished, or throws if the statement isn't
+   * allowed.
+   */
   run<T>(text: string, send: () => Promise<T>): Promise<T>;
-  /** Whether this is a library's own `begin`, `commit` or `rollback`, which the driver answers without sending it. */
+  /**
+   * Checks for a library's own `begin`, `commit`, or `rollback`, which the driver acknowledges
+   * without sending.
+   */
   isLibraryControl(text: string): boolean;
   /** Reports that the database has ended the transaction. */
   lose(cause: unknown): void;

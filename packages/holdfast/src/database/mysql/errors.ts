@@ -1,4 +1,6 @@
-/** Converts the errors of MySQL and MariaDB, however the client has wrapped them. */
+/**
+ * Converts MySQL and MariaDB errors to `HoldfastError`, no matter how the client has wrapped them.
+ */
 import { listCauses, readProperty, readText } from '../../base/thrown.ts';
 import { type ErrorCode, errorMessage, HoldfastError } from '../../model/errors.ts';
 import type { Query } from './driver.ts';
@@ -6,17 +8,17 @@ import type { Query } from './driver.ts';
 const CODES: Readonly<Record<number, ErrorCode>> = {
   1044: 'permission-denied',
   1045: 'unauthenticated',
-  // The connection has no database, or an unknown one.
+  // No database is selected, or the database doesn't exist.
   1046: 'invalid-argument',
   1049: 'invalid-argument',
   // A duplicate in a unique index.
   1062: 'conflict',
   1142: 'permission-denied',
-  // The wait for a row lock has ended.
+  // Timed out waiting for a row lock.
   1205: 'deadline-exceeded',
   // A deadlock.
   1213: 'conflict',
-  // A deadlock of named locks.
+  // A deadlock between named locks.
   3058: 'conflict',
 };
 
@@ -32,7 +34,10 @@ export function findErrorNumber(error: unknown): number {
   return 0;
 }
 
-/** Whether a statement that must not wait has met a locked row. MariaDB and MySQL have different numbers for that. */
+/**
+ * Checks whether a no-wait statement hit a locked row. MariaDB and MySQL use different error
+ * numbers for that.
+ */
 export function isRowBusy(error: unknown): boolean {
   return [1205, 3572].includes(findErrorNumber(error));
 }
@@ -41,7 +46,7 @@ export function withDatabaseErrors(query: Query): Query {
   return (text) => query(text).catch((error) => Promise.reject(databaseError(error)));
 }
 
-/** Converts an error of a transaction that has not committed. */
+/** Converts an error from a transaction that hasn't committed. */
 export function databaseError(cause: unknown, context = 'MySQL'): HoldfastError {
   if (HoldfastError.is(cause)) return cause;
   return new HoldfastError(

@@ -1,7 +1,7 @@
 /**
- * Lets a successor end the transactions of older holders (ADR 222). A holder describes itself in each row that it locks.
- * The successor reads that uncommitted row, and kills the connection that has the holder's tag: a named lock with a
- * random name.
+ * Lets a new holder kill older holders' transactions (ADR 222). Each holder tags its connection by
+ * taking a randomly named lock, and writes its token and tag into every row that it locks. The new
+ * holder reads that uncommitted row and kills the connection that has the tag.
  */
 import type { LockGrant } from '../../guard/grants/verified-grant.ts';
 import { compareWithMark, fenceAccess } from '../../guard/marks/mark.ts';
@@ -12,22 +12,25 @@ import { findErrorNumber } from './errors.ts';
 import { literal, READ_COMMITTED, READ_UNCOMMITTED, ROLLBACK } from './sql.ts';
 import { type Row, readRows } from './table.ts';
 
-/** The pause between two searches for older holders, after the grace. */
+/** How often to look for older holders once the grace period is over. */
 export const EVICT_EVERY_MS = 250;
 const NO_SUCH_PROCEDURE = 1305;
 const CREATE_PROCEDURE = `create procedure holdfast_end_holder(row_name text charset utf8mb4, row_holder text charset utf8mb4, tag text charset utf8mb4) sql security invoker begin ${killIfOpenSql('row_name', 'row_holder', 'tag')} end`;
 
-/** A row that a transaction wants to lock. Only the rows of marks have a grant. */
+/** A row that a transaction wants to lock. `grant` is only set if the row is a high-water mark. */
 export interface MarkRequest {
   readonly key: string;
   readonly grant?: LockGrant;
-  /** The text to store at once. */
+  /** The value to save in the same step that locks the row. */
   readonly raised?: string | undefined;
 }
 
 interface Tagged {
   readonly tag: string;
-  /** Whether the application has begun the transaction. The guard does not see its end, so the tag outlives it. */
+  /**
+   * True if the application started the transaction. We can't see when it ends, so the tag outlives
+   * it.
+   */
   readonly isAdopted?: boolean;
 }
 
@@ -36,19 +39,28 @@ interface Holder extends Tagged {
   readonly backendId?: string;
 }
 
-/** A reader is not described, because a higher token may belong to another reader, which is no successor. */
+/**
+ * Builds the value for the `holder` column. Readers don't get one, because a higher token may
+ * belong to another reader, which must not evict them.
+ */
 export function describeHolder(grant: LockGrant | undefined, tagged: Tagged): string | undefined {
   if (!grant || grant.isReader) return undefined;
   const { token, backendId } = grant;
   return JSON.stringify({ token, backendId, ...tagged });
 }
 
-/** The key of a temporary row, which describes a holder that has locked a mark but must not change it yet. */
+/**
+ * Returns the key of a temporary row that identifies a holder that has locked a mark but can't
+ * update it yet.
+ */
 export function standInKey(key: string): string {
   return `-${key.slice(1)}`;
 }
 
-/** Ends older holders from another connection of the pool, from the end of the grace until `locking` has settled. */
+/**
+ * Waits for `locking`. Once the grace period is over, it keeps evicting older holders from another
+ * pooled connection.
+ */
 export function evictDuring<T>(
   locking: Promise<T>,
   requests: readonly MarkRequest[],
@@ -59,7 +71,7 @@ export function evictDuring<T>(
   let isWaiting = true;
   let cancel = clock.wakeAt(clock.now() + graceMs, evict);
   async function evict(): Promise<void> {
-    // After a failure, the successor goes on waiting.
+    // If eviction fails, the new holder just keeps waiting.
     await driver
       .borrow(async ({ query }) => isWaiting && endOlderHolders(server, query, requests))
       .catch(() => {});
@@ -71,7 +83,10 @@ export function evictDuring<T>(
   });
 }
 
-/** The connection of `query` must be in no transaction. */
+/**
+ * Kills the older holders that have these rows locked. `query` must use a connection that isn't in
+ * a transaction.
+ */
 export async function endOlderHolders(
   server: Server,
   query: Query,
@@ -99,12 +114,16 @@ export async function endOlderHolders(
     const killing = holder.isAdopted
       ? killIfOpen(server, query, [key, row.holder, holder.tag])
       : query(killSql(literal(holder.tag)));
-    // The holder may have ended by itself. If the server forbids the kill, the successor waits.
+    // The holder may have finished on its own. If the server doesn't allow the kill, the new holder
+    // waits.
     await killing.catch(() => {});
   }
 }
 
-/** The server finds and kills the connection in one statement, so a late statement kills nothing. */
+/**
+ * Finds and kills the connection in a single statement, so that a delayed statement can't kill the
+ * wrong transaction.
+ */
 export function killSql(tag: string): string {
   return `kill is_used_lock(${tag})`;
 }
@@ -126,7 +145,10 @@ function wouldBeAccepted(
   return compareWithMark(mark, grant!, fenceAccess(grant!), 0).accepted;
 }
 
-/** `kill` takes no subquery, so this needs a block of statements. MySQL runs those only in a stored procedure. */
+/**
+ * Kills a holder only if its transaction is still open. `kill` doesn't accept a subquery, so this
+ * takes a compound statement, which MySQL only allows in a stored procedure.
+ */
 async function killIfOpen(
   { isMariaDb }: Server,
   query: Query,

@@ -1,4 +1,4 @@
-/** The guard for MySQL and MariaDB: an adapter for any of their clients. */
+/** `createHoldfast` for MySQL and MariaDB, and the adapter that all of their clients share. */
 
 import { realClock, systemRandom } from '../../base/node/system.ts';
 import { HoldfastError, invalidArgument } from '../../model/errors.ts';
@@ -21,20 +21,27 @@ import { Transaction } from './transaction.ts';
 
 export interface MysqlHoldfastOptions extends HoldfastOptions {
   /**
-   * The number of connections of the client's pool. The guard leaves one of them free. Kysely and Prisma hide it.
-   * Default: what the client reveals, or 10.
+   * The number of connections in your client's pool. Holdfast leaves one of them free. Defaults to
+   * the size that the client reports, or 10. Kysely and Prisma don't report it.
    */
   readonly poolSize?: number | undefined;
-  /** Tables without transactions, such as those of MyISAM, that the database may have. The work must not write to them. */
+  /**
+   * Non-transactional tables, such as MyISAM tables, that Holdfast should allow in the database.
+   * Your callbacks must not write to them, because those writes can't be rolled back.
+   */
   readonly unprotectedTables?: readonly string[] | undefined;
 }
 
-/** The default size of a pool of `mysql2`. */
+/** The default pool size in `mysql2`. */
 const POOL_SIZE = 10;
 
 /**
- * Sets Holdfast up on MySQL or MariaDB, and creates its `holdfast_*` tables if they're missing. Pass a `mysql2/promise` pool, or
- * TypeORM, Sequelize, MikroORM, Prisma, Drizzle, Kysely, or Knex. Errors: `unsupported`, `permission-denied`, `unavailable`.
+ * Sets up Holdfast on MySQL or MariaDB, and creates its `holdfast_*` tables if they're missing.
+ * Pass a `mysql2/promise` pool, or TypeORM, Sequelize, MikroORM, Prisma, Drizzle, Kysely, or Knex.
+ *
+ * Throws `unavailable` if the database can't be reached, `permission-denied` if your user can't
+ * create or use the tables, and `unsupported` if Holdfast can't work with the client, the server,
+ * or a table's storage engine.
  *
  * @example const holdfast = await createHoldfast(pool, { locks: 'redis://localhost' });
  */
@@ -49,7 +56,7 @@ export async function createHoldfast<C extends MysqlClient>(
   const driver = await chooseDriver(client);
   const { poolSize = driver.poolSize || POOL_SIZE, unprotectedTables = [] } = options;
   if (!Array.isArray(unprotectedTables))
-    throw invalidArgument('unprotectedTables: expected a list of names');
+    throw invalidArgument('`unprotectedTables` must be an array of table names.');
   const adapter = await openAdapter(driver, poolSize, (query) =>
     prepareTables(query, unprotectedTables),
   );
@@ -59,7 +66,10 @@ export async function createHoldfast<C extends MysqlClient>(
   );
 }
 
-/** Without `prepare`, it changes nothing in the database. */
+/**
+ * Detects the server and creates the adapter. It doesn't change the database unless you pass
+ * `prepare`.
+ */
 export async function openAdapter(
   driver: Driver,
   poolSize: number,
@@ -81,13 +91,13 @@ export async function openAdapter(
   );
 }
 
-/** Errors: `unsupported`. */
+/** Throws `unsupported` for MySQL-compatible servers where eviction doesn't work. */
 function ensureNotLookalike(version: string): void {
   const name = /vitess|planetscale|tidb/i.exec(version)?.[0];
   if (!name) return;
   throw new HoldfastError(
     'unsupported',
-    `this server is ${name}, on which the guard cannot find and end the transaction of a paused holder: use MySQL or MariaDB, or write an adapter for this database with holdfast/guard/custom`,
+    `This server is ${name}, where Holdfast can't find and kill a paused lock holder's transaction. Use MySQL or MariaDB, or write an adapter for this database with holdfast/guard/custom.`,
   );
 }
 
@@ -112,9 +122,10 @@ function createAdapter(server: Server, poolSize: number): BuiltInAdapter<Foreign
       try {
         return await callback();
       } catch (error) {
-        // ORMs wrap the error of a deadlock or a lost connection, after which a run must be repeated.
+        // ORMs wrap deadlock and connection errors, but we need the original to decide whether to
+        // retry.
         const loss = open.get(tx)?.transaction.loss;
-        // The copy tells the guard that the work has not failed of its own accord.
+        // Throwing a copy tells the guard that the callback wasn't at fault.
         throw loss ? new HoldfastError(loss.code, loss.message, { cause: loss.cause }) : error;
       }
     },

@@ -1,4 +1,7 @@
-/** Translates the statements for jobs. InnoDB locks all that a write scans, so each write names its rows by their keys. */
+/**
+ * Translates job statements for MySQL. InnoDB locks every row that a write scans, so writes always
+ * select their rows by primary key.
+ */
 import type { Table } from '../../jobs/store/schema.ts';
 import type { AnyRow, Statement, Where } from '../../jobs/store/statements.ts';
 import { HoldfastError } from '../../model/errors.ts';
@@ -18,7 +21,10 @@ export interface Place {
   readonly query: Query;
   /** The guard's transaction, for `hold`. */
   readonly transaction?: Transaction;
-  /** A transaction of the application may have any isolation level. All other statements run at `read committed`. */
+  /**
+   * True inside the application's own transaction, which can have any isolation level. Everything
+   * else runs at `read committed`.
+   */
   readonly isAdopted?: boolean;
 }
 
@@ -76,11 +82,14 @@ async function readName(query: Query): Promise<string> {
   return `MySQL database "${row!.name}" at ${row!.host}:${row!.port}`;
 }
 
-/** The server itself ends a paused holder, at its idle limit. */
+/**
+ * Takes the named lock for a tag. If its holder is paused, the server disconnects it after the idle
+ * timeout.
+ */
 async function hold(transaction: Transaction, tag: string): Promise<void> {
   const lock = transaction.getLockSql(lockNameSql(tag), ROW_WAIT_SECONDS);
   if ((await selectValue(transaction.query, lock)) !== '1')
-    throw new HoldfastError('conflict', 'another transaction works on the same row');
+    throw new HoldfastError('conflict', 'Another transaction is working on the same row.');
 }
 
 async function evict(query: Query, tag: string): Promise<boolean> {

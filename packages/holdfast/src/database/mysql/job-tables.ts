@@ -1,8 +1,11 @@
-/** The definitions of the tables for jobs. */
+/** Defines the job tables on MySQL. */
 import { COLUMNS, type ColumnType, NAME_BYTES_MAX, type Table } from '../../jobs/store/schema.ts';
 import { listIndexes, tableName } from '../tables/layout.ts';
 
-/** As `varchar`, names and ids would be too long for an index, and `a` would equal `a `. */
+/**
+ * Names and IDs are `varbinary`. As `varchar`, they'd be too long to index, and comparisons would
+ * ignore trailing spaces.
+ */
 const TYPES: Readonly<Record<ColumnType, string>> = {
   key: 'char(36) collate ascii_bin',
   word: 'varchar(16) collate ascii_bin',

@@ -1,4 +1,4 @@
-/** Locks and saves the rows of the guard in one of its own transactions. */
+/** Locks and saves high-water marks inside a transaction that the guard started. */
 import { sleep } from '../../base/clock.ts';
 import { HoldfastError } from '../../model/errors.ts';
 import type { Query, Result, Server } from './driver.ts';
@@ -23,22 +23,25 @@ import {
 import type { Transaction } from './transaction.ts';
 
 const POLL_MS = 20;
-/** A paused process can keep the right to insert a row after its rollback. So a caller gives way only this often. */
+/**
+ * How many times to defer to another caller that's inserting the same row. It's limited because a
+ * paused process can keep the named lock for that insert even after it rolls back.
+ */
 const GIVE_WAY_MAX = 100;
 
-/** The table as one transaction sees it. */
+/** Access to the `holdfast_marks` table from one transaction. */
 export interface Marks {
   readonly query: Query;
-  /** Locks the rows, which are in the order of their keys, and returns their earlier texts. */
+  /** Locks the rows and returns their previous values. The requests must be sorted by key. */
   lock(requests: readonly MarkRequest[], graceMs: number): Promise<Map<string, string | undefined>>;
   read(key: string): Promise<string | undefined>;
 }
 
-/** Errors: `corrupt`. */
+/** Saves rows that the transaction has locked. Throws `corrupt` if one is missing. */
 export async function saveMarks(query: Query, rows: readonly Row[]): Promise<void> {
   if (rows.length === 0 || (await query(updateSql(rows, 'mark'))).changed === rows.length) return;
   const text =
-    'a row that the guard has locked is missing from holdfast_marks: the work must not change that table';
+    "A row that Holdfast had locked is missing from holdfast_marks. Make sure that your callback doesn't change that table.";
   throw new HoldfastError('corrupt', text);
 }
 
@@ -85,8 +88,11 @@ export class OwnMarks implements Marks {
   }
 
   /**
-   * Returns whether all rows are new. If an insert waits for another one that rolls back, InnoDB locks the gap around the
-   * key, which blocks other keys. So callers wait in the update, and a named lock decides which one inserts a single row.
+   * Locks the rows, inserting any that are missing, and returns true if they were all new.
+   *
+   * If an insert waits for another insert that then rolls back, InnoDB takes a gap lock that blocks
+   * neighboring keys. To avoid that, callers do their waiting in the update, and for a single row,
+   * a named lock decides who gets to insert it.
    */
   async #updateOrInsert(rows: readonly Row[], update: () => Promise<Result>): Promise<boolean> {
     for (let round = 0; (await update()).changed < rows.length; round++) {
@@ -103,7 +109,10 @@ export class OwnMarks implements Marks {
     return insertIfSql(row, this.#transaction.getLockSql(lockNameSql(row.key)));
   }
 
-  /** An empty transaction can begin again. So its own connection can end older holders, even if the pool has no other. */
+  /**
+   * Polls for the row locks instead of blocking. An empty transaction can be restarted, so we can
+   * use its connection to evict older holders even if the pool has none to spare.
+   */
   #pollForRows(
     rows: readonly Row[],
     requests: readonly MarkRequest[],

@@ -1,18 +1,21 @@
 /**
- * Writes and reads the guard's own statements. All texts travel as hexadecimal digits, which mean the same in every
- * character set and `sql_mode`.
+ * Builds the guard's own statements and parses their results. Strings are hex-encoded in both
+ * directions, so they don't depend on the character set or `sql_mode`.
  */
 import { HoldfastError } from '../../model/errors.ts';
 import type { Query } from './driver.ts';
 
-/** Applies to the next transaction only, and fails within one. */
+/** Only applies to the next transaction, and fails if a transaction is already open. */
 export const READ_COMMITTED = 'set transaction isolation level read committed';
 export const READ_UNCOMMITTED = 'set transaction isolation level read uncommitted';
-/** Without the clauses, the setting `completion_type` could begin a transaction or close the connection. */
+/**
+ * The extra clauses override `completion_type`, which could otherwise start a new transaction or
+ * close the connection.
+ */
 export const COMMIT = 'commit and no chain no release';
 export const ROLLBACK = 'rollback and no chain no release';
 
-/** A statement with a limit of its own ignores `sql_select_limit`. */
+/** An explicit limit overrides `sql_select_limit`. */
 const ALL_ROWS = 2 ** 31 - 1;
 const NULL = '-';
 const ENCODED_ROW = /^row,[0-9A-F,-]*$/;
@@ -34,12 +37,15 @@ export function literalIn(charset: 'utf8mb4' | 'ascii' | 'binary', text: string)
   return `_${charset} x'${Buffer.from(text).toString('hex')}'`;
 }
 
-/** All databases of a server share the named locks, so a name includes its database. */
+/** Named locks are server-wide, so we include the database in the name. */
 export function lockNameSql(key: string): string {
   return `sha2(concat(database(), ${literal(key)}), 256)`;
 }
 
-/** The assignments that keep settings of the connection in variables, for `restoreSql`. */
+/**
+ * Builds the assignments that save session settings in user variables, so that `restoreSql` can put
+ * them back.
+ */
 export function saveSql(settings: readonly string[]): string {
   return settings.map((name) => `@holdfast_${name} = @@session.${name}`).join();
 }
@@ -49,8 +55,9 @@ export function restoreSql(settings: readonly string[]): string {
 }
 
 /**
- * Returns each value as text, and `null` as undefined. A row travels as a single value such as `row,6162,-`, so it does
- * not matter how the client names, nests or converts columns. Errors: `unsupported`.
+ * Runs a select and returns each value as a string, or undefined for `null`. Each row is encoded as
+ * a single value such as `row,6162,-`, so it doesn't matter how the client names, nests, or
+ * converts columns. Throws `unsupported` if the client alters that value.
  */
 export async function select<Name extends string>(
   query: Query,
@@ -73,7 +80,7 @@ export async function selectValue(query: Query, value: string): Promise<string> 
   return (await select(query, { columns: { value } }))[0]?.value ?? '';
 }
 
-/** Whether this is an object or array of values, and not itself a value. */
+/** Checks whether this is a row (an object or array) rather than a single value. */
 export function isRow(value: unknown): value is object {
   return typeof value === 'object' && value !== null && !ArrayBuffer.isView(value);
 }
@@ -83,7 +90,7 @@ function decodeRow(row: unknown): (string | undefined)[] {
   const text = String(ArrayBuffer.isView(row) ? Buffer.from(row as Uint8Array) : row);
   if (!ENCODED_ROW.test(text)) {
     const problem =
-      'the client has changed a text that the guard has read: its typeCast and its plugins must leave plain ASCII as it is';
+      "The client altered the result of one of Holdfast's queries. Make sure that its typeCast option and plugins leave plain ASCII strings unchanged.";
     throw new HoldfastError('unsupported', problem);
   }
   const values = text.split(',').slice(1);

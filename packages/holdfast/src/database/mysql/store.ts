@@ -1,4 +1,7 @@
-/** The tables for jobs on MySQL. Outside a transaction, each statement commits by itself, so a paused process locks no row. */
+/**
+ * The job tables on MySQL. Outside a transaction, every statement autocommits, so a paused process
+ * can't leave rows locked.
+ */
 import type { Run, Store } from '../../jobs/store/contract.ts';
 import { endedError } from '../errors.ts';
 import { holdConnection } from '../tables/hold-connection.ts';
@@ -41,7 +44,10 @@ export function mysqlStore(
   };
 }
 
-/** A connection that has the guard's settings, from its first statement until `end`. */
+/**
+ * Applies the guard's settings to a connection before the first statement, and restores them in
+ * `end`.
+ */
 class Session {
   readonly #connection: Pick<Connection, 'query' | 'destroy'>;
   readonly #isolationSetting: string;
@@ -58,7 +64,7 @@ class Session {
       innodb_lock_wait_timeout: ROW_WAIT_SECONDS,
       lock_wait_timeout: ROW_WAIT_SECONDS,
       sql_safe_updates: 0,
-      // By default, a sort compares only the first 1,024 bytes of an id.
+      // By default, sorting only compares the first 1,024 bytes of an ID.
       max_sort_length: 2_048,
     };
   }
@@ -75,7 +81,8 @@ class Session {
       return results;
     } catch (cause) {
       const error = databaseError(cause);
-      // After a failover, only a new connection leads away from a server that is now read-only.
+      // After a failover, this server may be read-only, and only a new connection will reach the
+      // new primary.
       this.#state = error.code === 'unavailable' ? 'broken' : 'ready';
       throw error;
     }
@@ -95,7 +102,8 @@ class Session {
     this.#hasEnded ? Promise.reject(endedError()) : this.#connection.query(text);
 
   #openingSql(): string {
-    // This fails the whole statement if the application has left a transaction open, which must be neither joined nor committed.
+    // This assignment fails the whole statement if the application left a transaction open. We must
+    // not join or commit that transaction.
     const check = `@@${this.#isolationSetting} = 'READ-COMMITTED'`;
     const changes = Object.entries(this.#settings).map(
       ([name, value]) => `@@session.${name} = ${value}`,

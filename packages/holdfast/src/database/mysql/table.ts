@@ -1,4 +1,7 @@
-/** Creates the guard's tables, checks that the others have transactions, and writes the statements for marks. */
+/**
+ * Creates the guard's tables, checks that the application's tables support transactions, and builds
+ * the statements for high-water marks.
+ */
 
 import { HoldfastError } from '../../model/errors.ts';
 import { BACKEND_ID, FLOOR } from '../adapter/marks.ts';
@@ -9,23 +12,29 @@ import { createTableSql } from './job-tables.ts';
 import { COMMIT, literal, select } from './sql.ts';
 
 const CREATE = `create table if not exists holdfast_marks (name varchar(64) primary key, mark longtext, holder text, version bigint not null default 0) engine = InnoDB character set utf8mb4 collate utf8mb4_bin`;
-/** The server would scan a small table, and so wait for the rows of other locks. */
+/** Without the hint, the server would scan a small table and wait for other locks' rows. */
 const TABLE = 'holdfast_marks force index (primary)';
 const INSERT = 'insert into holdfast_marks (name, mark, holder)';
-/** Updates a row that exists already. The server counts such a row as two changes. */
+/** Updates a row that already exists. The server counts that as two changed rows. */
 export const TAKE_OVER = 'holder = values(holder), version = version + 1';
 export const LEAVE_AS_IT_IS = 'name = name';
 
 export interface Row {
   readonly key: string;
   readonly mark?: string | undefined;
-  /** Describes the last transaction that has locked the row for a grant. See `eviction.ts`. */
+  /** Identifies the last transaction that locked the row for a grant. See `eviction.ts`. */
   readonly holder?: string | undefined;
-  /** Is 0 in a new row, and rises with every update. So updated rows are counted alike with and without `FOUND_ROWS`. */
+  /**
+   * Starts at 0 and increases with every update. Because each update changes the row, row counts
+   * are the same with and without `FOUND_ROWS`.
+   */
   readonly version?: string | undefined;
 }
 
-/** Errors: `unsupported`, `permission-denied`. */
+/**
+ * Creates any missing tables. Throws `unsupported` if an unlisted table doesn't use InnoDB, and
+ * `permission-denied` if the user lacks privileges.
+ */
 export async function prepareTables(query: Query, unprotected: readonly string[]): Promise<void> {
   const tables = await select(query, {
     columns: { name: 'table_name', kind: 'engine' },
@@ -38,7 +47,7 @@ export async function prepareTables(query: Query, unprotected: readonly string[]
     const remedy = unsafe.map(({ name }) => `alter table \`${name}\` engine = InnoDB`).join('; ');
     throw new HoldfastError(
       'unsupported',
-      `the guard can roll back only tables of InnoDB. Run: ${remedy}. If the work never writes to a table, list it in unprotectedTables`,
+      `Holdfast can only roll back writes to InnoDB tables. To convert the others, run: ${remedy}. If your callbacks never write to a table, you can list it in \`unprotectedTables\` instead.`,
     );
   }
   await createTables(
@@ -48,18 +57,26 @@ export async function prepareTables(query: Query, unprotected: readonly string[]
   await createSharedRows(query);
 }
 
-/** Even with `if not exists`, the statement for a present table would need the right to create it. */
+/**
+ * Skips existing tables, because even `create table if not exists` requires the create privilege.
+ */
 async function createTables(query: Query, present: readonly string[]): Promise<void> {
   const missing = TABLES.filter((table) => !present.includes(tableName(table))).map(createTableSql);
   if (!present.includes('holdfast_marks')) missing.unshift(CREATE);
   try {
     for (const text of missing) await query(text);
   } catch (error) {
-    throw databaseError(error, `the guard needs "${missing.join('; ')}"`);
+    throw databaseError(
+      error,
+      `Holdfast couldn't create its tables. To create them yourself, run "${missing.join('; ')}". Cause`,
+    );
   }
 }
 
-/** Transactions of the application read these rows with a lock. For a missing row, InnoDB would lock the whole gap. */
+/**
+ * Creates these rows up front because the application's transactions read them with a lock, and
+ * InnoDB would take a gap lock for a missing row.
+ */
 async function createSharedRows(query: Query): Promise<void> {
   const shared = [{ key: BACKEND_ID }, { key: FLOOR }];
   const present = await readRows(query, shared);
@@ -100,16 +117,17 @@ export function updateSql(rows: readonly Row[], column: 'mark' | 'holder'): stri
   return `update ${TABLE} ${setSql(rows, column)} ${whereSql(rows)}`;
 }
 
-/** Updates the holders, or fails at once if a row is locked. */
+/** Builds an update of the `holder` column that fails immediately if a row is locked. */
 export function tryUpdateSql(rows: readonly Row[], isMariaDb: boolean): string {
   if (isMariaDb)
     return `set statement innodb_lock_wait_timeout = 0 for ${updateSql(rows, 'holder')}`;
-  // Only a select has `nowait`. Its limit keeps it from being merged into the update, and its second column from scanning the index.
+  // MySQL only supports `nowait` on a select. The limit keeps the select from being merged into the
+  // update, and the second column prevents an index scan.
   const locked = `select name as id, version as seen from ${TABLE} ${whereSql(rows)} limit ${rows.length} for update nowait`;
   return `update /*+ set_var(sql_safe_updates = 0) */ (${locked}) as found straight_join ${TABLE} on name = id and version = seen ${setSql(rows, 'holder')}`;
 }
 
-/** Only this form of `delete` takes an index. */
+/** Uses the multi-table form of `delete`, because it's the only one that accepts an index hint. */
 export function deleteSql(rows: readonly Row[]): string {
   return `delete holdfast_marks from ${TABLE} ${whereSql(rows)}`;
 }

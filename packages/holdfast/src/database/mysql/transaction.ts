@@ -1,6 +1,7 @@
 /**
- * One transaction on a borrowed connection. After a deadlock, InnoDB rolls back and goes on to run what the client has
- * queued. So statements are sent one at a time, and after each error the guard asks whether the transaction still exists.
+ * Runs one transaction on a borrowed connection. After a deadlock, InnoDB rolls back, and the
+ * server then keeps running whatever the client has queued. To prevent that, we send statements one
+ * at a time and check after every error that the transaction still exists.
  */
 import { onAbort } from '../../base/abort.ts';
 import { toHex } from '../../base/bytes.ts';
@@ -26,15 +27,24 @@ import {
 import { checkStatements, dependsOnMode } from './statements.ts';
 
 const IN_TRANSACTION = 1568;
-/** A paused client may stop between statements, within one, or while it reads a result. */
+/**
+ * A client can be paused between statements, while sending one, or while reading a result. Each
+ * case has its own timeout.
+ */
 const IDLE_LIMITS = ['wait_timeout', 'net_read_timeout', 'net_write_timeout'];
 const SETTINGS = [...IDLE_LIMITS, 'innodb_lock_wait_timeout', 'autocommit'];
-/** Fails within a transaction, and changes nothing there. So it may also arrive through an object of the work. */
+/**
+ * Detects an open transaction by failing in it without side effects. That's harmless, so it's also
+ * allowed through a callback's `tx`.
+ */
 const PROBE = `${READ_COMMITTED} /* holdfast */`;
 const LIBRARY_CONTROL = /^(begin|start transaction|commit|rollback);?$/i;
 
 export class Transaction implements StatementGate {
-  /** The name of a lock that the connection holds during this transaction. Unlike its id, it never leads to later work. */
+  /**
+   * A named lock that the connection holds for the duration of this transaction. Unlike the
+   * connection ID, it can never refer to a later transaction.
+   */
   readonly tag: string;
   readonly #server: Server;
   readonly #connection: Connection;
@@ -62,11 +72,11 @@ export class Transaction implements StatementGate {
       outcome = this.#transact(tx, () => body(tx, hooks));
       return outcome;
     };
-    // Knex settles before the work has ended if the work calls `commit` or `rollback`.
+    // If the callback calls `commit` or `rollback`, Knex settles before the callback has finished.
     await this.#connection.wrap(this, transact).finally(() => outcome);
   }
 
-  /** Sends a statement of the guard within the transaction. */
+  /** Sends one of the guard's own statements in the transaction. */
   readonly query: Query = (text) => this.run('', () => this.#connection.query(text));
 
   async run<T>(text: string, send: () => Promise<T>): Promise<T> {
@@ -83,7 +93,10 @@ export class Transaction implements StatementGate {
     return await result;
   }
 
-  /** Sends several statements of the guard, with no other between them. They may roll back an empty transaction. */
+  /**
+   * Sends several of the guard's statements with nothing in between. They're allowed to roll back
+   * the transaction if it's empty.
+   */
   runAlone<T>(statements: (query: Query) => Promise<T>): Promise<T> {
     const query: Query = async (text) => {
       this.#ensureAlive();
@@ -102,12 +115,15 @@ export class Transaction implements StatementGate {
     return !this.#running.isEmpty;
   }
 
-  /** Whether the transaction has sent no statement yet. */
+  /** True until the transaction sends its first statement. */
   get isEmpty(): boolean {
     return this.#isEmpty;
   }
 
-  /** Why the transaction has ended early, unless the guard has given it up and so knows the reason. */
+  /**
+   * Why the transaction ended early. Undefined if the guard aborted it, since the guard already
+   * knows why.
+   */
   get loss(): HoldfastError | undefined {
     return this.#scope.signal.aborted ? undefined : this.#loss;
   }
@@ -118,12 +134,15 @@ export class Transaction implements StatementGate {
 
   lose(cause: unknown): void {
     this.#isInCallback = false;
-    this.#loss ??= databaseError(cause, 'MySQL has rolled the transaction back');
+    this.#loss ??= databaseError(cause, 'MySQL rolled back the transaction');
     this.#lost.promise.catch(() => {});
     this.#lost.reject(this.#loss);
   }
 
-  /** The server ends a silent connection at its idle limit, which frees the tag. */
+  /**
+   * Detects a dead connection by checking whether its tag is free. The server closes an
+   * unresponsive connection after the idle timeout, which releases the tag.
+   */
   async checkConnection(): Promise<void> {
     const { clock, driver } = this.#server;
     const { connect } = driver;
@@ -162,7 +181,7 @@ export class Transaction implements StatementGate {
     const { query } = this.#connection;
     this.#ensureAlive();
     const unlink = onAbort(this.#scope.signal, () => this.#interrupt());
-    // Turning `autocommit` on commits, so this must follow a confirmed end of the transaction.
+    // Turning `autocommit` back on commits, so only do this after a confirmed commit or rollback.
     const restore = () => query(this.#closingSql());
     let isOpened = false;
     try {
@@ -179,7 +198,7 @@ export class Transaction implements StatementGate {
       if (!this.#running.isEmpty) this.#interrupt();
       await this.#lastStatement;
       await this.#killing;
-      // After a failed opening, the settings to restore are unknown.
+      // If the opening statement failed, we don't know which settings to restore.
       await (isOpened ? query(ROLLBACK).then(restore).catch(this.#discard) : this.#discard());
       throw error;
     } finally {
@@ -188,13 +207,17 @@ export class Transaction implements StatementGate {
     }
   }
 
-  /** Without `autocommit`, the first statement begins the transaction, and no later one can commit by itself. */
+  /**
+   * Turns `autocommit` off, so that the first statement begins the transaction and no later
+   * statement can commit on its own.
+   */
   #openingSql(): string {
     const { idleMs, waitMs } = this.#scope;
     const idle = IDLE_LIMITS.map((name) => `${name} = ${toSeconds(idleMs)}`);
     // With `@@` and no scope, the level applies to the next transaction only.
     const isolation = `@@${this.#server.isolationSetting} = 'READ-COMMITTED'`;
-    // This limit also applies to the rows of the work, so a short `waitTimeout` must not lower it.
+    // This timeout also applies to the callback's queries, so a short `waitTimeout` must not lower
+    // it.
     const rowWait = `innodb_lock_wait_timeout = greatest(@@session.innodb_lock_wait_timeout, cast(${toSeconds(waitMs)} as unsigned))`;
     const tag = `@holdfast_lock = ${this.getLockSql(literal(this.tag))}`;
     return `set ${saveSql(SETTINGS)}, ${idle}, ${rowWait}, autocommit = 0, ${isolation}, ${tag}`;
@@ -206,12 +229,15 @@ export class Transaction implements StatementGate {
 
   readonly #discard = (): Promise<void> => discard(this.#connection);
 
-  /** The server does not notice a closed socket while a statement runs, so a second connection must end the first. */
+  /**
+   * Kills the connection from a second one, because the server doesn't notice a closed socket while
+   * a statement is running.
+   */
   #interrupt(): void {
     if (this.#isInCallback && this.#running.isEmpty) return;
     this.#connection.destroy?.();
     const kill = async ({ query }: Connection): Promise<void> => {
-      // A connection that was not destroyed rolls back by itself once its statement has ended.
+      // If we couldn't destroy the connection, it rolls back normally once its statement finishes.
       if (!this.#connection.destroy && this.#running.isEmpty) return;
       this.#killing ??= query(killSql(literal(this.tag))).catch(() => {});
       await this.#killing;
@@ -220,7 +246,7 @@ export class Transaction implements StatementGate {
   }
 }
 
-/** Closes a connection whose state is unknown, so that its pool does not lend it again. */
+/** Closes a connection whose state is unknown, so that the pool doesn't reuse it. */
 export async function discard({
   destroy,
   query,

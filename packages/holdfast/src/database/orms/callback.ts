@@ -1,4 +1,4 @@
-/** What several bridges do around the work. */
+/** Callback hooks that several bridges share. */
 import { controlError } from '../../guard/contract.ts';
 import type { CallbackHooks } from '../callback-hooks.ts';
 import type { Transact } from './bridge.ts';
@@ -7,7 +7,10 @@ interface Subscribed extends Pick<CallbackHooks, 'around'> {
   notify(moment: 'Before' | 'After', step: 'Start' | 'Commit' | 'Rollback'): Promise<unknown>;
 }
 
-/** Tells the subscribers of an ORM about a transaction with work. What they write before the commit is a part of the work. */
+/**
+ * Notifies an ORM's subscribers about a transaction that runs a user callback. Anything they write
+ * before the commit is treated as part of the callback.
+ */
 export async function transactWithEvents(
   tx: object,
   transact: Transact,
@@ -27,7 +30,7 @@ export async function transactWithEvents(
       afterCommit: () => notify('After', 'Commit'),
     });
   } catch (error) {
-    // The caller needs the reason for the rollback, not the error of a subscriber.
+    // Ignore subscribers' errors, so that the caller sees why the transaction rolled back.
     if (hasStarted)
       await notify('Before', 'Rollback')
         .then(() => notify('After', 'Rollback'))
@@ -36,7 +39,10 @@ export async function transactWithEvents(
   }
 }
 
-/** Fails work that has called `commit` or `rollback` of a library which may hide that the guard has refused it. */
+/**
+ * Fails a callback that tried to `commit` or `rollback`. The guard rejects those statements, but
+ * some libraries swallow the error.
+ */
 export function forbidEnd(hasTriedToEnd: () => unknown, hooks: CallbackHooks = {}): CallbackHooks {
   return {
     ...hooks,

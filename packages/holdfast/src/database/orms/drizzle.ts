@@ -1,7 +1,9 @@
 /** The bridge to Drizzle, which has no pool of its own. */
 import type { Foreign } from './foreign.ts';
 
-/** Drizzle makes its transaction from a copy of its session, which uses the guard's connection. */
+/**
+ * Has Drizzle create its transaction from a copy of its session that uses the guard's connection.
+ */
 export function wrapInDrizzle(
   session: Foreign,
   client: Foreign,

@@ -1,22 +1,31 @@
-/** Objects that belong to a database client. Only bridges and drivers may look into them. */
+/**
+ * Helpers for untyped objects that belong to a database client. Only bridges and drivers should
+ * inspect those objects.
+ */
 import { HoldfastError } from '../../model/errors.ts';
 
 // biome-ignore lint/suspicious/noExplicitAny: clients, transactions and results belong to libraries that are not imported.
 export type Foreign = any;
 
-/** Checks the internals that a bridge uses. A path may have dots. Errors: `unsupported`. */
+/**
+ * Throws `unsupported` if an internal that a bridge relies on is missing. Use dots for nested
+ * paths.
+ */
 export function requireMembers(library: string, object: Foreign, paths: readonly string[]): void {
   const read = (path: string) => path.split('.').reduce((owner, key) => owner?.[key], object);
   const missing = paths.find((path) => read(path) === undefined);
   if (missing) throw unsuitableLibrary(`${library} has no ${missing}`);
 }
 
-/** Throws the error again. A `TypeError` at the opening means that an internal has changed. */
+/**
+ * Rethrows an error from startup. A `TypeError` becomes `unsupported`, because it means that the
+ * library's internals have changed.
+ */
 export function explainTypeError(error: unknown): never {
   throw error instanceof TypeError ? unsuitableLibrary(error.message, error) : error;
 }
 
 export function unsuitableLibrary(reason: string, cause?: unknown): HoldfastError {
-  const text = `the guard cannot work with this client, because ${reason}. Use a tested version (docs/reference/clients.md), and check the libraries that patch it`;
+  const text = `Holdfast can't work with this client because ${reason}. Use a tested version (see docs/reference/clients.md), and check any libraries that patch it.`;
   return new HoldfastError('unsupported', text, { cause });
 }

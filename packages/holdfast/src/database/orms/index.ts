@@ -1,4 +1,4 @@
-/** Recognizes ORMs and query builders by their members, so that none has to be imported. */
+/** Detects ORMs and query builders by duck typing, so that we don't have to import any of them. */
 import { runInScope } from '../context/scope.ts';
 import type { Bridge, SqlClient, Wrap } from './bridge.ts';
 import { explainTypeError, type Foreign } from './foreign.ts';
@@ -6,7 +6,10 @@ import { explainTypeError, type Foreign } from './foreign.ts';
 export { wrapInDrizzle } from './drizzle.ts';
 export { chooseSender } from './senders.ts';
 
-/** Prisma; a `DataSource` of TypeORM; Sequelize; MikroORM or its entity manager; Kysely; Knex. */
+/**
+ * A Prisma client, a TypeORM `DataSource`, a MikroORM instance or entity manager, or a Sequelize,
+ * Kysely, or Knex instance.
+ */
 export type OrmClient =
   | { $transaction: unknown; $connect: unknown }
   | { createQueryRunner: unknown; manager: unknown }
@@ -17,8 +20,8 @@ export type OrmClient =
   | { queryBuilder: unknown; transaction: unknown };
 
 /**
- * An ORM's own type of transaction. Of several overloads, TypeScript matches the last ones. The callbacks return `never`,
- * so that they fit any result that a client expects.
+ * Infers an ORM's transaction type. When a method is overloaded, TypeScript matches the last
+ * overloads. The callbacks return `never` so that they fit whatever result type the client expects.
  */
 export type OrmTransaction<C> = C extends {
   $transaction(callback: (tx: infer Tx) => never): unknown;
@@ -42,7 +45,10 @@ export async function describeClient(client: Foreign): Promise<SqlClient> {
   return { client, bridge: await findBridge(client) };
 }
 
-/** Errors: `unsupported`. */
+/**
+ * Returns the client's bridge, if there is one. Throws `unsupported` if the client's internals
+ * aren't what the bridge expects.
+ */
 export async function findBridge(client: Foreign): Promise<Bridge | undefined> {
   const bridge = await recognize(client).catch(explainTypeError);
   if (!bridge?.driver) return undefined;
@@ -50,7 +56,7 @@ export async function findBridge(client: Foreign): Promise<Bridge | undefined> {
   return exemptGuard(bridge);
 }
 
-/** A program uses one ORM at most, so only that one's bridge is loaded. */
+/** Loads bridges on demand, since an application normally uses only one ORM. */
 async function recognize(client: Foreign): Promise<Bridge | undefined> {
   if (client.isTransaction) return undefined;
   if (client.createQueryRunner) return (await import('./typeorm.ts')).typeormBridge(client);
@@ -63,7 +69,10 @@ async function recognize(client: Foreign): Promise<Bridge | undefined> {
   return undefined;
 }
 
-/** The guard borrows connections within work, too: for a nested call, or to cancel a statement. */
+/**
+ * Exempts the guard from `ensureNoExit`. It has to borrow connections from inside callbacks, for
+ * nested calls and to cancel statements.
+ */
 function exemptGuard(bridge: Bridge): Bridge {
   const exempt = <T>(step: () => T) => runInScope(bridge.pool, undefined, step);
   const wrap: Wrap = (connection, transact) => exempt(() => bridge.wrap(connection, transact));

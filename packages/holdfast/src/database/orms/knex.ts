@@ -14,7 +14,7 @@ export function knexBridge(knex: Foreign): Bridge {
     async reveal() {
       const { connectionConfigProvider: provide, connectionSettings } = client;
       if (!provide) return connectionSettings;
-      // A provider usually has passwords that expire.
+      // Connection providers usually supply expiring passwords, so ask again for each connection.
       return { ...(await provide()), password: async () => (await provide()).password };
     },
     async acquire() {

@@ -3,12 +3,12 @@ import { closeExit } from '../context/scope.ts';
 import type { Bridge } from './bridge.ts';
 import { type Foreign, requireMembers } from './foreign.ts';
 
-/** Adding a plugin makes Kysely create a separate executor, which the guard may change. */
+/** A no-op plugin. Adding it makes Kysely create a separate executor, which we can safely patch. */
 const NO_CHANGE = {
   transformQuery: ({ node }: Foreign) => node,
   transformResult: async ({ result }: Foreign) => result,
 };
-/** Kysely hides its dialect, but shows how that writes a name and a parameter. */
+/** Kysely hides its dialect, so we identify it by how it compiles an identifier and a parameter. */
 const DRIVERS: Readonly<Record<string, Bridge['driver']>> = {
   'select $1 as "a"': 'pg',
   'select ? as `a`': 'mysql2',
@@ -28,7 +28,7 @@ export function kyselyBridge(db: Foreign): Bridge {
   };
 }
 
-/** Returns a copy of `holdfast` that uses only this connection. */
+/** Returns a copy of `db` that only uses this connection. */
 export function bindKysely(db: Foreign, connection: Foreign): Foreign {
   const own = db.withPlugin(NO_CHANGE);
   own.getExecutor().provideConnection = (use: Foreign) => use(connection);

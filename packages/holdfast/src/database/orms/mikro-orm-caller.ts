@@ -1,11 +1,12 @@
 /**
- * Checks the entity manager of the code that calls the guard, such as that of a request. The work has a manager of its
- * own, whose flush misses the caller's entities. Their changes would be lost, or written later without the lock.
+ * Checks the calling code's entity manager (usually the request's) for unsaved changes. The
+ * callback gets its own manager, and flushing that one doesn't include the caller's entities. Their
+ * changes would be lost, or written later without the lock.
  */
 import { invalidArgument } from '../../model/errors.ts';
 import type { Foreign } from './foreign.ts';
 
-/** Errors: `invalid-argument`. */
+/** Throws `invalid-argument` if the caller's entity manager has unsaved changes. */
 export function ensureNoUnsavedEntities(caller: Foreign): void {
   const uow = caller.getUnitOfWork(false);
   const known = [...uow.getIdentityMap().values(), ...uow.getPersistStack()];
@@ -13,7 +14,7 @@ export function ensureNoUnsavedEntities(caller: Foreign): void {
   const unsaved = removed ?? known.find((entity) => hasChanges(caller, entity));
   if (!unsaved) return;
   throw invalidArgument(
-    `a ${unsaved.constructor.name} from before the work has changes that would not be saved with it: flush before the call, or load the entity again within the work, and change that object`,
+    `A ${unsaved.constructor.name} entity from outside the callback has changes that this transaction wouldn't save. Flush before the call, or load the entity again inside the callback and change that copy.`,
   );
 }
 
@@ -21,7 +22,7 @@ function hasChanges(em: Foreign, entity: Foreign): boolean {
   const { __meta: meta, __originalEntityData: saved, __initialized: isLoaded } = entity.__helper;
   if (meta.relations.some(({ name }: Foreign) => entity[name]?.isDirty?.())) return true;
   if (!saved) return isLoaded;
-  // Version 6 identifies the type of an entity by its name, and version 7 by its class.
+  // MikroORM 6 identifies entity types by name, and MikroORM 7 identifies them by class.
   const type = em.getKnex ? meta.className : meta.class;
   const comparator = em.getComparator();
   return !comparator.matching(type, saved, comparator.prepareEntity(entity));

@@ -1,6 +1,7 @@
 /**
- * The bridge to MikroORM, which stands on Knex in version 6 and on Kysely in version 7. The work gets a fork with an empty
- * identity map, because entities that were loaded before the lock may be out of date.
+ * The bridge to MikroORM, which is built on Knex in version 6 and on Kysely in version 7. The
+ * callback gets a fork with an empty identity map, because entities loaded before the lock was
+ * acquired may be stale.
  */
 
 import { captureContexts } from '../../base/node/async-context.ts';
@@ -16,7 +17,7 @@ import { bindKysely, kyselyBridge } from './kysely.ts';
 import { ensureNoUnsavedEntities } from './mikro-orm-caller.ts';
 
 const CONTROL: readonly PropertyKey[] = ['begin', 'commit', 'rollback'];
-/** The methods of a connection that return its query builder, in versions 6 and 7. */
+/** The connection methods that return the query builder in versions 6 and 7, respectively. */
 const BUILDERS: readonly PropertyKey[] = ['getKnex', 'getClient'];
 
 export async function mikroOrmBridge(em: Foreign): Promise<Bridge | undefined> {
@@ -28,7 +29,7 @@ export async function mikroOrmBridge(em: Foreign): Promise<Bridge | undefined> {
     run: (transaction, callback) => runInContext(em, transaction?.tx ?? em.fork(), callback),
     isCurrent: (tx) => findCurrent(em) === tx,
     isInTransaction() {
-      // A manager keeps its transaction of Knex or Kysely after the end.
+      // An entity manager keeps its Knex or Kysely transaction even after it has finished.
       const tx = findCurrent(em).getTransactionContext();
       return Boolean(tx) && !(tx.isCompleted?.() ?? (tx.isCommitted || tx.isRolledBack));
     },
@@ -71,7 +72,10 @@ export async function mikroOrmBridge(em: Foreign): Promise<Bridge | undefined> {
   };
 }
 
-/** MikroORM needs the savepoints of a transaction that is controlled by hand. */
+/**
+ * Uses a controlled Kysely transaction (`startTransaction`), because MikroORM needs its savepoint
+ * methods.
+ */
 function bridgeVersion7(em: Foreign, source: Foreign): Bridge {
   const db = source.getClient();
   return {
@@ -83,14 +87,20 @@ function bridgeVersion7(em: Foreign, source: Foreign): Bridge {
   };
 }
 
-/** The fork keeps its ended transaction, so that a late flush fails. Without one, it would write through the pool. */
+/**
+ * Forks the entity manager into a transaction. The fork keeps the transaction after it ends, so
+ * that a late flush fails instead of writing through the pool.
+ */
 function forkInto(root: Foreign, transaction: Foreign): Foreign {
   const em = root.fork({ disableTransactions: false, cloneEventManager: true });
   em.setTransactionContext(transaction);
   return confine(em);
 }
 
-/** `hooks` are those of the query builder. */
+/**
+ * Runs the transaction on the fork, and flushes before the commit. `hooks` come from the underlying
+ * query builder's bridge.
+ */
 function transactOnFork(
   { caller, em }: { readonly caller: Foreign; readonly em: Foreign },
   transact: Transact,
@@ -116,8 +126,9 @@ function transactOnFork(
 }
 
 /**
- * Keeps a manager and its forks in their transaction. `begin` would replace it with one from the pool, and `commit` and
- * `rollback` would drop it. These are refused at the connection, which also gets the calls of injected managers.
+ * Keeps an entity manager and its forks inside their transaction. `begin` would replace the
+ * transaction with one from the pool, and `commit` and `rollback` would drop it. We reject these on
+ * the connection, because calls from injected managers end up there too.
  */
 function confine(em: Foreign): Foreign {
   const { fork, getConnection } = em;
@@ -147,14 +158,15 @@ function confine(em: Foreign): Foreign {
   return em;
 }
 
-/** The manager that injected managers and repositories use at this moment. */
+/** Returns the entity manager that injected managers and repositories currently resolve to. */
 function findCurrent(em: Foreign): Foreign {
   return em.fork({ useContext: true }).getContext(false);
 }
 
 /**
- * Only `transactional` makes injected managers use a fork. Here it is given a fork that exists already, and a
- * connection that only notes the async context in which the transaction would begin.
+ * Runs the callback in a context where injected managers use `em`. Only `transactional` can create
+ * such a context, so we call it with our existing fork and a stub connection that captures the
+ * context instead of starting a transaction.
  */
 function runInContext<T>(root: Foreign, em: Foreign, callback: () => T): T {
   const parent = root.fork({ disableTransactions: false });
@@ -168,6 +180,6 @@ function runInContext<T>(root: Foreign, em: Foreign, callback: () => T): T {
   });
   parent.transactional(async () => {}).catch(() => {});
   em.getConnection = getConnection;
-  if (!resume) throw unsuitableLibrary('MikroORM does not enter its context');
+  if (!resume) throw unsuitableLibrary("MikroORM doesn't enter its transaction context");
   return resume(callback);
 }

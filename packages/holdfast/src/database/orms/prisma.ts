@@ -1,13 +1,19 @@
-/** The interactive transactions of Prisma, which lends no connection. */
+/** Builds on Prisma's interactive transactions, because Prisma doesn't expose its connections. */
 import type { Context } from '../context/contract.ts';
 import { closeExit, findTransaction, runInScope } from '../context/scope.ts';
 import { type Foreign, requireMembers } from './foreign.ts';
 
-/** The guard has limits of its own. Those of Prisma, 2 s and 5 s, would end the wait for a paused holder too early. */
+/**
+ * The guard has its own timeouts. Prisma's defaults of 2 and 5 seconds would expire while we're
+ * still waiting for a paused holder.
+ */
 const NO_LIMITS = { maxWait: 2 ** 31 - 1, timeout: 2 ** 31 - 1 };
 const closedEngines = new WeakSet<object>();
 
-/** Each operation of `tx` goes through `intercept`. Only raw queries have a text. */
+/**
+ * Runs a transaction in which every operation on `tx` goes through `intercept`. Only raw queries
+ * come with SQL text.
+ */
 export function transactWithPrisma<T>(
   prisma: Foreign,
   intercept: (text: string | undefined, send: () => Promise<unknown>) => Promise<unknown>,
@@ -18,13 +24,15 @@ export function transactWithPrisma<T>(
       query(args),
     );
   const begin = () => prisma.$extends({ query: { $allOperations } }).$transaction(run, NO_LIMITS);
-  // The guard begins transactions within work, too: for a nested call, or to cancel a statement.
+  // Leave the current scope, because the guard also starts transactions from inside callbacks, for
+  // nested calls and to cancel statements.
   return runInScope(prisma._engine, undefined, begin);
 }
 
 /**
- * Refuses what the work sends past its transaction, if the client has extensions or if transactions are implicit. An
- * extension can turn a call on `tx` into one on the base client, as the usual primitive for soft deletes does.
+ * Returns a context that rejects queries that bypass the callback's transaction. It's only used if
+ * transactions are implicit or the client has extensions. An extension can redirect a call on `tx`
+ * to the base client, as the usual soft-delete recipe does.
  */
 export function findPrismaContext(prisma: Foreign, isImplicit: boolean): Context | undefined {
   if (!prisma?.$extends) return undefined;

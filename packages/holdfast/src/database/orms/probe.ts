@@ -1,6 +1,6 @@
 /**
- * Proves at the opening that `tx` is the transaction, whatever has patched the client. The probe is no work, so the
- * ORM's subscribers hear of no transaction.
+ * Checks at startup that queries on `tx` really run in the transaction, no matter what has patched
+ * the client. The check doesn't count as a user callback, so the ORM's subscribers aren't notified.
  */
 import { HoldfastError } from '../../model/errors.ts';
 import type { Database } from '../database.ts';
@@ -12,7 +12,7 @@ import { chooseSender } from './senders.ts';
 
 const STATEMENT = 'select 1';
 
-/** Errors: `unsupported`, and those of the database. */
+/** Throws `unsupported` if the client fails the check, and passes on database errors. */
 export async function probeTx(database: Database, sql: SqlClient | undefined): Promise<void> {
   const { contexts, clock } = database;
   if (!sql && !contexts.isInUse) return;
@@ -23,8 +23,10 @@ export async function probeTx(database: Database, sql: SqlClient | undefined): P
     for (const exit of listExits(sql)) await contexts.enter(open, () => probeExit(exit));
   };
   await transactInternally(database, {}, (open) => {
-    // In a pool of one, a statement that misses the transaction waits for its connection.
-    const giveUp = () => open.abort(unsuitableLibrary('a statement of its tx got no answer'));
+    // With a pool of one, a query that bypasses the transaction would wait forever for a
+    // connection.
+    const giveUp = () =>
+      open.abort(unsuitableLibrary('a query sent through its tx got no response'));
     open.onEnd(clock.wakeAt(clock.now() + WAIT_MS, giveUp));
     return open.unlessAborted(probe(open).catch(explainTypeError));
   });
@@ -35,7 +37,7 @@ async function probeHandles(open: Transaction, bridge: Bridge | undefined): Prom
     const before = open.keepAlive.statements;
     await chooseSender(handle)(STATEMENT);
     if (open.keepAlive.statements === before)
-      throw unsuitableLibrary("a statement of its tx does not reach the guard's transaction");
+      throw unsuitableLibrary("queries sent through its tx don't reach Holdfast's transaction");
   }
 }
 
@@ -51,5 +53,6 @@ async function probeExit(exit: () => PromiseLike<unknown>): Promise<void> {
     () => false,
     (error) => HoldfastError.is(error, 'invalid-argument'),
   );
-  if (!isRejected) throw unsuitableLibrary('its pool cannot be closed to the work');
+  if (!isRejected)
+    throw unsuitableLibrary("callbacks can't be prevented from querying its pool directly");
 }

@@ -1,9 +1,12 @@
-/** Sends a text through the transaction object of any client, with the client's public method for that. */
+/** Sends raw SQL through any client's transaction object, using that client's public API. */
 import { invalidArgument } from '../../model/errors.ts';
 import type { Foreign } from './foreign.ts';
 import { compile } from './kysely.ts';
 
-/** Returns a function that sends one statement in `tx`. Errors: `invalid-argument`. */
+/**
+ * Returns a function that runs one statement in `tx`. Throws `invalid-argument` if `tx` isn't
+ * recognized.
+ */
 export function chooseSender(tx: Foreign): (text: string) => unknown {
   if (tx?.$queryRawUnsafe) return (text) => tx.$queryRawUnsafe(text);
   if (tx?.unsafe) return (text) => tx.unsafe(text);
@@ -15,6 +18,6 @@ export function chooseSender(tx: Foreign): (text: string) => unknown {
   if (tx?.execute) return (text) => tx.execute(text);
   if (typeof tx === 'function') return tx;
   throw invalidArgument(
-    'tx: expected your open transaction, or a function that runs a statement in it and returns its rows',
+    '`tx` must be an open transaction, or a function that runs a statement in one and returns the rows.',
   );
 }

@@ -1,6 +1,7 @@
 /**
- * The implicit transactions of `Sequelize.useCLS`. There, an inner `sequelize.transaction()` is independent of the
- * current one. Within work it becomes a savepoint, and all other ways to the pool are refused.
+ * Implicit transactions for `Sequelize.useCLS`. Normally, an inner `sequelize.transaction()` is
+ * independent of the current transaction. Inside a guarded callback, we turn it into a savepoint
+ * and reject every other use of the pool.
  */
 import { invalidArgument } from '../../model/errors.ts';
 import type { Context } from '../context/contract.ts';
@@ -8,9 +9,12 @@ import { ensureNoExit, findTransaction, setUntilCommit } from '../context/scope.
 import type { Transaction } from '../transaction.ts';
 import type { Foreign } from './foreign.ts';
 
-/** For each transaction of Sequelize: how many statements were sent in it, or in its savepoints. Even a select may write. */
+/**
+ * How many statements each Sequelize transaction has sent, including those in its savepoints.
+ * Selects count too, because they can write.
+ */
 const statements = new WeakMap<object, number>();
-/** Sequelize sends the statements that set a savepoint and roll back to it in the parent. */
+/** Sequelize sends `savepoint` and `rollback to` through the parent transaction. */
 const SAVEPOINT_STATEMENTS = 2;
 
 export function findContext(sequelize: Foreign): Context | undefined {
@@ -38,7 +42,8 @@ export function closeExits(sequelize: Foreign): void {
     const open = findTransaction(pool);
     if (!open || open.hasCommitted) return await begin.apply(this, args);
     const [options, callback] = typeof args[0] === 'function' ? [{}, args[0]] : args;
-    // A savepoint cannot have an isolation level of its own, so such a transaction is refused at the pool.
+    // A savepoint can't have its own isolation level. A transaction that asks for one goes to the
+    // pool, where it's rejected.
     const joins = options?.transaction === undefined && !options?.isolationLevel;
     const transaction = joins ? sequelize.Sequelize._cls?.get('transaction') : options.transaction;
     if (!transaction) return await begin.apply(this, args);
@@ -59,14 +64,20 @@ function countStatement({ transaction }: Foreign): void {
   for (let tx = transaction; tx; tx = tx.parent) statements.set(tx, (statements.get(tx) ?? 0) + 1);
 }
 
-/** Sequelize numbers savepoints anew at each depth, and renames their parents. A rollback would then undo too little. */
+/**
+ * Keeps savepoint names unique and fixed. Sequelize restarts their numbering at each depth and
+ * renames the parent, so a rollback would undo too little.
+ */
 function keepName(inner: Foreign): void {
   const { name, parent } = inner;
   inner.savepoints = parent.savepoints;
   Object.defineProperty(inner, 'name', { get: () => name, set() {} });
 }
 
-/** Code that has asked for a transaction expects its hooks after the real commit, and a rollback of only its own writes. */
+/**
+ * Makes a savepoint behave like the transaction that the code asked for. Its hooks wait for the
+ * real commit, and if its rollback undoes anyone else's statements, the whole transaction fails.
+ */
 function actAsTransaction(inner: Foreign, open: Transaction, sentBefore: number): void {
   const { afterCommit, rollback, parent } = inner;
   inner.afterCommit = (hook: unknown) => afterCommit.call(inner, () => parent.afterCommit(hook));
@@ -75,7 +86,7 @@ function actAsTransaction(inner: Foreign, open: Transaction, sentBefore: number)
     const undone = statements.get(open.tx as object)! - sentBefore - SAVEPOINT_STATEMENTS;
     if (undone <= (statements.get(inner) ?? 0)) return;
     const text =
-      'an inner sequelize.transaction() is a savepoint here, and its rollback has undone other statements of the work. Run them one after the other';
+      'An inner sequelize.transaction() runs as a savepoint here, and rolling it back also undid other queries that the callback ran at the same time. Run them one after the other.';
     open.stop(invalidArgument(text), { isTentative: true });
   };
 }

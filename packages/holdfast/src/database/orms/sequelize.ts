@@ -1,4 +1,7 @@
-/** The bridge to Sequelize. The work gets a `Transaction`, which is also that of its context under `Sequelize.useCLS`. */
+/**
+ * The bridge to Sequelize. The callback gets a `Transaction`, which also becomes the current
+ * transaction under `Sequelize.useCLS`.
+ */
 
 import type { Bridge } from './bridge.ts';
 import { forbidEnd } from './callback.ts';
@@ -41,7 +44,7 @@ export function sequelizeBridge(sequelize: Foreign): Bridge {
         isolationLevel: null,
       });
       try {
-        // The guard skips the statement of `commit`, so only the hooks run.
+        // The guard skips the SQL that `tx.commit()` sends, so calling it only runs the hooks.
         await transact(
           tx,
           forbidEnd(() => tx.finished, { afterCommit: () => tx.commit() }),
@@ -61,7 +64,7 @@ export function sequelizeBridge(sequelize: Foreign): Bridge {
         'name',
         'savepoints',
       ]);
-      // `_cls` exists only after `useCLS`. This method reads it.
+      // `_cls` only exists after `useCLS`, so check for the method that reads it instead.
       requireMembers('Sequelize', sequelize.Sequelize, ['_clsRun']);
     },
     findContext: () => findContext(sequelize),

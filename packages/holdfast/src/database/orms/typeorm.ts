@@ -1,4 +1,4 @@
-/** The bridge to a `DataSource` of TypeORM. The work gets the `EntityManager` of a query runner. */
+/** The bridge to a TypeORM `DataSource`. The callback gets a query runner's `EntityManager`. */
 import { invalidArgument } from '../../model/errors.ts';
 import { closeExit } from '../context/scope.ts';
 import type { Bridge } from './bridge.ts';
@@ -23,7 +23,9 @@ const REPOSITORY_METHODS = [
 
 export function typeormBridge(source: Foreign): Bridge {
   if (!source.isInitialized)
-    throw invalidArgument('await dataSource.initialize() before you open the guard');
+    throw invalidArgument(
+      "The TypeORM data source isn't initialized. Await dataSource.initialize() before calling createHoldfast().",
+    );
   const { driver, options } = source;
   const pool = driver.master ?? driver.pool ?? driver;
   return {
@@ -42,18 +44,19 @@ export function typeormBridge(source: Foreign): Bridge {
       const runner = source.createQueryRunner('master');
       runner.connect = async () => connection;
       for (const method of REPOSITORY_METHODS) pinResults(runner.manager, method, runner);
-      // `startTransaction` would call the subscribers before the guard has fenced.
+      // Avoid `startTransaction`, which would notify subscribers before the token check.
       await runner.query('START TRANSACTION');
       Object.assign(runner, { isTransactionActive: true, transactionDepth: 1 });
       await transactWithEvents(runner.manager, transact, {
         notify(moment, step) {
-          // Subscribers tell the end of a transaction from that of a savepoint by these fields.
+          // Subscribers use these fields to tell whether the whole transaction ended or just a
+          // savepoint.
           if (moment === 'After' && step !== 'Start')
             Object.assign(runner, { isTransactionActive: false, transactionDepth: 0 });
           return runner.broadcaster.broadcast(`${moment}Transaction${step}`);
         },
       }).finally(() => {
-        // Lazy relations of the work's entities then load through the pool.
+        // From now on, lazy relations on the callback's entities load through the pool.
         runner.isReleased = true;
       });
     },
@@ -66,7 +69,8 @@ export function typeormBridge(source: Foreign): Bridge {
         'broadcaster.broadcast',
       ]);
     },
-    // A repository looks for its entity only when a query needs it.
+    // A made-up entity name works, because a repository doesn't look up its entity until a query
+    // needs it.
     listHandles: (tx) => [
       tx.getRepository('holdfast'),
       tx.getTreeRepository('holdfast').extend({}),
@@ -83,8 +87,9 @@ export function typeormBridge(source: Foreign): Bridge {
 }
 
 /**
- * Keeps the repositories that a method returns on this runner. Libraries replace `manager` in the prototype of all
- * repositories with a getter, which would choose the pool or the caller's transaction.
+ * Pins the repositories that a method returns to this query runner. Some libraries replace
+ * `manager` on the repository prototype with a getter, which would pick the pool or the caller's
+ * transaction instead.
  */
 function pinResults(owner: Foreign, method: string, runner: Foreign): void {
   const create = owner[method];
@@ -98,7 +103,10 @@ function pinResults(owner: Foreign, method: string, runner: Foreign): void {
   });
 }
 
-/** `withRepository` would copy an enumerable property to the repository of another transaction. */
+/**
+ * Defines a non-enumerable property, so that `withRepository` doesn't copy it to another
+ * transaction's repository.
+ */
 function hide(owner: object, name: string, value: unknown): void {
   Object.defineProperty(owner, name, {
     value,

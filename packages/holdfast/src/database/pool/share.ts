@@ -22,7 +22,10 @@ import { limitWait, type WaitLimits } from '../turns.ts';
 import { choosePatienceMs, PATIENCE_MS, type PoolUser, SpareCheck } from './spare.ts';
 
 export interface SlotRequest extends Pick<Wait, 'name' | 'hasTimeout'> {
-  /** The locks of the caller's grants. Async context doesn't know about a grant that was passed in. */
+  /**
+   * The locks behind the caller's grants. Async context doesn't know about a grant that was passed
+   * in.
+   */
   readonly keys?: readonly Key[];
   /** True if the call was given a grant, which it can't release while it waits. */
   readonly keepsGrant?: boolean;
@@ -32,7 +35,10 @@ export interface SlotRequest extends Pick<Wait, 'name' | 'hasTimeout'> {
 
 /** The right to use one connection, from the time it's requested. */
 export interface Slot {
-  /** Resolves when the slot is granted or released. Errors: `deadlock`. */
+  /**
+   * Resolves when the slot is granted or released. Rejects with `deadlock` if a nested call is
+   * stuck waiting for it.
+   */
   ready: Promise<void>;
   /** Gives up the slot, or the wait for it. It's safe to call twice. */
   release(): void;
@@ -67,7 +73,9 @@ const shares = new WeakMap<object, PoolShare>();
 let count = 0;
 
 export class PoolShare {
-  /** For the deadlock detection, a transaction's callback holds this key. */
+  /**
+   * The key that represents this pool in deadlock detection. Every transaction's callback holds it.
+   */
   readonly key: Key = `connection ${++count}`;
   readonly #size: number;
   readonly #spare: SpareCheck;
@@ -195,7 +203,10 @@ export class PoolShare {
     return slot.hasStartedCallback;
   }
 
-  /** Waits until the transactions that the current code was started from have ended. Errors: `deadlock`. */
+  /**
+   * Waits for the transactions that enclose the current code to end. Throws `deadlock` if they seem
+   * to be waiting for this call.
+   */
   async waitForEnclosing(
     user: PoolUser,
     wait: WaitLimits & Pick<Wait, 'name' | 'advice'>,
@@ -380,7 +391,7 @@ export class PoolShare {
     this.#shrink(limit, Math.min(limit ** 2 * 1_000, SHRINK_MS_MAX));
     if (this.#hasWarned) return;
     this.#hasWarned = true;
-    const text = `only ${connections} of the pool's ${this.#size} connections were available, so Holdfast is running fewer transactions at once to keep one free. If other code holds connections permanently, as a LISTEN client does, set \`poolSize\` to the number that remain`;
+    const text = `Only ${connections} of the pool's ${this.#size} connections were available, so Holdfast is running fewer transactions at once to keep one free. If other code holds connections permanently, as a LISTEN client does, set \`poolSize\` to the number that remain.`;
     log('warn', text, { connections });
   }
 
@@ -407,6 +418,6 @@ function first(slots: ReadonlySet<Slot>): Slot | undefined {
 }
 
 function recallError(): HoldfastError {
-  const text = `this nested call was rolled back, because it held the pool's last connection for ${LOAN_SILENCE_MS / 1_000} s without using it. If its callback queries the pool, use its tx instead. Otherwise, join the outer transaction with { tx }, or use a larger pool`;
+  const text = `This nested call was rolled back because it held the pool's last connection for ${LOAN_SILENCE_MS / 1_000} s without using it. If its callback queries the pool, use its tx instead. Otherwise, join the outer transaction with { tx }, or use a larger pool.`;
   return new HoldfastError('deadlock', text);
 }

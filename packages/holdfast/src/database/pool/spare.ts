@@ -3,7 +3,7 @@ import { setResponseTimeout } from '../../base/clock.ts';
 import { realClock } from '../../base/node/system.ts';
 import type { Watcher } from '../../client/nesting.ts';
 
-/** A guard, as the pool's share sees it. */
+/** The part of a guard that `PoolShare` needs. */
 export interface PoolUser extends Watcher {
   /** Takes a connection and returns it right away. Resolves to false if that fails or takes a minute. */
   probePool(): Promise<boolean>;

@@ -1,4 +1,7 @@
-/** The dialect of PostgreSQL. Its marks are rows that only the guard's SQL functions read and change. */
+/**
+ * The PostgreSQL dialect. High-water marks are stored in rows that are only accessed through the
+ * guard's SQL functions.
+ */
 
 import { inspect } from 'node:util';
 import type { GrantVerifier } from '../../guard/grants/grant-verifier.ts';
@@ -30,7 +33,7 @@ interface Settings extends ServerUse {
   readonly poolSize?: number | undefined;
 }
 
-/** The default size of a pool of `pg`. */
+/** The default pool size in `pg`. */
 const POOL_SIZE = 10;
 
 export function postgresSource(driver: Driver, settings: Settings = {}): DialectSource {
@@ -70,7 +73,10 @@ class PostgresDialect implements Dialect, Server {
       this.#locks = new PostgresLocks(context, (expression) => this.#evaluate(expression));
   }
 
-  /** Above `read committed`, the snapshot of a transaction is older than the locks that it takes. */
+  /**
+   * Only available at `read committed`. At stricter levels, a transaction takes its snapshot before
+   * it gets the lock, so it could read stale data.
+   */
   get transactionLocks(): PostgresLocks | undefined {
     return this.#isReadCommitted ? this.#locks : undefined;
   }
@@ -93,7 +99,7 @@ class PostgresDialect implements Dialect, Server {
       'backend-mismatch',
       `This database has been keeping its own locks (backend ID ${other}), so it can't accept fencing tokens from ${backendId} yet. ` +
         'To move the locks, stop the processes that use this database and run `holdfast store copy --move POSTGRES_URL LOCKS_URL`. ' +
-        'To keep them in PostgreSQL, remove the `locks` option',
+        'To keep them in PostgreSQL, remove the `locks` option.',
     );
   }
 
@@ -104,7 +110,8 @@ class PostgresDialect implements Dialect, Server {
   }
 
   async hasBackend(schema = 'holdfast'): Promise<boolean> {
-    // No backend accepts another name, and the statement does not quote it.
+    // The query doesn't escape the schema name, and a backend can't be installed under any other
+    // kind of name anyway.
     return /^\w+$/.test(schema) && Boolean(await this.#evaluate(versionSql(schema)));
   }
 
@@ -116,7 +123,8 @@ class PostgresDialect implements Dialect, Server {
     const send = chooseSender(tx);
     const { token } = tokenCheck.grants[0]!;
     try {
-      // Only the database joins the two parts of this proof. So a query that was built but never run does not pass.
+      // The database concatenates the two halves of this proof, so a query that was built but never
+      // run can't pass the check.
       const result = await send(
         `select pg_catalog.concat('accepted', ${tokenCheckSql(tokenCheck)}) as proof`,
       );
@@ -125,7 +133,9 @@ class PostgresDialect implements Dialect, Server {
     } catch (error) {
       throw explainRejection(databaseError(error), tokenCheck.grants, this.verifier);
     }
-    throw invalidArgument('tx: the function must run the statement, and return its rows');
+    throw invalidArgument(
+      'The function passed as `tx` must run the statement and return its rows.',
+    );
   }
 
   async prune({ beforeMs, tokenMax }: Sweep): Promise<boolean> {
@@ -136,7 +146,7 @@ class PostgresDialect implements Dialect, Server {
   ensureCanJoin(): void {
     if (this.#isReadCommitted) return;
     throw invalidArgument(
-      'tx: above "read committed", the transaction would not see what the last holder of a second lock has written. Take all locks at once: withLock([a, b], callback)',
+      "Can't join a transaction whose isolation level is stricter than \"read committed\", because it wouldn't see writes by the second lock's previous holder. Take all the locks at once with withLock([a, b], callback).",
     );
   }
 
@@ -146,13 +156,14 @@ class PostgresDialect implements Dialect, Server {
 }
 
 /**
- * The guard cannot stop the statements of a transaction that the application has begun. postgres.js 3 is recognized by its
- * result, because Drizzle or a function may hide the client. Errors: `unsupported`.
+ * Throws `unsupported` for postgres.js 3, which keeps sending a transaction's statements after it
+ * reconnects. We can't intercept them in a transaction that the application started. We detect the
+ * version from the query result, because Drizzle or a wrapper function may hide the client.
  */
 function ensureNotVersion3(result: unknown): void {
   if (!Array.isArray(result) || !Object.hasOwn(result, 'statement')) return;
   throw new HoldfastError(
     'unsupported',
-    'a transaction of postgres.js 3 cannot be fenced: after the loss of its connection, its statements would commit on the next one. Call withFence(grant, callback), or use postgres.js 4',
+    "Can't fence your own transaction with postgres.js 3, because if its connection is lost, the remaining statements would commit on the next connection. Call withFence(grant, callback), or use postgres.js 4.",
   );
 }

@@ -1,4 +1,4 @@
-/** Converts the errors of PostgreSQL, however the client has wrapped them. */
+/** Converts PostgreSQL errors to `HoldfastError`, no matter how the client has wrapped them. */
 
 import { parseObject } from '../../base/text.ts';
 import { listCauses, readProperty, readText } from '../../base/thrown.ts';
@@ -18,7 +18,10 @@ export interface ServerError {
   readonly detail: string | undefined;
 }
 
-/** Undefined if the error is no answer of the database or its pooler. */
+/**
+ * Finds the server's error in a chain of causes. Returns undefined if the error didn't come from
+ * PostgreSQL or a connection pooler.
+ */
 export function findServerError(error: unknown): ServerError | undefined {
   for (const at of listCauses(error)) {
     // For an error from PgBouncer, postgres.js only sets `severity_local`. Prisma uses `originalCode` and `originalMessage`.
@@ -31,7 +34,10 @@ export function findServerError(error: unknown): ServerError | undefined {
   return undefined;
 }
 
-/** The SQLSTATEs that the guard tells apart. Its own SQL raises those that begin with `HF`. */
+/**
+ * The SQLSTATEs that get special handling. Those starting with `HF` are raised by our own SQL
+ * functions.
+ */
 export const STATES = {
   protocolViolation: '08P01',
   readOnlyTransaction: '25006',
@@ -56,19 +62,19 @@ const CODES: Readonly<Record<string, ErrorCode>> = {
   HF006: 'wrong-lock',
   HF007: 'unsupported',
   [STATES.tooOld]: 'token-too-old',
-  // A value cannot be stored, such as a text with a zero byte.
+  // The value can't be stored, such as a string that contains a null byte.
   '22': 'invalid-argument',
-  // A duplicate in a unique index.
+  // Unique violation.
   '23505': 'conflict',
   [STATES.readOnlyTransaction]: 'invalid-argument',
   '28': 'unauthenticated',
-  // There is no such schema or function.
+  // The schema or function doesn't exist.
   '3F000': 'unsupported',
   '42883': 'unsupported',
   // A serialization failure.
   '40001': 'conflict',
   [STATES.deadlock]: 'conflict',
-  // There is no such table, column or role.
+  // The table, column, or role doesn't exist.
   '42': 'invalid-argument',
   '42501': 'permission-denied',
   // `lock_timeout` and `statement_timeout`.
@@ -76,18 +82,20 @@ const CODES: Readonly<Record<string, ErrorCode>> = {
   '57014': 'deadline-exceeded',
 };
 
-/** Converts the error of a statement of the guard, whose transaction has not committed. */
+/**
+ * Converts an error from one of the guard's own statements, in a transaction that hasn't committed.
+ */
 export function databaseError(cause: unknown): HoldfastError {
   if (HoldfastError.is(cause)) return cause;
   const { state = '', message = describeCause(cause), detail } = findServerError(cause) ?? {};
-  // Prisma keeps only the code and the message of a refusal by `holdfast.follow`.
+  // When `holdfast.follow` rejects a query, Prisma keeps only the error's code and message.
   if (readText(cause, 'code') === 'stale-token')
     return new HoldfastError('stale-token', message, { cause });
   if (state === STATES.outOfMemory) {
-    const text = `PostgreSQL: ${message}. If calls take hundreds of names, run fewer of them at once, or raise max_locks_per_transaction`;
+    const text = `PostgreSQL ran out of memory. If your calls take hundreds of locks, run fewer of them at once or raise max_locks_per_transaction. Cause: ${message}`;
     return new HoldfastError('resource-exhausted', text, { cause });
   }
-  // PgBouncer has one state for all its errors.
+  // PgBouncer uses the same SQLSTATE for all of its errors.
   const isLogin =
     state === STATES.protocolViolation && /authentication failed|no such user/i.test(message);
   const code = isLogin ? 'unauthenticated' : (CODES[state] ?? CODES[state.slice(0, 2)]);
@@ -98,7 +106,10 @@ export function databaseError(cause: unknown): HoldfastError {
   return new HoldfastError(code, message, { cause, ...details });
 }
 
-/** Like `databaseError`, for the statements of jobs. They wait for a database that is read-only during a failover. */
+/**
+ * Like `databaseError`, but for job statements. A read-only database counts as `unavailable`, so
+ * that jobs wait out a failover.
+ */
 export function tablesError(cause: unknown): HoldfastError {
   const error = databaseError(cause);
   return findServerError(cause)?.state === STATES.readOnlyTransaction
@@ -106,41 +117,48 @@ export function tablesError(cause: unknown): HoldfastError {
     : error;
 }
 
-/** Converts the error of a commit. The database may have committed before it shut down or the connection failed. */
+/**
+ * Converts an error from a commit. The transaction may have committed just before the server shut
+ * down or the connection failed.
+ */
 export function commitError(cause: unknown): unknown {
   const state = findServerError(cause)?.state;
   // These classes are failures of the connection or of the server itself.
   if (!state || /^(08|5[378]|XX)/.test(state)) return lostCommitError(cause);
-  // These are the refusals of the guard's SQL, and conflicts.
+  // Rejections from our own SQL functions, and transaction conflicts.
   if (/^(HF|40)/.test(state)) return databaseError(cause);
   if (state === STATES.noSuchSavepoint || state === STATES.noTransaction)
     return hiddenCommitError(cause);
   if (state !== STATES.inFailedTransaction) return cause;
-  const text = 'the database rolled the transaction back, because one of its statements had failed';
+  const text =
+    'The database rolled back the transaction because one of its statements failed. To recover from a failed statement, run it in a savepoint.';
   return new HoldfastError('invalid-argument', text, { cause });
 }
 
 function hiddenCommitError(cause: unknown): HoldfastError {
   const text =
-    'the work has ended the transaction of the guard. What it wrote afterwards was not protected, and may be stored. Use savepoints, and let the guard commit';
+    "The callback ended Holdfast's transaction. Any writes after that point weren't protected and may have been saved. Use savepoints instead, and let Holdfast commit.";
   return new HoldfastError('invalid-argument', text, { outcome: 'unknown', cause });
 }
 
 export function unsuitableClient(problem: string, cause?: unknown): HoldfastError {
-  const text = `the guard cannot work with this client, because ${problem}. Pass a pool of pg, and fence your own transactions with fence(grant, { tx })`;
+  const text = `Holdfast can't work with this client because ${problem}. Pass a pg pool instead, and protect your own transactions with fence(grant, { tx }).`;
   return new HoldfastError('unsupported', text, { cause });
 }
 
 export function lostConnectionError(cause: unknown): HoldfastError {
-  const text = `the connection was lost, and the transaction was rolled back: ${describeCause(cause)}`;
+  const text = `The connection was lost and the transaction was rolled back: ${describeCause(cause)}`;
   return new HoldfastError('unavailable', text, { cause });
 }
 
-/** If the transaction itself was the lock, then that lock is gone too. */
+/**
+ * Builds the error for an idle timeout. If the transaction itself was the lock, the lock is lost
+ * too.
+ */
 export function idleError(cause: unknown, { hold }: Pick<Plan, 'hold'>): HoldfastError {
   const text =
-    'the process was paused, or its event loop was blocked, for longer than `idleTimeout`, so the database rolled the transaction back. Do CPU-heavy steps outside the transaction or in a worker thread, or raise `idleTimeout`';
+    'The database rolled back the transaction because the process was paused, or its event loop was blocked, for longer than `idleTimeout`. Do CPU-heavy steps outside the transaction or in a worker thread, or raise `idleTimeout`.';
   if (!hold) return new HoldfastError('deadline-exceeded', text, { cause });
-  const loss = `the lock "${hold.names[0]}" was lost: ${text}`;
+  const loss = `The lock "${hold.names[0]}" was lost. ${text}`;
   return new HoldfastError('lock-lost', loss, { cause, reason: 'suspended' });
 }

@@ -1,6 +1,7 @@
 /**
- * Stands between a transaction and a client of PostgreSQL. It gives the driver in `clients/` the statements of the guard,
- * checks those of the work, and knows what an error means in each phase.
+ * Sits between a transaction and a PostgreSQL client. It hands the guard's statements to a driver
+ * in `clients/`, checks the callback's statements, and interprets errors according to the
+ * transaction's phase.
  */
 import { abortable } from '../../base/abort.ts';
 import { abortAfter, type Clock } from '../../base/clock.ts';
@@ -23,69 +24,87 @@ import {
 import { runAsGuard, runOutside } from './follow-exits.ts';
 import { findTransactionControl } from './transaction-control.ts';
 
-/** The text in the column `result`, through which the guard's statements return their result. */
+/** The value of the `result` column, which is how the guard's statements return data. */
 export type ResultText = string | null | undefined;
 
-/** Runs a statement of the guard, and returns the text in its column `result`. */
+/** Runs one of the guard's statements and returns its `result` column. */
 export type Query = (text: string) => Promise<ResultText>;
 
 export interface Driver {
-  /** Begins, sends the gate's opening, awaits `lend`, sends the closing, and commits. Rolls back after an error. */
+  /**
+   * Begins a transaction, sends the opening statements, awaits `lend`, sends the closing
+   * statements, and commits. Rolls back on any error.
+   */
   transact(gate: StatementGate): Promise<unknown>;
-  /** Lends a connection in no transaction, whose `query` takes several statements. Some clients cannot do that. */
+  /**
+   * Borrows a connection outside any transaction. Its `query` accepts several statements at once.
+   * Not every client supports this.
+   */
   readonly borrow?: <T>(use: (query: Query) => Promise<T>) => Promise<T>;
-  /** Identifies the pool. Clients that share their connections have the same object here, as far as they reveal it. */
+  /**
+   * Identifies the pool. Clients that share a pool have the same object here, provided that they
+   * expose it.
+   */
   readonly pool: object;
   readonly poolSize?: number | undefined;
   readonly tracksChanges?: boolean | undefined;
   /**
-   * Returns a pool of `pg`, or settings for one, that connects to the client's database. It is absent if the client
-   * hides its settings.
+   * Returns a `pg` pool for the client's database, or the settings to create one. Undefined if the
+   * client hides its settings.
    */
   readonly reveal?: (() => object | Promise<object>) | undefined;
-  /** Finds the copy of `pg` that the client uses. It is absent for other drivers. */
+  /** Finds the copy of `pg` that the client uses. Undefined for other drivers. */
   readonly findPg?: (() => PgModule | Promise<PgModule>) | undefined;
 }
 
-/** The connection with an open transaction that a driver lends to the work. */
+/** A connection with an open transaction, which the driver lends to the callback. */
 export interface OpenConnection {
   /** The client's own transaction object. */
   readonly tx: object;
   readonly hooks?: CallbackHooks | undefined;
   readonly query: Query;
-  /** The answer of the last statement of the opening that has returned a row. */
+  /** The result of the last opening statement that returned a row. */
   readonly result: ResultText;
-  /** Whether a statement is running, so that the client cannot send another. */
+  /** Whether a running statement keeps the client from sending another. */
   readonly isBusy?: (() => boolean) | undefined;
-  /** Runs after successful work, and counts as a part of it. */
+  /** Runs after the callback succeeds, and is treated as part of it. */
   readonly finish?: () => Promise<unknown> | undefined;
 }
 
-/** The guard's statements before and after the work. They share a round trip with `begin` and `commit`, if the client allows it. */
+/**
+ * The statements that the guard sends before and after the callback. They share a round trip with
+ * `begin` and `commit` if the client allows it.
+ */
 interface Script {
   readonly opening: readonly string[];
-  /** The work may add to these. */
+  /** More statements can be added while the transaction is open. */
   readonly closing: string[];
 }
 
-/** An empty statement restarts the idle limit, and cannot fail, not even after a failed statement of the work. */
+/**
+ * An empty statement resets the idle timer and can't fail, even after one of the callback's
+ * statements has failed.
+ */
 export const KEEP_ALIVE = '-- holdfast keeps this transaction alive';
-/** A busy server gets at least this long to answer a keep-alive. */
+/** A busy server gets at least this long to respond to a keep-alive. */
 const KEEP_ALIVE_MS_MIN = 5_000;
 const EVALUATION_MS_MAX = 30_000;
-/** The idle limit of a transaction that runs only statements of the guard. */
+/** The idle timeout for internal transactions. */
 const OWN_IDLE_MS = 10_000;
 export const READ_COMMITTED = 'set transaction isolation level read committed';
 
 export class StatementGate implements TransactionDriver {
   readonly transaction: Transaction;
   readonly script: Script;
-  /** For the clients that do not tell whether they await an answer, or cannot close a connection. */
+  /** Tracks running statements for clients that don't expose them or can't close a connection. */
   readonly running: RunningStatements = new RunningStatements();
   protected readonly driver: Driver;
   protected connection: OpenConnection | undefined;
   #isLost = false;
-  /** When the keep-alive that has no answer yet is overdue. Behind a statement, it may take any time. */
+  /**
+   * The deadline for the pending keep-alive. It's infinite if the keep-alive is queued behind
+   * another statement.
+   */
   #keepAliveDueMs: number | undefined;
   #hasLibraryBegun = false;
 
@@ -95,12 +114,15 @@ export class StatementGate implements TransactionDriver {
     this.script = script;
   }
 
-  /** Whether a library's `begin` has reached `isLibraryControl`. That proves that the guard will see its other statements too. */
+  /**
+   * Whether `isLibraryControl` has seen the library's `begin`. If so, we know that its other
+   * statements will pass through us too.
+   */
   get hasLibraryBegun(): boolean {
     return this.#hasLibraryBegun;
   }
 
-  /** Exists while the body of the transaction runs. */
+  /** The open connection. Only available while the transaction's body is running. */
   get open(): OpenConnection {
     return this.connection!;
   }
@@ -110,13 +132,19 @@ export class StatementGate implements TransactionDriver {
     return run(() => this.driver.transact(this));
   }
 
-  /** A driver calls this after the opening. It commits if the result resolves, and rolls back if it rejects. */
+  /**
+   * Drivers call this after the opening statements. They commit if the promise resolves and roll
+   * back if it rejects.
+   */
   lend(connection: OpenConnection, obstacle?: Obstacle): Promise<void> {
     this.connection = connection;
     return this.transaction.lend(connection.tx, connection.hooks, obstacle);
   }
 
-  /** Returns an error if the driver must not send this statement. A `commit` would leave the later ones unprotected. */
+  /**
+   * Returns an error if the driver must not send this statement. For example, a `commit` would
+   * leave later statements unprotected.
+   */
   checkStatement(text: unknown): Error | undefined {
     const rejection = this.connection ? this.transaction.checkStatement() : endedError();
     if (rejection) return rejection;
@@ -124,11 +152,15 @@ export class StatementGate implements TransactionDriver {
     return control ? controlError(control) : undefined;
   }
 
-  /** Whether this is a library's own `begin`, `commit` or `rollback`. Drivers skip such a statement, and send their own. */
+  /**
+   * Checks for a library's own `begin`, `commit`, or `rollback`. Drivers skip those and send their
+   * own.
+   */
   isLibraryControl(text: unknown): boolean {
     if (this.transaction.phase === 'open' && !this.transaction.isAborted) return false;
     const control = findTransactionControl(String(text));
-    // A late text of the work that only contains a `commit` must be refused, not skipped.
+    // A late query from the callback that merely has a `commit` somewhere in it must be rejected,
+    // not skipped.
     if (!control || !String(text).trimStart().startsWith(control)) return false;
     this.#hasLibraryBegun = true;
     return true;
@@ -173,8 +205,8 @@ export class StatementGate implements TransactionDriver {
 
   finish(): Promise<unknown> | undefined {
     const { finish, query } = this.open;
-    // After a pause the database may have closed the connection. A probe fails with a known outcome, which a commit
-    // would not.
+    // The database may have closed the connection while we were paused. Test it first, because a
+    // failed query has a known outcome and a failed commit doesn't.
     return this.transaction.keepAlive.wasPaused ? query('select 1').then(finish) : finish?.();
   }
 
@@ -182,22 +214,26 @@ export class StatementGate implements TransactionDriver {
     if (HoldfastError.is(error)) return error;
     const { phase, isAborted, keepAlive, plan } = this.transaction;
     const state = findServerError(error)?.state ?? '';
-    // These are the refusals of the guard's SQL, and conflicts.
+    // These SQLSTATEs are rejections from our own SQL functions, and transaction conflicts.
     if (phase === 'opening' || /^(HF|40001|40P01)/.test(state)) return databaseError(error);
     if (state === STATES.idleTimeout) return idleError(error, plan);
     if (phase === 'committing') return commitError(error);
     const isEndedByServer = state.startsWith('57P');
-    // The last message of a server process can arrive long before the end of its connection. The rollback then never returns.
+    // A server process's final error can arrive long before its connection closes. In that case,
+    // the rollback never returns.
     const hasBackendEnded = isAborted && isEndedByServer;
     if (!this.#isLost && !hasBackendEnded) return error;
-    // PgBouncer and some clients drop the reason for which the database has closed the connection.
+    // PgBouncer and some clients don't pass on why the database closed the connection.
     return keepAlive.wasPaused && !isEndedByServer
       ? idleError(error, plan)
       : lostConnectionError(error);
   }
 }
 
-/** Runs a transaction that shows no grant. `body` gets the answer of the opening. */
+/**
+ * Runs an internal transaction without a token check. `body` receives the result of the opening
+ * statements.
+ */
 export async function runScript<T>(
   driver: Driver,
   { clock, opening }: { readonly clock: Clock; readonly opening: readonly string[] },
@@ -218,7 +254,7 @@ export async function runScript<T>(
   return unwrap(result);
 }
 
-/** Runs statements of the guard in a transaction of their own. */
+/** Runs the guard's own statements in a separate transaction. */
 export async function runStatements<T>(
   driver: Driver,
   clock: Clock,
@@ -237,7 +273,7 @@ export async function runStatements<T>(
   }
 }
 
-/** Returns the value of an SQL expression, from a transaction of its own. */
+/** Evaluates a SQL expression in a separate transaction. */
 export function evaluate(driver: Driver, clock: Clock, expression: string): Promise<ResultText> {
   return runStatements(driver, clock, async (query) => {
     const { signal, unlink } = abortAfter(clock, EVALUATION_MS_MAX, silentConnectionError());

@@ -1,4 +1,4 @@
-/** Opens the guard for PostgreSQL. */
+/** `createHoldfast` for PostgreSQL. */
 import { schemeOf } from '../../backend/open.ts';
 import { isLockProvider } from '../../guard/grants/guard-options.ts';
 import { invalidArgument } from '../../model/errors.ts';
@@ -12,28 +12,40 @@ import { postgresSource } from './dialect.ts';
 const ISOLATIONS = ['read committed', 'repeatable read', 'serializable'] as const;
 
 export interface PostgresHoldfastOptions extends HoldfastOptions {
-  /** The isolation level of the guard's transactions. Default: the level of the database. */
+  /** The isolation level for Holdfast's transactions. Defaults to the database's setting. */
   readonly isolation?: 'read committed' | 'repeatable read' | 'serializable' | undefined;
   /**
-   * The number of connections of the client's pool. The guard leaves one of them free. Only Kysely needs this, because
-   * it hides its pool. Default: what the client reveals, or 10.
+   * The number of connections in your client's pool. Holdfast leaves one of them free. You normally
+   * only need this with Kysely, which hides its pool. Defaults to the size that the client reports,
+   * or 10.
    */
   readonly poolSize?: number | undefined;
-  /** Accept a server with `fsync` off, which can lose acknowledged changes. For development and tests. */
+  /**
+   * Allows a server that has `fsync` turned off, and so can lose committed changes. Only use this
+   * for development and tests.
+   */
   readonly allowUnsafe?: boolean | undefined;
   /** Adds `holdfast.follow`, which fences code that doesn't pass a `tx`. Pass `followQueries()` from `holdfast/follow`. @beta */
   readonly follow?: FollowPlugin | undefined;
 }
 
-/** Guards the database of a client, and adds `holdfast.follow` for code that doesn't pass a `tx`. @beta */
+/**
+ * Sets up Holdfast on PostgreSQL, and adds `holdfast.follow` to fence code that doesn't pass a
+ * `tx`.
+ * @beta
+ */
 export function createHoldfast<C extends PostgresClient>(
   client: C,
   options: PostgresHoldfastOptions & { readonly follow: FollowPlugin },
 ): Promise<Holdfast<TransactionOf<C>> & CanFollow>;
 /**
- * Sets Holdfast up on PostgreSQL, and creates its schema if it's missing. Pass a `pg` pool, or Prisma, TypeORM, Sequelize,
- * MikroORM, Drizzle, Kysely, Knex, or postgres.js. Locks are kept in the same database unless you set `locks`. Errors:
- * `permission-denied`, `unsupported`, `unavailable`, `backend-mismatch`.
+ * Sets up Holdfast on PostgreSQL, and creates its schema if it's missing. Pass a `pg` pool, or
+ * Prisma, TypeORM, Sequelize, MikroORM, Drizzle, Kysely, Knex, or postgres.js. Locks are kept in
+ * the same database unless you set `locks`.
+ *
+ * Throws `unavailable` if the database can't be reached, `permission-denied` if your role can't
+ * install or use the schema, and `unsupported` if Holdfast can't work with this client or server.
+ * Throws `backend-mismatch` if the database already uses a different lock backend.
  *
  * @example const holdfast = await createHoldfast(pool);
  */
@@ -54,15 +66,18 @@ export async function createHoldfast<C extends PostgresClient>(
   const { isolation, follow } = options;
   if (follow !== undefined && typeof follow?.attach !== 'function')
     throw invalidArgument(
-      "follow: expected followQueries(), which you can import from 'holdfast/follow'",
+      "`follow` must be the result of followQueries(), which you can import from 'holdfast/follow'.",
     );
   if (isolation !== undefined && !ISOLATIONS.includes(isolation))
-    throw invalidArgument(`isolation: expected ${ISOLATIONS.join(', ')}, got ${isolation}`);
+    throw invalidArgument(
+      `\`isolation\` must be one of ${ISOLATIONS.join(', ')}, but got ${isolation}.`,
+    );
   const driver = await chooseDriver(client);
   const following = follow?.attach(driver);
   const source = postgresSource(driver, { ...options, following });
   const { allowUnsafe, locks } = options;
-  // The one option also covers the PostgreSQL that keeps the locks.
+  // `allowUnsafe` also applies to the lock backend if that's PostgreSQL, so users only have to set
+  // it once.
   const isForBackend =
     allowUnsafe &&
     !isLockProvider(locks) &&

@@ -1,4 +1,5 @@
-// Loads the shared types. Otherwise TypeScript cannot name them in the declarations of a user who imports only this entry point.
+// Load the shared types, so that TypeScript can name them in the declaration files of a project
+// that only imports this entry point.
 export type {} from '../../guard/index.ts';
 export type {} from '../../index.ts';
 export type { Holdfast } from '../holdfast.ts';

@@ -1,4 +1,4 @@
-/** Prepares a database: the guard's schema, and the protection of tables. */
+/** Installs the guard's schema, and implements `protectTable` and `unprotectTable`. */
 import type { Clock } from '../../base/clock.ts';
 import { systemClock } from '../../base/node/system.ts';
 import { HoldfastError, invalidArgument } from '../../model/errors.ts';
@@ -26,13 +26,23 @@ import { GUARD_SCHEMA, tryInstallSql } from './sql/schema.ts';
 const READ_VERSION = `select ${versionSql(GUARD_SCHEMA.name)} as result`;
 
 export interface ProtectOptions {
-  /** The lock of the table, or of each row: `orders/{id}`, where `id` is a column. */
+  /**
+   * The lock that protects the table. For one lock per row, put a column name in braces, as in
+   * `orders/{id}`.
+   */
   readonly lock: string;
-  /** Leave out `insert` if the database generates the id. `delete` includes `truncate`. Default: all three. */
+  /**
+   * The operations that require the lock. Defaults to all three, and `delete` also covers
+   * `truncate`. Leave out `insert` if the database generates the ID.
+   */
   readonly on?: readonly ('insert' | 'update' | 'delete')[] | undefined;
-  /** Roles that write without a grant, such as that of migrations. */
+  /** Roles that can write without holding the lock, such as the role that runs your migrations. */
   readonly bypassRoles?: readonly string[] | undefined;
-  /** `report` allows every write, and makes the database log a warning where it would refuse. @default 'enforce' */
+  /**
+   * With `report`, PostgreSQL allows every write, and logs a warning for those it would have
+   * rejected.
+   * @default 'enforce'
+   */
   readonly mode?: 'enforce' | 'report' | undefined;
 }
 
@@ -49,7 +59,7 @@ export async function protectTable(
   checkOptions(options, { lock: 'string', on: true, bypassRoles: true, mode: true });
   const { lock, on = ['insert', 'update', 'delete'], bypassRoles = [], mode = 'enforce' } = options;
   if (![on, bypassRoles].every(Array.isArray)) {
-    throw invalidArgument('`on` and `bypassRoles` are lists of names');
+    throw invalidArgument('`on` and `bypassRoles` must be arrays of strings.');
   }
   await changeProtection(client, call('protect', String(table), lock, on, bypassRoles, mode));
 }
@@ -65,19 +75,23 @@ async function changeProtection(client: PostgresClient, change: string): Promise
   await runStatements(driver, systemClock, (query) => query(`select ${change}::text`));
 }
 
-/** The options of the guard that decide which servers it accepts. Without `locks`, the server keeps the locks. */
+/**
+ * The options that determine which servers the guard accepts. Without `locks`, the server also has
+ * to store the locks.
+ */
 export interface ServerUse {
   readonly allowUnsafe?: boolean | undefined;
   readonly locks?: unknown;
 }
 
-/** Errors: `unsupported`. */
+/** Throws `unsupported` if Holdfast can't keep its guarantees on this server. */
 export async function checkServer(
   driver: Driver,
   clock: Clock,
   { allowUnsafe, locks }: ServerUse,
 ): Promise<void> {
-  // Other products may not know the settings with which `runStatements` begins.
+  // Avoid `runStatements`, because PostgreSQL-compatible databases may not support the settings it
+  // starts with.
   const opening = [`select ${PRODUCT} as result`];
   await runScript(driver, { clock, opening }, async ({ result, query }) => {
     ensureNotLookalike(result ?? '');
@@ -89,29 +103,38 @@ export async function checkServer(
   }).catch((error) => Promise.reject(databaseError(error)));
 }
 
-/** Errors: `permission-denied`, `unsupported`; `deadline-exceeded` if an upgrade finds its tables in use for long. */
+/**
+ * Installs or upgrades the schema and tests it. Throws `permission-denied` if the role lacks
+ * privileges, `unsupported` if the schema can't be used, and `deadline-exceeded` if its tables stay
+ * locked for too long during an upgrade.
+ */
 export async function prepareDatabase(driver: Driver, clock: Clock): Promise<void> {
   await ensureInstalled(driver, clock);
   await runStatements(driver, clock, async (query) => {
     const problem = await query(
       'select holdfast_guard.create_floor(), holdfast_guard.probe() as result',
-    ).catch(adviseMigration('this role may not show grants'));
+    ).catch(adviseMigration("This role doesn't have permission to use fencing tokens"));
     if (problem) throw new HoldfastError('unsupported', problem);
   });
 }
 
-/** Errors: `unsupported` if this version cannot use the schema as it is. */
+/**
+ * Checks whether the schema is installed. Throws `unsupported` if it's too old or too new for this
+ * version.
+ */
 export async function hasSchema(driver: Driver, clock: Clock): Promise<boolean> {
   const version = await runStatements(driver, clock, (query) => query(READ_VERSION));
   if (!version) return false;
   if (compareVersion(GUARD_SCHEMA, version) !== 'older') return true;
   throw new HoldfastError(
     'unsupported',
-    'the schema holdfast_guard is older than this command: use the version of your application',
+    'The holdfast_guard schema is older than this command expects. Run the same version of Holdfast as your application.',
   );
 }
 
-/** Has transactions of its own, because a step keeps its tables locked until the commit. */
+/**
+ * Runs in separate transactions, because an upgrade step keeps its tables locked until it commits.
+ */
 function ensureInstalled(driver: Driver, clock: Clock): Promise<void> {
   return retryWhileBusy(GUARD_SCHEMA, () => runStatements(driver, clock, install), {
     findState: (cause) => findServerError(cause)?.state,
@@ -123,15 +146,16 @@ async function install(query: Query): Promise<void> {
   const isReady = async (): Promise<boolean> => {
     const version = await query(READ_VERSION);
     const age = compareVersion(GUARD_SCHEMA, version);
-    // Only a newer version knows which rights its schema needs.
+    // Leave a newer schema alone, because only the newer version knows which privileges it needs.
     if (age !== 'same') return age === 'newer';
     return (await query(`select ${HAS_WRONG_RIGHTS}::text as result`)) === 'false';
   };
   if (await isReady()) return;
   const problem =
-    'the schema holdfast_guard is missing or older than this version, or its rights differ, and this role may not install it';
+    "The holdfast_guard schema is missing, is out of date, or has the wrong privileges, and this role doesn't have permission to install it";
   await query(tryInstallSql()).catch(adviseMigration(problem));
-  // A role that does not own the schema gets only warnings from `grant` and `revoke`.
+  // Check again, because `grant` and `revoke` only raise warnings if the role doesn't own the
+  // schema.
   if (!(await isReady())) throw needsMigration(problem);
 }
 
@@ -142,6 +166,6 @@ function adviseMigration(problem: string): (error: unknown) => never {
 }
 
 function needsMigration(problem: string, cause?: unknown): HoldfastError {
-  const text = `${problem}: run the output of \`holdfast sql --owner ROLE --app ROLE\` as a migration`;
+  const text = `${problem}. Run the output of \`holdfast sql --owner ROLE --app ROLE\` as a migration.`;
   return new HoldfastError('permission-denied', text, { cause });
 }

@@ -1,4 +1,7 @@
-/** The statement that admits grants (`sql/001b-token-check.sql`), and the meaning of its refusals. */
+/**
+ * Builds the SQL that checks fencing tokens (see `sql/001b-token-check.sql`), and interprets its
+ * rejections.
+ */
 import type { GrantVerifier } from '../../guard/grants/grant-verifier.ts';
 import type { LockGrant } from '../../guard/grants/verified-grant.ts';
 import { ensureComparable } from '../../guard/marks/mark.ts';
@@ -9,21 +12,29 @@ import { findServerError, STATES } from './errors.ts';
 import { call, callByName } from './literal.ts';
 
 /**
- * Returns an SQL expression that admits all grants, in order. With `idleMs`, it is for a transaction of the guard, and its
- * value identifies that transaction. Without, it also makes sure that the application has begun one.
+ * Returns a SQL expression that checks each grant's token in order. For the guard's own
+ * transactions, pass `idleMs`, and the expression returns a handle for the transaction. Without
+ * `idleMs`, it also verifies that the application has a transaction open.
  */
 export function tokenCheckSql(tokenCheck: TokenCheck, idleMs?: number): string {
   const calls = tokenCheck.grants.flatMap((grant) => listCalls(grant, tokenCheck, idleMs));
-  // The array evaluates all calls, and its last element is the value. A select list would hold only 1,664 calls.
+  // Building an array evaluates every call, and we return the last result. A select list would be
+  // limited to 1,664 calls.
   return `(array[${calls.map((one) => `${one}::text`)}])[${calls.length}]`;
 }
 
-/** The name of a grant's mark. The backend of a test has marks of its own (`sql/001e-tests.sql`). */
+/**
+ * Returns the name of a grant's high-water mark. Test backends get separate marks (see
+ * `sql/001e-tests.sql`).
+ */
 export function markOf({ backendId, resource }: LockGrant): string {
   return isTestBackendId(backendId) ? `.holdfast/test//~${backendId}/${resource}` : resource;
 }
 
-/** The calls for one grant: they end the transactions of older holders, and then compare the token with the mark. */
+/**
+ * Lists the SQL calls for one grant. They terminate older holders' transactions, and then compare
+ * the token with the high-water mark.
+ */
 function listCalls(
   grant: LockGrant,
   { rule, waitMs, graceMs }: TokenCheck,
@@ -54,7 +65,7 @@ function listCalls(
   ];
 }
 
-/** Converts a refusal by the SQL functions into the error that all guards use, and reports it. */
+/** Converts a rejection from the SQL functions into the standard guard error, and reports it. */
 export function explainRejection(
   error: HoldfastError,
   grants: readonly LockGrant[],
@@ -71,7 +82,7 @@ export function explainRejection(
       token: mark,
       isFloor: state === STATES.tooOld,
     });
-  // The backend in this database does not list the grant as a holder.
+  // The lock backend in this database says that the grant no longer holds the lock.
   grant.onReject?.(error);
   return error;
 }

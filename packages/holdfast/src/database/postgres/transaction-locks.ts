@@ -1,6 +1,8 @@
 /**
- * Transaction locks. Where the backend is in the guarded database, a transaction holds names by itself: one commit, and
- * no lease or token. It yields to each name's queue, so it still excludes leases (`sql/001d-transaction-locks.sql`).
+ * Transaction locks. When the lock backend is in the guarded database, the transaction itself can
+ * be the lock, which takes one commit and no lease or token. A transaction lock yields to any
+ * request in the lock's queue, so it's still mutually exclusive with leases. See
+ * `sql/001d-transaction-locks.sql`.
  */
 
 import type { BackendLocation } from '../../backend/contract.ts';
@@ -15,7 +17,7 @@ import { call, literal } from './literal.ts';
 export class PostgresLocks implements TransactionLocks {
   readonly #context: ClientContext;
   readonly #evaluate: (expression: string) => Promise<ResultText>;
-  /** All calls share one search for the backend. */
+  /** All calls share a single lookup of the backend. */
   #locating: Promise<unknown> | undefined;
   #backend: BackendLocation | undefined;
 
@@ -28,7 +30,10 @@ export class PostgresLocks implements TransactionLocks {
     return this.#backend?.backendId;
   }
 
-  /** Tells the guard's SQL that the backend is in its database, if that is so. Errors: `unsupported` for a copy of it. */
+  /**
+   * Checks whether the lock backend is in the guarded database, and registers it there if so.
+   * Throws `unsupported` if the database only has a copy of the backend.
+   */
   locate(): Promise<unknown> {
     this.#locating ??= asActivity(this.#context.requests.activity, () => this.#pin()).catch(
       (error) => {
@@ -45,7 +50,7 @@ export class PostgresLocks implements TransactionLocks {
     this.#locating = undefined;
   }
 
-  /** An SQL expression that takes all names, or none. In that case it is null. */
+  /** Returns a SQL expression that takes all the locks, or takes none and evaluates to null. */
   holdSql({ names, waitMs }: NonNullable<Plan['hold']>, idleMs: number): string {
     if (!this.#backend) return 'null::text';
     const { schema } = this.#backend;
@@ -63,8 +68,8 @@ export class PostgresLocks implements TransactionLocks {
       const hasRestarted = (await backend.locate!())!.server !== server;
       return await (hasRestarted ? this.#pin() : this.#rejectCopy(backendId));
     }
-    // The backend must be able to end a transaction whose process is paused within a statement. For that, it needs the
-    // rights of the guard's role.
+    // The backend has to be able to terminate a transaction whose process is paused mid-statement,
+    // which requires the privileges of the guard's role.
     const mayEnd = `pg_catalog.pg_has_role(${literal(role)}::pg_catalog.regrole::pg_catalog.oid, session_user::pg_catalog.text, 'usage')`;
     const pin = call('pin_backend', namespace, schema, backendId);
     if ((await this.#evaluate(`${pin} and ${mayEnd}`)) === 'true') this.#backend = location;

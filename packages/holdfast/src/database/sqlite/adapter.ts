@@ -1,6 +1,7 @@
 /**
- * The adapter for SQLite. A transaction locks the whole file, and with it every mark. From its `begin` to its `commit`, it
- * awaits neither I/O nor timers, so the event loop runs no other task that could meet this lock.
+ * The SQLite adapter. A transaction locks the whole file, which covers every high-water mark. It
+ * never awaits I/O or timers between `begin` and `commit`, so no other task on the event loop can
+ * run into that lock.
  */
 import { onAbort } from '../../base/abort.ts';
 import type { Store } from '../../jobs/store/contract.ts';
@@ -54,7 +55,8 @@ export class SqliteAdapter<D extends SqliteDatabase> implements BuiltInAdapter<D
     const handle = new Handle(connection.database as D, ensureOpen);
     this.#open.set(handle.tx, { connection, ensureOpen });
     unlessBusy(() => connection.begin());
-    // After an abort, the caller goes on without waiting for `body`.
+    // Roll back as soon as the signal aborts, because the caller continues without waiting for
+    // `body`.
     const unlink = onAbort(scope.signal, () => this.#reset(handle));
     try {
       await body(handle.tx, { call: (callback) => this.#call(handle, callback) });
@@ -89,7 +91,7 @@ export class SqliteAdapter<D extends SqliteDatabase> implements BuiltInAdapter<D
     if (this.#use(tx).run(sql, key, mark) === 1) return;
     throw new HoldfastError(
       'corrupt',
-      'SQLite has not saved a row of holdfast_marks: remove the triggers on that table',
+      "SQLite didn't save a row in holdfast_marks. Remove any triggers on that table.",
     );
   }
 
@@ -123,15 +125,19 @@ export class SqliteAdapter<D extends SqliteDatabase> implements BuiltInAdapter<D
     return isOwn ? this.#use(tx as D) : this.#lockWithin(tx);
   }
 
-  /** Locks the file for a transaction of the application. Errors: `invalid-argument`, and those of the driver. */
+  /**
+   * Locks the file inside the application's own transaction. Throws `invalid-argument` if there's
+   * no open transaction on the same file, and passes on driver errors.
+   */
   #lockWithin(own: unknown): Connection {
     const connection = isDatabase(own) ? new Connection(own) : undefined;
     if (!connection?.isInTransaction || connection.findFile() !== this.#connection.findFile()) {
       throw invalidArgument(
-        'tx: expected a connection to the guarded file, after its `begin immediate`',
+        '`tx` must be a connection to the same SQLite file with an open transaction. Run `begin immediate` first.',
       );
     }
-    // A deferred transaction has no lock before its first write, and cannot wait for one after its first read.
+    // Force the lock with a no-op write. A deferred transaction doesn't lock until its first write,
+    // and can't wait for the lock once it has read.
     connection.run(`delete from ${TABLE} where 0`);
     return connection;
   }
@@ -140,13 +146,14 @@ export class SqliteAdapter<D extends SqliteDatabase> implements BuiltInAdapter<D
     try {
       return forbidPromises(callback());
     } catch (error) {
-      // Refused work continues after its first `await`, before the guard could roll back.
+      // Roll back right now. Otherwise, a rejected async callback would resume from its first
+      // `await` while the transaction is still open.
       this.#reset(handle);
       throw error;
     }
   }
 
-  /** Rolls back, unless the transaction has ended. */
+  /** Rolls back if the transaction is still open. */
   #reset(handle: Handle<D>): void {
     const connection = this.#connection;
     try {
@@ -155,7 +162,8 @@ export class SqliteAdapter<D extends SqliteDatabase> implements BuiltInAdapter<D
       if (this.#isReadOnly) connection.database.exec('pragma query_only = off');
       this.#isReadOnly = false;
     } catch {
-      // The listener of a signal must not throw. The next `begin` reports a broken connection.
+      // An abort listener must not throw. If the connection is broken, the next `begin` will report
+      // it.
     }
   }
 }
@@ -166,12 +174,12 @@ function commit(connection: Connection): void {
     connection.database.exec('commit');
   } catch (cause) {
     if (!connection.isInTransaction) throw cause;
-    const text = `SQLite has refused the commit: ${errorMessage(cause)}`;
+    const text = `SQLite rejected the commit: ${errorMessage(cause)}`;
     throw new HoldfastError('invalid-argument', text, { cause });
   }
 }
 
-/** Errors: `conflict`. */
+/** Runs `takeLock`, and throws `conflict` if another connection has the file locked. */
 function unlessBusy<T>(takeLock: () => T): T {
   try {
     return takeLock();
@@ -179,7 +187,7 @@ function unlessBusy<T>(takeLock: () => T): T {
     if (!isBusy(cause)) throw cause;
     throw new HoldfastError(
       'conflict',
-      'another connection has locked the file: try the transaction again',
+      'Another connection has locked the SQLite file. Retry the transaction.',
       { cause },
     );
   }
@@ -188,6 +196,6 @@ function unlessBusy<T>(takeLock: () => T): T {
 function ensureTransaction({ isInTransaction }: Connection): void {
   if (isInTransaction) return;
   throw invalidArgument(
-    'SQLite has rolled the transaction back after a failed statement, such as `insert or rollback`: do not catch that error',
+    'SQLite rolled back the transaction after a statement failed, as `insert or rollback` does. Let that error propagate instead of catching it.',
   );
 }

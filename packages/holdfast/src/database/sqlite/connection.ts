@@ -3,7 +3,9 @@
 import { realpathSync } from 'node:fs';
 import { readText } from '../../base/thrown.ts';
 
-/** A `Database` of better-sqlite3, or a `DatabaseSync` of node:sqlite from Node.js 22.16 on. */
+/**
+ * A `Database` from better-sqlite3, or a `DatabaseSync` from node:sqlite (Node.js 22.16 or newer).
+ */
 export type SqliteDatabase = {
   prepare(sql: string): { all(...values: never[]): unknown[] };
   exec(sql: string): unknown;
@@ -52,14 +54,14 @@ export class Connection {
     return 'inTransaction' in database ? database.inTransaction : database.isTransaction;
   }
 
-  /** A database in memory has no file. */
+  /** Returns the database file's real path, or undefined for an in-memory database. */
   findFile(): string | undefined {
     const { database } = this;
     const path = 'location' in database ? database.location() : !database.memory && database.name;
     return path ? realpathSync(path) : undefined;
   }
 
-  /** Returns each row as a list, because the names of its columns depend on the connection's settings. */
+  /** Returns each row as an array, because column names depend on the connection's settings. */
   query(sql: string, ...values: unknown[]): string[][] {
     return this.#prepare(sql, values)
       .all(...values)
@@ -71,12 +73,15 @@ export class Connection {
     return Number(this.#prepare(sql, values).run(...values).changes);
   }
 
-  /** Unlike the `close` of node:sqlite, this may be called twice. */
+  /** Closes the connection. Unlike node:sqlite's `close`, it's safe to call twice. */
   close(): void {
     if (Object(this.database).isOpen !== false) this.database.close();
   }
 
-  /** Prepares a statement with parameters only once. The others contain their values, and rarely come again. */
+  /**
+   * Only caches statements that have parameters. The others have their values inlined, so they
+   * rarely repeat.
+   */
   #prepare(sql: string, values: readonly unknown[]): Statement {
     const statement = this.#statements.get(sql) ?? (this.database.prepare(sql) as Statement);
     if (values.length > 0) this.#statements.set(sql, statement);

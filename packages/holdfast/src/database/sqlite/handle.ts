@@ -1,17 +1,26 @@
-/** The connection as the work sees it. It runs statements only within the guard's transaction, also prepared ones. */
+/**
+ * The `tx` that callbacks get on SQLite. It only runs statements, including prepared ones, while
+ * the guard's transaction is open.
+ */
 
 import { controlError } from '../../guard/contract.ts';
 import { invalidArgument } from '../../model/errors.ts';
 
 const QUOTE_OR_COMMENT = /'[^']*'|"[^"]*"|`[^`]*`|\[[^\]]*\]|--[^\n]*|\/\*.*?(\*\/|$)/gs;
-/** The `end` of a trigger is no commit. */
+/** The `end` in a trigger definition isn't a commit. */
 const TRIGGER = /\bcreate\s+(temp\w*\s+)?trigger\b.*?;\s*end\b/gis;
 /** `rollback to SAVEPOINT` does not end the transaction. */
 const CONTROL = /(?:^|;)\s*(begin|commit|end|rollback(?!(\s+transaction)?\s+to(?![\w$])))\b/i;
-/** These settings of the guard would stay changed after the work. A quoted name has been removed, and could be any of them. */
+/**
+ * Pragmas that the guard relies on, where a change would outlast the callback. A missing name
+ * matches too, because quoted names are stripped and could be any of these.
+ */
 const SETTING =
   /(?:^|;)\s*pragma\s+(\w*\s*\.\s*)?(synchronous|fullfsync|journal_mode|locking_mode|busy_timeout|query_only)?\s*[=(]/i;
-/** Other methods change the connection for all later work, or run statements that the guard cannot check. */
+/**
+ * The methods that a callback may use. The others either change the connection permanently or run
+ * statements that we can't check.
+ */
 const METHODS: readonly PropertyKey[] = ['prepare', 'exec', 'pragma', 'transaction'];
 
 export class Handle<D extends object> {
@@ -31,9 +40,10 @@ export class Handle<D extends object> {
     for (const iterator of this.#iterators.splice(0)) iterator.return?.();
   }
 
-  /** Wraps the database, a statement or an iterator. */
+  /** Wraps the database, a statement, or an iterator. */
   #wrap<T extends object>(target: T): T {
-    // The properties of better-sqlite3 are frozen, so a proxy of the target itself could not replace them.
+    // Proxy a blank object, because better-sqlite3 freezes its properties and a direct proxy
+    // couldn't override them.
     const proxy: T = new Proxy(Object.create(Object.getPrototypeOf(target)), {
       get: (_, key) => {
         const value: unknown = Reflect.get(target, key);
@@ -56,7 +66,7 @@ export class Handle<D extends object> {
 function checkCall(method: PropertyKey, sql: unknown): void {
   if (!METHODS.includes(method)) {
     throw invalidArgument(
-      `tx.${String(method)} is not allowed here: use prepare or exec, and set the connection up in the function that opens it`,
+      `tx.${String(method)} isn't allowed inside a callback. Use prepare or exec, and configure the connection in the function that opens it.`,
     );
   }
   if (typeof sql !== 'string') return;
@@ -66,7 +76,7 @@ function checkCall(method: PropertyKey, sql: unknown): void {
   const setting = SETTING.exec(code);
   if (setting) {
     throw invalidArgument(
-      `setting the pragma ${setting[2] ?? 'in quotes'} is not allowed here: the guard relies on the settings of its connection`,
+      `Setting ${setting[2] ? `the ${setting[2]} pragma` : 'a pragma with a quoted name'} isn't allowed inside a callback, because Holdfast relies on its connection's settings.`,
     );
   }
 }

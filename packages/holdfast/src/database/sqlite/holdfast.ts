@@ -1,4 +1,4 @@
-/** Opens the guard for SQLite. */
+/** `createHoldfast` for SQLite. */
 import type { Recurrence } from '../../client/schedule/expression.ts';
 import type { PresentedGrant } from '../../guard/grants/presented-grant.ts';
 import type {
@@ -23,7 +23,10 @@ import { SCHEMA, SqliteAdapter } from './adapter.ts';
 import { isDatabase, type SqliteDatabase } from './connection.ts';
 import type { Synchronous } from './synchronous.ts';
 
-/** A database guard whose work is synchronous. For `job.saveCheckpoint` and `store`, that is checked only at run time. */
+/**
+ * Holdfast on SQLite, where callbacks that get a `tx` must be synchronous. For `job.saveCheckpoint`
+ * and an effect's `store`, that's only checked at runtime.
+ */
 export interface SqliteHoldfast<D>
   extends Omit<Holdfast<D>, 'withLock' | 'withFence' | 'withIdempotencyKey' | 'schedule'> {
   /**
@@ -68,8 +71,12 @@ export interface SqliteHoldfast<D>
 }
 
 /**
- * Sets Holdfast up on SQLite, and creates its `holdfast_*` tables there. Each call of `open` must return a new connection, which
- * Holdfast owns and closes. Errors: `invalid-argument`, `unsupported`, `unavailable`, `backend-mismatch`.
+ * Sets up Holdfast on SQLite, and creates its `holdfast_*` tables. Each call to `open` must return
+ * a new connection, which Holdfast owns and closes.
+ *
+ * Throws `invalid-argument` if `open` reuses a connection, `unsupported` if Holdfast can't work
+ * with the driver or its settings, and `unavailable` if the database can't be accessed. Throws
+ * `backend-mismatch` if the database already uses a different lock backend.
  *
  * @example const holdfast = await createHoldfast(() => new Database('shop.db'), { locks: './locks' });
  */
@@ -87,14 +94,17 @@ export async function createHoldfast<D extends SqliteDatabase>(
   }
 }
 
-/** Only a second call shows whether `open` makes connections, or returns that of the application. */
+/**
+ * Calls `open` twice, which is the only way to tell whether it creates connections or returns the
+ * application's.
+ */
 function openOwnConnection<D extends SqliteDatabase>(open: () => D): D {
   if (typeof open !== 'function') throw sharedError();
   const first = open();
   if (!isDatabase(first)) {
     throw new HoldfastError(
       'unsupported',
-      'createHoldfast: return a Database of better-sqlite3, or a DatabaseSync of node:sqlite (Node.js 22.16 or newer)',
+      'The function passed to createHoldfast() must return a Database from better-sqlite3, or a DatabaseSync from node:sqlite (Node.js 22.16 or newer).',
     );
   }
   if ('inTransaction' in first) checkPeer('better-sqlite3');
@@ -106,17 +116,20 @@ function openOwnConnection<D extends SqliteDatabase>(open: () => D): D {
 
 function sharedError(): HoldfastError {
   return invalidArgument(
-    'the guard needs a connection of its own: call createHoldfast(() => new Database(path))',
+    'Holdfast needs its own SQLite connection. Pass a function that opens a new one, as in createHoldfast(() => new Database(path)).',
   );
 }
 
-/** The error is thrown, and not returned as a promise. The enclosing work could not await that, and would commit. */
+/**
+ * Makes `withLock` throw synchronously if it's given `tx`. The outer callback couldn't await a
+ * rejected promise, so it would go ahead and commit.
+ */
 function forbidJoins<D>(guard: Holdfast<D>): Holdfast<D> {
   const { withLock } = guard;
   guard.withLock = (names, callback, options) => {
     if (options?.tx === undefined) return withLock(names, callback, options);
     throw invalidArgument(
-      'on SQLite, a call cannot join a transaction, because its synchronous work cannot wait for a lock: take all names at once, with withLock([a, b], callback)',
+      "On SQLite, a nested call can't join a transaction, because a synchronous callback can't wait for a lock. Take all the locks at once with withLock([a, b], callback).",
     );
   };
   return guard;

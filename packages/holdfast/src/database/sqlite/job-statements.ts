@@ -1,4 +1,4 @@
-/** Defines the tables for jobs, and translates their statements. */
+/** Defines the job tables on SQLite, and translates job statements to SQL. */
 import { COLUMNS, type Table } from '../../jobs/store/schema.ts';
 import type { Statement, Target, Where } from '../../jobs/store/statements.ts';
 import { chooseIndex, listIndexes, tableName } from '../tables/layout.ts';
@@ -43,7 +43,8 @@ export function runStatement(connection: Connection, statement: Statement): unkn
       return undefined;
     case 'name':
       return `SQLite database "${connection.findFile() ?? ':memory:'}"`;
-    // A transaction locks the whole file, and only its own process can end it.
+    // These are no-ops, because a transaction locks the whole file and no other process can kill
+    // it.
     case 'hold':
     case 'evict':
       return true;

@@ -1,4 +1,6 @@
-/** The connection that the guard owns. Its transactions and the statements for jobs take turns on it. */
+/**
+ * The connection that the guard owns. Guarded transactions and job statements take turns using it.
+ */
 import { Connection, type SqliteDatabase } from './connection.ts';
 import { Pace } from './pace.ts';
 import { applySettings } from './settings.ts';
@@ -14,7 +16,10 @@ export class OwnConnection extends Connection {
     this.#schema = schema;
   }
 
-  /** The setup can find the file busy too. As a part of the first statement, it is then tried again. */
+  /**
+   * Applies the settings and creates the tables. This runs as part of the first statement, so that
+   * it's also retried if the file is busy.
+   */
   setUp(): void {
     if (this.#isSetUp) return;
     applySettings(this);
@@ -28,12 +33,13 @@ export class OwnConnection extends Connection {
 
   begin(): void {
     this.setUp();
-    // Without a write-ahead log, the commit of an `immediate` transaction would have to wait for readers.
+    // Without a write-ahead log, an `immediate` transaction would have to wait for readers when it
+    // commits.
     this.database.exec('begin exclusive');
     this.pace.noteLock();
   }
 
-  /** Rolls back, unless the transaction has ended. */
+  /** Rolls back if the transaction is still open. */
   end(): void {
     this.#rollBack();
     this.pace.noteUnlock();

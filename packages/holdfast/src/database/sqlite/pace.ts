@@ -1,18 +1,20 @@
 /**
- * Leaves other processes a chance to write. SQLite has no queue for its lock, so a process that commits back to back would
- * keep them from renewing their leases.
+ * Gives other processes a chance to write. SQLite doesn't queue waiters for its lock, so a process
+ * that commits back to back would keep the others from renewing their leases.
  */
 import timers from 'node:timers/promises';
 import { sleep } from '../../base/clock.ts';
 import { realClock } from '../../base/node/system.ts';
 
-/** This is read once, so that the fake timers of a test do not stop a transaction. */
+/** Captured at load time, so that a test's fake timers can't stall a transaction. */
 export const nextTurn: () => Promise<void> = timers.setImmediate;
-/** After it has written for `STREAK_MS_MAX` without such a gap, a process leaves the file alone for this long. */
+/** How long a process stays off the file after writing for `STREAK_MS_MAX` without a break. */
 export const GAP_MS = 25;
 const STREAK_MS_MAX = 250;
 
-/** The guards of a process would fill each other's gaps, so they share the pace of a file. */
+/**
+ * All of a process's guards on one file share a `Pace`. Otherwise, they'd fill each other's gaps.
+ */
 const paces = new Map<string, Pace>();
 
 export class Pace {
@@ -24,7 +26,10 @@ export class Pace {
     return paces.get(file)!;
   }
 
-  /** Resolves in a new turn of the event loop, where no promise of another task is ready to continue. */
+  /**
+   * Resolves in a fresh turn of the event loop, when no other task has a promise that's ready to
+   * continue.
+   */
   async waitForTurn(): Promise<void> {
     await nextTurn();
     while (this.#unlockedAtMs - this.#streakSinceMs > STREAK_MS_MAX && this.#gapLeftMs > 0) {

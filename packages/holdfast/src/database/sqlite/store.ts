@@ -1,4 +1,7 @@
-/** The tables for jobs on SQLite. A list of statements runs in one synchronous step, between the guard's transactions. */
+/**
+ * The job tables on SQLite. Each list of statements runs in one synchronous step, in between
+ * guarded transactions.
+ */
 import { sleep } from '../../base/clock.ts';
 import { realClock } from '../../base/node/system.ts';
 import type { Store } from '../../jobs/store/contract.ts';
@@ -32,7 +35,10 @@ export function sqliteStore(own: OwnConnection, join: (tx: unknown) => Connectio
   };
 }
 
-/** The renewal of a worker's lease goes first: it may use the gaps of its own process, and misses no gap of another. */
+/**
+ * Runs statements once the file is unlocked. Worker lease renewals get priority: they can use this
+ * process's write gaps (see `pace.ts`), and they poll often enough to catch other processes' gaps.
+ */
 async function runWhenFree(
   own: OwnConnection,
   statements: readonly Statement[],
@@ -56,7 +62,10 @@ async function runWhenFree(
     }
     await sleep(realClock, isRenewal ? RENEWAL_POLL_MS : POLL_MS);
   } while (realClock.now() < untilMs);
-  throw new HoldfastError('deadline-exceeded', 'another connection keeps the SQLite file locked');
+  throw new HoldfastError(
+    'deadline-exceeded',
+    'Timed out waiting for another connection to unlock the SQLite file.',
+  );
 }
 
 function runAll(own: OwnConnection, statements: readonly Statement[]): unknown[] {

@@ -1,16 +1,22 @@
-/** Carries out a write with a limit in two steps, in the databases whose search for rows would lock or await other rows. */
+/**
+ * Splits a write that has a row limit into a read followed by a write. This is for databases where
+ * a single statement would lock or wait for other rows while it scans.
+ */
 import { systemRandom } from '../../base/node/system.ts';
 
 interface Steps {
   /** Reads the keys of the first rows that match, without a lock. */
   find(limit: number): Promise<string[]>;
-  /** Changes those of the rows that still match, and returns their number. */
+  /** Changes the rows that still match, and returns how many there were. */
   change(keys: string[]): Promise<number>;
 }
 
 const FURTHER_CANDIDATES = 32;
 
-/** All workers want the first rows. A worker that has lost them goes on at a random place among the next ones. */
+/**
+ * Changes up to `limit` rows. Every worker competes for the first ones, so a worker that loses the
+ * race tries again at a random offset among the next rows.
+ */
 export async function changeCandidates(limit: number, { find, change }: Steps): Promise<number> {
   const lost = new Set<string>();
   for (let further = 0; ; further = lost.size + FURTHER_CANDIDATES) {

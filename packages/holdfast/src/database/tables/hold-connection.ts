@@ -1,11 +1,14 @@
-/** Stands in for a connection beside the pool, where a client hides its settings. */
+/**
+ * Reserves a pooled connection for clients that hide their settings, where we can't open a separate
+ * one.
+ */
 import { endOf } from '../../base/abort.ts';
 import type { Run, Store } from '../../jobs/store/contract.ts';
 
 /** A smaller pool needs all its connections for transactions and their nested calls. */
 const POOL_SIZE_MIN = 3;
 
-/** Keeps a connection of the pool until the signal aborts. */
+/** Holds on to one of the pool's connections until the signal aborts. */
 export function holdConnection(
   borrow: Store['borrow'],
   poolSize: number,

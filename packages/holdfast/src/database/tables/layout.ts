@@ -1,4 +1,6 @@
-/** The names of the tables for jobs and of their indexes, in the databases that have no schema for the guard. */
+/**
+ * Names the job tables and their indexes on databases where Holdfast doesn't have its own schema.
+ */
 import { COLUMNS, INDEXES, type Index, type Table } from '../../jobs/store/schema.ts';
 import type { Where } from '../../jobs/store/statements.ts';
 
@@ -14,7 +16,10 @@ export function listIndexes(table: Table): NamedIndex[] {
   return INDEXES[table].map((index) => ({ ...index, name: `${tableName(table)}_by_${index.by}` }));
 }
 
-/** Names the index for a search, because the statistics of a queue are always out of date. */
+/**
+ * Picks the index for a query. We don't leave this to the planner, because a queue's statistics are
+ * always out of date.
+ */
 export function chooseIndex(table: Table, where: Where, primary: string): string | undefined {
   if ('key' in where) return primary;
   const applies = ({ by, isPartial }: Index) => by in where && !(isPartial && where[by] === null);

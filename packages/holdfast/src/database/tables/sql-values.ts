@@ -1,4 +1,7 @@
-/** The values of columns in MySQL and SQLite. A time is written in UTC, as in `2026-03-01 12:00:00.000`. */
+/**
+ * Formats and parses column values for MySQL and SQLite. Times are in UTC and look like
+ * `2026-03-01 12:00:00.000`.
+ */
 import type { ColumnType } from '../../jobs/store/schema.ts';
 import type { AnyRow, Value } from '../../jobs/store/statements.ts';
 
@@ -12,7 +15,7 @@ export function parseTime(text: string): number {
   return Date.parse(`${text.replace(' ', 'T')}Z`);
 }
 
-/** A column without a type is a count. */
+/** Parses a result row. Any column that isn't in `types` is assumed to be a count. */
 export function parseRow(row: object, types: Readonly<Record<string, ColumnType>>): AnyRow {
   return Object.fromEntries(
     Object.entries(row).map(([column, value]) => [

@@ -1,4 +1,4 @@
-/** Writes the parts of the statements for jobs that are the same in each SQL database. */
+/** Builds the parts of job statements that are the same in every SQL database. */
 import { COLUMNS, type ColumnType, type Table } from '../../jobs/store/schema.ts';
 import type {
   AnyRow,
@@ -13,9 +13,12 @@ import type {
 export interface SqlSyntax {
   quote(column: string): string;
   literal(value: NonNullable<Value>, type: ColumnType): string;
-  /** Whether the database cannot find `(a, b) > (1, 2)` in an index. */
+  /** True if the database can't use an index for a comparison like `(a, b) > (1, 2)`. */
   readonly scansForRowValues?: boolean;
-  /** Whether the database has no index hints, and may prefer another index even if a statement names its rows' keys. */
+  /**
+   * True if the database has no index hints and might pick a secondary index even when a statement
+   * filters by primary key.
+   */
   readonly needsIndexesHidden?: boolean;
 }
 
@@ -54,7 +57,7 @@ export class TableSql {
     return parts.join();
   }
 
-  /** `source` names the table, and the index to use for a part. */
+  /** Builds a `union all` query. `source` returns the table and index hint for each part. */
   union(
     { columns, parts }: Extract<Statement, { kind: 'union' }>,
     source: (part: UnionPart) => string,
@@ -66,7 +69,7 @@ export class TableSql {
     return selects.join(' union all ');
   }
 
-  /** The part of a count that follows `from`. */
+  /** Builds everything after `from` in a count query. */
   groups(statement: Extract<Statement, { kind: 'count' }>, source: string): string {
     const columns = this.names(statement.groupBy);
     const rows = `${source} ${this.filter(statement)}`;
@@ -89,10 +92,14 @@ export class TableSql {
     return `where ${conditions.join(' and ')}${order ? ` order by ${order}` : ''}${limit ? ` limit ${limit}` : ''}`;
   }
 
-  /** The condition for the rows of the next page: `(a, b) > (1, 2)`, or else `a > 1 or a = 1 and b > 2`. */
+  /**
+   * Builds the condition for keyset pagination: either `(a, b) > (1, 2)` or
+   * `a > 1 or a = 1 and b > 2`.
+   */
   #after({ where, orderBy = [], isDescending, after = [] }: Selection): string {
     const beyond = isDescending ? '<' : '>';
-    // With a column that `where` fixes, the search in the index would begin at the first page.
+    // Leave out columns that `where` already fixes, or the index scan would start over from the
+    // first page.
     const columns = orderBy.filter((column, at) => where[column] !== after[at]);
     const values = columns.map((column) => this.#literal(column, after[orderBy.indexOf(column)]));
     const names = columns.map(this.#syntax.quote);

@@ -1,4 +1,6 @@
-/** Recognizes the user's database client by its members, so that no client has to be imported. */
+/**
+ * Detects the user's database client by duck typing, so that we don't have to import any clients.
+ */
 import { HoldfastError } from '../../../model/errors.ts';
 import type { Foreign } from '../../orms/foreign.ts';
 import {
@@ -12,25 +14,25 @@ import { kyselyDriver } from './kysely.ts';
 import { mysql2Driver, poolDriver } from './mysql2.ts';
 import { prismaDriver } from './prisma.ts';
 
-/** An ORM or query builder; Drizzle for MySQL; a pool of `mysql2/promise`. */
+/** A `mysql2/promise` pool, Drizzle for MySQL, or another supported ORM or query builder. */
 export type MysqlClient =
   | OrmClient
   | { transaction: unknown; execute: unknown; selectDistinct: unknown; selectDistinctOn?: never }
   | { getConnection: unknown; pool: unknown };
 
-/** The client's own type of transaction. */
+/** The type of `tx` for this client. */
 export type MysqlTransaction<C> = C extends { getConnection(): Promise<infer Tx>; pool: unknown }
   ? Tx
   : OrmTransaction<C>;
 
-/** Errors: `unsupported`. */
+/** Returns the driver for a client. Throws `unsupported` if the client isn't recognized. */
 export async function chooseDriver(client: Foreign): Promise<Driver> {
   const driver = client ? await recognize(client) : undefined;
   if (driver) return driver;
   throw new HoldfastError(
     client ? 'unsupported' : 'invalid-argument',
-    'expected a pool of mysql2/promise, Prisma, or TypeORM, Sequelize, MikroORM, Drizzle, Kysely or Knex on a pool of mysql2, which also serves MariaDB. ' +
-      'The guard begins its own transactions, so it takes no open transaction, single connection or HTTP driver',
+    'Unsupported database client. For MySQL or MariaDB, pass a mysql2/promise pool or Prisma, or pass TypeORM, Sequelize, MikroORM, Drizzle, Kysely, or Knex running on a mysql2 pool. ' +
+      "Holdfast starts its own transactions, so it can't use an open transaction, a single connection, or an HTTP driver.",
   );
 }
 

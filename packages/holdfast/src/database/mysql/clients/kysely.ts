@@ -1,4 +1,4 @@
-/** Lends connections of Kysely, which hides those of `mysql2`. */
+/** Borrows connections through Kysely, which hides the underlying `mysql2` connections. */
 
 import type { KyselyBridge } from '../../orms/bridge.ts';
 import type { Foreign } from '../../orms/foreign.ts';

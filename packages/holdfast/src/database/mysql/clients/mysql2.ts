@@ -1,4 +1,4 @@
-/** Lends connections of `mysql2`, from its own pool or from that of an ORM. */
+/** Borrows `mysql2` connections from either the driver's pool or an ORM's pool. */
 import { EventEmitter } from 'node:events';
 import { Readable } from 'node:stream';
 import { abortable, onAbort } from '../../../base/abort.ts';
@@ -10,7 +10,10 @@ import { RunningStatements } from '../../running-statements.ts';
 import type { Connection, Driver, Query, StatementGate } from '../driver.ts';
 import { controlError, streamError } from '../statements.ts';
 
-/** These end the transaction or give its connection away. A statement of `prepare` would outlive it; `execute` prepares, too. */
+/**
+ * Methods that would end the transaction or give its connection away. `prepare` is included because
+ * its statement would outlive the transaction. Callbacks can use `execute` instead.
+ */
 const FORBIDDEN = new Set<unknown>([
   'release',
   'end',
@@ -56,7 +59,7 @@ export function mysql2Driver({
       connection.stream.destroy();
       broken.reject(cause);
     };
-    // A destroyed connection never answers its running statement.
+    // A destroyed connection never settles its running statement, so we fail it ourselves.
     const running = new RunningStatements();
     broken.promise.catch((error) => running.fail(error));
     const send: Send = (start) => {
@@ -87,12 +90,13 @@ export function mysql2Driver({
 }
 
 async function connect(config: object, signal: AbortSignal): Promise<Query> {
-  const mysql = await importPeer<Foreign>('mysql2', 'a connection beside the pool');
+  const mysql = await importPeer<Foreign>('mysql2', 'Opening a connection outside the pool');
   signal.throwIfAborted();
   // The query rejects with the same error.
   const connection = new mysql.Connection({ config }).on('error', () => {});
   onAbort(signal, () => {
-    // An idle connection says goodbye at once, which keeps a warning out of the server's log.
+    // An idle connection sends its quit packet immediately, which avoids a warning in the server's
+    // log.
     connection.end(() => {});
     connection.stream.destroy();
   });
@@ -137,7 +141,10 @@ function checkedConnection(connection: Foreign, gate: StatementGate, send: Send)
   });
 }
 
-/** `mysql2` reads the values of a query at once, so callers may reuse them. The guard sends the query later. */
+/**
+ * Copies a query's values. `mysql2` reads them immediately, so callers may reuse them, but we send
+ * the query later.
+ */
 function copy(value: Foreign): Foreign {
   if (Array.isArray(value)) return value.map(copy);
   if (value instanceof Date) return new Date(value);
@@ -148,7 +155,10 @@ function copy(value: Foreign): Foreign {
   return copied;
 }
 
-/** Knex would swallow a thrown error, and wait for rows. So the transaction fails, and the stream when it is read. */
+/**
+ * Fails the transaction, and returns a stream that throws when it's read. If we simply threw, Knex
+ * would swallow the error and keep waiting for rows.
+ */
 function rejectStream(gate: StatementGate): EventEmitter {
   gate.lose(streamError());
   const throwNotAllowed = (): never => {

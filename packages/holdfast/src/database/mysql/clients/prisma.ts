@@ -1,10 +1,13 @@
-/** Lends the connection of an interactive transaction of Prisma. The guard ends that one, and runs its own in its place. */
+/**
+ * Borrows a connection from Prisma by starting an interactive transaction. The guard rolls that
+ * transaction back and runs its own on the same connection.
+ */
 import type { Foreign } from '../../orms/foreign.ts';
 import { transactWithPrisma } from '../../orms/prisma.ts';
 import type { Connection, Driver, StatementGate } from '../driver.ts';
 import { ROLLBACK } from '../sql.ts';
 
-/** Tells the guard's statements from those of the work. */
+/** A prefix that distinguishes the guard's statements from the callback's. */
 const OWN = '/* holdfast */ ';
 
 export function prismaDriver(prisma: Foreign): Driver {

@@ -1,15 +1,18 @@
-/** Sends texts that commit by themselves, on a connection of `pg`. */
+/** Sends queries in autocommit mode on a `pg` connection. */
 import type { EventEmitter } from 'node:events';
 import { HoldfastError } from '../../../model/errors.ts';
 import { isStandbyWarning, UNCONFIRMED_COMMIT } from '../../../postgres/facts.ts';
 import { findServerError } from '../errors.ts';
 import type { Query } from '../gate.ts';
 
-/** A deadlock, and the end of a wait for a row. */
+/** The SQLSTATEs for a deadlock and a lock timeout. */
 const BUSY = ['40P01', '55P03'];
 
 export class AutocommitSession {
-  /** False while a text has no answer, and after an error that another connection might not have, as on a former primary. */
+  /**
+   * False while a query is pending, and after an error that might be specific to this connection,
+   * such as one from a demoted primary.
+   */
   isReusable = true;
   readonly #notices: EventEmitter;
   readonly #send: Query;

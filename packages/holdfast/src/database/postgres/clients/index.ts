@@ -1,4 +1,6 @@
-/** Recognizes the user's database client by its members, so that no client has to be imported. */
+/**
+ * Detects the user's database client by duck typing, so that we don't have to import any clients.
+ */
 
 import { HoldfastError } from '../../../model/errors.ts';
 import type { Foreign } from '../../orms/foreign.ts';
@@ -11,14 +13,17 @@ import {
 import type { Driver } from '../gate.ts';
 import { bridgeDriver, poolDriver } from './pg.ts';
 
-/** An ORM or query builder; Drizzle for PostgreSQL; the `sql` of postgres.js; a pool of `pg`. */
+/**
+ * A `pg` pool, a postgres.js `sql` instance, Drizzle for PostgreSQL, or another supported ORM or
+ * query builder.
+ */
 export type PostgresClient =
   | OrmClient
   | { transaction: unknown; selectDistinctOn: unknown }
   | { begin: unknown; unsafe: unknown }
   | { connect: unknown; totalCount: number };
 
-/** The client's own type of transaction. */
+/** The type of `tx` for this client. */
 export type TransactionOf<C> = C extends {
   totalCount: number;
   connect: { (): Promise<infer Tx>; (callback: never): void };
@@ -31,20 +36,20 @@ export type TransactionOf<C> = C extends {
     ? Tx
     : OrmTransaction<C>;
 
-/** Errors: `unsupported`. */
+/** Returns the driver for a client. Throws `unsupported` if the client isn't recognized. */
 export async function chooseDriver(client: Foreign): Promise<Driver> {
   const driver = client ? await recognize(client) : undefined;
   if (driver) return driver;
   throw new HoldfastError(
     client ? 'unsupported' : 'invalid-argument',
-    'expected a pool of pg, the sql of postgres.js, Drizzle on one of these, or Prisma, TypeORM, Sequelize, MikroORM, Kysely or Knex on PostgreSQL. ' +
-      'The guard begins its own transactions, so it takes no open transaction, single connection or HTTP driver. ' +
-      'On Neon, pass a pool in place of neon(); for PGlite, a pool on its socket server. ' +
-      'With another library, pass a pool of pg, and fence your own transactions with fence(grant, { tx })',
+    'Unsupported database client. Pass a pg pool, a postgres.js instance, or Drizzle on top of either. You can also pass Prisma, TypeORM, Sequelize, MikroORM, Kysely, or Knex on PostgreSQL. ' +
+      "Holdfast starts its own transactions, so it can't use an open transaction, a single connection, or an HTTP driver. " +
+      'On Neon, pass a pool instead of neon(). For PGlite, pass a pool that connects to its socket server. ' +
+      'With any other library, pass a pg pool and protect your own transactions with fence(grant, { tx }).',
   );
 }
 
-/** A program uses one client, so the drivers for the others are never loaded. */
+/** Loads drivers on demand, since an application normally uses only one client. */
 async function recognize(client: Foreign): Promise<Driver | undefined> {
   if (client.$transaction)
     return client.$connect && (await import('./prisma.ts')).prismaDriver(client);

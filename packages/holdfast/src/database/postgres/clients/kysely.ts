@@ -1,6 +1,7 @@
 /**
- * Runs a transaction of Kysely. Kysely hides its client of `pg` and does not listen to its errors, so a connection that
- * the database closes would end the process. The guard catches them one level below, at the protocol connection.
+ * Runs a Kysely transaction. Kysely hides its `pg` client and doesn't listen for its errors, so the
+ * process would crash if the database closed the connection. We catch those errors one level down,
+ * on the protocol connection (the *wire*).
  */
 
 import type { EventEmitter } from 'node:events';
@@ -37,7 +38,8 @@ export function kyselyDriver({
       try {
         return await use(session.query);
       } finally {
-        if (!session.isReusable) wire.emit('error', new Error('the connection was given up'));
+        if (!session.isReusable)
+          wire.emit('error', new Error('Holdfast discarded the connection.'));
         stopListening();
       }
     });
@@ -47,20 +49,24 @@ export function kyselyDriver({
       const send = (text: string) =>
         gate.transaction.unlessAborted(readResult(wire, gate.running.add(execute(text))));
       const stopListening = listen(wire, gate);
-      // The pool closes a client that has had an error.
+      // Emitting an error makes the pool close the client.
       const discard = (cause: unknown): void => {
         gate.transaction.abort(cause);
-        wire.emit('error', new Error('the rollback has failed', { cause }));
+        wire.emit('error', new Error('The rollback failed.', { cause }));
       };
       const checked = checkedConnection(connection, gate);
       await runOnConnection(gate, { send, checked, discard }, wrap).finally(stopListening);
     });
-  // Plain Kysely hides its pool. If that is of another copy of `pg`, the probe of `follow` fails.
+  // Plain Kysely hides its pool, so we fall back to our copy of `pg`. If the pool uses a different
+  // copy, the startup check for `follow` fails.
   const findPg = async () => (reveal ? classesOf(await reveal()) : await loadPg());
   return { transact, borrow, pool, poolSize, reveal, tracksChanges, findPg };
 }
 
-/** Kysely drops the rows of a text with several statements. The answer is the last value that arrives. */
+/**
+ * Reads the last value straight from the wire, because Kysely drops the rows of a multi-statement
+ * query.
+ */
 async function readResult(wire: EventEmitter, running: Promise<unknown>): Promise<ResultText> {
   let result: ResultText;
   const onRow = ({ fields }: Foreign): void => {
@@ -72,8 +78,9 @@ async function readResult(wire: EventEmitter, running: Promise<unknown>): Promis
 }
 
 /**
- * `pg` passes its protocol connection to a query that has `submit`, such as a cursor, and skips the query if that returns
- * an error. To a logger, this query is a text.
+ * Gets the protocol connection by sending a fake query. `pg` passes the connection to any query
+ * that has a `submit` method, as cursors do, and skips the query if `submit` returns an error. To a
+ * logger, the fake query looks like a string.
  */
 async function findWire(send: (sql: unknown) => Promise<unknown>): Promise<EventEmitter> {
   let wire: EventEmitter | undefined;
@@ -82,16 +89,19 @@ async function findWire(send: (sql: unknown) => Promise<unknown>): Promise<Event
     wire = connection;
     return new Error('there is nothing to send');
   };
-  // The callback ends the timer of `query_timeout`.
+  // Calling the callback clears the `query_timeout` timer.
   query.handleError = () => query.callback?.();
   await send(query);
-  // The client may have been busy with the end of an earlier query.
+  // The client may still have been finishing an earlier query.
   if (!wire) await send('select 1');
-  if (!wire) throw unsuitableClient('its connections are not those of pg');
+  if (!wire) throw unsuitableClient("its connections don't come from pg");
   return wire;
 }
 
-/** A client without a listener throws its error into the event of the protocol connection that has caused it. */
+/**
+ * Wraps the wire's `emit`. A client that has no error listener throws from inside the wire event
+ * that caused the error, so this is where we can catch it.
+ */
 function listen(
   wire: EventEmitter,
   { loseConnection, onNotice }: Pick<StatementGate, 'loseConnection' | 'onNotice'>,
@@ -102,7 +112,7 @@ function listen(
       emit.call(wire, event, ...args);
       if (event === 'notice') onNotice(args[0]);
       if (event === 'error' || event === 'end')
-        loseConnection(args[0] ?? new Error('it was closed'));
+        loseConnection(args[0] ?? new Error('the connection was closed'));
     } catch (error) {
       loseConnection(error);
     }

@@ -1,6 +1,7 @@
 /**
- * Runs a transaction of postgres.js. After a connection has failed, this client sends the statements of its transaction
- * on the next connection, or ends the process. So nothing may reach it from then on, not even its own rollback.
+ * Runs a postgres.js transaction. After a connection fails, postgres.js either sends the
+ * transaction's remaining statements on the next connection or crashes the process. From that point
+ * on, we have to keep every statement from reaching it, including its own rollback.
  */
 
 import { readFile } from 'node:fs/promises';
@@ -35,7 +36,8 @@ export function postgresJsDriver(
     try {
       await begin();
     } catch (error) {
-      // A new connection reports the last error of the previous one to its first statement.
+      // Retry once, because the first statement on a new connection can get the previous
+      // connection's last error.
       if (hasBegun || !findServerError(error)) throw error;
       await begin();
     }
@@ -49,7 +51,10 @@ export function postgresJsDriver(
   };
 }
 
-/** Undefined if `pg` cannot connect in the same way. */
+/**
+ * Converts postgres.js options to `pg` settings. Returns undefined if `pg` can't connect the same
+ * way.
+ */
 function toPgSettings({
   host,
   port,
@@ -79,7 +84,10 @@ function toPgSettings({
 class Connection {
   readonly #gate: StatementGate;
   readonly #savepoints: Promise<unknown>[] = [];
-  /** A statement beside a running `copy` would fail the transaction. */
+  /**
+   * The number of running `copy` statements. Sending another statement during one would fail the
+   * transaction.
+   */
   #copies = 0;
   #isClosed = false;
   #failure: unknown;
@@ -91,15 +99,16 @@ class Connection {
   async run(tx: Foreign, wrap: Wrap): Promise<void> {
     const { opening, closing } = this.#gate.script;
     const query = async (text: string) => {
-      // Without `values`, the client may transform the names of columns.
+      // Without `values`, the client may transform column names.
       const rows = await this.#intercept(tx.unsafe(text).values(), () => undefined);
-      // Several statements have a list of results. The answer is the last value of all.
+      // Multiple statements return an array of results, and we want the very last value.
       return rows.flat(2).at(-1);
     };
     try {
       const result = await query(opening.join('; '));
       const isBusy = () => this.#copies > 0;
-      // The client ends a failed savepoint with a statement, which must be sent before the transaction ends.
+      // The client sends a statement to roll back a failed savepoint, and that has to happen before
+      // the transaction ends.
       const endSavepoints = () => Promise.allSettled(this.#savepoints);
       const callback = (own: Foreign) =>
         this.#gate.lend({
@@ -119,16 +128,19 @@ class Connection {
     }
   }
 
-  /** `begin` has failed. If the connection was lost, the work may still run. */
+  /**
+   * Called when `sql.begin` rejects. If the connection was lost, the callback may still be running.
+   */
   end(error: unknown): void {
     if (error !== this.#failure) this.#noticeLoss(error);
     this.#isClosed = true;
-    // The client replaces the error of the guard's last statement with one that the work has caught.
+    // Rethrow our own error, because the client replaces it with an earlier one that the callback
+    // already caught.
     if (this.#failure) throw this.#failure;
   }
 
   #noticeLoss(error: Foreign): void {
-    // Version 4 reports the last message of the server in place of the closed connection.
+    // Version 4 reports the server's final error instead of a closed connection.
     const isFatal = error?.severity === 'FATAL';
     if (!isFatal && !error?.syscall && !String(error?.code).startsWith('CONNECTION_')) return;
     this.#isClosed = true;
@@ -147,7 +159,7 @@ class Connection {
       file: (...args: Foreign[]) => readFirst(tx.file(...args), args[0], own.unsafe('').handler),
       savepoint: (...args: Foreign[]) => this.#savepoint(tx, args),
       prepare: () => this.#forbid('prepare transaction'),
-      // Version 4 has these, too.
+      // These methods only exist in version 4.
       ...(tx.batch && {
         batch: (queries: Foreign[]) => check(tx.batch(queries)),
         begin: (...args: Foreign[]) => this.#savepoint(tx, args),
@@ -164,7 +176,7 @@ class Connection {
     throw this.#gate.checkStatement(statement);
   }
 
-  /** The work of a savepoint gets a separate `sql`. */
+  /** A savepoint's callback gets its own `sql`, which has to be checked too. */
   async #savepoint(tx: Foreign, args: Foreign[]): Promise<unknown> {
     const rejection = this.#gate.checkStatement('savepoint');
     if (rejection) throw rejection;
@@ -177,9 +189,12 @@ class Connection {
     return await this.#gate.transaction.unlessAborted(savepoint);
   }
 
-  /** The client sends a query with its `handler` when it is awaited, which may be long after it was created. */
+  /**
+   * Checks a query at the moment it's sent. The client calls the query's `handler` when it's
+   * awaited, which may be long after it was created.
+   */
   #intercept(query: Foreign, check: (text: string) => Error | undefined): Foreign {
-    // Fragments of queries, such as names and lists of values, have no handler.
+    // Query fragments, such as identifiers and value lists, don't have a handler.
     if (typeof query?.handler !== 'function') return query;
     const apply = (send: Foreign, _: unknown, [sent]: Foreign[]): void => {
       const reject = sent.reject.bind(sent);
@@ -204,10 +219,10 @@ class Connection {
   }
 }
 
-/** The SQL of a query and of the fragments in it, without values. */
+/** Returns a query's SQL, including nested fragments but not values. */
 function textOf(query: Foreign): string {
   if (query.parts) return query.parts.map(textOf).join('; ');
-  // A query of `unsafe` has no fragments, but may have thousands of values.
+  // An `unsafe` query has no fragments, but it may have thousands of values, so skip them.
   if (query.strings.length === 1) return query.strings[0];
   const fragment = (value: Foreign): string =>
     value instanceof query.constructor ? textOf(value) : ' ';
@@ -215,13 +230,16 @@ function textOf(query: Foreign): string {
   return String.raw({ raw: query.strings }, ...query.args.map(inserted));
 }
 
-/** Reads the file before the check. The client would read it between the check and the sending. */
+/**
+ * Reads a SQL file before the query is checked. The client would only read it after the check, just
+ * before sending it.
+ */
 function readFirst(query: Foreign, path: string, send: (query: Foreign) => void): unknown {
   const handler = (sent: Foreign): void => {
     const read = (text: string): void => send(Object.assign(sent, { strings: [text] }));
     readFile(path, 'utf8').then(read, (error) => sent.reject(error));
   };
-  // In version 4, a handler also carries the options of the client.
+  // In version 4, the handler also carries the client's options.
   query.handler = Object.assign(handler, query.handler);
   return query;
 }

@@ -1,17 +1,21 @@
 /**
- * Prisma 6 never returns a connection to its pool after a failed commit or rollback. The guard lets the database end the
- * transaction of a paused process, so a few pauses would use up the pool for good. Prisma 7 has no such leak.
+ * Works around a leak in Prisma 6, which never returns a connection to the pool after a failed
+ * commit or rollback. The guard has the database kill a paused process's transaction, so a few
+ * pauses would permanently exhaust the pool. Prisma 7 doesn't have this leak.
  */
 import type { Foreign } from '../../orms/foreign.ts';
 
 const mended = new WeakSet<object>();
 
-/** Makes the adapter for `pg` discard those connections. A client hides its adapter, so this changes the adapter's class. */
+/**
+ * Makes Prisma's `pg` adapter discard those connections. The client hides its adapter instance, so
+ * we patch the class.
+ */
 export async function mendConnectionLeak(prisma: Foreign): Promise<void> {
   const factory = prisma._engineConfig?.adapter;
   if (!prisma._clientVersion?.startsWith('6.') || factory?.adapterName !== '@prisma/adapter-pg')
     return;
-  // `connect` only makes a pool, which has no connections and need not be ended.
+  // `connect` only creates an empty pool, so there's nothing to close.
   const prototype = Object.getPrototypeOf(await new factory.constructor({}).connect());
   if (mended.has(prototype)) return;
   mended.add(prototype);

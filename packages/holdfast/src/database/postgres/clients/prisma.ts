@@ -1,4 +1,4 @@
-/** Runs an interactive transaction of Prisma. */
+/** Runs a guarded transaction as a Prisma interactive transaction. */
 
 import { classesOf } from '../../../postgres/driver.ts';
 import type { Foreign } from '../../orms/foreign.ts';
@@ -30,13 +30,14 @@ export async function prismaDriver(prisma: Foreign): Promise<Driver> {
       try {
         let result: ResultText;
         for (const text of opening) result = (await query(text)) ?? result;
-        // A nested write has several statements, and Prisma would send the rest of them after the rollback.
+        // Wait for running operations. A nested write takes several statements, and Prisma would
+        // send the remaining ones after the rollback.
         await gate
           .lend({ tx, query, result, isBusy: () => running.size > 0 })
           .finally(() => Promise.allSettled(running));
         for (const text of closing) await query(text);
       } catch (error) {
-        // Prisma does not tell whether its connection has failed.
+        // Prisma doesn't tell us whether its connection failed, so test it.
         const isConnected = await query('select 1').then(() => true, isAborted);
         if (!isConnected) gate.loseConnection(error);
         throw error;
@@ -44,11 +45,11 @@ export async function prismaDriver(prisma: Foreign): Promise<Driver> {
     };
     await transactWithPrisma(prisma, intercept, run);
   };
-  // The adapter has the pool of `pg` that it was given, or the settings for its own.
+  // The adapter has either the `pg` pool that it was given or the settings to create its own.
   const adapter = prisma._engineConfig?.adapter;
   const { externalPool, config } = adapter ?? {};
   const reveal = config ? () => externalPool ?? config : undefined;
-  // `connect` only makes a pool, which has no connections and need not be ended.
+  // `connect` only creates an empty pool, so there's nothing to close.
   const findPg =
     config && (async () => classesOf(externalPool ?? (await adapter.connect()).underlyingDriver()));
   const pool = externalPool ?? config ?? prisma;

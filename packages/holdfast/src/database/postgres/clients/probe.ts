@@ -1,6 +1,7 @@
 /**
- * Proves that a client does what the guard relies on. The drivers use parts of their libraries that a new version may
- * change, and a client that only looks like a known one could run nothing at all.
+ * Checks at startup that a client behaves the way the guard expects. Our drivers rely on library
+ * internals that a new version could change, and a client that only looks like a supported one
+ * might not run anything at all.
  */
 import type { Clock } from '../../../base/clock.ts';
 import { HoldfastError } from '../../../model/errors.ts';
@@ -13,9 +14,12 @@ const TRANSACTION_ID = 'select pg_catalog.pg_current_xact_id()::text as result';
 const SETTINGS = `select pg_catalog.json_build_object('role', pg_catalog.current_setting('role'),
   'isolation', pg_catalog.current_setting('transaction_isolation'))::text as result`;
 const REJECTION = `do $$ begin raise exception using errcode = 'HF001', detail = '{}',
-  message = 'holdfast checks that its client reports errors; nothing is wrong'; end $$`;
+  message = 'Holdfast is checking that its client reports errors. You can ignore this message.'; end $$`;
 
-/** Returns the settings with which the client's transactions begin. Errors: `unsupported`, and those of the database. */
+/**
+ * Returns the settings that the client's transactions start with. Throws `unsupported` if the
+ * client fails the check, and passes on database errors.
+ */
 export async function probeClient(
   driver: Driver,
   clock: Clock,
@@ -25,7 +29,7 @@ export async function probeClient(
     runScript(driver, { clock, opening: [TRANSACTION_ID] }, async ({ query, result }) => {
       ids.push(result);
       if (!result || result !== (await query(TRANSACTION_ID))) {
-        throw unsuitableClient('its statements do not share a transaction');
+        throw unsuitableClient("its statements don't run in the same transaction");
       }
       return await callback(query);
     });
@@ -39,16 +43,17 @@ export async function probeClient(
   };
   try {
     const settings = await transact((query) => query(SETTINGS));
-    const own = new Error('the probe rolls back');
+    const own = new Error('The startup check is rolling back on purpose.');
     const rollback = await fail(() => Promise.reject(own));
     const rejection = await fail((query) => query(REJECTION));
-    // A database that has failed meanwhile fails here, too, so it does not pass for a faulty client.
+    // If the database went down in the meantime, this fails too, so we don't blame the client for
+    // an outage.
     const states = await transact((query) =>
       query(`select pg_catalog.concat_ws(' ', ${ids.slice(0, 3).map(toStateSql)}) as result`),
     );
     if (rollback !== own || states !== 'committed aborted aborted') {
       throw unsuitableClient(
-        `it does not commit and roll back as it is told (${states})`,
+        `it doesn't commit and roll back correctly (transaction states: ${states})`,
         rollback,
       );
     }
@@ -56,7 +61,7 @@ export async function probeClient(
       !HoldfastError.is(rejection, 'stale-token') ||
       findServerError(rejection)?.detail !== '{}'
     ) {
-      throw unsuitableClient('it does not report the errors of the database', rejection);
+      throw unsuitableClient("it doesn't report database errors", rejection);
     }
     return JSON.parse(settings!);
   } catch (error) {

@@ -1,13 +1,13 @@
--- The rule of all guards (`marks/mark.ts`), in SQL.
+-- The fencing rule that every guard follows (see `marks/mark.ts`), implemented in SQL.
 
--- Transactions of the guard take these advisory locks, whose keys are hashes with different seeds:
---   1214, of the name:  shared under a lease, and exclusive for a transaction lock
---   1216, of the mark:  shared for a reader, and otherwise exclusive
---   1217 and 1218:  shared. They only tell others which holder this is; see show_holder.
---   1219, of the tag of a job, an effect, or an idempotency key:  exclusive
---   1220, of a follower:  shared for its transactions, and exclusive for the holder that replaces it
+-- Guarded transactions take these advisory locks. Each key is a hash, with the seed shown here:
+--   1214, lock name:  shared under a lease, and exclusive for a transaction lock
+--   1216, high-water mark:  shared for readers, and otherwise exclusive
+--   1217 and 1218:  shared, and only used to identify the holder to others (see show_holder)
+--   1219, tag of a job, an effect, or an idempotency key:  exclusive
+--   1220, follower:  shared for its own transactions, and exclusive for the holder that replaces it
 
--- Identifies the present transaction for cancel_statement.
+-- Identifies the current transaction for cancel_statement.
 create function holdfast_guard.transaction_handle() returns text language sql stable as $body$
   select pg_catalog.concat(pg_catalog.pg_backend_pid(), '/', extract(epoch from pg_catalog.now()))
 $body$;
@@ -26,8 +26,9 @@ language sql set search_path = pg_catalog, pg_temp as $body$
   where not exists (select from pg_stat_get_activity(holder_pid) where wait_event = 'SyncRep')
 $body$;
 
--- Evaluates an expression under another role, and then returns to the present one. It has only the rights of its caller,
--- who could set that role too. In separate statements, a parallel query of the work could run under the wrong role.
+-- Evaluates an expression as another role, and then switches back. This grants nothing extra,
+-- because it runs with the caller's privileges. If we used separate statements, a concurrent query
+-- from the callback could run under the wrong role.
 create function holdfast_guard.evaluate_as(other_role text, expression text) returns text
 language plpgsql set search_path = pg_catalog, pg_temp as $body$
 declare
@@ -41,12 +42,14 @@ begin
 end
 $body$;
 
--- Sets the limits that end a transaction whose process is paused or gone:
--- - idle_in_transaction_session_timeout, for a process that is paused between statements;
--- - tcp_user_timeout, for a process that is paused while it reads a large result;
--- - client_connection_check_interval, which Windows lacks, for a process that dies during a long statement;
--- - lock_timeout, for a nested transaction that waits for a row of its caller, where PostgreSQL sees no cycle. It is
---   at least ten seconds, so that a short TTL does not fail ordinary waits for a row.
+-- Sets the timeouts that abort a transaction whose process is paused, dead, or stuck:
+-- - idle_in_transaction_session_timeout covers a pause between statements.
+-- - tcp_user_timeout covers a pause while reading a large result.
+-- - client_connection_check_interval covers a crash during a long statement. It isn't available on
+--   Windows.
+-- - lock_timeout covers a nested transaction that waits for a row locked by its caller, a deadlock
+--   that PostgreSQL can't see. It's at least ten seconds, so that a short TTL doesn't break
+--   ordinary row waits.
 create function holdfast_guard.limit_idle(idle_ms integer) returns text language sql as $body$
   select pg_catalog.concat(pg_catalog.set_config('idle_in_transaction_session_timeout', idle_ms::text, true),
     pg_catalog.set_config('tcp_user_timeout', idle_ms::text, true),
@@ -56,23 +59,26 @@ create function holdfast_guard.limit_idle(idle_ms integer) returns text language
       then pg_catalog.set_config('lock_timeout', greatest(idle_ms, 10000)::text, true) end)
 $body$;
 
--- The name of a lock. The marks of other kinds than locks have the kind and the slot before it.
+-- Returns the lock name for a mark, without the kind and slot prefix that other kinds of grants
+-- have.
 create function holdfast_guard.name_of(mark text) returns text language sql immutable as $body$
   select case when pg_catalog.starts_with(mark, '.holdfast/') then pg_catalog.regexp_replace(mark, '^([^/]*/){3}', '') else mark end
 $body$;
 
--- Shows a holder in pg_locks, because others cannot read its mark before the commit. The first key reveals its token to the
--- holders of the same backend, and the second to grants that name none. Any other advisory key could look like a token,
--- so the third confirms it, and ties it to the lock.
+-- Advertises a holder in pg_locks, because other transactions can't read its mark until it commits.
+-- The first key reveals the token to holders from the same backend, and the second reveals it to
+-- grants without a backend ID. Any unrelated advisory key could look like a token, so the third key
+-- confirms the token and ties it to the lock.
 create function holdfast_guard.show_holder(lock text, token bigint, backend_id text) returns boolean language sql as $body$
   select pg_catalog.pg_try_advisory_xact_lock_shared(pg_catalog.int8xor(pg_catalog.hashtextextended(coalesce(backend_id, ''), 1217), token))
     and pg_catalog.pg_try_advisory_xact_lock_shared(pg_catalog.int8xor(pg_catalog.hashtextextended('', 1217), token))
     and pg_catalog.pg_try_advisory_xact_lock_shared(pg_catalog.hashtextextended(pg_catalog.concat(token, ' ', lock), 1218))
 $body$;
 
--- Waits a moment for the transactions of earlier holders, and then terminates their connections, whatever they are doing: they
--- have lost the lock. It spares newer holders, because this call may be late itself, and those of other backends.
--- It runs with the rights of its caller, who may terminate connections of the same role.
+-- Waits briefly for earlier holders' transactions, and then terminates their connections, since
+-- they've lost the lock. It spares newer holders, because this call may itself be stale, and
+-- holders from other backends. It runs with the caller's privileges, which allow terminating
+-- connections of the same role.
 create function holdfast_guard.make_way(
   lock text, token bigint, backend_id text, is_reader boolean, grace_ms integer
 ) returns boolean language plpgsql set search_path = pg_catalog, pg_temp as $body$
@@ -85,7 +91,8 @@ begin
     return true;
   end if;
   perform holdfast_guard.show_holder(lock, token, backend_id);
-  -- Otherwise the server process of a caller who has given up would go on waiting. Windows lacks this setting.
+  -- Without this, the server would keep waiting after the caller has given up. The setting isn't
+  -- available on Windows.
   perform set_config('client_connection_check_interval', '1000', true) where current_setting('dynamic_shared_memory_type') <> 'windows';
   begin
     usual_wait := current_setting('lock_timeout');
@@ -110,10 +117,12 @@ exception when insufficient_privilege then
 end
 $body$;
 
--- Raises the mark of a lock to the token, or raises an error. The row of the mark is locked until the transaction
--- ends, so a newer token waits for the writes of this one, and an older one then finds the mark raised.
--- Assignments are used in place of "perform", which is slower. A scan of a small table would conflict with the
--- serializable transactions of all other locks.
+-- Advances a lock's high-water mark to the token, or raises an error. The mark's row stays locked
+-- until the transaction ends, so a newer holder waits for this one's writes, and an older holder
+-- then sees the new mark.
+--
+-- We use assignments because "perform" is slower. Sequential scans are off because scanning a small
+-- table would conflict with serializable transactions on every other lock.
 create function holdfast_guard.begin_fenced(
   lock text, token bigint, rule text, holder text, session text, backend_id text,
   namespace text, is_permanent boolean, wait_ms integer, idle_ms integer
@@ -138,7 +147,8 @@ begin
   if rule = 'read' then
     present := holdfast_guard.share_mark(lock, token);
   else
-    -- An upsert is used, because a search for the row would conflict with serializable writers of other locks.
+    -- Use an upsert, because searching for the row first would conflict with serializable writers
+    -- on other locks.
     insert into holdfast_guard.mark as m (resource, mark, session, holder, at, writer, passed_in, passed_at, is_permanent)
     values (lock, token, session, holder, clock_timestamp(), writer, case when is_write then pg_current_xact_id() end, now(),
       begin_fenced.is_permanent)
@@ -154,7 +164,8 @@ begin
       place := holdfast_guard.pass_floor(lock, token, place);
     end if;
   end if;
-  -- The mark is locked, so a new statement finds all that the earlier holders of this lock have stored.
+  -- The mark is locked now, so each new statement sees everything that this lock's earlier holders
+  -- committed.
   pinned := holdfast_guard.pin(name, namespace, backend_id);
   setting := holdfast_guard.show_holder(lock, token, pinned);
   has_readers := exists (select from holdfast_guard.reader r where r.resource = lock);
@@ -162,7 +173,7 @@ begin
     perform holdfast_guard.add_reader(present, token, session);
   elsif place is null then
     perform holdfast_guard.reject(m, token) from holdfast_guard.mark m where m.resource = lock;
-    raise exception 'the mark of % has refused a token, but cannot be read', lock;
+    raise exception 'The high-water mark for % rejected a token, but couldn''t be read.', lock;
   elsif has_readers or current_setting('transaction_isolation') <> 'read committed' then
     perform holdfast_guard.pass_readers(lock, token, session, place);
   end if;
@@ -174,7 +185,8 @@ begin
 end
 $body$;
 
--- Returns the backend ID whose tokens count for a name. The first backend ID that uses a namespace is pinned for it.
+-- Returns the ID of the backend whose tokens are accepted for a lock. A namespace is pinned to the
+-- first backend that uses it.
 create function holdfast_guard.pin(name text, namespace text, backend_id text) returns text
 language plpgsql set search_path = pg_catalog, pg_temp as $body$
 declare
@@ -183,14 +195,14 @@ begin
   select * into known from holdfast_guard.namespace_backend a
   where a.namespace <= pin.name collate "C" and starts_with(pin.name, a.namespace) order by a.namespace desc, a.at limit 1;
   if backend_id is null or known.backend_id = backend_id and known.namespace = namespace then return known.backend_id; end if;
-  -- A second backend may begin in a longer namespace, unless the first one has marks there. The mark that this
-  -- transaction has just inserted (xmax = 0) does not count.
+  -- A second backend can claim a longer namespace, unless the first backend already has marks
+  -- there. The mark that this transaction just inserted (xmax = 0) doesn't count.
   if known.backend_id <> backend_id and (length(known.namespace) >= length(namespace) or exists (
     select from holdfast_guard.mark m where starts_with(m.resource, namespace) and (m.resource <> pin.name or m.xmax <> 0)))
   then
     raise exception using errcode = 'HF005', detail = json_build_object('backendId', known.backend_id)::text,
-      message = format('the grant is of the backend %s, and %s was here before: their tokens cannot be compared. '
-        'Keep all locks in one backend, and pass its client to the guard as `locks`', backend_id, known.backend_id);
+      message = format('This grant is from lock backend %s, but the database already uses backend %s, and their tokens can''t be compared. '
+        'Keep all your locks in one backend, and pass its client as the `locks` option.', backend_id, known.backend_id);
   end if;
   if (length(known.namespace) >= length(namespace)) is not true then
     insert into holdfast_guard.namespace_backend values (namespace, backend_id, clock_timestamp());
@@ -199,7 +211,8 @@ begin
 end
 $body$;
 
--- Returns the backend ID that would keep this one out of a namespace, if there is one. Pins nothing.
+-- Returns the ID of the backend that would keep this backend from using a namespace, if any. It
+-- doesn't pin anything.
 create function holdfast_guard.find_other_backend(namespace text, backend_id text) returns text
 language plpgsql security definer set search_path = pg_catalog, pg_temp as $body$
 begin
@@ -228,7 +241,7 @@ begin
 end
 $body$;
 
--- Fails with a serialization error if the row of the floor has changed since the snapshot.
+-- Raises a serialization error if the floor has changed since this transaction's snapshot.
 create function holdfast_guard.require_fresh_floor() returns void
 language plpgsql set search_path = pg_catalog, pg_temp as $body$
 begin
@@ -239,19 +252,21 @@ exception when sqlstate 'HF009' then null;
 end
 $body$;
 
--- Checks a new mark against the floor, the highest token of all forgotten marks, because this lock may have had one of
--- them. Raises the mark to the floor, and returns the place of its row.
+-- Checks a new mark against the floor (the highest token among all pruned marks), because this
+-- lock's earlier mark may have been pruned. Raises the mark to at least the floor, and returns its
+-- row's ctid.
 create function holdfast_guard.pass_floor(lock text, token bigint, inout place tid)
 language plpgsql set search_path = pg_catalog, pg_temp as $body$
 declare
   pruned bigint;
 begin
   perform holdfast_guard.require_fresh_floor();
-  -- If `prune` was removing this mark, the caller's insert has waited for it. So this read sees the raised floor.
+  -- If `prune` was removing this mark, the caller's insert waited for it, so this read sees the new
+  -- floor.
   select f.token into pruned from holdfast_guard.floor f;
   if token <= pruned then
     raise exception using errcode = 'HF008', detail = json_build_object('resource', lock, 'mark', pruned)::text,
-      message = format('token %s is too old, because marks up to %s were forgotten: acquire the lock again', token, pruned);
+      message = format('Fencing token %s is too old, because high-water marks up to %s have been pruned. Acquire the lock again.', token, pruned);
   elsif pruned > 0 then
     update holdfast_guard.mark m set mark = greatest(m.mark, pruned), writer = greatest(m.writer, pruned)
     where m.ctid = place returning m.ctid into place;
@@ -259,14 +274,16 @@ begin
 end
 $body$;
 
--- Refuses a reader if a newer writer has acted. Otherwise older writers are refused from now on.
+-- Rejects a reader if a newer holder has written. Otherwise, records the reader so that older
+-- writers are rejected from now on.
 create function holdfast_guard.add_reader(present holdfast_guard.mark, token bigint, session text)
 returns void language plpgsql set search_path = pg_catalog, pg_temp as $body$
 begin
   if token < present.writer or token = present.writer and token = present.mark and session <> present.session then
     perform holdfast_guard.reject(present, token);
   end if;
-  -- Only the row of the newest reader is kept. Locked rows are skipped, because another reader may be replacing them.
+  -- Keep only the newest reader's row. Skip locked rows, because another reader may be replacing
+  -- them.
   with replaced as (
     delete from holdfast_guard.reader where ctid = any (array(
       select r.ctid from holdfast_guard.reader r where r.resource = present.resource for update skip locked))
@@ -278,15 +295,15 @@ begin
 end
 $body$;
 
--- Refuses a writer if a newer holder has read.
+-- Rejects a writer if a newer holder has read.
 create function holdfast_guard.pass_readers(lock text, token bigint, session text, place tid)
 returns void language plpgsql set search_path = pg_catalog, pg_temp as $body$
 declare
   newest holdfast_guard.mark;
 begin
   if current_setting('transaction_isolation') <> 'read committed' then
-    -- The snapshot may lack the newest readers. A trial delete of the mark makes the foreign key find their rows, and
-    -- fail with a serialization error.
+    -- The snapshot may be missing the newest readers. Deleting the mark (which we then undo) makes
+    -- the foreign key check find their rows and raise a serialization error.
     begin
       delete from holdfast_guard.mark m where m.ctid = place;
       raise exception using errcode = 'HF009', message = 'undo';
@@ -306,15 +323,19 @@ create function holdfast_guard.reject(present holdfast_guard.mark, token bigint)
 language plpgsql set search_path = pg_catalog, pg_temp as $body$
 begin
   raise exception using errcode = 'HF001',
-    message = case when token < present.mark then format('stale: token %s < mark %s', token, present.mark)
-      else format('stale: token %s was used up, or another process has acted with it', token) end,
+    message = case when token < present.mark
+      then format('Stale fencing token %s: this resource has already seen token %s from a newer lock holder. '
+        'Acquire the lock again before retrying.', token, present.mark)
+      else format('Stale fencing token %s: it is single-use and was already used, or another process has used it. '
+        'Acquire the lock again before retrying.', token) end,
     detail = json_strip_nulls(json_build_object('resource', present.resource, 'token', token, 'mark', present.mark,
       'session', present.session, 'holder', present.holder,
       'atMs', floor(extract(epoch from present.at) * 1000)))::text;
 end
 $body$;
 
--- Admits a token in a transaction of the caller. The rule is 'reusable', 'single-use', 'read' or 'fence'.
+-- Checks a fencing token in the caller's own transaction. The rule is 'reusable', 'single-use',
+-- 'read', or 'fence'.
 create function holdfast_guard.fence(
   lock text, token bigint, rule text default 'reusable', holder text default null,
   session text default null, backend_id text default null,
@@ -325,17 +346,18 @@ declare
   stack text;
 begin
   if token is null or token not between 1 and 9007199254740991 then
-    raise exception using errcode = 'HF003', message = format('%s is not a token', token);
+    raise exception using errcode = 'HF003', message = format('"%s" isn''t a valid fencing token. Pass an integer from 1 to 9007199254740991.', token);
   elsif rule is null or rule not in ('reusable', 'single-use', 'read', 'fence') then
-    raise exception using errcode = 'HF004', message = format('%s is not a rule', rule);
+    raise exception using errcode = 'HF004', message = format('"%s" isn''t a valid rule. Use reusable, single-use, read, or fence.', rule);
   elsif lock is null or length(lock) not between 1 and 600 then
-    raise exception using errcode = 'HF004', message = format('%L is not the name of a lock', lock);
+    raise exception using errcode = 'HF004', message = format('%L isn''t a valid lock name. It must be 1 to 600 characters long.', lock);
   end if;
   perform holdfast_guard.begin_fenced(lock, token, rule, holder, nullif(session, ''),
     nullif(backend_id, ''), coalesce(namespace, ''), is_permanent is true, wait_ms, 0);
-  -- If this call may be alone in its transaction, a row in `alone` arms the trigger `reject_alone`. It is not alone if
-  -- a function has called it, or if the query has several statements, which form one transaction even without "begin".
-  -- The pattern removes strings and comments, which may contain semicolons.
+  -- If this call might be the only statement in its transaction, insert a row into `alone` to arm
+  -- the `reject_alone` trigger. We skip that if a function called us, or if the query has several
+  -- statements, which form one transaction even without "begin". The pattern strips strings and
+  -- comments, because they may contain semicolons.
   get diagnostics stack = pg_context;
   if rule <> 'fence' and strpos(stack, chr(10)) = 0 and regexp_replace(current_query(),
     $re$'[^']*'|"[^"]*"|--[^\n]*|/\*([^*]|\*+[^*/])*\*+/|[$]\w*[$][^$]*[$]\w*[$]$re$, '', 'g') !~ $re$;\s*\w$re$
@@ -352,20 +374,21 @@ begin
 end
 $body$;
 
--- Runs at the end of a transaction that has called fence. If the present statement is still the one that called it, the
--- transaction contains nothing else, and the writes of the caller would not be protected.
+-- Runs when a transaction that called fence commits. If the current statement is still the one that
+-- called fence, the transaction contains nothing else, so the caller's writes wouldn't be
+-- protected.
 create function holdfast_guard.reject_alone() returns trigger
 language plpgsql set search_path = pg_catalog, pg_temp as $body$
 declare
   stack text;
 begin
-  -- With "set constraints all immediate", the trigger runs within fence. That case passes, because the setting needs a
-  -- transaction.
+  -- With "set constraints all immediate", the trigger fires inside fence. We allow that, because
+  -- the setting only works in a transaction.
   get diagnostics stack = pg_context;
   if new.at = statement_timestamp() and strpos(stack, chr(10)) = 0 then
     raise exception using errcode = 'HF004',
-      message = 'holdfast_guard.fence was called outside of a transaction, where it protects nothing',
-      hint = 'Send "begin" first, then holdfast_guard.fence, your writes and "commit".';
+      message = 'holdfast_guard.fence was called outside of a transaction, so it can''t protect your writes.',
+      hint = 'Send "begin" first, followed by holdfast_guard.fence, your writes, and "commit".';
   end if;
   return null;
 end
@@ -379,15 +402,16 @@ language sql stable security definer set search_path = pg_catalog, pg_temp as $b
   select coalesce((select m.mark from holdfast_guard.mark m where m.resource = lock), 0)
 $body$;
 
--- Creates the row of the floor when a guard opens. `require_fresh_floor` detects a change of that row, but would miss
--- its insertion.
+-- Creates the floor's row when a guard opens. It has to exist up front, because
+-- `require_fresh_floor` detects updates but would miss an insert.
 create function holdfast_guard.create_floor() returns boolean
 language sql security definer set search_path = pg_catalog, pg_temp as $body$
   insert into holdfast_guard.floor (token) select 0 where not exists (select from holdfast_guard.floor)
   on conflict do nothing returning true
 $body$;
 
--- Folds unused marks into the floor. Returns whether none is left. Needs the isolation level "read committed".
+-- Deletes unused marks and raises the floor to cover them. Returns true if there are no more to
+-- prune. Must run at "read committed".
 create function holdfast_guard.prune(unused_ms float8, token_max bigint) returns boolean
 language plpgsql security definer set search_path = pg_catalog, pg_temp set lock_timeout = '1s' as $body$
 declare
@@ -400,7 +424,8 @@ declare
   followed text[] := array(select f.resource from holdfast_guard.follower f where f.resource = any (locks) limit followers_max);
 begin
   perform holdfast_guard.create_floor();
-  -- A follower with an open transaction keeps its mark. Each takes a place in the server's table of locks, hence the limit.
+  -- A follower with an open transaction keeps its mark. The batch is limited because each check
+  -- uses an entry in the server's lock table.
   with unused as materialized (select * from holdfast_guard.follower f where f.resource = any (followed))
   delete from holdfast_guard.follower f using unused u
   where f.resource = u.resource and pg_try_advisory_xact_lock(holdfast_guard.follower_key(u.resource, u.token));
@@ -416,8 +441,8 @@ begin
 end
 $body$;
 
--- Tests that the caller may show grants, that an older token is refused, and that the triggers are enabled.
--- Leaves no data behind.
+-- Checks that the caller may present tokens, that a stale token is rejected, and that the triggers
+-- are enabled. It leaves no data behind.
 create function holdfast_guard.probe() returns text
 language plpgsql set search_path = pg_catalog, pg_temp as $body$
 declare
@@ -425,9 +450,9 @@ declare
 begin
   perform holdfast_guard.fence(name, 9007199254740991, is_permanent => true);
   perform holdfast_guard.fence(name, 9007199254740990, is_permanent => true);
-  raise exception using errcode = 'HF007', message = 'this database cannot be guarded: it admitted an older token';
+  raise exception using errcode = 'HF007', message = 'Holdfast can''t protect this database, because it accepted a stale fencing token during the startup check.';
 exception when sqlstate 'HF001' then
-  return (select format('a trigger of the protected table %s is disabled: call protectTable again', t.tgrelid::regclass)
+  return (select format('A trigger on the protected table %s is disabled. Call protectTable again to restore it.', t.tgrelid::regclass)
     from pg_trigger t join pg_class c on c.oid = t.tgrelid and c.relpersistence <> 't'
     where t.tgname in ('holdfast_guard', 'holdfast_guard_statement') and t.tgenabled in ('D', 'R') limit 1);
 end

@@ -1,28 +1,31 @@
--- The functions that protect a table.
+-- The functions behind protectTable.
 
--- Refuses a write unless the transaction has shown a grant of the lock. The lock '' stands for those of all rows.
+-- Rejects a write unless the transaction holds the lock. An empty lock name means that the write
+-- would need every row's lock.
 create function holdfast_guard.require_pass(lock text, relation regclass, mode text, bypass_roles text) returns text
 language plpgsql security definer set search_path = pg_catalog, pg_temp as $body$
 declare
   problem text;
 begin
-  -- Not current_user: a cascading foreign key runs as the owner of the table, whichever role has caused it.
+  -- We can't use current_user, because a cascading foreign key runs as the table's owner no matter
+  -- which role triggered it.
   if holdfast_guard.is_holder(lock) or coalesce(nullif(current_setting('role'), 'none'), session_user) = any (bypass_roles::text[]) then
     return lock;
   end if;
-  problem := case lock when '' then format('table %s is protected row by row and cannot be truncated', relation)
-    else format('table %s is protected by the lock %L, and this transaction has shown no grant of it', relation, lock) end;
+  problem := case lock when '' then format('Table %s is protected by a separate lock for each row, so it can''t be truncated.', relation)
+    else format('Table %s is protected by the lock %L, but this transaction isn''t fenced by that lock.', relation, lock) end;
   if mode = 'report' then
-    raise warning using errcode = 'HF002', message = 'holdfast would refuse: ' || problem;
+    raise warning using errcode = 'HF002', message = 'Holdfast would reject this write in enforce mode: ' || problem;
     return lock;
   end if;
   raise exception using errcode = 'HF002', message = problem,
-    hint = format('Write through the transaction that withLock passes to its work, or begin yours with '
-      '"select holdfast_guard.fence(%L, TOKEN)". If the database generates the ids, protect only updates and deletes.', lock);
+    hint = format('Write through the transaction that withLock passes to its callback, or start your own transaction with '
+      '"select holdfast_guard.fence(%L, TOKEN)". If the database generates the IDs, protect only updates and deletes.', lock);
 end
 $body$;
 
--- The arguments are the mode, the roles that bypass, and the lock. Also used for the rows of a table with one lock.
+-- The trigger arguments are the mode, the bypass roles, and the lock. This also serves as the row
+-- trigger when one lock covers the whole table.
 create function holdfast_guard.protect_statement() returns trigger
 language plpgsql set search_path = pg_catalog, pg_temp as $body$
 begin
@@ -31,9 +34,9 @@ begin
 end
 $body$;
 
--- The arguments are the mode, the roles that bypass, the part of the lock's name before the column, the column, the part
--- behind it, and the type of the column.
--- The settings of the session must not change the name. A time has the format of toISOString in JavaScript.
+-- The trigger arguments are the mode, the bypass roles, the lock name's prefix, the column, the
+-- lock name's suffix, and the column's type. The formatting settings are fixed so that a session
+-- can't affect the lock name. Timestamps are formatted like JavaScript's toISOString.
 create function holdfast_guard.protect_row() returns trigger
 language plpgsql set search_path = pg_catalog, pg_temp set timezone = 'UTC' set datestyle = 'ISO, YMD'
   set intervalstyle = 'postgres' set extra_float_digits = 1 set bytea_output = 'hex' as $body$
@@ -47,21 +50,22 @@ begin
   begin
     contents := array[to_jsonb(old), to_jsonb(new)];
   exception when others then
-    -- Some rows cannot be converted to jsonb. Converting only the column takes several times as long.
+    -- Some rows can't be converted to jsonb. Converting just the column is only a fallback, because
+    -- it's several times slower.
     execute format('select array[jsonb_build_object($3, ($1).%1$I), jsonb_build_object($3, ($2).%1$I)]',
       tg_argv[3]) into contents using old, new, tg_argv[3];
   end;
-  -- An insert has no old row, and a delete no new one.
+  -- An insert has no old row, and a delete has no new row.
   contents := case tg_op when 'INSERT' then contents[2:2] when 'DELETE' then contents[1:1] else contents end;
   foreach content in array contents loop
     if content -> tg_argv[3] is null then
       raise exception using errcode = '42703',
-        message = format('table %s has no column %I, which names the lock of each row',
+        message = format('Table %s has no column %I, which is needed to build each row''s lock name.',
           tg_relid::regclass, tg_argv[3]),
         hint = 'If it was renamed, call holdfast_guard.unprotect, then holdfast_guard.protect with the new name.';
     end if;
     key := content ->> tg_argv[3];
-    -- Infinity and years BC remain as PostgreSQL writes them.
+    -- Infinity and BC dates keep PostgreSQL's own format.
     if tg_argv[5] = 'timestamp with time zone' and key like '%+00:00' then
       key := to_char(key::timestamptz, 'YYYY-MM-DD"T"HH24:MI:SS.MS"Z"');
     end if;
@@ -74,7 +78,8 @@ begin
 end
 $body$;
 
--- All later statements on a table wait behind this lock, so the wait for a running transaction is short.
+-- Locks a table with a short timeout, because every later statement on the table queues behind us
+-- while we wait.
 create function holdfast_guard.lock_table(relation regclass) returns void
 language plpgsql set search_path = pg_catalog, pg_temp as $body$
 declare
@@ -85,11 +90,12 @@ begin
   perform set_config('lock_timeout', '0', true) where is_unlimited;
 exception when lock_not_available then
   raise exception using errcode = 'lock_not_available',
-    message = format('table %s is in use by another transaction: try again when that has ended', relation);
+    message = format('Table %s is in use by another transaction. Try again once that transaction finishes.', relation);
 end
 $body$;
 
--- The table and its partitions. pg_partition_tree would wait for a transaction that has locked one, such as "vacuum full".
+-- Lists a table and its partitions. We avoid pg_partition_tree because it waits if a partition is
+-- locked, as it is during "vacuum full".
 create function holdfast_guard.tables_of(relation regclass) returns setof regclass
 language sql stable set search_path = pg_catalog, pg_temp as $body$
   with recursive tables (id) as (
@@ -99,11 +105,13 @@ language sql stable set search_path = pg_catalog, pg_temp as $body$
   ) select id::regclass from tables
 $body$;
 
--- Declares the lock of a table, or of each row: 'orders/{id}', where id is a column.
+-- Protects a table with one lock, or with one lock per row, as in 'orders/{id}', where id is a
+-- column.
 --
--- Only triggers for rows run for a write through a parent table. They run after the other triggers, and so check the row
--- as it is stored. Partitions inherit them, also those that are created later. Triggers for statements refuse a
--- truncation, and a write that matches no row. They are created for the existing partitions.
+-- We need row triggers because they're the only ones that fire for a write through a parent table.
+-- They run after other triggers, so they check the row as it's stored, and all partitions inherit
+-- them, including future ones. Statement triggers catch truncation and writes that match no rows.
+-- They're only created on existing partitions.
 create function holdfast_guard.protect(
   relation regclass, lock text, operations text[] default '{insert,update,delete}', bypass_roles text[] default '{}',
   mode text default 'enforce'
@@ -123,44 +131,45 @@ declare
   is_locked boolean := false;
 begin
   if coalesce(lock, '') = '' then
-    raise exception using errcode = 'HF004', message = format('name the lock that protects table %s', relation);
+    raise exception using errcode = 'HF004', message = format('A lock name is required to protect table %s.', relation);
   end if;
   if (parts is null and lock ~ '[{}]') or lock ~ '[$][{]' then
     raise exception using errcode = 'HF004',
-      message = format('%L does not name the lock of each row: write one column in braces, as in orders/{id}', lock);
+      message = format('%L isn''t a valid pattern for per-row locks. Put exactly one column name in braces, as in orders/{id}.', lock);
   end if;
   if (cardinality(operations) > 0 and operations <@ '{insert,update,delete}') is not true then
-    raise exception using errcode = 'HF004', message = format('expected some of insert, update and delete, got %s', operations);
+    raise exception using errcode = 'HF004', message = format('The operations to protect must be one or more of insert, update, and delete, but got %s.', operations);
   end if;
   if (mode in ('enforce', 'report')) is not true then
-    raise exception using errcode = 'HF004', message = format('mode: expected enforce or report, got %s', mode);
+    raise exception using errcode = 'HF004', message = format('mode must be "enforce" or "report", but got %s.', mode);
   end if;
-  -- Fails for a role that does not exist.
+  -- The cast fails if a role doesn't exist.
   perform quote_ident(role)::regrole from unnest(bypass_roles) role;
   loop
     select obj_description(t.oid, 'pg_trigger')::jsonb into declared
       from pg_trigger t where t.tgrelid = relation and t.tgname = 'holdfast_guard';
     if declared ->> 'lock' <> lock then
       raise exception using errcode = 'HF006',
-        message = format('table %s is protected by the lock %L, not by %L', relation, declared ->> 'lock', lock),
-        hint = 'Call holdfast_guard.unprotect first, while no holder of either lock writes.';
+        message = format('Table %s is already protected by the lock %L, so it can''t be protected by %L.', relation, declared ->> 'lock', lock),
+        hint = 'Call holdfast_guard.unprotect first, at a time when no holder of either lock is writing.';
     end if;
     select a.atttypid into key_type from pg_attribute a where a.attrelid = relation
       and a.attname = parts[2] and a.attnum > 0 and not a.attisdropped;
     if parts is not null and key_type is null then
       raise exception using errcode = '42703',
-        message = format('table %s has no column %I', relation, parts[2]),
+        message = format('Table %s has no column %I.', relation, parts[2]),
         hint = 'If it was renamed, call holdfast_guard.unprotect, then holdfast_guard.protect with the new name.';
     end if;
     if exists (select from pg_attribute a where a.attrelid = relation and a.attname = parts[2] and a.attgenerated = 'v') then
       raise exception using errcode = 'HF004',
-        message = format('triggers cannot read the virtual column %I: name a stored one', parts[2]);
+        message = format('Triggers can''t read the virtual column %I. Use a stored column instead.', parts[2]);
     end if;
     check_row := case when parts is null then format('protect_statement(%L, %L, %L)', mode, bypass_roles, lock)
       else format('protect_row(%L, %L, %L, %L, %L, %L)', mode, bypass_roles, parts[1], parts[2], parts[3], key_type) end;
     wanted := jsonb_build_object('lock', lock, 'on', row_events, 'check', check_row);
     tables := array(select holdfast_guard.tables_of(relation));
-    -- Services call this at every start, while others use the table. So nothing is locked if nothing changes.
+    -- Services call this on every startup while the table is in use, so don't lock it unless
+    -- something has to change.
     if declared = wanted
       and (1 + (statement_events <> '')::integer) * cardinality(tables) = (select count(*) from pg_trigger t
         where t.tgrelid = any (tables) and t.tgname in ('holdfast_guard', 'holdfast_guard_statement') and t.tgenabled = 'O')
@@ -168,7 +177,7 @@ begin
       return;
     end if;
     exit when is_locked;
-    -- Several processes may do this at the same time when they start.
+    -- Lock the table and check again, because several processes may be starting at once.
     perform holdfast_guard.lock_table(relation);
     is_locked := true;
   end loop;

@@ -1,6 +1,8 @@
--- Transaction locks. Where the backend is in this database, a transaction can hold a name without a lease: it has the
--- name's advisory lock in exclusive mode, and has found no lock request (`hold_names` of the backend). It raises no mark, so a
--- mark cannot refuse the lease holder before it. That holder is refused because its lock request is gone.
+-- Transaction locks. When the lock backend is in this database, a transaction can hold a lock
+-- without a lease. It takes the name's advisory lock exclusively and checks that there are no lock
+-- requests (see the backend's `hold_names`). This doesn't advance the high-water mark, so the mark
+-- can't fence off the previous lease holder. Instead, that holder is rejected because its lock
+-- request is gone.
 
 -- Returns whether this schema contains the backend with this ID.
 create function holdfast_guard.is_backend_of(backend text, backend_id text) returns boolean
@@ -8,8 +10,8 @@ language plpgsql set search_path = pg_catalog, pg_temp as $body$
 declare
   is_same boolean;
 begin
-  -- The guard's owner will read the backend's tables, so it must own them. Another owner could replace a table by a view
-  -- that runs code with the guard's rights.
+  -- The guard's owner will read the backend's tables, so it must own them. A different owner could
+  -- replace a table with a view that runs code with the guard's privileges.
   if (select count(*) from pg_class c join pg_namespace n on n.oid = c.relnamespace where n.nspname = backend
     and c.relname in ('lock_request', 'meta', 'stripe') and c.relkind = 'r' and pg_get_userbyid(c.relowner) = current_user) < 3
   then
@@ -20,7 +22,8 @@ begin
 end
 $body$;
 
--- Notes that the backend with this ID is in this database. Returns whether transaction locks may be used.
+-- Records that the backend with this ID is in this database. Returns true if transaction locks can
+-- be used.
 create function holdfast_guard.pin_backend(namespace text, backend text, backend_id text) returns boolean
 language plpgsql security definer set search_path = pg_catalog, pg_temp set lock_timeout = '10s' as $body$
 declare
@@ -30,27 +33,30 @@ begin
   if known <> backend then perform holdfast_guard.reject_copy(backend_id); end if;
   perform holdfast_guard.pin(namespace, namespace, backend_id);
   if known is null then
-    -- Older snapshots lack the new row of `backend`. This empty update makes their transactions fail in require_lock_request.
+    -- Older snapshots can't see the new `backend` row. This no-op update makes their transactions
+    -- fail in require_lock_request.
     update holdfast_guard.floor set token = token;
     insert into holdfast_guard.backend values (backend_id, backend) on conflict on constraint backend_pkey do update set schema = excluded.schema;
   end if;
   return true;
 exception when sqlstate 'HF005' then
-  -- Another backend is pinned. The opening of the guard, or the admission of the first grant, reports that to the user.
+  -- The namespace is pinned to another backend. The user gets that error when the guard opens or
+  -- checks its first token.
   return false;
 end
 $body$;
 
--- Fails if a backend in this database has the same backend ID as the caller's backend, which is elsewhere. The guard
--- would look for the caller's lock requests in the wrong backend, and refuse all its grants.
+-- Raises an error if the caller's backend is elsewhere but a backend in this database has the same
+-- ID. Otherwise, the guard would look for the caller's lock requests in the wrong backend and
+-- reject all of its grants.
 create function holdfast_guard.reject_copy(backend_id text) returns boolean
 language plpgsql security definer set search_path = pg_catalog, pg_temp as $body$
 declare
   known text := (select e.schema from holdfast_guard.backend e where e.backend_id = reject_copy.backend_id);
 begin
   if known is null then return true; end if;
-  raise exception using errcode = 'HF007', message = format('the schema %s of this database has the same backend ID as your '
-    'backend, so one is a copy of the other. Connect to this one. %s', known, holdfast_guard.advice_to_move(known));
+  raise exception using errcode = 'HF007', message = format('The schema %s in this database has the same backend ID as your '
+    'lock backend, so one is a copy of the other. Use this database as your lock backend. %s', known, holdfast_guard.advice_to_move(known));
 end
 $body$;
 
@@ -61,7 +67,8 @@ create function holdfast_guard.advice_to_move(backend text) returns text languag
     'update holdfast_guard.backend set schema = null, last_token = %I.last_token() where schema = %L', backend, backend)
 $body$;
 
--- Completes transaction locks. `backend_id` is the result of the backend's hold_names: null if the names were not taken.
+-- Finishes taking transaction locks. `backend_id` is the result of the backend's hold_names, which
+-- is null if it couldn't take them.
 create function holdfast_guard.hold(names text[], backend text, backend_id text, idle_ms integer) returns text
 language plpgsql strict security definer set search_path = pg_catalog, pg_temp set enable_seqscan = off set jit = off as $body$
 declare
@@ -75,7 +82,7 @@ begin
         where a.namespace <= wanted collate "C" and starts_with(wanted, a.namespace) order by a.namespace desc, a.at limit 1)
       and not exists (select from holdfast_guard.mark m where m.resource = wanted and m.is_permanent))
     then
-      raise exception using errcode = 'HF005', message = format('the lock %L belongs to another backend, or to a permanent token', wanted);
+      raise exception using errcode = 'HF005', message = format('The lock %L belongs to another backend or to a permanent token.', wanted);
     end if;
     held := concat(held, '<', hashtextextended(wanted, 1214), '>');
   end loop;
@@ -85,8 +92,9 @@ begin
 end
 $body$;
 
--- Whether this transaction has presented a grant of the lock, follows it, or holds it as a transaction lock. Every role can
--- forge the two settings, so they count only for a role that may show grants, and could therefore invent one.
+-- Checks whether this transaction has presented a token for the lock, runs under holdfast.follow
+-- with it, or holds it as a transaction lock. Any role can forge the two settings, so we only trust
+-- them for roles that may present tokens and could make one up anyway.
 create function holdfast_guard.is_holder(lock text) returns boolean
 language plpgsql security definer set search_path = pg_catalog, pg_temp set enable_seqscan = off set jit = off as $body$
 declare
@@ -104,8 +112,8 @@ begin
 end
 $body$;
 
--- Refuses a grant of a backend in this database that no longer holds its name. The caller has the name's advisory lock,
--- so no transaction lock can begin afterwards.
+-- Rejects a grant that no longer holds its lock, if its backend is in this database. The caller
+-- holds the name's advisory lock, so no transaction lock can be taken after this check.
 create function holdfast_guard.require_lock_request(lock text, name text, token bigint, backend_id text)
 returns boolean language plpgsql set search_path = pg_catalog, pg_temp as $body$
 declare
@@ -124,13 +132,14 @@ begin
   if known.schema is null then
     if (token <= known.last_token) is not true then return true; end if;
     raise exception using errcode = 'HF001', detail = json_build_object('resource', lock, 'token', token)::text,
-      message = format('stale: token %s was granted before the locks moved to another backend', token);
+      message = format('Stale fencing token %s: it was issued before the locks moved to another backend. Acquire the lock again before retrying.', token);
   elsif to_regclass(format('%I.lock_request', known.schema)) is null then
-    raise exception using errcode = 'HF007', message = format('the backend in the schema %s is gone, so its holders are unknown. '
-      'Restore it, or let a new one take its place: holdfast store adopt STORE %s. If that is elsewhere, also run: update '
-      'holdfast_guard.backend set schema = null, last_token = TOKEN, where no token of the lost backend was higher', known.schema, backend_id);
+    raise exception using errcode = 'HF007', message = format('The lock backend in schema %s is gone, so Holdfast can''t tell who holds its locks. '
+      'Restore it, or replace it by running `holdfast store adopt STORE %s`. If the new backend is outside this database, also run `update '
+      'holdfast_guard.backend set schema = null, last_token = TOKEN`, where TOKEN is at least the highest token that the lost backend issued.', known.schema, backend_id);
   end if;
-  -- A lock request that has moved has held its name all along, as the lock of an owner does across renewals.
+  -- Match only the name and token. A lock request that moved to another session has held its lock
+  -- the whole time, as when an owner renews its lock.
   search := format('select true from %I.lock_request where name = $1 and state = ''held'' and token = $2', known.schema);
   if current_setting('transaction_isolation') = 'read committed' then
     execute search into is_held using name, token;
@@ -151,7 +160,8 @@ begin
     if not exists (select from holdfast.stripe s where s.last >= token) then return true; end if;
   end if;
   raise exception using errcode = 'HF001', detail = json_build_object('resource', lock, 'token', token)::text,
-    message = format('stale: token %s does not hold %L: the lock was released or lost, or this transaction is older than the grant', token, name),
+    message = format('Stale fencing token %s: it doesn''t hold the lock %L. Either the lock was released or lost, or this transaction '
+      'started before the lock was acquired. Acquire the lock again, and then start a new transaction.', token, name),
     hint = holdfast_guard.advice_to_move(known.schema);
 end
 $body$;

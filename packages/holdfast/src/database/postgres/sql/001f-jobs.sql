@@ -135,7 +135,7 @@ begin
 end
 $body$;
 
--- Begins a transaction that shows no grant.
+-- Sets up a transaction that has no fencing token to check.
 create function holdfast_guard.begin_callback(idle_ms integer) returns text
 language plpgsql security definer set search_path = pg_catalog, pg_temp as $body$
 declare
@@ -146,8 +146,9 @@ begin
 end
 $body$;
 
--- The holder of an advisory lock, if it waits for its client within a statement, where its idle limit does not count.
--- `progress` changes whenever the client asks for more rows, or sends some.
+-- Finds an advisory lock's holder if it's waiting for its client in the middle of a statement,
+-- where the idle timeout doesn't apply. `progress` changes whenever the client requests or sends
+-- more rows.
 create function holdfast_guard.find_stalled(key bigint, out pid integer, out idle_ms bigint, out progress text)
 language sql set search_path = pg_catalog, pg_temp as $body$
   select pg_stat_clear_snapshot();
@@ -160,13 +161,14 @@ language sql set search_path = pg_catalog, pg_temp as $body$
   where held.objsubid = 1 and (held.classid::bigint << 32 | held.objid::bigint) = key
 $body$;
 
--- Waits for the transaction that has this tag. The row of an idempotency key or an effect has no newer holder who would end a paused one, so this function
--- does, after the holder has stalled for its whole idle limit. It runs with the rights of its caller, like make_way.
+-- Takes the advisory lock for a tag, waiting for any transaction that holds it. Idempotency keys
+-- and effects have no newer holder to evict a paused one, so this function terminates a holder that
+-- has stalled for its entire idle timeout. Like make_way, it runs with the caller's privileges.
 create function holdfast_guard.hold_tag(tag text, idle_ms integer) returns boolean
 language plpgsql set search_path = pg_catalog, pg_temp set lock_timeout = '1s' as $body$
 declare
   key bigint := hashtextextended(tag, 1219);
-  -- As with a transaction lock, this lock only publishes the idle limit in pg_locks.
+  -- As with transaction locks, this lock only exists to publish the idle timeout in pg_locks.
   is_published boolean := pg_try_advisory_xact_lock_shared(1215, idle_ms);
   stalled record;
 begin
@@ -183,7 +185,8 @@ begin
 end
 $body$;
 
--- Ends the transaction with this tag. A process id would not do, because a pooler gives the connection to others.
+-- Terminates the transaction with this tag. We can't go by process ID, because a pooler reuses the
+-- connection for other clients.
 create function holdfast_guard.evict(tag text) returns boolean
 language plpgsql set search_path = pg_catalog, pg_temp as $body$
 begin
@@ -332,10 +335,12 @@ begin
 end
 $body$;
 
--- Runs statements on these tables, and returns a JSON list: the value of each query, and the row count of each write.
--- A statement can also be a JSON request for write_rows or take_jobs.
--- It has only the rights of its caller, who could set that role too. The wait for a row is short, and the caller repeats
--- it, so that waiters do not fill the pool. The statistics of a queue are always out of date, so only indexes are allowed.
+-- Runs statements on the job tables, and returns a JSON array with each query's value and each
+-- write's row count. A statement can also be a JSON request for write_rows or take_jobs.
+--
+-- Switching roles grants nothing extra, because this runs with the caller's privileges. The lock
+-- timeout is short and the caller retries, so that waiters don't exhaust the pool. We force index
+-- scans because a queue's statistics are always out of date.
 create function holdfast_guard.run(statements text[], other_role text, row_wait text default null) returns text
 language plpgsql set search_path = pg_catalog, pg_temp set lock_timeout = '1s'
 set enable_seqscan = off set enable_bitmapscan = off set enable_sort = off set jit = off
@@ -348,7 +353,8 @@ declare
 begin
   if row_wait is not null then result := set_config('lock_timeout', row_wait, true); end if;
   if other_role <> present_role then result := set_config('role', other_role, true); end if;
-  -- An intent that a crash can lose would allow a second call.
+  -- Commit durably. If a crash lost the record that an effect had started, its external call could
+  -- be made twice.
   if current_setting('synchronous_commit') = 'off' then result := set_config('synchronous_commit', 'on', true); end if;
   foreach statement in array statements loop
     if starts_with(statement, '{"action":"take jobs"') then

@@ -1,11 +1,13 @@
--- Followers: holders whose work writes in transactions of the application (`holdfast.follow`). These transactions write no mark,
--- so any number of them can run at once. Each shares the advisory lock of its follower, and checks that the follower's row
--- exists. A newer holder takes that lock exclusively, and deletes the row. The same holder and older ones touch neither.
+-- A follower is a lock holder that writes in the application's own transactions, using
+-- `holdfast.follow`. Those transactions don't write the high-water mark, so any number of them can
+-- run at once. Each one takes the follower's advisory lock in shared mode and checks that the
+-- follower's row exists. A newer holder takes that lock exclusively and deletes the row. Token
+-- checks by the same holder or an older one leave both alone.
 
 create table holdfast_guard.follower (
   resource text primary key references holdfast_guard.mark on delete cascade,
   token bigint not null,
-  -- The name of the lock, and the backend ID of its tokens.
+  -- The lock name, and the ID of the backend that issued the token.
   name text not null,
   backend_id text,
   is_permanent boolean not null
@@ -15,7 +17,7 @@ create function holdfast_guard.follower_key(lock text, token bigint) returns big
   select pg_catalog.hashtextextended(pg_catalog.concat(token, ' ', lock), 1220)
 $body$;
 
--- Makes the holder whose mark this transaction has raised a follower.
+-- Registers the holder that just advanced the mark in this transaction as a follower.
 create function holdfast_guard.add_follower(lock text) returns void
 language plpgsql security definer set search_path = pg_catalog, pg_temp as $body$
 declare
@@ -38,7 +40,7 @@ begin
 end
 $body$;
 
--- Like make_way, for the transactions of a follower.
+-- Like make_way, but for a follower's transactions.
 create function holdfast_guard.evict_follower(lock text, token bigint, backend_id text, grace_ms integer)
 returns boolean language plpgsql set search_path = pg_catalog, pg_temp set lock_timeout = 0 as $body$
 declare
@@ -54,7 +56,8 @@ exception when lock_not_available then
     where locktype = 'advisory' and objsubid = 1 and (classid::bigint << 32 | objid::bigint) = key and mode = 'ShareLock'
       and pid <> pg_backend_pid() and database = (select oid from pg_database where datname = current_database())
   loop
-    -- The work may also have used a pool with another role.
+    -- The callback may also have used a pool with a different role, whose connections we can't
+    -- terminate.
     begin
       perform holdfast_guard.terminate(backend);
     exception when insufficient_privilege then null;
@@ -64,7 +67,8 @@ exception when lock_not_available then
 end
 $body$;
 
--- Waits for the transactions of an older follower, and keeps it from beginning more. The caller has locked the mark.
+-- Waits for an older follower's transactions, and keeps it from starting new ones. The caller must
+-- have locked the mark.
 create function holdfast_guard.replace_follower(lock text, token bigint) returns boolean
 language plpgsql set search_path = pg_catalog, pg_temp as $body$
 declare
@@ -77,9 +81,12 @@ begin
 end
 $body$;
 
--- Admits a transaction of a follower, and returns null. If the follower was replaced, it makes the transaction read-only,
--- and returns the mark. An error would also fail the reads, which a batch may share with other requests. Every role may
--- call this, because the application may have set one; is_holder checks the right to write to tables that `protects` protects.
+-- Checks a follower's transaction, and returns null if it may write. If the follower was replaced,
+-- this makes the transaction read-only and returns the mark. Raising an error would also fail
+-- reads, which may be batched with other requests' reads.
+--
+-- Any role can call this, because the application may have switched roles. is_holder separately
+-- checks whether the role may write to tables protected by the lock in `protects`.
 create function holdfast_guard.follow(lock text, token bigint, protects text) returns text
 language plpgsql security definer set search_path = pg_catalog, pg_temp set enable_seqscan = off set jit = off as $body$
 #variable_conflict use_variable
@@ -103,7 +110,8 @@ begin
   end if;
   if known.resource is null then raise sqlstate 'HF001'; end if;
   if not known.is_permanent then
-    -- A transaction lock leaves the row alone. If the lock request still exists, that transaction is about to give the name back.
+    -- Transaction locks don't delete the follower's row, so check the lock request too. If that
+    -- still exists, a transaction that has the advisory lock is about to release it.
     if not pg_try_advisory_xact_lock_shared(hashtextextended(known.name, 1214)) then
       setting := holdfast_guard.require_lock_request(lock, known.name, token, known.backend_id);
       setting := pg_advisory_xact_lock_shared(hashtextextended(known.name, 1214));
@@ -119,8 +127,9 @@ exception when sqlstate 'HF001' then
 end
 $body$;
 
--- Whether a query that calls functions of these names may write. If not, it needs no admission, so no newer holder ends it.
--- The transaction is then made read-only, because a view can hide a call.
+-- Checks whether a query that calls these functions might write. If not, it skips the token check,
+-- so a newer holder won't terminate it. In that case, we make the transaction read-only, because a
+-- view can hide a function call.
 create function holdfast_guard.may_write(functions text[]) returns boolean
 language plpgsql set search_path = pg_catalog, pg_temp as $body$
 begin
