@@ -1,7 +1,7 @@
 /**
- * The releases that a client with `releaseInBackground` has not awaited. A session applies its operations in order, so
- * its next lock request never meets such a lock. Reads and the lock requests of other sessions could overtake the release, and
- * therefore wait for it here.
+ * Tracks the releases that are still in flight when a client uses `releaseInBackground`. A session
+ * applies its operations in order, so its next lock request always comes after the release. Reads,
+ * and lock requests on other sessions, could overtake the release, so they wait for it here.
  */
 import { onAbort } from '../base/abort.ts';
 import { deferred } from '../base/deferred.ts';
@@ -10,23 +10,28 @@ import type { OwnLockRequest, Session } from './session/session.ts';
 
 interface Release {
   readonly session: Session;
-  /** Resolves with the backend's answer, or when the session is lost. */
+  /** Resolves when the backend responds or the session is lost. */
   readonly ended: Promise<void>;
 }
 
 export class BackgroundReleases {
-  /** The latest release of each name. Earlier ones belong to the same session, so they end first. */
+  /**
+   * The latest release for each name. Earlier ones are on the same session, so they finish first.
+   */
   readonly #byName = new Map<string, Release>();
 
   /**
-   * Whether the release of this lock request may go into the background. A lock for which the lock request had to wait probably has
-   * more waiters, and the caller's next synchronous code would delay them.
+   * Whether this lock can be released in the background. If we had to wait for the lock, others are
+   * probably waiting too, and any synchronous code that the caller runs next would delay them.
    */
   accepts({ names, session, hasWaited }: OwnLockRequest): boolean {
     return !hasWaited && session.alive && !this.findAhead(names, session);
   }
 
-  /** Resolves when the release has ended. The process keeps running until then, so that a natural exit delivers it. */
+  /**
+   * Tracks a release, and resolves when it finishes. It keeps the process alive until then, so the
+   * release is delivered before a normal exit.
+   */
   add({ names, session }: OwnLockRequest, response: Promise<void>): Promise<void> {
     const { promise: ended, resolve } = deferred<void>();
     const release = { session, ended };
@@ -41,7 +46,10 @@ export class BackgroundReleases {
     });
   }
 
-  /** Returns what a request about these names must await, if anything. A lock request passes its session. */
+  /**
+   * Returns a promise for any pending releases that a request for these names must wait for. Lock
+   * requests pass their session, because they can't overtake its releases.
+   */
   findAhead(names: readonly string[], session?: Session): Promise<unknown> | undefined {
     const ahead: Promise<void>[] = [];
     for (const name of names) {

@@ -1,4 +1,4 @@
-/** Takes a lock from one of its holders. */
+/** Forcibly takes a lock away from one of its holders. */
 import type { Hold } from '../backend/contract.ts';
 import { checkText } from '../model/names.ts';
 import type { ClientContext } from './context.ts';
@@ -11,7 +11,7 @@ export interface BreakRequest extends Hold {
   readonly by?: string | undefined;
 }
 
-/** The name includes the namespace. Returns false if the hold has ended meanwhile. */
+/** Returns false if that holder no longer has the lock. `name` includes the namespace. */
 export async function breakHold(
   context: ClientContext,
   { name, token, generation, reason, by = context.identity.holder }: BreakRequest,

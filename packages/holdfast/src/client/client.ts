@@ -1,12 +1,13 @@
 /**
- * `connect` opens the backend that a URL names, and returns a client with all primitives.
+ * `connect` opens a lock backend and returns a client with all the primitives.
  *
- * Only the module of that backend is loaded. A session is opened when a primitive first needs it. After a loss,
- * the next call opens a new one, and its grants have new, higher tokens.
+ * Only the module for that backend is loaded. The client opens a session when a primitive first
+ * needs one. If the session is lost, the next call opens a new one, whose grants have higher
+ * fencing tokens.
  */
 
 import { hostname } from 'node:os';
-// The global `setImmediate` is avoided, because the fake timers of a test may replace it.
+// Avoid the global `setImmediate`, because a test's fake timers may replace it.
 import { setImmediate } from 'node:timers';
 import { threadId } from 'node:worker_threads';
 import { type Backend, type Identity, isTransient } from '../backend/contract.ts';
@@ -90,40 +91,46 @@ import {
 
 export interface LockClientOptions extends SessionOptions {
   /**
-   * How long `connect` tries again while the backend cannot be reached. Default: one try, which takes up to
-   * 10 s.
+   * How long `connect` keeps retrying while the backend is unreachable. By default, it makes a
+   * single attempt, which can take up to 10 seconds.
    */
   readonly waitTimeout?: Duration | undefined;
   /**
-   * A prefix for all names, which separates applications on one backend: with `shop/` the lock `a` is `shop/a`.
-   * Default none.
+   * A prefix for all names, so that several applications can share a backend. For example, with
+   * `shop/`, the lock `a` becomes `shop/a`. There's no prefix by default.
    */
   readonly namespace?: string | undefined;
-  /** The name of this holder for other clients. Default `host:pid`, and `host:pid:thread` in a worker thread. */
+  /**
+   * The name that other clients see when this client holds a lock. Defaults to `host:pid`, or
+   * `host:pid:thread` in a worker thread.
+   */
   readonly holder?: string | undefined;
   /**
-   * Receives messages about long waits and lost sessions: a function `(level, message, fields) => …`, or a
-   * logger with a method for each level, such as pino.
+   * Receives messages about long waits and lost sessions. Pass a `(level, message, fields) => …`
+   * function, or a logger with a method for each level, such as pino.
    */
   readonly log?: Log | LevelLogger | undefined;
   /**
-   * For long-lived servers: `withLock` returns before the backend has confirmed the release, which saves a
-   * round trip. Another client may then find the lock taken for a moment, and `process.exit()` without `close` leaves it
-   * to its TTL. Default false.
+   * Saves a round trip by letting `withLock` return before the backend confirms the release. It's
+   * meant for long-running servers, and is off by default.
+   *
+   * Another client may briefly see the lock as still held. If you call `process.exit()` without
+   * `close`, the lock can stay held until its TTL expires.
    */
   readonly releaseInBackground?: boolean | undefined;
   /**
-   * For functions that are frozen between requests: the client closes its connections after its last call, and refuses
-   * work in the background, such as schedules. Default: true on AWS Lambda and Vercel.
+   * Set this if the process is frozen between requests. The client then closes its connections
+   * after its last call, and rejects background features such as schedules. Defaults to true on AWS
+   * Lambda and Vercel.
    */
   readonly serverless?: boolean | undefined;
-  /** Receives a span for each acquire and each hold; see `holdfast/opentelemetry`. */
+  /** Records spans for acquiring and holding each lock. See `holdfast/opentelemetry`. */
   readonly tracer?: Tracer | undefined;
-  /** Hooks for each acquire, renewal and release; see `holdfast/metrics`. */
+  /** Hooks that run when a lock is acquired, renewed, or released. See `holdfast/metrics`. */
   readonly observer?: Observer | undefined;
-  /** Options of the backend that the URL names; see the documentation of the backend. */
+  /** Backend-specific options. See the documentation for the backend you're connecting to. */
   readonly backend?: BackendOptions | undefined;
-  /** For tests; see `holdfast/testing`. Default: the machine's clock. */
+  /** Replaces the system clock in tests. See `holdfast/testing`. */
   readonly clock?: Clock | undefined;
   /** @internal */
   readonly random?: Random | undefined;
@@ -146,7 +153,10 @@ const CLIENT_OPTIONS: OptionNames<LockClientOptions> = {
   clock: true,
   random: true,
 };
-/** The longest total time that `close` waits, first for the releases and then for the backend. */
+/**
+ * The total time that `close` waits, first for locks to be released and then for the backend to
+ * close.
+ */
 const CLOSE_MS_MAX = 1_500;
 
 /**
@@ -168,7 +178,7 @@ export async function connect(
   return new LockClient(target as Backend, options);
 }
 
-/** Like `connect`, with the function that opens the target. @internal */
+/** Like `connect`, but takes the function that opens the target. @internal */
 export async function connectWith(
   target: BackendTarget,
   options: LockClientOptions,
@@ -176,7 +186,10 @@ export async function connectWith(
 ): Promise<LockClient> {
   checkClientOptions(options);
   if (isServerless(options) && schemeOf(target) === 'file')
-    throw serverlessError('a directory', 'each instance has its own, so use PostgreSQL or Redis');
+    throw serverlessError(
+      'a directory backend',
+      'each instance has its own file system, so use PostgreSQL or Redis',
+    );
   const backend = await openWithRetry(target, options, openTarget);
   const { warning, warningCode } = backend.properties;
   if (warning && warningCode && !options.log) warnOnce(warningCode, warning);
@@ -189,14 +202,18 @@ export function checkClientOptions(options: LockClientOptions): void {
   checkOptions(options, CLIENT_OPTIONS);
   const { ttl = TTL_MS_DEFAULT, drift = 0, health = {}, namespace = '', holder = '' } = options;
   parseTtl(ttl);
-  if (drift >= 0.5) throw invalidArgument('drift: expected a fraction from 0 to below 0.5');
+  if (drift >= 0.5)
+    throw invalidArgument('drift: expected a fraction that is at least 0 and less than 0.5');
   checkOptions(health, { healthy: 'function', loopLag: true });
   parseDuration(health.loopLag ?? 0, 'loopLag');
   checkText(namespace, 'namespace');
   checkText(holder, 'holder');
   toLogFunction(options.log);
   if (options.releaseInBackground && isServerless(options))
-    throw serverlessError('releaseInBackground', 'leave it out, or locks would stay taken');
+    throw serverlessError(
+      'releaseInBackground',
+      'locks would stay held while the function is frozen, so remove this option',
+    );
 }
 
 async function openWithRetry(
@@ -205,9 +222,9 @@ async function openWithRetry(
   openTarget: typeof openBackend,
 ): Promise<Backend> {
   const { clock = systemClock, random = systemRandom, tracer, waitTimeout } = options;
-  const problem = `cannot connect to ${describeTarget(target)}`;
+  const problem = `Can't connect to ${describeTarget(target)}`;
   const log = toLogFunction(options.log);
-  const logRetry = retryLogger(clock, log, `${problem}, trying again`);
+  const logRetry = retryLogger(clock, log, `${problem}, retrying`);
   const requests = new Requests(clock, random, log);
   let isOpening = true;
   const onRetry = (error: unknown): void => {
@@ -221,7 +238,7 @@ async function openWithRetry(
       try {
         return await abortable(opening, signal);
       } catch (error) {
-        // Closes a backend that opens after the time limit.
+        // If the backend still opens after the timeout, close it.
         opening.then((late) => late.close()).catch(() => {});
         if (waitTimeout === undefined || signal.aborted || !isTransient(error)) throw error;
         onRetry(error);
@@ -252,19 +269,29 @@ async function openWithRetry(
 
 export interface CloseOptions {
   /**
-   * How long to wait for running work: until locks are neither held nor awaited. Meanwhile no new
-   * scheduled run starts, and the work of leaders and distributions gets its signal. `lead` returns only after the drain, so give it
-   * `within` if it runs under another lock. Default: no wait.
+   * How long to wait for a graceful shutdown, which is complete once this client isn't holding or
+   * waiting for any locks. By default, `close` doesn't wait.
+   *
+   * During the drain, no new scheduled runs start, and the signals of leader and `distribute`
+   * callbacks abort. `lead` only returns after the drain, so if you call it while holding another
+   * lock, pass that lock as `within`.
    */
   readonly drain?: Duration | undefined;
 }
 
-/** A client of one backend, with a method for each primitive. `connect` creates it. */
+/**
+ * A client for locks, elections, and the other primitives on one lock backend. Create it with
+ * `connect`.
+ */
 export class LockClient implements AsyncDisposable {
-  /** The backend that keeps the locks. Its names and keys include the namespace. @beta */
+  /** The underlying lock backend. Names and keys at this level include the namespace. @beta */
   readonly backend: Backend;
   readonly identity: Identity;
-  /** Locks by name and owner, which any process can renew or release. @beta */
+  /**
+   * Locks that belong to a named owner instead of a process, so any process can renew or release
+   * them.
+   * @beta
+   */
   readonly ownedLocks: OwnedLocks;
   readonly #schedules = new Map<string, Schedule>();
   readonly #ownsBackend: boolean;
@@ -321,7 +348,7 @@ export class LockClient implements AsyncDisposable {
     }
   }
 
-  /** The inner parts of the client. The commands, the console and witnesses need them beside the primitives. @internal */
+  /** The client's internals, which the CLI, the console, and witnesses need. @internal */
   get context(): ClientContext {
     return this.#context;
   }
@@ -455,21 +482,24 @@ export class LockClient implements AsyncDisposable {
     return new Semaphore(name, permits, this.#context, checkTtl(options));
   }
 
-  /** A barrier that one process closes and opens for all others. @beta */
+  /** Returns a barrier, which makes processes wait until one of them opens it. @beta */
   barrier(name: string, ...none: []): Barrier {
     ensureNoOptions('barrier', none);
     return new Barrier(name, this.#context);
   }
 
-  /** A shared counter. Each change is applied once, even if its answer is lost. @beta */
+  /**
+   * Returns a shared counter. Each change is applied once, even if the backend's response is lost.
+   * @beta
+   */
   counter(name: string): Counter {
     ensureDurable(this.backend, 'counter');
     return new Counter(name, this.#context);
   }
 
   /**
-   * A counter that never falls below zero. It hands out shares. A process takes units from its share without asking the
-   * backend, even offline.
+   * Returns an inventory counter that never goes below zero. Each process reserves a share of the
+   * units, and can then take from its share without contacting the backend, even while offline.
    * @beta
    */
   stock(name: string): Stock {
@@ -477,15 +507,20 @@ export class LockClient implements AsyncDisposable {
     return new Stock(name, this.#context);
   }
 
-  /** The present members of a group, with events when members join, leave or fail. @beta */
+  /**
+   * Tracks which processes are in a group, with events when members join, leave, or fail.
+   * @beta
+   */
   group(name: string, options: TtlOptions = {}): Group {
     return new Group(name, this.#context, checkTtl(options));
   }
 
   /**
-   * Shares `names` evenly among the replicas that call this with the same `name`. Each name runs on one replica that lists
-   * it, under a lock. The work should run until the signal of its grant aborts, and starts again after a pause if it ends
-   * earlier.
+   * Distributes `names` evenly across the replicas that call this with the same `name`. For each
+   * entry, one of the replicas that listed it runs the callback under a lock.
+   *
+   * The callback should keep running until its grant's signal aborts. If it finishes earlier, it's
+   * restarted after a delay.
    * @beta
    */
   distribute(
@@ -495,11 +530,14 @@ export class LockClient implements AsyncDisposable {
     options: DistributeOptions = {},
   ): Distribution {
     if (this.#context.isServerless)
-      throw serverlessError(`the distribution "${name}"`, 'run it on a server');
+      throw serverlessError(
+        `the distribution "${name}"`,
+        'run it on a long-running server instead',
+      );
     return new Distribution(name, this.#context, { names, callback, options });
   }
 
-  /** A permanent unique claim, such as a user name. @beta */
+  /** Reserves a unique name, such as a username, for one owner until it's released. @beta */
   unique(name: string): Unique {
     ensureDurable(this.backend, 'unique');
     return new Unique(name, this.#context);
@@ -521,7 +559,7 @@ export class LockClient implements AsyncDisposable {
     if (this.#closing || this.#context.drain.signal.aborted) throw closedError();
     if (this.#schedules.get(name)?.isStopped === false)
       throw invalidArgument(
-        `this client already has a schedule named "${name}". Stop that one first`,
+        `This client already has a schedule named "${name}". Stop that schedule first, or use a different name.`,
       );
     const schedule = new Schedule(this.#context, { name, when, callback, options });
     this.#schedules.set(name, schedule);
@@ -531,18 +569,28 @@ export class LockClient implements AsyncDisposable {
     return schedule;
   }
 
-  /** A local copy of the keys below a prefix, kept up to date. It must be closed. @beta */
+  /**
+   * Returns a local copy of the records under a prefix, and keeps it up to date. Close it when
+   * you're done.
+   * @beta
+   */
   view(prefix: string): View {
     return new View(prefix, this.#context);
   }
 
-  /** One key below the namespace, which many processes can update. @beta */
+  /**
+   * Returns a single key in the client's namespace that many processes can safely update.
+   * @beta
+   */
   cell(key: string): Cell {
     ensureDurable(this.backend, 'cell');
     return new Cell(key, this.#context);
   }
 
-  /** Reads and writes keys below the namespace in one atomic transaction; see `Transaction`. @beta */
+  /**
+   * Reads and writes keys in the client's namespace in one atomic transaction. See `Transaction`.
+   * @beta
+   */
   async transact<T>(
     callback: (transaction: Transaction) => T | Promise<T>,
     options: WaitOptions = {},
@@ -552,8 +600,8 @@ export class LockClient implements AsyncDisposable {
   }
 
   /**
-   * A guard calls this for each refusal. Records refused stale holders at the backend for a
-   * day, so that the console can show them. The guard does not wait for it.
+   * Guards call this whenever they reject an operation. It records the stale holder on the backend
+   * for a day, so that the console can show it. The guard doesn't wait for that write.
    * @internal
    */
   readonly reportRejection = (rejection: Rejection): void => this.#rejections.report(rejection);
@@ -581,7 +629,7 @@ export class LockClient implements AsyncDisposable {
     return this.close();
   }
 
-  /** Waits as `close` does, but locks can still be taken afterwards. @internal */
+  /** Drains like `close({ drain })`, but you can still acquire locks afterward. @internal */
   async drain(drainMs: number): Promise<void> {
     await this.#drain(drainMs);
     this.#context.drain.ended.resolve();
@@ -590,7 +638,8 @@ export class LockClient implements AsyncDisposable {
   #disconnectIfUnused(): void {
     const { sessions } = this.#context;
     sessions.dropIdle();
-    // `close` still has requests to send, and then closes the backend.
+    // Stay connected during `close`, which still has requests to send and then closes the backend
+    // itself.
     if (sessions.live.length === 0 && !this.#closing) this.backend.disconnect!();
   }
 
@@ -598,7 +647,11 @@ export class LockClient implements AsyncDisposable {
     const { clock, drain, log } = this.#context;
     const idle = drain.begin().then(() => true);
     if (await waitAtMost(clock, drainMs, idle)) return;
-    log('warn', `work still runs after the drain of ${drainMs} ms, and loses its locks`, {});
+    log(
+      'warn',
+      `Some tasks are still running after the drain timeout of ${drainMs} ms, and will lose their locks.`,
+      {},
+    );
   }
 
   async #close(): Promise<void> {
@@ -624,7 +677,7 @@ function checkTtl(options: TtlOptions): TtlOptions {
   return options;
 }
 
-/** Resolves after the callbacks of all promises that have settled. */
+/** Resolves after all pending promise callbacks have run. */
 function nextTurn(): Promise<void> {
   return new Promise((resolve) => setImmediate(resolve));
 }

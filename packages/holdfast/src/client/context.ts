@@ -1,4 +1,4 @@
-/** What the primitives of one client share. */
+/** The state that all of a client's primitives share. */
 
 import type { BackgroundReleases } from './background-releases.ts';
 import type { Drain } from './drain.ts';
@@ -9,9 +9,9 @@ import type { SessionContext } from './session/context.ts';
 import type { Sessions } from './session/sessions.ts';
 
 export interface ClientContext extends SessionContext {
-  /** Absent if the client has neither an observer nor a tracer. */
+  /** Only set if the client has an observer or a tracer. */
   readonly instrumentation: Instrumentation | undefined;
-  /** Absent if the client awaits its releases. */
+  /** Only set if the client uses `releaseInBackground`. */
   readonly backgroundReleases: BackgroundReleases | undefined;
   readonly drain: Drain;
   readonly reader: Reader;

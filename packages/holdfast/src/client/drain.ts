@@ -1,31 +1,38 @@
-/** Counts the work of a client, so that `close` can wait for it. */
+/**
+ * Counts a client's running tasks, so that `close` can wait for them during a graceful shutdown.
+ */
 import { type Deferred, deferred } from '../base/deferred.ts';
 import { HoldfastError } from '../model/errors.ts';
 
 export class Drain {
-  /** The client resolves this when the `close` or `drain` that has begun the drain has ended. */
+  /** The client resolves this when the `close` or `drain` call that started the drain finishes. */
   readonly ended: Deferred<void> = deferred();
-  /** The client runs these when it closes, and waits a moment for them before it frees its locks. */
+  /**
+   * The client runs these when it closes, and briefly waits for them before releasing its locks.
+   */
   readonly handovers = new Set<() => unknown>();
   readonly #begun = new AbortController();
   readonly #idle = deferred<void>();
   #working = 0;
 
-  /** Aborts when the drain begins. Work that never ends by itself, such as that of a leader, stops then. */
+  /**
+   * Aborts when the drain starts. This stops tasks that never finish by themselves, such as a
+   * leader's callback.
+   */
   get signal(): AbortSignal {
     return this.#begun.signal;
   }
 
-  /** Registers running work. The caller calls the returned function once, when the work has ended. */
+  /** Registers a running task. Call the returned function exactly once, when the task finishes. */
   beginTask(): () => void {
     this.#working++;
     return this.#endTask;
   }
 
-  /** Resolves as soon as there is no work. */
+  /** Starts the drain, and resolves as soon as no tasks are running. */
   begin(): Promise<void> {
     const end = this.beginTask();
-    this.#begun.abort(new HoldfastError('closed', 'the client is closing'));
+    this.#begun.abort(new HoldfastError('closed', 'The client is closing.'));
     queueMicrotask(end);
     return this.#idle.promise;
   }

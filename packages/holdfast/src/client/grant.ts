@@ -1,11 +1,12 @@
 /**
- * A grant: the right to use a resource, with a token that the resource can check.
+ * A grant is what a lock holder gets: the right to use a resource, and a fencing token that the
+ * resource can check.
  *
- * `ensureHeld` is synchronous and reads the clock. Call it right before an effect. `signal` aborts before
- * the backend can grant the lock to another holder, unless the event loop is blocked. Then only
- * `ensureHeld`, the watchdog and the guard at the resource protect it.
+ * `ensureHeld` is synchronous and checks the clock, so call it right before a side effect. `signal`
+ * aborts before the backend can give the lock to another holder, unless the event loop is blocked.
+ * In that case, only `ensureHeld`, the watchdog, and the guard protect the resource.
  *
- * Most methods are bound, so a grant can be destructured: `({ token, signal, ensureHeld }) => …`.
+ * Most methods are bound, so you can destructure a grant: `({ token, signal, ensureHeld }) => …`.
  */
 
 import { abortable, linkAbort, onAbort } from '../base/abort.ts';
@@ -23,18 +24,21 @@ import { CONFIRMATION_MS } from './session/requests.ts';
 import type { Loss, OwnLockRequest, Session } from './session/session.ts';
 import { SignedTokenCache, type SignedTokenOptions } from './signed-tokens.ts';
 
-/** The argument of the constructor of `Grant`, which primitives create. */
+/** What a primitive passes to the `Grant` constructor. */
 export interface GrantInit {
   readonly kind: GrantKind;
   readonly name: string;
   readonly context: ClientContext;
   readonly lockRequest: OwnLockRequest;
-  /** The mode of a read-write lock. Other grants have none. */
+  /** Only set for read-write locks. */
   readonly mode?: 'read' | 'write' | undefined;
   readonly certification?: Certification | undefined;
   /** The grant that encloses this one. */
   readonly within?: Grant | undefined;
-  /** Runs before a grant that is still held is released at the backend. It must not reject. */
+  /**
+   * Runs just before the release is sent to the backend, if the lock is still held. It must not
+   * reject.
+   */
   readonly beforeRelease?: () => Promise<void>;
 }
 
@@ -44,7 +48,7 @@ export class Grant implements AsyncDisposable {
   /** @internal */
   readonly kind: GrantKind;
   readonly name: string;
-  /** The fencing token. It is greater than all earlier tokens for this name. */
+  /** The fencing token, which is higher than every earlier token for this lock. */
   readonly token: Token;
   /** @internal */
   readonly context: ClientContext;
@@ -53,8 +57,9 @@ export class Grant implements AsyncDisposable {
   /** @internal */
   readonly session: Session;
   /**
-   * The certificate of the witnesses, if the lock has any. Its token, backend ID and key replace the backend's token,
-   * backend ID and session. @internal
+   * The lease from the witnesses, if the lock uses them. Its token, backend ID, and key are used in
+   * place of the backend's token, backend ID, and session ID.
+   * @internal
    */
   readonly certification: Certification | undefined;
   readonly #init: GrantInit;
@@ -84,7 +89,11 @@ export class Grant implements AsyncDisposable {
     if (certification) this.#endTogether(certification);
   }
 
-  /** Aborts only when the grant ends, whereas `signal` also aborts with the caller's signal. @internal */
+  /**
+   * Aborts only when the lock is lost or released. In contrast, `signal` also aborts when the
+   * caller's signal does.
+   * @internal
+   */
   get endSignal(): AbortSignal {
     if (!this.#endSignal) {
       const controller = new AbortController();
@@ -113,7 +122,10 @@ export class Grant implements AsyncDisposable {
     return this.#init.mode;
   }
 
-  /** Identifies the backend, because guards cannot compare tokens of different backends. @internal */
+  /**
+   * Identifies the backend, because guards can't compare tokens from different backends.
+   * @internal
+   */
   get backendId(): string | undefined {
     return (this.certification ?? this.session).backendId;
   }
@@ -128,7 +140,10 @@ export class Grant implements AsyncDisposable {
     return this.context.identity.holder;
   }
 
-  /** Also aborts the signal of the grant when `signal` aborts. The grant stays held until it is released. @internal */
+  /**
+   * Aborts the grant's signal when `signal` aborts. The lock stays held until it's released.
+   * @internal
+   */
   abortWith(signal: AbortSignal | undefined): () => void {
     if (!signal) return () => {};
     const abort = (): void => {
@@ -140,7 +155,10 @@ export class Grant implements AsyncDisposable {
     return () => {};
   }
 
-  /** Calls `listener` once, when the grant has ended. Returns a function that unsubscribes. @internal */
+  /**
+   * Calls `listener` once, when the lock is lost or released. Returns a function that unsubscribes.
+   * @internal
+   */
   onEnd(listener: () => void): () => void {
     if (this.#ended) {
       listener();
@@ -156,20 +174,27 @@ export class Grant implements AsyncDisposable {
     return this.#init.within;
   }
 
-  /** Ends this grant when `outer` ends. The lock stays taken until its release, because the work may still run. */
+  /**
+   * Invalidates this grant when `outer` is lost or released. The backend keeps the lock until we
+   * release it, because the callback may still be running.
+   */
   #endWith(outer: Grant): void {
     const end = (): void =>
       this.#end(
         'outer-ended',
-        `the enclosing grant of "${outer.name}" has ended (${outer.lossReason})`,
+        `The enclosing lock "${outer.name}" is no longer held (${outer.lossReason}).`,
       );
     this.onEnd(outer.onEnd(end));
-    // This listener is added before `abortWith`, so that a lost outer grant aborts this signal with `outer-ended`.
+    // Add this listener before calling `abortWith`, so that losing the outer lock aborts our signal
+    // with `outer-ended`.
     this.onEnd(onAbort(outer.signal, () => outer.held || end()));
     this.onEnd(this.abortWith(outer.signal));
   }
 
-  /** Ends the grant when its certification ends, and releases the certification when the grant ends. */
+  /**
+   * Ties the grant to its lease from the witnesses, so that when either one is gone, the other is
+   * released.
+   */
   #endTogether(certification: Certification): void {
     const { ended } = certification;
     const end = (): void => {
@@ -184,7 +209,8 @@ export class Grant implements AsyncDisposable {
 
   /** Whether you still hold the lock. This checks the clock, so it's accurate even right after a pause. */
   get held(): boolean {
-    // `#ended` is tested again at the end, because the getters before it read the clock and may end this grant.
+    // Check `#ended` again last, because the getters in between read the clock and may expire this
+    // grant.
     return (
       !this.#ended &&
       this.session.alive &&
@@ -208,13 +234,13 @@ export class Grant implements AsyncDisposable {
   };
 
   /**
-   * Tells you when to hand the lock over. Resolves to true as soon as someone else is waiting for it, or to false when the grant
-   * ends. Throws `unsupported` on Kubernetes Leases.
+   * Tells you when to hand off the lock. Resolves to true as soon as someone else is waiting for
+   * it, or to false when the lock is lost or released. Throws `unsupported` on Kubernetes Leases.
    */
   readonly wanted = async (): Promise<boolean> => {
     const { backend, reader } = this.context;
     if (backend.properties.hasHiddenWaiters) {
-      const text = `"${this.name}": ${backend.properties.name} does not show waiters, so \`wanted\` needs another backend`;
+      const text = `Can't watch for waiters on "${this.name}", because ${backend.properties.name} doesn't expose them. To use \`wanted\`, switch to another lock backend.`;
       throw new HoldfastError('unsupported', text);
     }
     const { controller, signal: until, unlink } = linkAbort(this.endSignal);
@@ -233,21 +259,23 @@ export class Grant implements AsyncDisposable {
   };
 
   /**
-   * Returns the token with a signature of the server, for guards that require it. Only for locks and
-   * elections. Call it before each use, because signed tokens are short-lived; a valid one is cached. Errors:
-   * `unsupported` if the backend is not a Holdfast server, `lock-lost`.
+   * Returns the fencing token signed by the server, for guards that require signed tokens. Signed
+   * tokens are short-lived, so call this before each use. The result is cached while it's fresh.
+   *
+   * This only works for locks and elections. Throws `unsupported` if the backend isn't a Holdfast
+   * server, and `lock-lost` if you no longer hold the lock.
    * @beta
    */
   readonly signedToken = (options?: SignedTokenOptions): Promise<SignedToken> =>
     this.signedAt(0, options);
 
-  /** Signs the token for one of the names of the lock request. @internal */
+  /** Returns the signed token for the lock name at index `at`. @internal */
   protected async signedAt(at: number, options?: SignedTokenOptions): Promise<SignedToken> {
     this.ensureHeld();
     if (this.certification)
       throw new HoldfastError(
         'unsupported',
-        `"${this.name}": witnesses certify it, so give the guard the option \`witnesses\` instead of \`signedTokens\``,
+        `"${this.name}" is certified by witnesses, so it doesn't have a signed token. Configure the guard with \`witnesses\` instead of \`signedTokens\`.`,
       );
     this.#signedTokens ??= this.lockRequest.holds.map(
       (hold) => new SignedTokenCache(this.context, this.session, hold),
@@ -257,7 +285,7 @@ export class Grant implements AsyncDisposable {
     return signedToken;
   }
 
-  /** Replaces the value that a leader or a member of a group shows to other clients. @internal */
+  /** Replaces the value that a leader or group member publishes to other clients. @internal */
   protected async setValue(value: string, options: WaitOptions): Promise<void> {
     this.ensureHeld();
     const operation = {
@@ -273,7 +301,10 @@ export class Grant implements AsyncDisposable {
       { until: session.signal },
     );
     if (type !== 'done')
-      throw new HoldfastError('lock-lost', `"${this.name}": the grant is no longer held`);
+      throw new HoldfastError(
+        'lock-lost',
+        `Can't update the value for "${this.name}", because the grant is no longer held.`,
+      );
   }
 
   /**
@@ -288,12 +319,14 @@ export class Grant implements AsyncDisposable {
   };
 
   /**
-   * Releases the grant after the work of a call. It waits only a moment for the answer when `signal` aborts, and
-   * usually not at all with `releaseInBackground`. @internal
+   * Releases the lock after the callback finishes. If `signal` aborts, it only waits briefly for
+   * the backend's response. With `releaseInBackground`, it usually doesn't wait at all.
+   * @internal
    */
   releaseAfterCallback(signal: AbortSignal | undefined): Promise<void> | undefined {
     const { backgroundReleases, isServerless } = this.context;
-    // Only a release that joins the session's batches at once is ahead of the caller's next lock request.
+    // The release only stays ahead of the caller's next lock request if it joins the session's
+    // batch synchronously.
     const isImmediate = !this.#releasing && !this.certification && !this.#init.beforeRelease;
     if (isImmediate && backgroundReleases?.accepts(this.lockRequest)) {
       this.#releasing = backgroundReleases.add(this.lockRequest, this.#release());
@@ -335,15 +368,15 @@ export class Grant implements AsyncDisposable {
   async #release(): Promise<void> {
     const { beforeRelease } = this.#init;
     const isOrderly = beforeRelease && this.held;
-    // The signal must abort before the next holder can begin.
+    // The signal must abort before the next holder can start.
     this.#end(
       'released',
-      'the grant was already released. Await everything that uses it before you release it or return from `withLock`',
+      'The lock was already released. Await everything that uses it before you release it or return from `withLock`.',
     );
     if (isOrderly) await beforeRelease();
-    // The next holder must find the lock free at the witnesses.
+    // Release the witnesses' lease first, so that they can certify the next holder.
     if (this.certification) await this.certification.release();
-    // While the client closes, the end of the session releases the lock.
+    // If the client is closing, the lock is released when it ends the session.
     if (!(await this.session.release(this.lockRequest))) await this.context.closing();
   }
 
@@ -351,7 +384,8 @@ export class Grant implements AsyncDisposable {
     const { loss } = this.lockRequest;
     if (!loss) return;
     this.#end(loss.reason, loss.message);
-    // A forced release takes only one name and leaves the session alive, so the lock request's other names must be released.
+    // A forced release only takes away one name and leaves the session alive, so we have to release
+    // any other names ourselves.
     if (loss.reason === 'broken') void this.release();
   }
 
@@ -362,18 +396,23 @@ export class Grant implements AsyncDisposable {
     for (const listener of this.#endListeners ?? []) this.#notify(listener);
   }
 
-  /** Calls a listener and logs its error, so that the other grants of a lost session still end. */
+  /**
+   * Logs a listener's error instead of throwing it, so that the other grants on a lost session are
+   * still notified.
+   */
   #notify(listener: () => void): void {
     try {
       listener();
     } catch (error) {
-      this.context.log('error', `a listener of the grant threw: ${toText(error)}`, { error });
+      this.context.log('error', `A listener on the grant threw an error: ${toText(error)}`, {
+        error,
+      });
     }
   }
 
   /**
-   * Returns the `lock-lost` error. It is created on demand, because each release ends a grant, and errors are
-   * expensive.
+   * Returns the `lock-lost` error. It's created lazily, because errors are expensive and every
+   * normal release would otherwise pay for one.
    */
   #loss(): HoldfastError {
     const { reason, message } = this.#ended!;

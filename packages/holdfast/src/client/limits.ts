@@ -1,6 +1,7 @@
 /**
- * Cancels the calls of a client. Each call gets one signal, which aborts with the caller's signal, at the end of
- * `waitTimeout`, or when the client closes. The reason of that signal is the error for the caller.
+ * Handles timeouts and cancellation for a client's calls. Each call gets one signal, which aborts
+ * when the caller's signal aborts, `waitTimeout` runs out, or the client closes. The signal's
+ * reason is the error to throw to the caller.
  */
 
 import { type LinkedAbort, linkAbort, onAbort } from '../base/abort.ts';
@@ -11,19 +12,22 @@ import { checkOptions, checkSignal, type OptionCheck, type OptionNames } from '.
 import type { SessionContext } from './session/context.ts';
 import { TRY_TIMEOUT_MS } from './session/requests.ts';
 
-/** Limits of one call. They apply to every step of it, also while the backend cannot be reached. */
+/**
+ * Timeout and cancellation options. They cover every step of the call, even while the backend is
+ * unreachable.
+ */
 export interface WaitOptions {
   /**
-   * The time limit. Default: none. With 0 the call does not wait for other holders, only for the answer of
-   * the backend, for at most 2 s.
+   * How long to wait before giving up. By default, there's no timeout. If you pass 0, the call
+   * doesn't wait for other holders, but still gives the backend up to 2 seconds to respond.
    */
   readonly waitTimeout?: Duration | undefined;
-  /** Cancels the call when it aborts. */
+  /** Abort this signal to cancel the call. */
   readonly signal?: AbortSignal | undefined;
 }
 
 export interface ObserveOptions {
-  /** Ends the iteration without an error. */
+  /** Abort this signal to stop iterating without an error. */
   readonly signal?: AbortSignal | undefined;
 }
 
@@ -34,11 +38,11 @@ type LimitContext = Pick<SessionContext, 'clock' | 'requests' | 'closed' | 'clos
 interface CallTerms {
   /** All options that the call accepts. */
   readonly names?: Readonly<Record<string, OptionCheck>>;
-  /** A further signal that ends the call, for example when a grant is lost. */
+  /** An additional signal that cancels the call, for example when a lock is lost. */
   readonly until?: AbortSignal | undefined;
 }
 
-/** Runs one call, and keeps the process running meanwhile. */
+/** Runs one call with its timeout and signal, and keeps the process alive until it finishes. */
 export async function withLimits<T>(
   context: LimitContext,
   options: WaitOptions,
@@ -57,14 +61,17 @@ export async function withLimits<T>(
   }
 }
 
-/** Checks the options of a call, and returns its signal. The process keeps running until the caller calls `end`. */
+/**
+ * Validates a call's options and returns its signal. Keeps the process alive until you call `end`.
+ */
 export function beginCall(
   context: LimitContext,
   options: WaitOptions,
   { names = WAIT_OPTIONS, until }: CallTerms = {},
 ): { readonly signal: AbortSignal; readonly end: () => void } {
   checkOptions(options, names as OptionNames<WaitOptions>);
-  // A call without limits uses the client's signal, because a new signal costs as much as the rest of a short call.
+  // If there's no timeout or signal, reuse the client's signal. Creating a new one costs as much as
+  // the rest of a short call.
   const isLimited = options.waitTimeout !== undefined || options.signal || until;
   const limit = isLimited ? startLimit(context, options, until) : undefined;
   refProcess();
@@ -106,7 +113,7 @@ function startLimit(
   };
 }
 
-/** Whether `waitTimeout` or an `AbortSignal.timeout` has ended the call. */
+/** Whether the call was aborted by `waitTimeout` or by an `AbortSignal.timeout`. */
 export function hasTimedOut({ reason }: AbortSignal): boolean {
   return HoldfastError.is(reason, 'unavailable', 'deadline-exceeded');
 }
@@ -116,7 +123,10 @@ export function mayWait({ waitTimeout }: WaitOptions): boolean {
   return waitTimeout === undefined || parseDuration(waitTimeout, 'waitTimeout') > 0;
 }
 
-/** Yields a stream until the caller aborts or the client closes. The process keeps running while the reader waits. */
+/**
+ * Yields a stream's items until the caller aborts or the client closes. Keeps the process alive
+ * while waiting for the next item.
+ */
 export async function* whileOpen<T>(
   { closed }: LimitContext,
   options: ObserveOptions,

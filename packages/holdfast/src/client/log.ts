@@ -1,4 +1,4 @@
-/** The log of a client. It shows why a process waits, and why sessions ended. */
+/** The client's logging, which explains why a process is waiting and why sessions were lost. */
 import type { Clock } from '../base/clock.ts';
 import { escapeControls } from '../base/text.ts';
 import { HoldfastError, invalidArgument } from '../model/errors.ts';
@@ -9,21 +9,28 @@ type LogFields = Readonly<Record<string, unknown>>;
 /** A log function: `(level, message, fields) => …`. */
 export type Log = (level: LogLevel, message: string, fields: LogFields) => void;
 
-/** A logger with a method for each level and the fields first, such as pino. */
+/** A logger such as pino, with a method for each level that takes the fields before the message. */
 export type LevelLogger = Readonly<
   Record<LogLevel, (fields: Record<string, unknown>, message: string) => unknown>
 >;
 
-/** Shorter waits are not logged. A wait this long is reported even if the client has no log; see `createDefaultLog`. */
+/**
+ * Waits are logged once they last this long, even without the `log` option. See `createDefaultLog`.
+ */
 export const LONG_WAIT_MS = 2_000;
 
 /** Shared by all clients, because a program may open one for each task. */
 let hasWarned = false;
 
 /**
- * The default log. It emits a process warning for the first long wait, because a forgotten release or a stopped
- * backend would otherwise look like a program that hangs. It also warns about each error of a schedule, a job, a distribution or a leader,
- * since no call returns these errors, about work that is probably unprotected, and when another store has replaced the backend.
+ * Creates the default logger, which emits process warnings for:
+ *
+ * - The first long wait, because a forgotten release or a stopped backend would otherwise look like
+ *   a hang.
+ * - Every error from a schedule, job, distribution, or leader, because there's no caller to throw
+ *   it to.
+ * - Code that's probably unprotected.
+ * - A backend that was replaced by a different store.
  */
 function createDefaultLog(): Log {
   let replacedMessage: string | undefined;
@@ -33,7 +40,7 @@ function createDefaultLog(): Log {
     { waitedMs, isStandby, isAboutUsage, schedule, election, distribution, worker, error },
   ) => {
     if (HoldfastError.is(error, 'epoch-regressed')) {
-      // Every waiting call logs this error, so repeats are suppressed.
+      // Every waiting call logs this error, so suppress duplicates.
       if (error.message !== replacedMessage) warn(message);
       replacedMessage = error.message;
       return;
@@ -47,17 +54,23 @@ function createDefaultLog(): Log {
     }
     if (hasWarned || isStandby || !(Number(waitedMs) >= LONG_WAIT_MS)) return;
     hasWarned = true;
-    const text = `${message} (the option \`log\` of \`connect\` shows all such waits)`;
+    const text = `${message} (To see every long wait, pass the \`log\` option to \`connect\`.)`;
     warn(text);
   };
 }
 
-/** Node.js prints a warning to the terminal, and the text contains the names of other clients. */
+/**
+ * Escapes control characters, because Node.js prints warnings to the terminal and the text includes
+ * names chosen by other clients.
+ */
 function warn(text: string): void {
   process.emitWarning(escapeControls(text), 'HoldfastWarning');
 }
 
-/** Returns a log function that never throws. Errors: `invalid-argument`. */
+/**
+ * Wraps the `log` option in a function that never throws. Throws `invalid-argument` if the option
+ * isn't a supported logger.
+ */
 export function toLogFunction(target: Log | LevelLogger | undefined): Log {
   if (!target) return createDefaultLog();
   if (typeof target !== 'function' && typeof target.warn !== 'function') {
@@ -75,14 +88,14 @@ export function toLogFunction(target: Log | LevelLogger | undefined): Log {
       if (typeof target === 'function') target(level, message, fields);
       else target[level]({ ...fields }, message);
     } catch {
-      // A broken log must not end a session or a wait.
+      // A broken logger must not interrupt a session or a wait.
     }
   };
 }
 
 /**
- * Logs the first failure of a request, and one more after `LONG_WAIT_MS`. The level of `epoch-regressed` is `error`,
- * because only an operator can fix it.
+ * Logs a request's first failure, and one more after `LONG_WAIT_MS`. `epoch-regressed` is logged as
+ * an error, because only an operator can fix it.
  */
 export function retryLogger(
   clock: Clock,

@@ -1,4 +1,4 @@
-/** The reads of a client. They are repeated until they are answered. Names and keys include the namespace. */
+/** Reads from the backend, retrying until it responds. Names and keys include the namespace. */
 
 import {
   type Backend,
@@ -19,7 +19,10 @@ import { HoldfastError } from '../model/errors.ts';
 import type { BackgroundReleases } from './background-releases.ts';
 import { RESPONSE_MS_MAX, type Requests } from './session/requests.ts';
 
-/** More would time out in the queues of the backend, and their retries would keep those full. */
+/**
+ * Any more concurrent reads would time out in the backend's queues, and their retries would keep
+ * the queues full.
+ */
 const READS_MAX = 256;
 
 export class Reader {
@@ -46,7 +49,10 @@ export class Reader {
     return items[0] ?? { name, holders: [], waiters: [] };
   }
 
-  /** Reads queues for a message: once, and without an error. Thousands of waiters may ask at once, so they share reads. */
+  /**
+   * Makes a best-effort read of the queues for use in a message, without retrying or throwing.
+   * Thousands of waiters may ask at once, so they share reads.
+   */
   async glanceAt(
     names: readonly string[],
     closed: AbortSignal,
@@ -72,7 +78,10 @@ export class Reader {
     return (await this.records({ exactly: [key] }, signal)).items[0];
   }
 
-  /** All records with a prefix. More than a page of them is not one snapshot. */
+  /**
+   * Lists all records with a prefix. If they span several pages, the result isn't a consistent
+   * snapshot.
+   */
   async list(prefix: string, signal: AbortSignal): Promise<StoredRecord[]> {
     const all: StoredRecord[] = [];
     for await (const page of readPages((query) => this.records(query, signal), prefix))
@@ -80,7 +89,7 @@ export class Reader {
     return all;
   }
 
-  /** Streams end only with an error, which may be the reason of `signal`. */
+  /** These streams only stop by throwing, for example when `signal` aborts. */
   followHolders(name: string, signal: AbortSignal): AsyncIterable<readonly LockRequest[]> {
     return this.#requests.follow((attempt) => this.#backend.followHolders(name, attempt), signal);
   }
@@ -89,7 +98,7 @@ export class Reader {
     return this.#requests.follow((attempt) => this.#backend.followRecords(prefix, attempt), signal);
   }
 
-  /** Waits until the queue of a name has a waiter. */
+  /** Resolves once someone is waiting for the lock. */
   async waitForWaiter(name: string, signal: AbortSignal): Promise<void> {
     for await (const _ of this.followHolders(name, signal)) {
       if ((await this.queue(name, signal)).waiters.length > 0) return;
@@ -115,13 +124,16 @@ export class Reader {
   }
 }
 
-/** Checks the keys of one request. Errors: `request-too-large`. */
+/** Throws `request-too-large` if a request has too many keys, or a key is too long. */
 export function checkRequestSize(keys: readonly string[]): void {
   if (keys.length > LIMITS.items) {
-    const text = `a transaction has at most ${LIMITS.items} reads and writes, and a required lock counts as two: split it`;
+    const text = `A transaction can have at most ${LIMITS.items} reads and writes, and each required lock counts as two. Split it into smaller transactions.`;
     throw new HoldfastError('request-too-large', text);
   }
   if (keys.some((key) => Buffer.byteLength(key) > LIMITS.keyBytes)) {
-    throw new HoldfastError('request-too-large', `a key has at most ${LIMITS.keyBytes} bytes`);
+    throw new HoldfastError(
+      'request-too-large',
+      `A key can have at most ${LIMITS.keyBytes} bytes. Use a shorter key.`,
+    );
   }
 }

@@ -1,12 +1,19 @@
-/** Recognizes a function that its platform freezes between requests. Such a process must leave no work in the background. */
+/**
+ * Detects serverless platforms. They freeze the process between requests, so nothing can be left
+ * running in the background.
+ */
 import { HoldfastError } from '../model/errors.ts';
 
-/** How long a call of a serverless function waits for work that a server would leave in the background. */
+/**
+ * How long a serverless call waits for cleanup that a long-running server would do in the
+ * background.
+ */
 export const CLEANUP_MS_MAX = 2_000;
 
 /**
- * Returns the option, or its default for this platform. Only variables of a running function count: `VERCEL` and
- * `NETLIFY` are also set in builds and on laptops.
+ * Returns the `serverless` option, or the default for this platform. It only checks environment
+ * variables that indicate a running function, because `VERCEL` and `NETLIFY` are also set in builds
+ * and in local development.
  */
 export function isServerless({
   serverless,
@@ -23,13 +30,13 @@ export function isServerless({
 export function serverlessError(what: string, remedy: string): HoldfastError {
   return new HoldfastError(
     'unsupported',
-    `${what} cannot work in a serverless function: ${remedy}. If this process is never frozen, set { serverless: false }; the default is true on AWS Lambda and Vercel`,
+    `Can't use ${what} in a serverless function: ${remedy}. If this process is never frozen, set { serverless: false }. That option defaults to true on AWS Lambda and Vercel.`,
   );
 }
 
 export function serverlessScheduleError(name: string): HoldfastError {
   return serverlessError(
     `the schedule "${name}"`,
-    'let the scheduler of the platform call the function, and use holdfast.withIdempotencyKey there',
+    "have your platform's scheduler call the function instead, and deduplicate runs with holdfast.withIdempotencyKey",
   );
 }

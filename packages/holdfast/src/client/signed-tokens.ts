@@ -1,8 +1,8 @@
 /**
- * Requests and caches the signed token of a grant, for guards that require signed tokens.
+ * Requests and caches a grant's signed token, for guards that require one.
  *
- * A signed token expires when the session would have expired without further renewals. So it is replaced after half of
- * its lifetime.
+ * A signed token expires when its session would have if it were never renewed again, so the cache
+ * replaces it halfway through its lifetime.
  */
 import type { Hold } from '../backend/contract.ts';
 import { HoldfastError } from '../model/errors.ts';
@@ -14,8 +14,8 @@ import type { Session } from './session/session.ts';
 /** @beta */
 export interface SignedTokenOptions {
   /**
-   * Request a new signed token, even if the cached one is valid. For a guard that no longer knows the key that signed the
-   * cached signed token.
+   * Requests a new signed token even if the cached one is still valid. Use this when a guard no
+   * longer recognizes the key that signed the cached token.
    */
   readonly refresh?: boolean | undefined;
 }
@@ -50,7 +50,7 @@ export class SignedTokenCache {
       const sentAtMs = clock.now();
       const signedToken = await backend.signToken?.(id, this.#hold, limit);
       if (signedToken) return { signedToken, untilMs: sentAtMs + signedToken.validMs / 2 };
-      const text = `"${this.#hold.name}": this backend (${backend.properties.name}) cannot sign tokens; use a Holdfast server`;
+      const text = `Can't sign the token for "${this.#hold.name}", because this backend (${backend.properties.name}) doesn't support signed tokens. Use a Holdfast server.`;
       throw new HoldfastError('unsupported', text);
     };
     this.#fresh = await requests.retry(sign, signal, { ttlMs });

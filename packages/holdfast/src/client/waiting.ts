@@ -1,4 +1,4 @@
-/** Tells the caller and the log whom a lock request waits for. */
+/** Reports who a lock request is waiting for, through `onWait` and the log. */
 import type { LockRequest } from '../backend/contract.ts';
 import { HoldfastError } from '../model/errors.ts';
 import type { ClientContext } from './context.ts';
@@ -8,9 +8,12 @@ import type { OwnLockRequest } from './session/session.ts';
 export interface WaitReport {
   /** The oldest holder. */
   readonly holder: LockRequest | undefined;
-  /** The number of lock requests before this one, including the holders. */
+  /** How many lock requests are ahead of this one, including the holders. */
   readonly ahead: number;
-  /** Set if the session was lost, and with it the place in the queue. The call joins again with a new session. */
+  /**
+   * Set if the call lost its place in the queue because its session was lost. It rejoins with a new
+   * session.
+   */
   readonly lost?: HoldfastError | undefined;
 }
 
@@ -18,7 +21,7 @@ export type OnWait = (report: WaitReport) => void;
 
 interface Wait {
   readonly name: string;
-  /** Only a candidate waits with a value, and it is normal that it waits for long. */
+  /** Only election candidates wait with a value, and long waits are normal for them. */
   readonly value?: string | undefined;
   readonly onWait?: OnWait | undefined;
   readonly untilMs?: number | undefined;
@@ -26,17 +29,18 @@ interface Wait {
 
 const REPORT_EVERY_MS = 1_000;
 /**
- * After its limit, a call has no time to ask a distant backend for the holder. So it asks this long before,
- * or halfway through a shorter wait. That read also reveals a grant whose notification was lost.
+ * Once a call times out, it's too late to ask a distant backend who holds the lock. We ask this
+ * long before the timeout instead, or halfway through a shorter wait. That read also reveals a
+ * grant whose notification was lost.
  */
 const LAST_LOOK_MS = 500;
-/** Two tasks of one process may wait for each other for ever, or one task for itself. */
+/** Two tasks in one process may be deadlocked, or a task may be waiting for itself. */
 const SAME_PROCESS_HINT =
-  ', a task of this same process: does it wait for this one? If it has lost its session, this wait ends by itself';
+  " The holder is another task in this same process, so check that it isn't waiting for this call. If the holder has lost its session, this wait will end by itself.";
 const NO_HOLDER_HINT =
-  ', which has no holder: after a loss of data, former holders get time to stop; or a transaction has just ended';
+  ', which has no holder. Either the backend lost data and is giving former holders time to stop, or a transaction just finished';
 
-/** The calls of a client that wait for one name. The log gets one line for all of them. */
+/** A client's calls that are waiting for the same lock. We log one line for all of them. */
 interface Waiters {
   count: number;
   isLogged: boolean;
@@ -44,7 +48,7 @@ interface Waiters {
 
 const waitersByClient = new WeakMap<ClientContext, Map<string, Waiters>>();
 
-/** Returns the function to call when the wait has ended. */
+/** Starts reporting on a wait, and returns a function to call when the wait is over. */
 export function reportWait(
   context: ClientContext,
   wait: Wait,
@@ -95,8 +99,9 @@ export function reportWait(
 }
 
 /**
- * The position in the first queue that has older lock requests. Without a token, all are older. Undefined if the read fails.
- * Without `needsWaiters`, only its holder is right.
+ * Returns our position in the first queue that has older lock requests, or `undefined` if the read
+ * fails. If we don't have a token yet, every request counts as older. If `needsWaiters` is false,
+ * only the result's `holder` is accurate.
  */
 export async function findPosition(
   { reader, closed }: ClientContext,
@@ -104,7 +109,8 @@ export async function findPosition(
   needsWaiters = true,
 ): Promise<WaitReport | undefined> {
   const isOlder = (lockRequest: LockRequest): boolean => token === 0 || lockRequest.token < token;
-  // After a loss of data, a backend may grant nothing for a time. A queue then has only waiters.
+  // After data loss, a backend may not grant any locks for a while, so a queue can have waiters but
+  // no holder.
   const queue = (await reader.glanceAt(names, closed, needsWaiters))?.find(
     ({ holders }) => holders.length === 0 || holders.some(isOlder),
   );
@@ -116,7 +122,10 @@ export async function findPosition(
   );
 }
 
-/** A binary search, because each waiter of a long queue asks. Queues are in the order of tokens. */
+/**
+ * Uses a binary search, because every waiter in a long queue calls this. Queues are sorted by
+ * token.
+ */
 function countLeading(
   lockRequests: readonly LockRequest[],
   isOlder: (lockRequest: LockRequest) => boolean,
@@ -130,7 +139,7 @@ function countLeading(
   return low;
 }
 
-/** A listener that fails does not end the wait. */
+/** Calls `onWait` and ignores its errors, so that a broken listener can't interrupt the wait. */
 export function tell(onWait: OnWait | undefined, report: WaitReport): void {
   (async () => onWait?.(report))().catch(() => {});
 }
@@ -144,18 +153,21 @@ function logWait(
   const isStandby = value !== undefined;
   const lockRequest = position?.holder;
   const withoutHolder = position ? NO_HOLDER_HINT : '';
-  const behind = lockRequest ? `, behind ${describeLockRequest(lockRequest)}` : withoutHolder;
+  const behind = lockRequest ? `, held by ${describeLockRequest(lockRequest)}` : withoutHolder;
   const isOwn =
     !isStandby && lockRequest?.host === identity.host && lockRequest.pid === identity.pid;
   const { holder, heldSinceMs } = lockRequest ?? {};
   const fields = { name, waitedMs, holder, heldSinceMs, ...(isStandby && { isStandby }) };
-  log('info', `waiting for "${name}"${behind}${isOwn ? SAME_PROCESS_HINT : ''}`, fields);
+  log('info', `Waiting for "${name}"${behind}.${isOwn ? SAME_PROCESS_HINT : ''}`, fields);
 }
 
-/** The error if the lock was not free in time, although the backend was reachable. */
+/**
+ * Creates the error for a lock that didn't become available in time, even though the backend was
+ * reachable.
+ */
 export function notAcquiredError(name: string, holder: LockRequest | undefined): HoldfastError {
-  const by = holder ? `; held by ${describeLockRequest(holder)}` : '';
-  return new HoldfastError('not-acquired', `"${name}" was not free in time${by}`, {
+  const by = holder ? `, held by ${describeLockRequest(holder)}` : '';
+  return new HoldfastError('not-acquired', `Timed out waiting for "${name}"${by}.`, {
     holder: holder?.holder,
     sinceMs: holder?.heldSinceMs ?? holder?.sinceMs,
   });

@@ -1,4 +1,4 @@
-/** Applies an operation that belongs to no lock request: once, or not at all. */
+/** Sends operations that aren't tied to a lock request. Each one is applied at most once. */
 
 import type { Operation, WriteOperation } from '../backend/contract.ts';
 import { backoff } from '../base/backoff.ts';
@@ -9,13 +9,15 @@ import type { OperationResponse } from './session/batches.ts';
 import type { Session } from './session/session.ts';
 
 export interface Write extends Partial<Omit<WriteOperation, 'type'>> {
-  /** The epoch in which the expected versions were read. They mean nothing in another one. */
+  /**
+   * The epoch in which the expected versions were read. Versions can't be compared across epochs.
+   */
   readonly epoch?: string | undefined;
-  /** The session of its ephemeral records. */
+  /** The session that owns any ephemeral records in this write. */
   readonly session?: Session | undefined;
 }
 
-/** Keys include the namespace. Returns `written`, `conflict` or `not-held`. */
+/** Writes records, and returns `written`, `conflict`, or `not-held`. Keys include the namespace. */
 export function write(
   context: ClientContext,
   { expect = [], holds = [], changes = [], epoch, session: given }: Write,
@@ -29,8 +31,9 @@ export function write(
     const isCurrent = epoch === undefined || epoch === session.epoch;
     if (isCurrent && changes.length > 0)
       return await session.send({ type: 'write', expect, holds, changes }, signal);
-    // If the epochs differ, the read or the session is stale. A write without changes tells which: a stale session
-    // fails, and is replaced. Its outcome is always known.
+    // If the epochs differ, either the read or the session is stale. An empty write tells us which,
+    // because a stale session fails and gets replaced. Since it changes nothing, its outcome is
+    // always known.
     const response = await session
       .send({ type: 'write', expect, holds, changes: [] }, signal)
       .catch((error) => {
@@ -49,7 +52,7 @@ export function applyOnce(
   return onAnySession(context, (session) => session.send(operation, signal), signal);
 }
 
-/** Replaces a lost session, unless the operation may have been applied. */
+/** Retries on a new session if the session is lost, unless the operation may have been applied. */
 async function onAnySession(
   context: ClientContext,
   send: (session: Session) => Promise<OperationResponse>,

@@ -1,8 +1,11 @@
-/** Checks the client that an integration gets. A missing `await` would otherwise fail only at the first lock. */
+/**
+ * Validates the client passed to an integration. Otherwise, a missing `await` wouldn't fail until
+ * the first lock.
+ */
 import type { LockClient } from '../client/client.ts';
 import { invalidArgument } from '../model/errors.ts';
 
 export function checkClient(locks: LockClient): void {
   if (!locks?.context)
-    throw invalidArgument('expected a client: pass the result of `await connect(url)`');
+    throw invalidArgument('Expected a lock client. Pass the result of `await connect(url)`.');
 }

@@ -1,4 +1,7 @@
-/** The findings of the console as metrics, with the jobs and schedules behind them. */
+/**
+ * Exports the problems that the console reports as metrics, along with the state of jobs and
+ * schedules.
+ */
 import { Gauge, type Registry, type RegistryContentType } from 'prom-client';
 import type { LockClient } from '../client/client.ts';
 import { invalidArgument } from '../model/errors.ts';
@@ -8,7 +11,7 @@ import { ADVICE } from '../operator/diagnosis/findings.ts';
 import { fromDatabaseSchedule } from '../operator/schedule-rows.ts';
 import { findStores, type Stores } from '../operator/stores.ts';
 
-/** Well below the usual timeout of a scrape. */
+/** This stays well below the usual scrape timeout. */
 const WAIT_MS = 4_000;
 const UNFINISHED = ['delayed', 'waiting', 'running', 'in-doubt', 'failed'] as const;
 const SCHEDULE_STATES = ['waiting', 'running', 'paused', 'late'] as const;
@@ -23,7 +26,7 @@ interface Metric {
 const METRICS: readonly Metric[] = [
   {
     name: 'holdfast_findings',
-    help: 'What needs attention, by kind. "unread" counts the parts that could not be looked at.',
+    help: 'Problems that need attention, by kind. "unread" counts the sources that could not be read.',
     labelNames: ['kind'],
     record(gauge, { locks, jobs, findings, gaps }) {
       gauge.inc({ kind: 'unread' }, gaps.length);
@@ -33,7 +36,7 @@ const METRICS: readonly Metric[] = [
   },
   {
     name: 'holdfast_jobs',
-    help: 'The unfinished jobs and runs in the database.',
+    help: 'Unfinished jobs and scheduled runs in the database.',
     labelNames: ['name', 'state'],
     record(gauge, { jobs }) {
       for (const { name, counts } of jobs?.names ?? [])
@@ -42,7 +45,7 @@ const METRICS: readonly Metric[] = [
   },
   {
     name: 'holdfast_stored_schedule_state',
-    help: 'Whether a schedule in the backend or the database is in this state, even if no process has it.',
+    help: 'Whether a schedule stored in the lock backend or database is in this state, even if no process is running it.',
     labelNames: ['schedule', 'store', 'state'],
     record(gauge, seen) {
       for (const { name: schedule, store, state: present } of listSchedules(seen))
@@ -52,7 +55,7 @@ const METRICS: readonly Metric[] = [
   },
   {
     name: 'holdfast_stored_schedule_last_success_timestamp_seconds',
-    help: 'When a run of a schedule in the backend or the database last succeeded.',
+    help: 'Time of the last successful run for each schedule stored in the lock backend or database.',
     labelNames: ['schedule', 'store'],
     record(gauge, seen) {
       for (const { name: schedule, store, lastCompletedMs } of listSchedules(seen))
@@ -72,10 +75,10 @@ export function findingMetrics(
 ): void {
   if (typeof registry?.registerMetric !== 'function' || sources.length === 0)
     throw invalidArgument(
-      'expected findingMetrics(registry, locks) or findingMetrics(registry, holdfast), with a registry of prom-client',
+      'findingMetrics needs a prom-client registry and at least one source. Call findingMetrics(registry, locks) or findingMetrics(registry, holdfast).',
     );
   const stores = sources.map(findStores);
-  // A registry collects its gauges at the same time, so they share one reading.
+  // A registry collects its gauges concurrently, so they can share one diagnosis.
   let reading: Promise<Diagnosis[]> | undefined;
   for (const { record, ...metric } of METRICS) {
     new Gauge({

@@ -1,11 +1,11 @@
 /**
- * Metrics of clients and guards in a registry of prom-client.
+ * Records client and guard metrics in a prom-client registry.
  *
  *   const metrics = holdfastMetrics(register);
  *   const locks = await connect('file:./locks', { observer: metrics.observer });
  *   const orders = await guardFiles('./orders', { lock: 'orders/{name}', ...metrics.guard });
  *
- * A program with another library for metrics implements the hooks `Observer` and `GuardHooks` instead.
+ * To use a different metrics library, implement the `Observer` and `GuardHooks` interfaces instead.
  */
 
 import type { Registry, RegistryContentType } from 'prom-client';
@@ -19,9 +19,9 @@ export type { GuardHooks } from '../guard/metrics.ts';
 export { findingMetrics } from './finding-metrics.ts';
 
 export interface HoldfastMetrics {
-  /** The `observer` option of `connect`. */
+  /** Pass this to `connect` as the `observer` option. */
   readonly observer: Required<Observer>;
-  /** Options for any guard. */
+  /** Spread this into any guard's options. */
   readonly guard: GuardHooks;
 }
 
@@ -32,9 +32,9 @@ export interface HoldfastMetrics {
 export function holdfastMetrics(registry: Registry<RegistryContentType>): HoldfastMetrics {
   checkPeer('prom-client');
   if (typeof registry?.registerMetric !== 'function') {
-    throw invalidArgument('holdfastMetrics takes a registry of prom-client, such as `register`');
+    throw invalidArgument('holdfastMetrics needs a prom-client registry, such as `register`.');
   }
-  // The metrics are the same for both formats of the page.
+  // The metrics are the same in the Prometheus and OpenMetrics formats.
   const plain = registry as Registry;
   return { observer: metricsObserver(plain), guard: guardMetrics(plain) };
 }

@@ -1,6 +1,7 @@
 /**
- * Other libraries allow any text as the name of a lock. Characters that Holdfast would refuse become `%uXXXX`. Ordinary
- * names stay as they are, so that `locks.withLock` and guards mean the same lock by them.
+ * Other libraries allow any string as a lock name, so characters that Holdfast would reject are
+ * escaped as `%uXXXX`. Ordinary names are unchanged, so they refer to the same lock in
+ * `locks.withLock` and in guards.
  */
 
 const EMPTY = '%u';

@@ -1,6 +1,7 @@
 /**
- * Schedules and jobs for NestJS, as decorated methods. `HoldfastModule` opens a client, a database guard or both. It starts the
- * methods when the application has started, and drains their work before the application closes its databases.
+ * NestJS decorators for schedules and jobs. `HoldfastModule` opens a lock client, a `Holdfast`
+ * object, or both. It starts the decorated methods once the application has bootstrapped, and
+ * drains them before the application closes its databases.
  */
 
 import {
@@ -20,28 +21,38 @@ import { type Duration, parseDurationStrict } from '../model/duration.ts';
 import { invalidArgument } from '../model/errors.ts';
 import { checkPeer } from '../peer.ts';
 
-// This module already calls NestJS while it loads.
+// Check the versions now, because this module calls NestJS at load time.
 checkPeer('@nestjs/common');
 checkPeer('@nestjs/core');
 
 export interface CronOptions extends ScheduleOptions {
-  /** The name of the schedule, the same in all instances. */
+  /** The schedule's name, which must be the same on every instance. */
   readonly name: string;
-  /** If true, this instance does not run the schedule. */
+  /** If true, this instance doesn't run the schedule. */
   readonly disabled?: boolean | undefined;
-  /** Runs the method in `holdfast.follow`, which fences the services that it calls. Open the guard with `{ follow: followQueries() }`. @beta */
+  /**
+   * Runs the method inside `holdfast.follow`, which fences the queries made by the services it
+   * calls. This requires passing `{ follow: followQueries() }` to `createHoldfast`.
+   * @beta
+   */
   readonly follow?: boolean | undefined;
 }
 
-/** `useFactory` returns the `LockClient`, which providers can inject. The module closes what its factories return. */
+/**
+ * `useFactory` creates the `LockClient` that your providers can inject. On shutdown, the module
+ * closes whatever its factories returned.
+ */
 export interface HoldfastModuleOptions
   extends Partial<Pick<FactoryProvider<LockClient>, 'inject' | 'useFactory'>>,
     Pick<ModuleMetadata, 'imports'> {
-  /** Opens the guard for `@DefineJob`, `@DatabaseCron` and `@InjectHoldfast`. They need no client. */
+  /**
+   * Creates the `Holdfast` object for `@DefineJob`, `@DatabaseCron`, and `@InjectHoldfast`. These
+   * decorators don't need a lock client.
+   */
   readonly database?:
     | Pick<FactoryProvider<Pick<Holdfast<unknown>, 'jobs' | 'close'>>, 'inject' | 'useFactory'>
     | undefined;
-  /** How long a shutdown waits for scheduled runs, jobs and locks. @default '20s' */
+  /** How long a graceful shutdown waits for scheduled runs, jobs, and locks. @default '20s' */
   readonly drain?: Duration | undefined;
 }
 
@@ -66,13 +77,16 @@ interface Resources {
   readonly drainMs: number;
 }
 
-/** The decorated methods, by the prototype of their class. */
+/** The decorated methods, keyed by class prototype. */
 const METHODS = new WeakMap<object, DecoratedMethod[]>();
 
 const RESOURCES = Symbol('resources');
 
-/** The token of the guard, for `inject`, `app.get` and `overrideProvider`. */
-export const HOLDFAST: symbol = Symbol('the option `database` of HoldfastModule');
+/**
+ * The injection token for the `Holdfast` object. Use it with `inject`, `app.get`, and
+ * `overrideProvider`.
+ */
+export const HOLDFAST: symbol = Symbol('the `database` option of HoldfastModule');
 
 /** Injects the `Holdfast` object. Its `defineJob(name)` returns a handle that enqueues and reads jobs. */
 export function InjectHoldfast(): PropertyDecorator & ParameterDecorator {
@@ -110,11 +124,13 @@ function decorate(definition: Definition): MethodDecorator {
   const { decorator, options } = definition;
   if (typeof options?.name !== 'string') {
     const example = decorator === 'DefineJob' ? "'import'" : "'0 3 * * *', { name: 'report' }";
-    throw invalidArgument(`expected a name, the same in all instances: @${decorator}(${example})`);
+    throw invalidArgument(
+      `@${decorator} needs a name that's the same on every instance, for example @${decorator}(${example}).`,
+    );
   }
   if (decorator === 'DatabaseCron' && options.follow)
     throw invalidArgument(
-      '@DatabaseCron gives its method a tx. For code that passes none, use @DefineJob(name, { cron, follow: true })',
+      "@DatabaseCron doesn't support follow, because its method already receives a transaction. For code that doesn't use tx, use @DefineJob(name, { cron, follow: true }).",
     );
   return (prototype, method) => {
     METHODS.set(prototype, [...(METHODS.get(prototype) ?? []), { ...definition, method }]);
@@ -133,8 +149,8 @@ export class HoldfastModule {
   }
 
   /**
-   * Registers Holdfast with your application, from factories for a lock client, a `Holdfast` object, or both. Errors:
-   * `invalid-argument`.
+   * Registers Holdfast with your application. Pass a factory for a lock client, a `Holdfast`
+   * object, or both. Throws `invalid-argument` if you pass neither.
    */
   static forRootAsync({
     imports = [],
@@ -149,7 +165,7 @@ export class HoldfastModule {
     if (database) opened.push({ provide: HOLDFAST, ...database });
     if (opened.length === 0 || opened.some((one) => typeof one.useFactory !== 'function'))
       throw invalidArgument(
-        'HoldfastModule: expected { useFactory } for a client, { database: { useFactory } } for a guard, or both',
+        'HoldfastModule: expected { useFactory } for a lock client, { database: { useFactory } } for a Holdfast object, or both',
       );
     const resources: FactoryProvider<Resources> = {
       provide: RESOURCES,
@@ -168,13 +184,13 @@ export class HoldfastModule {
   /** Starts the schedules and job handlers that your decorators define. NestJS calls this for you. */
   onApplicationBootstrap(): void {
     const wrappers = [...this.#discovery.getProviders(), ...this.#discovery.getControllers()];
-    // Several providers may name the same object.
+    // Several providers may resolve to the same instance.
     const instances = new Set<Record<string | symbol, Callback>>();
     for (const wrapper of wrappers) {
       const [first] = findMethods(wrapper.instance);
       if (!first) continue;
       if (!wrapper.isDependencyTreeStatic()) {
-        const text = `${wrapper.name} has a method with @${first.decorator}, but exists only during a request: use the default scope for it and for what it injects`;
+        const text = `${wrapper.name} has a method with @${first.decorator}, but is request-scoped. Use the default scope for the class and everything it injects.`;
         throw invalidArgument(text);
       }
       instances.add(wrapper.instance);
@@ -189,9 +205,10 @@ export class HoldfastModule {
     const { name, disabled: _, follow, ...options } = definition.options;
     if (follow && !holdfast?.canFollow)
       throw invalidArgument(
-        `@${definition.decorator} "${name}" has the option follow: give HoldfastModule.forRootAsync a \`database\` that was opened with { follow: followQueries() }`,
+        `@${definition.decorator} "${name}" uses the follow option. Pass HoldfastModule.forRootAsync a \`database\` that was created with { follow: followQueries() }.`,
       );
-    // `follow` takes the scheduled run of `@Cron`, which comes first, or the `Job`, which comes second.
+    // `follow` needs the scheduled run (the first argument for `@Cron`) or the `Job` (the second
+    // for `@DefineJob`).
     const followed = definition.decorator === 'DefineJob' ? 1 : 0;
     const callback: Callback = follow
       ? (...args) => holdfast!.follow(args[followed] as ScheduledRun, () => method(...args))
@@ -204,15 +221,18 @@ export class HoldfastModule {
     }
     if (!holdfast)
       throw invalidArgument(
-        `@${definition.decorator} "${name}" needs a guard: give HoldfastModule.forRootAsync the option \`database\``,
+        `@${definition.decorator} "${name}" needs a database. Pass the \`database\` option to HoldfastModule.forRootAsync.`,
       );
     if (definition.decorator === 'DefineJob') holdfast.defineJob(name, callback, options);
     else holdfast.schedule(name, definition.cron, callback, options);
   }
 
   /**
-   * Waits for running jobs and schedules. NestJS calls this for you, and serves its last requests afterward, so the clients stay
-   * open. Without a signal, the caller is usually a test, which may have left locks held.
+   * Waits for running jobs and schedules. NestJS calls this for you, and serves its last requests
+   * afterward, so the clients stay open.
+   *
+   * If the shutdown wasn't triggered by a process signal, this doesn't wait for the lock client's
+   * other locks, because the caller is usually a test that may have left some held.
    */
   async beforeApplicationShutdown(signal?: string): Promise<void> {
     const { client, holdfast, drainMs } = this.#resources;
@@ -232,7 +252,10 @@ export class HoldfastModule {
 Inject(RESOURCES)(HoldfastModule, undefined, 0);
 Inject(DiscoveryService)(HoldfastModule, undefined, 1);
 
-/** Includes the methods that the class has inherited, unless it has decorated them again. */
+/**
+ * Finds an instance's decorated methods, including inherited ones. If a subclass decorates a method
+ * again, its decorators win.
+ */
 function findMethods(instance: unknown): DecoratedMethod[] {
   const found: DecoratedMethod[] = [];
   if (typeof instance !== 'object') return found;

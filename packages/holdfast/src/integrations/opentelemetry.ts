@@ -1,9 +1,9 @@
 /**
- * A tracer for OpenTelemetry. It needs the package `@opentelemetry/api` of the program.
+ * OpenTelemetry tracing, using the application's own copy of `@opentelemetry/api`.
  *
  *   const locks = await connect('etcd://a:2379', { tracer: openTelemetry() });
  *
- * The program registers the SDK, the propagator and the exporter with that API.
+ * The application is responsible for registering the SDK, propagator, and exporter.
  */
 
 import {
@@ -37,8 +37,8 @@ const SETTER: TextMapSetter<[string, string][]> = {
 };
 
 /**
- * Returns a tracer for the provider that is registered with the API, now or later. Errors of the provider, such as
- * those of a span processor of the program, are ignored.
+ * Returns a tracer to pass to `connect`. It uses the global OpenTelemetry provider, even if you
+ * register that later. Errors thrown by the provider or your span processors are ignored.
  */
 export function openTelemetry(): Tracer {
   checkPeer('@opentelemetry/api');
@@ -67,7 +67,8 @@ function ignoreErrors(call: () => void): void {
   try {
     call();
   } catch {
-    // Otherwise the traced work would fail, and a lock that was just taken would stay taken.
+    // A tracing error must not fail the traced call, which could leak a lock that was just
+    // acquired.
   }
 }
 

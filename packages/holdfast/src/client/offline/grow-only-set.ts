@@ -1,10 +1,13 @@
 /**
- * A set that only grows (G-Set), for copies that change while they are offline and are merged later. Merging in any order, and
- * more than once, gives the same set everywhere.
+ * A grow-only set (G-Set) is a CRDT for replicas that change offline and merge later. All replicas
+ * converge on the same set, no matter how often or in what order they merge.
  */
 import { HoldfastError, invalidArgument } from '../../model/errors.ts';
 
-/** @beta */
+/**
+ * A CRDT set of strings that supports adding and merging, but not removing (a G-Set).
+ * @beta
+ */
 export class GrowOnlySet implements Iterable<string> {
   readonly #elements = new Set<string>();
 
@@ -12,7 +15,7 @@ export class GrowOnlySet implements Iterable<string> {
     for (const element of elements) this.add(element);
   }
 
-  /** Reads the text of `String(set)`. Errors: `corrupt`. */
+  /** Loads a set that was saved with `String(set)`. Throws `corrupt` if it can't be parsed. */
   static parse(text: string): GrowOnlySet {
     const elements = parseSavedSet(text);
     if (isStringArray(elements)) return new GrowOnlySet(elements);
@@ -31,12 +34,12 @@ export class GrowOnlySet implements Iterable<string> {
     return this.#elements.has(element);
   }
 
-  /** Adds all elements of another copy. */
+  /** Adds all the elements from another replica. */
   merge(other: GrowOnlySet): void {
     for (const element of other) this.#elements.add(element);
   }
 
-  /** Yields the elements in sorted order, so that all copies with the same elements are equal as text. */
+  /** Yields the elements in sorted order, so that equal sets serialize to the same string. */
   [Symbol.iterator](): Iterator<string> {
     return [...this.#elements].sort()[Symbol.iterator]();
   }
@@ -52,7 +55,7 @@ export class GrowOnlySet implements Iterable<string> {
 
 export function checkElement(element: string): string {
   if (typeof element === 'string') return element;
-  throw invalidArgument(`the elements of a set must be strings, got ${element}`);
+  throw invalidArgument(`Set elements must be strings, but got ${element}.`);
 }
 
 export function isStringArray(value: unknown): value is readonly string[] {
@@ -68,5 +71,5 @@ export function parseSavedSet(text: string): unknown {
 }
 
 export function corruptSetError(): HoldfastError {
-  return new HoldfastError('corrupt', 'cannot parse the set: expected the output of String(set)');
+  return new HoldfastError('corrupt', "Can't parse the set. Pass the output of String(set).");
 }

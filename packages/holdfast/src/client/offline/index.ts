@@ -1,4 +1,7 @@
-/** `holdfast/offline`: data that a process can update while it is offline. Two kinds of set, and a share of a stock. */
+/**
+ * `holdfast/offline`: data that a process can update while it's offline. It includes two CRDT sets,
+ * and the shares that `locks.stock` reserves.
+ */
 export { GrowOnlySet } from './grow-only-set.ts';
 export { ObservedRemoveSet } from './observed-remove-set.ts';
 export { Share } from './share.ts';

@@ -1,19 +1,20 @@
 /**
- * A set with add and remove (OR-Set), for copies that change while they are offline and are merged later. A removal
- * affects only the additions that its copy has seen. So if one copy removes an element and another adds it
- * concurrently, the element stays. To remove an element permanently, call `revoke`.
+ * An observed-remove set (OR-Set) is a CRDT for replicas that change offline and merge later.
+ * Removing an element only cancels the additions that the replica has seen, so if another replica
+ * adds it concurrently, the element stays. To remove an element permanently, call `revoke`.
  *
- * Removed elements leave no tombstones. Each copy has an id, its actor, and numbers its additions: a1, a2, … It knows
- * the highest number of each actor that it has seen. If a copy has seen an addition but does not have the element, the
- * element was removed.
+ * Removed elements don't leave tombstones. Each replica has an actor ID and numbers its additions:
+ * a1, a2, and so on. It also tracks the highest number it has seen from each actor. If a replica
+ * has seen an addition but doesn't have the element, the element must have been removed.
  *
  *   a adds x          a: x by a1, seen a1
  *   b merges a        b: x by a1, seen a1
  *   b removes x       b:          seen a1
- *   a merges b        a:          seen a1    b has seen a1 and has no x
+ *   a merges b        a:          seen a1    b has seen a1 but doesn't have x
  *
- * No two additions may have the same actor and number, so each new copy gets a random actor. `parse` keeps the saved
- * actor. To use a backup or the state of another machine, parse it and merge it into a new set.
+ * Two additions must never share an actor ID and number, so each new replica gets a random ID.
+ * `parse` keeps the saved ID. To use a backup or another machine's state, parse it and merge it
+ * into a new set.
  */
 
 import { toHex } from '../../base/bytes.ts';
@@ -28,10 +29,13 @@ import {
   parseSavedSet,
 } from './grow-only-set.ts';
 
-/** For each actor, the highest addition number that a copy has seen. */
+/** The highest addition number that a replica has seen from each actor. */
 type VersionVector = Map<string, number>;
 
-/** The additions of one element that this copy does not know to be removed: actor and number. At most one for each actor. */
+/**
+ * An element's additions that haven't been removed, as far as this replica knows. It maps each
+ * actor to one addition number.
+ */
 type Additions = ReadonlyMap<string, number>;
 
 /** @beta */
@@ -39,7 +43,7 @@ export interface ObservedRemoveSetOptions {
   readonly random?: Random | undefined;
 }
 
-/** @beta */
+/** A CRDT set of strings that supports adding, removing, and merging (an OR-Set). @beta */
 export class ObservedRemoveSet implements Iterable<string> {
   #actor: string;
   readonly #random: Random;
@@ -47,16 +51,18 @@ export class ObservedRemoveSet implements Iterable<string> {
   readonly #elements = new Map<string, Additions>();
   readonly #revoked = new GrowOnlySet();
 
-  /** A new copy. Merge another one into it to begin with its elements. */
+  /** Creates an empty replica. To start with another replica's elements, merge it into this one. */
   constructor({ random = systemRandom }: ObservedRemoveSetOptions = {}) {
     this.#random = random;
     this.#actor = newActor(random);
   }
 
   /**
-   * Loads a set that `String(set)` has saved, and keeps its actor. Modify the returned set only if `text` is the last
-   * state that this machine saved.
-   * Merge a backup or another machine's state into a new set instead. Errors: `corrupt`.
+   * Loads a set that was saved with `String(set)`, including its actor ID. Throws `corrupt` if it
+   * can't be parsed.
+   *
+   * Only modify the result if `text` is the latest state that this machine saved. To use a backup
+   * or another machine's state, merge the result into a new set instead.
    */
   static parse(text: string, options?: ObservedRemoveSetOptions): ObservedRemoveSet {
     const saved = parseSavedSet(text) as Partial<ReturnType<ObservedRemoveSet['toJSON']>> | null;
@@ -86,7 +92,7 @@ export class ObservedRemoveSet implements Iterable<string> {
     return this.#elements.has(element);
   }
 
-  /** Returns false if the element was revoked. */
+  /** Adds an element. Returns false without adding it if the element was revoked. */
   add(element: string): boolean {
     if (this.#revoked.has(checkElement(element))) return false;
     const number = newest(this.#seen, this.#actor) + 1;
@@ -95,24 +101,31 @@ export class ObservedRemoveSet implements Iterable<string> {
     return true;
   }
 
-  /** Removes an element. A merge restores it if the other copy has an addition of it that this copy has not seen. */
+  /** Removes an element. A later merge brings it back if another replica added it concurrently. */
   remove(element: string): void {
     this.#elements.delete(element);
   }
 
-  /** Removes an element for good, from all copies. Each revocation is kept for ever. */
+  /**
+   * Permanently removes an element from this replica and all that merge with it. Revocations are
+   * stored forever.
+   */
   revoke(element: string): void {
     this.#revoked.add(element);
     this.#elements.delete(element);
   }
 
   /**
-   * Takes a new actor if `other` shows that this copy was restored from a backup.
-   * Errors: `conflict` if it detects that two copies have used one actor; see `parse`. This copy is unchanged then.
+   * Merges another replica into this one. If `other` reveals that this replica was restored from a
+   * backup, this replica switches to a new actor ID.
+   *
+   * Throws `conflict` and changes nothing if it detects that two replicas used the same actor ID.
+   * See `parse` for how to avoid that.
    */
   merge(other: ObservedRemoveSet): void {
     const merged = this.#mergedElements(other);
-    // The other copy has seen additions of ours that we do not know, so we were restored from a backup.
+    // If the other replica has seen more of our additions than we have, we were restored from a
+    // backup.
     const isOutdated = newest(other.#seen, this.#actor) > newest(this.#seen, this.#actor);
     if (isOutdated) this.#actor = newActor(this.#random);
     this.#elements.clear();
@@ -159,13 +172,13 @@ export class ObservedRemoveSet implements Iterable<string> {
     };
   }
 
-  /** The text to save on this machine and to send to others. */
+  /** Serializes the set, so that you can save it locally or send it to other replicas. */
   toString(): string {
     return JSON.stringify(this);
   }
 }
 
-/** Drops the additions that the other copy has seen and removed. */
+/** Drops the additions that the other replica has seen and removed. */
 function survivingAdditions(
   own: Additions,
   theirs: Additions,
@@ -180,14 +193,17 @@ function newest(seen: VersionVector, actor: string): number {
   return seen.get(actor) ?? 0;
 }
 
-/** Throws if two elements share an actor and number. A merge would treat each as removed by the other copy. */
+/**
+ * Throws if two elements share an actor ID and number, because a merge would treat each as removed
+ * by the other replica.
+ */
 function checkNoReusedNumbers(...copies: readonly ReadonlyMap<string, Additions>[]): void {
   const elementOf = new Map<string, string>();
   for (const [element, additions] of copies.flatMap((copy) => [...copy])) {
     for (const addition of additions) {
       const name = addition.join();
       if ((elementOf.get(name) ?? element) !== element) {
-        const text = `two copies of this set use the same actor id "${addition[0]}": add the elements of one copy to a new set, repeat its revocations there, and use the new set in its place`;
+        const text = `Two copies of this set use the same actor ID "${addition[0]}". Replace one of them with a new set, adding the same elements and repeating its revocations.`;
         throw new HoldfastError('conflict', text);
       }
       elementOf.set(name, element);

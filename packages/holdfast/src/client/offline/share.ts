@@ -1,9 +1,10 @@
 /**
- * A share of a stock: the right to take a number of units without asking the backend, without a time limit and even
- * offline. `locks.stock(name).share(size)` hands it out.
+ * A share is a number of units reserved with `locks.stock(name).share(size)`. It never expires, and
+ * a process can take from it without contacting the backend, even while offline.
  *
- * Guards treat each share as a separate lock, such as `seats/9f86d081884c7d65`. If the backend reclaims the share of
- * a lost process, a newer token of this lock makes guards refuse everything that the process has not recorded by then.
+ * Guards treat each share as a separate lock, such as `seats/9f86d081884c7d65`. When a lost
+ * process's share is reclaimed, that lock gets a newer token, so guards reject anything the process
+ * hadn't recorded yet.
  */
 import { HoldfastError, invalidArgument } from '../../model/errors.ts';
 import { formatGrant, parseGrant, validateGrant } from '../../model/grant.ts';
@@ -11,26 +12,26 @@ import type { Token } from '../../model/token.ts';
 
 /** @beta */
 export interface ShareInit {
-  /** The name of the stock with the namespace, a slash, and the id of the share. */
+  /** The stock's name (including the namespace), followed by a slash and the share's ID. */
   readonly lock: string;
   readonly token: Token;
   readonly backendId?: string | undefined;
   readonly holder?: string | undefined;
-  /** The number of units that the backend has handed out with this share. */
+  /** How many units the backend reserved for this share. */
   readonly size: number;
 }
 
 /** @beta */
 export class Share {
-  /** The name of the lock, for guards. */
+  /** The share's lock name, as guards see it. */
   readonly lock: string;
   readonly token: Token;
   readonly backendId: string | undefined;
   readonly holder: string | undefined;
-  /** Tells guards that no lease stands behind the token. */
+  /** Tells guards that the token isn't backed by a lease. */
   readonly isPermanent = true;
   #size: number;
-  /** Less than 0 if more was returned than taken. */
+  /** This is negative if more units were returned than taken. */
   #used: number;
   #held = true;
 
@@ -44,9 +45,11 @@ export class Share {
   }
 
   /**
-   * Continues with a share after a restart, also offline. `text` is what `String(share)` returned, and `used` the number of
-   * units that this machine has recorded under it. Errors: `invalid-token`, `lock-lost` if the share was released before
-   * the text was made.
+   * Resumes a share after a restart, even while offline. `text` is the result of `String(share)`,
+   * and `used` is how many units this machine has recorded for the share.
+   *
+   * Throws `invalid-token` if `text` isn't a share, and `lock-lost` if the share was released
+   * before it was serialized.
    */
   static resume(text: string, { used }: { readonly used: number }): Share {
     const data = parseGrant(text);
@@ -55,7 +58,10 @@ export class Share {
     const { size } = data as { readonly size?: unknown };
     const [lock] = locks ?? [];
     if (!lock || !token || !isAmount(size)) {
-      throw new HoldfastError('invalid-token', 'this is not the text of a share');
+      throw new HoldfastError(
+        'invalid-token',
+        "Can't parse the share. Pass the output of String(share).",
+      );
     }
     if (!Number.isSafeInteger(used)) {
       throw invalidArgument(`used: expected a whole number, got ${used}`);
@@ -63,7 +69,10 @@ export class Share {
     return new Share({ lock, token, backendId, holder, size }, used);
   }
 
-  /** Identifies the share within its stock. Record it with each unit, so that the units of a lost process can be counted. */
+  /**
+   * Identifies the share within its stock. Record it with each unit you use, so that you can count
+   * them if this process is lost.
+   */
   get id(): string {
     return this.lock.slice(this.lock.lastIndexOf('/') + 1);
   }
@@ -78,7 +87,7 @@ export class Share {
 
   /** The number of units that can still be taken. */
   get left(): number {
-    // The size may be too low, if the text of `resume` is older than the last refill.
+    // The size may be too low if the share was resumed from a string saved before the last refill.
     return Math.max(0, this.#size - this.#used);
   }
 
@@ -86,14 +95,20 @@ export class Share {
     return this.#held;
   }
 
-  /** Throws `lock-lost` if the share was released, or taken back by the backend as far as this process knows. */
+  /**
+   * Throws `lock-lost` if the share was released, or if this process has learned that it was
+   * reclaimed.
+   */
   readonly ensureHeld = (): void => {
     if (this.#held) return;
-    const text = `"${this.lock}": this share has been released or taken back`;
+    const text = `The share "${this.lock}" was released or reclaimed. Reserve a new share.`;
     throw new HoldfastError('lock-lost', text, { token: this.token });
   };
 
-  /** Takes units, or returns false if fewer are left. Errors: `lock-lost`. */
+  /**
+   * Takes units from the share, or returns false if there aren't enough left. Throws `lock-lost` if
+   * the share is no longer held.
+   */
   take(amount = 1): boolean {
     this.ensureHeld();
     if (checkAmount(amount) > this.left) return false;
@@ -101,19 +116,22 @@ export class Share {
     return true;
   }
 
-  /** Adds units that were taken and then not used, or that a customer has brought back. Errors: `lock-lost`. */
+  /**
+   * Puts back units that went unused or that a customer returned. Throws `lock-lost` if the share
+   * is no longer held.
+   */
   add(amount = 1): void {
     this.ensureHeld();
     this.#used -= checkAmount(amount);
   }
 
-  /** For `Stock`: the backend has handed out this many units in total. @internal */
+  /** `Stock` calls this with the total number of units that the backend has reserved. @internal */
   confirmSize(size: number): void {
-    // The answers to concurrent requests may arrive in any order.
+    // Responses to concurrent requests may arrive in any order.
     this.#size = Math.max(this.#size, size);
   }
 
-  /** For `Stock`: from now on nothing can be taken. */
+  /** Prevents any more units from being taken. `Stock` calls this for you. */
   end(): void {
     this.#held = false;
   }
@@ -123,7 +141,7 @@ export class Share {
     return { lock, token, backendId, holder, size, held, isPermanent };
   }
 
-  /** The text for guards in other processes, and for `Share.resume`. */
+  /** Serializes the share for `Share.resume`, or for a guard in another process. */
   toString(): string {
     return formatGrant(this);
   }
@@ -133,8 +151,8 @@ function isAmount(value: unknown): value is number {
   return Number.isSafeInteger(value) && (value as number) >= 0;
 }
 
-/** Errors: `invalid-argument`. */
+/** Throws `invalid-argument` unless the amount is a non-negative integer. */
 export function checkAmount(amount: number): number {
   if (isAmount(amount)) return amount;
-  throw invalidArgument(`expected a whole number from 0, got ${amount}`);
+  throw invalidArgument(`The amount must be a non-negative whole number, but got ${amount}.`);
 }

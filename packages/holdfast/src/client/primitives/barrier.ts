@@ -1,4 +1,7 @@
-/** A barrier that one process closes and opens for all others. It is closed while its record exists. */
+/**
+ * A barrier makes processes wait until one of them opens it. It's closed as long as its record
+ * exists.
+ */
 import { HoldfastError } from '../../model/errors.ts';
 import { checkName, reservedKey } from '../../model/names.ts';
 import type { ClientContext } from '../context.ts';
@@ -9,7 +12,7 @@ import { transact } from './transact.ts';
 /** @beta */
 export class Barrier {
   readonly #context: ClientContext;
-  /** Relative to the namespace. It is the prefix of no other key. */
+  /** The record's key, relative to the namespace. It's never a prefix of another key. */
   readonly #key: string;
 
   /** @internal */
@@ -18,14 +21,16 @@ export class Barrier {
     this.#key = reservedKey('barrier', checkName(name, context.namespace), 'closed');
   }
 
-  /** Closes the barrier. It stays closed until `release`, even if this process ends. */
+  /**
+   * Closes the barrier. It stays closed until someone calls `release`, even if this process exits.
+   */
   async hold(options: WaitOptions = {}): Promise<void> {
     const key = this.#context.namespace + this.#key;
     const create = { expect: [{ key, version: 0 }], changes: [{ key, value: '' }] };
     await withLimits(this.#context, options, (signal) => write(this.#context, create, signal));
   }
 
-  /** Opens the barrier. All waiting calls continue. */
+  /** Opens the barrier, so that all waiting calls continue. */
   release(options: WaitOptions = {}): Promise<void> {
     return transact(
       this.#context,
@@ -36,7 +41,7 @@ export class Barrier {
     );
   }
 
-  /** Waits while the barrier is closed. */
+  /** Waits until the barrier is open. */
   wait(options: WaitOptions = {}): Promise<void> {
     const { reader, namespace } = this.#context;
     return withLimits(this.#context, options, async (signal) => {
@@ -48,7 +53,7 @@ export class Barrier {
       } catch (error) {
         if (!hasTimedOut(signal)) throw error;
       }
-      throw new HoldfastError('deadline-exceeded', 'no opening of the barrier was seen in time');
+      throw new HoldfastError('deadline-exceeded', 'Timed out waiting for the barrier to open.');
     });
   }
 }

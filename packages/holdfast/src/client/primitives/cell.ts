@@ -29,8 +29,9 @@ export class Cell {
   }
 
   /**
-   * Sets the value if the record still has `version`, or does not exist and `version` is 0. Returns the new version, or
-   * `undefined` on a conflict. A restore may change versions, so prefer `update` to keeping one for long.
+   * Sets the value if the record still has `version`. Pass 0 to require that it doesn't exist.
+   * Returns the new version, or `undefined` on a conflict. Restoring a backup may change versions,
+   * so use `update` instead of holding on to a version for long.
    * @internal
    */
   async compareAndSet(

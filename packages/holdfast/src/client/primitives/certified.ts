@@ -1,4 +1,7 @@
-/** Lets witnesses certify a lock that the backend has granted. The backend only keeps holders from asking at the same time. */
+/**
+ * Has witnesses certify a lock after the backend grants it. The backend's only role is to keep
+ * clients from asking the witnesses at the same time.
+ */
 import { waitAtMost } from '../../base/clock.ts';
 import type { Certification, Witnesses } from '../../model/certification.ts';
 import { HoldfastError } from '../../model/errors.ts';
@@ -9,7 +12,7 @@ import { retryLogger } from '../log.ts';
 import { CONFIRMATION_MS } from '../session/requests.ts';
 import type { OwnLockRequest } from '../session/session.ts';
 
-/** Like `acquire`. */
+/** Like `acquire`, but also gets a lease from the witnesses. */
 export async function acquireCertified(
   context: ClientContext,
   { witnesses, ...request }: LockRequestParams & { readonly witnesses: Witnesses },
@@ -17,7 +20,7 @@ export async function acquireCertified(
 ): Promise<{ readonly lockRequest?: OwnLockRequest; readonly certification?: Certification }> {
   const { clock, log } = context;
   const { name, names, wait } = request;
-  const logRetry = retryLogger(clock, log, `waiting for the witnesses of "${name}"`);
+  const logRetry = retryLogger(clock, log, `Waiting for the witnesses to certify "${name}"`);
   let rejection: HoldfastError | undefined;
   const onRetry = (error: HoldfastError): void => {
     rejection = error;
@@ -35,7 +38,7 @@ export async function acquireCertified(
         await giveBack();
         throw hasTimedOut(signal) ? notCertifiedError(name, rejection) : error;
       });
-    // The process may have been paused meanwhile.
+    // The process may have been paused in the meantime.
     if (certification?.isLive && session.alive && !lockRequest.loss)
       return { lockRequest, certification };
     await certification?.release();
@@ -45,7 +48,7 @@ export async function acquireCertified(
 }
 
 function notCertifiedError(name: string, cause: HoldfastError | undefined): HoldfastError {
-  const text = `"${name}" was not certified in time: ${cause?.message ?? 'the witnesses have not answered'}`;
+  const text = `"${name}" was not certified in time: ${cause?.message ?? "The witnesses didn't respond."}`;
   return new HoldfastError(cause?.code === 'stale-token' ? 'not-acquired' : 'unavailable', text, {
     cause,
   });

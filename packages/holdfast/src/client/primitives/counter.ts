@@ -7,7 +7,7 @@ import type { ClientContext } from '../context.ts';
 import { type WaitOptions, withLimits } from '../limits.ts';
 import { commit, type Transaction } from './transact.ts';
 
-/** The changes of one client to one counter run in sequence, so that they do not conflict with each other. */
+/** Serializes each client's changes to a counter, so that they don't conflict with each other. */
 const TURNS = new WeakMap<ClientContext, Map<string, ConcurrencyLimit>>();
 
 /** @beta */
@@ -67,14 +67,13 @@ export class Counter {
 function toBigInt(value: bigint | number): bigint {
   if (typeof value === 'bigint') return value;
   if (Number.isSafeInteger(value)) return BigInt(value);
-  throw invalidArgument(`a counter counts in whole numbers, not in the ${typeof value} ${value}`);
+  throw invalidArgument(
+    `A counter only accepts whole numbers, but got the ${typeof value} ${value}.`,
+  );
 }
 
 function parseNumber(record: StoredRecord | undefined): bigint {
   const stored = record?.value ?? '0';
   if (/^-?[0-9]+$/.test(stored)) return BigInt(stored);
-  throw new HoldfastError(
-    'corrupt',
-    'the key of this counter contains a value that is not a number',
-  );
+  throw new HoldfastError('corrupt', 'The value stored for this counter is not a number.');
 }

@@ -1,18 +1,21 @@
-/** Some primitives keep their data in the backend itself, so no guard can make up for its loss. */
+/**
+ * Some primitives store their data in the lock backend itself. If the backend loses that data, a
+ * guard can't compensate, so they require a durable backend.
+ */
 import type { Backend } from '../../backend/contract.ts';
 import { HoldfastError } from '../../model/errors.ts';
 
 const HARMS = {
   unique: 'a name could get two owners',
-  counter: 'a number could be given twice',
+  counter: 'a number could be issued twice',
   stock: 'units could be handed out twice',
-  cell: 'a value could go back to an earlier one',
+  cell: 'a value could revert to an earlier one',
   transact: 'a committed transaction could be undone',
 };
 
-/** Errors: `unsupported`. */
+/** Throws `unsupported` if the backend can lose writes and the user hasn't accepted that risk. */
 export function ensureDurable({ properties }: Backend, primitive: keyof typeof HARMS): void {
   if (properties.allowsPermanentRecords) return;
-  const text = `locks.${primitive}(): ${properties.name} can forget acknowledged writes, so ${HARMS[primitive]}. Keep this data in your database, or connect with { backend: { acceptLoss: true } }`;
+  const text = `locks.${primitive}(): ${properties.name} can lose acknowledged writes, so ${HARMS[primitive]}. Keep this data in your database, or accept the risk by connecting with { backend: { acceptLoss: true } }.`;
   throw new HoldfastError('unsupported', text);
 }

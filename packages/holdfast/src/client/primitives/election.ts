@@ -1,4 +1,7 @@
-/** Leader election: a lock whose holder shows a value to observers. Tokens rise with each term. */
+/**
+ * Leader election is a lock whose holder publishes a value to observers. Each term has a higher
+ * fencing token.
+ */
 
 import type { LockRequest } from '../../backend/contract.ts';
 import { linkAbort } from '../../base/abort.ts';
@@ -30,7 +33,7 @@ import {
 } from './lockable.ts';
 
 export interface CampaignOptions extends WaitOptions, Pick<AcquireOptions, 'within'> {
-  /** The value that observers see. `proclaim` changes it. */
+  /** The value that observers see while you're the leader. You can change it with `proclaim`. */
   readonly value?: string | undefined;
 }
 
@@ -46,9 +49,9 @@ const LEAD_OPTIONS: OptionNames<LeadOptions> = { ...CAMPAIGN_OPTIONS, guards: tr
 
 export interface Leader {
   readonly value: string;
-  /** Absent for the candidates of etcd's own clients. */
+  /** The leader's holder name, or `undefined` if the leader is a native etcd client. */
   readonly holder: string | undefined;
-  /** The token of the leader. It is higher in each term. */
+  /** The leader's fencing token, which increases with each term. */
   readonly token: Token;
 }
 
@@ -127,7 +130,10 @@ export class Election {
     };
   }
 
-  /** A leader works until it is told to stop, so a client that drains aborts its signal. */
+  /**
+   * Aborts the leader's signal when the client starts draining, because a leader runs until it's
+   * told to stop.
+   */
   async #untilDrain<T>(
     options: LeadOptions,
     call: (options: LeadOptions) => Promise<T>,
@@ -139,8 +145,8 @@ export class Election {
       return await call({ ...options, signal });
     } finally {
       unlink();
-      // The end of this call often ends the program, which must not cut off the work that still drains.
-      // Within another grant, the caller is such work itself.
+      // Programs often exit when this call returns, so wait for the other tasks to drain first.
+      // With `within`, the caller is one of those tasks, so it can't wait.
       const isDrained = drain.signal.aborted && signal.reason === drain.signal.reason;
       if (isDrained && !options.within) await drain.ended.promise;
     }
@@ -155,7 +161,10 @@ export class Election {
       const onFenceFailure = (): void => {
         hasFenceFailed = true;
       };
-      /** Set if the work fails. The error code is ignored, because it may concern another grant or client. */
+      /**
+       * Set if the callback throws. We ignore the error's code, because it may be about a different
+       * lock or client.
+       */
       let failure: { readonly wasLost: boolean } | undefined;
       let hasResigned: boolean | undefined;
       const leadOnce = async (leadership: Leadership): Promise<void> => {
@@ -183,32 +192,38 @@ export class Election {
         }
         if (!failure && HoldfastError.is(error, 'closed')) return;
         if (hasFenceFailed && (await this.#pauseAfterFence(error, options))) continue;
-        // An error after the leadership was lost is a consequence of the loss.
+        // If the leadership was already lost, treat the error as a consequence of that.
         const isLost = failure?.wasLost ?? HoldfastError.is(error, 'lock-lost');
         if (!isLost) throw error;
         if (this.#context.closing()) return this.#logUnlessAbort(error);
         if (options.within?.held === false) throw error;
-        this.#context.log('warn', `"${this.name}": lost the leadership: ${toText(error)}`, {
+        this.#context.log('warn', `Lost the leadership of "${this.name}": ${toText(error)}`, {
           error,
         });
       }
     }
   }
 
-  /** If all candidates gave up while a resource restarts, there would be no leader. Returns false for a lasting error. */
+  /**
+   * Backs off after a guard fails to fence, or returns false if the error is permanent. We retry
+   * because there would be no leader if every candidate gave up while a resource restarts.
+   */
   async #pauseAfterFence(error: unknown, { signal }: LeadOptions): Promise<boolean> {
     if (!HoldfastError.is(error) || !PASSING_FENCE_CODES.includes(error.code)) return false;
     const { clock, log } = this.#context;
-    const text = `"${this.name}": cannot raise the mark of a guard, campaigning again: ${error}`;
+    const text = `Campaigning for "${this.name}" again, because a guard couldn't fence off earlier leaders: ${error}`;
     log('error', text, { election: this.name, error });
     await sleep(clock, FENCE_RETRY_MS, signal).catch(() => {});
     return true;
   }
 
-  /** This process does not campaign again until the work ends. Returns a function that cancels the warning. */
+  /**
+   * Warns if the callback keeps running after the leadership is lost, because this process can't
+   * campaign until it finishes. Returns a function that cancels the warning.
+   */
   #warnIfCallbackContinues(leadership: Leadership): () => void {
     const { clock, log } = this.#context;
-    const text = `"${this.name}": the leadership was lost, but the work goes on, so this process does not campaign; stop the work when its signal aborts`;
+    const text = `The leadership of "${this.name}" was lost, but the callback is still running, so this process can't campaign again. Make the callback stop when its signal aborts.`;
     const warn = (): void => log('error', text, { election: this.name });
     let isCancelled = false;
     let cancelTimer = (): void => {};
@@ -223,10 +238,13 @@ export class Election {
     };
   }
 
-  /** The work was told to stop, so `lead` resolves. An error of its clean-up must still be visible. */
+  /**
+   * `lead` resolves if the callback was told to stop, so log any cleanup error that would otherwise
+   * go unnoticed.
+   */
   #logUnlessAbort(error: unknown, signal?: AbortSignal): void {
     if (isStopError(error, signal)) return;
-    const text = `"${this.name}": the work failed while it stopped: ${toText(error)}`;
+    const text = `The leader callback for "${this.name}" failed while stopping: ${toText(error)}`;
     this.#context.log('error', text, { election: this.name, error });
   }
 
@@ -253,7 +271,7 @@ export class Election {
     let last: Leader | undefined | null = null;
     for await (const holders of whileOpen(this.#context, options, follow)) {
       const leader = leaderOf(holders);
-      // A restore can bring an earlier leader back.
+      // Restoring a backup can bring back an earlier leader.
       if (leader && leader.token < newest) continue;
       if (last !== null && last?.token === leader?.token && last?.value === leader?.value) continue;
       newest = leader?.token ?? newest;
@@ -267,7 +285,7 @@ function leaderOf([first]: readonly LockRequest[]): Leader | undefined {
   return first && { value: first.value ?? '', holder: first.holder, token: first.token };
 }
 
-/** The grant of a leader, which can also proclaim a value. */
+/** A leader's grant, which adds methods for resigning and publishing a value. */
 export class Leadership extends Grant {
   /** Changes the value that observers see. @beta */
   readonly proclaim = (value: string, options: WaitOptions = {}): Promise<void> =>
@@ -278,8 +296,8 @@ export class Leadership extends Grant {
 }
 
 /**
- * Whether the leadership was lost. If it still seems to be held, this asks the backend, because a guard may refuse
- * the work before the session notices that an operator has deleted the lock request.
+ * Checks whether the leadership was lost. If it still looks held, this asks the backend, because a
+ * guard may reject a write before the session notices that an operator deleted the lock request.
  */
 async function wasLost(leadership: Leadership, signal: AbortSignal | undefined): Promise<boolean> {
   if (leadership.held) {

@@ -1,8 +1,8 @@
 /**
- * Group membership: the present members, and events when members join, change, leave or fail.
+ * Tracks a group's current members, with events when they join, change, leave, or fail.
  *
- * Members are shared lock requests. One that leaves first writes a farewell record, which lasts a minute. So others can tell it from
- * a member whose session was lost.
+ * Each member is a shared lock request. Before leaving, a member writes a farewell record that
+ * lasts a minute, so that others can tell a graceful exit from a lost session.
  */
 import type { LockRequest } from '../../backend/contract.ts';
 import { checkName, checkText, reservedKey } from '../../model/names.ts';
@@ -22,7 +22,7 @@ import type { TtlOptions } from './lockable.ts';
 
 /** @beta */
 export interface Member {
-  /** Unique in the group's history. */
+  /** An ID that's never reused in this group. */
   readonly id: string;
   readonly value: string;
   readonly holder: string | undefined;
@@ -32,7 +32,10 @@ export interface Member {
 
 /** @beta */
 export interface GroupEvent {
-  /** `failed`: the session of the member was lost, or the backend did not record its leaving within a second. */
+  /**
+   * `failed` means that the member's session was lost, or that it left but the backend didn't
+   * record that within a second.
+   */
   readonly type: 'joined' | 'changed' | 'left' | 'failed';
   readonly member: Member;
 }
@@ -88,8 +91,8 @@ export class Group {
   }
 
   /**
-   * Yields `joined` for each present member, then the changes. It may miss a member that stays only for a moment. Ends
-   * when `signal` aborts or the client closes.
+   * Yields `joined` for each current member, and then each change. It may miss a member that only
+   * stays briefly. Stops when `signal` aborts or the client closes.
    */
   events(options: ObserveOptions = {}): AsyncGenerator<GroupEvent, void, undefined> {
     return whileOpen(this.#context, options, (signal) => this.#events(signal));
@@ -114,7 +117,7 @@ export class Group {
   }
 }
 
-/** The grant of a member. It can be lost like any other grant. @beta */
+/** A group member's grant. It can be lost like any other grant. @beta */
 export class Membership extends Grant {
   /** @internal */
   constructor(init: GrantInit) {
@@ -130,13 +133,16 @@ export class Membership extends Grant {
     return this.setValue(value, options);
   }
 
-  /** Leaves the group. Idempotent. */
+  /** Leaves the group. It's safe to call twice. */
   leave(): Promise<void> {
     return this.release();
   }
 }
 
-/** The record only informs. If it cannot be written, for instance to a full store, the member leaves without it. */
+/**
+ * The farewell record is only informational. If it can't be written, for example because the store
+ * is full, the member leaves anyway.
+ */
 async function sayFarewell({ context, name, lockRequest }: GrantInit): Promise<void> {
   const changes = [
     { key: farewellKey(context, name, lockRequest.token), value: '', isEphemeral: true },

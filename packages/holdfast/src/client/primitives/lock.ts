@@ -66,12 +66,12 @@ export function createLock(
 ): Lockable<Grant> {
   if (Array.isArray(names)) {
     if (lockDelay === undefined && witnesses === undefined) return createMultiLock(context, names);
-    throw invalidArgument('lockDelay and witnesses only work with a single lock name, not a list');
+    throw invalidArgument('lockDelay and witnesses only work with a single lock name, not a list.');
   }
   const delayMs = parseDurationStrict(lockDelay ?? 0, 'lockDelay');
   if (delayMs > 0 && witnesses)
     throw invalidArgument(
-      "lockDelay relies on the lock backend, which witnesses don't trust. Use one or the other",
+      "lockDelay relies on the lock backend, which witnesses don't trust. Use one or the other.",
     );
   return new Lockable(context, {
     kind: 'lock',
@@ -87,7 +87,7 @@ export function createLock(
 export function splitLockOptions<Options extends object>(
   options: (Options & LockOptions) | undefined,
 ): [LockOptions, Options | undefined] {
-  // The call reports options that aren't an object.
+  // If the options aren't an object, pass them through so that the call reports the error.
   if (typeof options !== 'object' || options === null) return [{}, options];
   if (!('lockDelay' in options || 'witnesses' in options)) return [{}, options];
   const { lockDelay, witnesses, ...others } = options;
@@ -101,7 +101,7 @@ export async function cooldown(
 ): Promise<boolean> {
   // The time needs a unit. Cooldowns often last minutes or hours, so even a large number might be meant as seconds.
   const timeMs = parseDurationStrict(time, 'cooldown', Number.POSITIVE_INFINITY);
-  if (timeMs === 0) throw invalidArgument('cooldown: expected more than 0');
+  if (timeMs === 0) throw invalidArgument('cooldown: expected a duration greater than 0');
   const ttlMs = parseTtl(`${timeMs}ms`);
   const grant = await lock.tryAcquire(options);
   if (!grant) return false;
@@ -129,7 +129,7 @@ export async function forceRelease(
   const name = context.namespace + checkName(given, context.namespace);
   if (typeof options?.reason !== 'string')
     throw invalidArgument(
-      'expected forceRelease(name, { reason }). The holder sees the reason in its error',
+      'A reason is required, because the holder sees it in its error. Call forceRelease(name, { reason }).',
     );
   const { by, reason } = options;
   const release = async (signal: AbortSignal): Promise<boolean> => {

@@ -1,9 +1,10 @@
 /**
- * The four ways to take a lock, which all kinds of locks share. The functions follow the order of a `run`:
+ * Implements `acquire`, `tryAcquire`, `run`, and `tryRun` for every kind of lock. The functions
+ * appear in the order that `run` calls them:
  *
  *     runWithLock
  *       takeLock ─▶ requestLock ─▶ acquire.ts
- *       holdAndRelease ─▶ fenceAndRun ─▶ the user's work
+ *       holdAndRelease ─▶ fenceAndRun ─▶ the user's callback
  */
 
 import type { Mode } from '../../backend/contract.ts';
@@ -40,19 +41,27 @@ import { findPosition, notAcquiredError } from '../waiting.ts';
 import { acquireCertified } from './certified.ts';
 
 export interface TtlOptions {
-  /** How long the lock stays taken after its holder crashes or loses its connection. Default: the client's TTL. */
+  /**
+   * How long the lock stays held after its holder crashes or loses its connection. Defaults to the
+   * client's TTL.
+   */
   readonly ttl?: Duration | undefined;
 }
 
 export interface ExclusiveOptions extends TtlOptions {
-  /** Witnesses that certify each grant, so that the backend need not be trusted; see `@holdfast/byzantine`. @beta */
+  /**
+   * Independent servers that cosign each lock, so that you don't have to trust the backend. See
+   * `@holdfast/byzantine`.
+   * @beta
+   */
   readonly witnesses?: Witnesses | undefined;
 }
 
 export interface GuardsOption {
   /**
-   * Guards whose marks are raised durably before the work starts, so that no earlier holder changes what the work
-   * reads. `waitTimeout` also limits this step. In `tryWithLock`, its limit is 10 s.
+   * Guards that durably fence off earlier holders before your callback starts, so that a stale
+   * holder can't change what the callback reads. `waitTimeout` also applies to this step. In
+   * `tryWithLock`, it times out after 10 seconds.
    */
   readonly guards?: readonly Fenceable[] | undefined;
 }
@@ -78,24 +87,24 @@ export interface LockTerms<G extends Grant>
 }
 
 /**
- * The function that a guard runs while the lock is held. It calls `begin` right before the user's work. Until then
- * nothing has changed, so the client may repeat the function with a newer token. Its result stands even if the lock
- * was lost, because the resource has accepted the effect.
+ * The function that a guard runs while the lock is held. It calls `begin` right before the user's
+ * callback. Until then, nothing has changed, so the client may retry it with a newer token. Its
+ * result counts even if the lock was lost, because the resource accepted the write.
  */
 type Use<G, T> = (grant: G, begin: () => void) => Promise<T>;
 
-/** The code that runs under a lock: the plain work of `run`, or the function of a guard. */
+/** The code that runs under a lock, which is either a plain callback or a guard's function. */
 type Task<G, T> = { readonly callback: (grant: G) => T | Promise<T> } | { readonly use: Use<G, T> };
 
 interface LockCall {
   readonly options: WithLockOptions;
-  /** The call ends without a grant, instead of an error, if the lock is not free. */
+  /** If the lock is taken, return without a grant instead of throwing. */
   readonly isTry?: boolean;
 }
 
 interface RunCall<G, T> extends LockCall {
   readonly task: Task<G, T>;
-  /** Called if the run fails after it has got the lock, and before the user's work has begun. */
+  /** Called if the run fails after acquiring the lock but before the user's callback starts. */
   readonly onFenceFailure?: () => void;
 }
 
@@ -103,7 +112,7 @@ interface RunCall<G, T> extends LockCall {
 interface Attempt<G, T> extends WaitOptions, GuardsOption {
   readonly task: Task<G, T>;
   readonly limit?: Timeout | undefined;
-  /** Whether the user's work has begun, and may have had effects. */
+  /** Whether the user's callback has started, and so may have had side effects. */
   hasBegun: boolean;
 }
 
@@ -115,11 +124,14 @@ const ACQUIRE_OPTIONS: OptionNames<AcquireOptions> = {
 };
 
 /**
- * The time that `tryRun` gives its guards to fence. It is long, because a guard may first have to evict a paused
- * holder.
+ * How long `tryRun` gives its guards to fence. It's generous because a guard may have to evict a
+ * paused holder first.
  */
 const TRY_FENCE_MS = 10_000;
-/** How often a lock is acquired again after `token-too-old`. If new tokens stay too old, the backend has lost its data. */
+/**
+ * How many times to reacquire the lock after `token-too-old`. If new tokens are still too old, the
+ * backend has lost its data.
+ */
 const TOO_OLD_RETRIES = 2;
 
 export class Lockable<G extends Grant> {
@@ -134,7 +146,7 @@ export class Lockable<G extends Grant> {
 
   /** Waits for a free permit, and returns it. You must release it, so prefer `run`. */
   acquire(options: AcquireOptions = {}): Promise<G> {
-    // Only a try ends without a grant or an error.
+    // The cast is safe, because only `tryAcquire` can return without a grant.
     return this.#acquire({ options }) as Promise<G>;
   }
 
@@ -169,14 +181,15 @@ export class Lockable<G extends Grant> {
   }
 
   /**
-   * Runs the function of a guard under the lock. `run` rejects after a loss of the lock, but here a committed result
-   * stands. @internal
+   * Runs a guard's function under the lock. Unlike `run`, it returns a committed result even if the
+   * lock was lost.
+   * @internal
    */
   async use<T>(use: Use<G, T>, options: WithLockOptions): Promise<T> {
     return (await runWithLock(this.#context, this.#terms, { task: { use }, options })).value as T;
   }
 
-  /** Takes the lock, and makes `close({ drain })` wait until the grant has ended. */
+  /** Acquires the lock, and makes `close({ drain })` wait until it's released or lost. */
   async #acquire(call: LockCall): Promise<G | undefined> {
     const endTask = this.#context.drain.beginTask();
     let grant: G | undefined;
@@ -190,7 +203,11 @@ export class Lockable<G extends Grant> {
   }
 }
 
-/** Takes the lock, runs the task, and releases the lock. `run` and the `withLock` of the guards that are no database end up here. @internal */
+/**
+ * Acquires the lock, runs the task, and releases the lock. Both `run` and the non-database guards'
+ * `withLock` end up here.
+ * @internal
+ */
 export async function runWithLock<G extends Grant, T>(
   context: ClientContext,
   terms: LockTerms<G>,
@@ -214,7 +231,8 @@ export async function runWithLock<G extends Grant, T>(
         if (!hasBegun && retries > 0 && HoldfastError.is(error, 'token-too-old')) continue;
         if (!hasBegun) onFenceFailure?.();
         await context.closing();
-        // The work may have had effects before the loss, which a second call would repeat.
+        // The callback may have had side effects before the lock was lost, and a retry would
+        // duplicate them.
         const isLoss = HoldfastError.is(error, 'lock-lost', 'stale-token');
         throw hasBegun && isLoss ? withOutcome(error, 'unknown') : error;
       }
@@ -237,7 +255,8 @@ export async function takeLock<G extends Grant>(
     const event = { primitive: terms.kind, name: terms.names.join(' ') };
     return await instrumentation.acquire(event, () => requestLock(context, terms, call));
   } catch (error) {
-    // A try gets this error if its lock request had no answer in time, but a read has shown a holder.
+    // `tryAcquire` gets this error if its request timed out but a separate read found another
+    // holder.
     if (call.isTry && HoldfastError.is(error, 'not-acquired')) return undefined;
     if (!HoldfastError.is(error, 'closed')) throw error;
     throw new HoldfastError('closed', `"${joinNames(terms)}": ${error.message}`, {
@@ -283,12 +302,15 @@ async function requestLock<G extends Grant>(
   }
 }
 
-/** Keeps the grant while the task runs, and then releases it. The caller's signal also aborts the signal of the grant. */
+/**
+ * Holds the lock while the task runs, and then releases it. Aborting the caller's signal also
+ * aborts the grant's signal.
+ */
 async function holdAndRelease<G extends Grant, T>(grant: G, attempt: Attempt<G, T>): Promise<T> {
   const { signal, limit } = attempt;
   const { instrumentation } = grant.context;
   const running = new RunningCallback();
-  // The process must keep running, because the work may be waiting for nothing but its signal.
+  // Keep the process alive, because the callback may only be waiting for its signal.
   refProcess();
   grant.onEnd(unrefProcess);
   grant.onEnd(running.end);
@@ -323,12 +345,17 @@ async function fenceAndRun<G extends Grant, T>(grant: G, attempt: Attempt<G, T>)
   grant.ensureHeld();
   begin();
   const result = await callback(grant);
-  // No guard has checked the effects of plain work, so its result stands only if the lock is still held.
+  // No guard checked a plain callback's writes, so its result only counts if the lock is still
+  // held.
   grant.ensureHeld();
   return result;
 }
 
-/** Raises the marks of all guards. A raised mark is no effect of the work, so every failure has the outcome `rejected`. @internal */
+/**
+ * Advances every guard's high-water mark. That doesn't change the user's data, so any failure has
+ * the outcome `rejected`.
+ * @internal
+ */
 export async function fenceAll(
   guards: readonly Fenceable[],
   grant: Grant,
@@ -341,7 +368,7 @@ export async function fenceAll(
     if (!hasTimedOut(call)) throw withOutcome(error, 'rejected');
     throw new HoldfastError(
       'deadline-exceeded',
-      `"${grant.name}": a guard did not raise its mark in time`,
+      `Timed out waiting for a guard to fence off earlier holders of "${grant.name}".`,
     );
   }
 }
@@ -378,7 +405,7 @@ function toTryCall(options: WithLockOptions): LockCall {
   if (options?.waitTimeout === undefined)
     return { options: { ...options, waitTimeout: 0 }, isTry: true };
   throw invalidArgument(
-    'waitTimeout: this call never waits for the lock; to wait for a limited time, use the call without `try`',
+    "waitTimeout isn't allowed here, because this call never waits for the lock. To wait with a timeout, use the method without the `try` prefix.",
   );
 }
 
@@ -387,13 +414,13 @@ export function checkGuards(guards: GuardsOption['guards']): readonly Fenceable[
   if (Array.isArray(guards) && guards.every((one) => typeof one?.fence === 'function'))
     return guards;
   throw invalidArgument(
-    'guards: expected a list of open guards of PostgreSQL, Redis or files; other guards fence inside `guard.withFence(grant, callback)`',
+    'guards: expected a list of open PostgreSQL, Redis, or file guards. For other guards, use `guard.withFence(grant, callback)`.',
   );
 }
 
 function checkWithin(within: Grant | undefined): void {
   if (within !== undefined && !(within instanceof Grant)) {
-    throw invalidArgument('within: expected a grant; for a scheduled run, pass `run.grant`');
+    throw invalidArgument('within: expected a grant. For a scheduled run, pass `run.grant`.');
   }
   within?.ensureHeld();
 }

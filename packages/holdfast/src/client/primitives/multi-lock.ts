@@ -1,4 +1,7 @@
-/** Several locks at once, all or nothing. Single locks of the same names wait in the same queues. */
+/**
+ * Acquires several locks at once, all or nothing. They use the same queues as single locks with
+ * those names.
+ */
 import { LIMITS } from '../../backend/contract.ts';
 import { invalidArgument } from '../../model/errors.ts';
 import { checkName } from '../../model/names.ts';
@@ -11,7 +14,7 @@ import { Lockable } from './lockable.ts';
 
 /** The grant for several locks that were acquired together. */
 export class MultiGrant extends Grant {
-  /** The token of each lock, by name. They are equal. */
+  /** The fencing token for each lock, by name. All of them have the same value. */
   readonly tokens: ReadonlyMap<string, Token>;
 
   /** @internal */
@@ -25,7 +28,11 @@ export class MultiGrant extends Grant {
     return this.lockRequest.names;
   }
 
-  /** Like `signedToken` of a single lock, for each name. A guard accepts only the signed token of its own resource. @beta */
+  /**
+   * Like `signedToken`, but returns one for each lock name. A guard only accepts the token that was
+   * signed for its own resource.
+   * @beta
+   */
   async signedTokens(options?: SignedTokenOptions): Promise<ReadonlyMap<string, SignedToken>> {
     const entries = [...this.tokens.keys()].map(
       async (name, at) => [name, await this.signedAt(at, options)] as const,
@@ -40,7 +47,7 @@ export function createMultiLock(
 ): Lockable<MultiGrant> {
   const names = [...new Set(given.map((name) => checkName(name, context.namespace)))].sort();
   if (names.length === 0 || names.length > LIMITS.names)
-    throw invalidArgument(`expected 1 to ${LIMITS.names} names`);
+    throw invalidArgument(`A list of locks must have 1 to ${LIMITS.names} names.`);
   return new Lockable(context, {
     kind: 'multi-lock',
     names,

@@ -1,8 +1,9 @@
 /**
- * A read-write lock: many readers or one writer, in the order of arrival, so that neither starves.
+ * A read-write lock is held by many readers or by one writer. It's FIFO, so neither side starves.
  *
- * Guards check a writer like the holder of any lock. A reader with token r passes while no writer with a
- * token above r has acted. Readers do not raise the mark of writers, because earlier readers may still read.
+ * Guards check a writer like any other lock holder. They accept a reader as long as they haven't
+ * seen a writer with a higher token. Readers don't advance the writers' high-water mark, because
+ * earlier readers may still be reading.
  */
 import { invalidArgument } from '../../model/errors.ts';
 import { checkName } from '../../model/names.ts';

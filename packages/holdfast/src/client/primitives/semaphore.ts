@@ -1,4 +1,7 @@
-/** A semaphore with a fixed number of permits. Each permit has a slot, and the tokens of each slot rise. */
+/**
+ * A semaphore with a fixed number of permits. Each permit occupies a slot, and fencing tokens
+ * increase monotonically within each slot.
+ */
 import { invalidArgument } from '../../model/errors.ts';
 import type { GrantRecord } from '../../model/grant.ts';
 import { checkName } from '../../model/names.ts';
@@ -9,7 +12,7 @@ import { Lockable, type TtlOptions } from './lockable.ts';
 const PERMITS_MAX = 2 ** 31 - 1;
 
 export class Permit extends Grant {
-  /** The number of the permit, from 0. Tokens are compared only within one slot. */
+  /** The permit's number, starting at 0. Guards only compare tokens within the same slot. */
   readonly slot: number = this.lockRequest.slot!;
 
   /** Returns the permit as plain data, which a guard in another process can check. */
@@ -20,7 +23,10 @@ export class Permit extends Grant {
 
 export class Semaphore extends Lockable<Permit> {
   readonly name: string;
-  /** While clients disagree about this number, each waits until fewer than its own are held. */
+  /**
+   * The number of permits. If clients disagree about it, each one waits until the number of holders
+   * is below its own limit.
+   */
   readonly permits: number;
 
   /** @internal */

@@ -1,10 +1,11 @@
 /**
- * A stock: a counter that never falls below zero. It hands out its units in shares, and a process takes from its own share
- * without asking the backend, also offline.
+ * A stock is an inventory counter that never goes below zero. Each process reserves a share of the
+ * units, and can then take from its share without contacting the backend, even while offline.
  *
- * The backend stores the number of free units and the size of each share. It does not know how many units of a share
- * are used. So a share of a lost process is taken back in two steps: first a newer token fences the process off from
- * the resource that records used units, and then the units are counted there.
+ * The backend stores the number of free units and the size of each share, but it doesn't know how
+ * much of a share was used. Reclaiming a lost process's share therefore takes two steps. First, a
+ * newer token fences that process off from the resource that records used units. Then the used
+ * units are counted at that resource.
  */
 
 import type { StoredRecord } from '../../backend/contract.ts';
@@ -24,15 +25,15 @@ export interface ShareRecord {
   readonly size: number;
   readonly holder: string;
   readonly host: string;
-  /** When it was handed out, in milliseconds since 1970. */
+  /** When the share was reserved, in Unix milliseconds. */
   readonly sinceMs: number;
-  /** `reclaim` has begun, so the size can no longer change. */
+  /** True once `reclaim` has started, after which the size can't change. */
   readonly reclaimed?: boolean;
 }
 
 /** @beta */
 export interface StockReport {
-  /** The units that are in no share. */
+  /** How many units aren't reserved by any share. */
   readonly free: number;
   readonly shares: readonly (ShareRecord & { readonly id: string })[];
 }
@@ -49,15 +50,15 @@ export class Stock {
   }
 
   /**
-   * Adds units, and returns how many are free. A negative number removes free units. Errors: `not-acquired` if fewer are free;
-   * nothing is removed then.
+   * Adds units and returns how many are now free. Pass a negative number to remove free units. If
+   * there aren't that many, this throws `not-acquired` and removes nothing.
    */
   add(amount: number, options: WaitOptions = {}): Promise<number> {
     return this.#transact(options, async (transaction) => {
       const free = parseFree(await transaction.get(this.#key()));
       const sum = free + amount;
       if (!Number.isSafeInteger(sum)) {
-        throw invalidArgument(`expected a whole number, got ${amount}`);
+        throw invalidArgument(`The amount must be a whole number, but got ${amount}.`);
       }
       if (sum < 0) throw this.#tooFewError(free);
       transaction.put(this.#key(), String(sum));
@@ -66,9 +67,13 @@ export class Stock {
   }
 
   /**
-   * Hands out a share with `size` units, or with all free ones if there are fewer. It stays with this process until it is
-   * released or reclaimed, however long the process is paused, offline or ended. Errors: `not-acquired` if no unit is free.
-   * With the outcome `unknown`, the units are returned when the backend answers again, unless this client closes before.
+   * Reserves a share of `size` units, or all the free units if there are fewer. The share stays
+   * reserved until it's released or reclaimed, even if this process is paused, goes offline, or
+   * exits.
+   *
+   * Throws `not-acquired` if no units are free. If the call fails with an `unknown` outcome, the
+   * units are returned to the stock once the backend responds again, unless this client closes
+   * first.
    */
   async share(size: number, options: WaitOptions = {}): Promise<Share> {
     checkAmount(size);
@@ -90,8 +95,8 @@ export class Stock {
   }
 
   /**
-   * Adds up to `amount` free units to a share, and returns how many units are left in it. Errors: `lock-lost` if the share
-   * was released or reclaimed.
+   * Adds up to `amount` free units to a share, and returns how many units the share has left.
+   * Throws `lock-lost` if the share was released or reclaimed.
    */
   async refill(share: Share, amount: number, options: WaitOptions = {}): Promise<number> {
     checkAmount(amount);
@@ -101,8 +106,9 @@ export class Stock {
   }
 
   /**
-   * Returns what is left of a share to the stock. Wait until all taken units are recorded before you call this. Nothing
-   * can be taken from the share afterwards, even if the call fails. If it fails, call it again.
+   * Returns a share's unused units to the stock. Before you call this, wait until all the units you
+   * took have been recorded. You can't take from the share afterward, even if the call fails. If it
+   * does fail, retry it.
    */
   async release(share: Share, options: WaitOptions = {}): Promise<void> {
     const id = this.#idOf(share);
@@ -111,11 +117,15 @@ export class Stock {
   }
 
   /**
-   * Takes back the share of a lost process, and returns how many units come back: 0 if there is no such share.
+   * Takes back a lost process's share, and returns how many units were freed (0 if the share
+   * doesn't exist).
    *
-   * `countUsed` must present the grant `fence` to the guard of the resource that records used units, and return how
-   * many are recorded under this share. From then on the guard refuses the lost process. If the call fails, call it
-   * again. Errors: `lock-lost` if another process reclaims the same share; any error of `countUsed`.
+   * `countUsed` receives a grant, `fence`. It must pass that grant to the guard on the resource
+   * where you record used units, which fences off the lost process. It must then return how many
+   * units are recorded for this share.
+   *
+   * Throws `lock-lost` if another process is reclaiming the same share, and rethrows errors from
+   * `countUsed`. If the call fails, retry it.
    */
   async reclaim(
     id: string,
@@ -127,16 +137,16 @@ export class Stock {
       if (!fence) return 0;
       const counting = abortable((async () => countUsed(fence))(), signal);
       const used = await counting.catch((error) => {
-        // The share is fenced already.
+        // The outcome is unknown, because the share has already been fenced.
         if (!hasTimedOut(signal)) throw withOutcome(error, 'unknown');
-        const text = 'counting the used units took too long: call `reclaim` again';
+        const text = 'Timed out counting the used units. Call `reclaim` again.';
         throw new HoldfastError('deadline-exceeded', text, { outcome: 'unknown' });
       });
       checkUsed(used, fence.size);
       const end = async (transaction: Transaction): Promise<number> => {
         const stored = await transaction.get(this.#key(id));
         if (stored?.version === fence.token) return await this.#end(transaction, id, used);
-        const text = `another process takes back the share ${id}, or has done so`;
+        const text = `Another process is reclaiming share ${id}, or has already reclaimed it.`;
         throw new HoldfastError('lock-lost', text);
       };
       const { result } = await commit(this.#context, end, signal).catch((error) => {
@@ -162,7 +172,10 @@ export class Stock {
     };
   }
 
-  /** Relative to the namespace: the key of the free units, or of a share. */
+  /**
+   * Returns the key for a share, or for the free units if there's no `id`. It's relative to the
+   * namespace.
+   */
   #key(id?: string): string {
     return reservedKey('stock', this.name, id === undefined ? 'free' : `share/${id}`);
   }
@@ -188,9 +201,10 @@ export class Stock {
   }
 
   /**
-   * Returns the units of a share that no caller got. The request that creates the share may still arrive, but not after
-   * the next write of this client. Repeats this after any error until the client closes, because no other process knows
-   * that the share is unused.
+   * Gives back a share that may have been created but never reached the caller. The request that
+   * creates it may still be in flight, but can't be applied after this client's next write. We
+   * retry after any error until the client closes, because no other process knows that the share is
+   * unused.
    */
   async #returnLater(id: string): Promise<void> {
     const callback = (transaction: Transaction): Promise<void> => this.#return(transaction, id, 0);
@@ -275,11 +289,11 @@ export class Stock {
     if (share instanceof Share && share.lock === `${namespace}${this.name}/${share.id}`) {
       return share.id;
     }
-    throw invalidArgument(`expected a share of "${this.name}"`);
+    throw invalidArgument(`Expected a share of the stock "${this.name}".`);
   }
 
   #tooFewError(free: number): HoldfastError {
-    const message = `"${this.name}": ${free} units are free, the others are in shares or used`;
+    const message = `Not enough stock in "${this.name}": ${free} units are free, and the rest are used or reserved in shares.`;
     return new HoldfastError('not-acquired', message);
   }
 }
@@ -287,12 +301,15 @@ export class Stock {
 function parseFree(stored: StoredRecord | undefined): number {
   const free = stored ? Number(stored.value) : 0;
   if (Number.isSafeInteger(free) && free >= 0) return free;
-  throw new HoldfastError('corrupt', 'the key of this stock contains no number of units');
+  throw new HoldfastError(
+    'corrupt',
+    'The value stored for this stock is not a valid number of units.',
+  );
 }
 
 function checkUsed(used: number, size: number): void {
   if (Number.isSafeInteger(used) && used >= 0 && used <= size) return;
-  const text = `expected the number of units that were recorded under this share of ${size}, got ${used}. If the backend was restored from a backup, return ${size}, and remove the others with \`add(-n)\``;
+  const text = `countUsed must return how many of this share's ${size} units were recorded as used, but got ${used}. If the backend was restored from a backup, return ${size} and remove the excess with \`add(-n)\`.`;
   throw new HoldfastError('invalid-argument', text, { outcome: 'unknown' });
 }
 
@@ -300,5 +317,5 @@ function parseShare(stored: StoredRecord | undefined): ShareRecord | undefined {
   if (!stored) return undefined;
   const record = parseObject(stored.value);
   if (Number.isSafeInteger(record?.size)) return record as unknown as ShareRecord;
-  throw new HoldfastError('corrupt', 'the key of this share contains no record of it');
+  throw new HoldfastError('corrupt', 'The record stored for this share is invalid.');
 }

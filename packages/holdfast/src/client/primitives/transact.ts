@@ -1,7 +1,8 @@
 /**
- * Optimistic transactions as a function. Reads are recorded and writes are buffered. At the end, all writes
- * are applied atomically if no key that was read has changed. On a conflict the function runs again, so it
- * should have no other effects. The transaction is applied once, even if an answer is lost.
+ * Optimistic transactions. While the callback runs, reads are tracked and writes are buffered. The
+ * writes are then applied atomically, as long as none of the keys it read has changed. On a
+ * conflict, the callback runs again, so it shouldn't have other side effects. A transaction is
+ * applied only once, even if a response is lost.
  */
 
 import type { Change, StoredRecord } from '../../backend/contract.ts';
@@ -16,13 +17,17 @@ import { Grant } from '../grant.ts';
 import { hasTimedOut, type WaitOptions, withLimits } from '../limits.ts';
 import { write } from '../write.ts';
 
-/** Keys are relative to the namespace of the client. A transaction has at most 100 reads and writes. @beta */
+/**
+ * An optimistic transaction with up to 100 reads and writes. Keys are relative to the client's
+ * namespace.
+ * @beta
+ */
 export interface Transaction {
-  /** All reads of one run are from the same moment. */
+  /** Reads a record. All reads in one attempt see a consistent snapshot. */
   get(key: string): Promise<StoredRecord | undefined>;
   put(key: string, value: string): void;
   delete(key: string): void;
-  /** The transaction fails with `lock-lost` unless the grant is held at its end. */
+  /** Makes the transaction fail with `lock-lost` unless this lock is still held when it commits. */
   require(grant: Grant): void;
   /** The epoch of the reads. @internal */
   readonly epoch: string | undefined;
@@ -32,11 +37,11 @@ type TransactCallback<T> = (transaction: Transaction) => T | Promise<T>;
 
 export interface Commit<T> {
   readonly result: T;
-  /** The version of the records that were put. */
+  /** The version of the records that were written. */
   readonly version: Token;
 }
 
-/** The number of runs before a call fails with `conflict`. */
+/** How many attempts a call makes before it fails with `conflict`. */
 const RUNS_MAX = 1_000;
 
 export function transact<T>(
@@ -60,7 +65,8 @@ export async function commit<T>(
   for (let runs = 1; runs <= RUNS_MAX; runs++) {
     const committed = await new Run(context, signal).attempt(callback);
     if (committed) return committed;
-    // The backoff grows quickly, because with many writers most runs conflict until they no longer overlap.
+    // Back off quickly, because with many writers, most attempts conflict until they're spread out
+    // in time.
     await backoff(context, 2 * runs - 1, undefined, signal).catch((error) => {
       throw hasTimedOut(signal) ? conflictError(runs) : error;
     });
@@ -94,7 +100,7 @@ class Run implements Transaction {
     } catch (error) {
       if (this.#hasConflict) return undefined;
       if (!hasTimedOut(this.#signal) || this.#openGets > 0) throw error;
-      throw new HoldfastError('deadline-exceeded', 'the work of the transaction took too long');
+      throw new HoldfastError('deadline-exceeded', "The transaction's callback took too long.");
     } finally {
       this.#hasEnded = true;
     }
@@ -127,7 +133,7 @@ class Run implements Transaction {
   require(grant: Grant): void {
     if (this.#hasEnded) throw endedError();
     if (!(grant instanceof Grant))
-      throw invalidArgument('require: expected a grant; for a scheduled run, pass `run.grant`');
+      throw invalidArgument('require: expected a grant. For a scheduled run, pass `run.grant`.');
     this.#grants.push(grant);
   }
 
@@ -141,7 +147,10 @@ class Run implements Transaction {
     return this.#context.namespace + checkKey(key);
   }
 
-  /** Reads the earlier keys again with the new ones, so that the work never sees a state that did not exist. */
+  /**
+   * Rereads the earlier keys along with the new ones, so that the callback never sees an
+   * inconsistent state.
+   */
   async #readWanted(): Promise<void> {
     if (this.#reads.size === this.#wanted.size) return;
     const exactly = [...this.#wanted];
@@ -152,31 +161,35 @@ class Run implements Transaction {
       epoch !== this.epoch ||
       [...this.#reads].some(([key, read]) => read?.version !== found.get(key)?.version);
     if (this.#hasConflict)
-      throw new HoldfastError('conflict', 'a key has changed, so the transaction runs again');
+      throw new HoldfastError(
+        'conflict',
+        'A key changed after it was read, so the transaction will be retried.',
+      );
     for (const key of exactly) this.#reads.set(key, found.get(key));
   }
 
   async #commit(): Promise<Token | undefined> {
-    // The writes that depend on this read would be missing.
+    // A read wasn't awaited, so any writes that depend on it would be missing.
     if (this.#openGets > 0) throw endedError();
     for (const grant of this.#grants) grant.ensureHeld();
     const holds = this.#grants.flatMap(({ lockRequest }) => lockRequest.holds);
     const expect = [...this.#reads].map(([key, read]) => ({ key, version: read?.version ?? 0 }));
     const changes = [...this.#changes.values()];
-    // Reads alone are committed too: that orders them after the earlier writes of this client, even abandoned ones.
+    // Even a read-only transaction commits. That orders it after this client's earlier writes,
+    // including abandoned ones.
     if (holds.length + expect.length + changes.length === 0) return 0;
     const request = { expect, holds, changes, epoch: this.epoch };
     const response = await write(this.#context, request, this.#signal);
     if (response.type === 'not-held')
       throw new HoldfastError(
         'lock-lost',
-        'a grant that the transaction requires is no longer held',
+        'A lock that the transaction requires is no longer held.',
       );
     return response.type === 'written' ? response.version : undefined;
   }
 }
 
-/** Errors: `invalid-argument`. */
+/** Throws `invalid-argument` if the key is empty or can't be stored. */
 export function checkKey(key: string): string {
   if (checkText(key, 'key') !== '') return key;
   throw invalidArgument('key: expected at least one character');
@@ -185,13 +198,13 @@ export function checkKey(key: string): string {
 function conflictError(runs: number): HoldfastError {
   return new HoldfastError(
     'conflict',
-    `other writers changed the keys in each of ${runs} attempts`,
+    `The transaction gave up after ${runs} attempts, because other writers changed the keys every time.`,
   );
 }
 
 function endedError(): HoldfastError {
   return new HoldfastError(
     'closed',
-    'the transaction has ended: await each of its calls before the work returns',
+    'The transaction is already finished. Await each of its calls before the callback returns.',
   );
 }

@@ -1,7 +1,7 @@
 /**
- * Permanent unique claims, such as user names or invoice numbers. The first claimant keeps the name until it releases
- * it. The token is the version of the record. In a restored or copied store it may be below the marks of guards, so in a
- * new epoch the record is written again.
+ * Reserves unique names, such as usernames or invoice numbers. The first owner keeps a name until
+ * it releases it. The fencing token is the record's version. In a restored or copied store, that
+ * version may be below the guards' high-water marks, so the record is rewritten in each new epoch.
  */
 
 import type { StoredRecord } from '../../backend/contract.ts';
@@ -32,20 +32,23 @@ export class Unique {
     this.#key = reservedKey('unique', name);
   }
 
-  /** Claims the name for `by`, or returns the same token again. Throws `already-exists` if it belongs to another claimant. */
+  /**
+   * Reserves the name for `by`. If `by` already owns it, this returns the same token again. Throws
+   * `already-exists` if someone else owns it.
+   */
   async claim(by: string, options: WaitOptions = {}): Promise<UniqueClaim> {
     checkClaimant(by);
     const callback = async (transaction: Transaction): Promise<Token | undefined> => {
       const present = await transaction.get(this.#key);
       if (present && ownerOf(present) !== by)
-        throw new HoldfastError('already-exists', `"${this.name}" belongs to ${ownerOf(present)}`);
+        throw new HoldfastError('already-exists', `"${this.name}" belongs to ${ownerOf(present)}.`);
       const value = JSON.stringify({ by, epoch: transaction.epoch });
       if (present?.value === value) return present.version;
       transaction.put(this.#key, value);
       return undefined;
     };
     return await withLimits(this.#context, options, async (signal) => {
-      // Claiming twice has the effect of once, so this is repeated also after an unknown outcome.
+      // This operation is idempotent, so it's safe to retry even after an unknown outcome.
       for (let isRepeated = false; ; isRepeated = true) {
         try {
           const { result, version } = await commit(this.#context, callback, signal);
@@ -68,7 +71,7 @@ export class Unique {
     return record && { by: ownerOf(record), token: record.version };
   }
 
-  /** Releases the name. Returns false if it does not belong to this claimant. */
+  /** Releases the name. Returns false if `by` doesn't own it. */
   async release(by: string, options: WaitOptions = {}): Promise<boolean> {
     checkClaimant(by);
     const callback = async (transaction: Transaction): Promise<boolean> => {
@@ -84,7 +87,7 @@ export class Unique {
 function checkClaimant(by: string): void {
   if (typeof by === 'string' && by !== '') return;
   throw invalidArgument(
-    `by: expected the name of the claimant as text, got ${by === '' ? '""' : by}`,
+    `by: expected the name of the owner as a string, got ${by === '' ? '""' : by}`,
   );
 }
 

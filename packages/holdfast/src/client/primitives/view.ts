@@ -1,4 +1,6 @@
-/** A local copy of the records below a prefix, kept up to date. Its keys are relative to the namespace. */
+/**
+ * Keeps an up-to-date local copy of the records under a prefix. Keys are relative to the namespace.
+ */
 
 import type { RecordUpdate, StoredRecord } from '../../backend/contract.ts';
 import { abortable, type LinkedAbort, linkAbort } from '../../base/abort.ts';
@@ -16,7 +18,7 @@ export class View implements AsyncDisposable {
   readonly #listeners = new Set<() => void>();
   readonly #open: LinkedAbort;
   #feed: LinkedAbort | undefined;
-  /** The number of feeds that were started, and the last one that has delivered. */
+  /** Feeds are numbered. These track the latest one to start and the latest one to deliver data. */
   #started = 0;
   #delivered = 0;
   #updates = 0;
@@ -38,23 +40,24 @@ export class View implements AsyncDisposable {
     return this.#copy.get(key);
   }
 
-  /** In the order of their keys. */
+  /** Returns all the records, sorted by key. */
   entries(): readonly StoredRecord[] {
     return [...this.#copy.values()].sort((a, b) => compareText(a.key, b.key));
   }
 
-  /** Resolves when the records have been read once. */
+  /** Resolves once the initial records have loaded. */
   ready(options: WaitOptions = {}): Promise<void> {
     return withLimits(this.#context, options, (signal) =>
       this.#until(() => this.#delivered > 0, signal),
     );
   }
 
-  /** Reads all records again. The copy then contains everything that was committed before this call. */
+  /** Reloads all the records, so that the view includes everything committed before this call. */
   refresh(options: WaitOptions = {}): Promise<void> {
     return withLimits(this.#context, options, async (signal) => {
       const present = this.#started;
-      // Otherwise frequent calls would keep every feed from delivering.
+      // Let the current feed deliver first. Otherwise, frequent calls would replace every feed
+      // before it could.
       await this.#until(() => this.#delivered >= present, signal);
       if (this.#started === present)
         void this.#context.requests.inClientContext(() => this.#follow());
@@ -62,21 +65,27 @@ export class View implements AsyncDisposable {
     });
   }
 
-  /** Yields the view after each change, until it or the client closes. Quick changes may be combined. */
+  /**
+   * Yields the view after each change, until the view or the client closes. Changes in quick
+   * succession may be combined.
+   */
   changes(options: ObserveOptions = {}): AsyncGenerator<this, void, undefined> {
     return whileOpen(this.#context, options, (signal) => this.#changes(signal));
   }
 
   async close(): Promise<void> {
     this.#open.unlink();
-    this.#open.controller.abort(new HoldfastError('closed', 'the view has been closed'));
+    this.#open.controller.abort(new HoldfastError('closed', 'The view has been closed.'));
   }
 
   [Symbol.asyncDispose](): Promise<void> {
     return this.close();
   }
 
-  /** Throws the error that has ended the updates, so that old data is not taken for current. A closed view keeps its data. */
+  /**
+   * Throws if an error stopped the updates, so that stale data isn't mistaken for current data. A
+   * closed view keeps its data.
+   */
   get #copy(): ReadonlyMap<string, StoredRecord> {
     if (this.#failure && !this.#open.signal.aborted) throw this.#failure;
     return this.#records;

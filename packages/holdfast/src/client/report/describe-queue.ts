@@ -1,4 +1,4 @@
-/** Names queues and lock requests for people, in the commands and in the console. */
+/** Formats queues and lock requests for display in the CLI and the console. */
 
 import type { LockRequest, Queue } from '../../backend/contract.ts';
 import { decodeComponent } from '../../base/url.ts';
@@ -13,12 +13,18 @@ export const KINDS = [
 ] as const;
 export type QueueKind = (typeof KINDS)[number];
 
-/** The value of the lock requests for the names of a distribution. Like all lock requests with a value, they may last without a finding. */
+/**
+ * Marks the lock requests that `distribute` makes. Like any request with a value, they can last
+ * indefinitely without diagnostics reporting a problem.
+ */
 export const DISTRIBUTION_VALUE = '.holdfast/distribution';
 
 const GROUP = /\.holdfast\/(?:group|distribution)\/([^/]+)$/;
 
-/** The backend knows only modes. So a read-write lock without readers looks like a lock. */
+/**
+ * Infers which primitive a queue belongs to. The backend only stores modes, so a read-write lock
+ * without readers looks like a plain lock.
+ */
 export function kindOf({ name, holders, waiters }: Queue): QueueKind {
   const lockRequests = [...holders, ...waiters];
   if (GROUP.test(name)) return 'group';
@@ -28,18 +34,18 @@ export function kindOf({ name, holders, waiters }: Queue): QueueKind {
   return lockRequests.some(({ value }) => value !== undefined) ? 'election' : 'lock';
 }
 
-/** The name that the program has used, with its namespace. */
+/** Returns the name that the application used, including its namespace. */
 export function displayName(queueName: string): string {
   return queueName.replace(GROUP, (_, group) => decodeComponent(group));
 }
 
-/** etcd's own clients give no name. */
+/** Falls back to the value or session, because native etcd clients don't send a holder name. */
 export function requesterName({ holder, host, pid, value, session }: LockRequest): string {
   if (holder === undefined) return value || `session ${session}`;
   return !host || !pid || holder.includes(String(pid)) ? holder : `${holder} (${host} ${pid})`;
 }
 
-/** A transaction that holds a name has no token. */
+/** Shows a dash for a transaction lock, which doesn't have a token. */
 export function displayToken({ token }: LockRequest): string {
   return token === 0 ? '-' : String(token);
 }

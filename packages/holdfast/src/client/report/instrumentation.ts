@@ -1,6 +1,6 @@
 /**
- * Reports acquires and holds to a tracer, as spans, and to an observer, as events. Primitives use it only if
- * the client has one of the two.
+ * Reports lock activity as spans to a tracer and as events to an observer. It's only used if the
+ * client has a tracer or an observer.
  */
 
 import { isTransient } from '../../backend/contract.ts';
@@ -16,24 +16,24 @@ export type PrimitiveKind = 'lock' | 'read-write-lock' | 'semaphore' | 'multi-lo
 /** @beta */
 export interface PrimitiveEvent {
   readonly primitive: PrimitiveKind;
-  /** The name of the lock. Do not use it as a metric label: the number of names is unbounded. */
+  /** The lock's name. Don't use it as a metric label, because its cardinality is unbounded. */
   readonly name: string;
 }
 
 /** @beta */
 export interface AcquireResult extends PrimitiveEvent {
-  /** `busy`: `tryAcquire` found the lock taken. */
+  /** `busy` means that `tryAcquire` found the lock taken. */
   readonly result: 'acquired' | 'busy' | ErrorCode;
   readonly waitMs: number;
-  /** The token of the grant, if the result is `acquired`. */
+  /** The fencing token, if the result is `acquired`. */
   readonly token?: Token;
 }
 
 /** @beta */
 export interface HoldEnd extends PrimitiveEvent {
-  /** A transaction lock on PostgreSQL has none. */
+  /** The fencing token, or `undefined` for a PostgreSQL transaction lock. */
   readonly token: Token | undefined;
-  /** `released`, or why the grant was lost. */
+  /** Either `released` or the reason the lock was lost. */
   readonly reason: LossReason;
   readonly heldMs: number;
 }
@@ -48,7 +48,7 @@ export interface ScheduleEvent {
 export interface ScheduledRunStart extends ScheduleEvent {
   /** Anything above 1 is a takeover of an interrupted run. */
   readonly attempt: number;
-  /** The time since the run was due. */
+  /** How long after its scheduled time the run started. */
   readonly lateMs: number;
 }
 
@@ -58,33 +58,33 @@ export interface ScheduledRunEnd extends ScheduleEvent {
   readonly result: 'completed' | 'failed' | 'interrupted';
 }
 
-/** Hooks for metrics. They must not block. Errors that they throw are ignored. */
+/** Hooks for collecting metrics. They must not block, and any errors they throw are ignored. */
 export interface Observer {
-  /** An attempt to acquire begins. @beta */
+  /** Called when the client starts acquiring a lock. @beta */
   onAcquireStart?(event: PrimitiveEvent): void;
-  /** An attempt to acquire has succeeded or failed. @beta */
+  /** Called when acquiring a lock succeeds or fails. @beta */
   onAcquireEnd?(event: AcquireResult): void;
-  /** A grant was released or lost. @beta */
+  /** Called when a lock is released or lost. @beta */
   onHoldEnd?(event: HoldEnd): void;
-  /** The session of a held grant was renewed. Called for each grant. @beta */
+  /** Called for each held lock whenever its session is renewed. @beta */
   onRenewal?(event: PrimitiveEvent & Renewal): void;
-  /** `locks.schedule` was called. @beta */
+  /** Called when `locks.schedule` registers a schedule. @beta */
   onSchedule?(event: ScheduleEvent): void;
-  /** This replica is starting a scheduled run, or taking one over. @beta */
+  /** Called when this replica starts a scheduled run or takes one over. @beta */
   onScheduledRunStart?(event: ScheduledRunStart): void;
-  /** A scheduled run has ended on this replica. @beta */
+  /** Called when a scheduled run finishes on this replica. @beta */
   onScheduledRunEnd?(event: ScheduledRunEnd): void;
 }
 
 export interface InstrumentationOptions {
   readonly clock: Clock;
-  /** The name of the backend, as an attribute of spans. */
+  /** The backend's name, which is recorded as a span attribute. */
   readonly backend: string;
   readonly tracer?: Tracer | undefined;
   readonly observer?: Observer | undefined;
 }
 
-/** The members of a grant that reports need. */
+/** The parts of a grant that instrumentation needs. */
 interface ObservedGrant {
   readonly token: Token;
   readonly session: Session;
@@ -101,7 +101,7 @@ export class Instrumentation {
     this.#options = options;
   }
 
-  /** Runs `acquire` in a span, and reports its result and the hold that follows. */
+  /** Runs `acquire` in a span, reports its result, and then tracks the lock while it's held. */
   async acquire<G extends ObservedGrant | undefined>(
     event: PrimitiveEvent,
     acquire: () => Promise<G>,
@@ -124,7 +124,10 @@ export class Instrumentation {
     }
   }
 
-  /** Reports a lock that a transaction holds, and runs its callback. The transaction was stopped if its `signal` has aborted. */
+  /**
+   * Runs the callback of a transaction lock and reports on it. An aborted `transaction.signal`
+   * means that the transaction was stopped.
+   */
   async holdInTransaction<T>(
     { name, waitMs }: Pick<AcquireResult, 'name' | 'waitMs'>,
     transaction: { readonly signal: AbortSignal },
@@ -149,13 +152,16 @@ export class Instrumentation {
     }
   }
 
-  /** Calls a hook of the observer, if there is one. */
+  /** Calls an observer hook, if the client has an observer. */
   notify(call: (observer: Observer) => void): void {
     const { observer } = this.#options;
     if (observer) callHook(() => call(observer));
   }
 
-  /** Runs `callback` in the span of the hold, so that its own spans become children of it. */
+  /**
+   * Runs `callback` inside the lock's `holdfast.hold` span, so that any spans it creates are nested
+   * there.
+   */
   runInHoldSpan<T>(grant: ObservedGrant, callback: () => T): T {
     const span = this.#holdSpans.get(grant);
     const { tracer } = this.#options;
@@ -209,7 +215,10 @@ function resultOf(grant: ObservedGrant | undefined): Pick<AcquireResult, 'result
   return grant ? { result: 'acquired', token: grant.token } : { result: 'busy' };
 }
 
-/** Ignores errors, also of async hooks: a broken hook must not turn a grant into a failure or end the process. */
+/**
+ * Ignores errors, even from async hooks. A broken hook must not fail a successful acquire or crash
+ * the process.
+ */
 function callHook(hook: () => void): void {
   const call = async (): Promise<void> => hook();
   call().catch(() => {});

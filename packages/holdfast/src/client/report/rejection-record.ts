@@ -1,12 +1,15 @@
-/** What the client stores about a refusal, and the console reads. */
+/** The record that the client stores when a guard rejects an operation. The console reads it. */
 import type { Token } from '../../model/token.ts';
 
-/** The times of a refusal are from the wall clock of the guard. */
+/** Timestamps come from the guard's wall clock. */
 export interface RejectionRecord {
   readonly guard: string;
   readonly resource: string;
   readonly holder?: string | undefined;
-  /** The holder that has raised the mark, or else the one that had the lock at the refusal. */
+  /**
+   * The holder that advanced the high-water mark. If that's unknown, it's whoever held the lock at
+   * the time of the rejection.
+   */
   readonly newerHolder?: string | undefined;
   readonly mark?: Token | undefined;
   readonly times: number;

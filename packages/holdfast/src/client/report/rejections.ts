@@ -1,10 +1,11 @@
 /**
- * Reports the refusals of guards to the backend, so that operators can see which stale holders came back.
- * Each token and resource has one record below `.holdfast/rejected/`, which is kept for a day.
+ * Records guard rejections on the backend, so that operators can see which stale holders came back.
+ * Each combination of token and resource gets one record under `.holdfast/rejected/`, which is kept
+ * for a day.
  *
- * Guards do not wait for the report. If the backend cannot be reached, the record is lost, but the
- * operation was refused all the same. Records are written at most once a second, however often a stale
- * holder tries.
+ * Guards don't wait for the report. If the backend is unreachable, the record is lost, but the
+ * operation is still rejected. Records are written at most once per second, no matter how often a
+ * stale holder retries.
  */
 import { abortable } from '../../base/abort.ts';
 import { sleep, waitAtMost } from '../../base/clock.ts';
@@ -18,25 +19,25 @@ import { RESPONSE_MS_MAX } from '../session/requests.ts';
 import type { Sessions, UnrenewedSession } from '../session/sessions.ts';
 import type { RejectionRecord } from './rejection-record.ts';
 
-/** An operation that a guard refused. */
+/** An operation that a guard rejected. */
 export interface Rejection {
   readonly guard: string;
   readonly resource: string;
   readonly holder?: string | undefined;
-  /** Absent if the client presented no valid token. Such refusals are not recorded. */
+  /** Missing if the client didn't send a valid token. Those rejections aren't recorded. */
   readonly token?: Token | undefined;
   readonly mark?: Token | undefined;
-  /** Its `details.holder` is the holder that has raised the mark. */
+  /** The error's `details.holder` is the holder that advanced the high-water mark. */
   readonly error?: HoldfastError | undefined;
 }
 
 const RECORD_LIFE_MS = 86_400_000;
-/** New records get a new session after this time, because a session is never renewed. */
+/** These sessions are never renewed, so after this long, new records go on a new session. */
 const SESSION_REUSE_MS = RECORD_LIFE_MS / 24;
 const WRITE_INTERVAL_MS = 1_000;
 /**
- * The maximum number of records on one session. Stale holders are few, but a client that invents tokens could otherwise
- * fill the store through a guard that accepts tokens without a signature.
+ * The maximum number of records per session. Real stale holders are rare, but without a limit, a
+ * client could fill the store by sending made-up tokens to a guard that doesn't require signatures.
  */
 const RECORDS_MAX = 100;
 
@@ -58,9 +59,9 @@ export class RejectionReporter {
   readonly #unsent = new Set<PendingRecord>();
   #count = 0;
   #session: UnrenewedSession | undefined;
-  /** When the records and the session are replaced. */
+  /** When to start over with a new session and an empty set of records. */
   #resetAtMs = 0;
-  /** A part of the keys, because several clients may report the same token. */
+  /** Included in each key, because several clients may report the same token. */
   #reporterId = '';
   #sending: Promise<void> | undefined;
 
@@ -93,7 +94,7 @@ export class RejectionReporter {
     });
   }
 
-  /** Waits a short time until the pending records are written. */
+  /** Waits briefly for pending records to be written. */
   async close(): Promise<void> {
     this.#closed.abort();
     if (this.#sending) await waitAtMost(this.#context.clock, WRITE_INTERVAL_MS, this.#sending);
@@ -103,7 +104,8 @@ export class RejectionReporter {
   #recordFor(token: Token, about: string): PendingRecord | undefined {
     const nowMs = this.#context.clock.now();
     if (nowMs >= this.#resetAtMs) {
-      // The written records stay until their session ends. A stale holder that returns gets a new record.
+      // Existing records stay until their session expires. If a stale holder comes back, it gets a
+      // new record.
       this.#records.clear();
       this.#session = undefined;
       this.#resetAtMs = nowMs + SESSION_REUSE_MS;
@@ -126,7 +128,8 @@ export class RejectionReporter {
           this.#write(records, limit),
         );
       } catch {
-        // The records only inform. The next refusal is written on a new session.
+        // These records are only informational, so drop them. The next rejection is written on a
+        // new session.
         this.#session = undefined;
       }
       if (!signal.aborted)
@@ -134,7 +137,11 @@ export class RejectionReporter {
     }
   }
 
-  /** A holder that knows of its loss is refused without a look at the mark. Most resources have the name of their lock. */
+  /**
+   * Fills in missing newer holders. When a holder already knows that it lost the lock, the guard
+   * rejects it without reading the high-water mark. Most resources are named after their lock, so
+   * we look up that lock's current holder instead.
+   */
   async #findNewerHolders(records: readonly PendingRecord[]): Promise<void> {
     const { reader, closed } = this.#context;
     const unknown = records.filter(({ record }) => !record!.newerHolder);

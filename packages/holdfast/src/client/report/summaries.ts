@@ -1,6 +1,7 @@
 /**
- * Tells the console which locks this client had to wait for, because the backend sees only the present. A free lock is
- * not counted, and the summary is written on a session of its own, so no lock waits for it.
+ * Tells the console which locks this client had to wait for, because the backend doesn't keep any
+ * history. Uncontended locks aren't counted, and summaries are written on a separate session so
+ * that they never delay a lock.
  */
 import { abortAfter, inBackground, sleep } from '../../base/clock.ts';
 import { HoldfastError } from '../../model/errors.ts';
@@ -9,23 +10,24 @@ import type { SessionContext } from '../session/context.ts';
 import type { Sessions } from '../session/sessions.ts';
 
 export const SUMMARY_EVERY_MS = 3_000;
-/** A summary stays until the client replaces it, but at most this long. */
+/** A summary expires after this long, unless the client replaces it first. */
 const LIFE_MS = 2 * SUMMARY_EVERY_MS;
 const COUNTED_MAX = 1_000;
 export const REPORTED_MAX = 10;
 const WAITED_MS_MIN = 100;
 
-/** The value of a record. */
+/** The value stored in a summary record. */
 export interface Summary {
   /**
-   * The time since the client's previous summary, but at most `LIFE_MS`. A summary is visible for about that long, so
-   * each grant counts once. For example, ten clients with a grant every 10 s show six summaries of one grant in 6 s.
+   * The time since the client's previous summary, capped at `LIFE_MS`. A summary stays visible for
+   * about this long, so each grant is counted once. For example, if ten clients each get a lock
+   * every 10 seconds, six summaries are visible at a time, and each reports one grant in 6 seconds.
    */
   readonly durationMs: number;
   readonly waits: readonly Waits[];
 }
 
-/** The grants of one lock that had to wait. */
+/** How often and how long the client had to wait for one lock. */
 export interface Waits {
   readonly name: string;
   count: number;
@@ -48,7 +50,7 @@ export class SummaryReporter {
   /** `name` includes the namespace. */
   countWait(name: string, waitedMs: number): void {
     if (this.#isRejected || this.#context.isServerless) return;
-    // A summary only informs, so it may be lost.
+    // Summaries are only informational, so it's fine to lose one.
     if (this.#waits.size === 0)
       this.#context.requests.inClientContext(() => this.#reportLater()).catch(() => {});
     const waits = this.#waits.get(name) ?? { name, count: 0, totalMs: 0 };

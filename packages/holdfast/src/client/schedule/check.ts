@@ -10,7 +10,10 @@ interface Timing {
   readonly timeZone: string | undefined;
 }
 
-/** Also warns if daylight saving time skips all the runs of a day. Errors: `invalid-argument`. */
+/**
+ * Throws `invalid-argument` if the timing is invalid, and warns if daylight saving time skips a
+ * whole day's runs.
+ */
 export function checkExpression(
   { name, when, timeZone = 'UTC' }: Timing,
   nowMs: number,
@@ -19,11 +22,11 @@ export function checkExpression(
   const expression = { cron: cronOf(when), timeZone };
   if (typeof when === 'object' && timeZone !== 'UTC')
     throw invalidArgument(
-      'schedule: an interval has no time zone: for a local time, use a cron expression',
+      "An interval can't have a time zone. To run at a local time, use a cron expression.",
     );
   firstRunAfter(expression, nowMs);
   const day = findDayWithoutRun(expression, nowMs);
-  const text = `schedule "${name}" does not run on ${day}, because the clocks skip its hour: write the minutes as numbers, such as "0 2 * * *", to run at the change`;
+  const text = `Schedule "${name}" won't run on ${day}, because daylight saving time skips that hour. To run when the clocks change, use fixed minutes, such as "0 2 * * *".`;
   if (day) log('warn', text, { schedule: name });
   return expression;
 }

@@ -6,7 +6,7 @@ const LENGTH_MAX = 1_000;
 
 export function describeError(error: unknown): string {
   try {
-    // The message of a failed `fetch` says nothing without its cause.
+    // Include the cause, because errors such as "fetch failed" are useless without it.
     const cause = error instanceof Error && !HoldfastError.is(error) ? error.cause : undefined;
     const text = String(error) === '[object Object]' ? JSON.stringify(error) : String(error);
     return `${text}${cause instanceof Error ? ` (${cause})` : ''}`.slice(0, LENGTH_MAX);

@@ -1,9 +1,10 @@
 /**
- * The moments of a cron expression. Only the arithmetic of `croner` is used, not its timers.
+ * Computes the run times for a cron expression or interval. We only use `croner` for date
+ * calculations, not for timers.
  *
- * At a change of clocks, a fixed time runs once: 02:30 runs at 03:00 on the day on which it does not exist, and
- * only the first time on the day on which it exists twice. Expressions with a wildcard or a step in the hours or
- * minutes follow the clock.
+ * A fixed time runs once on days when daylight saving time starts or ends. If 02:30 doesn't exist,
+ * it runs at 03:00, and if it occurs twice, it only runs the first time. Expressions with a
+ * wildcard or a step in the hour or minute field just follow the local clock.
  */
 
 import { Cron } from 'croner';
@@ -11,7 +12,10 @@ import { type Duration, parseDuration } from '../../model/duration.ts';
 import { invalidArgument } from '../../model/errors.ts';
 import { checkOptions } from '../../model/options.ts';
 
-/** A cron expression, or an interval. Intervals count from 1970 in UTC, so all processes agree on the runs. */
+/**
+ * A cron expression, or an interval such as `{ every: '5m' }`. Intervals are aligned to the Unix
+ * epoch, so all processes agree on the run times.
+ */
 export type Recurrence = string | { readonly every: Duration };
 
 export interface Expression {
@@ -23,7 +27,7 @@ export interface Expression {
 /** A run that hasn't started this long after it was due is late. */
 export const LATE_MS_MAX = 60_000;
 
-/** A parsed expression takes 85 KB, so only some are kept. */
+/** The cache is limited because each parsed expression takes 85 KB. */
 const PARSED_MAX = 50;
 const PARSED = new Map<string, Cron>();
 
@@ -35,7 +39,10 @@ export function cronOf(when: Recurrence): string {
   return `${EVERY}${when.every}${typeof when.every === 'number' ? 'ms' : ''}`;
 }
 
-/** Undefined for a cron expression. Errors: `invalid-argument`. */
+/**
+ * Returns the interval in milliseconds, or `undefined` for a cron expression. Throws
+ * `invalid-argument` unless the interval is a positive whole number of seconds.
+ */
 export function intervalMsOf({ cron }: Expression): number | undefined {
   if (!cron.startsWith(EVERY)) return undefined;
   const ms = Math.round(parseDuration(cron.slice(EVERY.length), 'every'));
@@ -58,14 +65,14 @@ function parse(expression: Expression): Cron {
   return parsed;
 }
 
-/** Returns the first moment after `afterMs`, or `undefined` if there is none. */
+/** Returns the first run time after `afterMs`, or `undefined` if there isn't one. */
 export function nextMoment(expression: Expression, afterMs: number): number | undefined {
   const intervalMs = intervalMsOf(expression);
   if (intervalMs) return (Math.floor(afterMs / intervalMs) + 1) * intervalMs;
   return parse(expression).nextRun(new Date(afterMs))?.getTime();
 }
 
-/** Returns the newest moments up to `untilMs`, at most `count` of them, the oldest first. */
+/** Returns up to `count` of the latest run times at or before `untilMs`, oldest first. */
 export function newestMoments(expression: Expression, untilMs: number, count: number): number[] {
   const intervalMs = intervalMsOf(expression);
   if (intervalMs) {
@@ -81,20 +88,21 @@ export function newestMoments(expression: Expression, untilMs: number, count: nu
 }
 
 /**
- * Returns the first moment after `nowMs`. Errors: `invalid-argument` if the expression or the time zone is invalid, or
- * if no future time matches.
+ * Returns the first run time after `nowMs`. Throws `invalid-argument` if the expression or time
+ * zone is invalid, or if no future time matches.
  */
 export function firstRunAfter(expression: Expression, nowMs: number): number {
   const { cron, timeZone } = expression;
   if (typeof cron !== 'string')
-    throw invalidArgument(`expected a cron expression, got ${String(cron)}`);
+    throw invalidArgument(`Expected a cron expression, but got ${String(cron)}.`);
   if (intervalMsOf(expression)) return nextMoment(expression, nowMs)!;
   checkDialect(cron);
-  // Checking a time zone is slow, and the cache contains only expressions whose zone was used before.
+  // Validating a time zone is slow, so skip it for cached expressions, whose zone has been used
+  // before.
   const isKnown = PARSED.has(idOf(expression));
   if (!isKnown && !isTimeZone(timeZone)) {
     throw invalidArgument(
-      `there is no time zone ${JSON.stringify(timeZone)}: use a name like "Europe/Berlin"`,
+      `Unknown time zone ${JSON.stringify(timeZone)}. Use an IANA name such as "Europe/Berlin".`,
     );
   }
   let next: number | undefined;
@@ -102,21 +110,27 @@ export function firstRunAfter(expression: Expression, nowMs: number): number {
     next = nextMoment(expression, nowMs);
   } catch (error) {
     const why = (error as Error).message.replace(/^\w+: /, '');
-    throw invalidArgument(`${JSON.stringify(cron)} is not a cron expression: ${why}`);
+    throw invalidArgument(`${JSON.stringify(cron)} is not a valid cron expression: ${why}`);
   }
   if (next === undefined)
-    throw invalidArgument(`${JSON.stringify(cron)} has no moment in the future`);
+    throw invalidArgument(
+      `The cron expression ${JSON.stringify(cron)} doesn't match any time in the future.`,
+    );
   return next;
 }
 
-/** Refuses two forms that `croner` accepts with a meaning that their author does not expect. */
+/**
+ * Rejects two forms that `croner` accepts, but interprets differently than their author would
+ * expect.
+ */
 function checkDialect(cron: string): void {
   const fields = cron.trim().split(/\s+/);
-  const problem = `${JSON.stringify(cron)} is not a cron expression`;
-  if (cron.includes(':')) throw invalidArgument(`${problem}: write 02:30 as "30 2 * * *"`);
+  const problem = `${JSON.stringify(cron)} is not a valid cron expression`;
+  if (cron.includes(':'))
+    throw invalidArgument(`${problem}. To run at 02:30, for example, use "30 2 * * *".`);
   if (fields.length === 6 && fields[4] === '?') {
     throw invalidArgument(
-      `${problem}: six fields begin with the second, and do not end with the year as on AWS; remove the last field`,
+      `${problem}. It looks like AWS syntax, which ends with the year, but here a six-field expression starts with the seconds. Remove the last field.`,
     );
   }
 }

@@ -22,7 +22,7 @@ export interface StoredRun {
   readonly attempt: number;
   readonly token: Token;
   readonly holder: string;
-  /** Stored so that it also binds replicas that don't have the option. */
+  /** Stored so that it also applies to replicas that don't set the option. */
   readonly atMostOnce: boolean;
   readonly startedAtMs: number;
   readonly endedAtMs?: number | undefined;
@@ -40,15 +40,18 @@ export function runId(name: string, scheduledAtMs: number): string {
 
 const RECORD_LENGTH_MAX = 65_536;
 
-/** Errors: `corrupt`. */
+/** Throws `corrupt` if the value isn't a valid schedule record. */
 export function parseRecord({ key, value }: StoredRecord): ScheduleRecord {
   const record = value.length > RECORD_LENGTH_MAX ? undefined : parseObject(value);
   if (record && isWellFormed(record)) return record as unknown as ScheduleRecord;
-  const text = `"${key}" isn't the record of a schedule. Delete it with holdfast cron rm`;
+  const text = `"${key}" isn't a valid schedule record. Delete it with holdfast cron rm.`;
   throw new HoldfastError('corrupt', text);
 }
 
-/** On a shared server, any user may have written the record that the console shows. */
+/**
+ * Checks every field that the console shows, because on a shared server, any user could have
+ * written the record.
+ */
 function isWellFormed({ lastRun, ...record }: Partial<ScheduleRecord>): boolean {
   const isText = (value: unknown) => typeof value === 'string';
   const isTime = (value: unknown) => typeof value === 'number' && Math.abs(value) <= 8.64e15;

@@ -37,7 +37,10 @@ import { ScheduledRun } from './scheduled-run.ts';
 export interface ScheduleOptions {
   /** The time zone of the cron expression, such as `Europe/Berlin`. @default 'UTC' */
   readonly timeZone?: string | undefined;
-  /** Fails a run that takes longer, and aborts its signal. The callback then keeps the lock for up to 10 seconds while it stops. */
+  /**
+   * Fails a run that takes longer than this, and aborts its signal. The callback then keeps the
+   * lock for up to 10 seconds while it stops.
+   */
   readonly timeout?: Duration | undefined;
   /** Marks an interrupted run as failed, instead of letting another replica take it over. @default false */
   readonly atMostOnce?: boolean | undefined;
@@ -49,7 +52,7 @@ export interface LastRun {
   readonly scheduledAt: Date;
   /** An interrupted run stays `running` until a replica takes it over. */
   readonly state: 'running' | 'completed' | 'failed';
-  /** The number of the latest attempt, which the token, the holder, and the start time belong to. */
+  /** The latest attempt's number. `token`, `holder`, and `startedAt` describe that attempt. */
   readonly attempt: number;
   readonly token: Token;
   readonly holder: string;
@@ -105,7 +108,9 @@ export class Schedule {
   constructor(context: ClientContext, { name, when, callback, options }: Definition) {
     const { clock, closed, drain, log, requests } = context;
     if (typeof callback !== 'function')
-      throw invalidArgument('expected schedule(name, when, callback, options)');
+      throw invalidArgument(
+        'The callback must be a function. Call schedule(name, when, callback, options).',
+      );
     this.name = name;
     this.#context = context;
     this.#lock = createLock(context, name);
@@ -185,9 +190,9 @@ export class Schedule {
     if (this.#blockedTries === BLOCKED_TRIES)
       this.#log(
         'error',
-        "can't start a run, because another lock or election is using its name. Rename one of them",
+        "can't start a run, because another lock or election is using its name. Rename one of them.",
       );
-    // Most runs are over by then, which saves watching the lock.
+    // Most runs finish during this sleep, which saves us from watching the lock.
     await sleep(clock, RETRY_MS, signal);
     if (!isRunning) return;
     for await (const holders of reader.followHolders(namespace + this.name, signal))
@@ -201,7 +206,7 @@ export class Schedule {
     if (nextMs > (this.#nextAfter(fromMs + LATE_MS_MAX) ?? Infinity))
       this.#log(
         'error',
-        `won't run until ${new Date(nextMs).toISOString()}, because a replica's clock was ahead or this one is behind. Fix the clock, then run: holdfast cron rm ${this.name}`,
+        `won't run until ${new Date(nextMs).toISOString()}, because a replica's clock was ahead or this replica's clock is behind. Fix the clock, then run: holdfast cron rm ${this.name}`,
       );
     const untilMs = this.#nextAfter(fromMs) ?? Infinity;
     for (let nowMs = fromMs; nowMs >= fromMs && nowMs < untilMs; nowMs = clock.wall())
@@ -236,7 +241,7 @@ export class Schedule {
     // A callback that blocks the event loop does so on every attempt, so that has to show up even without a logger.
     const advice =
       grant.lossReason === 'suspended'
-        ? 'if the callback blocks the event loop, raise `ttl` or use a worker thread'
+        ? 'The lease expired. If the callback blocks the event loop, raise `ttl` or use a worker thread.'
         : undefined;
     this.#reportEnd(lastRun, 'interrupted', advice);
   }
@@ -257,8 +262,8 @@ export class Schedule {
       if (!atMostOnce && attempt < ATTEMPTS_MAX)
         return { ...record, lastRun: { ...lastRun, ...running, attempt: attempt + 1 } };
       const error = atMostOnce
-        ? 'it was interrupted, and atMostOnce rules out another attempt'
-        : `it was interrupted ${attempt} times. Check whether it crashes the process or blocks the event loop`;
+        ? 'The run was interrupted, and atMostOnce rules out another attempt.'
+        : `The run was interrupted ${attempt} times. Check whether it crashes the process or blocks the event loop.`;
       return { ...record, lastRun: { ...lastRun, state: 'failed', endedAtMs: nowMs, error } };
     }
     if (nextMs > nowMs) return record;
@@ -364,7 +369,10 @@ export class Schedule {
     return transact(this.#context, update, limits);
   }
 
-  /** Applies this replica's expression and memory to the stored record. A new expression doesn't catch up on the past. */
+  /**
+   * Updates the stored record with this replica's expression and the runs that it knows were
+   * handled. A new expression doesn't catch up on past runs.
+   */
   #adopt(stored: ScheduleRecord | undefined): ScheduleRecord {
     const nowMs = this.#context.clock.wall();
     const { scheduledAtMs = 0, endedAtMs = scheduledAtMs } = stored?.lastRun ?? {};
@@ -415,11 +423,11 @@ export class Schedule {
   #log(level: LogLevel, message: string, error?: unknown): void {
     const fields = { schedule: this.name, ...(error !== undefined && { error }) };
     if (!this.#context.closing())
-      this.#context.log(level, `schedule "${this.name}": ${message}`, fields);
+      this.#context.log(level, `Schedule "${this.name}": ${message}`, fields);
   }
 }
 
-/** Errors: `invalid-argument`. @internal */
+/** Throws `invalid-argument` if an option is invalid. @internal */
 export function checkScheduleOptions(options: ScheduleOptions): {
   readonly timeoutMs: number | undefined;
 } {
@@ -427,5 +435,7 @@ export function checkScheduleOptions(options: ScheduleOptions): {
   if (options.timeout === undefined) return { timeoutMs: undefined };
   const timeoutMs = parseDurationStrict(options.timeout, 'timeout');
   if (timeoutMs > 0) return { timeoutMs };
-  throw invalidArgument('timeout: 0 would fail every run immediately. Leave it out for no timeout');
+  throw invalidArgument(
+    'timeout: 0 would fail every run immediately. Leave it out for no timeout.',
+  );
 }

@@ -1,4 +1,4 @@
-/** What the callback of `locks.schedule` gets. */
+/** The argument that a `locks.schedule` callback receives. */
 
 import type { GrantRecord } from '../../model/grant.ts';
 import type { Token } from '../../model/token.ts';

@@ -1,4 +1,7 @@
-/** Counts the calls, requests and streams of a serverless client, so that it can close its connections after the last. */
+/**
+ * Counts a serverless client's active calls, requests, and streams, so that it can disconnect when
+ * the last one finishes.
+ */
 export class Activity {
   readonly #onIdle: () => void;
   #count = 0;
@@ -17,7 +20,10 @@ export class Activity {
   }
 }
 
-/** For code that sends requests to the backend directly, and not through the client. */
+/**
+ * Counts the callback as activity. Use it for code that bypasses the client and calls the backend
+ * directly.
+ */
 export function asActivity<T>(
   activity: Activity | undefined,
   callback: () => Promise<T>,

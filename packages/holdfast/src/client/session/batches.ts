@@ -1,7 +1,7 @@
 /**
- * A session sends its operations in numbered batches, one at a time. The backend applies each number once, so a batch
- * can be repeated until it is answered, and a late copy does nothing. Operations that arrive meanwhile go into the next
- * batch.
+ * A session sends its operations in numbered batches, one batch at a time. The backend applies each
+ * batch number only once, so it's safe to retry until we get a response, and a delayed duplicate
+ * has no effect. Operations that arrive in the meantime go into the next batch.
  */
 
 import { LIMITS, type OpenedSession, type Operation, type Result } from '../../backend/contract.ts';
@@ -11,7 +11,10 @@ import { HoldfastError, withOutcome } from '../../model/errors.ts';
 import type { SessionContext } from './context.ts';
 import { CONFIRMATION_MS } from './requests.ts';
 
-/** The result of an operation as its caller sees it. A refusal of the backend is thrown instead. */
+/**
+ * An operation's result as the caller sees it. If the backend rejects the operation, an error is
+ * thrown instead.
+ */
 export type OperationResponse = Exclude<Result, { type: 'rejected' }>;
 
 interface Entry {
@@ -24,8 +27,8 @@ interface Entry {
 
 type BatchContext = Pick<SessionContext, 'backend' | 'clock' | 'requests'>;
 
-// `nextTick` is read once, because the fake timers of a test may replace it later. A fake one, which has a
-// `clock`, would hold each batch until the test moves time.
+// Capture `nextTick` now, because a test's fake timers may replace it later. If it's already a fake
+// (which has a `clock` property), skip it, or every batch would wait for the test to advance time.
 const nextTick: (run: (value?: unknown) => void) => void =
   'clock' in process.nextTick ? (run) => run() : process.nextTick;
 
@@ -40,8 +43,8 @@ export class Batches {
   #stopped: HoldfastError | undefined;
 
   /**
-   * `onFailure` is called when a batch has failed for good, or is overdue. The session must then end, because it could
-   * not release its locks.
+   * `onFailure` is called when a batch fails permanently or is overdue. The session must then be
+   * ended, because it has no other way to release its locks.
    */
   constructor(
     context: BatchContext,
@@ -53,14 +56,14 @@ export class Batches {
     this.#onFailure = onFailure;
   }
 
-  /** A promise that resolves when no batch is in flight any more, or `undefined` if none is in flight now. */
+  /** Resolves once no batch is in flight. It's `undefined` if that's already the case. */
   get sending(): Promise<void> | undefined {
     return this.#sending;
   }
 
   /**
-   * Adds an operation to the next batch. After an abort, the outcome is `rejected` if the operation was not sent yet,
-   * and otherwise `unknown`.
+   * Adds an operation to the next batch. If `signal` aborts, the error's outcome is `rejected` if
+   * the operation hadn't been sent yet, and `unknown` otherwise.
    */
   send(operation: Operation, signal?: AbortSignal): Promise<OperationResponse> {
     return new Promise((resolve, reject) => {
@@ -79,21 +82,25 @@ export class Batches {
     });
   }
 
-  /** Rejects the operations that were not sent yet. The batch in flight is still repeated, to learn its outcome. */
+  /**
+   * Rejects the operations that haven't been sent. The batch in flight is still retried, so that we
+   * learn its outcome.
+   */
   stop(error: HoldfastError): void {
     this.#stopped ??= error;
     this.#unsent.drain((entry) => fail(entry, error));
   }
 
-  /** Stops like `stop`, and also gives up the batch in flight. */
+  /** Like `stop`, but also gives up on the batch in flight. */
   abandon(error: HoldfastError): void {
     this.stop(error);
     if (this.#sending) this.#abandoned.abort(withOutcome(error, 'unknown'));
   }
 
   /**
-   * Cancels an operation. A lock request that was sent fails at once, because its caller undoes it with a release. Other sent
-   * operations wait a moment for their answer, so that their outcome is known.
+   * Cancels an operation. A lock request that was already sent fails immediately, because its
+   * caller undoes it with a release. Any other operation that was sent waits briefly for a
+   * response, in the hope of reporting a known outcome.
    */
   #cancel(link: Link<Entry>, reason: unknown): void {
     const { clock } = this.#context;
@@ -104,13 +111,16 @@ export class Batches {
     else entry.cleanUp = clock.wakeAt(clock.now() + CONFIRMATION_MS, giveUp);
   }
 
-  /** Sends batches until no operation waits. Only the first batch belongs to the trace of the call that starts the loop. */
+  /**
+   * Sends batches until the queue is empty. Only the first batch is traced as part of the call that
+   * started the loop.
+   */
   async #sendAll(): Promise<void> {
     const sendNext = () => this.#sendBatch(this.#takeBatch());
     const { activity } = this.#context.requests;
     activity?.begin();
     for (let isFirst = true; this.#unsent.first; isFirst = false) {
-      // All tasks that can run now add their operations first.
+      // Let every task that's ready to run add its operations first.
       await new Promise((resolve) => nextTick(resolve));
       if (!this.#unsent.first) break;
       await (isFirst ? sendNext() : this.#context.requests.inClientContext(sendNext));
@@ -172,12 +182,12 @@ function fail({ cleanUp, reject }: Entry, error: unknown): void {
   reject(error);
 }
 
-/** Errors: `request-too-large`. */
+/** Returns the operation's size in bytes. Throws `request-too-large` if it can't fit in a batch. */
 function sizeOf(operation: Operation): number {
   let sizeBytes = 0;
   for (const text of textsOf(operation)) sizeBytes += Buffer.byteLength(text);
   if (sizeBytes <= LIMITS.batchBytes) return sizeBytes;
-  const text = `the keys and values have ${sizeBytes} bytes, and the limit is ${LIMITS.batchBytes}: keep large data in your database`;
+  const text = `The keys and values total ${sizeBytes} bytes, but the limit is ${LIMITS.batchBytes}. Keep large data in your database instead.`;
   throw new HoldfastError('request-too-large', text);
 }
 

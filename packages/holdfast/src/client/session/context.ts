@@ -1,4 +1,4 @@
-/** What the sessions of one client share. */
+/** The state that all of a client's sessions share. */
 
 import type { Backend, Identity } from '../../backend/contract.ts';
 import type { Clock } from '../../base/clock.ts';
@@ -17,11 +17,12 @@ export interface SessionContext {
   readonly isServerless: boolean;
   readonly log: Log;
   readonly requests: Requests;
-  /** Aborts all calls, once `close` has ended the sessions. */
+  /** Aborts all remaining calls after `close` ends the sessions. */
   readonly closed: AbortSignal;
   /**
-   * Undefined until the client closes. Failing calls wait for this promise before they throw. It settles only after the
-   * code that follows `await close()` has run. Otherwise an uncaught error could end the program before that code.
+   * Returns `undefined` until the client starts closing, and then a promise that failing calls
+   * await before they throw. It only settles after the code following `await close()` has run, so
+   * that an uncaught error can't crash the program first.
    */
   readonly closing: () => Promise<void> | undefined;
 }

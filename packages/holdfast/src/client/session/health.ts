@@ -1,15 +1,18 @@
-/** The user's check of whether this process should hold anything. */
+/** Runs the user's health check, which decides whether this process should hold any locks. */
 import { abortable } from '../../base/abort.ts';
 import { inBackground, waitAtMost, waitUntil } from '../../base/clock.ts';
 import { type Duration, parseDuration } from '../../model/duration.ts';
 import { HoldfastError } from '../../model/errors.ts';
 import type { SessionContext } from './context.ts';
 
-/** Runs before each renewal. After a failed check, the process renews no session and takes no lock, so that another can take over. */
+/**
+ * A check that runs before each renewal. While it's failing, the process doesn't renew or acquire
+ * locks, so that another process can take over.
+ */
 export interface HealthCheck {
-  /** The session is not renewed if this returns false, rejects, or does not settle in time. */
+  /** The check fails if this returns false, rejects, or takes longer than a sixth of the TTL. */
   readonly healthy?: (() => boolean | Promise<boolean>) | undefined;
-  /** The session is not renewed while timers fire later than this. */
+  /** The check fails if event loop lag makes timers fire more than this late. */
   readonly loopLag?: Duration | undefined;
 }
 
@@ -28,7 +31,10 @@ export class Health {
     this.#lagMsMax = parseDuration(loopLag ?? Number.MAX_SAFE_INTEGER, 'loopLag');
   }
 
-  /** `lagMs`: how late the timer of this check has fired. A check that takes a sixth of the TTL has failed. */
+  /**
+   * Runs the check, which fails if it takes a sixth of the TTL. `lagMs` is how late the timer for
+   * this check fired.
+   */
   async check(ttlMs: number, lagMs: number): Promise<boolean> {
     const ask = () =>
       waitAtMost(this.#context.clock, ttlMs / 6, this.#healthy()).catch(() => false);
@@ -40,7 +46,7 @@ export class Health {
     while (this.isFailing) {
       this.#context.requests.lastFailure = new HoldfastError(
         'unavailable',
-        'the health check of this process fails',
+        "This process's health check is failing.",
       );
       // All waiting calls share one check.
       this.#recheck ??= this.#context.requests.inClientContext(() => this.#checkLater(ttlMs));

@@ -1,6 +1,6 @@
 /**
- * The sessions of a client: one for each TTL in use. A session is opened when a call needs it, and ends when
- * it is idle, so a client that holds nothing sends nothing.
+ * Manages a client's sessions, one for each TTL in use. Sessions are opened on demand and closed
+ * when idle, so a client that doesn't hold any locks doesn't send any requests.
  */
 
 import type { Identity, OpenedSession, Operation, SessionRequest } from '../../backend/contract.ts';
@@ -17,24 +17,33 @@ import { Session } from './session.ts';
 import type { Watchdog } from './watchdog.ts';
 
 export interface SessionOptions {
-  /** How long the locks of this client stay taken after it crashes or loses its connection. Default 10 s. */
+  /**
+   * How long this client's locks stay held after it crashes or loses its connection. Defaults to 10
+   * seconds.
+   */
   readonly ttl?: Duration | undefined;
-  /** The largest difference in speed between the clocks of this process and the backend. Default 0.05 (5 %). */
+  /**
+   * The maximum difference in clock speed between this process and the backend. Defaults to 0.05
+   * (5%).
+   */
   readonly drift?: number | undefined;
-  /** The session is renewed only while this check succeeds. */
+  /** A health check. The client only renews its locks while the check passes. */
   readonly health?: HealthCheck | undefined;
-  /** Ends the process if its event loop is blocked past the deadline of a grant. Default false. */
+  /** Kills the process if its event loop is blocked past a lock's deadline. Defaults to false. */
   readonly watchdog?: boolean | undefined;
 }
 
 export interface SessionTerms {
-  /** The TTL of the session. Default: the client's TTL. */
+  /** The session's TTL. Defaults to the client's TTL. */
   readonly ttl?: Duration | undefined;
-  /** The lock-delay: the backend keeps the session this much longer than its TTL. */
+  /** The lock delay, which is how long the backend keeps the session after its TTL. */
   readonly delayMs?: number | undefined;
 }
 
-/** A session that is not renewed in the background. It carries lock requests and records that must outlive this process. */
+/**
+ * A session that isn't renewed in the background. It's for lock requests and records that must
+ * outlive this process.
+ */
 export interface UnrenewedSession extends OpenedSession {
   /** When the request that opened it was sent. Its TTL can't have started earlier. */
   readonly sentAtMs: number;
@@ -49,21 +58,24 @@ interface SessionKind {
 }
 
 export const TTL_MS_DEFAULT = 10_000;
-/** About 285 years, which is the limit of etcd. */
+/** About 285 years, which is etcd's limit. */
 export const TTL_MS_MAX = 9e12;
 /** `close` waits at most this long for `lastWrites`, because it needs the rest of its time to end the sessions. */
 const LAST_WRITES_MS_MAX = 500;
-/** Idle sessions are limited, because each TTL needs its own, and a program may compute another TTL for each call. */
+/**
+ * Caps the number of idle sessions, because each TTL needs its own session and an application might
+ * compute a different TTL for every call.
+ */
 const IDLE_SESSIONS_MAX = 7;
 
 export class Sessions {
   /** Writes that `close` makes before it ends the sessions. */
   readonly lastWrites: Set<() => Promise<void>> = new Set();
-  /** The leases at witnesses that `close` must release. A lease stays here until its release has ended. */
+  /** The witness leases that `close` must release. Each stays here until its release finishes. */
   readonly #leases = new Set<Certification>();
   readonly #context: SessionContext;
   readonly #options: SessionOptions;
-  /** The TTL of the client, for calls that name none. */
+  /** The client's TTL, for calls that don't specify one. */
   readonly ttlMs: number;
   readonly #health: Health | undefined;
   readonly #live = new Map<string, Session>();
@@ -88,13 +100,14 @@ export class Sessions {
   }
 
   /**
-   * Returns a session for a lock request. An unhealthy process waits here, so that it does not take back a lock that it has
-   * just lost.
+   * Returns a session for a lock request. An unhealthy process waits here, so that it doesn't
+   * reacquire a lock it just lost.
    */
   async forLockRequest({ ttl, delayMs = 0 }: SessionTerms, signal: AbortSignal): Promise<Session> {
     const ttlMs = ttl === undefined ? this.ttlMs : parseTtl(ttl);
     if (this.#health) await this.#health.waitUntilPassing(ttlMs, signal);
-    // A lock request with a lock-delay gets its own session, because the delay would apply to all lock requests of that session.
+    // A request with a lock delay gets its own session, because the delay applies to every lock on
+    // the session.
     const isSeparate = delayMs > 0 || this.#context.backend.properties.hasSessionPerLockRequest;
     const key = isSeparate ? `lock-request ${++this.#separateLockRequests}` : `${ttlMs}`;
     const session = this.#find(key) ?? (await this.#open({ key, ttlMs, delayMs }, signal));
@@ -103,8 +116,8 @@ export class Sessions {
   }
 
   /**
-   * Returns a session for a write. It waits for the pending batches of lost sessions, so that none is applied after the
-   * write.
+   * Returns a session for a write. It first waits for batches that are still in flight on lost
+   * sessions, so that they can't be applied after the write.
    */
   async forWrite(signal: AbortSignal): Promise<Session> {
     const kind = { key: `${this.ttlMs}`, ttlMs: this.ttlMs, delayMs: 0 };
@@ -116,8 +129,8 @@ export class Sessions {
   }
 
   /**
-   * Opens a session that is not renewed. After one `send` has failed, that session can send nothing more. Its lock requests
-   * show `by` as their holder.
+   * Opens a session that isn't renewed, with `by` as the holder of its locks. Once a `send` fails,
+   * the session can't send anything else.
    */
   async openUnrenewed(
     ttlMs: number,
@@ -133,7 +146,10 @@ export class Sessions {
     return { ...opened, send: (operation, limit) => batches.send(operation, limit).catch(abandon) };
   }
 
-  /** Tries to end an unrenewed session until its TTL has passed, even if the client closes meanwhile. */
+  /**
+   * Ends an unrenewed session. It keeps retrying for up to the session's TTL, even if the client
+   * closes in the meantime.
+   */
   endUnrenewed({ id, ttlMs }: Pick<OpenedSession, 'id' | 'ttlMs'>): Promise<void> {
     const { backend, requests, clock } = this.#context;
     return requests.inClientContext(async () => {
@@ -143,30 +159,36 @@ export class Sessions {
     });
   }
 
-  /** Registers a lease at witnesses, so that `close` releases it. Errors: `closed`. */
+  /**
+   * Registers a witness lease for `close` to release. Throws `closed` if the client is already
+   * closing.
+   */
   releaseAtClose(lease: Certification): void {
     this.#closing.signal.throwIfAborted();
     this.#leases.add(lease);
     onAbort(lease.ended, () => void lease.release().then(() => this.#leases.delete(lease)));
   }
 
-  /** Forgets the idle sessions without a request. They are empty, and expire at the backend. */
+  /**
+   * Drops idle sessions without telling the backend. They don't hold anything, so they can just
+   * expire.
+   */
   dropIdle(): void {
     for (const session of this.#live.values()) {
       if (!session.isIdle) continue;
       this.#dropped.add(session);
-      session.lose('closed', 'the session was idle');
+      session.lose('closed', 'The session was idle.');
     }
   }
 
-  /** Resolves when the backend has ended all sessions. */
+  /** Closes all sessions, and resolves once the backend confirms it. */
   async close(): Promise<void> {
     this.#closing.abort(closedError());
     if (this.lastWrites.size > 0) {
       const writes = Promise.allSettled([...this.lastWrites].map((write) => write()));
       await waitAtMost(this.#context.clock, LAST_WRITES_MS_MAX, writes);
     }
-    for (const session of this.#live.values()) session.lose('closed', 'the session was closed');
+    for (const session of this.#live.values()) session.lose('closed', 'The session was closed.');
     const releases = [...this.#leases].map((lease) => lease.release());
     const stopped = this.#watchdog?.then((watchdog) => watchdog.close()).catch(() => {});
     await Promise.all([...this.#ending.values(), ...releases, stopped]);
@@ -209,7 +231,7 @@ export class Sessions {
       );
     });
     if (signal.aborted || this.#closing.signal.aborted)
-      session.lose('closed', 'the session was closed');
+      session.lose('closed', 'The session was closed.');
     else this.#live.set(key, session);
     return session;
   }
@@ -224,7 +246,10 @@ export class Sessions {
     return this.#watchdog;
   }
 
-  /** Bounds the number of idle sessions. Gives lost ones a moment to end, because their lock requests would block new ones. */
+  /**
+   * Closes excess idle sessions. It also waits briefly for lost sessions to be removed, because
+   * their lock requests would block new ones.
+   */
   async #tidy(ttlMs: number): Promise<void> {
     const { clock } = this.#context;
     const ends = [...this.#ending]
@@ -235,7 +260,7 @@ export class Sessions {
       .map(([, end]) => end);
     const idle = this.live.filter((session) => session.isIdle);
     for (const session of idle.slice(0, -IDLE_SESSIONS_MAX))
-      session.lose('closed', 'the session was idle');
+      session.lose('closed', 'The session was idle.');
     if (ends.length > 0)
       await waitAtMost(inBackground(clock), Math.min(ttlMs / 10, 1_000), Promise.all(ends));
   }
@@ -244,11 +269,14 @@ export class Sessions {
     if (this.#hasWarnedOfName) return;
     this.#hasWarnedOfName = true;
     const text =
-      'grants of this client carry no backend ID, so guards cannot detect another backend: allow the user to read the key';
+      "This client's grants have no backend ID, so guards can't detect tokens from a different lock backend. Give this user read access to the .holdfast/backend-id key.";
     this.#context.log('warn', text, { key: '.holdfast/backend-id' });
   }
 
-  /** Asks the backend for a new session. `patienceMs` takes the place of the TTL in setting the pace of retries. */
+  /**
+   * Asks the backend for a new session. Retries are paced by `patienceMs` instead of the session's
+   * TTL.
+   */
   #request(
     terms: Omit<SessionRequest, 'namespace'>,
     signal: AbortSignal,
@@ -263,8 +291,8 @@ export class Sessions {
   }
 
   /**
-   * Gives the work of a lost session the rest of the TTL to stop. The wait ends early if the work releases its grants,
-   * or the client closes.
+   * Gives the callbacks on a lost session the rest of the TTL to stop. Returns early if they
+   * release their locks or the client closes.
    */
   async #waitForTasks(session: Session): Promise<void> {
     const { clock } = this.#context;
@@ -280,18 +308,19 @@ export class Sessions {
   }
 
   /**
-   * Ends a lost session at the backend. Its expiry could take longer, because a restart of the backend may have restarted
-   * the TTL.
+   * Ends a lost session on the backend. Waiting for it to expire could take longer, because a
+   * backend restart may have reset the TTL.
    */
   async #end(session: Session, delayMs: number): Promise<void> {
     const { backend, requests, clock, closed } = this.#context;
     const { id, ttlMs } = session;
     try {
-      // A lock-delay is never cut short.
+      // Never cut a lock delay short.
       if (session.grants > 0 && delayMs > 0) return;
       if (!session.isReleased && clock.now() < session.expiresAtMs)
         await this.#waitForTasks(session);
-      // The last batch gets time to finish, because the backend forgets its outcome when the session ends.
+      // Give the last batch time to finish, because the backend discards its outcome along with the
+      // session.
       const { sending } = session.batches;
       if (sending)
         await abortable(
@@ -307,13 +336,16 @@ export class Sessions {
   }
 }
 
-/** Errors: `invalid-argument`. */
+/** Converts a TTL to milliseconds. Throws `invalid-argument` if it's malformed or out of range. */
 export function parseTtl(ttl: Duration): number {
   const ttlMs = Math.ceil(parseDurationStrict(ttl, 'ttl'));
   if (ttlMs > 0 && ttlMs <= TTL_MS_MAX) return ttlMs;
-  throw invalidArgument('ttl: expected more than 0, and less than 285 years');
+  throw invalidArgument('ttl: expected a duration greater than 0 and less than 285 years');
 }
 
 export function closedError(): HoldfastError {
-  return new HoldfastError('closed', 'the client was closed (a shutdown, or a missing `await`)');
+  return new HoldfastError(
+    'closed',
+    "The client was closed. If you aren't shutting down, look for a missing `await`.",
+  );
 }

@@ -1,12 +1,12 @@
 /**
- * A time limit for many calls. Calls that begin in the same turn of the event loop share one timer, because a timer for
- * each of them would cost as much as the rest of a short call.
+ * Applies the same timeout to many calls. Calls that start in the same turn of the event loop share
+ * one timer, because a separate timer would cost as much as the rest of a short call.
  */
 import type { Clock } from '../../base/clock.ts';
 
-/** The calls of one turn. */
+/** The calls that started in one turn of the event loop. */
 interface Turn {
-  /** The number of calls without an answer. */
+  /** How many of the calls haven't settled yet. */
   waiting: number;
   readonly giveUp: (() => void)[];
   readonly cancel: () => void;
@@ -22,7 +22,10 @@ export class SharedTimeout {
     this.#ms = ms;
   }
 
-  /** Settles like `promise`, or resolves to `undefined` after the time limit. The work continues. */
+  /**
+   * Settles like `promise`, or resolves to `undefined` after the timeout. The operation itself
+   * isn't cancelled.
+   */
   limit<T>(promise: Promise<T>): Promise<T | undefined> {
     this.#turn ??= this.#begin();
     const turn = this.#turn;
@@ -46,7 +49,8 @@ export class SharedTimeout {
   }
 
   #begin(): Turn {
-    // This runs before any call of the turn can settle, so no call joins a turn whose timer was cancelled.
+    // This runs before any call in the turn can settle, so a new call never joins a turn whose
+    // timer was cancelled.
     void Promise.resolve().then(() => {
       this.#turn = undefined;
     });

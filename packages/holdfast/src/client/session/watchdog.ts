@@ -1,20 +1,27 @@
 /**
- * A watchdog thread that ends the process at the deadline of the holder. It also works while the event loop
- * of the main thread is blocked, when no timer and no signal of the session can fire.
+ * A watchdog thread that kills the process when a lock's deadline passes. It works even while the
+ * main thread's event loop is blocked, when the session's timers and signals can't fire.
  *
- * A client has one such thread. The main thread writes the earliest deadline of its sessions into shared memory, and the
- * watchdog reads it. The watchdog waits for most of the margin between that deadline and the expiry at the backend, so that
- * a main thread that is only busy can end its session normally.
+ * Each client has one watchdog thread. The main thread writes the earliest session deadline to
+ * shared memory, where the watchdog reads it. There's a margin between that deadline and the
+ * session's expiration on the backend. The watchdog waits out most of it, so that a main thread
+ * that's merely busy can give up its session normally.
  */
 import { Worker } from 'node:worker_threads';
 import { readClocks } from '../../base/clock.ts';
 import { HoldfastError } from '../../model/errors.ts';
 
-/** The part of the margin in which the main thread can end the session itself. The rest is for the drift and the kill. */
+/**
+ * The fraction of the margin that the main thread gets to give up the session itself. The rest
+ * covers clock drift and killing the process.
+ */
 const GRACE_SHARE = 0.8;
 const GRACE_MS_MIN = 10;
 
-/** Plain JavaScript as text, so that it runs both from the TypeScript sources and from a build. */
+/**
+ * The thread's code is a string of plain JavaScript, so that it runs from both the TypeScript
+ * sources and a build.
+ */
 const WATCHER = `
 const { parentPort, workerData } = require('node:worker_threads');
 const { uptime } = require('node:os');
@@ -28,7 +35,7 @@ const clocks = {
 const view = new BigInt64Array(workerData.memory);
 const turns = new Int32Array(workerData.turns);
 parentPort.postMessage('ready');
-// The readings begin anew with each deadline.
+// Clock readings start over with each new deadline.
 let readTurn, reading;
 for (;;) {
   const turn = Atomics.load(turns, 0);
@@ -47,17 +54,17 @@ for (;;) {
 `;
 
 const REASON =
-  'holdfast: the watchdog ends process PID. Its event loop was blocked until the deadline of a lock, lease or leadership that it holds, and another process may take over now.';
+  'holdfast: The watchdog is killing process PID. Its event loop was blocked past the deadline of a lock, lease, or leadership that it holds, so another process may take over now.';
 
-/** The interface of a watchdog for a session. */
+/** One session's handle on the watchdog. */
 export interface DeadlineGuard {
-  /** Ends the process after this time, unless `extend` or `disarm` is called before. */
+  /** Kills the process after this much time, unless `extend` or `disarm` is called first. */
   extend(remainingMs: number): void;
   disarm(): void;
 }
 
 export interface Watchdog {
-  /** For a session whose deadline is `marginMs` before its expiry at the backend. */
+  /** Watches a session whose deadline is `marginMs` before it expires on the backend. */
   watch(marginMs: number): DeadlineGuard;
   close(): Promise<void>;
 }
@@ -69,17 +76,18 @@ export async function startWatchdog(): Promise<Watchdog> {
   const turn = new Int32Array(turns);
   const worker = new Worker(WATCHER, {
     eval: true,
-    // Module loaders of the main thread would make this thread depend on its event loop.
+    // Inheriting the main thread's module loaders would make this thread depend on the main event
+    // loop.
     execArgv: [],
     workerData: { memory, turns, reason: REASON },
   });
   await new Promise<void>((resolve, reject) => {
     worker.once('message', () => resolve());
     worker.once('error', (cause) =>
-      reject(new HoldfastError('internal', 'the watchdog thread did not start', { cause })),
+      reject(new HoldfastError('internal', 'The watchdog thread failed to start.', { cause })),
     );
   });
-  // If the thread ends, the deadline timer of the session remains.
+  // If the thread dies, the session still has its own deadline timer.
   worker.on('error', () => {});
   worker.unref();
   const deadlinesNs = new Map<DeadlineGuard, bigint>();

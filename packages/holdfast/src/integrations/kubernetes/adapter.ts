@@ -1,6 +1,7 @@
 /**
- * The part of the backend contract that locks and elections need. A session exists only in this process and has one
- * lock request, so each Lease has its own deadline.
+ * Implements enough of the backend contract on Kubernetes Leases to support locks and elections.
+ * Sessions only exist in this process and have one lock request each, so every Lease has its own
+ * deadline.
  */
 
 import {
@@ -80,12 +81,12 @@ export class LeaseAdapter implements Backend {
     if (!lockRequest || released.signal.aborted) return;
     if (pollFailure) throw pollFailure;
     if (await lockRequest.candidate.renew(signal)) return;
-    const note = 'its Lease was deleted, or has another holder';
+    const note = 'The Kubernetes Lease was deleted or has another holder.';
     notices.add({ id: lockRequest.id, name: lockRequest.names[0]!, state: 'ended', note });
     throw new HoldfastError('lock-lost', note);
   }
 
-  /** Tries only once, because a Lease expires by itself. */
+  /** Doesn't retry, because a Lease expires by itself. */
   async end(id: string, signal: AbortSignal): Promise<void> {
     const session = this.#sessions.get(id);
     this.#sessions.delete(id);
@@ -121,7 +122,8 @@ export class LeaseAdapter implements Backend {
       await sleep(this.#context.clock, POLL_MS_MAX, signal)
     ) {
       const holder = await this.#readHolder(name, signal);
-      // client-go records no token, and the version that stands for it rises with each renewal.
+      // client-go doesn't record a token, and the resource version that we use instead increases
+      // with each renewal. Keep the first one we saw.
       last = holder && holder.session === last?.session ? { ...holder, token: last.token } : holder;
       yield last ? [last] : [];
     }
@@ -153,7 +155,7 @@ export class LeaseAdapter implements Backend {
       case 'proclaim':
         return { type: (await candidate?.renew(signal, operation.value)) ? 'done' : 'not-held' };
       case 'write':
-        // With an empty write, an election asks whether it still leads.
+        // An election sends an empty write to check whether it's still the leader.
         if (!candidate || operation.changes.length > 0) throwUnsupported();
         return (await candidate.renew(signal))
           ? { type: 'written', version: 0 }
@@ -229,6 +231,6 @@ function toRejection(error: unknown): Result {
 
 function throwUnsupported(): never {
   const text =
-    'Kubernetes Leases support only elections, and exclusive locks that end with their process: use PostgreSQL, Redis or etcd for this';
+    'Kubernetes Leases only support elections and exclusive locks that are held by a running process. For this feature, use PostgreSQL, Redis, or etcd.';
   throw new HoldfastError('unsupported', text);
 }

@@ -1,6 +1,7 @@
 /**
- * Requests for the Leases of one namespace. `@kubernetes/client-node` supplies the address and the credentials. Its
- * generated API is not used, because that opens a connection for each request and drops unknown fields.
+ * Calls the Kubernetes API for the Leases in one namespace. `@kubernetes/client-node` supplies the
+ * address and credentials. We don't use its generated client, which opens a new connection for each
+ * request and drops unknown fields.
  */
 import http from 'node:http';
 import https from 'node:https';
@@ -14,7 +15,7 @@ import {
 } from '../../model/errors.ts';
 import type { Lease } from './lease.ts';
 
-/** The part of a `KubeConfig` of `@kubernetes/client-node` that Holdfast uses. @beta */
+/** The methods that Holdfast uses on a `KubeConfig` from `@kubernetes/client-node`. @beta */
 export interface KubeConfigLike {
   getCurrentCluster(): { readonly server: string; readonly proxyUrl?: string | undefined } | null;
   getCurrentContext(): string;
@@ -56,7 +57,7 @@ export class LeaseApi {
     this.#namespace = namespace;
   }
 
-  /** `serverMs` is the wall time of the API server. */
+  /** Reads a Lease. `serverMs` is the API server's wall clock time. */
   async get(name: string, signal: AbortSignal): Promise<{ lease?: Lease; serverMs: number }> {
     const response = await this.#call('get', name, { signal });
     return {
@@ -80,7 +81,10 @@ export class LeaseApi {
     return response.status === 409 || response.status === 404 ? undefined : parse(response);
   }
 
-  /** A missing right would otherwise show only in a renewal or a release, which report no errors. */
+  /**
+   * Checks permissions up front. A missing one might otherwise only affect renewals or releases,
+   * which don't report errors.
+   */
   async checkRights(signal: AbortSignal): Promise<void> {
     if ((await this.#findMissingVerbs(signal)).length === 0) return;
     await this.#ensureReady(signal);
@@ -110,7 +114,8 @@ export class LeaseApi {
   async #call(verb: Verb, name: string, request: Request): Promise<ApiResponse> {
     const path = `/apis/${GROUP}/v1/namespaces/${this.#namespace}/leases${name && `/${name}`}`;
     const first = await this.#send(METHODS[verb], path, request);
-    // The credentials worked at the start, so they may be rotating. That must not end a campaign.
+    // The credentials worked at startup, so they may just be rotating. Treat this as temporary, so
+    // that it doesn't stop a campaign.
     if (first.status === 401) throw new HoldfastError('unavailable', describe(first));
     if (first.status !== 403) return first;
     await this.#ensureReady(request.signal);
@@ -119,23 +124,26 @@ export class LeaseApi {
     return second;
   }
 
-  /** An API server that starts denies requests until it has read the Roles. */
+  /** While an API server is starting, it denies requests until it has loaded the Roles. */
   async #ensureReady(signal: AbortSignal): Promise<void> {
     if ((await this.#send('GET', '/readyz', { signal })).status === 200) return;
     throw new HoldfastError(
       'unavailable',
-      'the API server denies access to Leases, and is not ready',
+      'The Kubernetes API server denied access to Leases, but is not ready yet. Try again shortly.',
     );
   }
 
   #deniedError(verbs: readonly string[], detail = ''): HoldfastError {
-    const text = `this account may not ${verbs.join(', ')} leases.${GROUP} in the namespace "${this.#namespace}": bind it to the Role in holdfast/deploy/kubernetes/role.yaml${detail}`;
+    const text = `This account isn't allowed to ${verbs.join(', ')} leases.${GROUP} in the namespace "${this.#namespace}". Bind it to the Role in holdfast/deploy/kubernetes/role.yaml.${detail}`;
     return new HoldfastError('permission-denied', text);
   }
 
   async #send(method: string, path: string, { body, signal }: Request): Promise<ApiResponse> {
     const cluster = this.#config.getCurrentCluster();
-    if (!cluster) throw invalidArgument('the kubeconfig has no current cluster');
+    if (!cluster)
+      throw invalidArgument(
+        'The kubeconfig has no current cluster. Select one with `kubectl config use-context`.',
+      );
     const url = cluster.server.replace(/\/$/, '') + path;
     const isSecure = url.startsWith('https:');
     const data = Buffer.from(body ? JSON.stringify(body) : '');
@@ -146,7 +154,7 @@ export class LeaseApi {
     };
     const options: https.RequestOptions = { method, headers, signal };
     try {
-      // For each request, because the tokens of service accounts rotate.
+      // Apply the credentials on every request, because service account tokens rotate.
       await abortable(this.#config.applyToHTTPSOptions(options), signal);
       if (isSecure && !cluster.proxyUrl) options.agent = this.#agent;
       const response = await new Promise<http.IncomingMessage>((resolve, reject) => {
@@ -155,7 +163,7 @@ export class LeaseApi {
       const serverMs = Date.parse(response.headers.date ?? '');
       return { status: response.statusCode!, text: await readText(response), serverMs };
     } catch (cause) {
-      const text = `no answer from the API server ${cluster.server}: ${errorMessage(cause)}`;
+      const text = `No response from the Kubernetes API server at ${cluster.server}: ${errorMessage(cause)}`;
       throw new HoldfastError('unavailable', text, { cause, outcome: 'unknown' });
     }
   }
@@ -168,8 +176,8 @@ function parse<T>(response: ApiResponse): T {
   throw new HoldfastError(code ?? 'unavailable', describe(response), { outcome });
 }
 
-/** A proxy may answer with something else than JSON. */
+/** Doesn't assume that the body is JSON, because the response may come from a proxy. */
 function describe({ status, text }: ApiResponse): string {
   const message = /"message":\s*"(.*?[^\\])"/.exec(text)?.[1]?.replaceAll('\\"', '"');
-  return `the API server answered ${status}: ${(message ?? text).slice(0, 400)}`;
+  return `The Kubernetes API server responded with ${status}: ${(message ?? text).slice(0, 400)}`;
 }

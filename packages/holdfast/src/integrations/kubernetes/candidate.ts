@@ -1,6 +1,7 @@
 /**
- * One lock request on one Lease, from its first read to its release. Its steps run one at a time, and each can be repeated
- * after a lost answer. Each write names the version that it replaces, so a late copy cannot displace another holder.
+ * Manages one lock request on one Lease, from the first read to the release. Steps run one at a
+ * time, and each is safe to retry after a lost response. Every write specifies the version it
+ * replaces, so a delayed duplicate can't displace another holder.
  */
 import type { Clock } from '../../base/clock.ts';
 import { SerialQueue } from '../../base/collections/serial-queue.ts';
@@ -28,7 +29,7 @@ export class Candidate {
   readonly #name: string;
   readonly #steps = new SerialQueue();
   #holder: Holder;
-  /** The answer to the last confirmed write. */
+  /** The Lease as of our last confirmed write. */
   #written: Lease | undefined;
   #observed: { readonly lease: Lease; readonly freeAtMs: number } | undefined;
   #mayHaveWritten = false;
@@ -40,7 +41,7 @@ export class Candidate {
     this.#holder = holder;
   }
 
-  /** Returns the token if the candidate has acquired the Lease. */
+  /** Returns the fencing token if this candidate acquired the Lease. */
   tryAcquire(signal: AbortSignal): Promise<Token | undefined> {
     const { api, clock, tokenOffset } = this.#context;
     return this.#steps.next(async () => {
@@ -48,7 +49,8 @@ export class Candidate {
       const { lease, serverMs } = await api.get(this.#name, signal);
       this.#observe(lease, serverMs);
       const isFree = !this.#observed || clock.now() >= this.#observed.freeAtMs;
-      // After a lost answer the Lease is ours, but its age is unknown. Another write restarts it.
+      // If a response was lost, the Lease may already be ours, but we don't know since when. Write
+      // it again to restart its duration.
       if (!isFree && !this.#isOwn(lease)) return undefined;
       const written = await this.#save(lease ?? newLease(this.#name), signal);
       if (written) this.#holder = { ...this.#holder, token: toToken(written, tokenOffset) };
@@ -56,7 +58,10 @@ export class Candidate {
     });
   }
 
-  /** Returns false if the Lease is lost. A waiter has nothing to renew: its acquiring write is sent after this call. */
+  /**
+   * Returns false if the Lease was lost. A waiter has nothing to renew, because the write that
+   * acquires the Lease will be sent after this call.
+   */
   renew(signal: AbortSignal, value?: string): Promise<boolean> {
     return this.#steps.next(async () => {
       if (!this.#written || this.#hasEnded) return !this.#hasEnded;
@@ -86,13 +91,17 @@ export class Candidate {
       if (JSON.stringify(lease.spec) === JSON.stringify(last?.spec)) return;
       this.#observed = { lease, freeAtMs: nowMs + remainingMs(lease, serverMs) };
     } else if (last?.metadata.uid) {
-      // Unless this was a release, the holder still works. It may have renewed just before the deletion.
+      // The Lease was deleted. Unless that was a release, its holder is still running and may have
+      // renewed just before.
       const waitMs = isTemporary(last) ? 0 : remainingMs(last, Number.NaN);
       this.#observed = { lease: newLease(this.#name), freeAtMs: nowMs + waitMs };
     }
   }
 
-  /** Repeats `write` after conflicts, as with `kubectl annotate`. Returns false if the Lease is no longer ours. */
+  /**
+   * Retries `write` after conflicts, such as one caused by `kubectl annotate`. Returns false if the
+   * Lease is no longer ours.
+   */
   async #change(write: (lease: Lease) => Promise<unknown>, signal: AbortSignal): Promise<boolean> {
     const read = async () => (await this.#context.api.get(this.#name, signal)).lease;
     for (let lease = this.#written ?? (await read()); this.#isOwn(lease); lease = await read()) {

@@ -1,4 +1,4 @@
-/** Opens a client on the Leases of a namespace, from options or from the URL of a command. */
+/** Opens a client for the Leases in a namespace, from either options or a URL passed to the CLI. */
 import { abortAfter } from '../../base/clock.ts';
 import { systemClock, systemRandom } from '../../base/node/system.ts';
 import { connectWith, type LockClient, type LockClientOptions } from '../../client/client.ts';
@@ -12,13 +12,25 @@ import { toObjectName } from './lease.ts';
 
 /** @beta */
 export interface ClusterOptions {
-  /** Default: `KUBECONFIG`, `~/.kube/config`, or the service account of the pod. */
+  /**
+   * How to reach the cluster. Defaults to `KUBECONFIG`, `~/.kube/config`, or the pod's service
+   * account.
+   */
   readonly kubeConfig?: KubeConfigLike | undefined;
-  /** The Kubernetes namespace of the Leases. Default: that of the pod, or of the current context. */
+  /**
+   * The Kubernetes namespace for the Leases. Defaults to the pod's namespace, or the current
+   * context's.
+   */
   readonly namespace?: string | undefined;
-  /** The name that guards pin. Default `kubernetes-NAMESPACE`. */
+  /**
+   * Identifies this backend to guards, which never mix tokens from different backends. Defaults to
+   * `kubernetes-NAMESPACE`.
+   */
   readonly backendId?: string | undefined;
-  /** Added to each token. Raise it in all processes after the cluster was rebuilt or restored. Default 0. */
+  /**
+   * A number that's added to every fencing token. After you rebuild or restore the cluster, raise
+   * it in all processes so that tokens keep increasing. Defaults to 0.
+   */
   readonly tokenOffset?: number | undefined;
 }
 
@@ -35,16 +47,16 @@ export async function connectCluster(
     ...rest
   } = options;
   if (typeof kubeConfig?.applyToHTTPSOptions !== 'function')
-    throw invalidArgument('kubeConfig: expected a KubeConfig of @kubernetes/client-node');
+    throw invalidArgument('kubeConfig: expected a KubeConfig from @kubernetes/client-node');
   const namespace =
     given ?? kubeConfig.getContextObject(kubeConfig.getCurrentContext())?.namespace ?? 'default';
   const backendId = named ?? toObjectName(`kubernetes-${namespace}`, BACKEND_ID_LENGTH_MAX);
   if (!/^[a-z0-9-]{1,63}$/.test(namespace))
-    throw invalidArgument(`namespace: "${namespace}" is not the name of a Kubernetes namespace`);
+    throw invalidArgument(`namespace: "${namespace}" is not a valid Kubernetes namespace name`);
   if (!(backendId.length > 0 && backendId.length <= BACKEND_ID_LENGTH_MAX))
     throw invalidArgument(`backendId: expected 1 to ${BACKEND_ID_LENGTH_MAX} characters`);
   if (!Number.isSafeInteger(tokenOffset) || tokenOffset < 0)
-    throw invalidArgument('tokenOffset: expected a whole number from 0');
+    throw invalidArgument('tokenOffset: expected a non-negative whole number');
   const { clock = systemClock, random = systemRandom } = rest;
   const api = new LeaseApi(kubeConfig, namespace);
   return await connectWith(`kubernetes://${namespace}`, rest, async (_url, parts) => {
@@ -54,7 +66,7 @@ export async function connectCluster(
   });
 }
 
-/** `kubernetes://NAMESPACE?backendId=NAME&tokenOffset=NUMBER`, where each part is optional. */
+/** Parses `kubernetes://NAMESPACE?backendId=NAME&tokenOffset=NUMBER`. Every part is optional. */
 export function parseClusterUrl(url: string): ClusterOptions {
   const [, namespace, search] = /^kubernetes:(?:\/\/)?([^?]*?)\/?(\?.*)?$/is.exec(url)!;
   const query: { backendId?: string | undefined; tokenOffset?: string | undefined } =
@@ -70,7 +82,7 @@ export function parseClusterUrl(url: string): ClusterOptions {
 async function loadKubeConfig(): Promise<KubeConfigLike> {
   checkPeer('@kubernetes/client-node');
   const { KubeConfig } = await import('@kubernetes/client-node').catch((cause) => {
-    const text = `cannot load @kubernetes/client-node; install it beside holdfast, in version 1 for Node.js 20: ${errorMessage(cause)}`;
+    const text = `Can't load @kubernetes/client-node. Install it next to holdfast (on Node.js 20, use version 1). The import failed with: ${errorMessage(cause)}`;
     throw new HoldfastError('unsupported', text, { cause });
   });
   try {
@@ -78,6 +90,6 @@ async function loadKubeConfig(): Promise<KubeConfigLike> {
     config.loadFromDefault();
     return config;
   } catch (error) {
-    throw invalidArgument(`cannot read the kubeconfig: ${errorMessage(error)}`);
+    throw invalidArgument(`Can't read the kubeconfig: ${errorMessage(error)}`);
   }
 }

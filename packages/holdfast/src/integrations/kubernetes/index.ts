@@ -46,7 +46,13 @@ export interface KubernetesLockClient
 
 type Callback<T> = (grant: Grant) => T | Promise<T>;
 
-/** Errors: `permission-denied` with the missing rights, `unauthenticated`, `unavailable`. @beta */
+/**
+ * Connects to Kubernetes, and returns a client that keeps locks and elections in Lease objects.
+ *
+ * Throws `permission-denied` with a list of any missing permissions, `unauthenticated` if the
+ * credentials are rejected, or `unavailable` if the API server can't be reached.
+ * @beta
+ */
 export async function connectKubernetes(
   options: KubernetesOptions = {},
 ): Promise<KubernetesLockClient> {
@@ -68,5 +74,5 @@ export async function connectKubernetes(
 
 function single<Names extends LockNames>(names: Names): Names {
   if (!Array.isArray(names)) return names;
-  throw new HoldfastError('unsupported', 'on Kubernetes Leases, each call takes one lock name');
+  throw new HoldfastError('unsupported', 'Kubernetes Leases only support one lock name per call.');
 }

@@ -1,4 +1,7 @@
-/** The content of a Lease. Its `spec` means the same as in client-go's leader election; the rest is in an annotation. */
+/**
+ * Reads and builds Lease objects. The `spec` is compatible with client-go's leader election, and
+ * our own data goes in an annotation.
+ */
 import { createHash } from 'node:crypto';
 import type { LockRequest } from '../../backend/contract.ts';
 import { HoldfastError } from '../../model/errors.ts';
@@ -22,12 +25,15 @@ export interface Lease {
   };
 }
 
-/** What a holder writes. It learns its token from the first write, so only later ones contain it. */
+/**
+ * What a holder writes to the annotation. The token comes from the first write's response, so only
+ * later writes include it.
+ */
 export interface Holder {
   readonly identity: string;
   readonly holder: string;
   readonly ttlMs: number;
-  /** Only in elections. */
+  /** Only set for elections. */
   readonly value?: string | undefined;
   readonly token?: Token | undefined;
 }
@@ -35,10 +41,13 @@ export interface Holder {
 const HOLDER_ANNOTATION = 'holdfast/holder';
 const TEMPORARY_LABEL = 'holdfast/temporary';
 const VALID_NAME = /^[a-z0-9]([-a-z0-9]*[a-z0-9])?(\.[a-z0-9]([-a-z0-9]*[a-z0-9])?)*$/;
-/** Covers the rounding of times to seconds, and the difference between the clocks of API servers. */
+/** Allows for timestamps being rounded to seconds, and for clock skew between API servers. */
 const CLOCK_MARGIN_MS = 5_000;
 
-/** A valid name stays as it is, so that other programs can share its Lease. */
+/**
+ * Converts a lock name to a Kubernetes object name. Valid names are left unchanged, so that other
+ * programs can share the Lease.
+ */
 export function toObjectName(name: string, lengthMax = 253): string {
   if (name.length <= lengthMax && VALID_NAME.test(name)) return name;
   const start = name.toLowerCase().slice(0, 30);
@@ -50,14 +59,17 @@ export function newLease(name: string): Lease {
   return { metadata: { name, labels: { [TEMPORARY_LABEL]: 'true' } }, spec: {} };
 }
 
-/** A lock has created it, and its release deletes it. */
+/** Whether the Lease was created for a lock, and should be deleted on release. */
 export function isTemporary({ metadata }: Lease): boolean {
   return metadata.labels?.[TEMPORARY_LABEL] !== undefined;
 }
 
-/** Acquires or renews. It keeps the `uid`, without which a PUT would create a deleted Lease again. */
+/**
+ * Builds the update that acquires or renews a Lease. It keeps the `uid`, because a PUT without one
+ * would recreate a deleted Lease.
+ */
 export function withHolder({ metadata, spec }: Lease, holder: Holder, wallMs: number): Lease {
-  // Waiters only see a renewal that changes the Lease.
+  // Make sure that `renewTime` changes, or waiters wouldn't notice the renewal.
   const renewTime = formatTime(formatTime(wallMs) === spec.renewTime ? wallMs + 1 : wallMs);
   const term = { acquireTime: renewTime, leaseTransitions: (spec.leaseTransitions ?? -1) + 1 };
   const isElection = holder.value !== undefined;
@@ -71,7 +83,8 @@ export function withHolder({ metadata, spec }: Lease, holder: Holder, wallMs: nu
       ...spec,
       ...(spec.holderIdentity !== holder.identity && term),
       holderIdentity: holder.identity,
-      // client-go compares times in whole seconds, so it may miss the renewals of the last second.
+      // Add a second, because client-go compares times in whole seconds and may miss the most
+      // recent renewals.
       leaseDurationSeconds: Math.ceil(holder.ttlMs / 1_000) + 1,
       renewTime,
     },
@@ -84,8 +97,9 @@ export function withoutHolder({ metadata, spec }: Lease): Lease {
 }
 
 /**
- * How long the holder may still work without another renewal. `renewTime` is from the holder's clock and proves nothing,
- * but the times of `managedFields` are from the same clock as `serverMs`.
+ * Returns how long the holder may keep running without another renewal. We can't trust `renewTime`,
+ * which comes from the holder's clock, so we use the `managedFields` timestamps, which come from
+ * the same clock as `serverMs`.
  */
 export function remainingMs({ metadata, spec }: Lease, serverMs: number): number {
   if (!spec.holderIdentity) return 0;
@@ -95,11 +109,14 @@ export function remainingMs({ metadata, spec }: Lease, serverMs: number): number
   return Number.isFinite(ageMs) && ageMs > 0 ? durationMs - ageMs : durationMs;
 }
 
-/** Errors: `unsupported`. */
+/**
+ * Derives a fencing token from the resource version. Throws `unsupported` if the result isn't a
+ * safe integer.
+ */
 export function toToken({ metadata: { resourceVersion } }: Lease, tokenOffset: number): Token {
   const token = Number(resourceVersion) + tokenOffset;
   if (Number.isSafeInteger(token)) return token;
-  const text = `the resourceVersion ${resourceVersion} plus the tokenOffset ${tokenOffset} is no integer below 2^53, so it cannot be a token: keep the locks in PostgreSQL or Redis`;
+  const text = `Can't create a fencing token, because resourceVersion ${resourceVersion} plus tokenOffset ${tokenOffset} isn't an integer below 2^53. Keep your locks in PostgreSQL or Redis instead.`;
   throw new HoldfastError('unsupported', text);
 }
 
@@ -110,7 +127,9 @@ export function toLockRequest(lease: Lease, tokenOffset: number): LockRequest {
   return { holder, value, token, session, heldSinceMs, generation: 0, mode: 'exclusive' };
 }
 
-/** client-go keeps the annotation of the previous holder. */
+/**
+ * Ignores an annotation from a previous holder, which client-go leaves in place when it takes over.
+ */
 function parseHolder({ metadata, spec }: Lease): Partial<Holder> {
   try {
     const holder = JSON.parse(metadata.annotations?.[HOLDER_ANNOTATION] ?? '{}') as Holder;
@@ -120,7 +139,7 @@ function parseHolder({ metadata, spec }: Lease): Partial<Holder> {
   }
 }
 
-/** The API server requires exactly six decimals. */
+/** The API server requires exactly six decimal places. */
 function formatTime(wallMs: number): string {
   return new Date(wallMs).toISOString().replace('Z', '000Z');
 }

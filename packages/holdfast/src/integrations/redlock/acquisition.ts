@@ -1,6 +1,7 @@
 /**
- * One call of `acquire`. It tries to take its names, and then waits in the queue if it has only one. A call with several
- * names prefers to try again: in the queues it keeps the free names, which a nested lock may need.
+ * Implements one `acquire` call. It first tries to take its locks without waiting. If that fails, a
+ * call for a single name joins the queue. A call for several names prefers to retry, because while
+ * it's queued, it holds the names that are free, and a nested lock may need them.
  */
 
 import { isTransient } from '../../backend/contract.ts';
@@ -24,11 +25,13 @@ import {
 } from './lease.ts';
 import { SLACK_MS_MIN } from './shifts.ts';
 
-/** The longest time for which a call with several names keeps the free ones. A call waits twice as long by default. */
+/**
+ * How long a queued call for several names may hold the free ones. This is half the default wait.
+ */
 const LIST_QUEUE_MS = 1_000;
 
 interface Request extends Resources, Term {
-  /** When the wait for other holders ends. */
+  /** When to stop waiting for other holders. */
   readonly untilMs: number;
   readonly drawDelayMs: () => number;
 }
@@ -37,7 +40,7 @@ export class Acquisition {
   hasWaited = false;
   readonly #context: Context;
   readonly #request: Request;
-  /** When the keys of a change-over were last requested with success. */
+  /** With `changeOver`, when we sent the last successful request for redlock's keys. */
   #keysSentMs = Infinity;
 
   constructor(context: Context, request: Request) {
@@ -52,10 +55,11 @@ export class Acquisition {
       try {
         const lease = await (changeKeys ? this.#attemptWithKeys() : this.#attempt());
         if (lease) return lease;
-        if (clock.now() >= untilMs) throw new ResourceLockedError(`"${names}" is taken`);
+        if (clock.now() >= untilMs) throw new ResourceLockedError(`The lock "${names}" is taken.`);
       } catch (error) {
         closed.throwIfAborted();
-        // A lost session or lock request says nothing about other holders, so even a call without retries gets another attempt.
+        // Losing a session or lock request doesn't mean that the lock is taken, so try again even
+        // if retries are turned off.
         const isLoss = HoldfastError.is(error, 'session-lost', 'lock-lost');
         if (isLoss && clock.now() < untilMs + RESPONSE_MS_MAX) continue;
         if (!isTransient(error) || clock.now() >= untilMs) throw error;
@@ -65,7 +69,10 @@ export class Acquisition {
     }
   }
 
-  /** The keys come first. Waiters in our queue would pass them on at once, and starve processes with redlock. */
+  /**
+   * Takes redlock's keys before our own lock. In the opposite order, waiters in our queue would
+   * hand the keys straight to each other and starve processes that still use redlock.
+   */
   async #attemptWithKeys(): Promise<Lease | undefined> {
     let isBusy = false;
     let lease: Lease | undefined;
@@ -92,7 +99,8 @@ export class Acquisition {
       try {
         lease = await this.#context.silence.run((signal) => this.#try(signal));
       } catch (error) {
-        // During the pause after a loss a try is refused, but a waiter gets its place.
+        // During the grace period after Redis loses data, an immediate attempt is rejected, but we
+        // can still join the queue.
         if (isList || !isTransient(error) || !canQueue()) throw error;
       }
       if (lease || !canQueue() || (isList && !(await this.#hasWaiters()))) return lease;
@@ -103,11 +111,15 @@ export class Acquisition {
     };
     const leaveMs = isList ? Math.min(untilMs, clock.now() + LIST_QUEUE_MS) : untilMs;
     if (await waiters.wait({ names, untilMs: leaveMs, onTurn })) return lease;
-    // A try throws if the reason is the pause after a loss, which callers must not take for another holder.
+    // Make one last attempt. It throws if we were held up by the grace period after data loss,
+    // which callers must not mistake for another holder.
     return await this.#context.silence.run((signal) => this.#try(signal));
   }
 
-  /** A name with waiters passes from one to the next, so that a retry would never find it free. */
+  /**
+   * A lock with waiters is handed directly from one to the next, so retrying would never find it
+   * free.
+   */
   async #hasWaiters(): Promise<boolean> {
     const { backend, silence } = this.#context;
     const query = { exactly: this.#request.names };
@@ -142,9 +154,12 @@ export class Acquisition {
   async #leaveQueue(token: Token): Promise<Lease> {
     const { clock, silence, movedShifts } = this.#context;
     const { names, durationMs, changeKeys } = this.#request;
-    // Again, because the keys may have expired in the queue.
+    // Take the keys again, because they may have expired while we were in the queue.
     if (changeKeys && !(await this.#takeKeys())) {
-      throw new HoldfastError('lock-lost', `"${names}" was taken by a process with redlock`);
+      throw new HoldfastError(
+        'lock-lost',
+        `The lock "${names}" was taken by a process that still uses redlock.`,
+      );
     }
     const sentMs = Math.min(clock.now(), this.#keysSentMs);
     const lockRequests = planMove(movedShifts.get(durationMs), names, { token, generation: 0 });
@@ -159,7 +174,8 @@ export class Acquisition {
 
   #begin(taken: Taken): Lease {
     const lease = new Lease(this.#context, this.#request, taken);
-    // A very short lock may always be over when the answer arrives. redlock returns it nevertheless.
+    // A very short lock may always expire before the response arrives. redlock returns it anyway,
+    // so we do too.
     if (this.#request.durationMs > SLACK_MS_MIN) lease.ensureHeld();
     return lease;
   }

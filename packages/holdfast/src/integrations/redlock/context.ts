@@ -1,4 +1,4 @@
-/** What the locks of one `Redlock` share. */
+/** The state that all of a `Redlock` instance's locks share. */
 
 import type { ConcurrencyLimit } from '../../model/concurrency-limit.ts';
 import type { SessionContext } from './shared-session.ts';
@@ -7,14 +7,20 @@ import type { SilenceLimit } from './silence-limit.ts';
 import type { Waiters } from './waiters.ts';
 
 export interface Context extends SessionContext {
-  /** Aborts at `quit`. */
+  /** Aborts when `quit` is called. */
   readonly closed: AbortSignal;
   readonly silence: SilenceLimit;
-  /** A try begins its duration only when it is about to be sent, so a burst does not use up the time of its locks. */
+  /**
+   * Limits concurrent attempts. A lock's duration only starts when its request is about to be sent,
+   * so waiting behind a burst doesn't use it up.
+   */
   readonly tries: ConcurrencyLimit;
-  /** For locks that were free. */
+  /** Sessions for uncontended locks. */
   readonly newShifts: Shifts;
-  /** For locks that are extended or come from a queue. They do not wait behind a burst of tries. */
+  /**
+   * Sessions for locks that are extended or granted from a queue. They're separate so that they
+   * don't wait behind a burst of new attempts.
+   */
   readonly movedShifts: Shifts;
   readonly waiters: Waiters;
 }

@@ -1,4 +1,7 @@
-/** Errors and results in the form of redlock. They have its messages, because programs compare them. */
+/**
+ * redlock-compatible errors and results. They use redlock's exact messages, because applications
+ * match on them.
+ */
 import type { RedlockClient } from './keys.ts';
 
 /** @beta */
@@ -14,12 +17,16 @@ export interface ExecutionResult {
   readonly attempts: readonly Promise<ExecutionStats>[];
 }
 
-/** Another holder has the lock, or may have it by now. @beta */
+/** Someone else holds the lock, or may have acquired it by now. @beta */
 export class ResourceLockedError extends Error {
   override name = 'ResourceLockedError';
 }
 
-/** A call has failed. Its `cause` says why: a `ResourceLockedError`, or the reason that Redis did not serve it. @beta */
+/**
+ * Thrown when a call fails. Its `cause` is either a `ResourceLockedError` or the reason Redis
+ * couldn't handle the request.
+ * @beta
+ */
 export class ExecutionError extends Error {
   override name = 'ExecutionError';
   readonly attempts: ExecutionResult['attempts'];
@@ -32,7 +39,7 @@ export class ExecutionError extends Error {
 
 export const NO_QUORUM = 'The operation was unable to achieve a quorum during its retry window.';
 
-/** The vote against an attempt that has met another holder. */
+/** Creates the error that redlock puts in `votesAgainst` when the lock is taken. */
 export function lockedError(resourceCount: number, cause?: Error): ResourceLockedError {
   const message = `The operation was applied to: 0 of the ${resourceCount} requested resources.`;
   return new ResourceLockedError(message, cause && { cause });

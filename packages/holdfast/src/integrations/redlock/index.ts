@@ -6,6 +6,6 @@ export {
 } from './errors.ts';
 export type { RedlockClient } from './keys.ts';
 export type { Routine } from './redlock.ts';
-// The default export is that of redlock, so that a program changes only the path of its import.
+// The default export matches redlock's, so applications only have to change the import path.
 export { Lock, Redlock, Redlock as default, type RedlockAbortSignal } from './redlock.ts';
 export type { RedlockOptions, Settings } from './settings.ts';

@@ -1,4 +1,7 @@
-/** The keys by which redlock itself holds a lock: one for each resource, with a random value and an expiry. */
+/**
+ * Manages the keys that redlock itself uses, for `changeOver`. There's one key per resource, with a
+ * random value and an expiration.
+ */
 
 import { toHoldfastError } from '../../backend/redis/faults.ts';
 import { abortAfter, type Clock } from '../../base/clock.ts';
@@ -6,17 +9,20 @@ import { RESPONSE_MS_MAX, type Requests } from '../../client/session/requests.ts
 import { ensureConnected, type RedisClient, senderOf } from '../../guard/redis/client.ts';
 import { readKeyPrefix } from '../../model/redis/client.ts';
 
-/** A client of ioredis or node-redis: of one server, of Sentinel or of a cluster. @beta */
+/** An ioredis or node-redis client for a single server, Sentinel, or a cluster. @beta */
 export interface RedlockClient {
   duplicate(): unknown;
-  /** ioredis. */
+  /** Closes an ioredis client. */
   quit?(): Promise<unknown>;
-  /** node-redis. */
+  /** Closes a node-redis client. */
   close?(): Promise<unknown>;
   readonly isOpen?: boolean;
 }
 
-/** `take` accepts its own value, because ioredis repeats a command after a lost answer. */
+/**
+ * `take` also succeeds if a key already has our value, because ioredis resends a command when its
+ * response is lost.
+ */
 const SCRIPT = `
 local action, value, duration = unpack(ARGV)
 local isOurs = true
@@ -32,13 +38,16 @@ if isOurs and action ~= 'release' then
 end
 return isOurs and 1 or 0`;
 
-/** Returns whether the action applied to all keys. `take` and `extend` change all or none. */
+/** Returns whether the action applied to all the keys. `take` and `extend` are all or nothing. */
 export type ChangeKeys = (
   action: 'take' | 'extend' | 'release',
   durationMs?: number,
 ) => Promise<boolean>;
 
-/** Uses the client of the user with its `keyPrefix`, as redlock does. Errors: `invalid-argument`. */
+/**
+ * Like redlock, this uses the application's client and its `keyPrefix`. Throws `invalid-argument`
+ * if that client can't be used.
+ */
 export function bindKeys(
   client: RedlockClient,
   keys: readonly string[],
@@ -51,12 +60,15 @@ export function bindKeys(
       const words = [...keys, action, value, `${durationMs}`];
       return Number(await send(['EVAL', SCRIPT, `${keys.length}`, ...words])) === 1;
     } catch (error) {
-      throw toHoldfastError(error, true, { rights: 'EVAL, and access to the keys of redlock' });
+      throw toHoldfastError(error, true, { rights: "EVAL, and access to redlock's keys" });
     }
   };
 }
 
-/** The client of the user may hang while the backend answers, so a change of keys has its own retries and time limit. */
+/**
+ * Gives key changes their own retries and timeout, because the application's client can hang even
+ * while our backend connection works.
+ */
 export async function limitKeys(
   { clock, requests, closed }: { clock: Clock; requests: Requests; closed: AbortSignal },
   change: () => Promise<boolean>,

@@ -1,6 +1,7 @@
 /**
- * A lock as its holder sees it: its lock requests in a shift, and its deadline. An extension moves the lock requests to a later shift.
- * Nothing but the `Lock` refers to a lease, and it has a timer only while `using` watches it.
+ * Tracks a held lock's deadline and its lock requests, which live on a shared session called a
+ * shift (see `shifts.ts`). Extending the lock moves its requests to a later shift. Only the `Lock`
+ * references a lease, and a lease only has a timer while `using` is watching it.
  */
 
 import type { LockRequestId } from '../../backend/contract.ts';
@@ -15,10 +16,10 @@ import { type ChangeKeys, limitKeys } from './keys.ts';
 import { SharedSession } from './shared-session.ts';
 import type { Shift } from './shifts.ts';
 
-/** Redis rounds the times of expiry. */
+/** Redis rounds expiration times. */
 const ROUNDING_MS = 2;
 export const CLEAN_UP_MS = 1_000;
-const BROKEN = 'the lock was broken, or Redis has lost it';
+const BROKEN = 'the lock was forcibly released, or Redis lost it';
 const EXPIRED = 'the lock has expired';
 
 export interface Term {
@@ -28,11 +29,14 @@ export interface Term {
 
 export interface Resources {
   readonly names: readonly string[];
-  /** Only during a change-over. */
+  /** Only set with `changeOver`. */
   readonly changeKeys: ChangeKeys | undefined;
 }
 
-/** Where a lock is: one lock request for all names at first, and one for each name after a move. */
+/**
+ * Where a lock currently lives. It starts as one lock request for all names, and becomes one
+ * request per name after a move.
+ */
 export interface LockRequests {
   readonly shift: Shift;
   readonly ids: readonly LockRequestId[];
@@ -41,7 +45,7 @@ export interface LockRequests {
 }
 
 export interface Taken extends LockRequests {
-  /** From before the keys and the lock requests were requested. */
+  /** A timestamp from before we requested the keys and the lock. */
   readonly sentMs: number;
 }
 
@@ -49,17 +53,17 @@ export class Lease {
   readonly token: Token;
   readonly #context: Context;
   readonly #resources: Resources;
-  /** Guards see this session, also after a move. */
+  /** Guards keep seeing this session ID, even after a move. */
   readonly #sessionId: string;
   #lockRequests: LockRequests;
-  /** The target of a move that is on its way, or has failed. */
+  /** The destination of a move that's in flight or has failed. */
   #unconfirmed: LockRequests | undefined;
   #deadlineMs: number;
   #whyLost: string | undefined;
   #onLost: ((error: HoldfastError) => void) | undefined;
   #cancelTimer: (() => void) | undefined;
   #isReleased = false;
-  /** The last extension. It never rejects. */
+  /** The most recent extension. This promise never rejects. */
   #extending: Promise<unknown> | undefined;
 
   constructor(context: Context, request: Resources & Term, taken: Taken) {
@@ -97,7 +101,10 @@ export class Lease {
     throw this.#lostError();
   }
 
-  /** Calls `onLost` at the deadline at the latest. Returns a function that ends the watch. */
+  /**
+   * Calls `onLost` when the lock is lost, no later than its deadline. Returns a function that stops
+   * watching.
+   */
   watch(onLost: (error: HoldfastError) => void): () => void {
     this.#onLost = onLost;
     this.#setDeadline(this.#deadlineMs);
@@ -107,19 +114,21 @@ export class Lease {
     };
   }
 
-  /** Tries until the deadline. Any failure loses the lock. */
+  /**
+   * Extends the lock, retrying until its deadline. If this fails for any reason, the lock is lost.
+   */
   extend(term: Term): Promise<void> {
     const extending = Promise.resolve(this.#extending).then(() => this.#extend(term));
     this.#extending = extending.catch((error) => this.#lose(error.message));
     return extending;
   }
 
-  /** Throws if the lock was lost before. */
+  /** Releases the lock. Throws if it was already lost or released. */
   async release(): Promise<void> {
-    if (this.#isReleased) throw this.#lostError('the lock was released before');
+    if (this.#isReleased) throw this.#lostError('the lock was already released');
     this.#isReleased = true;
     const wasHeld = await this.#context.silence.run((signal) => abortable(this.#release(), signal));
-    if (!wasHeld) throw this.#lostError('the lock was lost before its release');
+    if (!wasHeld) throw this.#lostError('the lock was lost before it was released');
   }
 
   async #release(): Promise<boolean> {
@@ -136,7 +145,7 @@ export class Lease {
     return false;
   }
 
-  /** The keys go first, so that the next in the queue finds them free. */
+  /** Releases redlock's keys first, so that they're free for the next waiter in our queue. */
   async #releaseWithKeys(changeKeys: ChangeKeys): Promise<boolean> {
     const hadKeys = limitKeys(this.#context, () => changeKeys('release'));
     await hadKeys.catch(() => {});
@@ -144,8 +153,8 @@ export class Lease {
   }
 
   /**
-   * After a restart of Redis, an older shift keeps its names but serves no release. It cannot be ended while it has other
-   * locks, so another session breaks the holds.
+   * After Redis restarts, an older shift still holds its locks but can't process releases. We can't
+   * end it while it has other locks, so we force the release from a new session.
    */
   #free(lockRequests: LockRequests): Promise<boolean> {
     return releaseLockRequests(lockRequests).catch(async (error) => {
@@ -166,13 +175,14 @@ export class Lease {
     const { clock, closed, requests } = this.#context;
     const { names, changeKeys } = this.#resources;
     const deadlineMs = deadlineOf(clock.now(), term);
-    // A shorter duration may take effect although its answer is lost.
+    // Apply a shorter duration right away, because it may take effect even if the response is lost.
     if (deadlineMs < this.#deadlineMs) this.#setDeadline(deadlineMs);
     const { signal, unlink } = abortAfter(clock, this.remainingMs, EXPIRED, closed);
     const old = this.#lockRequests;
     const next = planMove(this.#context.movedShifts.get(term.durationMs), names, old);
     try {
-      // After a failure the holder may still be at work, so both lock requests stay until the release.
+      // If the move fails, the holder may still be running, so keep both the old and the new
+      // requests until the release.
       this.#unconfirmed = next;
       await move(names, next, signal);
       [this.#lockRequests, this.#unconfirmed] = [next, undefined];
@@ -207,7 +217,10 @@ export class Lease {
   }
 }
 
-/** The lock requests that the names of a lock will have in a shift. The caller releases them, also if the move fails. */
+/**
+ * Allocates the lock requests that a lock will have in its new shift. The caller must release them,
+ * even if the move fails.
+ */
 export function planMove(
   shift: Shift,
   names: readonly string[],
@@ -216,7 +229,7 @@ export function planMove(
   return { shift, ids: names.map(() => shift.newId()), token, generation: generation + 1 };
 }
 
-/** Errors: `lock-lost`. */
+/** Moves a lock to its new shift. Throws `lock-lost` if it's no longer held. */
 export async function move(
   names: readonly string[],
   { shift, ids, token, generation }: LockRequests,
@@ -231,7 +244,7 @@ export async function move(
   throw new HoldfastError('lock-lost', `"${names}": ${BROKEN}`, { token });
 }
 
-/** Resolves to whether all lock requests were intact. */
+/** Resolves to true if all the lock requests were still held. */
 export function releaseLockRequests({
   shift,
   ids,

@@ -1,4 +1,7 @@
-/** The interface of redlock 5 on the Redis backend. Its locks have tokens, and guards accept them. */
+/**
+ * Implements redlock 5's API on our Redis backend. Its locks have fencing tokens, and can be passed
+ * to guards.
+ */
 import { EventEmitter } from 'node:events';
 import { hostname } from 'node:os';
 import { isTransient, LIMITS } from '../../backend/contract.ts';
@@ -51,9 +54,12 @@ import { Shifts } from './shifts.ts';
 import { SilenceLimit } from './silence-limit.ts';
 import { Waiters } from './waiters.ts';
 
-/** The shortest time between the renewals of `using`. */
+/** The minimum time between renewals in `using`. */
 const RENEWAL_MS_MIN = 100;
-/** No retry helps with these. As an `ExecutionError`, programs would take them for another holder. */
+/**
+ * Retrying doesn't fix these errors. If we wrapped them in an `ExecutionError`, applications would
+ * mistake them for a busy lock.
+ */
 const SETUP_FAULTS: readonly ErrorCode[] = [
   'invalid-argument',
   'permission-denied',
@@ -61,7 +67,11 @@ const SETUP_FAULTS: readonly ErrorCode[] = [
   'unsupported',
 ];
 
-/** Guards accept the signal itself, or its `grant`. @beta */
+/**
+ * The signal that `using` gives your routine. You can pass a guard either the signal itself or its
+ * `grant`.
+ * @beta
+ */
 export interface RedlockAbortSignal extends AbortSignal {
   error?: Error;
   readonly token: Token;
@@ -77,11 +87,17 @@ export class Lock implements AsyncDisposable {
   readonly resources: string[];
   readonly value: string;
   readonly attempts: ExecutionResult['attempts'];
-  /** In ms since 1970. It is 0 after `release`, and after `extend` has returned the successor. */
+  /**
+   * When the lock expires, in Unix milliseconds. It's 0 after `release`, and after `extend` returns
+   * a new lock.
+   */
   expiration: number;
-  /** Greater than all earlier tokens of these resources. `extend` keeps it. */
+  /**
+   * The fencing token, which is higher than all earlier tokens for these resources. `extend`
+   * doesn't change it.
+   */
   readonly token: Token;
-  /** The name of the lock for guards. */
+  /** The lock's name, as guards see it. */
   readonly lock: string | readonly string[];
   /** @internal */
   readonly lease: Lease;
@@ -106,7 +122,7 @@ export class Lock implements AsyncDisposable {
     return this.redlock.release(this);
   }
 
-  /** Throws `lock-lost` if the lock has expired or was released. Reads the clock. */
+  /** Checks the clock, and throws `lock-lost` if the lock has expired or was released. */
   ensureHeld(): void {
     this.lease.ensureHeld();
   }
@@ -115,7 +131,7 @@ export class Lock implements AsyncDisposable {
     return this.lease.grant;
   }
 
-  /** The text for guards in other processes. */
+  /** Serializes the lock for a guard in another process. */
   toString(): string {
     return formatGrant(this);
   }
@@ -126,8 +142,9 @@ export class Lock implements AsyncDisposable {
 }
 
 /**
- * Calls fail with `ExecutionError`, and emit the vote against them as `error`. Wrong arguments, and a Redis that
- * cannot be used, give a `HoldfastError`.
+ * A replacement for redlock 5 that adds fencing tokens. A failed call throws an `ExecutionError`
+ * and emits the underlying error as an `error` event. Invalid arguments and Redis setup problems
+ * throw a `HoldfastError` instead.
  * @beta
  */
 export class Redlock extends EventEmitter {
@@ -140,10 +157,16 @@ export class Redlock extends EventEmitter {
   readonly #closed = lastingController();
   readonly #silence = new SilenceLimit(backgroundClock, this.#requests, this.#closed.signal);
   readonly #success: Promise<ExecutionStats>;
-  /** A value has 32 hexadecimal digits, as in redlock. Random bytes for each lock would be slow. */
+  /**
+   * Lock values have 32 hex digits, as in redlock. We use a random prefix and a counter, because
+   * generating random bytes for every lock would be slow.
+   */
   readonly #valuePrefix = toHex(systemRandom.bytes(10));
   #valueCount = 0;
-  /** The releases on their way, by resource. Programs do not await them, and rely on the order of one connection. */
+  /**
+   * In-flight releases, by resource. Applications often don't await them, and rely on a single
+   * connection keeping commands in order.
+   */
   readonly #releases = new Map<string, Promise<unknown>>();
   #opening: Promise<Context> | undefined;
   #context: Context | undefined;
@@ -151,7 +174,8 @@ export class Redlock extends EventEmitter {
   constructor(clients: Iterable<RedlockClient>, options: RedlockOptions = {}, ...scripts: []) {
     super();
     const { changeOver = false, backend = {}, serverless, ...settings } = options;
-    if (scripts.some(Boolean)) throw invalidArgument('custom scripts of redlock are not supported');
+    if (scripts.some(Boolean))
+      throw invalidArgument('Custom redlock scripts are not supported. Remove the third argument.');
     checkOptions<object>(options, {
       ...SETTING_NAMES,
       changeOver: 'boolean',
@@ -169,7 +193,7 @@ export class Redlock extends EventEmitter {
       this.#requests.activity = new Activity(() => this.#context?.backend.disconnect?.());
   }
 
-  /** The lock expires after `duration` ms, unless it is extended. */
+  /** Acquires a lock that expires after `duration` milliseconds unless you extend it. */
   async acquire(
     resources: string[],
     duration: number,
@@ -204,14 +228,18 @@ export class Redlock extends EventEmitter {
     } catch (error) {
       throw this.#report(error, resources, 1 + countRetries(merged, systemClock.now() - beganMs));
     } finally {
-      // The notices of the waiters' session would open the connections again.
+      // In serverless mode, close the waiters' session, or its notice stream would reopen the
+      // connections.
       if (activity) await this.#context?.waiters.closeIfUnused();
       activity?.end();
       unrefProcess();
     }
   }
 
-  /** Returns a lock with the same token, which expires `duration` ms from now. */
+  /**
+   * Extends a lock to `duration` milliseconds from now. Returns a new `Lock` with the same fencing
+   * token.
+   */
   async extend(lock: Lock, duration: number, settings?: Partial<Settings>): Promise<Lock> {
     const durationMs = parseDuration(duration);
     const lease = leaseOf(lock);
@@ -227,7 +255,7 @@ export class Redlock extends EventEmitter {
     return new Lock(lock);
   }
 
-  /** Fails if the lock was no longer held. */
+  /** Releases a lock. Throws if it was no longer held. */
   async release(lock: Lock, _settings?: Partial<Settings>): Promise<ExecutionResult> {
     const lease = leaseOf(lock);
     lock.expiration = 0;
@@ -243,7 +271,10 @@ export class Redlock extends EventEmitter {
     }
   }
 
-  /** Holds and renews the lock while the routine runs. If it is lost, the signal aborts and the call fails. */
+  /**
+   * Holds the lock while the routine runs, renewing it automatically. If the lock is lost, the
+   * signal aborts and the call throws.
+   */
   using<T>(resources: string[], duration: number, routine: Routine<T>): Promise<T>;
   using<T>(
     resources: string[],
@@ -278,11 +309,16 @@ export class Redlock extends EventEmitter {
     return result;
   }
 
-  /** Closes the connections, also that of the client. Locks that are still held expire. */
+  /**
+   * Closes all connections, including the client you passed in. Any locks that are still held are
+   * left to expire.
+   */
   async quit(): Promise<void> {
     if (this.#releases.size > 0)
       await waitAtMost(systemClock, CLEAN_UP_MS, Promise.all(this.#releases.values()));
-    this.#closed.abort(new HoldfastError('closed', '`quit` was called'));
+    this.#closed.abort(
+      new HoldfastError('closed', 'This Redlock instance is closed because `quit` was called.'),
+    );
     await this.#opening?.then(closeContext).catch(() => {});
     if (this.#client.isOpen !== false) await (this.#client.close?.() ?? this.#client.quit?.());
   }
@@ -324,7 +360,7 @@ export class Redlock extends EventEmitter {
     return this.#context;
   }
 
-  /** Keeps the process running during a call, and converts its errors. */
+  /** Keeps the process alive during a call, and converts its errors to redlock's. */
   async #execute({ resources }: Lock, call: Promise<void>): Promise<void> {
     refProcess();
     try {
@@ -360,7 +396,7 @@ async function closeContext({ backend, newShifts, movedShifts, waiters }: Contex
 
 function leaseOf(lock: Lock): Lease {
   if (lock?.lease instanceof Lease) return lock.lease;
-  throw invalidArgument('expected a lock that `acquire` or `extend` has returned in this process');
+  throw invalidArgument('Expected a lock that `acquire` or `extend` returned in this process.');
 }
 
 async function runRenewed<T>(
@@ -385,7 +421,7 @@ async function runRenewed<T>(
       await lease.extend(term);
     }
   };
-  // The signal reports a failure.
+  // A failed renewal is reported through the signal.
   renew().catch(() => {});
   try {
     return await routine(signal);

@@ -1,4 +1,4 @@
-/** The settings of redlock, and the checks of its arguments. All errors are `invalid-argument`. */
+/** redlock's settings and argument validation. Invalid values throw `invalid-argument`. */
 
 import { LIMITS } from '../../backend/contract.ts';
 import type { RedisOptions } from '../../backend/redis/open.ts';
@@ -11,28 +11,49 @@ import type { RedlockClient } from './keys.ts';
 
 /** @beta */
 export interface Settings {
-  /** The holder stops earlier than Redis by this part of the duration. @default 0.01 */
+  /**
+   * The fraction of the duration to allow for clock drift. The holder treats the lock as expired
+   * this much earlier than Redis does.
+   * @default 0.01
+   */
   readonly driftFactor: number;
-  /** A call waits in the queue for `retryCount × retryDelay` ms, and with -1 for ever. @default 10 */
+  /**
+   * A call waits in the queue for up to `retryCount × retryDelay` milliseconds. Use -1 to wait
+   * forever.
+   * @default 10
+   */
   readonly retryCount: number;
   /** @default 200 */
   readonly retryDelay: number;
-  /** Only for several resources and for a change-over, where calls retry as those of redlock do. @default 100 */
+  /**
+   * Random variation in the retry delay, in milliseconds. It only applies with several resources or
+   * with `changeOver`, where calls retry the way redlock's do.
+   * @default 100
+   */
   readonly retryJitter: number;
-  /** `using` renews at the latest when this many ms are left. @default 500 */
+  /**
+   * `using` renews the lock no later than this many milliseconds before it expires.
+   * @default 500
+   */
   readonly automaticExtensionThreshold: number;
 }
 
 /** @beta */
 export interface RedlockOptions extends Partial<Settings> {
-  /** Also takes the keys of redlock. Required while any process still uses redlock itself. */
+  /**
+   * Also acquires the keys that redlock uses. You must set this as long as any process still runs
+   * the original redlock.
+   */
   readonly changeOver?: boolean | undefined;
-  /** Closes the connections after each call, as the option of `connect` does. Default: true on AWS Lambda and Vercel. */
+  /**
+   * Closes the connections after each call, like the `serverless` option of `connect`. Defaults to
+   * true on AWS Lambda and Vercel.
+   */
   readonly serverless?: boolean | undefined;
   readonly backend?: RedisOptions | undefined;
 }
 
-/** About 250,000 years. The time of expiry must be a safe integer. */
+/** About 250,000 years, which keeps the expiration time a safe integer. */
 const DURATION_MS_MAX = 8e15;
 
 export const DEFAULT_SETTINGS: Settings = {
@@ -47,7 +68,10 @@ export const SETTING_NAMES: object = Object.fromEntries(
   Object.keys(DEFAULT_SETTINGS).map((name) => [name, true]),
 );
 
-/** Unlike redlock, it refuses unknown names: a mistyped `changeOver` would allow two holders. */
+/**
+ * Unlike redlock, this rejects unknown settings, because a misspelled `changeOver` would allow two
+ * holders at once.
+ */
 export function mergeSettings(base: Settings, given?: Partial<Settings>): Settings {
   if (!given) return base;
   const defined = Object.entries(given).filter(([, value]) => value !== undefined);
@@ -66,7 +90,7 @@ export function waitMsOf({ retryCount, retryDelay }: Settings): number {
   return retryCount === -1 ? Infinity : retryCount * Math.max(retryDelay, 1);
 }
 
-/** How often redlock would have retried in this time. */
+/** Returns how many times redlock would have retried during this wait. */
 export function countRetries({ retryCount, retryDelay }: Settings, waitedMs: number): number {
   const count = Math.floor(waitedMs / Math.max(retryDelay, 1));
   return retryCount === -1 ? count : Math.min(count, Math.ceil(retryCount));
@@ -76,7 +100,7 @@ export function checkClients(clients: Iterable<RedlockClient>): RedlockClient {
   const [client, ...others] = new Set(Array.from(clients ?? []));
   if (others.length > 0) {
     throw invalidArgument(
-      'independent Redis servers cannot agree on one rising token: pass one client, of a single server, of Sentinel or of a Cluster, and protect the data with a guard',
+      "Independent Redis servers can't agree on an increasing fencing token. Pass one client (for a single server, Sentinel, or Cluster), and protect your data with a guard.",
     );
   }
   if (!client)
@@ -84,7 +108,7 @@ export function checkClients(clients: Iterable<RedlockClient>): RedlockClient {
   ensureNotHttpClient(client);
   if (typeof client.duplicate === 'function') return client;
   throw invalidArgument(
-    'expected a list with one client of ioredis or node-redis (no pool, and for Sentinel version 6): new Redlock([client])',
+    "Expected an array with one ioredis or node-redis client, as in new Redlock([client]). Pools aren't supported, and node-redis Sentinel clients require version 6.",
   );
 }
 
@@ -101,8 +125,8 @@ export function toLockNames(resources: readonly string[]): string[] {
     throw invalidArgument(`resources: expected a list of 1 to ${LIMITS.names} names`);
   }
   return (resources.length > 1 ? [...new Set(resources)] : resources).map((resource) => {
-    const name = checkText(resource, 'a resource');
+    const name = checkText(resource, 'resource');
     if (name.length > 0 && name.length <= NAME_LENGTH_MAX) return name;
-    throw invalidArgument(`a resource has 1 to ${NAME_LENGTH_MAX} characters`);
+    throw invalidArgument(`A resource name must have 1 to ${NAME_LENGTH_MAX} characters.`);
   });
 }

@@ -1,4 +1,7 @@
-/** A session for the lock requests of many calls, which travel in common batches. It ends when it is retired and empty. */
+/**
+ * A session that many calls share, so that their lock requests can be batched. It's closed once
+ * it's retired and has no requests left.
+ */
 
 import type {
   Backend,
@@ -13,13 +16,16 @@ import { Batches, type OperationResponse } from '../../client/session/batches.ts
 import { RESPONSE_MS_MAX, type Requests } from '../../client/session/requests.ts';
 import { HoldfastError } from '../../model/errors.ts';
 
-/** A batch is repeated after a part of the TTL. With a very short one, that would be before any answer can arrive. */
+/**
+ * Batches are retried after a fraction of the TTL. Without this minimum, a very short TTL would
+ * trigger a retry before any response could arrive.
+ */
 const PATIENCE_MS_MIN = 1_000;
 
 export interface SessionContext {
   readonly backend: Backend;
   readonly requests: Requests;
-  /** The timers of this clock do not keep the process running. */
+  /** This clock's timers don't keep the process alive. */
   readonly clock: Clock;
   readonly identity: Identity;
 }
@@ -28,9 +34,9 @@ export class SharedSession {
   /** Resolves to `session`. */
   readonly opened: Promise<OpenedSession>;
   session: OpenedSession | undefined;
-  /** When the request was sent that has opened the session. The TTL began later. */
+  /** When we sent the request that opened the session. The TTL can't have started earlier. */
   sentMs = 0;
-  /** A retired session takes no more lock requests. */
+  /** A retired session doesn't accept new lock requests. */
   isRetired = false;
   readonly #context: SessionContext;
   readonly #ended = new AbortController();
@@ -49,7 +55,10 @@ export class SharedSession {
     return this.#ended.signal;
   }
 
-  /** The caller passes each id to `release` or to `forget`, once. */
+  /**
+   * Allocates a lock request ID. For each one, you must call either `release` or `forget` exactly
+   * once.
+   */
   newId(): LockRequestId {
     this.#lockRequests++;
     return ++this.#lastId;
@@ -60,7 +69,10 @@ export class SharedSession {
     return abortable(this.opened, signal).then(() => this.send(operation, signal));
   }
 
-  /** Also undoes a lock request with an unknown outcome. Resolves to whether the lock request was intact. */
+  /**
+   * Releases a lock request, even one whose outcome is unknown. Resolves to true if the request was
+   * still intact.
+   */
   async release(id: LockRequestId): Promise<boolean> {
     try {
       return (await this.#batches?.send({ type: 'release', id }))?.type === 'done';
@@ -69,7 +81,7 @@ export class SharedSession {
     }
   }
 
-  /** For an id that Redis does not know. */
+  /** Use this instead of `release` if Redis has no lock request with that ID. */
   forget(): void {
     if (--this.#lockRequests === 0 && this.isRetired) void this.end();
   }
@@ -79,11 +91,14 @@ export class SharedSession {
     if (this.#lockRequests === 0) await this.end();
   }
 
-  /** Never rejects: if Redis does not answer, the session expires. */
+  /**
+   * Ends the session. This never rejects, because the session expires anyway if Redis doesn't
+   * respond.
+   */
   async end(): Promise<void> {
     if (this.ended.aborted) return;
     this.isRetired = true;
-    const error = new HoldfastError('session-lost', 'the session was ended');
+    const error = new HoldfastError('session-lost', 'The session was closed.');
     this.#ended.abort(error);
     this.#batches?.abandon(error);
     const { session } = this;
@@ -97,7 +112,8 @@ export class SharedSession {
 
   async #open(ttlMs: number): Promise<OpenedSession> {
     const { backend, requests, clock, identity: by } = this.#context;
-    // Only the Redis backend knows `isStrict`: the release of a lock request that was broken is then `not-held`.
+    // `isStrict` is specific to the Redis backend. It makes a release return `not-held` if the lock
+    // was already forcibly released.
     const terms = { ttlMs, life: 'ttl', by, namespace: '', isStrict: true } as const;
     const session = await requests.retry((limit) => {
       this.sentMs = clock.now();

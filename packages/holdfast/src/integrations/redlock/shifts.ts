@@ -1,6 +1,8 @@
 /**
- * Locks of one duration that begin at nearly the same time share a session, a shift. A shift is never renewed, so its
- * locks expire even if the process lives on. Its TTL is the duration plus the time in which it takes locks, its slack.
+ * A shift is a session shared by locks that have the same duration and start at nearly the same
+ * time. Shifts are never renewed, so their locks expire even if the process keeps running. A
+ * shift's TTL is the lock duration plus its slack, which is the window during which it accepts new
+ * locks.
  */
 import { type SessionContext, SharedSession } from './shared-session.ts';
 
@@ -9,11 +11,12 @@ const SLACK_MS_MAX = 5_000;
 
 export class Shift extends SharedSession {
   readonly #slackMs: number;
-  /** The shift takes locks until this time. */
+  /** The shift accepts new locks until this time. */
   readonly untilMs: number;
 
   constructor(context: SessionContext, durationMs: number) {
-    // Long locks pile up in Redis, so more of them share a session: 0.1 s for ten seconds, 2 s for an hour.
+    // Long-lived locks pile up in Redis, so they get more slack and share more: 0.1 seconds for a
+    // 10-second lock, and 2 seconds for an hour.
     const slackMs = Math.min(
       Math.max(Math.ceil(Math.sqrt(durationMs)), SLACK_MS_MIN),
       SLACK_MS_MAX,
@@ -23,7 +26,7 @@ export class Shift extends SharedSession {
     this.untilMs = context.clock.now() + slackMs;
   }
 
-  /** Redis keeps the session for at least the duration from this time. */
+  /** A lock that starts by this time gets its full duration before Redis expires the session. */
   get latestStartMs(): number {
     return this.sentMs + this.#slackMs;
   }
@@ -37,7 +40,7 @@ export class Shifts {
     this.#context = context;
   }
 
-  /** Returns a shift that lasts for at least the duration from now. */
+  /** Returns a shift that will last at least `durationMs` from now. */
   get(durationMs: number): Shift {
     const { clock } = this.#context;
     const present = this.#byDuration.get(durationMs);

@@ -1,12 +1,16 @@
 /**
- * One time limit for all requests: they fail together when none has been answered for a while. So a request that only
- * waits behind many others does not fail, and no request needs a timer or a signal of its own.
+ * A shared timeout that fails all requests together when none of them has had a response for a
+ * while. That way, a request doesn't fail just because it's queued behind many others, and requests
+ * don't need their own timers or signals.
  */
 import { lastingController, onAbort } from '../../base/abort.ts';
 import type { Clock } from '../../base/clock.ts';
 import { RESPONSE_MS_MAX, type Requests } from '../../client/session/requests.ts';
 
-/** The silence is counted in checks, so that a blocked event loop counts as one, and is not blamed on Redis. */
+/**
+ * We count checks instead of elapsed time, so a blocked event loop only counts as one check and
+ * isn't blamed on Redis.
+ */
 const CHECK_MS = 250;
 
 export class SilenceLimit {
@@ -23,7 +27,10 @@ export class SilenceLimit {
     onAbort(closed, () => this.#controller.abort(closed.reason));
   }
 
-  /** The request must end when its signal aborts. Errors: `unavailable`, `closed`. */
+  /**
+   * Runs a request, which must stop when its signal aborts. Throws `unavailable` on a timeout, and
+   * `closed` after `quit`.
+   */
   async run<T>(request: (signal: AbortSignal) => Promise<T>): Promise<T> {
     const { signal } = this.#controller;
     signal.throwIfAborted();

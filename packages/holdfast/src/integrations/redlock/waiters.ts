@@ -1,6 +1,6 @@
 /**
- * The calls that wait in queues share one session with a short TTL, which is renewed while any of them waits. A call
- * whose turn has come moves its lock request to a shift.
+ * Queued calls share one session with a short TTL, which is renewed as long as any of them is
+ * waiting. When a call's turn comes, it moves its lock request to a shift (see `shifts.ts`).
  */
 
 import type { LockRequestId } from '../../backend/contract.ts';
@@ -10,7 +10,7 @@ import type { Token } from '../../model/token.ts';
 import { type SessionContext, SharedSession } from './shared-session.ts';
 import type { SilenceLimit } from './silence-limit.ts';
 
-/** A waiter that has crashed delays its queue for at most this time, which is less than a call waits by default. */
+/** The longest that a crashed waiter can hold up its queue. It's shorter than the default wait. */
 const TTL_MS = 1_500;
 
 interface Wait {
@@ -34,12 +34,18 @@ export class Waiters {
     this.#silence = silence;
   }
 
-  /** Whether a call has just had to wait for the name, so that a try would probably be wasted. */
+  /**
+   * Whether a call recently had to wait for this lock, in which case an immediate attempt would
+   * probably be wasted.
+   */
   isContended(name: string): boolean {
     return this.#present?.contended.has(name) ?? false;
   }
 
-  /** Resolves to whether the turn came in time. Errors: `session-lost` if the place in the queue is lost. */
+  /**
+   * Resolves to true if the call's turn came in time. Throws `session-lost` if it loses its place
+   * in the queue.
+   */
   wait(wait: Wait): Promise<boolean> {
     if (!this.#present || this.#present.isRetired) {
       this.#present = new WaitingSession(this.#context, this.#silence);
@@ -57,19 +63,23 @@ export class Waiters {
 }
 
 class WaitingSession extends SharedSession {
-  /** The names for which a call has begun to wait since the last renewal. */
+  /** The names that calls have started waiting for since the last renewal. */
   readonly contended = new Set<string>();
   readonly #context: SessionContext;
   readonly #silence: SilenceLimit;
   readonly #turns = new Map<LockRequestId, Turn>();
-  /** Lock requests that have moved, and hold nothing. Their releases wait for the next batch, which saves a request. */
+  /**
+   * Leftover lock requests whose locks have moved. We release them with the next batch to save a
+   * round trip.
+   */
   readonly #moved: LockRequestId[] = [];
 
   constructor(context: SessionContext, silence: SilenceLimit) {
     super(context, TTL_MS);
     this.#context = context;
     this.#silence = silence;
-    // The stream begins before the first lock request is sent, because a notice may overtake the result.
+    // Open the notice stream before sending the first lock request, because a notice may arrive
+    // before the response.
     this.opened
       .then(({ id }) => Promise.all([this.#follow(id), this.#renew(id)]))
       .catch((error) => {
@@ -111,7 +121,10 @@ class WaitingSession extends SharedSession {
     }
   }
 
-  /** A lock request that was broken also gets its turn. Its move then fails. */
+  /**
+   * Wakes waiters as notices arrive. A request that was forcibly released is woken too, and then
+   * fails when it tries to move.
+   */
   async #follow(session: string): Promise<void> {
     const { backend, requests } = this.#context;
     const open = (limit: AbortSignal) => backend.notices(session, limit);

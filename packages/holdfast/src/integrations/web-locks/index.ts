@@ -1,4 +1,7 @@
-/** The Web Locks API (`navigator.locks`) across processes and machines. Its errors are those that the standard names. */
+/**
+ * Implements the Web Locks API (`navigator.locks`) across processes and machines, with the errors
+ * that the standard specifies.
+ */
 
 import type { LockRequest, PrefixQuery } from '../../backend/contract.ts';
 import { readPages } from '../../backend/pages.ts';
@@ -21,9 +24,12 @@ export type WebLockMode = 'exclusive' | 'shared';
 /** @beta */
 export interface WebLockOptions {
   readonly mode?: WebLockMode | undefined;
-  /** The callback gets `null` if the lock is not free. */
+  /** If the lock is taken, calls the callback with `null` instead of waiting. */
   readonly ifAvailable?: boolean | undefined;
-  /** Takes the lock from its holders, ahead of all waiters. Their requests reject with an `AbortError`. */
+  /**
+   * Takes the lock from its holders, ahead of all waiters. The holders' requests reject with an
+   * `AbortError`.
+   */
   readonly steal?: boolean | undefined;
   /** Cancels the wait. It has no effect once the callback runs. */
   readonly signal?: AbortSignal | undefined;
@@ -34,9 +40,9 @@ export interface WebLock {
   readonly name: string;
   readonly mode: WebLockMode;
   readonly token: Token;
-  /** Aborts when the lock is stolen, lost or released. */
+  /** Aborts when the lock is stolen, lost, or released. */
   readonly signal: AbortSignal;
-  /** The argument for `withFence` of a guard with `kind: 'read-write-lock'`. */
+  /** Pass this to `withFence` on a guard that's configured with `kind: 'read-write-lock'`. */
   readonly grant: Grant;
 }
 
@@ -44,7 +50,10 @@ export interface WebLock {
 export interface WebLockInfo {
   readonly name: string;
   readonly mode: WebLockMode;
-  /** The holder name of the client, by default `host:pid`, and `host:pid:thread` in a worker thread. */
+  /**
+   * The client's holder name, which defaults to `host:pid`, or `host:pid:thread` in a worker
+   * thread.
+   */
   readonly clientId: string;
 }
 
@@ -61,23 +70,28 @@ export interface LockManager {
     options: WebLockOptions,
     callback: (lock: WebLock | null) => T,
   ): Promise<Awaited<T>>;
-  /** Lists the locks of the client's namespace, in all processes. */
+  /** Lists the held and pending locks in the client's namespace, across all processes. */
   query(): Promise<{ held: WebLockInfo[]; pending: WebLockInfo[] }>;
 }
 
-/** The standard gives `query` no signal, so it has a limit. */
+/** The standard doesn't let callers cancel `query`, so it has a fixed timeout. */
 const QUERY_MS_MAX = 10_000;
 
-/** Returns a lock manager. A name means the same lock as in `locks.withLock(name)` and `locks.readWriteLock(name)`. @beta */
+/**
+ * Returns a lock manager like `navigator.locks` that works across processes. A name refers to the
+ * same lock as in `locks.withLock(name)` and `locks.readWriteLock(name)`.
+ * @beta
+ */
 export function webLocks(locks: LockClient): LockManager {
   checkClient(locks);
-  // A query must show all earlier requests, so it waits for those that have not reached the backend.
+  // A query must include all earlier requests, so it waits for any that haven't reached the backend
+  // yet.
   const arrivals = new Set<Promise<void>>();
   return {
     async request(name: string, ...rest: unknown[]) {
       const [options, callback] = rest.length < 2 ? [{}, ...rest] : rest;
       if (typeof callback !== 'function')
-        throw new TypeError('expected a callback as the last argument');
+        throw new TypeError('The last argument must be a callback.');
       const request = parseRequest(`${name}`, options ?? {});
       const { promise, resolve } = deferred<void>();
       arrivals.add(promise);
@@ -100,14 +114,18 @@ function parseRequest(name: string, options: WebLockOptions): WebLockRequest {
     throw new TypeError("mode: expected 'exclusive' or 'shared'");
   if (signal !== undefined && !(signal instanceof AbortSignal))
     throw new TypeError('signal: expected an AbortSignal');
-  if (name.startsWith('-')) throw notSupported('names that begin with "-" are reserved');
-  if (steal && mode === 'shared') throw notSupported('steal needs the mode "exclusive"');
+  if (name.startsWith('-')) throw notSupported('Lock names that start with "-" are reserved.');
+  if (steal && mode === 'shared')
+    throw notSupported('The steal option only works in "exclusive" mode.');
   if ([steal, ifAvailable, signal].filter(Boolean).length > 1)
-    throw notSupported('use only one of steal, ifAvailable and signal');
+    throw notSupported("The steal, ifAvailable, and signal options can't be combined.");
   return { name, mode, ifAvailable, steal, signal };
 }
 
-/** Runs the callback, and releases the lock. As the standard demands, a stolen lock rejects without awaiting the callback. */
+/**
+ * Runs the callback and releases the lock. As the standard requires, this rejects without waiting
+ * for the callback if the lock is stolen.
+ */
 async function hold(
   grant: Grant,
   { name, mode, signal: cancelled }: WebLockRequest,
@@ -116,7 +134,7 @@ async function hold(
   const { token, signal } = grant;
   const stolen = new AbortController();
   onAbort(signal, () => grant.lossReason === 'broken' && stolen.abort(stolenError(name)));
-  // The process must keep running, because the callback may be waiting for nothing but its signal.
+  // Keep the process alive, because the callback may only be waiting for its signal.
   refProcess();
   grant.onEnd(unrefProcess);
   try {

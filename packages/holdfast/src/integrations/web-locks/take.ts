@@ -1,6 +1,7 @@
 /**
- * Takes a Web Lock. No lock request can overtake a queue, because tokens must rise from holder to holder. So a request with
- * `steal` joins at the end, and breaks each holder before it. A waiter whose turn comes meanwhile joins again behind it.
+ * Acquires a Web Lock. Requests can't jump the queue, because tokens must increase from one holder
+ * to the next. A `steal` request therefore joins at the end and forcibly releases each holder ahead
+ * of it. Any waiter whose turn comes in the meantime rejoins the queue behind it.
  */
 import { linkAbort } from '../../base/abort.ts';
 import { breakHold } from '../../client/break-hold.ts';
@@ -21,10 +22,13 @@ export interface WebLockRequest {
   readonly signal: AbortSignal | undefined;
 }
 
-/** The value of a lock request that steals. */
+/** The value that marks a lock request as a steal. */
 const STEAL = 'steal';
 
-/** Calls `onQueued` if the request must wait. Returns `undefined` if it may not. */
+/**
+ * Calls `onQueued` if the request has to wait. With `ifAvailable`, it returns `undefined` instead
+ * of waiting.
+ */
 export async function take(
   context: ClientContext,
   request: WebLockRequest,
@@ -61,7 +65,7 @@ export async function take(
 }
 
 export function stolenError(name: string): Error {
-  return new DOMException(`the lock "${name}" was stolen`, 'AbortError');
+  return new DOMException(`The lock "${name}" was stolen.`, 'AbortError');
 }
 
 async function breakOlder(
@@ -71,7 +75,7 @@ async function breakOlder(
 ): Promise<void> {
   const name = lockRequest.names[0]!;
   for await (const _ of context.reader.followHolders(name, signal)) {
-    // Unlike the stream, a read also shows a transaction that holds the name.
+    // Read the queue, because the stream doesn't include transaction locks.
     const { holders } = await context.reader.queue(name, signal);
     const older = holders.filter(({ token }) => token < lockRequest.token);
     await Promise.all(
@@ -80,7 +84,10 @@ async function breakOlder(
   }
 }
 
-/** Whether a request with `steal` has broken the grant, or is about to. Releases the grant after an error. */
+/**
+ * Whether a `steal` request has taken this lock or is about to. If the check fails, the lock is
+ * released.
+ */
 async function isOvertaken(grant: Grant, signal: AbortSignal): Promise<boolean> {
   const { context, lockRequest, token } = grant;
   const read = (limit: AbortSignal) => context.reader.queue(lockRequest.names[0]!, limit);

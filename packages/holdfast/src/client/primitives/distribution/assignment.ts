@@ -1,11 +1,15 @@
 /**
- * Decides which replica runs which name. Each replica computes this for itself from the same lists, so the rule is a
- * protocol: replicas with different rules would leave names without a worker.
+ * Decides which replica runs each name. Every replica computes this independently from the same
+ * lists, so the algorithm is part of the protocol. If replicas used different algorithms, some
+ * names would have no worker.
  */
 import { createHash } from 'node:crypto';
 import type { Token } from '../../../model/token.ts';
 
-/** Stands for a name in a published list, so that the size of the list does not depend on the length of its names. */
+/**
+ * A name's hash. Published lists use hashes, so that their size doesn't depend on how long the
+ * names are.
+ */
 export type NameId = string;
 
 export function toNameId(name: string): NameId {
@@ -15,9 +19,10 @@ export function toNameId(name: string): NameId {
 type Lists = ReadonlyMap<Token, readonly NameId[]>;
 
 /**
- * Returns the replica of each name, given the list of each replica. This is rendezvous hashing with bounded loads: the
- * pairs of name and replica have a fixed order, so few names move, and a replica at the limit takes no more, so the shares
- * are even. The limit begins at the mean share, and rises while names are left.
+ * Assigns each name to one of the replicas that listed it, using rendezvous hashing with bounded
+ * loads. Name and replica pairs have a fixed order, so few names move. A replica that reaches the
+ * load limit doesn't take more, which keeps the load even. The limit starts at the average load and
+ * increases until every name is assigned.
  */
 export function assign(lists: Lists): Map<NameId, Token> {
   const assigned = new Map<NameId, Token>();
@@ -39,7 +44,10 @@ export function assign(lists: Lists): Map<NameId, Token> {
   return assigned;
 }
 
-/** Names on few lists come first, because only the others can even out the shares. */
+/**
+ * Names that few replicas list go first, because only the more widely listed names can even out the
+ * load.
+ */
 function rankPairs(lists: Lists): { id: NameId; token: Token }[] {
   const counts = new Map<NameId, number>();
   for (const id of [...lists.values()].flat()) counts.set(id, (counts.get(id) ?? 0) + 1);
@@ -50,7 +58,7 @@ function rankPairs(lists: Lists): { id: NameId; token: Token }[] {
   return pairs.sort((a, b) => a.count - b.count || a.score - b.score || a.token - b.token);
 }
 
-/** Mixes two hashes into 32 bits. SHA-256 for each pair would block the event loop. */
+/** Mixes two hashes into 32 bits. Running SHA-256 on every pair would block the event loop. */
 function mix(a: string, b: string): number {
   const bits = Number.parseInt(a.slice(0, 8), 16) ^ Number.parseInt(b.slice(0, 8), 16);
   const mixed = Math.imul(bits ^ (bits >>> 16), 0x85ebca6b);

@@ -1,6 +1,7 @@
 /**
- * Shares names among replicas. Each replica joins a group, publishes its list in a record that ends with its membership,
- * and follows the lists of all members. The lists only say which locks to ask for: the locks keep the workers apart.
+ * Distributes names across replicas. Each replica joins a group, publishes its list of names in a
+ * record that lasts as long as its membership, and watches the other members' lists. The lists only
+ * decide which locks each replica requests. Mutual exclusion comes from the locks themselves.
  */
 import { abortable, type LinkedAbort, linkAbort } from '../../../base/abort.ts';
 import { sleep } from '../../../base/clock.ts';
@@ -22,11 +23,13 @@ import { runWorker, type WorkerSettings } from './worker.ts';
 
 /** @beta */
 export interface DistributeOptions extends TtlOptions, GuardsOption {
-  /** The least time before work that has returned or thrown starts again. Default 5 s. */
+  /**
+   * The minimum delay before restarting a callback that returned or threw. Defaults to 5 seconds.
+   */
   readonly restartDelay?: Duration | undefined;
   /**
-   * How long work may go on after its signal has aborted. Then its lock is released, and only guards stop its writes.
-   * Default: the work keeps the lock until it ends.
+   * How long a callback may keep running after its signal aborts. After that, its lock is released,
+   * and only guards can stop its writes. By default, the callback keeps the lock until it finishes.
    */
   readonly stopTimeout?: Duration | undefined;
 }
@@ -43,7 +46,7 @@ type List = ReadonlyMap<NameId, { readonly name: string; readonly lock: string }
 const NAMES_MAX = 10_000;
 const RETRY_MS = 1_000;
 
-/** This replica's part in `locks.distribute`. @beta */
+/** The handle that `locks.distribute` returns, for updating or stopping this replica. @beta */
 export class Distribution implements AsyncDisposable {
   readonly name: string;
   readonly #context: ClientContext;
@@ -51,9 +54,9 @@ export class Distribution implements AsyncDisposable {
   readonly #settings: WorkerSettings;
   readonly #listsPrefix: string;
   readonly #stop: LinkedAbort;
-  /** The controllers that stop the workers of this replica's names. */
+  /** An abort controller for each name that this replica is running. */
   readonly #workers = new Map<NameId, AbortController>();
-  /** The runs of all workers, also of those that are still stopping. */
+  /** Promises for all workers, including ones that are still stopping. */
   readonly #runs = new Set<Promise<unknown>>();
   readonly #ended: Promise<void>;
   #list: List;
@@ -67,7 +70,7 @@ export class Distribution implements AsyncDisposable {
   ) {
     if (typeof callback !== 'function')
       throw invalidArgument(
-        'expected distribute(name, names, callback), with a function as the callback',
+        'The callback must be a function. Call distribute(name, names, callback).',
       );
     if (context.closing()) throw closedError();
     this.name = checkName(name, context.namespace);
@@ -81,8 +84,9 @@ export class Distribution implements AsyncDisposable {
   }
 
   /**
-   * Replaces this replica's list. The work of a removed name gets its signal at once. An equal list sends nothing.
-   * Errors: `invalid-argument`, after which the former list stays.
+   * Replaces this replica's list of names, and immediately aborts the signals of any that were
+   * removed. If the list is unchanged, nothing is sent. If it's invalid, this throws
+   * `invalid-argument` and keeps the old list.
    */
   update(names: Iterable<string>): void {
     const list = toList(this.name, names, this.#context.namespace);
@@ -92,7 +96,10 @@ export class Distribution implements AsyncDisposable {
     this.#stopWorkers((id) => !list.has(id));
   }
 
-  /** Hands all names to the other replicas. Resolves when their locks are released or lost, so the work must not await it. */
+  /**
+   * Hands off all names to the other replicas. It resolves once their locks are released or lost,
+   * so don't await it inside the callback.
+   */
   stop(): Promise<void> {
     this.#stop.controller.abort();
     return this.#ended;
@@ -111,7 +118,10 @@ export class Distribution implements AsyncDisposable {
     await Promise.all(this.#runs);
   }
 
-  /** Repeats a step until the signal aborts. A distribution has no caller that could handle an error, so errors are logged. */
+  /**
+   * Runs a step in a loop until the signal aborts. Errors are logged, because there's no caller to
+   * throw them to.
+   */
   async #repeat(signal: AbortSignal, step: () => Promise<void>): Promise<void> {
     const { clock, closing, log } = this.#context;
     while (!signal.aborted) {
@@ -119,7 +129,7 @@ export class Distribution implements AsyncDisposable {
         await step();
       } catch (error) {
         if (signal.aborted || closing()) return;
-        const text = `"${this.name}": the distribution tries again after: ${errorMessage(error)}`;
+        const text = `The distribution "${this.name}" is retrying after an error: ${errorMessage(error)}`;
         log('error', text, { distribution: this.name, error });
         await sleep(clock, RETRY_MS, signal).catch(() => {});
       }
@@ -130,7 +140,8 @@ export class Distribution implements AsyncDisposable {
   async #takePart(stop: AbortSignal): Promise<void> {
     const membership = await this.#join(stop);
     membership.onEnd(membership.abortWith(stop));
-    // The session may outlast the membership. If the session is lost, the record ends with it.
+    // Delete the record ourselves, because the session may outlive the membership. If the session
+    // is lost, the record goes away with it.
     membership.onEnd(() => this.#writeRecord(membership, null).catch(() => {}));
     const roster = new Roster(membership.token);
     void this.#repeat(membership.signal, () => this.#publishUntilChange(membership, roster));
@@ -159,7 +170,10 @@ export class Distribution implements AsyncDisposable {
     await abortable(changed.promise, membership.signal);
   }
 
-  /** A session applies its writes in order, so no list is stored after its deletion. */
+  /**
+   * A session applies its writes in order, so a pending write can't recreate the record after we
+   * delete it.
+   */
   #writeRecord({ session, token }: Grant, value: string | null): Promise<unknown> {
     const changes = [{ key: this.#listsPrefix + token, value, isEphemeral: value !== null }];
     return write(this.#context, { session, changes }, session.signal);
@@ -176,7 +190,8 @@ export class Distribution implements AsyncDisposable {
     try {
       for await (const update of reader.followRecords(this.#listsPrefix, signal)) {
         if (roster.apply(update)) this.#recordChanged.resolve();
-        // Long lists take time to assign. The timer makes that happen once for a burst of updates, so renewals go on.
+        // Assigning long lists takes a while, so do it once per burst of updates to avoid delaying
+        // renewals.
         cancel();
         cancel = clock.wakeAt(clock.now(), rebalance);
       }
@@ -206,7 +221,10 @@ export class Distribution implements AsyncDisposable {
   }
 
   #stopWorkers(isGone: (id: NameId) => boolean): void {
-    const reason = new HoldfastError('cancelled', `"${this.name}": the name leaves this replica`);
+    const reason = new HoldfastError(
+      'cancelled',
+      `The distribution "${this.name}" no longer assigns this name to this replica.`,
+    );
     for (const [id, controller] of this.#workers) {
       if (!isGone(id)) continue;
       this.#workers.delete(id);
@@ -221,7 +239,8 @@ function toSettings(options: DistributeOptions): WorkerSettings {
   if (ttl !== undefined) parseTtl(ttl);
   if (guards !== undefined) checkGuards(guards);
   const restartDelayMs = parseDurationStrict(restartDelay, 'restartDelay');
-  if (restartDelayMs === 0) throw invalidArgument('restartDelay: expected more than 0');
+  if (restartDelayMs === 0)
+    throw invalidArgument('restartDelay: expected a duration greater than 0');
   const stopTimeoutMs =
     stopTimeout === undefined ? undefined : parseDurationStrict(stopTimeout, 'stopTimeout');
   return { ttl, guards, restartDelayMs, stopTimeoutMs };
@@ -232,7 +251,9 @@ function toList(distribution: string, names: Iterable<string>, namespace: string
     throw invalidArgument('names: expected an array or a set of strings');
   const distinct = [...new Set(names)];
   if (distinct.length > NAMES_MAX)
-    throw invalidArgument(`names: expected at most ${NAMES_MAX}; let each stand for several items`);
+    throw invalidArgument(
+      `names: expected at most ${NAMES_MAX}. Group your items so that each name covers several.`,
+    );
   return new Map(
     distinct.map((name) => {
       const lock = checkName(`${distribution}/${escapeName(checkText(name, 'names'))}`, namespace);
@@ -241,7 +262,10 @@ function toList(distribution: string, names: Iterable<string>, namespace: string
   );
 }
 
-/** Escapes what the name of a lock may not contain, and slashes, so that the distributions `a` and `a/b` share no lock. */
+/**
+ * Escapes anything that a lock name can't contain. It also escapes slashes, so that the
+ * distributions `a` and `a/b` never share a lock.
+ */
 function escapeName(name: string): string {
   return name.replace(/[%/]/g, encodeURIComponent).replace(/\.holdfast$/, '%2Eholdfast');
 }

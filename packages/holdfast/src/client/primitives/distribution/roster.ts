@@ -1,7 +1,10 @@
 /**
- * What one replica knows of the members of a distribution. Each member's record has the highest token that the member has seen,
- * and its list. A newcomer publishes its list only when all members with a list have seen it, which proves them alive.
- * Otherwise each restart of a crashing replica would take one more share from the others, and keep it for a TTL.
+ * One replica's view of a distribution's members. Each member's record holds its list of names and
+ * the highest token it has seen.
+ *
+ * A new member only publishes its list once every member that has a list has seen its token, which
+ * proves that they're alive. Otherwise, a replica in a crash loop would take more names from the
+ * others on every restart, and keep them for a full TTL.
  */
 import type { RecordUpdate } from '../../../backend/contract.ts';
 import type { Token } from '../../../model/token.ts';
@@ -22,7 +25,10 @@ export class Roster {
     return new Map([...this.#members].map(([token, { list }]) => [token, list]));
   }
 
-  /** Returns whether this replica's own record has to change. The key of a record ends with its member's token. */
+  /**
+   * Applies an update, and returns whether this replica needs to republish its own record. Each
+   * record's key ends with its member's token.
+   */
   apply({ isWhole, deleted, records }: RecordUpdate): boolean {
     const toToken = (key: string): Token => Number(key.slice(key.lastIndexOf('/') + 1));
     if (isWhole) this.#members.clear();

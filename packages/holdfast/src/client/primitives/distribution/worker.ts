@@ -1,4 +1,4 @@
-/** Runs the work for one name of a distribution, again and again, each time under a new grant. */
+/** Runs a distribution's callback for one name in a loop, acquiring the lock again each time. */
 import { onAbort } from '../../../base/abort.ts';
 import { sleep } from '../../../base/clock.ts';
 import { deferred } from '../../../base/deferred.ts';
@@ -21,18 +21,23 @@ interface Worker extends WorkerSettings {
   readonly signal: AbortSignal;
 }
 
-/** Resolves when the worker's signal has aborted, and its lock is released or lost. Never rejects. */
+/**
+ * Resolves once the worker's signal has aborted and its lock is released or lost. It never rejects.
+ */
 export async function runWorker(context: ClientContext, worker: Worker): Promise<void> {
   const { clock, random } = context;
   const { signal, restartDelayMs } = worker;
   while (!signal.aborted) {
     await runOnce(context, worker);
-    // The jitter separates names that have failed together.
+    // Add jitter so that names that failed together don't all restart together.
     await sleep(clock, restartDelayMs * (1 + random.next() / 4), signal).catch(() => {});
   }
 }
 
-/** Ends with the grant, even if the work goes on. No other replica asks for the name, so hung work must not block it. */
+/**
+ * Resolves when the lock is released or lost, even if the callback is still running. No other
+ * replica requests this name, so a hung callback must not block the restart.
+ */
 async function runOnce(context: ClientContext, worker: Worker): Promise<void> {
   const { distribution, lock, ttl, guards, signal } = worker;
   const terms: LockTerms<Grant> = {
@@ -53,18 +58,19 @@ async function runOnce(context: ClientContext, worker: Worker): Promise<void> {
   runWithLock(context, terms, { task: { callback }, options }).catch((error) => {
     ended.resolve(undefined);
     if (hasBegun || signal.aborted || context.closing()) return;
-    context.log('error', `"${lock}": cannot start: ${errorMessage(error)}`, {
+    context.log('error', `Can't start the callback for "${lock}": ${errorMessage(error)}`, {
       distribution,
       name: lock,
       error,
     });
   });
   const grant = await ended.promise;
-  // This only waits for the backend's answer. A lost grant is not released, so its work keeps its time to stop.
+  // This only waits for the backend to confirm a release that's already underway. We don't release
+  // a lost lock, so that its callback still has time to stop.
   if (grant?.lossReason === 'released') await grant.release();
 }
 
-/** Runs the work, logs its failure, and watches that it ends after its signal. */
+/** Runs the callback, logs its errors, and checks that it stops after its signal aborts. */
 async function superviseCallback(
   grant: Grant,
   { distribution, callback, stopTimeoutMs }: Worker,
@@ -73,11 +79,17 @@ async function superviseCallback(
   const { clock, log } = grant.context;
   const onLate = (): void => {
     if (stopTimeoutMs !== undefined && grant.held) void grant.release();
-    const effect = grant.held ? 'keeps its lock; set `stopTimeout` to limit that' : 'has no lock';
-    log('error', `"${name}": the work goes on after its signal, and ${effect}`, {
-      distribution,
-      name,
-    });
+    const effect = grant.held
+      ? 'keeps its lock. Set `stopTimeout` to limit how long'
+      : 'no longer holds its lock';
+    log(
+      'error',
+      `The callback for "${name}" is still running after its signal aborted, and ${effect}.`,
+      {
+        distribution,
+        name,
+      },
+    );
   };
   let cancel = onAbort(signal, () => {
     cancel = clock.wakeAt(clock.now() + (stopTimeoutMs ?? LATE_CALLBACK_MS), onLate, true);
@@ -86,7 +98,7 @@ async function superviseCallback(
     await callback(grant);
   } catch (error) {
     if (signal.aborted && isStopError(error, signal)) return;
-    log('error', `"${name}": the work failed: ${errorMessage(error)}`, {
+    log('error', `The callback for "${name}" failed: ${errorMessage(error)}`, {
       distribution,
       name,
       error,

@@ -1,6 +1,7 @@
 /**
- * Acquires locks for an owner. This process first takes all names as ordinary locks, and only then passes them on. So
- * a process that dies while it waits leaves nothing behind, and the owner's TTL does not run during the wait.
+ * Acquires locks on behalf of an owner. This process first takes all the names as ordinary locks,
+ * and then transfers them. That way, a process that dies while waiting leaves nothing behind, and
+ * the wait doesn't use up the owner's TTL.
  */
 import { linkAbort } from '../../../base/abort.ts';
 import { backoff } from '../../../base/backoff.ts';
@@ -22,18 +23,18 @@ import {
 } from './holds.ts';
 
 interface Request extends Ownership {
-  /** The names are distinct, and have no namespace. */
+  /** The lock names, deduplicated and without the namespace. */
   readonly names: readonly string[];
   readonly isReentrant: boolean;
 }
 
-/** Starts again if one name is lost during the wait for another. */
+/** Acquires all the names, and starts over if one is lost while waiting for another. */
 export async function acquireForOwner(call: OwnerCall, request: Request): Promise<MovedHold[]> {
   for (let attempt = 0; ; attempt++) {
     const grants = new Map<string, Grant>();
     let moved: MovedHold[] | undefined;
     try {
-      // The common order keeps two calls from waiting for each other.
+      // Always lock in sorted order, so that two calls can't deadlock.
       for (const name of request.names.toSorted()) {
         const grant = await (request.isReentrant
           ? takeUnlessOwned(call, name, request.owner)
@@ -42,14 +43,14 @@ export async function acquireForOwner(call: OwnerCall, request: Request): Promis
       }
       moved = await passAll(call, request, grants);
     } finally {
-      // After its move, the release of a grant only lets the backend forget the old lock request.
+      // If a lock was transferred, releasing its grant only cleans up the old lock request.
       const releases = [...grants.values()].map((grant) => grant.release());
       await waitAtMost(call.context.clock, CONFIRMATION_MS, Promise.all(releases));
     }
     if (moved) {
       const error = findExpiryError(call.context, moved);
       if (!error) return moved;
-      // The call takes all names or none, so the owner keeps only the locks that it had before.
+      // The call is all or nothing, so the owner only keeps the locks it already had.
       const added = moved.filter((_, at) => grants.has(request.names[at]!));
       await Promise.all(added.map(({ session }) => endSession(call.context, session.id)));
       throw error;
@@ -58,7 +59,10 @@ export async function acquireForOwner(call: OwnerCall, request: Request): Promis
   }
 }
 
-/** Returns `undefined` if the owner has the lock, or gets it through another call while this one waits. */
+/**
+ * Returns `undefined` if the owner already holds the lock, or gets it through another call while
+ * we're waiting.
+ */
 async function takeUnlessOwned(
   call: OwnerCall,
   name: string,
@@ -89,8 +93,8 @@ async function takeUnlessOwned(
 }
 
 /**
- * Passes the grants to the owner, and renews the names that have no grant. Returns `undefined` if one was lost. Unless
- * all succeed, the owner keeps only the locks that it had before.
+ * Transfers the grants to the owner, and renews the locks that it already held. Returns `undefined`
+ * if any lock was lost. Unless every step succeeds, the owner only keeps the locks it already had.
  */
 async function passAll(
   call: OwnerCall,
@@ -116,7 +120,8 @@ async function passAll(
   } catch (error) {
     throw all.length > 0 ? withOutcome(error, 'unknown') : error;
   } finally {
-    // A lock that another call has renewed meanwhile is on another session, and stays.
+    // If another call has renewed one of these locks in the meantime, it's on a different session
+    // and isn't affected.
     if (all.length < request.names.length)
       await Promise.all(added.map(({ session }) => endSession(context, session.id)));
   }

@@ -1,4 +1,7 @@
-/** One call for locks of an owner. It takes several steps for each name, which share the caller's limits. */
+/**
+ * An `ownedLocks` call takes several steps for each name. This shares the caller's timeout and
+ * signal across all of them.
+ */
 
 import { parseDuration } from '../../../model/duration.ts';
 import { checkSignal } from '../../../model/options.ts';
@@ -8,7 +11,10 @@ import { type WaitOptions, withLimits } from '../../limits.ts';
 export class OwnerCall {
   readonly context: ClientContext;
   readonly #options: WaitOptions;
-  /** Absent without a limit, and with a `waitTimeout` of 0, where each step has the usual time for the backend's answer. */
+  /**
+   * The call's deadline. It isn't set if `waitTimeout` is missing or 0. With 0, each step gets the
+   * usual time for the backend to respond.
+   */
   readonly #untilMs: number | undefined;
 
   constructor(context: ClientContext, { waitTimeout, signal }: WaitOptions) {
@@ -19,7 +25,7 @@ export class OwnerCall {
     this.#untilMs = waitMs > 0 ? context.clock.now() + waitMs : undefined;
   }
 
-  /** The limits of the next step. */
+  /** The remaining timeout and the signal for the next step. */
   get limits(): WaitOptions {
     if (this.#untilMs === undefined) return this.#options;
     const leftMs = Math.ceil(this.#untilMs - this.context.clock.now());

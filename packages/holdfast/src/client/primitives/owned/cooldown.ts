@@ -5,7 +5,7 @@ import { withLimits } from '../../limits.ts';
 import { RESPONSE_MS_MAX } from '../../session/requests.ts';
 import { passToOwner } from './holds.ts';
 
-/** Keeps the grant's lock held for `ttlMs`, and ends the grant. After an error, the lock is released. */
+/** Gives up the grant, but keeps its lock held for `ttlMs`. If this fails, the lock is released. */
 export async function startCooldown(
   grant: Grant,
   ttlMs: number,
@@ -31,7 +31,8 @@ export async function startCooldown(
       HoldfastError.is(error, 'session-lost') && session.alive && context.clock.now() >= untilMs;
     if (!isOver) throw withOutcome(error, 'unknown');
   } finally {
-    // If the lock request has moved, this only lets the backend forget the old one. Otherwise it frees the lock.
+    // If the lock was transferred, this only cleans up the old lock request. Otherwise it frees the
+    // lock.
     const releasing = grant.release();
     if (context.isServerless) await releasing;
     endTask();

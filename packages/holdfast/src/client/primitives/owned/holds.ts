@@ -1,7 +1,8 @@
 /**
- * How the backend keeps a lock that belongs to an owner. It is an ordinary lock request, alone on a session that no process
- * renews. The holder name of that session contains the owner, so lock, owner and expiry change in one atomic step.
- * A renewal moves the lock request to a new session, because the TTL of a session cannot change.
+ * Stores owned locks on the backend. Each one is an ordinary lock request on its own session, which
+ * no process renews. The session's holder name contains the owner, so the lock, its owner, and its
+ * expiration all change in one atomic step. Because a session's TTL can't change, renewing moves
+ * the lock request to a new session.
  *
  * All names in this file include the namespace.
  */
@@ -21,19 +22,22 @@ export interface Ownership {
   readonly ttlMs: number;
 }
 
-/** A hold with the session to which this process has moved it. */
+/** A held lock, and the session that this process moved it to. */
 export interface MovedHold {
   readonly hold: Hold;
   readonly session: UnrenewedSession;
 }
 
-/** Returns `undefined` if the lock request belongs to a process. */
+/** Returns the lock's owner, or `undefined` if it's an ordinary lock held by a process. */
 export function ownerOf(lockRequest: LockRequest | undefined): string | undefined {
   if (!lockRequest?.generation || !lockRequest.holder?.startsWith(OWNER_PREFIX)) return undefined;
   return lockRequest.holder.slice(OWNER_PREFIX.length);
 }
 
-/** Names get their TTL one after another, so in a slow call the first can expire before the last is ready. */
+/**
+ * Each lock's TTL starts separately, so in a slow call, the first lock can expire before the last
+ * is ready.
+ */
 export function findExpiryError(
   { clock }: ClientContext,
   holds: readonly MovedHold[],
@@ -46,7 +50,7 @@ export function findExpiryError(
   return new HoldfastError('lock-lost', text, { token: hold.token });
 }
 
-/** Passes a hold of this process to an owner. Returns `undefined` if the hold has ended. */
+/** Transfers a lock from this process to an owner. Returns `undefined` if we no longer hold it. */
 export async function passToOwner(
   context: ClientContext,
   hold: Hold,
@@ -57,15 +61,17 @@ export async function passToOwner(
   try {
     return await move(context, { hold, session }, signal);
   } catch (error) {
-    // The move may have been applied, but the caller will never release the lock.
+    // End the session, because the move may have been applied and the caller will never release the
+    // lock.
     void context.sessions.endUnrenewed(session);
     throw error;
   }
 }
 
 /**
- * Returns `undefined` if the owner does not have the lock. After an error both sessions stay, because the owner still
- * relies on the lock, and either may have it.
+ * Renews a lock, or returns `undefined` if the owner doesn't hold it. After an error, we keep both
+ * the old and the new session, because the lock could be on either and the owner still relies on
+ * it.
  */
 export async function renewHold(
   context: ClientContext,
@@ -83,7 +89,7 @@ export async function renewHold(
   return undefined;
 }
 
-/** Returns false if the owner does not have the lock. */
+/** Releases a lock, or returns false if the owner doesn't hold it. */
 export async function releaseHold(
   context: ClientContext,
   name: string,
@@ -99,8 +105,9 @@ export async function releaseHold(
 }
 
 /**
- * Yields the owner's hold with its session. If the caller fails to change it because another call has renewed it, the
- * next item is the renewed hold. Errors: `lock-lost`.
+ * Yields the owner's lock and its session. If a concurrent renewal makes the caller's change fail,
+ * the next item is the renewed lock. Throws `lock-lost` if the change failed even though nobody
+ * renewed the lock.
  */
 async function* readHolds(
   { reader }: ClientContext,
@@ -113,7 +120,7 @@ async function* readHolds(
     if (!found || ownerOf(found) !== owner || (last && found.token !== last.token)) return;
     const { token, generation } = found;
     if (generation === last?.generation) {
-      const text = `"${name}" was taken before the backend lost data, and cannot be renewed: release it, and acquire it again`;
+      const text = `The lock "${name}" can't be renewed, because it was acquired before the backend lost data. Release it and acquire it again.`;
       throw new HoldfastError('lock-lost', text, { token });
     }
     last = { name, token, generation };
@@ -137,12 +144,16 @@ function openSession(
   { owner, ttlMs }: Ownership,
   signal: AbortSignal,
 ): Promise<UnrenewedSession> {
-  // With its own pid, this process would seem to wait for itself whenever it waits for an owner.
+  // With the real PID, this process would appear to be waiting for itself whenever it waits for an
+  // owned lock.
   const by = { holder: OWNER_PREFIX + owner, host: identity.host, pid: 0 };
   return sessions.openUnrenewed(ttlMs, signal, by);
 }
 
-/** Waits only a moment for the answer, because the TTL of a renewal is already running. The attempts go on. */
+/**
+ * Only waits briefly for the response, because a renewed lock's TTL is already running. Retries
+ * continue in the background.
+ */
 export async function endSession({ clock, sessions }: ClientContext, id: SessionId): Promise<void> {
   await waitAtMost(clock, CONFIRMATION_MS, sessions.endUnrenewed({ id, ttlMs: TTL_MS_MAX }));
 }

@@ -1,4 +1,4 @@
-/** Locks that belong to an owner, such as an order or a workflow, and not to a process. */
+/** Locks that belong to an owner, such as an order or a workflow, instead of a process. */
 import { createHash } from 'node:crypto';
 import type { PrefixQuery } from '../../../backend/contract.ts';
 import { readPages } from '../../../backend/pages.ts';
@@ -23,9 +23,14 @@ import {
 
 /** @beta */
 export interface OwnedLockOptions extends WaitOptions {
-  /** Any process that names this owner can renew and release the lock. It is no secret: other clients can see it. */
+  /**
+   * Who the lock belongs to. Any process that passes the same owner can renew or release it. This
+   * isn't a secret, because other clients can see it.
+   */
   readonly owner: string;
-  /** How long the lock stays taken from now, unless it is renewed. With `null` it never expires. */
+  /**
+   * How long the lock stays held unless you renew it. Pass `null` for a lock that never expires.
+   */
   readonly ttl: Duration | null;
 }
 
@@ -34,8 +39,8 @@ const RENEW_OPTIONS = { ...RELEASE_OPTIONS, ttl: true } as const;
 const OWNER_LENGTH_MAX = 256;
 
 /**
- * Locks by name and owner, which outlive their process and are not renewed in the background. A name means the same lock
- * as in `locks.withLock`.
+ * Locks that belong to a named owner. They outlive the process that acquired them, and aren't
+ * renewed in the background. They share names with `locks.withLock`, so the two exclude each other.
  * @beta
  */
 export class OwnedLocks {
@@ -47,9 +52,12 @@ export class OwnedLocks {
   }
 
   /**
-   * Takes all names or none, and returns a grant for each, which guards accept. With `waitTimeout: 0` it only tries. With
-   * `reentrant` it renews the locks that the owner already has, instead of waiting for them. Errors: `not-acquired`,
-   * or `lock-lost` if the call is so slow that a lock expires before it returns.
+   * Acquires all the locks or none, and returns a grant for each that you can pass to a guard. Pass
+   * `waitTimeout: 0` to try without waiting. With `reentrant`, locks that the owner already holds
+   * are renewed instead of waited for.
+   *
+   * Throws `not-acquired` if a lock isn't available in time, or `lock-lost` if the call is so slow
+   * that a lock expires before it returns.
    */
   async acquire(
     names: string | readonly string[],
@@ -66,8 +74,9 @@ export class OwnedLocks {
   }
 
   /**
-   * Gives the locks a new TTL, and returns the same grants as `acquire` did. Errors: `lock-lost` at the first name that the
-   * owner does not have, or if a lock's new TTL runs out before the call returns.
+   * Gives the locks a new TTL, and returns the same grants that `acquire` did. Throws `lock-lost`
+   * as soon as it reaches a lock that the owner doesn't hold, or if a new TTL runs out before the
+   * call returns.
    */
   async renew(
     names: string | readonly string[],
@@ -78,7 +87,7 @@ export class OwnedLocks {
     const renewed = await this.#changeEach(names, options, async (name, signal) => {
       const moved = await renewHold(this.#context, name, ownership, signal);
       if (moved) return moved;
-      const text = `"${ownership.owner}" does not have the lock "${name}", which may have expired: acquire it again`;
+      const text = `"${ownership.owner}" doesn't hold the lock "${name}", which may have expired. Acquire it again.`;
       throw new HoldfastError('lock-lost', text);
     });
     const error = findExpiryError(this.#context, renewed);
@@ -86,7 +95,7 @@ export class OwnedLocks {
     return renewed.map((one) => this.#toGrant(one, ownership.owner));
   }
 
-  /** Releases those of the locks that the owner has. Returns whether it had all of them. */
+  /** Releases whichever of these locks the owner holds. Returns true if it held all of them. */
   async release(
     names: string | readonly string[],
     options: Omit<OwnedLockOptions, 'ttl'>,
@@ -99,7 +108,10 @@ export class OwnedLocks {
     return !results.includes(false);
   }
 
-  /** Returns the locks of all owners. It reads every lock of the namespace, and is not one snapshot. */
+  /**
+   * Lists all owned locks and their owners. This reads every lock in the namespace, and the result
+   * isn't a consistent snapshot.
+   */
   list(options: WaitOptions = {}): Promise<{ readonly name: string; readonly owner: string }[]> {
     const { backend, requests, namespace } = this.#context;
     return withLimits(this.#context, options, async (signal) => {
@@ -116,7 +128,7 @@ export class OwnedLocks {
     });
   }
 
-  /** `change` gets each name with the namespace. */
+  /** Calls `change` for each name, with the namespace prepended. */
   async #changeEach<T>(
     names: string | readonly string[],
     options: WaitOptions,
@@ -150,8 +162,8 @@ export class OwnedLocks {
   }
 
   /**
-   * All processes of an owner are one holder to a guard, across renewals. So a hash of the
-   * owner replaces the session, by which guards tell equal tokens apart.
+   * Guards use the session ID to tell holders with equal tokens apart. An owner must count as one
+   * holder across processes and renewals, so we use a hash of the owner instead.
    */
   #toGrant({ hold, session }: MovedHold, owner: string): GrantRecord {
     const { namespace } = this.#context;
@@ -172,7 +184,7 @@ export class OwnedLocks {
 function parseOwnership({ owner, ttl }: OwnedLockOptions): Ownership {
   if (ttl === undefined)
     throw invalidArgument(
-      "ttl: expected a time such as '5m', or null for a lock that never expires",
+      "ttl: expected a duration such as '5m', or null for a lock that never expires",
     );
   return { owner: checkOwner(owner), ttlMs: ttl === null ? TTL_MS_MAX : parseTtl(ttl) };
 }
