@@ -8,20 +8,31 @@ import { pathOf } from '../storage/directory-url.ts';
 import { printInBackground, printMessage } from './output.ts';
 import { isDirectory, isPostgres } from './stores.ts';
 
-/** Longer than the library's default, because commands can keep the machine so busy that renewals are late. */
+/**
+ * Longer than the library's default, because a command can load the machine enough to delay lease
+ * renewals.
+ */
 const TTL = '30s';
 export const TTL_OPTION = [
   '--ttl <duration>',
-  'how long the lock stays taken if this machine fails',
+  'Time until the lock expires if this machine fails',
   TTL,
 ] as const;
-/** For the same reason, the command is killed well before another process can get the lock. */
+/**
+ * A generous drift margin, so that even a busy machine kills the command before the lock changes
+ * hands.
+ */
 const DRIFT = 0.1;
 
-/** How long to retry a directory that another process owns. The owner may be busy, but a retry succeeds in the end. */
+/**
+ * How long to keep retrying a directory that another process owns. The owner may be busy, but a
+ * retry eventually succeeds.
+ */
 const DIRECTORY_WAIT = '10m';
 
-/** For commands that run as services. After a power cut, their machine may start before the server. */
+/**
+ * For commands that run as services. After a power outage, they may start before the server does.
+ */
 export const WAIT_FOREVER = '3650d';
 
 export interface ClientValues {
@@ -31,7 +42,7 @@ export interface ClientValues {
   readonly waitTimeout?: string | undefined;
 }
 
-/** Reports long waits and problems on standard error. */
+/** Connects a client that reports long waits and problems on standard error. */
 export function openClient(
   values: ClientValues,
   options: LockClientOptions = {},
@@ -39,7 +50,7 @@ export function openClient(
 ): Promise<LockClient> {
   const url = urlOf(values);
   if (/^memory:/i.test(url)) {
-    const text = `${url} is not shared with any other process: give a directory or a server`;
+    const text = `${url} isn't shared with other processes, so its locks wouldn't protect anything. Use a directory or a server.`;
     return Promise.reject(invalidArgument(text));
   }
   const waitTimeout = values.waitTimeout ?? (isDirectory(url) ? DIRECTORY_WAIT : undefined);
@@ -47,17 +58,22 @@ export function openClient(
     ttl: values.ttl ?? TTL,
     waitTimeout: values.try ? undefined : waitTimeout,
     drift: DRIFT,
-    // A command closes its client before it ends, also as the child of a function.
+    // Commands always close their client before they exit, even if a serverless function spawned
+    // them.
     serverless: false,
     log: (level, message, { isAboutSetup }) => {
-      // A command may run every minute, so `holdfast doctor` reports the setup instead.
+      // Setup warnings would be noisy for a command that runs every minute, so we leave them to
+      // `holdfast doctor`.
       if (level !== 'debug' && !isAboutSetup) printInBackground(`holdfast: ${message}`);
     },
     ...options,
   });
 }
 
-/** For commands that need only a lock or an election, which may also be a Lease of Kubernetes. */
+/**
+ * Connects a client for commands that only need a lock or an election. These also work with
+ * Kubernetes Leases.
+ */
 export function openToLock(values: ClientValues, options: LockClientOptions): Promise<LockClient> {
   return openClient(
     values,
@@ -71,7 +87,10 @@ async function connectToLeases(url: string, options: LockClientOptions): Promise
   return await connectCluster({ ...options, ...parseClusterUrl(url) });
 }
 
-/** For read-only commands. Does not create a missing directory, because its path may be mistyped. */
+/**
+ * Connects a client for read-only commands. It doesn't create a missing directory, because the path
+ * may be a typo.
+ */
 export function openToRead(
   values: ClientValues,
   options: LockClientOptions = {},
@@ -82,7 +101,10 @@ export function openToRead(
   return openClient(values, { ...options, backend });
 }
 
-/** For diagnostics, which create no directory and no schema, and accept a server without `fsync`. Errors: `not-found`. */
+/**
+ * Connects a client for diagnostics. It never creates a directory or a schema, and it accepts a
+ * server that has `fsync` off. Throws `not-found` if the store doesn't exist.
+ */
 export function openExisting(
   values: ClientValues & { readonly url: string },
   options: LockClientOptions = {},
@@ -93,19 +115,22 @@ export function openExisting(
   return openToRead(values, { ...options, backend });
 }
 
-/** Where the locks are. */
+/** Returns the lock backend's URL, or the user's default directory. */
 export function urlOf({ url = process.env.HOLDFAST_URL }: ClientValues): string {
   return url ?? userDirectory();
 }
 
-/** For commands that are meant for several machines. With the default directory, each machine would run the job. */
+/**
+ * Warns if a command that's meant for several machines uses the default directory, since every
+ * machine would then run the job.
+ */
 export function warnIfLocal({ url = process.env.HOLDFAST_URL }: ClientValues): void {
   if (url !== undefined) return;
-  const text = 'only the processes of this user on this machine take turns';
-  printMessage(`holdfast: ${text}; for several machines set --url or HOLDFAST_URL`);
+  const text = "These locks only cover this user's processes on this machine.";
+  printMessage(`holdfast: ${text} To coordinate several machines, set --url or HOLDFAST_URL.`);
 }
 
-/** Lets the commands that this process starts use the same locks, also in another working directory. */
+/** Makes child processes use the same lock backend, even from a different working directory. */
 export function exportUrlToChildren({ url = process.env.HOLDFAST_URL }: ClientValues): void {
   if (url) process.env.HOLDFAST_URL = isDirectory(url) ? pathOf(url) : withFullPaths(url);
 }
@@ -118,12 +143,15 @@ function withFullPaths(url: string): string {
   return `${server}?${files}`;
 }
 
-/** Independent of the working directory, so that cron jobs and shell commands exclude each other. */
+/**
+ * Doesn't depend on the working directory, so that cron jobs and shell commands share the same
+ * locks.
+ */
 function userDirectory(): string {
   try {
     return join(process.env.XDG_STATE_HOME || join(homedir(), '.local', 'state'), 'holdfast');
   } catch (cause) {
-    const text = 'this user has no home directory for the locks: set --url or HOLDFAST_URL';
+    const text = 'This user has no home directory to store locks in. Set --url or HOLDFAST_URL.';
     throw new HoldfastError('invalid-argument', text, { cause });
   }
 }

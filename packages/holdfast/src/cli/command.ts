@@ -1,10 +1,11 @@
 /**
- * Adapts commander: a command resolves to its exit code, wrong arguments throw `invalid-argument`, and the types of the
- * values follow from their declarations. The first line of a description is the summary in the list of commands.
+ * Wraps Commander so that a command resolves to its exit code, invalid arguments throw
+ * `invalid-argument`, and option types are inferred from their declarations. The first line of a
+ * description is the summary shown in command lists.
  */
 import { Command as Commander, CommanderError, type ParseOptionsResult } from 'commander';
 import { invalidArgument } from '../model/errors.ts';
-import { fullName, helpFor } from './help/help.ts';
+import { capitalize, fullName, helpFor } from './help/help.ts';
 
 type CamelCase<S> = S extends `${infer A}-${infer B}` ? `${A}${Capitalize<CamelCase<B>>}` : S;
 /** `drainDelay` for `--drain-delay <duration>`, `lock` for `<lock>`. */
@@ -31,11 +32,14 @@ interface DeclareOption<C> {
   <S extends string, T>(flags: S, about: string, parse: Parser<T>, otherwise: T): C & With<S, T>;
 }
 
-/** The action that the last `parse` has started. Commander drops the result of an action. */
+/**
+ * The action started by the last `parse` call. We keep it here because Commander discards an
+ * action's result.
+ */
 let started: Promise<number>;
 
 export class Command extends Commander {
-  /** Only a type: the arguments and options that are declared so far. */
+  /** Tracks the types of the arguments and options declared so far. It doesn't exist at runtime. */
   declare readonly values: { readonly program: readonly string[] };
   declare argument: <S extends string>(name: S, about?: string) => this & With<S, ArgumentType<S>>;
   declare requiredOption: <S extends string>(flags: S, about?: string) => this & With<S, string>;
@@ -46,28 +50,31 @@ export class Command extends Commander {
     super(name);
     this.exitOverride((error) => {
       if (error.exitCode === 0) throw error;
-      const text = error.code === 'commander.help' ? 'name a command' : error.message;
+      const text = error.code === 'commander.help' ? 'Missing command' : error.message;
       throw this.usageError(text.replace(/^error: |\.$/g, '').replace('\n', ' '));
     });
     this.configureOutput({ outputError: () => {} });
     this.configureHelp(helpFor(this));
     this.enablePositionalOptions().hook('preSubcommand', (_, verb) => {
-      // The subcommand would ignore the option.
+      // Reject options that come before the subcommand, because it would ignore them.
       const early = this.options.find(
         (one) => this.getOptionValueSource(one.attributeName()) === 'cli',
       );
-      if (early) throw this.usageError(`write ${early.long} after "${verb.name()}"`);
+      if (early) throw this.usageError(`Put ${early.long} after "${verb.name()}"`);
     });
   }
 
-  /** Adds a subcommand, and returns it. */
+  /** Adds a subcommand and returns it. */
   verb(name: string, about: string, options?: { hidden: boolean }): Command {
     const verb = new Command(name).description(about);
     this.addCommand(verb, options);
     return verb;
   }
 
-  /** The words after `--` are another program with its arguments. The action gets them as `program`. */
+  /**
+   * Treats everything after `--` as another program and its arguments, which the action receives as
+   * `program`.
+   */
   takesProgram(usage: string): this {
     this.#program = [];
     return this.usage(`[options] ${usage}`);
@@ -87,7 +94,9 @@ export class Command extends Commander {
       const named = this.registeredArguments.map((argument, i) => {
         const [name, value] = [argument.name(), this.processedArgs[i]];
         if (value !== '' || !argument.required) return [name, value];
-        throw invalidArgument(`the ${name} is empty; is a variable of your script missing?`);
+        throw invalidArgument(
+          `The ${name} is empty. Check whether a variable in your script is unset.`,
+        );
       });
       started = action({ ...this.opts(), ...Object.fromEntries(named), program: this.#program });
     });
@@ -98,7 +107,7 @@ export class Command extends Commander {
     try {
       this.parse(args, { from: 'user' });
     } catch (error) {
-      // The help or the version has been printed.
+      // Commander also throws after printing the help or the version.
       if (error instanceof CommanderError) return 0;
       throw error;
     }
@@ -106,6 +115,6 @@ export class Command extends Commander {
   }
 
   usageError(text: string): Error {
-    return invalidArgument(`${text}: see ${fullName(this)} --help`);
+    return invalidArgument(`${capitalize(text)}. See ${fullName(this)} --help.`);
   }
 }

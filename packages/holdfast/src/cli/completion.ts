@@ -5,12 +5,15 @@ import { Command } from './command.ts';
 import { readLocks } from './locks/list-locks.ts';
 import { print, printDocument } from './output.ts';
 
-/** The limit is short, because a person waits for the completion. */
+/** The timeout is short because someone is waiting at the prompt. */
 const MS_MAX = 2_000;
-/** The names of the arguments that are completed with live locks. */
+/** Arguments with these names complete to the locks that are currently held. */
 const LOCK_ARGUMENTS = ['lock', 'election', 'prefix'];
 
-/** Each calls `holdfast completion words` with the words of the line, up to the one at the cursor. */
+/**
+ * Each script passes the command line, up to the word at the cursor, to
+ * `holdfast completion words`.
+ */
 const SCRIPTS: Readonly<Record<string, string>> = {
   bash: `_holdfast() {
   local IFS=$'\\n' line=("\${COMP_WORDS[@]:1:COMP_CWORD}")
@@ -33,23 +36,23 @@ complete -c holdfast -a '(__holdfast_words)'`,
 
 export const command = new Command(
   'completion',
-).description(`complete commands and live locks in bash, zsh or fish
+).description(`Generate shell completion scripts for bash, zsh, or fish
 
   holdfast completion bash >> ~/.bashrc
   holdfast completion zsh >> ~/.zshrc
   holdfast completion fish > ~/.config/fish/completions/holdfast.fish
 
-Then open a new shell.`);
+Open a new shell afterward. It will complete commands, options, and the names of locks that are currently held.`);
 
 for (const [shell, script] of Object.entries(SCRIPTS)) {
-  command.verb(shell, `print the script for ${shell}`).handle(async () => {
+  command.verb(shell, `Print the completion script for ${shell}`).handle(async () => {
     printDocument(script);
     return 0;
   });
 }
 
 command
-  .verb('words', 'print the completions of the last word', { hidden: true })
+  .verb('words', 'Print completions for the last word', { hidden: true })
   .takesProgram('-- <words...>')
   .handle(async ({ program: words }) => {
     const last = words.at(-1) ?? '';
@@ -58,7 +61,10 @@ command
     return 0;
   });
 
-/** Returns none if the shell should complete file names. `before` are the words between the command and the last one. */
+/**
+ * Returns an empty list if the shell should complete file names. `before` holds the words between
+ * the command and the word being completed.
+ */
 async function candidates(at: Commander, before: string[], last: string): Promise<string[]> {
   const verb = before[0] === 'help' ? at : at.commands.find((one) => one.name() === before[0]);
   if (verb) return await candidates(verb, before.slice(1), last);
@@ -73,7 +79,9 @@ async function candidates(at: Commander, before: string[], last: string): Promis
   return help.visibleCommands(at).map((one) => one.name());
 }
 
-/** Returns no names if the backend does not answer soon. */
+/**
+ * Lists the locks that are currently held. If the backend is slow to respond, nothing is completed.
+ */
 async function liveLocks(url: string | undefined, prefix: string): Promise<string[]> {
   const signal = AbortSignal.timeout(MS_MAX);
   const values = { url, waitTimeout: `${MS_MAX}ms` };

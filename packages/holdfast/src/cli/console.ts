@@ -1,4 +1,6 @@
-/** `holdfast console`: serves the web console for a backend and a database, to this machine only. */
+/**
+ * `holdfast console`: serves the web console for a lock backend and a database, on localhost only.
+ */
 
 import { loopbackServer } from '../http/loopback-server.ts';
 import { consoleSite } from '../operator/console/site.ts';
@@ -10,21 +12,26 @@ import { printMessage } from './output.ts';
 import { waitForStopSignal } from './signals.ts';
 
 export const command = new Command('console')
-  .description(`show locks, schedules, jobs, effects and refused writes in a browser
+  .description(`Browse locks, schedules, jobs, effects, and rejected writes in a web console
 
   holdfast console ./locks
   holdfast console postgres://app@db/shop --allow-actions
   holdfast console --database mysql://app@db/shop
 
-It has no login, and so listens only on 127.0.0.1. Every user of this machine can open it. From another machine, use a
-tunnel such as ssh -L.`)
+The console has no login, so it only listens on 127.0.0.1. Any user on this machine can open it. To reach it from another
+machine, use a tunnel such as ssh -L.`)
   .argument('[url]', URL_OPTION[1])
-  .option('--port <n>', '0 for any free port', wholeNumber(0, 65_535), 8420 as number)
+  .option(
+    '--port <n>',
+    'Listen on this port, or on any free port if 0',
+    wholeNumber(0, 65_535),
+    8420 as number,
+  )
   .option(...NAMESPACE_OPTION)
   .option(...DATABASE_OPTION)
   .option(
     '--allow-actions',
-    'let it break locks, control schedules and jobs, resolve effects, and show their inputs and answers',
+    'Allow breaking locks, controlling schedules and jobs, resolving effects, and viewing payloads and responses',
   )
   .handle(async ({ port, allowActions = false, ...values }) => {
     await using stores = new CommandStores(values);
@@ -42,7 +49,7 @@ tunnel such as ssh -L.`)
     return 0;
   });
 
-/** The console starts during the outage of one store, and shows that. */
+/** One reachable store is enough to start. The console reports that the other one is down. */
 async function requireOneStore(stores: CommandStores): Promise<void> {
   const searches = [stores.findClient(), stores.findDatabase()];
   try {

@@ -10,13 +10,19 @@ export interface EtcdCommandLine extends CommandLine<'@holdfast/etcd'> {
   loadStores(): Promise<ServerStores>;
 }
 
-/** What operators do with the store of a server. A `url` names a running server, or the directory of a stopped one. */
+/**
+ * Maintenance operations on a server's store. Each `url` is either a running server or a stopped
+ * server's directory.
+ */
 interface ServerStores {
   readonly SERVER_FORMAT: Format;
   openAsBackend(url: string, options: { readonly create: boolean }): Promise<Backend>;
-  /** Like `openAsBackend`, but fails if a copy would miss data that this user cannot read. */
+  /** Like `openAsBackend`, but fails if a copy would miss data that this user can't read. */
   openToCopy(url: string): Promise<Backend>;
-  /** Also copies what is no record: accounts, tenants, and the data of etcd's own clients. */
+  /**
+   * Copies everything, not just records. That includes accounts, tenants, and keys written by other
+   * etcd clients.
+   */
   copyKeys(
     from: string,
     to: string,
@@ -28,15 +34,15 @@ interface ServerStores {
   ): Promise<{ keyId: string; published: readonly string[] }>;
   backUp(url: string): AsyncIterable<Uint8Array>;
   readHealth(url: string): Promise<{ version: string; isCorrupt: boolean; isAlmostFull: boolean }>;
-  /** Resolves with `undefined` if the server does not tell its time. */
+  /** Resolves to `undefined` if the server doesn't report its time. */
   readClock(url: string): Promise<ClockReading | undefined>;
 }
 
-/** Errors: `unsupported` if the package is not installed. */
+/** Throws `unsupported` if `@holdfast/etcd` isn't installed. */
 export async function loadServerStores(): Promise<ServerStores> {
   const { commandLine } = await importPeer<{ commandLine: EtcdCommandLine }>(
     '@holdfast/etcd',
-    'the store of a server',
+    "Managing a server's store",
   );
   return await commandLine.loadStores();
 }

@@ -1,4 +1,4 @@
-/** The exit codes of all commands. `docs/reference/run.md` says what they mean. */
+/** Exit codes for all commands. They're documented in `docs/guides/command-line.md`. */
 import type { HoldfastError } from '../model/errors.ts';
 
 export const EXIT = {

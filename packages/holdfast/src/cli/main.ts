@@ -11,12 +11,12 @@ async function main(args: readonly string[]): Promise<number> {
   // Arguments after `--` belong to another program.
   ensureNoPasswords(args.includes('--') ? args.slice(0, args.indexOf('--')) : args);
   if (/^--(?!help$|version$)/.test(args[0] ?? '')) {
-    throw invalidArgument(`options follow the command: holdfast COMMAND ${args[0]} …`);
+    throw invalidArgument(`Options go after the command, as in: holdfast COMMAND ${args[0]} …`);
   }
-  // A request alone does not keep the process running until its answer.
+  // A pending request isn't enough to keep the process alive.
   refProcess();
   try {
-    // Only Holdfast starts the supervisor. It has no arguments, and starts sooner without the parser.
+    // The supervisor is internal and takes no arguments, so we skip the parser to start it faster.
     if (args[0] === 'supervise') return await (await import('./run/supervisor.ts')).supervise();
     const { runProgram } = await import('./program.ts');
     return await runProgram(args);
@@ -28,15 +28,18 @@ async function main(args: readonly string[]): Promise<number> {
 function ensureNoPasswords(args: readonly string[]): void {
   if (!args.some((arg) => /^(--[\w-]+=)?[a-z+]+:\/\/[^/?]*:[^/?]*@/i.test(arg))) return;
   const text =
-    'other users can see a password in an argument: write the URL without it, and set HOLDFAST_PASSWORD (for PostgreSQL PGPASSWORD; for Redis without users, write redis://default@HOST). The whole URL of --database can be in HOLDFAST_DATABASE';
+    'Other users can see a password in a command-line argument. Remove it from the URL and set HOLDFAST_PASSWORD instead (or PGPASSWORD for PostgreSQL). If your Redis server has no named users, use redis://default@HOST as the URL. For --database, you can put the whole URL in HOLDFAST_DATABASE.';
   throw invalidArgument(text);
 }
 
-/** Printing ignores errors, so a command would succeed although its result is lost, as on a full disk. */
+/**
+ * Printing ignores errors. Without this, a command would succeed even if its output was lost, for
+ * example to a full disk.
+ */
 function reportLostOutput({ code, message }: NodeJS.ErrnoException): void {
   // The reader, such as `head`, has closed the pipe.
   if (code === 'EPIPE') return;
-  printMessage(`holdfast: cannot write the output: ${message}`);
+  printMessage(`holdfast: Couldn't write the output: ${message}`);
   process.once('exit', () => {
     process.exitCode ||= EXIT.unavailable;
   });
@@ -46,7 +49,7 @@ function reportLostOutput({ code, message }: NodeJS.ErrnoException): void {
 // same pipe.
 if (['run', 'lead', 'migrate', 'cron', 'lock', 'supervise'].includes(process.argv[2] ?? ''))
   keepOutputBlocking();
-// A command goes on when the reader of its messages has ended.
+// Keep running even if whatever was reading standard error has exited.
 process.stderr.on('error', () => {});
 process.stdout.on('error', () => {}).once('error', reportLostOutput);
 process.exitCode = await main(process.argv.slice(2)).catch((error: unknown) => {
@@ -54,7 +57,7 @@ process.exitCode = await main(process.argv.slice(2)).catch((error: unknown) => {
     printMessage(`holdfast: ${error.message}`);
     return exitCodeOf(error);
   }
-  // The indent keeps a line feed in the message from forging a line of output.
+  // Indent the remaining lines, so that a newline in the message can't forge a line of output.
   const [first, ...rest] = inspect(error).split('\n');
   printMessage([first!, ...rest.map((line) => `  ${line}`)]);
   return 1;

@@ -1,4 +1,4 @@
-/** The page /metrics of commands that run until they are stopped. */
+/** Serves /metrics for long-running commands. */
 
 import { createServer, type Server } from 'node:http';
 import type { Registry } from 'prom-client';
@@ -6,7 +6,10 @@ import type { LockClient } from '../client/client.ts';
 import type { HoldfastMetrics } from '../integrations/metrics.ts';
 import { importPeer } from '../peer.ts';
 
-/** Metrics need their own port, because all paths of a guard's proxy belong to the guarded service. */
+/**
+ * Metrics need their own port, because every path on a guard's proxy belongs to the upstream
+ * service.
+ */
 export function metricsServer(registry: Registry): Server {
   return createServer(async (request, response) => {
     const found = request.url === '/metrics';
@@ -22,7 +25,10 @@ interface Metrics {
   addFindings(locks: LockClient): void;
 }
 
-/** The hooks that count, and the server that shows their counts. Errors: `unsupported` without prom-client. */
+/**
+ * Creates the hooks that collect metrics and the server that exposes them. Throws `unsupported` if
+ * prom-client isn't installed.
+ */
 export async function openMetrics(): Promise<Metrics> {
   const { Registry } = await importPeer<typeof import('prom-client')>('prom-client', '--metrics');
   const { findingMetrics, holdfastMetrics } = await import('../integrations/metrics.ts');

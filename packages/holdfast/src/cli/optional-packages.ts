@@ -18,11 +18,11 @@ export async function loadCommand<Package extends keyof CommandNames>(
   from: Package,
   name: CommandNames[Package],
 ): Promise<{ readonly command: Command }> {
-  return await importPeer<{ commandLine: CommandLine<Package> }>(from, 'this command').then(
+  return await importPeer<{ commandLine: CommandLine<Package> }>(from, 'This command').then(
     ({ commandLine }) => commandLine.commands[name](),
     (error: unknown) => ({
       command: new Command(name)
-        .description(`needs the package ${from}\n\n${errorMessage(error)}`)
+        .description(`Requires the package ${from}\n\n${errorMessage(error)}`)
         .allowUnknownOption()
         .allowExcessArguments()
         .handle(() => Promise.reject(error)),

@@ -1,4 +1,4 @@
-/** Options that several commands share, and parsers of their values. */
+/** Options and value parsers that several commands share. */
 
 import { InvalidArgumentError } from 'commander';
 import { parseDuration } from '../model/duration.ts';
@@ -6,13 +6,16 @@ import { invalidArgument } from '../model/errors.ts';
 
 export const URL_OPTION = [
   '--url <url>',
-  'where the locks are: a directory, etcd://HOST, etcds://HOST?ca=FILE&cert=FILE&key=FILE, postgres://…, redis://… (default: HOLDFAST_URL, or a directory for this user on this machine)',
+  'Lock backend: a directory, etcd://HOST, etcds://HOST?ca=FILE&cert=FILE&key=FILE, postgres://…, or redis://… (default: HOLDFAST_URL, or a local per-user directory)',
 ] as const;
-export const NAMESPACE_OPTION = ['--namespace <text>', 'the namespace of the programs'] as const;
-export const JSON_OPTION = ['--json', 'print JSON, for programs'] as const;
+export const NAMESPACE_OPTION = [
+  '--namespace <text>',
+  'Namespace that your application uses',
+] as const;
+export const JSON_OPTION = ['--json', 'Output JSON'] as const;
 export const ABOVE_OPTION = [
   '--above <token>',
-  'new tokens are also above this one',
+  'Make sure that new fencing tokens are also higher than this one',
   wholeNumber(),
   0 as number,
 ] as const;
@@ -22,39 +25,42 @@ export function wholeNumber(least = 0, most = Number.MAX_SAFE_INTEGER): (text: s
     const value = Number(text);
     if (/^\d+$/.test(text) && value >= least && value <= most) return value;
     const hasLimit = most < Number.MAX_SAFE_INTEGER || value > most;
-    const range = hasLimit ? ` from ${least} to ${most}` : least > 0 ? ` from ${least}` : '';
-    throw new InvalidArgumentError(`It takes a whole number${range}.`);
+    const range = hasLimit ? ` from ${least} to ${most}` : least > 0 ? ` of at least ${least}` : '';
+    throw new InvalidArgumentError(`Expected a whole number${range}.`);
   };
 }
 
-/** Refuses a wrong duration while the arguments are read, before the command has done anything. */
+/** Rejects an invalid duration during argument parsing, before the command has done anything. */
 export function duration(text: string): string {
   try {
     parseDuration(text, 'duration');
     return text;
   } catch {
-    throw new InvalidArgumentError('It takes a number with its unit, such as 30s or 5m.');
+    throw new InvalidArgumentError('Expected a number with a unit, such as 30s or 5m.');
   }
 }
 
 export function oneOf<const T extends string>(allowed: readonly T[]): (text: string) => T {
   return (text) => {
     if (allowed.includes(text as T)) return text as T;
-    throw new InvalidArgumentError(`It takes ${allowed.join(', ')}.`);
+    throw new InvalidArgumentError(`Expected one of: ${allowed.join(', ')}.`);
   };
 }
 
-/** For an option that can be given several times. */
+/** Collects the values of a repeatable option. */
 export function repeated(text: string, previous: string[] = []): string[] {
   return [...previous, text];
 }
 
-/** `--client-ca` for `clientCa`. */
+/** Converts an option name to its flag, such as `clientCa` to `--client-ca`. */
 export function flagOf(name: string): string {
   return `--${name.replace(/[A-Z]/g, '-$&').toLowerCase()}`;
 }
 
-/** Refuses options that have no effect without another one. `needs` maps each option to the option that it requires. */
+/**
+ * Rejects options that have no effect on their own. `needs` maps each option to the option that it
+ * requires.
+ */
 export function checkOptionDependencies<V extends object>(
   values: V,
   needs: { readonly [Name in keyof V]?: keyof V & string },
@@ -62,6 +68,8 @@ export function checkOptionDependencies<V extends object>(
   const isGiven = (name: string): boolean => (values[name as keyof V] ?? false) !== false;
   for (const [name, other] of Object.entries(needs) as [string, string][]) {
     if (!isGiven(name) || isGiven(other)) continue;
-    throw invalidArgument(`${flagOf(name)} has no effect without ${flagOf(other)}: set both`);
+    throw invalidArgument(
+      `${flagOf(name)} has no effect without ${flagOf(other)}. Pass both or neither.`,
+    );
   }
 }

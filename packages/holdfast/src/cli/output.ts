@@ -1,7 +1,7 @@
 /**
- * Everything that the commands print. Names, values and errors come from other programs, so each line has its control
- * characters escaped, line feeds too. A text can then neither control the terminal nor forge a line. JSON on one line
- * keeps its meaning.
+ * All CLI output goes through here. Names, values, and errors come from other programs, so we
+ * escape control characters, including newlines. That keeps them from controlling the terminal or
+ * forging a line of output. Escaping doesn't change the meaning of single-line JSON.
  */
 import { write } from 'node:fs';
 import { escapeControls } from '../base/text.ts';
@@ -27,17 +27,20 @@ export function printFields(fields: readonly string[]): void {
   console.log(fields.map(escapeControls).join('\t'));
 }
 
-/** Prints a text for people, or with `--json` a value for programs. */
+/** Prints human-readable lines, or JSON if `--json` was passed. */
 export function printResult(isJson: boolean | undefined, lines: Lines, json: unknown): void {
   print(isJson ? JSON.stringify(json) : lines);
 }
 
-/** Keeps line feeds and tabs. Only for a text that is the whole output, such as a script. */
+/**
+ * Preserves newlines and tabs. Only use this when the text is the command's entire output, such as
+ * a script.
+ */
 export function printDocument(text: string): void {
   console.log(text.replace(/[^\n\t]+/g, escapeControls));
 }
 
-/** A file or a pipe gets exactly the stored value. */
+/** Prints a stored value, which is only escaped if the output is a terminal. */
 export function printValue(value: string): void {
   if (process.stdout.isTTY) printDocument(value);
   else process.stdout.write(value);
@@ -50,14 +53,17 @@ export function tryPrint(line: string): Promise<boolean> {
   );
 }
 
-/** Prints to standard error, and leaves the cursor in the line. */
+/** Prints to standard error without a trailing newline. */
 export function printPrompt(text: string): void {
   process.stderr.write(escapeControls(text));
 }
 
 let printed = Promise.resolve();
 
-/** Prints a line to standard error in another thread, so that a full pipe does not delay the renewal of locks. */
+/**
+ * Writes a line to standard error from another thread, so that a full pipe can't delay lease
+ * renewals.
+ */
 export function printInBackground(line: string): void {
   const text = `${escapeControls(line)}\n`;
   printed = printed.then(() => new Promise((resolve) => write(2, text, () => resolve())));

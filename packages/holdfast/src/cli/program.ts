@@ -1,11 +1,11 @@
-/** The command `holdfast`. Each of its commands has a file of its own, which is loaded only when it is needed. */
+/** The `holdfast` CLI. Each command lives in its own file and is loaded on demand. */
 import { invalidArgument } from '../model/errors.ts';
 import { VERSION } from '../model/version.ts';
 import { Command } from './command.ts';
 import { formatTopHelp, fullName } from './help/help.ts';
 import { loadCommand } from './optional-packages.ts';
 
-/** `args` are the words after the name of the command. */
+/** `args` holds the words after the command's name. */
 type Load = (args: readonly string[]) => Promise<{ readonly command: Command }>;
 type Commands = Readonly<Record<string, Load>>;
 
@@ -19,7 +19,7 @@ const COMMANDS: Commands = {
   jobs: () => import('./jobs/jobs.ts'),
   effects: () => import('./jobs/effects.ts'),
   sql: () => import('./guards/sql.ts'),
-  lock: group('lock', 'act on one lock', {
+  lock: group('lock', 'Manage a single lock', {
     who: () => import('./locks/who.ts'),
     break: () => import('./locks/break.ts'),
     take: () => import('./locks/take.ts'),
@@ -28,14 +28,14 @@ const COMMANDS: Commands = {
     token: () => import('./locks/token.ts'),
     cooldown: () => import('./locks/cooldown.ts'),
   }),
-  server: group('server', 'run and manage a server for clients of etcd', {
+  server: group('server', 'Run and manage an etcd-compatible server', {
     run: () => loadCommand('@holdfast/etcd', 'run'),
     user: () => loadCommand('@holdfast/etcd', 'user'),
     role: () => loadCommand('@holdfast/etcd', 'role'),
     tenant: () => loadCommand('@holdfast/etcd', 'tenant'),
     'signing-keys': () => import('./guards/signing-keys.ts'),
   }),
-  store: group('store', 'maintain the store of the locks', {
+  store: group('store', "Maintain a lock backend's data", {
     backup: () => import('./store/backup.ts'),
     restore: () => import('./store/restore.ts'),
     verify: () => import('./store/verify.ts'),
@@ -43,7 +43,7 @@ const COMMANDS: Commands = {
     adopt: () => import('./store/adopt.ts'),
     advance: () => import('./store/advance.ts'),
   }),
-  kv: group('kv', 'read and write values', {
+  kv: group('kv', 'Read and write key-value pairs', {
     get: () => import('./keys/get.ts'),
     put: () => import('./keys/put.ts'),
     del: () => import('./keys/del.ts'),
@@ -57,11 +57,11 @@ const COMMANDS: Commands = {
   completion: () => import('./completion.ts'),
 };
 
-const DESCRIPTION = `lets one process at a time do something, and refuses late writes of the others
+const DESCRIPTION = `Distributed locks, leader election, and exactly-once schedules, protected by fencing tokens
 
-  holdfast run nightly -- ./job.sh          runs the script while holding the lock "nightly"
-  holdfast lock who nightly                 shows its holder
-  holdfast help run                         shows the options of a command, with examples`;
+  holdfast run nightly -- ./job.sh   # run a script while holding the lock "nightly"
+  holdfast lock who nightly          # see who holds the lock
+  holdfast help run                  # show a command's options and examples`;
 
 /** Resolves to the exit code. */
 export async function runProgram(args: readonly string[]): Promise<number> {
@@ -91,7 +91,10 @@ function group(name: string, about: string, commands: Commands): Load {
   });
 }
 
-/** Adds only the command that the arguments name. If they name none, the help and the suggestions need all. */
+/**
+ * Loads only the requested command. If there isn't one, it loads them all for the help output and
+ * typo suggestions.
+ */
 async function addCommands(
   parent: Command,
   commands: Commands,
@@ -103,7 +106,10 @@ async function addCommands(
   return parent;
 }
 
-/** Names the right command if the user has left out its group, or looks for `ls` or `run` in the group `lock`. */
+/**
+ * Suggests the right command if the user left out its group, or looked for `ls` or `run` under
+ * `lock`.
+ */
 function ensureNoMisplacedOptions(
   program: Command,
   [name, verb, ...rest]: readonly string[],
@@ -114,10 +120,12 @@ function ensureNoMisplacedOptions(
       .flatMap((one) => one.commands)
       .filter((one) => one.name() === name);
     if (meant.length > 0)
-      throw invalidArgument(`unknown command '${name}': write ${meant.map(fullName).join(' or ')}`);
+      throw invalidArgument(
+        `Unknown command '${name}'. Did you mean ${meant.map(fullName).join(' or ')}?`,
+      );
   } else if (name === 'lock' && !command.commands.some((one) => one.name() === verb)) {
-    if (verb === 'ls') throw invalidArgument('to list the locks, write holdfast ls');
+    if (verb === 'ls') throw invalidArgument('To list locks, use holdfast ls.');
     if (verb === 'run' || rest.includes('--'))
-      throw invalidArgument('to run a command under a lock, write holdfast run LOCK -- COMMAND');
+      throw invalidArgument('To run a command under a lock, use holdfast run LOCK -- COMMAND.');
   }
 }

@@ -1,11 +1,11 @@
-/** Requests to the backend for which there is no primitive. */
+/** Sends backend requests that the client has no method for. */
 import type { LockClient } from '../client/client.ts';
 import { withLimits } from '../client/limits.ts';
 
-/** A person or a script waits for the command, so it does not try for ever. */
+/** A user or a script is waiting for the command, so it shouldn't retry forever. */
 export const LIMIT = { waitTimeout: '30s' } as const;
 
-/** Repeats a request after a transient error, as when a directory gets a new owner. */
+/** Retries a request after transient errors, such as when a directory changes owners. */
 export function request<T>(
   { context }: LockClient,
   send: (signal: AbortSignal) => Promise<T>,

@@ -1,11 +1,14 @@
-/** Waits for the signals that end a process. */
+/** Handles the signals that terminate a process. */
 import { constants } from 'node:os';
 import { systemClock } from '../base/node/system.ts';
 
 /** Ctrl-C can arrive twice: a terminal sends it to the whole process group, and a parent process may forward it. */
 const DUPLICATE_SIGNAL_MS = 300;
 
-/** Resolves with the first signal, for a graceful shutdown. A second signal ends the process immediately. */
+/**
+ * Resolves on the first signal, so that the caller can shut down gracefully. A second signal exits
+ * immediately.
+ */
 export function waitForStopSignal(): Promise<NodeJS.Signals> {
   return new Promise((resolve) => {
     let first: { readonly signal: NodeJS.Signals; readonly atMs: number } | undefined;
@@ -23,8 +26,9 @@ export function waitForStopSignal(): Promise<NodeJS.Signals> {
 }
 
 /**
- * Returns the exit code of a command that a signal has interrupted. A shell stops its script at Ctrl-C only if the command was
- * ended by the signal, and not if it exits with 130. So SIGINT is raised again at the exit.
+ * Returns the exit code for a command that was interrupted by a signal. For SIGINT, it also
+ * re-raises the signal on exit, because a shell only stops its script on Ctrl-C if the signal
+ * killed the command. Exiting with 130 isn't enough.
  */
 export function exitBySignal(signal: NodeJS.Signals): number {
   if (signal === 'SIGINT') {

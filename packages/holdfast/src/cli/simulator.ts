@@ -30,54 +30,63 @@ const NAMES = SCENARIOS.map(({ name }) => name).join(', ');
 
 export const command = new Command(
   'simulator',
-).description(`compare coordination algorithms in simulated systems, and find one for yours
+).description(`Compare coordination algorithms in simulation and find one that fits your system
 
-  holdfast simulator run streetlights       measure each variant of a scenario, and print its verdict
-  holdfast simulator report                 do the same for every scenario
-  holdfast simulator advise --members 7 --faults crash,pause
-                                            rank the algorithms for your system, and say what to use
+  holdfast simulator run streetlights   # measure each variant of one scenario
+  holdfast simulator report             # do the same for every scenario
+  holdfast simulator advise --members 7 --faults crash,pause   # get a recommendation
 
 Scenarios: ${NAMES}`);
 
 command
-  .verb('run', 'measure each variant of a scenario, and say which ones are broken')
+  .verb('run', 'Measure each variant of a scenario and report which ones are broken')
   .argument('<scenario>')
   .option(...JSON_OPTION)
   .handle(async (values) => {
     const scenario = SCENARIOS.find(({ name }) => name === values.scenario);
     if (scenario) return show([scenario], values);
-    throw invalidArgument(`Unknown scenario "${values.scenario}". Choose one of: ${NAMES}`);
+    throw invalidArgument(`Unknown scenario "${values.scenario}". Choose one of: ${NAMES}.`);
   });
 
 command
-  .verb('report', 'run every scenario')
+  .verb('report', 'Run every scenario')
   .option(...JSON_OPTION)
   .handle(async (values) => show(SCENARIOS, values));
 
 const advisor = command
-  .verb('advise', 'run all algorithms in a system like yours')
-  .option('--members <n>', 'how many members coordinate', wholeNumber(2, MEMBERS_MAX), 5)
-  .option('--delay <duration>', 'how long a message takes', '10ms')
+  .verb('advise', 'Rank all algorithms by simulating a system like yours')
+  .option(
+    '--members <n>',
+    'Number of members that need to coordinate',
+    wholeNumber(2, MEMBERS_MAX),
+    5,
+  )
+  .option('--delay <duration>', 'Time it takes to deliver a message', '10ms')
   .option(
     '--medium <name>',
-    'links, radio (all hear each message) or antenna (reaches one member at a time)',
+    'Network type: links (point to point), radio (everyone hears each message), or antenna (reaches one member at a time)',
     oneOf(MEDIA),
     'links',
   )
-  .option('--load <name>', 'light, or saturated if some members always wait', oneOf(LOADS), 'light')
+  .option(
+    '--load <name>',
+    'Lock contention: light, or saturated if some members are always waiting',
+    oneOf(LOADS),
+    'light',
+  )
   .option(
     '--faults <list>',
-    `any of ${TROUBLES.join(', ')}, or none (default: crash,pause,partition)`,
+    `Faults to inject: any of ${TROUBLES.join(', ')}, or none (default: crash,pause,partition)`,
     parseFaults,
   )
   .option(
     '--resource <name>',
-    'what the holder changes: service, postgres, redis, or rows (in one short transaction)',
+    'What the lock protects: service, postgres, redis, or rows (changed in one short transaction)',
     oneOf(RESOURCES),
     'service',
   )
-  .option('--liars <n>', 'how many members may be Byzantine', wholeNumber(0, MEMBERS_MAX), 0)
-  .option('--unchecked', "the resource can't check fencing tokens")
+  .option('--liars <n>', 'Number of members that may be Byzantine', wholeNumber(0, MEMBERS_MAX), 0)
+  .option('--unchecked', "Assume that the resource can't check fencing tokens")
   .option(...JSON_OPTION);
 advisor.handle(recommend);
 
@@ -135,7 +144,7 @@ async function recommend(values: typeof advisor.values): Promise<number> {
     faults: troubles = ['crash', 'pause', 'partition'],
   } = values;
   const delayMs = parseDuration(values.delay, '--delay');
-  if (delayMs === 0) throw invalidArgument('--delay must be above 0');
+  if (delayMs === 0) throw invalidArgument('--delay must be greater than 0.');
   const checksTokens = !values.unchecked;
   const advice = advise({
     members,

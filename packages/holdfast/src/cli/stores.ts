@@ -1,4 +1,4 @@
-/** The servers and stores that the commands for operators use. */
+/** Helpers for the server and store URLs that operator commands take. */
 import { withoutCredentials } from '../base/url.ts';
 import { invalidArgument } from '../model/errors.ts';
 import { pathOf } from '../storage/directory-url.ts';
@@ -9,17 +9,20 @@ export function serverUrl(given: string | undefined): string {
   return given ?? process.env.HOLDFAST_URL ?? 'etcd://127.0.0.1:2379';
 }
 
-/** `file:` or a plain path. */
+/** Whether the URL is a `file:` URL or a plain path. */
 export function isDirectory(url: string): boolean {
   return !/^[a-z][a-z0-9+.-]+:/i.test(url) || /^file:/i.test(url);
 }
 
-/** Names a store in messages, without credentials. */
+/** Describes a store for use in messages, without its credentials. */
 export function describeStore(url: string): string {
   return isDirectory(url) ? pathOf(url) : withoutCredentials(url);
 }
 
-/** Where the jobs are, if anything names that. Errors: `invalid-argument`. */
+/**
+ * Returns the job database's URL, if one is configured. Throws `invalid-argument` if its scheme
+ * isn't supported.
+ */
 export function findDatabaseUrl(values: {
   readonly database?: string | undefined;
   readonly url?: string | undefined;
@@ -31,7 +34,7 @@ export function findDatabaseUrl(values: {
       (one) => one && DATABASE_URL.test(one),
     );
   if (DATABASE_URL.test(database)) return database;
-  throw invalidArgument('--database: expected postgres://…, mysql://…, mongodb://… or sqlite:PATH');
+  throw invalidArgument('--database must be postgres://…, mysql://…, mongodb://…, or sqlite:PATH.');
 }
 
 export function isPostgres(url: string): boolean {
@@ -42,7 +45,7 @@ export function isRedis(url: string): boolean {
   return /^rediss?(\+sentinel)?:/i.test(url);
 }
 
-/** The name of the product, if the locks are in a database of the user. */
+/** Returns the product's name if the lock backend is Redis or PostgreSQL. */
 export function databaseOf(url: string): string | undefined {
   if (isRedis(url)) return 'Redis';
   return isPostgres(url) ? 'PostgreSQL' : undefined;

@@ -1,4 +1,7 @@
-/** The calls for work that outlives its process, which all database guards have (docs/reference/jobs.md). */
+/**
+ * The public API for jobs, schedules, effects, and idempotency keys, which every database guard
+ * provides (docs/reference/jobs.md).
+ */
 import type { Recurrence } from '../client/schedule/expression.ts';
 import type { PresentedGrant } from '../guard/grants/presented-grant.ts';
 import type { Duration } from '../model/duration.ts';
@@ -6,7 +9,10 @@ import type { JobOperations } from '../model/job-operations.ts';
 import type { DatabaseWaitOptions, JobDetails, TriggerOptions } from '../model/jobs.ts';
 import type { DatabaseScheduleOptions } from './schedules/options.ts';
 
-/** A value after it was stored as JSON: a `Date` has become a string, and an array has only its elements. */
+/**
+ * The type of a value after a round trip through JSON. For example, a `Date` becomes a string, and
+ * an array loses any extra properties.
+ */
 export type AsJson<T> = T extends { toJSON(): infer J }
   ? J
   : T extends readonly (infer Element)[]
@@ -23,13 +29,22 @@ export type AsJson<T> = T extends { toJSON(): infer J }
         }
       : T;
 
-/** The options of `withIdempotencyKey`, which `effect` accepts too. */
+/** Options for `withIdempotencyKey`. `effect` accepts them too. */
 export interface IdempotencyOptions<Payload = unknown> extends DatabaseWaitOptions {
-  /** What the request asks for, as JSON. Reusing its key or ID with a different payload fails with `idempotency-conflict`. */
+  /**
+   * The request's data, as JSON. Reusing a key or ID with a different payload throws
+   * `idempotency-conflict`.
+   */
   readonly payload?: Payload | undefined;
-  /** A lock to hold during the transaction. With `fence`, it names the lock that the grant must be for. It never covers an effect's external call. */
+  /**
+   * A lock to hold during the transaction. If you also pass `fence`, this is the lock that the
+   * grant must be for. The lock is never held during an effect's external call.
+   */
   readonly lock?: string | readonly string[] | undefined;
-  /** A grant whose fencing token the transaction checks first. This process or another one may hold it. */
+  /**
+   * A grant whose fencing token is checked at the start of the transaction. It can come from this
+   * process or another one.
+   */
   readonly fence?: PresentedGrant | undefined;
   /** Whether the callback may run again after a rollback. Defaults to the guard's option of the same name. */
   readonly retryTransaction?: boolean | undefined;
@@ -48,18 +63,23 @@ export interface EffectCall<Payload = undefined> {
 /** What `recover` found out: the call didn't happen (`'call-again'`), or it did (`{ response }`). `undefined` leaves the effect in doubt. */
 export type EffectRecovery<Response> = 'call-again' | { readonly response: Response } | undefined;
 
-/** All options of an effect. `EffectOptions` adds the rules for combining them. */
+/** All options for an effect. `EffectOptions` adds the rules for combining them. */
 export interface EffectSettings<Tx, Response, T = Response, Payload = undefined>
   extends IdempotencyOptions<Payload> {
   /**
-   * Records the response in your own tables, in a transaction that commits once. Every caller gets its result instead of the
-   * response. It requires `payload` (which may be `null`), because two requests that share an ID could otherwise charge one
-   * amount and record another.
+   * Saves the response to your own tables, in a transaction that commits once. Callers then get
+   * this function's result instead of the raw response.
+   *
+   * It requires `payload` (which may be `null`). Otherwise, two requests that share an ID could
+   * charge one amount and record another.
    */
   readonly store?:
     | ((tx: Tx, response: AsJson<Response>, payload: Payload) => T | PromiseLike<T>)
     | undefined;
-  /** How long the provider remembers `idempotencyKey`. Within that time, a call that got no response is retried promptly. */
+  /**
+   * How long the provider deduplicates requests by `idempotencyKey`. Within that window, a call
+   * that got no response is retried promptly.
+   */
   readonly idempotentFor?: Duration | undefined;
   /** Asks the provider what happened. It runs when a call has no response by its deadline and `idempotentFor` doesn't apply. */
   readonly recover?:
@@ -69,11 +89,13 @@ export interface EffectSettings<Tx, Response, T = Response, Payload = undefined>
     | undefined;
   /** Returns true if an error from the call proves that nothing happened. The caller then gets that error, and can try again. */
   readonly hadNoEffect?: ((error: unknown) => boolean) | undefined;
-  /** How long one call or one `recover` may take. @default '30s' */
+  /** The timeout for each call, and for each `recover`. @default '30s' */
   readonly timeout?: Duration | undefined;
 }
 
-/** The options of `effect`. `store` requires `payload`, and `lock` and `fence` require `store`. */
+/**
+ * Options for `effect`. `store` requires `payload`, and both `lock` and `fence` require `store`.
+ */
 export type EffectOptions<Tx, Response, T = Response, Payload = undefined> = EffectSettings<
   Tx,
   Response,
@@ -91,9 +113,12 @@ export interface Job<Tx, Checkpoint = undefined> {
   readonly orderingKey: string | undefined;
   /** Where to resume: the last checkpoint that any attempt saved, or `initialCheckpoint` if there isn't one yet. */
   readonly checkpoint: AsJson<Checkpoint>;
-  /** 1 for the first attempt. */
+  /** The attempt number, starting at 1. */
   readonly attempt: number;
-  /** Aborts when this attempt can't commit anything more. */
+  /**
+   * Aborts once this attempt can no longer commit, for example because the job was cancelled or
+   * timed out.
+   */
   readonly signal: AbortSignal;
   /**
    * Saves the job's progress, so that a later attempt resumes from here. Whatever `callback` writes through `tx` commits together
@@ -130,7 +155,10 @@ export interface Job<Tx, Checkpoint = undefined> {
   snooze(delay: Duration): never;
 }
 
-/** A job's ID, when it runs, and what it waits for. If the ID already exists, the other options have no effect. */
+/**
+ * Sets a job's ID, when it runs, and its ordering key. If the ID already exists, the other options
+ * have no effect.
+ */
 export interface EnqueueOptions {
   /**
    * Deduplicates the job: enqueuing the same ID again does nothing, or throws if the payload is different. Defaults to a
@@ -164,47 +192,62 @@ export interface EnqueueManyResult {
   readonly created: number;
 }
 
-/** The options of `defineJob`. */
+/** Options for `defineJob`. */
 export interface JobOptions<Checkpoint = unknown> {
   /** What `job.checkpoint` is until the job saves one, as JSON. It enables `job.saveCheckpoint`, and gives checkpoints their type. */
   readonly initialCheckpoint?: Checkpoint | undefined;
-  /** How many of these jobs this process runs at once. @default 5 */
+  /** The maximum number of jobs of this type that each process runs at once. @default 5 */
   readonly concurrency?: number | undefined;
   /** How many times to retry when the handler throws. The count resets whenever the job makes progress. @default 3 */
   readonly retries?: number | undefined;
-  /** The pause before the first retry. It doubles with each further one, up to an hour. @default '1s' */
+  /** The delay before the first retry. It doubles with each retry, up to an hour. @default '1s' */
   readonly backoff?: Duration | undefined;
-  /** Ends an attempt after this time, as an error. Default: none. */
+  /** Fails an attempt that runs longer than this. There's no timeout by default. */
   readonly timeout?: Duration | undefined;
   /** Reports the job as stalled after this long without a commit, counted across attempts. It keeps running. @default '15m' */
   readonly stalledAfter?: Duration | undefined;
-  /** Never repeats work that has begun. After an error, a crash or a shutdown, the job has failed. */
+  /**
+   * Never runs the handler a second time on its own. An error, a crash, or a shutdown that
+   * interrupts the job fails it instead.
+   */
   readonly atMostOnce?: boolean | undefined;
   /**
    * Collapses waiting jobs that have the same ordering key and payload into one run. Right before a job starts, it absorbs the
    * ones that are next in line, even if they're delayed. Jobs without an ordering key aren't affected.
    */
   readonly coalesce?: boolean | undefined;
-  /** With `false`, this process only runs the jobs it passes to `enqueueAndWait` (and any that are ahead of them on an ordering key), and it can exit on its own. Default: true, except in a serverless function. */
+  /**
+   * Whether this process picks up jobs in the background. Defaults to `true`, except in a
+   * serverless function.
+   *
+   * With `false`, it only runs the jobs that it passes to `enqueueAndWait`, plus any earlier jobs
+   * with the same ordering key. The process can then exit on its own.
+   */
   readonly worker?: boolean | undefined;
 }
 
-/** The options of `defineJob` for a job that runs on a schedule. */
+/** Options for `defineJob` when the job runs on a cron schedule. */
 export interface CronJobOptions<Checkpoint = unknown>
   extends Omit<JobOptions<Checkpoint>, 'worker' | 'coalesce'>,
     Omit<DatabaseScheduleOptions, keyof JobOptions> {
   readonly cron: Recurrence;
 }
 
-/** The result of a call within `tx`. SQLite's transactions are synchronous, and so is such a call. */
+/**
+ * The return type of a call made with `tx`. It's a promise, except on SQLite, where transactions
+ * are synchronous.
+ */
 export type InTransaction<Tx, T> = Tx extends { prepare: unknown; exec: unknown } ? T : Promise<T>;
 
 /** Enqueues and reads the jobs of one type. `defineJob` returns it. */
 export interface JobHandle<Tx, Payload = void, Result = unknown, Checkpoint = undefined> {
   readonly name: string;
   /**
-   * Enqueues a job as part of your transaction, so the job only exists if that transaction commits. On SQLite, this is synchronous.
-   * Errors: `invalid-argument`, `idempotency-conflict`.
+   * Enqueues a job as part of your transaction, so the job only exists if that transaction commits.
+   * On SQLite, this is synchronous.
+   *
+   * Throws `idempotency-conflict` if the ID was already used with a different payload, or
+   * `invalid-argument` if the payload or an option is invalid.
    * @example await imports.enqueue({ file }, { tx });
    */
   enqueue(
@@ -212,8 +255,11 @@ export interface JobHandle<Tx, Payload = void, Result = unknown, Checkpoint = un
     options: EnqueueOptions & { readonly tx: Tx },
   ): InTransaction<Tx, EnqueueResult>;
   /**
-   * Stores a job for any worker to run, and resolves once it's stored. Pass an `id` to deduplicate it.
-   * Errors: `invalid-argument`, `idempotency-conflict`.
+   * Stores a job for any worker to run, and resolves once it's stored. Pass an `id` to deduplicate
+   * it.
+   *
+   * Throws `idempotency-conflict` if the ID was already used with a different payload, or
+   * `invalid-argument` if the payload or an option is invalid.
    * @example const { id, created } = await imports.enqueue({ file }, { id: 'january', delay: '5m' });
    */
   enqueue(payload: Payload, options?: EnqueueOptions & DatabaseWaitOptions): Promise<EnqueueResult>;
@@ -233,8 +279,11 @@ export interface JobHandle<Tx, Payload = void, Result = unknown, Checkpoint = un
     options?: DatabaseWaitOptions,
   ): Promise<EnqueueManyResult>;
   /**
-   * Enqueues a job and waits for its result, whichever process runs it. `waitTimeout` and `signal` only stop the waiting, and don't
-   * cancel the job. Errors: `job-failed`, `cancelled`, `in-doubt`.
+   * Enqueues a job and waits for its result, no matter which process runs it. `waitTimeout` and
+   * `signal` only stop the waiting, and don't cancel the job.
+   *
+   * Throws `job-failed` if the job fails, `cancelled` if it's cancelled, or `in-doubt` if it's
+   * blocked on an effect whose outcome is unknown.
    * @example const rowCount = await imports.enqueueAndWait({ file });
    */
   enqueueAndWait(
@@ -259,17 +308,22 @@ export interface JobHandle<Tx, Payload = void, Result = unknown, Checkpoint = un
   stop(): Promise<void>;
 }
 
-/** One attempt of a run of `holdfast.schedule`. It is no grant: for a token, take a lock. */
+/**
+ * One attempt at a scheduled run from `holdfast.schedule`. It doesn't include a fencing token, so
+ * acquire a lock if you need one.
+ */
 export interface DatabaseScheduledRun extends Pick<Job<unknown>, 'id' | 'attempt' | 'signal'> {
-  /** The moment of the schedule. `id` is this moment in ISO form. */
+  /** The time that this run was scheduled for. `id` is the same time as an ISO string. */
   readonly scheduledAt: Date;
 }
 
 export interface DatabaseSchedule {
   readonly name: string;
   /**
-   * Triggers the schedule like `holdfast.schedules.trigger`, and waits for the result of that run. Errors: `conflict`, and the
-   * same ones as `enqueueAndWait`.
+   * Triggers the schedule like `holdfast.schedules.trigger`, and waits for that run's result.
+   *
+   * Throws `conflict` if there's no run to resume and you didn't pass `extra`, or if `atMostOnce`
+   * prevents resuming it. It also throws the same errors as `enqueueAndWait`.
    */
   triggerAndWait(options?: TriggerOptions): Promise<unknown>;
   /** Stops the schedule in this process, after finishing a run that's due or in progress. Don't await this inside the callback. */
@@ -278,9 +332,11 @@ export interface DatabaseSchedule {
 
 export interface JobCalls<Tx> extends JobOperations {
   /**
-   * Runs `callback` in a transaction that commits at most once for this key. Later and concurrent callers get the stored result
-   * instead. If `callback` throws, nothing is stored, so you can try again. Keys are retained for `retention`.
-   * Errors: `idempotency-conflict`.
+   * Runs `callback` in a transaction that commits at most once for this key. Later and concurrent
+   * callers get the stored result instead. If `callback` throws, nothing is stored, so you can try
+   * again. Keys are kept for the `retention` period.
+   *
+   * Throws `idempotency-conflict` if the key was already used with a different payload.
    * @example await holdfast.withIdempotencyKey('order/42', (tx) => insertOrder(tx, order), { payload: order });
    */
   withIdempotencyKey<T>(
@@ -289,9 +345,12 @@ export interface JobCalls<Tx> extends JobOperations {
     options?: IdempotencyOptions,
   ): Promise<AsJson<T>>;
   /**
-   * Calls an external API and records its response, which every caller with this ID then gets. `call` runs outside any
-   * transaction, and only runs again if that's known to be safe. If its outcome can't be determined, the effect is in doubt until
-   * someone resolves it. Errors: `in-doubt`, `cancelled`, `idempotency-conflict`.
+   * Calls an external API and records its response, which every caller with this ID then gets.
+   * `call` runs outside any transaction, and only runs again if that's known to be safe.
+   *
+   * Throws `in-doubt` if the call's outcome can't be determined, and the effect then stays in doubt
+   * until it's resolved. Throws `cancelled` if an operator abandoned the effect, or
+   * `idempotency-conflict` if the ID was already used with a different payload.
    * @example
    * await holdfast.effect('charge/42', ({ payload, idempotencyKey }) => charge(payload, idempotencyKey), {
    *   payload: { cents: 500 },

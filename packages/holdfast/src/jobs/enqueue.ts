@@ -1,4 +1,7 @@
-/** Stores new jobs. The steps are a generator, because they must also run within the synchronous transactions of SQLite. */
+/**
+ * Stores new jobs. The steps are written as a generator so that they also work inside SQLite's
+ * synchronous transactions.
+ */
 import { randomId } from '../base/node/system.ts';
 import { HoldfastError, invalidArgument, withOutcome } from '../model/errors.ts';
 import type { JobId } from '../model/jobs.ts';
@@ -29,15 +32,16 @@ type Steps<T> = Generator<Statement, T, unknown>;
 const KNOWN = ['key', 'id', 'payload_hash', 'enqueue_id', 'expires_at', 'check_at'] as const;
 type Known = Pick<JobRow, (typeof KNOWN)[number]>;
 
-/** A database limits the length of a statement. */
+/** Databases limit how long a statement can be. */
 const BATCH_PAYLOAD_LENGTH = 500_000;
 const ROUNDS_MAX = 3;
-const EXPECTED_LIST = 'expected enqueueMany([{ payload, id }, …], options)';
+const EXPECTED_LIST = 'Expected enqueueMany([{ payload, id }, …], options).';
 const ENTRY_OPTIONS = { ...ENQUEUE_OPTIONS, payload: true } as const;
 
 /**
- * Checks all jobs before any is stored, and generates the missing IDs here so that every retry reuses them. `rows` leaves out
- * duplicates, and `ids` doesn't. Errors: `invalid-argument`, `idempotency-conflict`.
+ * Validates all jobs before any are stored, and generates missing IDs up front so that every retry
+ * reuses them. `rows` leaves out duplicates, but `ids` doesn't. Throws `invalid-argument` for an
+ * invalid job, or `idempotency-conflict` if the list repeats an ID with a different payload.
  */
 export function prepareJobs(
   tables: Tables,
@@ -80,12 +84,14 @@ export async function storeJobs(
   rows: readonly NewJob[],
   limits: Limits,
 ): Promise<number> {
-  // If one of several jobs is known with a different payload, the read finds that before any of them is stored.
+  // For a list, read first, so that a duplicate ID with a different payload is caught before
+  // anything is stored.
   const steps = insertJobs(tables, sortForAutocommit(rows), { readsFirst: rows.length > 1 });
   let hasStored = false;
   try {
     return await runSteps(steps, async (statement) => {
-      // A job that a read finds counts as stored.
+      // We report any job that a read finds as stored, so the read has to confirm that it's
+      // durable.
       const sent = statement.kind === 'select' ? { ...statement, isConfirmed: true } : statement;
       const [result] = await tables.run([sent], limits);
       hasStored ||= statement.kind === 'insert';
@@ -97,7 +103,10 @@ export async function storeJobs(
   }
 }
 
-/** Reads first, because an insert that meets a known row may lock it until the transaction ends. */
+/**
+ * Reads first, because inserting a duplicate may lock the existing row until the transaction
+ * finishes.
+ */
 export function storeJobsWithin(
   tables: Tables,
   rows: readonly NewJob[],
@@ -128,7 +137,10 @@ async function runSteps<T>(steps: Steps<T>, send: (statement: Statement) => unkn
   return step.value;
 }
 
-/** Returns how many jobs were new. If an insert counts too few rows, a read tells which of them this call has stored. */
+/**
+ * Returns how many jobs were new. If an insert reports fewer rows than expected, a read determines
+ * which ones this call stored.
+ */
 function* insertJobs(
   tables: Tables,
   rows: readonly NewJob[],
@@ -141,7 +153,7 @@ function* insertJobs(
     if (round === ROUNDS_MAX)
       throw new HoldfastError(
         'conflict',
-        `the job "${left[0]!.id}" can be neither inserted nor read: try again`,
+        `Couldn't insert or read the job "${left[0]!.id}". Try again.`,
       );
     const unsure: NewJob[] = [];
     for (const batch of splitBySize(left, insertRowsMax)) {
@@ -169,7 +181,10 @@ function* stamp(tables: Tables, rows: readonly NewJob[]): Steps<readonly NewJob[
   }));
 }
 
-/** Compares jobs with the stored ones, and removes those that have expired. `own` counts the rows that this call has inserted. */
+/**
+ * Compares jobs with the stored rows, and deletes any rows that have expired. `own` counts the rows
+ * that this call inserted.
+ */
 function* compare(
   tables: Tables,
   rows: readonly NewJob[],

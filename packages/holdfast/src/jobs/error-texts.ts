@@ -1,6 +1,6 @@
 /**
- * Turns any thrown value into text for a row, and never throws. Operators see the short forms without asking, so those
- * must not quote a query or a request.
+ * Converts any thrown value to a string that we can store, without ever throwing. Operators see the
+ * short forms by default, so those must not include a query or a request.
  */
 
 import { inspect } from 'node:util';
@@ -10,7 +10,7 @@ import type { JobRow } from './store/schema.ts';
 
 const SUMMARY_LENGTH_MAX = 300;
 const DETAIL_LENGTH_MAX = 4_000;
-/** The errors of drivers and ORMs have one of these properties, and their messages may contain values. */
+/** These properties identify errors from drivers and ORMs, whose messages may contain user data. */
 const DATABASE_PROPERTIES = [
   'query',
   'sql',

@@ -28,7 +28,7 @@ export function createHandle(
     options: { readonly tx?: unknown },
   ): EnqueueManyResult | Promise<EnqueueManyResult> {
     checkOptions(options, { tx: true });
-    if (!options.tx) throw invalidArgument('tx: expected an open transaction');
+    if (!options.tx) throw invalidArgument('tx: expected an open transaction.');
     const transaction = host.findTransaction(options.tx);
     const { ids, rows } = prepareJobs(tables, { name, parent: transaction?.job }, jobs);
     transaction?.onEnd(() => worker.offerNew(name, rows));
@@ -104,7 +104,10 @@ export function createHandle(
   };
 }
 
-/** Turns the arguments of `enqueue` into the arguments of `enqueueMany`. Errors: `invalid-argument`. */
+/**
+ * Converts `enqueue` arguments to `enqueueMany` arguments. Throws `invalid-argument` if an option
+ * is invalid.
+ */
 function toList(payload: unknown, options: EnqueueOptions & CallOptions): [JobList, CallOptions] {
   checkOptions(options, { ...ENQUEUE_OPTIONS, tx: true, waitTimeout: true, signal: true });
   const { id, delay, runAt, orderingKey, ...others } = options;

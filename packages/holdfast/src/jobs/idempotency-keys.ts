@@ -24,7 +24,7 @@ export async function runWithIdempotencyKey<T>(
   const key = tables.keyOf(id);
   const limits = parseLimits(options, IDEMPOTENCY_OPTIONS);
   if (typeof callback !== 'function')
-    throw invalidArgument('expected withIdempotencyKey(key, (tx) => …, options)');
+    throw invalidArgument('Expected withIdempotencyKey(key, (tx) => …, options).');
   const { payload_hash } = encodePayload(options.payload, id);
   const row: IdempotencyKeyRow = {
     key,
@@ -40,13 +40,15 @@ export async function runWithIdempotencyKey<T>(
   let hasCallbackReturned = false;
   let result: string | null = null;
   const closing = (value: unknown) => {
-    result = encodeValue(value, `the result of "${id}"`);
+    result = encodeValue(value, `The result of "${id}"`);
     hasCallbackReturned = true;
-    // An update would search for the row, and so conflict with the serializable transactions of other ids.
+    // An update would search for the row, which causes serialization conflicts with transactions
+    // for other keys.
     return result === null ? [] : [put('idempotency_keys', { ...row, result })];
   };
   const onMismatch = async () => {
-    // If the callback has returned, the known row may be its own, from a commit whose response was lost.
+    // If the callback already returned, the existing row may be ours, from a commit whose response
+    // was lost.
     const known = await tables.readConfirmed('idempotency_keys', key, limits).catch((error) => {
       throw hasCallbackReturned ? withOutcome(error, 'unknown') : error;
     });

@@ -1,4 +1,4 @@
-/** The options `waitTimeout` and `signal` of the calls in this folder. */
+/** Handles the `waitTimeout` and `signal` options for the calls in this folder. */
 
 import { parseDuration } from '../model/duration.ts';
 import { HoldfastError } from '../model/errors.ts';
@@ -11,7 +11,10 @@ export const FOR_EVER: Limits = { waitMs: Infinity };
 /** With `waitTimeout: 0`, the database still needs time to respond. */
 const TRY_MS = 1_000;
 
-/** `others` names the further options of the call. Errors: `invalid-argument`. */
+/**
+ * `others` lists the call's remaining options. Throws `invalid-argument` if an option is unknown or
+ * invalid.
+ */
 export function parseLimits(
   options: DatabaseWaitOptions,
   others: Readonly<Record<string, OptionCheck>> = {},
@@ -25,7 +28,7 @@ export function parseLimits(
 }
 
 export function waitError(id: string): HoldfastError {
-  const text = `"${id}": the wait has ended, because the work still runs or waits, or the database does not respond`;
+  const text = `Timed out waiting for "${id}". Either it hasn't finished yet, or the database isn't responding.`;
   return new HoldfastError('deadline-exceeded', text);
 }
 

@@ -1,10 +1,13 @@
-/** Repeats a step in the background, one round at a time. Its timer does not keep the process running. */
+/**
+ * Runs a step repeatedly in the background, one round at a time. Its timer doesn't keep the process
+ * alive.
+ */
 import { type Deferred, deferred } from '../base/deferred.ts';
 import { errorMessage } from '../model/errors.ts';
 import { isTemporary } from './limits.ts';
 import type { Tables } from './store/tables.ts';
 
-/** Returns the time until the next round, or `undefined` to wait for a call of `wake`. */
+/** Returns the delay until the next round, or `undefined` to sleep until `wake` is called. */
 type Step = () => Promise<number | undefined>;
 
 const RETRY_MS = 250;
@@ -22,14 +25,14 @@ export class Loop {
   #nextRound: Deferred<void> | undefined;
   #cancelTimer = (): void => {};
 
-  /** `what` completes "could not …" in the log. A round that fails is repeated. */
+  /** `what` completes the log message "couldn't …". Failed rounds are retried. */
   constructor(tables: Tables, what: string, step: Step) {
     this.#tables = tables;
     this.#what = what;
     this.#step = step;
   }
 
-  /** Makes a round begin within this time, or as soon as the running one has ended. */
+  /** Starts a round within this time, or as soon as the current round finishes. */
   wake(inMs = 0): void {
     const atMs = this.#tables.host.clock.now() + inMs;
     if (atMs >= this.#dueAtMs) return;
@@ -37,7 +40,7 @@ export class Loop {
     if (!this.#round) this.#plan();
   }
 
-  /** Resolves when a round that begins after this call has ended, even if it has failed. */
+  /** Starts a new round and resolves when it finishes, even if it fails. */
   runOnce(): Promise<void> {
     this.#nextRound ??= deferred();
     const { promise } = this.#nextRound;
@@ -64,7 +67,7 @@ export class Loop {
   }
 
   async #runRound(): Promise<void> {
-    // Calls of `wake` in the same task share this round.
+    // Let all `wake` calls from the same task share this round.
     await undefined;
     const round = this.#nextRound;
     this.#nextRound = undefined;
@@ -87,7 +90,7 @@ export class Loop {
     const { host, closed } = this.#tables;
     if (closed.aborted || host.clock.now() < this.#loggedAtMs + LOG_EVERY_MS) return;
     this.#loggedAtMs = host.clock.now();
-    const text = `could not ${this.#what}, and keeps trying until holdfast.close(): ${errorMessage(error)}`;
+    const text = `couldn't ${this.#what} and will keep retrying until holdfast.close() is called: ${errorMessage(error)}`;
     host.log('error', `${host.holder} ${text}`, { error, worker: host.holder });
   }
 }

@@ -1,4 +1,7 @@
-/** Removes expired rows of all namespaces. Calls check the expiry themselves, so a sweep only frees space. */
+/**
+ * Prunes expired rows in all namespaces. Calls check for expiry themselves, so sweeping only frees
+ * up space.
+ */
 
 import { findJobs, isNeededBy } from './effects/table.ts';
 import { UNFINISHED } from './job-rows.ts';
@@ -8,7 +11,9 @@ import { BATCH_ROWS, type Tables, TEST_PREFIX } from './store/tables.ts';
 
 const SWEEP_EVERY_MS = 60_000;
 const SWEEP_EVERY_MS_MIN = 1_000;
-/** No process will finish the rows of a test that has ended. */
+/**
+ * Nothing will ever finish the rows that a test leaves behind, so they're deleted after this long.
+ */
 const TEST_ROWS_MS = 24 * 3_600_000;
 
 export class Sweeper {
@@ -21,7 +26,7 @@ export class Sweeper {
     this.#tables = tables;
   }
 
-  /** Calls and polls start the sweeps, so an idle guard sends nothing. */
+  /** Sweeps are triggered by calls and polls, so an idle guard doesn't send any queries. */
   async sweepIfDue(): Promise<void> {
     const { host } = this.#tables;
     if (host.clock.now() < this.#dueAtMs) return;
@@ -31,7 +36,7 @@ export class Sweeper {
       for (let hasMore = true; hasMore && !draining.aborted; ) {
         hasMore = await host.detach(() => sweeps.run(() => this.#sweepBatch()));
         if (hasMore && host.isServerless) {
-          // The call awaits this sweep, so the next call takes the next batch.
+          // A serverless call has to wait for its sweep, so leave the next batch to the next call.
           this.#dueAtMs = -Infinity;
           return;
         }
@@ -56,7 +61,9 @@ export class Sweeper {
     return counts.includes(BATCH_ROWS) || effectCount === BATCH_ROWS;
   }
 
-  /** Removes expired effects, but prolongs those that their jobs still need. Returns how many had expired. */
+  /**
+   * Deletes expired effects, but extends any that a job still needs. Returns how many had expired.
+   */
   async #sweepEffects(): Promise<number> {
     const tables = this.#tables;
     const expires_at = { atMost: tables.now() };

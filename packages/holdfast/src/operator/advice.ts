@@ -1,4 +1,7 @@
-/** What the console and the command say about one job or effect. Pure, also for browsers. */
+/**
+ * The advice that the console and the CLI give for a job or an effect. This module is pure, so it
+ * also runs in browsers.
+ */
 import {
   type EffectReport,
   type JobCounts,
@@ -29,7 +32,7 @@ export const DECISIONS: Readonly<Record<Decision, string>> = {
   acknowledge: "I've dealt with the late response",
 };
 
-/** The kind of finding for an effect that needs a person. */
+/** Returns the kind of finding for an effect that needs manual intervention. */
 export function findEffectKind({
   state,
 }: EffectReport): 'effect-in-doubt' | 'late-response' | 'unfinished-effect' {
@@ -93,7 +96,10 @@ export function describeState({ state, isStalled }: JobReport): JobState | 'stal
   return isStalled ? 'stalled' : state;
 }
 
-/** The error of a job that an effect has stopped would only repeat the report on that effect. */
+/**
+ * If an effect is blocking the job, this names the effect, since the job's error would just
+ * duplicate the effect's report.
+ */
 export function describeCause(job: JobReport): string | undefined {
   const { state, effect, error, coalescedInto } = job;
   if (coalescedInto !== undefined) return `coalesced into "${coalescedInto}"`;

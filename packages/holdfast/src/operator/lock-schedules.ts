@@ -1,4 +1,7 @@
-/** What operators see of the schedules that `locks.schedule` and `holdfast cron` keep in the lock backend. It also runs in browsers. */
+/**
+ * Describes the schedules that `locks.schedule` and `holdfast cron` keep in the lock backend. This
+ * module also runs in browsers.
+ */
 
 import type { Queue, StoredRecord } from '../backend/contract.ts';
 import { decodeComponent } from '../base/url.ts';
@@ -13,7 +16,7 @@ export interface LockSchedule extends ScheduleRecord {
 
 export type NamedRecord = Omit<LockSchedule, 'state'>;
 
-/** Errors: `corrupt`. */
+/** Throws `corrupt` if a record is malformed. */
 export function parseSchedules(records: readonly StoredRecord[], namespace: string): NamedRecord[] {
   const { length } = scheduleKey(namespace, '');
   return records.map((record) => ({

@@ -1,4 +1,7 @@
-/** The repairs that the console and the command offer. Each says what happens next, and how to undo it. */
+/**
+ * The repair actions that the console and the CLI offer. Each result explains what happens next and
+ * how to undo it.
+ */
 import { HoldfastError, invalidArgument } from '../model/errors.ts';
 import type { JobOperations } from '../model/job-operations.ts';
 import type {
@@ -24,7 +27,7 @@ import {
 
 export interface Outcome {
   readonly text: string;
-  /** How many jobs a repair of all failed ones has changed. */
+  /** How many jobs a bulk retry or cancellation changed. */
   readonly count?: number;
 }
 
@@ -38,10 +41,10 @@ const DECIDED: Readonly<Record<Decision, string>> = {
   abandon:
     'The effect is abandoned, and any job that was waiting for it is cancelled. To undo that, reopen the effect.',
   reopen: 'The effect is open again. If it has no response, it needs another decision.',
-  acknowledge: 'The late response is acknowledged. It is kept with the effect.',
+  acknowledge: 'The late response is acknowledged, and it stays on record with the effect.',
 };
 
-/** Errors: `not-found`. */
+/** Throws `not-found` if the job doesn't exist. */
 export async function requireJob(
   { jobs }: JobOperations,
   { name, id }: JobId,
@@ -53,10 +56,13 @@ export async function requireJob(
 }
 
 export function missingJob({ name, id }: JobId): HoldfastError {
-  return new HoldfastError('not-found', `this namespace has no job "${name}" "${id}"`);
+  return new HoldfastError(
+    'not-found',
+    `The "${name}" job "${id}" doesn't exist in this namespace.`,
+  );
 }
 
-/** Errors: `not-found`. */
+/** Throws `not-found` if the effect doesn't exist. */
 export async function requireEffect(
   { effects }: JobOperations,
   id: string,
@@ -64,7 +70,7 @@ export async function requireEffect(
 ): Promise<EffectDetails> {
   const effect = await effects.get(id, limits);
   if (effect) return effect;
-  throw new HoldfastError('not-found', `this namespace has no effect "${id}"`);
+  throw new HoldfastError('not-found', `Effect "${id}" doesn't exist in this namespace.`);
 }
 
 /** If you pass `seen`, which is the `describeVersion` of the job that the operator saw, a retry or restart only applies to that version. */
@@ -90,7 +96,7 @@ export async function repairJob(
   if (seen !== undefined && seen !== describeVersion(before))
     throw new HoldfastError(
       'conflict',
-      'the job changed after this page loaded it, so nothing was done. Check its current state, and try again',
+      'The job changed after this page loaded it, so nothing was done. Check its current state, and try again.',
     );
   await database.jobs[repair](name, id, { ...limits, force });
   if (repair === 'retry' && before.state === 'running')
@@ -127,7 +133,7 @@ export async function repairFailed(
   }
   const count = await jobs.retryFailed(options);
   const rest = await explainLeftOut(jobs, options);
-  return { count, text: `Made ${countNoun(count, 'failed or in-doubt job')} due again.${rest}` };
+  return { count, text: `Retrying ${countNoun(count, 'failed or in-doubt job')}.${rest}` };
 }
 
 /** Says why a bulk retry left a job failed. Returns an empty string if it didn't leave any out. */
@@ -152,18 +158,21 @@ export async function resolveEffect(
   return { text: DECIDED[typeof resolution === 'string' ? resolution : 'response'] };
 }
 
-/** Errors: `invalid-argument`. No error quotes the input, because a response can be a secret. */
+/**
+ * Throws `invalid-argument` if the decision or the response is invalid. The message never quotes
+ * the response, which may contain secrets.
+ */
 export async function parseResolution(
   decision: string,
   readResponse: () => Promise<string>,
 ): Promise<EffectResolution> {
   if (!Object.hasOwn(DECISIONS, decision))
-    throw invalidArgument(`the decision is one of ${Object.keys(DECISIONS).join(', ')}`);
+    throw invalidArgument(`The decision must be one of: ${Object.keys(DECISIONS).join(', ')}.`);
   if (decision !== 'response') return decision as EffectResolution;
   const json = await readResponse();
   try {
     return { response: JSON.parse(json) };
   } catch {
-    throw invalidArgument('expected the response as JSON, such as {"id":"a1"} or null');
+    throw invalidArgument('Expected the response as JSON, such as {"id":"a1"} or null.');
   }
 }

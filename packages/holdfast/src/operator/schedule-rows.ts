@@ -11,21 +11,24 @@ export interface ScheduleRow extends Pick<DatabaseScheduleReport, 'name' | 'cron
   readonly state: 'waiting' | 'running' | 'paused' | 'late';
   readonly nextMs: number | undefined;
   readonly lastCompletedMs: number | undefined;
-  /** What became of the latest work, such as `completed; items: 5 failed`. */
+  /** A summary of the latest run, such as `completed; jobs: 5 failed`. */
   readonly latest: string;
   readonly hasFailures: boolean;
-  /** Whether a run would resume the last run. Otherwise it needs an extra one. */
+  /**
+   * Whether triggering the schedule would resume its last run, as opposed to requiring an extra
+   * run.
+   */
   readonly isResumable: boolean;
 }
 
 export interface RunRow {
-  /** The moment in ISO form. */
+  /** The scheduled time as an ISO string. */
   readonly id: string;
   readonly state: ScheduledRunReport['state'] | 'stalled';
   readonly tookMs?: number | undefined;
   readonly holder?: string | undefined;
   readonly notes: string;
-  /** The jobs that a run has started and that are not completed. */
+  /** Counts of the jobs that this run enqueued and that haven't completed. */
   readonly items: JobCounts;
 }
 
@@ -45,7 +48,7 @@ export function fromDatabaseSchedule({
       last && describeState(last),
       last && describeSnooze(last),
       last && describeItems(last),
-      earlier && `items of earlier runs: ${earlier}`,
+      earlier && `jobs from earlier runs: ${earlier}`,
     ),
     isResumable: last !== undefined && isResumable(last),
     hasFailures: (['failed', 'in-doubt'] as const).some(
@@ -78,7 +81,7 @@ function describeSnooze({ state, dueAtMs }: ScheduledRunReport): string | false 
 
 function describeItems({ items }: ScheduledRunReport): string {
   const counts = describeCounts(items);
-  return counts && `items: ${counts}`;
+  return counts && `jobs: ${counts}`;
 }
 
 function joinNotes(...notes: readonly (string | false | undefined)[]): string {

@@ -31,21 +31,21 @@ export interface ScheduleList {
 }
 
 export interface ScheduleControl {
-  /** The newest runs first. */
+  /** Returns runs, newest first. */
   history(limit: number): Promise<RunRow[]>;
-  /** Makes a run due. Errors: `conflict` if that would be an extra run, and `extra` does not confirm it. */
+  /** Makes a run due. Throws `conflict` if that would start an extra run and `extra` is false. */
   run(extra: boolean): Promise<Outcome & { readonly id: string; readonly isExtra: boolean }>;
   change(action: 'pause' | 'resume' | 'remove'): Promise<void>;
 }
 
-/** A store that cannot be read leaves a gap, unless there is nothing else to show. */
+/** Reports an unreadable store as a gap, or throws if there's nothing else to show. */
 export async function listSchedules(stores: Stores): Promise<ScheduleList> {
   const gaps: string[] = [];
   const errors: unknown[] = [];
   const read = <T>(store: string, list: (limits: DatabaseWaitOptions) => Promise<T>) =>
     readWithin(stores, WAIT_MS, list).catch((error) => {
       errors.push(error);
-      gaps.push(`the ${store} cannot be read: ${errorMessage(error)}`);
+      gaps.push(`the ${store} couldn't be read: ${errorMessage(error)}`);
     });
   const [locks, database] = await Promise.all([
     read('backend', (limits) =>
@@ -56,7 +56,7 @@ export async function listSchedules(stores: Stores): Promise<ScheduleList> {
   if (!locks && !database && errors.length > 0) throw errors[0];
   const lockSchedules = locks ? locks.schedules : [];
   if (locks?.hasMore)
-    gaps.push(`only the first ${lockSchedules.length} schedules of the backend were read`);
+    gaps.push(`only the first ${lockSchedules.length} schedules in the backend were read`);
   return { schedules: (database || []).map(fromDatabaseSchedule), lockSchedules, gaps };
 }
 
@@ -74,10 +74,13 @@ function listLockSchedules({ context }: LockClient, limits: DatabaseWaitOptions)
   });
 }
 
-/** Deletes the record of a schedule in the lock backend. Errors: `not-found`, or `conflict` during a run. */
+/**
+ * Deletes a schedule's record from the lock backend. Throws `not-found` if it doesn't exist, or
+ * `conflict` if a run is in progress.
+ */
 export async function removeLockSchedule(stores: Stores, name: string): Promise<void> {
   const locks = await readWithin(stores, WAIT_MS, () => stores.findClient());
-  const missing = `there is no schedule "${name}" in this namespace: name that of its program with \`namespace\``;
+  const missing = `There's no schedule "${name}" in this namespace. If your application uses a different one, set \`namespace\`.`;
   if (!locks) throw new HoldfastError('not-found', missing);
   const key = scheduleKey('', name);
   const remove = async (tx: Transaction) => {
@@ -88,14 +91,14 @@ export async function removeLockSchedule(stores: Stores, name: string): Promise<
     if (holder && readProperty(parseObject(record.value)?.lastRun, 'state') === 'running')
       throw new HoldfastError(
         'conflict',
-        `"${name}" is running. Remove it after the run has finished`,
+        `"${name}" is running. Remove it after the run has finished.`,
       );
     tx.delete(key);
   };
   await transact(locks.context, remove, LIMITS);
 }
 
-/** Finds a schedule in the database. Errors: `not-found`. */
+/** Finds a schedule in the database. Throws `not-found` if it doesn't exist. */
 export async function findSchedule(stores: Stores, name: string): Promise<ScheduleControl> {
   const database = await readWithin(stores, WAIT_MS, async (limits) => {
     const found = await stores.findDatabase();
@@ -106,7 +109,7 @@ export async function findSchedule(stores: Stores, name: string): Promise<Schedu
   if (database) return toControl(database, name);
   throw new HoldfastError(
     'not-found',
-    `there is no schedule "${name}" in a database. Schedules from locks.schedule and holdfast cron only record their last run, which holdfast cron ls shows. For a holdfast.schedule, check the database and the \`namespace\``,
+    `There's no schedule "${name}" in a database. Schedules from locks.schedule and holdfast cron only record their last run, which holdfast cron ls shows. If you defined it with holdfast.schedule, check the database URL and \`namespace\`.`,
   );
 }
 

@@ -1,4 +1,7 @@
-/** The stores that the console, the command and the metrics read: a backend, a guarded database, or both. */
+/**
+ * The stores that the console, the CLI, and the metrics read: a lock backend, a guarded database,
+ * or both.
+ */
 import { abortable } from '../base/abort.ts';
 import { abortAfter, type Clock } from '../base/clock.ts';
 import type { LockClient } from '../client/client.ts';
@@ -6,11 +9,11 @@ import { HoldfastError, invalidArgument } from '../model/errors.ts';
 import type { JobOperations } from '../model/job-operations.ts';
 import type { DatabaseWaitOptions } from '../model/jobs.ts';
 
-/** The functions return `undefined` for a store that does not exist. They never create one. */
+/** The methods return `undefined` if a store doesn't exist. They never create one. */
 export interface Stores {
   readonly clock: Clock;
   readonly namespace: string;
-  /** Names the backend for people, without credentials. */
+  /** A human-readable name for the backend, without credentials. */
   readonly backendName: string | undefined;
   findClient(): Promise<LockClient | undefined>;
   findDatabase(): Promise<JobOperations | undefined>;
@@ -18,14 +21,19 @@ export interface Stores {
 
 const storesOfClients = new WeakMap<object, Stores>();
 
-/** Always returns the same object for a source. Errors: `invalid-argument`. */
+/**
+ * Always returns the same object for a given source. Throws `invalid-argument` if the source isn't
+ * a lock client or a database guard.
+ */
 export function findStores(source: LockClient | JobOperations): Stores {
   // A database guard supplies its own, because only it knows whether its lock backend is installed.
   const known: Stores | undefined = Object(source).stores ?? storesOfClients.get(source);
   if (known) return known;
   const locks = source as LockClient;
   if (!locks?.context)
-    throw invalidArgument('expected the client of `await connect(…)`, or a database guard');
+    throw invalidArgument(
+      'Expected the result of `await connect(…)` or `await createHoldfast(…)`.',
+    );
   const stores: Stores = {
     clock: locks.context.clock,
     namespace: locks.context.namespace,
@@ -37,16 +45,19 @@ export function findStores(source: LockClient | JobOperations): Stores {
   return stores;
 }
 
-/** Limits a read of several steps, including the connection to its store. Errors: `unavailable`. */
+/**
+ * Applies one timeout to a multi-step read, including the time to connect. Throws `unavailable` if
+ * it expires.
+ */
 export async function readWithin<T>(
   { clock }: Stores,
   waitMs: number,
   read: (limits: DatabaseWaitOptions) => Promise<T>,
 ): Promise<T> {
-  const silent = new HoldfastError('unavailable', `no response within ${waitMs} ms`);
+  const silent = new HoldfastError('unavailable', `No response within ${waitMs} ms.`);
   const { signal, unlink } = abortAfter(clock, waitMs, silent);
   try {
-    // The store gives up first, because its error has the reason.
+    // Let the store time out first, because its error explains why.
     return await abortable(read({ waitTimeout: Math.ceil(0.9 * waitMs), signal }), signal);
   } finally {
     unlink();

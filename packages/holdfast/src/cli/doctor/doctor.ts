@@ -1,4 +1,4 @@
-/** `holdfast doctor`: looks for what keeps locks, guards and jobs from working, and says what to do. */
+/** `holdfast doctor`: diagnoses problems with locks, guards, and jobs, and suggests fixes. */
 import { existsSync } from 'node:fs';
 import type { LockClient } from '../../client/client.ts';
 import { HoldfastError } from '../../model/errors.ts';
@@ -22,26 +22,32 @@ import { checkTrouble } from './trouble.ts';
 
 const WAIT = '10s';
 const CYCLES = 10;
-/** With slower cycles, renewals come too late for the default TTL of 10 s. */
+/**
+ * If acquiring and releasing takes longer than this, renewals will be too slow for the default
+ * 10-second TTL.
+ */
 const CYCLE_MS_MAX = 2_000;
 
-const DIRECTORY_ADVICE = 'no lock can be acquired there until this is solved';
-const ABSENCE_ADVICE = 'a store is made by the first program that uses it, never by this command';
+const DIRECTORY_ADVICE = "Locks can't be acquired in this directory until you fix this.";
+const ABSENCE_ADVICE =
+  'This command never creates a store. The first program that uses the store does.';
 const SERVER_ADVICE =
-  'is the server running, and the address in --url or HOLDFAST_URL right? May this user acquire locks?';
+  'Check that the server is running, that --url or HOLDFAST_URL is correct, and that this user is allowed to acquire locks.';
 
 export const command = new Command('doctor')
-  .description(`find out why locks, guards or jobs do not work, and what to do
+  .description(`Diagnose problems with locks, guards, and jobs
 
   holdfast doctor
   holdfast doctor --url etcd://10.0.0.1:2379
   holdfast doctor --database mysql://app@db/shop
 
-Checks versions, clock, disk, file system, connection poolers, latency, the guard of a PostgreSQL, and what a Redis can forget. It also
-finds deadlocks, hot locks, long waits, refused writes, failing and overdue schedules, stalled and failed jobs, and effects in doubt. A state is
-"ok", "warning" or "fault". Whatever needs a person is a fault, and then the exit code is ${EXIT.unavailable}.`)
+Checks your setup: versions, clock skew, disk space, file system, connection poolers, latency, the PostgreSQL guard, and whether
+Redis can lose data. It also looks for deadlocks, hot locks, long waits, rejected writes, failing or overdue schedules, stalled
+or failed jobs, and effects in doubt (external calls whose outcome is unknown).
+
+Each check reports "ok", "warning", or "fault". A fault needs manual intervention, and makes the command exit with ${EXIT.unavailable}.`)
   .option(...NAMESPACE_OPTION)
-  .option('--json', 'print an array: [{"check":"disk","state":"ok","text":"…"}]')
+  .option('--json', 'Output JSON, such as [{"check":"disk","state":"ok","text":"…"}]')
   .option(...DATABASE_OPTION)
   .option(...URL_OPTION)
   .handle(async (values) => {
@@ -52,7 +58,7 @@ finds deadlocks, hot locks, long waits, refused writes, failing and overdue sche
     return findings.some(({ state }) => state === 'fault') ? EXIT.unavailable : 0;
   });
 
-/** Each advice once, with the commands of all its findings. */
+/** Lists each piece of advice once, followed by the commands from all findings that share it. */
 function listSteps(findings: readonly Finding[]): string[] {
   const steps = new Map<string, string[]>();
   for (const { check, advice, commands = [] } of findings) {
@@ -69,18 +75,23 @@ async function examine(stores: CommandStores): Promise<Finding[]> {
   if (findings.length > 0) return [version, ...findings, ...troubles];
   if (troubles.length === 0)
     return [version, fault('locks', stores.explainAbsence().message, ABSENCE_ADVICE)];
-  const why = stores.backendName ? `${stores.backendName} keeps none` : 'no backend is named';
+  const why = stores.backendName
+    ? `${stores.backendName} doesn't store locks`
+    : 'no backend was specified';
   return [version, ok('locks', `not checked, because ${why} (--url)`), ...troubles];
 }
 
-/** Has no findings if there is no backend. Returns the client if the backend works. */
+/**
+ * Returns the findings, plus the client if the backend works. Without a backend, there are no
+ * findings.
+ */
 async function checkBackend(
   stores: CommandStores,
 ): Promise<{ locks?: LockClient; findings: Finding[] }> {
   const { backendUrl: url } = stores;
   const findings: Finding[] = [];
   if (url === undefined) return { findings };
-  // Checks the disk and the file system first, because they may explain why the store cannot be opened.
+  // Check the disk and the file system first, because they may explain why the store won't open.
   if (isDirectory(url) && existsSync(pathOf(url))) findings.push(...checkDirectory(pathOf(url)));
   try {
     const locks = await stores.findClient();
@@ -88,7 +99,7 @@ async function checkBackend(
     findings.push(ok('locks', `read from ${stores.backendName}`));
     if (/^etcd\S*:/i.test(url))
       findings.push(...(await (await import('./server.ts')).checkServer(url)));
-    // Before the first lock, because a full Redis grants none.
+    // Check Redis before acquiring a lock, which would fail if Redis is out of memory.
     if (isRedis(url)) findings.push(...(await checkRedis(url, locks.backend.properties.warning)));
     const { latency, grant } = await measure(locks);
     findings.push(latency);
@@ -103,7 +114,7 @@ async function checkBackend(
   return { findings };
 }
 
-/** Acquires and releases a lock of its own. */
+/** Measures latency by acquiring and releasing a throwaway lock. */
 async function measure(locks: LockClient): Promise<{ latency: Finding; grant: FreshGrant }> {
   const times: number[] = [];
   let grant: FreshGrant;
@@ -116,9 +127,9 @@ async function measure(locks: LockClient): Promise<{ latency: Finding; grant: Fr
   } while (times.length < CYCLES);
   times.sort((a, b) => a - b);
   const [median = 0, worst = 0] = [times[CYCLES / 2], times.at(-1)];
-  const text = `a lock is acquired and released in ${median.toFixed(1)} ms, at worst ${worst.toFixed(1)} ms`;
+  const text = `acquiring and releasing a lock takes ${median.toFixed(1)} ms (slowest: ${worst.toFixed(1)} ms)`;
   const advice =
-    'locks may be lost while their holder works: set a longer ttl, or find out what keeps the disk or the network busy';
+    "Locks may expire while their holders are still running. Set a longer ttl, or find out what's slowing down the disk or the network.";
   const latency = worst > CYCLE_MS_MAX ? warning('latency', text, advice) : ok('latency', text);
   return { latency, grant };
 }

@@ -1,12 +1,14 @@
-/** What a check of `holdfast doctor` has found. */
+/** The result of one `holdfast doctor` check. */
 export interface Finding {
   readonly check: string;
-  /** With a `fault`, locks or guards do not work, or something needs a person. */
+  /**
+   * A `fault` means that locks or guards don't work, or that something needs manual intervention.
+   */
   readonly state: 'ok' | 'warning' | 'fault';
   readonly text: string;
-  /** What to do. Absent if all is well. */
+  /** How to fix the problem, if there is one. */
   readonly advice?: string;
-  /** Lines for the shell that are safe to run. */
+  /** Suggested shell commands, all of which are safe to run. */
   readonly commands?: readonly string[];
 }
 

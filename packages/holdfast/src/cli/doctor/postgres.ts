@@ -1,4 +1,4 @@
-/** Checks a PostgreSQL: its version and clock, poolers on the way, and the guard in it. */
+/** Checks PostgreSQL's version, clock, and guard, and whether it's behind a connection pooler. */
 import { systemClock } from '../../base/node/system.ts';
 import { loadPg } from '../../postgres/driver.ts';
 import { PIN_SEARCH_PATH } from '../../postgres/facts.ts';
@@ -28,11 +28,13 @@ interface MarkRow {
   readonly token: string;
 }
 
-/** The part of a `pg` client that is needed here. */
+/** The part of a `pg` client that these checks use. */
 interface Connection {
-  /** Returns one result for each of several statements. */
+  /** Runs several statements and returns one result for each. */
   query(sql: string): Promise<{ readonly rows: unknown[] }[]>;
-  /** The backend process id that the server or pooler reported when the connection was opened. */
+  /**
+   * The server process ID that PostgreSQL or the pooler reported when the connection was opened.
+   */
   readonly processID?: number;
 }
 
@@ -42,7 +44,8 @@ export async function checkPostgres(url: string, grant: FreshGrant): Promise<Fin
   const pool = new Pool(settings);
   pool.on('error', () => {});
   const client = await pool.connect();
-  // The pool does not listen to a client that is in use. The running query reports the error.
+  // The pool doesn't handle errors on a checked-out client. We can ignore them, because the running
+  // query fails too.
   client.on('error', () => {});
   try {
     return await checkConnection(client as unknown as Connection, grant);
@@ -67,7 +70,7 @@ async function checkConnection(connection: Connection, grant: FreshGrant): Promi
     checkClock(reading),
     ...(about.durable
       ? []
-      : [warning('fsync', 'a power cut can undo acknowledged changes', 'turn fsync on')]),
+      : [warning('fsync', 'a power outage can undo acknowledged changes', 'Turn on fsync.')]),
     checkPooler(about.pid === connection.processID),
     ...(about.guarded ? [await checkGuardTables(connection, grant)] : []),
   ];
@@ -76,9 +79,9 @@ async function checkConnection(connection: Connection, grant: FreshGrant): Promi
 function checkPooler(isDirect: boolean): Finding {
   if (isDirect) return ok('pooler', 'the connection is direct');
   const text =
-    'there is a pooler such as PgBouncer. Waiting programs poll, and locks are lost if long transactions use all of its server connections';
+    "connected through a pooler such as PgBouncer, so waiters have to poll, and locks are lost if long transactions use all of the pooler's server connections";
   const advice =
-    'give Holdfast the URL of the server itself, or a pool of its own in the pooler: a client needs two connections';
+    'Connect Holdfast directly to PostgreSQL, or give it a dedicated pool in the pooler. Each client needs two connections.';
   return warning('pooler', text, advice);
 }
 
@@ -91,7 +94,7 @@ async function checkGuardTables(connection: Connection, grant: FreshGrant): Prom
     }));
     return compareWithGuard('this database', known, grant);
   } catch (error) {
-    const text = `the marks in this database cannot be read: ${(error as Error).message}`;
-    return warning('guard', text, 'use the role that owns the schema holdfast_guard');
+    const text = `couldn't read this database's high-water marks: ${(error as Error).message}`;
+    return warning('guard', text, 'Use the role that owns the holdfast_guard schema.');
   }
 }

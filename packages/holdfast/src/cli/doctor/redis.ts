@@ -1,4 +1,7 @@
-/** Checks what a Redis can forget, and its clock. It reads only `INFO` and `TIME`: managed services forbid `CONFIG`. */
+/**
+ * Checks Redis's clock and whether it can lose data. It only uses `INFO` and `TIME`, because
+ * managed services block `CONFIG`.
+ */
 
 import { INFO_WARNING } from '../../backend/redis/check-server.ts';
 import { createConnector } from '../../backend/redis/drivers/connector.ts';
@@ -15,7 +18,7 @@ const MEMORY_SHARE_MAX = 0.9;
 
 type Settings = ReturnType<typeof parseSettings>;
 
-/** `risks` is the warning of the open backend. */
+/** `risks` is the warning that the connected backend reports. */
 export async function checkRedis(url: string, risks = ''): Promise<Finding[]> {
   const settings = parseSettings(url);
   const signal = AbortSignal.timeout(CHECK_MS_MAX);
@@ -47,7 +50,7 @@ async function checkServer(link: Link, settings: Settings): Promise<Finding[]> {
       'version',
       info.valkey_version
         ? `Valkey ${info.valkey_version}`
-        : `Redis ${info.redis_version ?? 'of an unknown version'}`,
+        : `Redis ${info.redis_version ?? '(unknown version)'}`,
     ),
     checkClock({ beforeMs, serverMs, afterMs: systemClock.wall() }),
     checkMemory(info),
@@ -65,46 +68,47 @@ function checkMemory(info: RedisInfo): Finding {
   const hasLimit = maxmemory !== '0';
   if (mayEvict(info)) {
     const advice =
-      'set maxmemory-policy to noeviction or a volatile-* policy, or use a Redis that is not a cache';
+      "Set maxmemory-policy to noeviction or a volatile-* policy, or use a Redis server that isn't a cache.";
     return fault(
       'memory',
-      `with ${policy}, a full Redis may evict all locks and schedules`,
+      `with ${policy}, Redis may evict all locks and schedules when it runs out of memory`,
       advice,
     );
   }
   if (hasLimit && Number(used) > MEMORY_SHARE_MAX * Number(maxmemory)) {
     const advice =
-      'a full Redis grants no locks unless it can evict other keys: raise maxmemory, or delete data';
+      "Raise maxmemory or delete some data. Once Redis is full, it can't grant locks unless it can evict other keys.";
     return warning('memory', `${used} of ${maxmemory} bytes are in use`, advice);
   }
-  return ok('memory', `locks are not evicted (${hasLimit ? policy : 'no maxmemory'})`);
+  return ok('memory', `locks can't be evicted (${hasLimit ? policy : 'no maxmemory'})`);
 }
 
 function checkPersistence(info: RedisInfo): Finding {
-  if (info.aof_enabled === '1') return ok('persistence', 'there is an append-only file');
+  if (info.aof_enabled === '1') return ok('persistence', 'the append-only file is enabled');
   const text = info.aof_enabled
-    ? 'there is no append-only file: a restart forgets all writes since the last snapshot'
-    : 'this Redis does not tell whether its data survives a restart';
-  const advice = 'tokens still rise. To keep schedules, cooldowns and values, set appendonly yes';
+    ? 'the append-only file is disabled, so a restart loses all writes since the last snapshot'
+    : "this Redis server doesn't report whether its data survives a restart";
+  const advice =
+    'Set appendonly yes to preserve schedules, cooldowns, and values. Fencing tokens keep increasing either way.';
   return warning('persistence', text, advice);
 }
 
 function checkReplicas(connected: number, awaited: number): Finding {
-  const text = `${connected} connected, and writes wait for ${awaited}`;
+  const text = `${connected} connected, ${awaited} required to confirm each write`;
   if (connected < awaited)
-    return fault('replicas', text, 'start the missing replicas, or lower ?replicas= in the URL');
+    return fault('replicas', text, 'Start the missing replicas, or lower ?replicas= in the URL.');
   if (connected === 0 || awaited > 0) return ok('replicas', text);
   const advice =
-    'a primary that was replaced may go on granting locks: protect data with a guard, or add ?replicas=1 to the URL';
+    'After a failover, the old primary may keep granting locks. Protect your data with a guard, or add ?replicas=1 to the URL.';
   return warning('replicas', text, advice);
 }
 
 function checkBackendId({ backendId, prefix }: Settings): Finding {
   if (backendId !== `redis-${prefix}`)
-    return ok('backend ID', `guards know this Redis as ${backendId}`);
+    return ok('backend ID', `guards identify this Redis server as ${backendId}`);
   const text =
-    'it has the default name, so guards cannot tell it from another Redis, such as that of staging';
+    "this Redis server uses the default ID, so guards can't tell it apart from another one, such as your staging server";
   const advice =
-    'before a guard has seen it, choose a name with holdfast store adopt URL NAME, and add ?backendId=NAME to the URL';
+    'Before any guard has seen this server, set an ID with holdfast store adopt URL NAME, and add ?backendId=NAME to the URL.';
   return warning('backend ID', text, advice);
 }

@@ -1,4 +1,4 @@
-/** Checks a server of the etcd protocol. */
+/** Checks etcd or an etcd-compatible server. */
 import { loadServerStores } from '../etcd-package.ts';
 import { checkClock } from './clock.ts';
 import { type Finding, fault, ok, warning } from './finding.ts';
@@ -11,11 +11,12 @@ export async function checkServer(url: string): Promise<Finding[]> {
     checkClock(await stores.readClock(url)),
   ];
   if (isCorrupt) {
-    const advice = 'stop the programs that use it, and restore a backup: holdfast store restore';
-    findings.push(fault('store', 'records of the store are damaged', advice));
+    const advice =
+      'Stop the programs that use the store, then restore a backup with holdfast store restore.';
+    findings.push(fault('store', 'the store has damaged records', advice));
   }
   if (isAlmostFull) {
-    const advice = 'delete keys that are no longer needed, or raise the quota';
+    const advice = 'Delete keys that you no longer need, or raise the quota.';
     findings.push(warning('store', 'the store is almost full', advice));
   }
   return findings;

@@ -1,4 +1,4 @@
-/** What the first screen of the console shows. */
+/** Reports the same problems as the console's overview page. */
 
 import type { LockClient } from '../../client/client.ts';
 import { type Diagnosis, diagnose, type Gap } from '../../operator/diagnosis/diagnose.ts';
@@ -10,7 +10,7 @@ import { type Finding, fault, ok, warning } from './finding.ts';
 
 const SHOWN_PER_KIND = 10;
 const WAIT_MS = 15_000;
-const NAME_NAMESPACE = 'name the namespace of your application with --namespace';
+const NAME_NAMESPACE = "Pass your application's namespace with --namespace.";
 
 /** Without `locks`, it checks only the database. */
 export async function checkTrouble(
@@ -24,7 +24,7 @@ export async function checkTrouble(
     ...describeDatabase(seen, stores),
     ...(troubles.length > 0 ? troubles : describeCalm(seen, stores)),
     ...(others.length > 0
-      ? [warning('namespace', describeNamespaces(others), 'check each of them with --namespace')]
+      ? [warning('namespace', describeNamespaces(others), 'Check each one with --namespace.')]
       : []),
   ];
 }
@@ -37,27 +37,27 @@ function describeDatabase(
   if (!locks || gaps.some(({ store }) => store === 'database')) return [];
   const why = databaseUrl
     ? `no guard has used ${describeStore(databaseUrl)}`
-    : 'no database is named';
+    : 'no database was specified';
   return [ok('jobs', `not checked, because ${why} (--database)`)];
 }
 
 function describeCalm({ locks, jobs }: Diagnosis, { namespace }: CommandStores): Finding[] {
-  const read = [locks && 'lock', jobs && 'job, effect'].filter(Boolean).join(', ');
+  const read = [locks && 'lock', jobs && 'job, effect,'].filter(Boolean).join(', ');
   const scope = namespace
     ? ` in ${namespace}`
-    : '; if your clients have a namespace, add --namespace';
+    : ' (if your clients use a namespace, add --namespace)';
   return read ? [ok('activity', `no ${read} or schedule needs attention${scope}`)] : [];
 }
 
 function describeGap({ store, text, error }: Gap): Finding {
-  // A user may have the right to take some locks, but not to list all.
+  // A user may be allowed to acquire some locks without being allowed to list all of them.
   if (store === 'backend') return warning('activity', text, NAME_NAMESPACE);
   return fault(
     'jobs',
     text,
     error
-      ? 'is the database running? Give --database the address and the user of your application'
-      : 'holdfast effects lists them all',
+      ? 'Check that the database is running, and that --database has the same address and user as your application.'
+      : 'Run holdfast effects to list them all.',
   );
 }
 

@@ -1,13 +1,13 @@
-/** Reads the files that arguments name. */
+/** Reads files that are passed as command-line arguments. */
 import { readFileSync } from 'node:fs';
 import { HoldfastError } from '../../model/errors.ts';
 
-/** Errors: `invalid-argument`. */
+/** Throws `invalid-argument` if the file can't be read. */
 export function readFile(path: string): Buffer {
   try {
     return readFileSync(path);
   } catch (cause) {
-    const text = `cannot read ${path}: ${(cause as Error).message}`;
+    const text = `Couldn't read ${path}: ${(cause as Error).message}`;
     throw new HoldfastError('invalid-argument', text, { cause });
   }
 }

@@ -1,4 +1,4 @@
-/** Saves what a command has fetched. */
+/** Atomically saves downloaded data to a file. */
 import { randomBytes } from 'node:crypto';
 import { open, rename, rm } from 'node:fs/promises';
 import { dirname } from 'node:path';
@@ -6,13 +6,13 @@ import { syncDirectory } from '../../base/node/directories.ts';
 
 interface SaveOptions {
   readonly mode?: number;
-  /** Reads the file back before it gets its name, and throws if it is unusable. */
+  /** Checks the temporary file before it's renamed, and throws if it's unusable. */
   readonly verify?: (path: string) => Promise<void>;
 }
 
 /**
- * Writes to a temporary name first, so that `target` is always complete. Resolves with the number of bytes, once the
- * file is durable.
+ * Writes to a temporary file and renames it, so that `target` is never incomplete. Resolves to the
+ * number of bytes once the file is durable.
  */
 export async function saveFile(
   target: string,
@@ -24,7 +24,7 @@ export async function saveFile(
   let bytes = 0;
   try {
     for await (const chunk of chunks) {
-      // Unlike `write`, this continues after a partial write, and so notices a full disk.
+      // Unlike `write`, `writeFile` continues after a partial write, so it detects a full disk.
       await file.writeFile(chunk);
       bytes += chunk.length;
     }

@@ -1,10 +1,10 @@
-/** Reads the certificates, keys and revocation lists of a command that listens with TLS. */
+/** Reads the certificates, keys, and revocation lists for commands that serve TLS. */
 import type { TlsOptions } from 'node:tls';
 import { invalidArgument } from '../../model/errors.ts';
 import { checkOptionDependencies } from '../options.ts';
 import { readFile } from './read-file.ts';
 
-/** The options of a command that concern TLS. */
+/** A command's TLS options. */
 export interface CertificateFiles {
   readonly cert?: string | undefined;
   readonly key?: string | undefined;
@@ -39,18 +39,18 @@ export function tlsFrom(files: CertificateFiles): TlsOptions | undefined {
 }
 
 /**
- * Refuses a CA file without certificates, such as one that is being replaced. Node.js would accept it, and then trust
- * other CAs or none.
+ * Rejects a CA file that has no certificates, which can happen while it's being replaced. Node.js
+ * would accept the file, and then trust either the wrong CAs or none at all.
  */
 function readCaFile(path: string): Buffer {
   const bytes = readFile(path);
   if (bytes.includes('CERTIFICATE-----')) return bytes;
-  throw invalidArgument(`--client-ca: ${path} contains no certificate in PEM format`);
+  throw invalidArgument(`--client-ca: ${path} contains no certificates in PEM format.`);
 }
 
 /**
- * Returns one PEM string per revocation list, because Node.js reads only the first list of a string. Lists are often
- * published as DER, which etcd can read, but Node.js cannot.
+ * Returns one PEM string per revocation list, because Node.js only reads the first list in a
+ * string. It also converts DER, a common format that etcd can read but Node.js can't.
  */
 function revocationLists(bytes: Buffer): string[] {
   const text = bytes.toString();

@@ -1,4 +1,4 @@
-/** Opens the device of `holdfast guard device`. */
+/** Opens the device that `holdfast guard device` protects. */
 import { execFileSync } from 'node:child_process';
 import { once } from 'node:events';
 import { close, closeSync, constants, openSync, read, statSync, write } from 'node:fs';
@@ -18,41 +18,52 @@ import { HoldfastError } from '../../model/errors.ts';
 import { hostAndPort } from '../address.ts';
 
 /**
- * Bytes pass unchanged, and a read waits for at least one byte. Unlike `stty raw`, this keeps the flow control, which a
- * printer may need.
+ * Passes bytes through unchanged, and makes reads wait for at least one byte. Unlike `stty raw`,
+ * this leaves flow control on, which a printer may need.
  */
 const TERMINAL_MODE =
   '-icanon -echo -isig -iexten -opost -icrnl -inlcr -igncr -istrip min 1 time 0';
 
 const STTY_MS_MAX = 10_000;
 const CLOSE_MS_MAX = 10_000;
-/** Enough for an earlier guard to stop. */
+/** Long enough for the previous guard to shut down. */
 const LOCK_MS_MAX = 2 * CLOSE_MS_MAX;
-/** A controlling terminal could end this process with a signal, and a blocked read would keep it from ending. */
+/**
+ * A controlling terminal could kill this process with a signal, and a blocking read would keep it
+ * from exiting.
+ */
 const OPEN_FLAGS = constants.O_RDWR | constants.O_NOCTTY | constants.O_NONBLOCK;
-/** Devices are polled, because Node.js cannot wait for the readiness of an arbitrary device. */
+/** We have to poll, because Node.js can't wait for an arbitrary device to become ready. */
 const POLL_MS = 5;
 const [readFrom, writeTo] = [promisify(read), promisify(write)];
 
 export interface Device {
   readonly stream: Duplex;
-  /** Loses no confirmed byte and cuts no frame. Errors: `unavailable` if the device is too slow for that. */
+  /**
+   * Closes the device without losing acknowledged bytes or truncating a frame. Throws `unavailable`
+   * if the device is too slow for that.
+   */
   close(): Promise<void>;
 }
 
 export interface DeviceOptions {
-  /** The directory of the marks. */
+  /** Where the high-water marks are stored. */
   readonly directory: string;
   readonly delimiter: number | undefined;
 }
 
-/** Waits until an earlier guard has closed the device, because its last bytes must come first. Errors: `unavailable`, `unsupported`. */
+/**
+ * Opens the device once the previous guard has closed it, so that the previous guard's last bytes
+ * arrive first. Throws `unavailable` if the device can't be opened, or `unsupported` for anything
+ * but TCP on Windows.
+ */
 export async function openDevice(
   place: string,
   { directory, delimiter }: DeviceOptions,
 ): Promise<Device> {
   if (process.platform === 'win32' && !place.startsWith('tcp:')) {
-    const text = 'device files and Unix sockets do not work on Windows: use --device tcp:HOST:PORT';
+    const text =
+      "Device files and Unix sockets aren't supported on Windows. Use --device tcp:HOST:PORT.";
     throw new HoldfastError('unsupported', text);
   }
   const release = await lockDevice(place, directory);
@@ -77,7 +88,7 @@ async function lockDevice(place: string, marks: string): Promise<() => Promise<v
   };
   await Promise.race([acquired.promise, lock.run(hold, AbortSignal.timeout(LOCK_MS_MAX))]).catch(
     (cause) => {
-      const text = `cannot lock the device at ${place}: stop the other guard that uses it`;
+      const text = `Couldn't lock the device at ${place}. Stop the other guard that's using it.`;
       throw new HoldfastError('unavailable', text, { cause });
     },
   );
@@ -92,42 +103,51 @@ async function open(place: string, delimiter: number | undefined): Promise<Devic
   if (scheme === undefined) return openFile(place, delimiter);
   const socket = scheme === 'tcp' ? connect(hostAndPort('device tcp:', rest)) : connect(rest);
   await once(socket, 'connect').catch((error: Error) => {
-    throw new HoldfastError('unavailable', `cannot reach the device at ${place}: ${error.message}`);
+    throw new HoldfastError(
+      'unavailable',
+      `Couldn't reach the device at ${place}: ${error.message}`,
+    );
   });
   return { stream: socket, close: () => closeSocket(socket) };
 }
 
-/** Confirmed bytes may still wait in the kernel. They would be lost, or arrive after those of the next guard. */
+/**
+ * Closes gracefully, because acknowledged bytes may still be buffered in the kernel. Otherwise they
+ * could be lost, or arrive after the next guard's bytes.
+ */
 async function closeSocket(socket: Socket): Promise<void> {
   if (socket.destroyed) return;
   const closed = new Promise((resolve) => socket.once('close', resolve));
   socket.end().resume();
   await waitAtMost(systemClock, CLOSE_MS_MAX, closed);
   if (socket.destroyed && !socket.errored) return;
-  // A Unix socket has no reset.
+  // Unix sockets can't be reset.
   if (socket.remotePort === undefined || socket.destroyed) socket.destroy();
   else socket.resetAndDestroy();
   throw new HoldfastError(
     'unavailable',
-    'the device did not close its connection, and may have missed the last bytes',
+    "The device didn't close its connection, so it may have missed the last bytes.",
   );
 }
 
 function openFile(path: string, delimiter: number | undefined): Device {
   try {
     // The guard would read its own writes back from a FIFO, and would overwrite a regular file.
-    if (!statSync(path).isCharacterDevice()) throw new Error(`${path} is not a character device`);
+    if (!statSync(path).isCharacterDevice()) throw new Error(`${path} is not a character device.`);
     const fd = openSync(path, OPEN_FLAGS);
     const isTerminal = isatty(fd);
     if (isTerminal) setTerminalMode(path);
     const stream = new CharacterDevice(fd, isTerminal);
     return { stream, close: () => stream.closeAfterFrame(delimiter) };
   } catch (error) {
-    throw new HoldfastError('unavailable', `cannot open the device: ${(error as Error).message}`);
+    throw new HoldfastError('unavailable', `Couldn't open the device: ${(error as Error).message}`);
   }
 }
 
-/** Uses a descriptor of its own, because Node.js makes the input of a child process blocking. */
+/**
+ * Opens a separate file descriptor, because Node.js switches a child process's input to blocking
+ * mode.
+ */
 function setTerminalMode(path: string): void {
   const fd = openSync(path, OPEN_FLAGS);
   try {
@@ -140,16 +160,20 @@ function setTerminalMode(path: string): void {
   }
 }
 
-/** A write ends only when the driver has taken all of its bytes, because the guard then confirms them. */
+/**
+ * A write only completes once the driver has accepted every byte, because that's when the guard
+ * acknowledges it.
+ */
 export class CharacterDevice extends Duplex {
   readonly #fd: number;
   readonly #isTerminal: boolean;
   /**
-   * The last read and write. The descriptor is closed only after both, because its number can be reused immediately.
+   * The most recent read and write. We wait for both before closing the descriptor, because its
+   * number can be reused immediately.
    */
   #reading: Promise<unknown> | undefined;
   #writing: Promise<unknown> | undefined;
-  /** The delimiter, once the device is being closed. */
+  /** Set to the frame delimiter when the device starts closing. */
   #lastByte: number | undefined;
 
   constructor(fd: number, isTerminal: boolean) {
@@ -168,13 +192,13 @@ export class CharacterDevice extends Duplex {
     if (isCut)
       throw new HoldfastError(
         'unavailable',
-        'the device is blocked, and may have an incomplete frame',
+        'The device is blocked and may have received an incomplete frame.',
       );
   }
 
   override _read(size: number): void {
     this.#reading = this.#readOnce(size).catch((error: NodeJS.ErrnoException) => {
-      // The driver cannot read.
+      // The driver doesn't support reading.
       if (error.code === 'EINVAL' && !this.#isTerminal) this.push(null);
       else this.destroy(error);
     });
@@ -200,7 +224,10 @@ export class CharacterDevice extends Duplex {
     }
   }
 
-  /** The offset up to which the chunk may be written. While the device closes, this is the end of the current frame. */
+  /**
+   * Returns the offset to write up to. While the device is closing, that's the end of the current
+   * frame.
+   */
   #endOf(chunk: Buffer, at: number): number {
     if (this.#lastByte === undefined) return chunk.length;
     if (at === 0 || chunk[at - 1] === this.#lastByte) throw closedError();
@@ -225,5 +252,5 @@ export class CharacterDevice extends Duplex {
 }
 
 function closedError(): HoldfastError {
-  return new HoldfastError('closed', 'the device was closed');
+  return new HoldfastError('closed', 'The device was closed.');
 }

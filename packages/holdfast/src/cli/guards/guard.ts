@@ -1,4 +1,6 @@
-/** `holdfast guard`: guards services and devices that cannot be changed. */
+/**
+ * `holdfast guard`: checks fencing tokens in front of services and devices that you can't modify.
+ */
 
 import { once } from 'node:events';
 import { existsSync } from 'node:fs';
@@ -23,7 +25,7 @@ import { globPattern } from './glob.ts';
 
 export const command = new Command(
   'guard',
-).description(`refuse stale tokens in front of a service or a device
+).description(`Reject stale fencing tokens in front of a service or device
 
   holdfast guard http --upstream http://127.0.0.1:4873 --listen 127.0.0.1:8080
   holdfast guard device --device /dev/ttyS0 --listen 127.0.0.1:9000`);
@@ -31,41 +33,65 @@ export const command = new Command(
 function proxyVerb(name: string, about: string) {
   return command
     .verb(name, about)
-    .option('--listen <host:port>', 'the address for clients')
-    .option('--marks <dir>', 'stores the highest token of each resource', './holdfast-marks')
-    .option('--metrics <host:port>', 'serve /metrics with the admitted and refused operations');
+    .option('--listen <host:port>', 'Listen for clients on this address')
+    .option(
+      '--marks <dir>',
+      "Store each resource's highest token in this directory",
+      './holdfast-marks',
+    )
+    .option(
+      '--metrics <host:port>',
+      'Serve counts of accepted and rejected operations at /metrics',
+    );
 }
 
-const http = proxyVerb('http', 'a reverse proxy; changes need a current Holdfast-Token')
-  .requiredOption('--upstream <url>', 'the service to guard (required)')
-  .option('--resource <name>', 'of requests without a route (default: "http", or none with routes)')
+const http = proxyVerb(
+  'http',
+  'Run a reverse proxy that requires a current Holdfast-Token header for writes',
+)
+  .requiredOption('--upstream <url>', 'URL of the service to protect (required)')
+  .option(
+    '--resource <name>',
+    `Lock name for requests that don't match a route (default: "http", or none if you pass --route)`,
+  )
   .option(
     '--route <route>',
-    "such as 'PUT,POST /x/* NAME [single-use]'; can be repeated, and the first match decides",
+    "Map requests to a lock, as in 'PUT,POST /x/* NAME [single-use]' (repeatable, first match wins)",
     repeated,
   )
   .option(
     '--service-timeout <duration>',
-    'how long the service may work on one request, also if the network fails meanwhile',
+    'Maximum time that the service can spend on one request, even if the network fails in the meantime',
     duration,
     '5m',
   )
-  .option('--grace <duration>', 'how long to wait for clients after SIGTERM', duration, '10s');
+  .option(
+    '--grace <duration>',
+    'Wait this long for clients to finish after SIGTERM',
+    duration,
+    '10s',
+  );
 http.handle((values) => guardUntilSignal(values, httpGuard));
 
-const device = proxyVerb('device', 'only the connection with the newest token can use the device')
-  .requiredOption('--device <place>', 'a path, tcp:HOST:PORT or unix:PATH (required)')
-  .option('--resource <name>', 'the name of its lock', 'device')
-  .option('--delimiter <byte>', 'the byte that ends a frame, 10 for lines', byte)
+const device = proxyVerb(
+  'device',
+  'Run a proxy that only lets the connection with the newest token use a device',
+)
+  .requiredOption(
+    '--device <address>',
+    'Device to protect: a path, tcp:HOST:PORT, or unix:PATH (required)',
+  )
+  .option('--resource <name>', "Name of the device's lock", 'device')
+  .option('--delimiter <byte>', 'Byte that ends a frame, such as 10 for a newline', byte)
   .option(
     '--on-newer <drain|abort>',
-    'send or drop the remaining bytes of an older connection',
+    "When a newer token arrives, send (drain) or drop (abort) the older connection's remaining bytes",
     oneOf(['drain', 'abort']),
     'drain',
   )
   .option(
     '--drain <duration>',
-    'the longest time for sending them; more for a slow device',
+    "Maximum time to spend sending an older connection's remaining bytes (increase it for slow devices)",
     duration,
     '5s',
   );
@@ -76,7 +102,10 @@ const SIGNALS = ['SIGTERM', 'SIGINT'];
 type Common = Partial<GuardHooks> & { readonly marks: string };
 type Values = ReturnType<typeof proxyVerb>['values'];
 
-/** Errors: `unavailable` if it cannot listen, and the error with which `Running.lost` resolves. */
+/**
+ * Runs the guard until it's told to stop. Throws `unavailable` if it can't listen, or the error
+ * from `Running.lost`.
+ */
 async function guardUntilSignal<V extends Values>(
   values: V,
   start: (values: V, common: Common) => Promise<Running>,
@@ -85,7 +114,7 @@ async function guardUntilSignal<V extends Values>(
   const marks = resolvePath(toPath(values.marks));
   const common = { marks, ...metrics?.hooks.guard };
   const isNew = !existsSync(marks);
-  print(`marks in ${marks}${isNew ? ', which is new: it has no marks yet' : ''}`);
+  print(`storing high-water marks in ${marks}${isNew ? ', which is new and empty' : ''}`);
   const { server, lost, close } = await start(values, common);
   const page = metrics?.page;
   let failure: unknown;
@@ -98,10 +127,10 @@ async function guardUntilSignal<V extends Values>(
   } catch (error) {
     failure = error;
   }
-  // From here on, a second signal ends the process at once.
+  // From here on, a second signal kills the process immediately.
   for (const signal of SIGNALS) process.removeAllListeners(signal);
   await close().catch((error: unknown) => {
-    // The first failure says why the guard ends.
+    // Keep the first error, since it explains why the guard is stopping.
     failure ??= error;
   });
   page?.close();
@@ -112,21 +141,21 @@ async function guardUntilSignal<V extends Values>(
 
 interface Running {
   readonly server: Server;
-  /** Resolves when the guarded resource is gone for good. */
+  /** Resolves when the guarded resource is permanently gone. */
   readonly lost?: Promise<[HoldfastError]>;
-  /** Resolves when no request is under way. */
+  /** Resolves once no requests are in flight. */
   close(): Promise<unknown>;
 }
 
 function byte(text: string): number {
   if (/^(\d+|0x[\da-f]+)$/i.test(text) && Number(text) < 256) return Number(text);
-  throw new InvalidArgumentError('It takes a byte from 0 to 255.');
+  throw new InvalidArgumentError('Expected a byte from 0 to 255.');
 }
 
 function httpGuard(values: typeof http.values, common: Common): Promise<Running> {
   const { upstream } = values;
   if (!URL.canParse(upstream)) {
-    throw invalidArgument('--upstream takes the URL of the service to guard');
+    throw invalidArgument('--upstream must be the URL of the service to protect.');
   }
   return guardProxy(upstream, {
     ...common,
@@ -142,16 +171,18 @@ function parseRoute(text: string): HttpRoute {
   const [methods = '', path = '', resource = '', ...rest] = text.trim().split(/\s+/);
   const rule = rest.join(' ');
   if (!path.startsWith('/') || resource === '' || (rule !== '' && rule !== 'single-use')) {
-    throw invalidArgument(`--route takes 'METHODS /path/* NAME [single-use]', not ${text}`);
+    throw invalidArgument(
+      `--route must look like 'METHODS /path/* NAME [single-use]', got "${text}".`,
+    );
   }
   if (/[*${}]/.test(resource)) {
-    const text = `--route takes one fixed lock, not ${resource}: for a lock per path, use guardProxy in a program`;
+    const text = `--route requires a fixed lock name, got "${resource}". For one lock per path, call guardProxy from your own code.`;
     throw invalidArgument(text);
   }
   // Routes are compared with the decoded path.
   const glob = decode(path);
   if (!isPlain(glob.replaceAll('*', 'x')) || path.includes('/:')) {
-    const text = `--route ${path} would match no request: write * for a part that varies, and leave out the query`;
+    const text = `--route ${path} would never match a request. Use * for the parts that vary, and leave out the query string.`;
     throw invalidArgument(text);
   }
   return {
@@ -168,8 +199,8 @@ async function deviceGuard(
   common: Common,
 ): Promise<Running> {
   const { resource, onNewer, delimiter } = values;
-  // Checked before the device is opened, because an open device keeps the process running.
-  if (resource === '') throw invalidArgument('--resource takes a name');
+  // Validate this first, because an open device would keep the process from exiting.
+  if (resource === '') throw invalidArgument("--resource can't be empty.");
   const { stream: device, close } = await openDevice(values.device, {
     directory: common.marks,
     delimiter,
@@ -188,7 +219,7 @@ async function deviceGuard(
   const lost = new Promise<[HoldfastError]>((resolve) => {
     device.once('close', () => {
       const cause = device.errored ? ` (${device.errored.message})` : '';
-      const text = `the device at ${values.device} was closed${cause}; start the guard again`;
+      const text = `The device at ${values.device} was closed${cause}. Restart the guard.`;
       resolve([new HoldfastError('unavailable', text)]);
     });
   });

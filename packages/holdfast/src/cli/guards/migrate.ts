@@ -1,4 +1,7 @@
-/** `holdfast migrate`: runs a migration tool under a lock, so that a paused migrator cannot run another statement. */
+/**
+ * `holdfast migrate`: runs a migration tool under a lock, so that a migrator that has been replaced
+ * can't run any more statements.
+ */
 import type { Grant } from '../../client/grant.ts';
 import { checkDatabase, type Database } from '../../guard/migration/database.ts';
 import { parseDatabaseUrl } from '../../guard/migration/environment.ts';
@@ -11,24 +14,33 @@ import { CommandRunner } from '../locks/command-runner.ts';
 import { printInBackground, printMessage } from '../output.ts';
 
 export const command = new Command('migrate')
-  .description(`run a migration tool for PostgreSQL, one replica at a time
+  .description(`Run a PostgreSQL migration tool on one replica at a time
 
   holdfast migrate -- npx knex migrate:latest
   holdfast migrate --env DIRECT_URL -- npx drizzle-kit migrate
 
-The tool must read the database's address from the environment, where it finds that of a local proxy. If this process is paused
-and another one takes over, the tool's connections are ended, and new ones are refused. The exit code is that of the tool.
+Your tool must read the database URL from an environment variable, because Holdfast points that variable at a local proxy. If
+this process freezes and another one takes over, the tool's connections are terminated and new ones are rejected. The command
+exits with the tool's exit code.
 
-This command is for your own migrations. For Holdfast's own schema, see holdfast sql.`)
+This command is for your own migrations. To install Holdfast's schemas, see holdfast sql.`)
   .takesProgram('-- <command...>')
-  .option('--env <name>', 'the variable with the URL of the database', 'DATABASE_URL')
-  .option('--session-proxy', 'that URL is of a proxy that keeps each connection on one backend')
-  .option('--url <url>', 'where the lock is (default: HOLDFAST_URL, or the database itself)')
-  .option('--wait-timeout <duration>', 'give up if another migration still runs after this time')
+  .option('--env <name>', 'Environment variable that holds the database URL', 'DATABASE_URL')
+  .option(
+    '--session-proxy',
+    'Confirm that the database URL points to a proxy that pins each connection to one PostgreSQL session',
+  )
+  .option('--url <url>', 'Lock backend to use (default: HOLDFAST_URL, or the database itself)')
+  .option(
+    '--wait-timeout <duration>',
+    'Give up if another migration is still running after this long',
+  )
   .option(...TTL_OPTION)
   .handle(async ({ program, env, sessionProxy, url, waitTimeout, ttl }) => {
     if (program.length === 0)
-      throw invalidArgument('name the tool after "--": holdfast migrate -- COMMAND');
+      throw invalidArgument(
+        'Missing the migration tool. Put it after "--", as in holdfast migrate -- COMMAND.',
+      );
     const database = { url: urlIn(env), hasSessionProxy: sessionProxy === true };
     ensureNoUrlArgument(program);
     const name = `migrations/${await checkDatabase(database)}`;
@@ -58,12 +70,12 @@ function migrate(database: Database, grant: Grant, runner: CommandRunner): Promi
       await runner.run(grant, changes);
       const { exitCode = EXIT.lost } = runner;
       if (exitCode === EXIT.lost)
-        printMessage('holdfast: the migration was ended, because its lock was lost');
+        printMessage('holdfast: The migration was terminated because its lock was lost.');
       return exitCode;
     },
     onUnfinished: () =>
       printMessage(
-        'holdfast: the previous migration did not finish. If the tool now stops, undo what the last step has done outside a transaction, then follow the advice of the tool',
+        "holdfast: The previous migration didn't finish. If your migration tool won't continue, undo whatever the last step did outside a transaction, then follow the tool's instructions.",
       ),
     onRejected: ({ message }) => printInBackground(`holdfast: ${message}`),
   });
@@ -73,14 +85,17 @@ function urlIn(variable: string): string {
   const url = process.env[variable];
   if (url && parseDatabaseUrl(url)) return url;
   throw invalidArgument(
-    `expected postgres://USER@HOST/DATABASE in ${variable}: export it, or name another variable with --env`,
+    `Expected postgres://USER@HOST/DATABASE in ${variable}. Export that variable, or choose a different one with --env.`,
   );
 }
 
-/** The shell has expanded `$DATABASE_URL` before it pointed at the proxy. */
+/**
+ * A URL in the arguments bypasses the proxy, because the shell expands `$DATABASE_URL` before we
+ * can replace it.
+ */
 function ensureNoUrlArgument(program: readonly string[]): void {
   if (!program.some((word) => /postgres(ql)?:\/\//.test(word))) return;
   throw invalidArgument(
-    `a URL in the command would bypass the fence: write sh -c 'TOOL "$DATABASE_URL"', in single quotes`,
+    `A database URL in the command would bypass the fencing proxy. Use sh -c 'TOOL "$DATABASE_URL"' instead, including the single quotes.`,
   );
 }

@@ -4,21 +4,21 @@ import { loadServerStores } from '../etcd-package.ts';
 import { printResult } from '../output.ts';
 import { serverUrl } from '../stores.ts';
 
-export const command = new Command('signing-keys').description(`replace the signing keys
+export const command = new Command('signing-keys').description(`Manage the keys that sign tokens
 
   holdfast server signing-keys rotate
-  holdfast server signing-keys rotate --discard            if a key was stolen`);
+  holdfast server signing-keys rotate --discard   # if a key was stolen`);
 
 const rotation = command
-  .verb('rotate', 'sign with the next key from now on, which guards already know')
+  .verb('rotate', 'Start signing with the next key, which guards already know')
   .option(
     '--server <url>',
-    'etcd://root@host:2379, with the password in HOLDFAST_PASSWORD (default: HOLDFAST_URL, or etcd://127.0.0.1:2379)',
+    'Server URL, such as etcd://root@host:2379, with the password in HOLDFAST_PASSWORD (default: HOLDFAST_URL, or etcd://127.0.0.1:2379)',
   )
-  .option('--json', 'print {"keyId":"…","published":[…]}')
+  .option('--json', 'Output JSON, such as {"keyId":"…","published":[…]}')
   .option(
     '--discard',
-    'for stolen keys: replaces all keys; guards refuse tokens of the old ones after five minutes at the latest',
+    'Replace all keys because one was stolen (guards reject tokens signed with the old keys within five minutes)',
   );
 rotation.handle(rotate);
 
@@ -28,7 +28,7 @@ async function rotate(values: typeof rotation.values): Promise<number> {
   const { keyId, published } = await (await loadServerStores()).rotateSigningKeys(server, {
     discard,
   });
-  const text = `${keyId} signs from now on; published: ${published.join(', ')}`;
+  const text = `Now signing with ${keyId}. Published keys: ${published.join(', ')}`;
   printResult(json, text, { keyId, published });
   return 0;
 }

@@ -1,4 +1,4 @@
-/** The texts of the help, with the notes on experimental commands and options. */
+/** Formats help output, including the notes on experimental commands and options. */
 import { type Command, Help, type HelpConfiguration } from 'commander';
 import { EXPERIMENTAL_MEANING, isExperimentalCommand, isExperimentalOption } from './stability.ts';
 
@@ -7,7 +7,7 @@ export function helpFor(command: Command): HelpConfiguration {
     boxWrap: wrapProse,
     commandDescription: () =>
       isExperimental(command)
-        ? `${command.description()}\n\nThis command is experimental: it ${EXPERIMENTAL_MEANING}.`
+        ? `${command.description()}\n\nThis command is experimental and ${EXPERIMENTAL_MEANING}.`
         : command.description(),
     subcommandTerm: (verb) => verb.name(),
     subcommandDescription: (verb) =>
@@ -15,7 +15,7 @@ export function helpFor(command: Command): HelpConfiguration {
         ? `${summarize(verb)} (experimental)`
         : summarize(verb),
     optionDescription(option) {
-      const text = new Help().optionDescription(option);
+      const text = capitalize(new Help().optionDescription(option));
       return isExperimentalOption(pathOf(command), option.long)
         ? `${text}. Experimental: it ${EXPERIMENTAL_MEANING}`
         : text;
@@ -23,7 +23,10 @@ export function helpFor(command: Command): HelpConfiguration {
   };
 }
 
-/** The help of `holdfast` itself. A group with both stable and experimental commands is in both lists. */
+/**
+ * Formats the top-level help. A group with both stable and experimental commands appears in both
+ * lists.
+ */
 export function formatTopHelp(program: Command, help: Help): string {
   const list = (isListed: (command: Command) => boolean): string =>
     program.commands
@@ -45,11 +48,16 @@ ${list((command) => !isExperimental(command))}
 Experimental commands, which ${EXPERIMENTAL_MEANING}:
 ${list(isExperimental)}
 
---url or HOLDFAST_URL says where the locks are. --version prints the version.
+Choose a lock backend with --url or HOLDFAST_URL. Print the version with --version.
 `;
 }
 
-/** Such as `holdfast lock who`. */
+/** Commander's built-in descriptions and errors start with a lowercase letter. */
+export function capitalize(text: string): string {
+  return text.charAt(0).toUpperCase() + text.slice(1);
+}
+
+/** Returns the command as the user types it, such as `holdfast lock who`. */
 export function fullName(command: Command): string {
   return ['holdfast', ...pathOf(command)].join(' ');
 }
@@ -64,10 +72,13 @@ function isExperimental(command: Command): boolean {
 }
 
 function summarize(command: Command): string {
-  return command.description().split('\n')[0]!;
+  return capitalize(command.description().split('\n')[0]!);
 }
 
-/** Indented paragraphs are examples, which keep their lines. */
+/**
+ * Wraps paragraphs to the terminal's width. Indented ones are examples, so they keep their line
+ * breaks.
+ */
 function wrapProse(text: string, width: number): string {
   const wrap = (paragraph: string): string =>
     paragraph.startsWith(' ')

@@ -1,6 +1,8 @@
-/** Which commands and options are stable. The help and the reference both take that from here. */
+/**
+ * Defines which commands and options are stable, for both the help output and the reference docs.
+ */
 
-/** Each includes its subcommands. All other commands are experimental. */
+/** These commands and their subcommands are stable. All others are experimental. */
 const STABLE_COMMANDS = [
   'run',
   'lead',
@@ -16,7 +18,7 @@ const STABLE_COMMANDS = [
   'lock break',
 ];
 
-/** The options of stable commands that belong to experimental features. */
+/** Experimental options on otherwise stable commands. */
 const EXPERIMENTAL_OPTIONS = ['lead --address', 'store copy --for-server'];
 
 export const EXPERIMENTAL_MEANING = 'may change in a minor release';

@@ -1,4 +1,4 @@
-/** A command's connection to the jobs, effects and schedules of a guarded database. */
+/** A command's connection to the jobs, effects, and schedules in a database. */
 
 import { waitAtMost } from '../../base/clock.ts';
 import { systemClock } from '../../base/node/system.ts';
@@ -25,7 +25,10 @@ export class CommandDatabase {
     this.#namespace = namespace;
   }
 
-  /** Returns `undefined` if no guard has used the database. After that or a failure, the next call looks again. */
+  /**
+   * Returns `undefined` if no guard has used the database yet. Only success is cached, so the next
+   * call checks again.
+   */
   async open(): Promise<JobOperations | undefined> {
     let found: JobOperations | undefined;
     try {
@@ -45,16 +48,16 @@ export class CommandDatabase {
   async close(): Promise<void> {
     this.#isClosed = true;
     await this.#service?.close();
-    // The result of the command is known, and a failure to disconnect must not replace it.
+    // A failure to disconnect must not override the command's result.
     await waitAtMost(systemClock, CLOSE_MS, this.#connection?.close()).catch(() => {});
   }
 
   async #openService(): Promise<JobOperations | undefined> {
     this.#connection ??= await connectTo(this.#url);
-    // A connection that opens after the command has given up would keep its process running.
+    // If the connection opened after the command gave up, it would keep the process from exiting.
     if (this.#isClosed) {
       await this.close();
-      throw new HoldfastError('closed', 'the command has ended');
+      throw new HoldfastError('closed', 'The command has already finished.');
     }
     const source = await this.#connection.findDialect();
     if (!source) return undefined;

@@ -1,6 +1,7 @@
 /**
- * Connects to each kind of database through its optional peer. Unlike an application, a command creates and upgrades
- * nothing: its address may be mistyped, and its version may be newer than that of the application.
+ * Connects to each kind of database through its optional peer dependency. Unlike an application, a
+ * command never creates or upgrades tables, because the URL may be a typo and the CLI may be newer
+ * than the application.
  */
 import { existsSync } from 'node:fs';
 import { systemClock } from '../../base/node/system.ts';
@@ -10,9 +11,12 @@ import type { SqliteDatabase } from '../../database/sqlite/connection.ts';
 import { HoldfastError } from '../../model/errors.ts';
 import { importPeer } from '../../peer.ts';
 
-/** Its sockets time out or are unreferenced, so that a silent server cannot keep the process running. */
+/**
+ * A database connection whose sockets time out or are unreferenced, so an unresponsive server can't
+ * keep the process alive.
+ */
 export interface Connection {
-  /** Returns `undefined` if the database lacks the tables of a guard. */
+  /** Returns `undefined` if the database doesn't have the guard's tables. */
   findDialect(): Promise<DialectSource | undefined>;
   close(): Promise<unknown>;
 }
@@ -20,7 +24,7 @@ export interface Connection {
 const RESPONSE_MS_MAX = 10_000;
 const POOL_SIZE = 3;
 
-/** `findDatabaseUrl` has checked the scheme. */
+/** Assumes that `findDatabaseUrl` has already validated the URL's scheme. */
 export function connectTo(url: string): Promise<Connection> {
   if (/^postgres/i.test(url)) return connectPostgres(url);
   if (/^mysql/i.test(url)) return connectMysql(url);
@@ -93,7 +97,7 @@ async function connectMongo(url: string): Promise<Connection> {
 
 async function connectSqlite(url: string): Promise<Connection> {
   const path = url.replace(/^sqlite:(\/\/)?/i, '');
-  if (!existsSync(path)) throw new HoldfastError('not-found', 'there is no such file');
+  if (!existsSync(path)) throw new HoldfastError('not-found', "The file doesn't exist.");
   const { SqliteAdapter } = await import('../../database/sqlite/adapter.ts');
   const database = new (await loadSqlite())(path);
   const adapter = new SqliteAdapter(database);

@@ -17,7 +17,7 @@ import {
 } from './print.ts';
 import { addStoreOptions, type CommandStores, LIMITS, withDatabase } from './stores.ts';
 
-/** The commands for more effects would push the list off the screen. */
+/** Printing commands for more effects than this would push the list off the screen. */
 const EXPLAINED_MAX = 3;
 
 const COLUMNS: Columns<EffectReport> = {
@@ -41,12 +41,14 @@ const DETAILS: Columns<EffectDetails> = {
 
 export const command = addStoreOptions(
   new Command('effects')
-    .description(`list the open effects in a database, and resolve those in doubt
+    .description(`List unfinished effects and resolve the ones in doubt
 
   holdfast effects --database postgres://app@db/shop
   holdfast effects show pay/42
 
-Both print the commands that resolve an effect. Payloads, responses, and error messages can contain secrets, so only "show" prints them.`)
+An effect is an external API call that Holdfast records. It's in doubt if it may or may not have happened. Both examples also
+print the commands that resolve such an effect. Payloads, responses, and error messages can contain secrets, so only "show"
+prints them.`)
     .option(...LIMIT_OPTION)
     .option(...AFTER_OPTION),
 ).handle(({ limit, after, ...values }) =>
@@ -61,7 +63,7 @@ Both print the commands that resolve an effect. Payloads, responses, and error m
     if (page.items.length > explained.length)
       print([
         '',
-        `for the commands of any effect: ${formatCommand(stores, 'effects show', { words: ['ID'] })}`,
+        `To see how to resolve a specific effect, run: ${formatCommand(stores, 'effects show', { words: ['ID'] })}`,
       ]);
     await printFindings(stores);
   }),
@@ -69,10 +71,7 @@ Both print the commands that resolve an effect. Payloads, responses, and error m
 
 addStoreOptions(
   command
-    .verb(
-      'show',
-      'show an effect with its payload, responses, and full error, and the commands that resolve it',
-    )
+    .verb('show', "Show an effect's payload, responses, and full error, and how to resolve it")
     .argument('<id>'),
 ).handle(({ id, ...values }) =>
   withDatabase(values, async (database, stores) => {
@@ -94,15 +93,15 @@ addStoreOptions(
 
 addStoreOptions(
   command
-    .verb('resolve', 'decide an effect, after you have asked its provider')
+    .verb('resolve', "Resolve an effect after you've checked with its provider")
     .argument('<id>')
     .argument(
       '<decision>',
-      `${Object.keys(DECISIONS).join(', ')}; a response is read as JSON from standard input`,
+      `One of: ${Object.keys(DECISIONS).join(', ')} (for "response", pass the JSON on standard input)`,
     )
     .requiredOption(
       '--version <version>',
-      'the version that you saw before you asked the provider; "show" prints it',
+      'Version of the effect that "show" printed before you checked with the provider (required)',
     ),
 ).handle(async ({ id, decision, version, ...values }) => {
   const resolution = await parseResolution(decision, readResponse);
@@ -114,7 +113,7 @@ addStoreOptions(
   });
 });
 
-/** The advice on an effect, and a command for each decision that applies. */
+/** Returns advice for an effect, plus a command for each decision that applies to it. */
 function explain(effect: EffectReport, stores: CommandStores): string[] {
   const { id, state, version, actions } = effect;
   if (actions.length === 0) return [];
@@ -129,6 +128,6 @@ function explain(effect: EffectReport, stores: CommandStores): string[] {
 }
 
 function readResponse(): Promise<string> {
-  if (process.stdin.isTTY) printMessage('holdfast: type the response as JSON, and then Ctrl-D');
+  if (process.stdin.isTTY) printMessage('holdfast: Type the response as JSON, then press Ctrl-D.');
   return text(process.stdin);
 }

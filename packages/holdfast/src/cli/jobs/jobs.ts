@@ -26,13 +26,13 @@ import {
 import { addStoreOptions, LIMITS, type StoreValues, withDatabase } from './stores.ts';
 
 const RUN_OPTION = [
-  '--run <schedule/moment>',
-  'only the jobs that this run enqueued',
+  '--run <schedule/run-id>',
+  'Only include jobs that were enqueued by this scheduled run',
   parseRun,
 ] as const;
 const FORCE_OPTION = [
   '--force',
-  'confirm that a job with atMostOnce may do its work a second time',
+  'Confirm that a job with atMostOnce may run a second time',
 ] as const;
 
 /** A list leaves out these columns if none of its jobs has a value for them. */
@@ -66,7 +66,7 @@ const DETAILS: Columns<JobDetails> = {
 
 export const command = addStoreOptions(
   new Command('jobs')
-    .description(`list and repair the jobs in a database
+    .description(`List, retry, and cancel background jobs
 
   holdfast jobs --database postgres://app@db/shop
   holdfast jobs --name invoice --state failed
@@ -76,10 +76,10 @@ export const command = addStoreOptions(
   holdfast jobs retry invoice --failed
   holdfast jobs retry --failed --run billing/2027-01-01T02:00:00.000Z
 
-A job always goes on from its checkpoint, and keeps the effects that it has had.`)
-    .option('--name <name>', 'only the jobs of this name')
-    .option('--state <state>', JOB_STATES.join(', '), oneOf(JOB_STATES))
-    .option('--ordering-key <key>', 'only the jobs with this ordering key (requires --name)')
+A job that you retry or restart always resumes from its last checkpoint, and doesn't repeat completed effects.`)
+    .option('--name <name>', 'Filter by job type')
+    .option('--state <state>', `Filter by state: ${JOB_STATES.join(', ')}`, oneOf(JOB_STATES))
+    .option('--ordering-key <key>', 'Filter by ordering key (requires --name)')
     .option(...RUN_OPTION)
     .option(...LIMIT_OPTION)
     .option(...AFTER_OPTION),
@@ -101,7 +101,7 @@ A job always goes on from its checkpoint, and keeps the effects that it has had.
 );
 
 addStoreOptions(
-  verbForOne('show', 'show a job with its payload, checkpoint, result and whole error'),
+  verbForOne('show', "Show a job's payload, checkpoint, result, and full error"),
 ).handle((values) =>
   withDatabase(values, async (database, stores) => {
     const job = await requireJob(database, values, LIMITS);
@@ -124,13 +124,13 @@ addStoreOptions(
 addStoreOptions(
   verbForMany(
     'retry',
-    'make a failed, in-doubt, cancelled, waiting, or delayed job due now',
-    'all failed and in-doubt jobs',
+    'Make a failed, in-doubt, cancelled, waiting, or delayed job due now',
+    'Retry all failed and in-doubt jobs',
   ).option(...FORCE_OPTION),
 ).handle((values) => repairSelected('retry', values));
 
 addStoreOptions(
-  verbForOne('restart', 'end the attempt of a job that hangs, and begin another').option(
+  verbForOne('restart', "Abort a hung job's current attempt and start a new one").option(
     ...FORCE_OPTION,
   ),
 ).handle((values) => repairOne('restart', values));
@@ -138,8 +138,8 @@ addStoreOptions(
 addStoreOptions(
   verbForMany(
     'cancel',
-    'refuse further commits and effects of a job; retry undoes this',
-    'all failed jobs',
+    'Stop a job from committing or starting effects (undo with "retry")',
+    'Cancel all failed jobs',
   ),
 ).handle((values) => repairSelected('cancel', values));
 
@@ -165,7 +165,7 @@ function verbForMany(name: string, about: string, many: string) {
     .verb(name, about)
     .argument('[name]')
     .argument('[id]')
-    .option('--failed', `${many} of the name or the run`)
+    .option('--failed', `${many} that match the name or --run`)
     .option(...RUN_OPTION);
 }
 
@@ -187,8 +187,11 @@ async function repairSelected(
 ): Promise<number> {
   if (name && id && !failed && !run) return await repairOne(repair, { ...values, name, id });
   if (!failed || id !== undefined || !(name ?? run))
-    throw invalidArgument('give the name and the id of a job, or --failed with a name or --run');
-  if (values.force) throw invalidArgument('--force confirms one job: give its name and its id');
+    throw invalidArgument(
+      "Pass a job's name and ID, or pass --failed with either a name or --run.",
+    );
+  if (values.force)
+    throw invalidArgument("--force only applies to a single job. Pass the job's name and ID.");
   return await withDatabase(values, async (database) => {
     const outcome = await repairFailed(database, repair, { ...LIMITS, name, parent: run });
     printResult(values.json, outcome.text, outcome);
@@ -211,6 +214,6 @@ function parseRun(text: string): JobId {
   const [, name, id] = /^(.+)\/(\d{4}-[\d-]{5}T[\d:.]{12}Z)$/s.exec(text) ?? [];
   if (name && id) return { name, id };
   throw new InvalidArgumentError(
-    'It takes a schedule and a moment of its history, such as billing/2027-01-01T02:00:00.000Z.',
+    'Expected a schedule name and a run ID from holdfast cron history, such as billing/2027-01-01T02:00:00.000Z.',
   );
 }

@@ -10,13 +10,13 @@ import type { CommandStores } from './stores.ts';
 
 export const LIMIT_OPTION = [
   '--limit <n>',
-  'the length of a page',
+  'Maximum number of results per page',
   wholeNumber(1, 1_000),
   50 as number,
 ] as const;
 export const AFTER_OPTION = [
-  '--after <next>',
-  'continue after the page that has printed this value',
+  '--after <cursor>',
+  'Continue from the cursor printed on the previous page',
 ] as const;
 
 export type Columns<T> = Readonly<Record<string, (report: T) => string | number | undefined>>;
@@ -34,11 +34,11 @@ export function printPage<T>(
   const rows = items.map((report) =>
     Object.values(columns).map((cell) => String(cell(report) ?? '-')),
   );
-  print(items.length > 0 ? table([Object.keys(columns), ...rows]) : `no ${noun}`);
-  if (next) print(['', `for the next page, add --after=${next}`]);
+  print(items.length > 0 ? table([Object.keys(columns), ...rows]) : `No ${noun}.`);
+  if (next) print(['', `For the next page, add --after=${next}`]);
 }
 
-/** Has a line for each column with a value. */
+/** Returns one line for each column that has a value. */
 export function formatDetails<T>(report: T, columns: Columns<T>): string[] {
   const rows = Object.entries(columns).flatMap(([title, cell]) =>
     cell(report) === undefined ? [] : [[title.toLowerCase(), String(cell(report))]],
@@ -46,7 +46,10 @@ export function formatDetails<T>(report: T, columns: Columns<T>): string[] {
   return table(rows);
 }
 
-/** Ends a list with what needs a person in the whole database, because a page shows only a part. */
+/**
+ * Prints everything in the database that needs manual intervention, since the page above it may not
+ * show those jobs.
+ */
 export async function printFindings(stores: CommandStores): Promise<void> {
   const { jobs, findings, gaps } = await diagnose(stores.withClient(undefined));
   for (const finding of findings)
@@ -57,7 +60,7 @@ export async function printFindings(stores: CommandStores): Promise<void> {
     ]);
   print(['', ...gaps.map(({ text }) => text), stores.describe()!]);
   if (jobs?.otherNamespaces.length)
-    print(`${describeNamespaces(jobs.otherNamespaces)}: see --namespace`);
+    print(`${describeNamespaces(jobs.otherNamespaces)}, so you may need --namespace`);
 }
 
 export function describeFinding({ text, error }: Finding): string {
@@ -76,17 +79,18 @@ export function listCommands({ remedies = [] }: Finding, stores: CommandStores):
   return remedies.map((remedy) => formatCommand(stores, ...toCommand(remedy)));
 }
 
-/** A line for the shell that reaches the same database. */
+/** Builds a shell command that targets the same database and namespace. */
 export function formatCommand(
   { values, databaseUrl, namespace }: CommandStores,
   verb: string,
   { words = [], flags = [] }: CommandParts,
 ): string {
   const options = [...flags];
-  // A URL from the environment may have a password, and applies to the next command anyway.
+  // Don't print a URL that came from the environment. It may contain a password, and the next
+  // command will pick it up anyway.
   if ([values.database, values.url].includes(databaseUrl)) options.push('--database', databaseUrl!);
   if (namespace) options.push('--namespace', namespace);
-  // Any program can choose an id that looks like an option.
+  // IDs are arbitrary, so one could look like an option.
   const all = words.some((word) => word.startsWith('-'))
     ? [...options, '--', ...words]
     : [...words, ...options];

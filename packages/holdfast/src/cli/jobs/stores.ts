@@ -1,4 +1,7 @@
-/** The stores that the options and the environment name. The commands for operators create none of them. */
+/**
+ * Opens the lock backend and the database given in the options or the environment. Operator
+ * commands never create either one.
+ */
 import { existsSync } from 'node:fs';
 import type { Clock } from '../../base/clock.ts';
 import { systemClock } from '../../base/node/system.ts';
@@ -15,7 +18,7 @@ import type { CommandDatabase } from './database.ts';
 
 export const DATABASE_OPTION = [
   '--database <url>',
-  'where the jobs are: postgres://…, mysql://…, mongodb://…, sqlite:PATH (default: HOLDFAST_DATABASE, DATABASE_URL, or the PostgreSQL of the locks)',
+  "Database that stores your jobs: postgres://…, mysql://…, mongodb://…, or sqlite:PATH (default: HOLDFAST_DATABASE, DATABASE_URL, or the lock backend if it's PostgreSQL)",
 ] as const;
 
 const WAIT_MS = 30_000;
@@ -39,7 +42,7 @@ export function addStoreOptions<C extends Command>(
   return command as never;
 }
 
-/** Runs a command, and resolves to its exit code. */
+/** Runs a command and resolves to its exit code. */
 export async function withStores(
   values: StoreValues,
   callback: (stores: CommandStores) => Promise<number>,
@@ -49,8 +52,8 @@ export async function withStores(
     return await callback(stores);
   } catch (cause) {
     const { code, message, outcome } = HoldfastError.from(cause);
-    // The library names options as a program writes them.
-    const text = message.replace(/`(force|extra|store|namespace)`$/, '--$1');
+    // If a library error ends by naming an option, show the equivalent flag instead.
+    const text = message.replace(/`(force|extra|store|namespace)`\.$/, '--$1.');
     const read = code === 'not-found' && stores.describe();
     throw new HoldfastError(code, read ? `${text} (${read})` : text, { outcome, cause });
   }
@@ -66,7 +69,7 @@ export function withDatabase(
   });
 }
 
-/** Connects at the first use, and again after a failure, so that a console outlasts an outage. */
+/** Connects on first use and reconnects after a failure, so that the console survives an outage. */
 export class CommandStores implements Stores, AsyncDisposable {
   readonly clock: Clock = systemClock;
   readonly namespace: string;
@@ -79,7 +82,7 @@ export class CommandStores implements Stores, AsyncDisposable {
   #client: Promise<LockClient> | undefined;
   #database: CommandDatabase | undefined;
 
-  /** Errors: `invalid-argument`. */
+  /** Throws `invalid-argument` if the database URL has an unsupported scheme. */
   constructor(values: StoreValues) {
     this.values = values;
     this.namespace = values.namespace ?? '';
@@ -102,7 +105,7 @@ export class CommandStores implements Stores, AsyncDisposable {
       return locks;
     } catch (error) {
       this.#client = undefined;
-      // A PostgreSQL may have only jobs.
+      // A PostgreSQL database may store jobs without storing any locks.
       if (url === this.databaseUrl && HoldfastError.is(error, 'not-found')) return undefined;
       throw error;
     }
@@ -115,21 +118,27 @@ export class CommandStores implements Stores, AsyncDisposable {
     this.#database ??= new CommandDatabase(this.databaseUrl, this.namespace);
     const found = await this.#database.open();
     if (found) this.#opened.add(describeStore(this.databaseUrl));
-    // An application may have only locks. A database that was named for its jobs is the wrong one.
+    // It's fine for an application to only use locks. But if the user explicitly chose this
+    // database, it must be the wrong one.
     else if (this.values.database ?? process.env.HOLDFAST_DATABASE) throw this.explainAbsence();
     return found;
   }
 
-  /** Errors: `invalid-argument`, `not-found`, `unavailable`. */
+  /**
+   * Throws `invalid-argument` if no database was specified, `not-found` if no guard has used it, or
+   * `unavailable` if it's down.
+   */
   async requireDatabase(): Promise<JobOperations> {
     if (this.databaseUrl === undefined)
-      throw invalidArgument('name the database of your guard with --database or HOLDFAST_DATABASE');
+      throw invalidArgument('No database was specified. Pass --database or set HOLDFAST_DATABASE.');
     const database = await readWithin(this, WAIT_MS, () => this.findDatabase());
     if (database) return database;
     throw this.explainAbsence();
   }
 
-  /** The same database, with a client that is open already, or without a backend. */
+  /**
+   * Returns stores with the same database, and either an already connected client or no backend.
+   */
   withClient(locks: LockClient | undefined): Stores {
     const { clock, namespace, backendName } = this;
     return {
@@ -141,18 +150,18 @@ export class CommandStores implements Stores, AsyncDisposable {
     };
   }
 
-  /** The error for a command that has found no store. */
+  /** Builds the error for a command that didn't find any store. */
   explainAbsence(): HoldfastError {
     const text = this.databaseUrl
-      ? `no guard has used ${describeStore(this.databaseUrl)}`
-      : `there is no store at ${describeStore(urlOf(this.values))}`;
+      ? `No guard has used ${describeStore(this.databaseUrl)}`
+      : `No store was found at ${describeStore(urlOf(this.values))}`;
     return new HoldfastError(
       'not-found',
-      `${text}: name the stores of your application with --database and --url`,
+      `${text}. Point --database and --url at your application's database and lock backend.`,
     );
   }
 
-  /** Names the stores that were opened so far. */
+  /** Describes the stores that have been opened so far. */
   describe(): string | undefined {
     if (this.#opened.size === 0) return undefined;
     return `read from ${[...this.#opened].sort().join(' and ')}${this.namespace && `, namespace "${this.namespace}"`}`;
@@ -170,7 +179,10 @@ export class CommandStores implements Stores, AsyncDisposable {
   }
 }
 
-/** An application with a database does not keep its locks in the default directory, so that would say nothing about it. */
+/**
+ * Skips the default directory if there's a database, because such an application wouldn't keep its
+ * locks there.
+ */
 function findDefaultBackend(databaseUrl: string | undefined): string | undefined {
   if (databaseUrl !== undefined) return isPostgres(databaseUrl) ? databaseUrl : undefined;
   return existsSync(urlOf({})) ? urlOf({}) : undefined;

@@ -8,18 +8,18 @@ import { LIMIT } from '../requests.ts';
 import { keyCommand, readRecords } from './key-options.ts';
 
 export const command = keyCommand('del')
-  .description(`delete a key
+  .description(`Delete a key
 
   holdfast kv del config/theme
   holdfast kv del config/ --prefix
 
-More than 100 keys are deleted in several steps.
-The exit code is ${EXIT.free} if there is no such key. To end a lock, use "holdfast lock break" instead.`)
+Keys are deleted in batches of 100, so larger deletes aren't atomic. Exits with ${EXIT.free} if the key doesn't exist. To
+force-release a lock, use holdfast lock break instead.`)
   .handle(async ({ key, prefix, ...values }) => {
     await using locks = await openToRead(values);
     let deleted = 0;
     for await (const page of readRecords(locks, key, prefix)) {
-      // `locks.transact` would refuse a backend that is not durable.
+      // We can't use `locks.transact`, because it rejects backends that aren't durable.
       await withLimits(locks.context, LIMIT, (signal) =>
         commit(
           locks.context,
@@ -32,6 +32,6 @@ The exit code is ${EXIT.free} if there is no such key. To end a lock, use "holdf
       deleted += page.length;
     }
     if (values.json) print(JSON.stringify({ deleted }));
-    else printMessage(`holdfast: deleted ${deleted} ${deleted === 1 ? 'key' : 'keys'}`);
+    else printMessage(`holdfast: Deleted ${deleted} ${deleted === 1 ? 'key' : 'keys'}.`);
     return deleted > 0 ? 0 : EXIT.free;
   });

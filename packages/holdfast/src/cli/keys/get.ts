@@ -4,13 +4,13 @@ import { print, printFields, printMessage, printValue } from '../output.ts';
 import { keyCommand, readRecords } from './key-options.ts';
 
 export const command = keyCommand('get')
-  .description(`print the value of a key
+  .description(`Print a key's value
 
   holdfast kv get config/theme
   holdfast kv get config/ --prefix
 
-With --prefix each line has a key, a tab and its value. Control characters are escaped, except in a single value
-that goes to a pipe or a file. The exit code is ${EXIT.free} if there is no such key.`)
+With --prefix, each line has a key and its value, separated by a tab. Control characters are escaped, unless you send a single
+value to a pipe or a file. Exits with ${EXIT.free} if the key doesn't exist.`)
   .handle(async ({ key, prefix, json, ...values }) => {
     await using locks = await openToRead(values);
     let count = 0;
@@ -23,6 +23,6 @@ that goes to a pipe or a file. The exit code is ${EXIT.free} if there is no such
       }
     }
     if (count > 0) return 0;
-    printMessage(`holdfast: there is no key ${JSON.stringify(key)}`);
+    printMessage(`holdfast: Key ${JSON.stringify(key)} doesn't exist.`);
     return EXIT.free;
   });

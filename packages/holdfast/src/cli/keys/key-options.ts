@@ -8,12 +8,15 @@ import { request } from '../requests.ts';
 export function keyCommand(name: string) {
   return new Command(name)
     .argument('<key>')
-    .option('--prefix', 'all keys that begin with the key')
-    .option('--json', 'for programs: one JSON object per line')
+    .option('--prefix', 'Match every key that starts with the given key')
+    .option('--json', 'Output one JSON object per line')
     .option(...URL_OPTION);
 }
 
-/** Yields the record of a key, or all with a prefix. A page is small enough to be deleted in one write. */
+/**
+ * Yields one key's record, or all records with a prefix. Each page is small enough to delete in a
+ * single write.
+ */
 export async function* readRecords(
   locks: LockClient,
   key: string,

@@ -1,4 +1,4 @@
-/** `holdfast kv put`: writes the value of a key. */
+/** `holdfast kv put`: sets a key's value. */
 
 import { isUtf8 } from 'node:buffer';
 import { buffer } from 'node:stream/consumers';
@@ -12,15 +12,15 @@ import { print } from '../output.ts';
 import { LIMIT } from '../requests.ts';
 
 export const command = new Command('put')
-  .description(`write the value of a key
+  .description(`Set a key's value
 
   holdfast kv put config/theme dark
   holdfast kv put certificates/web < web.pem
 
-Without a value, it is read from standard input. Values are text.`)
+If you leave out the value, it's read from standard input. Values must be UTF-8 text.`)
   .argument('<key>')
   .argument('[value]')
-  .option('--json', 'print the version of the record')
+  .option('--json', "Output the key's new version as JSON")
   .option(...URL_OPTION)
   .handle(async ({ key, value, ...values }) => {
     const text = value ?? (await readInput());
@@ -33,10 +33,11 @@ Without a value, it is read from standard input. Values are text.`)
   });
 
 async function readInput(): Promise<string> {
-  if (process.stdin.isTTY) throw invalidArgument('name the value: holdfast kv put KEY VALUE');
+  if (process.stdin.isTTY)
+    throw invalidArgument('Missing the value. Use holdfast kv put KEY VALUE.');
   const bytes = await buffer(process.stdin);
   if (isUtf8(bytes)) return bytes.toString();
   throw invalidArgument(
-    'the value is not text in UTF-8: encode binary data, for example as base64',
+    "The value isn't valid UTF-8. Encode binary data first, for example as base64.",
   );
 }

@@ -6,13 +6,13 @@ import { waitForStopSignal } from '../signals.ts';
 import { keyCommand } from './key-options.ts';
 
 export const command = keyCommand('watch')
-  .description(`print the value of a key, and then its changes
+  .description(`Print a key's value and watch it for changes
 
   holdfast kv watch config/theme
   holdfast kv watch orders/ --prefix --json
 
-Each line has "put", a key and its value, or "delete" and a key, with tabs between them. Control characters
-in keys and values are escaped; use --json for scripts. A value that is soon replaced may be skipped.`)
+Each line is either "put KEY VALUE" or "delete KEY", separated by tabs. Control characters in keys and values are escaped, so
+use --json in scripts. If a key changes quickly, you may not see every value.`)
   .handle(async ({ key, prefix, json, ...values }) => {
     await using locks = await openToRead(values);
     const stopping = new AbortController();
@@ -32,7 +32,10 @@ type Change =
   | ({ readonly type: 'put' } & StoredRecord)
   | { readonly type: 'delete'; readonly key: string };
 
-/** After a gap the backend sends all records again, of which only the differences are news. */
+/**
+ * The backend resends all records after missed updates, so this filters out the ones that haven't
+ * changed.
+ */
 async function* toChanges(updates: AsyncIterable<RecordUpdate>): AsyncGenerator<Change> {
   const versions = new Map<string, number>();
   for await (const { isWhole, records, deleted } of updates) {

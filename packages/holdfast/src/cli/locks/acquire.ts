@@ -10,10 +10,10 @@ import { printMessage } from '../output.ts';
 import { enclosingGrants } from '../run/environment.ts';
 import { readLocksNamed } from './list-locks.ts';
 
-export const TRY_OPTION = ['--try', 'give up at once if the lock is taken'] as const;
+export const TRY_OPTION = ['--try', 'Give up immediately if the lock is held'] as const;
 export const WAIT_OPTION = [
   '--wait-timeout <duration>',
-  'give up if it is not free in this time, such as 30s or 5m',
+  'Give up after waiting this long for the lock, such as 30s or 5m',
 ] as const;
 
 /** Declares the lock, its kind, and how long to wait for it. */
@@ -22,9 +22,16 @@ export function lockCommand(name: string) {
     .argument('<lock>')
     .option(...TRY_OPTION)
     .option(...WAIT_OPTION)
-    .option('--shared', 'beside other shared holders')
-    .option('--exclusive', 'alone, where other holders use --shared')
-    .option('--permits <n>', 'up to n holders at once; use the same n everywhere', wholeNumber(1))
+    .option(
+      '--shared',
+      'Acquire a read lock, which other --shared holders can hold at the same time',
+    )
+    .option('--exclusive', 'Acquire the write lock on a name that others use with --shared')
+    .option(
+      '--permits <n>',
+      'Allow up to n holders at once (use the same n everywhere)',
+      wholeNumber(1),
+    )
     .option(...URL_OPTION);
 }
 
@@ -51,7 +58,7 @@ export async function acquireWith<T>(
   take: (waitTimeout: Duration | undefined) => Promise<T>,
 ): Promise<T | undefined> {
   if (values.try && values.waitTimeout !== undefined)
-    throw invalidArgument('use only one of --try and --wait-timeout');
+    throw invalidArgument('Use only one of --try and --wait-timeout.');
   await ensureNotOwnLock(locks, name, values);
   try {
     return await take(values.try ? 0 : values.waitTimeout);
@@ -63,8 +70,8 @@ export async function acquireWith<T>(
 }
 
 /**
- * `holdfast run` keeps its lock until its command ends. So a command that waits for the same lock would never end. Errors:
- * `deadlock`.
+ * Throws `deadlock` if this process is already running under the lock. `holdfast run` holds its
+ * lock until its command exits, so a command that waited for the same lock would hang forever.
  */
 export async function ensureNotOwnLock(
   locks: LockClient,
@@ -81,7 +88,7 @@ export async function ensureNotOwnLock(
   const holders = (await readLocksNamed(locks, name)).flatMap((queue) => queue.holders);
   if (!holders.some((lockRequest) => own.some(({ holder }) => holder === lockRequest.holder)))
     return;
-  const text = `"${name}" would wait for itself: this command already runs under it. Leave out the inner lock, or use another name`;
+  const text = `"${name}" would wait for itself, because this command is already running under that lock. Remove the inner lock or give it a different name.`;
   throw new HoldfastError('deadlock', text, { cycle: [name] });
 }
 
@@ -91,7 +98,7 @@ function chooseKind(
   { shared, exclusive, permits }: LockValues,
 ): (options: AcquireOptions) => Promise<Grant> {
   if ([shared, exclusive, permits].filter(Boolean).length > 1)
-    throw invalidArgument('use only one of --shared, --exclusive and --permits');
+    throw invalidArgument('Use only one of --shared, --exclusive, and --permits.');
   if (permits !== undefined) {
     const semaphore = locks.semaphore(name, permits);
     return (options) => semaphore.acquire(options);

@@ -11,20 +11,26 @@ import { LIMIT } from '../requests.ts';
 import { lockRequestJson, readLocksNamed } from './list-locks.ts';
 
 export const command = new Command('break')
-  .description(`take a lock or a leadership from its holder
+  .description(`Force-release a lock or depose a leader
 
-  holdfast lock break nightly --reason 'the job hangs'
-  holdfast lock break build --token 33 --reason 'host lost'  only this one of several holders
+  holdfast lock break nightly --reason 'job is stuck'
+  holdfast lock break build --token 33 --reason 'host lost'   # only this holder
 
-The former holder may work for a moment longer. Only a guard at the resource stops it for certain. If the lock is free, the exit
-code is ${EXIT.free}.`)
+The former holder may keep running for a moment. Only a guard, which checks fencing tokens at the resource, can reliably stop
+it. Exits with ${EXIT.free} if the lock isn't held.`)
   .argument('<lock>')
-  .requiredOption('--reason <text>', 'the former holder gets it with its error (required)')
-  .option('--token <n>', 'only if the holder has this token; see holdfast lock who')
-  .option('--json', 'print the former holders')
+  .requiredOption(
+    '--reason <text>',
+    "Explanation to include in the former holder's error (required)",
+  )
+  .option(
+    '--token <n>',
+    'Only break the lock if its holder has this fencing token (see holdfast lock who)',
+  )
+  .option('--json', 'Output the former holders as JSON')
   .option(...URL_OPTION)
   .handle(async ({ lock: name, reason, token, ...values }) => {
-    if (!reason) throw invalidArgument('give the reason with --reason TEXT');
+    if (!reason) throw invalidArgument("The reason can't be empty. Pass one with --reason TEXT.");
     await using locks = await openToRead(values);
     const broken: LockRequest[] = [];
     for (const queue of await readLocksNamed(locks, name)) {
@@ -39,7 +45,7 @@ code is ${EXIT.free}.`)
     }
     if (values.json) print(JSON.stringify(broken.map(lockRequestJson)));
     if (broken.length > 0) return 0;
-    const holder = token === undefined ? 'no holder' : `no holder with the token ${token}`;
-    printMessage(`holdfast: "${name}" has ${holder}`);
+    const holder = token === undefined ? 'no holder' : `no holder with token ${token}`;
+    printMessage(`holdfast: "${name}" has ${holder}.`);
     return EXIT.free;
   });

@@ -1,4 +1,4 @@
-/** Runs a command under a grant, passes the signals of this process on to it, and provides its exit code. */
+/** Runs a command under a lock, forwards signals to it, and reports its exit code. */
 import { constants } from 'node:os';
 import { onAbort } from '../../base/abort.ts';
 import type { Grant } from '../../client/grant.ts';
@@ -23,7 +23,10 @@ export class CommandRunner implements Disposable {
     this.#stopping.abort();
   };
 
-  /** Errors: those of `checkArguments`, so that no lock is taken for a command that is refused. */
+  /**
+   * Throws if `checkArguments` rejects the command, so that we don't acquire a lock for a command
+   * that can't run.
+   */
   constructor(command: readonly string[]) {
     checkArguments(command);
     this.#command = command;
@@ -37,12 +40,17 @@ export class CommandRunner implements Disposable {
     }
   }
 
-  /** Aborts when a signal asks this process to end. The command gets the same signal. */
+  /**
+   * Aborts when this process receives a terminating signal, which is also forwarded to the command.
+   */
   get stopping(): AbortSignal {
     return this.#stopping.signal;
   }
 
-  /** The exit code for this process; `undefined` if the command was never started and no signal has come. */
+  /**
+   * The exit code for this process, or `undefined` if the command never started and no signal has
+   * arrived.
+   */
   get exitCode(): number | undefined {
     if (this.#result) return exitCodeOf(this.#result);
     return this.#signal && 128 + constants.signals[this.#signal];
@@ -53,7 +61,10 @@ export class CommandRunner implements Disposable {
     this.#result = undefined;
   }
 
-  /** Resolves to false when the grant ends, or to true if a signal asks this process to end first. */
+  /**
+   * Resolves to false when the lock is released or lost, or to true if a terminating signal arrives
+   * first.
+   */
   wait(grant: Grant): Promise<boolean> {
     return new Promise((resolve) => {
       if (this.stopping.aborted) resolve(true);
@@ -63,11 +74,12 @@ export class CommandRunner implements Disposable {
   }
 
   /**
-   * Runs the command, and resolves when it and all that it started have ended. Returns false if it was ended because
-   * the grant was lost. If the grant was lost before the command could start, `exitCode` is not set.
+   * Runs the command, and resolves once it and all its child processes have exited. Returns false
+   * if the command was terminated because the lock was lost. If the lock was lost before the
+   * command could start, `exitCode` stays unset.
    */
   async run(grant: Grant, env: NodeJS.ProcessEnv = {}): Promise<boolean> {
-    // A signal came just after the lock was acquired.
+    // A signal arrived just after the lock was acquired.
     if (this.stopping.aborted) return false;
     this.#running = superviseCommand(grant, this.#command, { program: process.argv[1]!, env });
     const result = await this.#running.ended;
@@ -76,7 +88,7 @@ export class CommandRunner implements Disposable {
     this.#result = result;
     if (result.error) {
       const [program = ''] = this.#command;
-      printMessage(`holdfast: ${program} ${describeStartError(program, result.error)}`);
+      printMessage(`holdfast: ${program} ${describeStartError(program, result.error)}.`);
     }
     return !result.isLost;
   }

@@ -1,4 +1,6 @@
-/** `holdfast lead`: runs a command and keeps IP addresses while leading an election. */
+/**
+ * `holdfast lead`: runs a command and holds virtual IP addresses while this process is the leader.
+ */
 
 import type { Leadership } from '../../client/primitives/election.ts';
 import { invalidArgument } from '../../model/errors.ts';
@@ -16,29 +18,31 @@ import { CommandRunner } from './command-runner.ts';
 import { parseVirtualAddress, runWithAddresses } from './virtual-address.ts';
 
 export const command = new Command('lead')
-  .description(`run a command while being the leader, again after each loss
+  .description(`Run a command only while this process is the elected leader
 
   holdfast lead gateway -- ./serve-gateway.sh
-  holdfast lead gateway --ttl 6s --address '10.0.0.1/24 dev eth0'         for a pair of routers
+  holdfast lead gateway --ttl 6s --address '10.0.0.1/24 dev eth0'   # router failover
 
-All machines need the same server in --url or HOLDFAST_URL. With kubernetes://NAMESPACE, the election is a Lease.
+Waits to become the leader, then runs the command. If this process loses leadership, it terminates the command the same way
+holdfast run does, and restarts it the next time it's elected. If the command exits on its own, holdfast exits with the same code.
 
-Waits until it is the leader, then runs the command. If the leadership is lost, the command is ended as with holdfast run, and
-started again in the next term. When the command ends by itself, holdfast ends with its exit code.`)
+Point --url or HOLDFAST_URL at the same server on every machine. With kubernetes://NAMESPACE, the election uses a Kubernetes Lease.`)
   .argument('<election>')
   .takesProgram('<election> -- <command...>')
   .option(
     '--address <address>',
-    'an IP address that only the leader has; can be repeated. The command is then optional (Linux, root)',
+    'Assign this IP address to the leader, with or without a command (repeatable, requires root on Linux)',
     repeated,
   )
-  .option('--value <text>', 'what other processes see when they ask for the leader')
+  .option('--value <text>', 'Value that other processes see when they look up the leader')
   .option(...TTL_OPTION)
   .option(...URL_OPTION)
   .handle(async ({ election: name, program, address = [], value, ...values }) => {
     const isAddressOnly = program.length === 0;
     if (isAddressOnly && address.length === 0) {
-      throw invalidArgument('name the command after "--": holdfast lead ELECTION -- COMMAND');
+      throw invalidArgument(
+        'Missing the command. Put it after "--", as in holdfast lead ELECTION -- COMMAND.',
+      );
     }
     const addresses = address.map(parseVirtualAddress);
     using runner = new CommandRunner(program);
@@ -48,7 +52,7 @@ started again in the next term. When the command ends by itself, holdfast ends w
       hasEnded = await runWithAddresses(leadership, addresses, run);
       if (hasEnded) return;
       runner.clear();
-      // The command is told to end before the deadline, so the leadership may still be held.
+      // The command is terminated ahead of the deadline, so this process may still be the leader.
       await leadership.release();
     };
     const signal = runner.stopping;

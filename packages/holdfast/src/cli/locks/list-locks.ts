@@ -1,4 +1,4 @@
-/** Reads and prints the queues of a backend. */
+/** Reads and prints a backend's lock queues. */
 
 import type { LockRequest, Page, Query, Queue } from '../../backend/contract.ts';
 import { readPages } from '../../backend/pages.ts';
@@ -9,7 +9,10 @@ import { HoldfastError } from '../../model/errors.ts';
 import { reservedKey } from '../../model/names.ts';
 import { request } from '../requests.ts';
 
-/** All locks, elections, semaphores and groups whose names begin with `prefix`, sorted by name. */
+/**
+ * Returns all locks, elections, semaphores, and groups whose names start with `prefix`, sorted by
+ * name.
+ */
 export async function readLocks(locks: LockClient, prefix: string): Promise<Queue[]> {
   const found = await readWithGroups(prefix, async (start) => {
     const queues: Queue[] = [];
@@ -20,19 +23,22 @@ export async function readLocks(locks: LockClient, prefix: string): Promise<Queu
   return found.sort((a, b) => compareText(displayName(a.name), displayName(b.name)));
 }
 
-/** A group may have the same name as a lock. */
+/** Returns a list, because a group may have the same name as a lock. */
 export function readLocksNamed(locks: LockClient, name: string): Promise<Queue[]> {
   return readWithGroups(name, async (one) => (await readQueues(locks, { exactly: [one] })).items);
 }
 
-/** Groups have reserved names. `shop/a` may be the group `shop/a`, or the group `a` in the namespace `shop/`. */
+/**
+ * Groups are stored under reserved names, so this tries every interpretation. `shop/a` could be the
+ * group `shop/a`, or the group `a` in the namespace `shop/`.
+ */
 async function readWithGroups(
   name: string,
   read: (name: string) => Promise<readonly Queue[]>,
 ): Promise<Queue[]> {
   const groups = [...name.matchAll(/(?<=^|\/)./g)].map(({ index }) =>
     read(name.slice(0, index) + reservedKey('group', name.slice(index))).catch((error) => {
-      // A user may have rights in one namespace only.
+      // The user may only have access to one namespace.
       if (HoldfastError.is(error, 'permission-denied')) return [];
       throw error;
     }),
@@ -44,7 +50,7 @@ function readQueues(locks: LockClient, query: Query): Promise<Page<Queue>> {
   return request(locks, (signal) => locks.backend.queues(query, signal));
 }
 
-/** The form for `--json`. */
+/** Formats a queue for `--json`. */
 export function toJson(queue: Queue): object {
   const { name, holders, waiters } = queue;
   return {

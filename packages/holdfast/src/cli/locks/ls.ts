@@ -11,12 +11,12 @@ import { readLocks, table, toJson } from './list-locks.ts';
 import { searchLocks } from './search.ts';
 
 export const command = new Command('ls')
-  .description(`list the locks that are held
+  .description(`List the locks that are currently held
 
   holdfast ls
   holdfast ls orders/ --json`)
   .argument('[prefix]')
-  .option('--json', 'print an array: [{"name":"a","kind":"lock","holders":[…],"waiters":[]}]')
+  .option('--json', 'Output JSON, such as [{"name":"a","kind":"lock","holders":[…],"waiters":[]}]')
   .option(...URL_OPTION)
   .handle(async ({ prefix = '', ...values }) => {
     const { queues, place } = await searchLocks(values, (locks) => readLocks(locks, prefix));
@@ -30,6 +30,6 @@ export const command = new Command('ls')
         String(queue.waiters.length),
       ]);
       print(table([['NAME', 'KIND', 'TOKEN', 'HOLDER', 'WAITING'], ...rows]));
-    } else printMessage(`holdfast: no such lock is held in ${place}`);
+    } else printMessage(`holdfast: No matching locks are held in ${place}.`);
     return 0;
   });

@@ -4,7 +4,7 @@ import { parseGrant, validateGrant } from '../../model/grant.ts';
 
 export const OWNER_OPTION = [
   '--owner <id>',
-  'who owns the lock; leave it out if you pass a grant',
+  'Owner of the lock (omit this if you pass a grant)',
 ] as const;
 
 /** Reads the lock and its owner from the arguments: either a name with `--owner`, or a grant, which contains both. */

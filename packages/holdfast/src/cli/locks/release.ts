@@ -8,15 +8,15 @@ import { print } from '../output.ts';
 import { OWNER_OPTION, parseOwnedLock } from './owned-lock.ts';
 
 export const command = new Command('release')
-  .description(`release a lock from holdfast lock take
+  .description(`Release a lock acquired with holdfast lock take
 
-  holdfast lock release "$grant"                             $grant is what holdfast lock take printed
+  holdfast lock release "$grant"   # the output of holdfast lock take
   holdfast lock release deploy --owner build-81
 
-The exit code is ${EXIT.lost} if the owner no longer holds the lock. To release someone else's lock, use holdfast lock break.`)
+Exits with ${EXIT.lost} if the owner no longer holds the lock. To release someone else's lock, use holdfast lock break.`)
   .argument('<lock>')
   .option(...OWNER_OPTION)
-  .option('--json', 'print the lock and its owner')
+  .option('--json', 'Output the lock and its owner as JSON')
   .option(...URL_OPTION)
   .handle(async ({ lock, ...values }) => {
     const { name, owner } = parseOwnedLock(lock, values.owner);

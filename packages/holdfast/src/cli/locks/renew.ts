@@ -7,16 +7,16 @@ import { print } from '../output.ts';
 import { OWNER_OPTION, parseOwnedLock } from './owned-lock.ts';
 
 export const command = new Command('renew')
-  .description(`extend a lock from holdfast lock take
+  .description(`Extend a lock acquired with holdfast lock take
 
-  holdfast lock renew "$grant" --ttl 10m                     $grant is what holdfast lock take printed
+  holdfast lock renew "$grant" --ttl 10m   # $grant is the output of holdfast lock take
   holdfast lock renew deploy --owner build-81 --ttl 1h
 
-The exit code is ${EXIT.lost} if the owner no longer holds the lock.`)
+Exits with ${EXIT.lost} if the owner no longer holds the lock.`)
   .argument('<lock>')
-  .requiredOption('--ttl <duration>', 'how long from now until the lock expires')
+  .requiredOption('--ttl <duration>', 'Make the lock expire this long from now (required)')
   .option(...OWNER_OPTION)
-  .option('--json', 'print the lock, its owner, and its token')
+  .option('--json', 'Output the lock, its owner, and its fencing token as JSON')
   .option(...URL_OPTION)
   .handle(async ({ lock, ttl, ...values }) => {
     const { name, owner } = parseOwnedLock(lock, values.owner);

@@ -9,23 +9,32 @@ import { acquire, lockCommand } from './acquire.ts';
 import { CommandRunner } from './command-runner.ts';
 
 export const command = lockCommand('run')
-  .description(`run a command while holding a lock
+  .description(`Run a command while holding a lock
 
   holdfast run nightly -- ./job.sh
-  holdfast run --try import -- npm run import           do nothing if it is running already
-  holdfast run --permits 2 build -- make                at most two at once
+  holdfast run --try import -- npm run import   # skip if it's already running
+  holdfast run --permits 2 build -- make        # at most two at once
 
-The command finds the lock in HOLDFAST_LOCK, its token in HOLDFAST_TOKEN, the text for guards in HOLDFAST_GRANT, and in
-HOLDFAST_DEADLINE the time, in seconds since 1970, until which it may work if the lock is not renewed. If the lock is lost,
-the command gets SIGTERM, and SIGKILL before another process can get the lock. Processes that it leaves in the background are
-killed when it ends. The exit code is that of the command; docs/reference/run.md lists the others.
+Your command gets these environment variables:
 
-With --url kubernetes://NAMESPACE, the lock is a Lease.`)
+  HOLDFAST_LOCK       Name of the lock
+  HOLDFAST_TOKEN      Fencing token
+  HOLDFAST_GRANT      Lock and token as one string that guards accept
+  HOLDFAST_DEADLINE   When to stop if the lock isn't renewed (Unix time in seconds)
+
+If the lock is lost, your command gets SIGTERM, and then SIGKILL before another process can acquire the lock. Any background
+processes that your command leaves behind are killed when it exits.
+
+Exits with your command's exit code. For Holdfast's own exit codes, see docs/guides/command-line.md.
+
+With --url kubernetes://NAMESPACE, the lock is a Kubernetes Lease.`)
   .takesProgram('<lock> -- <command...>')
   .option(...TTL_OPTION)
   .handle(async ({ lock: name, program, ...values }) => {
     if (program.length === 0) {
-      throw invalidArgument('name the command after "--": holdfast run LOCK -- COMMAND');
+      throw invalidArgument(
+        'Missing the command. Put it after "--", as in holdfast run LOCK -- COMMAND.',
+      );
     }
     using runner = new CommandRunner(program);
     try {
@@ -40,14 +49,15 @@ With --url kubernetes://NAMESPACE, the lock is a Lease.`)
         await grant.release();
       }
     } catch (error) {
-      // If the command has run, its exit code counts. A release that fails is repeated by the session.
+      // Once the command has run, its exit code takes priority. The session retries a failed
+      // release.
       if (runner.exitCode === undefined) throw error;
     }
     return runner.exitCode!;
   });
 
-/** The command is ended before the deadline, so the grant may still be held. */
+/** The command is terminated ahead of the deadline, so the lock may still be held. */
 function reportLoss({ name, held, signal }: Grant): void {
-  const why = held ? `"${name}" was not renewed in time` : (signal.reason as Error).message;
-  printMessage(`holdfast: the command was ended, because its lock was lost: ${why}`);
+  const why = held ? `"${name}" wasn't renewed in time.` : (signal.reason as Error).message;
+  printMessage(`holdfast: The command was terminated because its lock was lost: ${why}`);
 }

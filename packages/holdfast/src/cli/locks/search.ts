@@ -1,4 +1,7 @@
-/** Finds the backends in which `lock who` and `ls` look for locks. An empty answer from the wrong store would reassure falsely. */
+/**
+ * Picks the backends that `lock who` and `ls` search. An empty result from the wrong store would be
+ * falsely reassuring.
+ */
 import { existsSync } from 'node:fs';
 import type { Queue } from '../../backend/contract.ts';
 import type { LockClient } from '../../client/client.ts';
@@ -10,13 +13,13 @@ type Read = (locks: LockClient) => Promise<readonly Queue[]>;
 
 interface Found {
   readonly queues: readonly Queue[];
-  /** The stores that were read, for people. */
+  /** A human-readable description of the stores that were searched. */
   readonly place: string;
 }
 
 /**
- * Without a URL, commands keep their locks in the default directory, and an application in its PostgreSQL, so both are read.
- * Errors: `not-found`.
+ * Without a URL, this searches both the default directory (where the CLI keeps locks) and the
+ * application's PostgreSQL database. Throws `not-found` if the lock backend can't be found.
  */
 export async function searchLocks(
   { url = process.env.HOLDFAST_URL }: ClientValues,
@@ -30,7 +33,7 @@ export async function searchLocks(
     if (!database || !isPostgres(database))
       throw new HoldfastError(
         'not-found',
-        `${describeStore(database ?? directory)} keeps no locks: name their store with --url or HOLDFAST_URL`,
+        `${describeStore(database ?? directory)} doesn't store locks. Specify your lock backend with --url or HOLDFAST_URL.`,
       );
     const shared = await readFrom(database, read);
     return local

@@ -11,20 +11,20 @@ import { exitBySignal, waitForStopSignal } from '../signals.ts';
 import { acquireWith, TRY_OPTION, WAIT_OPTION } from './acquire.ts';
 
 export const command = new Command('take')
-  .description(`acquire a lock that stays held until you release it or it expires
+  .description(`Acquire a lock that stays held until you release it or it expires
 
   grant=$(holdfast lock take deploy)
   holdfast lock renew "$grant" --ttl 10m
   holdfast lock release "$grant"
 
-  holdfast lock take deploy --owner build-81                 or name the owner yourself
+  holdfast lock take deploy --owner build-81   # or choose the owner ID yourself
   holdfast lock release deploy --owner build-81
 
-Prints the grant, which guards accept. Anyone who knows the owner can renew or release the lock, with these commands
-or with locks.ownedLocks.`)
+Prints the grant, a string with the lock's name, owner, and fencing token that you can pass to a guard. Anyone who knows the
+owner ID can renew or release the lock, either with these commands or with locks.ownedLocks.`)
   .argument('<lock>')
-  .option('--owner <id>', 'who owns the lock, such as a build ID (default: a new unique ID)')
-  .option('--ttl <duration>', 'how long until the lock expires, unless you renew it', '10m')
+  .option('--owner <id>', 'Owner of the lock, such as a build ID (default: a new unique ID)')
+  .option('--ttl <duration>', 'Time until the lock expires unless you renew it', '10m')
   .option(...TRY_OPTION)
   .option(...WAIT_OPTION)
   .option(...URL_OPTION)
@@ -48,7 +48,10 @@ or with locks.ownedLocks.`)
     }
   });
 
-/** The random part keeps a script whose lock has expired from releasing the lock of the same user's next script. */
+/**
+ * The random suffix keeps a script whose lock has expired from releasing a newer lock that the same
+ * user holds.
+ */
 function uniqueOwner(): string {
   return `${userName()}/${randomBytes(6).toString('hex')}`;
 }
@@ -57,7 +60,7 @@ function userName(): string {
   try {
     return `${userInfo().username}@${hostname()}`;
   } catch {
-    // In a container, the user may have only a number.
+    // In a container, the user may have a numeric ID but no name.
     return `${process.getuid?.()}@${hostname()}`;
   }
 }

@@ -1,4 +1,6 @@
-/** `holdfast lock token`: prints the fencing token of a lock, for scripts that show it to a guard. */
+/**
+ * `holdfast lock token`: prints a lock's fencing token, so that a script can pass it to a guard.
+ */
 import { parseGrant, validateGrant } from '../../model/grant.ts';
 import { parseToken, type Token } from '../../model/token.ts';
 import { openToRead } from '../client-options.ts';
@@ -9,20 +11,20 @@ import { print, printMessage } from '../output.ts';
 import { readLocksNamed } from './list-locks.ts';
 
 export const command = new Command('token')
-  .description(`print the fencing token of a lock
+  .description(`Print a lock's fencing token
 
-  holdfast lock token nightly                                of its holder
-  holdfast lock token "$grant"                               $grant is what holdfast lock take has printed
+  holdfast lock token nightly    # the current holder's token
+  holdfast lock token "$grant"   # $grant is the output of holdfast lock take
 
-Each holder has a line, with one token. The exit code is ${EXIT.free} if the lock is free. A guard compares tokens and refuses the older
-one. A command under holdfast run finds its token in HOLDFAST_TOKEN.`)
+Guards compare fencing tokens to reject writes from older holders. This command prints one line per holder, and exits with
+${EXIT.free} if the lock isn't held. Inside holdfast run, you can read HOLDFAST_TOKEN instead.`)
   .argument('<lock>')
-  .option('--json', 'print an array: [33]')
+  .option('--json', 'Output JSON, such as [33]')
   .option(...URL_OPTION)
   .handle(async ({ lock: name, ...values }) => {
     const tokens = name.startsWith('{') ? [tokenIn(name)] : await tokensOf(name, values.url);
     if (values.json) print(JSON.stringify(tokens));
-    else if (tokens.length === 0) printMessage(`holdfast: "${name}" is free`);
+    else if (tokens.length === 0) printMessage(`holdfast: "${name}" is free.`);
     else print(tokens.map(String));
     return tokens.length === 0 ? EXIT.free : 0;
   });

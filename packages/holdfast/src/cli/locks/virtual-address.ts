@@ -1,7 +1,7 @@
 /**
- * Keeps an IP address on this machine while it leads an election. The address has a lifetime in the kernel that ends before
- * the lease, and each renewal of the lease extends it. So the kernel removes the address of a process that was stopped or
- * killed, before another machine leads and adds it.
+ * Assigns an IP address to this machine while it's the leader. We give the address a kernel
+ * lifetime that runs out before the lease does, and extend it on every renewal. That way, if this
+ * process is frozen or killed, the kernel removes the address before the next leader adds it.
  */
 import { execFile } from 'node:child_process';
 import { isIP } from 'node:net';
@@ -11,31 +11,33 @@ import { HoldfastError, invalidArgument } from '../../model/errors.ts';
 import { printMessage } from '../output.ts';
 
 export interface VirtualAddress {
-  /** With its prefix length: `10.0.0.1/24`. */
+  /** Includes the prefix length, as in `10.0.0.1/24`. */
   readonly address: string;
   readonly device: string;
 }
 
-/** A command may take this long. */
+/** The timeout for each `ip` or `arping` command. */
 const COMMAND_S = 1;
-/** Linux removes several expired addresses at once, and some of them up to a second late. */
+/** Linux removes expired addresses in batches, up to a second late. */
 const REMOVAL_S = 1;
-/** With a shorter TTL, the lifetime could end before the next renewal. */
+/** With a shorter TTL, the address could expire before the next renewal. */
 const TTL_MS_MIN = 6_000;
 
 /**
- * A Perl script that sets an alarm and then execs a command. It replaces the argument `LIFETIME` with the seconds left
- * until a deadline on the clock of /proc/uptime, less a margin. The alarm survives the exec. So a process that is
- * suspended and resumed later is killed before it can give the address an outdated lifetime.
+ * A Perl script that sets an alarm and then execs a command. It replaces the `LIFETIME` argument
+ * with the seconds left until the deadline (by /proc/uptime), minus a margin. Because the alarm
+ * survives the exec, a process that's suspended and later resumed gets killed before it can apply
+ * an outdated lifetime.
  */
 const RUN_BEFORE = `alarm ${COMMAND_S}; open U, "/proc/uptime" or die "/proc/uptime: $!";
   my $left = int(shift() - (split " ", <U>)[0] - ${COMMAND_S + REMOVAL_S}); exit if $left < 1;
   s/^LIFETIME$/$left/ for @ARGV; exec @ARGV or die "$ARGV[0]: $!\\n"`;
 
-/** Parses `10.0.0.1/24 dev eth0`, the form of `ip address add`. */
+/** Parses `10.0.0.1/24 dev eth0`, the same syntax as `ip address add`. */
 export function parseVirtualAddress(text: string): VirtualAddress {
   if (process.platform !== 'linux') {
-    const problem = '--address needs Linux: leave it out, and let the command set the address';
+    const problem =
+      '--address only works on Linux. Leave it out, and have your command set the address.';
     throw new HoldfastError('unsupported', problem);
   }
   const [, ip = '', prefix, device = ''] = /^(\S+)\/(\d{1,3}) dev (\S{1,15})$/.exec(text) ?? [];
@@ -43,13 +45,15 @@ export function parseVirtualAddress(text: string): VirtualAddress {
   if (version && Number(prefix) <= (version === 4 ? 32 : 128)) {
     return { address: `${ip}/${prefix}`, device };
   }
-  const advice = `--address takes an address, its prefix length and a device in quotes: "10.0.0.1/24 dev eth0"`;
-  throw invalidArgument(`${advice}, not ${JSON.stringify(text)}`);
+  const advice =
+    '--address must be a quoted address, prefix length, and device, such as "10.0.0.1/24 dev eth0"';
+  throw invalidArgument(`${advice}, got ${JSON.stringify(text)}.`);
 }
 
 /**
- * Adds the addresses before the work and removes them after it, or when the grant ends. After each renewal they are extended
- * and announced to the network again. If that fails, the grant is released, so that another machine can lead.
+ * Adds the addresses, runs the callback, and removes them when it finishes or the lock is lost.
+ * Each renewal extends the addresses and announces them to the network again. If they can't be
+ * extended, the lock is released so that another machine can take over.
  */
 export async function runWithAddresses<T>(
   grant: Grant,
@@ -57,10 +61,10 @@ export async function runWithAddresses<T>(
   callback: () => Promise<T>,
 ): Promise<T> {
   if (addresses.length > 0 && grant.session.ttlMs < TTL_MS_MIN) {
-    const text = `--ttl: an address needs at least ${TTL_MS_MIN / 1_000}s`;
+    const text = `--ttl must be at least ${TTL_MS_MIN / 1_000}s when you use --address.`;
     throw invalidArgument(text);
   }
-  /** Serializes the changes, so that the removal is the last one. */
+  /** Serializes changes, so that the removal always runs last. */
   let change = Promise.resolve();
   const changeAll = (apply: (address: VirtualAddress) => Promise<void>): Promise<void> => {
     const applyAll = async (): Promise<void> => void (await Promise.all(addresses.map(apply)));
@@ -74,7 +78,8 @@ export async function runWithAddresses<T>(
   };
   const giveUp = async (error: Error): Promise<void> => {
     printMessage(`holdfast: ${error.message}`);
-    // First the addresses: another machine adds them as soon as the grant is released.
+    // Remove the addresses first, because another machine adds them as soon as the lock is
+    // released.
     await remove();
     await grant.release().catch(() => {});
   };
@@ -95,7 +100,7 @@ async function extendAddress(grant: Grant, { address, device }: VirtualAddress):
   const command = ['ip', 'address', 'replace', address, 'dev', device, ...lifetime];
   const problem = await runBefore(deadlineOf(grant), command);
   if (problem) {
-    throw new HoldfastError('unavailable', `cannot add ${address} to ${device}: ${problem}`);
+    throw new HoldfastError('unavailable', `Couldn't add ${address} to ${device}: ${problem}`);
   }
   void announce(grant, { address, device });
 }
@@ -109,16 +114,17 @@ async function announce(grant: Grant, { address, device }: VirtualAddress): Prom
   if (isIP(ip) !== 4) return;
   const command = ['arping', '-q', '-U', '-c', '1', '-I', device, ip];
   const problem = await runBefore(deadlineOf(grant), command);
-  if (problem && grant.held) printMessage(`holdfast: cannot announce ${address}: ${problem}`);
+  if (problem && grant.held) printMessage(`holdfast: Couldn't announce ${address}: ${problem}`);
 }
 
 async function removeAddress({ address, device }: VirtualAddress): Promise<void> {
   await run('ip', 'address', 'delete', address, 'dev', device);
 }
 
-/** The deadline in seconds on the clock of /proc/uptime. */
+/** Returns the deadline in seconds, on the same clock as /proc/uptime. */
 function deadlineOf({ session }: Grant): number {
-  // Reads the clock first: if this process is suspended in between, the result is too early, not too late.
+  // Read the clock first. If this process is suspended between the two reads, the deadline comes
+  // out early rather than late.
   const nowMs = clock.uptime();
   return (nowMs + session.remainingMs) / 1_000;
 }
@@ -131,7 +137,10 @@ export function runBefore(
   return run('perl', '-e', RUN_BEFORE, String(deadlineS), ...command);
 }
 
-/** Resolves with the problem, if there is one. A command that was ended by its alarm is repeated after the next renewal. */
+/**
+ * Resolves to an error message if the command fails. Being killed by the alarm doesn't count,
+ * because the next renewal retries the command.
+ */
 function run(command: string, ...args: readonly string[]): Promise<string | undefined> {
   return new Promise((resolve) => {
     execFile(command, args, (error, _, stderr) => {

@@ -1,4 +1,4 @@
-/** `holdfast lock who`: shows the holder of a lock, and the clients that wait for it. */
+/** `holdfast lock who`: shows who holds a lock and who's waiting for it. */
 
 import type { LockRequest } from '../../backend/contract.ts';
 import { displayToken, requesterName } from '../../client/report/describe-queue.ts';
@@ -10,18 +10,21 @@ import { readLocksNamed, table, toJson } from './list-locks.ts';
 import { searchLocks } from './search.ts';
 
 export const command = new Command('who')
-  .description(`show the holder of a lock, and those that wait for it
+  .description(`Show who holds a lock and who's waiting for it
 
   holdfast lock who backup
 
-The exit code is ${EXIT.free} if the lock is free.`)
+Exits with ${EXIT.free} if the lock isn't held.`)
   .argument('<lock>')
-  .option('--json', 'print an array of the locks of this name, with "holders" and "waiters"')
+  .option(
+    '--json',
+    'Output a JSON array of the locks with this name, including "holders" and "waiters"',
+  )
   .option(...URL_OPTION)
   .handle(async ({ lock: name, ...values }) => {
     const { queues, place } = await searchLocks(values, (locks) => readLocksNamed(locks, name));
     if (values.json) print(JSON.stringify(queues.map(toJson)));
-    else if (queues.length === 0) printMessage(`holdfast: "${name}" is free in ${place}`);
+    else if (queues.length === 0) printMessage(`holdfast: "${name}" is free in ${place}.`);
     else {
       const rows = queues.flatMap(({ holders, waiters }) => [
         ...holders.map((lockRequest) => row('holds', lockRequest)),

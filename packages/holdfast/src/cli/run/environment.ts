@@ -1,8 +1,10 @@
-/** The environment variables in which a command finds the locks that it runs under. */
+/** The environment variables that tell a command which locks it's running under. */
 
 import type { Grant } from '../../client/grant.ts';
 
-/** The environment of a command that starts under `grant` at the wall time `nowMs`. */
+/**
+ * Builds the environment for a command that starts under `grant`. `nowMs` is the wall-clock time.
+ */
 export function environmentOf(grant: Grant, nowMs: number): NodeJS.ProcessEnv {
   const deadlineMs = nowMs + grant.session.remainingMs;
   return {
@@ -15,7 +17,7 @@ export function environmentOf(grant: Grant, nowMs: number): NodeJS.ProcessEnv {
   };
 }
 
-/** The grants under which this process runs, as text, from the outermost to the innermost. */
+/** Returns the serialized grants that this process is running under, outermost first. */
 export function enclosingGrants(): string[] {
   const { HOLDFAST_OUTER_GRANTS = '', HOLDFAST_GRANT = '' } = process.env;
   return [...HOLDFAST_OUTER_GRANTS.split('\n'), HOLDFAST_GRANT].filter(Boolean);

@@ -1,6 +1,7 @@
 /**
- * Finds the process groups of a supervised command. Programs such as `timeout` move into a group of their own, and a
- * nested `holdfast run` begins a session of its own. Without the `/proc` of Linux only the first group is known.
+ * Finds a supervised command's process groups. There can be several, because programs such as
+ * `timeout` create their own group and a nested `holdfast run` starts its own session. Without
+ * Linux's `/proc`, we only know about the first group.
  */
 import { readdirSync, readFileSync, readlinkSync } from 'node:fs';
 import { statFields } from '../../base/node/proc-stat.ts';
@@ -17,8 +18,9 @@ interface ProcessIds {
 }
 
 /**
- * Sends a signal to all groups in the session of `leader`, the leader's own group last. SIGKILL also goes to the
- * sessions that these processes have started, because a process cannot forward it. Returns false if no process is left.
+ * Signals every process group in `leader`'s session, with the leader's own group last. SIGKILL also
+ * goes to any sessions that those processes started, because it can't be forwarded. Returns false
+ * if no processes are left.
  */
 export function signalSession(leader: number, signal: NodeJS.Signals): boolean {
   const processes = readProcesses();
@@ -27,12 +29,12 @@ export function signalSession(leader: number, signal: NodeJS.Signals): boolean {
   const others = new Set(members.map(({ group }) => group));
   others.delete(leader);
   const reached = [...others, leader].filter((group) => signalGroup(group, signal));
-  // Without an init process, a container keeps ended processes as zombies.
+  // In a container without an init process, exited processes linger as zombies.
   const areAllZombies = members.length > 0 && members.every(({ hasEnded }) => hasEnded);
   return reached.length > 0 && !areAllZombies;
 }
 
-/** Whether a process other than `leader` runs in its session. */
+/** Whether any other process is still running in `leader`'s session. */
 export function hasOtherProcessesInSession(leader: number): boolean {
   return readProcesses().some(
     ({ pid, session, hasEnded }) => session === leader && pid !== leader && !hasEnded,
@@ -61,7 +63,7 @@ function signalGroup(group: number, signal: NodeJS.Signals): boolean {
 
 function readProcesses(): ProcessIds[] {
   try {
-    // The ids in the `/proc` of another namespace would name other processes here.
+    // If `/proc` belongs to another PID namespace, its IDs would point to the wrong processes.
     if (readlinkSync('/proc/self') !== String(process.pid)) return [];
     return readdirSync('/proc').flatMap((name) => (/^\d+$/.test(name) ? readProcess(name) : []));
   } catch {
@@ -73,9 +75,10 @@ function readProcess(pid: string): ProcessIds[] {
   try {
     const fields = statFields(readFileSync(`/proc/${pid}/stat`, 'latin1'));
     const [, parent = 0, group = 0, session = 0] = fields.map(Number);
-    // The main thread may end before the others.
+    // The main thread may exit before the other threads.
     const hasEnded = fields[0] === 'Z' && Number(fields[THREADS_FIELD]) <= 1;
-    // A process that is ending shows no group. As targets of a signal, 0 and 1 would mean far more processes.
+    // An exiting process reports no group. Never signal group 0 or 1, because that would hit
+    // unrelated processes.
     return group > 1 ? [{ pid: Number(pid), parent, group, session, hasEnded }] : [];
   } catch {
     return [];

@@ -1,4 +1,7 @@
-/** Runs a command as one attempt at a scheduled run. It is dead before another attempt can start. */
+/**
+ * Runs a command as one attempt at a scheduled run, and makes sure it's dead before another attempt
+ * can start.
+ */
 import { onAbort } from '../../base/abort.ts';
 import { systemClock as clock } from '../../base/node/system.ts';
 import { STOP_MS } from '../../client/schedule/schedule.ts';
@@ -8,14 +11,14 @@ import { superviseCommand } from './supervised-command.ts';
 import type { Result } from './supervisor.ts';
 
 /**
- * When the signal of the run aborts, the command gets SIGTERM, and SIGKILL after this time. Both come before the
- * attempt is given up.
+ * When the run's signal aborts, the command gets SIGTERM, and then SIGKILL after this long. Both
+ * happen before the scheduler gives up on the attempt.
  */
 const GRACE_MS = STOP_MS - 3_000;
-/** If the supervisor does not answer, this process kills the command. */
+/** If the supervisor hasn't responded by then, this process kills the command itself. */
 const KILL_MS = STOP_MS - 2_000;
 
-/** `program` is the path of the `holdfast` executable. Rejects unless the command ends with the exit code 0. */
+/** `program` is the path to the `holdfast` executable. Rejects unless the command exits with 0. */
 export async function runScheduledCommand(
   { id, grant, signal }: Pick<ScheduledRun, 'id' | 'grant' | 'signal'>,
   command: readonly string[],
@@ -23,7 +26,8 @@ export async function runScheduledCommand(
 ): Promise<void> {
   signal.throwIfAborted();
   const running = superviseCommand(grant, command, { program, env: { HOLDFAST_RUN_ID: id } });
-  // The grant may end early, for instance because the client closes. Another attempt can then start soon.
+  // If the lock is released early, for example because the client is closing, another attempt could
+  // start right away.
   grant.onEnd(running.kill);
   let cancelKill = (): void => {};
   const unlink = onAbort(signal, () => {
@@ -32,14 +36,16 @@ export async function runScheduledCommand(
   });
   try {
     const result = await running.ended;
-    // A command may finish its work after the signal, as at a shutdown.
+    // A command can still finish successfully after the signal aborts, such as during a graceful
+    // shutdown.
     if (result.code === 0 && (signal.aborted || !result.isLost)) return;
     signal.throwIfAborted();
     const [program = ''] = command;
-    const failure = `${program} ${describeFailure(program, result)}`;
+    const failure = `${program} ${describeFailure(program, result)}.`;
     if (result.isLost || result.isTooLate) {
       grant.context.log('warn', `${id} was interrupted: ${failure}`, {});
-      // A late renewal may have kept the lock. Without this release, the command would count as failed.
+      // A late renewal may have saved the lock. Release it so that the run counts as interrupted
+      // rather than failed.
       await grant.release();
     }
     throw new Error(failure);
@@ -54,7 +60,7 @@ function describeFailure(
   { code, signal, error, isTooLate, isLost }: Result,
 ): string {
   if (error) return describeStartError(program, error);
-  if (isTooLate || isLost) return 'was ended, because the lock was not renewed in time';
-  if (signal) return `was ended by ${signal}`;
-  return `ended with the exit code ${code}`;
+  if (isTooLate || isLost) return "was terminated because the lock wasn't renewed in time";
+  if (signal) return `was terminated by ${signal}`;
+  return `exited with code ${code}`;
 }

@@ -1,6 +1,6 @@
 /**
- * Runs a command under a grant, in a process group of its own. `supervisor.ts` leads the group, and ends it before the
- * lock can go to another holder.
+ * Runs a command under a lock, in its own process group. `supervisor.ts` leads that group and kills
+ * it before the lock can go to another holder.
  */
 import { type ChildProcess, fork } from 'node:child_process';
 import { sleep } from '../../base/clock.ts';
@@ -12,29 +12,32 @@ import { keepOutputBlocking } from './shared-output.ts';
 import type { Order, Result } from './supervisor.ts';
 import { detachedStreams, killTree, relayConsole } from './windows-processes.ts';
 
-/** The time between SIGTERM and SIGKILL, as a fraction of the TTL. A renewal is normally confirmed long before. */
+/**
+ * The time between SIGTERM and SIGKILL, as a fraction of the TTL. Renewals are normally confirmed
+ * long before SIGTERM is due.
+ */
 const GRACE_FRACTION = 0.2;
 const GRACE_MS_MAX = 10_000;
-/** Killed processes end at once, unless they wait for a device. */
+/** Killed processes exit immediately unless they're blocked on a device. */
 const KILL_MS_MAX = 1_000;
 
 export interface CommandOptions {
   /** The path of the `holdfast` executable, which also acts as the supervisor. */
   readonly program: string;
-  /** Added to the environment of the command. */
+  /** Extra environment variables for the command. */
   readonly env?: NodeJS.ProcessEnv;
 }
 
 export interface SupervisedCommand {
   /**
-   * Resolves when the command and all that it started have ended. The result has `isTooLate` if the command could not
-   * start in time.
+   * Resolves once the command and all its child processes have exited. The result has `isTooLate`
+   * if the command couldn't start in time.
    */
   readonly ended: Promise<Result>;
   signal(signal: NodeJS.Signals): void;
   /** Sends SIGTERM now. SIGKILL follows after `graceMs`, or earlier if the lock could then go to another holder. */
   end(graceMs: number): void;
-  /** Kills the command and all that it started before it returns. */
+  /** Synchronously kills the command and all its child processes. */
   kill(): void;
 }
 
@@ -50,7 +53,7 @@ export function superviseCommand(
   relayConsole(supervisor);
   const result = resultOf(supervisor);
   const order = (message: Order): void => {
-    // If the supervisor has ended, `result` reports it.
+    // If the supervisor has exited, `result` reports that.
     if (supervisor.connected) supervisor.send(message, () => {});
   };
   const extend = (): void => {
@@ -72,7 +75,8 @@ export function superviseCommand(
     stopExtending();
     await killGroup(supervisor.pid);
     isOver = true;
-    // Without a result, the supervisor was killed: by itself at the deadline, or by another process.
+    // A missing result means that the supervisor was killed, either by itself at the deadline or by
+    // another process.
     const isLost = !grant.held || session.remainingMs < ownGraceMs;
     return ended ?? { signal: 'SIGKILL', isLost };
   };
@@ -81,7 +85,7 @@ export function superviseCommand(
     signal: (signal) => order({ type: 'signal', signal }),
     end,
     kill: () => {
-      // After the command has ended, the pid may have been reused.
+      // Once the command has exited, its PID may be reused.
       if (isOver) return;
       if (process.platform === 'win32') killTree(supervisor);
       else tryKill(supervisor.pid);
@@ -90,14 +94,16 @@ export function superviseCommand(
 }
 
 /**
- * The flags of the application are not for the supervisor: a preloaded module would start its servers a second time, and
- * `--watch` would send messages. Only a loader is needed, for TypeScript sources and for the archives of Yarn.
+ * Starts the supervisor without the application's Node.js flags. A preloaded module would start its
+ * servers a second time, and `--watch` would send its own IPC messages. We only keep flags when a
+ * loader is needed, for TypeScript sources or Yarn's archives.
  */
 function startSupervisor(program: string): ChildProcess {
   keepOutputBlocking();
   const { NODE_OPTIONS, WATCH_REPORT_DEPENDENCIES: _, ...env } = process.env;
   return fork(program, ['supervise'], {
-    // Detached processes lead a process group of their own. On Windows, only they outlive their parent.
+    // A detached process leads its own process group. On Windows, that's also the only way to
+    // outlive the parent.
     detached: true,
     stdio: [...detachedStreams(), 'ipc'],
     env: process.versions.pnp ? { ...env, NODE_OPTIONS } : env,
@@ -113,15 +119,16 @@ function resultOf(supervisor: ChildProcess): Promise<Result | undefined> {
     });
     supervisor.once('error', reject);
     supervisor.once('close', (code, signal) => {
-      const crash = code ? { error: `its supervisor ended with the exit code ${code}` } : undefined;
-      // systemd signals all processes of a unit, also a supervisor that has no handlers yet.
+      const crash = code ? { error: `its supervisor exited with code ${code}` } : undefined;
+      // systemd signals every process in a unit, including a supervisor that hasn't installed its
+      // handlers yet.
       const isStopped = signal === 'SIGTERM' || signal === 'SIGINT';
       resolve(result ?? (isStopped ? { signal } : crash));
     });
   });
 }
 
-/** Resolves when no process of the group is left, so that the lock can be released. */
+/** Resolves once every process in the group is gone, so that the lock can be released. */
 async function killGroup(leader: number | undefined): Promise<void> {
   const untilMs = clock.now() + KILL_MS_MAX;
   while (tryKill(leader) && clock.now() < untilMs) await sleep(clock, 5);

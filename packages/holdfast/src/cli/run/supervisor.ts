@@ -1,10 +1,12 @@
 /**
- * Runs the command of `holdfast run`, and ends it before another process can get its lock. This is a process of its own,
- * so that it works while the process that renews the lock is stopped, blocked or killed.
+ * Runs the command for `holdfast run`, and kills it before another process can acquire its lock.
+ * The supervisor is a separate process so that it keeps working if the process that renews the lock
+ * is frozen, blocked, or killed.
  *
- * The supervisor leads a POSIX session and a process group (see setsid(2)), in which it starts the command. At the
- * deadline of the lock, it kills all processes of that session, including itself. Without Linux's `/proc`, it kills only
- * its process group. Windows has no signals: there, each of them kills the command and its descendants at once.
+ * It starts the command in a POSIX session and process group that it leads (see setsid(2)). At the
+ * lock's deadline, it kills every process in that session, including itself. Without Linux's
+ * `/proc`, it only kills its own process group. Windows doesn't have signals, so any signal there
+ * immediately kills the command and its descendants.
  */
 import { type ChildProcess, spawn } from 'node:child_process';
 import { sleep } from '../../base/clock.ts';
@@ -14,16 +16,22 @@ import { hasOtherProcessesInSession, signalSession } from './process-groups.ts';
 import { type Invocation, windowsInvocation } from './windows-command.ts';
 import { killTree } from './windows-processes.ts';
 
-/** The messages of the process that renews the lock. */
+/** Messages from the process that renews the lock. */
 export type Order =
   | { readonly type: 'start'; readonly command: readonly string[]; readonly env: NodeJS.ProcessEnv }
-  /** The deadline is now `atNs`, on the clock of `process.hrtime`, which the processes of a machine share. */
+  /**
+   * Moves the deadline to `atNs`. That's a `process.hrtime` value, which all processes on a machine
+   * agree on.
+   */
   | { readonly type: 'extend'; readonly atNs: string; readonly graceMs: number }
-  /** The lock is lost: SIGTERM now, and SIGKILL after `graceMs` or at the deadline. */
+  /**
+   * The lock was lost. Sends SIGTERM now, and SIGKILL after `graceMs` or at the deadline, whichever
+   * comes first.
+   */
   | { readonly type: 'end'; readonly graceMs: number }
   | { readonly type: 'signal'; readonly signal: NodeJS.Signals };
 
-/** How the command ended. */
+/** How the command exited. */
 export interface Result {
   readonly code?: number | null | undefined;
   readonly signal?: NodeJS.Signals | null | undefined;
@@ -31,7 +39,7 @@ export interface Result {
   readonly error?: string | undefined;
   /** The deadline had passed before the command could start. */
   readonly isTooLate?: boolean;
-  /** The command was told to end, because the lock was lost or about to be. */
+  /** The command was told to exit because the lock was lost or about to expire. */
   readonly isLost?: boolean;
 }
 
@@ -42,19 +50,22 @@ export const FORWARDED: readonly NodeJS.Signals[] =
     : ['SIGINT', 'SIGTERM', 'SIGHUP', 'SIGQUIT', 'SIGUSR1', 'SIGUSR2'];
 
 /**
- * Signals that need not mean termination: they may ask for a reload, for example. Only the command gets them, not its
- * children. On Windows, SIGHUP means that the console was closed.
+ * Signals that don't necessarily mean termination, since they can also request a reload. They go to
+ * the command but not to its children. SIGHUP doesn't qualify on Windows, where it means that the
+ * console was closed.
  */
 export const NON_TERMINATING_SIGNALS: readonly NodeJS.Signals[] =
   process.platform === 'win32' ? [] : ['SIGHUP', 'SIGUSR1', 'SIGUSR2'];
 const MEMBERS_CHECK_MS = 50;
 /**
- * Forwarding is delayed, because systemd signals the processes of a unit one after another. Its signal may arrive just
- * after the parent's order. Without the delay, the command would get the signal twice.
+ * We delay forwarding because systemd signals a unit's processes one at a time, so its signal may
+ * arrive just after the parent's message. Without the delay, the command would get the signal
+ * twice.
  */
 const FORWARD_DELAY_MS = 50;
 /**
- * A repeated signal within this time counts as the same request. Many programs abort their clean-up at a second signal.
+ * Duplicate signals within this window count as one, because many programs abort their cleanup on a
+ * second signal.
  */
 const DUPLICATE_SIGNAL_MS = 500;
 
@@ -71,7 +82,7 @@ class Supervisor {
   #child: ChildProcess | undefined;
   #deadlineMs = Number.NEGATIVE_INFINITY;
   #graceMs = 0;
-  /** The time of SIGKILL after SIGTERM, unless the deadline comes first. */
+  /** When to follow SIGTERM with SIGKILL, unless the deadline comes first. */
   #killAtMs = Number.POSITIVE_INFINITY;
   #isLost = false;
   #wasToldToEnd = false;
@@ -80,7 +91,8 @@ class Supervisor {
   #cancelTimers = (): void => {};
 
   run(): Promise<number> {
-    if (!process.connected) throw invalidArgument('only `holdfast run` starts this process');
+    if (!process.connected)
+      throw invalidArgument('This is an internal command. Use `holdfast run` instead.');
     // The supervisor assumes that each signal it gets has also reached the command. The title hides it from
     // `pkill -f holdfast` and `killall node`, which would signal the supervisor but not the command.
     process.title = 'lock-supervisor';
@@ -102,7 +114,10 @@ class Supervisor {
     this.#signalledAtMs.set(signal, clock.now());
   }
 
-  /** Passes a signal on. Drops a terminating signal if the group gets it at about the same time. */
+  /**
+   * Forwards a signal, unless it's a terminating signal that the group also received at about the
+   * same time.
+   */
   #forward(signal: NodeJS.Signals): void {
     const sinceMs = clock.now() - DUPLICATE_SIGNAL_MS;
     clock.wakeAt(clock.now() + FORWARD_DELAY_MS, () => {
@@ -150,8 +165,8 @@ class Supervisor {
   }
 
   /**
-   * Waits for the other processes after a signal. A script or `npm run` exits immediately, while the program that it
-   * started still cleans up.
+   * After a signal, waits for the remaining processes too. A wrapper such as `npm run` exits
+   * immediately, while the program that it started is still cleaning up.
    */
   async #onExit(result: Result): Promise<void> {
     if (result.signal === 'SIGTERM') this.#wasToldToEnd = true;
@@ -165,7 +180,8 @@ class Supervisor {
   #terminate(): void {
     if (this.#isLost) return;
     this.#isLost = true;
-    // A late renewal cannot postpone the kill: a command that has stopped serving must not keep its lock.
+    // Don't let a late renewal postpone the kill, because a command that has stopped serving must
+    // not keep its lock.
     this.#killAtMs = Math.min(this.#killAtMs, this.#deadlineMs);
     this.#sendSignal('SIGTERM');
   }
@@ -182,7 +198,7 @@ class Supervisor {
   }
 
   #report(result: Result): void {
-    // The command may have left processes behind, which must not work without the lock.
+    // The command may have left processes behind, and they must not keep running without the lock.
     const end = (): void => this.#sendSignal('SIGKILL');
     if (process.connected) process.send!({ ...result, isLost: this.#isLost }, end);
     else end();

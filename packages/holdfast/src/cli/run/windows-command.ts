@@ -1,6 +1,7 @@
 /**
- * Finds a program on Windows, and builds its command line. A batch file, such as `npm.cmd`, runs in cmd.exe, which parses
- * the arguments again wherever the file uses them. No escaping is right for all those uses, so special characters are refused.
+ * Finds a program on Windows and builds its command line. Batch files such as `npm.cmd` run in
+ * cmd.exe, which parses the arguments again wherever the file uses them. No escaping is safe in all
+ * of those places, so we reject special characters.
  */
 import { lstatSync } from 'node:fs';
 import { join, resolve } from 'node:path';
@@ -8,10 +9,15 @@ import { invalidArgument } from '../../model/errors.ts';
 
 const EXTENSIONS = ['.com', '.exe', '.bat', '.cmd'];
 const SPECIAL = /["%!^&|<>\p{Cc}]/u;
-/** A parenthesis ends a block of the batch file that uses the argument without its quotes. */
+/**
+ * If the batch file uses an argument unquoted, a parenthesis in it can close the surrounding block.
+ */
 const PARENTHESIS = /[()]/;
 const NEEDS_NO_QUOTES = /^[\w#$*+\-./:?@\\]+$/;
-/** cmd.exe takes 8,191 characters. The batch file needs some of them for the line in which it passes the arguments on. */
+/**
+ * cmd.exe allows 8,191 characters. This leaves room for the line in the batch file that forwards
+ * the arguments.
+ */
 const LINE_LENGTH_MAX = 7_000;
 
 /** What `spawn` needs. */
@@ -21,20 +27,24 @@ export interface Invocation {
   readonly isVerbatim?: boolean;
 }
 
-/** Returns undefined if there is no such program. Errors: `invalid-argument` if a batch file cannot get the arguments. */
+/**
+ * Returns `undefined` if the program doesn't exist. Throws `invalid-argument` if the arguments
+ * aren't safe to pass to a batch file.
+ */
 export function windowsInvocation([program = '', ...args]: readonly string[]):
   | Invocation
   | undefined {
   const file = findWindowsProgram(program);
   if (file === undefined) return undefined;
   if (!/\.(bat|cmd)$/i.test(file)) return { file, args };
-  // cmd.exe would run the file in the folder of Windows instead.
-  if (process.cwd().startsWith('\\\\')) fail(file, 'cannot start in a network folder');
+  // cmd.exe would run the file from the Windows directory instead.
+  if (process.cwd().startsWith('\\\\')) fail(file, "can't start in a network folder");
   const line = [quotePath(file), ...args.map((arg, at) => quoteArgument(file, arg, at + 1))].join(
     ' ',
   );
-  if (line.length > LINE_LENGTH_MAX) fail(file, `takes at most ${LINE_LENGTH_MAX} characters`);
-  // `/d` skips the AutoRun commands of the registry, and `/s` removes only the outer quotes.
+  if (line.length > LINE_LENGTH_MAX)
+    fail(file, `is limited to a command line of ${LINE_LENGTH_MAX} characters`);
+  // `/d` skips the registry's AutoRun commands, and `/s` strips only the outer quotes.
   const flags = ['/d', '/e:on', '/v:off', '/s', '/c'];
   return { file: systemProgram('cmd.exe'), args: [...flags, `"${line}"`], isVerbatim: true };
 }
@@ -66,13 +76,13 @@ function quotePath(file: string): string {
   return `"${file}"`;
 }
 
-/** Errors name the position only, because an argument may be a secret. */
+/** Errors only mention the argument's position, because its value may be a secret. */
 function quoteArgument(file: string, arg: string, position: number): string {
   if (NEEDS_NO_QUOTES.test(arg)) return arg;
   ensureNoSpecialCharacters(file, arg, `argument ${position}`);
   if (PARENTHESIS.test(arg)) fail(file, `may interpret a parenthesis in argument ${position}`);
   // Most programs read a backslash before the closing quote as an escape, but cmd.exe does not.
-  if (arg.endsWith('\\')) fail(file, `may misread the last backslash of argument ${position}`);
+  if (arg.endsWith('\\')) fail(file, `may misread the trailing backslash in argument ${position}`);
   return `"${arg}"`;
 }
 
@@ -82,6 +92,7 @@ function ensureNoSpecialCharacters(file: string, text: string, place: string): v
 }
 
 function fail(file: string, problem: string): never {
-  const advice = 'change that, or start the program without its batch file, as in "node script.js"';
-  throw invalidArgument(`${file} runs in cmd.exe, which ${problem}: ${advice}`);
+  const advice =
+    'Adjust the command, or run the program without its batch file, as in "node script.js".';
+  throw invalidArgument(`${file} runs in cmd.exe, which ${problem}. ${advice}`);
 }

@@ -1,17 +1,20 @@
-/** What a supervised command needs on Windows, which has no process groups, and no console for a detached process. */
+/**
+ * Supports supervised commands on Windows, where there are no process groups and detached processes
+ * don't get a console.
+ */
 import { type ChildProcess, spawnSync } from 'node:child_process';
 import { isatty } from 'node:tty';
 import { backgroundClock as clock } from '../../base/node/system.ts';
 import { systemProgram } from './windows-command.ts';
 
 const TASKKILL_MS_MAX = 10_000;
-/** The exit code of taskkill if a process has ended by itself meanwhile. */
+/** taskkill's exit code when a process has already exited. */
 const ALREADY_ENDED = 128;
 const LAST_OUTPUT_MS = 1_000;
 
-/** Kills a process and its descendants, except for those whose parent has already ended. */
+/** Kills a process and its descendants, except for any whose parent has already exited. */
 export function killTree(root: ChildProcess): void {
-  // Windows cannot reuse the pid until Node.js has reported the exit, and has closed its handle.
+  // Windows can't reuse the PID until Node.js has reported the exit and closed its handle.
   if (root.pid === undefined || root.exitCode !== null || root.signalCode !== null) return;
   const { status } = spawnSync(
     systemProgram('taskkill.exe'),
@@ -25,12 +28,15 @@ export function killTree(root: ChildProcess): void {
   root.kill('SIGKILL');
   if (status === 0 || status === ALREADY_ENDED) return;
   process.emitWarning(
-    'taskkill has failed, so processes of the command may still run',
+    "taskkill failed, so some of the command's processes may still be running.",
     'HoldfastWarning',
   );
 }
 
-/** The standard streams for a detached process. On Windows it can inherit files and pipes, but no console. */
+/**
+ * Returns the standard streams for a detached process. On Windows, it can inherit files and pipes
+ * but not a console.
+ */
 export function detachedStreams(): (number | 'pipe')[] {
   return [0, 1, 2].map((fd) => (process.platform === 'win32' && isatty(fd) ? 'pipe' : fd));
 }
@@ -42,7 +48,7 @@ export function relayConsole(child: ChildProcess): void {
   stdout?.pipe(process.stdout);
   stderr?.pipe(process.stderr);
   for (const output of [stdout, stderr].filter((pipe) => pipe !== null)) {
-    // A process that was left in the background would keep the pipe open, and with it the lock.
+    // A leftover background process would keep the pipe open, and we'd never release the lock.
     child.once('exit', () => clock.wakeAt(clock.now() + LAST_OUTPUT_MS, () => output.destroy()));
   }
 }

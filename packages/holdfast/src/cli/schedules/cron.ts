@@ -17,50 +17,52 @@ import { type Lines, printResult } from '../output.ts';
 import { cronCommand, runSchedules } from './run-schedules.ts';
 
 export const command = cronCommand
-  .description(`run commands on schedules, once for all machines
+  .description(`Run commands on a cron schedule, once across all machines
 
-  holdfast cron '0 3 * * *' -- ./job.sh        runs until you stop it; one of the processes with this line and URL starts each run
+  holdfast cron '0 3 * * *' -- ./job.sh
   holdfast cron --file schedules.json
-
-  holdfast cron ls                             shows each schedule's next run and last result
+  holdfast cron ls   # show each schedule's next run and last result
   holdfast cron rm billing
 
-Schedules in a database (holdfast.schedule) also have a history and controls:
+The scheduler keeps running until you stop it. If you start it on several machines with the same arguments and lock backend,
+only one of them starts each run.
+
+Times are in UTC by default. With --file, each schedule can also set timeZone, timeout, and atMostOnce:
+
+  {"billing": {"cron": "0 2 1 * *", "timeZone": "Europe/Berlin", "command": ["./bill.sh"]}}
+
+Database schedules, which you define in code with holdfast.schedule, also have a history and manual controls:
 
   holdfast cron history billing
-  holdfast cron run billing --extra            without --extra, it only resumes the last run
+  holdfast cron run billing --extra   # without --extra, this only resumes the last run
   holdfast cron pause billing
-  holdfast cron resume billing
-
-Times are in UTC. In the file, a schedule can have the options timeZone, timeout, and atMostOnce:
-
-  {"billing": {"cron": "0 2 1 * *", "timeZone": "Europe/Berlin", "command": ["./bill.sh"]}}`)
+  holdfast cron resume billing`)
   .handle(runSchedules);
 
-addStoreOptions(command.verb('ls', 'list the schedules in the backend and in the database')).handle(
-  (values) =>
-    withStores(values, async (stores) => {
-      const list = await listSchedules(stores);
-      const { schedules, lockSchedules, gaps } = list;
-      const read = stores.describe();
-      if (!read) throw stores.explainAbsence();
-      const rows = [...lockSchedules.map(formatLockSchedule), ...schedules.map(formatSchedule)];
-      const lines =
-        rows.length > 0 ? table(rows) : ['no schedules in this namespace (--namespace)'];
-      printResult(values.json, [...lines, '', ...gaps, read], list);
-      return gaps.length > 0 ? EXIT.unavailable : 0;
-    }),
+addStoreOptions(
+  command.verb('ls', 'List the schedules in the lock backend and the database'),
+).handle((values) =>
+  withStores(values, async (stores) => {
+    const list = await listSchedules(stores);
+    const { schedules, lockSchedules, gaps } = list;
+    const read = stores.describe();
+    if (!read) throw stores.explainAbsence();
+    const rows = [...lockSchedules.map(formatLockSchedule), ...schedules.map(formatSchedule)];
+    const lines =
+      rows.length > 0
+        ? table(rows)
+        : ['No schedules in this namespace. To check another one, pass --namespace.'];
+    printResult(values.json, [...lines, '', ...gaps, read], list);
+    return gaps.length > 0 ? EXIT.unavailable : 0;
+  }),
 );
 
-verb(
-  'history',
-  'show what became of the last runs of a database schedule, and of the jobs that they have started',
-)
-  .option('--limit <n>', 'how many runs', wholeNumber(1), 20)
+verb('history', "Show a database schedule's recent runs and the status of the jobs they enqueued")
+  .option('--limit <n>', 'Maximum number of runs to show', wholeNumber(1), 20)
   .handle(
     printing(async (schedule, { name, limit }, stores) => {
       const runs = await schedule.history(limit);
-      const rows = runs.length > 0 ? table(runs.map(formatRun)) : ['no run was due yet'];
+      const rows = runs.length > 0 ? table(runs.map(formatRun)) : ['No runs yet.'];
       return {
         text: [...rows, ...explainItems(name, runs, stores), '', stores.describe()!],
         json: runs,
@@ -68,8 +70,8 @@ verb(
     }),
   );
 
-verb('run', 'resume the last run of a database schedule, and retry its failed items')
-  .option('--extra', 'confirm an extra run, which does the work one more time')
+verb('run', "Resume a database schedule's last run and retry its failed jobs")
+  .option('--extra', 'Allow an extra run, which repeats the whole task')
   .handle(
     printing(async (schedule, { extra = false }) => {
       const outcome = await schedule.run(extra);
@@ -77,27 +79,27 @@ verb('run', 'resume the last run of a database schedule, and retry its failed it
     }),
   );
 
-verb('pause', 'skip the runs of a database schedule').handle(
+verb('pause', 'Pause a database schedule, skipping its runs until you resume it').handle(
   printing(async (schedule, { name }) => {
     await schedule.change('pause');
     return {
-      text: `${name} is paused; the jobs that its runs have started go on`,
+      text: `Paused ${name}. Jobs that it already enqueued will still run.`,
       json: { name, paused: true },
     };
   }),
 );
 
-verb('resume', 'end the pause of a database schedule').handle(
+verb('resume', 'Resume a paused database schedule').handle(
   printing(async (schedule, { name }) => {
     await schedule.change('resume');
-    return { text: `${name} goes on`, json: { name, paused: false } };
+    return { text: `Resumed ${name}.`, json: { name, paused: false } };
   }),
 );
 
-verb('rm', 'remove a schedule that no program defines anymore')
+verb('rm', 'Remove a schedule that no program defines anymore')
   .option(
     '--store <store>',
-    'backend or database, if both have this schedule',
+    'Remove it from the "backend" or the "database", if both have a schedule with this name',
     oneOf(['backend', 'database']),
   )
   .handle((values) =>
@@ -105,7 +107,7 @@ verb('rm', 'remove a schedule that no program defines anymore')
       const { name, json, store = await findStore(stores, name) } = values;
       if (store === 'database') await (await findSchedule(stores, name)).change('remove');
       else await removeLockSchedule(stores, name);
-      const text = `${name} is removed; a program that still has it makes it again`;
+      const text = `Removed ${name}. Any program that still defines this schedule will recreate it.`;
       printResult(json, text, { name, removed: true });
       return 0;
     }),
@@ -117,7 +119,7 @@ async function findStore(stores: CommandStores, name: string): Promise<'backend'
   const { lockSchedules } = await listSchedules(stores);
   if (!lockSchedules.some((one) => one.name === name)) return 'database';
   throw invalidArgument(
-    `the backend and the database both have a schedule "${name}": choose one with \`store\``,
+    `The backend and the database both have a schedule named "${name}". Choose one with \`store\`.`,
   );
 }
 
@@ -142,7 +144,7 @@ function printing<V extends ReturnType<typeof verb>['values']>(
     });
 }
 
-/** The commands for the newest run that has failed items. */
+/** Suggests commands for the most recent run that has failed or in-doubt jobs. */
 function explainItems(name: string, runs: readonly RunRow[], stores: CommandStores): string[] {
   const run = runs.find(({ items }) => items.failed || items['in-doubt']);
   if (!run) return [];
@@ -151,7 +153,7 @@ function explainItems(name: string, runs: readonly RunRow[], stores: CommandStor
     formatCommand(stores, 'jobs', { flags }),
     formatCommand(stores, 'jobs retry --failed', { flags }),
   ];
-  return ['', 'to list the items, and to retry the failed ones:', ...indent(commands)];
+  return ['', "To list the run's jobs and retry the failed ones:", ...indent(commands)];
 }
 
 function formatLockSchedule(schedule: LockSchedule): string[] {

@@ -26,9 +26,9 @@ import { waitForStopSignal } from '../signals.ts';
 export const cronCommand = new Command('cron')
   .argument('[expression...]')
   .takesProgram('<expression> -- <command...>')
-  .option('--file <file>', 'a JSON file of schedules, in place of the expression and the command')
-  .option('--name <text>', 'of the schedule (default: the expression and the command)')
-  .option('--metrics <host:port>', 'serve /metrics with the state and the results of the schedules')
+  .option('--file <file>', 'Read schedules from a JSON file instead of the command line')
+  .option('--name <text>', 'Name of the schedule (default: the expression and the command)')
+  .option('--metrics <host:port>', 'Serve schedule states and results at /metrics')
   .option(...TTL_OPTION)
   .option(...NAMESPACE_OPTION)
   .option(...URL_OPTION);
@@ -41,7 +41,9 @@ type Values = typeof cronCommand.values;
  */
 const STOP_WAIT_MS = 8_500;
 
-/** An entry of the file: the options of `locks.schedule`, the expression and the command. */
+/**
+ * One entry in the schedule file: a cron expression, a command, and options for `locks.schedule`.
+ */
 interface Entry extends ScheduleOptions {
   readonly cron: string;
   readonly command: readonly string[];
@@ -51,7 +53,7 @@ interface Entry extends ScheduleOptions {
 export async function runSchedules(values: Values): Promise<number> {
   const { file, namespace } = values;
   if (file !== undefined && values.name !== undefined) {
-    const text = `--name does not apply to --file: the names of the schedules are in ${file}`;
+    const text = `--name can't be combined with --file, because schedule names come from ${file}.`;
     throw invalidArgument(text);
   }
   const entries = file === undefined ? entryOf(values) : readEntries(file, values);
@@ -60,7 +62,8 @@ export async function runSchedules(values: Values): Promise<number> {
   );
   const stopping = new AbortController();
   const ending = waitForStopSignal().then(() => stopping.abort());
-  // Node.js undoes `nohup` when it starts. So ignore SIGHUP here, unless this process runs in a terminal.
+  // Node.js undoes `nohup` at startup, so we ignore SIGHUP ourselves unless we're running in a
+  // terminal.
   if (!process.stderr.isTTY) process.on('SIGHUP', () => {});
   const metrics = values.metrics === undefined ? undefined : await openMetrics();
   if (metrics) {
@@ -82,13 +85,13 @@ export async function runSchedules(values: Values): Promise<number> {
   );
   const next = new Date(nextMs).toISOString();
   printMessage(
-    `holdfast: ${schedules.length} scheduled, next at ${next}; holdfast cron ls shows them`,
+    `holdfast: ${schedules.length} scheduled, next run at ${next}. Use holdfast cron ls to check the status.`,
   );
   await ending;
   const stopped = Promise.all(schedules.map((schedule) => schedule.stop()));
   if (!(await waitAtMost(systemClock, STOP_WAIT_MS, stopped)))
     printMessage(
-      `holdfast: some runs weren't recorded within ${STOP_WAIT_MS} ms, so they may run again`,
+      `holdfast: Some runs weren't recorded within ${STOP_WAIT_MS} ms, so they may run again.`,
     );
   return 0;
 }
@@ -112,10 +115,10 @@ function entryOf(values: Values): Readonly<Record<string, Entry>> {
   const { program: command } = values;
   const [cron, ...more] = values.expression;
   if (!cron || more.length > 0 || command.length === 0) {
-    const text = `write the expression in quotes, and the command after "--": holdfast cron '0 3 * * *' -- ./job.sh; holdfast cron --help lists the subcommands`;
+    const text = `Put the expression in quotes and the command after "--", as in holdfast cron '0 3 * * *' -- ./job.sh. For subcommands, see holdfast cron --help.`;
     throw invalidArgument(text);
   }
-  // Trailing slashes are removed, because names of schedules must not end with one.
+  // Schedule names can't end with a slash.
   const defaultName = [cron, ...command].join(' ').replace(/\/+$/, '');
   return { [values.name ?? defaultName]: { cron, command } };
 }
@@ -126,10 +129,10 @@ function readEntries(
 ): Readonly<Record<string, Entry>> {
   const fail = (why: string): never => {
     const example = '{"nightly": {"cron": "0 3 * * *", "command": ["./job.sh"]}}';
-    throw invalidArgument(`${file}: ${why}. Expected, for example, ${example}`);
+    throw invalidArgument(`${file}: ${why}. A valid file looks like this: ${example}`);
   };
   if (expression.length + program.length > 0)
-    fail('with --file, the expressions and commands are in the file');
+    fail('With --file, expressions and commands belong in the file, not on the command line');
   let entries: Readonly<Record<string, Entry>>;
   try {
     entries = JSON.parse(readFileSync(file, 'utf8'));
@@ -138,7 +141,7 @@ function readEntries(
   }
   const isObject = typeof entries === 'object' && entries !== null && !Array.isArray(entries);
   if (!isObject || Object.keys(entries).length === 0) {
-    return fail('expected a JSON object that maps names to schedules, with at least one entry');
+    return fail('Expected a JSON object that maps names to schedules, with at least one entry');
   }
   for (const [name, entry] of Object.entries(entries)) {
     const { cron, command } = entry ?? {};
@@ -152,7 +155,10 @@ function readEntries(
   return entries;
 }
 
-/** Needs no connection, so a mistake in the entry is reported even while the server is down. */
+/**
+ * Validates an entry without connecting, so that mistakes are reported even while the server is
+ * down.
+ */
 function checkedNextRunMs(name: string, { cron, command, ...options }: Entry): number {
   try {
     checkCommand(command);

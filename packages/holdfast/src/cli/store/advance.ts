@@ -5,19 +5,21 @@ import { printResult } from '../output.ts';
 import { beginEpoch } from './begin-epoch.ts';
 
 export const command = new Command('advance')
-  .description(`raise the tokens after a restore, so that guards accept new grants
+  .description(`Advance fencing tokens after a restore so that guards accept new locks
 
   holdfast store advance --url etcd://10.0.0.1:2379
   holdfast store advance --above 22020974584102
 
-Run it after etcd was restored, or a snapshot of a disk was put back. Tokens go on from the clock of this machine,
-which must be right. If a guard still refuses new grants, pass its mark as --above. All locks end, and their
-holders acquire them again.`)
+Run this after you restore etcd or roll back a disk snapshot. All current locks are lost, so their holders have to acquire them
+again.
+
+New tokens are based on this machine's clock, so the clock must be correct. If a guard still rejects new locks, pass the highest
+token that it has seen with --above.`)
   .option(...ABOVE_OPTION)
-  .option('--json', 'print {"above":22020974584102}')
+  .option('--json', 'Output JSON, such as {"above":22020974584102}')
   .option(...URL_OPTION)
   .handle(async (values) => {
     const above = await beginEpoch(urlOf(values), { above: values.above });
-    printResult(values.json, `new tokens are above ${above}`, { above });
+    printResult(values.json, `New tokens are above ${above}.`, { above });
     return 0;
   });

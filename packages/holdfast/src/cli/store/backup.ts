@@ -1,4 +1,4 @@
-/** `holdfast store backup`: saves a store at one revision to a file, while it is in use. */
+/** `holdfast store backup`: saves a consistent snapshot of a live store to a file. */
 
 import { createReadStream } from 'node:fs';
 import { DirectoryBackend } from '../../backend/directory/backend.ts';
@@ -13,18 +13,18 @@ import { databaseOf, isDirectory, serverUrl } from '../stores.ts';
 import { isServerStore } from './open-store.ts';
 
 export const command = new Command('backup')
-  .description(`save a store to a file while it is in use
+  .description(`Back up a store to a file while it's in use
 
-  holdfast store backup locks.backup                          of a running server
-  holdfast store backup locks.backup --from ./locks           of a directory
+  holdfast store backup locks.backup                  # from a running server
+  holdfast store backup locks.backup --from ./locks   # from a directory
 
-See holdfast store restore.`)
+To restore the backup, use holdfast store restore.`)
   .argument('<file>')
   .option(
     '--from <url>',
-    'the server or directory (default: HOLDFAST_URL, or etcd://127.0.0.1:2379)',
+    'Server or directory to back up (default: HOLDFAST_URL, or etcd://127.0.0.1:2379)',
   )
-  .option('--json', 'print {"file":"locks.backup","bytes":4096}')
+  .option('--json', 'Output JSON, such as {"file":"locks.backup","bytes":4096}')
   .handle(async ({ file: target, ...values }) => {
     const bytes = await saveFile(target, source(serverUrl(values.from)), { verify });
     const text = `${target}: ${bytes.toLocaleString('en-US')} bytes`;
@@ -36,7 +36,7 @@ async function* source(from: string): AsyncGenerator<Uint8Array> {
   const database = databaseOf(from);
   if (database)
     throw invalidArgument(
-      `back up ${database} with its own tools, or move its locks with holdfast store copy URL ./locks`,
+      `This command can't back up ${database}. Use the database's own tools, or copy its locks with holdfast store copy URL ./locks.`,
     );
   if (!isDirectory(from) || isServerStore(from))
     return yield* (await loadServerStores()).backUp(from);

@@ -1,4 +1,4 @@
-/** What `holdfast store advance` and `holdfast store adopt` share. */
+/** Shared by `holdfast store advance` and `holdfast store adopt`. */
 
 import type { EpochRequest } from '../../backend/contract.ts';
 import { systemClock } from '../../base/node/system.ts';
@@ -9,7 +9,10 @@ import type { Token } from '../../model/token.ts';
 import { request } from '../requests.ts';
 import { openStore } from './open-store.ts';
 
-/** Later tokens are above the clock, above `above`, and above the token that is returned. */
+/**
+ * Starts a new epoch. Its tokens are higher than the clock-based token, `wanted.above`, and the
+ * returned token.
+ */
 export async function beginEpoch(url: string, wanted: Omit<EpochRequest, 'after'>): Promise<Token> {
   checkRaise(0, wanted.above);
   await using backend = await openStore(url);
@@ -22,6 +25,6 @@ export async function beginEpoch(url: string, wanted: Omit<EpochRequest, 'after'
   if (lastToken >= above && backendId === (wanted.backendId ?? backendId)) return lastToken;
   throw new HoldfastError(
     'conflict',
-    'another process has raised the tokens at the same time: try again',
+    'Another process advanced the tokens at the same time. Try again.',
   );
 }

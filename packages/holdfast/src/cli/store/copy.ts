@@ -1,4 +1,4 @@
-/** `holdfast store copy`: copies a store to another one, with any backends. */
+/** `holdfast store copy`: copies one store to another, even across backend types. */
 
 import type { Backend } from '../../backend/contract.ts';
 import { type Copied, type CopyOptions, copy } from '../../backend/copy.ts';
@@ -9,25 +9,29 @@ import { describeStore, isRedis } from '../stores.ts';
 import { adviseBackendId, isServerStore, openStore } from './open-store.ts';
 
 export const command = new Command('copy')
-  .description(`copy a store to another one, with any backends
+  .description(`Copy one store to another, even across backend types
 
   holdfast store copy ./locks etcd://10.0.0.1:2379
-  holdfast store copy ./locks redis://10.0.0.1                      prints what to add to this URL from then on
-  holdfast store copy etcd://acme%2Fadmin@127.0.0.1:2379 ./acme     a tenant, with its password in HOLDFAST_PASSWORD
-  holdfast store copy --move POSTGRES_URL LOCKS_URL                 move the locks out of PostgreSQL, and keep the data there
+  holdfast store copy ./locks redis://10.0.0.1   # prints a parameter to add to this URL
+  holdfast store copy etcd://acme%2Fadmin@127.0.0.1:2379 ./acme   # one tenant (set HOLDFAST_PASSWORD)
+  holdfast store copy --move POSTGRES_URL LOCKS_URL   # move only the locks out of PostgreSQL
 
-Copies the records, and keeps held locks taken for the rest of their time. Tokens continue to rise. From one server to
-another, it copies all keys and leases instead. First stop the programs that use the first store: if it changes during
-the copy, the copy fails. The second one must be empty.
+Stop the programs that use the source first, because the copy fails if the source changes. The destination must be empty.
 
-With --move, the PostgreSQL guard switches to the new backend and rejects everything from the old one. You can use the
-new URL as it is. It's safe to interrupt a move, and to run it again.`)
+All records are copied, held locks stay held until they would have expired, and fencing tokens keep increasing. Between two
+etcd-compatible servers, the command copies all keys and leases instead.
+
+With --move, your data stays in PostgreSQL. Its guard switches to the new backend and rejects all locks from the old one, and you
+don't need to add anything to the new URL. It's safe to interrupt a move and run it again.`)
   .argument('<from>')
   .argument('<to>')
-  .option('--move', "also switch the first database's guard to the second store")
-  .option('--into-non-empty', 'also if the second store has data')
-  .option('--for-server', 'the second store is a new directory for holdfast server run')
-  .option('--json', 'print {"records":40,"holders":2}, or between servers {"keys":40,"leases":2}')
+  .option('--move', "Also switch the source database's guard to the destination")
+  .option('--into-non-empty', 'Copy even if the destination already has data')
+  .option('--for-server', 'Create the destination as a data directory for holdfast server run')
+  .option(
+    '--json',
+    'Output JSON, such as {"records":40,"holders":2}, or {"keys":40,"leases":2} between servers',
+  )
   .handle(async ({ from, to, json, move, forServer = isServerStore(to), intoNonEmpty }) => {
     if (move) {
       const openTarget = () => openToFill(to, forServer);
@@ -35,7 +39,7 @@ new URL as it is. It's safe to interrupt a move, and to run it again.`)
       const done = moved
         ? `Moved ${moved.records} records and ${moved.holders} holders`
         : 'The locks have already moved';
-      const text = `${done}. Start your processes with their locks in ${describeStore(to)}`;
+      const text = `${done}. Start your processes with ${describeStore(to)} as their lock backend.`;
       printResult(json, text, moved ?? { records: 0, holders: 0 });
       return 0;
     }
@@ -43,8 +47,8 @@ new URL as it is. It's safe to interrupt a move, and to run it again.`)
       forServer && isServerStore(from) ? (await loadServerStores()).copyKeys : copyRecords;
     const { backendId, ...counts } = await copyStore(from, to, { forServer, intoNonEmpty });
     const parts = Object.entries(counts).map(([what, count]) => `${count} ${what}`);
-    const advice = backendId ? `. ${adviseBackendId(backendId)}` : '';
-    printResult(json, `copied ${parts.join(' and ')}${advice}`, { ...counts, backendId });
+    const advice = backendId ? ` ${adviseBackendId(backendId)}` : '';
+    printResult(json, `Copied ${parts.join(' and ')}.${advice}`, { ...counts, backendId });
     return 0;
   });
 
@@ -53,7 +57,7 @@ interface Options extends CopyOptions {
 }
 
 type Summary = (Copied | { readonly keys: number; readonly leases: number }) & {
-  /** Only if the users of the target must name it. */
+  /** Only set if clients have to put this ID in the destination's URL. */
   readonly backendId?: string | undefined;
 };
 

@@ -1,4 +1,7 @@
-/** Restores and verifies both kinds of directories: those of a server, and those that programs share. */
+/**
+ * Restores and verifies both directory formats: a server's data directory and the directory
+ * backend.
+ */
 
 import { LOCKS_FORMAT } from '../../backend/directory/format.ts';
 import type { Bytes } from '../../base/bytes.ts';

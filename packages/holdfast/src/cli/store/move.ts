@@ -37,7 +37,7 @@ export async function move({
 }: Move): Promise<Copied | undefined> {
   if (!isPostgres(from))
     throw invalidArgument(
-      '--move only moves locks out of PostgreSQL. For other stores, leave it out',
+      '--move only moves locks out of PostgreSQL. For other stores, leave it out.',
     );
   await using source = await openBackend(from, { create: false });
   await using target = await openTarget();
@@ -45,11 +45,11 @@ export async function move({
   if (old.backendId === retiredName(next)) return undefined;
   if (old.backendId!.startsWith(MOVED_TO))
     throw invalidArgument(
-      `Nothing was copied, because the locks in this database have already moved (${old.backendId}). The second URL points to a different backend, or to one that has been restarted or restored since. To move the locks again, copy them from where they are now`,
+      `Nothing was copied, because the locks in this database have already moved (${old.backendId}). The second URL points to a different backend, or to one that has been restarted or restored since. To move the locks again, copy them from where they are now.`,
     );
   if (old.epoch === next.epoch)
     throw invalidArgument(
-      'Both URLs point to the same store. Pass the new backend as the second URL',
+      'Both URLs point to the same store. Pass the new backend as the second URL.',
     );
   // Redis can lose its ID with its data, so its clients take the ID from their URL. Keeping the ID keeps that URL valid.
   const options = { intoNonEmpty, resumes: true, keepsBackendId: isRedis(to) };
@@ -61,7 +61,7 @@ export async function move({
 /** All Redis servers have the same ID by default, so only the epoch tells which one received the locks. */
 function retiredName({ backendId, epoch }: Status): string {
   const hash = createHash('sha256').update(String(epoch)).digest('hex');
-  // An ID can have 64 characters.
+  // Backend IDs are limited to 64 characters.
   return `${MOVED_TO}${backendId!.slice(0, 46)}-${hash.slice(0, 8)}`;
 }
 
@@ -98,7 +98,10 @@ async function switchGuard(query: Query, old: Status, next: Status): Promise<voi
       select '', ${newName}, clock_timestamp() where not exists (select from holdfast_guard.namespace_backend)`);
 }
 
-/** Ends the old backend's sessions and renames it. Errors: `conflict` if it has issued a token since the copy. */
+/**
+ * Closes the old backend's sessions and renames it. Throws `conflict` if it has issued a token
+ * since the copy.
+ */
 async function retire(query: Query, old: Status, next: Status): Promise<void> {
   await query('lock table holdfast.session in exclusive mode');
   const isUnchanged = await query(
@@ -107,7 +110,7 @@ async function retire(query: Query, old: Status, next: Status): Promise<void> {
   if (isUnchanged !== 'true')
     throw new HoldfastError(
       'conflict',
-      "The locks weren't moved, because a process is still taking locks in PostgreSQL. Stop it and run this command again",
+      "The locks weren't moved, because a process is still taking locks in PostgreSQL. Stop it and run this command again.",
     );
   await query(`select holdfast.begin_epoch(${literal(old.epoch)}, 0, ${literal(retiredName(next))});
     delete from holdfast.lock_request`);
@@ -119,6 +122,6 @@ function explain(error: unknown): unknown {
     error.code === 'permission-denied'
       ? 'Run this command again as the role that owns the holdfast_guard schema'
       : 'Stop the processes that use the database and run this command again';
-  const text = `Couldn't switch the database to the new backend: ${error.message}. ${fix}`;
+  const text = `Couldn't switch the database to the new backend. ${fix}. Cause: ${error.message}`;
   return new HoldfastError(error.code, text, { cause: error });
 }

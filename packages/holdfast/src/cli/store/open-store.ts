@@ -1,4 +1,7 @@
-/** Opens stores for operators. Unlike programs, these may also name the directory of a server that is not running. */
+/**
+ * Opens stores for maintenance commands. Unlike applications, these can also open a stopped
+ * server's data directory.
+ */
 
 import type { Backend } from '../../backend/contract.ts';
 import { openBackend } from '../../backend/open.ts';
@@ -8,7 +11,7 @@ import { loadServerStores } from '../etcd-package.ts';
 import { isDirectory } from '../stores.ts';
 
 interface OpenOptions {
-  /** By default a missing directory is an error, because its path may be mistyped. */
+  /** By default, a missing directory is an error, because the path may be a typo. */
   readonly create?: boolean;
 }
 
@@ -26,7 +29,7 @@ export async function openStore(
   return await openBackend(url, isDirectory(url) ? { create } : {});
 }
 
-/** Redis can lose its name with its data, so each of its clients must know the name. */
+/** Redis can lose its backend ID along with its data, so every client has to supply the ID. */
 export function adviseBackendId(name: string): string {
-  return `From now on, use its URL with ?backendId=${encodeURIComponent(name)}`;
+  return `From now on, add ?backendId=${encodeURIComponent(name)} to the Redis URL.`;
 }

@@ -1,4 +1,4 @@
-/** `holdfast store restore`: replaces or creates a store by a backup. */
+/** `holdfast store restore`: creates or replaces a store from a backup. */
 import { open } from 'node:fs/promises';
 import { HoldfastError } from '../../model/errors.ts';
 import { pathOf } from '../../storage/directory-url.ts';
@@ -8,21 +8,21 @@ import { printResult } from '../output.ts';
 import { restore } from './formats.ts';
 
 export const command = new Command('restore')
-  .description(`replace or create a store by a backup
+  .description(`Create or replace a store from a backup
 
   holdfast store restore locks.backup ./locks
 
-Replaces the content of the directory. Tokens go on from the clock, so that all new ones are greater than
-those of the former store. For this the clock must be right, and the former store must no longer be in use. If
-it was ahead of the clock, pass its highest token as --above.`)
+Replaces the directory's contents. New fencing tokens are based on this machine's clock, which makes them higher than any that
+the old store issued. That only works if the clock is correct and the old store is no longer in use. If the old store's tokens
+were ahead of the clock, pass its highest token with --above.`)
   .argument('<file>')
   .argument('<directory>')
   .option(...ABOVE_OPTION)
-  .option('--json', 'print {"records":40,"revision":22020974584102}')
+  .option('--json', 'Output JSON, such as {"records":40,"revision":22020974584102}')
   .handle(async ({ file, directory, above, ...values }) => {
     const path = pathOf(directory);
     const backup = await open(file).catch((cause: Error) => {
-      throw new HoldfastError('invalid-argument', `cannot read ${file}: ${cause.message}`, {
+      throw new HoldfastError('invalid-argument', `Couldn't read ${file}: ${cause.message}`, {
         cause,
       });
     });

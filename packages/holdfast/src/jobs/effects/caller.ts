@@ -1,4 +1,7 @@
-/** Calls the provider of an effect: it writes the intent before, and saves the outcome afterwards, however late that is. */
+/**
+ * Makes an effect's external call. It records the intent to call beforehand, and saves the outcome
+ * afterward, no matter how late that arrives.
+ */
 
 import { abortable } from '../../base/abort.ts';
 import { setResponseTimeout, sleep, waitAtMost } from '../../base/clock.ts';
@@ -24,7 +27,7 @@ import {
 } from './rules.ts';
 import { insertEffect, resumeJobs, updateEffect, type Write, write } from './table.ts';
 
-/** The row that this caller has written before its call, and the row that it has replaced. */
+/** The row that this caller wrote before making its call, and the row that it replaced. */
 interface Intent {
   readonly row: EffectRow;
   readonly before: EffectRow | undefined;
@@ -46,17 +49,17 @@ const NO_RESPONSE = {
 } as const;
 
 export class Caller {
-  /** How often this caller has called. */
+  /** How many external calls this caller has made. */
   calls = 0;
-  /** The last error of `call` or `recover`. */
+  /** The last error thrown by `call` or `recover`. */
   cause: unknown;
-  /** Whether the code that has asked for the effect still awaits it. */
+  /** Whether the code that started the effect is still awaiting it. */
   isAwaited = true;
   readonly #services: EffectServices;
   readonly #tables: Tables;
   readonly #request: EffectRequest;
   #lateIntents = 0;
-  /** The latest save, which goes on after an abort. */
+  /** The most recent save, which continues even after an abort. */
   #saving: Promise<EffectRow> | undefined;
   #responded: { readonly row: EffectRow; readonly response: EffectResponse } | undefined;
 
@@ -66,7 +69,7 @@ export class Caller {
     this.#request = request;
   }
 
-  /** Calls, unless the row is no longer `before`. Returns the newest row. */
+  /** Makes the call, unless the row has changed since `before`. Returns the latest row. */
   call(before: EffectRow | undefined): Promise<EffectRow | undefined> {
     const { shutdown } = this.#services;
     const { limits, draining, key } = this.#request;
@@ -88,12 +91,13 @@ export class Caller {
     const row = abortable(calling, limits.signal);
     const { isServerless, clock } = this.#tables.host;
     if (!isServerless) return row;
-    // After an abort, the call goes on to save its response. A frozen function could not, and would leave a doubt.
+    // The response still has to be saved after an abort. Wait for that, because a frozen serverless
+    // function would leave the effect in doubt.
     const saved = calling.catch(() => this.#saving).catch(() => {});
     return row.finally(() => waitAtMost(clock, this.#request.limitMs + CLEANUP_MS_MAX, saved));
   }
 
-  /** Asks `recover`. If it has found a response, that is saved, and the newest row is returned. */
+  /** Runs `recover`. If it finds a response, this saves the response and returns the latest row. */
   async recover(row: EffectRow): Promise<EffectRow | 'call-again' | 'unknown' | 'failed'> {
     const { options, limitMs, limits } = this.#request;
     const { outcome, isInTime } = this.#start(options.recover!, row, limitMs);
@@ -108,7 +112,9 @@ export class Caller {
     return await this.#awaitSave(this.#encodeAndSave(row, known.value!.response, null));
   }
 
-  /** Whether the database has gone back in time, and lacks a response that this caller has got. */
+  /**
+   * Whether the database has lost a response that this caller received, for example in a restore.
+   */
   hasLostResponse(row: EffectRow | undefined): boolean {
     return this.#responded !== undefined && !(row && hasResponse(row));
   }
@@ -118,8 +124,10 @@ export class Caller {
   }
 
   /**
-   * After the deadline, another caller may already have recovered the effect. Shortly before it, a healthy call would be cut
-   * short, and leave a doubt. A new intent has a new deadline; only a database that is always slow shortens the call.
+   * Whether too little time is left to start the call. After the deadline, another caller may
+   * already have recovered the effect. Just before it, a healthy call would time out and end up in
+   * doubt. So we write a new intent with a fresh deadline, and only accept a shorter timeout if the
+   * database is consistently slow.
    */
   #isTooLate(leftMs: number): boolean {
     const neededMs =
@@ -148,15 +156,16 @@ export class Caller {
     const { attempt, limits, options, draining, key } = this.#request;
     draining.throwIfAborted();
     if (this.#lateIntents === LATE_INTENTS_MAX) {
-      const text = `the timeout of "${this.#request.id}" keeps ending before its call can begin: raise it`;
+      const text = `The timeout for effect "${this.#request.id}" keeps expiring before the call can start. Increase \`timeout\`.`;
       throw new HoldfastError('deadline-exceeded', text);
     }
     const intent = this.#prepareIntent(before);
-    // A `store` will need the pool. While that is full, it is better not to call.
+    // `store` will need a pool connection, so hold off on the call while the pool is exhausted.
     const via = options.store ? 'pool' : undefined;
     let mayBeWritten = false;
     try {
-      // The attempt is checked after the intent is written. So a cancel either stops the call, or comes after its intent.
+      // Check the attempt after writing the intent. That way, a cancellation either stops the call
+      // or happens after the intent is recorded.
       const checks = attempt ? [attempt.selectIfCurrent()] : [];
       const [count, current] = await this.#tables.run([intent.statement, ...checks], {
         ...limits,
@@ -168,7 +177,7 @@ export class Caller {
       attempt?.confirm(current!.length > 0);
       return { row, isOwn: row?.call_id === intent.row.call_id && row.state === 'called' };
     } catch (error) {
-      // Only this process knows that no call follows the intent.
+      // Withdraw the intent, since only this process knows that the call will never be made.
       if (mayBeWritten || Object(error).outcome === 'unknown')
         this.#withdraw({ row: intent.row, before }).catch(() => {});
       throw error;
@@ -189,7 +198,7 @@ export class Caller {
       error: null,
       error_detail: null,
       first_called_at,
-      // A repeat must have ended before the provider forgets the key.
+      // A retry has to finish before the idempotency key expires at the provider.
       retryable_until: idempotentMs > 0 ? first_called_at + idempotentMs - limitMs : null,
       has_store: options.store !== undefined,
       called_at: nowMs,
@@ -209,7 +218,7 @@ export class Caller {
     });
   }
 
-  /** Starts `call` or `recover`. `isInTime` resolves to false if its outcome takes longer than `ms`. */
+  /** Starts `call` or `recover`. `isInTime` resolves to false if it takes longer than `ms`. */
   #start<T>(
     task: (call: EffectCall<unknown>) => T | PromiseLike<T>,
     row: EffectRow,
@@ -220,7 +229,7 @@ export class Caller {
     const deadline = new AbortController();
     const abort = (): void => {
       isInTime.resolve(false);
-      deadline.abort(new HoldfastError('deadline-exceeded', 'the timeout of the effect has ended'));
+      deadline.abort(new HoldfastError('deadline-exceeded', 'The effect timed out.'));
     };
     const cancelTimer = setResponseTimeout(clock, { atMs: clock.now() + ms, extensions: 1 }, abort);
     const call = {
@@ -269,7 +278,7 @@ export class Caller {
       return (await options.hadNoEffect?.(callError)) === true;
     } catch (error) {
       const { host } = this.#tables;
-      const text = `hadNoEffect threw ${nameError(error)} for the effect "${id}", so Holdfast assumes that the call may have happened. Make it return false for errors that it doesn't recognize`;
+      const text = `hadNoEffect threw ${nameError(error)} for the effect "${id}", so Holdfast assumes that the call may have happened. Make it return false for errors that it doesn't recognize.`;
       host.log('error', text, { error, worker: host.holder });
       return false;
     }
@@ -278,9 +287,9 @@ export class Caller {
   async #encodeAndSave(seen: EffectRow, value: unknown, callId: string | null): Promise<EffectRow> {
     let text: string | null;
     try {
-      text = encodeValue(value, `the response of "${seen.id}"`);
+      text = encodeValue(value, `The response from "${seen.id}"`);
     } catch (problem) {
-      const error = 'the call has succeeded, but its response is not JSON or too large';
+      const error = "the call succeeded, but its response is too large or isn't JSON";
       const doubt = {
         state: 'called',
         has_happened: true,
@@ -318,7 +327,10 @@ export class Caller {
     );
   }
 
-  /** Saves what only this process knows. It tries after any error until the guard closes, and restores a row that is gone. */
+  /**
+   * Saves an outcome that only this process knows. It retries after any error until the guard
+   * closes, and recreates the row if it's gone.
+   */
   #save(seen: EffectRow, rule: (row: EffectRow) => EffectChange | undefined): Promise<EffectRow> {
     const tables = this.#tables;
     return this.#services.shutdown.effects.run(async () => {
@@ -330,7 +342,8 @@ export class Caller {
           : insertEffect(tables, { ...seen, ...change });
         row = await this.#writeUntilClosed(next);
         if (row?.version !== next.row.version) continue;
-        // This or another attempt may have found the doubt meanwhile, and marked the job as in doubt.
+        // In the meantime, an attempt may have seen the missing response and marked the job as in
+        // doubt.
         const mayBeInDoubt = !this.#request.attempt || !this.isAwaited;
         if (mayBeInDoubt && row.state !== 'called') await resumeJobs(tables, row);
         return row;
@@ -344,14 +357,14 @@ export class Caller {
       try {
         return await write(this.#tables, next, {});
       } catch (error) {
-        const text = `the outcome of the effect "${next.row.id}" is not saved: ${errorMessage(error)}`;
+        const text = `Couldn't save the outcome of effect "${next.row.id}": ${errorMessage(error)}`;
         if (tries === 0) host.log('error', text, { error, worker: host.holder });
         await sleep(host.clock, SAVE_AGAIN_AFTER_MS, closed);
       }
     }
   }
 
-  /** `waitTimeout` and `signal` end the caller's wait, but not the saving. */
+  /** `waitTimeout` and `signal` stop the caller from waiting, but the save continues. */
   async #awaitSave(saving: Promise<EffectRow>): Promise<EffectRow> {
     const { id, limits } = this.#request;
     this.#saving = saving;

@@ -1,11 +1,14 @@
-/** The errors of effects that wait for a decision. If `job.effect` threw one, the job remembers which effect stopped it. */
+/**
+ * Errors for effects that are waiting for a decision. If `job.effect` throws one, the job records
+ * which effect blocked it.
+ */
 import { listCauses } from '../../base/thrown.ts';
 import { HoldfastError } from '../../model/errors.ts';
 import type { EffectRow } from '../store/schema.ts';
 
 export interface Obstacle {
   readonly effect: EffectRow;
-  /** Whether `idempotentFor` or `recover` may still settle the doubt. */
+  /** Whether `idempotentFor` or `recover` could still determine the outcome. */
   readonly mayRetry: boolean;
 }
 
@@ -29,14 +32,14 @@ export function findObstacle(error: unknown): Obstacle | undefined {
 export function doubtError(obstacle: Obstacle, cause: unknown): HoldfastError {
   const { id, error } = obstacle.effect;
   const remedy = obstacle.mayRetry
-    ? 'It is safe to try again'
-    : 'Ask its provider, and resolve it in the console or with `holdfast effects`';
-  const text = `the effect "${id}" is in doubt (${error ?? 'no response came in time'}). ${remedy}`;
+    ? "It's safe to try again."
+    : 'Check with its provider, then resolve it in the console or with `holdfast effects`.';
+  const text = `Effect "${id}" is in doubt (${error ?? 'no response arrived in time'}). ${remedy}`;
   return remember(new HoldfastError('in-doubt', text, { outcome: 'unknown', cause }), obstacle);
 }
 
 export function abandonedError(effect: EffectRow): HoldfastError {
-  const text = `an operator has abandoned the effect "${effect.id}". To go on, reopen it`;
+  const text = `An operator abandoned the effect "${effect.id}". Reopen it to continue.`;
   return remember(new HoldfastError('cancelled', text, { outcome: 'unknown' }), {
     effect,
     mayRetry: false,
@@ -48,9 +51,9 @@ export function unsavedResponseError(
   problem: string,
   response: unknown,
 ): HoldfastError {
-  const text = `${problem}. The effect has happened: resolve it with the data in error.response`;
+  const text = `${problem} The call did go through, so resolve the effect with the data in error.response.`;
   const error = new HoldfastError('invalid-argument', text, { outcome: 'unknown' });
-  // The property is not enumerable, so that loggers do not print a secret.
+  // Keep the property non-enumerable, so that loggers don't print any secrets in it.
   return remember(Object.defineProperty(error, 'response', { value: response }), {
     effect,
     mayRetry: false,

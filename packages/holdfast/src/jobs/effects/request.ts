@@ -1,4 +1,4 @@
-/** The checked arguments of `holdfast.effect` and `job.effect`. */
+/** Validates the arguments to `holdfast.effect` and `job.effect`. */
 import type { ConcurrencyLimit } from '../../model/concurrency-limit.ts';
 import { parseDurationStrict } from '../../model/duration.ts';
 import { invalidArgument } from '../../model/errors.ts';
@@ -12,20 +12,23 @@ import type { Statement } from '../store/statements.ts';
 import type { Tables } from '../store/tables.ts';
 import { encodePayload, type StoredPayload } from '../values.ts';
 
-/** What the effects of one guard share. */
+/** Shared by all of a guard's effects. */
 export interface EffectServices {
   readonly tables: Tables;
   readonly shutdown: Shutdown;
-  /** Intents wait here and not in the pool, where responses would queue behind them. Those with `store` cannot use the spare connection. */
+  /**
+   * Intent writes queue here rather than in the pool, where they would delay saving responses.
+   * Effects with `store` have their own queue because they can't use the spare connection.
+   */
   readonly intents: Readonly<Record<'withStore' | 'others', ConcurrencyLimit>>;
 }
 
-/** The attempt of a job, as its effects see it. Its `commit` is fenced. */
+/** The part of a job attempt that its effects use. `commit` is fenced. */
 export interface FencedAttempt extends Pick<Host, 'commit'> {
   readonly job: JobId;
-  /** Finds a row while this attempt is the present one. */
+  /** A query that only returns a row while this attempt still owns the job. */
   selectIfCurrent(): Statement<unknown[]>;
-  /** Ends the attempt if that row was not found, or if the lease of its worker has expired. */
+  /** Aborts the attempt if that query found nothing, or if the worker's lease has expired. */
   confirm(isCurrent: boolean): void;
 }
 
@@ -38,12 +41,12 @@ export interface EffectRequest {
   readonly limits: Limits;
   readonly limitMs: number;
   readonly idempotentMs: number;
-  /** Once this has aborted, no further call begins. */
+  /** No new calls start once this aborts. */
   readonly draining: AbortSignal;
   readonly attempt?: FencedAttempt;
 }
 
-/** The unchecked arguments of `effect`. */
+/** The arguments to `effect`, before validation. */
 export interface EffectArguments {
   readonly id: string;
   readonly call: unknown;
@@ -59,7 +62,7 @@ const OPTIONS = {
   idempotentFor: true,
 } as const;
 
-/** Errors: `invalid-argument`, `closed`. */
+/** Throws `invalid-argument` if an argument is invalid, or `closed` if the guard is closed. */
 export function parseEffect(
   { tables, shutdown }: EffectServices,
   given: EffectArguments,
@@ -67,20 +70,22 @@ export function parseEffect(
   const { id, call, options } = given as Pick<EffectRequest, keyof EffectArguments>;
   const key = tables.keyOf(id);
   if (typeof call !== 'function')
-    throw invalidArgument('expected effect(id, ({ idempotencyKey }) => …, options)');
+    throw invalidArgument('Expected effect(id, ({ idempotencyKey }) => …, options).');
   const limits = parseLimits(options, OPTIONS);
   if (options.store && options.payload === undefined)
     throw invalidArgument(
-      `the effect "${id}" has \`store\` but no \`payload\`, so two requests that share its ID could send one thing and record another. Pass what the request asks for, as in effect(id, fn, { payload: { cents }, store }), or pass payload: null if the ID already determines that`,
+      `Effect "${id}" has \`store\` but no \`payload\`, so two requests that share its ID could send one thing and record another. Pass the request's data, as in effect(id, fn, { payload: { cents }, store }). If the ID already determines the data, pass payload: null.`,
     );
   if (!options.store && (options.lock ?? options.fence) !== undefined)
-    throw invalidArgument('`lock` and `fence` cover only `store`, which this effect lacks');
+    throw invalidArgument(
+      "`lock` and `fence` only apply to `store`, which this effect doesn't have. Add `store` or remove those options.",
+    );
   tables.host.checkCallback(options.store);
   const limitMs = Math.ceil(parseDurationStrict(options.timeout ?? '30s', 'timeout'));
-  if (limitMs === 0) throw invalidArgument('timeout: expected more than 0');
+  if (limitMs === 0) throw invalidArgument('timeout: expected a duration greater than 0.');
   const idempotentMs = Math.floor(parseDurationStrict(options.idempotentFor ?? 0, 'idempotentFor'));
   if (idempotentMs > 0 && idempotentMs <= limitMs)
-    throw invalidArgument('idempotentFor: expected more than the timeout of one call');
+    throw invalidArgument("idempotentFor: expected a duration longer than the effect's timeout.");
   const payload = encodePayload(options.payload, id);
   return {
     id,

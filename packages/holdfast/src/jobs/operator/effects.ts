@@ -1,4 +1,4 @@
-/** The calls with which operators list and decide effects. */
+/** Lets operators list and resolve effects. */
 import { HoldfastError, invalidArgument } from '../../model/errors.ts';
 import type { EffectReport, Effects } from '../../model/jobs.ts';
 import {
@@ -19,7 +19,10 @@ import { decodeValue } from '../values.ts';
 import { cutPage, PAGE_OPTIONS, parsePage } from './pages.ts';
 import { reportState } from './reports.ts';
 
-/** By then, `store` has failed or its caller has died, and no other caller may come. */
+/**
+ * After this long, we assume that `store` failed or its caller crashed, and that no other caller is
+ * coming.
+ */
 const UNATTENDED_AFTER_MS = 60_000;
 const VALUES = ['payload', 'response', 'late_responses', 'result', 'error_detail'];
 export const EFFECT_REPORT_COLUMNS = Object.keys(COLUMNS.effects).filter(
@@ -63,24 +66,26 @@ export function operateEffects(tables: Tables): Effects {
 
     async resolve(id, resolution, options) {
       if (!options?.version)
-        throw invalidArgument('version: expected that of the report on which the decision rests');
+        throw invalidArgument(
+          'version: expected the effect version that you based your decision on. Get it from effects.get or effects.list.',
+        );
       const limits = parseLimits(options, { version: 'string' });
       if (!WORDS.includes(resolution) && !('response' in Object(resolution)))
         throw invalidArgument(
-          `expected { response }, or one of ${WORDS.join(', ')}, as the resolution`,
+          `The resolution must be { response } or one of: ${WORDS.join(', ')}.`,
         );
       const row = await tables.read('effects', tables.keyOf(id), limits);
-      if (!row) throw new HoldfastError('not-found', `there is no effect "${id}"`);
-      const changed = `the effect "${id}" has changed since that version: look at it again`;
+      if (!row) throw new HoldfastError('not-found', `Effect "${id}" doesn't exist.`);
+      const changed = `Effect "${id}" has changed since that version. Review it again before resolving it.`;
       if (row.version !== options.version) throw new HoldfastError('conflict', changed);
       const action = typeof resolution === 'string' ? resolution : 'response';
       if (!listActions(row, tables.now()).includes(action))
         throw new HoldfastError(
           'conflict',
-          `the effect "${id}" is ${findState(row, tables.now())}, where "${action}" does not apply`,
+          `Can't apply "${action}" to effect "${id}" because its state is ${findState(row, tables.now())}.`,
         );
       const next = updateEffect(tables, row, resolve(row, resolution, tables.now()));
-      // After a lost answer, the change may be this very decision.
+      // If a response was lost, the change that we conflict with may be our own.
       const outcome = await tables.retry(limits, async (left, last) => {
         if ((await tables.send([next.statement], left))[0] === 1) return undefined;
         const newest = await tables.readConfirmed('effects', row.key, left);

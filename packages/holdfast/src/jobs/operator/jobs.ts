@@ -1,4 +1,7 @@
-/** The calls with which operators list and repair jobs. No repair touches a checkpoint or an effect, so none repeats one. */
+/**
+ * Lets operators list, retry, and cancel jobs. These calls never modify checkpoints or effects, so
+ * completed steps aren't repeated.
+ */
 import { HoldfastError, invalidArgument } from '../../model/errors.ts';
 import type {
   DatabaseWaitOptions,
@@ -93,7 +96,7 @@ export async function resumeJob(
   const limits = parseLimits(options, { force: 'boolean' });
   let attemptId: string | null | undefined;
   const decide = (row: JobRow): JobChange | undefined => {
-    // A later attempt has begun, perhaps because of this very call, whose response was lost.
+    // A newer attempt has started, possibly because this call succeeded and its response was lost.
     if (attemptId !== undefined && attemptId !== row.attempt_id) return undefined;
     attemptId = row.attempt_id;
     if (row.state === 'running' && !job.endsAttempt) return undefined;
@@ -105,7 +108,7 @@ export async function resumeJob(
     )
       throw rejection(
         job,
-        'has atMostOnce, and its work has begun. If that work may happen twice, confirm it with `force`',
+        "uses atMostOnce and has already started. If it's safe to run twice, confirm with `force`.",
       );
     return toRetried(tables, row);
   };
@@ -162,7 +165,7 @@ export async function listJobs(tables: Tables, options: ListOptions): ReturnType
   );
   if (states.length === 0)
     throw invalidArgument(
-      `state: expected one of ${[...new Set(ALL_STATES.map(reportState))].join(', ')}`,
+      `state: expected one of ${[...new Set(ALL_STATES.map(reportState))].join(', ')}.`,
     );
   const wanted = states
     .slice(Math.max(0, states.indexOf(lastState as never)))
@@ -194,7 +197,7 @@ export function toListWhere(
 ): Where<JobRow> {
   if (orderingKey === undefined) return toWhere(tables, { name, parent });
   if (name === undefined)
-    throw invalidArgument("an ordering key belongs to one job type, so pass the job's name too");
+    throw invalidArgument("An ordering key belongs to one job type, so pass the job's name too.");
   return {
     ...(parent !== undefined && toWhere(tables, { parent })),
     // The hash already covers the namespace and the name. The condition on `ticket` selects the index.
@@ -226,7 +229,7 @@ function compareJobs(a: ListedRow, b: ListedRow, sorting: Sorting): number {
   return isDescending ? -order : order;
 }
 
-/** Reads the row again if a worker changes it first. */
+/** Applies an operator's decision, and starts over if a worker changes the row first. */
 async function decideJob(
   tables: Tables,
   job: JobId & { decide(row: JobRow): JobChange | undefined },
@@ -235,9 +238,9 @@ async function decideJob(
   for (;;) {
     const row = await tables.readConfirmed('jobs', tables.keyOfJob(job.name, job.id), limits);
     if (!row || tables.hasExpired(row))
-      throw new HoldfastError('not-found', `there is no job "${job.name}" "${job.id}"`);
+      throw new HoldfastError('not-found', `The "${job.name}" job "${job.id}" doesn't exist.`);
     if (row.state === 'completed' || row.state === 'skipped')
-      throw rejection(job, `is ${row.state}, and cannot be changed`);
+      throw rejection(job, `is ${row.state}, so it can't be changed.`);
     const change = job.decide(row);
     if (!change || (await changeJob(tables, { row, change }, limits))) return;
   }
@@ -249,8 +252,8 @@ function parseBulkChange(
 ): { readonly where: Where<JobRow>; readonly limits: Limits } {
   const limits = parseLimits(options, FILTER_OPTIONS);
   if ((options.name ?? options.parent) === undefined)
-    throw invalidArgument('expected the name or the parent of the jobs');
-  // A job that fails again meanwhile is left alone, or this call might never end.
+    throw invalidArgument('Pass `name` or `parent` to select the jobs.');
+  // Skip jobs that fail again during this call, or it might never finish.
   return { where: { ...toWhere(tables, options), updated_at: { atMost: tables.now() } }, limits };
 }
 
@@ -273,5 +276,5 @@ function toWhere(tables: Tables, { name, parent }: JobFilter): Where<JobRow> {
 }
 
 function rejection({ name, id }: JobId, why: string): HoldfastError {
-  return new HoldfastError('conflict', `the job "${name}" "${id}" ${why}`);
+  return new HoldfastError('conflict', `The "${name}" job "${id}" ${why}`);
 }

@@ -1,4 +1,4 @@
-/** Counts the unfinished jobs of each name. */
+/** Counts the unfinished jobs of each type. */
 import { LATE_MS_MAX } from '../../client/schedule/expression.ts';
 import type { JobSummary, JobsOverview } from '../../model/jobs.ts';
 import type { Limits } from '../host.ts';
@@ -41,7 +41,7 @@ export async function readOverview(tables: Tables, limits: Limits): Promise<Jobs
     unpolled.length > 0
       ? await tables.run([count('jobs', where, ['name', 'state', 'worker'])], limits)
       : [[]];
-  // A script that runs its own job is alive, although it polls for no name.
+  // A script that's running its own job is alive, even though it doesn't poll for any job type.
   const orphans = overdue.filter(
     ({ state, worker }) => state !== 'running' || !workers.some(({ key }) => key === worker),
   );

@@ -1,4 +1,4 @@
-/** What operators see of the row of a job. */
+/** Converts job rows to the reports that operators see. */
 import type { JobCounts, JobReport, JobState } from '../../model/jobs.ts';
 import { holdsKey } from '../job-rows.ts';
 import type { JobRow } from '../store/schema.ts';
@@ -28,7 +28,7 @@ export const REPORT_COLUMNS = [
 ] as const;
 export type ReportedRow = Pick<JobRow, (typeof REPORT_COLUMNS)[number]>;
 
-/** Those that need a person come first. */
+/** The states that need manual intervention come first. */
 export const ALL_STATES: readonly JobRow['state'][] = [
   'failed',
   'in-doubt',

@@ -1,4 +1,7 @@
-/** The calls with which operators see and control the schedules in a database. The state of a run is that of its job. */
+/**
+ * Lets operators inspect and control database schedules. Each run is a job, so it has a job's
+ * states.
+ */
 import { LATE_MS_MAX } from '../../client/schedule/expression.ts';
 import { HoldfastError } from '../../model/errors.ts';
 import type {
@@ -38,7 +41,7 @@ export function operateSchedules(tables: Tables): DatabaseSchedules {
     options: DatabaseWaitOptions,
   ): Promise<void> {
     const limits = parseLimits(options);
-    // With the revision, a late copy of the statement cannot undo a later decision.
+    // Checking the revision keeps a delayed copy of this statement from undoing a newer decision.
     for (let changed = 0; changed === 0; ) {
       const { key, revision } = await readSchedule(tables, name, limits);
       const change = { where: { key, revision }, set: { paused_at, revision: revision + 1 } };
@@ -80,7 +83,7 @@ export async function trigger(
   const [run] = await reportRuns(tables, rows, limits);
   if (run && (extra ? UNFINISHED.includes(run.state) : isResumable(run))) {
     if (run.isAtMostOnce && run.attempts > 0 && ['failed', 'cancelled'].includes(run.state)) {
-      const text = `the last run has atMostOnce, and has begun. If its work may happen twice, retry the job "${name}" "${run.id}" with \`force\``;
+      const text = `The last run uses atMostOnce and has already started. If it's safe to run twice, retry the "${name}" job "${run.id}" with \`force\`.`;
       throw new HoldfastError('conflict', text);
     }
     if (run.state !== 'completed') await resumeJob(tables, run, waits);
@@ -88,7 +91,7 @@ export async function trigger(
     return { id: run.id, isExtra: false };
   }
   if (!extra) {
-    const text = `"${name}" has no last run to resume. For failed jobs of earlier runs, see holdfast cron history. An extra run would do its work one more time: confirm that with \`extra\``;
+    const text = `"${name}" has no unfinished run to resume. To find failed jobs from earlier runs, use holdfast cron history. To start an extra run that repeats the whole task, confirm with \`extra\`.`;
     throw new HoldfastError('conflict', text);
   }
   const atMs = findExtraMoment(
@@ -145,7 +148,7 @@ async function removeSchedule(tables: Tables, name: string, limits: Limits): Pro
   if (workers.some(({ names }) => JSON.parse(names).includes(name)))
     throw new HoldfastError(
       'conflict',
-      `a live process defines "${name}", and would create it again: pause it, or remove it from the code first`,
+      `A running process still defines "${name}" and would recreate it. Pause the schedule, or remove it from your code first.`,
     );
   const runs = remove('jobs', { where: runsOf(tables, name, ALL_STATES), limit: BATCH_ROWS });
   while ((await tables.run([runs], limits))[0] > 0);
@@ -154,7 +157,7 @@ async function removeSchedule(tables: Tables, name: string, limits: Limits): Pro
 
 async function readSchedule(tables: Tables, name: string, limits: Limits): Promise<ScheduleRow> {
   const row = await tables.read('schedules', tables.keyOf(name), limits);
-  if (!row) throw new HoldfastError('not-found', `the database has no schedule "${name}"`);
+  if (!row) throw new HoldfastError('not-found', `The database has no schedule named "${name}".`);
   return row;
 }
 

@@ -71,7 +71,10 @@ function isInLine({ state, has_key }: Pick<JobRow, 'state' | 'has_key'>): boolea
   return state === 'queued' || (state === 'delayed' && !has_key);
 }
 
-/** Ends those of the jobs that are still queued or delayed, and returns how many that was. With `limit`, it skips locked rows. */
+/**
+ * Cancels or skips the given jobs if they're still queued or delayed, and returns how many changed.
+ * With `limit`, it leaves locked rows alone.
+ */
 export async function endQueuedJobs(
   tables: Tables,
   jobs: readonly QueuedJob[],
@@ -81,7 +84,7 @@ export async function endQueuedJobs(
   const nowMs = tables.now();
   const unchanged = {
     state: ['queued', 'delayed'],
-    // A late copy of this statement must not undo an operator's retry.
+    // A delayed copy of this statement must not undo an operator's retry.
     updated_at: { atMost: Math.max(...jobs.map((job) => job.updated_at)) },
   } as const;
   const updates = [...new Set(jobs.map((job) => job.retention_ms))].map((retentionMs) => {

@@ -28,7 +28,7 @@ type Flagged = Pick<JobRow, (typeof FLAGGED)[number]>;
 
 const FLAGGED = ['key', 'ordering_hash'] as const;
 const IN_LINE = [...FLAGGED, 'state', 'due_at', 'has_key', 'ticket', 'position'] as const;
-/** After this many tries, the flags stay claimed, so they become due again later. */
+/** After this many attempts, we leave the flags claimed, so they become due again later. */
 const GRANT_TRIES_MAX = 3;
 /** Under a steady stream of delayed jobs, those that become due within this time are released together. */
 const RELEASE_EVERY_MS_MIN = 20;
@@ -47,12 +47,12 @@ export class Dispatcher {
     this.#queue = queue;
     // A shutdown waits for a round in progress, because claimed flags would block their keys for half a TTL.
     const toLoop = (what: string, round: () => Promise<number | undefined>) =>
-      new Loop(tables, `${what} of "${name}"`, async () =>
+      new Loop(tables, `${what} for "${name}"`, async () =>
         queue.isWanted ? await shutdown.attempts.run(round) : undefined,
       );
     this.#loops = {
-      delayed: toLoop('release the delayed jobs', () => this.#releaseDelayed()),
-      flagged: toLoop('hand out the ordering keys', () => this.#checkFlagged()),
+      delayed: toLoop('release delayed jobs', () => this.#releaseDelayed()),
+      flagged: toLoop('assign ordering keys', () => this.#checkFlagged()),
     };
   }
 
@@ -60,7 +60,7 @@ export class Dispatcher {
     this.#loops[backlog].wake();
   }
 
-  /** Resolves when the rounds that are in progress have ended. */
+  /** Resolves when the rounds in progress have finished. */
   async finishRounds(): Promise<void> {
     await Promise.all(Object.values(this.#loops).map((loop) => loop.finishRound()));
   }
@@ -94,8 +94,9 @@ export class Dispatcher {
   }
 
   /**
-   * Postpones some flags, so that other dispatchers only take over if this one stops. It also frees the keys of jobs that have
-   * ended. A claim is never resent, because a second copy could put this `check_id` on a newer flag.
+   * Claims a batch of flags by postponing them, so that other dispatchers only take over if this
+   * one stops. This also frees the keys of finished jobs. It's never resent, because a second copy
+   * could put this `check_id` on a newer flag.
    */
   async #claim(check_id: string): Promise<Flagged[]> {
     const tables = this.#tables;

@@ -29,7 +29,7 @@ export async function holdIfInDoubt(
   return { ...change, state: 'in-doubt', effect_id: call.id, due_at: tables.calendarNow() };
 }
 
-/** A first call that's still within its time limit doesn't count. */
+/** A first call that hasn't timed out yet doesn't count as in doubt. */
 export async function hasDoubt(tables: Tables, job: Job, limits: Limits): Promise<boolean> {
   return (await findOpenCalls(tables, job, limits)).some(
     (call) => call.calls > 1 || findState(call, tables.now()) !== 'calling',

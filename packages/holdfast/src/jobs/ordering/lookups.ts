@@ -17,7 +17,9 @@ export function firstInLine(
   return { where, orderBy: ['ticket', 'position'], limit };
 }
 
-/** The jobs that have these keys. That includes a job that has ended, until its flag is claimed. */
+/**
+ * Matches the jobs that hold these keys. A finished job still matches until its flag is claimed.
+ */
 export function whereHolder(ordering_hash: string | readonly string[]): Where<JobRow> {
   return { has_key: true, ordering_hash };
 }

@@ -25,7 +25,10 @@ const BACKDATE_MS = 1_000;
 /** Orders the jobs that got the same ticket. It's shared by all guards, since they may use the same database. */
 let nextPosition = 0;
 
-/** Returns the columns that differ from a plain job. `enqueue.ts` adds the ticket and the exact due time. Errors: `invalid-argument`. */
+/**
+ * Returns the columns that differ from a plain job. `enqueue.ts` adds the ticket and the exact due
+ * time. Throws `invalid-argument` if an option is invalid.
+ */
 export function parseEnqueueOptions(
   tables: Tables,
   name: string,
@@ -42,26 +45,29 @@ export function parseEnqueueOptions(
   };
 }
 
-/** Errors: `invalid-argument`. */
+/** Throws `invalid-argument` if the key is empty, too long, or not a valid string. */
 export function hashOrderingKey(tables: Tables, name: string, orderingKey: string): string {
   const { length } = checkText(orderingKey, 'orderingKey');
   if (length > 0 && length <= KEY_LENGTH_MAX)
     return toKey('ordering key', tables.namespace, tables.checkJobName(name), orderingKey);
   const advice = length === 0 ? "Leave it out if the job doesn't need one" : 'Use an ID or a hash';
   throw invalidArgument(
-    `orderingKey: expected 1 to ${KEY_LENGTH_MAX} characters, got ${length}. ${advice}`,
+    `orderingKey: expected 1 to ${KEY_LENGTH_MAX} characters, got ${length}. ${advice}.`,
   );
 }
 
-/** `what` names the option in the error. Errors: `invalid-argument`. */
+/**
+ * Throws `invalid-argument` if the delay is invalid or out of range. `what` is the option name to
+ * use in the message.
+ */
 export function parseDelay(delay: Duration, what: string): number {
   if (typeof delay === 'number' && delay < 0)
     throw invalidArgument(
-      `${what}: can't be negative, got ${delay}. If you're computing it from a deadline, use Math.max(0, …)`,
+      `${what}: can't be negative, got ${delay}. If you're computing it from a deadline, use Math.max(0, …).`,
     );
   const delayMs = Math.ceil(parseDuration(delay, what));
   if (delayMs <= DELAY_MS_MAX) return delayMs;
-  throw invalidArgument(`${what}: expected at most ${DELAY_YEARS_MAX} years, got ${delay}`);
+  throw invalidArgument(`${what}: expected at most ${DELAY_YEARS_MAX} years, got ${delay}.`);
 }
 
 function parseDueTime(
@@ -69,7 +75,7 @@ function parseDueTime(
   { delay, runAt }: EnqueueOptions,
 ): (JobChange & { readonly delayMs?: number }) | undefined {
   if (delay !== undefined && runAt !== undefined)
-    throw invalidArgument('pass either delay or runAt, but not both');
+    throw invalidArgument('Pass either delay or runAt, but not both.');
   if (runAt !== undefined) return { state: 'delayed', due_at: parseRunAt(tables, runAt) };
   const delayMs = delay === undefined ? 0 : parseDelay(delay, 'delay');
   if (delayMs === 0) return undefined;
@@ -79,10 +85,10 @@ function parseDueTime(
 function parseRunAt(tables: Tables, runAt: Date): number {
   if (!isDate(runAt) || Number.isNaN(runAt.getTime()))
     throw invalidArgument(
-      `runAt: expected a valid Date, got ${String(runAt)}. For a duration such as "24h", use delay`,
+      `runAt: expected a valid Date, got ${String(runAt)}. For a duration such as "24h", use delay.`,
     );
   if (runAt.getTime() > tables.calendarNow() + DELAY_MS_MAX)
-    throw invalidArgument(`runAt: expected a time within ${DELAY_YEARS_MAX} years, got ${runAt}`);
+    throw invalidArgument(`runAt: expected a time within ${DELAY_YEARS_MAX} years, got ${runAt}.`);
   // Not every database can store a time before 1970.
   return Math.max(runAt.getTime(), 0);
 }

@@ -1,33 +1,42 @@
-/** The options of `holdfast.schedule`, and of a job with `cron`. */
+/** Options for `holdfast.schedule`, and for jobs defined with `cron`. */
 import { type Duration, parseDurationStrict } from '../../model/duration.ts';
 import { type HoldfastError, invalidArgument } from '../../model/errors.ts';
 import { checkOptions, type OptionNames } from '../../model/options.ts';
 import { OPEN_MAX, type Rules } from './rules.ts';
 
 export interface DatabaseScheduleOptions {
-  /** The time zone of the expression, such as `Europe/Berlin`. Default `UTC`. */
+  /** The time zone for the cron expression, such as `Europe/Berlin`. Defaults to `UTC`. */
   readonly timeZone?: string | undefined;
   /**
-   * What happens to runs that were due while no process could run them: `skip` them, run the newest one `once`
-   * (default), or run `all`, at most `missedMax` of them.
+   * What to do about runs that came due while no process was available:
+   *
+   * - `once` (default) runs only the most recent one.
+   * - `all` runs all of them, up to `missedMax`.
+   * - `skip` skips them.
    */
   readonly missed?: 'skip' | 'once' | 'all' | undefined;
-  /** Default 100, which is also the maximum. */
+  /**
+   * How many missed runs `missed: 'all'` catches up on. Defaults to 100, which is also the maximum.
+   */
   readonly missedMax?: number | undefined;
   /**
-   * What happens to a run that becomes due while the previous one runs: `skip` it (default), run `one-more` after
-   * it, `cancel` the previous one, or `allow` both to run.
+   * What to do when a run comes due while the previous one is still in progress:
+   *
+   * - `skip` (default) skips the new run.
+   * - `one-more` runs once more after the previous run finishes.
+   * - `cancel` cancels the previous run.
+   * - `allow` runs both at the same time.
    */
   readonly overlap?: 'skip' | 'one-more' | 'cancel' | 'allow' | undefined;
-  /** How many times to retry a run whose callback throws. Default 0. */
+  /** How many times to retry a run whose callback throws. Defaults to 0. */
   readonly retries?: number | undefined;
   /** Never starts a run twice. An error, a crash, or a shutdown fails it instead. */
   readonly atMostOnce?: boolean | undefined;
-  /** The delay before the first retry, which doubles each time. Default 10 s. */
+  /** The delay before the first retry, which doubles each time. Defaults to 10 seconds. */
   readonly backoff?: Duration | undefined;
-  /** The signal of an attempt aborts after this time. Default: none. */
+  /** Fails an attempt and aborts its signal after this long. There's no timeout by default. */
   readonly timeout?: Duration | undefined;
-  /** The history keeps this many reports, those of the newest runs. Default 100, at most 1,000. */
+  /** How many recent runs to keep in the history. Defaults to 100, and can be up to 1,000. */
   readonly historyMax?: number | undefined;
 }
 
@@ -50,17 +59,17 @@ const OVERLAP: readonly string[] = [
   'allow',
 ] satisfies Rules['overlap'][];
 
-/** The upper limit of `historyMax`, because each run reads the whole history. */
+/** `historyMax` is capped because every run reads the whole history. */
 const HISTORY_MAX = 1_000;
 
-/** Errors: `invalid-argument`. */
+/** Throws `invalid-argument` if an option is invalid. */
 export function parseRules(options: DatabaseScheduleOptions): Rules {
   checkOptions(options, OPTIONS);
   const { missed = 'once', overlap = 'skip', missedMax = 100, historyMax = 100 } = options;
   const { retries = 0, timeout, atMostOnce = false } = options;
   if (atMostOnce && retries > 0)
     throw invalidSchedule(
-      'retries: a run with atMostOnce is never repeated, so leave out one of the two',
+      'retries: a run with atMostOnce is never retried. Remove one of the two options',
     );
   if (!MISSED.includes(missed))
     throw invalidSchedule(`missed: expected one of ${MISSED.join(', ')}`);
@@ -74,11 +83,11 @@ export function parseRules(options: DatabaseScheduleOptions): Rules {
   }
   if (timeout !== undefined && parseDurationStrict(timeout, 'timeout') === 0)
     throw invalidSchedule(
-      '`timeout` of 0 would end each attempt at once: leave it out for no limit',
+      "timeout: 0 would abort every attempt immediately. Leave it out if you don't want a timeout",
     );
   return { missed, missedMax, overlap, historyMax };
 }
 
 function invalidSchedule(message: string): HoldfastError {
-  return invalidArgument(`schedule: ${message}`);
+  return invalidArgument(`Invalid schedule option ${message}.`);
 }

@@ -1,7 +1,9 @@
 /**
- * The rules for definitions, missed runs, overlap and pause. They are pure.
+ * Pure functions that handle schedule changes, missed runs, overlapping runs, and pausing.
  *
- * A due moment is *decided*: it is either opened or skipped. `decidedMs` only rises, so no moment becomes due twice.
+ * A "moment" is a time that matches the cron expression. Once a moment is due, it's "decided": we
+ * either open a run for it or skip it. `decidedMs` increases monotonically, so no moment can come
+ * due twice.
  */
 import {
   type Expression,
@@ -10,21 +12,23 @@ import {
   nextMoment,
 } from '../../client/schedule/expression.ts';
 
-/** The rules of a schedule. Each process uses its own. */
+/** A schedule's policies. They aren't stored, so each process applies its own. */
 export interface Rules {
   readonly missed: 'skip' | 'once' | 'all';
   /** With `all`: how many missed runs to catch up on, at most. */
   readonly missedMax: number;
   readonly overlap: 'skip' | 'one-more' | 'cancel' | 'allow';
-  /** The number of reports that the history keeps. */
+  /** How many runs the history keeps. */
   readonly historyMax: number;
 }
 
-/** How far a schedule has come. */
+/** How far a schedule has progressed. */
 export interface Moments extends Expression {
-  /** The first moment that is not decided. Absent if the expression has no further one. */
+  /** The first undecided moment, or `undefined` if the expression never matches again. */
   readonly nextMs?: number | undefined;
-  /** The newest moment that was decided, or the time of the definition if that is later. */
+  /**
+   * The most recently decided moment, or the time when the schedule was defined if that's later.
+   */
   readonly decidedMs: number;
   readonly paused?: boolean | undefined;
 }
@@ -34,11 +38,11 @@ export interface Situation {
   readonly dueMs: number;
   /** How many runs are in progress or waiting. */
   readonly openCount: number;
-  /** Whether the moments have become due while the previous run was in progress. */
+  /** Whether the moments came due while the previous run was in progress. */
   readonly isOverlapping: boolean;
 }
 
-/** A run, and how long its attempt has run. */
+/** A run, and how long its current attempt has been going. */
 interface AwaitedRun {
   readonly run: { atMs: number; failures: number; isRequested?: boolean | undefined };
   readonly ranMs: number;
@@ -62,7 +66,10 @@ const MISSED = 'missed';
 export const REPLACED = 'a newer run was due';
 const OVERLAPPED = 'the previous run was still in progress';
 
-/** A new expression applies from now on. Runs that are due already stay due. Returns `present` if nothing changes. */
+/**
+ * Applies a new expression from now on. Runs that are already due stay due. Returns `present` if
+ * nothing changed.
+ */
 export function redefine(
   present: Moments | undefined,
   { cron, timeZone }: Expression,
@@ -71,7 +78,8 @@ export function redefine(
   if (present?.cron === cron && present.timeZone === timeZone && present.nextMs !== undefined)
     return present;
   const isDue = present?.nextMs !== undefined && present.nextMs <= nowMs;
-  // `decidedMs` includes the time of the definition, so that other processes notice if this clock was ahead.
+  // Include the definition time in `decidedMs`, so that other processes can tell if this clock was
+  // ahead.
   const decidedMs = Math.max(present?.decidedMs ?? 0, isDue ? 0 : nowMs);
   return {
     cron,
@@ -81,7 +89,7 @@ export function redefine(
   };
 }
 
-/** Opens the newest due moments that the rules let run, and skips the others. */
+/** Opens runs for as many of the latest due moments as the rules allow, and skips the rest. */
 export function decideRuns<M extends Moments>(
   present: M,
   rules: Rules,
@@ -91,7 +99,7 @@ export function decideRuns<M extends Moments>(
   const { dueMs, isOverlapping } = situation;
   if (nextMs === undefined || nextMs > dueMs) return { moments: present, opened: [] };
   const count = countToRun(present, rules, situation);
-  // Searching backwards takes a millisecond for each moment, and usually none was missed.
+  // Searching backward costs about a millisecond per moment, so only do it if a run was missed.
   const hasMissed = (nextMoment(present, nextMs) ?? Infinity) <= dueMs;
   const newest = hasMissed ? newestMoments(present, dueMs, count + 1) : [];
   const due = [nextMs, ...newest.filter((atMs) => atMs > nextMs)];
@@ -119,18 +127,22 @@ function countToRun(
   if (isOverlapping) return rules.overlap === 'skip' ? 0 : 1;
   if (rules.missed === 'all') return Math.min(rules.missedMax, OPEN_MAX - openCount);
   if (rules.missed === 'once') return 1;
-  // With `skip`, the newest moment runs only if it is on time. Usually the first one is, which saves the search.
+  // With `skip`, the latest moment only runs if it's on time. Checking the first moment usually
+  // avoids the search.
   const isOnTime = (atMs = 0): boolean => atMs >= dueMs - LATE_MS_MAX;
   return isOnTime(present.nextMs) || isOnTime(newestMoments(present, dueMs, 1)[0]) ? 1 : 0;
 }
 
-/** With `missed: 'all'`, a run does not overlap the next one if it would have ended before that, had it started on time. */
+/**
+ * With `missed: 'all'`, a late run doesn't count as overlapping if starting on time would have let
+ * it finish before the next one.
+ */
 export function isCatchingUp(present: Moments, rules: Rules, { run, ranMs }: AwaitedRun): boolean {
   if (rules.missed !== 'all' || present.paused || run.failures > 0 || run.isRequested) return false;
   return run.atMs + ranMs < (nextMoment(present, run.atMs) ?? Infinity);
 }
 
-/** Returns the waiting scheduled runs that a newer one replaces. `open` has the oldest first. */
+/** Returns the waiting runs that a newer run replaces. `open` must be sorted oldest first. */
 export function findReplaced<T extends { readonly atMs: number; readonly attempts: number }>(
   open: readonly T[],
   { overlap, missed }: Rules,
@@ -139,14 +151,14 @@ export function findReplaced<T extends { readonly atMs: number; readonly attempt
   return open.filter(({ atMs, attempts }) => attempts === 0 && isScheduled(atMs)).slice(0, -1);
 }
 
-/** The moment for a run that a person adds now. */
+/** Picks an unused timestamp for a manually triggered extra run. */
 export function findExtraMoment(nowMs: number, taken: readonly number[]): number {
   let atMs = Math.floor(nowMs);
   while (isScheduled(atMs) || taken.includes(atMs)) atMs++;
   return atMs;
 }
 
-/** The moments of an expression are whole seconds, and those of extra runs are not. */
+/** Scheduled runs always fall on a whole second, and extra runs never do. */
 function isScheduled(atMs: number): boolean {
   return atMs % 1_000 === 0;
 }

@@ -1,4 +1,7 @@
-/** A run is a job with the name of its schedule. Its id is its moment in ISO form, so ids sort by time. */
+/**
+ * A scheduled run is a job named after its schedule. Its ID is the scheduled time as an ISO string,
+ * so IDs sort chronologically.
+ */
 import { ACTIVE, newJob } from '../job-rows.ts';
 import type { JobRow } from '../store/schema.ts';
 import { type NewRow, remove, select, type Where } from '../store/statements.ts';
@@ -17,11 +20,14 @@ export function runsOf(
   return { state, namespace, name, scheduled_at: { atLeast: 0 } };
 }
 
-/** Keeps the newest runs, and the last success. Failed runs are counted apart, so that later successes do not hide them. */
+/**
+ * Keeps the most recent runs and the last successful one. Failed runs are counted separately, so
+ * that later successes don't push them out.
+ */
 export async function trimHistory(tables: Tables, name: string, historyMax: number): Promise<void> {
   const others = ['completed', 'cancelled', 'skipped'] as const;
   const histories = [
-    // Open runs count already, because nothing trims the history when they end.
+    // Count unfinished runs too, because nothing trims the history when they finish.
     { counted: [...others, ...ACTIVE], removable: others },
     { counted: ['failed'], removable: ['failed'] },
   ] as const;

@@ -1,4 +1,7 @@
-/** The schedules of one guard. Each has a timer for its next moment, and one poll finds what other processes have changed. */
+/**
+ * Manages a guard's schedules. Each has a timer for its next run, and a shared poll picks up
+ * changes from other processes.
+ */
 
 import { checkExpression } from '../../client/schedule/check.ts';
 import type { Recurrence } from '../../client/schedule/expression.ts';
@@ -43,7 +46,7 @@ export class Scheduler {
   ): DatabaseSchedule {
     this.#tables.checkJobName(name);
     if (typeof callback !== 'function')
-      throw invalidArgument('expected schedule(name, when, callback, options)');
+      throw invalidArgument('Expected schedule(name, when, callback, options).');
     this.#tables.host.checkCallback(callback);
     const { retries = 0, backoff = '10s' } = options;
     const handler = (run: DatabaseScheduledRun, job: Job<never, unknown>) =>
@@ -51,7 +54,7 @@ export class Scheduler {
     return this.addCronJob(name, handler, { ...options, cron: when, retries, backoff });
   }
 
-  /** Errors: `invalid-argument`, `closed`. */
+  /** Throws `invalid-argument` if the definition is invalid, or `closed` during a shutdown. */
   addCronJob(
     name: string,
     handler: Definition['handler'],

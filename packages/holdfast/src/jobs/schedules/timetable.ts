@@ -1,6 +1,7 @@
 /**
- * Turns the due moments of one schedule into jobs, by the rules of `rules.ts`. Every replica tries. The runs
- * are inserted in the transaction that advances the schedule's row, so a late replica adds nothing.
+ * Creates a job for each of a schedule's due runs, following `rules.ts`. Every replica tries to do
+ * this. Runs are inserted in the same transaction that advances the schedule's row, so a slower
+ * replica can't add duplicates.
  */
 import { type Expression, LATE_MS_MAX } from '../../client/schedule/expression.ts';
 import type { Send } from '../host.ts';
@@ -47,9 +48,12 @@ export class Timetable implements Selector {
   readonly #settings: Rules & Expression;
   readonly #key: string;
   readonly #loop: Loop;
-  /** Since when the pattern of this process should apply, as long as it is not stored. */
+  /**
+   * When this process's cron expression should take effect. It's cleared once the expression is
+   * stored.
+   */
   #definesFromMs: number | undefined;
-  /** The worker of the stored pattern, if the last poll has found it gone. */
+  /** The worker that stored the current expression, if the last poll found that it's gone. */
   #lostDefiner: string | undefined;
   /** The `decided_at` for which a wrong clock was last logged. */
   #reportedMs: number | undefined;
@@ -64,16 +68,19 @@ export class Timetable implements Selector {
     this.#tables = tables;
     this.#settings = settings;
     this.#key = tables.keyOf(name);
-    this.#loop = new Loop(tables, `start the runs of "${name}"`, () => this.#advance());
+    this.#loop = new Loop(tables, `start scheduled runs for "${name}"`, () => this.#advance());
     this.#definesFromMs = tables.calendarNow();
   }
 
-  /** Stores the schedule if need be, and decides the runs that are due. */
+  /** Stores the schedule if necessary, and opens or skips the runs that are due. */
   catchUp(): Promise<void> {
     return this.#loop.runOnce();
   }
 
-  /** Sets the timer from the stored row. If its definer has gone, stores this process's pattern instead. */
+  /**
+   * Sets the timer from the stored row. If the worker that defined it is gone, stores this
+   * process's expression instead.
+   */
   onPoll(row: ScheduleRow | undefined, liveWorkers: ReadonlySet<string>): void {
     if (row) this.#reportWrongClock(row);
     if (row && this.#acceptDefiner(row, liveWorkers)) {
@@ -89,7 +96,10 @@ export class Timetable implements Selector {
     this.#cancelTimer();
   }
 
-  /** The runs that may begin: the oldest, unless they may overlap. During a pause, only those that were requested after it. */
+  /**
+   * Returns the runs that may start, which is only the oldest unless overlap is allowed. While the
+   * schedule is paused, only runs requested since the pause qualify.
+   */
   async listKeys(): Promise<string[]> {
     const [[row], open] = await this.#tables.send([this.#selectRow(), this.#selectOpen()]);
     if (this.isExclusive && open.some(({ state }) => state === 'running')) return [];
@@ -98,8 +108,9 @@ export class Timetable implements Selector {
   }
 
   /**
-   * Returns false if this process should replace the definition. The pattern of the newest process applies while that is
-   * alive. So a deployment changes it, and a rollback restores it.
+   * Returns false if this process should replace the stored definition. The newest process's
+   * expression applies for as long as that process is alive, so a deploy changes the schedule and a
+   * rollback restores it.
    */
   #acceptDefiner(row: ScheduleRow, liveWorkers: ReadonlySet<string>): boolean {
     if (liveWorkers.has(row.defined_by)) {
@@ -110,15 +121,20 @@ export class Timetable implements Selector {
     this.#lostDefiner = row.defined_by;
     const isOwnPattern =
       row.cron === this.#settings.cron && row.time_zone === this.#settings.timeZone;
-    // The replicas that share the pattern of a lost definer get one poll to take its place.
+    // Replicas with the same expression as the missing worker get one poll interval to take its
+    // place.
     return isNewlyLost && !isOwnPattern;
   }
 
-  /** One round of the loop. It needs a transaction only if a moment is due, or the pattern must be stored. */
+  /**
+   * Runs one round of the loop. It only opens a transaction if a run is due or the expression has
+   * to be stored.
+   */
   async #advance(): Promise<undefined> {
     const tables = this.#tables;
     if (this.#isStopped) return;
-    // Other replicas would replace the pattern of a process that they take for dead.
+    // Register as a worker first, or other replicas would assume that we're dead and replace our
+    // expression.
     if (this.#definesFromMs !== undefined) await this.#worker.announce();
     const [[seen]] = await tables.send([this.#selectRow()]);
     const isDecided = seen && this.#definesFromMs === undefined && !this.#isDue(seen);
@@ -133,11 +149,11 @@ export class Timetable implements Selector {
     await trimHistory(tables, this.name, this.#settings.historyMax);
   }
 
-  /** Cancels a running run if a newer one was opened after it had started. */
+  /** Cancels a run in progress if a newer one came due after it started. */
   async #cancelOvertaken(): Promise<void> {
     const tables = this.#tables;
     const [open] = await tables.send([this.#selectOpen()]);
-    // Missed runs that wait in a row do not overtake each other.
+    // Missed runs that were queued together don't cancel each other.
     const isOvertaken = (row: OpenRun) =>
       open.some((next) => next.attempts === 0 && next.updated_at > row.started_at!);
     for (const row of open.filter((run) => run.state === 'running' && isOvertaken(run))) {
@@ -148,7 +164,9 @@ export class Timetable implements Selector {
     }
   }
 
-  /** Locks the schedule's row, which it creates if need be, and reads it with its open runs. */
+  /**
+   * Creates the schedule's row if necessary, locks it, and reads it along with its unfinished runs.
+   */
   async #lockAndRead(send: Send, nowMs: number) {
     const tables = this.#tables;
     const key = this.#key;
@@ -180,7 +198,10 @@ export class Timetable implements Selector {
     return { stored: stored!, open, running };
   }
 
-  /** The runs that are due under an old pattern are decided first. A new pattern applies only from now on. */
+  /**
+   * Handles runs that are due under the old expression first, because a new expression only applies
+   * from now on.
+   */
   async #decideAndDefine(send: Send): Promise<ScheduleRow> {
     const tables = this.#tables;
     const nowMs = tables.calendarNow();
@@ -211,7 +232,7 @@ export class Timetable implements Selector {
     return { ...stored, ...set };
   }
 
-  /** The columns that store the pattern of this process. */
+  /** Returns the columns that store this process's expression. */
   #define(present: Moments | undefined, nowMs: number) {
     const { cron, timeZone, nextMs, decidedMs } = redefine(present, this.#settings, nowMs);
     return {
@@ -223,7 +244,9 @@ export class Timetable implements Selector {
     };
   }
 
-  /** Skips the waiting runs that a newer one replaces, except those that a person has requested. */
+  /**
+   * Skips the waiting runs that a newer run replaces, except for any that an operator requested.
+   */
   #skipReplaced(open: readonly OpenRun[], opened: readonly number[]): Statement[] {
     const runs = [
       ...open.map((row) => ({ atMs: row.scheduled_at!, attempts: row.attempts, row })),
@@ -246,12 +269,15 @@ export class Timetable implements Selector {
     });
   }
 
-  /** Going back could repeat a run, so the schedule waits for the clock. */
+  /**
+   * If the clock has jumped backward, the schedule waits for it to catch up, because rewinding
+   * could repeat a run.
+   */
   #reportWrongClock({ decided_at }: ScheduleRow): void {
     if (decided_at < this.#tables.calendarNow() + LATE_MS_MAX || decided_at === this.#reportedMs)
       return;
     this.#reportedMs = decided_at;
-    const text = `"${this.name}" has no run before ${new Date(decided_at).toISOString()}, because the database's clock has been there already. If it was wrong then, delete the schedule's row`;
+    const text = `"${this.name}" won't run before ${new Date(decided_at).toISOString()}, because the database's clock already reached that time and then went backward. If the clock was set too far ahead, delete the schedule's row.`;
     this.#tables.host.log('error', text, { schedule: this.name });
   }
 

@@ -1,6 +1,6 @@
 /**
- * The database's clock, as this process knows it. Statements carry absolute times, so a late one cannot prolong a lease or
- * a deadline.
+ * This process's estimate of the database's clock. Statements use absolute times, so that a delayed
+ * statement can't extend a lease or a deadline.
  */
 import type { Clock } from '../../base/clock.ts';
 
@@ -24,7 +24,10 @@ export class DatabaseTime {
     return Math.floor(this.#clock.now() + this.#offsetMs);
   }
 
-  /** The database has read its clock between `sentAtMs` and now. The offset moves only as far as that proves it wrong. */
+  /**
+   * The database read its clock sometime between `sentAtMs` and now, so this adjusts the offset
+   * just enough to fit that range.
+   */
   addSample(databaseMs: number, sentAtMs: number): void {
     const [lowest, highest] = [databaseMs - this.#clock.now(), databaseMs + 1 - sentAtMs];
     this.#offsetMs = Math.min(Math.max(this.#offsetMs, lowest), highest);

@@ -1,4 +1,7 @@
-/** One connection beside the user's pool. It is opened on demand, and closed after a failure and when it is idle. */
+/**
+ * A dedicated connection outside the user's pool. It opens on demand, and closes when it fails or
+ * sits idle.
+ */
 import { abortable } from '../../base/abort.ts';
 import { ConcurrencyLimit } from '../../model/concurrency-limit.ts';
 import type { Host } from '../host.ts';
@@ -37,7 +40,10 @@ export class SideConnection {
     return this.#run?.isPipelined ? this.#run : undefined;
   }
 
-  /** Does not call `use` if the client has no such connection. `signal` ends the wait for it. */
+  /**
+   * Skips `use` if the client can't open a dedicated connection. `signal` cancels the wait for the
+   * connection.
+   */
   borrow<T>(use: (run: Run) => Promise<T>, signal: AbortSignal): Promise<T | undefined> {
     return this.#users.run(async () => {
       this.#cancelIdleTimer();

@@ -1,4 +1,4 @@
-/** The checked arguments of `holdfast.defineJob`. */
+/** Validates the arguments to `holdfast.defineJob`. */
 import { type Duration, parseDurationStrict } from '../../model/duration.ts';
 import { invalidArgument } from '../../model/errors.ts';
 import { checkOptions, type OptionNames } from '../../model/options.ts';
@@ -32,24 +32,26 @@ const OPTIONS: OptionNames<JobOptions> = {
   worker: 'boolean',
 };
 
-/** Errors: `invalid-argument`. */
+/** Throws `invalid-argument` if the handler or an option is invalid. */
 export function parseDefinition(
   name: string,
   handler: Definition['handler'],
   options: JobOptions,
 ): Definition {
   if (typeof handler !== 'function')
-    throw invalidArgument('expected defineJob(name, (payload, job) => …, options)');
+    throw invalidArgument('Expected defineJob(name, (payload, job) => …, options).');
   checkOptions(options, OPTIONS);
   const { concurrency = 5, atMostOnce = false, retries = atMostOnce ? 0 : 3, timeout } = options;
   if (!Number.isInteger(concurrency) || concurrency < 1)
-    throw invalidArgument('concurrency: expected a whole number from 1');
+    throw invalidArgument('concurrency: expected a whole number of at least 1.');
   if (!Number.isInteger(retries) && retries !== Infinity)
-    throw invalidArgument('retries: expected a whole number');
+    throw invalidArgument('retries: expected a whole number.');
   if (atMostOnce && retries > 0)
-    throw invalidArgument('retries: a job with atMostOnce is never repeated');
+    throw invalidArgument(
+      'retries: a job with atMostOnce is never retried. Remove one of the two options.',
+    );
   if (timeout !== undefined && parseDurationStrict(timeout, 'timeout') === 0)
-    throw invalidArgument('timeout: expected more than 0');
+    throw invalidArgument('timeout: expected a duration greater than 0.');
   return {
     name,
     handler,

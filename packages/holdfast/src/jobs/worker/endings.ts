@@ -1,4 +1,7 @@
-/** How an attempt can end, and what becomes of its job. Errors, crashes and hand-overs are counted apart. */
+/**
+ * Decides what happens to a job after each kind of attempt outcome. Errors, crashes, and handoffs
+ * are counted separately.
+ */
 import { systemRandom } from '../../base/node/system.ts';
 import { HoldfastError } from '../../model/errors.ts';
 import { isNonRetryable } from '../../model/non-retryable.ts';
@@ -36,8 +39,13 @@ export const TAKEN_COLUMNS = [
 export type TakenJob = Pick<JobRow, (typeof TAKEN_COLUMNS)[number]>;
 
 /**
- * A `hand-over` is no fault of the job: a shutdown, an outage, a restore, or an operator's restart. After a `conflict`, the
- * next attempt loads its objects anew. A `crash` is a lost worker or transaction, which the job may have caused.
+ * Why an attempt stopped early, other than a plain `error`:
+ *
+ * - `hand-over`: something that isn't the job's fault, such as a shutdown, an outage, a restore, or
+ *   an operator's restart.
+ * - `conflict`: the transaction conflicted with another one, so a new attempt has to reload its
+ *   data.
+ * - `crash`: the worker or the transaction was lost, possibly because of the job.
  */
 export interface Interruption {
   readonly kind: 'error' | 'hand-over' | 'conflict' | 'crash';
@@ -76,7 +84,7 @@ export function toJobChange(subject: Subject, ending: Ending): JobChange {
     case 'completed': {
       // A process that only enqueues jobs may not have the worker's `retention`, so the longer one applies.
       const retentionMs = Math.max(row.retention_ms, tables.host.retentionMs);
-      // The option `historyMax` limits the runs of a schedule.
+      // Scheduled runs don't expire, because `historyMax` prunes them instead.
       const expires_at = row.scheduled_at === null ? tables.now() + retentionMs : null;
       return {
         state: 'completed',
@@ -92,7 +100,8 @@ export function toJobChange(subject: Subject, ending: Ending): JobChange {
     case 'hand-over':
       return afterHandOver(row);
     case 'crash':
-      // Without an earlier error, only the cause of the crash tells an operator what has happened.
+      // If there's no earlier error, record the crash's cause so that operators can see what
+      // happened.
       return { ...afterCrash(row), ...(row.error === null && describeFailure(ending.error)) };
     case 'conflict': {
       const pauseMs =
@@ -135,7 +144,7 @@ function afterError({ tables, definition, row }: Subject, error: unknown): JobCh
   }
   if (!obstacle || row.at_most_once) return { state: 'failed' };
   const { id, state } = obstacle.effect;
-  // An in-doubt job is due at once, because the effect may have been decided since the attempt has read it.
+  // Check an in-doubt job right away, in case its effect was resolved after the attempt read it.
   const stopped: JobChange =
     state === 'abandoned'
       ? toCancelled(tables, row)
@@ -146,7 +155,7 @@ function afterError({ tables, definition, row }: Subject, error: unknown): JobCh
 /** The database may have rejected a character in the result or the error, so this message is plain ASCII. */
 export function unrecordedError({ kind }: Ending, cause: unknown): Error {
   const what = kind === 'completed' ? 'result' : 'outcome';
-  const text = `the database rejected the attempt's ${what}: ${describeFailure(cause).error}`;
+  const text = `The database rejected the attempt's ${what}: ${describeFailure(cause).error}`;
   return new Error(text.replace(/[^ -~]/g, '?'));
 }
 
@@ -157,17 +166,17 @@ export function logEnding(
 ): void {
   const { name, id, attempts, state } = row;
   const next = describeNextState(state);
-  const text = `attempt ${attempts} of the job "${name}" "${id}" has ended, and the job ${next}: ${describeFailure(error).error}`;
+  const text = `Attempt ${attempts} of the "${name}" job "${id}" stopped, and the job ${next}: ${describeFailure(error).error}`;
   const level = kind === 'error' || kind === 'crash' || state === 'failed' ? 'error' : 'info';
   host.log(level, text, { job: name, id, attempt: attempts, error, worker: host.holder });
 }
 
 export function logLapse({ host }: Tables, { name, id, attempts }: TakenJob, ms: number): void {
-  const text = `the job "${name}" "${id}" lost attempt ${attempts}, because the event loop was blocked (or the process was paused) for ${(ms / 1_000).toFixed(1)} s and the worker's lease expired. Split CPU-heavy code into steps shorter than ${host.ttlMs / 2_000} s with job.saveCheckpoint between them, lower \`concurrency\`, use a worker thread, or raise \`ttl\``;
+  const text = `The "${name}" job "${id}" lost attempt ${attempts}, because the event loop was blocked (or the process was paused) for ${(ms / 1_000).toFixed(1)} s and the worker's lease expired. Split CPU-heavy code into steps shorter than ${host.ttlMs / 2_000} s with job.saveCheckpoint between them, lower \`concurrency\`, use a worker thread, or raise \`ttl\`.`;
   host.log('error', text, { job: name, id, attempt: attempts, worker: host.holder });
 }
 
-/** The state is absent if the attempt could not record its end. */
+/** `state` is undefined if the attempt couldn't record its outcome. */
 function describeNextState(state: JobRow['state'] | undefined): string {
   if (state === undefined) return 'has moved on without it';
   return state === 'waiting' || state === 'suspect' ? 'will run again' : `is now ${state}`;
@@ -175,7 +184,7 @@ function describeNextState(state: JobRow['state'] | undefined): string {
 
 /** The delay before a retry, which doubles with each of the earlier `failures`. */
 function findBackoffMs(firstMs: number, failures: number): number {
-  // After very many failures the factor is infinite, and its product with 0 would be NaN.
+  // After enough failures, the factor overflows to Infinity, and 0 times Infinity is NaN.
   if (firstMs === 0) return 0;
   return Math.min(firstMs * 2 ** failures, Math.max(firstMs, BACKOFF_MS_MAX));
 }

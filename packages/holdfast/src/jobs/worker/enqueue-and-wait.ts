@@ -77,11 +77,14 @@ async function awaitFinalOutcome(
   const key = worker.services.tables.keyOfJob(job.name, id);
   const final = await awaitFinalOutcome(worker, { ...job, id, key, isNew: false }, limits);
   if (final) return final;
-  const text = `the job "${job.id}" was coalesced into "${id}", whose result has already been pruned. Use a new ID to run it again`;
+  const text = `Job "${job.id}" was coalesced into "${id}", whose result has already been pruned. Use a new ID to run it again.`;
   throw new HoldfastError('not-found', text);
 }
 
-/** Returns `undefined` if the database has lost the job. Errors: `deadlock`, `closed`. */
+/**
+ * Returns `undefined` if the database has lost the job. Throws `deadlock` if the caller appears to
+ * be blocking the job, or `closed` during a shutdown.
+ */
 async function awaitOutcome(
   worker: Worker,
   job: AwaitedJob,
@@ -100,7 +103,8 @@ async function awaitOutcome(
     if (job.ordering_hash) queue.wake('flagged');
     const name = `${job.name}" "${job.id}`;
     const hasTimeout = waitMs !== undefined;
-    // The caller may be the job's own attempt, or all slots may belong to attempts that wait like this one.
+    // This deadlocks if the caller is the job's own attempt, or if every slot is taken by an
+    // attempt that's also waiting.
     const needsSlot = () => !runsHere() && results.isWaiting(job.key);
     const slots = {
       name,
@@ -125,10 +129,11 @@ async function awaitOutcome(
     if (error !== shutdown.draining.reason) throw error;
     // A handler can't wait for the handoff, because its own attempt is part of it.
     if (findEnclosingJob()) throw error;
-    // An uncaught error would end the process before its attempts have handed over, and its calls have saved their responses.
+    // Delay the error. If nothing catches it, it would crash the process before jobs are handed off
+    // and effects save their responses.
     const handOver = shutdown.attempts.ended().then(() => shutdown.effects.ended());
     await abortable(handOver, signal);
-    // If the job has ended during the hand-over, its outcome wins this race.
+    // If the job finished during the handoff, its outcome wins this race.
     return await Promise.race([outcome, Promise.reject(error)]);
   } finally {
     end();

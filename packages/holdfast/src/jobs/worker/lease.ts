@@ -1,6 +1,7 @@
 /**
- * The row of this process among the workers. While it has not expired, others leave the jobs of this process alone. The
- * lease decides only when a job is taken over; the row of the job decides who may commit.
+ * Renews this process's row in the workers table. Other workers leave our jobs alone until that row
+ * expires. The lease only determines when a job is taken over. The job's own row determines who can
+ * commit.
  */
 import { randomId, yieldToEventLoop } from '../../base/node/system.ts';
 import { ConcurrencyLimit } from '../../model/concurrency-limit.ts';
@@ -16,7 +17,7 @@ import type { Interruption, TakenJob } from './endings.ts';
 
 export interface LeasedAttempt {
   readonly row: TakenJob;
-  /** Ends the attempt if the job's row no longer names it. */
+  /** Aborts the attempt if it no longer owns the job's row. */
   confirm(isCurrent: boolean): void;
   interrupt(interruption: Interruption): void;
 }
@@ -45,9 +46,12 @@ export class WorkerLease {
   readonly #loop: Loop;
   /** Carries the renewals, because the handlers may fill the pool. It also receives notifications. */
   readonly #connection: SideConnection;
-  /** The ids of the attempts that are being taken. */
+  /** The attempt IDs for jobs that are being taken right now. */
   readonly #taking = new Set<string | null>();
-  /** The names of the jobs for which this process polls. `#storedNames` are those that its row lists. */
+  /**
+   * The job types that this process polls for. `#storedNames` is the list that's currently in its
+   * row.
+   */
   #names: readonly string[] = [];
   #storedNames: readonly string[] = this.#names;
   /** When the last confirmed renewal was sent. */
@@ -81,13 +85,16 @@ export class WorkerLease {
     return this.#lapseMs;
   }
 
-  /** Publishes the names of the jobs for which this process polls. */
+  /** Publishes the job types that this process polls for. */
   announce(names: readonly string[]): Promise<void> {
     this.#names = names;
     return this.#loop.runOnce();
   }
 
-  /** Calls `take` with the id for new attempts, if the lease is valid. `take` adds them before it settles. */
+  /**
+   * If the lease is valid, calls `take` with a new attempt ID. `take` must add its attempts before
+   * it settles.
+   */
   async takeIfValid<T>(take: (attemptId: string) => Promise<T>): Promise<T | undefined> {
     const { ttlMs } = this.#tables.host;
     const attemptId = randomId();
@@ -143,12 +150,12 @@ export class WorkerLease {
       this.#lapseMs = blockedMs;
       return;
     }
-    const text = "this worker's lease expired, because the database didn't respond";
+    const text = "This worker's lease expired because the database didn't respond.";
     for (const attempt of this.attempts)
       attempt.interrupt({ kind: 'hand-over', error: new HoldfastError('session-lost', text) });
   }
 
-  /** Removes the row, so that the names of this process count no longer. */
+  /** Deletes the row, so that this process no longer counts as a worker for its job types. */
   async close(): Promise<void> {
     this.#names = [];
     this.#storedNames = this.#names;
@@ -260,7 +267,10 @@ export class WorkerLease {
     clock.wakeAt(this.#checkDueAtMs, check, true);
   }
 
-  /** An attempt without its row was cancelled or replaced. A row without its attempt follows a lost message or a restore. */
+  /**
+   * Compares our attempts with the database. An attempt with no row was cancelled or replaced. A
+   * row with no attempt is left over from a lost message or a restore.
+   */
   #reconcile(
     attempts: readonly LeasedAttempt[],
     rows: readonly Pick<TakenJob, (typeof COLUMNS)[number]>[],
@@ -272,7 +282,7 @@ export class WorkerLease {
     const limits = { waitMs: this.#tables.host.ttlMs / RENEWALS_PER_TTL };
     for (const row of rows) {
       if (running.has(nameOf(row)) || this.#taking.has(row.attempt_id)) continue;
-      // After a failure, the next renewal finds the row again.
+      // If this fails, the next renewal finds the row again.
       changeJob(this.#tables, { row, change: afterHandOver(row) }, limits).catch(() => {});
     }
   }

@@ -11,7 +11,7 @@ export type Topic = (typeof TOPICS)[number];
 
 /** The first notification goes out right away. Those that follow within this time are sent together. */
 const PAUSE_MS = 25;
-/** By then, the other processes have polled. */
+/** There's no point in waiting longer, because other processes will have polled by then. */
 const SEND_MS_MAX = 1_000;
 
 export class Notifications {

@@ -1,4 +1,7 @@
-/** Makes jobs due again that cannot go on by themselves: those of dead workers, and in-doubt ones whose effect is no longer in doubt. */
+/**
+ * Resumes jobs that would otherwise be stuck, either because their worker died or because their
+ * in-doubt effect has since been resolved.
+ */
 import { resumeJobs } from '../effects/table.ts';
 import {
   afterCrash,
@@ -17,8 +20,9 @@ const LOST_COLUMNS = TAKEN_COLUMNS.filter((name) => name !== 'payload' && name !
 const CHECK_IN_DOUBT_EVERY_MS = 30_000;
 
 /**
- * Counts a crash for the running jobs of dead workers, which makes them due again. A frozen worker may keep a row locked,
- * so its transaction is ended first. After a failure, the next poll tries again.
+ * Records a crash for each job that a dead worker was running, which makes the job due again. We
+ * terminate the worker's transaction first, since a frozen worker may still have the row locked. If
+ * this fails, the next poll retries.
  */
 export async function takeOver(
   tables: Tables,
@@ -32,19 +36,22 @@ export async function takeOver(
   const release = async (row: (typeof rows)[number]): Promise<void> => {
     const [mayEvict] = await tables.send([evict(attemptTag(row))]);
     if (!mayEvict)
-      host.log('error', `"${row.name}" "${row.id}": ${CANNOT_EVICT}`, {
+      host.log('error', `The "${row.name}" job "${row.id}" may be blocked. ${CANNOT_EVICT}`, {
         job: row.name,
         worker: host.holder,
       });
     const change = await holdIfInDoubt(tables, { row, change: afterCrash(row) }, {});
     const [count] = await tables.send([updateJob(tables, row, change)]);
-    const error = `${row.holder} stopped renewing its lease. It crashed, was paused, had its event loop blocked, or can't reach the database`;
+    const error = `${row.holder} stopped renewing its lease. It crashed, was paused, had its event loop blocked, or can't reach the database.`;
     if (count === 1) logEnding(tables, { ...row, ...change }, { kind: 'crash', error });
   };
   await Promise.allSettled(rows.map(release));
 }
 
-/** Resumes the in-doubt jobs whose doubt has ended. The process that ends a doubt does so too, but may die before. */
+/**
+ * Resumes in-doubt jobs whose effects have been resolved. The process that resolves an effect does
+ * this too, but it could crash first.
+ */
 export async function checkInDoubt(tables: Tables, name: string): Promise<void> {
   const due = {
     state: 'in-doubt',
@@ -73,12 +80,15 @@ export async function checkInDoubt(tables: Tables, name: string): Promise<void> 
   await change(inDoubt, { due_at: tables.calendarNow() + CHECK_IN_DOUBT_EVERY_MS });
 }
 
-/** An operator may have reopened the effect just before its job was cancelled, and so have found no job to resume. */
+/**
+ * Handles a race: an operator who reopened the effect just before its job was cancelled wouldn't
+ * have found a job to resume.
+ */
 export async function checkAbandoned(tables: Tables, effectId: string): Promise<void> {
   try {
     const effect = await tables.read('effects', tables.keyOf(effectId), {});
     if (effect && effect.state !== 'abandoned') await resumeJobs(tables, effect);
   } catch {
-    // The open effect of a cancelled job is reported, so a person retries the job.
+    // The unfinished effect shows up as a finding, so an operator can retry the job.
   }
 }

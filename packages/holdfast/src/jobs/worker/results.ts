@@ -1,4 +1,7 @@
-/** Tells the callers of `enqueueAndWait` when their jobs have stopped. One poll serves all of them. */
+/**
+ * Notifies `enqueueAndWait` callers when their jobs finish or get stuck. A single poll serves all
+ * of them.
+ */
 import { onAbort } from '../../base/abort.ts';
 import { type Deferred, deferred } from '../../base/deferred.ts';
 import { refProcess, unrefProcess } from '../../base/node/system.ts';
@@ -15,7 +18,7 @@ import { inBatches, type Tables } from '../store/tables.ts';
 import { decodeValue } from '../values.ts';
 import type { WorkerLease } from './lease.ts';
 
-/** The last state of a job, with the error itself if this process has met it. */
+/** A job's final state, plus the original error if it was thrown in this process. */
 export type JobOutcome = Pick<JobChange, 'state' | 'result' | 'error' | 'coalesced_into'> & {
   readonly cause?: unknown;
 };
@@ -63,10 +66,13 @@ export class Results {
     this.#lease = lease;
     this.#connection = new SideConnection(tables.host, LISTEN_MS, listener);
     onAbort(tables.closed, () => this.#connection.close());
-    this.#loop = new Loop(tables, 'read the results of jobs', () => this.#poll());
+    this.#loop = new Loop(tables, 'read job results', () => this.#poll());
   }
 
-  /** The job must be stored already. A known one may have stopped long ago, so it is read at once. */
+  /**
+   * The job must already be stored. If its ID was a duplicate, it may have finished long ago, so we
+   * read it immediately.
+   */
   watch(job: AwaitedJob): Watch {
     const { key, isNew, ordering_hash: orderingHash = null } = job;
     const caller = deferred<JobOutcome | undefined>();
@@ -82,7 +88,7 @@ export class Results {
     refProcess();
     const end = (): void => {
       unrefProcess();
-      // A pending promise would keep its listeners on the signals of the guard.
+      // A promise that never settles would leak its listeners on the guard's signals.
       caller.resolve(undefined);
       watch.callers.delete(caller);
       if (watch.callers.size === 0) this.#watches.delete(key);
@@ -95,7 +101,7 @@ export class Results {
     if (this.listKeys(name).length > 0) this.#loop.wake();
   }
 
-  /** The keys of the awaited jobs that do not run in this process. */
+  /** Returns the keys of awaited jobs that aren't running in this process. */
   listKeys(name?: string): string[] {
     const local = new Set([...this.#lease.attempts].map(({ row }) => row.key));
     const awaited = [...this.#watches].filter(
@@ -174,7 +180,10 @@ export class Results {
     return holders;
   }
 
-  /** Polling on the listening connection is what opens it, keeps it open, and reveals that it has gone silent. */
+  /**
+   * Polling on the listening connection is what opens it, keeps it open, and detects when it stops
+   * responding.
+   */
   #chooseConnection(): SideConnection | undefined {
     if (this.#connection.isListening) return this.#connection;
     if (!this.#shouldConnect) return undefined;
@@ -198,19 +207,22 @@ function needsWorker(job: Pick<JobChange, 'state'>): boolean {
   return WAITING.some((state) => state === job.state);
 }
 
-/** A job that has stopped may have committed a part of its work, so no outcome is `rejected`. */
+/**
+ * Returns the job's result or throws. The error's outcome is always `unknown`, because the job may
+ * have committed some of its writes.
+ */
 export function readResult<T>(
   { name, id }: JobId,
   { state, result = null, error, cause }: JobOutcome,
 ): T {
   if (state === 'completed') return decodeValue(result);
   const options = { outcome: 'unknown', cause } as const;
-  const job = `the job "${name}" "${id}"`;
+  const job = `The "${name}" job "${id}"`;
   const remedy =
-    'To go on from its checkpoint, call holdfast.jobs.retry(name, id), or run `holdfast jobs retry`';
+    'To resume it from its checkpoint, call holdfast.jobs.retry(name, id) or run `holdfast jobs retry`.';
   if (state === 'in-doubt')
     throw new HoldfastError('in-doubt', `${job} is in doubt: ${error}`, options);
   if (state === 'failed')
-    throw new HoldfastError('job-failed', `${job} has failed: ${error}. ${remedy}`, options);
+    throw new HoldfastError('job-failed', `${job} failed. ${remedy} Cause: ${error}`, options);
   throw new HoldfastError('cancelled', `${job} was ${state}. ${remedy}`, options);
 }

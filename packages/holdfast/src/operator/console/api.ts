@@ -1,4 +1,4 @@
-/** The data and the actions of the console. They stay within the namespace of its stores. */
+/** The console's read and action endpoints. All of them are confined to the stores' namespace. */
 import { utf8 } from '../../base/bytes.ts';
 import { abortAfter, inBackground } from '../../base/clock.ts';
 import { breakHold } from '../../client/break-hold.ts';
@@ -25,7 +25,10 @@ import { forgetSurvey, readOverview } from './overview.ts';
 import type { Action, Reads } from './protocol.ts';
 
 const RUNS_DEFAULT = 20;
-/** The page then asks again, so a stream does not long outlive a login. */
+/**
+ * Streams close after this long and the page reconnects, so that a stream can't outlive a login for
+ * long.
+ */
 const STREAM_MS_MAX = 60_000;
 
 const READS: ReadRoutes<Reads> = {
@@ -52,10 +55,10 @@ const ACTIONS: Readonly<Record<Action, Route>> = {
     const reason = query.get('reason')?.trim();
     const generation = query.get('generation') ?? '';
     if (!reason || !/^\d{1,9}$/.test(generation))
-      throw invalidArgument('give a reason, and the generation of the hold');
+      throw invalidArgument("Breaking a lock requires a reason and the holder's generation.");
     const hold = {
       name: checkLockName(call),
-      // A transaction that holds a name has no token.
+      // Transaction locks don't have a fencing token.
       token: query.get('token') === '0' ? 0 : parseToken(query.get('token')),
       generation: Number(generation),
     };
@@ -82,7 +85,7 @@ export async function serveApi(
     query,
     signal: request.signal,
   };
-  // On a server, the page watches the keys instead, which also have a past.
+  // With a Holdfast server, the page watches keys instead, because they also have a history.
   if (request.method === 'GET' && path === 'holders' && !source.about.isServer)
     return streamHolders(call, await requireBackend(call));
   const response = await findRoute(request.method, path)(call);
@@ -92,7 +95,7 @@ export async function serveApi(
 function findRoute(method: string, path: string): Route {
   if (method === 'GET' && Object.hasOwn(READS, path)) return READS[path as keyof Reads];
   if (method !== 'POST' || !Object.hasOwn(ACTIONS, path))
-    throw new HoldfastError('not-found', 'the console has no such request');
+    throw new HoldfastError('not-found', 'The console has no such endpoint.');
   return async (call) => {
     await requirePermission(call, path === 'break');
     const response = await ACTIONS[path as Action](call);
@@ -108,7 +111,7 @@ function requireSchedule({ stores, name }: Call): Promise<ScheduleControl> {
 async function requireBackend({ stores }: Call): Promise<ClientContext> {
   const locks = await readWithin(stores, WAIT_MS, () => stores.findClient());
   if (locks) return locks.context;
-  throw new HoldfastError('not-found', 'this console has no backend, and so no locks');
+  throw new HoldfastError('not-found', "This console isn't connected to a lock backend.");
 }
 
 async function askBackend<T>(
@@ -123,10 +126,10 @@ async function askBackend<T>(
 
 function checkLockName({ stores: { namespace }, name }: Call): string {
   if (name !== '' && name.startsWith(namespace)) return name;
-  throw new HoldfastError('not-found', `this is no lock of the namespace "${namespace}"`);
+  throw new HoldfastError('not-found', `That lock isn't in the namespace "${namespace}".`);
 }
 
-/** One line of JSON for each state. */
+/** Streams the lock's holders, with one line of JSON per change. */
 function streamHolders(call: Call, { backend, clock }: ClientContext): Response {
   const name = checkLockName(call);
   const stop = abortAfter(inBackground(clock), STREAM_MS_MAX, undefined, call.signal);

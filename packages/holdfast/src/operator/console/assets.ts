@@ -1,6 +1,7 @@
 /**
- * Reads the static files of the console and the simulator, which hold no data. In the package, `scripts/bundle.mjs`
- * replaces this module with the text of the files, so that the bundlers of applications keep them.
+ * Reads the static files for the console and the simulator, which contain no user data. In the
+ * published package, `scripts/bundle.mjs` replaces this module with the files' contents, so that
+ * they survive an application's bundler.
  */
 import { readFile } from 'node:fs/promises';
 import { createRequire } from 'node:module';
@@ -11,7 +12,7 @@ export async function readAsset(file: string): Promise<string> {
     const path = createRequire(import.meta.url).resolve(`@holdfast/console/dist/${file}`);
     return await readFile(path, 'utf8');
   } catch (cause) {
-    throw new HoldfastError('not-found', 'the console is not built: run `npm run build`', {
+    throw new HoldfastError('not-found', "The console hasn't been built. Run `npm run build`.", {
       cause,
     });
   }

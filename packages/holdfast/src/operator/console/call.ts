@@ -1,4 +1,4 @@
-/** One request to the API of the console, and the check of its permission. */
+/** A console API request and its permission check. */
 import { scheduleKey } from '../../client/schedule/record.ts';
 import { HoldfastError } from '../../model/errors.ts';
 import type { Stores } from '../stores.ts';
@@ -7,10 +7,12 @@ import type { About } from './protocol.ts';
 export const WAIT_MS = 10_000;
 
 export interface ConsoleSource {
-  /** A server makes a client for each request, with the namespace that the user has entered. */
+  /**
+   * A Holdfast server creates a client for each request, using the namespace that the user entered.
+   */
   storesFor(namespace: string): Stores;
   readonly about: Omit<About, 'namespace'>;
-  /** Whether the user may change what a server keeps under this key. */
+  /** Whether the user is allowed to modify this key. */
   mayChange(key: string, request: Request): boolean | Promise<boolean>;
 }
 
@@ -18,7 +20,7 @@ export interface Call {
   readonly source: ConsoleSource;
   readonly request: Request;
   readonly stores: Stores;
-  /** The name of a schedule, of a job, or of a lock with its namespace. */
+  /** A schedule name, a job type, or a lock name including its namespace. */
   readonly name: string;
   readonly query: URLSearchParams;
   readonly signal: AbortSignal;
@@ -37,5 +39,5 @@ export async function mayChange(
 
 export async function requirePermission(call: Call, isLock = false): Promise<void> {
   if (!(await mayChange(call, isLock)))
-    throw new HoldfastError('permission-denied', 'you may not change this');
+    throw new HoldfastError('permission-denied', "You don't have permission to do this.");
 }

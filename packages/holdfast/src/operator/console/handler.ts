@@ -1,4 +1,4 @@
-/** The console for any backend, as a function from a request to its response. It refuses the requests of other sites. */
+/** The console's HTTP handler, which works with any backend. It rejects cross-site API requests. */
 
 import type { LockClient } from '../../client/client.ts';
 import { type ConsoleOptions, checkConsoleOptions } from '../../http/console-options.ts';
@@ -18,12 +18,15 @@ const TYPES: Readonly<Record<string, string>> = {
   svg: 'image/svg+xml',
 };
 
-/** Other sites cannot frame the console, and it loads nothing from other origins. */
+/**
+ * Keeps other sites from framing the console, and keeps the console from loading anything from
+ * other origins.
+ */
 const SECURITY_HEADERS = {
   'content-security-policy':
     "default-src 'none'; script-src 'self'; style-src 'self'; img-src 'self'; connect-src 'self'; " +
     "base-uri 'none'; form-action 'none'; frame-ancestors 'none'",
-  // Compression would hold back the lines of a stream.
+  // Compression would buffer streamed responses.
   'cache-control': 'no-store, no-transform',
   'referrer-policy': 'no-referrer',
   'x-content-type-options': 'nosniff',
@@ -39,14 +42,19 @@ const STATUSES: Partial<Record<ErrorCode, number>> = {
   internal: 500,
 };
 
-/** Serves the console for the namespace of `locks`. All its requests go to `options.path`, so it needs one route. The handler never rejects. @beta */
+/**
+ * Creates an HTTP handler that serves the web console for a lock client's namespace. Every request
+ * goes to `options.path`, so you only need one route. The handler never rejects, and returns errors
+ * as HTTP responses instead.
+ * @beta
+ */
 export function consoleHandler(locks: LockClient, options: ConsoleOptions): Handler {
   const stores = findStores(locks);
   checkConsoleOptions(options);
   return serveConsole(stores, options);
 }
 
-/** The caller has checked the options. */
+/** Assumes that the caller has validated the options. */
 export function serveConsole(stores: Stores, options: ConsoleOptions): Handler {
   const { allowActions = false, label } = options;
   const source: ConsoleSource = {
@@ -58,23 +66,24 @@ export function serveConsole(stores: Stores, options: ConsoleOptions): Handler {
   const respond = secure(async (request) => {
     await checkAccess(request, options);
     const { pathname, search } = new URL(request.url);
-    // The application's login may cover only the exact path, so the path with a slash serves nothing itself.
+    // The application's login may only protect the exact path, so a trailing slash only gets a
+    // redirect.
     if (pathname === `${options.path}/`)
       return new Response(null, { status: 307, headers: { location: options.path + search } });
     if (pathname !== options.path)
-      throw new HoldfastError('not-found', `the console is at ${options.path}`);
+      throw new HoldfastError('not-found', `The console is at ${options.path}`);
     return await routeConsole(request, source);
   });
   return async (request) => {
     const response = await respond(request);
-    // With this header, a browser asks its user for the secret.
+    // This header makes the browser prompt for the secret.
     if (response.status === 401 && options.secret)
       response.headers.set('www-authenticate', 'Basic realm="Holdfast"');
     return response;
   };
 }
 
-/** Turns errors into answers, and adds the security headers. */
+/** Converts errors to responses and adds the security headers. */
 export function secure(route: Handler): Handler {
   return async (request) => {
     const response = await route(request).catch(toProblem);
@@ -89,7 +98,8 @@ export async function routeConsole(request: Request, source: ConsoleSource): Pro
     ensureSameSite(request);
     return await serveApi(api, request, source);
   }
-  if (!ASSETS.includes(asset)) throw new HoldfastError('not-found', 'the console has no such file');
+  if (!ASSETS.includes(asset))
+    throw new HoldfastError('not-found', 'The console has no such file.');
   return await serveFile(request, asset);
 }
 
@@ -107,7 +117,7 @@ function ensureSameSite({ headers, url }: Request): void {
   if (!headers.has(CONSOLE_HEADER) || (site ?? 'same-origin') !== 'same-origin')
     throw new HoldfastError(
       'permission-denied',
-      "only the console's own page may send this request",
+      "Only the console's own page can send this request.",
     );
   // Browsers omit Sec-Fetch-Site over plain HTTP, but every cross-origin request with our header has an Origin.
   const origin = headers.get('origin');
@@ -120,7 +130,10 @@ function ensureSameSite({ headers, url }: Request): void {
   );
 }
 
-/** Problem details, as in RFC 9457. The text of an internal error may contain paths of this machine. */
+/**
+ * Formats an error as RFC 9457 problem details. Internal error messages are hidden because they may
+ * contain local paths.
+ */
 function toProblem(error: unknown): Response {
   const { code, message } = HoldfastError.from(error);
   const status = STATUSES[code] ?? 503;

@@ -1,4 +1,4 @@
-/** The requests of the console for jobs and effects. */
+/** The console's endpoints for jobs and effects. */
 import { readBody } from '../../base/read-body.ts';
 import { HoldfastError, invalidArgument } from '../../model/errors.ts';
 import type { JobSelection } from '../../model/job-browser.ts';
@@ -18,7 +18,10 @@ import { readWithin } from '../stores.ts';
 import { type Call, type ReadRoutes, type Route, requirePermission, WAIT_MS } from './call.ts';
 import type { JobAction, JobReads } from './protocol.ts';
 
-/** Limits the memory of a request. The guard has its own limit for a response. */
+/**
+ * Limits how much memory a request can use. The guard applies its own size limit to an effect's
+ * response.
+ */
 const BODY_BYTES_MAX = 1 << 20;
 
 interface JobCall extends Call {
@@ -80,7 +83,7 @@ function withDatabase<T>(route: (call: JobCall) => Promise<T>): (call: Call) => 
     if (!database)
       throw new HoldfastError(
         'not-found',
-        'this console has no database with jobs and effects: use holdfast.console(…), or --database',
+        'This console has no database with jobs and effects. Mount it with holdfast.console(…), or pass --database.',
       );
     return await route({
       ...call,
@@ -124,7 +127,7 @@ function parsePage({ query, limits }: JobCall): PageOptions {
   return { ...limits, limit, after: query.get('after') || undefined };
 }
 
-/** The response of an effect is the body of the request, because servers and proxies log URLs. */
+/** An effect's response is sent in the request body, because servers and proxies log URLs. */
 async function readResponse({ stores, request }: Call): Promise<string> {
   const body = await readWithin(stores, WAIT_MS, ({ signal }) =>
     readBody(request, signal!, BODY_BYTES_MAX),
@@ -132,10 +135,10 @@ async function readResponse({ stores, request }: Call): Promise<string> {
   if (!body)
     throw new HoldfastError(
       'request-too-large',
-      `the request has more than ${BODY_BYTES_MAX} bytes`,
+      `The request is larger than ${BODY_BYTES_MAX} bytes.`,
     );
   if (body.length > 0) return new TextDecoder().decode(body);
   throw invalidArgument(
-    'the response has not arrived: the route of the console must pass on the body of a request',
+    "The effect's response is missing. Make sure that the console's route forwards the request body.",
   );
 }

@@ -1,4 +1,7 @@
-/** Shares the surveys of the stores between all viewers of a console, and cuts them down to what a page shows. */
+/**
+ * Caches one survey of the stores for everyone viewing a console, and trims it to what the page
+ * shows.
+ */
 
 import { type Diagnosis, diagnose } from '../diagnosis/diagnose.ts';
 import { ADVICE, listLongest, type Observations } from '../diagnosis/findings.ts';
@@ -7,7 +10,9 @@ import type { Stores } from '../stores.ts';
 import { shortenQueue } from './lock-requests.ts';
 import type { Overview } from './protocol.ts';
 
-/** The delay between surveys grows with their cost, so that an open console takes little of the backend's time. */
+/**
+ * More expensive surveys run less often, so that an open console puts little load on the backend.
+ */
 const PAUSE_MS = { min: 1_000, perLock: 1, perSurveyMs: 4 };
 const TOP = 5;
 const ROWS_MAX = 1_000;
@@ -50,7 +55,7 @@ export async function readOverview(stores: Stores, hasQueues: boolean): Promise<
   };
 }
 
-/** After an action, whose effect the page should show at once. */
+/** Clears the cache after an action, so that the page shows its result immediately. */
 export function forgetSurvey(stores: Stores): void {
   latest.delete(stores);
 }
@@ -69,7 +74,7 @@ function startSurvey(stores: Stores) {
   const beganMs = clock.now();
   const shared = { result: diagnose(stores), untilMs: Number.POSITIVE_INFINITY };
   void shared.result.then(({ locks, gaps }) => {
-    // The wait for a silent store has cost that store nothing.
+    // Time spent waiting for an unresponsive store doesn't count as load on it.
     const tookMs = gaps.some(({ error }) => error) ? 0 : clock.now() - beganMs;
     const pauseMs = (locks?.queues.length ?? 0) * PAUSE_MS.perLock + tookMs * PAUSE_MS.perSurveyMs;
     shared.untilMs = clock.now() + Math.max(PAUSE_MS.min, pauseMs);

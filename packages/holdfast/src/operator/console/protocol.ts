@@ -1,4 +1,7 @@
-/** What the console's page and its handler agree on. Responses are JSON. Arguments are in the query, except for the response of an effect. */
+/**
+ * The API between the console's page and its handler. Responses are JSON. Arguments go in the query
+ * string, except for an effect's response, which goes in the body.
+ */
 
 import type { Queue } from '../../backend/contract.ts';
 import type { JobActivity, JobHistory, JobMatches, ListedJob } from '../../model/job-browser.ts';
@@ -15,17 +18,23 @@ import type { Contention, Finding, Lasting, Observations } from '../diagnosis/fi
 import type { RunRow } from '../schedule-rows.ts';
 import type { ScheduleList } from '../schedules.ts';
 
-/** Each request with `?api` must have it. A page of another site cannot send it without a preflight, which fails. */
+/**
+ * Required on every `?api` request. Another site can't send it without a CORS preflight, which
+ * fails.
+ */
 export const CONSOLE_HEADER = 'holdfast-console';
 
 export interface About {
   /** Whether `holdfast server run` serves this console. Its JSON gateway adds keys, leases, and history. */
   readonly isServer: boolean;
-  /** The backend, for the commands that pages suggest. It has no credentials. */
+  /** The backend's URL without credentials, for use in suggested commands. */
   readonly url?: string | undefined;
-  /** The first words of those commands. Default: `holdfast`. */
+  /** How suggested commands invoke the CLI. Defaults to `holdfast`. */
   readonly program?: string;
-  /** Whether `holdfast console` serves it, so that advice names the flags of that command. */
+  /**
+   * Whether `holdfast console` is serving the page, in which case advice refers to that command's
+   * flags.
+   */
   readonly isCommand?: boolean;
   /** Shown on every page instead of the names of the stores. */
   readonly label?: string | undefined;
@@ -43,9 +52,9 @@ export interface Trouble {
 
 export interface Overview {
   readonly ageMs: number;
-  /** When the page should ask again. */
+  /** How long the page should wait before refreshing. */
   readonly nextInMs: number;
-  /** The name of the backend, and the overview of the database. Each is absent if that store was not read. */
+  /** The backend's name. Like `database`, it's undefined if that store wasn't read. */
   readonly backend: string | undefined;
   readonly database: JobsOverview | undefined;
   /** The stores that the console is connected to, including any that can't be read right now. */
@@ -61,13 +70,18 @@ export interface Overview {
   readonly rejections: readonly RejectedWrite[];
   /** Only if the query has `queues`. */
   readonly queues: readonly Queue[] | undefined;
-  /** The locks of all possible deadlocks, also of those that `troubles` leaves out. */
+  /**
+   * Every lock that's part of a possible deadlock, including deadlocks that `troubles` leaves out.
+   */
   readonly deadlocked: readonly string[];
 }
 
-/** A job is named by `name` and `id`, an effect by `id`. Lists take `after` and `limit`. */
+/** Jobs are identified by `name` and `id`, and effects by `id`. Lists take `after` and `limit`. */
 export interface JobReads {
-  /** Filters: `name`, `state`, `orderingKey` (with `name`), and `parentName` with `parentId` for the items of a run. */
+  /**
+   * Filters: `name`, `state`, `orderingKey` (with `name`), and `parentName` with `parentId` for the
+   * jobs that a run enqueued.
+   */
   readonly jobs: ReportPage<ListedJob>;
   /** Takes the same filters as `jobs`, except for `state`. */
   readonly 'job-counts': JobCounts;
@@ -78,26 +92,30 @@ export interface JobReads {
   readonly job: JobHistory;
   readonly effects: ReportPage<EffectReport>;
   readonly effect: EffectReport;
-  /** Only users that may act get payloads, responses, results, checkpoints and whole errors. */
+  /**
+   * Only users who can perform actions may see payloads, responses, results, checkpoints, and full
+   * errors.
+   */
   readonly 'job-data': JobDetails;
   readonly 'effect-data': EffectDetails;
 }
 
-/** The answers to `GET ?api=NAME`. */
+/** The responses to `GET ?api=NAME`. */
 export interface Reads extends JobReads {
   readonly about: About;
   readonly overview: Overview;
-  /** Unlike the list, it tells how long the sessions of the holders last. */
+  /** Unlike the queues in the overview, this includes when the holders' sessions expire. */
   readonly queue: Queue;
   readonly schedules: ScheduleList;
-  /** The newest first. `name` is a schedule in the database. */
+  /** The runs of the database schedule `name`, newest first. */
   readonly runs: readonly RunRow[];
   readonly 'may-change': boolean;
 }
 
 /**
- * Each answers with an `Outcome`. A retry or restart takes `force=true` and `seen`. The actions on all failed jobs take `name`, or
- * `parentName` with `parentId`. `resolve-effect` takes `id`, `decision` and `version`.
+ * Each action responds with an `Outcome`. A retry or restart takes `force=true` and `seen`. The
+ * bulk actions on failed jobs take either `name`, or `parentName` with `parentId`. `resolve-effect`
+ * takes `id`, `decision`, and `version`.
  */
 export type JobAction =
   | 'retry-job'

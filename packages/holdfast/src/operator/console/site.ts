@@ -1,4 +1,4 @@
-/** The console with the simulator beside it, as the commands serve them. */
+/** Serves the console together with the simulator, for the CLI. */
 import { programName } from '../../base/node/program-name.ts';
 import type { Handler } from '../../http/node-handler.ts';
 import { HoldfastError } from '../../model/errors.ts';
@@ -7,7 +7,7 @@ import { routeConsole, secure, serveFile } from './handler.ts';
 
 const SIMULATOR_FILES = ['', 'simulator.js', 'worker.js', 'simulator.css', 'icon.svg'];
 
-/** `path` has a slash at both ends. */
+/** `path` must start and end with a slash. */
 export function consoleSite(path: string, source: ConsoleSource): Handler {
   return secure(async (request) => {
     const { pathname } = new URL(request.url);
@@ -18,9 +18,9 @@ export function consoleSite(path: string, source: ConsoleSource): Handler {
       });
     const location = `${pathname}/`;
     if (location === path || location === `${path}simulator/`)
-      return new Response(`this page is at ${location}\n`, { status: 302, headers: { location } });
+      return new Response(`This page is at ${location}\n`, { status: 302, headers: { location } });
     const file = SIMULATOR_FILES.find((name) => pathname === `${path}simulator/${name}`);
-    if (file === undefined) throw new HoldfastError('not-found', `the console is at ${path}`);
+    if (file === undefined) throw new HoldfastError('not-found', `The console is at ${path}`);
     return await serveFile(request, `simulator/${file || 'index.html'}`);
   });
 }

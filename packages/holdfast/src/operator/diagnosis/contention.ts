@@ -1,6 +1,6 @@
 /**
- * Adds up the summaries of all clients to the rate and the mean wait of each lock. It compares no clocks, because those of
- * the clients may differ.
+ * Combines all clients' summaries into a grant rate and a mean wait for each lock. It never
+ * compares timestamps, because the clients' clocks may differ.
  */
 
 import type { StoredRecord } from '../../backend/contract.ts';
@@ -8,9 +8,12 @@ import { parseObject } from '../../base/text.ts';
 import { REPORTED_MAX, type Summary, type Waits } from '../../client/report/summaries.ts';
 import type { Contention } from './findings.ts';
 
-/** Any client may have written the records, so damaged ones are left out. The lock with the most waiting comes first. */
+/**
+ * Returns the most contended lock first. Any client can write these records, so malformed ones are
+ * ignored.
+ */
 export function addUpSummaries(records: readonly StoredRecord[]): Contention[] {
-  // Each sum is that of one second.
+  // All sums are per second.
   const sums = new Map<string, Waits>();
   for (const { value } of records) {
     const summary = Object(parseObject(value)) as Summary;

@@ -1,6 +1,6 @@
 /**
- * Finds cycles of locks whose holders wait for each other. The backend knows processes but not their tasks, so a cycle is
- * only a suspicion.
+ * Finds cycles of locks whose holders are waiting for each other. The backend only sees processes,
+ * not the tasks inside them, so a cycle is only a possible deadlock.
  */
 
 import type { LockRequest, Queue } from '../../backend/contract.ts';
@@ -10,13 +10,16 @@ const STUCK_MS = 5_000;
 /** Limits the depth of the search. */
 export const STUCK_QUEUES_MAX = 500;
 
-/** `holder` has the lock `name`, and waits for the lock of the next step. */
+/** `holder` holds the lock `name` and is waiting for the next step's lock. */
 export interface CycleStep {
   readonly name: string;
   readonly holder: string;
 }
 
-/** The queues that have not moved for a while, with only the callers that have waited so long. Candidates wait by design. */
+/**
+ * Returns the queues that haven't moved for a while, keeping only their long-time waiters. Election
+ * candidates are left out, since they're supposed to wait.
+ */
 export function findStuck(queues: readonly Queue[], nowMs: number): Queue[] {
   const isOld = ({ sinceMs = nowMs, heldSinceMs = sinceMs }: LockRequest) =>
     nowMs - heldSinceMs >= STUCK_MS;
@@ -31,7 +34,10 @@ export function findStuck(queues: readonly Queue[], nowMs: number): Queue[] {
     .filter(({ waiters }) => waiters.length > 0);
 }
 
-/** Each lock is in at most one of the cycles. Each wait is followed once, so no user of a server can make the search slow. */
+/**
+ * Each lock appears in at most one cycle. Each wait is only followed once, so a malicious client
+ * can't make the search slow.
+ */
 export function findCycles(stuck: readonly Queue[]): CycleStep[][] {
   const unvisited = new Map(stuck.slice(0, STUCK_QUEUES_MAX).map((queue) => [queue.name, queue]));
   const waits = listWaits([...unvisited.values()]);
@@ -41,7 +47,7 @@ export function findCycles(stuck: readonly Queue[]): CycleStep[][] {
     if (holders.some(willFreePermit)) unvisited.delete(name);
   }
   const cycles: CycleStep[][] = [];
-  /** From each lock to the holder that is being followed. */
+  /** Maps each lock on the current path to the holder that we're following. */
   const path = new Map<string, string>();
   const visit = ({ name, holders }: Queue): void => {
     unvisited.delete(name);
@@ -61,12 +67,14 @@ export function findCycles(stuck: readonly Queue[]): CycleStep[][] {
   return cycles;
 }
 
-/** For each process, the locks that it waits for and when it last asked for them, the newest first. */
+/**
+ * For each process, the locks that it's waiting for and when it last requested them, newest first.
+ */
 type Waits = Map<string, Map<string, number>>;
 
 function listWaits(stuck: readonly Queue[]): Waits {
   const waits: Waits = new Map();
-  // Callers over HTTP have no process id, and cannot be told apart.
+  // HTTP callers don't have a process ID, so we can't tell them apart.
   const all = stuck.flatMap(({ name, waiters }) =>
     waiters.filter(({ pid }) => pid).map((lockRequest) => ({ name, lockRequest })),
   );
@@ -82,7 +90,7 @@ function listWaits(stuck: readonly Queue[]): Waits {
 
 function* awaitedBy(holder: LockRequest, held: string, waits: Waits): Generator<string> {
   for (const [name, askedMs] of waits.get(requesterName(holder)) ?? []) {
-    // Work under a lock cannot have asked for another one earlier.
+    // A request that's older than the held lock can't have come from that lock's callback.
     if (askedMs < holder.sinceMs!) return;
     if (name !== held) yield name;
   }

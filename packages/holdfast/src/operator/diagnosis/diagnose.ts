@@ -1,4 +1,7 @@
-/** Finds what needs attention in all stores. The console, the commands and the metrics get their findings here. */
+/**
+ * Finds problems across all stores. The console, the CLI, and the metrics all get their findings
+ * from here.
+ */
 import { errorMessage } from '../../model/errors.ts';
 import { readWithin, type Stores } from '../stores.ts';
 import type { Finding } from './findings.ts';
@@ -6,29 +9,32 @@ import { type JobsDiagnosis, listJobFindings } from './job-findings.ts';
 import { diagnoseJobs, EFFECTS_MAX } from './jobs.ts';
 import { type Survey, survey } from './locks.ts';
 
-/** Something that could not be looked at. Only without gaps does a lack of findings mean that all is well. */
+/**
+ * Something that couldn't be checked. If there are gaps, an empty list of findings doesn't mean
+ * that everything is healthy.
+ */
 export interface Gap {
   readonly store: 'backend' | 'database';
   readonly text: string;
-  /** Present if nothing of the store was read. */
+  /** Set if the store couldn't be read at all. */
   readonly error?: unknown;
 }
 
 export interface Diagnosis {
   readonly atMs: number;
-  /** A part is absent if its store does not exist, or cannot be read. */
+  /** `locks` and `jobs` are undefined if their store doesn't exist or can't be read. */
   readonly locks: Survey | undefined;
   readonly jobs: JobsDiagnosis | undefined;
   readonly findings: readonly Finding[];
   readonly gaps: readonly Gap[];
 }
 
-/** Never rejects: a store that fails or is silent for `waitMs` leaves a gap. */
+/** Never rejects. A store that fails or doesn't respond within `waitMs` is reported as a gap. */
 export async function diagnose(stores: Stores, waitMs = 10_000): Promise<Diagnosis> {
   const atMs = stores.clock.wall();
   const gaps: Gap[] = [];
   const leaveGap = (store: Gap['store'], what: string) => (error: unknown) =>
-    void gaps.push({ store, error, text: `${what} cannot be read: ${errorMessage(error)}` });
+    void gaps.push({ store, error, text: `${what} couldn't be read: ${errorMessage(error)}` });
   const [locks, jobs] = await Promise.all([
     readWithin(stores, waitMs, () => stores.findClient())
       .then((locks) => locks && survey(locks.context, waitMs))

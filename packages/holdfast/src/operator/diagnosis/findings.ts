@@ -1,4 +1,7 @@
-/** What needs attention. The console, `holdfast doctor` and the metrics all show these findings. Pure, also for browsers. */
+/**
+ * The problems that the console, `holdfast doctor`, and the metrics report. This module is pure, so
+ * it also runs in browsers.
+ */
 
 import type { Queue } from '../../backend/contract.ts';
 import { requesterName } from '../../client/report/describe-queue.ts';
@@ -9,7 +12,7 @@ import type { Token } from '../../model/token.ts';
 import type { LockSchedule } from '../lock-schedules.ts';
 import { type CycleStep, findCycles, findStuck } from './deadlocks.ts';
 
-/** What to do about each kind, the most urgent first. */
+/** What to do about each kind of finding, most urgent first. */
 export const ADVICE = {
   deadlock:
     'Break one of the locks. To keep this from happening again, always acquire them in the same order, or pass all the names to one withLock call.',
@@ -41,7 +44,7 @@ export const ADVICE = {
 
 export type FindingKind = keyof typeof ADVICE;
 
-/** These kinds may pass by themselves. All others need a person. */
+/** These kinds may clear up on their own. All others need manual intervention. */
 export const PASSING_KINDS: readonly FindingKind[] = [
   'deadlock',
   'rejected-write',
@@ -50,7 +53,10 @@ export const PASSING_KINDS: readonly FindingKind[] = [
   'hot-lock',
 ];
 
-/** A step that is always safe. The console makes a link or a button of it, and the command a line for the shell. */
+/**
+ * A next step that's always safe. The console shows it as a link or a button, and the CLI as a
+ * shell command.
+ */
 export type Remedy =
   | { readonly action: 'list-jobs'; readonly name: string; readonly state: JobState }
   | { readonly action: 'list-key'; readonly name: string; readonly orderingKey: string }
@@ -61,16 +67,19 @@ export type Remedy =
 
 export interface Finding {
   readonly kind: FindingKind;
-  /** The lock with its namespace, the schedule, the resource, the name of the jobs, or the id of an effect without a job. */
+  /**
+   * What the finding is about: a lock (including its namespace), a schedule, a resource, a job
+   * type, or the ID of an effect that has no job.
+   */
   readonly name: string;
   readonly text: string;
-  /** The error of the job or effect that `text` names, in short. */
+  /** A short form of the error from the job or effect that `text` mentions. */
   readonly error?: string | undefined;
   readonly remedies?: readonly Remedy[];
   readonly cycle?: readonly CycleStep[];
 }
 
-/** The statistics of the grants that had to wait, in all clients. */
+/** Statistics for lock requests that had to wait, across all clients. */
 export interface Contention {
   readonly name: string;
   readonly grantsPerSecond: number;
@@ -80,10 +89,10 @@ export interface Contention {
 export interface Observations {
   readonly atMs: number;
   readonly queues: readonly Queue[];
-  /** The most waiting first. */
+  /** Most contended first. */
   readonly contention: readonly Contention[];
   readonly schedules: readonly LockSchedule[];
-  /** The newest first. */
+  /** Newest first. */
   readonly rejections: readonly (RejectionRecord & { readonly token: Token })[];
 }
 
@@ -113,7 +122,10 @@ export function listFindings(seen: Observations): Finding[] {
   ];
 }
 
-/** The oldest holder or waiter of each lock, the longest first. Elections and groups last by design, and are left out. */
+/**
+ * Returns each lock's oldest holder or waiter, longest first. Elections and groups are left out
+ * because they're meant to be long-lived.
+ */
 export function listLongest(
   { queues, atMs }: Pick<Observations, 'queues' | 'atMs'>,
   side: 'holders' | 'waiters',
@@ -155,7 +167,10 @@ function describeRejection({
   };
 }
 
-/** Callers that give up early never wait long, so a long hold with any waiter counts, too. */
+/**
+ * Callers with short timeouts never wait long, so we also report a long-held lock that has any
+ * waiters.
+ */
 function findLongWaits({ queues, atMs }: Observations): Finding[] {
   const awaited = { queues: queues.filter(({ waiters }) => waiters.length > 0), atMs };
   const texts = new Map<string, string>();

@@ -1,4 +1,7 @@
-/** The findings in a database. Each cause appears once, however many jobs, effects and runs it has stopped. Pure. */
+/**
+ * Pure functions that derive findings from a database's jobs. Each cause is reported once, no
+ * matter how many jobs, effects, and runs it affects.
+ */
 import type {
   DatabaseScheduleReport,
   EffectReport,
@@ -15,11 +18,14 @@ export type Blocker = Pick<JobDetails, 'name' | 'id' | 'effect' | 'orderingKey' 
 
 export interface JobsDiagnosis extends JobsOverview {
   readonly schedules: readonly DatabaseScheduleReport[];
-  /** The effects that need a person. */
+  /** The effects that need manual intervention. */
   readonly effects: readonly EffectReport[];
-  /** For each name, at most one failed, one in-doubt and one stalled job. No effect explains their trouble. */
+  /**
+   * For each job type, up to one failed, one in-doubt, and one stalled job whose problem isn't
+   * explained by an effect.
+   */
   readonly examples: readonly JobReport[];
-  /** For each name, at most one in-doubt job that holds an ordering key. */
+  /** For each job type, up to one in-doubt job that holds an ordering key. */
   readonly blockers: readonly Blocker[];
 }
 
@@ -48,7 +54,7 @@ export function listJobFindings(jobs: JobsDiagnosis): Finding[] {
   ];
 }
 
-/** The ids of the jobs with this name and state that have an effect in doubt. */
+/** Returns the IDs of jobs with this type and state that have an effect in doubt. */
 export function listDoubtedJobs(
   effects: readonly EffectReport[],
   name: string,
@@ -60,12 +66,12 @@ export function listDoubtedJobs(
   );
 }
 
-/** Groups by the kind of finding and the name of the job. */
+/** Groups effects by kind of finding and job type. */
 function groupEffects(effects: readonly EffectReport[]): EffectReport[][] {
   const groups = new Map<string, EffectReport[]>();
   for (const effect of effects) {
     const kind = findEffectKind(effect);
-    // The failure of the job is the cause, and its retry finishes the effect.
+    // The failed job is the real cause, and retrying it finishes the effect.
     if (kind === 'unfinished-effect' && effect.job?.state === 'failed') continue;
     const key = `${kind} ${effect.job?.name ?? ''}`;
     if (!groups.get(key)?.push(effect)) groups.set(key, [effect]);
@@ -82,7 +88,8 @@ function describeEffects(group: readonly EffectReport[]): Finding {
   const remedies: Remedy[] = [
     group.length > 1 ? { action: 'list-effects' } : { action: 'show-effect', id },
   ];
-  // After an outage of the provider, `idempotentFor` or `recover` settles all these doubts at once.
+  // After a provider outage, a bulk retry lets `idempotentFor` or `recover` resolve all these
+  // effects at once.
   if (isDoubt && group.some((one) => one.job?.state === 'in-doubt'))
     remedies.push({ action: 'retry-failed', name: job!.name });
   return {
@@ -114,13 +121,14 @@ function describeJobs(example: JobReport, jobs: JobsDiagnosis): Finding[] {
   const { counts, stalled, lacksWorker } = jobs.names.find((one) => one.name === name)!;
   const schedule = jobs.schedules.find((one) => one.name === name);
   const noun = schedule ? 'run' : 'job';
-  // Only a person knows whether an old run may still run after a newer one.
+  // Only an operator can judge whether it's safe to retry an old run after a newer one has
+  // completed.
   const isOvertaken = state === 'failed' && (schedule?.lastCompletedMs ?? 0) > example.updatedAtMs;
   const describe = (count: number, what: string): string =>
     (count > 1
-      ? `${count} ${noun}s of "${name}" have ${what}, such as "${id}"`
-      : `the ${noun} "${name}" "${id}" has ${what}`) +
-    (parent ? `, started by "${parent.name}" "${parent.id}"` : '');
+      ? `${count} "${name}" ${noun}s have ${what}, such as "${id}"`
+      : `the "${name}" ${noun} "${id}" has ${what}`) +
+    (parent ? `, enqueued by "${parent.name}" (${parent.id})` : '');
   const remediesWith = (repair: Remedy): Remedy[] => [
     { action: 'list-jobs', name, state },
     ...(example.isAtMostOnce || isOvertaken ? [] : [repair]),

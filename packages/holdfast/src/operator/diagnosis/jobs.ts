@@ -1,4 +1,4 @@
-/** Reads as much of the jobs, effects and schedules in a database as their findings need. */
+/** Reads just enough of a database's jobs, effects, and schedules to produce findings. */
 import type { JobOperations } from '../../model/job-operations.ts';
 import type {
   DatabaseWaitOptions,
@@ -12,14 +12,15 @@ import { type Blocker, type JobsDiagnosis, listDoubtedJobs } from './job-finding
 
 /** Most searches stop at one of the first rows, so the first page is short. */
 const PAGE_LENGTH = { first: 50, later: 1_000 };
-/** More effects would only raise the counts of the findings. */
+/** Reading more effects than this would only increase the counts in the findings. */
 export const EFFECTS_MAX = 5_000;
 
 export async function diagnoseJobs(
   database: JobOperations,
   limits: DatabaseWaitOptions,
 ): Promise<JobsDiagnosis> {
-  // An effect is in doubt before its job is in doubt, so this order finds the effect of each in-doubt job.
+  // An effect becomes in doubt before its job does, so reading jobs first means that we'll find
+  // each in-doubt job's effect.
   const overview = await database.jobs.overview(limits);
   const schedules = await database.schedules.list(limits);
   const effects: EffectReport[] = [];
@@ -52,7 +53,10 @@ async function findBlocker(
   return [];
 }
 
-/** Finds a failed, an in-doubt and a stalled job of a name whose trouble none of the `effects` explains. */
+/**
+ * Finds one failed, one in-doubt, and one stalled job of this type whose problem isn't explained by
+ * any of the `effects`.
+ */
 async function findExamples(
   { jobs }: JobOperations,
   { name, counts, stalled }: JobSummary,

@@ -1,4 +1,6 @@
-/** Reads what is going on in the namespace of a client. It opens no session and writes nothing. */
+/**
+ * Surveys the lock activity in a client's namespace, without opening a session or writing anything.
+ */
 
 import type { Page, PrefixQuery, Queue, StoredRecord } from '../../backend/contract.ts';
 import { readPages } from '../../backend/pages.ts';
@@ -17,15 +19,18 @@ const ITEMS_MAX = 20_000;
 
 export interface Survey extends Observations {
   readonly findings: readonly Finding[];
-  /** What could not be looked at. Only without gaps does a lack of findings mean that all is well. */
+  /**
+   * What couldn't be checked. If there are gaps, an empty list of findings doesn't mean that
+   * everything is healthy.
+   */
   readonly gaps: readonly string[];
 }
 
-/** Errors: those of reading the locks. */
+/** Throws if the locks can't be read. Other failures are reported as gaps. */
 export function survey(context: ClientContext, waitMs = 10_000): Promise<Survey> {
   const { backend, requests, reader, namespace, clock } = context;
   const gaps: string[] = [];
-  // For each page of queues, etcd reads all keys that follow it.
+  // Use a single page on etcd, where every page of queues reads all the keys after it too.
   const pageLength = backend.properties.name === 'etcd' ? ITEMS_MAX + 1 : undefined;
   const readAll = async <T extends Queue | StoredRecord>(
     what: string,
@@ -49,14 +54,15 @@ export function survey(context: ClientContext, waitMs = 10_000): Promise<Survey>
       readAll(what, prefix, (query) => reader.records(query, signal))
         .then(parse)
         .catch((error) => {
-          gaps.push(`${what} cannot be read: ${errorMessage(error)}`);
+          gaps.push(`${what} couldn't be read: ${errorMessage(error)}`);
           return [];
         });
-    // Before the reads, so that a slow survey makes no lock seem stuck.
+    // Take the time before reading, so that a slow survey doesn't make locks look stuck.
     const atMs = clock.wall();
     const [queues, contention, records, rejections] = await Promise.all([
       readAll('locks', namespace, (query) =>
-        // A long list takes seconds on a busy backend. If it began again halfway, neither attempt would end in time.
+        // A long list can take seconds on a busy backend. If we retried halfway through, neither
+        // attempt would finish in time.
         requests.retry((limit) => backend.queues(query, limit), signal, { responseMs: waitMs }),
       ),
       readRecords('summaries', namespace + reservedKey('summary', ''), addUpSummaries),

@@ -64,7 +64,7 @@ async function listAllStates(tables: Tables, options: ListOptions): Promise<Repo
   const { limit } = parsePage({ limit: options.limit }, []);
   const [first = STATE_ORDER[0], cursor] = options.after?.split('.') ?? [];
   const start = STATE_ORDER.indexOf(first as JobState);
-  if (start < 0) throw invalidArgument('after: expected the `next` of the previous page');
+  if (start < 0) throw invalidArgument('after: expected the `next` cursor from the previous page.');
   const items: JobReport[] = [];
   for (const state of STATE_ORDER.slice(start)) {
     const after = (state === first && cursor) || undefined;

@@ -23,7 +23,7 @@ export async function searchJobs(
   options: DatabaseWaitOptions,
 ): Promise<JobMatches> {
   const limits = parseLimits(options);
-  checkText(text, 'the search text');
+  checkText(text, 'search');
   const groups = await findGroups(tables, ALL_STATES, limits);
   const types = listTypes(groups);
   const keys = types.map((name) => toKey(tables.namespace, name, text));
