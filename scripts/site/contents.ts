@@ -9,42 +9,51 @@ interface Section {
   readonly items: readonly { readonly text: string; readonly link: string }[];
 }
 
-/** The short path for a service. The sidebar shows these labels instead of the titles. */
-const SERVICE_PATH: Readonly<Record<string, string>> = {
-  'guides/database': '1. Locks',
-  'guides/jobs': '2. Jobs',
-  'guides/effects': '3. Effects',
-  'production/service': '4. Deployment',
-};
-
-/** `folder/` stands for the pages of a folder that are not named, so a new page appears by itself. */
+/** A name that ends in `/` matches the rest of that folder, so new pages appear automatically. */
 const SECTIONS: Readonly<Record<string, readonly string[]>> = {
-  'Build a service': Object.keys(SERVICE_PATH),
-  Tutorials: inFolder('start', 'one-machine postgres redis kubernetes'),
-  Understand: [
-    'guides/why-fencing',
-    'systems',
-    'guides/do-you-need-this',
-    'guarantees',
-    'stability',
-    'benchmarks',
-    'simulator',
+  'Getting started': [
+    ...inFolder('guides', 'why-fencing do-you-need-this'),
+    ...inFolder('start', 'postgres redis one-machine kubernetes'),
+    'glossary',
   ],
-  Coordinate: inFolder('guides', 'locks schedules delays-and-ordering leader limits queues'),
-  'Other stores': inFolder('guides', 'mysql sqlite mongodb files redis'),
-  Tools: inFolder('guides', 'frameworks testing console command-line'),
+  'Locks and leader election': inFolder(
+    'guides',
+    'database locks leader redis-and-postgres limits work-distribution',
+  ),
+  'Jobs and schedules': inFolder('guides', 'schedules jobs delays-and-ordering effects queues'),
+  Databases: inFolder('guides', 'mysql sqlite mongodb redis migrations follow'),
+  'Files, services, and devices': inFolder(
+    'guides',
+    'files object-stores http-services caches devices',
+  ),
+  'Shared state and CRDTs': inFolder('guides', 'shared-state unique-names offline'),
+  'Untrusted clients and servers': inFolder(
+    'guides',
+    'signed-tokens witnesses threshold-signatures',
+  ),
+  'Tools and integrations': [
+    ...inFolder('guides', 'frameworks testing console command-line'),
+    'guides/',
+  ],
   Production: [
-    ...inFolder('production', 'backends platforms permissions poolers shutdown monitoring'),
+    ...inFolder('production', 'service backends platforms permissions poolers shutdown'),
+    ...inFolder('production', 'monitoring troubleshooting backups upgrades'),
     'production/',
   ],
-  'Coming from': ['from/redlock', 'from/'],
-  // A new guide begins as experimental, like its feature.
-  Experimental: [...inFolder('guides', 'follow work-distribution'), 'guides/'],
+  'Migrating to Holdfast': ['comparison', 'from/redlock', 'from/'],
+  'Guarantees and performance': ['guarantees', 'benchmarks', 'stability'],
+  'Textbook systems': ['systems', 'simulator'],
   Examples: ['examples/index', 'examples/'],
   Reference: ['reference/api/index', 'reference/commands', 'reference/errors', 'reference/'],
   API: ['reference/api/'],
-  Project: [...inFolder('project', 'changelog security architecture contributing'), 'adr/index'],
+  Project: [
+    ...inFolder('project', 'changelog security architecture contributing style'),
+    'adr/index',
+  ],
 };
+
+/** The first sections cover the main features, so they start out expanded. */
+const OPEN_SECTIONS = 3;
 
 function inFolder(folder: string, names: string): string[] {
   return names.split(' ').map((name) => `${folder}/${name}`);
@@ -61,14 +70,11 @@ export function listSections(pages: Pages): Section[] {
       : [`${name}.md`];
   return Object.entries(SECTIONS).map(([text, names], index) => ({
     text,
-    collapsed: index > 0,
+    collapsed: index >= OPEN_SECTIONS,
     items: names
       .flatMap(expand)
       .filter((route) => unlisted.delete(route))
-      .map((route) => ({
-        text: SERVICE_PATH[route.replace(/\.md$/, '')] ?? findTitle(pages.get(route)!),
-        link: `/${route}`,
-      })),
+      .map((route) => ({ text: findTitle(pages.get(route)!), link: `/${route}` })),
   }));
 }
 
@@ -78,7 +84,7 @@ export function makeLlmsFiles(pages: Pages, sections: readonly Section[]): Pages
   const index = [
     '# Holdfast',
     `> ${description}.`,
-    'For Node.js. A lock alone cannot stop a paused holder: use `withLock` of a guard, and write only through its handle.',
+    "Holdfast is a Node.js library. A lock alone can't stop a paused holder from writing, so use a guard's `withLock`, and only write through the handle that your callback receives.",
     '[llms-full.txt](/llms-full.txt) has all tutorials and guides in one file.',
     ...sections.flatMap(({ text, items }) => [
       `## ${text}`,
@@ -88,7 +94,9 @@ export function makeLlmsFiles(pages: Pages, sections: readonly Section[]): Pages
   const guides = sections
     .flatMap(({ items }) => items.map(({ link }) => link.slice(1)))
     .filter((route) =>
-      /^(start|guides|from|production|guarantees|stability|systems)\b/.test(route),
+      /^(start|guides|from|production|guarantees|stability|systems|comparison|glossary)\b/.test(
+        route,
+      ),
     );
   return new Map([
     ...pages,

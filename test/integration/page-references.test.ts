@@ -7,7 +7,7 @@ import { listFiles } from '../../scripts/markdown.ts';
 const PAGE = readFileSync('docs/guarantees.md', 'utf8');
 
 test('every experiment that the guarantees name exists', () => {
-  const tables = PAGE.match(/\| experiments \|\n(\|.*\n)+/g)!.join('');
+  const tables = PAGE.match(/\| Tests \|\n(\|.*\n)+/g)!.join('');
   const lastCells = tables.match(/[^|]+\|$/gm)!.join('');
   const named = [...lastCells.matchAll(/`(.+?)`/g)].map(([, name]) => name);
   expect(named.length).toBeGreaterThan(30);
