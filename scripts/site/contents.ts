@@ -83,7 +83,7 @@ export function makeLlmsFiles(pages: Pages, sections: readonly Section[]): Pages
   const { description } = JSON.parse(readFileSync('packages/holdfast/package.json', 'utf8'));
   const index = [
     '# Holdfast',
-    `> ${description}.`,
+    `> ${description}`,
     "Holdfast is a Node.js library. A lock alone can't stop a paused holder from writing, so use a guard's `withLock`, and only write through the handle that your callback receives.",
     '[llms-full.txt](/llms-full.txt) has all tutorials and guides in one file.',
     ...sections.flatMap(({ text, items }) => [

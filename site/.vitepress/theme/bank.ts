@@ -1,4 +1,4 @@
-/** The model behind the late write. Each action reaches two copies of one account, of which one has a guard. */
+/** The model behind the front page's demo. Each action applies to two copies of an account, one guarded and one not. */
 import { rejectionText } from '../../../packages/holdfast/src/guard/fence.ts';
 
 export type Name = 'A' | 'B';
@@ -35,7 +35,7 @@ export function openBank(): Bank {
     holder: undefined,
     lastToken: 32,
     caption:
-      'Two processes pay into one account, under one lock. Follow the filled button, or choose your own order.',
+      'Two processes use the same lock to deposit into one account. Follow the highlighted button, or try your own order.',
     processes: { A: { ...idle, deposit: 10 }, B: { ...idle, deposit: 50 } },
     accounts: { plain: open(), guarded: { ...open(), mark: 32 } },
   };
@@ -45,7 +45,7 @@ export function act(bank: Bank, name: Name, action: Action): void {
   bank.caption = { acquire, freeze, expire, write }[action](bank, name);
 }
 
-/** The next step towards a late write, until one has happened. */
+/** Suggests the next step toward a stale write, until a deposit has been lost. */
 export function suggest({ holder, processes, accounts }: Bank): `${Name} ${Action}` | undefined {
   if (accounts.plain.balance < accounts.plain.owed) return undefined;
   const late = (['A', 'B'] as const).find((name) => processes[name].isFrozen);
@@ -65,17 +65,17 @@ function acquire(bank: Bank, name: Name): string {
     reads[name] = balance;
     log.push({ text: `${name} reads ${balance}`, kind: 'fine' });
   }
-  return `${name} gets the lock with token ${token}. The guard stores ${token} as its mark, and then ${name} reads the balance.`;
+  return `${name} gets the lock with token ${token}. The guard records ${token} as its high-water mark, and then ${name} reads the balance.`;
 }
 
 function freeze(bank: Bank, name: Name): string {
   bank.processes[name].isFrozen = true;
-  return `Just before its write, ${name} stalls in a long garbage collection. It cannot renew its lock …`;
+  return `Just before its write, ${name} stalls in a long garbage collection pause, so it can't renew its lock…`;
 }
 
 function expire(bank: Bank, name: Name): string {
   bank.holder = undefined;
-  return `The lock has expired and is free again. ${name} does not know that.`;
+  return `The lock has expired and is free again, but ${name} doesn't know that.`;
 }
 
 function write(bank: Bank, name: Name): string {
@@ -87,13 +87,13 @@ function write(bank: Bank, name: Name): string {
   process.isFrozen = false;
   if (wasHolder) bank.holder = undefined;
   if (guarded === 'refused') {
-    const harm = plain === 'lost' ? 'that erases a deposit' : 'the late write gets in';
-    return `${name} writes late. With a lock alone, ${harm}. The guard refuses the old token, so ${name} can try again.`;
+    const harm = plain === 'lost' ? 'that erases a deposit' : 'the stale write gets through';
+    return `${name} wakes up and writes. With a lock alone, ${harm}. The guard rejects the old token, so ${name} can try again.`;
   }
   if (plain === 'lost')
-    return `Without a guard, a late write came after ${name} had read. ${name} has now erased it.`;
+    return `Without a guard, a stale write landed after ${name} read the balance, and ${name} just overwrote it.`;
   if (wasHolder) return `${name} writes its deposit and releases the lock.`;
-  return `${name} is late, but no newer holder has begun, so its write does no harm.`;
+  return `${name}'s lock expired, but nobody else has taken it, so the write is harmless.`;
 }
 
 function store(

@@ -1,4 +1,4 @@
-/** The default theme, with our colours, the late write, and a way from the page about the simulator into it. */
+/** Extends the default theme with our colors, the stale-write demo, and a link that opens the simulator. */
 import { useData } from 'vitepress';
 import DefaultTheme from 'vitepress/theme';
 import { h } from 'vue';

@@ -1,4 +1,4 @@
-<!-- The late write on the front page. The reader moves two processes in any order; bank.ts has the rules. -->
+<!-- The front page's stale-write demo. The reader can step two processes in any order, following the rules in bank.ts. -->
 <script setup>
 import { computed, onUnmounted, ref, watch } from 'vue';
 import { act, openBank, suggest } from './bank.ts';
