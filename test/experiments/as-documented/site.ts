@@ -118,7 +118,8 @@ async function playLateWrite(visit: Visit): Promise<boolean> {
   for (const name of ['Start again', 'A: Lock', 'A: Freeze', 'B: Lock', 'A: Wake', 'B: Write']) {
     await page.getByRole('button', { name }).click();
   }
-  const guarded = '150,nothing lost,stale: token 33 < mark 34';
+  const guarded =
+    '150,nothing lost,Stale fencing token 33: this resource has already seen token 34 from a newer lock holder. Acquire the lock again before retrying.';
   return guided === `110,50 lost,${guarded}` && (await readAccounts()) === `150,10 lost,${guarded}`;
 }
 

@@ -1,4 +1,4 @@
-/** Notices the writes that the work of a guarded transaction sends past its `tx`. */
+/** Detects writes that a guarded transaction's callback makes without going through its `tx`. */
 import { deferred } from '../base/deferred.ts';
 import type { Log } from '../client/log.ts';
 import type { Transaction } from '../database/transaction.ts';
@@ -14,11 +14,14 @@ import {
   type Scope,
 } from './scope.ts';
 
-/** A report must not change the statement, so only the text can tell a write. It misses `select f()`. */
+/**
+ * Logging must not change how a statement runs, so we can only recognize writes from their SQL.
+ * This misses `select f()`.
+ */
 const WRITE =
   /^((insert|update|delete|merge|truncate|call|create|alter|drop)\b|copy\b.*\bfrom\s+stdin\b|with\b.*[()]\s*(insert|update|delete|merge)\b)/is;
 const PROBLEM =
-  'a write has bypassed the tx of its work, whose lock does not protect it, and whose rollback does not undo it. Send it through tx, or leave on purpose with holdfast.outside(() => …)';
+  "A write bypassed its callback's `tx`, so it isn't protected by the lock and won't be rolled back with the transaction. Send it through `tx`, or wrap it in `holdfast.outside(() => …)` if that's intentional.";
 const REPORTS_MAX = 100;
 
 export class Bypasses {
@@ -46,7 +49,9 @@ export class Bypasses {
     };
   }
 
-  /** Logs each stack once, and without the statement, which may contain personal data. */
+  /**
+   * Logs each stack trace once. The statement is omitted because it could contain personal data.
+   */
   async #report(given: Scope['traces']): Promise<void> {
     const traces = (await given) ?? [];
     const trace = traces.find(findCaller) ?? traces[0];
@@ -54,7 +59,10 @@ export class Bypasses {
     if (this.#reported.has(stack) || this.#reported.size >= REPORTS_MAX) return;
     this.#reported.add(stack);
     const place = trace ? findCaller(trace) : undefined;
-    this.#log('warn', place ? `at ${place}, ${PROBLEM}` : PROBLEM, { stack, isAboutUsage: true });
+    this.#log('warn', place ? `${PROBLEM} The write was made at ${place}.` : PROBLEM, {
+      stack,
+      isAboutUsage: true,
+    });
   }
 }
 
@@ -62,14 +70,15 @@ export function needsTraces(scope: Scope | undefined): boolean {
   return scope !== undefined && !scope.traces && listRules(scope, 'bypass').length > 0;
 }
 
-/** Calls a method that will send a query later, and keeps the stack of its caller for a report. */
+/** Calls a method that sends a query later, and saves the caller's stack trace for the warning. */
 export function runWithTraces(call: () => unknown): unknown {
   const scope = currentScope();
   if (!needsTraces(scope)) return call();
   const atStart = captureTrace();
   const traces = deferred<Error[]>();
   const result = runInScope({ ...scope!, traces: traces.promise }, call);
-  // Drizzle and Prisma start a query when it is awaited. Its caller shows only in the async stack of the answer.
+  // Drizzle and Prisma only start a query when it's awaited, so the caller only appears in the
+  // response's async stack trace.
   if (result instanceof Promise)
     return result.finally(() => traces.resolve([atStart, captureTrace()]));
   traces.resolve([atStart]);

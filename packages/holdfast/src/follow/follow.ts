@@ -1,4 +1,7 @@
-/** `holdfast.follow` takes a lock, commits its mark, and runs work that writes in transactions of its own (ADR 230). */
+/**
+ * `holdfast.follow` acquires a lock, commits its high-water mark, and then runs a callback that
+ * opens its own transactions (ADR 230). A holder that uses `follow` is called a follower.
+ */
 
 import { abortable, endOf, linkAbort } from '../base/abort.ts';
 import { sleep } from '../base/clock.ts';
@@ -22,7 +25,7 @@ import type { Predecessors } from './predecessors.ts';
 interface FollowHost {
   readonly database: Database;
   readonly following: {
-    /** Has the transaction that fences with these grants also record that their holder is a follower. */
+    /** Records the holder as a follower, in the same transaction that fences with these grants. */
     register(connection: Connection, grants: readonly LockGrant[]): void;
     /** Calls `callback` in an async context whose transactions can only write while the follower holds its locks. */
     run<T>(follower: Follower, callback: () => T): T;
@@ -52,8 +55,10 @@ export async function follow<T>(
 ): Promise<T> {
   const { database, predecessors } = host;
   if (typeof callback !== 'function')
-    throw invalidArgument('expected follow(name, callback, options)');
-  // A job has no token, so it gets a lock of its own.
+    throw invalidArgument(
+      'The callback must be a function. Call `follow(name, callback, options)`.',
+    );
+  // A job doesn't have a fencing token, so it gets its own lock.
   const attempt = findAttempt(subject);
   const given = attempt ? `jobs/${attempt.row.key}` : subject;
   const names =
@@ -77,7 +82,8 @@ export async function follow<T>(
       const grants = await fence(host, call, names ? { leases: names } : { verifyGrants });
       const patienceMs = Math.min(database.chooseIdleMs(options.ttl), call.waitMs ?? Infinity);
       await predecessors.waitFor(grants, patienceMs / 2, call.signal);
-      // A newer attempt may have had the lock before. From now on, it would have to take it from this one.
+      // A newer attempt may have held the lock before we did. After this check, it would have to
+      // take the lock from us.
       await attempt?.ensureCurrent();
       hasStarted = true;
       const running = call.inHoldSpan(() => run(host, call, { grants, callback, subjectSignal }));
@@ -115,7 +121,10 @@ interface FencedTask<T> extends Pick<Task<T>, 'callback'> {
   readonly subjectSignal: AbortSignal | undefined;
 }
 
-/** The caller's signal only asks the work to end. Refusing its writes would leave it half done. */
+/**
+ * Runs the callback. The caller's signal only asks it to stop, because rejecting its writes would
+ * leave it half finished.
+ */
 async function run<T>(host: FollowHost, call: Call, task: FencedTask<T>): Promise<T> {
   const { database, following } = host;
   const { grants, callback, subjectSignal } = task;
@@ -134,14 +143,17 @@ async function run<T>(host: FollowHost, call: Call, task: FencedTask<T>): Promis
   try {
     return await (grants.length > 0 ? following.run(follower, start) : start());
   } finally {
-    // This only ends `keepMarks`, because a follower that has settled ignores a stop.
+    // This only stops `keepMarks`, because a follower that has settled ignores `stop`.
     stop.controller.abort();
     stop.unlink();
     request.unlink();
   }
 }
 
-/** Returns a copy of the signal whose listeners run in the present async context, so that their writes are fenced too. */
+/**
+ * Returns a copy of the signal whose listeners run in the current async context, so that their
+ * writes are fenced too.
+ */
 function abortInContext(signal: AbortSignal): AbortSignal {
   const controller = new AbortController();
   const resume = captureContexts();
@@ -149,7 +161,10 @@ function abortInContext(signal: AbortSignal): AbortSignal {
   return controller.signal;
 }
 
-/** The transactions of the work write no mark, so `markRetention` would take it for unused. */
+/**
+ * Refreshes the marks periodically. The callback's transactions don't update them, so
+ * `markRetention` would otherwise prune them.
+ */
 async function keepMarks(host: FollowHost, follower: Follower, signal: AbortSignal): Promise<void> {
   const { pruning, clock } = host.database;
   while (pruning && follower.grants.length > 0) {

@@ -1,11 +1,17 @@
-/** One run of the work of `holdfast.follow`. It knows whether the work may still write, and why not. */
+/**
+ * Tracks one invocation of a `holdfast.follow` callback: whether it can still write, and if not,
+ * why.
+ */
 import { waitAtMost } from '../base/clock.ts';
 import type { Log } from '../client/log.ts';
 import type { GrantVerifier } from '../guard/grants/grant-verifier.ts';
 import type { LockGrant } from '../guard/grants/verified-grant.ts';
 import { errorMessage, HoldfastError, withOutcome } from '../model/errors.ts';
 
-/** A check is answered only with its statement, which may be slow. After this time it has surely run. */
+/**
+ * A check's result only arrives with its statement's, which can be slow. After this long, we assume
+ * that the check has run.
+ */
 const CHECK_MS_MAX = 1_000;
 
 /** What the database reports about a follower that has lost its lock. */
@@ -22,7 +28,10 @@ export class Follower {
   readonly #stop = new AbortController();
   readonly #checks = new Set<Promise<void>>();
   #result: 'succeeded' | 'failed' | undefined;
-  /** `ensureHeld` may itself end a grant, whose listener asks again. The loss must be reported only once. */
+  /**
+   * Prevents reentry. `ensureHeld` can expire a grant, whose listener calls `mayWrite` again, and
+   * the loss must only be reported once.
+   */
   #isAsking = false;
   #hasWarned = false;
   /** Set if a lost connection stopped the callback. It asks the database whether a successor was the cause. */
@@ -39,7 +48,7 @@ export class Follower {
     this.#verifier = verifier;
   }
 
-  /** Aborts when the running work loses its right to write. */
+  /** Aborts when the running callback is no longer allowed to write. */
   get stopped(): AbortSignal {
     return this.#stop.signal;
   }
@@ -48,7 +57,10 @@ export class Follower {
     return this.#result === 'succeeded';
   }
 
-  /** Rejects after a stop even if the work returns, because it may have swallowed a refusal. */
+  /**
+   * Runs the callback. After `stop`, this rejects even if the callback returns normally, because it
+   * may have swallowed a rejected write.
+   */
   async run<T>(callback: () => T | PromiseLike<T>): Promise<T> {
     const unlinks = this.grants.map((grant) => grant.onEnd?.(() => this.mayWrite()));
     try {
@@ -56,12 +68,14 @@ export class Follower {
       const result = await callback();
       if (!this.mayWrite()) throw this.stopped.reason;
       this.#result = 'succeeded';
-      // The release must not overtake a write that the work has not awaited, and make it fail.
+      // Wait for pending checks, or releasing the lock could make a write fail that the callback
+      // didn't await.
       if (this.#checks.size > 0)
         await waitAtMost(this.#verifier.clock, CHECK_MS_MAX, Promise.all(this.#checks));
       return result;
     } catch (error) {
-      // Stopped work fails with whatever its ORM has made of the refusal, but the caller needs the reason.
+      // A stopped callback throws whatever its ORM turned the rejection into, but the caller needs
+      // the real reason.
       if (this.mayWrite()) throw error;
       const replacement = await this.#findReplacement?.();
       throw replacement
@@ -73,7 +87,10 @@ export class Follower {
     }
   }
 
-  /** Whether the work may write, as far as this process knows. The database has the last word. */
+  /**
+   * Whether the callback can write, as far as this process knows. The database makes the final
+   * decision.
+   */
   mayWrite(): boolean {
     if (this.#result || this.stopped.aborted || this.#isAsking) return false;
     this.#isAsking = true;
@@ -86,18 +103,24 @@ export class Follower {
     return !this.stopped.aborted;
   }
 
-  /** The outcome is unknown, because the earlier transactions of the work stay committed. */
+  /**
+   * Blocks further writes. The outcome is unknown, because the callback's earlier transactions stay
+   * committed.
+   */
   stop(reason: unknown): void {
     if (!this.#result) this.#stop.abort(withOutcome(reason, 'unknown'));
   }
 
-  /** Notes a check that is on its way to the database. */
+  /** Tracks a check that's in flight to the database. */
   noteCheck(responded: Promise<void>): void {
     this.#checks.add(responded);
     void responded.then(() => this.#checks.delete(responded));
   }
 
-  /** The database has refused a check. A newer holder may not have committed its mark yet, or may need none. */
+  /**
+   * Called when the database rejects a check. The mark isn't always higher than our token, because
+   * the newer holder may not have committed its mark yet, or may not need one.
+   */
   noteReplaced(replacement: Replacement): void {
     if (!this.stopped.aborted) this.stop(this.#reportStale(replacement));
   }
@@ -115,7 +138,7 @@ export class Follower {
   #reportStale({ resource, mark }: Replacement): HoldfastError {
     const grant = this.grants.find((one) => one.resource === resource)!;
     const { token, lockName } = grant;
-    const text = `stale: token ${token} no longer holds "${lockName}"`;
+    const text = `Stale fencing token ${token}: its holder no longer holds "${lockName}". Acquire the lock again before retrying.`;
     return mark > token
       ? this.#verifier.reportRejected(grant, { token: mark })
       : this.#verifier.reportError(grant, new HoldfastError('stale-token', text, { token }));
@@ -123,9 +146,10 @@ export class Follower {
 
   createRejection(): HoldfastError {
     const { aborted, reason } = this.stopped;
-    const why = aborted ? errorMessage(reason) : 'it has failed, or was replaced';
-    const text = `the work of "${this.grants[0]!.lockName}" may no longer write: ${why}. Start a task that should outlive the work with holdfast.outside(() => …). If this write is another request's, a shared queue has mixed up async contexts: give it AsyncResource.bind(task)`;
-    // No caller gets the error of a leftover task, which may be a timer that the whole application relies on.
+    const why = aborted ? errorMessage(reason) : 'it failed or was replaced.';
+    const text = `The callback for "${this.grants[0]!.lockName}" can no longer write. If a task should outlive the callback, start it with \`holdfast.outside(() => …)\`. If this write belongs to another request, a shared queue has mixed up async contexts, so wrap its tasks in \`AsyncResource.bind(task)\`. Why the callback stopped: ${why}`;
+    // Log it too, because no caller sees a leftover task's error, and the task could be a timer
+    // that the whole application relies on.
     if (this.#result && !this.#hasWarned) {
       this.#hasWarned = true;
       this.#log('warn', text, { isAboutUsage: true });

@@ -1,4 +1,7 @@
-/** The option `follow` of one guard on PostgreSQL: it hooks the driver, and turns running work into rules for its statements. */
+/**
+ * Implements the `follow` option for one PostgreSQL guard. It patches the driver, and turns each
+ * running callback into rules for the statements that the callback sends.
+ */
 
 import { abortable } from '../base/abort.ts';
 import { abortAfter } from '../base/clock.ts';
@@ -42,7 +45,10 @@ import {
   runOutside,
 } from './scope.ts';
 
-/** These queries only choose the error of a call that fails anyway, so they must not hold it up for long. */
+/**
+ * These queries only decide which error an already failing call gets, so they must not delay it for
+ * long.
+ */
 const ASK_MS_MAX = 5_000;
 
 export class PostgresFollowing implements Following {
@@ -74,23 +80,24 @@ export class PostgresFollowing implements Following {
 
   register(connection: Connection, grants: readonly LockGrant[]): void {
     const calls = grants.map((grant) => call('add_follower', markOf(grant)));
-    // Prisma cannot read the type `void`.
+    // Cast to text, because Prisma can't read the `void` type.
     (connection as Connection & StatementGate).script.closing.push(
       `select ${calls.map((one) => `${one}::text`)}`,
     );
   }
 
   run<T>(follower: Follower, callback: () => T): T {
-    // Prisma may have been loaded since the opening.
+    // Prisma may have been loaded since the guard was opened.
     ensureNoUnhookedPrisma();
     const outer = listRules(currentScope());
-    // A timer that failed work has left would otherwise collect one more rule with each call.
+    // Fail now, or a timer left behind by a failed callback would accumulate another rule with
+    // every call.
     const stopped = outer.find((rule) => rule.isStopped?.());
     if (stopped) throw stopped.createRejection();
     return runInScope({ rules: [...outer, this.#createFence(follower)] }, callback);
   }
 
-  /** Runs the work of a guarded transaction. */
+  /** Runs a guarded transaction's callback, watching for writes that bypass its `tx`. */
   watch<T>(transaction: Transaction, callback: () => T): T {
     // While the guard is opening, the only callbacks are its own probes.
     if (!this.#bypasses) return callback();
@@ -98,7 +105,10 @@ export class PostgresFollowing implements Following {
     return runInScope({ rules: [...listRules(currentScope(), 'fence'), rule] }, callback);
   }
 
-  /** Sends a select of the guard, which the hook leaves alone, under the fences of the running code. */
+  /**
+   * Sends one of the guard's own selects with the current scope's fencing checks attached, because
+   * the patch skips the guard's queries.
+   */
   async sendFenced(query: Query, select: string): Promise<ResultText> {
     const rules = listRules(currentScope(), 'fence').filter(
       ({ database }) => database.id === this.#database.id,
@@ -184,10 +194,13 @@ function lostTransactionError(cause: unknown): HoldfastError {
   return new HoldfastError('unavailable', text, { cause });
 }
 
-/** Proves that a check travels with the statements of the application's client. Errors: `unsupported`. */
+/**
+ * Verifies that checks really get attached to the application's statements. Throws `unsupported` if
+ * they don't.
+ */
 async function probe(database: GuardedDatabase, send: (text: string) => unknown): Promise<void> {
   const reason =
-    'follow does not see its statements: is it on another copy of pg, or in pipeline mode?';
+    "`follow` can't see its statements (it may be using another copy of pg, or pipeline mode)";
   const rule = {
     kind: 'fence' as const,
     database,

@@ -26,7 +26,7 @@ export function followQueries(options: FollowQueriesOptions = {}): FollowPlugin 
       if (driver.findPg) return new PostgresFollowing(driver, strict);
       throw new HoldfastError(
         'unsupported',
-        "The follow option needs a client that's built on the pg package. With other clients, use withLock and pass its tx to your queries",
+        "The `follow` option needs a client that's built on the pg package. With other clients, use `withLock` and pass its `tx` to your queries.",
       );
     },
   };

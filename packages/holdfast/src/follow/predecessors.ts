@@ -9,13 +9,16 @@ import type { LockGrant } from '../guard/grants/verified-grant.ts';
 import { abortError, HoldfastError } from '../model/errors.ts';
 
 const WAIT_MS_MAX = 3_000;
-/** Work that hangs under a name which is never used again would otherwise be remembered for ever. */
+/** Without a limit, a hung callback whose lock name is never reused would be tracked forever. */
 const RESOURCES_MAX = 10_000;
 
 interface Run {
   readonly grant: LockGrant;
   readonly ended: Promise<unknown>;
-  /** When successors stop waiting. They share one wait, because each holds the lock that other processes could use. */
+  /**
+   * When successors stop waiting. They share one deadline, because each holds the lock while it
+   * waits, which blocks other processes.
+   */
   waitUntilMs?: number;
   isReported?: boolean;
 }
@@ -23,7 +26,7 @@ interface Run {
 export class Predecessors {
   readonly #clock: Clock;
   readonly #log: Log;
-  /** The work that has not settled, by resource. */
+  /** The callbacks that haven't settled, by resource. */
   readonly #runs = new Map<string, Set<Run>>();
 
   constructor(clock: Clock, log: Log) {
@@ -44,7 +47,10 @@ export class Predecessors {
     }
   }
 
-  /** Waits briefly for the callbacks of older grants to settle. Errors: `not-acquired` if one is still running. */
+  /**
+   * Waits briefly for older grants' callbacks to settle. Throws `not-acquired` if one is still
+   * running.
+   */
   async waitFor(grants: readonly LockGrant[], limitMs: number, signal: AbortSignal): Promise<void> {
     const older = this.#listOlder(grants);
     if (older.length === 0) return;
@@ -57,8 +63,9 @@ export class Predecessors {
     if (signal.aborted) throw abortError(signal, 'rejected');
     const [left] = this.#listOlder(grants);
     if (!left) return;
-    const text = `Can't follow "${left.grant.lockName}": an earlier callback that lost this lock is still running in this process, and its writes could pass as the new holder's. Make the callback return when its signal aborts. Until it does, only other processes can follow this lock`;
-    // Many callers take `not-acquired` for ordinary contention and ignore it, so the log gets the reason too.
+    const text = `Can't follow "${left.grant.lockName}": an earlier callback that lost this lock is still running in this process, and its writes could pass as the new holder's. Make the callback return when its signal aborts. Until it does, only other processes can follow this lock.`;
+    // Many callers treat `not-acquired` as ordinary contention and ignore it, so log the reason
+    // too.
     if (!left.isReported) this.#log('warn', text, { isAboutUsage: true });
     left.isReported = true;
     throw new HoldfastError('not-acquired', text);

@@ -1,56 +1,84 @@
-/** Knows which checks the statements of the running code need. A scope grants no lock: the database decides. */
+/**
+ * Uses async context to track which checks the running code's statements need. Being in a scope
+ * doesn't grant a lock, because the database always decides.
+ */
 import { AsyncLocalStorage } from 'node:async_hooks';
 
-/** The database of a guard. The work may use others too, whose statements are left alone. */
+/**
+ * The database that a guard protects. A callback's statements to other databases are left alone.
+ */
 export interface GuardedDatabase {
   readonly id: string;
-  /** The settings of connections that have reached it. They keep their meaning after a failover. */
+  /**
+   * The connection settings that are known to reach this database. They stay valid after a
+   * failover.
+   */
   readonly addresses: Set<string>;
 }
 
-/** The first statement of a transaction carries the check to the server. */
+/** A fencing check, which is sent to the server with a transaction's first statement. */
 export interface Check {
-  /** An SQL expression. It is null if the transaction may write. Otherwise it has made the transaction read-only. */
+  /**
+   * A SQL expression that returns null if the transaction can write, and otherwise makes it
+   * read-only.
+   */
   readonly sql: string;
-  /** Called once, with the value of the expression, or without one if it has failed. */
+  /** Called once with the expression's value, or with `undefined` if it failed. */
   settle?(result: string | null | undefined): void;
 }
 
-/** What one running work demands of the statements that its code sends. */
+/** The requirements that one running callback places on the statements it sends. */
 export interface Rule {
-  /** `fence` is for the work of `follow`, and `bypass` for work that should write through its `tx`. */
+  /**
+   * `fence` is for `follow` callbacks, and `bypass` is for callbacks that should write through
+   * their `tx`.
+   */
   readonly kind: 'fence' | 'bypass';
   readonly database: GuardedDatabase;
-  /** Only success lifts a rule, so it goes on applying to the leftover tasks of failed work. */
+  /**
+   * A rule is only lifted on success, so it keeps applying to tasks that a failed callback left
+   * behind.
+   */
   readonly isLifted: boolean;
-  /** Absent if the rule only observes. */
+  /** Missing if the rule only observes. */
   readonly createCheck?: (() => Check) | undefined;
-  /** Whether this process knows that the work may commit nothing more. */
+  /** Whether this process knows that the callback must not commit anything else. */
   isStopped?(): boolean;
   /** Called when a connection is lost during a checked transaction, which therefore may not have committed. */
   loseTransaction?(cause: unknown): void;
-  /** How long the process may be paused within a transaction, before the database should roll that back. */
+  /**
+   * How long the process can be paused in a transaction before the database should roll it back.
+   */
   readonly idleMs?: number;
-  /** Sees the statements of each text, without their comments and quoted parts. */
+  /** Receives each query's statements, with comments and quoted strings removed. */
   observe?(statements: readonly string[], traces: Scope['traces']): void;
-  /** Returns the error for a write that the check has prevented. It is a new one, because ORMs change errors. */
+  /**
+   * Returns the error for a write that the check blocked. It's a new object each time, because ORMs
+   * mutate errors.
+   */
   createRejection(): Error;
 }
 
 export interface Scope {
   readonly rules: readonly Rule[];
-  /** Whether the transactions that begin here are the guard's, which no write bypasses. */
+  /**
+   * Whether transactions that start in this scope are the guard's own, so their writes don't count
+   * as bypassing `tx`.
+   */
   readonly isGuard?: boolean;
-  /** Stacks of the application's call, which is over when a pool calls back. */
+  /**
+   * Stack traces from the application's call, which is no longer on the stack when the pool calls
+   * back.
+   */
   readonly traces?: readonly Error[] | Promise<readonly Error[]> | undefined;
 }
 
-/** The property in which a query, or a waiter of a pool, keeps the scope of its caller. */
+/** The property where a query or pool waiter stores its caller's scope. */
 export const SCOPE: symbol = Symbol.for('holdfast.follow.caller');
 
 export const READ_ONLY = `pg_catalog.set_config('transaction_read_only', 'on', true)`;
 
-/** Two copies of Holdfast share the storage, because they share the hook. */
+/** All copies of Holdfast share this storage, because they share the patch. */
 const STORAGE = Symbol.for('holdfast.follow.scope');
 const shared = globalThis as { [STORAGE]?: AsyncLocalStorage<Scope | undefined> };
 
@@ -62,7 +90,9 @@ export function listRules(scope: Scope | undefined, kind?: Rule['kind']): Rule[]
   return scope?.rules.filter((rule) => !rule.isLifted && (!kind || rule.kind === kind)) ?? [];
 }
 
-/** A storage slows every promise of the process, so none exists before the first scope. */
+/**
+ * Creates the storage lazily, because `AsyncLocalStorage` slows down every promise in the process.
+ */
 export function runInScope<T>(scope: Scope | undefined, callback: () => T): T {
   if (scope === currentScope()) return callback();
   shared[STORAGE] ??= new AsyncLocalStorage();
@@ -76,7 +106,10 @@ export function bindToScope(
   return (...args) => runInScope(scope, () => callback(...args));
 }
 
-/** Many clients send a query only when it is awaited, so a returned one is started here. */
+/**
+ * Runs the callback without a scope. Many clients only send a query when it's awaited, so this also
+ * starts a query that the callback returns.
+ */
 export function runOutside<T>(callback: () => T): T {
   if (!currentScope()) return callback();
   return runInScope(undefined, () => {
@@ -85,7 +118,7 @@ export function runOutside<T>(callback: () => T): T {
   });
 }
 
-/** Begins a transaction of the guard. It is a write of the enclosing `follow` like any other. */
+/** Begins one of the guard's transactions. An enclosing `follow` fences it like any other write. */
 export function runAsGuard<T>(begin: () => T): T {
   if (!shared[STORAGE]) return begin();
   return runInScope({ rules: listRules(currentScope(), 'fence'), isGuard: true }, begin);

@@ -1,4 +1,7 @@
-/** Repeats requests to stores and caches, for a limited time. Each pause is twice as long as the previous one, up to a minute. */
+/**
+ * Retries requests to stores and caches for a limited time. The backoff doubles after each attempt,
+ * up to a minute.
+ */
 import { type Clock, sleep } from '../base/clock.ts';
 import type { Random } from '../base/random.ts';
 
@@ -6,8 +9,8 @@ const PAUSE_MS = 10;
 const PAUSE_MS_MAX = 60_000;
 
 /**
- * Yields before each attempt. After `withinMs` no attempt begins, except the first one. With `random`, callers that
- * compete spread their attempts over the pause.
+ * Yields once per attempt. The first attempt always runs, but no retry starts after `withinMs`.
+ * Pass `random` to add jitter, so that competing callers don't retry in lockstep.
  */
 export async function* attempts(
   clock: Clock,

@@ -1,14 +1,16 @@
-/** What the public contracts for resources and databases share: the check of an implementation, and the limit of a wait. */
+/**
+ * Validation and timeout helpers shared by the public contracts for custom resources and databases.
+ */
 import { parseDuration } from '../model/duration.ts';
 import { HoldfastError, invalidArgument } from '../model/errors.ts';
 import type { FenceOptions } from './guard.ts';
 
-/** Even with `waitTimeout: 0`, a resource needs time to answer. */
+/** Even with `waitTimeout: 0`, a resource needs time to respond. */
 const WAIT_MS_MIN = 1_000;
-/** Databases take their time limits as 32-bit integers. */
+/** Databases take their timeouts as 32-bit integers. */
 export const LIMIT_MS_MAX: number = 2 ** 31 - 1;
 
-/** Errors: `invalid-argument`. */
+/** Throws `invalid-argument` unless `given` has a name and all of these methods. */
 export function checkImplementation<T extends { readonly name: string }>(
   given: T,
   methods: readonly (keyof T & string)[],
@@ -16,7 +18,7 @@ export function checkImplementation<T extends { readonly name: string }>(
   if (typeof given?.name === 'string' && methods.every((name) => typeof given[name] === 'function'))
     return;
   throw invalidArgument(
-    `expected an object with a name and the methods ${methods.join(', ')}: see docs/guides/write-your-own.md`,
+    `Expected an object with a name and the methods ${methods.join(', ')}. See docs/guides/write-your-own.md.`,
   );
 }
 
@@ -29,12 +31,14 @@ export function clampWait(waitMs: number): number {
 }
 
 export function notFencedInTime(guard: string): HoldfastError {
-  const text = `${guard}: the mark was not raised in time. Is an earlier holder still inside, or is no connection free?`;
+  const text = `${guard} timed out while checking the fencing token. An earlier holder may still be using the resource, or all connections may be busy.`;
   return new HoldfastError('deadline-exceeded', text);
 }
 
-/** The error for a statement of the work that would begin or end a transaction. */
+/**
+ * Builds the error for a callback that tries to begin, commit, or roll back a transaction itself.
+ */
 export function controlError(statement: string): HoldfastError {
-  const text = `${JSON.stringify(statement.trim().slice(0, 40))} is not allowed here: the guard commits when the work returns, and rolls back when it throws. Use a savepoint, or run this after the transaction`;
+  const text = `${JSON.stringify(statement.trim().slice(0, 40))} isn't allowed here, because Holdfast commits when your callback returns and rolls back when it throws. Use a savepoint, or run this statement after the transaction.`;
   return new HoldfastError('invalid-argument', text);
 }

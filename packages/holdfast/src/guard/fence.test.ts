@@ -112,7 +112,9 @@ describe('the rule of every guard', () => {
   });
 
   it('names the refused token and the mark', () => {
-    expect(rejectionText(33, 34)).toBe('stale: token 33 < mark 34');
+    expect(rejectionText(33, 34)).toBe(
+      'Stale fencing token 33: this resource has already seen token 34 from a newer lock holder. Acquire the lock again before retrying.',
+    );
     expect(rejectionText(34, 34)).toContain('only once');
   });
 });

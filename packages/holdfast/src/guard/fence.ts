@@ -1,32 +1,40 @@
 /**
- * The order of holders, by which every guard decides (`marks/mark.ts`).
+ * The fencing rule that every guard applies. `marks/mark.ts` implements the comparison.
  *
- * The mark is the highest token that a resource has admitted. An operation is admitted only if its token
- * passes the mark, and then the token becomes the mark. So a mark never falls, and a stale holder that
- * wakes up stays refused. Guards differ only in how they make the mark and the effect one atomic step.
+ * A resource's high-water mark is the highest fencing token it has accepted. A guard rejects any
+ * token below the mark, and advances the mark when it accepts a higher one. The mark never
+ * decreases, so a stale holder is still fenced off whenever it wakes up. Guards differ only in how
+ * they make the check and the write one atomic step.
  */
 import { invalidArgument } from '../model/errors.ts';
 import type { Token } from '../model/token.ts';
 
 /**
- * `reusable`: a holder may act many times under one token (token ≥ mark).
- * `single-use`: each token may act once (token > mark), as for tickets, scheduled runs, and purges.
+ * How many times a fencing token can be used.
+ *
+ * - `reusable`: A holder can write any number of times with the same token.
+ * - `single-use`: Each token can write only once, which suits tickets, scheduled runs, and purges.
  * @beta
  */
 export type TokenRule = 'reusable' | 'single-use';
 
-/** Checks the option `rule`, because a mistyped rule could otherwise act as the other one. Errors: `invalid-argument`. */
+/** Throws `invalid-argument` for an unknown `rule`, so that a typo can't select the wrong one. */
 export function checkRule(rule: TokenRule = 'reusable'): TokenRule {
   if (rule === 'reusable' || rule === 'single-use') return rule;
-  const text = `rule: expected 'reusable' or 'single-use', got ${JSON.stringify(rule)}`;
+  const text = `The \`rule\` option must be 'reusable' or 'single-use', but got ${JSON.stringify(rule)}.`;
   throw invalidArgument(text);
 }
 
-/** The mark of a resource that has admitted no token yet. Every token passes it. */
+/** The high-water mark of a resource that hasn't seen a token yet. Every token is higher. */
 export const NO_MARK: Token = 0;
 
-/** The message of a refusal. The rule `single-use` also refuses a token that equals the mark. */
-export function rejectionText(token: Token, mark: Token): string {
-  if (token === mark) return `stale: token ${token} = mark ${mark}, and each token acts only once`;
-  return `stale: token ${token} < mark ${mark}`;
+/**
+ * Builds the `stale-token` message. A token that equals the mark is rejected under the `single-use`
+ * rule. `origin` says who advanced the mark and when, in parentheses with a leading space.
+ */
+export function rejectionText(token: Token, mark: Token, origin = ''): string {
+  if (token === mark) {
+    return `Stale fencing token ${token}: this resource has already accepted it${origin}, and a single-use token works only once. To make another write, acquire the lock again.`;
+  }
+  return `Stale fencing token ${token}: this resource has already seen token ${mark} from a newer lock holder${origin}. Acquire the lock again before retrying.`;
 }

@@ -1,4 +1,7 @@
-/** The one way to use a guard: it raises the mark first, and then gives the work a handle to read and write with. */
+/**
+ * The interface that guards share. A guard first advances the high-water mark, and then gives the
+ * callback a handle for reading and writing.
+ */
 
 import type { Grant } from '../client/grant.ts';
 import type { Lockable, WithLockOptions } from '../client/primitives/lockable.ts';
@@ -9,12 +12,14 @@ import type { PresentedGrant } from './grants/presented-grant.ts';
 
 export interface Guard<Handle> extends AsyncDisposable {
   /**
-   * Runs the callback while holding a lock, after fencing off all earlier holders. Only what the callback does through its
-   * handle is protected, and a write that the resource has accepted counts even if the lock is lost afterward. It needs the
-   * `locks` option.
+   * Runs the callback while holding a lock, after fencing off all earlier holders. Only what the
+   * callback does through its handle is protected. A write that the resource has accepted stays in
+   * place even if the lock is lost afterward. The guard must have been opened with the `locks`
+   * option.
    *
-   * The lock is kept until the callback finishes, unless you set `holdTimeout`. Once the callback has started, `stale-token` and
-   * `lock-lost` have an unknown outcome.
+   * The lock is kept until the callback finishes, unless you set `holdTimeout`. Once the callback
+   * has started, `stale-token` and `lock-lost` errors have an unknown outcome, because some writes
+   * may already have been applied.
    *
    * @example await guard.withLock('data', (files) => files.write('balance', '100'));
    */
@@ -24,9 +29,11 @@ export interface Guard<Handle> extends AsyncDisposable {
     options?: WithLockOptions,
   ): Promise<T>;
   /**
-   * Runs the callback under a grant that you or another process already hold, after fencing off all earlier holders. The handle
-   * stops working when the callback finishes. Errors: `stale-token`, `token-too-old`, `wrong-lock`, `backend-mismatch`,
-   * `invalid-token`.
+   * Runs the callback under a grant that you or another process already hold, after fencing off all
+   * earlier holders. The handle stops working when the callback finishes.
+   *
+   * Throws `stale-token` if a newer holder has already used the resource. Can also throw
+   * `token-too-old`, `wrong-lock`, `backend-mismatch`, or `invalid-token`.
    *
    * @example await guard.withFence(leadership, (files) => files.write('state', state));
    */
@@ -40,9 +47,12 @@ export interface Guard<Handle> extends AsyncDisposable {
 }
 
 export interface FenceOptions {
-  /** The lock to which the grant must belong. Without this check, the grant for one seat could book another. */
+  /**
+   * The lock that the grant must be for. Without this check, a grant for one seat could be used to
+   * book another.
+   */
   readonly lock?: string | undefined;
-  /** How long to wait for an earlier holder that is still inside the resource. */
+  /** How long to wait for an earlier holder that's still using the resource. */
   readonly waitTimeout?: Duration | undefined;
   /** Cancels the call when it aborts. */
   readonly signal?: AbortSignal | undefined;
@@ -50,7 +60,7 @@ export interface FenceOptions {
 
 type LockSource = Pick<GuardOptions, 'locks' | 'kind'> & WitnessOption;
 
-/** Makes the `withLock` of a guard from its `withFence`. */
+/** Builds a guard's `withLock` on top of its `withFence`. */
 export function withLockOf<Handle>(
   source: LockSource,
   withFence: Guard<Handle>['withFence'],
@@ -70,30 +80,35 @@ export function withLockOf<Handle>(
   };
 }
 
-/** The lock that `withLock` takes. Errors: `invalid-argument`, `unsupported`. */
+/** Returns the lock for `withLock` to acquire. Can throw `invalid-argument` or `unsupported`. */
 function chooseLock(
   { locks, kind = 'lock', witnesses }: LockSource,
   name: string | readonly string[],
 ): Lockable<Grant> {
   if (kind !== 'lock') {
     throw invalidArgument(
-      `withLock takes a plain lock: acquire the ${kind} yourself, and call withFence(grant, callback)`,
+      `\`withLock\` only acquires plain locks. Acquire the ${kind} yourself, and then call \`withFence(grant, callback)\`.`,
     );
   }
   if (!locks)
-    throw invalidArgument('withLock takes the lock itself: open the guard with { locks }');
+    throw invalidArgument('`withLock` needs a lock client. Open the guard with `{ locks }`.');
   if (typeof name !== 'string' && !Array.isArray(name)) {
-    throw invalidArgument(`withLock: expected the name of a lock, or a list of names, got ${name}`);
+    throw invalidArgument(
+      `\`withLock\` expects a lock name or an array of names, but got ${name}.`,
+    );
   }
   if (witnesses && typeof name !== 'string')
-    throw new HoldfastError('unsupported', 'with witnesses, withLock takes one name');
+    throw new HoldfastError(
+      'unsupported',
+      '`withLock` only takes one name when the guard uses witnesses.',
+    );
   return locks.createLock(name, { witnesses });
 }
 
-/** Errors: `invalid-argument`. */
+/** Throws `invalid-argument` unless `callback` is a function. */
 export function checkCallback(callback: unknown): void {
   if (typeof callback === 'function') return;
   throw invalidArgument(
-    'expected withLock(name, callback, options), with a function as the callback',
+    'The callback must be a function. Call `withLock(name, callback, options)`.',
   );
 }

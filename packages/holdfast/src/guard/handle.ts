@@ -1,4 +1,7 @@
-/** The life of a handle, for the guards whose work is no transaction: files, Redis and objects. */
+/**
+ * Manages a handle's lifetime for the guards that don't run their callback in a transaction: files,
+ * Redis, and objects.
+ */
 import { abortError, HoldfastError, invalidArgument, withOutcome } from '../model/errors.ts';
 import { checkOptions } from '../model/options.ts';
 import { checkRule, type TokenRule } from './fence.ts';
@@ -7,18 +10,26 @@ import type { PresentedGrant } from './grants/presented-grant.ts';
 import { type FenceOptions, type Guard, withLockOf } from './guard.ts';
 
 export interface WriteOptions {
-  /** With `single-use` the write is refused if its token has written before. @beta @default 'reusable' */
+  /**
+   * Set this to `single-use` to reject the write if its fencing token has already been used for
+   * one.
+   * @beta
+   * @default 'reusable'
+   */
   readonly rule?: TokenRule | undefined;
 }
 
-/** Errors: `invalid-argument`. */
+/** Returns the write's token rule. Throws `invalid-argument` for invalid options. */
 export function ruleOf(options: WriteOptions = {}): TokenRule {
   checkOptions(options, { rule: true });
   return checkRule(options.rule);
 }
 
 interface HandleSource<Handle> {
-  /** Verifies the grant and fences. The handle makes all its calls through `scope`. */
+  /**
+   * Verifies the grant and fences off earlier holders. The handle must make every call through
+   * `scope`.
+   */
   open(presented: PresentedGrant, scope: CallbackScope, options: FenceOptions): Promise<Handle>;
   close?(): Promise<void>;
 }
@@ -32,14 +43,14 @@ export function createGuard<Handle>(
     checkOptions(options, { lock: 'string', waitTimeout: true, signal: true });
     if (typeof callback !== 'function') {
       throw invalidArgument(
-        'expected withFence(grant, callback, options), with a function as the callback',
+        'The callback must be a function. Call `withFence(grant, callback, options)`.',
       );
     }
     const scope = new CallbackScope([closing.signal, options.signal]);
     return await scope.run(async () => callback(await resource.open(presented, scope, options)));
   };
   const close = async (): Promise<void> => {
-    closing.abort(new HoldfastError('closed', 'the guard has been closed'));
+    closing.abort(new HoldfastError('closed', 'The guard has been closed.'));
     await resource.close?.();
   };
   return {
@@ -50,18 +61,20 @@ export function createGuard<Handle>(
   };
 }
 
-/** One run of a work. */
+/** Tracks one invocation of a callback. */
 export class CallbackScope {
   readonly #signals: readonly (AbortSignal | undefined)[];
   #hasEnded = false;
-  /** The writes that have taken effect, or may. */
+  /** How many writes have been applied, or might be. */
   #writes = 0;
 
   constructor(signals: readonly (AbortSignal | undefined)[]) {
     this.#signals = signals;
   }
 
-  /** Nothing is rolled back, so the outcome of work that fails after a write is unknown. */
+  /**
+   * Runs the callback. Nothing is rolled back, so a failure after a write has an unknown outcome.
+   */
   async run<T>(callback: () => Promise<T>): Promise<T> {
     try {
       return await this.read(callback);
@@ -76,7 +89,7 @@ export class CallbackScope {
     if (this.#hasEnded) {
       throw new HoldfastError(
         'closed',
-        'the work of this handle has ended: await each call of the handle within the work',
+        "This handle can't be used after its callback has finished. Await every call to the handle inside the callback.",
       );
     }
     for (const signal of this.#signals) if (signal?.aborted) throw abortError(signal, 'rejected');

@@ -1,4 +1,4 @@
-/** `holdfast/guard`: the types that all guards share. Each guard is an entry point of its own. */
+/** `holdfast/guard`: the types that all guards share. Each guard has its own entry point. */
 
 export type { GrantData } from '../model/grant.ts';
 export type { AcceptEvent, GuardOptions, RejectEvent } from './grants/guard-options.ts';

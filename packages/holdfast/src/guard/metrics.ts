@@ -1,13 +1,13 @@
-/** The metrics of guards: how many operations they admitted and refused. */
+/** Counts the operations that guards accept and reject. */
 import { Counter, type Registry } from 'prom-client';
 import type { AcceptEvent, GuardOptions, RejectEvent } from './grants/guard-options.ts';
 
 export type GuardHooks = Required<Pick<GuardOptions, 'onAccept' | 'onReject'>>;
 
-/** All kinds of guards, so that each has a value of 0 from the start. */
+/** The kinds of guard, listed so that each counter starts at 0. */
 const GUARDS = ['cache', 'file', 'http', 'job', 'object', 'postgres', 'redis', 'stream'];
 
-/** Counts by the kind of guard. A label for each resource would create too many series. */
+/** Counts by kind of guard. Labeling by resource would create too many time series. */
 export function guardMetrics(registry: Registry): GuardHooks {
   const counting = (name: string, help: string) => {
     const counter = new Counter({ name, help, labelNames: ['guard'], registers: [registry] });
@@ -15,10 +15,10 @@ export function guardMetrics(registry: Registry): GuardHooks {
     return ({ guard }: AcceptEvent | RejectEvent) => counter.inc({ guard });
   };
   return {
-    onAccept: counting('holdfast_guard_accepted_total', 'Operations that a guard admitted.'),
+    onAccept: counting('holdfast_guard_accepted_total', 'Operations that a guard accepted.'),
     onReject: counting(
       'holdfast_guard_rejected_total',
-      'Operations that a guard refused: stale, invalid, or without a required signature.',
+      'Operations that a guard rejected because the token was stale, invalid, or missing a required signature.',
     ),
   };
 }

@@ -5,16 +5,21 @@ import { checkMount, MOUNT_OPTIONS, type MountOptions } from './mount.ts';
 
 /** @beta */
 export interface ConsoleOptions extends MountOptions {
-  /** Whether a request may break locks, control schedules and jobs, resolve effects, and see their inputs and answers. Default: false. */
+  /**
+   * Whether a request can force-release locks, control schedules and jobs, resolve effects, and
+   * view payloads and responses. Defaults to `false`.
+   */
   readonly allowActions?: boolean | ((request: Request) => boolean | Promise<boolean>) | undefined;
-  /** Shown on every page, such as `shop, production`. Default: the names of the stores. */
+  /**
+   * A label to show on every page, such as `shop, production`. Defaults to the names of the stores.
+   */
   readonly label?: string | undefined;
 }
 
-/** Errors: `invalid-argument`. */
+/** Throws `invalid-argument` if the options are invalid. */
 export function checkConsoleOptions(options: ConsoleOptions): void {
   checkMount('consoleHandler', options);
   checkOptions(options, { ...MOUNT_OPTIONS, allowActions: true, label: 'string' });
   if (!['boolean', 'function', 'undefined'].includes(typeof options.allowActions))
-    throw invalidArgument('allowActions: expected a boolean or a function');
+    throw invalidArgument('`allowActions` must be a boolean or a function.');
 }

@@ -1,4 +1,4 @@
-/** Handlers from `Request` to `Response`, which an application mounts in its own server. */
+/** Web-standard `Request` to `Response` handlers that you mount in your own server. */
 
 export { consoleHandler } from '../operator/console/handler.ts';
 export type { ConsoleOptions } from './console-options.ts';

@@ -1,15 +1,21 @@
-/** Where a handler is mounted, and which requests may use it. The application must state both. */
+/** Where a handler is mounted and who can use it. The application must specify both. */
 import { createHash, timingSafeEqual } from 'node:crypto';
 import { HoldfastError, invalidArgument } from '../model/errors.ts';
 import type { OptionNames } from '../model/options.ts';
 
-/** One of `secret` and `authorize` is required. With both, a request must pass both. @beta */
+/** You must set `secret` or `authorize`. If you set both, a request must pass both checks. @beta */
 export interface MountOptions {
-  /** The whole path at which the application mounts the handler, such as `/admin/locks`. Other paths get 404. */
+  /** The full path where you mount the handler, such as `/admin/locks`. Other paths get a 404. */
   readonly path: string;
-  /** Programs send it as `Authorization: Bearer …`. Browsers ask for it as the password, with any user name. */
+  /**
+   * A shared secret. Programs send it as `Authorization: Bearer …`. In a browser, enter it as the
+   * password with any username.
+   */
   readonly secret?: string | undefined;
-  /** Admits a request by returning `true`. Behind a login that covers all of `path`, pass `() => true`. */
+  /**
+   * Return `true` to allow a request. If your own authentication already covers everything under
+   * `path`, pass `() => true`.
+   */
   readonly authorize?: ((request: Request) => boolean | Promise<boolean>) | undefined;
 }
 
@@ -19,29 +25,32 @@ export const MOUNT_OPTIONS: OptionNames<MountOptions> = {
   authorize: 'function',
 };
 
-/** Errors: `invalid-argument`. */
+/** Throws `invalid-argument` if the path or access control is missing or invalid. */
 export function checkMount(handler: string, options: MountOptions | undefined): void {
   // `{ secret: process.env.MISSING }` must not let every caller in.
   if (options && 'secret' in Object(options) && !/^[!-~]{16,}$/.test(options.secret ?? ''))
     throw invalidArgument(
-      'the secret needs 16 or more ASCII characters without spaces: make one with openssl rand -hex 16',
+      'The secret must have at least 16 ASCII characters and no spaces. Generate one with `openssl rand -hex 16`.',
     );
   if (!options?.secret && !options?.authorize)
     throw invalidArgument(
-      `${handler} does not know who may use it: pass secret or authorize. Behind a login that covers its whole path, pass authorize: () => true`,
+      `${handler} requires access control. Pass \`secret\` or \`authorize\`. If your own authentication already covers its whole path, pass \`authorize: () => true\`.`,
     );
   if (!isPlainPath(options.path))
     throw invalidArgument(
-      `${handler}: pass the whole path at which it is mounted, such as "/admin/locks", as the option path`,
+      `${handler} needs the \`path\` option. Pass the full path where it's mounted, such as "/admin/locks".`,
     );
 }
 
-/** Whether the text is a path that a URL keeps as it is. A URL resolves `..`, and turns `\` into `/`. */
+/** Whether a path is unchanged by URL parsing, which resolves `..` and turns `\` into `/`. */
 export function isPlainPath(path: string): boolean {
   return /^\//.test(path) && new URL(`http://host${path}`).pathname === path;
 }
 
-/** Errors: `unauthenticated`, `permission-denied`, and those of `authorize`. */
+/**
+ * Throws `unauthenticated` if the secret is wrong, and `permission-denied` unless `authorize`
+ * returns `true`. Errors from `authorize` propagate.
+ */
 export async function checkAccess(
   request: Request,
   { secret, authorize }: MountOptions,
@@ -49,10 +58,10 @@ export async function checkAccess(
   if (secret !== undefined && !timingSafeEqual(digest(readSecret(request)), digest(secret)))
     throw new HoldfastError(
       'unauthenticated',
-      'send the secret as Authorization: Bearer …, or as the password',
+      'The secret is missing or wrong. Send it as `Authorization: Bearer …`, or enter it as the password.',
     );
   if (authorize && (await authorize(request)) !== true)
-    throw new HoldfastError('permission-denied', 'the application has not authorized this request');
+    throw new HoldfastError('permission-denied', "The application didn't authorize this request.");
 }
 
 function readSecret({ headers }: Request): string {
@@ -62,7 +71,7 @@ function readSecret({ headers }: Request): string {
   return bearer ?? login.slice(login.indexOf(':') + 1);
 }
 
-/** Digests have equal lengths, so the time of a comparison reveals nothing of the secret. */
+/** Digests all have the same length, so comparing them doesn't leak the secret through timing. */
 function digest(text: string): Buffer {
   return createHash('sha256').update(text).digest();
 }

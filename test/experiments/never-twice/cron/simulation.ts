@@ -136,7 +136,10 @@ class Bills {
   /** Stands in for a guard, whose disk has no place in simulated time. */
   #admit({ token, ensureHeld }: ScheduledRun): void {
     ensureHeld();
-    if (token < this.#mark) throw new Error(`stale: token ${token} < mark ${this.#mark}`);
+    if (token < this.#mark)
+      throw new Error(
+        `Stale fencing token ${token}: this resource has already seen token ${this.#mark}`,
+      );
     this.#mark = token;
   }
 }

@@ -39,7 +39,10 @@ export const naive: LocalGuard = {
     try {
       const { token: mark } = await marks.mark('r');
       if (token < mark)
-        throw new HoldfastError('stale-token', `stale: token ${token} < mark ${mark}`);
+        throw new HoldfastError(
+          'stale-token',
+          `Stale fencing token ${token}: this resource has already seen token ${mark}`,
+        );
       step('compared');
       effect(directory, token);
       step('effect');

@@ -162,7 +162,10 @@ async function writeRow(
     // The control: mark and effect in two transactions, the effect first.
     const { mark } = await rowState(pool);
     if (token < mark)
-      throw new HoldfastError('stale-token', `stale: token ${token} < mark ${mark}`);
+      throw new HoldfastError(
+        'stale-token',
+        `Stale fencing token ${token}: this resource has already seen token ${mark}`,
+      );
     await update(pool);
     await guard.fence(held(token));
   }
@@ -186,7 +189,11 @@ async function writeKey(
     return;
   }
   const mark = Number(await client.hget('holdfast:mark:{r}', 'token'));
-  if (token < mark) throw new HoldfastError('stale-token', `stale: token ${token} < mark ${mark}`);
+  if (token < mark)
+    throw new HoldfastError(
+      'stale-token',
+      `Stale fencing token ${token}: this resource has already seen token ${mark}`,
+    );
   await client.set('{r}', String(token));
   await client.hset('holdfast:mark:{r}', 'token', String(token));
 }
@@ -229,7 +236,11 @@ async function writeObject(
   }
   const marked = await through(new Request(`${url}/mark`));
   const mark = marked.ok ? Number(await marked.text()) : 0;
-  if (token < mark) throw new HoldfastError('stale-token', `stale: token ${token} < mark ${mark}`);
+  if (token < mark)
+    throw new HoldfastError(
+      'stale-token',
+      `Stale fencing token ${token}: this resource has already seen token ${mark}`,
+    );
   await through(new Request(`${url}/data`, { method: 'PUT', body: String(token) }));
   await through(new Request(`${url}/mark`, { method: 'PUT', body: String(token) }));
 }

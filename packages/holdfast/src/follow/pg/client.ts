@@ -1,6 +1,7 @@
 /**
- * Decides what travels with each query of one client of `pg`. It does so when the query's turn has come, because only
- * then is it known whether a transaction is open. A transaction has the rules of the code that has begun it.
+ * Decides which extra statements to send with each query on one `pg` client. The decision is made
+ * just before the query is sent, because only then do we know whether a transaction is open. A
+ * transaction follows the rules of the code that started it.
  */
 
 import { errorMonitor } from 'node:events';
@@ -39,28 +40,35 @@ import {
 } from './texts.ts';
 import { type Insertion, type Outgoing, sendWithInsertion } from './wire.ts';
 
-/** An SQL expression that is equal for a database and its standbys. */
+/**
+ * A SQL expression that identifies a database. It has the same value on the database's standbys.
+ */
 export const DATABASE_ID = `(select pg_catalog.concat(system_identifier, '/', pg_catalog.current_database())
   from pg_catalog.pg_control_system())`;
-/** The errors of that expression on servers that only speak the protocol of PostgreSQL. */
+/**
+ * The errors that `DATABASE_ID` causes on servers that speak PostgreSQL's protocol but aren't
+ * PostgreSQL.
+ */
 const NOT_POSTGRES = /^(42(?!501)|0A|3F|XX)/;
-/** A refused query fails at the server, so that every library cleans up as after any other error. */
-const REJECT = `select 'holdfast has refused this statement'::integer`;
-/** A newer holder, or the idle limit, has ended the backend. */
+/** Makes a rejected query fail on the server, so that libraries clean up as they would after any error. */
+const REJECT = `select 'holdfast rejected this statement'::integer`;
+/** The errors for a connection that was terminated by a newer holder or by the idle timeout. */
 export const CONNECTION_TERMINATED: readonly string[] = ['57P01', '25P03'];
 const IDLE_LIMIT = 'idle_in_transaction_session_timeout';
 const SAVEPOINT = 'savepoint holdfast_read';
-/** Through these methods `pg` calls the callbacks and listeners of a query. */
+/** The methods that `pg` uses to invoke a query's callbacks and listeners. */
 const HANDLERS = ['DataRow', 'PortalSuspended', 'CommandComplete', 'ReadyForQuery', 'Error'];
 
 interface OpenTransaction {
   readonly scope: Scope | undefined;
   isChecked?: boolean;
-  /** Whether it has got its idle limit before its check, with a table lock. */
+  /** Whether the idle timeout was set before the check, because the transaction locked a table. */
   hasEarlyLimit?: boolean;
-  /** Whether it is a lone query, which runs read-only unless it names a volatile function. */
+  /**
+   * Whether this is a standalone query, which runs read-only unless it calls a volatile function.
+   */
   isLoneQuery?: boolean;
-  /** The rule whose check has made the transaction read-only. */
+  /** The rule whose check made the transaction read-only. */
   rejectedBy?: Rule | undefined;
 }
 
@@ -68,20 +76,25 @@ export class WatchedClient {
   readonly #client: Foreign;
   readonly #Query: Foreign;
   readonly #address: string;
-  /** As the server has last reported it: idle, in a transaction, or in a failed one. */
+  /**
+   * The status that the server last reported: idle, in a transaction, or in a failed transaction.
+   */
   #status: 'I' | 'T' | 'E';
-  /** The present transaction, or the last one. A lone statement is a transaction too. */
+  /** The current or most recent transaction. A standalone statement counts as a transaction. */
   #transaction: OpenTransaction = { scope: undefined };
   /** The rules of the checked transaction, until the server reports that it has finished. That includes its commit. */
   #unfinished: readonly Rule[] = [];
-  /** The id is null if the server has not told it. The client then counts as one of every guarded database. */
+  /**
+   * `null` if the server didn't return an ID. The client is then treated as connected to every
+   * guarded database.
+   */
   #databaseId: string | null | undefined;
 
   constructor(client: Foreign, Query: Foreign) {
     const { host, port, database, user, options } = client.connectionParameters;
     this.#client = client;
     this.#Query = Query;
-    // Some poolers choose the database by the user or the options.
+    // Include the user and options, because some poolers use them to choose the database.
     this.#address = JSON.stringify([host, port, database, user, options]);
     this.#status = client.getTransactionStatus?.() ?? 'I';
     client.connection.prependListener('readyForQuery', ({ status }: Foreign) => {
@@ -94,7 +107,10 @@ export class WatchedClient {
     });
   }
 
-  /** Notes the scope of a new query. If the connection is ready, `sendNext` sends the first one of the queue. */
+  /**
+   * Records a new query's scope. If the connection is ready, `sendNext` sends the first query in
+   * the queue.
+   */
   advance(sendNext: () => void): void {
     const newest = this.#queue.at(-1);
     if (newest && !(SCOPE in newest)) this.#accept(newest);
@@ -104,7 +120,7 @@ export class WatchedClient {
     else sendNext();
   }
 
-  /** Returns whether this query is sent now, and rules may apply to it. */
+  /** Returns `true` if this query is about to be sent and rules might apply to it. */
   #prepareTurn(query: Foreign): boolean {
     if (!this.#client.readyForQuery || this.#client.pipeline) return false;
     if (this.#status === 'I') this.#transaction = { scope: query[SCOPE] };
@@ -120,7 +136,7 @@ export class WatchedClient {
 
   #accept(query: Foreign): void {
     const scope = currentScope();
-    // A stack is costly, and the statements of a `tx` are never reported.
+    // Stack traces are expensive, and statements sent through `tx` are never reported.
     const isInGuard = this.#status !== 'I' && this.#transaction.scope?.isGuard;
     query[SCOPE] =
       isInGuard || !needsTraces(scope) ? scope : { ...scope, traces: [captureTrace()] };
@@ -129,14 +145,18 @@ export class WatchedClient {
     for (const name of HANDLERS)
       wrap(query, `handle${name}`, (handle, ...args) => runInScope(later, () => handle(...args)));
     if (this.#client.pipeline && listRules(scope).some(isEnforced))
-      query.submit = () => cannotCheck('its client is in pipeline mode. Turn that off');
+      query.submit = () => cannotCheck('its client is in pipeline mode. Turn off pipeline mode');
   }
 
-  /** Returns what must travel with this text: nothing, the check of its transaction, or a refusal. */
+  /**
+   * Returns what to send with this SQL: nothing, the transaction's check, or a statement that
+   * rejects it.
+   */
   #decide(query: Foreign, { text, isSimple }: Outgoing): Insertion | undefined {
     const transaction = this.#transaction;
     const own = this.#selectRules(transaction.scope);
-    // The work of these rules has begun after the transaction, which would outlive it.
+    // These rules belong to callbacks that started after the transaction did, so the transaction
+    // would outlive them.
     const newer = this.#selectRules(query[SCOPE]).filter((rule) => !own.includes(rule));
     if (transaction.isChecked || transaction.hasEarlyLimit) this.#explainErrors(query);
     if (own.length + newer.length === 0) return undefined;
@@ -155,7 +175,8 @@ export class WatchedClient {
     if (forbidding && statements.some(isControl))
       return rejectQuery(query, outlivesError(forbidding));
     const carriesCheck = due.length > 0 || forbidding !== undefined;
-    // PostgreSQL forbids a procedure to commit if its text has other statements, such as the check.
+    // PostgreSQL doesn't let a procedure commit if its query string has other statements, such as
+    // the check.
     const mayCommit = this.#status === 'I' && !isSimple;
     const obstacle = findObstacle(statements, { carriesCheck, mayCommit });
     if (obstacle) return rejectQuery(query, cannotCheck(obstacle));
@@ -170,13 +191,16 @@ export class WatchedClient {
     return { ...check, statements: [...check.statements, ...readOnly], after };
   }
 
-  /** No newer holder may have come yet, so the database would let an admitted transaction of failed work commit. */
+  /**
+   * Finds a stopped rule that must block the commit. Until a newer holder arrives, the database
+   * would still let a failed callback commit a transaction that passed its check.
+   */
   #findStopped(rules: readonly Rule[]): Rule | undefined {
     const { isChecked, rejectedBy } = this.#transaction;
     return isChecked && !rejectedBy ? rules.find((rule) => rule.isStopped?.()) : undefined;
   }
 
-  /** Returns the statement that admits the present transaction, or makes it read-only. */
+  /** Returns the statement that either lets the current transaction write or makes it read-only. */
   #check(
     query: Foreign,
     rules: readonly Rule[],
@@ -206,8 +230,9 @@ export class WatchedClient {
   }
 
   /**
-   * `lock` carries no check, but a paused holder must not keep the table. Only `set` takes no snapshot, so this limit
-   * cannot depend on whether the application has its own.
+   * Sets an idle timeout for `lock`, which doesn't carry a check, so that a paused holder can't
+   * keep the table locked. We have to use `set` to avoid taking a snapshot, which means that we
+   * can't test whether the application has its own timeout.
    */
   #limitTableLock(
     rules: readonly Rule[],
@@ -226,13 +251,19 @@ export class WatchedClient {
     };
   }
 
-  /** A lone statement needs no idle limit, and the guard's own transactions have theirs already. */
+  /**
+   * A standalone statement doesn't need an idle timeout, and the guard's own transactions already
+   * have one.
+   */
   #chooseIdleMs(rules: readonly Rule[], statements: readonly SqlStatement[]): number | undefined {
     const mayStayOpen = this.#status !== 'I' || statements.length > 1;
     return mayStayOpen && !this.#transaction.scope?.isGuard ? rules.at(-1)?.idleMs : undefined;
   }
 
-  /** Restarts the idle limit while this process runs, so that slow work keeps its transaction. Stopped work does not. */
+  /**
+   * Keeps resetting the idle timeout while this process is running, so that a slow callback keeps
+   * its transaction. A stopped callback is left to time out.
+   */
   #keepAlive(transaction: OpenTransaction, idleMs: number): void {
     const send = (): void => {
       const isOpen =
@@ -247,7 +278,7 @@ export class WatchedClient {
     realClock.wakeAt(realClock.now() + idleMs / KEEP_ALIVES_PER_IDLE_LIMIT, send, true);
   }
 
-  /** Makes only this query read-only. The end of a savepoint allows writes again. */
+  /** Makes just this query read-only. Releasing the savepoint allows writes again. */
   #forbidWrites(query: Foreign, rule: Rule): string[] {
     replaceErrors(query, (error) => (error.code === '25006' ? outlivesError(rule) : error));
     wrap(query, 'handleReadyForQuery', (handle, wire) => {
@@ -261,16 +292,17 @@ export class WatchedClient {
     const transaction = this.#transaction;
     const isAlone = this.#status === 'I';
     replaceErrors(query, (error) => {
-      // The socket of a terminated connection closes later, when the pool may have lent it to another request.
+      // Report this now. A terminated connection's socket closes later, and by then the pool may
+      // have given it to another request.
       if (CONNECTION_TERMINATED.includes(error.code)) this.#client.connection.emit('error', error);
       if (error.code === '25006' && transaction.rejectedBy)
         return transaction.rejectedBy.createRejection();
       if (error.code === '25006' && transaction.isLoneQuery)
         return cannotCheck(
-          `${error.message}. If a view hides this write, send it within a transaction`,
+          `${error.message}. If the write is hidden in a view, run the query inside a transaction`,
         );
       const needsNoTransaction = isAlone && ['25001', '2D000'].includes(error.code);
-      return needsNoTransaction ? cannotCheck(`${error.message}. Leave it out`) : error;
+      return needsNoTransaction ? cannotCheck(`${error.message}. Remove the statement`) : error;
     });
   }
 
@@ -300,7 +332,10 @@ export class WatchedClient {
   }
 }
 
-/** An SQL expression that sets the idle limit, for a successor that may not terminate the connection. It is null if the application has its own. */
+/**
+ * A SQL expression that sets the idle timeout, in case a successor isn't allowed to terminate this
+ * connection. It returns null if the application already set a timeout.
+ */
 function limitIdleSql(idleMs: number): string {
   return `case when pg_catalog.current_setting('${IDLE_LIMIT}') operator(pg_catalog.=) '0' then pg_catalog.set_config('${IDLE_LIMIT}', '${idleMs}', true) end`;
 }
@@ -318,20 +353,20 @@ function replaceErrors(query: Foreign, replace: (error: Foreign) => unknown): vo
   wrap(query, 'handleError', (handle, error, wire) => handle(replace(error), wire));
 }
 
-/** The replacement gets the original method before its arguments. */
+/** Wraps a method. The replacement receives the original method, followed by its arguments. */
 function wrap(query: Foreign, method: string, replacement: (...args: Foreign[]) => void): void {
   if (query[method]) query[method] = replacement.bind(undefined, query[method].bind(query));
 }
 
 function cannotCheck(reasonAndRemedy: string): Error {
   return invalidArgument(
-    `Holdfast cannot check this statement: ${reasonAndRemedy}, or run it unfenced with holdfast.outside(() => …)`,
+    `Holdfast can't check this statement: ${reasonAndRemedy}, or run it unfenced with \`holdfast.outside(() => …)\`.`,
   );
 }
 
 function outlivesError(rule: Rule): Error {
   if (rule.kind === 'bypass') return rule.createRejection();
   return invalidArgument(
-    'this write belongs to a transaction that began before holdfast.follow, and would commit after the lock is released. Begin the transaction within the work',
+    'This write belongs to a transaction that began before `holdfast.follow`, so it would commit after the lock is released. Begin the transaction inside the callback.',
   );
 }

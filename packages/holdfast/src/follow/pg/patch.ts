@@ -1,6 +1,7 @@
 /**
- * Patches one copy of `pg`, so that each query is sent with the scope of the code that has made it. The patch stays after
- * the guard's `close`, when only interrupted work still has a scope. Without the patch, that work could write again.
+ * Patches one copy of `pg` so that each query is sent with its caller's scope. The patch stays in
+ * place after the guard closes. By then only interrupted callbacks still have a scope, and removing
+ * the patch would let them write again.
  */
 
 import { type Foreign, requireMembers } from '../../database/orms/foreign.ts';
@@ -10,13 +11,13 @@ import { runWithTraces } from '../bypass.ts';
 import { bindToScope, currentScope, runInScope, SCOPE, type Scope } from '../scope.ts';
 import { WatchedClient } from './client.ts';
 
-/** The runtime of Prisma sets these when it is loaded, also in a bundle. */
+/** Prisma's runtime sets these globals when it loads, even in a bundle. */
 const PRISMA_GLOBALS = ['NODE_CLIENT', 'DEBUG_COLORS'];
 const IS_PRISMA_HOOKED = Symbol.for('holdfast.follow.prisma');
 
 /**
- * Tracers and spies replace the public methods, and may restore them later, which would remove a patch on top of theirs.
- * So the fence depends only on private ones. Errors: `unsupported`.
+ * Fencing only relies on private methods. Tracers and spies replace the public ones and may restore
+ * them later, which would remove our patch. Throws `unsupported` if a method is missing.
  */
 export function hookPg({ Client, Pool }: Foreign): void {
   requireMembers('pg', Client, ['Query.prototype.prepare']);
@@ -26,20 +27,25 @@ export function hookPg({ Client, Pool }: Foreign): void {
 
 function hookClients({ prototype, Query }: Foreign): void {
   const clients = new WeakMap<object, WatchedClient>();
-  // `pg` calls this method after it has queued a query, and when the connection is ready for the next.
+  // `pg` calls this method after queuing a query, and whenever the connection is ready for the next
+  // one.
   patch(prototype, '_pulseQueryQueue', (client, sendNext) => {
     if (client[OWN_CONNECTION]) return sendNext();
     if (!clients.has(client)) clients.set(client, new WatchedClient(client, Query));
     return clients.get(client)!.advance(sendNext);
   });
-  // A socket keeps the context in which it was opened, although it will serve other requests.
+  // Connect without a scope, because a socket keeps the async context it was opened in even when it
+  // serves other requests.
   patch(prototype, '_connect', (_, connect, [callback]) => {
     const bound = bindToScope(currentScope(), callback);
     return runInScope(undefined, () => connect(bound));
   });
 }
 
-/** A pool calls a waiter back in the context of another request, such as the one that has released a connection. */
+/**
+ * Preserves each waiter's scope. A pool would otherwise call it back in another request's context,
+ * such as the request that released a connection.
+ */
 function hookPools({ prototype }: Foreign): void {
   const bindWaiter = (waiter: Foreign): void => {
     waiter.callback = bindToScope(
@@ -47,7 +53,7 @@ function hookPools({ prototype }: Foreign): void {
       waiter.callback,
     );
   };
-  // `connect` asks this before it queues a waiter.
+  // `connect` calls this before it queues a waiter.
   patch(prototype, '_isFull', ({ _pendingQueue: queue }, isFull) => {
     if (queue.push === Array.prototype.push) queue.push = pushWithScope;
     return isFull();
@@ -68,7 +74,10 @@ function pushWithScope(this: object[], waiter: Foreign): number {
   return Array.prototype.push.call(this, waiter);
 }
 
-/** Prisma collects the requests of one run, and would send them all in the context of the first. Errors: `unsupported`. */
+/**
+ * Preserves each request's scope. Prisma batches requests, and would otherwise send them all in the
+ * first one's context. Throws `unsupported` if its internals have changed.
+ */
 export function hookPrisma(prisma: Foreign): void {
   const loaders = ['singleLoader', 'batchLoader'];
   const paths = loaders.map((name) => `_requestHandler.dataloader.options.${name}`);
@@ -76,7 +85,7 @@ export function hookPrisma(prisma: Foreign): void {
   const scopes = new WeakMap<object, Scope | undefined>();
   const load: Replacement = (_, original, [given]) => {
     const requests = [given].flat();
-    // Outside a transaction, Prisma merges only reads, which may be those of different callers.
+    // Outside a transaction, Prisma only batches reads, and they can come from different callers.
     const isShared = requests.length > 1 && !requests[0].transaction;
     return runInScope(isShared ? undefined : scopes.get(requests[0]), () => original(given));
   };
@@ -90,17 +99,23 @@ export function hookPrisma(prisma: Foreign): void {
   Reflect.set(globalThis, IS_PRISMA_HOOKED, true);
 }
 
-/** Only a client of Prisma leads to its batches, so a guard on its pool cannot hook them. Errors: `unsupported`. */
+/**
+ * Throws `unsupported` if Prisma is loaded but not patched. Its batching is only reachable through
+ * a `PrismaClient`, so a guard that's opened on the pool can't patch it.
+ */
 export function ensureNoUnhookedPrisma(): void {
   if (IS_PRISMA_HOOKED in globalThis || !PRISMA_GLOBALS.every((name) => name in globalThis)) return;
   const text =
-    'this process uses Prisma, which would send the writes of one caller in the context of another. Open the first guard with { follow: followQueries() } on the PrismaClient, and not on its pool';
+    "This process uses Prisma, which would send one caller's writes in another caller's async context. Open the first guard that has `{ follow: followQueries() }` on the PrismaClient instead of its pool.";
   throw new HoldfastError('unsupported', text);
 }
 
 type Replacement = (self: Foreign, original: Foreign, args: Foreign[]) => unknown;
 
-/** Replaces a method in the object or prototype that defines it, once for all copies of Holdfast. */
+/**
+ * Replaces a method on the object or prototype that defines it. This happens only once, even with
+ * several copies of Holdfast.
+ */
 function patch(object: Foreign, method: string, replacement: Replacement): void {
   const flag = Symbol.for(`holdfast.follow.${method}`);
   if (object[flag]) return;

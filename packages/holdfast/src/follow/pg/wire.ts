@@ -1,10 +1,14 @@
 /**
- * Sends statements of the guard in the round trip and the transaction of an application's query, and hides their answers.
- * It works on the protocol connection of `pg`, below all kinds of queries: plain, prepared, cursors and `COPY`.
+ * Sends the guard's statements in the same round trip and transaction as an application query, and
+ * hides their responses. This works on `pg`'s protocol connection, so it covers every kind of
+ * query: plain, prepared, cursors, and `COPY`.
  */
 import type { Foreign } from '../../database/orms/foreign.ts';
 
-/** A text as `pg` is about to send it. A simple one has no parameters, and may have several statements. */
+/**
+ * The SQL that `pg` is about to send. A simple query has no parameters and can contain several
+ * statements.
+ */
 export interface Outgoing {
   readonly text: string;
   readonly isSimple: boolean;
@@ -12,9 +16,9 @@ export interface Outgoing {
 
 export interface Insertion {
   readonly statements: readonly string[];
-  /** How many statements of a simple text come first, and where they end. */
+  /** In a simple query, how many of the application's statements come first, and where they end. */
   readonly after?: { readonly count: number; readonly offset: number } | undefined;
-  /** Called once, with the first row that the statements have returned, or an empty one. */
+  /** Called once, with the first row that the inserted statements return, or with an empty row. */
   onRow?(row: readonly (string | null)[]): void;
 }
 
@@ -34,7 +38,7 @@ export function sendWithInsertion(
     const insertion = decide({ text, isSimple: false });
     if (!insertion) return;
     hideResponses(wire, insertion, 0);
-    // No Sync follows, so the query runs in the same transaction, and is skipped after an error.
+    // We don't send Sync, so the query runs in the same transaction and is skipped after an error.
     for (const statement of insertion.statements) {
       wire.parse({ text: statement });
       wire.bind({});
@@ -65,7 +69,10 @@ export function sendWithInsertion(
   }
 }
 
-/** `insertedLength` is the number of characters by which the position of an error has moved. */
+/**
+ * `insertedLength` is the number of inserted characters, which is needed to correct error
+ * positions.
+ */
 function hideResponses(wire: Foreign, insertion: Insertion, insertedLength: number): void {
   const { statements, after: { count, offset } = { count: 0, offset: 0 } } = insertion;
   const { emit } = wire;

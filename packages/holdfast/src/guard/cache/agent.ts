@@ -1,20 +1,24 @@
 /**
- * Prevents caches from serving old content after a purge. The agent is a proxy between the caches and their origin.
+ * Prevents caches from serving old content after a purge. The agent is a proxy between the caches
+ * and their origin.
  *
- * For each content it keeps a *floor*, the newest token that has purged it. It refuses purges below the floor, and
- * does not let older content into the caches. The origin names the token under which a content was written in the
- * header `Holdfast-Token`. Once a content has a floor, answers without this header are forwarded, but not stored.
+ * For each page, it keeps a *floor*: the newest fencing token that has purged the page. It rejects
+ * purges below the floor, and keeps older content out of the caches. The origin uses the
+ * `Holdfast-Token` header to say which token a page was written with. Once a page has a floor,
+ * responses without that header are forwarded but not cached.
  *
- * Purges can overtake each other, and an answer that was fetched before a purge can arrive after it. So a purge has
- * four steps:
- *   1. Raise the floor durably.
- *   2. Cut off older answers on their way to the caches, and wait for those that a cache may still store.
- *   3. Purge each cache.
- *   4. Fetch the content through each cache. If the cache had received an old answer but not yet stored it, the old
- *      content shows here, and the cache is purged again.
+ * Purges can arrive out of order, and a response that was fetched before a purge can arrive after
+ * it. To handle that, a purge has four steps:
  *
- * A holder may change a content twice under one token. So each purge also has a random name, and the answers that are
- * requested after the purge carry it in the header `Holdfast-Purge`.
+ * 1. Durably raise the floor.
+ * 2. Cut off older responses on their way to the caches, and wait for any that a cache could still
+ *    store.
+ * 3. Purge each cache.
+ * 4. Fetch the page through each cache. If a cache had received an old response but hadn't stored
+ *    it yet, the old content shows up here, and that cache is purged again.
+ *
+ * A holder can change a page twice with the same token, so each purge also gets a random ID.
+ * Responses that are requested after the purge carry that ID in the `Holdfast-Purge` header.
  */
 import { request as httpRequest, type IncomingMessage, type ServerResponse } from 'node:http';
 import { unescape as decode } from 'node:querystring';
@@ -62,55 +66,73 @@ import { Refills } from './refills.ts';
 
 /** A cache in front of the agent. @beta */
 export interface CacheTarget {
-  /** The address at which it serves: `http://127.0.0.1:6081`. */
+  /** The cache's URL, such as `http://127.0.0.1:6081`. */
   readonly url: string;
-  /** Removes the content of a path. */
+  /** Removes a path from the cache. */
   purge(path: string): Promise<void>;
   /**
-   * Whether `purge` removes all variants of a content (`Vary`). If it does not, the agent prevents the caches from
-   * storing answers with `Vary`. @default false
+   * Whether `purge` removes every variant of a page (see the `Vary` header). If it doesn't, the
+   * agent prevents the caches from storing responses with `Vary`.
+   * @default false
    */
   readonly purgesVariants?: boolean;
 }
 
 /** @beta */
 export interface CacheGuardOptions extends Omit<GuardOptions, 'markRetention'> {
-  /** The directory of the marks. */
+  /** The directory where the guard stores its high-water marks. */
   readonly marks: string | URL;
   readonly caches: readonly CacheTarget[];
-  /** How long the purge of a cache is retried before it fails. The last attempt may end later. @default '20s' */
+  /**
+   * How long to keep retrying a cache's purge before failing. The last attempt can run past this
+   * timeout.
+   * @default '20s'
+   */
   readonly purgeTimeout?: Duration | undefined;
 }
 
 export type CacheAgentOptions = Omit<CacheGuardOptions, 'marks'> & { readonly origin: string };
 
-/** The token up to which a purge removes content. Needed only if it is lower than the token of the grant. */
+/**
+ * The purge removes content up to this token. It's only needed if it's lower than the grant's
+ * token.
+ */
 export const FLOOR_HEADER = 'holdfast-floor';
-/** Tells the confirmation of a purge from a `204` of the origin, or of another service. */
+/** Distinguishes a confirmed purge from a `204` sent by the origin or another service. */
 export const CONFIRMED_HEADER = 'holdfast-purged';
 const PURGE_HEADER = 'holdfast-purge';
-/** The target under which a cache would store the answer. nginx may rewrite or normalize a target before it forwards it. */
+/**
+ * The key that a cache would store the response under. It can differ from the request target, which
+ * nginx may rewrite or normalize.
+ */
 const CACHE_KEY_HEADER = 'holdfast-cache-key';
-/** A cache sends this, so that purges wait until it has stored an answer; see `refills.ts`. */
+/**
+ * A cache sends this header to make purges wait until it has stored the response. See `refills.ts`.
+ */
 const STORES_LATE_HEADER = 'holdfast-stores-late';
-/** The `Cache-Control` directives that let caches store an answer to a request with `Authorization`. */
+/**
+ * The `Cache-Control` directives that allow caching the response to a request with `Authorization`.
+ */
 const SHARED = /(^|,)\s*(public|s-maxage|must-revalidate)\s*(=|,|$)/i;
-/** A healthy cache has finished with its old answers within this time. */
+/** A healthy cache finishes handling old responses within this time. */
 const CUT_MS = 200;
 const TIMEOUT_MS = 10_000;
 
 /**
- * `origin` is the site that the caches are filled from: `http://127.0.0.1:8080`. It receives this `Host` instead of that
- * of the client, because the caches keep one content for each path.
+ * Creates an agent that sits between your caches and their origin, and keeps purged content from
+ * being cached again.
+ *
+ * `origin` is the site that fills the caches, such as `http://127.0.0.1:8080`. The agent replaces
+ * the client's `Host` header with the origin's host, because the caches keep one entry per path.
  * @beta
  */
 export async function guardCache(origin: string, options: CacheGuardOptions): Promise<CacheAgent> {
   checkGuardOptions(options, { marks: true, caches: true, purgeTimeout: true });
   ensureNotSemaphore(options, 'pages');
-  ensureNoPruning(options, 'a page keeps its old token for as long as it is not changed');
+  ensureNoPruning(options, 'a page keeps its old fencing token until it changes');
   checkCaches(options.caches);
   if (serviceAddress(origin).protocol !== 'http:') {
-    throw invalidArgument('origin: expected an address with http://');
+    throw invalidArgument('`origin` must be an http:// URL.');
   }
   return new CacheAgent(FileMarks.open(options.marks), { ...options, origin });
 }
@@ -122,7 +144,7 @@ export class CacheAgent {
   readonly #options: CacheAgentOptions;
   readonly #purgeMs: number;
   readonly #floors = new Map<string, Token>();
-  /** The name of the newest purge of each path. */
+  /** The ID of each path's latest purge. */
   readonly #purges = new Map<string, string>();
   readonly #refills = new Refills();
 
@@ -135,12 +157,15 @@ export class CacheAgent {
   }
 
   /**
-   * Resolves when no cache serves older content for this path. A purge can be repeated with the same token. Errors:
-   * `stale-token`; `invalid-token`; `unavailable` when a cache still serves old content. Then the floor is raised,
-   * `details.caches` names all caches that have not confirmed the purge, and it has to be repeated.
+   * Purges a path, and resolves once no cache serves older content for it. It's safe to retry with
+   * the same token.
    *
-   * A later holder can repeat the purge of an earlier holder: it passes its own grant, and the earlier token as
-   * `floor`. Without `floor`, the current content would count as old until it is written again.
+   * Throws `unavailable` if a cache may still serve old content. The token has already been
+   * recorded at that point, but you need to retry the purge. `details.caches` lists the caches that
+   * haven't confirmed it. Can also throw `stale-token` or `invalid-token`.
+   *
+   * To retry an earlier holder's purge, pass your own grant, and set `floor` to the earlier token.
+   * Without `floor`, the current content would be treated as old until it's written again.
    */
   async purge(
     presented: PresentedGrant,
@@ -168,7 +193,7 @@ export class CacheAgent {
     return (await this.#marks.mark(purgeablePath(target))).token;
   }
 
-  /** The listener that caches use as their backend. */
+  /** The request listener that your caches use as their backend. */
   async serve(request: IncomingMessage, response: ServerResponse): Promise<void> {
     response.on('error', () => {});
     if (!(await waitForPipeline(response))) return void request.socket.destroy();
@@ -179,7 +204,7 @@ export class CacheAgent {
       // The response has already emitted `close`, so nothing would clean up a refill that starts now.
       if (response.destroyed) return;
       this.#refills.onRequest(request.socket);
-      // A purge has ended this connection, so no answer could be sent.
+      // A purge has closed this connection, so we can't respond.
       if (!request.socket.writable) return void request.socket.destroy();
       this.#refill(path, request, response, parts);
     } catch (error) {
@@ -187,7 +212,10 @@ export class CacheAgent {
     }
   }
 
-  /** The listener for purges: `POST /path` or `PURGE /path`, with `Holdfast-Token`, and `Holdfast-Floor` if needed. */
+  /**
+   * The request listener for purges. It accepts `POST /path` or `PURGE /path`, with a
+   * `Holdfast-Token` header and an optional `Holdfast-Floor` header.
+   */
   async control(request: IncomingMessage, response: ServerResponse): Promise<void> {
     const { url = '/' } = request;
     if (!(await waitForPipeline(response))) return;
@@ -200,12 +228,12 @@ export class CacheAgent {
       await this.purge(presented, url, { floor });
       respond(request, response, { status: 204, headers: { [CONFIRMED_HEADER]: '1' }, body: '' });
     } catch (error) {
-      // A purge can be repeated at any time.
+      // A 503 is fine here, because a purge is always safe to retry.
       respond(request, response, rejection(error).problem);
     }
   }
 
-  /** Close the servers of `serve` and `control` first. */
+  /** Closes the agent. Close the servers that use `serve` and `control` first. */
   close(): Promise<void> {
     return this.#marks.close();
   }
@@ -230,10 +258,10 @@ export class CacheAgent {
   ): void {
     headers.host = new URL(this.#options.origin).host;
     const isRead = SAFE_METHODS.includes(request.method ?? '');
-    // Reads are sent without conditions. An origin that compares versions by whole seconds could answer "not modified",
-    // and the cache would then reuse a page that was purged.
+    // Make reads unconditional. An origin that compares timestamps in whole seconds could respond
+    // with "not modified", and the cache would then reuse a purged page.
     if (isRead) for (const name of ['if-none-match', 'if-modified-since']) delete headers[name];
-    // The agent does not guard writes, so they keep their conditions and their method overrides.
+    // The agent doesn't guard writes, so they keep their conditional headers and method overrides.
     else Object.assign(headers, methodOverrides(request));
     const purge = this.#purges.get(path);
     const out = httpRequest(this.#options.origin, {
@@ -251,11 +279,13 @@ export class CacheAgent {
       incoming.once('error', () => response.destroy());
       const headers = endToEndHeaders(incoming);
       const floor = this.#floors.get(path) ?? 0;
-      // Writes and queries are not compared with the floor, and no cache stores their answers. A client would repeat a
-      // write whose answer is withheld. A query may select content other than the page that was purged.
+      // Writes and requests with a query string aren't checked against the floor or cached.
+      // Withholding a write's response would make the client retry it, and a query can select
+      // different content than the purged page.
       const isCompared = isRead && !hasQuery(request.url ?? '/');
       const version = isCompared ? versionOf(incoming.headers[TOKEN_HEADER]) : undefined;
-      // A cache keeps other spellings, queries and variants as separate entries, which a purge does not remove.
+      // Caches store other spellings, queries, and variants as separate entries, which a purge
+      // doesn't remove.
       const { [CACHE_KEY_HEADER]: key = request.url } = request.headers;
       const isExact = key === request.url && key === encodeURI(path) && canBePurged(path);
       const isPurgeable = isRead && isExact && (!headers.vary || this.#purgesVariants());
@@ -289,7 +319,10 @@ export class CacheAgent {
     return this.#options.caches.every(({ purgesVariants }) => purgesVariants);
   }
 
-  /** Steps 2 to 4. A cache that is slow to finish with an old answer does not delay the purge of the others. */
+  /**
+   * Runs steps 2 to 4 from the file header. A cache that's slow to finish with an old response
+   * doesn't delay purging the others.
+   */
   async #removeOld(path: string, token: Token): Promise<void> {
     const { caches } = this.#options;
     const cutting = this.#refills.cut(path, token);
@@ -324,18 +357,19 @@ export class CacheAgent {
     const others = unconfirmed.length > 1 ? ` and ${unconfirmed.length - 1} others` : '';
     throw new HoldfastError(
       'unavailable',
-      `the cache ${url}${others} may still have old content of ${path} (${reason}): repeat the purge`,
+      `The cache ${url}${others} may still have old content for ${path}. Retry the purge. Cause: ${reason}`,
       { outcome: 'unknown', cause: reason, caches: unconfirmed.map((cache) => cache.url) },
     );
   }
 
-  /** Returns why the cache has not confirmed the purge, or undefined if it has. */
+  /** Returns the reason that the cache didn't confirm the purge, or `undefined` if it did. */
   async #purgeCache(cache: CacheTarget, path: string, token: Token): Promise<unknown> {
     let reason: unknown;
     for await (const _ of attempts(this.#verifier.clock, this.#purgeMs)) {
       try {
-        // A late or repeated purge must not remove newer content: a lagging origin could refill it with older content.
-        // If this check fails, as when the origin hangs, the cache may still have an old variant, and is purged.
+        // A delayed or retried purge must not remove newer content, because a lagging origin could
+        // replace it with older content. If this check fails, for example because the origin hangs,
+        // purge anyway in case the cache has an old variant.
         const before = await servedVersion(cache, path, TIMEOUT_MS).catch(() => undefined);
         if (before?.served !== undefined && before.served > token) return undefined;
         await cache.purge(path);
@@ -358,11 +392,11 @@ export class CacheAgent {
 
 function checkCaches(caches: readonly CacheTarget[]): void {
   if (Array.isArray(caches) && caches.every((cache) => typeof cache?.purge === 'function')) return;
-  const text = "caches: expected a list such as [varnishCache('http://127.0.0.1:6081')]";
+  const text = "`caches` must be an array such as [varnishCache('http://127.0.0.1:6081')].";
   throw invalidArgument(text);
 }
 
-/** Normalizes a path, so that the floor of a page applies to all its usual spellings. */
+/** Normalizes a path, so that a page's floor applies to all of its common spellings. */
 function pagePath(target: string): string {
   const [path = ''] = originForm(target).split('?', 1);
   return withoutLastSlash(decode(path).replace(/\/+/g, '/'));
@@ -376,39 +410,43 @@ function canBePurged(path: string): boolean {
   return path.length <= NAME_LENGTH_MAX && isPlain(path);
 }
 
-/** Errors: `invalid-argument` for a path of which caches store nothing. */
+/** Returns the normalized path. Throws `invalid-argument` for a path that's never cached. */
 export function purgeablePath(target: string): string {
   const path = pagePath(target);
   const shown = JSON.stringify(target.slice(0, 200));
   if (!path.startsWith('/')) {
-    throw invalidArgument(`${shown} is not a path: begin it with a slash`);
+    throw invalidArgument(`${shown} isn't a path. It must start with a slash.`);
   }
   if (canBePurged(path) && !hasQuery(target)) return path;
-  const text = `caches store nothing for the path ${shown}, so it needs no purge: it has a query, is longer than ${NAME_LENGTH_MAX} characters, or has others than letters, digits and _ - . : @ ~`;
+  const text = `The path ${shown} is never cached, so it doesn't need to be purged. Paths aren't cached if they have a query string, are longer than ${NAME_LENGTH_MAX} characters, or contain characters other than letters, digits, spaces, and _ - . : @ ~.`;
   throw invalidArgument(text);
 }
 
 /**
- * Returns what `{name}` stands for in the lock of a page. The leading slash is dropped, because a lock name cannot
- * begin with a slash. `(home)` cannot collide with another page, because purgeable paths have no parentheses.
+ * Returns the `{name}` for a page's lock. The leading slash is dropped, because lock names can't
+ * start with one. `(home)` can't collide with another page, because purgeable paths don't contain
+ * parentheses.
  */
 export function lockNameOfPage(target: string): string {
   return purgeablePath(target).slice(1) || '(home)';
 }
 
-/** Gives the grant the token of the purge that it repeats. Mutates the grant, because a copy has no trace span. */
+/**
+ * Sets the grant's token to the token of the purge it's retrying. This mutates the grant, because a
+ * copy has no trace span.
+ */
 function withFloor(grant: VerifiedGrant, floor: Token): VerifiedGrant {
   if (floor === grant.token) return grant;
-  // Several later holders may repeat the purge, so their sessions are not compared.
+  // Several later holders can retry the same purge, so don't compare their sessions.
   if (floor < grant.token) return Object.assign(grant, { token: floor, session: undefined });
-  const text = `a grant with token ${grant.token} cannot purge content up to token ${floor}`;
+  const text = `A grant with fencing token ${grant.token} can't purge content up to the newer token ${floor}.`;
   return rejectGrant(grant, invalidArgument(text));
 }
 
 /**
- * Returns the token of the content that a cache serves, and the purge after which that content was requested. For
- * content without a token, `served` is undefined if the cache does not store it. Otherwise it is 0, because such
- * content was stored before the purge.
+ * Returns the token of the content that a cache serves, and the ID of the last purge before it was
+ * fetched. If the content has no token, `served` is `undefined` when it isn't cacheable. Otherwise
+ * it's 0, because that content must have been cached before the purge.
  */
 async function servedVersion(
   cache: CacheTarget,
@@ -416,10 +454,11 @@ async function servedVersion(
   timeoutMs: number,
 ): Promise<{ readonly served: Token | undefined; readonly purge?: string | null }> {
   const signal = AbortSignal.timeout(Math.min(Math.ceil(timeoutMs), 2 ** 31 - 1));
-  // A redirect is itself the content of this path, so it is not followed.
+  // Don't follow redirects, because the redirect itself is what's cached for this path.
   const url = new URL(encodeURI(path), cache.url);
   const { headers, body } = await fetch(url, { signal, redirect: 'manual' });
-  // Discards the body and ignores its errors: a page whose body is damaged or very long must be purged, too.
+  // Discard the body and ignore its errors, because a page with a broken or very long body still
+  // has to be purged.
   await body?.pipeTo(new WritableStream()).catch(() => {});
   const version = versionOf(headers.get(TOKEN_HEADER));
   if (version !== undefined) return { served: version, purge: headers.get(PURGE_HEADER) };
@@ -427,8 +466,8 @@ async function servedVersion(
 }
 
 /**
- * An answer to a request with `Authorization` is private, unless its `Cache-Control` says otherwise (RFC 9111, 3.5).
- * The agent enforces this rule, because nginx would store the answer.
+ * The response to a request with `Authorization` is private unless its `Cache-Control` says
+ * otherwise (RFC 9111, 3.5). The agent enforces this because nginx would cache it anyway.
  */
 function isShareable(request: IncomingMessage, { headers }: IncomingMessage): boolean {
   if (request.headers.authorization === undefined) return true;
@@ -445,9 +484,9 @@ function versionOf(version: unknown): Token | undefined {
   }
 }
 
-/** Names all caches, because the agent cannot tell which cache a connection belongs to. */
+/** Lists every cache, because the agent can't tell which one a connection belongs to. */
 function stillStoring(path: string, caches: readonly CacheTarget[]): HoldfastError {
-  const text = `a cache has received old content of ${path}, and may still store it: repeat the purge`;
+  const text = `A cache received old content for ${path} and may still store it. Retry the purge.`;
   return new HoldfastError('unavailable', text, {
     outcome: 'unknown',
     caches: caches.map(({ url }) => url),
@@ -456,15 +495,18 @@ function stillStoring(path: string, caches: readonly CacheTarget[]): HoldfastErr
 
 function badGateway(): { status: number; headers: object; body: string } {
   const headers = { 'cache-control': 'no-store' };
-  return { status: 502, headers, body: 'the origin did not answer, or not with valid HTTP\n' };
+  return { status: 502, headers, body: "The origin didn't send a valid HTTP response.\n" };
 }
 
-/** The answer that replaces content that predates a purge, such as content from a lagging replica. */
+/**
+ * The response to send instead of content that predates a purge, such as content from a lagging
+ * replica.
+ */
 function tooOld(version: Token, floor: Token): { status: number; headers: object; body: string } {
   const headers = { 'cache-control': 'no-store', 'retry-after': '1' };
   const body =
     version < floor
-      ? `the origin is at ${version}, the floor is ${floor}\n`
-      : 'the page was purged while the origin answered\n';
+      ? `The origin returned content with token ${version}, but this page was purged with token ${floor}.\n`
+      : 'The page was purged while the origin was responding.\n';
   return { status: 503, headers, body };
 }

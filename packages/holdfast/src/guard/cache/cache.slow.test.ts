@@ -184,7 +184,9 @@ describe.each(Object.keys(CACHES))('the cache agent beside a real %s (Debian)', 
       expect(await get()).toBe('content 0001');
       await agent.purge(held(34), '/page');
       expect(await get()).toBe('content 0034');
-      await expect(agent.purge(held(33), '/page')).rejects.toThrow('stale: token 33 < mark 34');
+      await expect(agent.purge(held(33), '/page')).rejects.toThrow(
+        'Stale fencing token 33: this resource has already seen token 34',
+      );
       await agent.purge(held(34), '/page');
       const { requests } = origin.state;
       await get();

@@ -1,4 +1,7 @@
-/** Stores purges until all caches have confirmed them, so that another process can repeat them if the sender fails. */
+/**
+ * Stores purges until every cache has confirmed them, so that another process can retry them if the
+ * sender crashes.
+ */
 import { toHex } from '../../base/bytes.ts';
 import { systemRandom } from '../../base/node/system.ts';
 import { invalidArgument } from '../../model/errors.ts';
@@ -17,34 +20,47 @@ import {
 /** @beta */
 export interface RetryPurgesOptions extends Omit<PurgeRegionsOptions, 'floor'> {
   /**
-   * Acquires the lock that protects a page, and returns the new grant as text. `page` is the `{name}` in its lock. Called when
-   * an agent refuses the stored grant, as after its signed token has expired.
+   * Called when an agent rejects the stored grant, for example because its signed token expired.
+   * Acquire the page's lock, and return the new grant as a string. `page` is the `{name}` part of
+   * the lock's name.
    */
   readonly renew?: ((page: string) => Promise<string>) | undefined;
 }
 
 interface Purge {
-  /** Tells purges apart, because the holder may change the page and purge it again under the same grant. */
+  /**
+   * A unique ID, because a holder can change and purge a page more than once with the same grant.
+   */
   readonly id: string;
   readonly grant: string;
   readonly target: string;
-  /** The token of the purge. Stored separately, because a renewed grant has a higher token. */
+  /**
+   * The purge's original token. It's stored separately because a renewed grant has a higher one.
+   */
   readonly floor: Token;
-  /** The grant of a later holder. An agent that has seen it refuses the first grant as `stale-token`. */
+  /**
+   * A later holder's grant. An agent that has seen it rejects the original grant with
+   * `stale-token`.
+   */
   readonly renewed?: string;
 }
 
-/** The table has other entries, too. */
+/** Separates purges from the table's other entries. */
 const PREFIX = 'purge/';
 const REPEAT_CONCURRENCY = 50;
 
-/** The next sender needs the same directory. Errors: `unsupported`, `storage-failed`. @beta */
+/**
+ * Opens an outbox that stores purges until every cache has confirmed them. A process that takes
+ * over must use the same directory. Can throw `unsupported` or `storage-failed`.
+ * @beta
+ */
 export async function openPurgeOutbox(
   directory: string | URL,
   regions: readonly CacheRegion[],
 ): Promise<PurgeOutbox> {
-  // Without regions, `retryTransaction` would take all stored purges for confirmed.
-  if (!regions?.length) throw invalidArgument('regions: expected a list with at least one region');
+  // With no regions, `retry` would treat every stored purge as confirmed.
+  if (!regions?.length)
+    throw invalidArgument('`regions` must be an array with at least one region.');
   return new PurgeOutbox(MarkTable.openStandalone(directory), regions);
 }
 
@@ -60,15 +76,18 @@ export class PurgeOutbox {
   }
 
   /**
-   * Stores a purge, and sends it like `purgeRegions`. Errors: those of `purgeRegions`, `invalid-token`, `token-unsigned` and
-   * `storage-failed`.
+   * Stores a purge and sends it to every region. Pass the grant as `String(grant)`. Resolves with
+   * the caches that haven't confirmed the purge.
+   *
+   * Can throw `invalid-argument`, `invalid-token`, `token-unsigned`, or `storage-failed`.
    */
   async purge(
     grant: string,
     target: string,
     options: PurgeRegionsOptions = {},
   ): Promise<readonly UnconfirmedCache[]> {
-    // With no regions, this only validates the arguments, so that a purge that can never be sent is not stored.
+    // With no regions, this only validates the arguments, so that we never store a purge that can't
+    // be sent.
     await purgeRegions(grant, target, [], options);
     const id = toHex(systemRandom.bytes(8));
     const purge = { id, grant, target, floor: parseToken(options.floor ?? readToken(grant)) };
@@ -77,8 +96,9 @@ export class PurgeOutbox {
   }
 
   /**
-   * Resends all unconfirmed purges, including those of an earlier process. Resolves with the caches that have still not
-   * confirmed them. Errors: those of `renew`, and `storage-failed`.
+   * Resends all unconfirmed purges, including any left by an earlier process. Resolves with the
+   * caches that still haven't confirmed them. Can throw `storage-failed`, or whatever `renew`
+   * throws.
    */
   async retry(options: RetryPurgesOptions = {}): Promise<readonly UnconfirmedCache[]> {
     const entries = await this.#table.entries();
@@ -114,12 +134,15 @@ export class PurgeOutbox {
       await this.#replace(purge, { ...purge, renewed });
       unconfirmed = await send(renewed);
     }
-    // The purge is done when each cache has either confirmed it or is covered by a newer purge.
+    // The purge is done when every cache has confirmed it or is covered by a newer purge.
     if (unconfirmed.every(({ error }) => error.code === 'stale-token')) await this.#replace(purge);
     return unconfirmed;
   }
 
-  /** Replaces or removes a stored purge. Keeps a later purge of the same page, floor and grant, which covers this one. */
+  /**
+   * Replaces or removes a stored purge, unless a later purge with the same page, floor, and grant
+   * has superseded it.
+   */
   async #replace(purge: Purge, next?: Purge): Promise<void> {
     const key = keyOf(purge);
     await this.#table.update((table) => {
@@ -134,7 +157,7 @@ function isGrantRejected({ error }: UnconfirmedCache): boolean {
   return error.code !== 'unavailable' && error.code !== 'stale-token';
 }
 
-/** Errors: `invalid-token`, `token-unsigned`. */
+/** Throws `invalid-token` or `token-unsigned` if the grant is malformed. */
 function readToken(grant: string): Token {
   const { token, signed } = parsePresented(presentedFromText(grant, { lock: '-' }));
   return token ?? tokenInSignedToken(signed!);

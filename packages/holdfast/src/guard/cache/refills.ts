@@ -1,14 +1,18 @@
 /**
- * Tracks the answers that are in flight from the origin to a cache. An answer that was sent completely may not be
- * stored yet: after a stall or a lost packet, the cache would store it despite a purge. So an answer counts as in
- * flight until the cache has closed the connection, or has sent its next request on it.
+ * Tracks responses in flight from the origin to a cache. A response that's been fully sent may not
+ * be stored yet, and after a stall or a lost packet, the cache could store it after a purge. A
+ * response therefore counts as in flight until the cache closes the connection or sends another
+ * request on it.
  */
 import type { IncomingMessage, ServerResponse } from 'node:http';
 import type { Socket } from 'node:net';
 import { deferred } from '../../base/deferred.ts';
 import type { Token } from '../../model/token.ts';
 
-/** The idle time after which TCP keep-alive checks whether the machine of the cache still exists. */
+/**
+ * How long a connection can be idle before TCP keep-alive checks that the cache's machine is still
+ * up.
+ */
 const KEEP_ALIVE_MS = 5_000;
 
 interface Refill {
@@ -19,24 +23,27 @@ interface Refill {
 
 export interface RefillStart {
   readonly version: Token;
-  /** The answer of the origin. */
+  /** The origin's response. */
   readonly incoming: IncomingMessage;
   readonly response: ServerResponse;
-  /** Whether the cache may store the answer late. If not, the answer is tracked only until it has been sent. */
+  /**
+   * Whether the cache might store the response after a delay. If not, it's only tracked until it's
+   * sent.
+   */
   readonly mayBeStoredLate: boolean;
 }
 
 export class Refills {
   readonly #byPath = new Map<string, Set<Refill>>();
-  /** Ends the last refill of a connection. */
+  /** For each connection, a function that marks its latest refill as finished. */
   readonly #endBySocket = new WeakMap<Socket, () => void>();
 
   add(path: string, { version, incoming, response, mayBeStoredLate }: RefillStart): void {
     const { socket } = response;
     if (!socket || socket.destroyed) return;
     const stored = deferred<void>();
-    // An incomplete answer is aborted, because no cache stores it. After a complete answer, a half-close makes the
-    // cache close the connection once it is idle.
+    // Abort an incomplete response, because caches don't store those. After a complete response,
+    // half-close instead, which makes the cache close the connection once it's idle.
     const cut = (): void =>
       void (mayBeStoredLate && incoming.complete ? socket.end() : response.destroy());
     const refill = { version, stored: stored.promise, cut };
@@ -55,16 +62,17 @@ export class Refills {
     }
     this.#endBySocket.set(socket, end);
     socket.once('close', end).setKeepAlive(true, KEEP_ALIVE_MS);
-    // Otherwise Node.js would close the idle connection, which says nothing about the cache.
+    // Otherwise, Node.js would close the idle connection itself, and we'd mistake that for the
+    // cache being done.
     response.once('finish', () => socket.setTimeout(0));
   }
 
-  /** Call this for each request. */
+  /** Call this for every request. It finishes the connection's previous refill. */
   onRequest(socket: Socket): void {
     this.#endBySocket.get(socket)?.();
   }
 
-  /** Cuts off the answers up to this token. Resolves when no cache can store one of them any more. */
+  /** Cuts off responses up to this token. Resolves once no cache can store any of them. */
   async cut(path: string, token: Token): Promise<void> {
     const old = [...(this.#byPath.get(path) ?? [])].filter(({ version }) => version <= token);
     for (const refill of old) refill.cut();

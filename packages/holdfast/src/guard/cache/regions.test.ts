@@ -250,7 +250,7 @@ it('an outbox keeps a purge after its signed token has expired, until a later ho
   };
   const outbox = outboxes()([region]);
   const refused = [
-    { error: { message: expect.stringContaining('the signed token does not hold') } },
+    { error: { message: expect.stringContaining('The signed token was rejected') } },
   ];
   expect(await outbox.purge(sign(7, -1), '/page')).toMatchObject(refused);
   expect(await outbox.retry()).toMatchObject(refused);

@@ -1,4 +1,6 @@
-/** Sends a purge to the cache agents of several regions, and names the caches that have not confirmed it. */
+/**
+ * Sends a purge to the cache agents in several regions, and reports which caches didn't confirm it.
+ */
 import type { Clock } from '../../base/clock.ts';
 import { systemClock } from '../../base/node/system.ts';
 import { type Duration, parseDuration } from '../../model/duration.ts';
@@ -14,9 +16,12 @@ import { CONFIRMED_HEADER, FLOOR_HEADER, purgeablePath } from './agent.ts';
 /** A region with its own cache agent. @beta */
 export interface CacheRegion {
   readonly name: string;
-  /** The address of the agent's listener for purges (`agent.control`): `http://10.0.1.5:6090`. */
+  /** The URL of the agent's purge listener (`agent.control`), such as `http://10.0.1.5:6090`. */
   readonly url: string;
-  /** The URLs of the agent's caches. If the agent does not answer, none of them has confirmed the purge. */
+  /**
+   * The URLs of the agent's caches. If the agent doesn't respond, they're all reported as
+   * unconfirmed.
+   */
   readonly caches: readonly string[];
 }
 
@@ -25,31 +30,38 @@ export interface UnconfirmedCache {
   readonly region: string;
   readonly cache: string;
   /**
-   * `stale-token` means that a newer purge came first: unconfirmed caches are then reported to the sender of that purge.
-   * After any other error, the purge has to be repeated.
+   * Why the cache didn't confirm. `stale-token` means that a newer purge arrived first, and its
+   * sender is told about any unconfirmed caches. After any other error, you need to retry the
+   * purge.
    */
   readonly error: HoldfastError;
 }
 
 /** @beta */
 export interface PurgeRegionsOptions {
-  /** How long the purge is repeated in a region that has not confirmed it. @default '30s' */
+  /** How long to keep retrying in a region that hasn't confirmed the purge. @default '30s' */
   readonly waitTimeout?: Duration | undefined;
-  /** The token of the original purge, when a later holder repeats it. @default the token of the grant */
+  /**
+   * The original purge's fencing token, if you're retrying it as a later holder.
+   * @default the grant's token
+   */
   readonly floor?: Token | string | undefined;
   /** @internal */
   readonly clock?: Clock | undefined;
 }
 
-/** An agent answers within this time, unless its connection is lost. */
+/** An agent responds within this time unless the connection is lost. */
 const ATTEMPT_MS_MAX = 120_000;
-/** What the agent answers when all its caches have confirmed. */
+/** The status that an agent responds with when all of its caches have confirmed. */
 const CONFIRMED = 204;
 
 /**
- * Resolves with the caches that have not confirmed the purge: an empty list means that no cache serves older content.
- * `grant` is text, `String(grant)`, so that it can be sent after the lock was released. Errors: `invalid-argument`;
- * `invalid-token` if `floor` is not a token.
+ * Resolves with the caches that haven't confirmed the purge. An empty array means that no cache
+ * serves older content. `grant` is a string, from `String(grant)`, so that it can be sent after the
+ * lock is released.
+ *
+ * Throws `invalid-token` if `floor` isn't a token, and `invalid-argument` for other invalid
+ * arguments.
  */
 export async function purgeRegions(
   grant: string,
@@ -64,7 +76,7 @@ export async function purgeRegions(
       ? waitTimeout
       : parseDuration(waitTimeout, 'waitTimeout');
   if (typeof grant !== 'string' || !/^[\x20-\x7e]+$/.test(grant)) {
-    throw invalidArgument('grant: expected the text String(grant)');
+    throw invalidArgument('`grant` must be a string. Pass `String(grant)`.');
   }
   if (options.floor !== undefined) parseToken(options.floor);
   const path = encodeURI(purgeablePath(target));
@@ -72,7 +84,9 @@ export async function purgeRegions(
     serviceAddress(url);
     if (caches.length > 0) continue;
     // Without a list of caches, a failed purge would look confirmed.
-    throw invalidArgument(`caches: name those of the region "${name}"`);
+    throw invalidArgument(
+      `The region "${name}" doesn't list any caches. Add their URLs to \`caches\`.`,
+    );
   }
   const purges = regions.map(async (region) => {
     const url = new URL(path, region.url);
@@ -105,7 +119,8 @@ async function purgeRegion(
   let remainder: Remainder = { caches };
   for await (const _ of attempts(clock, withinMs)) {
     const leftMs = Math.min(Math.max(1, Math.ceil(endMs - clock.now())), ATTEMPT_MS_MAX);
-    // A cache that has confirmed the purge stays confirmed, even if a later attempt gets no answer.
+    // A cache that has confirmed the purge stays confirmed, even if a later attempt gets no
+    // response.
     remainder = await purgeOnce(url, headers, remainder.caches, leftMs);
     if (remainder.error?.code !== 'unavailable') break;
   }
@@ -122,7 +137,7 @@ async function purgeOnce(
     const response = await fetch(url, {
       method: 'POST',
       headers,
-      // A proxy in between may ask for a login. Its page would look like a confirmation.
+      // A proxy could redirect to a login page, which would look like a confirmation.
       redirect: 'manual',
       signal: AbortSignal.timeout(timeoutMs),
     });
@@ -132,15 +147,16 @@ async function purgeOnce(
     const rejection = rejectionOf(response.status, body);
     if (rejection) return { caches, error: rejection };
     const { type, caches: named = caches } = readProblem(body);
-    // Only the agent's own refusal is final. Other answers may come from a proxy, and a retry may reach the agent.
+    // Only the agent's own rejection is final. Other responses may come from a proxy, and a retry
+    // could reach the agent.
     const isFinal = response.status < 500 && type?.startsWith('urn:holdfast:');
-    const text = `the cache agent at ${url.origin} answered ${response.status}: ${body.slice(0, 500)}`;
+    const text = `The cache agent at ${url.origin} responded with ${response.status}: ${body.slice(0, 500)}`;
     const error = isFinal
       ? invalidArgument(text)
       : new HoldfastError('unavailable', text, { outcome: 'unknown' });
     return { caches: named, error };
   } catch (cause) {
-    const text = `the cache agent at ${url.origin} did not answer (${cause})`;
+    const text = `The cache agent at ${url.origin} didn't respond: ${cause}`;
     return {
       caches,
       error: new HoldfastError('unavailable', text, { outcome: 'unknown', cause }),
@@ -148,7 +164,7 @@ async function purgeOnce(
   }
 }
 
-/** The type of the agent's refusal, and the caches that it names. */
+/** Reads the problem type and the list of caches from an agent's rejection. */
 function readProblem(body: string): {
   readonly type?: string;
   readonly caches?: readonly string[];

@@ -8,7 +8,7 @@ import type { CacheTarget } from './agent.ts';
 
 const TIMEOUT_MS = 10_000;
 
-/** A Varnish that is configured with `varnishVcl`. @beta */
+/** Describes a Varnish cache for `guardCache`. It must be configured with `varnishVcl`. @beta */
 export function varnishCache(url: string): CacheTarget {
   return {
     url,
@@ -22,15 +22,19 @@ export function varnishCache(url: string): CacheTarget {
       });
       await response.arrayBuffer();
       if (response.ok) return;
-      throw new HoldfastError('unavailable', `Varnish answered ${response.status} to a purge`);
+      throw new HoldfastError(
+        'unavailable',
+        `Varnish responded to a purge with status ${response.status}.`,
+      );
     },
   };
 }
 
 /**
- * A complete configuration for Varnish. It accepts purges only from this machine, and not through a local proxy. It
- * disables the grace period, in which Varnish would serve old content. `Host` is not part of the hash, because a purge
- * names only one host of a site.
+ * Returns a complete Varnish configuration. It only accepts purges that come directly from this
+ * machine, not through a local proxy. It disables the grace period, during which Varnish would
+ * serve old content. `Host` isn't part of the cache key, because a purge would only reach one of a
+ * site's hostnames.
  * @beta
  */
 export function varnishVcl(backend: { readonly host: string; readonly port: number }): string {
@@ -55,7 +59,7 @@ sub vcl_backend_response {
   set beresp.grace = 0s;
   set beresp.keep = 0s;
   if (beresp.http.Cache-Control ~ "no-store") {
-    # For this time, requests for the page do not wait for each other. A purge ends it.
+    # Don't coalesce requests for this page until the TTL expires or the page is purged.
     set beresp.uncacheable = true;
     set beresp.ttl = 120s;
   }
@@ -66,7 +70,7 @@ sub vcl_backend_response {
 /** @beta */
 export interface NginxCacheOptions {
   readonly url: string;
-  /** The directory of `proxy_cache_path`. */
+  /** The directory set in `proxy_cache_path`. */
   readonly directory: string;
   /** The value of `levels=`. @default 1:2 */
   readonly levels?: string | undefined;
@@ -75,8 +79,9 @@ export interface NginxCacheOptions {
 }
 
 /**
- * nginx keeps each content in a file that is named after the hash of its key. A purge deletes the file.
- * `open_file_cache` must be off, as in `nginxLocation`, because it keeps deleted files.
+ * Describes an nginx cache for `guardCache`. nginx stores each entry in a file named after the hash
+ * of its key, and a purge deletes that file. `open_file_cache` must be off, as it is in
+ * `nginxLocation`, because it keeps serving deleted files.
  * @beta
  */
 export function nginxCache(options: NginxCacheOptions): CacheTarget {
@@ -103,11 +108,15 @@ export function nginxCache(options: NginxCacheOptions): CacheTarget {
 }
 
 /**
- * The content of nginx's `server` block. `zone` is the name from `proxy_cache_path`. HTTP/1.1 is needed, because in
- * HTTP/1.0 an answer that was cut off looks complete. A request waits at most a second for the cache lock. After that
- * timeout, its answer is not stored. Without the limit, pages that are never stored would be served one at a time, and
- * their visitors could keep the check of a purge waiting. nginx keeps intercepted errors in shared memory, where a purge
- * cannot reach them.
+ * Returns the configuration for nginx's `server` block. `zone` is the zone name from
+ * `proxy_cache_path`. If you adapt it, keep these settings:
+ *
+ * - It uses HTTP/1.1, because in HTTP/1.0 a truncated response looks complete.
+ * - A request waits at most a second for the cache lock, and its response isn't cached if that
+ *   times out. Without the limit, uncacheable pages would be served one at a time, and their
+ *   visitors could delay verifying a purge.
+ * - Errors aren't intercepted, because nginx keeps intercepted errors in shared memory, where a
+ *   purge can't reach them.
  * @beta
  */
 export function nginxLocation(backend: string, zone: string): string {

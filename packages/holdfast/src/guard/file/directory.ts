@@ -1,17 +1,24 @@
 /**
- * Changes the files of a directory and their marks in one atomic step.
+ * Changes a directory's files and their high-water marks in one atomic step.
  *
- * A commit has five steps, and the process may crash between any two:
- *   1. Write and sync the new contents in a staging folder beside the data.
- *   2. Take the process lock of the marks. Finish the intent of a crashed process, if there is one. Compare the token,
- *      link the files that will change, and store the mark *and* the intent. From here on the commit is durable.
- *   3. Apply the intent to the files, and sync them. If a change fails, undo all of them by means of the links.
- *   4. Remove the intent, and then the staged files and links.
- *   5. Release the lock.
- * So two processes never apply intents at the same time, and after a crash the next process finishes the commit.
- * Each change can be repeated, also after it was undone. The mark is stored before any file changes.
+ * A commit first records an *intent*, which is a durable list of its changes. There are five steps,
+ * and the process can crash between any two:
  *
- * A single rename or deletion is atomic by itself. It needs no intent, unless it must also use up a token.
+ * 1. Write and sync the new contents in a staging folder next to the data.
+ * 2. Take the mark table's process lock, and finish any intent that a crashed process left. Check
+ *    the token, hard-link the files that will change, and store the mark *and* the intent. The
+ *    commit is now durable.
+ * 3. Apply the intent to the files and sync them. If a change fails, use the links to roll them all
+ *    back.
+ * 4. Remove the intent, and then the staged files and links.
+ * 5. Release the lock.
+ *
+ * This way, two processes never apply intents at the same time, and after a crash the next process
+ * finishes the commit. Every change is safe to reapply, even after a rollback. The mark is stored
+ * before any file changes.
+ *
+ * A single rename or delete is already atomic, so it doesn't need an intent unless it also uses up
+ * a single-use token.
  */
 import { accessSync, constants, existsSync, lstatSync, type Stats } from 'node:fs';
 import { open, readFile, rename } from 'node:fs/promises';
@@ -38,22 +45,25 @@ const INTENT = 'intent';
 /** The key of the declared lock. */
 const LOCK = 'lock';
 const { O_WRONLY, O_CREAT, O_NOFOLLOW } = constants;
-/** Without `O_APPEND`, with which Windows does not truncate a file. */
+/** Omits `O_APPEND`, because Windows won't truncate a file that was opened with it. */
 const APPEND_FLAGS = O_WRONLY | O_CREAT | O_NOFOLLOW;
 
-/** A change of the stored intent. */
+/** One change in a stored intent. */
 interface Action {
   readonly type: FileChange['type'];
   readonly path: string;
   /** The name of the new content in the staging folder. */
   readonly staged: string;
-  /** The length of the file before the commit. Absent if there was no file. */
+  /** The file's size before the commit. Missing if the file didn't exist. */
   readonly size?: number;
 }
 
 interface Intent {
   readonly actions: readonly Action[];
-  /** The marks to restore if the changes are undone: older holders stay refused, and a single-use token stays unused. */
+  /**
+   * The marks to restore on rollback. They keep older holders fenced off, but leave a single-use
+   * token unused.
+   */
   readonly unused: readonly StoredMark[];
 }
 
@@ -109,13 +119,16 @@ export class GuardedDirectory {
     }
   }
 
-  /** Afterwards no older holder changes a file. A stored commit of a crashed one is finished. */
+  /**
+   * Fences off older holders, and finishes any stored commit that one of them left behind in a
+   * crash.
+   */
   async fence(grants: readonly VerifiedGrant[]): Promise<void> {
     await Promise.all(grants.map((grant) => this.#fenceOne(grant)));
     await this.#settle();
   }
 
-  /** Fails if a newer holder has acted before the read ends. */
+  /** Reads a file, and fails if a newer holder fenced this one off before the read finished. */
   async read(grant: VerifiedGrant, path: string): Promise<Buffer | undefined> {
     await this.#settle();
     const data = await readFile(join(this.root, path)).catch((cause) => {
@@ -126,7 +139,7 @@ export class GuardedDirectory {
     return data;
   }
 
-  /** `signal` ends the wait for other commits. */
+  /** `signal` cancels the wait for other commits. */
   async commit(commit: Commit, signal: AbortSignal | undefined): Promise<void> {
     const { changes, rule } = commit;
     const isAtomic = changes.length === 1 && changes[0]!.type !== 'append' && rule === 'reusable';
@@ -139,7 +152,7 @@ export class GuardedDirectory {
         else await this.#commitByIntent(table, commit, staged);
       }, signal);
     } catch (error) {
-      // If the outcome is unknown, the intent may be stored and need the staged files.
+      // If the outcome is unknown, keep the staged files, because a stored intent may need them.
       if (isAtomic || !HoldfastError.is(error) || error.outcome === 'rejected')
         this.#staging.remove(staged);
       throw error;
@@ -183,7 +196,7 @@ export class GuardedDirectory {
     }
     if (actions.length > 0) table.put(INTENT, { actions, unused } satisfies Intent);
     await table.store();
-    // From here on this process or the next one applies the changes.
+    // The commit is now durable. Either this process or the next one will apply it.
     let failure: HoldfastError | undefined;
     try {
       this.#onStep('marked');
@@ -199,19 +212,23 @@ export class GuardedDirectory {
     await this.#staging.close();
   }
 
-  /** Errors: `invalid-argument` for a path that is no plain file directly in the directory. */
+  /**
+   * Returns a file's lock. Throws `invalid-argument` unless the path is for a regular file directly
+   * in the directory.
+   */
   lockOf(path: string): DeclaredLock {
     this.#statOf(path);
-    // Otherwise two spellings of the name of one file would have two locks.
+    // Otherwise, two spellings of the same file name would have different locks.
     if (this.#ignoresCase && hasLockForEach(this.#lock) && path !== foldCase(path)) {
-      const text = `this disk ignores case, so ${path} and ${foldCase(path)} are one file: use the latter name`;
+      const text = `This disk ignores case, so ${path} and ${foldCase(path)} are the same file. Use the name ${foldCase(path)}.`;
       throw invalidArgument(text);
     }
     return { ...this.#lock, lock: lockOfPath(this.#lock, path) };
   }
 
   /**
-   * Returns undefined if there is no such file. A symbolic link is refused, because its target may have another lock.
+   * Returns `undefined` if the file doesn't exist. Symbolic links are rejected, because the target
+   * could have a different lock.
    */
   #statOf(path: string): Stats | undefined {
     checkName(path);
@@ -221,11 +238,11 @@ export class GuardedDirectory {
     } catch (cause) {
       throw fileError(cause, path);
     }
-    const text = `${path} is a link, a folder or a device: the guard changes plain files only`;
+    const text = `${path} is a link, directory, or device. The guard only supports regular files.`;
     throw invalidArgument(text);
   }
 
-  /** Finishes a stored intent. Without one, it needs no lock. */
+  /** Finishes a stored intent. If there isn't one, this doesn't need the lock. */
   async #settle(): Promise<void> {
     if (!(await this.#table.read((table) => table.get(INTENT)))) return;
     await this.#table.transact((table) => this.#finishIntent(table));
@@ -240,7 +257,7 @@ export class GuardedDirectory {
     if (!accepted) throw this.#verifier.reportRejected(grant, mark);
   }
 
-  /** Returns the raised marks. */
+  /** Advances the marks and returns them. */
   #raise(
     table: TableTransaction,
     grants: readonly VerifiedGrant[],
@@ -260,17 +277,17 @@ export class GuardedDirectory {
       for (const [i, change] of changes.entries()) {
         if (change.type !== 'delete') await this.#staging.write(staged[i]!, change.data);
       }
-      // Only an intent needs the names after a crash.
+      // The staged names only have to survive a crash if an intent refers to them.
       if (!isAtomic && changes.some(({ type }) => type !== 'delete')) await this.#staging.sync();
       return staged;
     } catch (cause) {
       this.#staging.remove(staged);
-      const text = `the new content could not be stored: ${diskAdvice(cause)}`;
+      const text = `Couldn't store the new content: ${diskAdvice(cause)}`;
       throw new HoldfastError('storage-failed', text, { cause });
     }
   }
 
-  /** With `canUndo`, keeps a link to the present file. */
+  /** Prepares a change. With `canUndo`, it also keeps a hard link to the current file. */
   async #plan(
     { type, path }: FileChange,
     staged: string,
@@ -278,7 +295,7 @@ export class GuardedDirectory {
   ): Promise<Action> {
     if (type !== 'delete' && !this.#staging.has(staged)) {
       const text =
-        'the staged content was removed before the commit: nothing was changed, try again';
+        'The staged content was removed before the commit, so nothing was changed. Try again.';
       throw new HoldfastError('unavailable', text);
     }
     const present = this.#statOf(path);
@@ -295,8 +312,8 @@ export class GuardedDirectory {
   }
 
   /**
-   * Applies the stored intent, if there is one. If that fails, undoes it and returns the reason. Errors: `corrupt`, and
-   * `storage-failed` when it can be neither applied nor undone.
+   * Applies the stored intent, if there is one. If that fails, rolls it back and returns the error.
+   * Throws `corrupt` if staged content is missing, and `storage-failed` if the rollback fails too.
    */
   async #finishIntent(table: TableTransaction): Promise<HoldfastError | undefined> {
     const intent = table.get(INTENT) as Intent | undefined;
@@ -345,7 +362,7 @@ export class GuardedDirectory {
     else await append(target, size, await readFile(this.#staging.pathOf(staged)));
   }
 
-  /** Is safe to call for a change that was never applied. */
+  /** Safe to call for a change that was never applied. */
   async #undo({ type, staged, size }: Action, target: string): Promise<void> {
     const present = lstatSync(target, { throwIfNoEntry: false });
     if (size === undefined) {
@@ -354,7 +371,9 @@ export class GuardedDirectory {
     else if (present?.size !== size) await append(target, size, EMPTY);
   }
 
-  /** Finishes the commit of a crashed process, and removes the staged files of processes that have ended. */
+  /**
+   * Finishes a crashed process's commit, and removes files staged by processes that have exited.
+   */
   async #recover(): Promise<void> {
     const abandoned = await this.#staging.abandoned();
     await this.#table.transact(async (table) => {
@@ -362,8 +381,8 @@ export class GuardedDirectory {
       if (declared) ensureSameLock(declared, this.#lock, this.root);
       else table.put(LOCK, this.#lock);
       await this.#finishIntent(table);
-      // A commit checks its staged files within its own transaction. So it is safe to remove them here, even if
-      // their process has not ended after all.
+      // A commit checks for its staged files inside its own transaction, so removing them here is
+      // safe even if their process turns out to be alive.
       this.#staging.remove(abandoned);
     });
   }
@@ -391,34 +410,36 @@ async function failureOf(
     await change();
     return undefined;
   } catch (cause) {
-    const text = `${path} could not be changed: ${diskAdvice(cause)}`;
+    const text = `Couldn't change ${path}: ${diskAdvice(cause)}`;
     return new HoldfastError('storage-failed', text, { cause });
   }
 }
 
 function contentLost(path: string, staged: string): HoldfastError {
-  const text = `the new content of ${path} is missing (${staged}): end every process that holds a lock of it, then restore the directory from a backup`;
+  const text = `The new content of ${path} is missing (${staged}). Stop every process that holds a lock on this directory, and then restore it from a backup.`;
   return new HoldfastError('corrupt', text);
 }
 
-/** An intent that can be neither applied nor undone blocks all further commits. */
+/** An intent that can't be applied or rolled back blocks all further commits. */
 function blocked(root: string, failure: HoldfastError, second: HoldfastError): HoldfastError {
-  const text = `an earlier commit is half applied (${failure.message}) and cannot be undone (${second.message}). The next use of ${root} tries again. If the cause cannot be removed, end every process that holds a lock of it, compare its files with a backup, and delete ${join(root, PRIVATE)}`;
+  const text = `An earlier commit is half applied and can't be rolled back. Holdfast will try again the next time ${root} is used. If you can't fix the cause, stop every process that holds a lock on the directory, compare its files with a backup, and delete ${join(root, PRIVATE)}. The commit failed with "${failure.message}", and the rollback failed with "${second.message}".`;
   return new HoldfastError('storage-failed', text, { cause: second });
 }
 
 function notFinished(cause: unknown): HoldfastError {
-  const text = `the changes are stored, but not all applied: ${cause}. The next use of the directory applies or undoes them`;
+  const text = `The changes are stored, but not all of them were applied. They'll be applied or rolled back the next time the directory is used. Cause: ${cause}`;
   return new HoldfastError('storage-failed', text, { cause, outcome: 'unknown' });
 }
 
 function notReplaced(cause: unknown, path: string): HoldfastError {
   const { code = '' } = cause as NodeJS.ErrnoException;
   if (isBusy(cause) || !['EXDEV', 'EPERM', 'EBUSY'].includes(code)) return fileError(cause, path);
-  const text = `${path} cannot be replaced, because it is append-only, mounted as a single file, or of another user`;
+  const text = `${path} can't be replaced, because it's append-only, mounted as a single file, or owned by another user.`;
   return new HoldfastError('invalid-argument', text, { cause });
 }
 
 function fileError(cause: unknown, path: string): HoldfastError {
-  return new HoldfastError('storage-failed', `cannot use ${path}: ${diskAdvice(cause)}`, { cause });
+  return new HoldfastError('storage-failed', `Can't access ${path}: ${diskAdvice(cause)}`, {
+    cause,
+  });
 }

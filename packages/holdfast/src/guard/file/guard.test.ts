@@ -71,7 +71,9 @@ describe('a fenced directory', () => {
       () => one.withFence(held(33), (dir) => dir.append('file', 'late')),
       () => one.withFence(held(33), (dir) => dir.delete('file')),
     ]) {
-      await expect(late()).rejects.toThrow(/^stale: token 33 < mark 34 \(raised by client 2 at/);
+      await expect(late()).rejects.toThrow(
+        /^Stale fencing token 33: this resource has already seen token 34 from a newer lock holder \(client 2 at/,
+      );
     }
     expect(await files()).toEqual(['file']);
     expect(await content('file')).toBe('from client 2');
@@ -164,7 +166,7 @@ describe('a fenced directory', () => {
     await using two = await guardFiles(pathToFileURL(path).href, { lock: 'r' });
     await one.withFence(held(34), (dir) => dir.write('file', 'new'));
     await expect(two.withFence(held(33), (dir) => dir.write('file', 'late'))).rejects.toThrow(
-      /^stale/,
+      /^Stale fencing token/,
     );
   });
 
@@ -259,7 +261,7 @@ describe('a fenced directory', () => {
         );
         expect(await markOf(after.fence)).toBe(11);
         await expect(after.withFence(held(10), (dir) => dir.write('a', 'late'))).rejects.toThrow(
-          'stale',
+          'Stale fencing token',
         );
         await after.withFence(held(12), (dir) => dir.write('a', 'next'));
         await after.close();
@@ -621,7 +623,7 @@ describe('a fenced directory', () => {
     ).rejects.toThrow('a guard of its own');
     await expect(
       inner.withFence(held(5, 'data'), (dir) => dir.write('42', 'from 5')),
-    ).rejects.toThrow('stale');
+    ).rejects.toThrow('Stale fencing token');
     expect(await content('eu/42')).toBe('from 6');
   });
 

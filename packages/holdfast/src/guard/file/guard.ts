@@ -1,6 +1,6 @@
 /**
- * Guards the plain files of one folder, for the processes of one machine. Every program can read the files. Folders in
- * it are not covered: each can have a guard of its own.
+ * Guards the regular files in one directory, for processes on the same machine. Any program can
+ * still read the files. Subdirectories aren't covered, but each can have its own guard.
  */
 import { abortable } from '../../base/abort.ts';
 import { abortAfter } from '../../base/clock.ts';
@@ -22,13 +22,16 @@ import { stillLocked } from '../marks/mark-table.ts';
 import { checkChanges, type FileChange } from './changes.ts';
 import { type FileStep, GuardedDirectory } from './directory.ts';
 
-/** A shorter `waitTimeout`, such as 0, would fail behind the commits of healthy processes. */
+/**
+ * A shorter `waitTimeout`, such as 0, would expire while waiting for a healthy process to commit.
+ */
 const WAIT_MS_MIN = 1_000;
 
 export interface FileGuardOptions extends GuardOptions, WitnessOption {
   /**
-   * The lock that protects a file: `orders/{name}`, where `{name}` is the file's name without its extension. Without
-   * `{name}`, one lock protects the directory. The lock is stored, and every process must use the same.
+   * Which lock protects each file, as a pattern like `orders/{name}`, where `{name}` is the file's
+   * name without its extension. If you leave out `{name}`, one lock protects the whole directory.
+   * This setting is stored, and every process must use the same value.
    */
   readonly lock: string;
   /** @internal Called between the steps of a commit, so that a test can stop the process there. */
@@ -36,8 +39,11 @@ export interface FileGuardOptions extends GuardOptions, WitnessOption {
 }
 
 /**
- * The files that a grant protects. A change is durable when its promise resolves. Errors: `stale-token`, `wrong-lock`,
- * `lock-lost`, `storage-failed`; `unavailable` while a paused process is in the middle of a commit.
+ * Reads and writes the files that your lock protects. A change is durable once its promise
+ * resolves.
+ *
+ * Methods can throw `stale-token`, `wrong-lock`, `lock-lost`, or `storage-failed`. They throw
+ * `unavailable` while another process is paused in the middle of a commit.
  */
 export interface Files {
   /** Reads a file, or returns `undefined` if it doesn't exist. */
@@ -97,8 +103,8 @@ function createHandle(
     scope.write(() => {
       const rule = ruleOf(options);
       if (!Array.isArray(wanted))
-        throw invalidArgument("commit: expected a list such as [{ type: 'write', path, data }]");
-      // A copy, because the caller may reuse the list for its next commit.
+        throw invalidArgument("`commit` expects an array such as [{ type: 'write', path, data }].");
+      // Copy the changes, because the caller may reuse the array for its next commit.
       const changes = wanted.map((change) => ({ ...change }));
       checkChanges(changes);
       const used =
@@ -121,7 +127,10 @@ function createHandle(
   };
 }
 
-/** Gives `call` a signal for the caller's limits. The marks have a limit of their own. */
+/**
+ * Gives `call` a signal for the caller's `waitTimeout` and `signal`. The mark table also has its
+ * own timeout.
+ */
 async function withinLimits<T>(
   { clock, root }: GuardedDirectory,
   { waitTimeout, signal }: FenceOptions,

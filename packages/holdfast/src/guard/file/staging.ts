@@ -1,8 +1,8 @@
 /**
- * A folder that holds new contents until their commit has been applied.
+ * A folder that holds new file contents until their commit is applied.
  *
- * Each process that uses the folder listens on a socket in it, and the names of its files begin with the name
- * of the socket. So the files of processes that have ended can be found without process ids, which are not
+ * Each process listens on a socket in the folder, and prefixes its files with the socket's name.
+ * That lets us find files left by dead processes without relying on process IDs, which aren't
  * unique across containers.
  */
 import {
@@ -43,8 +43,8 @@ const writeFileAsync = promisify(writeFile);
 
 export class StagingFolder {
   /**
-   * The directory with the data: an absolute path without symbolic links. So the files and the marks stay together even
-   * if a link gets another target later.
+   * The data directory, as an absolute path with symbolic links resolved. This keeps the files and
+   * their marks together even if a link is repointed later.
    */
   readonly root: string;
   readonly #path: string;
@@ -58,8 +58,8 @@ export class StagingFolder {
   }
 
   /**
-   * Creates the directory and the folder in it, and tests the operations that a commit needs. Errors:
-   * `unsupported`.
+   * Creates the directory and its staging folder, and tests the operations that a commit needs.
+   * Throws `unsupported` if any of that fails.
    */
   static async open(place: string | URL, random: Random): Promise<StagingFolder> {
     let folder: StagingFolder | undefined;
@@ -69,14 +69,14 @@ export class StagingFolder {
       const root = realpathSync(directory);
       const path = join(root, PRIVATE, 'stage');
       const folders = [join(root, PRIVATE), path];
-      // Through a symbolic link, `chmod` below would change the mode of another directory.
+      // With a symbolic link, the `chmod` below would change another directory's mode.
       const link = folders.find((own) =>
         lstatSync(own, { throwIfNoEntry: false })?.isSymbolicLink(),
       );
       if (link) throw new Error(`${link} is a symbolic link`);
       makeDirectory(path);
-      // Other users must not replace the marks, nor read the staged contents of private files. The setgid bit is kept,
-      // so that new files get the group of the directory.
+      // Other users must not be able to replace the marks or read private files while they're
+      // staged. Keep the setgid bit so that new files inherit the directory's group.
       const mode = 0o700 | (statSync(root).mode & 0o2000);
       for (const own of folders) chmodSync(own, mode);
       folder = new StagingFolder(root, path, await listenIn(path, toHex(random.bytes(12))));
@@ -86,7 +86,7 @@ export class StagingFolder {
       await folder?.close();
       throw new HoldfastError(
         'unsupported',
-        `files in ${place} cannot be written, linked, renamed and synced (${(cause as Error).message}): choose a directory on a local disk that this process may write`,
+        `Can't write, link, rename, and sync files in ${place}. Choose a directory on a local disk that this process can write to. Cause: ${(cause as Error).message}`,
         { cause },
       );
     }
@@ -104,7 +104,7 @@ export class StagingFolder {
     return existsSync(this.pathOf(name));
   }
 
-  /** Keeps the present content of a file, so that its change can be undone with `restore`. */
+  /** Keeps a file's current content, so that `restore` can roll back a change. */
   keep(name: string, target: string): void {
     linkSync(target, this.pathOf(`${name}.old`));
   }
@@ -114,7 +114,8 @@ export class StagingFolder {
   }
 
   async write(name: string, data: Uint8Array | string): Promise<void> {
-    // Calls that only reach the page cache cost less than their trip through the thread pool.
+    // Calls that only touch the page cache are cheaper to run synchronously than through the thread
+    // pool.
     const fd = openSync(this.pathOf(name), 'wx', 0o644);
     try {
       if (data.length <= SMALL_BYTES_MAX) writeFileSync(fd, data);
@@ -125,24 +126,28 @@ export class StagingFolder {
     }
   }
 
-  /** Makes the names of the files durable. `write` has already synced their contents. */
+  /** Makes the directory entries durable. `write` has already synced the contents. */
   async sync(): Promise<void> {
     await syncDirectory(this.#path);
   }
 
-  /** Makes the changes of the directory durable. Each commit needs this, so it saves two trips through the thread pool. */
+  /**
+   * Syncs the data directory. Every commit does this, so we open and close it synchronously to save
+   * two trips through the thread pool.
+   */
   async syncRoot(): Promise<void> {
     if (process.platform === 'win32') return;
     const fd = openSync(this.root, 'r');
     await fsyncAsync(fd).finally(() => closeSync(fd));
   }
 
-  /** Replaces `target` by a staged file. Keeps the staged file, so that this can be repeated. */
+  /** Replaces `target` with a staged file. The staged file is kept, so this is safe to retry. */
   install(name: string, target: string): void {
     const staged = this.pathOf(name);
-    // Windows would refuse the rename while `target` is open, so a change that failed for that reason could not be undone.
+    // Skip a redundant rename. Windows rejects it while `target` is open, so a change that failed
+    // for that reason couldn't be rolled back.
     if (isSameFile(staged, target)) return;
-    // The link of an earlier try may be deleted, and still be listed on Windows.
+    // Use a new name, because Windows can still list a deleted link from an earlier attempt.
     const link = this.pathOf(this.freshName());
     linkSync(staged, link);
     try {
@@ -154,8 +159,8 @@ export class StagingFolder {
   }
 
   /**
-   * Deletes a file of the directory, if it exists. On Windows a deleted file can keep its name until its last reader has
-   * closed it, and later changes would vanish with it. So it is moved away first.
+   * Deletes a data file, if it exists. On Windows, we move it away first, because a deleted file
+   * can keep its name until its last reader closes it, and later changes would vanish with it.
    */
   delete(target: string): void {
     if (process.platform !== 'win32') {
@@ -167,18 +172,20 @@ export class StagingFolder {
     this.remove([name]);
   }
 
-  /** Gives a staged file the mode, the owner and the group of the file that it will replace, durably. */
+  /** Durably gives a staged file the same mode, owner, and group as the file it will replace. */
   async copyPermissions(name: string, present: Stats): Promise<void> {
     const own = statSync(this.pathOf(name));
     let mode = present.mode & 0o777;
     if (own.uid === present.uid && own.gid === present.gid && mode === (own.mode & 0o777)) return;
     const file = await open(this.pathOf(name), 'r+');
     try {
-      // Only root can change the owner. It must do so, or the previous owner could no longer open the file.
+      // Only root can change the owner. It has to, or the previous owner could lose access to the
+      // file.
       if (own.uid !== present.uid) await file.chown(present.uid, -1).catch(() => {});
       if (own.gid !== present.gid) {
         await file.chown(-1, present.gid).catch(() => {
-          // This process may not assign that group. The staged file keeps another group, which must get no permissions.
+          // This process can't assign that group, so make sure that the group the file ends up with
+          // has no permissions.
           mode &= 0o707;
         });
       }
@@ -189,13 +196,14 @@ export class StagingFolder {
     }
   }
 
-  /** Removes staged files, and what `keep` has kept for them. */
+  /** Removes staged files, along with the backups that `keep` made for them. */
   remove(names: Iterable<string>): void {
     for (const name of names) {
       try {
         for (const each of [name, `${name}.old`]) rmSync(this.pathOf(each), { force: true });
       } catch {
-        // This error would hide the outcome of the commit. The files count as abandoned when this process has ended.
+        // Throwing would hide the commit's outcome. The files count as abandoned once this process
+        // exits.
       }
     }
   }
@@ -207,7 +215,7 @@ export class StagingFolder {
       await this.write(file, 'probe');
       await link(this.pathOf(file), this.pathOf(other));
       await rename(this.pathOf(other), moved);
-      // Fails if the directory is append-only, where no commit could be undone.
+      // This fails in an append-only directory, where commits couldn't be rolled back.
       await rename(moved, this.pathOf(other));
       await this.syncRoot();
       await this.sync();
@@ -216,7 +224,7 @@ export class StagingFolder {
     }
   }
 
-  /** The files of processes that have ended. */
+  /** Returns the files left by processes that have exited. */
   async abandoned(): Promise<readonly string[]> {
     const files = readdirSync(this.#path);
     const hasEnded = new Map([[this.#owner.name, false]]);

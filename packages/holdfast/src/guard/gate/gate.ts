@@ -1,6 +1,7 @@
 /**
- * The contract for a resource that cannot store marks, such as a device or a foreign service. A gate stands in front of
- * it, keeps the marks, and lets a newer holder in only after the work of older holders has ended.
+ * The contract for a resource that can't store high-water marks, such as a device or a third-party
+ * service. A gate sits in front of the resource, stores the marks, and only lets a newer holder in
+ * after older holders' callbacks have finished.
  */
 import { invalidArgument, withOutcome } from '../../model/errors.ts';
 import { checkOptions } from '../../model/options.ts';
@@ -23,15 +24,20 @@ export interface GateOptions extends TurnstileOptions {
 
 /** @beta */
 export interface GateFenceOptions {
-  /** What the work reads or changes. By default its lock has the same name. */
+  /** The resource that the callback reads or changes. By default, its lock has the same name. */
   readonly resource: string;
-  /** `fence` is for work that only reads: it admits readers, and leaves a single-use token unused. @default 'reusable' */
+  /**
+   * How the fencing token is used. Choose `fence` for a callback that only reads. It accepts read
+   * locks, and doesn't use up a single-use token.
+   * @default 'reusable'
+   */
   readonly rule?: TokenRule | 'fence' | undefined;
 }
 
 /**
- * Call `ensure` between two effects. There is no signal, because an aborted request may still take effect after the gate
- * has let the next holder in.
+ * What a gate passes to your callback. Call `ensure` between changes to the resource. There's no
+ * abort signal, because an aborted request could still take effect after the gate lets the next
+ * holder in.
  * @beta
  */
 export type GateHandle = Omit<Acceptance, 'cancel' | 'leave' | 'signal'>;
@@ -39,21 +45,27 @@ export type GateHandle = Omit<Acceptance, 'cancel' | 'leave' | 'signal'>;
 /** @beta */
 export interface Gate extends AsyncDisposable {
   /**
-   * Raises the mark durably, waits for the work of older holders, and runs this work. The work must await all its
-   * effects. Errors: `stale-token`, `token-too-old`, `wrong-lock`, `invalid-token`; `conflict` if older work does not end.
+   * Durably advances the high-water mark, waits for older holders' callbacks to finish, and then
+   * runs yours. Your callback must await every change it makes.
+   *
+   * Throws `conflict` if an older callback doesn't finish in time. Can also throw `stale-token`,
+   * `token-too-old`, `wrong-lock`, or `invalid-token`.
    */
   withFence<T>(
     grant: PresentedGrant,
     callback: (handle: GateHandle) => T | PromiseLike<T>,
     options: GateFenceOptions,
   ): Promise<T>;
-  /** Refuses new calls, and waits for those that have begun. Await it before the process ends. */
+  /** Rejects new calls and waits for running ones. Await this before the process exits. */
   close(): Promise<void>;
 }
 
 /**
- * `marks` is a directory, which processes of one machine may share. No other store would be safe, because a gate cannot
- * wait for work on another machine. Errors: `invalid-argument`, `unsupported`, `storage-failed`.
+ * Opens a gate, which protects a resource that can't check fencing tokens itself. `marks` is the
+ * directory for its high-water marks, which processes on the same machine can share. Remote storage
+ * wouldn't be safe, because a gate can't wait for callbacks on another machine.
+ *
+ * Can throw `invalid-argument`, `unsupported`, or `storage-failed`.
  * @beta
  */
 export async function openGate(marks: string | URL, options: GateOptions = {}): Promise<Gate> {
@@ -61,7 +73,9 @@ export async function openGate(marks: string | URL, options: GateOptions = {}): 
   const turnstile = new Turnstile(FileMarks.open(marks, options), options, options.name ?? 'gate');
   const withFence: Gate['withFence'] = async (grant, callback, entry) => {
     if (typeof callback !== 'function')
-      throw invalidArgument('expected withFence(grant, callback, { resource })');
+      throw invalidArgument(
+        'The callback must be a function. Call `withFence(grant, callback, { resource })`.',
+      );
     checkOptions(entry, { resource: 'string', rule: true });
     const use = entry.rule === 'fence' ? entry.rule : checkRule(entry.rule);
     const {
@@ -73,7 +87,7 @@ export async function openGate(marks: string | URL, options: GateOptions = {}): 
     try {
       return await callback(handle);
     } catch (error) {
-      // Other steps of the work may still run, and earlier ones may have had effects.
+      // Some of the callback's steps may still be running, and earlier ones may have made changes.
       cancel();
       throw withOutcome(error, 'unknown');
     } finally {

@@ -1,4 +1,4 @@
-/** The operations in this process that gates and HTTP guards have not ended yet. */
+/** Tracks the operations that gates and HTTP guards are running in this process. */
 import { type Deferred, deferred } from '../../base/deferred.ts';
 import { HoldfastError } from '../../model/errors.ts';
 import type { Token } from '../../model/token.ts';
@@ -6,10 +6,10 @@ import { rejectionText } from '../fence.ts';
 import type { VerifiedGrant } from '../grants/verified-grant.ts';
 import type { MarkStore } from '../marks/mark-store.ts';
 
-/** What a newer operation waits for. */
+/** A running operation that a newer one has to wait for. */
 export interface Unfinished {
   readonly ended: Deferred<void>;
-  /** For the error message if the operation does not end in time. */
+  /** Used in the error message if the operation doesn't finish in time. */
   readonly description: string;
   abort(newer: Token): void;
 }
@@ -17,8 +17,9 @@ export interface Unfinished {
 const END_LISTENERS = new WeakMap<Unfinished, Set<() => void>>();
 
 /**
- * Returns a function that removes the listener. A promise callback cannot be removed, so a hung operation would keep
- * every request in memory that has given up waiting for it.
+ * Calls `listener` when the operation finishes, and returns a function that removes it. Promise
+ * callbacks can't be removed, so using them would leak every request that gave up waiting for a
+ * hung operation.
  */
 export function whenEnded(operation: Unfinished, listener: () => void): () => void {
   const known = END_LISTENERS.get(operation);
@@ -37,7 +38,7 @@ function callListeners(operation: Unfinished): void {
   for (const listener of listeners) listener();
 }
 
-/** The id of the directory of the marks, or the store itself if it has no directory. */
+/** Identifies a mark store by its directory ID, or by the store itself if it has no directory. */
 export type Place = string | MarkStore;
 
 export function placeOf(marks: MarkStore): Place {
@@ -47,8 +48,8 @@ export function placeOf(marks: MarkStore): Place {
 const OPERATIONS = Symbol.for('holdfast.operations-1');
 
 /**
- * Guards with the same marks wait for each other's operations, even if the process has loaded this module twice, as
- * bundles and test runners do. Rename the symbol when `Operation` changes.
+ * This is global so that guards with the same marks wait for each other's operations, even if a
+ * bundler or test runner loads this module twice. Rename the symbol whenever `Operation` changes.
  */
 const shared = globalThis as { [OPERATIONS]?: Set<Operation> };
 shared[OPERATIONS] ??= new Set();
@@ -57,14 +58,14 @@ const operations = shared[OPERATIONS];
 export class Operation implements Unfinished {
   readonly place: Place;
   readonly ended: Deferred<void> = deferred();
-  /** Undefined until newer operations must wait for this one. */
+  /** Set by `begin`. Until then, newer operations don't wait for this one. */
   #grant: VerifiedGrant | undefined;
   #sinceMs = 0;
-  /** Called when it has ended. */
+  /** Called when the operation finishes. */
   onEnd: (() => void) | undefined;
   readonly #abort: AbortController;
 
-  /** A request under several locks has an operation for each, with one controller. */
+  /** A request with several locks has one operation per lock, and they share a controller. */
   constructor(place: Place, abort: AbortController) {
     this.#abort = abort;
     this.place = place;
@@ -85,12 +86,12 @@ export class Operation implements Unfinished {
 
   get description(): string {
     const { token, holder, resource } = this.#grant!;
-    const from = holder === undefined ? '' : ` of ${holder}`;
+    const from = holder === undefined ? '' : ` from ${holder}`;
     const since = new Date(this.#sinceMs).toISOString();
-    return `the operation${from} with token ${token} on ${JSON.stringify(resource)} is still running, since ${since}`;
+    return `An operation${from} with token ${token} on ${JSON.stringify(resource)} is still running (since ${since})`;
   }
 
-  /** From now on newer operations of this process wait for this one. */
+  /** After this call, newer operations in this process wait for this one. */
   begin(grant: VerifiedGrant, sinceMs: number): void {
     this.#grant = grant;
     this.#sinceMs = sinceMs;
@@ -115,7 +116,7 @@ export function operationsAt(place: Place): Operation[] {
   return [...operations].filter((each) => each.place === place);
 }
 
-/** The operations that have begun under the same lock with an older grant. */
+/** Returns the running operations that have an older grant for the same lock. */
 export function olderOperations(place: Place, newer: VerifiedGrant): Operation[] {
   const key = lockKey(newer);
   return operationsAt(place).filter(
@@ -130,13 +131,15 @@ export function mustWaitFor(running: Holding, entering: Holding): boolean {
   return running.token < entering.token && !(running.isReader && entering.isReader);
 }
 
-/** A lock may protect many resources. A newer holder waits for the older operations on all of them. */
+/**
+ * A lock can protect many resources, and a newer holder waits for older operations on all of them.
+ */
 export function lockKey({ lockMark, resource }: VerifiedGrant): string {
   return lockMark ?? resource;
 }
 
 function staleError(token: Token, mark: Token): HoldfastError {
-  // The older operation may have changed something before.
+  // The outcome is unknown, because the older operation may already have changed something.
   return new HoldfastError('stale-token', rejectionText(token, mark), {
     token,
     mark,

@@ -128,7 +128,9 @@ describe('operations in several processes', () => {
     const newer = turnstile.enter(held(34), 'r');
     await expect.poll(() => clock.pending, SOON).toBe(1);
     clock.advance(100);
-    expect(await answerOf(other)).toBe('stale: token 33 < mark 34');
+    expect(await answerOf(other)).toBe(
+      'Stale fencing token 33: this resource has already seen token 34 from a newer lock holder. Acquire the lock again before retrying.',
+    );
     expect(own.signal.aborted).toBe(true);
     own.leave();
     other.send(0);
@@ -144,7 +146,9 @@ describe('operations in several processes', () => {
     newer.catch(() => {});
     await expect.poll(() => clock.pending, SOON).toBe(1);
     clock.advance(100);
-    expect(await answerOf(other)).toBe('stale: token 33 < mark 34');
+    expect(await answerOf(other)).toBe(
+      'Stale fencing token 33: this resource has already seen token 34 from a newer lock holder. Acquire the lock again before retrying.',
+    );
     clock.advance(50);
     const message = expect.stringContaining('with token 33 on "r" is still running');
     await expect(newer).rejects.toMatchObject({ code: 'conflict', message });
@@ -171,7 +175,9 @@ describe('operations in several processes', () => {
       clock.advance(100);
       other.send('free');
       const first = Promise.race([newer.then(() => 'newer is in'), answerOf(other)]);
-      expect(await first).toBe('stale: token 33 < mark 34');
+      expect(await first).toBe(
+        'Stale fencing token 33: this resource has already seen token 34 from a newer lock holder. Acquire the lock again before retrying.',
+      );
       other.send('leave');
       (await newer).leave();
     },

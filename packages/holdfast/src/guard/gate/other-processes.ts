@@ -1,13 +1,14 @@
 /**
- * The operations of the other processes that share a directory of marks.
+ * Tracks operations in other processes that share the same directory of high-water marks.
  *
- * Each operation has a file while it runs, whose name says how old its grant is. It is created before the operation reads the
- * mark, and a newer operation raises the mark before it looks for files. So the newer one finds the file, or the older one
- * finds the mark and is refused.
+ * Each running operation has a file whose name includes its fencing token. An operation creates its
+ * file before it reads the mark, and a newer operation advances the mark before it looks for files.
+ * Either the newer one finds the file, or the older one sees the new mark and is rejected.
  *
- * A process with operations listens on a local socket. A newer operation of another process connects to it, and the
- * connection is closed when the older one has ended. Only the removal of the file proves that end, because a process
- * without free file descriptors also closes connections.
+ * A process with running operations listens on a local socket. A newer operation in another process
+ * connects to it, and the connection is closed when the older operation finishes. Only the file's
+ * removal proves that it finished, because a process that's out of file descriptors also closes
+ * connections.
  */
 
 import { createHash } from 'node:crypto';
@@ -39,10 +40,10 @@ import {
   type Unfinished,
 } from './operations.ts';
 
-/** A folder in the directory of the marks. It contains the files of the operations, and the sockets. */
+/** The subdirectory of the marks directory that holds operation files and sockets. */
 const FOLDER = 'operations';
 const ASK_AGAIN_MS = 50;
-/** How long a socket without operations remains. */
+/** How long a socket stays open without any operations. */
 const IDLE_MS = 1_000;
 
 /** The name prefix of this process's sockets. */
@@ -52,10 +53,10 @@ let count = 0;
 /** The name of the open socket in each directory. */
 const sockets = new Map<Place, Promise<string>>();
 
-/** The operations of this process that have files, by file name. */
+/** This process's published operations, by file name. */
 const operationsByFile = new Map<string, Operation>();
 
-/** Begins an operation. From then on, newer operations of all processes wait for it. */
+/** Starts an operation, so that newer operations in any process wait for it. */
 export async function publishOperation(
   operation: Operation,
   grant: VerifiedGrant,
@@ -76,12 +77,12 @@ export async function publishOperation(
   };
 }
 
-/** If the disk cannot be written, the file remains until another process asks for the operation. */
+/** If the disk isn't writable, the file stays until another process asks about the operation. */
 function removeFile(file: string): void {
   try {
     unlinkSync(file);
   } catch {
-    // The next process that asks for the operation removes the file.
+    // We'll try again the next time a process asks about this operation.
   }
 }
 
@@ -102,7 +103,8 @@ async function listen(folder: string, place: Place): Promise<string> {
   const socket = await listenIn(folder, name);
   socket.serve((asking) => respond(folder, asking));
   const file = join(folder, name);
-  // Windows has no files for sockets, and macOS has them elsewhere if their path is too long.
+  // Create a placeholder if needed. Sockets aren't files on Windows, and on macOS they're stored
+  // elsewhere if the path is too long.
   if (!existsSync(file)) writeFileSync(file, '');
   closeWhenIdle(place, socket);
   removeDead(folder).catch(() => {});
@@ -132,7 +134,10 @@ async function removeDead(folder: string): Promise<void> {
   }
 }
 
-/** The name holds all that other processes need to know, because a name appears atomically and content does not. */
+/**
+ * Everything that other processes need is in the name, because a file's name appears atomically and
+ * its content doesn't.
+ */
 function fileName(grant: VerifiedGrant, socket: string): string {
   return [hash(lockKey(grant)), grant.token, socket, count++, grant.isReader ? 'r' : 'w'].join('_');
 }
@@ -141,7 +146,7 @@ function isOperation(name: string): boolean {
   return name.includes('_');
 }
 
-/** The name of the lock is returned as its hash. */
+/** The returned `lock` is a hash of the lock's name. */
 function parseName(name: string): Holding & { readonly lock: string; readonly socket: string } {
   const [lock, token, socket, , mode] = name.split('_') as [string, ...string[]];
   return { lock, token: Number(token), socket: socket!, isReader: mode === 'r' };
@@ -152,12 +157,12 @@ function hash(text: string): string {
 }
 
 /**
- * Another process sends the name of the operation that it waits for, and gets its description. To abort it, the process sends the
- * name again with the token of the newer operation.
+ * Serves a waiting process. It sends an operation's file name, and gets back a description. To
+ * abort the operation, it sends the name again, followed by its newer token.
  */
 function respond(folder: string, asking: Socket): void {
   const lines = createInterface({ input: asking.unref() });
-  // `readline` repeats the errors of the socket, which has its own error listener.
+  // `readline` re-emits errors from the socket, which has its own error listener.
   lines.on('error', () => {});
   lines.on('line', (line) => {
     const [name, token] = line.split(' ');
@@ -172,7 +177,10 @@ function respond(folder: string, asking: Socket): void {
   });
 }
 
-/** The operations of other processes under the same lock that are older than a grant. The caller must close them. */
+/**
+ * Returns other processes' operations that have an older grant for the same lock. The caller must
+ * close them.
+ */
 export function olderRemoteOperations(directory: string, grant: VerifiedGrant): RemoteOperation[] {
   const folder = join(directory, FOLDER);
   const names = (unlessMissing(() => readdirSync(folder)) ?? []).filter(
@@ -204,7 +212,10 @@ export class RemoteOperation implements Unfinished {
 
   get description(): string {
     const [pid] = parseName(this.#name).socket.split('-');
-    return this.#description || `process ${pid}, which shares the marks, does not answer`;
+    return (
+      this.#description ||
+      `Process ${pid}, which shares this guard's high-water marks, isn't responding`
+    );
   }
 
   abort(token: Token): void {
@@ -218,7 +229,7 @@ export class RemoteOperation implements Unfinished {
     this.#socket?.destroy();
   }
 
-  /** Connects again when a connection is closed before the operation has ended. */
+  /** Reconnects if the connection closes before the operation finishes. */
   #wait(): void {
     if (this.#isClosed) return;
     const address = this.#address();
@@ -234,7 +245,7 @@ export class RemoteOperation implements Unfinished {
       this.#description += text;
     });
     socket.on('error', (error) => {
-      // The process has ended, and its operations with it.
+      // If the process has exited, so have its operations.
       if (livenessAfter(error) !== 'alive') removeFile(file);
     });
     socket.once('close', () => {
@@ -249,7 +260,9 @@ export class RemoteOperation implements Unfinished {
     backgroundClock.wakeAt(backgroundClock.now() + ASK_AGAIN_MS, () => this.#wait());
   }
 
-  /** Undefined if this process has no free file descriptor, which a long path needs. */
+  /**
+   * Returns `undefined` if the path is long enough to need a file descriptor and none is available.
+   */
   #address(): ReturnType<typeof socketAddress> | undefined {
     try {
       return socketAddress(this.#folder, parseName(this.#name).socket);

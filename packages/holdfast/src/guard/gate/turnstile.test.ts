@@ -163,7 +163,9 @@ describe('the turnstile', () => {
     expect(older.signal.aborted).toBe(false);
     clock.advance(1);
     await settle();
-    expect(() => older.ensure()).toThrow('stale: token 33 < mark 34');
+    expect(() => older.ensure()).toThrow(
+      'Stale fencing token 33: this resource has already seen token 34',
+    );
     clock.advance(ABORT_MS);
     await expect(newer).rejects.toMatchObject({
       code: 'conflict',
@@ -183,7 +185,9 @@ describe('the turnstile', () => {
     older.leave();
     await expect(turnstile.enter(old, 'r')).rejects.toMatchObject({
       code: 'stale-token',
-      message: expect.stringMatching(/token 33 < mark 34 \(raised at/),
+      message: expect.stringMatching(
+        /Stale fencing token 33: this resource has already seen token 34 from a newer lock holder \(at/,
+      ),
     });
     (await turnstile.enter(young, 'r', 'single-use')).leave();
   });

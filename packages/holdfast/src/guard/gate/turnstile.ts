@@ -1,7 +1,7 @@
 /**
- * Admits operations on a resource that only this process changes. The mark alone would only keep stale operations from
- * *starting*. So a newer token also waits until the older operations have ended: no effect of an older holder comes
- * after the first effect of a newer one.
+ * Controls access to a resource that only this process changes. The high-water mark alone would
+ * only stop stale operations from *starting*, so a newer holder also waits for older operations to
+ * finish. That way, an older holder never makes a change after a newer holder's first one.
  */
 import { deferred } from '../../base/deferred.ts';
 import { type Duration, parseDuration } from '../../model/duration.ts';
@@ -27,33 +27,53 @@ import { olderRemoteOperations, publishOperation } from './other-processes.ts';
 
 /** @beta */
 export interface TurnstileOptions extends GuardOptions {
-  /** How long older operations may continue after a newer token has come. Then their signals abort. @default '5s' */
+  /**
+   * How long older operations can keep running after a newer fencing token arrives, before their
+   * signals abort.
+   * @default '5s'
+   */
   readonly drain?: Duration | undefined;
-  /** How long the newer token waits after the abort. Then it is refused, and can try again. @default '5s' */
+  /**
+   * How long a newer holder waits for aborted operations to finish. After that, it's rejected and
+   * can retry.
+   * @default '5s'
+   */
   readonly abortTimeout?: Duration | undefined;
 }
 
 export const TURNSTILE_OPTIONS = { drain: true, abortTimeout: true } as const;
 
-/** An operation that was admitted and has not ended. @beta */
+/** An operation that was accepted and is still running. @beta */
 export interface Acceptance {
   readonly resource: string;
   readonly token: Token;
   readonly holder: string | undefined;
-  /** Aborts when a newer token has come and `drain` is over, and when the work has failed. */
+  /** Aborts if the callback fails, or once a newer holder has been waiting for `drain`. */
   readonly signal: AbortSignal;
-  /** Throws after the signal has aborted, and after the operation has ended. Call it right before each effect. */
+  /**
+   * Throws if the signal has aborted or the operation has finished. Call it right before each
+   * change.
+   */
   ensure(): void;
-  /** Aborts the signal. Call it before `leave` if the operation has failed: some of its steps may still run. */
+  /**
+   * Aborts the signal. If the operation fails, call this before `leave`, because some of its steps
+   * may still be running.
+   */
   cancel(): void;
-  /** Reports that the operation has ended and will have no more effects. Idempotent. */
+  /**
+   * Reports that the operation has finished and won't make any more changes. It's safe to call more
+   * than once.
+   */
   leave(): void;
 }
 
-/** A write under one of the rules, or only the fence before a read. */
+/** A write under one of the token rules, or just a fence before a read. */
 type Use = TokenRule | 'fence';
 
-/** An aborted operation is cut off after this fraction of `abortTimeout`, so it ends before the newer token gives up. */
+/**
+ * An aborted operation is cut off after this fraction of `abortTimeout`, so that it finishes before
+ * the newer holder gives up.
+ */
 const CUT_OFF_FRACTION = 0.9;
 const WRITERS_MAX = 1_000;
 
@@ -63,7 +83,7 @@ export class Turnstile {
   readonly #drainMs: number;
   readonly #abortMs: number;
   readonly #options: GuardOptions;
-  /** Recent writers whose predecessors have all ended. */
+  /** Recent writers whose predecessors have all finished. */
   readonly #writersAlone = new Set<string>();
   #isClosed = false;
 
@@ -81,14 +101,18 @@ export class Turnstile {
   }
 
   /**
-   * Errors: `stale-token`, `invalid-token`, `token-unsigned`; `conflict` when an older operation does not end even after its
-   * abort. Then nothing was done, and the caller can try again.
+   * Checks the grant and waits for older operations. Throws `conflict` if one keeps running even
+   * after it's aborted. In that case, the new operation hasn't started and is safe to retry. Can
+   * also throw `stale-token`, `invalid-token`, or `token-unsigned`.
    */
   enter(presented: PresentedGrant, name: string, use: Use = 'reusable'): Promise<Acceptance> {
     return this.#enter(() => this.verifier.verify(presented, { resource: name }), use);
   }
 
-  /** For an operation whose resource is unknown: fences all resources under the locks of the grant. */
+  /**
+   * Like `enter`, for an operation whose resource is unknown. Fences every resource under the
+   * grant's locks.
+   */
   enterLocks(presented: PresentedGrant): Promise<Acceptance> {
     return this.#enter(
       () => this.verifier.verify(presented, { coversAllResources: true }),
@@ -96,7 +120,10 @@ export class Turnstile {
     );
   }
 
-  /** Waits for the present operations, including those that wait for admission and those of other guards with the same marks. */
+  /**
+   * Waits for all current operations, including ones that are still waiting to start and ones in
+   * other guards that share these marks.
+   */
   async close(): Promise<void> {
     this.#isClosed = true;
     await Promise.all(operationsAt(this.#place).map(({ ended }) => ended.promise));
@@ -104,8 +131,8 @@ export class Turnstile {
   }
 
   /**
-   * For an operation that was just aborted: calls `cutOff` shortly before the newer token gives up waiting. Returns a
-   * function that cancels it.
+   * Schedules `cutOff` for an operation that was just aborted, to run shortly before the newer
+   * holder gives up. Returns a function that cancels it.
    */
   scheduleCutOff(cutOff: () => void): () => void {
     const { clock } = this.verifier;
@@ -117,9 +144,10 @@ export class Turnstile {
   }
 
   async #enter(verify: () => Promise<readonly VerifiedGrant[]>, use: Use): Promise<Acceptance> {
-    if (this.#isClosed) throw new HoldfastError('closed', 'the guard has been closed');
+    if (this.#isClosed) throw new HoldfastError('closed', 'The guard has been closed.');
     const abort = new AbortController();
-    // `close` must find the first one while the grant is verified.
+    // Create the first operation now, so that `close` waits for it while the grant is being
+    // verified.
     const operations = [new Operation(this.#place, abort)];
     try {
       const grants = await verify();
@@ -136,14 +164,15 @@ export class Turnstile {
   }
 
   async #accept(operation: Operation, grant: VerifiedGrant, access: Access): Promise<void> {
-    // The mark keeps older operations out for good, so only the first request of a writer must look for them.
+    // The mark blocks older operations permanently, so only a writer's first request has to look
+    // for them.
     const writer = grant.lockMark && !grant.isReader && `${grant.token} ${grant.lockMark}`;
     let accepted = grant;
     if (!writer || !this.#writersAlone.has(writer)) {
-      // A single-use token is not used yet, because this operation may have to give up.
+      // Don't use up a single-use token yet, because this operation may have to give up.
       await this.#raise(grant, access === 'single-use' ? 'fence' : access);
-      // The number is used up even then, or a replay could revive a refused request. The certificate was valid when
-      // the request came, and may expire while it waits.
+      // The sequence number is used up either way, or a replay could revive a rejected request. The
+      // certificate was valid when the request arrived, so it's allowed to expire during the wait.
       if (grant.useNumber) accepted = { ...grant, useNumber: undefined, ensureHeld: undefined };
       await this.#endOlder(grant);
       if (this.#writersAlone.size === WRITERS_MAX) this.#writersAlone.clear();
@@ -154,13 +183,16 @@ export class Turnstile {
     await this.#raise(accepted, access);
   }
 
-  /** Errors: `stale-token`, and those of `MarkStore.raise`. */
+  /** Throws `stale-token` if the token is rejected, or any error from `MarkStore.raise`. */
   async #raise(grant: VerifiedGrant, access: Access): Promise<void> {
     const { accepted, mark } = await this.#marks.raise(grant, access, this.verifier.clock.wall());
     if (!accepted) throw this.verifier.reportRejected(grant, mark);
   }
 
-  /** Waits for the end of all older operations, and aborts them after `drain`. Errors: `conflict`. */
+  /**
+   * Waits for all older operations to finish, and aborts them after `drain`. Throws `conflict` if
+   * they still don't finish.
+   */
   async #endOlder(grant: VerifiedGrant): Promise<void> {
     const { directory } = this.#marks;
     const elsewhere = directory === undefined ? [] : olderRemoteOperations(directory, grant);
@@ -221,11 +253,11 @@ function acceptance(
 }
 
 function endedError(resource: string): HoldfastError {
-  const text = `the guarded work on ${JSON.stringify(resource)} has already ended: await all of its steps`;
+  const text = `The callback for ${JSON.stringify(resource)} has already finished. Await all of its steps before it returns.`;
   return new HoldfastError('closed', text);
 }
 
 function stillRunning({ description }: Unfinished): HoldfastError {
-  const text = `${description}: try again. If it never ends, restart the service that runs it`;
+  const text = `${description}. Try again. If the operation never finishes, restart the service that's running it.`;
   return new HoldfastError('conflict', text);
 }

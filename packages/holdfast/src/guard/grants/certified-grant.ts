@@ -1,4 +1,7 @@
-/** Reads grants for a guard with witnesses. A certificate is public, so it counts only with a signature by its key. */
+/**
+ * Parses grants for a guard that uses witnesses. Certificates are public, so a caller must also
+ * prove that it owns the certificate by signing with the matching key.
+ */
 import { concatBytes, utf8 } from '../../base/bytes.ts';
 import type { Clock } from '../../base/clock.ts';
 import { systemRandom } from '../../base/node/system.ts';
@@ -15,7 +18,10 @@ import { type ParsedGrant, type PresentedGrant, parsePresented } from './present
 
 const CHALLENGE = utf8('holdfast-challenge/v1\n');
 
-/** A request whose certificate and signature are verified. It is a class, so that no received data can pass for it. */
+/**
+ * A request whose certificate and signature have been verified. It's a class so that data from the
+ * network can't impersonate it.
+ */
 export class SignedUse {
   readonly lock: string;
   readonly token: Token;
@@ -30,7 +36,10 @@ export class SignedUse {
   }
 }
 
-/** Takes a `SignedUse`, or a certified grant of this process. Errors: `invalid-proof`, `permission-denied`, `lock-lost`. */
+/**
+ * Parses a `SignedUse`, or a certified grant that this process holds. Can throw `invalid-proof`,
+ * `permission-denied`, or `lock-lost`.
+ */
 export async function parseCertified(
   presented: PresentedGrant,
   witnesses: Witnesses,
@@ -50,34 +59,39 @@ export async function parseCertified(
   const claims = await witnesses.verify(certificate);
   const challenge = concatBytes(CHALLENGE, systemRandom.bytes(16));
   if (!claims.isSigned(challenge, certification.sign(challenge))) {
-    throw new HoldfastError('invalid-proof', 'the certificate is of another grant');
+    throw new HoldfastError('invalid-proof', 'The certificate belongs to a different grant.');
   }
   const ensureHeld = (): void => {
-    // This also checks the deadline of a renewed certificate, which this process has verified.
+    // This also covers the deadline of a renewed certificate, which this process has already
+    // verified.
     parsed.ensureHeld?.();
     if (certification.certificate === certificate) ensureUnexpired(claims, clock);
   };
   return { ...toGrant(claims, witnesses), ensureHeld };
 }
 
-/** Errors: `invalid-proof`. */
+/** Throws `invalid-proof` unless this process holds the grant and witnesses have certified it. */
 export function certificationOf({ live }: ParsedGrant): Certification {
   if (live?.certification) return live.certification;
   const text =
-    'this guard has witnesses: use withLock, or pass the grant of locks.acquire(name, { witnesses }) itself, not its text';
+    "This guard requires a grant that's certified by witnesses. Use `withLock`, or pass the grant object from `locks.acquire(name, { witnesses })` instead of its string form.";
   throw new HoldfastError('invalid-proof', text);
 }
 
-/** Errors: `lock-lost`, `invalid-proof`. */
+/**
+ * Throws `lock-lost` if the certificate has expired, and `invalid-proof` if it expires implausibly
+ * late.
+ */
 export function ensureUnexpired({ lock, token, expiresAtMs }: LeaseClaims, clock: Clock): void {
   const leftMs = expiresAtMs - clock.wall();
-  // A certificate from a clock that was ahead would otherwise stay valid for as long as that clock was wrong.
+  // Without this check, a certificate issued by a fast clock would stay valid for as much longer as
+  // that clock was ahead.
   if (leftMs > LEASE_MS_MAX + 2 * SKEW_MS) {
-    const text = `the certificate of "${lock}" is from the future: check the clock of this guard, and give it the line "ahead" if the policy of the witnesses has one`;
+    const text = `The certificate for "${lock}" is from the future. Check this guard's clock. If the witnesses' policy has an "ahead" line, add it to the guard's policy too.`;
     throw new HoldfastError('invalid-proof', text, { token });
   }
   if (leftMs > 0) return;
-  const text = `the certificate of "${lock}" expired at ${new Date(expiresAtMs).toISOString()}, before this use was admitted`;
+  const text = `The certificate for "${lock}" expired at ${new Date(expiresAtMs).toISOString()}, before the guard could accept this operation.`;
   throw new HoldfastError('lock-lost', text, { token });
 }
 

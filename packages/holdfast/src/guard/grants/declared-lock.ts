@@ -1,6 +1,6 @@
 /**
- * The lock that a guard of files or objects declares. It is stored beside the marks, because two guards with different
- * locks would each admit a holder.
+ * The lock that a file or object guard is configured with. It's stored next to the high-water
+ * marks, because two guards with different locks would let two holders in at once.
  */
 import { invalidArgument } from '../../model/errors.ts';
 import type { LockKind } from '../../model/grant.ts';
@@ -11,32 +11,35 @@ export interface DeclaredLock {
   readonly kind: LockKind;
 }
 
-/** Errors: `invalid-argument` when no lock is declared. */
+/** Returns the lock from the guard's options. Throws `invalid-argument` if there isn't one. */
 export function declaredLock({ lock, kind = 'lock' }: GuardOptions, place: string): DeclaredLock {
   if (typeof lock === 'string' && lock !== '') {
     checkPlaceholders({ lock });
     return { lock, kind };
   }
   throw invalidArgument(
-    `say which lock protects ${place}: lock: 'orders/{name}' for one each, or lock: 'orders' for all`,
+    `Set the \`lock\` option to say which lock protects ${place}. Use lock: 'orders/{name}' for a separate lock per name, or lock: 'orders' for a single lock.`,
   );
 }
 
-/** Errors: `invalid-argument` when another lock was declared before. */
+/** Throws `invalid-argument` if a different lock was declared earlier. */
 export function ensureSameLock(stored: unknown, declared: DeclaredLock, place: string): void {
   const { lock, kind } = stored as DeclaredLock;
   if (lock === declared.lock && kind === declared.kind) return;
   throw invalidArgument(
-    `${place} is protected by the ${kind} "${lock}", not by the ${declared.kind} "${declared.lock}": open it with the same lock everywhere`,
+    `Can't guard ${place} with the ${declared.kind} "${declared.lock}", because it's already protected by the ${kind} "${lock}". Open it with the same lock everywhere.`,
   );
 }
 
 /**
- * The lock of one file or object. `{name}` is its path without the extension: `eu/42` for `eu/42.json`. Errors:
- * `invalid-argument` when the lock depends on the path, and the path is empty.
+ * Returns the lock for one file or object. `{name}` stands for its path without the extension, such
+ * as `eu/42` for `eu/42.json`. Throws `invalid-argument` if the lock depends on the path and the
+ * path is empty.
  */
 export function lockOfPath(declared: DeclaredLock, path: string): string {
   const name = path.replace(/(?<=[^/])\.[^./]*$/, '');
   if (name !== '' || !hasLockForEach(declared)) return lockOf(declared, name).lock;
-  throw invalidArgument(`name the file: its lock is "${declared.lock}"`);
+  throw invalidArgument(
+    `The name can't be empty, because the lock "${declared.lock}" depends on it.`,
+  );
 }

@@ -82,7 +82,7 @@ describe('a verifier', () => {
     const verifying = new GrantVerifier('test', {}).verify(Promise.resolve(held(1)) as never, {
       resource: 'r',
     });
-    await expect(verifying).rejects.toThrow('this is a promise');
+    await expect(verifying).rejects.toThrow('got a promise');
   });
 
   it('takes the value of a header, unless it is missing or repeated', async () => {
@@ -124,7 +124,7 @@ describe('a verifier', () => {
     const mark = { token: 34, holder: 'worker-2', atMs: Date.UTC(2026, 10, 20) };
     const error = verifier.reportRejected(stale, mark);
     expect(error.message).toBe(
-      'stale: token 33 < mark 34 (raised by worker-2 at 2026-11-20T00:00:00.000Z)',
+      'Stale fencing token 33: this resource has already seen token 34 from a newer lock holder (worker-2 at 2026-11-20T00:00:00.000Z). Acquire the lock again before retrying.',
     );
     expect(error).toMatchObject({
       code: 'stale-token',
@@ -169,7 +169,7 @@ describe('a verifier', () => {
     const verifier = new GrantVerifier('test', {});
     for (const near of ['0', '-1', '034', '1e3', ' 1', '9007199254740992', '']) {
       await expect(verifier.verify({ lock: 'r', token: near }, { resource: 'r' })).rejects.toThrow(
-        'is not a token',
+        'A fencing token must be',
       );
     }
     for (const near of ['', '{}', '[]', 'null', '{"lock":"r"}', '{"lock":7,"token":"1"}', 'r']) {
@@ -192,7 +192,7 @@ describe('a verifier', () => {
     }
     for (const number of [34, 34, '34']) {
       const bare = verifier.verify(number as never, { resource: 'r' });
-      await expect(bare).rejects.toThrow('does not say which lock');
+      await expect(bare).rejects.toThrow("needs the lock's name");
     }
     await expect(
       verifier.verify(signToken(keys, claims), { resource: 'orders/42' }),

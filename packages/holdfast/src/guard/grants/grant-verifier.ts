@@ -1,6 +1,7 @@
 /**
- * Checks a presented grant before a guard compares it with the mark: its lock, its signed token or certificate, and whether it is still held.
- * Also reports the guard's decisions to hooks and traces.
+ * Verifies a grant before a guard compares its token with the high-water mark: that it's for the
+ * right lock, that its signature or certificate is valid, and that it's still held. Also reports
+ * the guard's decisions to hooks and traces.
  */
 import type { Clock } from '../../base/clock.ts';
 import { systemClock } from '../../base/node/system.ts';
@@ -26,27 +27,37 @@ import { type ParsedGrant, type PresentedGrant, parsePresented } from './present
 import { type LockGrant, rejectGrant, type VerifiedGrant } from './verified-grant.ts';
 
 const HOLDER_LENGTH_MAX = 200;
-/** The name prefix of marks that belong to no resource. No lock name begins with it. */
+/** The prefix for marks that don't belong to a resource. Lock names can't start with it. */
 const RESERVED = '.holdfast/';
 
-/** The options of `verify` for a guard that keeps a mark for each resource. */
+/** `verify` options for a guard that keeps one mark per resource. */
 export interface ResourceMarkOptions {
   /** The grant must belong to the lock that protects this resource. */
   readonly resource: string;
-  /** The lock that the guard has stored for the resource. Default: the lock that the guard's options declare. */
+  /**
+   * The lock that the guard has stored for the resource. Defaults to the lock in the guard's
+   * options.
+   */
   readonly storedLock?: string | undefined;
 }
 
-/** The options of `verify` for a guard that keeps a mark for each lock. The guard's options `lock` and `kind` apply too. */
+/**
+ * `verify` options for a guard that keeps one mark per lock. The guard's `lock` and `kind` options
+ * also apply.
+ */
 export interface LockMarkOptions {
   /** The grant must include this lock. */
   readonly lock?: string | undefined;
   /**
-   * Refuses a grant from another process with `invalid-argument`, unless `lock` or the guard's options name one lock.
-   * A guard sets it if it cannot see what the work changes, because the sender could present a grant of any lock.
+   * Rejects a grant from another process with `invalid-argument`, unless `lock` or the guard's
+   * options name one specific lock. Guards set this when they can't see what the callback changes,
+   * because the sender could otherwise present a grant for any lock.
    */
   readonly mustKnowLock?: boolean;
-  /** Selects the marks that fence all resources of a lock at once. The result for a resource names them in `lockMark`. */
+  /**
+   * Selects the lock-wide marks, which fence all of a lock's resources at once. These are the marks
+   * that `VerifiedGrant.lockMark` refers to.
+   */
   readonly coversAllResources?: boolean;
 }
 
@@ -55,7 +66,7 @@ export type VerifyOptions = ResourceMarkOptions | LockMarkOptions;
 /** A grant has at least one lock, so the list is never empty. */
 export type VerifiedGrants = readonly [LockGrant, ...LockGrant[]];
 
-/** The content of a grant, from its signed token if that was verified. */
+/** A grant's fields. If a signed token was verified, they come from that token. */
 interface GrantContent {
   readonly locks: readonly string[];
   readonly kind: string;
@@ -67,15 +78,15 @@ interface GrantContent {
   readonly isSignedToken?: boolean;
 }
 
-/** The lock to which a presented grant must belong. */
+/** The lock that a presented grant must be for. */
 interface Expectation {
-  /** The resource that the report of a refusal names. Default: the grant's lock. */
+  /** The resource to name when reporting a rejection. Defaults to the grant's lock. */
   readonly resource?: string;
   readonly lock: string | undefined;
   readonly pattern?: string | undefined;
   /**
-   * Whether only a grant that this process holds is accepted, because the guard does not know which lock the work
-   * needs.
+   * Accept only grants that this process holds, because the guard doesn't know which lock the
+   * callback needs.
    */
   readonly mustBeLive?: boolean;
 }
@@ -85,8 +96,8 @@ export class GrantVerifier {
   readonly #guard: string;
   readonly #options: GuardOptions & WitnessOption;
   /**
-   * The open spans, if there is a tracer. The key is a grant's `onReject`, because all copies of the grant share that
-   * function.
+   * The open spans, if there's a tracer. They're keyed by the grant's `onReject`, because every
+   * copy of a grant shares that function.
    */
   readonly #spans: WeakMap<object, Span> | undefined;
 
@@ -100,12 +111,15 @@ export class GrantVerifier {
   }
 
   /**
-   * Verifies a grant, and returns one result for each mark that the guard must compare it with: the mark of `resource`,
-   * or else the mark of each lock of the grant. Errors: `invalid-token`, `wrong-lock`, `token-unsigned`,
-   * `invalid-argument`, `lock-lost`; `unavailable` when the key of a signed token cannot be fetched.
+   * Verifies a grant, and returns one result for each mark that the guard must check. That's the
+   * mark for `resource` if you pass one, and otherwise the mark for each of the grant's locks.
+   *
+   * Can throw `invalid-token`, `wrong-lock`, `token-unsigned`, `invalid-argument`, or `lock-lost`.
+   * Throws `unavailable` if a signed token's key can't be fetched.
    */
   verify(presented: PresentedGrant, options: VerifyOptions = {}): Promise<VerifiedGrants> {
-    // A resource that is undefined by mistake must be refused, and not select the marks of locks.
+    // Test for the key, so that an accidentally undefined `resource` is rejected instead of
+    // selecting the per-lock marks.
     return 'resource' in options
       ? this.#verifyForResource(presented, options)
       : this.#verifyForLocks(presented, options);
@@ -141,7 +155,7 @@ export class GrantVerifier {
       mustBeLive: mustKnowLock && lock === undefined && hasLockForEach(this.#options),
     });
     const nameMark = coversAllResources ? lockMarkName : markName;
-    // The marks are sorted, so that two transactions cannot wait for each other.
+    // Sort the marks so that two transactions can't deadlock on them.
     const verified: readonly LockGrant[] = [...new Set(locks)].sort().map((lockName) => {
       checkLength(lockName);
       return this.#observed({ ...grant, lockName, resource: nameMark(lockName, kind, slot) });
@@ -157,7 +171,7 @@ export class GrantVerifier {
     callHook(this.#options.onAccept, { guard: this.#guard, resource, token, holder });
   }
 
-  /** Reports the admission of a transaction lock, which has no token. */
+  /** Reports that a transaction lock was accepted. Transaction locks don't have a token. */
   reportHeld(resource: string): void {
     callHook(this.#options.onAccept, {
       guard: this.#guard,
@@ -167,14 +181,17 @@ export class GrantVerifier {
     });
   }
 
-  /** Reports that the mark has refused the grant. Returns the error, `stale-token` or `token-too-old`, for the caller to throw. */
+  /**
+   * Reports that the grant failed the token check. Returns a `stale-token` or `token-too-old` error
+   * for the caller to throw.
+   */
   reportRejected(grant: VerifiedGrant, mark: Mark): HoldfastError {
     const error = rejectionBy(mark, grant);
     this.#report(grant, error, this.#takeSpan(grant));
     return error;
   }
 
-  /** Reports a refusal for which there is no verified grant, and returns its error. */
+  /** Reports a rejection that doesn't have a verified grant, and returns its error. */
   reportError(
     rejected: Pick<RejectEvent, 'resource' | 'token' | 'holder'>,
     reason: unknown,
@@ -184,7 +201,7 @@ export class GrantVerifier {
     return error;
   }
 
-  /** Runs a check that comes before `verify`, and reports its error as a refusal. */
+  /** Runs a check that precedes `verify`, and reports any error as a rejection. */
   reporting<T>(resource: string, check: () => T): T {
     try {
       return check();
@@ -208,7 +225,10 @@ export class GrantVerifier {
     locks?.reportRejection?.(event);
   }
 
-  /** Makes later refusals of the grant reach the hooks, and starts a span that ends with the guard's decision. */
+  /**
+   * Connects the grant's later rejections to the hooks, and starts a span that lasts until the
+   * guard decides.
+   */
   #observed<G extends VerifiedGrant>(checked: G): G {
     const onReject = (error: HoldfastError): void =>
       this.#report(grant, error, this.#takeSpan(grant));
@@ -232,7 +252,7 @@ export class GrantVerifier {
     return this.#options.tracer?.start('holdfast.guard.check', { attributes });
   }
 
-  /** A guard may decide about one grant several times. Only the first decision has a span. */
+  /** A guard can check the same grant several times, but only the first check gets a span. */
   #takeSpan({ onReject }: VerifiedGrant): Span | undefined {
     if (!onReject) return undefined;
     const span = this.#spans?.get(onReject);
@@ -261,7 +281,7 @@ export class GrantVerifier {
         holder,
         isSignedToken,
         backendId,
-        // A signed token does not cover the namespace.
+        // The signature doesn't cover the namespace, so a received one can't be trusted.
         namespace: isSignedToken && !live ? undefined : parsed.namespace,
         isPermanent: parsed.isPermanent,
         certifiedBy,
@@ -295,16 +315,18 @@ export class GrantVerifier {
     const signed =
       parsed.signed ?? (rule?.required ? (await live?.signedToken?.())?.signed : undefined);
     if (signed === undefined && rule?.required) {
-      const text = 'this guard admits only signed tokens: show `await grant.signedToken()`';
+      const text =
+        'This guard only accepts signed tokens. Send the result of `await grant.signedToken()`.';
       throw new HoldfastError('token-unsigned', text, { signedToken: 'missing' });
     }
     if (signed === undefined || !rule) {
-      // A guard without keys accepts a plain token that comes with a signed token, but reads no token from the signed token itself.
+      // A guard without keys can use a plain token that accompanies a signed one, but it never
+      // reads the token out of a signed token that it can't verify.
       if (locks && token !== undefined)
         return { locks, kind, slot, token, holder, backendId, session: sessionId };
       throw new HoldfastError(
         'token-unsigned',
-        'this guard has no keys to verify a signed token with',
+        'This guard has no keys to verify a signed token. Set its `signedTokens.keys` option.',
         {
           signedToken: 'unknown-key',
         },
@@ -315,7 +337,7 @@ export class GrantVerifier {
     const skewMs = parseDuration(skew, 'signedTokens.skew');
     const expected = { resource: lock, tenant, token, skewMs, lifeMsMax: ACCEPTED_LIFE_MS_MAX };
     const claims = verifySignedToken(rule.keys, signed, expected, this.clock.wall());
-    // The session is not signed either, so the guard trusts it only if this process holds the grant.
+    // The session isn't signed either, so trust it only if this process holds the grant.
     const session = live && sessionId;
     return {
       ...claims,
@@ -328,7 +350,7 @@ export class GrantVerifier {
   }
 }
 
-/** Each permit of a semaphore has its own mark. */
+/** Returns the mark's name. Each semaphore permit has its own mark. */
 function markName(lock: string, kind: string, slot: number | undefined): string {
   return kind === 'lock' && slot === undefined ? lock : `${RESERVED}${kind}/${slot ?? ''}/${lock}`;
 }
@@ -343,22 +365,22 @@ function shorten(holder: string | undefined): string | undefined {
 
 function checkResource(resource: string): void {
   if (typeof resource !== 'string') {
-    throw invalidArgument(`resource: expected a name, got ${typeof resource}`);
+    throw invalidArgument(`The resource name must be a string, but got ${typeof resource}.`);
   }
   checkLength(resource);
   if (!resource.startsWith(RESERVED)) return;
-  const text = `${JSON.stringify(resource)}: names that begin with ${RESERVED} are reserved for the marks of locks`;
+  const text = `Can't use ${JSON.stringify(resource)} as a resource name. Names that start with ${RESERVED} are reserved for Holdfast.`;
   throw invalidArgument(text);
 }
 
 function checkLength(resource: string): void {
   if (resource.length > 0 && resource.length <= NAME_LENGTH_MAX) return;
   throw invalidArgument(
-    `the name of a resource has 1 to ${NAME_LENGTH_MAX} characters, not ${resource.length}`,
+    `A resource name must have 1 to ${NAME_LENGTH_MAX} characters, but this one has ${resource.length}.`,
   );
 }
 
-/** Picks the grant of one lock from the result of `verify`. Errors: `wrong-lock`. */
+/** Picks one lock's grant from the result of `verify`. Throws `wrong-lock` if it isn't there. */
 export function pickGrant(grants: readonly LockGrant[], needed: DeclaredLock): LockGrant {
   const held = grants.map(({ lockName }) => lockName);
   return (
@@ -376,19 +398,20 @@ function wrongLock(
     protector.lock === undefined
       ? `a ${protector.kind}`
       : `the ${protector.kind} "${protector.lock}"`;
-  const text = `this is protected by ${needed}, and the grant is of the ${kind} "${locks.join('", "')}": acquire ${needed} first`;
+  const text = `This resource is protected by ${needed}, but the grant is for the ${kind} "${locks.join('", "')}". Acquire ${needed} first.`;
   return new HoldfastError('wrong-lock', text);
 }
 
 function lockNotNamed(): HoldfastError {
   return invalidArgument(
-    "a received grant may be of any lock: say which one the work needs, as in withFence(grant, callback, { lock: 'seats/1' })",
+    "A grant from another process could be for any lock, so you need to say which lock the callback requires: `withFence(grant, callback, { lock: 'seats/1' })`.",
   );
 }
 
 function callHook<E>(hook: ((event: E) => void) | undefined, event: E): void {
   if (!hook) return;
-  // A hook only observes: its error must not make a completed effect look failed. A hook may be async.
+  // Hooks only observe, so an error in one must not make a completed write look like it failed. The
+  // wrapper catches both sync and async errors.
   const call = async (): Promise<void> => hook(event);
   call().catch(() => {});
 }

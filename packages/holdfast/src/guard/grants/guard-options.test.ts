@@ -33,7 +33,7 @@ const GUARDS: Readonly<Record<string, (options: object) => unknown>> = {
 
 const rejectionOf = (name: string): object => ({
   code: 'invalid-argument',
-  message: expect.stringContaining(`there is no option "${name}"`),
+  message: expect.stringContaining(`Unknown option "${name}"`),
 });
 
 test.each(Object.entries(GUARDS))('%s: an unknown option is refused', async (_name, open) => {

@@ -16,39 +16,52 @@ export interface AcceptEvent {
   /** The kind of guard, such as `file`. */
   readonly guard: string;
   readonly resource: string;
-  /** A transaction lock on PostgreSQL has none. */
+  /**
+   * The fencing token. It's `undefined` for a PostgreSQL transaction lock, which doesn't have one.
+   */
   readonly token: Token | undefined;
   readonly holder: string | undefined;
 }
 
 export interface RejectEvent extends Omit<AcceptEvent, 'token'> {
   readonly error: HoldfastError;
-  /** Absent if no token could be read. */
+  /** The rejected fencing token, if the guard could read one. */
   readonly token?: Token | undefined;
-  /** Absent if the grant was refused before it was compared with the mark. */
+  /**
+   * The resource's high-water mark. Missing if the grant was rejected before its token was
+   * compared.
+   */
   readonly mark?: Token | undefined;
 }
 
 /** @beta */
 export interface SignedTokenRule {
-  /** A fixed set of keys, or keys that are fetched from their server (`fetchSigningKeys`). */
+  /**
+   * The public keys to verify with. Use `signingKeySet` for fixed keys, or `fetchSigningKeys` to
+   * get them from the server.
+   */
   readonly keys: SigningKeySet & { ready?(signedToken: string): Promise<void> };
   /**
-   * Refuse received grants without a signature, and fetch one for a grant that this process holds. Otherwise a signed token is
-   * verified only if there is one. @default false
+   * Rejects unsigned grants from other processes. For a grant that this process holds, the guard
+   * fetches the signature itself. If `false`, a signature is verified only when it's present.
+   * @default false
    */
   readonly required?: boolean | undefined;
   /**
-   * The tenant whose signed tokens are accepted. By default only signed tokens without a tenant are accepted, because any tenant can
-   * create a lock of any name.
+   * The tenant whose signed tokens are accepted. By default, the guard only accepts signed tokens
+   * without a tenant, because any tenant can create a lock with any name.
    */
   readonly tenant?: string | undefined;
-  /** The largest difference between the clocks of the guard and the server. @default 0 */
+  /** The maximum clock skew to allow between the guard and the server. @default 0 */
   readonly skew?: Duration | undefined;
 }
 
 export interface WitnessOption {
-  /** Admits only uses that a holder has signed with a certificate of these witnesses; see `@holdfast/byzantine`. @beta */
+  /**
+   * Only accepts operations that the holder has signed using a certificate from these witnesses.
+   * See `@holdfast/byzantine`.
+   * @beta
+   */
   readonly witnesses?: Witnesses | undefined;
 }
 
@@ -63,28 +76,41 @@ export interface LockProvider extends Pick<LockClient, 'identity' | 'election' |
 }
 
 export interface GuardOptions {
-  /** The client that takes the locks for `withLock`. Refusals are reported to it, so that the console shows them. */
+  /**
+   * The client that `withLock` acquires locks with. The guard also reports rejections to this
+   * client, so that they show up in the console.
+   */
   readonly locks?: LockProvider | undefined;
   /**
-   * The lock that protects a resource, by the resource's name: `orders/{name}`. Without `{name}`, one
-   * lock protects everything. @default '{name}'
+   * Which lock protects each resource, as a pattern like `orders/{name}`, where `{name}` is the
+   * resource's name. If you leave out `{name}`, one lock protects everything.
+   * @default '{name}'
    */
   readonly lock?: string | undefined;
-  /** The kind of grants that the guard admits. `lock` includes elections. @default 'lock' */
+  /**
+   * The kind of lock that the guard accepts grants from. `lock` includes elections. @default 'lock'
+   */
   readonly kind?: LockKind | undefined;
-  /** For metrics. Errors that a hook throws are ignored, because the guard has already decided. */
+  /**
+   * Called when the guard accepts a grant, for example to record metrics. Errors thrown by hooks
+   * are ignored, because the guard has already decided.
+   */
   readonly onAccept?: ((event: AcceptEvent) => void) | undefined;
-  /** Called for each refusal, for example to log a stale holder. */
+  /** Called when the guard rejects a grant, for example to log a stale holder. */
   readonly onReject?: ((event: RejectEvent) => void) | undefined;
   /**
-   * Forgets the marks that were not used for this time. A token that is not newer than all of them is then refused
-   * with `token-too-old` where it finds no mark. Choose much more than the longest life of a grant. Default: keep all marks.
+   * Prunes high-water marks that haven't been used for this long. By default, marks are kept
+   * forever.
+   *
+   * Choose a value much longer than you ever hold a lock. After pruning, a resource without a mark
+   * only accepts tokens that are newer than every pruned mark, and rejects the rest with
+   * `token-too-old`.
    */
   readonly markRetention?: Duration | undefined;
-  /** Checks the signatures of signed tokens, against clients that invent a token. @beta */
+  /** Verifies signed tokens, to protect against clients that forge a fencing token. @beta */
   readonly signedTokens?: SignedTokenRule | undefined;
   readonly clock?: Clock | undefined;
-  /** Records a span for each check, from the presented grant to the decision. */
+  /** Records a span for each check, from receiving the grant to accepting or rejecting it. */
   readonly tracer?: Tracer | undefined;
 }
 
@@ -111,7 +137,10 @@ const SIGNED_TOKEN_RULE: OptionNames<SignedTokenRule> = {
   skew: true,
 };
 
-/** Refuses unknown options, also in `signedTokens`, and an unknown `kind`. `own` names the options that only this guard has. */
+/**
+ * Rejects an unknown `kind` and unknown options, including inside `signedTokens`. `own` lists the
+ * options that are specific to this guard.
+ */
 export function checkGuardOptions<T extends GuardOptions>(
   options: T,
   own: OptionNames<Omit<T, keyof GuardOptions>>,
@@ -120,16 +149,16 @@ export function checkGuardOptions<T extends GuardOptions>(
   checkOptions<GuardOptions>(options, { ...GUARD_OPTIONS, ...own });
   if (options.signedTokens !== undefined) checkSignedTokenRule(options.signedTokens);
   if (options.locks !== undefined && !isLockProvider(options.locks)) {
-    throw invalidArgument('locks: expected the result of `await connect(…)`');
+    throw invalidArgument('The `locks` option must be the result of `await connect(…)`.');
   }
   if (Pruning.after(options.markRetention) && !hasLockForEach(options)) {
     throw invalidArgument(
-      `markRetention needs a lock for each name, such as '${options.lock}/{name}': a long-lived holder of one lock for all would be refused`,
+      `\`markRetention\` requires a separate lock for each name, such as '${options.lock}/{name}'. With a single lock, pruning would cause a long-running holder to be rejected.`,
     );
   }
   const { kind = 'lock' } = options;
   if (Object.hasOwn(KINDS, kind)) return;
-  const text = `kind: expected ${Object.keys(KINDS).join(', ')}, got ${JSON.stringify(kind)}`;
+  const text = `The \`kind\` option must be one of ${Object.keys(KINDS).join(', ')}, but got ${JSON.stringify(kind)}.`;
   throw invalidArgument(text);
 }
 
@@ -143,12 +172,12 @@ function checkWitnessOption(
 ): void {
   if (witnesses !== undefined && !isSupported) {
     const text =
-      'witnesses: this guard cannot check signed uses; use guardFiles, or put the resource behind guardHttp';
+      "This guard doesn't support `witnesses`, because it can't verify signed operations. Use `guardFiles`, or put the resource behind `guardHttp`.";
     throw new HoldfastError('unsupported', text);
   }
   if (checkWitnesses(witnesses) && (signedTokens || kind !== 'lock')) {
     throw invalidArgument(
-      'witnesses certify only plain locks and elections, and need no signature: remove `kind` and `signedTokens`',
+      'Witnesses only certify plain locks and elections, and they replace signed tokens. Remove the `kind` and `signedTokens` options.',
     );
   }
 }
@@ -158,29 +187,33 @@ function checkSignedTokenRule(rule: SignedTokenRule): void {
   parseDuration(rule.skew ?? 0, 'signedTokens.skew');
   if (rule.keys?.verifiers) return;
   const text =
-    'signedTokens.keys: expected the result of `signingKeySet(…)` or of `await fetchSigningKeys(…)`';
+    '`signedTokens.keys` must be the result of `signingKeySet(…)` or `await fetchSigningKeys(…)`.';
   throw invalidArgument(text);
 }
 
 /**
- * For guards with one mark for each resource. They cannot support semaphores, which need a mark for each permit.
- * Errors: `invalid-argument`.
+ * Throws `invalid-argument` for a semaphore. Guards that keep one mark per resource call this,
+ * because a semaphore needs one mark per permit.
  */
 export function ensureNotSemaphore({ kind }: Pick<GuardOptions, 'kind'>, resources: string): void {
   if (kind !== 'semaphore') return;
-  const text = `a semaphore cannot protect ${resources}, because its holders overwrite each other: use a lock`;
+  const text = `A semaphore can't protect ${resources}, because its holders would overwrite each other. Use a lock instead.`;
   throw invalidArgument(text);
 }
 
-/** Errors: `invalid-argument`. */
+/**
+ * Throws `invalid-argument` if `markRetention` is set. `reason` follows "because" in the message.
+ */
 export function ensureNoPruning({ markRetention }: GuardOptions, reason: string): void {
   if (markRetention !== undefined)
-    throw invalidArgument(`markRetention is not supported: ${reason}`);
+    throw invalidArgument(
+      `This guard doesn't support \`markRetention\`, because ${reason}. Remove the option.`,
+    );
 }
 
 const NAME = '{name}';
 
-/** The lock that protects a resource. */
+/** Returns the lock that protects a resource. */
 export function lockOf(
   { lock = NAME, kind = 'lock' }: Pick<GuardOptions, 'lock' | 'kind'>,
   resource: string,
@@ -188,12 +221,15 @@ export function lockOf(
   return { kind, lock: lock.replaceAll(NAME, () => resource) };
 }
 
-/** Whether the pattern gives this lock for some resource. */
+/** Whether the pattern expands to this lock for some resource. */
 export function matchesLock(pattern: string, lock: string): boolean {
   return lock === pattern || resourceOf(pattern, lock) !== undefined;
 }
 
-/** The one resource for which the pattern gives this lock. Undefined if it does so for none, or for all. */
+/**
+ * Returns the resource name that makes the pattern expand to this lock. Returns `undefined` if no
+ * name does, or if the pattern has no `{name}`.
+ */
 export function resourceOf(pattern: string, lock: string): string | undefined {
   const parts = pattern.split(NAME);
   if (parts.length === 1) return undefined;
@@ -203,15 +239,17 @@ export function resourceOf(pattern: string, lock: string): string | undefined {
   return nameLength > 0 && parts.join(name) === lock ? name : undefined;
 }
 
-/** Refuses placeholders that would be taken literally. Errors: `invalid-argument`. */
+/**
+ * Throws `invalid-argument` for an unknown placeholder, which would otherwise be taken literally.
+ */
 export function checkPlaceholders({ lock = NAME }: Pick<GuardOptions, 'lock'>): void {
   const [unknown] = lock.match(/\$\{\w*\}/) ?? lock.replaceAll(NAME, '').match(/\{\w*\}/) ?? [];
   if (unknown === undefined) return;
-  const text = `lock: ${unknown} in "${lock}" is not known; write {name} for the name of the resource`;
+  const text = `Unknown placeholder ${unknown} in the lock pattern "${lock}". Use {name} for the name of the resource.`;
   throw invalidArgument(text);
 }
 
-/** Whether each resource has a lock of its own. */
+/** Whether each resource has its own lock. */
 export function hasLockForEach({ lock = NAME }: Pick<GuardOptions, 'lock'>): boolean {
   return lock.includes(NAME);
 }

@@ -1,4 +1,4 @@
-/** The forms in which a caller can present a grant to a guard. */
+/** Parses the different forms of grant that a caller can pass to a guard. */
 import type { Certification } from '../../model/certification.ts';
 import { HoldfastError } from '../../model/errors.ts';
 import {
@@ -12,8 +12,9 @@ import { isSignedToken, type SignedToken } from '../../model/signed-token.ts';
 import type { VerifiedGrant } from './verified-grant.ts';
 
 /**
- * A grant, a scheduled run, a signed token, `{ lock, token }`, or the text of one of them. The value of a header can be passed
- * as it is: a missing or repeated header is refused.
+ * Anything that a guard accepts as a grant: a grant object, a scheduled run, a signed token,
+ * `{ lock, token }`, or the string form of any of these. You can pass an HTTP header value
+ * directly, because a missing or duplicated header is rejected.
  */
 export type PresentedGrant =
   | GrantLike
@@ -26,11 +27,11 @@ export type PresentedGrant =
 /** A scheduled run, or another object that contains a grant. */
 export interface GrantCarrier {
   readonly grant: GrantLike | string;
-  /** Replaces the name of the holder in messages. */
+  /** Overrides the holder's name in messages. */
   readonly holder?: string | undefined;
 }
 
-/** The members that a guard uses of a grant that this process holds. */
+/** What a guard needs from a grant that this process holds. */
 interface LiveGrant {
   readonly certification?: Certification | undefined;
   toJSON?(): GrantData;
@@ -42,20 +43,23 @@ interface LiveGrant {
 export interface ParsedGrant
   extends ValidatedGrant,
     Pick<VerifiedGrant, 'certifiedBy' | 'useNumber'> {
-  /** The grant itself, if this process holds it. It is absent for a grant that was received as text or data. */
+  /**
+   * The grant object, if this process holds it. Missing if the grant arrived as a string or plain
+   * data.
+   */
   readonly live?: LiveGrant;
 }
 
-/** Errors: `invalid-token`. */
+/** Throws `invalid-token` if the value isn't a grant. */
 export function parsePresented(presented: PresentedGrant): ParsedGrant {
   const outer = unwrap(onlyValue(presented));
-  // Carriers can be nested: a server wraps the text that it has received, and that text may be a scheduled run with a grant
-  // inside.
+  // Carriers can be nested. A server wraps the string it received, and that string can be a
+  // scheduled run with a grant inside.
   const inner = unwrap(outer.grant);
   const { grant } = unwrap(inner.grant);
   const { holder = inner.holder } = outer;
   if (typeof grant === 'string') {
-    // The content of a signed token counts only after its signature is verified.
+    // Don't trust a signed token's contents until its signature has been verified.
     return { locks: undefined, token: undefined, kind: 'lock', signed: grant };
   }
   if (!isLive(grant)) return validateGrant(grant, { holder });
@@ -70,10 +74,13 @@ function isLive(grant: unknown): grant is LiveGrant {
 function onlyValue(presented: PresentedGrant): unknown {
   if (!Array.isArray(presented)) return presented;
   if (presented.length < 2) return presented[0];
-  throw new HoldfastError('invalid-token', `expected one grant, got ${presented.length}`);
+  throw new HoldfastError('invalid-token', `Expected one grant, but got ${presented.length}.`);
 }
 
-/** Parses text, and returns the value as a carrier of a grant. A signed token remains text. */
+/**
+ * Normalizes a value to a `GrantCarrier`, parsing it first if it's a string. Signed tokens stay
+ * strings.
+ */
 function unwrap(value: unknown): GrantCarrier {
   const parsed = typeof value === 'string' && !isSignedToken(value) ? parseGrant(value) : value;
   const isCarrier = typeof parsed === 'object' && parsed !== null && 'grant' in parsed;
@@ -81,8 +88,8 @@ function unwrap(value: unknown): GrantCarrier {
 }
 
 /**
- * Converts the text that a client has sent. Clients in other languages may have only a number. A bare number is read as
- * a token of the `needed` lock.
+ * Converts a string that a client sent. Clients in other languages may only have the token, so a
+ * bare number is treated as a token for the `needed` lock.
  */
 export function presentedFromText(
   text: string,

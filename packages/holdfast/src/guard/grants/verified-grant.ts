@@ -1,4 +1,6 @@
-/** A grant that a guard has read and verified, but not yet compared with the mark. */
+/**
+ * A grant that a guard has parsed and verified, but hasn't compared with the high-water mark yet.
+ */
 import { HoldfastError } from '../../model/errors.ts';
 import type { Token } from '../../model/token.ts';
 
@@ -7,56 +9,70 @@ export interface VerifiedGrant {
   readonly resource: string;
   readonly token: Token;
   readonly holder: string | undefined;
-  /** Whether the guard has verified the server's signature. Any client can invent a grant without one. */
+  /** Whether the guard verified the server's signature. Any client can forge an unsigned grant. */
   readonly isSignedToken?: boolean;
   readonly session?: string | undefined;
   readonly backendId?: string | undefined;
   readonly namespace?: string | undefined;
   readonly isPermanent?: boolean | undefined;
-  /** The witnesses whose certificate the guard has verified. Such a grant has no `backendId`. */
+  /**
+   * The witnesses whose certificate the guard verified. Certified grants don't have a `backendId`.
+   */
   readonly certifiedBy?: string | undefined;
-  /** The number of a signed request. The mark that `lockMark` names admits each number once, which prevents replays. */
+  /**
+   * A signed request's sequence number. To prevent replays, the `lockMark` mark accepts each number
+   * only once.
+   */
   readonly useNumber?: number | undefined;
-  /** The declared lock of the resource, such as `lock orders/42`. Absent where marks belong to locks. */
+  /**
+   * The resource's declared lock, such as `lock orders/42`. Missing if the guard keeps marks per
+   * lock.
+   */
   readonly lock?: string | undefined;
   /**
-   * The name of the resource, if the grant is a permit of a semaphore. `resource` then names the mark of that one
-   * permit.
+   * The resource's name, if the grant is a semaphore permit. In that case, `resource` names the
+   * permit's own mark.
    */
   readonly permitOf?: string | undefined;
   /**
-   * The name of the lock's own mark. It makes all resources under the lock refuse an older holder, including the
-   * resources of other guards. Absent where marks belong to locks.
+   * The name of the lock-wide mark, which fences an older holder off from every resource under the
+   * lock, even those behind other guards. Missing if the guard keeps marks per lock.
    */
   readonly lockMark?: string | undefined;
   /** Whether the holder shares the lock with other readers, and must not write. */
   readonly isReader?: boolean;
-  /** Throws when the grant was released or lost. Absent if another process holds it without a certificate. */
+  /**
+   * Throws if the grant was released or lost. Missing for an uncertified grant from another
+   * process.
+   */
   readonly ensureHeld?: (() => void) | undefined;
-  /** Calls `listener` when a grant of this process ends. Returns a function that removes it. */
+  /**
+   * Calls `listener` when a grant held by this process is released or lost. Returns a function that
+   * removes the listener.
+   */
   readonly onEnd?: ((listener: () => void) => () => void) | undefined;
-  /** Passes a refusal to the guard's hooks. */
+  /** Reports a rejection to the guard's hooks. */
   readonly onReject?: (error: HoldfastError) => void;
 }
 
-/** A verified grant for one lock. A grant of several locks gives one of these for each. */
+/** A verified grant for one lock. A grant that covers several locks produces one per lock. */
 export interface LockGrant extends VerifiedGrant {
   readonly lockName: string;
 }
 
-/** Reports the refusal, and throws it. */
+/** Reports the rejection, and then throws it. */
 export function rejectGrant(grant: VerifiedGrant, error: HoldfastError): never {
   grant.onReject?.(error);
   throw error;
 }
 
 /**
- * Checks that the grant is still held and allows writing. A guard calls it right before an effect. Errors:
- * `lock-lost`, `wrong-lock`.
+ * Guards call this right before a write. Throws `lock-lost` if the grant is no longer held, and
+ * `wrong-lock` if it's a read lock.
  */
 export function ensureCanWrite(grant: VerifiedGrant): void {
   grant.ensureHeld?.();
   if (!grant.isReader) return;
-  const text = 'this grant is for reading: acquire the lock for writing first';
+  const text = 'This grant only allows reading. Acquire the lock for writing first.';
   rejectGrant(grant, new HoldfastError('wrong-lock', text));
 }

@@ -1,29 +1,37 @@
-/** How the proxies handle a client's connection: queue pipelined requests, send answers, and close it if it stalls. */
+/**
+ * Client connection handling for the proxies: queuing pipelined requests, sending responses, and
+ * closing stalled connections.
+ */
 import type { IncomingMessage, ServerResponse } from 'node:http';
 import type { Socket } from 'node:net';
 import { sleep } from '../../base/clock.ts';
 import { systemClock } from '../../base/node/system.ts';
 
 /**
- * The most pipelined requests that may wait on one connection. Each takes memory, so one more closes the connection.
+ * How many pipelined requests can wait on one connection. Each uses memory, so exceeding the limit
+ * closes the connection.
  */
 const PIPELINED_MAX = 100;
 /**
- * How long a pipelined request may wait with an incomplete body. While a body is unread, Node.js does not notice that
- * the client has disconnected.
+ * How long a pipelined request can wait with an incomplete body. Until the body is read, Node.js
+ * doesn't notice if the client disconnects.
  */
 const UNREAD_BODY_MS = 5_000;
 const pipelined = new WeakMap<Socket, number>();
 
 /**
- * Resolves when the earlier requests on the connection have been answered (pipelining of HTTP/1.1). Until then Node.js
- * does not report to this response that the connection has closed, so its request must not be admitted. Returns false
- * if the connection takes no more answers. Then drop the request: Node.js may end the process if it is answered out of turn.
+ * Waits until all earlier requests on the connection have their responses (HTTP/1.1 pipelining).
+ * Before that, Node.js wouldn't tell this response if the connection closed, so the request must
+ * not be accepted yet.
+ *
+ * Returns `false` if the connection is no longer writable. The caller must then drop the request,
+ * because responding out of turn can crash Node.js.
  */
 export async function waitForPipeline(response: ServerResponse): Promise<boolean> {
   const { socket } = response.req;
   if (!socket.writable) {
-    // Discards the body: while it is unread, Node.js does not notice the end of the connection.
+    // Discard the body, because Node.js doesn't notice a closed connection while the body is
+    // unread.
     response.req.resume();
     return false;
   }
@@ -43,8 +51,8 @@ export async function waitForPipeline(response: ServerResponse): Promise<boolean
 const STALL_MS = 100;
 
 /**
- * Closes the connection of an aborted request if two checks in a row find the service waiting for the client. The
- * client may be paused, or send a byte now and then, and would keep newer tokens out for ever.
+ * Closes an aborted request's connection if two checks in a row find the service waiting on the
+ * client. A client that's paused or trickling bytes would otherwise block newer holders forever.
  */
 export function cutOffWhenStalled(
   request: IncomingMessage,
@@ -64,7 +72,7 @@ export function cutOffWhenStalled(
   signal.addEventListener('abort', watch, { once: true });
 }
 
-/** How long the rest of a refused request is read and dropped. */
+/** How long to keep reading and discarding the rest of a rejected request. */
 const LINGER_MS = 1_000;
 
 export function respond(
@@ -72,7 +80,7 @@ export function respond(
   response: ServerResponse,
   { status, headers, body }: { status: number; headers: object; body: string },
 ): void {
-  // The unread rest of a request would block the connection, so it is closed after the answer.
+  // Unread request data would block the connection, so close it after responding.
   const close = request.complete ? {} : { connection: 'close' };
   const length = { 'content-length': String(Buffer.byteLength(body)) };
   response.writeHead(status, { ...headers, ...length, ...close });
@@ -81,7 +89,7 @@ export function respond(
     response.end(body);
     return;
   }
-  // Closing during an upload resets the connection, and the client may lose the answer.
+  // Closing during an upload resets the connection, which could make the client miss the response.
   response.write(body);
   const cancel = systemClock.wakeAt(systemClock.now() + LINGER_MS, () => response.end());
   request.once('end', () => response.end());

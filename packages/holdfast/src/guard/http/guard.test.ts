@@ -331,7 +331,7 @@ describe('withFence', () => {
       [[{ raw: request }, work, { resource: 'r' }], 'with Hono, write `c.req.raw`'],
       [[request, work, { resource: 'releases/undefined' }], 'a route parameter is missing'],
       [[request, work, { resource: 'r', rule: 'once' }], "rule: expected 'reusable'"],
-      [[request, work, { resource: 'r', single: true }], 'there is no option "single"'],
+      [[request, work, { resource: 'r', single: true }], 'Unknown option "single"'],
     ] as const) {
       await expect(run(...args)).rejects.toMatchObject({
         code: 'invalid-argument',

@@ -1,4 +1,4 @@
-/** Guards the work that a request causes, independently of the framework and of paths. */
+/** Guards the code inside a request handler, regardless of framework or routing. */
 import type { IncomingHttpHeaders } from 'node:http';
 import { HoldfastError, invalidArgument, type Outcome } from '../../model/errors.ts';
 import { checkOptions } from '../../model/options.ts';
@@ -27,28 +27,37 @@ export type SetHeader = (name: string, value: string) => unknown;
 /** @beta */
 export type AnyResponse = { setHeader: SetHeader } | { header: SetHeader } | Headers;
 
-/** What the work of an admitted request can use. @beta */
+/** What your callback receives once a request is accepted. @beta */
 export interface RequestHandle extends Omit<Acceptance, 'cancel' | 'leave'> {
-  /** Only with `witnesses`: the body that the holder has signed. */
+  /** The request body that the holder signed. Only set when the guard uses `witnesses`. */
   readonly body?: Buffer | undefined;
 }
 
 /** @beta */
 export interface HttpFenceOptions {
-  /** What the request reads or changes. By default its lock has the same name. */
+  /** The resource that the request reads or changes. By default, its lock has the same name. */
   readonly resource: string;
   /**
-   * Gets the acknowledgement that `guardedService` requires: the response of node:http or Express, the reply of Fastify,
-   * the context of Hono, or the `Headers` of a later `Response`.
+   * Where to set the acknowledgment header that `guardedService` requires. Pass the response in
+   * node:http or Express, the reply in Fastify, the context in Hono, or the `Headers` for a
+   * `Response` that you create later.
    */
   readonly response?: AnyResponse | undefined;
-  /** Lets reads without a grant pass, with the token 0. Other methods always need one. @default false */
+  /**
+   * Allows read requests without a grant, and gives them token 0. Other HTTP methods always need a
+   * grant.
+   * @default false
+   */
   readonly publicReads?: boolean | undefined;
-  /** @default 'reusable' */
+  /** Whether a fencing token can be used for many requests or only one. @default 'reusable' */
   readonly rule?: TokenRule | undefined;
 }
 
-/** Opens a guard for request handlers. `marks` is a directory, which processes of one machine may share. @beta */
+/**
+ * Opens a guard that protects your request handlers from stale lock holders. `marks` is the
+ * directory for its high-water marks, which processes on the same machine can share.
+ * @beta
+ */
 export async function guardHttp(
   marks: string | URL,
   options: HttpGuardOptions = {},
@@ -58,7 +67,9 @@ export async function guardHttp(
     !options.witnesses &&
     (options.origin ?? options.bodyBytesMax ?? options.unsignedHeaders) !== undefined
   ) {
-    throw invalidArgument('origin, bodyBytesMax and unsignedHeaders need the option `witnesses`');
+    throw invalidArgument(
+      'The `origin`, `bodyBytesMax`, and `unsignedHeaders` options require the `witnesses` option.',
+    );
   }
   return new HttpGuard(FileMarks.open(marks, options), options);
 }
@@ -77,9 +88,12 @@ export class HttpGuard {
   }
 
   /**
-   * Raises the mark with the grant that the request carries, and runs the work. Requests with newer tokens wait until
-   * the promise of `callback` has settled, even if the client has disconnected. Changes that `callback` has not awaited are not
-   * protected. A refusal is an error that frameworks answer with the right status; see `problemOf`.
+   * Checks the request's fencing token, fences off earlier holders, and runs the callback. Requests
+   * with newer tokens wait until the callback's promise settles, even if the client has
+   * disconnected. Changes that the callback doesn't await aren't protected.
+   *
+   * If the request is rejected, this throws an error that frameworks turn into the right HTTP
+   * status. To build the response yourself, use `problemOf`.
    */
   async withFence<T>(
     request: AnyRequest,
@@ -87,7 +101,7 @@ export class HttpGuard {
     options: HttpFenceOptions,
   ): Promise<T> {
     if (typeof callback !== 'function')
-      throw invalidCallbackError(`expected a function, got ${typeof callback}`);
+      throw invalidCallbackError(`The callback must be a function, but got ${typeof callback}`);
     checkOptions(options, {
       resource: 'string',
       response: true,
@@ -124,13 +138,14 @@ export class HttpGuard {
       setHeader?.(FENCED_HEADER, `${accepted.token}`);
       const working = callback(signed ? { ...accepted, body: signed.body } : accepted);
       if (typeof working?.then !== 'function')
-        throw invalidCallbackError('the function returned no promise', 'unknown');
+        throw invalidCallbackError("The callback didn't return a promise", 'unknown');
       return await working;
     } catch (error) {
       const { signal } = accepted;
       const thrown = isAbort(error, signal) ? rejection(signal.reason) : withUnknownOutcome(error);
-      // Aborts the steps that still run: `Promise.all` does not wait for them when one has failed. After a success the
-      // signal is not aborted, because a returned stream may need it.
+      // Abort any steps that are still running, because `Promise.all` doesn't wait for the rest
+      // when one fails. We don't abort on success, because a returned stream may still need the
+      // signal.
       cancel();
       throw thrown;
     } finally {
@@ -139,8 +154,8 @@ export class HttpGuard {
   }
 
   /**
-   * Refuses new calls, and waits for those that have begun, even if their clients have disconnected. Await it before
-   * the process ends: another process would not know about the unfinished work.
+   * Rejects new calls and waits for running ones, even if their clients have disconnected. Await
+   * this before the process exits, or other processes won't know about its unfinished operations.
    */
   close(): Promise<void> {
     return this.#turnstile.close();
@@ -151,7 +166,10 @@ export class HttpGuard {
   }
 }
 
-/** A target without a rule is only fenced, whatever the method. Errors: those of `Turnstile.enter`, as a `rejection`. */
+/**
+ * Checks a request's grant. If the target has no rule, this only fences, regardless of the HTTP
+ * method. Errors from `Turnstile.enter` are wrapped with `rejection`.
+ */
 export async function acceptRequest(
   turnstile: Turnstile,
   request: AnyRequest<IncomingHttpHeaders> & { readonly use?: SignedUse },
@@ -162,7 +180,7 @@ export async function acceptRequest(
       checkResource(resource);
       return request.use ?? presentedIn(request.headers, turnstile.lockOf(resource));
     });
-    // A read must not use up the token for a single-use write after it.
+    // A read must not use up the token that a later single-use write needs.
     const isFence = !rule || (rule === 'reusable' && isRead(request));
     return await turnstile.enter(presented, resource, isFence ? 'fence' : rule);
   } catch (error) {
@@ -179,16 +197,19 @@ function headerSetter(response: AnyResponse): SetHeader {
   if ('header' in response) return (name, value) => response.header(name, value);
   if ('set' in response) return (name, value) => response.set(name, value);
   throw invalidArgument(
-    'response: expected the response, reply or context of the request, or Headers',
+    "The `response` option must be your framework's response, reply, or context object, or a `Headers` object.",
   );
 }
 
 function invalidCallbackError(problem: string, outcome: Outcome = 'rejected'): HoldfastError {
-  const text = `${problem}: write guard.withFence(request, async () => { … }, { resource, response }), and await each change in it`;
+  const text = `${problem}. Call \`guard.withFence(request, async () => { … }, { resource, response })\`, and await every change inside the callback.`;
   return new HoldfastError('invalid-argument', text, { outcome });
 }
 
-/** Whether the work failed because its signal aborted: in `ensure()`, or in a call that received the signal. */
+/**
+ * Whether the callback failed because its signal aborted, either in `ensure()` or in a call that
+ * was given the signal.
+ */
 function isAbort(error: unknown, { aborted, reason }: AbortSignal): boolean {
   return aborted && (error === reason || (error as Error | undefined)?.cause === reason);
 }

@@ -10,10 +10,10 @@ import { invalidArgument } from '../../model/errors.ts';
 
 export type Headers = Record<string, string | string[]>;
 
-/** Headers for one connection only, which are not forwarded (RFC 9110, 7.6.1). */
+/** Hop-by-hop headers, which aren't forwarded (RFC 9110, 7.6.1). */
 const HOP_BY_HOP = new Set([
   'connection',
-  // The proxy answers it itself.
+  // The proxy handles `Expect` itself.
   'expect',
   'http2-settings',
   'keep-alive',
@@ -27,8 +27,8 @@ const HOP_BY_HOP = new Set([
 ]);
 
 /**
- * Some servers, frameworks and their usual middleware let these headers replace the method or a part of the path, on which
- * the guard has already decided.
+ * Some servers, frameworks, and middleware let these headers override the method or part of the
+ * path, after the guard has already based its decision on them.
  */
 const OVERRIDES = new Set([
   'x-forwarded-context',
@@ -48,19 +48,20 @@ const OVERRIDES = new Set([
 ]);
 
 /**
- * Servers that follow CGI make variables of headers, and read `X_Original_URL` as `X-Original-URL`. Gunicorn even takes
- * `SCRIPT_NAME` and `PATH_INFO` from the header of this name. Like nginx, the proxy drops all unusual names.
+ * CGI-style servers turn headers into variables, so they treat `X_Original_URL` as
+ * `X-Original-URL`. Gunicorn even reads `SCRIPT_NAME` and `PATH_INFO` from headers with those
+ * names. Like nginx, the proxy drops any header with an unusual name.
  */
 const USUAL_NAME = /^[a-z0-9-]+$/;
 
-/** `Connection` cannot remove these headers, because a message cannot be read without them. */
+/** `Connection` can't remove these headers, because a message can't be parsed without them. */
 const ESSENTIAL = new Set(['content-length', 'host']);
 
 const HOST = /([\w.-]+|\[[\da-f:.]+\])(:\d*)?/.source;
 
 /**
- * Many services put these headers before the path to get the URL, and route by the result. So `Host: a/orders/42?` would
- * replace the path on which the guard has decided.
+ * Many services build the URL by prepending these headers to the path, and then route on the
+ * result. Without validation, `Host: a/orders/42?` would replace the path that the guard checked.
  */
 const ORIGIN_HEADERS = {
   host: new RegExp(`^${HOST}$`, 'i'),
@@ -70,7 +71,7 @@ const ORIGIN_HEADERS = {
   forwarded: /^[^/\\?#]*$/,
 };
 
-/** Methods that by definition change nothing (RFC 9110, 9.2.1). */
+/** Methods that are read-only by definition (RFC 9110, 9.2.1). */
 export const SAFE_METHODS: readonly string[] = ['GET', 'HEAD', 'OPTIONS', 'TRACE'];
 
 export interface ForwardedRequest {
@@ -90,19 +91,19 @@ export function endToEndHeaders({ headers }: IncomingMessage): Headers {
   return kept;
 }
 
-/** The headers that replace the method, which `forwardedRequest` drops. */
+/** Returns the method override headers, which `forwardedRequest` drops. */
 export function methodOverrides(request: IncomingMessage): Headers {
   const all = Object.entries(endToEndHeaders(request));
   return Object.fromEntries(all.filter(([name]) => /^x-(http-)?method/.test(name)));
 }
 
-/** Node.js drops the headers beyond this count, and one of them may say that the request has a body. */
+/** Node.js drops any headers beyond this count, which could hide the one that announces a body. */
 const HEADERS_MAX = 1_000;
 
-/** Errors: `invalid-argument`. */
+/** Throws `invalid-argument` if the request can't be forwarded safely. */
 export function forwardedRequest(request: IncomingMessage): ForwardedRequest {
   if (request.rawHeaders.length >= 2 * HEADERS_MAX) {
-    throw invalidArgument(`the request has ${HEADERS_MAX} headers or more`);
+    throw invalidArgument(`The request has too many headers (${HEADERS_MAX} or more).`);
   }
   const headers = endToEndHeaders(request);
   for (const name of Object.keys(headers)) {
@@ -110,22 +111,22 @@ export function forwardedRequest(request: IncomingMessage): ForwardedRequest {
   }
   const { method = '', headers: received, httpVersion } = request;
   if (httpVersion === '1.1' && received.host === undefined) {
-    throw invalidArgument('the header `Host` is missing');
+    throw invalidArgument('The `Host` header is missing.');
   }
   checkOrigin(headers);
   const coding = received['transfer-encoding'];
   const hasBody = coding !== undefined || Number(received['content-length'] ?? 0) > 0;
   if (hasBody && SAFE_METHODS.includes(method)) {
-    const text = `a ${method} with a body is not forwarded, because many services do not read it: send a POST`;
+    const text = `${method} requests with a body aren't forwarded, because many services don't read the body. Send a POST instead.`;
     throw invalidArgument(text);
   }
   if (coding === undefined) {
-    // Otherwise Node.js would send an empty body in chunks, which not all services read.
+    // Otherwise, Node.js would send an empty chunked body, which some services don't read.
     if (!SAFE_METHODS.includes(method)) headers['content-length'] ??= '0';
     return { headers, hasBody };
   }
   if (coding.trim().toLowerCase() !== 'chunked') {
-    const text = `the transfer coding ${JSON.stringify(coding)} is not supported: send "chunked"`;
+    const text = `The transfer encoding ${JSON.stringify(coding)} isn't supported. Use "chunked".`;
     throw invalidArgument(text);
   }
   // The length is unknown, so the body is forwarded in chunks.
@@ -137,14 +138,15 @@ function checkOrigin(headers: Headers): void {
   for (const [name, pattern] of Object.entries(ORIGIN_HEADERS)) {
     const value = headers[name];
     if (value === undefined || pattern.test(String(value))) continue;
-    throw invalidArgument(`the header \`${name}\` is not valid`);
+    throw invalidArgument(`The \`${name}\` header is invalid.`);
   }
 }
 
 /**
- * Returns the headers as a flat list, which Node.js sends unchanged. Once Node.js knows the length of a body, it reads
- * `Content-Disposition` as UTF-8 and writes it as Latin-1. That turns some letters into line breaks, with which a
- * client could add a request. A list is encoded immediately and in order, so `Content-Length` comes last.
+ * Returns the headers as a flat list, which Node.js sends unchanged. Once Node.js knows a body's
+ * length, it reads `Content-Disposition` as UTF-8 and writes it as Latin-1. That turns some
+ * characters into line breaks, which a client could use to smuggle in a request. A list is encoded
+ * immediately and in order, so putting `Content-Length` last avoids the problem.
  */
 export function toHeaderList(headers: Headers): string[] {
   const list: string[] = [];
@@ -158,13 +160,16 @@ export function toHeaderList(headers: Headers): string[] {
   return list;
 }
 
-/** Headers that proxies add about the client. Services that trust their proxy take the address of the client from them. */
+/**
+ * Headers that proxies add to describe the client. Services that trust their proxy read the
+ * client's address from them.
+ */
 const ABOUT_CLIENT =
   /^(forwarded|x-forwarded-.*|x-real-ip|(x-client|true-client|cf-connecting|x-cluster-client)-ip)$/;
 
 /**
- * Adds the address of the client. Existing headers about the client are kept only with `behindProxy`, because a client
- * could invent them.
+ * Adds the client's address. Existing client headers are only kept with `behindProxy`, because a
+ * client could forge them.
  */
 export function addClientAddress(
   headers: Headers,

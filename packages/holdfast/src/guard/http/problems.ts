@@ -1,9 +1,12 @@
-/** Converts refusals to answers with a problem document (RFC 9457), and back. */
+/** Converts between a guard's rejections and HTTP problem details responses (RFC 9457). */
 import { ERROR_CODES, type ErrorCode, HoldfastError, type Outcome } from '../../model/errors.ts';
 import { parseToken } from '../../model/token.ts';
 import { TokenMissing } from './tokens.ts';
 
-/** The code and outcome of a refusal: `stale-token rejected`. Frameworks send the headers of an error, but not its document. */
+/**
+ * Carries a rejection's code and outcome, such as `stale-token rejected`. It's needed because
+ * frameworks send an error's headers, but not its problem details.
+ */
 const REJECTED_HEADER = 'holdfast-rejected';
 
 /** @beta */
@@ -18,9 +21,9 @@ interface Rejection extends HoldfastError {
 }
 
 /**
- * Adds to an error the answer for `problemOf`, and the fields that frameworks read: `status` and `headers` for Express
- * and Fastify, `getResponse` for Hono. Do not use it for a 503 after work has begun, because that answer asks the
- * client to repeat the request.
+ * Attaches an HTTP response to an error: `problem` for `problemOf`, `status` and `headers` for
+ * Express and Fastify, and `getResponse` for Hono. Don't use this for a 503 after the callback has
+ * started, because a 503 tells the client to retry.
  */
 export function rejection(reason: unknown): Rejection {
   const error = HoldfastError.from(reason);
@@ -31,8 +34,8 @@ export function rejection(reason: unknown): Rejection {
 }
 
 /**
- * A step that was refused has changed nothing, but the steps before it may have. So the outcome is unknown, and no client is asked
- * to repeat the request.
+ * Marks an error from a callback as having an unknown outcome, and makes sure that it doesn't tell
+ * the client to retry. The rejected step didn't change anything, but earlier steps may have.
  */
 export function withUnknownOutcome(error: unknown): unknown {
   if (!HoldfastError.is(error)) return error;
@@ -42,24 +45,27 @@ export function withUnknownOutcome(error: unknown): unknown {
   return problem && problem.status !== 503 ? rejection(failure) : failure;
 }
 
-/** Status and title by the code of the error. */
+/** The HTTP status and title for each error code. */
 const PROBLEMS: Readonly<Record<string, readonly [status: number, title: string]>> = {
-  'invalid-argument': [400, 'The request cannot be guarded'],
-  'invalid-token': [400, 'This is not a fencing token'],
+  'invalid-argument': [400, "The request can't be guarded"],
+  'invalid-token': [400, 'The fencing token is invalid'],
   'token-unsigned': [403, 'The token has no valid signature for this resource'],
-  'wrong-lock': [403, 'The grant is of another lock'],
+  'wrong-lock': [403, 'The grant is for a different lock'],
   'backend-mismatch': [403, 'The grant is from a different lock backend'],
-  'invalid-proof': [403, 'The request has no valid, unused signature'],
-  'permission-denied': [403, 'The holder may not hold this lock'],
-  'stale-token': [409, 'A newer holder has acted'],
-  'token-too-old': [409, 'The grant is older than the marks'],
-  'lock-lost': [409, 'The grant has ended'],
+  'invalid-proof': [403, "The request's signature is missing, invalid, or already used"],
+  'permission-denied': [403, "The holder isn't allowed to hold this lock"],
+  'stale-token': [409, 'The fencing token is stale'],
+  'token-too-old': [409, 'The fencing token is too old to check'],
+  'lock-lost': [409, 'The lock is no longer held'],
   'request-too-large': [413, 'The body is too large'],
   'token-missing': [428, 'A grant is required'],
-  conflict: [503, 'An older operation has not ended'],
+  conflict: [503, 'An earlier operation is still running'],
 };
 
-/** The outcome is `unknown`: failed work may have changed something, whatever the outcome of its last step. */
+/**
+ * The outcome is `unknown` because a failed callback may have changed something before its last
+ * step.
+ */
 const INTERNAL: Problem = {
   status: 500,
   headers: { 'content-type': 'application/problem+json' },
@@ -72,8 +78,9 @@ const INTERNAL: Problem = {
 };
 
 /**
- * Converts a refusal of `withFence`, or `stale-token` from any guard, to an answer. Other errors become a bare `500`, because their
- * details may be secret.
+ * Converts an error to an HTTP response. It handles rejections from `withFence`, and `stale-token`
+ * errors from any guard. Anything else becomes a generic `500`, because its details could be
+ * sensitive.
  * @beta
  */
 export function problemOf(error: unknown): Problem {
@@ -84,9 +91,9 @@ export function problemOf(error: unknown): Problem {
 
 function describeRejection(error: HoldfastError): Problem {
   const code = error instanceof TokenMissing ? 'token-missing' : error.code;
-  const [status, title] = PROBLEMS[code] ?? [503, 'The guard cannot decide now'];
+  const [status, title] = PROBLEMS[code] ?? [503, 'The guard is unavailable'];
   const { message, details, outcome } = error;
-  // Omits the message of an internal failure, because it may contain paths of this machine.
+  // Omit the message for internal failures, because it could reveal local paths.
   const detail = PROBLEMS[code] ? message : undefined;
   return {
     status,
@@ -109,7 +116,10 @@ function describeRejection(error: HoldfastError): Problem {
   };
 }
 
-/** For clients: converts an answer of status 409 back to the error of the guard. Returns undefined for other answers. */
+/**
+ * Converts a 409 response back to the guard's error, on the client side. Returns `undefined` for
+ * other responses.
+ */
 export function rejectionOf(status: number, body: string): HoldfastError | undefined {
   if (status !== 409) return undefined;
   try {
@@ -125,12 +135,12 @@ export function rejectionOf(status: number, body: string): HoldfastError | undef
   }
 }
 
-/** Returns the error of a guard that has refused the request. Reads the body only in that case. */
+/** Returns the guard's error if it rejected the request. Otherwise, the body is left unread. */
 export async function readRejection(response: Response): Promise<HoldfastError | undefined> {
   const [code = '', outcome] = response.headers.get(REJECTED_HEADER)?.split(' ') ?? [];
   if (!Object.hasOwn(ERROR_CODES, code)) return undefined;
   const body = await response.text().catch(() => '');
-  const text = `${code}: the service answered ${response.status} ${body.slice(0, 500)}`;
+  const text = `The service rejected the request with ${code} (HTTP ${response.status}): ${body.slice(0, 500)}`;
   const more = { outcome: outcome === 'rejected' ? outcome : 'unknown' } as const;
   return rejectionOf(response.status, body) ?? new HoldfastError(code as ErrorCode, text, more);
 }

@@ -1,11 +1,14 @@
 /**
- * A reverse proxy that guards a service which cannot be changed. Requests and answers are streamed.
+ * A reverse proxy that guards a service you can't modify. Requests and responses are streamed.
  *
- * A guarded request can be cut off until the service has received all of it. After that the service may act on it at
- * any time, so a newer token waits until it has answered or closed the connection, even if the client disconnects or
- * does not read the answer. If the network fails, the proxy sees neither an answer nor a close, and newer tokens are
- * kept out for `serviceTimeout`. An answer may be endless, so it is cut off within `abortTimeout` after an abort or after its
- * client has disconnected.
+ * A guarded request can be cut off until the service has received all of it. After that, the
+ * service could act on it at any time, so a newer holder has to wait until the service responds or
+ * closes the connection. That's true even if the client disconnects or doesn't read the response.
+ * If the network fails, the proxy sees neither a response nor a close, so it blocks newer holders
+ * for `serviceTimeout`.
+ *
+ * A response can stream forever, so it's cut off within `abortTimeout` once the request is aborted
+ * or its client disconnects.
  */
 import {
   Agent,
@@ -46,12 +49,12 @@ import { FENCED_HEADER, HOLDER_HEADER, TOKEN_HEADER } from './tokens.ts';
 import { connected, forwardUntilLast, OWN_CONNECTION } from './upload.ts';
 
 const HEADERS_MS = 60_000;
-/** Shorter than the time after which common servers close an idle connection. */
+/** The timeout is shorter than the idle timeout of common servers. */
 const REUSED = { keepAlive: true, timeout: 1_000 };
 
 /** @beta */
 export interface GuardProxyOptions extends TurnstileOptions, ForwardOptions {
-  /** The directory of the marks. */
+  /** The directory where the guard stores its high-water marks. */
   readonly marks: string | URL;
   /** How long `close` waits for clients before it disconnects them. @default '10s' */
   readonly grace?: Duration | undefined;
@@ -59,44 +62,59 @@ export interface GuardProxyOptions extends TurnstileOptions, ForwardOptions {
 
 /** @beta */
 export interface GuardProxy extends AsyncDisposable {
-  /** Call its `listen`. */
+  /** The proxy's HTTP server. Call its `listen` method to start accepting requests. */
   readonly server: Server;
-  /** Resolves when the service has ended all guarded requests. Await it before the process ends. */
+  /**
+   * Closes the proxy, and resolves once the service has finished all guarded requests. Await this
+   * before the process exits.
+   */
   close(): Promise<void>;
 }
 
 /** @beta */
 export interface ForwardOptions {
-  /** The first route that matches decides. */
+  /** Maps requests to resources. The first matching route wins. */
   readonly routes?: readonly HttpRoute[] | undefined;
   /**
-   * The resource of unsafe requests without a route. By default such requests are refused if any route guards by path.
-   * Otherwise the default is `http`.
+   * The resource for requests that don't match a route and use an unsafe method, such as POST.
+   * Defaults to `http`, unless a route guards by path, in which case those requests are rejected.
    */
   readonly resource?: string | undefined;
   /**
-   * All requests come through another proxy, which tells the client's address in `X-Forwarded-For` and similar headers.
-   * Otherwise the proxy removes these headers, because a client could invent them. @default false
+   * Set this if all requests come through another proxy that reports the client's address in
+   * `X-Forwarded-For` and similar headers. Otherwise, those headers are removed, because a client
+   * could forge them.
+   * @default false
    */
   readonly behindProxy?: boolean | undefined;
   /**
-   * If the network fails during a request, newer tokens are kept out for this long, because the service may still work
-   * on it. While the connection is alive, the proxy waits for the answer without a limit. @default '5m'
+   * How long to block newer holders if the network fails during a request, because the service may
+   * still be processing it. As long as the connection is alive, the proxy waits for the response
+   * indefinitely.
+   * @default '5m'
    */
   readonly serviceTimeout?: Duration | undefined;
   /**
-   * Keeps connections to the service open, which is faster. The service must consume each request's body, or it takes
-   * a body for an unguarded request. It must not authenticate connections (NTLM). @default false
+   * Keeps connections to the service open, which is faster. The service must read every request
+   * body, or it could parse a body as a new, unguarded request. It also must not use
+   * connection-based authentication, such as NTLM.
+   * @default false
    */
   readonly reuseConnections?: boolean | undefined;
 }
 
-/** Without TCP keep-alive, the connection of a vanished client would stay open as long as its answer sends nothing. */
+/**
+ * Without TCP keep-alive, a vanished client's connection would stay open for as long as its
+ * response is idle.
+ */
 const KEEP_ALIVE = { keepAlive: true, keepAliveInitialDelay: 60_000 };
 
 /**
- * `upstream` is the service itself, without a path: `http://127.0.0.1:4873`. A gateway between the proxy and the service
- * may answer while the service still works, and the next holder would be let in too early.
+ * Creates a reverse proxy that protects an HTTP service from stale lock holders. `upstream` is the
+ * service's address without a path, such as `http://127.0.0.1:4873`.
+ *
+ * Point it directly at the service. A gateway in between could respond while the service is still
+ * processing a request, which would let the next holder in too early.
  * @beta
  */
 export async function guardProxy(
@@ -118,7 +136,7 @@ export async function guardProxy(
   const server = proxyServer(turnstile, { ...options, upstream });
   const close = async (): Promise<void> => {
     const closed = new Promise((resolve) => server.close(resolve));
-    // An event stream does not end by itself.
+    // Limit the wait, because an event stream never finishes on its own.
     await waitAtMost(turnstile.verifier.clock, graceMs, closed);
     server.closeAllConnections();
     await turnstile.close();
@@ -140,13 +158,14 @@ export function proxyServer(
     serviceMsMax: parseDuration(options.serviceTimeout ?? '5m', 'serviceTimeout'),
     agent: options.reuseConnections ? new Pool(REUSED) : OWN_CONNECTION,
   };
-  // An upload may take as long as it needs. It is aborted if it keeps a newer token waiting.
+  // Uploads don't have a timeout. They're aborted if they keep a newer holder waiting.
   const times = { headersTimeout: HEADERS_MS, requestTimeout: 0 };
   const onRequest = (request: IncomingMessage, response: ServerResponse): void => {
     void serve(service, request, response);
   };
-  // By default Node.js itself refuses requests without `Host` or with an unknown `Expect`. Any number of these refusals
-  // could queue behind an earlier answer, so the proxy handles such requests.
+  // By default, Node.js rejects requests with no `Host` or an unknown `Expect` itself. An unlimited
+  // number of those rejections could queue behind an earlier response, so the proxy handles them
+  // instead.
   const server = createServer({ ...times, ...KEEP_ALIVE, requireHostHeader: false }, onRequest);
   return server.on('checkExpectation', onRequest);
 }
@@ -174,7 +193,7 @@ async function serve(
     if (isUpgrade(request)) return respond(request, response, NOT_IMPLEMENTED);
     const parts = reporting(service, request, () => forwardedRequest(request));
     acceptance = await accept(service, request);
-    // The client may have disconnected while it waited. Then nothing is forwarded.
+    // Don't forward anything if the client disconnected while it was waiting.
     if (request.destroyed) return;
     const out = openRequest(service, request, parts);
     if (acceptance) keepAlive(out, serviceMsMax);
@@ -182,14 +201,17 @@ async function serve(
     const isLost = await exchange(out, request, response, parts.hasBody, limit);
     if (acceptance && isLost) await sleep(turnstile.verifier.clock, serviceMsMax);
   } catch (error) {
-    // The service has received nothing.
+    // The service hasn't received anything at this point.
     respond(request, response, rejection(error).problem);
   } finally {
     acceptance?.leave();
   }
 }
 
-/** A request that needs no grant is fenced all the same if it has one: a write may depend on its answer. */
+/**
+ * Checks the request's grant. A grant is fenced even when the route doesn't require one, because a
+ * later write may depend on the response.
+ */
 function accept(service: Service, request: IncomingMessage): Promise<Acceptance> | undefined {
   const { turnstile, routes } = service;
   const target = reporting(service, request, () => routes.find(request));
@@ -197,39 +219,39 @@ function accept(service: Service, request: IncomingMessage): Promise<Acceptance>
   const grant = request.headers[TOKEN_HEADER];
   if (!grant) return undefined;
   if (!/^\d+$/.test(`${grant}`)) return turnstile.enterLocks(grant);
-  // A bare number does not name its lock.
+  // A bare token doesn't say which lock it's for, so derive that from the path.
   const resource = reporting(service, request, () => routes.resourceAt(request.url ?? '/'));
   return acceptRequest(turnstile, request, { resource });
 }
 
-/** Reports a refusal under the path, because the resource is not known yet. */
+/** Reports a rejection under the request's path, because the resource isn't known yet. */
 function reporting<T>({ turnstile }: Service, { url = '/' }: IncomingMessage, check: () => T): T {
   return turnstile.verifier.reporting(pathAsSent(url), check);
 }
 
-/** Ends a guarded request that keeps newer ones out. */
+/** What's needed to cut off a guarded request that's blocking newer ones. */
 interface Limit {
   readonly token: Token;
   readonly signal: AbortSignal;
-  /** Limits how long an answer may continue after the abort, or without its client. */
+  /** Limits how long a response can continue after an abort or a client disconnect. */
   readonly turnstile: Turnstile;
 }
 
 const NOT_IMPLEMENTED = { status: 501, headers: { connection: 'close' }, body: '' };
 
 /**
- * Upgrades are refused like other requests, in pipeline order: an `upgrade` listener would get the connection while an
- * earlier request still needs it. An offer of HTTP/2 (`h2c`) is ignored instead. Java's HTTP client makes one by
- * default, and goes on with HTTP/1.1.
+ * Upgrades are rejected like any other request, in pipeline order. An `upgrade` listener would take
+ * over the connection while an earlier request still needs it. An HTTP/2 offer (`h2c`) is ignored
+ * instead, because Java's HTTP client sends one by default and then falls back to HTTP/1.1.
  */
 function isUpgrade({ headers: { upgrade = 'h2c', connection = '' } }: IncomingMessage): boolean {
   return upgrade.toLowerCase() !== 'h2c' && /\bupgrade\b/i.test(connection);
 }
 
 /**
- * Enables TCP keep-alive, to notice that the machine of the service has restarted or is gone. With the settings of
- * Node.js, the system gives up 10 s after the first probe. So probing starts late: most connections then outlast a
- * network failure, and their requests end as usual.
+ * Enables TCP keep-alive to detect when the service's machine restarts or disappears. With
+ * Node.js's settings, the OS gives up 10 seconds after the first probe. We start probing late so
+ * that most connections survive a network outage and their requests finish normally.
  */
 function keepAlive(out: ClientRequest, serviceMsMax: number): void {
   // Linux ignores times below 1 s and above 9 hours.
@@ -237,15 +259,18 @@ function keepAlive(out: ClientRequest, serviceMsMax: number): void {
   out.once('socket', (socket) => socket.setKeepAlive(true, silentMs));
 }
 
-/** Whether an open connection failed without a reset from the service, which may then not know of the failure. */
+/**
+ * Whether an open connection failed without a reset from the service, which means that the service
+ * may not have noticed.
+ */
 function hasNetworkFailed({ syscall, code }: NodeJS.ErrnoException): boolean {
   const isOpen = syscall === 'read' || syscall === 'write';
   return isOpen && code !== 'ECONNRESET' && code !== 'EPIPE';
 }
 
 /**
- * Forwards a request and its answer. Resolves when the service has ended the answer, or was cut off. The result is true if the
- * service may still work on the request, because the network has failed.
+ * Forwards a request and its response. Resolves when the response is finished or cut off. The
+ * result is `true` if the network failed and the service may still be processing the request.
  */
 function exchange(
   out: ClientRequest,
@@ -299,7 +324,7 @@ function exchange(
   if (hasBody) forwardUntilLast(request, out, complete);
   else void complete();
   return new Promise((resolve) => {
-    // After the last byte of the answer, or when the connection is gone.
+    // Fires after the last byte of the response, or when the connection is lost.
     out.once('close', () => {
       cancelTimer?.();
       resolve(isLost);
@@ -320,7 +345,8 @@ function openRequest(
     protocol: upstream.protocol,
     host,
     port: upstream.port,
-    // Otherwise Node.js expects the certificate of the name in `Host`, which is the client's name for the proxy.
+    // Otherwise, Node.js would check the certificate against `Host`, which is the client's name for
+    // the proxy.
     servername: isIP(host) ? '' : host,
     agent,
     method: request.method,
@@ -330,8 +356,9 @@ function openRequest(
 }
 
 /**
- * Calls `relay` with the answer to a forwarded request, or `fail` if there is no valid one. An answer with invalid
- * headers makes `relay` throw. In an event handler that would end the process, so it is reported to `fail`, too.
+ * Calls `relay` with the response to a forwarded request, or `fail` if there's no valid response.
+ * `relay` throws on invalid headers, which would crash the process from inside an event handler, so
+ * that error also goes to `fail`.
  */
 export function onResponse(
   out: ClientRequest,
@@ -353,14 +380,14 @@ export function onResponse(
     socket.destroy();
     fail(new Error('it switched to another protocol'));
   });
-  // Stray bytes after a complete answer do not concern the client.
+  // Stray bytes after a complete response don't affect the client.
   out.on('error', (error) => upstreamResponse?.complete || fail(error));
 }
 
 function relay(incoming: IncomingMessage, response: ServerResponse, token?: Token): void {
   incoming.on('error', () => response.destroy());
   if (response.destroyed) {
-    // The client has disconnected, but the proxy still waits for the end of the answer.
+    // The client has disconnected, but the proxy still has to wait for the response to finish.
     incoming.resume();
     return;
   }
@@ -372,8 +399,9 @@ function relay(incoming: IncomingMessage, response: ServerResponse, token?: Toke
     incoming.resume();
   });
   incoming.pipe(response);
-  // Sends the headers together with the first data if there is any. An event stream may begin much later.
-  // `flushHeaders` would encode their bytes as UTF-8 a second time.
+  // Send the headers with the first chunk if it's ready, but don't wait for it, because an event
+  // stream can start much later. We avoid `flushHeaders` because it would encode the headers as
+  // UTF-8 a second time.
   setImmediate(() => response.writableEnded || response.write(EMPTY));
 }
 
@@ -389,7 +417,7 @@ function fail(
     return;
   }
   const problem = signal?.aborted ? problemOf(signal.reason) : undefined;
-  const detail = `the service did not answer: ${error.message}`;
+  const detail = `The service didn't respond: ${error.message}`;
   const document = { type: 'about:blank', title: 'Bad Gateway', status: 502, detail };
   const body = JSON.stringify({ ...document, outcome: 'unknown' });
   const headers = { 'content-type': 'application/problem+json' };

@@ -1,4 +1,4 @@
-/** Reads the requests of node:http, Express, Fastify and Fetch in one way. */
+/** A common way to read node:http, Express, Fastify, and Fetch requests. */
 import type { IncomingHttpHeaders } from 'node:http';
 import { Readable } from 'node:stream';
 import { HoldfastError, invalidArgument } from '../../model/errors.ts';
@@ -9,17 +9,17 @@ export interface AnyRequest<H = IncomingHttpHeaders | Headers> {
   readonly method?: string | undefined;
   readonly headers: H;
   readonly url?: string | undefined;
-  /** Routers remove their prefix from `url`. */
+  /** The full URL, because routers strip their prefix from `url`. */
   readonly originalUrl?: string | undefined;
   readonly body?: unknown;
-  /** The stream, in Fastify. */
+  /** The underlying stream in Fastify. */
   readonly raw?: unknown;
 }
 
 export function headersOf(request: AnyRequest): IncomingHttpHeaders {
   const headers = request?.headers;
   if (typeof headers !== 'object') {
-    const text = 'expected a request with `headers` (with Hono, write `c.req.raw`)';
+    const text = "Expected a request with `headers`. If you're using Hono, pass `c.req.raw`.";
     throw invalidArgument(text);
   }
   return isFetchHeaders(headers) ? Object.fromEntries(headers) : headers;
@@ -30,18 +30,24 @@ function isFetchHeaders(headers: IncomingHttpHeaders | Headers): headers is Head
   return typeof headers.get === 'function';
 }
 
-/** The path and the query. Errors: `invalid-argument`. */
+/**
+ * Returns the path and query string. Throws `invalid-argument` if the request target isn't a path.
+ */
 export function readPath({ headers, url = '', originalUrl = url }: AnyRequest): string {
   const path = isFetchHeaders(headers) ? originForm(url) : originalUrl;
   if (path.startsWith('/')) return path;
-  throw invalidArgument('the target of the request must be a path');
+  throw invalidArgument('The request target must be a path.');
 }
 
-/** Errors: `request-too-large`; `invalid-argument` if a parser has consumed the bytes. */
+/**
+ * Reads the raw body. Throws `request-too-large` if it exceeds `bytesMax`, and `invalid-argument`
+ * if a parser has already consumed it.
+ */
 export async function readContent(request: AnyRequest, bytesMax: number): Promise<Buffer> {
   const parts: Uint8Array[] = [];
   let length = 0;
-  // It drops the excess instead of ending the stream, which would close the connection before the refusal.
+  // Discard the excess instead of destroying the stream, which would close the connection before we
+  // can send the rejection.
   for await (const part of partsOf(request)) {
     length += part.length;
     if (length <= bytesMax) parts.push(part);
@@ -49,7 +55,7 @@ export async function readContent(request: AnyRequest, bytesMax: number): Promis
   if (length <= bytesMax) return Buffer.concat(parts);
   throw new HoldfastError(
     'request-too-large',
-    `the body has more than ${bytesMax} bytes (bodyBytesMax)`,
+    `The request body is larger than \`bodyBytesMax\` (${bytesMax} bytes).`,
   );
 }
 
@@ -61,6 +67,6 @@ function partsOf(request: AnyRequest): AsyncIterable<Uint8Array> | Uint8Array[] 
   if (typeof body === 'string') return [Buffer.from(body)];
   if (!body && !(raw instanceof Readable)) return [];
   throw invalidArgument(
-    "the service has parsed the body before the guard could check its bytes: use no parser for this route, or in Fastify one with parseAs: 'buffer'",
+    "The service parsed the body before the guard could verify its bytes. Turn off body parsing for this route, or in Fastify, use a parser with `parseAs: 'buffer'`.",
   );
 }

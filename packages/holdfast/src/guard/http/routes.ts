@@ -1,8 +1,9 @@
 /**
- * Finds the resource of a request by its method and path, for a proxy, which does not know how the service routes.
+ * Maps a request's method and path to a resource. The proxy needs this because it doesn't know the
+ * service's own routing.
  *
- * A request without a route is guarded or refused if its method may change something, so that a forgotten route is not a gap
- * in the protection.
+ * If a request doesn't match a route and its method could change something, it's either guarded or
+ * rejected. That way, a missing route doesn't leave anything unprotected.
  */
 import { type IncomingMessage, METHODS } from 'node:http';
 import { type HoldfastError, invalidArgument } from '../../model/errors.ts';
@@ -13,17 +14,22 @@ import { pathAsSent, pathReadings } from './target.ts';
 
 /** @beta */
 export interface HttpRoute {
-  /** `GET` includes `HEAD`, which servers answer with the same handler. @default all methods */
+  /**
+   * The HTTP methods to match. `GET` includes `HEAD`, because servers use the same handler for
+   * both.
+   * @default all methods
+   */
   readonly methods?: readonly string[] | undefined;
   /**
-   * Matched against the decoded path without the query, first without a slash at its end and then with it. If this
-   * pattern is needed to route a request, a path that services could read in several ways is refused.
+   * Matched against the decoded path without the query string, first without a trailing slash and
+   * then with it. When routing depends on this pattern, the proxy rejects paths that services could
+   * interpret in more than one way.
    * @default all paths
    */
   readonly path?: RegExp | undefined;
   /**
-   * The resource, or a function that derives it from the match. `false`: the request needs no grant, provided that the
-   * pattern also matches the raw, undecoded path.
+   * The resource's name, or a function that derives it from the match. Use `false` for requests
+   * that don't need a grant. In that case, the pattern must also match the raw, undecoded path.
    */
   readonly resource: string | ((match: RegExpExecArray) => string) | false;
   readonly rule?: TokenRule | undefined;
@@ -31,7 +37,7 @@ export interface HttpRoute {
 
 const ROUTE: OptionNames<HttpRoute> = { methods: true, path: true, resource: true, rule: true };
 
-/** The resource that a request is guarded as. */
+/** The resource and token rule that apply to a request. */
 export interface Target {
   readonly resource: string;
   readonly rule: TokenRule;
@@ -45,8 +51,9 @@ export class RouteTable {
   readonly #tables: readonly (readonly HttpRoute[])[];
 
   /**
-   * The first route that matches decides. `resource` guards the unsafe requests that match no route. Without it, they
-   * are refused if any route guards by path: the service may know one of these resources by another path, too.
+   * The first matching route wins. `resource` guards unsafe requests that don't match a route.
+   * Without it, they're rejected if any route guards by path, because the service might expose the
+   * same resource under another path.
    */
   constructor(routes: readonly HttpRoute[], resource?: string) {
     const own = routes.map(checkRoute);
@@ -57,10 +64,11 @@ export class RouteTable {
   }
 
   /**
-   * Returns undefined for a request that needs no grant. The path must lead to the same resource with and without letter
-   * case, and whether an encoded slash separates segments or not. So must the header `Destination`, with which `MOVE` and
-   * `COPY` of WebDAV and CouchDB name what they overwrite.
-   * Errors: `invalid-argument`.
+   * Returns the request's target, or `undefined` if it doesn't need a grant.
+   *
+   * Throws `invalid-argument` if the result depends on case sensitivity, or on whether an encoded
+   * slash separates segments. Also throws if the `Destination` header maps to a different resource,
+   * because that header names what `MOVE` and `COPY` overwrite in WebDAV and CouchDB.
    */
   find({ method = 'GET', url = '/', headers }: IncomingMessage): Target | undefined {
     const target = this.#find(url, (route) => isFor(route, method));
@@ -69,37 +77,40 @@ export class RouteTable {
     const overwritten = this.#find(String(destination), (route) => isFor(route, 'PUT'));
     if (overwritten?.resource === target?.resource) return target;
     throw invalidArgument(
-      `the path of the request belongs to ${nameOf(target)}, and its header Destination to ${nameOf(overwritten)}: write to the destination with PUT, under its own grant`,
+      `The request's path maps to ${nameOf(target)}, but its Destination header maps to ${nameOf(overwritten)}. Write to the destination with PUT instead, using a grant for that resource.`,
     );
   }
 
-  /** The resource of a path by the first route that guards it, for any method. Errors: `invalid-argument`. */
+  /**
+   * Returns the resource from the first route that guards this path for any method. Can throw
+   * `invalid-argument`.
+   */
   resourceAt(url: string): string {
     return this.#find(url, ({ resource }) => resource !== false)!.resource;
   }
 
   #find(url: string, applies: (route: HttpRoute) => boolean): Target | undefined {
     const tables = this.#tables.map((routes) => routes.filter(applies));
-    // If the first route is for all paths, the spelling of the path does not matter.
+    // If the first route matches every path, it doesn't matter how the path is spelled.
     const paths = tables.some(([first]) => first?.path) ? pathReadings(url) : [''];
     const sent = pathAsSent(url);
     const [target, ...others] = tables.flatMap((routes) =>
       paths.flatMap((path) => targetsOf(routes, path, sent)),
     );
-    // A service that does not split at an encoded slash decodes it in the name.
+    // A service that doesn't split on an encoded slash decodes it as part of the name.
     const nameIn = (one?: Target): string | undefined =>
       one && String(one.resource).replaceAll('%2F', '/');
     const isSame = (one?: Target): boolean =>
       nameIn(one) === nameIn(target) && one?.rule === target?.rule;
     if (others.every(isSame)) return target;
     throw invalidArgument(
-      `the path ${JSON.stringify(paths[0])} can be read in several ways, which are different resources: send it in the letter case of its route, without encoded slashes, and without a slash at its end`,
+      `The path ${JSON.stringify(paths[0])} is ambiguous and could refer to different resources. Send it with the same capitalization as its route, and without encoded slashes or a trailing slash.`,
     );
   }
 }
 
 function rejectPath({ input }: RegExpExecArray): never {
-  const text = `no route is for this method and the path ${JSON.stringify(input)}: add one, or the option \`resource\` for all other paths`;
+  const text = `No route matches this method and the path ${JSON.stringify(input)}. Add a route, or set the \`resource\` option to cover all other paths.`;
   throw invalidArgument(text);
 }
 
@@ -118,7 +129,7 @@ function targetsOf(
   path: string,
   sent: string,
 ): (Target | undefined)[] {
-  // For `/login/` or `/%40me`, the service may run another handler than for `/login` or `/@me`.
+  // The service may use a different handler for `/login/` or `/%40me` than for `/login` or `/@me`.
   const index = routes.findIndex(
     ({ path: pattern = ALL_PATHS, resource }) =>
       pattern.test(path) && (resource !== false || pattern.test(sent)),
@@ -135,8 +146,8 @@ function targetsOf(
 }
 
 /**
- * A pattern for all below `/orders/` also guards `/orders/` itself, unless the resource is derived from a match with an
- * empty group.
+ * A pattern for everything under `/orders/` also guards `/orders/` itself, unless the resource
+ * would be derived from an empty capture group.
  */
 function guardsFolder({ path: pattern, resource }: HttpRoute, folder: string): boolean {
   const found = resource !== false && pattern?.exec(folder);
@@ -152,10 +163,13 @@ function targetOf(route: HttpRoute, path: string): Target | undefined {
   };
 }
 
-/** A pattern for a path with a slash at its end, except for `/` itself. */
+/** Detects a pattern that requires a trailing slash, other than `/` itself. */
 const NEEDS_LAST_SLASH = /(?<!^\^)\\\/\$$/;
 
-/** Returns the route with its methods in upper case. A route that never matches would leave a gap in the protection. */
+/**
+ * Validates a route and uppercases its methods. A route that can never match would leave requests
+ * unprotected.
+ */
 function checkRoute(route: HttpRoute): HttpRoute {
   checkOptions(route, ROUTE);
   const { methods, path, resource, rule } = route;
@@ -164,14 +178,14 @@ function checkRoute(route: HttpRoute): HttpRoute {
   const areKnown = names.length > 0 && names.every((name) => METHODS.includes(name));
   if (methods !== undefined && !areKnown) {
     const given = JSON.stringify(methods);
-    throw invalidRoute(`methods: expected a list such as ['PUT', 'POST'], got ${given}`);
+    throw invalidRoute(`\`methods\` must be an array such as ['PUT', 'POST'], but got ${given}.`);
   }
   if (path !== undefined && typeof path.exec !== 'function') {
-    throw invalidRoute('path: expected a regular expression such as /^\\/orders\\//');
+    throw invalidRoute('`path` must be a regular expression, such as /^\\/orders\\//.');
   }
   if (path && NEEDS_LAST_SLASH.test(path.source)) {
     throw invalidRoute(
-      `path: ${path} would miss the same path without its last slash: leave that slash out`,
+      `${path} wouldn't match the same path without its trailing slash. Remove that slash from the pattern.`,
     );
   }
   if (resource !== false && typeof resource !== 'function') checkResource(resource);
@@ -184,10 +198,13 @@ function checkRoute(route: HttpRoute): HttpRoute {
 }
 
 function invalidRoute(problem: string): HoldfastError {
-  return invalidArgument(`a route of the HTTP guard: ${problem}`);
+  return invalidArgument(`Invalid route for the HTTP guard: ${problem}`);
 }
 
-/** Adds a flag to the pattern. Removes `g` and `y`, with which a match would depend on the previous request. */
+/**
+ * Adds a flag to the pattern. Also removes `g` and `y`, which would make a match depend on the
+ * previous request.
+ */
 function withFlag({ path, ...route }: HttpRoute, added: 'i' | ''): HttpRoute {
   if (!path) return route;
   const flags = path.flags.replace(/[gy]/g, '').replace(added, '') + added;
@@ -200,9 +217,9 @@ function withFlag({ path, ...route }: HttpRoute, added: 'i' | ''): HttpRoute {
  */
 const GAP = /^$|.\/$|[^:]\/\/|(^|\/)undefined(\/|$)/;
 
-/** Refuses names of which a part is missing. Errors: `invalid-argument`. */
+/** Throws `invalid-argument` if part of the name is missing. */
 export function checkResource(name: unknown): void {
   if (typeof name === 'string' && !GAP.test(name)) return;
-  const text = `expected the name of a resource, got ${JSON.stringify(name)}: a route parameter is missing or empty`;
+  const text = `${JSON.stringify(name)} isn't a valid resource name. Check whether a route parameter is missing or empty.`;
   throw invalidArgument(text);
 }

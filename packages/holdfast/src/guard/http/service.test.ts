@@ -129,7 +129,7 @@ describe.each<[string, typeof inHandler]>([
     const { headers } = await fetch(`${url}/list`, { headers: { 'holdfast-token': '2' } });
     expect(headers.get('holdfast-fenced')).toBe('2');
     await expect((await guardedService(url)).withFence(held(1), write('A'))).rejects.toThrow(
-      'stale',
+      'Stale fencing token',
     );
   });
 
@@ -194,7 +194,7 @@ it('a read on any path of a proxy fences, and leaves a single-use token unused',
   const routes = [{ path: /^\/list$/, resource: 'list', rule: 'single-use' }] as const;
   const service = await guardedService(await behindProxy(storage(), { routes }));
   await service.withFence(held(2), (send) => send('/search?q=milk'));
-  await expect(service.withFence(held(1), write('A'))).rejects.toThrow('stale');
+  await expect(service.withFence(held(1), write('A'))).rejects.toThrow('Stale fencing token');
   await service.withFence(held(2), write('B'));
   await expect(service.withFence(held(2), write('B'))).rejects.toThrow('only once');
 });

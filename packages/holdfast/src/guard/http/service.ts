@@ -1,4 +1,7 @@
-/** The holder's side of an HTTP guard: a `fetch` that sends the grant, and accepts only answers that a guard has fenced. */
+/**
+ * The client side of an HTTP guard: a `fetch` that sends the grant, and only accepts responses that
+ * a guard has acknowledged.
+ */
 import { abortable, type LinkedAbort, linkAbort } from '../../base/abort.ts';
 import { checkWitnesses } from '../../model/certification.ts';
 import {
@@ -27,7 +30,11 @@ export interface GuardedServiceOptions
     WitnessOption {
   /** Sends a signed token, for a guard that requires one. @default false */
   readonly sendSignedTokens?: boolean | undefined;
-  /** Replaces the global `fetch`, for example to add a login. It must pass `init` on. With `witnesses` it runs after the signature, so put a login into the headers of each request. */
+  /**
+   * Replaces the global `fetch`, for example to add authentication. It must forward `init`. With
+   * `witnesses`, it runs after the request is signed, so put credentials in each request's headers
+   * instead.
+   */
   readonly fetch?: ((request: Request, init: RequestInit) => Promise<Response>) | undefined;
 }
 
@@ -37,8 +44,9 @@ interface Service extends GuardedServiceOptions {
 }
 
 /**
- * Opens a service that is behind `guardHttp` or `guardProxy`. The work gets a `fetch` whose paths are relative to `url`.
- * The service decides which lock a request needs, and how long it waits for an earlier holder.
+ * Creates a client for a service that's behind `guardHttp` or `guardProxy`. Your callback gets a
+ * `fetch` that sends the grant and resolves paths relative to `url`. The service decides which lock
+ * a request needs, and how long to wait for an earlier holder.
  * @beta
  */
 export async function guardedService(
@@ -53,7 +61,7 @@ export async function guardedService(
     witnesses: true,
   });
   if (!/^https?:\/\//i.test(`${url}`) || !URL.canParse(`${url}`)) {
-    throw invalidArgument('expected the address of the service, such as http://HOST:PORT');
+    throw invalidArgument("Expected the service's URL, such as http://HOST:PORT.");
   }
   const verifier = new GrantVerifier('service', options);
   const service = { ...options, verifier, url: new URL(url) };
@@ -80,7 +88,7 @@ export async function guardedService(
     }
   };
   const close = async (): Promise<void> =>
-    closing.abort(new HoldfastError('closed', 'the guard has been closed'));
+    closing.abort(new HoldfastError('closed', 'The guard has been closed.'));
   return {
     withFence,
     withLock: withLockOf(options, withFence),
@@ -91,19 +99,24 @@ export async function guardedService(
 
 function checkSignedService({ url, sendSignedTokens }: Service): void {
   if (sendSignedTokens)
-    throw invalidArgument('a certified grant needs no signature: remove `sendSignedTokens`');
+    throw invalidArgument(
+      "Grants that are certified by witnesses don't need signed tokens. Remove `sendSignedTokens`.",
+    );
   if (url.protocol === 'https:' || /^(localhost|127(\.\d+){3}|\[::1\])$/.test(url.hostname)) return;
   throw invalidArgument(
-    `with witnesses, use https: the network could forge the answers of ${url.origin}`,
+    `Use HTTPS with witnesses. Otherwise, an attacker on the network could forge responses from ${url.origin}.`,
   );
 }
 
-/** The requests of one call of `withFence`. */
+/** The requests made during one `withFence` call. */
 class Requests {
   readonly #service: Service;
   readonly #grant: ParsedGrant;
   readonly #signal: AbortSignal;
-  /** Signals stay linked until the work ends, because it reads the body of an answer after `fetch` has returned. */
+  /**
+   * Signals stay linked until the callback finishes, because it reads response bodies after `fetch`
+   * returns.
+   */
   readonly #links: LinkedAbort[];
   /** The number of requests that may have changed something. */
   #writes = 0;
@@ -136,7 +149,10 @@ class Requests {
   ensureOpen(): void {
     if (this.#signal.aborted) throw abortError(this.#signal, 'rejected');
     if (!this.#hasEnded) return;
-    throw new HoldfastError('closed', 'the guarded work has already ended: await all of its steps');
+    throw new HoldfastError(
+      'closed',
+      "This `fetch` can't be used after its callback has finished. Await every request inside the callback.",
+    );
   }
 
   end(): void {
@@ -148,7 +164,9 @@ class Requests {
     const { url, verifier, witnesses, fetch: send = fetch } = this.#service;
     const { origin, pathname } = new URL(request.url);
     if (origin !== url.origin) {
-      throw invalidArgument(`the grant goes only to ${url.origin}, not to ${origin}`);
+      throw invalidArgument(
+        `Can't send a request to ${origin}, because this client only sends its grant to ${url.origin}.`,
+      );
     }
     this.ensureOpen();
     const { locks, holder, signed, token = tokenInSignedToken(signed!) } = this.#grant;
@@ -156,15 +174,16 @@ class Requests {
       throw verifier.reportError({ resource: locks?.[0] ?? pathname, token, holder }, error);
     };
     const outgoing = await this.#addGrant(request, signal).catch(fail);
-    // A cached answer was not fenced, and a redirect could take the grant to another service.
+    // A cached response wouldn't be fenced, and a redirect could leak the grant to another service.
     const init = { signal, cache: 'no-store', redirect: 'manual' } as const;
     const response = await send(outgoing, init).catch((cause) => {
       if (signal.aborted) throw abortError(signal, 'unknown');
-      const text = `${origin} did not answer: ${errorMessage(cause)}`;
+      const text = `${origin} didn't respond: ${errorMessage(cause)}`;
       throw new HoldfastError('unavailable', text, { outcome: 'unknown', cause });
     });
     const rejection = await readRejection(response);
-    // The guard may refuse one copy of a signed request, and admit another.
+    // If a signed request was duplicated, the guard may have rejected this copy and accepted the
+    // other.
     const isInDoubt = witnesses && !SAFE_METHODS.includes(request.method);
     if (rejection) fail(isInDoubt ? withOutcome(rejection, 'unknown') : rejection);
     const isFenced = response.headers.get(FENCED_HEADER) === `${token}`;
@@ -188,7 +207,9 @@ class Requests {
   }
 }
 
-/** Errors: `lock-lost`, and those of `Grant.signedToken`. */
+/**
+ * Returns the token header's value. Can throw `lock-lost`, or any error from `Grant.signedToken`.
+ */
 async function headerOf(grant: ParsedGrant, isSignedToken: boolean): Promise<string> {
   const { locks: lock, live, ensureHeld, signed, ...data } = grant;
   ensureHeld?.();
@@ -200,9 +221,9 @@ const REDIRECTS = [301, 302, 303, 307, 308];
 
 function unusableResponse(request: string, status: number): HoldfastError {
   const problem = REDIRECTS.includes(status)
-    ? 'a grant follows no redirect: use the final address'
-    : 'no guard has acknowledged the grant: the request must pass guardProxy, or guard.withFence with the option `response`';
-  const text = `${request} was answered with ${status}, and ${problem}`;
+    ? "requests with a grant don't follow redirects. Use the final URL."
+    : 'no guard acknowledged the grant. Put the service behind `guardProxy`, or have it call `guard.withFence` with the `response` option.';
+  const text = `${request} returned ${status}, but ${problem}`;
   const code = status >= 500 ? 'unavailable' : 'unsupported';
   return new HoldfastError(code, text, { outcome: 'unknown' });
 }

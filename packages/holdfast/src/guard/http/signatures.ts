@@ -1,6 +1,7 @@
 /**
- * Signs and verifies the requests of certified grants (RFC 9421). `Holdfast-Token` is the certificate. The key of the
- * grant signs the method, the target URI, the headers with `Content-Digest` (RFC 9530), and a counter as `nonce`.
+ * Signs and verifies requests made with certified grants (RFC 9421). `Holdfast-Token` carries the
+ * certificate. The grant's key signs the method, the target URI, the headers including
+ * `Content-Digest` (RFC 9530), and a sequence number as the `nonce`.
  */
 import { createHash } from 'node:crypto';
 import type { Request as Message, Verifier } from 'http-message-signatures';
@@ -15,11 +16,21 @@ import { TOKEN_HEADER } from './tokens.ts';
 
 /** @beta */
 export interface SignatureOptions extends WitnessOption {
-  /** Required with `witnesses`: the address by which holders call this service, such as `https://shop.example`. */
+  /**
+   * The origin that holders use to call this service, such as `https://shop.example`. Required with
+   * `witnesses`.
+   */
   readonly origin?: string | undefined;
-  /** With `witnesses`, the guard reads each body into memory. @default 1 MiB */
+  /**
+   * The maximum request body size. With `witnesses`, the guard reads each body into memory to
+   * verify it.
+   * @default 1 MiB
+   */
   readonly bodyBytesMax?: number | undefined;
-  /** With `witnesses`: further headers that proxies may add. The work must not depend on them. */
+  /**
+   * Extra headers that proxies may add after a request is signed. Your callback must not rely on
+   * them. Only used with `witnesses`.
+   */
   readonly unsignedHeaders?: readonly string[] | undefined;
 }
 
@@ -32,10 +43,10 @@ export const SIGNATURE_OPTIONS = {
 
 const DIGEST_HEADER = 'content-digest';
 const DERIVED = ['@method', '@target-uri'];
-/** Each hop may change them. */
+/** Headers that any hop can change. */
 const NEVER_SIGNED =
   /^(:.*|host|connection|keep-alive|content-length|transfer-encoding|signature(-input)?)$/;
-/** `fetch`, tracers and usual proxies add them after the signature. */
+/** Headers that `fetch`, tracers, and common proxies add after signing. */
 const ADDED_LATER =
   /^(accept(-encoding|-language)?|cache-control|pragma|sec-fetch-mode|user-agent|trace(parent|state)|via|forwarded|x-forwarded-(for|host|port|proto)|x-real-ip|x-request-id)$/;
 
@@ -50,7 +61,7 @@ function loadLibrary() {
   return library;
 }
 
-/** Consumes the request. Errors: `lock-lost`. */
+/** Returns a signed copy of the request, consuming the original. Can throw `lock-lost`. */
 export async function signRequest(
   request: Request,
   certification: Certification,
@@ -84,19 +95,19 @@ export class RequestVerifier {
   readonly #bytesMax: number;
   readonly #unsigned: readonly string[];
 
-  /** Errors: `invalid-argument`. */
+  /** Throws `invalid-argument` if the options are invalid. */
   constructor(
     witnesses: Witnesses,
     { origin, bodyBytesMax = 2 ** 20, unsignedHeaders = [] }: SignatureOptions,
     clock: Clock,
   ) {
-    // With `Host` instead, a request for another service could be replayed here.
+    // If we relied on `Host` instead, a request for another service could be replayed here.
     if (!origin)
       throw invalidArgument(
-        "with witnesses, say how holders call this service: origin: 'https://shop.example'",
+        "With witnesses, you need to set the URL that holders use to call this service, such as `origin: 'https://shop.example'`.",
       );
     if (!Array.isArray(unsignedHeaders))
-      throw invalidArgument('unsignedHeaders: expected a list of names');
+      throw invalidArgument('`unsignedHeaders` must be an array of header names.');
     this.#witnesses = witnesses;
     this.#clock = clock;
     this.#origin = serviceAddress(origin).origin;
@@ -104,14 +115,18 @@ export class RequestVerifier {
     this.#unsigned = unsignedHeaders.map((name) => `${name}`.toLowerCase());
   }
 
-  /** The marks must still check the number. Errors: `invalid-proof`, `permission-denied`, `lock-lost`, and those of `readContent`. */
+  /**
+   * Verifies the certificate, signature, and body. The mark store must still check the sequence
+   * number for replays. Can throw `invalid-proof`, `permission-denied`, `lock-lost`, or any error
+   * from `readContent`.
+   */
   async verify(request: AnyRequest): Promise<{ readonly use: SignedUse; readonly body: Buffer }> {
     const clock = this.#clock;
     const headers = headersOf(request) as Message['headers'];
-    // A comma separates signatures, and each would cost a check.
+    // Commas separate signatures. Allow only one, because each would cost a verification.
     if (!/^[^,]+$/.test(`${headers['signature-input'] ?? ''}`)) {
       throw invalid(
-        'this request needs one signature of a certified grant: send it with guardedService(url, { locks, witnesses })',
+        'This request needs exactly one signature from a certified grant. Send it with `guardedService(url, { locks, witnesses })`.',
       );
     }
     const claims = await this.#witnesses.verify(`${headers[TOKEN_HEADER]}`);
@@ -126,12 +141,13 @@ export class RequestVerifier {
       claims.expiresAtMs - clock.wall(),
       readContent(request, this.#bytesMax),
     );
-    if (!body) throw new HoldfastError('lock-lost', 'the certificate expired during the upload');
-    if (digest(body) !== headers[DIGEST_HEADER]) throw invalid('the body is not the signed one');
+    if (!body) throw new HoldfastError('lock-lost', 'The certificate expired during the upload.');
+    if (digest(body) !== headers[DIGEST_HEADER])
+      throw invalid("The request body doesn't match its signature.");
     return { use: new SignedUse(claims, number), body };
   }
 
-  /** Returns the signed number. */
+  /** Returns the request's signed sequence number. */
   async #checkSignature(message: Message, certificate: VerifiedCertificate): Promise<number> {
     const { verifyMessage } = await loadLibrary();
     const names = Object.keys(message.headers).filter(
@@ -148,7 +164,7 @@ export class RequestVerifier {
     if (await verifyMessage({ keyLookup, requiredFields }, message).catch(() => false))
       return Number(nonce);
     throw invalid(
-      `the grant has not signed ${message.method} ${message.url} with the headers ${names.join(', ')}: behind a proxy, check the guard's options origin and unsignedHeaders`,
+      `The signature isn't valid for ${message.method} ${message.url} with the headers ${names.join(', ')}. If the guard is behind a proxy, check its \`origin\` and \`unsignedHeaders\` options.`,
     );
   }
 }

@@ -1,8 +1,9 @@
 /**
- * Reads the path of a request, for guards that decide by it.
+ * Parses request paths for guards that route by path.
  *
- * Services read unusual paths in different ways: one ends the path at `;`, another removes `;a` from a segment, decodes
- * twice, or takes `//x` for a host. So guards decide only about plain paths, which all services read alike.
+ * Services interpret unusual paths differently. They might end the path at `;`, strip `;a` from a
+ * segment, decode twice, or treat `//x` as a host. Guards therefore only route plain paths, which
+ * every service interprets the same way.
  */
 import { unescape as decode } from 'node:querystring';
 import { invalidArgument } from '../../model/errors.ts';
@@ -11,25 +12,31 @@ import { invalidArgument } from '../../model/errors.ts';
 const ORIGIN = /^https?:\/\/([\w.-]+|\[[\da-f:.]+\])(:\d+)?(?=\/)/i;
 /** A raw path must be printable ASCII. Services disagree on the encoding of other unescaped characters. */
 const SENT = /^\/[!-~]*$/;
-/** An escaped letter or digit of ASCII. Express does not decode it when it compares a fixed segment, and others do. */
+/**
+ * A percent-encoded ASCII letter or digit. Express doesn't decode these when it matches a fixed
+ * segment, but other frameworks do.
+ */
 const NEEDLESS_ESCAPE = /%(3\d|[46][1-9a-f]|[57][\da])/i;
 /**
- * Segments of harmless characters. `+` may mean a space, OData reads `/orders(42)` as `/orders/42`, and Python reads digits of all
- * scripts. Some services ignore dots and spaces at the ends of a segment.
+ * Matches segments that contain only unambiguous characters. For example, `+` can mean a space,
+ * OData treats `/orders(42)` as `/orders/42`, and Python parses digits from any script. Some
+ * services also trim dots and spaces from a segment.
  */
 const PLAIN = /^(\/(?! )[\p{L}\p{M}0-9_.:@~ -]+(?<![ .]))*\/?$/u;
 
 /**
- * Parses the address of a service. A path is refused, because it would be ignored: requests keep their own paths.
- * Errors: `invalid-argument`.
+ * Parses a service's URL. Throws `invalid-argument` if it's invalid or has a path. Requests keep
+ * their own paths, so that path would be ignored.
  */
 export function serviceAddress(text: string): URL {
   if (!/^https?:\/\//i.test(text) || !URL.canParse(text)) {
-    throw invalidArgument('expected an address such as http://HOST:PORT');
+    throw invalidArgument('Expected a URL such as http://HOST:PORT.');
   }
   const url = new URL(text);
   if (url.pathname === '/' && url.search === '') return url;
-  throw invalidArgument(`${text} has a path, but requests keep their own: give only ${url.origin}`);
+  throw invalidArgument(
+    `${text} has a path or query, but requests keep their own paths. Use only ${url.origin}.`,
+  );
 }
 
 /** Returns the target without scheme and host, as a service behind a proxy receives it. */
@@ -41,14 +48,18 @@ export function pathAsSent(target: string): string {
   return originForm(target).split('?', 1)[0]!;
 }
 
-/** Whether all services read a decoded path alike. Some replace characters such as `ﬁ` by their normal form. */
+/**
+ * Whether every service interprets this decoded path the same way. Some normalize characters such
+ * as `ﬁ`.
+ */
 export function isPlain(path: string): boolean {
   return PLAIN.test(path) && path === path.normalize('NFKC');
 }
 
 /**
- * Returns the decoded path without a slash at its end. If it has encoded slashes, as in `/@scope%2Fname` of npm, a second
- * reading keeps them, because services disagree on whether they separate segments. Errors: `invalid-argument`.
+ * Returns the decoded path without a trailing slash. If it has encoded slashes, like npm's
+ * `/@scope%2Fname`, a second entry keeps them encoded, because services disagree on whether they
+ * separate segments. Throws `invalid-argument` if the path isn't plain.
  */
 export function pathReadings(target: string): readonly string[] {
   const sent = pathAsSent(target);
@@ -58,7 +69,7 @@ export function pathReadings(target: string): readonly string[] {
     return [...new Set([path, slashesKept].map(withoutLastSlash))];
   }
   throw invalidArgument(
-    `the path ${JSON.stringify(sent.slice(0, 200))} can be read in several ways: use only letters, digits and _ - . : @ ~ between its slashes, or spaces, no dot or space at an end, and no escapes for A-Z or 0-9`,
+    `The path ${JSON.stringify(sent.slice(0, 200))} is ambiguous. Use only letters, digits, spaces, and _ - . : @ ~ in each segment. Don't start a segment with a space, end it with a dot or space, or percent-encode ASCII letters or digits.`,
   );
 }
 

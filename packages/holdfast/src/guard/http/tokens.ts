@@ -1,13 +1,13 @@
-/** How a request carries its grant, and how the answer acknowledges it. */
+/** The headers that carry a grant in a request and acknowledge it in the response. */
 import type { IncomingHttpHeaders } from 'node:http';
 import { HoldfastError } from '../../model/errors.ts';
 import type { lockOf } from '../grants/guard-options.ts';
 import { type PresentedGrant, presentedFromText } from '../grants/presented-grant.ts';
 
-/** The text of a grant, a signed token, or a number. */
+/** Contains a grant in string form, a signed token, or a bare fencing token. */
 export const TOKEN_HEADER = 'holdfast-token';
 export const HOLDER_HEADER = 'holdfast-holder';
-/** In an answer: the token with which a guard has raised the mark before the request was handled. */
+/** A response header with the token that the guard fenced with before the request was handled. */
 export const FENCED_HEADER = 'holdfast-fenced';
 
 /** Returns the grant that a request carries. */
@@ -22,7 +22,7 @@ export function presentedIn(
 
 export class TokenMissing extends HoldfastError {
   constructor(lock: string) {
-    const text = `this request needs a grant of the lock ${JSON.stringify(lock)}: acquire it and send String(grant) as Holdfast-Token`;
+    const text = `This request needs a grant for the lock ${JSON.stringify(lock)}. Acquire the lock, and send String(grant) in the Holdfast-Token header.`;
     super('invalid-token', text);
   }
 }

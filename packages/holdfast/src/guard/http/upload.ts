@@ -1,17 +1,21 @@
-/** Forwards the body of a request to a service that may answer before it has read all of it. */
+/** Forwards a request body to a service that might respond before reading all of it. */
 import type { ClientRequest, IncomingMessage } from 'node:http';
 import type { Socket } from 'node:net';
 
-/** How long a service may take to answer after it has stopped reading. */
+/** How long a service has to respond after it stops reading. */
 const RESPONSE_MS = 10_000;
 const NO_LONGER_READ: ReadonlySet<unknown> = new Set(['EPIPE', 'ECONNRESET']);
 
 type Written = (error?: Error | null) => void;
 
 /**
- * For `agent`: each request to a service gets its own connection. Reuse has three risks. A service could close an idle
- * connection just as the next request is sent. A service that does not read a body would parse it as the next request.
- * A service that authenticates connections (RFC 4559, 6) would mistake the next client for this one.
+ * The `agent` value that gives each request its own connection. Reusing connections has three
+ * risks:
+ *
+ * - The service could close an idle connection just as the next request is sent.
+ * - A service that doesn't read a body would parse it as the next request.
+ * - A service that authenticates connections (RFC 4559, 6) would mistake the next client for this
+ *   one.
  */
 export const OWN_CONNECTION = false;
 
@@ -20,8 +24,9 @@ export function forwardBody(request: IncomingMessage, out: ClientRequest): void 
 }
 
 /**
- * Sends a body, but holds back its end: the last piece, or the terminator of a body without a length. Calls `complete`
- * with the last piece, if any, when the rest has been sent. Until then, the service cannot act on the request.
+ * Sends a body but holds back its last chunk, or its terminator if the length is unknown. Once the
+ * rest is sent, calls `complete` with the held chunk, if any. Until then, the service can't act on
+ * the request.
  */
 export function forwardUntilLast(
   request: IncomingMessage,
@@ -51,7 +56,7 @@ export function forwardUntilLast(
   });
   out.on('drain', () => request.resume());
   request.once('end', finish);
-  // The unread rest of an upload would block the connection of the client.
+  // Unread upload data would block the client's connection.
   out.once('close', () => request.resume());
 }
 
@@ -66,10 +71,10 @@ export function connected(out: ClientRequest): Promise<void> {
 }
 
 /**
- * A service that refuses an upload may answer and close the connection at once. Then the next write fails before
- * Node.js has read the answer, and would discard it. So the error of such a write is hidden, and the rest of the upload
- * is dropped. It is unknown how much the service has received, so a newer token still waits for the answer or for the
- * end of the connection.
+ * A service that rejects an upload may respond and close the connection immediately. The next write
+ * then fails before Node.js has read the response, which would be discarded. To keep the response,
+ * we swallow that write error and drop the rest of the upload. We don't know how much the service
+ * received, so a newer holder still waits until the response arrives or the connection closes.
  */
 function readResponseAfterUpload(out: ClientRequest, socket: Socket): void {
   const { _write: write, _writev: writeAll } = socket;
@@ -79,7 +84,7 @@ function readResponseAfterUpload(out: ClientRequest, socket: Socket): void {
     hasResponse = true;
     socket.setTimeout(0);
   });
-  // The connection may serve another request.
+  // Undo the patch, because the connection may be reused for another request.
   out.once('close', () => {
     if (hasEnded) socket.destroy();
     else Object.assign(socket, { _write: write, _writev: writeAll });

@@ -1,11 +1,12 @@
 /**
- * Keys and values in one file, which is also held in memory. A transaction appends a line and syncs it.
- * When more than half of the file is outdated, a new file replaces it.
+ * A key-value store in a single file, cached in memory. Each transaction appends a line and syncs
+ * it. When more than half of the file is obsolete, it's compacted into a new file.
  *
- * All methods except `isCurrent` and `get` need the lock of the directory. A writer continues only after a
- * successful sync, so all lines except the last one are durable. The last one may be lost even if it can be
- * read: after a failed sync the kernel marks the pages as clean without having written them. So a process
- * that reads lines of another process writes the last line again, and syncs it, before it uses any of them.
+ * Callers must hold the directory's lock for every method except `isCurrent`, `get`, and
+ * `readAhead`. A writer only continues after a successful sync, so every line but the last is
+ * durable. The last line can be lost even though it's readable, because after a failed sync the
+ * kernel marks the pages as clean without writing them. That's why a process rewrites and syncs the
+ * last line before it relies on anything that another process wrote.
  */
 import {
   closeSync,
@@ -40,7 +41,7 @@ import { beginReplacement, finishReplacement } from './replace-file.ts';
 const IS_WINDOWS = process.platform === 'win32';
 const NAME = 'marks';
 const CHUNK_BYTES = 1 << 18;
-/** The file is rewritten when it exceeds twice the size of its present values by more than this. */
+/** The file is compacted once it's larger than twice its live data plus this many bytes. */
 const SPARE_BYTES = 1 << 16;
 
 const readAsync = promisify(read);
@@ -55,7 +56,7 @@ interface OpenFile {
   last: number;
   /** The offset after the last line. */
   end: number;
-  /** Whether its name in the directory is durable. */
+  /** Whether the file's directory entry is durable. */
   isNamed: boolean;
   /** Whether the last line is durable. */
   isSynced: boolean;
@@ -63,14 +64,17 @@ interface OpenFile {
 
 interface Stored {
   readonly value: unknown;
-  /** The length of a line with only this value. */
+  /** How long a line containing only this value would be. */
   readonly sizeBytes: number;
 }
 
-/** The key of a random id that is created with the file and survives rewrites. It reveals a recreated file. */
+/**
+ * The key for a random ID that's created with the file and survives compaction. If the ID changes,
+ * the file was deleted and recreated.
+ */
 const HISTORY = 'history';
 
-/** It is unknown whether the changes were stored. */
+/** Thrown when the changes may or may not have been stored. */
 export class UnknownOutcome extends Error {}
 
 export class MarkFile {
@@ -78,9 +82,15 @@ export class MarkFile {
   #values = new Map<string, Stored>();
   #sizeBytes = 0;
   #file: OpenFile | undefined;
-  /** The file that another process has put in place of `#file`. `readAhead` reads it, and `refresh` takes it over. */
+  /**
+   * The file that another process replaced `#file` with. `readAhead` loads it, and `refresh`
+   * switches to it.
+   */
   #next: Promise<MarkFile | undefined> | undefined;
-  /** Kept until the guard is opened again. A second look at the file might not show the damage. */
+  /**
+   * Retained until the guard is reopened, because reading the file again might not reveal the
+   * corruption.
+   */
   #damage: HoldfastError | undefined;
 
   constructor(directory: string) {
@@ -99,23 +109,26 @@ export class MarkFile {
     return [...this.#values].map(([key, { value }]) => [key, value]);
   }
 
-  /** The size of the present values. Outdated lines do not count. */
+  /** The size of the live values, not counting obsolete lines. */
   get sizeBytes(): number {
     return this.#sizeBytes;
   }
 
-  /** Whether no process has written since `refresh` or `commit`. Then all values are durable. */
+  /**
+   * True if no process has written since the last `refresh` or `commit`, which also means that all
+   * values are durable.
+   */
   get isCurrent(): boolean {
     if (this.#damage || this.#file?.isSynced === false) return false;
     const now = statSync(this.#path, { bigint: true, throwIfNoEntry: false });
-    // On Windows the file is also missing while it is replaced.
+    // On Windows, a missing file could also be in the middle of being replaced.
     if (!this.#file) return now === undefined && !IS_WINDOWS;
     return now?.ino === this.#file.ino && now.size === BigInt(this.#file.end);
   }
 
   /**
-   * Reads the complete lines of a file that this process has not opened yet. This needs no lock, so other processes do
-   * not wait for the read.
+   * Preloads the complete lines of a file that this process hasn't opened yet. This doesn't need
+   * the lock, so it doesn't hold up other processes.
    */
   async readAhead(): Promise<void> {
     const now = statSync(this.#path, { bigint: true, throwIfNoEntry: false });
@@ -125,8 +138,8 @@ export class MarkFile {
   }
 
   /**
-   * Reads the lines that other processes have written, and makes them durable. Errors: `corrupt`,
-   * `unsupported`, and those of the file system.
+   * Reads the lines that other processes have written, and makes them durable. Can throw `corrupt`,
+   * `unsupported`, or a file system error.
    */
   async refresh(): Promise<void> {
     if (this.#damage) throw this.#damage;
@@ -141,7 +154,7 @@ export class MarkFile {
       file.isNamed = true;
       await this.#readLines(file);
       if (history !== undefined && this.get(HISTORY) !== history)
-        throw corrupt('their file was deleted while it was in use, and created again');
+        throw corrupt('the file was deleted and recreated while it was in use');
       dropIncompleteLine(file);
       await rewriteLastLine(file);
       file.isSynced = true;
@@ -153,8 +166,9 @@ export class MarkFile {
   }
 
   /**
-   * Stores the changes durably. After an error the next `refresh` reads the file from its beginning, or
-   * fails if the file was damaged. Errors: `UnknownOutcome`; after all other errors nothing is stored.
+   * Stores the changes durably. Throws `UnknownOutcome` if they may have been stored. Any other
+   * error means that they weren't. After an error, the next `refresh` rereads the whole file, or
+   * fails if it's corrupt.
    */
   async commit(wanted: readonly Change[]): Promise<void> {
     if (wanted.length === 0) return;
@@ -185,14 +199,14 @@ export class MarkFile {
     this.#sizeBytes = 0;
   }
 
-  /** Opens the file again if another process has replaced it. */
+  /** Reopens the file if another process has replaced it. */
   async #open(): Promise<OpenFile | undefined> {
     const now = statSync(this.#path, { bigint: true, throwIfNoEntry: false });
     if (this.#file && now?.ino === this.#file.ino) {
       this.#dropNext();
       return this.#file;
     }
-    if (this.#file && !now) throw corrupt('their file was deleted while it was in use');
+    if (this.#file && !now) throw corrupt('the file was deleted while it was in use');
     const next = await this.#next;
     this.#next = undefined;
     this.close();
@@ -210,21 +224,21 @@ export class MarkFile {
     return this.#file;
   }
 
-  /** For `readAhead`. */
+  /** Loads the file on behalf of `readAhead`. */
   async readLines(): Promise<void> {
     await this.#readLines((await this.#open())!);
   }
 
-  /** Reads in chunks, so that the event loop is not blocked. */
+  /** Reads in chunks to avoid blocking the event loop. */
   async #readLines(file: OpenFile): Promise<void> {
     const { size } = fstatSync(file.fd);
-    if (size < file.end) throw corrupt('their file is shorter than it was');
-    if (size === 0) throw corrupt('their file is empty');
+    if (size < file.end) throw corrupt('the file was truncated');
+    if (size === 0) throw corrupt('the file is empty');
     let rest: Buffer = Buffer.alloc(0);
     for (let at = file.end; at < size; ) {
       const chunk = Buffer.alloc(Math.min(CHUNK_BYTES, size - at));
       const { bytesRead } = await readAsync(file.fd, chunk, 0, chunk.length, at);
-      if (bytesRead === 0) throw corrupt('their file is shorter than it was');
+      if (bytesRead === 0) throw corrupt('the file was truncated');
       at += bytesRead;
       rest = Buffer.concat([rest, chunk.subarray(0, bytesRead)]);
       rest = rest.subarray(this.#applyLines(file, rest, at === size));
@@ -265,7 +279,10 @@ export class MarkFile {
     }
   }
 
-  /** Replaces the file by one with a line for each key, and the line of the changes. */
+  /**
+   * Compacts the file. The new one has a line for each key, followed by `last` with the new
+   * changes.
+   */
   async #rewrite(last: Buffer): Promise<void> {
     const draft = `${this.#path}.new`;
     const fd = openSync(draft, 'w+', 0o600);
@@ -289,7 +306,9 @@ export class MarkFile {
   }
 }
 
-/** Returns undefined after an error. `refresh` then reads the file itself, and reports what is wrong with it. */
+/**
+ * Returns `undefined` on any error. `refresh` then reads the file itself and reports the problem.
+ */
 async function readWhole(directory: string): Promise<MarkFile | undefined> {
   const file = new MarkFile(directory);
   try {
@@ -307,8 +326,8 @@ function newHistory(): Change {
 
 async function append(file: OpenFile, line: Buffer): Promise<void> {
   const { nlink, size } = fstatSync(file.fd);
-  if (nlink === 0) throw corrupt('their file was deleted while it was in use');
-  if (size < file.end) throw corrupt('their file is shorter than it was');
+  if (nlink === 0) throw corrupt('the file was deleted while it was in use');
+  if (size < file.end) throw corrupt('the file was truncated');
   dropIncompleteLine(file, size);
   // If this fails, readers ignore the incomplete line.
   writeAt(file.fd, line, file.end);
@@ -317,7 +336,7 @@ async function append(file: OpenFile, line: Buffer): Promise<void> {
   file.end += line.length;
 }
 
-/** Makes the last line durable. Its pages may look clean although they were never written. */
+/** Makes the last line durable. Its pages can look clean even though they were never written. */
 async function rewriteLastLine({ fd, last, end }: OpenFile): Promise<void> {
   const line = Buffer.alloc(end - last);
   await readAsync(fd, line, 0, line.length, last);

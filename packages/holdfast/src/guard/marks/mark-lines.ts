@@ -1,18 +1,19 @@
 /**
- * The format of the file of marks. Each line contains the changes of a transaction, their length and a
- * checksum. So a line that a crash has cut off can be told from a line that was damaged later.
+ * The format of the high-water mark file. Each line holds one transaction's changes, plus their
+ * length and checksum. That lets us distinguish a line that a crash cut short from one that was
+ * corrupted later.
  */
 import { utf8 } from '../../base/bytes.ts';
 import { crc32c } from '../../base/checksum.ts';
 import { HoldfastError } from '../../model/errors.ts';
 
-/** A key and its new value; without a value the key is removed. */
+/** A key and its new value. If the value is omitted, the key is removed. */
 export type Change = readonly [key: string, value?: unknown];
 
 const FORMAT = 1;
 export const FIRST_LINE: string = `holdfast marks, format ${FORMAT}\n`;
 const NEWLINE = 10;
-/** A block that was never written reads as zeros. The text of a line contains none. */
+/** A block that was never written reads as zero bytes, which a valid line never contains. */
 const UNWRITTEN = Buffer.alloc(8);
 
 export function encodeLine(changes: readonly Change[]): Buffer {
@@ -21,8 +22,9 @@ export function encodeLine(changes: readonly Change[]): Buffer {
 }
 
 /**
- * Returns the changes of the line at `from`, and the offset of the next line. `bytes` must reach to the end of the file
- * or contain complete lines. Returns undefined for a last line that a crash has cut off. Errors: `corrupt`.
+ * Returns the changes in the line at `from`, and the next line's offset. `bytes` must either extend
+ * to the end of the file or contain only complete lines. Returns `undefined` if a crash cut the
+ * last line short, and throws `corrupt` for any other damage.
  */
 export function decodeLine(
   bytes: Buffer,
@@ -43,20 +45,24 @@ export function decodeLine(
   throw corrupt('a line is damaged');
 }
 
-/** Errors: `unsupported`, `corrupt`. */
+/** Throws `unsupported` for a different format version, and `corrupt` if the header is damaged. */
 export function checkFirstLine(line: string): void {
   if (line === FIRST_LINE) return;
   const [, format] = /^holdfast marks, format (\d+)\n$/.exec(line) ?? [];
   if (format === undefined) throw corrupt('the first line is damaged');
   throw new HoldfastError(
     'unsupported',
-    `the marks are stored in format ${format}, and this version reads format ${FORMAT}: upgrade holdfast`,
+    `The high-water marks are stored in format ${format}, but this version only reads format ${FORMAT}. Upgrade Holdfast.`,
   );
 }
 
 export function corrupt(what: string): HoldfastError {
-  const advice = 'end every process that holds a lock of them, then restore them from a backup';
-  return new HoldfastError('corrupt', `the marks are damaged (${what}): ${advice}`);
+  const advice =
+    'Stop every process that holds a lock on these resources, and then restore the marks from a backup.';
+  return new HoldfastError(
+    'corrupt',
+    `The guard's high-water marks are corrupt (${what}). ${advice}`,
+  );
 }
 
 function checksum(text: string): string {

@@ -1,6 +1,7 @@
 /**
- * Stores marks for resources that cannot keep them: HTTP services, devices and caches. Such a guard raises the mark
- * durably *before* the effect begins, so the mark is never behind the effects.
+ * Stores high-water marks for resources that can't store their own: HTTP services, devices, and
+ * caches. These guards durably advance the mark *before* an operation starts, so the mark never
+ * lags behind the resource.
  */
 import { HoldfastError, invalidArgument } from '../../model/errors.ts';
 import type { Token } from '../../model/token.ts';
@@ -24,20 +25,32 @@ import { addNumber } from './used-numbers.ts';
 export interface MarkStore {
   /** Where the marks are stored. */
   readonly directory?: string;
-  /** Two stores with the same id have the same marks. One directory may have several paths. */
+  /**
+   * Identifies the directory, which can have several paths. Stores with the same ID share their
+   * marks.
+   */
   readonly directoryId?: string;
-  /** Compares and raises in one durable step. Errors: `storage-failed`, `corrupt`, `closed`. */
+  /**
+   * Checks the token and advances the mark in one durable step. Can throw `storage-failed`,
+   * `corrupt`, or `closed`.
+   */
   raise(grant: VerifiedGrant, access: Access, atMs: number): Promise<MarkVerdict>;
-  /** Returns the floor (`isFloor`) if the mark may have been forgotten. */
+  /**
+   * Returns the resource's mark, or the floor (see `Mark.isFloor`) if the mark may have been
+   * pruned.
+   */
   mark(resource: string): Promise<Mark>;
   close(): Promise<void>;
 }
 
-/** The key of the first admitted backend ID. */
+/** The key for the first backend ID that was accepted. */
 const BACKEND_ID = 'backend-id';
-/** The key of the witnesses of the first certified grant. From then on, the marks admit no other grants. */
+/**
+ * The key for the first certified grant's witnesses. Once it's set, only grants that they certified
+ * are accepted.
+ */
 const WITNESSES = 'witnesses';
-/** The key of the highest token of all forgotten marks. */
+/** The key for the floor, which is the highest token among all pruned marks. */
 const FLOOR = 'floor';
 const MARK = 'mark/';
 /** Limits the size of one transaction. */
@@ -45,7 +58,7 @@ const SWEPT_MARKS_MAX = 1_000;
 
 type Marks = Pick<TableAccess, 'get' | 'put'>;
 
-/** A mark may be forgotten only if a guard with `markRetention` has stored it. */
+/** A mark can only be pruned if the guard that stored it has `markRetention` set. */
 type Entry = Mark & { readonly isPrunable?: true };
 
 interface Use {
@@ -54,17 +67,20 @@ interface Use {
   readonly pruning?: Pruning | undefined;
 }
 
-/** Raises all marks that belong to a grant, or none. Errors: `lock-lost`, `wrong-lock`, `invalid-proof`. */
+/**
+ * Advances all of a grant's marks, or none of them. Can throw `lock-lost`, `wrong-lock`,
+ * `backend-mismatch`, or `invalid-proof`.
+ */
 export function raiseMarks(marks: Marks, grant: VerifiedGrant, use: Use): MarkVerdict {
   const { resource, permitOf, lock, lockMark, certifiedBy, useNumber } = grant;
   const { access, atMs } = use;
   const witnesses = marks.get(WITNESSES);
   if (witnesses && witnesses !== certifiedBy) {
-    const text = `these marks admit only grants that ${witnesses} has certified: open all their guards with the same option \`witnesses\``;
+    const text = `This resource only accepts grants certified by ${witnesses}. Use the same \`witnesses\` option in every guard that shares its high-water marks.`;
     rejectGrant(grant, new HoldfastError('wrong-lock', text));
   }
   const backendId = marks.get(BACKEND_ID) as string | undefined;
-  // Each permit has a mark of its own, so the declared lock is stored in the mark of the resource.
+  // Each permit has its own mark, so the declared lock goes in the resource's shared mark.
   const shared = permitOf === undefined ? undefined : markIn(marks, permitOf);
   ensureComparable({ backendId, lock: shared?.lock }, grant);
   const own = markIn(marks, resource);
@@ -76,8 +92,8 @@ export function raiseMarks(marks: Marks, grant: VerifiedGrant, use: Use): MarkVe
   );
   if (!verdict.accepted) return verdict;
   if (lockMark !== undefined) {
-    // The rule `single-use` applies to one resource, not to the whole lock. `lock` is left out,
-    // because the name of this mark contains it.
+    // The `single-use` rule applies to one resource, not the whole lock. Omit `lock`, because it's
+    // already part of this mark's name.
     const ofLock = { ...grant, lock: undefined };
     const lockAccess = access === 'read' ? 'read' : 'reusable';
     const whole = compareWithMark(markIn(marks, lockMark), ofLock, lockAccess, atMs);
@@ -97,15 +113,18 @@ export function raiseMarks(marks: Marks, grant: VerifiedGrant, use: Use): MarkVe
 }
 
 /**
- * Every write of a resource has also raised the mark of its lock. So that mark can replace a higher floor, which
- * would keep a long-lived holder from all new resources.
+ * Picks the mark to use for a resource that has none. Every write also advances the lock-wide mark,
+ * so it's safe to use that mark when it's below the floor. Otherwise, the floor would block a
+ * long-running holder from every new resource.
  */
 function standIn(marks: Marks, floor: Mark, { lock, lockMark }: VerifiedGrant): Mark {
   const whole = lockMark === undefined ? floor : markIn(marks, lockMark);
   return whole.isFloor || whole.token > floor.token ? floor : { ...whole, lock };
 }
 
-/** Stores a mark that is new or has changed, or that would be forgotten although it is in use. */
+/**
+ * Stores a mark if it's new, has changed, or needs refreshing so that it isn't pruned while in use.
+ */
 function store(
   marks: Marks,
   name: string,
@@ -125,12 +144,15 @@ export function markIn(table: TableReader, name: string): Mark {
 }
 
 /**
- * Once all marks together reach this size, an unsigned grant from another process cannot add a mark. Otherwise
- * a client could fill the disk and the memory with invented names.
+ * Once the marks reach this total size, an unsigned grant from another process can't add a new one.
+ * Otherwise, a client could fill the disk and memory with made-up names.
  */
 const NEW_NAMES_BYTES_MAX = 2 ** 28;
 
-/** Keeps the marks of any number of resources in a directory, which processes of one machine may share. */
+/**
+ * Stores marks for any number of resources in a directory, which processes on the same machine can
+ * share.
+ */
 export class FileMarks implements MarkStore {
   readonly #table: MarkTable;
   readonly #pruning: Pruning | undefined;
@@ -140,10 +162,12 @@ export class FileMarks implements MarkStore {
     this.#table = table;
   }
 
-  /** Creates the directory if it is missing. Errors: `unsupported`, `storage-failed`. */
+  /** Opens the directory, creating it if needed. Can throw `unsupported` or `storage-failed`. */
   static open(directory: string | URL, options?: Pick<GuardOptions, 'markRetention'>): FileMarks {
     if (!directory || (typeof directory !== 'string' && !(directory instanceof URL))) {
-      throw invalidArgument("marks: expected a directory, such as '/var/lib/marks'");
+      throw invalidArgument(
+        "`marks` must be a directory for the guard's high-water marks, such as '/var/lib/marks'.",
+      );
     }
     return new FileMarks(MarkTable.openStandalone(directory), options);
   }
@@ -157,7 +181,8 @@ export class FileMarks implements MarkStore {
   }
 
   async raise(grant: VerifiedGrant, access: Access, atMs: number): Promise<MarkVerdict> {
-    // Most operations use the token of the mark and change nothing, so they need no lock and no sync.
+    // Most operations reuse the current token and don't change the mark, so they can skip the lock
+    // and the sync.
     const verdict = await this.#table.read((table) =>
       this.#verdictWithoutChange(table, grant, { access, atMs }),
     );
@@ -183,9 +208,9 @@ export class FileMarks implements MarkStore {
     return isChanged ? undefined : verdict;
   }
 
-  /** Compares and raises within a transaction, which may contain other changes. */
+  /** Like `raise`, but inside a transaction that can include other changes. */
   raiseIn(table: TableAccess, grant: VerifiedGrant, use: Use): MarkVerdict {
-    // A full store must still forget, or it would stay full.
+    // Prune even when the store is full, or it would never recover.
     const isFull = this.#table.sizeBytes >= NEW_NAMES_BYTES_MAX;
     if (isFull && this.#sweep(table, grant, use.atMs) === 0) this.#ensureKnown(table, grant);
     const verdict = raiseMarks(table, grant, { ...use, pruning: this.#pruning });
@@ -193,11 +218,11 @@ export class FileMarks implements MarkStore {
     return verdict;
   }
 
-  /** Folds unused marks into the floor, and returns their number. */
+  /** Prunes unused marks, raises the floor to cover them, and returns how many were pruned. */
   #sweep(table: TableAccess, { certifiedBy, token }: VerifiedGrant, atMs: number): number {
     const sweep = this.#pruning?.dueSweep(atMs);
     if (!sweep) return 0;
-    // Certified tokens may be ahead of the clock, but are not invented.
+    // A certified token can be ahead of the clock, but we know that it isn't forged.
     const tokenMax = Math.max(sweep.tokenMax, certifiedBy ? token : NO_MARK);
     let count = 0;
     for (const key of this.#table.keys()) {
@@ -212,11 +237,11 @@ export class FileMarks implements MarkStore {
     return count;
   }
 
-  /** Errors: `resource-exhausted`. */
+  /** Throws `resource-exhausted` if an untrusted grant would add a new mark. */
   #ensureKnown(table: TableAccess, grant: VerifiedGrant): void {
     const { resource, isSignedToken, ensureHeld } = grant;
     if (isSignedToken || ensureHeld || table.get(MARK + resource) !== undefined) return;
-    const text = `the marks in ${this.directory} are too large for new names such as ${JSON.stringify(resource)}, which a client may have invented: use signed tokens (docs/guides/signed-tokens.md), or new marks with markRetention`;
+    const text = `The high-water marks in ${this.directory} are too large to add ${JSON.stringify(resource)}, because a client could be making up names. Use signed tokens (see docs/guides/signed-tokens.md), or start a new marks directory with \`markRetention\`.`;
     rejectGrant(grant, new HoldfastError('resource-exhausted', text));
   }
 
@@ -231,12 +256,14 @@ export class FileMarks implements MarkStore {
 
 export type StoredMark = readonly [key: string, mark: Mark];
 
-/** A mark as it is stored in a table. */
+/** Returns the table entry for a mark. */
 export function storedMark(resource: string, mark: Mark): StoredMark {
   return [MARK + resource, mark];
 }
 
-/** Stores the mark from before a write that was undone. Keeps the readers that have raised the mark since. */
+/**
+ * Restores the mark after a write is rolled back, keeping any reader that has advanced it since.
+ */
 export function restoreMark(table: TableAccess, [key, unused]: StoredMark): void {
   const present = decodeMark(table.get(key)) ?? { token: NO_MARK };
   table.put(key, undoneMark(unused, present));

@@ -1,6 +1,7 @@
 /**
- * A durable table of keys and values that the processes of one machine share. It is stored in a file
- * (`mark-file.ts`), which changes only under the lock of its directory (`base/node/process-lock.ts`).
+ * A durable key-value table that's shared by processes on the same machine. It's stored in one file
+ * (`mark-file.ts`), which a process only changes while holding the directory's lock
+ * (`base/node/process-lock.ts`).
  */
 import { realpathSync, statSync } from 'node:fs';
 import { abortAfter, type Clock } from '../../base/clock.ts';
@@ -13,11 +14,13 @@ import { HoldfastError, type Outcome } from '../../model/errors.ts';
 import { MarkFile, UnknownOutcome } from './mark-file.ts';
 import type { Change } from './mark-lines.ts';
 
-/** How long a transaction waits for the lock, which other transactions hold for one sync each. */
+/** How long a transaction waits for the lock. Other transactions hold it for one sync each. */
 const LOCK_MS = 10_000;
-/** Stands for the error, which would be expensive to create for each transaction. */
+/**
+ * A placeholder for the timeout error, which would be expensive to create for every transaction.
+ */
 const TIME_UP = Symbol('time up');
-/** Limits the time for which a batch of updates occupies the event loop. */
+/** Limits how long a batch of updates can block the event loop. */
 const BATCH_UPDATES_MAX = 256;
 
 export interface TableReader {
@@ -31,8 +34,8 @@ export interface TableAccess extends TableReader {
 
 export interface TableTransaction extends TableAccess {
   /**
-   * Makes the changes so far durable. They remain even if the transaction fails later. If this call fails, the
-   * transaction fails, too.
+   * Makes the changes so far durable, even if the transaction fails later. If this call fails, so
+   * does the transaction.
    */
   store(): Promise<void>;
 }
@@ -48,16 +51,19 @@ interface Batch {
 export class MarkTable {
   /** An absolute path without symbolic links. */
   readonly directory: string;
-  /** Device and inode of the directory. With a bind mount, it has several paths. */
+  /** The directory's device and inode. Its path isn't unique, because of bind mounts. */
   readonly directoryId: string;
   readonly #lock: ProcessLock;
   readonly #file: MarkFile;
-  /** Whether a transaction of this process runs and has read the file. Then no other process can change it. */
+  /**
+   * True while a transaction in this process is running and has read the file, so no other process
+   * can change it.
+   */
   #isCurrent = false;
-  /** The batch that waits for the lock, and still takes updates. */
+  /** The batch that's waiting for the lock and still accepting updates. */
   #batch: Batch | undefined;
   readonly #closing = new AbortController();
-  /** Limits the wait for the lock. */
+  /** Used to time out the wait for the lock. */
   readonly #clock: Clock;
 
   private constructor(directory: string, directoryId: string, clock: Clock) {
@@ -68,7 +74,10 @@ export class MarkTable {
     this.#file = new MarkFile(directory);
   }
 
-  /** Errors: `unsupported`, `storage-failed`. */
+  /**
+   * Throws `unsupported` if the directory may be shared between machines, and `storage-failed` if
+   * it can't be created.
+   */
   static open(place: string | URL, clock: Clock = systemClock): MarkTable {
     let directory: string;
     let directoryId: string;
@@ -86,8 +95,8 @@ export class MarkTable {
   }
 
   /**
-   * For marks that are kept apart from what they protect. Warns if they are on a temporary file system, where the
-   * resource may outlive them. Errors: those of `open`.
+   * Like `open`, for marks that are stored separately from what they protect. Warns if they're on a
+   * temporary file system, because the resource could outlive them.
    */
   static openStandalone(place: string | URL, clock: Clock = systemClock): MarkTable {
     const table = MarkTable.open(place, clock);
@@ -96,9 +105,12 @@ export class MarkTable {
   }
 
   /**
-   * Runs `callback` while no other transaction of any process runs. All values that it reads are durable. Its
-   * changes are durable when the promise resolves. If it throws, changes that are not stored yet are dropped. Errors: those
-   * of `callback`; `unavailable` if another process does not release the lock. `signal` ends only the wait.
+   * Runs `callback` in a transaction that's exclusive across all processes. Everything it reads is
+   * durable, and its changes are durable once the promise resolves. If it throws, any changes that
+   * haven't been stored are discarded.
+   *
+   * Throws `unavailable` if another process doesn't release the lock. `signal` only cancels the
+   * wait for the lock.
    */
   async transact<T>(
     callback: (table: TableTransaction) => T | Promise<T>,
@@ -126,8 +138,8 @@ export class MarkTable {
   }
 
   /**
-   * Like `transact`, for synchronous work. Concurrent updates run in their order and share one sync. If one throws,
-   * only its own changes are dropped.
+   * Like `transact`, for a synchronous callback. Concurrent updates run in order and share one
+   * sync. If an update throws, only its own changes are discarded.
    */
   async update<T>(callback: Update<T>): Promise<T> {
     this.#ensureOpen();
@@ -154,21 +166,24 @@ export class MarkTable {
   }
 
   /**
-   * The size of the present values when this process last read or wrote the file. The file is at most about twice as
-   * large.
+   * The size of the live values when this process last read or wrote the file. The file itself is
+   * at most about twice that size.
    */
   get sizeBytes(): number {
     return this.#file.sizeBytes;
   }
 
-  /** Calls `look` with the newest durable values. It takes the lock only if another process has written. */
+  /**
+   * Calls `look` with the latest durable values. Only takes the lock if another process has
+   * written.
+   */
   async read<T>(look: (table: TableReader) => T): Promise<T> {
     this.#ensureOpen();
     if (this.#isCurrent || this.#file.isCurrent) return look(this.#file);
     return await this.update(look);
   }
 
-  /** The durable keys. They are current only within a transaction. */
+  /** Returns the durable keys. They can be out of date outside a transaction. */
   keys(): Iterable<string> {
     return this.#file.keys();
   }
@@ -178,7 +193,10 @@ export class MarkTable {
     return await this.transact(() => this.#file.entries());
   }
 
-  /** Waits for the running transaction. Those that wait for the lock fail with `closed`. */
+  /**
+   * Waits for the running transaction. Transactions that are still waiting for the lock fail with
+   * `closed`.
+   */
   async close(): Promise<void> {
     if (this.#closing.signal.aborted) return;
     this.#closing.abort(closed());
@@ -191,7 +209,8 @@ export class MarkTable {
     this.#isCurrent = true;
     const changes = new Map<string, Change>();
     let stored = Promise.resolve();
-    // After a failure, `MarkFile` has dropped its values. Another commit would replace the file with only the changes.
+    // Chain the commits so that none runs after a failure. By then `MarkFile` has dropped its
+    // values, so another commit would replace the file with only the new changes.
     const store = (): Promise<void> => {
       stored = stored.then(async () => {
         await this.#attempt(() => this.#file.commit([...changes.values()]));
@@ -246,11 +265,11 @@ function runUpdate(table: TableAccess, callback: Update): PromiseSettledResult<u
 }
 
 function closed(): HoldfastError {
-  return new HoldfastError('closed', 'the guard has been closed');
+  return new HoldfastError('closed', 'The guard has been closed.');
 }
 
 export function stillLocked(directory: string, ms: number): HoldfastError {
-  const text = `the marks in ${directory} were locked for ${ms / 1_000} s: try again. If that does not help, more processes use them at once than this machine can serve, or one of them is paused: continue or end it`;
+  const text = `The high-water marks in ${directory} were locked for ${ms / 1_000} s. Try again. If this keeps happening, either too many processes are using them at once, or one of those processes is paused and needs to be resumed or killed.`;
   return new HoldfastError('unavailable', text);
 }
 
@@ -259,18 +278,21 @@ function notStored(directory: string, cause: unknown): HoldfastError {
   const { message, name } = cause as Error;
   if (name === 'ProcessLockError') return new HoldfastError('unavailable', message, { cause });
   const outcome: Outcome = cause instanceof UnknownOutcome ? 'unknown' : 'rejected';
-  const text = `the marks in ${directory} could not be stored: ${diskAdvice(cause)}`;
+  const text = `Couldn't store the high-water marks in ${directory}: ${diskAdvice(cause)}`;
   return new HoldfastError('storage-failed', text, { cause, outcome });
 }
 
 let hasWarned = false;
 
-/** Warns once per process. It is no error: tests, and services whose data is temporary too, may keep marks there. */
+/**
+ * Warns once per process. This isn't an error, because it's fine for tests and for services whose
+ * data is also temporary.
+ */
 function warnIfTemporary(directory: string): void {
   const name = hasWarned ? undefined : temporaryFileSystem(directory);
   if (!name) return;
   hasWarned = true;
-  const text = `the marks in ${directory} are on ${name}. If what they protect remains, stale holders can change it then: choose a directory that lasts as long`;
+  const text = `The high-water marks in ${directory} are on ${name}. If the resource outlives its marks, stale holders can write to it again. Choose a directory that lasts as long as the resource.`;
   process.emitWarning(text, 'HoldfastWarning');
 }
 
@@ -280,6 +302,6 @@ function ensureLocalDisk(path: string): void {
   if (!name) return;
   throw new HoldfastError(
     'unsupported',
-    `${path} is on ${name}, where processes of other machines may write without this guard: use a local disk`,
+    `${path} is on ${name}, so processes on other machines could write to it without going through this guard. Use a local disk.`,
   );
 }

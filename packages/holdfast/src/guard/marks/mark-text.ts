@@ -1,4 +1,7 @@
-/** Marks as text, for resources and databases that store a mark without knowing the rule. */
+/**
+ * Serializes high-water marks as strings, for resources and databases that store a mark without
+ * implementing the fencing rule.
+ */
 import { createHash } from 'node:crypto';
 import { HoldfastError } from '../../model/errors.ts';
 import type { GrantVerifier } from '../grants/grant-verifier.ts';
@@ -6,23 +9,28 @@ import type { VerifiedGrant } from '../grants/verified-grant.ts';
 import { type Access, compareWithMark, decodeMark, ensureComparable, type Mark } from './mark.ts';
 
 export interface TextMark extends Mark {
-  /** The backend ID of the token, so that no token of another backend is compared with it. */
+  /**
+   * The backend that issued the token, so that it's never compared with another backend's tokens.
+   */
   readonly backendId?: string | undefined;
 }
 
-/** The key is a hash, because stores limit the length of keys, and some ignore case and accents. */
+/**
+ * Returns a mark's storage key. It's a hash because stores limit key length, and some ignore case
+ * and accents.
+ */
 export function markKey({ resource }: VerifiedGrant): string {
   return createHash('sha256').update(resource).digest('hex');
 }
 
-/** Errors: `corrupt`. */
+/** Throws `corrupt` if the string isn't a serialized mark. */
 export function parseMark(text: string | null | undefined): TextMark | undefined {
   if (text === undefined || text === null) return undefined;
   try {
     const stored = JSON.parse(text);
     return { ...decodeMark(stored)!, backendId: stored.backendId };
   } catch (cause) {
-    const problem = `${JSON.stringify(String(text).slice(0, 100))} is no mark: the resource must return the whole text that it has stored, or undefined`;
+    const problem = `${JSON.stringify(String(text).slice(0, 100))} isn't a valid high-water mark. The resource must return the entire string that it stored, or \`undefined\`.`;
     throw new HoldfastError('corrupt', problem, { cause });
   }
 }
@@ -31,11 +39,14 @@ interface Use {
   readonly verifier: GrantVerifier;
   readonly access: Access;
   readonly atMs?: number;
-  /** A mark of this age is stored again, so that it is not forgotten while it is in use. */
+  /** A mark older than this is stored again, so that it isn't pruned while in use. */
   readonly refreshMs?: number | undefined;
 }
 
-/** Returns the text to store, or undefined if the mark stays. Errors: `stale-token`, `token-too-old`, `wrong-lock`, `lock-lost`. */
+/**
+ * Returns the string to store, or `undefined` if the mark is unchanged. Can throw `stale-token`,
+ * `token-too-old`, `wrong-lock`, `backend-mismatch`, or `lock-lost`.
+ */
 export function raiseMark(
   stored: TextMark | undefined,
   grant: VerifiedGrant,

@@ -1,6 +1,7 @@
 /**
- * The rule of every guard: compare the token with the mark, and for equal ones the session. The Lua and SQL
- * versions run the same cases (`test/support/rule-cases.ts`).
+ * Implements the fencing rule: compare the token with the high-water mark, and if they're equal,
+ * compare the sessions. The Lua and SQL versions are tested against the same cases
+ * (`test/support/rule-cases.ts`).
  */
 import { HoldfastError } from '../../model/errors.ts';
 import { parseToken, type Token } from '../../model/token.ts';
@@ -9,29 +10,32 @@ import { ensureCanWrite, rejectGrant, type VerifiedGrant } from '../grants/verif
 import type { UsedNumbers } from './used-numbers.ts';
 
 /**
- * The state that a guard stores for one resource. For example, after token 33 has written and token 34 has fenced, the
- * mark is `{ token: 33, readers: 34 }`. Token 33 may then still read, but no longer write.
+ * The high-water mark that a guard stores for one resource. For example, after token 33 writes and
+ * token 34 fences, the mark is `{ token: 33, readers: 34 }`. Token 33 can then still read, but it
+ * can't write.
  */
 export interface Mark {
   /** The token of the newest holder that has written. */
   readonly token: Token;
-  /** The token of the newest holder that has only read or fenced, if it is newer than the writer. */
+  /**
+   * The token of the newest holder that has only read or fenced. Set only if it's above `token`.
+   */
   readonly readers?: Token | undefined;
-  /** The session of the newest holder. */
+  /** The newest holder's session. */
   readonly session?: string | undefined;
-  /** The numbers of the signed requests that the newest holder has used, so that none can be replayed. */
+  /** The sequence numbers of the newest holder's signed requests, kept to prevent replays. */
   readonly used?: UsedNumbers | undefined;
   /**
-   * The lock that protects the resource. It is stored, because two guards with different locks would each admit a
-   * holder.
+   * The lock that protects the resource. It's stored to detect two guards that are configured with
+   * different locks, which would let two holders in at once.
    */
   readonly lock?: string | undefined;
-  /** The name of the newest holder, and the time at which it last stored the mark. */
+  /** The newest holder's name. `atMs` is when that holder last stored the mark. */
   readonly holder?: string | undefined;
   readonly atMs?: number | undefined;
   /**
-   * Whether this is the floor, which stands in for a missing mark. Its `token` is the highest of all forgotten marks.
-   * This field is never stored.
+   * True if the resource has no stored mark and this is the floor instead. The floor's `token` is
+   * the highest token among all pruned marks. This field is never stored.
    */
   readonly isFloor?: boolean | undefined;
 }
@@ -42,24 +46,26 @@ export interface MarkVerdict {
 }
 
 export interface Comparison extends MarkVerdict {
-  /** The mark has changed, and must be stored before the effect. */
+  /**
+   * True if the mark changed, in which case it must be stored before the operation takes effect.
+   */
   readonly raised: boolean;
 }
 
 /**
- * The action that a holder is about to take: a write under one of the rules, a read, or a fence. A fence keeps older
- * holders from writing, and leaves a single-use token unused.
+ * What a holder is about to do: write under one of the token rules, read, or fence. Fencing stops
+ * older holders from writing, but doesn't use up a single-use token.
  */
 export type Access = TokenRule | 'read' | 'fence';
 
-/** The access with which a holder fences. */
+/** Returns the access to fence with. Readers use `read` so that they don't fence each other off. */
 export function fenceAccess({ isReader }: VerifiedGrant): Access {
   return isReader ? 'read' : 'fence';
 }
 
 /**
- * Compares a grant with the stored mark. The caller must store the result in the same atomic step. Errors: `lock-lost`,
- * `wrong-lock`.
+ * Compares a grant with the stored mark. The caller must store the result in the same atomic step.
+ * Can throw `lock-lost` or `wrong-lock`.
  */
 export function compareWithMark(
   stored: Mark | undefined,
@@ -69,7 +75,8 @@ export function compareWithMark(
 ): Comparison {
   const mark = stored ?? { token: NO_MARK };
   ensureComparable(mark, grant);
-  // The mark is checked before `ensureHeld`, because `stale-token` names the newer holder, and `lock-lost` does not.
+  // Check the mark before `ensureHeld`, because `stale-token` names the newer holder and
+  // `lock-lost` doesn't.
   const isWritingReader = grant.isReader && access !== 'read';
   if (!isWritingReader && isRejected(mark, grant, access))
     return { accepted: false, raised: false, mark };
@@ -80,7 +87,8 @@ export function compareWithMark(
   const isNewest = token > highestToken(mark);
   if (!(isWrite ? token > mark.token : isNewest)) return { accepted: true, raised: false, mark };
   const session = grant.session ?? (isNewest ? undefined : mark.session);
-  // A floor becomes the writer of the new mark, so that the readers before a forgotten writer stay refused.
+  // If `mark` is the floor, its token becomes the new mark's write token. That way, readers older
+  // than a pruned writer are still rejected.
   const places = isWrite ? { token } : { token: mark.token, readers: token };
   return { accepted: true, raised: true, mark: { ...places, session, lock, holder, atMs } };
 }
@@ -88,55 +96,64 @@ export function compareWithMark(
 function isRejected(mark: Mark, grant: VerifiedGrant, access: Access): boolean {
   if (mark.isFloor) return grant.token <= mark.token;
   const newest = highestToken(mark);
-  // Readers never refuse each other. A writer must pass them, so that data does not change after a newer holder has read it.
+  // Readers never fence each other off. They do fence off older writers, so that data can't change
+  // after a newer holder has read it.
   if (access === 'read' && newest > mark.token) return grant.token < mark.token;
   const isUsed = access === 'single-use' && grant.token <= mark.token;
   return grant.token < newest || isRival(grant, mark) || isUsed;
 }
 
-/** Whether another session has the same token, as after a split brain. */
+/** Whether another session has used the same token, which can happen after a split brain. */
 function isRival(grant: VerifiedGrant, mark: Mark): boolean {
   if (!grant.session || !mark.session || grant.session === mark.session) return false;
   return grant.token === highestToken(mark);
 }
 
-/** The mark after a write was undone. `unused` is the mark from before the write. Newer readers are kept. */
+/**
+ * Returns the mark to store after a write is rolled back: the mark from before the write
+ * (`unused`), plus any reader that has arrived since.
+ */
 export function undoneMark(unused: Mark, present: Mark): Mark {
   const hasNewerReader = highestToken(unused) < highestToken(present);
   return hasNewerReader ? { ...present, token: unused.token } : unused;
 }
 
-/** The lowest token that may still write. */
+/** Returns the highest token in the mark, which is also the lowest token that can still write. */
 export function highestToken({ token, readers = token }: Mark): Token {
   return Math.max(token, readers);
 }
 
-/** The error for a grant that this mark has refused: `stale-token`, or `token-too-old` for a floor. */
+/**
+ * Builds the error for a rejected grant: `stale-token`, or `token-too-old` if `mark` is the floor.
+ */
 export function rejectionBy(mark: Mark, grant: VerifiedGrant): HoldfastError {
   const details = { token: grant.token, mark: highestToken(mark), holder: mark.holder };
   if (!mark.isFloor) return new HoldfastError('stale-token', staleText(mark, grant), details);
-  const text = `token ${grant.token} is too old, because the guard has forgotten marks up to ${mark.token} (markRetention): acquire the lock again`;
+  const text = `Fencing token ${grant.token} is too old to check, because this guard has pruned high-water marks up to token ${mark.token} (see \`markRetention\`). Acquire the lock again before retrying.`;
   return new HoldfastError('token-too-old', text, details);
 }
 
 function staleText(mark: Mark, grant: VerifiedGrant): string {
   const { token } = grant;
-  const text = isRival(grant, mark)
-    ? `stale: another session has used the same token ${token}`
-    : rejectionText(token, highestToken(mark));
-  const by = mark.holder ? ` by ${mark.holder}` : '';
-  const at = mark.atMs === undefined ? '' : ` at ${new Date(mark.atMs).toISOString()}`;
-  return by || at ? `${text} (raised${by}${at})` : text;
+  const at = mark.atMs === undefined ? '' : `at ${new Date(mark.atMs).toISOString()}`;
+  const known = [mark.holder, at].filter(Boolean).join(' ');
+  const origin = known && ` (${known})`;
+  return isRival(grant, mark)
+    ? `Stale fencing token ${token}: another session has used the same token${origin}. Acquire the lock again before retrying.`
+    : rejectionText(token, highestToken(mark), origin);
 }
 
-/** Only tokens of the same lock, and of the backend that the guard has pinned, can be compared. Errors: `wrong-lock`, `backend-mismatch`. */
+/**
+ * Checks that the grant's token can be compared with the stored one. Throws `wrong-lock` if it's
+ * for a different lock, and `backend-mismatch` if it's from a different backend.
+ */
 export function ensureComparable(
   known: { readonly backendId?: string | undefined; readonly lock?: string | undefined },
   grant: VerifiedGrant,
 ): void {
   const { backendId, lock, resource, permitOf = resource } = grant;
   if (lock && known.lock && lock !== known.lock) {
-    const text = `${permitOf} is protected by the ${quoted(known.lock)}, and this guard was opened for the ${quoted(lock)}: open all guards of it with the same lock`;
+    const text = `${permitOf} is protected by the ${quoted(known.lock)}, but this guard was opened for the ${quoted(lock)}. Use the same lock in every guard for this resource.`;
     rejectGrant(grant, new HoldfastError('wrong-lock', text));
   }
   if (!backendId || !known.backendId || backendId === known.backendId) return;
@@ -146,11 +163,11 @@ export function ensureComparable(
 export function otherBackendError(granted: string, known: string): HoldfastError {
   return new HoldfastError(
     'backend-mismatch',
-    `the grant is of the backend ${granted}, and ${known} was here before: their tokens cannot be compared. ` +
-      'Does this process use another directory or URL for its locks than the others? Then connect to theirs, and pass that client to the guard as `locks`. In tests, give each backend in memory a fresh resource. ' +
-      `Has a client invented the name ${known}? Then remove it (docs/reference/guards.md, "Removing a mark"). ` +
-      'To move to another store, copy the old one: holdfast store copy OLD NEW. ' +
-      `Only if the store of ${known} is lost for good, let the new one take its place: holdfast store adopt STORE ${known}`,
+    `This fencing token is from a different lock backend (${granted}) than the one this resource has been using (${known}), so their tokens can't be compared. ` +
+      'To switch backends, stop your processes and run `holdfast store copy OLD NEW` (see docs/guides/redis-and-postgres.md). ' +
+      "If you didn't mean to switch, pass a `locks` client with the same URL or directory as your other processes. In tests, use a fresh resource for each in-memory backend. " +
+      `Only if the old backend is permanently lost, run \`holdfast store adopt STORE ${known}\` on its replacement. ` +
+      'If a client forged the stored backend ID, docs/reference/guards.md explains how to remove it.',
   );
 }
 
@@ -163,7 +180,7 @@ export function decodeMark(stored: unknown): Mark | undefined {
   if (stored === undefined) return undefined;
   const { token, readers, holder, atMs, session, lock, used } = stored as Record<string, unknown>;
   return {
-    // A reader may come before the first writer.
+    // The token is `NO_MARK` if a reader arrived before the first writer.
     token: token === NO_MARK ? NO_MARK : parseToken(token),
     ...(readers === undefined ? {} : { readers: parseToken(readers) }),
     ...(typeof holder === 'string' ? { holder } : {}),

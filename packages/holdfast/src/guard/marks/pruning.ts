@@ -1,17 +1,22 @@
-/** When a guard forgets unused marks. The highest forgotten token is the *floor*, which stands in for all of them. */
+/**
+ * Decides when a guard prunes unused high-water marks. The highest pruned token is kept as the
+ * *floor*, which is used in place of any missing mark.
+ */
 import { type Duration, parseDurationStrict } from '../../model/duration.ts';
 import { invalidArgument } from '../../model/errors.ts';
 import { revisionByClock } from '../../model/new-epoch.ts';
 import type { Token } from '../../model/token.ts';
 
-/** A guard may forget the marks that were stored before `beforeMs`, and have no token above `tokenMax`. */
+/**
+ * A guard can prune marks that were stored before `beforeMs` and have no token above `tokenMax`.
+ */
 export interface Sweep {
   readonly beforeMs: number;
   readonly tokenMax: Token;
 }
 
 export class Pruning {
-  /** A mark in use is stored again after this time, and a busy guard sweeps as often. */
+  /** How often a mark that's in use is refreshed, and how often a busy guard sweeps. */
   readonly intervalMs: number;
   readonly #afterMs: number;
   #sweepAtMs = 0;
@@ -21,18 +26,25 @@ export class Pruning {
     this.intervalMs = afterMs / 4;
   }
 
-  /** Returns undefined for a guard that keeps all marks. Errors: `invalid-argument`. */
+  /**
+   * Returns `undefined` if the guard keeps all marks. Throws `invalid-argument` for an invalid
+   * duration.
+   */
   static after(markRetention: Duration | undefined): Pruning | undefined {
     if (markRetention === undefined) return undefined;
     const afterMs = parseDurationStrict(markRetention, 'markRetention');
-    if (afterMs === 0) throw invalidArgument('markRetention: expected more than 0');
+    if (afterMs === 0) throw invalidArgument('`markRetention` must be greater than 0.');
     return new Pruning(afterMs);
   }
 
-  /** Returns a sweep until `finishSweep` says that no such marks are left. */
+  /**
+   * Returns a sweep if one is due. It stays due until `finishSweep` reports that nothing is left to
+   * prune.
+   */
   dueSweep(wallMs: number): Sweep | undefined {
     if (wallMs < this.#sweepAtMs) return undefined;
-    // A token ahead of the clock may be invented. As the floor, it would block every name.
+    // A token that's ahead of the clock could be forged. If it became the floor, it would block
+    // every name.
     return {
       beforeMs: wallMs - this.#afterMs - this.intervalMs,
       tokenMax: revisionByClock(wallMs),

@@ -1,7 +1,8 @@
 /**
- * Replaces the file of the marks on Windows, where a file that other processes have open can be renamed, but not
- * replaced. The name is missing between the two functions. If the process dies there, the next one calls the second.
- * Both need the lock of the directory.
+ * Replaces the mark file on Windows, where a file that other processes have open can be renamed but
+ * not overwritten. The file is missing between `beginReplacement` and `finishReplacement`. If the
+ * process crashes in that window, the next process finishes the job. Both functions require the
+ * directory's lock.
  */
 import { readdirSync, renameSync, statSync, unlinkSync } from 'node:fs';
 import { dirname, join } from 'node:path';
@@ -14,7 +15,8 @@ const RETIRED = 'marks.retired-';
 /** `draft` must be complete and synced. After an error, the old file is still in place. */
 export async function beginReplacement(draft: string, path: string): Promise<void> {
   await retryWhileBusy(() => renameSync(draft, `${path}.ready`));
-  // A deleted file may keep its name until all processes have closed it, so each needs a new name.
+  // A deleted file can keep its name until every process has closed it, so use a new name each
+  // time.
   const retired = join(dirname(path), RETIRED + randomId());
   await retryWhileBusy(() => unlessMissing(() => renameSync(path, retired)));
 }
@@ -27,7 +29,7 @@ export async function finishReplacement(path: string): Promise<void> {
     try {
       unlinkSync(join(dirname(path), name));
     } catch {
-      // The file is already deleted but still open, or the next replacement removes it.
+      // Either the file is already deleted but still open, or the next replacement will remove it.
     }
   }
 }

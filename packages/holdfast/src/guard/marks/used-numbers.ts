@@ -1,13 +1,22 @@
-/** Refuses replayed requests with a sliding window, as in IPsec (RFC 4303, 3.4.3). Requests may overtake each other. */
+/**
+ * Rejects replayed requests using a sliding window, as IPsec does (RFC 4303, 3.4.3). Requests can
+ * arrive out of order.
+ */
 import { HoldfastError } from '../../model/errors.ts';
 import { rejectGrant, type VerifiedGrant } from '../grants/verified-grant.ts';
 
 const WINDOW = 1_024;
 
-/** Bit `i` of the hexadecimal `bits` stands for `highest - i`. After 7, 9 and 6, it is `[9, 'd']`. */
+/**
+ * Bit `i` of the hex string `bits` is set if `highest - i` was used. For example, 7, 9, and 6 give
+ * `[9, 'd']`.
+ */
 export type UsedNumbers = readonly [highest: number, bits: string];
 
-/** Errors: `invalid-proof`. Its outcome is unknown, because the first copy of the request may have had an effect. */
+/**
+ * Records a sequence number. Throws `invalid-proof` if it was already used or is outside the
+ * window. That error's outcome is unknown, because the original request may have been applied.
+ */
 export function addNumber(
   grant: VerifiedGrant,
   number: number,
@@ -21,6 +30,6 @@ export function addNumber(
   const age = BigInt(highest - number);
   if (age < WINDOW && ((bits >> age) & 1n) === 0n)
     return [highest, (bits | (1n << age)).toString(16)];
-  const text = `request ${number} of this grant has come before, or ${WINDOW} later ones have overtaken it`;
+  const text = `Request ${number} for this grant was already received, or is at least ${WINDOW} requests behind the newest one.`;
   return rejectGrant(grant, new HoldfastError('invalid-proof', text, { outcome: 'unknown' }));
 }

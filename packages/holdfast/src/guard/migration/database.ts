@@ -1,4 +1,8 @@
-/** Connections to the database that is migrated. Each must keep one backend, or ending that backend would stop nothing. */
+/**
+ * Connects to the database being migrated. In this folder, a `Backend` is a PostgreSQL server
+ * process. Each connection must stay on one backend, or terminating that backend wouldn't stop the
+ * migration.
+ */
 import type { Client } from 'pg';
 import { withoutCredentials } from '../../base/url.ts';
 import { type ErrorCode, errorMessage, HoldfastError } from '../../model/errors.ts';
@@ -7,11 +11,16 @@ import { PIN_SEARCH_PATH } from '../../postgres/facts.ts';
 
 export interface Database {
   readonly url: string;
-  /** The user says that a proxy in front of the database keeps each connection on one backend. */
+  /**
+   * Whether the user has declared that the database's proxy keeps each connection on one backend.
+   */
   readonly hasSessionProxy: boolean;
 }
 
-/** A process of the server. Process ids are used again, so its start and role belong to its identity. */
+/**
+ * A PostgreSQL server process. PIDs get reused, so its start time and role are part of its
+ * identity.
+ */
 export interface Backend {
   readonly pid: number;
   readonly started: string;
@@ -21,14 +30,17 @@ export interface Backend {
 export interface MigrationConnection {
   readonly client: Client & { readonly processID: number; readonly secretKey: number };
   readonly backend: Backend;
-  /** What the server has reported, such as `server_version`. */
+  /** The parameters that the server reported, such as `server_version`. */
   readonly settings: ReadonlyMap<string, string>;
 }
 
 const CONNECT_MS_MAX = 10_000;
 const POOLER_PROBES = 10;
 
-/** `options` has the form of PGOPTIONS. Errors: `unsupported` behind a pooler. */
+/**
+ * `options` uses the PGOPTIONS format. Throws `unsupported` if the connection goes through a
+ * pooler.
+ */
 export async function openConnection(
   database: Database,
   options?: string,
@@ -44,21 +56,21 @@ export async function openConnection(
   client.connection.on('parameterStatus', ({ parameterName, parameterValue }) =>
     settings.set(parameterName, parameterValue),
   );
-  // The next query reports a lost connection.
+  // The next query will report a lost connection.
   client.on('error', () => {});
   try {
     await client.connect();
     const backend = await backendOf(client);
-    // A pooler greets its clients with an invented process id.
+    // Poolers give their clients a made-up process ID.
     if (backend.pid !== client.processID && !database.hasSessionProxy) {
       throw poolerError(
-        '. If this proxy keeps each connection on one backend, pass --session-proxy',
+        ' If your proxy keeps each connection on the same server process, pass --session-proxy.',
       );
     }
     return { client, backend, settings };
   } catch (error) {
     await client.end();
-    throw databaseError(error, `cannot connect to ${withoutCredentials(database.url)}`);
+    throw databaseError(error, `Can't connect to ${withoutCredentials(database.url)}`);
   }
 }
 
@@ -74,7 +86,7 @@ export async function withConnection<T>(
   }
 }
 
-/** Returns the name of the database. Errors: `unsupported` behind a transaction pooler. */
+/** Returns the database's name. Throws `unsupported` if it's behind a transaction pooler. */
 export function checkDatabase(database: Database): Promise<string> {
   return withConnection(database, async (one) => {
     if (database.hasSessionProxy)
@@ -95,8 +107,8 @@ async function probePooler(one: MigrationConnection, other: MigrationConnection)
 }
 
 /**
- * Runs statements as one transaction, and returns the rows of the last. They travel in one message, so a process that
- * is paused holds no lock in the database.
+ * Runs statements in one transaction, and returns the last one's rows. They're sent in a single
+ * message, so a paused process can't be left holding database locks.
  */
 export async function execute<Row>(client: Client, statements: string): Promise<Row[]> {
   try {
@@ -105,12 +117,13 @@ export async function execute<Row>(client: Client, statements: string): Promise<
     );
     return [results].flat().at(-1)!.rows;
   } catch (error) {
-    throw databaseError(error, 'cannot fence the migration');
+    throw databaseError(error, "Can't fence the migration");
   }
 }
 
 async function backendOf(client: Client): Promise<Backend> {
-  // Only the role that has logged in sees its backends, and it may have another role by default.
+  // Reset the role, because only the login role can see its own backends, and it may default to
+  // another role.
   const [backend] = await execute<Backend>(
     client,
     `set local role none;
@@ -121,7 +134,7 @@ async function backendOf(client: Client): Promise<Backend> {
 }
 
 function poolerError(more = ''): HoldfastError {
-  const text = `a migration cannot be fenced through a transaction pooler: name the variable with the direct URL of the database, as in --env DIRECT_URL${more}`;
+  const text = `A migration can't be fenced through a transaction pooler. Pass the environment variable that has the database's direct URL, as in --env DIRECT_URL.${more}`;
   return new HoldfastError('unsupported', text);
 }
 
@@ -134,6 +147,6 @@ function databaseError(cause: unknown, what: string): HoldfastError {
   if (state !== '42501') return fail('unavailable');
   return fail(
     'permission-denied',
-    '. Run all migrations as one role, and let it create schemas, or run CREATE SCHEMA holdfast_migration AUTHORIZATION that_role',
+    '. Run all migrations as one role, and either let that role create schemas or run `CREATE SCHEMA holdfast_migration AUTHORIZATION that_role`.',
   );
 }

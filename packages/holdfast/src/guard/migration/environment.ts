@@ -1,7 +1,10 @@
-/** Points every environment variable that leads to the database at the proxy. */
+/**
+ * Rewrites every environment variable that points to the database, so that it points to the proxy
+ * instead.
+ */
 import { decodeComponent } from '../../base/url.ts';
 
-/** These describe the way to the real server, which only the proxy takes. */
+/** Settings for reaching the real server, which only the proxy needs. */
 const ROUTE_PARAMETER =
   /^(ssl.*|host|hostaddr|port|password|channel_binding|require_auth|gssencmode)$/;
 const ROUTE_VARIABLE = /^PG(SSL.*|HOSTADDR|SERVICE|CHANNELBINDING|REQUIRE.*|GSSENCMODE)$/;
@@ -17,14 +20,15 @@ export function environmentThroughProxy(
   { port, password }: { readonly port: number; readonly password: string },
 ): NodeJS.ProcessEnv {
   const changes: NodeJS.ProcessEnv = {};
-  // DATABASE_URL may lead there through a pooler, which its address does not show.
+  // Always override DATABASE_URL. It may reach the same database through a pooler, and we can't
+  // tell that from its address.
   for (const [name, value] of Object.entries({ ...env, DATABASE_URL: database.href })) {
     if (ROUTE_VARIABLE.test(name)) changes[name] = undefined;
     const url = parseDatabaseUrl(value);
     if (!url || placeOf(url) !== placeOf(database) || name === 'HOLDFAST_URL') continue;
     url.host = `127.0.0.1:${port}`;
     url.password = password;
-    // `searchParams` would write a space as `+`, which libpq does not read.
+    // Avoid `searchParams`, which encodes a space as `+`. libpq doesn't decode that.
     const kept = url.search
       .slice(1)
       .split('&')

@@ -1,4 +1,7 @@
-/** The server's side of the first messages of PostgreSQL's protocol. The proxy passes all later ones on unread. */
+/**
+ * The server side of PostgreSQL's startup handshake. The proxy forwards all later messages without
+ * parsing them.
+ */
 import { once } from 'node:events';
 import type { Socket } from 'node:net';
 import { invalidArgument } from '../../model/errors.ts';
@@ -16,7 +19,7 @@ const VERSION_3 = 3 << 16;
 const CANCEL_REQUEST = 80_877_102;
 const ENCRYPTION_REQUESTS = [80_877_103, 80_877_104];
 const AUTHENTICATION = { ok: 0, password: 3 };
-/** As in PostgreSQL. */
+/** The same limit that PostgreSQL uses. */
 const PACKET_BYTES_MAX = 10_000;
 
 export async function readGreeting(socket: Socket, signal: AbortSignal): Promise<Greeting> {
@@ -47,7 +50,7 @@ export function welcome({ client, settings }: MigrationConnection): Buffer {
   ]);
 }
 
-/** The state 08004 means that the server has rejected the connection. */
+/** SQLSTATE 08004 means that the server rejected the connection. */
 export function rejection(text: string): Buffer {
   return message('E', `SFATAL\0VFATAL\0C08004\0Mholdfast: ${text}\0\0`);
 }
@@ -68,14 +71,15 @@ function int32(value: number): Buffer {
 async function readPacket(socket: Socket, signal: AbortSignal): Promise<Buffer> {
   const length = (await readBytes(socket, 4, signal)).readInt32BE() - 4;
   if (length <= 0 || length > PACKET_BYTES_MAX)
-    throw invalidArgument('expected the protocol of PostgreSQL, without TLS');
+    throw invalidArgument('The migration proxy expects the PostgreSQL protocol without TLS.');
   return await readBytes(socket, length, signal);
 }
 
 async function readBytes(socket: Socket, count: number, signal: AbortSignal): Promise<Buffer> {
   let bytes = Buffer.alloc(0);
   while (bytes.length < count) {
-    // Takes what is there: with bytes left in the stream, each new listener would fire at once.
+    // Read whatever is available. If bytes stayed in the buffer, each new listener would fire
+    // immediately.
     const part: Buffer | null = socket.read(Math.min(count - bytes.length, socket.readableLength));
     if (part) bytes = Buffer.concat([bytes, part]);
     else await once(socket, 'readable', { signal });

@@ -1,4 +1,7 @@
-/** Fences a migration tool for PostgreSQL: ends the connections of earlier migrators, and leads the tool through a proxy. */
+/**
+ * Fences a PostgreSQL migration tool by terminating earlier migrators' connections and routing the
+ * tool through a proxy.
+ */
 import { abortable } from '../../base/abort.ts';
 import { type HoldfastError, invalidArgument } from '../../model/errors.ts';
 import { type Database, withConnection } from './database.ts';
@@ -9,15 +12,17 @@ import { MigrationProxy } from './proxy.ts';
 interface Tool {
   /** Runs the tool with these changes to the environment. Returns its exit code. */
   run(changes: NodeJS.ProcessEnv): Promise<number>;
-  /** Ends the wait for statements that the tool has left running. */
+  /** Cancels the wait for statements that the tool left running. */
   readonly signal: AbortSignal;
   /** Called before `run` if the previous migration did not finish. */
   onUnfinished(): void;
-  /** Called for each connection that the proxy refuses. Some tools fail without showing why. */
+  /**
+   * Called for each connection that the proxy rejects, because some tools fail without saying why.
+   */
   onRejected(error: HoldfastError): void;
 }
 
-/** Returns the exit code of the tool. With any code but 0, the migration counts as unfinished. */
+/** Returns the tool's exit code. If it isn't 0, the migration counts as unfinished. */
 export async function guardMigration(
   database: Database,
   migrator: Migrator,
@@ -33,7 +38,7 @@ export async function guardMigration(
   if (exitCode !== 0) return exitCode;
   if (!proxy.wasUsed) {
     throw invalidArgument(
-      'the tool has not connected through the proxy, so it was not fenced: let it read the URL from the environment',
+      "The migration tool never connected through the proxy, so it wasn't fenced. Configure it to read the database URL from the environment.",
     );
   }
   await abortable(proxy.finish(), tool.signal);

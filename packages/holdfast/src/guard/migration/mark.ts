@@ -1,8 +1,10 @@
 /**
- * The mark of a database's migrations: one row with the newest token, and the backends that were admitted.
+ * The high-water mark for a database's migrations: one row with the newest fencing token and the
+ * accepted backends (PostgreSQL server processes).
  *
- * Admitting a backend and raising the mark change the same row. So an old backend is either listed when the successor
- * reads the row, and is then ended, or it comes later and is refused.
+ * Accepting a backend and advancing the mark both update this row. An older migrator's backend is
+ * therefore either listed when its successor reads the row, and gets terminated, or it arrives
+ * later and is rejected.
  */
 import type { Client } from 'pg';
 import { sleep } from '../../base/clock.ts';
@@ -23,8 +25,11 @@ const END_POLL_MS = 50;
 const SCHEMA: Schema = { name: 'holdfast_migration', steps: toSteps(SOURCES) };
 
 /**
- * When this resolves, no earlier migrator can run another statement. Returns whether the last one was interrupted or
- * has failed. Errors: `stale-token`, `wrong-lock`, `unsupported`; `conflict` if that one has left something to repair.
+ * Fences off earlier migrators, so that they can't run another statement. Returns whether the
+ * previous migration failed or was interrupted.
+ *
+ * Throws `conflict` if that migration left invalid indexes. Can also throw `stale-token`,
+ * `backend-mismatch`, or `unsupported`.
  */
 export async function takeOver(client: Client, migrator: Migrator): Promise<boolean> {
   await retryWhileBusy(SCHEMA, () => install(client), { findState: sqlState });
@@ -36,7 +41,9 @@ export async function takeOver(client: Client, migrator: Migrator): Promise<bool
   return true;
 }
 
-/** Errors: `stale-token`. */
+/**
+ * Adds a connection's backend to the list. Throws `stale-token` if a newer migrator has taken over.
+ */
 export async function acceptBackend(
   { client, backend }: MigrationConnection,
   migrator: Migrator,
@@ -45,7 +52,10 @@ export async function acceptBackend(
   await setBackends(client, migrator, `backends || ${entry}::jsonb`);
 }
 
-/** Call this when no listed backend works any more. Errors: `stale-token`. */
+/**
+ * Clears the list. Call this once every listed backend has stopped. Throws `stale-token` if a newer
+ * migrator has taken over.
+ */
 export async function forgetBackends(client: Client, migrator: Migrator): Promise<void> {
   await setBackends(client, migrator, `'[]'`);
 }
@@ -69,14 +79,17 @@ async function setBackends(
   if (rows.length > 0) return;
   throw new HoldfastError(
     'stale-token',
-    `stale: a newer migrator has taken over from token ${token}`,
+    `Stale fencing token ${token}: a newer migrator has taken over.`,
     {
       token,
     },
   );
 }
 
-/** Returns the backends of earlier migrators. They stay listed until they are gone, since this one may be paused too. */
+/**
+ * Advances the mark, and returns earlier migrators' backends. They stay listed until they've
+ * exited, because this migrator could be paused too.
+ */
 async function raiseMark(
   client: Client,
   { token, sessionId, backendId = '' }: Migrator,
@@ -93,18 +106,19 @@ async function raiseMark(
   const { backend_id: pinned, session, backends } = row!;
   const mark = Number(row!.token);
   if (pinned !== backendId) {
-    const text = `earlier migrations of this database took their lock elsewhere (${pinned}): use the same --url everywhere. To change it, make sure that no migration runs, then DELETE FROM holdfast_migration.mark`;
+    const text = `Earlier migrations of this database used a different lock backend (${pinned}). Use the same --url everywhere. To switch backends, make sure that no migration is running, and then run \`DELETE FROM holdfast_migration.mark\`.`;
     throw new HoldfastError('backend-mismatch', text);
   }
   if (mark === token && session === sessionId) return backends;
-  const text = `stale: the migrator with token ${mark} has taken over from token ${token}`;
+  const text = `Stale fencing token ${token}: a newer migrator has taken over with token ${mark}.`;
   throw new HoldfastError('stale-token', text, { token, mark });
 }
 
 async function endBackends(client: Client, backends: readonly Backend[]): Promise<void> {
   const untilMs = systemClock.now() + END_MS_MAX;
   for (;;) {
-    // The start of another role's backend is hidden. It must not pass for gone.
+    // PostgreSQL hides the start time of another role's backend, so a null start time counts as a
+    // match.
     const alive = await execute<{ pid: number }>(
       client,
       `set local role none;
@@ -117,14 +131,17 @@ async function endBackends(client: Client, backends: readonly Backend[]): Promis
     );
     if (alive.length === 0) return;
     if (systemClock.now() > untilMs) {
-      const text = `the backends ${alive.map(({ pid }) => pid).join(', ')} of the previous migrator do not end: look for them in pg_stat_activity, and try again`;
+      const text = `The previous migrator's server processes (${alive.map(({ pid }) => pid).join(', ')}) didn't exit after being terminated. Look for them in pg_stat_activity, and then try again.`;
       throw new HoldfastError('deadline-exceeded', text);
     }
     await sleep(systemClock, END_POLL_MS);
   }
 }
 
-/** A repeated `CREATE INDEX CONCURRENTLY IF NOT EXISTS` would report success, and leave the index unusable. */
+/**
+ * Rerunning `CREATE INDEX CONCURRENTLY IF NOT EXISTS` would report success but leave the index
+ * unusable.
+ */
 async function ensureNoInvalidIndexes(client: Client): Promise<void> {
   const repairs = await execute<{ statement: string }>(
     client,
@@ -135,6 +152,6 @@ async function ensureNoInvalidIndexes(client: Client): Promise<void> {
   );
   if (repairs.length === 0) return;
   const statements = repairs.map(({ statement }) => ` ${statement}`).join('');
-  const text = `the previous migration did not finish, and there are invalid indexes. Undo what else its last step has done, drop them, and migrate again:${statements}`;
+  const text = `The previous migration didn't finish, and the database has invalid indexes. Undo anything else that its last step did, drop the indexes, and migrate again. To drop them, run:${statements}`;
   throw new HoldfastError('conflict', text);
 }

@@ -1,6 +1,7 @@
 /**
- * The local proxy through which a migration tool reaches its database. For each connection it logs in with `pg`, has
- * the backend admitted, and only then joins the two sockets.
+ * The local proxy between a migration tool and its database. For each connection, it logs in with
+ * `pg`, checks the fencing token and records the server process, and only then pipes the two
+ * sockets together.
  */
 
 import { createHash, randomBytes, timingSafeEqual } from 'node:crypto';
@@ -18,7 +19,7 @@ import { readGreeting, rejection, welcome } from './greeting.ts';
 import { acceptBackend, type Migrator } from './mark.ts';
 
 export class MigrationProxy implements Disposable {
-  /** Keeps other users of the machine out. */
+  /** Stops other users on this machine from using the proxy. */
   readonly password: string = randomBytes(16).toString('hex');
   readonly #database: Database;
   readonly #migrator: Migrator;
@@ -45,7 +46,7 @@ export class MigrationProxy implements Disposable {
     return this.#wasUsed;
   }
 
-  /** Disconnects the tool, and waits for statements that it has not waited for. */
+  /** Disconnects the tool, and waits for any statements that it left running. */
   async finish(): Promise<void> {
     this.#disconnectTool();
     await Promise.all(this.#connections.values());
@@ -75,7 +76,10 @@ export class MigrationProxy implements Disposable {
       if (greeting.type === 'cancel') await this.#cancel(greeting.pid, greeting.secret);
       else if (isSame(greeting.password, this.password))
         await this.#serve(socket, greeting.parameters);
-      else throw invalidArgument('wrong password: read the whole URL from the environment');
+      else
+        throw invalidArgument(
+          'Wrong password for the migration proxy. Configure your tool to read the whole database URL from the environment.',
+        );
       socket.end();
     } catch (error) {
       if (HoldfastError.is(error)) this.#onRejected?.(error);
@@ -90,7 +94,7 @@ export class MigrationProxy implements Disposable {
     try {
       if (user !== client.user || database !== client.database) {
         throw invalidArgument(
-          `this migration is of the database "${client.database}", as "${client.user}": to use another URL, pass --env NAME`,
+          `This migration is for the database "${client.database}" and the user "${client.user}". To use a different URL, pass --env NAME.`,
         );
       }
       await acceptBackend(connection, this.#migrator);
@@ -118,7 +122,10 @@ export class MigrationProxy implements Disposable {
   }
 }
 
-/** Takes the socket of an idle connection away from `pg`. Resolves when the database has closed it. */
+/**
+ * Takes an idle connection's socket over from `pg` and pipes it to the tool. Resolves when the
+ * database closes it.
+ */
 function join(tool: Socket, connection: MigrationConnection): Promise<void> {
   const server = connection.client.connection.stream.removeAllListeners('data');
   tool.write(welcome(connection));

@@ -1,11 +1,14 @@
 /**
- * Changes an object and its mark in one atomic step.
+ * Changes an object and its high-water mark in one atomic step.
  *
- * The object of a name is a small *pointer*, which contains the mark and the key of the content. Each content is
- * written once, under a key of its own. A write stores its content, and then replaces the pointer by compare-and-swap
- * on the pointer's ETag. So the mark and the effect change in one step. An ETag is a hash, which repeats if a former
- * content returns (the ABA problem). A pointer's ETag never repeats, because each pointer contains a random nonce.
- * A delete leaves the pointer as a tombstone, because the mark must not be lost.
+ * What's stored under an object's name is a small *pointer* that contains the mark and the key of
+ * the actual content. Each version of the content is written once, under its own key. A write
+ * uploads its content and then replaces the pointer with a compare-and-swap on the ETag, so the
+ * mark and the data change together.
+ *
+ * An ETag is a hash, so it would recur if an earlier value came back (the ABA problem). Each
+ * pointer includes a random nonce to prevent that. A delete leaves the pointer as a tombstone,
+ * because the mark must not be lost.
  */
 import { toHex } from '../../base/bytes.ts';
 import type { Random } from '../../base/random.ts';
@@ -28,21 +31,23 @@ import type { ObjectStore, PutCondition, PutOutcome, StoredObject } from './clie
 const FORMAT = 'holdfast-pointer-1';
 const READS_MAX = 50;
 /**
- * How many pairs of concurrent writes the probe sends, to detect stores that check a condition and write in two steps.
- * With SeaweedFS 4.09, both writes pass in every second pair. The probe uses pairs, because SeaweedFS 4.18 takes
- * seconds when more than two writes compete for one object.
+ * How many pairs of concurrent writes the probe sends, to detect stores whose conditional writes
+ * aren't atomic. On SeaweedFS 4.09, both writes succeed in half of the pairs. We use pairs because
+ * SeaweedFS 4.18 takes seconds when more than two writes compete for one object.
  */
 const RACES = 16;
-/** The probe object is larger than a pointer, because gateways treat short answers differently. */
+/**
+ * The probe object is larger than a pointer, because gateways treat short responses differently.
+ */
 const PROBE_BYTES = 4_096;
 const READ_RETRY_MS = 1_000;
 const ABSENT: PutCondition = { ifNoneMatch: '*' };
 /**
- * How many earlier nonces a pointer keeps (about 2 kB). This should exceed the number of writes that other writers make
- * while a writer waits for an answer.
+ * How many earlier nonces a pointer keeps (about 2 kB). This should exceed the number of competing
+ * writes that can happen while one writer waits for a response.
  */
 const EARLIER_MAX = 64;
-/** In place of a content key: change the mark, and keep the content. */
+/** Pass this instead of a content key to update the mark and keep the content. */
 const KEEP = Symbol('keep');
 
 interface Pointer {
@@ -54,7 +59,7 @@ interface Pointer {
   readonly earlier: readonly string[];
 }
 
-/** The `resource` of a grant is the name of its object. */
+/** In this class, a grant's `resource` is the object's name. */
 export class GuardedBucket {
   readonly #store: ObjectStore;
   readonly #verifier: GrantVerifier;
@@ -79,7 +84,7 @@ export class GuardedBucket {
     ensureSameLock(await this.#storeOnce('lock', lock), lock, 'this bucket');
   }
 
-  /** Errors: `backend-mismatch` if a grant of another backend came first. */
+  /** Throws `backend-mismatch` if the bucket has already seen a grant from another backend. */
   async pinBackendId(grant: VerifiedGrant): Promise<void> {
     if (!grant.backendId || grant.backendId === this.#backendId) return;
     this.#backendId = await this.#storeOnce('backend-id', grant.backendId);
@@ -88,7 +93,7 @@ export class GuardedBucket {
 
   async write(grant: VerifiedGrant, data: Uint8Array | string, rule: TokenRule): Promise<void> {
     if (typeof data !== 'string' && !ArrayBuffer.isView(data)) {
-      throw invalidArgument('data: expected text or bytes');
+      throw invalidArgument('`data` must be a string or a Uint8Array.');
     }
     await this.#ensureAccepted(grant, rule);
     const nonce = this.#nonce();
@@ -98,7 +103,7 @@ export class GuardedBucket {
     try {
       await this.#swapPointer(grant, rule, content, nonce);
     } catch (error) {
-      // After an unknown outcome the content is kept, because the pointer may refer to it.
+      // If the outcome is unknown, keep the content, because the pointer may refer to it.
       if (HoldfastError.is(error) && error.outcome === 'rejected') await this.#discard(content);
       throw error;
     }
@@ -108,7 +113,7 @@ export class GuardedBucket {
     await this.#swapPointer(grant, rule, undefined, this.#nonce());
   }
 
-  /** Raises the mark, and returns the content at that moment. */
+  /** Advances the mark, and returns the content as of that moment. */
   read(grant: VerifiedGrant): Promise<Buffer | undefined> {
     return this.#follow(grant.resource, () =>
       this.#swapPointer(grant, fenceAccess(grant), KEEP, this.#nonce()),
@@ -128,21 +133,21 @@ export class GuardedBucket {
       const pointer = await findPointer();
       if (!pointer?.content) return undefined;
       if (pointer.content === missing) {
-        const text = `the content of ${name} (${missing}) was deleted without the guard, perhaps by a lifecycle rule: write it again`;
+        const text = `The content of ${name} (${missing}) was deleted outside the guard, possibly by a lifecycle rule. Write the object again.`;
         throw new HoldfastError('corrupt', text);
       }
       const found = await this.#get(pointer.content);
       if (found) return found.body;
-      // A writer has replaced the content between the two reads.
+      // A writer probably replaced the content between our two reads.
       missing = pointer.content;
     }
     throw contended(name);
   }
 
   /**
-   * Replaces the pointer by compare-and-swap, and repeats that while other writers are faster. Only the answer `done` is
-   * reliable: a proxy may repeat a request that was applied, and pass on the refusal of the second one. Returns the
-   * pointer that admitted the grant.
+   * Replaces the pointer with a compare-and-swap, retrying when another writer wins. Only a `done`
+   * response can be trusted, because a proxy may retry a request that succeeded and return the
+   * retry's rejection. Returns the pointer that the grant was checked against.
    */
   async #swapPointer(
     grant: VerifiedGrant,
@@ -150,7 +155,7 @@ export class GuardedBucket {
     content: string | typeof KEEP | undefined,
     nonce: string,
   ): Promise<Pointer | undefined> {
-    /** An attempt that may have succeeded, or still may. */
+    /** An attempt that may have succeeded, or still could. */
     let pending: { readonly replaced: Pointer | undefined } | undefined;
     let cause: HoldfastError | undefined;
     try {
@@ -161,7 +166,8 @@ export class GuardedBucket {
         if (isStored === false) pending = undefined;
         const verdict = compareWithMark(present?.mark, grant, access, this.#verifier.clock.wall());
         if (!verdict.accepted) throw this.#verifier.reportRejected(grant, verdict.mark);
-        // Skips the write, because concurrent readers would compete for a pointer that need not change.
+        // Skip the write, or concurrent readers would compete over a pointer that doesn't need to
+        // change.
         if (content === KEEP && !verdict.raised)
           return await this.#concludeSwap(grant, present, KEEP);
         const condition = present ? ifUnchanged(present) : ABSENT;
@@ -191,7 +197,7 @@ export class GuardedBucket {
     return replaced;
   }
 
-  /** Refuses most stale tokens before the content is sent. */
+  /** Rejects most stale tokens before the content is uploaded. */
   async #ensureAccepted(grant: VerifiedGrant, rule: TokenRule): Promise<void> {
     const present = await this.#pointer(grant.resource);
     const { accepted, mark } = compareWithMark(
@@ -207,12 +213,13 @@ export class GuardedBucket {
     let cause: HoldfastError | undefined;
     for await (const _ of this.#attempts()) {
       const outcome = await this.#attempt(key, body, ABSENT);
-      // No other writer uses this key, so `rejected` means that an attempt without an answer has succeeded.
+      // No other writer uses this key, so `rejected` means that an earlier attempt succeeded and
+      // its response was lost.
       if (outcome === 'done' || outcome === 'rejected') return;
       cause = HoldfastError.is(outcome) ? outcome : undefined;
     }
-    const reason = cause?.message ?? 'the object store asked to repeat the request each time';
-    const text = `the content could not be stored (${reason}): try again later`;
+    const reason = cause?.message ?? 'The object store kept asking for a retry.';
+    const text = `Couldn't store the content. Try again later. Cause: ${reason}`;
     throw new HoldfastError('unavailable', text, { cause });
   }
 
@@ -231,7 +238,7 @@ export class GuardedBucket {
     return attempts(this.#verifier.clock, 2 * this.#store.timeoutMs, this.#random);
   }
 
-  /** Returns the error if the outcome is unknown. */
+  /** Returns the error instead of throwing it if the outcome is unknown. */
   async #attempt(...args: Parameters<ObjectStore['put']>): Promise<PutOutcome | HoldfastError> {
     try {
       return await this.#store.put(...args);
@@ -241,7 +248,7 @@ export class GuardedBucket {
     }
   }
 
-  /** Retries a read briefly, because a busy store refuses some requests. */
+  /** Retries a read briefly, because a busy store rejects some requests. */
   async #get(key: string): Promise<StoredObject | undefined> {
     let failure: unknown;
     for await (const _ of attempts(this.#verifier.clock, READ_RETRY_MS, this.#random)) {
@@ -269,11 +276,14 @@ export class GuardedBucket {
     }
     throw new HoldfastError(
       'unsupported',
-      `${name} was not written by a guard: move it away, and write it with the guard`,
+      `${name} wasn't written by a guard. Move the object elsewhere, and then write it again through the guard.`,
     );
   }
 
-  /** Deletes a content without a pointer. An error is ignored, because such a content only uses space. */
+  /**
+   * Deletes content that no pointer refers to. Errors are ignored, because leftover content only
+   * wastes space.
+   */
   async #discard(content: string): Promise<void> {
     await this.#store.delete(content).catch(() => {});
   }
@@ -282,7 +292,7 @@ export class GuardedBucket {
     return toHex(this.#random.bytes(16));
   }
 
-  /** Stores a setting unless the bucket has one, and returns that of the bucket. */
+  /** Stores a setting unless the bucket already has it, and returns the stored value. */
   async #storeOnce<T>(name: string, value: T): Promise<T> {
     const key = this.#prefix + name;
     let outcome: PutOutcome | HoldfastError | undefined;
@@ -300,37 +310,41 @@ export class GuardedBucket {
       this.#putProbe(key, body.repeat(PROBE_BYTES), condition);
     try {
       if ((await put('0', { ifMatch: '"0"' })) === 'done') {
-        throw unsuitable('it accepted If-Match for an object that does not exist');
+        throw unsuitable("it accepted If-Match for an object that doesn't exist");
       }
-      if ((await put('1', ABSENT)) !== 'done') throw unsuitable('it refused a new object');
+      if ((await put('1', ABSENT)) !== 'done') throw unsuitable('it rejected a new object');
       if ((await put('2', ABSENT)) === 'done') {
-        throw unsuitable('it ignores If-None-Match: a second create-only write passed');
+        throw unsuitable('it ignores If-None-Match (a second create-only write succeeded)');
       }
       const firstTag = ifUnchanged(await this.#store.get(key));
       if ((await put('3', { ifMatch: '"0123456789abcdef0123456789abcdef"' })) === 'done') {
-        throw unsuitable('it ignores If-Match: a write with a wrong tag passed');
+        throw unsuitable('it ignores If-Match (a write with the wrong ETag succeeded)');
       }
-      if ((await put('4', firstTag)) !== 'done') throw unsuitable('it refused the right tag');
-      if ((await put('5', firstTag)) === 'done') throw unsuitable('an old tag still matches');
+      if ((await put('4', firstTag)) !== 'done')
+        throw unsuitable('it rejected a write with the correct ETag');
+      if ((await put('5', firstTag)) === 'done') throw unsuitable('an outdated ETag still matches');
       if ((await this.#store.get(key))?.body.toString() !== '4'.repeat(PROBE_BYTES))
-        throw unsuitable('reads are not exact');
+        throw unsuitable("a read didn't return what was last written");
     } finally {
       await this.#discard(key);
     }
     const races = Array.from({ length: RACES }, (_, i) => this.#race(i % 2 === 0));
     if ((await Promise.all(races)).includes(true)) {
-      throw unsuitable('two concurrent writes with one condition passed');
+      throw unsuitable('two concurrent writes with the same condition both succeeded');
     }
   }
 
-  /** A store that is busy has not checked the condition, so its answer must not count as a refusal. */
+  /** A busy store hasn't checked the condition, so its response must not count as a rejection. */
   async #putProbe(key: string, body: string, condition: PutCondition): Promise<PutOutcome> {
     const outcome = await this.#store.put(key, Buffer.from(body), condition);
     if (outcome !== 'again') return outcome;
-    throw new HoldfastError('unavailable', 'the object store is too busy for its test: try again');
+    throw new HoldfastError(
+      'unavailable',
+      "The object store is too busy for the guard's startup test. Try again.",
+    );
   }
 
-  /** Whether two concurrent writes with one condition pass. */
+  /** Whether two concurrent writes with the same condition both succeed. */
   async #race(isNew: boolean): Promise<boolean> {
     const key = `${this.#prefix}probe-${this.#nonce()}`;
     const put = (condition: PutCondition): Promise<PutOutcome> =>
@@ -356,7 +370,9 @@ export class GuardedBucket {
  */
 function ifUnchanged(object: { readonly etag: string } | undefined): PutCondition {
   if (object?.etag && !object.etag.startsWith('W/')) return { ifMatch: object.etag };
-  throw unsuitable('it gives no ETag, or a weak one. Does a gateway compress its answers?');
+  throw unsuitable(
+    'it returns no ETag, or a weak one. Check whether a gateway is compressing its responses',
+  );
 }
 
 /** The nonces of a pointer and its predecessors, newest first. An empty nonce means that there was no pointer yet. */
@@ -365,8 +381,8 @@ function historyOf(pointer: Pointer | undefined): readonly string[] {
 }
 
 /**
- * Whether the pointer with this nonce has replaced `replaced`. Undefined if it still may. Errors: `conflict` when the
- * history no longer goes back that far.
+ * Whether the pointer with this nonce was stored in place of `replaced`, or `undefined` if it still
+ * could be. Throws `conflict` if the list of earlier nonces doesn't go back far enough.
  */
 function wasStored(
   nonce: string,
@@ -382,10 +398,10 @@ function wasStored(
 }
 
 function unsuitable(why: string): HoldfastError {
-  return new HoldfastError('unsupported', `this object store cannot be guarded: ${why}`);
+  return new HoldfastError('unsupported', `This object store can't be guarded, because ${why}.`);
 }
 
 function contended(name: string): HoldfastError {
-  const text = `other writers of ${name} were faster in every attempt: try again later`;
+  const text = `Every attempt to access ${name} conflicted with another writer. Try again later.`;
   return new HoldfastError('conflict', text);
 }

@@ -1,6 +1,6 @@
 /**
- * A minimal client for S3-like stores, which uses `fetch`, and AWS Signature Version 4 for stores that need it.
- * Any other function that signs requests can be used instead.
+ * A minimal `fetch`-based client for S3-compatible stores. It signs requests with AWS Signature
+ * Version 4 if you provide credentials, or with your own signing function.
  */
 import { createHash } from 'node:crypto';
 import { abortable } from '../../base/abort.ts';
@@ -13,16 +13,23 @@ import { checkOptions } from '../../model/options.ts';
 
 /** @beta */
 export interface ObjectStoreOptions {
-  /** The address of the bucket: `https://s3.eu-central-1.amazonaws.com/bucket`. */
+  /** The bucket's URL, such as `https://s3.eu-central-1.amazonaws.com/bucket`. */
   readonly url: string;
   readonly accessKeyId?: string | undefined;
   readonly secretAccessKey?: string | undefined;
   readonly sessionToken?: string | undefined;
   readonly region?: string | undefined;
-  /** Signs a request in place of the keys above, for example with credentials that change. */
+  /**
+   * Signs each request instead of using `accessKeyId` and `secretAccessKey`, for example with
+   * rotating credentials.
+   */
   readonly sign?: ((request: Request) => Request | Promise<Request>) | undefined;
   readonly fetch?: ((request: Request) => Promise<Response>) | undefined;
-  /** The timeout of a request, plus 10 s per MB. Failed writes are retried for twice this time. @default '30s' */
+  /**
+   * The timeout for each request, which is extended by 10 seconds per MB. Failed writes are retried
+   * for up to twice this long.
+   * @default '30s'
+   */
   readonly timeout?: Duration | undefined;
 }
 
@@ -32,13 +39,16 @@ export interface StoredObject {
 }
 
 export type PutCondition = { readonly ifMatch: string } | { readonly ifNoneMatch: '*' };
-/** `rejected`: the condition is not met. `again`: the store asks to repeat the request. */
+/**
+ * `rejected` means that the condition wasn't met, and `again` means that the store asked for a
+ * retry.
+ */
 export type PutOutcome = 'done' | 'rejected' | 'again';
 
 /** Slower transfers are cut off. */
 const BYTES_PER_MS_MIN = 100;
 
-/** S3 and the stores that are compatible with it send this code with `404` when an object does not exist. */
+/** S3-compatible stores send this code with a `404` when an object doesn't exist. */
 const NO_SUCH_KEY = 'NoSuchKey';
 
 const ASKS_TO_REPEAT: ReadonlySet<number> = new Set([408, 409, 429]);
@@ -50,7 +60,7 @@ interface Content {
 
 interface StoreResponse {
   readonly status: number;
-  /** The code of an error, or an empty text. */
+  /** The error code, or an empty string. */
   readonly code: string;
   readonly etag: string;
   readonly body: Buffer;
@@ -72,7 +82,7 @@ export class ObjectStore {
       timeout: true,
     });
     if (!/^https?:\/\//i.test(options.url) || !URL.canParse(options.url)) {
-      const text = 'store.url: expected the address of a bucket, with https:// or http://';
+      const text = "`store.url` must be the bucket's URL, starting with https:// or http://.";
       throw invalidArgument(text);
     }
     const hasKeys = options.accessKeyId !== undefined || options.secretAccessKey !== undefined;
@@ -127,7 +137,7 @@ export class ObjectStore {
     const { url } = this.#options;
     const segments = key.split('/');
     if (!segments.every(isPlainSegment)) {
-      const text = `${JSON.stringify(key)} is not the name of an object: a segment is empty, "." or "..", or has a backslash or a control character`;
+      const text = `${JSON.stringify(key)} isn't a valid object name. Its segments can't be empty, ".", or "..", and can't contain backslashes or control characters.`;
       throw invalidArgument(text);
     }
     const path = segments.map(encodeURIComponent).join('/');
@@ -145,20 +155,21 @@ export class ObjectStore {
       const headers = new Headers(signed.headers);
       // Compression in a gateway weakens or drops the ETag. This header is not signed, because a gateway may change it.
       headers.set('accept-encoding', 'identity');
-      // A gateway may redirect to a page of its own, whose status would look like a confirmation.
+      // A gateway could redirect to its own page, whose status would look like success.
       const init = { headers, signal, redirect: 'manual' } as const;
       const response = ownFetch ? ownFetch(new Request(signed, init)) : fetch(signed, init);
       return await abortable(response, signal);
     } catch (cause) {
-      throw failed(`the object store did not answer (${cause})`, 'unknown', cause);
+      throw failed(`The object store didn't respond: ${cause}`, 'unknown', cause);
     }
   }
 }
 
 /**
- * Rejects `.` and `..`: a URL resolves them even when encoded, so the request would leave the bucket. Also rejects
- * empty segments and backslashes. Stores that keep objects in folders ignore empty segments and treat a backslash as a
- * slash. They confirm a write to `a/`, and discard its body.
+ * Rejects `.` and `..`, because URLs resolve them even when they're encoded, so the request could
+ * escape the bucket. Also rejects empty segments and backslashes, because stores backed by a file
+ * system ignore empty segments and treat a backslash as a slash. For example, they confirm a write
+ * to `a/` but discard its body.
  */
 function isPlainSegment(segment: string): boolean {
   return !/^\.{0,2}$|[\\\p{Cc}]/u.test(segment);
@@ -171,11 +182,11 @@ async function readResponse(response: Response, signal: AbortSignal): Promise<St
     const code = status < 300 ? '' : (/<Code>(\w+)<\/Code>/.exec(body.toString())?.[1] ?? '');
     return { status, code, etag: headers.get('etag') ?? '', body };
   } catch (cause) {
-    throw failed('the answer of the object store was cut off', 'unknown', cause);
+    throw failed("The object store's response was cut off.", 'unknown', cause);
   }
 }
 
-/** Aborts a request or an answer that takes too long for its size. */
+/** Aborts a request or response that takes too long for its size. */
 class TransferLimit {
   readonly #timeoutMs: number;
   readonly #controller = new AbortController();
@@ -192,7 +203,9 @@ class TransferLimit {
   begin(bytes = 0): void {
     this.end();
     const ms = this.#timeoutMs + bytes / BYTES_PER_MS_MIN;
-    const late = new Error(`${bytes} bytes took longer than ${ms} ms (timeout)`);
+    const late = new Error(
+      `Transferring ${bytes} bytes took longer than ${ms} ms (see the \`timeout\` option).`,
+    );
     const abort = (): void => this.#controller.abort(late);
     this.#cancel = systemClock.wakeAt(systemClock.now() + ms, abort, true);
   }
@@ -207,7 +220,8 @@ function statusError(
   { status, code }: StoreResponse,
   outcome: 'rejected' | 'unknown',
 ): HoldfastError {
-  return failed(`the object store answered ${method} with ${status} ${code}`.trimEnd(), outcome);
+  const result = `${status} ${code}`.trimEnd();
+  return failed(`The object store responded to ${method} with ${result}.`, outcome);
 }
 
 function failed(message: string, outcome: 'rejected' | 'unknown', cause?: unknown): HoldfastError {
@@ -219,11 +233,11 @@ interface AwsCredentials
   readonly clock?: Clock | undefined;
 }
 
-/** AWS Signature Version 4 in headers, for the service `s3`. */
+/** Signs `s3` requests using AWS Signature Version 4 headers. */
 export function awsSigner(credentials: AwsCredentials): (request: Request) => Promise<Request> {
   const { accessKeyId, secretAccessKey, sessionToken, region } = credentials;
   if (!accessKeyId || !secretAccessKey || !region) {
-    const text = 'signed requests need accessKeyId, secretAccessKey and region';
+    const text = 'Signing requests requires `accessKeyId`, `secretAccessKey`, and `region`.';
     throw invalidArgument(text);
   }
   const clock = credentials.clock ?? systemClock;

@@ -35,7 +35,9 @@ describe('the object store guard', () => {
     );
     await expect(
       guard.withFence(held(33), (objects) => objects.write('reports/a', 'late')),
-    ).rejects.toThrow(/^stale: token 33 < mark 34 \(raised by worker-2 at/);
+    ).rejects.toThrow(
+      /^Stale fencing token 33: this resource has already seen token 34 from a newer lock holder \(worker-2 at/,
+    );
     expect(await text(guard, 'reports/a')).toBe('two');
     await guard.withFence(held(34), (objects) => objects.delete('reports/a'));
     expect(await guard.peek('reports/a')).toBeUndefined();

@@ -1,6 +1,7 @@
 /**
- * Guards objects in an S3-like store that supports conditional writes. No store changes two objects in one step, so
- * each object has its own mark, which the handle raises before it reads the object.
+ * Guards objects in an S3-compatible store that supports conditional writes. These stores can't
+ * update two objects atomically, so each object has its own high-water mark, which the handle
+ * advances before it reads the object.
  */
 import { systemRandom } from '../../base/node/system.ts';
 import type { Random } from '../../base/random.ts';
@@ -22,27 +23,34 @@ import { ObjectStore, type ObjectStoreOptions } from './client.ts';
 /** @beta */
 export interface ObjectGuardOptions extends GuardOptions {
   /**
-   * The lock that protects an object: `reports/{name}`, where `{name}` is the object's name without its
-   * extension. Without `{name}`, one lock protects all objects. This setting is stored in the bucket, and every guard
-   * must use the same value.
+   * Which lock protects each object, as a pattern like `reports/{name}`, where `{name}` is the
+   * object's name without its extension. If you leave out `{name}`, one lock protects all objects.
+   * This setting is stored in the bucket, and every guard must use the same value.
    */
   readonly lock: string;
   readonly kind?: 'lock' | 'read-write-lock' | undefined;
-  /** A store cannot delete a mark and raise a floor in one step. */
+  /**
+   * Not supported, because pruning a high-water mark would require updating two objects atomically.
+   */
   readonly markRetention?: undefined;
   /** @internal */
   readonly random?: Random | undefined;
-  /** The prefix of the keys of contents. @default .holdfast/ */
+  /** The key prefix under which the guard stores object contents. @default .holdfast/ */
   readonly prefix?: string | undefined;
 }
 
 /**
- * The objects that a grant protects. Errors: `stale-token`, `wrong-lock`, `lock-lost`, `unavailable`; `conflict` when other
- * writers were faster in every attempt.
+ * Reads and writes the objects that your lock protects.
+ *
+ * Methods can throw `stale-token`, `wrong-lock`, `lock-lost`, or `unavailable`. They throw
+ * `conflict` if every attempt loses a race with another writer.
  * @beta
  */
 export interface Objects {
-  /** Returns undefined if there is no such object. Afterwards no older holder can write it. */
+  /**
+   * Reads an object, or returns `undefined` if it doesn't exist. After that, older holders can't
+   * write to it.
+   */
   read(name: string): Promise<Buffer | undefined>;
   write(name: string, data: Uint8Array | string, options?: WriteOptions): Promise<void>;
   delete(name: string, options?: WriteOptions): Promise<void>;
@@ -50,13 +58,18 @@ export interface Objects {
 
 /** @beta */
 export interface ObjectGuard extends Guard<Objects> {
-  /** Reads without a grant, for viewers. Never compute a write from the result: an older holder may still change it. */
+  /**
+   * Reads an object without a lock, for display. Never base a write on the result, because an older
+   * holder could still change the object.
+   */
   peek(name: string): Promise<Buffer | undefined>;
 }
 
 /**
- * Errors: `unsupported` when the store ignores the conditions of writes, as some do without an error;
- * `invalid-argument` when another lock was declared.
+ * Protects objects in an S3-compatible store from stale lock holders.
+ *
+ * Throws `unsupported` if the store ignores write conditions, which some do silently, and
+ * `invalid-argument` if the bucket is already guarded by a different lock.
  * @beta
  */
 export async function guardObjects(
@@ -65,7 +78,9 @@ export async function guardObjects(
 ): Promise<ObjectGuard> {
   const declared = declaredLock(options ?? {}, 'this bucket');
   if (options.markRetention !== undefined) {
-    throw invalidArgument('an object store cannot forget marks safely: leave out markRetention');
+    throw invalidArgument(
+      "An object store can't prune high-water marks safely. Remove the `markRetention` option.",
+    );
   }
   checkGuardOptions(options, { random: true, prefix: 'string' });
   ensureNotSemaphore(options, 'objects');
@@ -80,7 +95,7 @@ export async function guardObjects(
       const grantFor = (name: string): VerifiedGrant => {
         if (typeof name !== 'string' || name.length > NAME_LENGTH_MAX || name.startsWith(prefix)) {
           throw invalidArgument(
-            `expected the name of an object, with at most ${NAME_LENGTH_MAX} characters and outside the guard's own ${prefix}`,
+            `An object name must be a string of at most ${NAME_LENGTH_MAX} characters that doesn't start with the guard's own prefix (${prefix}).`,
           );
         }
         const needed = { ...declared, lock: lockOfPath(declared, name) };

@@ -1,27 +1,30 @@
-/** Sends commands and scripts through the user's client of Redis. */
+/** Sends commands and scripts through the application's Redis client. */
 import { errorMessage, HoldfastError, invalidArgument, type Outcome } from '../../model/errors.ts';
 import { ensureNotHttpClient } from '../../model/redis/client.ts';
 import { checkInfo } from '../../model/redis/info.ts';
 import type { Script } from './scripts.ts';
 
-/** Lua passes at most 8,000 values to a function, some of which the script itself needs. */
+/** Lua can pass at most 8,000 values to a function, and the script needs some of them itself. */
 const WORDS_MAX = 7_900;
-/** The common commands that change nothing. All others count as writes. */
+/** Common read-only commands. Everything else is treated as a write. */
 const READS: ReadonlySet<string> = new Set(
   `EXISTS TYPE TTL PTTL GET MGET GETRANGE GETBIT BITCOUNT STRLEN HGET HMGET HGETALL HEXISTS HKEYS HVALS HLEN HSCAN
   LINDEX LRANGE LLEN LPOS SCARD SISMEMBER SMISMEMBER SMEMBERS SSCAN ZCARD ZCOUNT ZRANGE ZRANGEBYSCORE ZREVRANGE ZRANK
   ZSCORE ZSCAN XLEN XRANGE XREVRANGE JSON.GET`.split(/\s+/),
 );
 
-/** A part of a command: its name or an argument. */
+/** A command name or argument. */
 export type RedisWord = string | Buffer;
 
-/** `ioredis`. */
+/** An `ioredis` client. */
 interface IoRedis {
   call(command: string, words: RedisWord[]): Promise<unknown>;
   readonly options?: { readonly keyPrefix?: string | undefined };
 }
-/** `redis` (node-redis): a client of one server, of Sentinel or of a cluster. Their arguments differ. */
+/**
+ * A `redis` (node-redis) client for a single server, Sentinel, or a cluster. Each takes different
+ * arguments.
+ */
 interface NodeRedis {
   sendCommand(...args: never[]): Promise<unknown>;
   readonly options?: { readonly keyPrefix?: RedisWord | undefined } | undefined;
@@ -34,59 +37,73 @@ export function isReadOnly([name]: readonly RedisWord[]): boolean {
   return READS.has(String(name).toUpperCase());
 }
 
-/** The caller may reuse its lists for the next run. Errors: `invalid-argument`. */
+/**
+ * Copies the commands, because the caller may reuse its arrays. Throws `invalid-argument` if
+ * they're malformed.
+ */
 export function copyCommands(list: unknown): RedisWord[][] {
-  const commands = listOf(list, 'commands').map((command) => copyWords(command, 'a command'));
-  // Checked here, because in the script such a command would fail after the earlier ones were applied.
+  const commands = listOf(list, 'commands').map((command) => copyWords(command, 'A command'));
+  // Check this now, because inside the script the command would fail after earlier ones were
+  // already applied.
   if (commands.every(({ length }) => length > 0 && length <= WORDS_MAX)) return commands;
-  throw invalidArgument(`a command has 1 to ${WORDS_MAX} words: divide it into several`);
+  throw invalidArgument(
+    `A command must have 1 to ${WORDS_MAX} items, including its name. Split a longer command into several.`,
+  );
 }
 
 function listOf(list: unknown, what: string): unknown[] {
   if (Array.isArray(list)) return [...list];
-  throw invalidArgument(`${what}: expected a list, not ${typeof list}`);
+  throw invalidArgument(`${what} must be an array, but got ${typeof list}.`);
 }
 
 /**
- * The script finds each command by the number of words before it. So a word must not be a list: some clients would
- * flatten it, and its items would then be run as a command.
+ * The script locates each command by counting arguments, so an argument must not be an array. Some
+ * clients would flatten it, and its items would then run as a command.
  */
 export function copyWords(list: unknown, what: string): RedisWord[] {
   return listOf(list, what).map((word) => {
     if (typeof word === 'string' || Buffer.isBuffer(word)) return word;
     if (typeof word === 'number' || typeof word === 'bigint') return String(word);
-    const text = `${what} may only contain strings and buffers: convert other values, for example with JSON.stringify`;
+    const text = `${what} can only contain strings, numbers, and buffers. Convert other values first, for example with JSON.stringify.`;
     throw invalidArgument(text);
   });
 }
 
-/** The function puts `keyPrefix` before the keys of `EVAL`, `EVALSHA` and `DEL`, which is all that the guard needs. */
+/**
+ * Returns a send function that adds `keyPrefix` to the keys in `EVAL`, `EVALSHA`, and `DEL`, which
+ * is all that the guard needs.
+ */
 export function senderOf(client: RedisClient, keyPrefix: string): Send {
   if (typeof client === 'function') return client;
   ensureNotHttpClient(client);
-  // ioredis also has a `sendCommand`, with other arguments, so `call` is checked first.
+  // Check for `call` first, because ioredis also has a `sendCommand` with different arguments.
   const { call, sendCommand } = (client ?? {}) as Partial<IoRedis & NodeRedis>;
-  // ioredis adds the prefix itself. Some versions do so only for commands in lower case.
+  // ioredis adds the prefix itself, but some versions only do so for lowercase commands.
   if (call)
     return ([command, ...words]) => (client as IoRedis).call(String(command).toLowerCase(), words);
   if (sendCommand)
     return (words) => sendByNodeRedis(client as NodeRedis, prefixKeys(words, keyPrefix));
   throw invalidArgument(
-    'pass a client of ioredis or node-redis, or a function that sends a command',
+    'Expected an ioredis or node-redis client, or a function that sends a command.',
   );
 }
 
 async function sendByNodeRedis(client: NodeRedis, words: RedisWord[]): Promise<unknown> {
   const send = (...args: unknown[]) => client.sendCommand(...(args as never[]));
-  // The argument `false` says that the command needs a primary.
+  // Passing `false` routes the command to a primary.
   if ('masters' in client) return await send(words[words[0] === 'DEL' ? 1 : 3], false, words);
   return await ('getMasterNode' in client ? send(false, words) : send(words));
 }
 
-/** Unlike ioredis, node-redis never connects by itself. Errors: `invalid-argument`. */
+/**
+ * Throws `invalid-argument` for a node-redis client that isn't connected. Unlike ioredis, it never
+ * connects automatically.
+ */
 export function ensureConnected(client: unknown): void {
   if (Object(client).isOpen !== false) return;
-  throw invalidArgument('the client of node-redis is not connected: await client.connect() first');
+  throw invalidArgument(
+    "The node-redis client isn't connected. Call `await client.connect()` first.",
+  );
 }
 
 function prefixKeys(words: RedisWord[], keyPrefix: string): RedisWord[] {
@@ -115,24 +132,32 @@ export async function evaluate(
   }
 }
 
-/** Checks that the script has run. Within a `MULTI`, Redis only answers that it will. */
+/** Checks that the script actually ran. Inside a `MULTI`, Redis only queues it. */
 function responsesOf(response: unknown): readonly unknown[] {
   if (Array.isArray(response) && /^\d+$/.test(String(response[0]))) return response;
-  const advice = 'give the guard a connection on which nothing else uses MULTI';
-  throw new Error(`it answered ${String(response)} instead of running the script: ${advice}`);
+  const advice = 'Give the guard a connection where nothing else uses MULTI.';
+  throw new Error(
+    `the server responded with ${String(response)} instead of running the script. ${advice}`,
+  );
 }
 
 function effectError(cause: unknown, outcome: Outcome = 'unknown'): HoldfastError {
   const message = errorMessage(cause);
-  // The outcome stays unknown, because the client may have sent an earlier copy that has not arrived yet.
+  // The outcome stays unknown, because an earlier copy of the request could still be in flight.
   if (/\bOOM command not allowed/.test(message)) {
-    const text = `Redis is full, and the guard cannot store a mark, also for a delete: raise maxmemory (${message})`;
+    const text = `Redis is full, so the guard can't store its high-water mark, even for a delete. Increase maxmemory. Cause: ${message}`;
     return new HoldfastError('resource-exhausted', text, { cause, outcome });
   }
-  return new HoldfastError('unavailable', `Redis: ${message}`, { cause, outcome });
+  return new HoldfastError('unavailable', `The Redis request failed: ${message}`, {
+    cause,
+    outcome,
+  });
 }
 
-/** Returns a warning if the eviction policy is unknown. Errors: `unsupported`, `unavailable`. */
+/**
+ * Checks the server's configuration, and returns a warning if its eviction policy is unknown. Can
+ * throw `unsupported` or `unavailable`.
+ */
 export function probeServer(send: Send): Promise<string | undefined> {
   return checkInfo(send).catch((error) => {
     throw HoldfastError.is(error) ? error : effectError(error, 'rejected');
@@ -140,5 +165,5 @@ export function probeServer(send: Send): Promise<string | undefined> {
 }
 
 export function unsuitable(why: string): HoldfastError {
-  return new HoldfastError('unsupported', `this Redis cannot be guarded: ${why}`);
+  return new HoldfastError('unsupported', `This Redis server can't be guarded: ${why}`);
 }

@@ -54,7 +54,7 @@ describe.skipIf(!installed('redis-server'))('the Redis guard on a real server (D
   it('refuses an older token, names the holder of the mark, and changes nothing', async () => {
     await runWith(guard, { lock: 'r', token: 34, holder: 'worker-2' }, set('new'));
     await expect(runWith(guard, held(33), set('stale'))).rejects.toThrow(
-      /^stale: token 33 < mark 34 \(raised by worker-2 at 20/,
+      /^Stale fencing token 33: this resource has already seen token 34 from a newer lock holder \(worker-2 at 20/,
     );
     expect(await client.get('{r}')).toBe('new');
     expect(await markOf(guard.fence)).toBe(34);

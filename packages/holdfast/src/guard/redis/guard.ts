@@ -1,4 +1,7 @@
-/** Guards keys in Redis. One script compares the token, raises the mark of its lock, and runs the commands. */
+/**
+ * Guards keys in Redis. A single script checks the fencing token, advances the lock's high-water
+ * mark, and runs the commands.
+ */
 import { abortable } from '../../base/abort.ts';
 import { abortAfter } from '../../base/clock.ts';
 import { warnOnce } from '../../base/node/warn-once.ts';
@@ -26,26 +29,31 @@ import {
 } from './client.ts';
 import { RedisMarks } from './marks.ts';
 
-/** Even with `waitTimeout: 0`, Redis needs time to answer. */
+/** Even with `waitTimeout: 0`, Redis needs time to respond. */
 const WAIT_MS_MIN = 1_000;
 
 export interface RedisGuardOptions extends GuardOptions {
   /**
-   * The key of a lock's mark. In a cluster the guarded keys must be in the same slot. By default the lock is the
-   * hash tag, so `{orders/42}:state` is in the slot of its mark.
+   * Returns the Redis key for a lock's high-water mark. In a cluster, your keys must be in the same
+   * hash slot as the mark. By default, the mark uses the lock's name as its hash tag, so the lock
+   * `orders/42` can protect a key like `{orders/42}:state`.
    */
   readonly markKey?: ((lock: string) => string) | undefined;
 }
 
 export interface RedisRunOptions extends WriteOptions {
-  /** The keys that the commands use, for servers and proxies that let a script use only declared keys. */
+  /**
+   * The keys that the commands use. Set this if your server or proxy requires scripts to declare
+   * their keys.
+   */
   readonly keys?: readonly RedisWord[] | undefined;
 }
 
 export interface RedisHandle {
   /**
-   * Runs Redis commands atomically if the fencing token is still current, and returns their replies. Errors: `stale-token`,
-   * `lock-lost`, `unavailable`, and `invalid-argument` for a command that Redis rejects.
+   * Runs Redis commands atomically if the fencing token is still current, and returns their
+   * replies. Throws `stale-token` if it isn't, and `invalid-argument` if Redis rejects a command.
+   * Can also throw `lock-lost` or `unavailable`.
    *
    * @example await redis.run([['SET', '{orders/42}:state', 'paid']]);
    */
@@ -99,9 +107,13 @@ export async function guardRedis(
     } catch (error) {
       if (signal?.aborted) throw abortError(signal, 'rejected');
       if (!limit?.signal.aborted) throw error;
-      throw new HoldfastError('deadline-exceeded', 'Redis did not raise the mark in time', {
-        outcome: 'rejected',
-      });
+      throw new HoldfastError(
+        'deadline-exceeded',
+        'Timed out waiting for Redis to check the fencing token.',
+        {
+          outcome: 'rejected',
+        },
+      );
     } finally {
       limit?.unlink();
     }
@@ -132,11 +144,14 @@ export async function guardRedis(
   };
 }
 
-/** Proxies, Sentinel and clusters hide whether two clients use the same server, so the text leaves that open. */
+/**
+ * The warning says "if" because proxies, Sentinel, and clusters hide whether two clients use the
+ * same server.
+ */
 function warnOfSharedLoss({ locks }: GuardOptions): void {
   if (locks?.backend?.properties.name !== 'redis') return;
   warnOnce(
     'HOLDFAST_REDIS_MARKS',
-    'guardRedis: if the locks are in this same Redis, a flush, restart or failover can lose the marks with them, and a stale holder can then write; see docs/guides/redis.md',
+    'If your locks are in the same Redis that `guardRedis` protects, a flush, restart, or failover can lose the high-water marks along with the locks. A stale holder could then write. See docs/guides/redis.md.',
   );
 }

@@ -1,4 +1,7 @@
-/** The marks in a Redis: the calls of the scripts, and the meaning of their answers. */
+/**
+ * Stores high-water marks in Redis by calling the Lua scripts and interpreting their responses. A
+ * "run" is one call to `run` on the guard's handle.
+ */
 import { toHex } from '../../base/bytes.ts';
 import { systemRandom } from '../../base/node/system.ts';
 import type { Duration } from '../../model/duration.ts';
@@ -12,10 +15,13 @@ import { Pruning } from '../marks/pruning.ts';
 import { evaluate, type RedisWord, type Send, unsuitable } from './client.ts';
 import { CHECK_TOKEN, COUNT_KEYS, RESPONSE, SWEEP, SWEPT_MARKS_MAX } from './scripts.ts';
 
-/** The most unanswered runs that one guard may have for one mark. */
+/** How many runs one guard can have in flight for one mark. */
 const RUNS_OPEN_MAX = 32;
 const NUMBERS_OF_MARK = ['token', 'readers', 'atMs'];
-/** The replies for a command that the server lacks, or that the user may not run. */
+/**
+ * Matches the errors for a command that the server doesn't support or the user isn't allowed to
+ * run.
+ */
 const FORBIDDEN =
   /unknown \w* ?command|not allowed from script|NOPERM|ACL failure|user executing the script/i;
 
@@ -31,25 +37,25 @@ interface Call extends Effect {
 
 interface Run {
   readonly field: string;
-  /** Only writes are numbered, because a repeated read does no harm. */
+  /** Only writes are numbered, because a duplicate read is harmless. */
   readonly number?: number;
   readonly lowestOpen: number;
 }
 
 interface OpenRun {
   readonly number: number;
-  /** Settles when this run and all before it for the mark have their answers. */
+  /** Settles when this run and all earlier runs for the same mark have settled. */
   readonly responded: Promise<unknown>;
 }
 
 interface RedisMarksOptions {
-  /** For the keys in commands. `send` adds it to the marks. */
+  /** The prefix for keys in the user's commands. `send` adds it to the marks' keys. */
   readonly keyPrefix: string;
   readonly markKey?: ((lock: string) => string) | undefined;
   readonly markRetention?: Duration | undefined;
 }
 
-/** A list of `grants` is one grant, once for each of its locks. */
+/** In these methods, `grants` represents a single grant, with one entry for each of its locks. */
 export class RedisMarks {
   readonly #send: Send;
   readonly #verifier: GrantVerifier;
@@ -58,12 +64,12 @@ export class RedisMarks {
   readonly #guardKeys: readonly string[];
   readonly #pruning: Pruning | undefined;
   readonly #runsField = `runs:${toHex(systemRandom.bytes(8))}`;
-  /** For each mark, the oldest unanswered run and all later runs. */
+  /** For each mark, the oldest run that's still in flight and all later runs. */
   readonly #open = new Map<string, OpenRun[]>();
   #runs = 0;
-  /** The highest number of a write that has failed, and may still arrive. */
+  /** The number of the latest write that failed but could still reach Redis. */
   #lastLost = 0;
-  /** A script cannot use a mark and the guard's keys together. */
+  /** In a cluster, one script can't access both a mark and the guard's own keys. */
   #isCluster = false;
 
   constructor(
@@ -84,11 +90,11 @@ export class RedisMarks {
     try {
       await this.#probeRule();
     } catch (error) {
-      // With automatic pipelining, ioredis refuses the script before the server can.
+      // With auto-pipelining, ioredis rejects the script before it reaches the server.
       if (!/CROSSSLOT|same slot/.test(String(error))) throw error;
       if (this.#pruning) {
         throw invalidArgument(
-          'a cluster cannot compare a mark and the floor in one step: leave out markRetention',
+          "`markRetention` isn't supported on a Redis cluster, because checking pruned tokens requires keys in different hash slots. Remove the option.",
         );
       }
       this.#isCluster = true;
@@ -103,14 +109,14 @@ export class RedisMarks {
       this.#ensureAccepted(grants, await this.#checkToken(grant, [], { access: 'read' }));
     }
     await this.read(grants, {});
-    // The next fence repeats a sweep that has failed.
+    // If the sweep fails, the next fence retries it.
     await this.#sweep().catch(() => {});
   }
 
   async read(grants: readonly VerifiedGrant[], effect: Effect): Promise<readonly unknown[]> {
     const grant = grants[0]!;
     grant.ensureHeld?.();
-    // A write that has failed must not land after a read that found it missing.
+    // A failed write must not be applied after a read has seen that it's missing.
     const oldest = this.#open.get(this.#markKey(grant.resource))?.[0];
     const lowestOpen = Math.min(oldest?.number ?? Infinity, this.#lastLost + 1);
     const run = this.#lastLost ? { field: this.#runsField, lowestOpen } : undefined;
@@ -137,7 +143,7 @@ export class RedisMarks {
     return this.#ensureAccepted(grants, response);
   }
 
-  /** Without `marks`, it only pins the backend ID. */
+  /** If `marks` is empty, this only pins the backend ID. */
   #checkToken(
     grant: VerifiedGrant,
     marks: readonly VerifiedGrant[],
@@ -148,7 +154,8 @@ export class RedisMarks {
       token: String(grant.token),
       session: grant.session,
       backendId: grant.backendId,
-      // A shortened name may end within a character, which the JSON parser of Redis refuses.
+      // A truncated name can end in the middle of a surrogate pair, which Redis's JSON parser
+      // rejects.
       holder: grant.holder?.toWellFormed(),
       atMs: String(this.#verifier.clock.wall()),
       refreshMs: this.#pruning?.intervalMs,
@@ -171,7 +178,7 @@ export class RedisMarks {
     });
   }
 
-  /** Returns the answers of the commands. */
+  /** Returns the commands' replies, or throws the error that the script reported. */
   #ensureAccepted(
     grants: readonly VerifiedGrant[],
     response: readonly unknown[],
@@ -183,13 +190,13 @@ export class RedisMarks {
       throw this.#verifier.reportRejected(grants[Number(first) - 1]!, parseMark(second));
     if (kind === RESPONSE.commandFailed) throw commandError(Number(first), second);
     if (kind === RESPONSE.otherBackend) ensureComparable({ backendId: first }, grants[0]!);
-    const text = `the commands for ${grants[0]!.resource} were carried out, and their answers were lost`;
+    const text = `The commands for ${grants[0]!.resource} were executed, but their replies were lost.`;
     throw new HoldfastError('unavailable', text, { outcome: 'unknown' });
   }
 
   /**
-   * Numbers the run, and waits while too many earlier runs are open. This limits the size of the mark, which remembers
-   * every run since the oldest unanswered one.
+   * Numbers the run, and waits if too many earlier runs are in flight. This bounds the size of the
+   * mark, which records every run since the oldest one in flight.
    */
   async #runNumbered<T>(mark: string, send: (run: Run) => Promise<T>): Promise<T> {
     const open = this.#open.get(mark) ?? [];
@@ -226,41 +233,47 @@ export class RedisMarks {
     const [count] = await evaluate(this.#send, COUNT_KEYS, { keys: [], words: ['GET', 'key'] });
     if (Number(count) === 1) return;
     throw unsuitable(
-      'for the keyPrefix of the client, scripts must be able to call COMMAND GETKEYS: allow it, or use a client without a keyPrefix, and write the prefix into markKey and the commands',
+      "scripts need to call COMMAND GETKEYS to apply the client's `keyPrefix`. Allow that command, or use a client without a `keyPrefix` and add the prefix to `markKey` and your commands yourself.",
     );
   }
 
   async #probeRule(): Promise<void> {
-    // With a fixed hash tag, the probe cannot fall into the slot of the guard's keys by chance and hide a cluster.
+    // Use a fixed hash tag, so that the probe can't land in the same slot as the guard's keys by
+    // chance and miss a cluster.
     const resource = `.holdfast/probe/${systemRandom.integer(0, 2 ** 30)}/holdfast-probe`;
     let number = 0;
     const accepts = async (token: Token, access: TokenRule): Promise<boolean> => {
       const grant = { resource, token, holder: undefined };
-      // Only a numbered run calls TIME.
+      // Number the run, so that the probe also exercises TIME.
       const run = { field: this.#runsField, number: ++number, lowestOpen: number };
       return (
         Number((await this.#checkToken(grant, [grant], { access, run }))[0]) === RESPONSE.accepted
       );
     };
     try {
-      if (!(await accepts(TOKEN_MAX, 'reusable'))) throw unsuitable('it refused the first token');
-      if (await accepts(TOKEN_MAX - 1, 'reusable')) throw unsuitable('it admitted an older token');
-      if (await accepts(TOKEN_MAX, 'single-use')) throw unsuitable('it admitted a token twice');
-      if (await accepts(99, 'reusable')) throw unsuitable('it compares tokens as text');
-      if (!(await accepts(TOKEN_MAX, 'reusable'))) throw unsuitable('it forgot the mark');
+      if (!(await accepts(TOKEN_MAX, 'reusable')))
+        throw unsuitable('it rejected the first token in a startup test.');
+      if (await accepts(TOKEN_MAX - 1, 'reusable'))
+        throw unsuitable('it accepted an older token in a startup test.');
+      if (await accepts(TOKEN_MAX, 'single-use'))
+        throw unsuitable('it accepted a single-use token twice in a startup test.');
+      if (await accepts(99, 'reusable')) throw unsuitable('it compares tokens as strings.');
+      if (!(await accepts(TOKEN_MAX, 'reusable')))
+        throw unsuitable('it lost the high-water mark in a startup test.');
     } catch (error) {
       if (!FORBIDDEN.test(errorMessage(error))) throw error;
       throw unsuitable(
-        `it must allow EVAL on the marks (see markKey), and TIME in scripts. In place of ElastiCache Serverless, use a node-based cluster (${errorMessage(error)})`,
+        `it must allow EVAL on the guard's keys (see \`markKey\`), and TIME in scripts. If you're using ElastiCache Serverless, switch to a node-based cluster. Cause: ${errorMessage(error)}`,
       );
     } finally {
-      // Ignores an error of `DEL`, as on a replica, because it would hide the error of the probe.
+      // `DEL` can fail too, for example on a replica. Ignore that, so that it doesn't hide the
+      // probe's error.
       await this.#send(['DEL', this.#markKey(resource)]).catch(() => {});
     }
   }
 }
 
-/** The hash tag is the name of the lock, also in the mark of a permit or a read-write lock. */
+/** The hash tag is always the lock's name, even for a semaphore permit or a read-write lock. */
 function defaultMarkKey(name: string): string {
   return name.replace(/^(\.holdfast\/[a-z/-]+?\/\d*\/)?(.*)$/s, 'holdfast:mark:$1{$2}');
 }
@@ -271,9 +284,9 @@ function parseMark(text: string): Mark {
   );
 }
 
-/** Redis rolls back neither the mark nor the commands before the one that failed. */
+/** The outcome is unknown, because Redis doesn't roll back the mark or the earlier commands. */
 function commandError(number: number, reply: string): HoldfastError {
-  const applied = number > 1 ? '; the commands before it were applied' : '';
-  const text = `Redis has refused command ${number}${applied}: ${reply}`;
+  const applied = number > 1 ? ' after applying the commands before it' : '';
+  const text = `Redis rejected command ${number}${applied}: ${reply}`;
   return new HoldfastError('invalid-argument', text, { outcome: 'unknown' });
 }

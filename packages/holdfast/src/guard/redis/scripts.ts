@@ -1,9 +1,11 @@
 /**
- * The guard's scripts in `lua/`. Redis runs no other command during a script. Lua compares all tokens exactly, but formats
- * numbers with only 14 digits, so the scripts store and return the text that they were given.
+ * Loads the guard's scripts from `lua/`. Redis doesn't run other commands during a script. Lua
+ * compares tokens exactly but formats numbers with only 14 digits, so the scripts store and return
+ * tokens as the strings they received.
  *
- * A mark is a hash with the fields of `Mark`. Two keys belong to the whole guard: a hash with `backendId` and `floor`,
- * and a sorted set with the last use of each mark that may be forgotten.
+ * Each high-water mark is a hash with the fields of `Mark`. The guard also has two keys of its own:
+ * a hash with `backendId` and `floor`, and a sorted set that records when each prunable mark was
+ * last used.
  */
 
 import { createHash } from 'node:crypto';
@@ -11,17 +13,17 @@ import { SOURCES } from './lua/gen/sources.ts';
 
 export const SWEPT_MARKS_MAX = 100;
 
-/** The first item of the response to `CHECK_TOKEN`, and what follows it. */
+/** The status code that starts a `CHECK_TOKEN` response. */
 export const RESPONSE = {
-  /** The number of the mark, and the mark as JSON. */
+  /** Followed by the mark's position (starting at 1) and the mark as JSON. */
   rejected: 0,
-  /** The answers of the commands. */
+  /** Followed by the commands' replies. */
   accepted: 1,
-  /** The pinned backend ID. */
+  /** Followed by the pinned backend ID. */
   otherBackend: 2,
-  /** Nothing: this run was already carried out. */
+  /** This run was already executed. Nothing follows. */
   repeated: 3,
-  /** The number of the command, and its error. */
+  /** Followed by the command's position (starting at 1) and its error. */
   commandFailed: 4,
 } as const;
 

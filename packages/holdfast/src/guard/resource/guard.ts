@@ -1,4 +1,7 @@
-/** The contract for a resource that stores marks beside its data, and can change both in one atomic step. */
+/**
+ * The contract for a custom resource that stores high-water marks next to its data, and can update
+ * both atomically.
+ */
 import { abortable } from '../../base/abort.ts';
 import { abortAfter } from '../../base/clock.ts';
 import type { LockClient } from '../../client/client.ts';
@@ -23,24 +26,34 @@ import { markKey, parseMark, raiseMark } from '../marks/mark-text.ts';
 
 /** @beta */
 export interface Resource<Handle> {
-  /** The kind of guard, for errors, reports and metrics. */
+  /** The kind of guard, as shown in errors, reports, and metrics. */
   readonly name: string;
-  /** Raises each mark atomically and durably. The work begins afterwards. `signal` aborts when the caller gives up. */
+  /**
+   * Advances each high-water mark atomically and durably, before the callback starts. `signal`
+   * aborts when the caller gives up.
+   */
   fence(marks: readonly MarkCheck[], signal: AbortSignal): Promise<void>;
-  /** Makes the object that the work gets. Each of its calls goes through `scope`. */
+  /** Creates the handle that the callback receives. Every call on it must go through `scope`. */
   createHandle(scope: ResourceScope): Handle;
   close?(): Promise<void>;
 }
 
-/** The rule for the mark of one lock. A grant of several locks has several, in the same order in every process. @beta */
+/**
+ * Checks a fencing token against one lock's high-water mark. A grant for several locks has one
+ * check per lock, in the same order in every process.
+ * @beta
+ */
 export interface MarkCheck {
-  /** Where to store the mark: 64 hexadecimal digits. */
+  /** The key to store the mark under, as 64 hexadecimal digits. */
   readonly key: string;
-  /** The name that this lock protects: `42` for `orders/42` under `lock: 'orders/{name}'`. Undefined for all names or none. */
+  /**
+   * The resource that this lock protects. With `lock: 'orders/{name}'`, it's `42` for the lock
+   * `orders/42`. It's `undefined` if the lock protects every resource or doesn't match the pattern.
+   */
   readonly resource: string | undefined;
   /**
-   * Takes the stored text, and returns the text to store. Throws if the grant is refused. A resource that loses a
-   * compare-and-swap calls it again with the newer text.
+   * Takes the stored mark and returns the string to store in its place. Throws if the grant is
+   * rejected. If your compare-and-swap fails, call this again with the newer value.
    */
   raise(stored: string | null | undefined): string;
 }
@@ -48,15 +61,17 @@ export interface MarkCheck {
 /** @beta */
 export interface MarkChecks extends ReadonlyArray<MarkCheck> {
   /**
-   * Picks the check of the lock that protects a name. Without the option `lock`, that lock has the same name, in the
-   * namespace of `locks`. Errors: `wrong-lock`.
+   * Returns the check for the lock that protects a resource. If the guard has no `lock` option,
+   * that lock has the same name as the resource, in the `locks` client's namespace. Throws
+   * `wrong-lock` if the grant doesn't include that lock.
    */
   of(resource: string): MarkCheck;
 }
 
 /**
- * Each `step` must raise its marks and touch the data in one atomic step, even if the marks stay the same. No step
- * begins after the work has ended, the caller has aborted, or the guard was closed.
+ * Runs a handle's reads and writes. Each `step` must call `raise` on its marks and access the data
+ * in one atomic operation, even if the marks don't change. No step starts after the callback
+ * finishes, the caller aborts, or the guard closes.
  * @beta
  */
 export interface ResourceScope {
@@ -67,17 +82,21 @@ export interface ResourceScope {
 /** @beta */
 export interface ResourceGuard<Handle> extends Guard<Handle>, Fenceable {}
 
-/** The name of the backend is stored like a mark, under a key that no lock has. */
+/** The backend ID is stored like a mark, under a key that no lock uses. */
 const BACKEND_ID_KEY = '0'.repeat(64);
 
-/** Makes a guard of a resource. Errors: `invalid-argument`. @beta */
+/**
+ * Creates a guard for your own resource. Throws `invalid-argument` if the resource or options are
+ * invalid.
+ * @beta
+ */
 export function guardResource<Handle>(
   resource: Resource<Handle>,
   options: GuardOptions = {},
 ): ResourceGuard<Handle> {
   checkImplementation(resource, ['fence', 'createHandle']);
   checkGuardOptions(options, {});
-  ensureNoPruning(options, `${resource.name} cannot list its marks`);
+  ensureNoPruning(options, `${resource.name} can't list its high-water marks`);
   ensureNotSemaphore(options, resource.name);
   const verifier = new GrantVerifier(resource.name, options);
   const closing = new AbortController();
@@ -105,7 +124,10 @@ export function guardResource<Handle>(
     return Object.assign(grants.map(toCheck), { of });
   }
 
-  /** A compare-and-swap may succeed and lose its answer. So the refusal of a later attempt does not prove that nothing was stored. */
+  /**
+   * A compare-and-swap can succeed even though its response is lost, so a rejected retry doesn't
+   * prove that nothing was stored.
+   */
   async function write<T>(
     grants: readonly LockGrant[],
     step: (marks: MarkChecks) => Promise<T>,
@@ -122,7 +144,10 @@ export function guardResource<Handle>(
     }
   }
 
-  /** Without one pin for the whole resource, a process with the wrong backend would take every name that has no mark yet. */
+  /**
+   * Pins one backend ID for the whole resource. Otherwise, a process with the wrong backend could
+   * take over any name that doesn't have a mark yet.
+   */
   async function pinBackendId(grant: LockGrant, signal: AbortSignal): Promise<void> {
     const { backendId } = grant;
     if (!backendId || backendId === pinned) return;
@@ -166,7 +191,7 @@ export function guardResource<Handle>(
     },
     async close() {
       if (closing.signal.aborted) return;
-      closing.abort(new HoldfastError('closed', 'the guard has been closed'));
+      closing.abort(new HoldfastError('closed', 'The guard has been closed.'));
       await resource.close?.();
     },
   });

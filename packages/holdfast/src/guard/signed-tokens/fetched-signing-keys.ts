@@ -1,9 +1,9 @@
 /**
- * Fetches the public keys of a server, and caches them.
+ * Fetches and caches a server's public keys.
  *
- * The keys are fetched again when they are old, and when a signed token names an unknown key. The rate is limited, so that
- * clients with invented key ids cannot make a guard flood its server. While the server cannot be reached, the
- * guard uses the cached keys for up to `keepFor`.
+ * The keys are refetched when they expire, or when a signed token uses an unknown key. Fetches are
+ * rate limited, so that clients can't flood the server by sending the guard made-up key IDs. If the
+ * server is unreachable, the guard keeps using the cached keys for up to `keepFor`.
  */
 
 import type { KeyObject } from 'node:crypto';
@@ -26,13 +26,15 @@ import { type SigningKeySet, signingKeySet } from './signed-token.ts';
 
 /** @beta */
 export interface FetchSigningKeysOptions {
-  /** A copy of the keys, to start without a connection. */
+  /** A saved copy of the keys, so that the guard can start while the server is unreachable. */
   readonly initial?: readonly PublicSigningKey[] | undefined;
-  /** How long cached keys are valid while the server does not answer. @default 1 day */
+  /** How long cached keys stay valid if the server doesn't respond. @default 1 day */
   readonly keepFor?: Duration | undefined;
-  /** @default '2s' */
+  /** The timeout for each fetch. @default '2s' */
   readonly timeout?: Duration | undefined;
-  /** Allow plain HTTP to another machine. An attacker in the network can then replace the keys. */
+  /**
+   * Allows plain HTTP to another machine. An attacker on the network could then replace the keys.
+   */
   readonly insecure?: boolean | undefined;
   readonly fetch?: typeof globalThis.fetch | undefined;
   /** @internal */
@@ -49,7 +51,7 @@ const FETCH_OPTIONS: OptionNames<FetchSigningKeysOptions> = {
 };
 const MAX_AGE_MS = 300_000;
 const MAX_AGE_MS_MAX = 3_600_000;
-/** The shortest time between two fetches. */
+/** The minimum time between fetches. */
 const RETRY_MS = 5_000;
 const KEEP_MS = 86_400_000;
 const TIMEOUT_MS = 2_000;
@@ -57,8 +59,10 @@ const DOCUMENT_BYTES_MAX = 65_536;
 const LOOPBACK = /^(localhost|127(\.\d{1,3}){3}|\[::1\])$/;
 
 /**
- * Fetches the keys of a server. `url` is the server's address, or the complete address of the keys. With
- * `https` it takes `?ca=FILE&cert=FILE&key=FILE`. Errors: `unavailable` when they cannot be fetched and `initial` is missing.
+ * Fetches the public keys that a guard needs to verify signed tokens. `url` is either the server's
+ * address or the full URL of its keys. For `https`, you can append `?ca=FILE&cert=FILE&key=FILE`.
+ *
+ * Throws `unavailable` if the keys can't be fetched and you didn't pass `initial`.
  * @beta
  */
 export async function fetchSigningKeys(
@@ -84,11 +88,11 @@ function parseTimes(options: FetchSigningKeysOptions) {
 function keysAddress(url: string, insecure: boolean): URL {
   const address = URL.canParse(url) ? new URL(url) : undefined;
   if (!address || !/^https?:$/.test(address.protocol)) {
-    throw invalidArgument(`${JSON.stringify(url)} is not an http address`);
+    throw invalidArgument(`${JSON.stringify(url)} isn't an HTTP or HTTPS URL.`);
   }
   if (address.protocol === 'http:' && !LOOPBACK.test(address.hostname) && !insecure) {
     throw invalidArgument(
-      `keys from ${address.host} over plain HTTP could be forged: use https, or set \`insecure\``,
+      `Keys fetched from ${address.host} over plain HTTP could be forged. Use HTTPS, or set \`insecure\`.`,
     );
   }
   if (address.pathname === '/') address.pathname = SIGNING_KEYS_PATH;
@@ -124,8 +128,8 @@ export class FetchedSigningKeys implements SigningKeySet {
   }
 
   /**
-   * Fetches the keys if that is needed to verify this signed token. Errors: `unavailable` when the key is unknown, or all
-   * keys are too old, and the server does not answer.
+   * Refetches the keys if that's needed to verify this signed token. If the fetch fails, throws
+   * `unavailable` unless the token's key is cached and still within `keepFor`.
    */
   async ready(signedToken: string): Promise<void> {
     const keyId = keyIdOf(signedToken);
@@ -161,7 +165,7 @@ export class FetchedSigningKeys implements SigningKeySet {
       const { message } = HoldfastError.from(cause);
       this.#failure = new HoldfastError(
         'unavailable',
-        `cannot get the server's keys from ${this.#address.href}: ${message}`,
+        `Couldn't fetch the signing keys from ${this.#address.href}: ${message}`,
         { cause },
       );
     }
@@ -173,7 +177,7 @@ export class FetchedSigningKeys implements SigningKeySet {
     const { protocol, origin, pathname, searchParams } = this.#address;
     if (!fetch && protocol === 'https:')
       return await httpsGet(origin + pathname, clientTls(searchParams), signal);
-    // A redirect could lead to the keys of another server.
+    // Don't follow redirects, which could lead to another server's keys.
     return await (fetch ?? globalThis.fetch)(this.#address, { redirect: 'error', signal });
   }
 
@@ -181,16 +185,19 @@ export class FetchedSigningKeys implements SigningKeySet {
     const { timeoutMs = TIMEOUT_MS } = this.#times;
     const timeout = new AbortController();
     const cancel = this.#clock.wakeAt(this.#clock.now() + timeoutMs, () =>
-      timeout.abort(new HoldfastError('deadline-exceeded', 'no answer came in time')),
+      timeout.abort(new HoldfastError('deadline-exceeded', 'The request timed out.')),
     );
     try {
       const response = await this.#get(timeout.signal);
       if (!response.ok) {
         await response.body?.cancel();
-        throw new HoldfastError('unavailable', `it answered with status ${response.status}`);
+        throw new HoldfastError(
+          'unavailable',
+          `The server responded with status ${response.status}.`,
+        );
       }
       const body = await readBody(response, timeout.signal, DOCUMENT_BYTES_MAX);
-      if (!body) throw invalidArgument('this is too long for a set of keys');
+      if (!body) throw invalidArgument('The response is too long to be a key set.');
       const { verifiers } = signingKeySet(readSigningKeys(text(body)));
       return { verifiers, maxAgeMs: maxAgeOf(response.headers.get('cache-control')) };
     } finally {

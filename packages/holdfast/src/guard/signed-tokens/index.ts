@@ -1,4 +1,7 @@
-/** `holdfast/guard/signed-tokens`: the keys with which a guard checks signed tokens. See docs/guides/signed-tokens.md. */
+/**
+ * `holdfast/guard/signed-tokens`: the keys that a guard uses to verify signed tokens. See
+ * docs/guides/signed-tokens.md.
+ */
 
 export { type PublicSigningKey, readSigningKeys } from '../../model/signing-keys.ts';
 export type { SignedTokenRule } from '../grants/guard-options.ts';

@@ -62,7 +62,9 @@ describe('a signed token', () => {
 
   it('is refused when its key is unknown, or another key has the same id', () => {
     const signedToken = signToken(signerKeySet([generateSigningKey('other')]), claims);
-    expect(refusal(() => verifySignedToken(keys, signedToken, expected, 0))).toContain('not known');
+    expect(refusal(() => verifySignedToken(keys, signedToken, expected, 0))).toContain(
+      'unknown key',
+    );
     const impostor = signToken(signerKeySet([generateSigningKey('2026-11')]), claims);
     expect(refusal(() => verifySignedToken(keys, impostor, expected, 0))).toContain('signature');
   });

@@ -1,6 +1,7 @@
 /**
- * Verifies signed tokens with Ed25519 (`model/signed-token.ts` defines their format). That only takes public keys, and no
- * connection. A set has several keys, so that tokens stay valid while the server rotates its key.
+ * Verifies signed tokens with Ed25519 (`model/signed-token.ts` defines their format). Verification
+ * only needs public keys, so it works offline. A set can hold several keys, so that tokens stay
+ * valid during key rotation.
  */
 import { createPublicKey, type KeyObject, verify } from 'node:crypto';
 import { HoldfastError, invalidArgument } from '../../model/errors.ts';
@@ -26,17 +27,20 @@ export interface SigningKeySet {
 export function signingKeySet(keys: readonly SigningKey[]): SigningKeySet {
   const verifiers = new Map<string, KeyObject>();
   for (const { id, public: x } of keys) {
-    if (!isKeyId(id)) throw invalidArgument(`${JSON.stringify(id)} is not a key id`);
+    if (!isKeyId(id)) throw invalidArgument(`${JSON.stringify(id)} isn't a valid key ID.`);
     try {
       verifiers.set(id, createPublicKey({ key: { kty: 'OKP', crv: 'Ed25519', x }, format: 'jwk' }));
     } catch (cause) {
-      throw new HoldfastError('invalid-argument', `key ${id} is not an Ed25519 key`, { cause });
+      throw new HoldfastError('invalid-argument', `Key ${id} isn't an Ed25519 key.`, { cause });
     }
   }
   return { verifiers };
 }
 
-/** Returns the claims of a signed token that is valid for this resource now. Errors: `token-unsigned`. */
+/**
+ * Returns a signed token's claims. Throws `token-unsigned` unless the token is currently valid for
+ * this resource.
+ */
 export function verifySignedToken(
   { verifiers }: SigningKeySet,
   signedToken: string,

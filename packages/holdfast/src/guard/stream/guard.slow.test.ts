@@ -102,7 +102,11 @@ describe('the stream guard', () => {
       device.held.shift()!();
       await expect.poll(newer.heard).toBe('ok 2\n');
       expect(device.taken).toBe('old line\n'.repeat(114));
-      await expect.poll(older.heard).toBe('ok 1\n\nstale: token 1 < mark 2\n');
+      await expect
+        .poll(older.heard)
+        .toBe(
+          'ok 1\n\nstale: Stale fencing token 1: this resource has already seen token 2 from a newer lock holder. Acquire the lock again before retrying.\n',
+        );
     },
   );
 
@@ -195,7 +199,11 @@ describe('the stream guard', () => {
     device.slowDown();
     await ended;
     const isComplete = device.taken === 'one\ntwo\n';
-    expect(heard()).toBe(isComplete ? 'ok 5\n' : 'ok 5\n\nstale: token 5 < mark 9\n');
+    expect(heard()).toBe(
+      isComplete
+        ? 'ok 5\n'
+        : 'ok 5\n\nstale: Stale fencing token 5: this resource has already seen token 9 from a newer lock holder. Acquire the lock again before retrying.\n',
+    );
   });
 
   it('refuses the waiting connections of an older holder when a newer one comes', async () => {
@@ -211,7 +219,9 @@ describe('the stream guard', () => {
     await pause(50);
     device.slowDown();
     await expect.poll(newer.heard, { timeout: 10_000 }).toBe('ok 9\n');
-    expect(waiting.heard()).toMatch(/^stale: token 5 < mark 9/);
+    expect(waiting.heard()).toMatch(
+      /^stale: Stale fencing token 5: this resource has already seen token 9/,
+    );
   });
 
   it('refuses a holder that has become stale while the older client was drained', async () => {
@@ -223,7 +233,9 @@ describe('the stream guard', () => {
     await expect.poll(async () => (await marks.mark('printer')).token).toBe(6);
     await marks.raise({ resource: 'printer', token: 7, holder: 'h' }, 'reusable', 0);
     device.slowDown();
-    await expect.poll(waiting.heard, { timeout: 10_000 }).toMatch(/^stale: token 6 < mark 7/);
+    await expect
+      .poll(waiting.heard, { timeout: 10_000 })
+      .toMatch(/^stale: Stale fencing token 6: this resource has already seen token 7/);
   });
 
   it('ends a client that has sent everything before it is admitted', async () => {
@@ -265,9 +277,13 @@ describe('the stream guard', () => {
     older.socket.write('ghost ');
     newer.socket.write('more');
     await expect.poll(() => device.taken).toBe('old new more');
-    await expect.poll(older.heard).toContain('stale: token 33 < mark 34');
+    await expect
+      .poll(older.heard)
+      .toContain('stale: Stale fencing token 33: this resource has already seen token 34');
     const again = await connect('holdfast 33\nghost');
-    await expect.poll(again.heard).toMatch(/^stale: token 33 < mark 34/);
+    await expect
+      .poll(again.heard)
+      .toMatch(/^stale: Stale fencing token 33: this resource has already seen token 34/);
     device.push('answer');
     await expect.poll(newer.heard).toBe('ok 34\nanswer');
     expect(older.heard()).not.toContain('answer');
@@ -391,7 +407,9 @@ describe('the stream guard', () => {
     await expect.poll(() => device.taken).toContain('old ');
     const newer = await connect('holdfast 2\nnew');
     await expect.poll(newer.heard).toBe('ok 2\n');
-    await expect.poll(older.heard).toContain('stale: token 1 < mark 2');
+    await expect
+      .poll(older.heard)
+      .toContain('stale: Stale fencing token 1: this resource has already seen token 2');
     expect(device.taken).toMatch(/^(old )+new$/);
   });
 
@@ -538,7 +556,7 @@ describe('the stream guard', () => {
       const client = await connect(rubbish);
       const closed = once(client.socket, 'close');
       await closed;
-      expect(client.heard()).toMatch(/expected a line|is not a token/);
+      expect(client.heard()).toMatch(/expected a line|A fencing token must be/);
     }
   });
 

@@ -1,18 +1,22 @@
 /**
- * Guards a byte stream, such as a serial line or a socket: only the connection with the newest token can use it.
+ * Guards a byte stream, such as a serial line or a socket, so that only the connection with the
+ * newest fencing token can use it.
  *
- * A client sends the line `holdfast GRANT [HOLDER]`. The guard answers `ok MARK`, or one line with the reason of the
- * refusal. After `ok` it forwards bytes in both directions. A client that has sent everything half-closes its connection.
- * When the device has accepted all bytes, the guard sends the line `done BYTES` and closes its own side. Then the
- * client can release its lock. A close without that line confirms nothing: the guard may have been killed, or unable to
- * send its reason.
+ * A client starts by sending the line `holdfast GRANT [HOLDER]`. The guard responds with
+ * `ok TOKEN`, or with one line that explains the rejection. If the token is stale, that line starts
+ * with `stale: `. After `ok`, the guard forwards bytes in both directions.
  *
- * When a newer token arrives, the guard raises the mark durably. It forwards or drops the bytes that the older client
- * has already sent, and stops reading that client before it forwards the first byte of the newer client. So bytes of an
- * older holder never follow bytes of a newer holder. A write that the device has begun cannot be cancelled, and is
- * always awaited.
+ * When the client has sent everything, it half-closes its connection. Once the device has accepted
+ * every byte, the guard sends the line `done BYTES` and closes its own side, and the client can
+ * release its lock. A connection that closes without that line confirms nothing, because the guard
+ * may have been killed or unable to send a reason.
  *
- * With a delimiter, only complete frames reach the device.
+ * When a newer token arrives, the guard durably advances the high-water mark. It forwards or drops
+ * what the older client has already sent, and stops reading from that client before it forwards the
+ * newer client's first byte. An older holder's bytes therefore never follow a newer holder's. A
+ * device write that's in progress can't be canceled, so the guard always waits for it.
+ *
+ * If a delimiter is set, only complete frames reach the device.
  */
 import { createServer, type Server, Socket } from 'node:net';
 import type { Duplex } from 'node:stream';
@@ -39,20 +43,29 @@ import { FileMarks, type MarkStore } from '../marks/mark-store.ts';
 
 /** @beta */
 export interface StreamGuardOptions extends Omit<GuardOptions, 'markRetention'> {
-  /** The directory of the marks. */
+  /** The directory where the guard stores its high-water marks. */
   readonly marks: string | URL;
-  /** The name of the device. By default its lock has the same name. */
+  /** The device's name. By default, the lock that protects it has the same name. */
   readonly resource: string;
-  /** Whether bytes that the older client has already sent still reach the device, or are dropped. @default drain */
+  /**
+   * What happens to bytes that a client has already sent when a newer holder connects: `drain`
+   * forwards them to the device, and `abort` drops them.
+   * @default drain
+   */
   readonly onNewer?: 'drain' | 'abort' | undefined;
   /**
-   * How long the guard goes on reading an older client that does not stop sending. Later bytes are lost. The device
-   * then gets the same time again to accept the last write, or the newer connection is refused. @default '5s'
+   * How long to keep reading from an older client after a newer holder connects. Anything the older
+   * client sends after that is lost. The device then gets the same amount of time to accept the
+   * last write. If it doesn't, the newer connection is rejected.
+   * @default '5s'
    */
   readonly drain?: Duration | undefined;
-  /** The byte that ends a frame, such as 10 for lines. Without it, bytes are sent as they arrive. */
+  /**
+   * The byte that ends a frame, such as 10 (line feed). By default, bytes are forwarded as they
+   * arrive.
+   */
   readonly delimiter?: number | undefined;
-  /** Bytes that are sent to the device before those of a newer token, such as a reset command. */
+  /** Bytes to send to the device before each new holder's data, such as a reset command. */
   readonly preamble?: Uint8Array | undefined;
 }
 
@@ -67,32 +80,38 @@ const STREAM_OPTIONS: OptionNames<Omit<StreamGuardOptions, keyof GuardOptions>> 
 const GREETING_BYTES_MAX = 5_000;
 const GREETING_MS_MAX = 10_000;
 const FRAME_BYTES_MAX = 1_048_576;
-/** Writes are small, because they cannot be cancelled. This many bytes take about a second at 9,600 baud. */
+/** Writes can't be canceled, so keep them small. This size takes about a second at 9,600 baud. */
 const PIECE_BYTES = 1_024;
-/** How long a client may take to close its connection after a refusal. */
+/** How long a client has to close its connection after a rejection. */
 const CLOSE_MS_MAX = 5_000;
 /**
- * The idle time after which TCP keep-alive probes a network device. A restart of the device takes longer than this time
- * plus the 10 s of probing, so the guard notices it. Otherwise the kernel would accept the next bytes, and lose them.
+ * How long a network device can be idle before TCP keep-alive probes it. A restart takes longer
+ * than this plus the 10 seconds of probing, so the guard notices. Otherwise, the kernel would
+ * accept the next bytes and then lose them.
  */
 const DEVICE_SILENCE_MS = 10_000;
-/** A client that is silent for this long has no bytes in flight. Most networks retransmit a packet sooner. */
+/**
+ * After this long without data, we assume that a client has no bytes in flight. Most networks
+ * retransmit a lost packet sooner.
+ */
 const SILENCE_MS = 250;
+/** Part of the protocol. Lines have no error code, so clients recognize a stale token by this. */
+const STALE_PREFIX = 'stale: ';
 
 /** A connection that may use the device. */
 interface DeviceClient {
   readonly grant: VerifiedGrant;
   readonly socket: Socket;
   readonly frames: FrameReader;
-  /** Resolves when all its bytes were read, or the connection has failed. */
+  /** Resolves when all of the client's bytes have been read, or its connection fails. */
   readonly ended: Promise<void>;
-  /** Since when the guard has been waiting for its next bytes, on the clock of the system. */
+  /** When the guard started waiting for the client's next bytes, on the system clock. */
   silentSinceMs: number;
-  /** A newer client waits. */
+  /** True if a newer client is waiting. */
   isReplaced: boolean;
-  /** The guard no longer reads from it. */
+  /** True once the guard has stopped reading from this client. */
   isStopped: boolean;
-  /** Bytes that were read from it did not reach the device. */
+  /** True if some bytes were read from this client but didn't reach the device. */
   hasLostBytes: boolean;
   /** How many of its bytes the device has accepted. */
   acceptedBytes: number;
@@ -100,29 +119,33 @@ interface DeviceClient {
   writes: Promise<void>;
 }
 
-/** The guard must have the only connection to the device. @beta */
+/**
+ * Protects a device from stale lock holders. Clients connect to the guard's `server`, and only the
+ * newest holder's bytes are forwarded. The guard must have the only connection to the device.
+ * @beta
+ */
 export async function guardStream(
   device: Duplex,
   options: StreamGuardOptions,
 ): Promise<StreamGuard> {
   checkGuardOptions(options, STREAM_OPTIONS);
   ensureNotSemaphore(options, 'a stream');
-  ensureNoPruning(options, 'a device has only one mark');
+  ensureNoPruning(options, 'a device has only one high-water mark');
   if (!options.resource) {
-    throw invalidArgument('resource: expected the name of the device');
+    throw invalidArgument('The `resource` option is required. Set it to the name of the device.');
   }
   if (typeof device?.resume !== 'function') {
-    throw invalidArgument('device: expected a duplex stream, such as a socket');
+    throw invalidArgument('The `device` argument must be a duplex stream, such as a socket.');
   }
   if (![undefined, 'drain', 'abort'].includes(options.onNewer)) {
-    throw invalidArgument('onNewer: expected drain or abort');
+    throw invalidArgument("The `onNewer` option must be 'drain' or 'abort'.");
   }
   const { delimiter = 0 } = options;
   if ((delimiter & 0xff) !== delimiter) {
-    throw invalidArgument('delimiter: expected one byte, from 0 to 255');
+    throw invalidArgument('The `delimiter` option must be one byte, from 0 to 255.');
   }
   if (!device.writable || device.destroyed) {
-    throw new HoldfastError('unsupported', 'the device is not open for writing');
+    throw new HoldfastError('unsupported', "The device isn't open for writing.");
   }
   return new StreamGuard(device, FileMarks.open(options.marks), options);
 }
@@ -137,11 +160,14 @@ export class StreamGuard {
   readonly #sockets = new Set<Socket>();
   readonly #server: Server;
   #client: DeviceClient | undefined;
-  /** The token of the holder for which the device was last reset. */
+  /** The token that the device was last reset for. */
   #resetFor: Token | undefined;
-  /** The latest handover of the device to another client. Handovers run one at a time. */
+  /** The latest handoff of the device to another client. Handoffs run one at a time. */
   #handover: Promise<unknown> = Promise.resolve();
-  /** A preamble that the device has not accepted yet. Further clients wait for it instead of sending another. */
+  /**
+   * A preamble that the device hasn't accepted yet. Later clients wait for it instead of sending
+   * another.
+   */
   #preamble: Promise<void> | undefined;
   #failure: Error | undefined;
 
@@ -152,7 +178,8 @@ export class StreamGuard {
     this.#marks = marks;
     this.#options = options;
     this.#verifier = new GrantVerifier('stream', options);
-    // Otherwise Node.js would end a connection before the device has accepted its last bytes.
+    // Without `allowHalfOpen`, Node.js would close a connection before the device has accepted its
+    // last bytes.
     this.#server = createServer({ allowHalfOpen: true }, (socket) => void this.#greet(socket));
     if (device instanceof Socket) device.setKeepAlive(true, DEVICE_SILENCE_MS);
     device.on('data', (chunk: Uint8Array) => this.#relay(chunk));
@@ -160,28 +187,29 @@ export class StreamGuard {
     device.on('close', () => this.#fail(deviceClosed()));
   }
 
-  /** Call its `listen` with a Unix socket or a port. */
+  /** The server that clients connect to. Call its `listen` method with a Unix socket or a port. */
   get server(): Server {
     return this.#server;
   }
 
-  /** The token of the client that uses the device. */
+  /** The fencing token of the client that's currently using the device. */
   get current(): Token | undefined {
     return this.#client?.grant.token;
   }
 
   /**
-   * Waits up to `drain` for the device to accept the bytes that were already read from the client. No write begins
-   * afterwards. The device stays open.
+   * Disconnects all clients, and waits up to `drain` for the device to accept the bytes that were
+   * already read. No write starts after that. The device stays open.
    */
   async close(): Promise<void> {
     const closed = new Promise((resolve) => this.#server.close(resolve));
-    for (const socket of this.#sockets) cutOff(socket, 'the guard was closed');
+    for (const socket of this.#sockets) cutOff(socket, 'The guard was closed.');
     await this.#handover.catch(() => {});
     const client = this.#client;
     if (client) {
       await this.#isAccepted(client.writes);
-      // Otherwise the remaining pieces could follow bytes that a newer holder sends through the next guard.
+      // Stop now, or the remaining bytes could arrive after those a newer holder sends through the
+      // next guard.
       client.isStopped = true;
     }
     await closed;
@@ -192,7 +220,10 @@ export class StreamGuard {
     await this.close();
   }
 
-  /** Pauses the device while the client does not read. A client that is being replaced loses these bytes instead. */
+  /**
+   * Forwards the device's output, and pauses the device while the client isn't reading. If the
+   * client is being replaced, the output is dropped instead.
+   */
   #relay(chunk: Uint8Array): void {
     const { socket, isReplaced } = this.#client ?? {};
     if (!socket?.writable || (isReplaced && socket.writableNeedDrain)) return;
@@ -211,9 +242,11 @@ export class StreamGuard {
       });
       const presented = presentedFromText(shown, lockOf(this.#options, resource), holder);
       const [grant] = await this.#verifier.verify(presented, { resource });
-      // Raises the mark before queuing, so that queued connections of older holders are refused instead of drained.
+      // Advance the mark before queuing, so that older holders in the queue are rejected instead of
+      // drained.
       const raised = this.#raiseMark(grant);
-      // Queues without awaiting `raised`: later connections of this holder find the mark raised, and would overtake.
+      // Join the queue without awaiting `raised`. This holder's later connections find the mark
+      // already advanced, so they would otherwise jump ahead.
       const earlier = this.#handover;
       const handover = Promise.all([raised, earlier]).then(() =>
         this.#replaceClient(socket, grant, rest),
@@ -221,12 +254,17 @@ export class StreamGuard {
       this.#handover = handover.catch(() => earlier);
       await handover;
     } catch (error) {
-      // The reason may contain the name of another holder, which must not add lines.
-      this.#hangUp(socket, `${HoldfastError.from(error).message.replace(/\p{Cc}/gu, ' ')}\n`);
+      const { code, message } = HoldfastError.from(error);
+      const prefix = code === 'stale-token' ? STALE_PREFIX : '';
+      // The message can include another holder's name, which must not be able to inject lines.
+      this.#hangUp(socket, `${prefix}${message.replace(/\p{Cc}/gu, ' ')}\n`);
     }
   }
 
-  /** Sends a last line and closes the connection. Drops its input, because a paused socket never notices its end. */
+  /**
+   * Sends a final line and closes the connection. Remaining input is discarded, because a paused
+   * socket never notices that its peer has closed.
+   */
   #hangUp(socket: Socket, lastLine: string): void {
     if (socket.writable) socket.write(lastLine);
     socket.end();
@@ -249,7 +287,8 @@ export class StreamGuard {
     const former = this.#client;
     if (former) {
       await this.#stopClient(former, grant);
-      // During the wait, a newer holder may have connected to this guard, or to another guard with the same marks.
+      // While we waited, a newer holder may have connected to this guard, or to another guard that
+      // shares its marks.
       await this.#raiseMark(grant);
     }
     if (socket.destroyed) return;
@@ -300,7 +339,7 @@ export class StreamGuard {
         this.#hangUp(socket, `\n${(error as Error).message}\n`);
         return;
       }
-      // Only one chunk at a time is written, so that a newer client does not have to wait for many.
+      // Write one chunk at a time, so that a newer client doesn't have to wait for a backlog.
       socket.pause();
       client.writes = client.writes
         .then(() => this.#send(client, frames))
@@ -326,7 +365,7 @@ export class StreamGuard {
   /** Hangs up once the device has accepted all input. If bytes were lost, `#stopClient` hangs up with the reason. */
   #finish({ socket, frames, hasLostBytes, acceptedBytes }: DeviceClient): void {
     if (hasLostBytes) return;
-    const reason = '\nthe last frame has no delimiter, and was not sent to the device\n';
+    const reason = "\nThe last frame has no delimiter, so it wasn't sent to the device.\n";
     this.#hangUp(socket, frames.isIncomplete ? reason : `\ndone ${acceptedBytes}\n`);
   }
 
@@ -339,11 +378,11 @@ export class StreamGuard {
         client.acceptedBytes += piece.length;
       }
     } catch (error) {
-      cutOff(client.socket, `the device failed: ${(error as Error).message}`);
+      cutOff(client.socket, `The device failed: ${(error as Error).message}`);
     }
   }
 
-  /** Stops reading from a client, waits for its writes, and tells it if it was interrupted. */
+  /** Stops reading from a client, waits for its writes, and notifies it if it was interrupted. */
   async #stopClient(client: DeviceClient, next: VerifiedGrant): Promise<void> {
     const { socket } = client;
     client.isReplaced = true;
@@ -357,17 +396,20 @@ export class StreamGuard {
     const text =
       next.token > token
         ? rejectionText(token, next.token)
-        : 'replaced by a newer connection of the same token';
-    // A client that was stopped before has already been reported.
+        : 'This connection was replaced by a newer connection with the same token.';
+    // If the socket isn't writable, the client was stopped earlier and has already been reported.
     if (socket.writable && client.grant.token < next.token) {
       const details = { token, mark: next.token, outcome: 'unknown' } as const;
       client.grant.onReject?.(new HoldfastError('stale-token', text, details));
     }
-    this.#hangUp(socket, `\n${text}\n`);
+    this.#hangUp(socket, `\n${next.token > token ? STALE_PREFIX : ''}${text}\n`);
     if (!isAccepted) rejectGrant(next, deviceStuck());
   }
 
-  /** Waits until the device has accepted all that the client sent before it ended or became silent. */
+  /**
+   * Waits until the client finishes or stops sending, and the device has accepted everything it
+   * sent.
+   */
   async #drain(client: DeviceClient): Promise<void> {
     let writes: Promise<void> | undefined;
     while (writes !== client.writes && !client.isStopped) {
@@ -375,7 +417,7 @@ export class StreamGuard {
       await writes;
       const silent = waitUntil(systemClock, client.silentSinceMs + SILENCE_MS);
       await Promise.race([client.ended, silent]);
-      // If the process was busy, bytes may have arrived that it has not read yet.
+      // If the event loop was busy, more bytes may be waiting to be read.
       await nextTurn();
     }
   }
@@ -393,7 +435,8 @@ export class StreamGuard {
     return new Promise((resolve, reject) => {
       if (this.#failure) return reject(this.#failure);
       this.#device.write(chunk, (error) => {
-        // A socket that is destroyed cancels its pending write, which Node.js 20 does not report as an error.
+        // Destroying a socket cancels its pending write, but Node.js 20 doesn't report that as an
+        // error.
         const isCancelled = (error as NodeJS.ErrnoException | null)?.code === 'ECANCELED';
         if (error && !isCancelled) reject(error);
         else if (isCancelled || this.#device.destroyed) reject(deviceClosed());
@@ -408,21 +451,25 @@ export class StreamGuard {
   }
 }
 
-/** Also fires if the input has already ended: a client may send everything and half-close before it is admitted. */
+/**
+ * Calls `listener` when the input ends, even if it already has. A client can send everything and
+ * half-close before its token is accepted.
+ */
 function onEnd(socket: Socket, listener: () => void): void {
   if (socket.readableEnded) listener();
   else socket.once('end', listener);
 }
 
-/** Closes a connection at once. The reason tells the client that its last bytes may be lost. */
+/** Closes a connection immediately. The reason tells the client that its last bytes may be lost. */
 function cutOff(socket: Socket, reason: string): void {
   if (socket.writable) socket.write(`\n${reason}\n`);
   socket.destroy();
 }
 
 /**
- * Node.js destroys a socket after a failed write, with all input that it has not read yet. A client that has sent its bytes and
- * closed its connection would lose them when the device answers.
+ * After a failed write, Node.js destroys the socket along with any unread input. Without this
+ * workaround, a client that sends its bytes and disconnects would lose them as soon as the device
+ * responds.
  */
 function ignoreFailedWrites(socket: Socket): void {
   const { _write, _writev } = socket;
@@ -431,17 +478,20 @@ function ignoreFailedWrites(socket: Socket): void {
 }
 
 function deviceClosed(): Error {
-  return new Error('the device was closed');
+  return new Error('The device was closed.');
 }
 
 function deviceStuck(): HoldfastError {
   return new HoldfastError(
     'conflict',
-    'the device has not accepted the bytes of the previous client yet; try again',
+    "The device hasn't accepted the previous client's bytes yet. Try again.",
   );
 }
 
-/** Reads the line `holdfast GRANT [HOLDER]`. Returns the bytes behind it, which are for the device, as `rest`. */
+/**
+ * Reads the line `holdfast GRANT [HOLDER]`. Any bytes after it are meant for the device, and are
+ * returned as `rest`.
+ */
 async function readGreeting(
   socket: Socket,
 ): Promise<{ shown: string; holder: string | undefined; rest: Uint8Array }> {
@@ -460,7 +510,7 @@ async function readGreeting(
         else resolve(end);
       };
       socket.on('data', onData);
-      const onGone = (): void => reject(new HoldfastError('closed', 'the client went away'));
+      const onGone = (): void => reject(new HoldfastError('closed', 'The client disconnected.'));
       socket.once('end', onGone).once('close', onGone);
     });
     const text = seen.subarray(0, line).toString().trim();
@@ -473,7 +523,7 @@ async function readGreeting(
 }
 
 function notAGreeting(): HoldfastError {
-  return invalidArgument('expected a line "holdfast GRANT [HOLDER]"');
+  return invalidArgument('The first line must be "holdfast GRANT [HOLDER]".');
 }
 
 class FrameReader {
@@ -484,25 +534,28 @@ class FrameReader {
     this.#delimiter = delimiter;
   }
 
-  /** Whether the input so far ends within a frame. */
+  /** Whether the input so far stops in the middle of a frame. */
   get isIncomplete(): boolean {
     return this.#rest.length > 0;
   }
 
-  /** Returns the complete frames, and keeps the rest for the next call. Errors: `request-too-large`. */
+  /**
+   * Returns the complete frames, and buffers the rest for the next call. Throws `request-too-large`
+   * if the incomplete frame grows too long.
+   */
   take(chunk: Uint8Array): Uint8Array {
     if (this.#delimiter === undefined) return chunk;
     const all = concatBytes(this.#rest, chunk);
     const end = all.lastIndexOf(this.#delimiter) + 1;
     this.#rest = all.subarray(end);
     if (this.#rest.length > FRAME_BYTES_MAX) {
-      const text = `a frame is longer than ${FRAME_BYTES_MAX} bytes`;
+      const text = `A frame is longer than the limit of ${FRAME_BYTES_MAX} bytes.`;
       throw new HoldfastError('request-too-large', text);
     }
     return all.subarray(0, end);
   }
 
-  /** Splits the result of `take` between frames. */
+  /** Splits the result of `take` into small writes, at frame boundaries. */
   *piecesOf(frames: Uint8Array): Generator<Uint8Array> {
     for (let at = 0; at < frames.length; ) {
       const last = Math.min(at + PIECE_BYTES, frames.length) - 1;

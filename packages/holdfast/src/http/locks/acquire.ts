@@ -1,7 +1,8 @@
 /**
- * Acquires a lock for an HTTP caller. Copies of one request may run at the same time, on different replicas. Only the
- * newest waits for the lock and commits the record, and all answer with the grant in it. An earlier copy tries again
- * only after the newest has left, so copies cannot end each other for ever.
+ * Acquires a lock for an HTTP caller. Because callers retry, copies of the same request can run
+ * concurrently on different replicas. Only the newest copy waits for the lock and commits the
+ * record, and every copy responds with the grant from that record. An earlier copy only retries
+ * after the newest one is gone, so copies can't keep interrupting each other.
  */
 
 import type { Hold } from '../../backend/contract.ts';
@@ -15,13 +16,21 @@ import { HoldfastError } from '../../model/errors.ts';
 import { type AcquireRequest, RequestCopy } from './copy.ts';
 import { type AcquireRecord, readRecord } from './records.ts';
 
-/** The pause after an interrupted attempt, so that a fault which persists causes no busy loop. */
+/**
+ * The backoff after an interrupted attempt, so that a persistent fault doesn't cause a busy loop.
+ */
 const PAUSE_MS = 100;
 
-/** An attempt is `interrupted` by another copy, or by the loss of its session or its lock request. */
+/**
+ * An attempt is `interrupted` if another copy replaces it, or if it loses its session or lock
+ * request.
+ */
 type Outcome = AcquireRecord | 'taken' | 'interrupted';
 
-/** The grant in the record may have ended. Errors: `not-acquired`, `conflict`. */
+/**
+ * Returns the request's record, whose grant may already be released or lost. Throws `not-acquired`
+ * if the lock stays taken, and `conflict` if the key was used with different parameters.
+ */
 export async function acquire(
   context: ClientContext,
   request: AcquireRequest,
@@ -29,7 +38,7 @@ export async function acquire(
   const record = await findOrCommit(context, request);
   if (record.ttlMs === request.ttlMs && record.holder === request.holder) return record;
   const text =
-    'this Idempotency-Key was used with another ttlMs or holder: make a new one for each acquire';
+    'This Idempotency-Key was already used with a different ttlMs or holder. Generate a new key each time you acquire a lock.';
   throw new HoldfastError('conflict', text);
 }
 
@@ -42,12 +51,13 @@ async function findOrCommit(
     callback: (...args: [ClientContext, AcquireRequest, AbortSignal]) => Promise<T>,
   ) => inTime({ context, request }, (signal) => callback(context, request, signal));
   const startMs = clock.now();
-  // A request that only tries still needs time for the answer of a later copy.
+  // Even a request that doesn't wait for the lock needs time for a later copy to finish.
   const untilMs = startMs + Math.max(request.waitMs, RESPONSE_MS_MAX);
   let { waitMs } = request;
   let isOver = false;
   for (;;) {
-    // A session also ends when its user loses access. Then this read fails with that reason.
+    // A session is also lost when its user loses access. In that case, this read fails with the
+    // real reason.
     const found = await step(readRecord);
     if (found) return found;
     if (isOver) throw await describeTaken(context, request);
@@ -70,7 +80,7 @@ async function attempt(copy: RequestCopy, waitMs: number): Promise<Outcome> {
   const { session, context } = copy;
   const { sessions, clock } = context;
   const leave = async (): Promise<void> => {
-    session.lose('closed', 'the request has ended');
+    session.lose('closed', 'the request has finished');
     session.batches.abandon(session.signal.reason);
     if (!copy.mayBeCommitted)
       await waitAtMost(clock, TRY_TIMEOUT_MS, sessions.endUnrenewed(session));
@@ -93,8 +103,9 @@ async function attempt(copy: RequestCopy, waitMs: number): Promise<Outcome> {
 }
 
 /**
- * Returns `undefined` if the lock is taken and `waitMs` is 0. A short `waitMs` ends only a wait for other holders: the
- * backend has as much time for the lock request as for every other step. Errors: `not-acquired`.
+ * Returns `undefined` if the lock is taken and `waitMs` is 0, and throws `not-acquired` if a longer
+ * wait times out. `waitMs` only limits the wait for other holders, so the backend gets as long to
+ * respond as in any other step.
  */
 async function waitForLock(
   { context, request: { name, signal }, session }: RequestCopy,
@@ -118,7 +129,7 @@ async function waitForLock(
   return lockRequest?.holds[0];
 }
 
-/** Returns `false` if the time of the request runs out first. */
+/** Returns `false` if the request times out first. */
 async function waitForRetry(copy: RequestCopy, untilMs: number): Promise<boolean> {
   const { context, request } = copy;
   const wait = untilMs - context.clock.now();
@@ -139,7 +150,7 @@ async function waitForRetry(copy: RequestCopy, untilMs: number): Promise<boolean
   );
 }
 
-/** Reads only the holder, because the queue may have thousands of waiters that all give up. */
+/** Only reads the holder, because the queue could have thousands of waiters that all time out. */
 async function describeTaken(
   { reader, namespace, closed }: ClientContext,
   { name }: AcquireRequest,

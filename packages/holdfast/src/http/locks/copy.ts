@@ -1,11 +1,16 @@
 /**
- * One copy of a request for a lock. Its replica may die while its lock request is in the queue, and the caller has no handle
- * for that lock request. So each copy ends the sessions of all earlier copies before it requests.
+ * One copy of an acquire request, either the original or a retry. Its replica can crash while its
+ * lock request is queued, and the caller has no way to cancel that lock request. Each copy
+ * therefore closes the sessions of all earlier copies before it requests the lock.
  *
- * A copy cannot tell a dead replica from a slow one, and must not end a grant that the caller already has. So it begins
- * with one write, which fails if a copy has committed. That write stores the id of its session under two keys:
- * - The key `newest` is the same for all copies. A commit expects its version, so no earlier copy can commit any more.
- * - The *ticket* is the copy's own key. It lasts as long as the session, so that every later copy finds that session.
+ * A copy can't tell a dead replica from a slow one, and it must not revoke a grant that the caller
+ * already has. That's why it starts with a write that fails if any copy has committed. The write
+ * stores its session ID under two keys:
+ *
+ * - `newest` is shared by all copies. A commit checks this key's version, so earlier copies can no
+ *   longer commit.
+ * - The *ticket* is unique to the copy. It lasts as long as the session, so that every later copy
+ *   can find that session.
  */
 
 import type { Hold } from '../../backend/contract.ts';
@@ -39,14 +44,20 @@ export class RequestCopy {
   readonly context: ClientContext;
   readonly request: AcquireRequest;
   readonly session: Session;
-  /** After a commit, another copy may have given the grant to the caller, so the session must stay. */
+  /**
+   * After a commit, another copy may have given the grant to the caller, so the session must stay
+   * open.
+   */
   mayBeCommitted = false;
   readonly #newestKey: string;
   readonly #ticketPrefix: string;
-  /** The version of the ticket and of `newest`, as this copy has written them. */
+  /** The version at which this copy wrote its ticket and `newest`. */
   #version: Token = 0;
 
-  /** Unlike the client's own sessions, that of a copy stays at the backend when this process stops renewing it. */
+  /**
+   * Unlike the client's own sessions, a copy's session stays open on the backend when this process
+   * stops renewing it.
+   */
   static async open(
     context: ClientContext,
     request: AcquireRequest,
@@ -54,7 +65,7 @@ export class RequestCopy {
   ): Promise<RequestCopy> {
     const { backend, requests, clock, namespace } = context;
     const { holder, ttlMs } = request;
-    // With the pid of this process, all callers would look like one process that waits for itself.
+    // If we used this process's PID, all callers would look like one process waiting for itself.
     const by = { holder, host: requestTag(request), pid: 0 };
     const open = async (limit: AbortSignal) => ({
       sentAtMs: clock.now(),
@@ -85,7 +96,7 @@ export class RequestCopy {
     return true;
   }
 
-  /** Ends the sessions, and so the lock requests, of all copies whose tickets are older than that of this copy. */
+  /** Closes the session of every copy with an older ticket, which also cancels its lock request. */
   async endEarlierCopies(signal: AbortSignal): Promise<void> {
     const { backend, reader, requests } = this.context;
     for (const ticket of await reader.list(this.#ticketPrefix, signal)) {
@@ -94,7 +105,10 @@ export class RequestCopy {
     }
   }
 
-  /** Waits until the newest copy has committed or left, unless this copy is the newest. */
+  /**
+   * Waits until the newest copy commits or gives up. Returns immediately if this copy is the
+   * newest.
+   */
   async waitForLaterCopies(signal: AbortSignal): Promise<void> {
     const { reader } = this.context;
     for (;;) {
@@ -106,8 +120,8 @@ export class RequestCopy {
   }
 
   /**
-   * Goes on if the caller disconnects, so that its next copy finds the grant. Returns `undefined` if the hold is gone, or
-   * if a later copy has begun.
+   * Stores the grant. This continues even if the caller disconnects, so that a retry can find it.
+   * Returns `undefined` if the lock was lost or a later copy has started.
    */
   async commit(hold: Hold): Promise<AcquireRecord | undefined> {
     const { context, request, session } = this;
@@ -142,7 +156,10 @@ export class RequestCopy {
   }
 }
 
-/** The same for all copies of a request. A reader of the backend sees the tag, but cannot make a request that has it. */
+/**
+ * Identifies all copies of a request. Anyone who can read the backend sees the tag, but can't forge
+ * a request that produces it.
+ */
 function requestTag({ secret, holder, ttlMs }: AcquireRequest): string {
   return `http-${hash(`${secret} ${ttlMs} ${holder}`).slice(0, 22)}`;
 }

@@ -1,16 +1,22 @@
-/** Renews and releases the grants of HTTP callers. Each is a lock request on a session that only its caller renews. */
+/**
+ * Renews and releases HTTP callers' grants. Each grant has its own session, which only its caller
+ * renews.
+ */
 import type { ClientContext } from '../../client/context.ts';
 import { withLimits } from '../../client/limits.ts';
 import { TRY_TIMEOUT_MS } from '../../client/session/requests.ts';
 import { HoldfastError } from '../../model/errors.ts';
 import { type AcquireRecord, type Handle, putRecord, readRecord, recordKey } from './records.ts';
 
-/** The largest difference in speed between the clocks of a caller and the backend. */
+/** The maximum drift between a caller's clock and the backend's, as a fraction. */
 export const DRIFT = 0.05;
-/** For so long after a release, a late copy of its acquire is refused. */
+/** How long after a release we keep rejecting delayed copies of the acquire request. */
 const TOMBSTONE_MS = 60_000;
 
-/** Returns for how long the caller may work, from the moment at which it sent its request. Errors: `lock-lost`. */
+/**
+ * Returns how long the lock is valid, measured from when the caller sent its request. Throws
+ * `lock-lost` if it's no longer held.
+ */
 export async function renew(
   { backend, requests, reader, namespace }: ClientContext,
   { name, token, record }: Handle & { readonly record: AcquireRecord | undefined },
@@ -19,7 +25,7 @@ export async function renew(
   const lost = (): HoldfastError =>
     new HoldfastError(
       'lock-lost',
-      `"${name}", token ${token}: the lock was released or lost; stop the work, and acquire with a new key`,
+      `The lock "${name}" (fencing token ${token}) was released or lost. Stop using the resource, and acquire the lock again with a new Idempotency-Key.`,
     );
   if (record?.token !== token || record.isReleased) throw lost();
   await requests
@@ -27,13 +33,13 @@ export async function renew(
     .catch((error) => {
       throw HoldfastError.is(error, 'session-lost') ? lost() : error;
     });
-  // A session outlives a forced release.
+  // Check the lock too, because the session survives a forced release.
   const { holders } = await reader.queue(namespace + name, signal);
   if (!holders.some(({ session }) => session === record.sessionId)) throw lost();
   return Math.floor(record.ttlMs * (1 - DRIFT));
 }
 
-/** Also succeeds if the grant has ended. */
+/** Releases the lock. Succeeds even if it was already released or lost. */
 export async function release(
   context: ClientContext,
   handle: Handle,
@@ -49,7 +55,8 @@ export async function release(
     const session = await sessions.openUnrenewed(TOMBSTONE_MS, limit);
     await session.send({ type: 'write', expect: [{ key, version }], holds: [], changes }, limit);
   };
-  // A full store must not keep the lock taken. Without a tombstone, a late copy blocks the lock for one TTL at worst.
+  // Ignore errors, because a full store must not prevent the release. Without a tombstone, a
+  // delayed copy blocks the lock for at most one TTL.
   if (!record.isReleased)
     await withLimits(context, { waitTimeout: TRY_TIMEOUT_MS, signal }, writeTombstone).catch(
       () => {},

@@ -1,4 +1,6 @@
-/** Locks as plain JSON over HTTP, as `docs/openapi.json` describes them. All state is in the backend. */
+/**
+ * The JSON-over-HTTP lock API, as specified in `docs/openapi.json`. All state lives in the backend.
+ */
 
 import { isUtf8 } from 'node:buffer';
 import type { LockRequest } from '../../backend/contract.ts';
@@ -24,7 +26,7 @@ import { formatHandle, type Handle, hash, parseHandle, readRecord } from './reco
 
 /** @beta */
 export interface LockApiOptions extends MountOptions {
-  /** The number of acquires that may wait at the same time. Default 1,000. */
+  /** How many acquire requests can be waiting at once. Defaults to 1,000. */
   readonly waitsMax?: number | undefined;
 }
 
@@ -44,29 +46,37 @@ const ACQUIRE_FIELDS: OptionNames<AcquireBody> = {
   waitMs: 'number',
 };
 
-/** Serves `/v1/locks` below `options.path`, with the namespace and the rights of `locks`. @beta */
+/**
+ * Creates a handler that lets other programs use locks over HTTP. It serves `/v1/locks` under
+ * `options.path`, with the namespace and permissions of the `locks` client.
+ * @beta
+ */
 export function lockApiHandler(
   locks: LockClient,
   options: LockApiOptions,
 ): (request: Request) => Promise<Response> {
   if (!locks?.context)
-    throw invalidArgument('lockApiHandler: expected the client of `await connect(…)`');
+    throw invalidArgument('`lockApiHandler` expects a client from `await connect(…)`.');
   checkMount('lockApiHandler', options);
   checkOptions(options, { ...MOUNT_OPTIONS, waitsMax: 'number' });
   const api = new LockApi(locks.context, options);
   return async (request) => {
     try {
       if (request.headers.has('origin'))
-        throw new HoldfastError('permission-denied', 'web pages may not use locks: send no Origin');
+        throw new HoldfastError(
+          'permission-denied',
+          "Web pages can't use the lock API. Send the request without an Origin header.",
+        );
       await checkAccess(request, options);
       return Response.json(await api.respond(request), {
         headers: { 'cache-control': 'no-store' },
       });
     } catch (error) {
       const problem = toProblem(error);
-      // This use also keeps the request in memory. The signal of a collected request no longer aborts.
+      // This reference also keeps the request alive. Once a request is garbage collected, its
+      // signal no longer aborts.
       if (problem.status === 500 && !request.signal.aborted)
-        locks.context.log('error', `a request for a lock has failed: ${errorMessage(error)}`, {
+        locks.context.log('error', `A lock API request failed: ${errorMessage(error)}`, {
           error,
         });
       return problem;
@@ -101,7 +111,7 @@ class LockApi {
       default:
         throw new HoldfastError(
           'not-found',
-          `use POST ${path}/acquire, …/renew or …/release, or GET ${path}?name=…`,
+          `Unknown endpoint. Use GET ${path}?name=NAME, or POST to ${path}/acquire, ${path}/renew, or ${path}/release.`,
         );
     }
   }
@@ -110,7 +120,10 @@ class LockApi {
     const { name, secret, waitMs, signal } = request;
     const waits = waitMs > 0 ? 1 : 0;
     if (waits > this.#waitsLeft)
-      throw new HoldfastError('resource-exhausted', 'too many callers wait: try again later');
+      throw new HoldfastError(
+        'resource-exhausted',
+        'Too many callers are waiting for locks. Try again later.',
+      );
     this.#waitsLeft -= waits;
     const record = await acquire(this.#context, request).finally(() => {
       this.#waitsLeft += waits;
@@ -135,7 +148,7 @@ class LockApi {
     }, signal);
   }
 
-  /** Goes on if the caller disconnects. */
+  /** Continues even if the caller disconnects. */
   async #release(handle: Handle): Promise<object> {
     await this.#inTime((limit) => release(this.#context, handle, limit));
     return {};
@@ -162,13 +175,13 @@ async function readAcquire(context: ClientContext, request: Request): Promise<Ac
   const body = await readFields<AcquireBody>(context, request, ACQUIRE_FIELDS);
   const { name = '', holder = 'an HTTP caller', ttlMs = TTL_MS_DEFAULT, waitMs = 0 } = body;
   checkName(name, context.namespace);
-  checkRange('the length of holder', [...checkText(holder, 'holder')].length, [1, 200]);
+  checkRange('The length of holder', [...checkText(holder, 'holder')].length, [1, 200]);
   checkRange('ttlMs', ttlMs, [1_000, 3_600_000]);
   checkRange('waitMs', waitMs, [0, 300_000]);
   const key = request.headers.get('idempotency-key') ?? '';
   if (key.length < 32)
     throw invalidArgument(
-      'Idempotency-Key: expected a header with a new random value of 32 or more characters, such as a UUID',
+      'The Idempotency-Key header must be a new random value with at least 32 characters, such as a UUID.',
     );
   return { name, holder, ttlMs, waitMs, secret: hash(`${name}\0${key}`), signal: request.signal };
 }
@@ -185,23 +198,30 @@ async function readFields<T extends object>(
   request: Request,
   fields: OptionNames<T>,
 ): Promise<Partial<T>> {
-  // A form on another site cannot send this type.
+  // This prevents CSRF, because a form on another site can't send this content type.
   if (!/^application\/json *(;|$)/i.test(request.headers.get('content-type') ?? ''))
-    throw invalidArgument('send the header Content-Type: application/json');
+    throw invalidArgument('The request needs the header Content-Type: application/json.');
   const limit = abortAfter(clock, BODY_MS_MAX, undefined, request.signal);
   const bytes = await readBody(request, limit.signal, BODY_BYTES_MAX)
-    .catch(() => Promise.reject(new HoldfastError('cancelled', 'the body has not arrived')))
+    .catch(() => Promise.reject(new HoldfastError('cancelled', "The request body didn't arrive.")))
     .finally(limit.unlink);
   if (!bytes)
-    throw new HoldfastError('request-too-large', `a body has at most ${BODY_BYTES_MAX} bytes`);
+    throw new HoldfastError(
+      'request-too-large',
+      `The request body can have at most ${BODY_BYTES_MAX} bytes.`,
+    );
   const body = isUtf8(bytes) && parseObject(text(bytes));
   if (!body || Object.values(body).some((value) => typeof value === 'object'))
-    throw invalidArgument('expected a JSON object in UTF-8, whose values are strings and numbers');
+    throw invalidArgument(
+      'The request body must be a JSON object in UTF-8 whose values are strings or numbers.',
+    );
   checkOptions(body as T, fields);
   return body as T;
 }
 
 function checkRange(what: string, value: number, [least, most]: [number, number]): void {
   if (Number.isInteger(value) && value >= least && value <= most) return;
-  throw invalidArgument(`${what}: expected a whole number from ${least} to ${most}, got ${value}`);
+  throw invalidArgument(
+    `${what} must be a whole number from ${least} to ${most}, but got ${value}.`,
+  );
 }

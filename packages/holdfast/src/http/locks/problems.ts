@@ -1,4 +1,7 @@
-/** Errors as problem details (RFC 9457). Programs tell them apart by the status or by `code`. */
+/**
+ * Converts errors to problem details (RFC 9457). Programs can distinguish them by status or by
+ * `code`.
+ */
 import { STATUS_CODES } from 'node:http';
 import { type ErrorCode, HoldfastError } from '../../model/errors.ts';
 
@@ -22,7 +25,8 @@ const STATUSES: Partial<Record<ErrorCode, number>> = {
 
 export function toProblem(thrown: unknown): Response {
   const error = HoldfastError.from(thrown);
-  // The client repeats a request that exceeds a quota, and then reports a timeout.
+  // The lock client retries when it exceeds a quota and then reports a timeout, so unwrap the real
+  // cause.
   const { code, message, details } = HoldfastError.is(error.cause, 'resource-exhausted')
     ? error.cause
     : error;
@@ -33,7 +37,8 @@ export function toProblem(thrown: unknown): Response {
     ...(status === 401 && { 'www-authenticate': 'Bearer' }),
     ...((status === 429 || status === 503) && { 'retry-after': '1' }),
   };
-  const detail = status === 500 ? 'the request has failed: see the log of the service' : message;
+  const detail =
+    status === 500 ? "The request failed. See the service's log for details." : message;
   const problem = { title: STATUS_CODES[status], status, detail, code, holder: details.holder };
   return Response.json(problem, { status, headers });
 }

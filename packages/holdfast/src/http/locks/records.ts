@@ -1,8 +1,11 @@
 /**
- * The record of an acquire, through which any replica finds its grant. It ends with the session of the grant.
+ * The record of an acquire request, which lets any replica find its grant. The record expires with
+ * the grant's session.
  *
- * The handle contains a hash of the idempotency key, and the key of the record contains a hash of that hash. So a
- * reader of the backend learns neither. The record is signed with the first hash, because on a server other users may write its key.
+ * The handle contains a hash of the idempotency key, and the record's key contains a hash of that
+ * hash, so reading the backend doesn't reveal either the idempotency key or the handle. The record
+ * is signed with the first hash, because other users of a shared server may be able to write to its
+ * key.
  */
 
 import { createHash, createHmac } from 'node:crypto';
@@ -14,12 +17,15 @@ import type { Token } from '../../model/token.ts';
 
 /** The same for all copies of one request. */
 export interface AcquireId {
-  /** Without the namespace. */
+  /** The lock's name, without the namespace. */
   readonly name: string;
   readonly secret: string;
 }
 
-/** A very late copy of a request gets a new grant. The token keeps the old handle from renewing or releasing that one. */
+/**
+ * A very delayed copy of a request gets a new grant. Including the token stops the old handle from
+ * renewing or releasing the new grant.
+ */
 export interface Handle extends AcquireId {
   readonly token: Token;
 }
@@ -29,7 +35,7 @@ export interface AcquireRecord {
   readonly sessionId: string;
   readonly backendId: string | undefined;
   readonly holder: string;
-  /** As requested. The backend may have rounded it up. */
+  /** The requested TTL. The backend may have rounded it up. */
   readonly ttlMs: number;
   readonly isReleased?: boolean;
 }
@@ -42,10 +48,11 @@ export function formatHandle({ name, token, secret }: Handle): string {
   return `${Buffer.from(name).toString('base64url')}.${token}.${secret}`;
 }
 
-/** Errors: `invalid-argument`. */
+/** Throws `invalid-argument` if the handle is malformed. */
 export function parseHandle(text: string, namespace: string): Handle {
   const [, name, token, secret] = /^([\w-]+)\.(\d{1,16})\.([\w-]{43})$/.exec(text) ?? [];
-  if (!name || !secret) throw invalidArgument('handle: expected the handle that acquire returned');
+  if (!name || !secret)
+    throw invalidArgument('The handle is invalid. Send the handle that acquire returned.');
   const decoded = Buffer.from(name, 'base64url').toString();
   return { name: checkName(decoded, namespace), token: Number(token), secret };
 }
@@ -68,7 +75,7 @@ export function putRecord(context: ClientContext, id: AcquireId, record: Acquire
   return putSigned(id, recordKey(context, id), JSON.stringify(record));
 }
 
-/** The signature covers the key, so the value is not valid under another one. */
+/** The signature covers the key, so the value can't be copied to another key. */
 export function putSigned({ secret }: AcquireId, key: string, text: string): Change {
   const signature = createHmac('sha256', secret).update(`${key}\0${text}`).digest('base64url');
   return { key, value: `${signature} ${text}`, isEphemeral: true };
@@ -77,6 +84,6 @@ export function putSigned({ secret }: AcquireId, key: string, text: string): Cha
 /** Returns `undefined` if the value is forged. */
 export function readSigned(id: AcquireId, { key, value }: StoredRecord): string | undefined {
   const text = value.slice(value.indexOf(' ') + 1);
-  // Compares hashes, so that the time reveals nothing of the signature.
+  // Compare hashes, so that timing doesn't leak the signature.
   return hash(value) === hash(putSigned(id, key, text).value!) ? text : undefined;
 }

@@ -89,5 +89,7 @@ export class Application {
 
 /** Counts the refusals that came from a comparison at the resource, and not from the holder's own clock. */
 export function countStale(output: string): number {
-  return output.match(/token \d+ < mark \d+/g)?.length ?? 0;
+  return (
+    output.match(/Stale fencing token \d+: this resource has already seen token \d+/g)?.length ?? 0
+  );
 }

@@ -1,4 +1,4 @@
--- The newest migrator, and the backends that were admitted. `mark.ts` explains how they are used.
+-- The newest migrator and its accepted server processes. See `mark.ts` for how they are used.
 create table holdfast_migration.mark (
   is_only boolean primary key default true check (is_only),
   backend_id text not null,

@@ -1,4 +1,5 @@
--- The numbered files are one script. This part has the rule of `marks/mark.ts`.
+-- The numbered files are concatenated into one script. This part implements the fencing rule from
+-- `marks/mark.ts`.
 local call = cjson.decode(ARGV[1])
 local FIELDS = {'token', 'readers', 'session', 'holder', 'atMs'}
 

@@ -1,9 +1,12 @@
--- A client sends a run again after a lost answer, and the first copy may arrive at any later time. So the first mark
--- has a field for each guard, with the time, the lowest unanswered number, and the numbers from there on that were
--- carried out. A lower number is refused: its caller already has an answer, or an error. A read has no number,
--- and only raises the lowest one.
+-- Deduplicates writes. A "run" is one call to `run` on the guard's handle. Redis clients resend a
+-- run when its response is lost, and the original can still arrive at any later time.
+--
+-- Each guard numbers its writes, and has a field in the first mark that holds a timestamp, the
+-- lowest number still awaiting a response, and the numbers since then that were applied. Lower
+-- numbers are rejected, because their callers already have a response or an error. Reads aren't
+-- numbered, and only advance the lowest number.
 
--- After this time without a run, a mark may forget the runs of a guard.
+-- A guard's field can be pruned after it has been idle for this long.
 local IDLE_MS_MAX = 3600000
 
 local function withRun(stored, run)
@@ -19,10 +22,11 @@ local function withRun(stored, run)
 end
 
 local function storeRuns(field, runs)
-  -- The time of Redis in ms. With the clock of a guard that is hours off, a run could be forgotten too early.
+  -- Use Redis's clock, in milliseconds. If a guard's clock were hours off, a run could be pruned
+  -- too early.
   local now = redis.call('TIME')[1] .. '000'
   if redis.call('HSET', KEYS[1], field, now .. ' ' .. runs) == 0 then return end
-  -- The first run of a guard forgets the runs of idle guards. It reads only a part of the fields, which may be many.
+  -- A guard's first run prunes the fields of idle guards. There can be many, so scan only one page.
   local part = redis.call('HSCAN', KEYS[1], redis.call('HGET', KEYS[1], 'cursor') or '0', 'COUNT', 20)
   redis.call('HSET', KEYS[1], 'cursor', part[1])
   local fields = part[2]

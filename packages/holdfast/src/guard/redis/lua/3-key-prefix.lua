@@ -1,5 +1,6 @@
--- Puts the client's `keyPrefix` before the keys of a command, and returns nothing or an error. Redis names the keys, but
--- not their positions, and a value can equal a key. So it is asked again, with positions in place of all such words.
+-- Adds the client's `keyPrefix` to a command's keys, and returns nil or an error. Redis tells us
+-- the keys but not their positions, and a value can be identical to a key. To find the positions,
+-- we replace each candidate with its index and ask again.
 local function prefixKeys(command)
   if #command == 1 then return end
   local keys = redis.pcall('COMMAND', 'GETKEYS', unpack(command))
@@ -8,7 +9,7 @@ local function prefixKeys(command)
   for _, key in ipairs(keys) do isKey[key] = true end
   for i = 2, #command do numbered[i] = isKey[command[i]] and '#' .. i or command[i] end
   local positions = redis.pcall('COMMAND', 'GETKEYS', unpack(numbered))
-  local ambiguous = {err = 'a key equals a keyword or a count of the command, so it cannot get the keyPrefix'}
+  local ambiguous = {err = "The keyPrefix can't be applied, because a key is identical to a keyword or count in the command."}
   if #positions ~= #keys then return ambiguous end
   for i, key in ipairs(keys) do
     local at = tonumber(string.match(positions[i], '^#(%d+)$'))

@@ -1,7 +1,8 @@
--- Raises all marks or none, and then runs the commands. KEYS: `call.marks` marks, the guard's two keys if
--- `call.hasGuardKeys`, and the user's. ARGV: `call` as JSON, and each command as its length and words.
+-- Advances all of the high-water marks or none of them, and then runs the commands.
+-- KEYS: `call.marks` marks, then the guard's two keys if `call.hasGuardKeys`, then the user's keys.
+-- ARGV: `call` as JSON, then each command as its length followed by its name and arguments.
 
--- `RESPONSE` of `scripts.ts` explains these.
+-- See `RESPONSE` in `scripts.ts`.
 local REJECTED, ACCEPTED, OTHER_BACKEND, REPEATED, COMMAND_FAILED = 0, 1, 2, 3, 4
 
 local runs = call.run and withRun(redis.call('HGET', KEYS[1], call.run.field), call.run)
@@ -15,7 +16,8 @@ for i = 1, call.marks do
   marks[i] = readMark(KEYS[i], floor)
   if isRejected(marks[i]) then return {REJECTED, i, cjson.encode(marks[i])} end
 end
--- A full Redis refuses only the first write of a script, so the writes that add data come before PERSIST.
+-- When Redis is full, it only rejects a script's first write, so writes that add data must come
+-- before PERSIST.
 if runs then storeRuns(call.run.field, runs) end
 for i = 1, call.marks do raise(KEYS[i], marks[i]) end
 if call.hasGuardKeys and call.backendId and not backendId then redis.call('HSET', guard, 'backendId', call.backendId) end
@@ -23,10 +25,10 @@ for i = 1, call.marks do
   if call.refreshMs and tonumber(redis.call('ZSCORE', uses, KEYS[i]) or 0) + call.refreshMs < tonumber(call.atMs) then
     redis.call('ZADD', uses, call.atMs, KEYS[i])
   elseif call.hasGuardKeys and not call.refreshMs then
-    -- Otherwise another guard, with markRetention, would forget a mark that this one still uses.
+    -- Otherwise, another guard with markRetention could prune a mark that this guard still uses.
     redis.call('ZREM', uses, KEYS[i])
   end
-  -- A script that cleans up may have set an expiry on all keys.
+  -- A cleanup script may have set an expiration on every key.
   redis.call('PERSIST', KEYS[i])
 end
 if backendId or floor then redis.call('PERSIST', guard) end

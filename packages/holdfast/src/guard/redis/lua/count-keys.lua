@@ -1,2 +1,2 @@
--- The number of keys in the command ARGV, or 0 if a script cannot ask for them.
+-- Returns how many keys the command in ARGV has, or 0 if scripts can't call COMMAND GETKEYS.
 return {#redis.pcall('COMMAND', 'GETKEYS', unpack(ARGV))}

@@ -1,5 +1,6 @@
--- Folds unused marks into the floor. KEYS: the guard's two keys.
--- ARGV: the fields of `Sweep`, the time, and how many marks to look at.
+-- Prunes unused high-water marks, and raises the floor to cover them.
+-- KEYS: the guard's two keys.
+-- ARGV: the fields of `Sweep`, the current time, and how many marks to examine.
 local keys = redis.call('ZRANGEBYSCORE', KEYS[2], '-inf', '(' .. ARGV[1], 'LIMIT', 0, ARGV[4])
 for _, key in ipairs(keys) do
   local token = redis.call('HGET', key, 'readers') or redis.call('HGET', key, 'token') or '0'
