@@ -62,7 +62,7 @@ test.concurrent.each(examples)('example %#', async (text) => {
 
 test('the pages have examples, and the exit codes of the program', () => {
   expect(examples.length).toBeGreaterThan(5);
-  const codes = readFileSync('docs/reference/run.md', 'utf8')
+  const codes = readFileSync('docs/guides/command-line.md', 'utf8')
     .match(/(?<=^\| )\d+(?= \|)/gm)
     ?.map(Number);
   expect(codes).toEqual(Object.values(EXIT));

@@ -71,7 +71,7 @@ test('the example of docs/guides/schedules.md catches up on a run, and `holdfast
   programs.push(program);
   const printed = once(program.stdout!, 'data');
   const [line] = (await printed) as [Buffer];
-  expect(String(line)).toMatch(/^bills of 20\d\d-/);
+  expect(String(line)).toMatch(/^billing for 20\d\d-/);
 
   await cronUntil(/completed/, 'ls');
   expect(await cron('ls')).toMatch(
@@ -137,7 +137,7 @@ test('`holdfast cron` does not repeat a command that succeeds during the shutdow
 test.each([
   [
     ['0 25 * * *', '--', 'true'],
-    /"0 25 \* \* \*" is not a cron expression: Invalid value for hour/,
+    /"0 25 \* \* \*" is not a valid cron expression: Invalid value for hour/,
   ],
   [['0', '3', '*', '*', '*', '--', 'true'], /write the expression in quotes/],
   [['0 3 * * *', '--', './job.sh --all'], /was not found: write the program and its arguments sep/],
@@ -155,12 +155,9 @@ test.each([
 test.each([
   [
     '{"a": {"cron": "0 3 * * *", "command": ["true"], "timeZone": "Mars"}}',
-    'there is no time zone "Mars"',
+    'Unknown time zone "Mars"',
   ],
-  [
-    '{"a": {"cron": "0 3 * * *", "command": ["true"], "retries": 3}}',
-    'there is no option "retries"',
-  ],
+  ['{"a": {"cron": "0 3 * * *", "command": ["true"], "retries": 3}}', 'Unknown option "retries"'],
   ['{}', 'maps names to schedules'],
   ['{"a": {"schedule": "0 3 * * *", "command": ["true"]}}', '"a" needs "cron"'],
 ])('`holdfast cron` refuses a file with %s', async (text, message) => {

@@ -88,7 +88,7 @@ function withLeases(page: string): string {
     ["return 'booked';\n  }", "return 'booked';\n  }, { ttl: '10s' }"],
     ['createHoldfast(orm)', "createHoldfast(orm, { idleTimeout: '10m' })"],
   ] as const;
-  const [locking] = page.split('## Run a job once');
+  const [locking] = page.split('## Run a scheduled task exactly once');
   return changes.reduce((text, [from, to]) => replaceOnce(text, from, to), locking!);
 }
 
